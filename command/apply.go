@@ -211,6 +211,7 @@ func (r *applyRun) pruneSet(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		r.noteRemnants(o)
 		if reason != "" {
 			r.line(o.ID, "kept", reason)
 		} else {

@@ -252,6 +252,7 @@ func (a *app) deleteObjects(ctx context.Context, cluster *apply.Cluster, objects
 			return cmp.Or(ctx.Err(), err)
 		}
 		a.Printf("%s  %s\n", o.ID, deletedWord(o))
+		a.noteRemnants(o)
 	}
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 
 func (a *app) namespaceCommands() *cobra.Command {
 	return a.Group("namespace", "Manage namespaces and their quotas", "",
-		a.namespaceList(), a.namespaceStatus(), a.namespaceApply(), a.namespaceDelete())
+		a.namespaceList(), a.namespaceStatus(), a.namespaceApply(), a.namespaceDelete(), a.namespaceAllowGroup())
 }
 
 func (a *app) namespaceList() *cobra.Command {
@@ -180,20 +180,4 @@ func (f *namespaceFlags) apply(n *berthv1.Namespace) error {
 		}
 	}
 	return nil
-}
-
-func (a *app) namespaceDelete() *cobra.Command {
-	cmd := a.Leaf("delete NAME", "Delete a namespace that has no jobs", "", func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
-		if _, err := c.Namespaces.DeleteNamespace(ctx, &berthv1.DeleteNamespaceRequest{Name: args[0]}); err != nil {
-			return err
-		}
-		a.Printf("Deleted namespace %s.\n", args[0])
-		return nil
-	})
-	cmd.ValidArgsFunction = a.CompleteNamespaces
-	return cmd
 }

@@ -70,7 +70,7 @@ func (a *app) volumeCreate() *cobra.Command {
 	cmd.Flags().StringVar(&spec.Clone, "clone", "", "copy this `source`: VOLUME or VOLUME@SNAPSHOT")
 	cmd.Flags().StringVar(&spec.Image, "image", "", "create a disk from the cluster image with this `name`")
 	cmd.Flags().StringVar(&spec.Restore, "from-backup", "", "restore this `backup`: VOLUME for the newest, or VOLUME@BACKUP")
-	cmd.Flags().StringVar(&q.Adopt, "adopt", "", "take over the data with this `ID`, which berth volume pools lists as having no record")
+	cmd.Flags().StringVar(&q.Adopt, "adopt", "", "take over the data with this `ID`, which berth volume pools lists as having no record, or the directory of this name that a deleted namespace has left")
 	f.register(cmd)
 	o.Register(cmd)
 	return cmd

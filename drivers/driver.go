@@ -92,6 +92,9 @@ type Task struct {
 	ID string
 	// AllocID, Name, Job, Group and Namespace are for names and labels.
 	AllocID, Name, Job, Group, Namespace string
+	// NamespaceID is set if a deleted namespace had the same name. A driver that keeps data by
+	// namespace must include it in the key.
+	NamespaceID string
 	// Config is the task's config block.
 	Config *structpb.Struct
 	// Env is the task's complete environment.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/internal/tenancy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler/internal/constraint"
 	"github.com/berthd/berth/scheduler/internal/fit"
@@ -131,7 +132,7 @@ func (g *Group) compileChecks(job *berthv1.Job, group *berthv1.Group) error {
 	}
 	g.checks = newStaticChecks(job, drivers, g.checks.physical)
 	g.checks.machine = berthv1.MachineNeedOf(job, group)
-	g.checks.features = berthv1.RequirementOf(group)
+	g.checks.features = tenancy.GroupRequirement(job, group)
 	g.checks.standby, g.checks.bestEffort = group.GetScaling().GetStandby() > 0, group.GetBestEffort()
 	g.checks.vmThreads = overcommittedThreads(group, g.options.VMCPURatio)
 	if mode := group.NetworkMode(); mode != berthv1.NetworkHost {

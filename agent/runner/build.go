@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/storage"
 	"github.com/berthd/berth/internal/placeholder"
+	"github.com/berthd/berth/internal/tenancy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/topology"
 )
@@ -85,6 +86,7 @@ func (s *spec) build() (*drivers.Task, error) {
 		Job:         s.alloc.GetJob(),
 		Group:       s.alloc.GetGroup(),
 		Namespace:   s.alloc.GetNamespace(),
+		NamespaceID: s.job.GetNamespaceId(),
 		Config:      s.task.GetConfig(),
 		User:        s.task.GetUser(),
 		Resources:   s.task.GetResources(),
@@ -110,7 +112,7 @@ func (s *spec) build() (*drivers.Task, error) {
 		Peers:       s.peers,
 	}
 	s.unpinSimulated(t)
-	t.Dirs.Place = storage.Place(t.Namespace, t.Job, t.Group, s.alloc.GetIndex(), t.Name)
+	t.Dirs.Place = storage.Place(tenancy.Scope(t.Namespace, t.NamespaceID), t.Job, t.Group, s.alloc.GetIndex(), t.Name)
 	if t.Resources == nil {
 		t.Resources = &berthv1.Resources{}
 	}

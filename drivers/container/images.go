@@ -6,12 +6,13 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/config"
 	"github.com/berthd/berth/drivers/container/internal/image"
+	"github.com/berthd/berth/internal/tenancy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // ensureImage returns a task's image.
 func (d *Driver) ensureImage(ctx context.Context, t *drivers.Task, c *berthv1.ContainerConfig, policy string, progress func(string)) (*image.Image, error) {
-	ctx = image.WithRequester(ctx, image.Requester{Namespace: t.Namespace, Image: c.GetImage(), Peers: t.Peers, Eager: t.ID == ""})
+	ctx = image.WithRequester(ctx, image.Requester{Namespace: tenancy.Scope(t.Namespace, t.NamespaceID), Image: c.GetImage(), Peers: t.Peers, Eager: t.ID == ""})
 	return d.images.EnsurePinned(ctx, c.GetImage(), pin(t, c), policy, login(t, c.GetAuthVariable()), progress)
 }
 

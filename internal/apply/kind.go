@@ -46,6 +46,8 @@ type Object struct {
 	Columns []string
 	// Stored is the API's message.
 	Stored proto.Message
+	// Remnants are the objects that outlive a namespace. Deleting it sets them.
+	Remnants []*berthv1.NamespaceRemnant
 }
 
 // Document returns the object as a file declares it.

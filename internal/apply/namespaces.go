@@ -102,6 +102,7 @@ func (h namespaces) write(ctx context.Context, c *Change) error {
 }
 
 func (h namespaces) delete(ctx context.Context, o *Object) error {
-	_, err := h.Namespaces.DeleteNamespace(ctx, &berthv1.DeleteNamespaceRequest{Name: o.Name})
+	r, err := h.Namespaces.DeleteNamespace(ctx, &berthv1.DeleteNamespaceRequest{Name: o.Name})
+	o.Remnants = r.GetRemnants()
 	return err
 }

@@ -16,6 +16,7 @@ var ACMEIssuer = &Kind[*berthv1.ACMEIssuer]{
 	Info: Info{
 		Name: "acme_issuer", Description: "A certificate authority that issues certificates for load balancers by ACME.",
 		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write", SharedWith: "namespaces",
+		Trusts: []string{"namespaces"},
 	},
 	Example:  &berthv1.ACMEIssuer{Directory: "https://acme.example.com/directory", Email: "ops@example.com"},
 	Validate: validateIssuer,

@@ -20,6 +20,7 @@ var AddressPool = &Kind[*berthv1.AddressPool]{
 	Info: Info{
 		Name: "address_pool", Description: "Addresses on the nodes' network for load balancers.",
 		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write", SharedWith: "namespaces",
+		Trusts: []string{"namespaces"},
 	},
 	Example:  &berthv1.AddressPool{Ranges: []string{"192.0.2.100-192.0.2.149"}},
 	Validate: validateAddressPool,

@@ -18,6 +18,7 @@ var AdmissionWebhook = &Kind[*berthv1.AdmissionWebhook]{
 	Info: Info{
 		Name: "admission_webhook", Description: "An HTTP service that accepts or refuses jobs.",
 		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write",
+		Trusts: []string{"credentials/", "skip_namespaces"},
 	},
 	Example:   &berthv1.AdmissionWebhook{Url: "https://rules.example.com/admit", SkipNamespaces: []string{"platform"}},
 	Validate:  validateAdmissionWebhook,

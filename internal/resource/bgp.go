@@ -17,6 +17,7 @@ var BGP = &Kind[*berthv1.BGP]{
 	Info: Info{
 		Name: "bgp", Description: "Exchanges the routes of an external network with border routers.",
 		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write", Controllers: []string{"bgp"},
+		Trusts: []string{"neighbors.password/", "subnets.namespace"},
 	},
 	Example: &berthv1.BGP{
 		ExternalNetwork: "public", Asn: 65010,

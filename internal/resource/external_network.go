@@ -17,6 +17,7 @@ var ExternalNetwork = &Kind[*berthv1.ExternalNetwork]{
 	Info: Info{
 		Name: "external_network", Description: "A physical network that provides outside access and floating IPs.",
 		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write", Controllers: []string{"external_network"},
+		Trusts:     []string{"namespaces"},
 		SharedWith: "namespaces",
 	},
 	Example: &berthv1.ExternalNetwork{

@@ -1,7 +1,7 @@
 // Package resource declares the kinds of resources. Storage, the API, access control, events, the
 // CLI, the console and the reference all follow from a declaration.
 //
-// The FSM calls a kind's UsedBy, HeldBy, Admit and AdmitStatus, so those functions must be
+// The FSM calls a kind's UsedBy, HeldBy, Admit, AdmitStatus and Retire, so those functions must be
 // deterministic and must not change within a feature level.
 package resource
 
@@ -61,6 +61,10 @@ type Info struct {
 	// SharedWith names a list of namespaces in the spec of a kind with the scope Cluster. Callers that
 	// can read one of them see the resource. An empty list means all namespaces.
 	SharedWith string
+	// Trusts lists the fields of the spec that grant something to a namespace, or rely on its objects,
+	// as dotted paths. A path that ends in "/" selects values of the form "NAMESPACE/NAME". Deleting a
+	// namespace retires its name in these fields.
+	Trusts []string
 	// SpansNamespaces is set if a resource with the scope Cluster names jobs of any namespace. Access
 	// to it then also requires the capability read in all namespaces.
 	SpansNamespaces bool

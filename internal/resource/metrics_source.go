@@ -13,6 +13,7 @@ var MetricsSource = &Kind[*berthv1.MetricsSource]{
 	Info: Info{
 		Name: "metrics_source", Description: "A Prometheus server that scaling targets can query.",
 		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write", SharedWith: "namespaces", UsedBy: queriedSources,
+		Trusts: []string{"credentials/", "namespaces"},
 	},
 	Example:   &berthv1.MetricsSource{Url: "https://prometheus.example.com:9090"},
 	Validate:  validateMetricsSource,

@@ -14,6 +14,7 @@ var OVN = &Kind[*berthv1.OVN]{
 	Info: Info{
 		Name: "ovn", Description: "Enables tenant networks.",
 		Scope: Cluster, FixedName: "default", Since: 3, Read: "cluster-read", Write: "cluster-write", Controllers: []string{"ovn"},
+		Trusts:  []string{"external.credentials/"},
 		Feature: "tenant networks", EnabledBy: "berth network enable",
 	},
 	Example:   &berthv1.OVN{UnderlayMtu: 1500},

@@ -32,6 +32,7 @@ var Peering = &Kind[*berthv1.Peering]{
 	Info: Info{
 		Name: "peering", Description: "A connection to the cluster of another region. berth peer token and berth peer join create it.",
 		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "admin", Controllers: []string{"peering"}, ValidateName: CheckRegion,
+		Trusts:     []string{"namespaces"},
 		Persistent: true, // only a new token restores it
 	},
 	Example:  &berthv1.Peering{Namespaces: []string{"shop"}},

@@ -28,6 +28,7 @@ var Remediation = &Kind[*berthv1.Remediation]{
 	Info: Info{
 		Name: "remediation", Description: "The steps that repair nodes with faults, and their budgets.",
 		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write",
+		Trusts: []string{"rules.steps.credentials/"},
 	},
 	Example: &berthv1.Remediation{Rules: []*berthv1.RemediationRule{{
 		Conditions: []string{berthv1.ConditionFilesystemReadOnly},

@@ -14,6 +14,7 @@ var Router = &Kind[*berthv1.Router]{
 	Info: Info{
 		Name: "router", Description: "Connects networks to each other and to the outside.",
 		Scope: Namespaced, Since: 3, Read: "read", Write: "network", Controllers: []string{"router"},
+		Trusts: []string{"peers/"},
 	},
 	Example:  &berthv1.Router{Networks: []string{"shop"}, Gateway: "public"},
 	Validate: validateRouter,

@@ -31,6 +31,7 @@ var ServicePolicy = &Kind[*berthv1.ServicePolicy]{
 	Info: Info{
 		Name: "service_policy", Description: "The callers that may reach the meshed service of the same name.",
 		Scope: Namespaced, Since: 3, Read: "read", Write: "network", Controllers: []string{"service_policy"},
+		Trusts: []string{"rules.namespace"},
 	},
 	Example:  &berthv1.ServicePolicy{Rules: []*berthv1.ServiceRule{{Job: "web", Methods: []string{"GET"}, Paths: []string{"/v1"}}}},
 	Validate: validateServicePolicy,

@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/storage"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 // rule is the permission that a method needs.
@@ -90,6 +91,17 @@ func creatingVolume() rule {
 // onAllData is the rule of a method that hands over data whose namespace or cluster is gone.
 func onAllData() rule {
 	return checked(acl.ClusterWrite|acl.Storage, func(_ context.Context, c *call, _ proto.Message) error {
+		return c.require(acl.Storage, rpc.AnyNamespace, "")
+	})
+}
+
+// deletingVolume is the rule of DeleteVolume. An unowned volume does not belong to its namespace.
+func deletingVolume() rule {
+	return checked(acl.Storage, func(_ context.Context, c *call, req proto.Message) error {
+		namespace := cmp.Or(fieldOf(req, "namespace").get(), defaultNamespace)
+		if err := c.require(acl.Storage, namespace, ""); err != nil || volumerules.Unowned(c.api.store.View(), namespace, fieldOf(req, "name").get()) == nil {
+			return err
+		}
 		return c.require(acl.Storage, rpc.AnyNamespace, "")
 	})
 }

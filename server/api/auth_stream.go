@@ -44,10 +44,11 @@ func (c *call) whileAuthorized(parent context.Context) (ctx context.Context, sto
 
 func (c *call) recheck() error {
 	view := c.api.store.View()
-	if err := checkActive(view.Token(c.token.GetId())); err != nil {
+	token := view.Token(c.token.GetId())
+	if err := checkActive(token); err != nil {
 		return err
 	}
-	if !acl.Compile(c.token.GetPolicies(), view.Policy).Includes(c.permissions) {
+	if !acl.ForToken(token, view.Policy).Includes(c.permissions) {
 		return problem.New(problem.Denied, "", "the permissions of token %q were reduced", c.token.GetName()).WithRemedy("repeat the request")
 	}
 	return nil

@@ -101,7 +101,7 @@ func (c *call) authenticate(ctx context.Context) error {
 		return err
 	}
 	c.token, c.principal = token, identity.Principal{Kind: identity.Token, ID: token.GetId(), Name: token.GetName()}
-	c.permissions = acl.Compile(token.GetPolicies(), c.api.store.View().Policy)
+	c.permissions = acl.ForToken(token, c.api.store.View().Policy)
 	return checkActive(token)
 }
 
@@ -164,6 +164,10 @@ func checkActive(t *berthv1.Token) error {
 	case t.GetRevokeTime() != nil:
 		cause = "was revoked"
 	}
-	return problem.New(problem.Unauthenticated, "", "token %q %s at %s", t.GetName(), cause, t.EndTime().Format(time.RFC3339)).
+	cause += " at " + t.EndTime().Format(time.RFC3339)
+	if deleted := t.GetDeletedNamespaces(); len(deleted) > 0 {
+		cause += "; its namespace " + strings.Join(deleted, ", ") + " was deleted"
+	}
+	return problem.New(problem.Unauthenticated, "", "token %q %s", t.GetName(), cause).
 		WithRemedy("run `berth login`, or ask an administrator for a new token")
 }

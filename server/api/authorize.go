@@ -62,8 +62,8 @@ func (c *call) require(needs acl.Capability, namespace, field string) error {
 }
 
 func (c *call) Denied(field string, missing acl.Capability, where string) error {
-	return problem.New(problem.Denied, field, "permission denied: %s %q needs capability %q%s", c.principal.Kind, c.principal.Name, missing, where).
-		WithRemedy("see `berth whoami` for your permissions")
+	return c.explainLostAccess(problem.New(problem.Denied, field, "permission denied: %s %q needs capability %q%s", c.principal.Kind, c.principal.Name, missing, where).
+		WithRemedy("see `berth whoami` for your permissions"))
 }
 
 // authorizeObject resolves an ID or prefix among the objects that the caller may see. It writes the

@@ -53,7 +53,7 @@ func (s statusService) StreamEvents(q *berthv1.StreamEventsRequest, stream grpc.
 			return s.a.errHistoryGone(after)
 		}
 		reached = revision >= after
-		if after, err = f.send(stream, changes, after); err != nil {
+		if after, err = f.send(stream, s.a.store.View(), changes, after); err != nil {
 			watch.Close()
 			return err
 		}
@@ -122,13 +122,13 @@ func newEventFilter(q *berthv1.StreamEventsRequest) (*eventFilter, error) {
 // send sends the selected changes and returns the revision to continue from. Every event but the
 // last of a revision carries the previous index, so a resuming client may see duplicates but
 // misses nothing.
-func (f *eventFilter) send(stream grpc.ServerStreamingServer[berthv1.Event], changes []state.Change, after uint64) (uint64, error) {
+func (f *eventFilter) send(stream grpc.ServerStreamingServer[berthv1.Event], view *state.View, changes []state.Change, after uint64) (uint64, error) {
 	if len(changes) == 0 {
 		return after, nil
 	}
 	newest := changes[len(changes)-1].Revision
 	allowed := rpc.PermissionsOf(stream.Context())
-	wanted := slices.DeleteFunc(changes, func(c state.Change) bool { return !f.wants(c) || !visibleChange(allowed, c) })
+	wanted := slices.DeleteFunc(changes, func(c state.Change) bool { return !f.wants(c) || !visibleChange(allowed, attributed(view, c)) })
 	for i, c := range wanted {
 		event := eventOf(c)
 		if i+1 == len(wanted) || wanted[i+1].Revision != c.Revision {

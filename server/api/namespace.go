@@ -5,10 +5,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/tenancy"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/internal/security/ownership"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/state"
 )
@@ -68,6 +71,9 @@ func (s namespaceService) SetNamespace(ctx context.Context, q *berthv1.SetNamesp
 	if err := checkNamespaceName("namespace.name", name); err != nil {
 		return nil, err
 	}
+	if tenancy.IsRetired(name) && s.a.store.View().Namespace(name) == nil {
+		return nil, problem.New(problem.Invalid, "namespace.name", "names that end in %q stand for deleted namespaces", tenancy.RetiredSuffix).WithRemedy("choose another name")
+	}
 	if weight := q.GetNamespace().GetWeight(); weight > maxNamespaceWeight {
 		return nil, problem.New(problem.Invalid, "namespace.weight", "weight %d exceeds the maximum of %d", weight, maxNamespaceWeight)
 	}
@@ -91,11 +97,16 @@ func (s namespaceService) DeleteNamespace(ctx context.Context, q *berthv1.Delete
 	if q.GetName() == defaultNamespace {
 		return nil, problem.New(problem.Invalid, "name", "the namespace %q cannot be deleted", defaultNamespace)
 	}
-	if _, err := rpc.FindNamespace(s.a.store.View(), q.GetName()); err != nil {
+	view, deleted := s.a.store.View(), &berthv1.NamespaceDeleted{Name: q.GetName()}
+	if _, err := rpc.FindNamespace(view, q.GetName()); err != nil {
 		return nil, err
 	}
-	_, err := s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) {
-		e.Fact = &berthv1.LogEntry_NamespaceDeleted{NamespaceDeleted: &berthv1.NamespaceDeleted{Name: q.GetName()}}
-	})
-	return &berthv1.DeleteNamespaceResponse{}, err
+	if view.FeatureLevel() >= tenancy.Level {
+		deleted.OidcGroups = s.a.oidcGroups().Naming(q.GetName())
+	}
+	if _, err := s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_NamespaceDeleted{NamespaceDeleted: deleted} }); err != nil {
+		return nil, err
+	}
+	admin := rpc.PermissionsOf(ctx).Missing(acl.Admin) == 0
+	return &berthv1.DeleteNamespaceResponse{Remnants: ownership.Remnants(view, q.GetName(), s.a.oidcGroups(), admin)}, nil
 }

@@ -74,7 +74,7 @@ var permissions = map[string]rule{
 	"VolumeService/ListPools":            inCluster(acl.ClusterRead),
 	"VolumeService/GetVolume":            inNamespace(acl.Read),
 	"VolumeService/CreateVolume":         creatingVolume(),
-	"VolumeService/DeleteVolume":         inNamespace(acl.Storage),
+	"VolumeService/DeleteVolume":         deletingVolume(),
 	"VolumeService/UpdateVolume":         inNamespace(acl.Storage),
 	"VolumeService/RestoreVolume":        inNamespace(acl.Storage),
 	"VolumeService/SnapshotVolume":       inNamespace(acl.Storage),
@@ -233,6 +233,7 @@ var permissions = map[string]rule{
 	"AuthService/GetPolicy":    inCluster(acl.Admin).strict(),
 	"AuthService/SetPolicy":    inCluster(acl.Admin).strict(),
 	"AuthService/DeletePolicy": inCluster(acl.Admin).strict(),
+	"AuthService/AllowGroup":   inCluster(acl.Admin).strict(),
 	"AuthService/ImportToken":  peerOnly(identity.Server).strict(),
 
 	"ClusterService/JoinCluster":       public().audited(),

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/berthd/berth/internal/tenancy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
@@ -35,6 +36,8 @@ func visible(p acl.Permissions, item proto.Message) bool {
 // visibleChange reports whether a change may appear in an event stream.
 func visibleChange(p acl.Permissions, c state.Change) bool {
 	switch {
+	case tenancy.IsRetired(c.Namespace) && p.In(c.Namespace) == 0:
+		return false
 	case c.Table == state.TableNamespaces:
 		return visible(p, &berthv1.Namespace{Name: c.Key()})
 	case c.Table == state.TableResources:

@@ -22,6 +22,8 @@ const (
 	maxTokenName    = 256 // bytes
 	// maxLogins bounds the active tokens of one OIDC user.
 	maxLogins = 100
+	// oidcCreator starts Token.created_by of a login.
+	oidcCreator = "oidc:"
 )
 
 type authService struct {
@@ -55,10 +57,10 @@ func (s authService) CreateToken(ctx context.Context, q *berthv1.CreateTokenRequ
 	if q.GetTtl() != nil {
 		ttl = q.GetTtl().AsDuration()
 	}
-	return s.issue(ctx, q, ttl, identity.FromContext(ctx).String())
+	return s.issue(ctx, q, ttl, identity.FromContext(ctx).String(), nil)
 }
 
-func (s authService) issue(ctx context.Context, q *berthv1.CreateTokenRequest, ttl time.Duration, creator string) (*berthv1.IssuedToken, error) {
+func (s authService) issue(ctx context.Context, q *berthv1.CreateTokenRequest, ttl time.Duration, creator string, lost []string) (*berthv1.IssuedToken, error) {
 	if name := q.GetName(); name == "" || len(name) > maxTokenName || strings.ContainsFunc(name, unicode.IsControl) {
 		return nil, problem.New(problem.Invalid, "name", "invalid token name").WithRemedy("use 1 to %d bytes of printable text", maxTokenName)
 	}
@@ -69,7 +71,7 @@ func (s authService) issue(ctx context.Context, q *berthv1.CreateTokenRequest, t
 	if err != nil {
 		return nil, err
 	}
-	token.RateLimit, token.CreatedBy = q.GetRateLimit(), creator
+	token.RateLimit, token.CreatedBy, token.DeletedNamespaces = q.GetRateLimit(), creator, lost
 	callFrom(ctx).changed = token
 	if err := s.change(ctx, &berthv1.AccessChanged{Change: &berthv1.AccessChanged_CreateToken{CreateToken: token}}); err != nil {
 		return nil, err
@@ -138,7 +140,7 @@ func (s authService) Login(ctx context.Context, q *berthv1.LoginRequest) (*berth
 	if err != nil {
 		return nil, err
 	}
-	creator := "oidc:" + user.Subject
+	creator := oidcCreator + user.Subject
 	active := slices.Collect(rpc.FilterSeq(s.a.store.View().Tokens(""), func(t *berthv1.Token) bool {
 		return t.GetCreatedBy() == creator && t.ActiveAt(time.Now())
 	}))
@@ -146,5 +148,9 @@ func (s authService) Login(ctx context.Context, q *berthv1.LoginRequest) (*berth
 		return nil, problem.New(problem.Exhausted, "", "user %q has %d active logins", user.Name, len(active)).
 			WithRemedy("run `berth logout` after each use, or wait for a login to expire")
 	}
-	return s.issue(ctx, &berthv1.CreateTokenRequest{Name: user.Name, Policies: user.Policies}, user.TTL, creator)
+	bindings, lost, err := s.a.oidcGroups().Bindings(s.a.store.View(), user.Groups)
+	if err != nil {
+		return nil, err
+	}
+	return s.issue(ctx, &berthv1.CreateTokenRequest{Name: user.Name, Policies: bindings}, user.TTL, creator, lost)
 }

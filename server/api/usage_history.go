@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -28,7 +29,15 @@ func (s usageService) GetJobUsageHistory(_ context.Context, q *berthv1.GetJobUsa
 	if err = cmp.Or(invalidWindow, err); err != nil {
 		return nil, err
 	}
-	return s.a.telemetry.JobHistory(job, time.Now(), window), nil
+	history := s.a.telemetry.JobHistory(job, time.Now(), window)
+	if deleted := s.a.store.View().DeletedNamespace(job.GetNamespace()); deleted != nil {
+		for _, series := range history.GetTraffic() { // which is kept by the service's name
+			series.Points = slices.DeleteFunc(series.Points, func(p *berthv1.TrafficPoint) bool {
+				return p.GetTime().AsTime().Before(deleted.GetDeleteTime().AsTime())
+			})
+		}
+	}
+	return history, nil
 }
 
 func historyWindow(d *durationpb.Duration) (time.Duration, error) {

@@ -119,7 +119,7 @@ func (s *diskSearch) relayRetained(id string) error {
 		return s.relayOrphan(s.alloc, s.errMissing(id))
 	}
 	for _, d := range lineage.Retained(s.view) {
-		if d.GetId() == id && (d.GetNamespace() == s.alloc.GetNamespace() || d.GetNamespace() == "") {
+		if d.GetId() == id && lineage.Restorable(d, s.alloc.GetNamespace()) {
 			return s.relay(s.view.Node(d.GetNodeId()), &berthv1.SendDiskOrder{AllocId: id})
 		}
 	}

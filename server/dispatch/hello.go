@@ -4,6 +4,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/mem"
 
+	"github.com/berthd/berth/internal/tenancy"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -68,7 +69,7 @@ func (d *Dispatcher) checkDowngrade(node *berthv1.Node) error {
 			continue
 		}
 		job := d.cfg.Store.JobVersion(row.Namespace(), row.Job(), row.JobVersion())
-		if need := berthv1.RequirementOf(job.GroupNamed(alloc.GetGroup())); need.Level > level {
+		if need := tenancy.GroupRequirement(job, job.GroupNamed(alloc.GetGroup())); need.Level > level {
 			return problem.New(problem.Unsupported, "", "job %q on node %s uses %s, which needs feature level %d, but the agent supports level %d",
 				row.Job(), node.GetName(), need.Feature, need.Level, level).WithRemedy("upgrade the agent, or stop the job")
 		}

@@ -26,6 +26,8 @@ func (a *applier) changeAccess(cmd *berthv1.AccessChanged) error {
 		return nil
 	case *berthv1.AccessChanged_DeletePolicy:
 		return a.deletePolicy(c.DeletePolicy)
+	case *berthv1.AccessChanged_AllowGroup:
+		return a.allowGroup(c.AllowGroup)
 	}
 	return problem.New(problem.Invalid, "change", "the log entry changes no token or policy")
 }

@@ -2,17 +2,17 @@ package fsm
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/google/uuid"
 
+	"github.com/berthd/berth/internal/tenancy"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/resourcerules"
+	"github.com/berthd/berth/server/internal/security/ownership"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
-
-// ownershipLevel is the feature level from which namespaces have IDs.
-const ownershipLevel = 4
 
 func (a *applier) setNamespace(ns *berthv1.Namespace) error {
 	if ns.GetName() == "" {
@@ -31,7 +31,7 @@ func (a *applier) setNamespace(ns *berthv1.Namespace) error {
 // newNamespaceID derives an ID from the log entry. The entry's time is part of it, because a
 // snapshot restore repeats revisions.
 func (a *applier) newNamespaceID(name string) string {
-	if a.FeatureLevel() < ownershipLevel || name == DefaultNamespace {
+	if a.FeatureLevel() < tenancy.Level || name == DefaultNamespace {
 		return ""
 	}
 	return uuid.NewSHA1(uuid.Nil, fmt.Appendf(nil, "%s %d %d", a.ClusterID(), a.Revision(), a.Time().UnixNano())).String()
@@ -90,7 +90,74 @@ func (a *applier) deleteNamespace(cmd *berthv1.NamespaceDeleted) error {
 		return err
 	}
 	a.deleteLeftoverBlobs(cmd.GetName())
+	if a.FeatureLevel() >= tenancy.Level {
+		a.deleteLeftovers(cmd.GetName())
+		a.retireName(cmd)
+	}
 	a.DeleteNamespace(cmd.GetName())
 	a.grants.quotas.Open(cmd.GetName(), nil, nil)
 	return nil
+}
+
+// deleteLeftovers deletes the records of a namespace that do not prevent its deletion.
+func (a *applier) deleteLeftovers(namespace string) {
+	for _, v := range slices.Collect(a.Variables(namespace, "")) {
+		a.DeleteVariable(namespace, v.GetName())
+	}
+	for _, eval := range slices.Collect(a.Evaluations("")) {
+		if eval.GetNamespace() == namespace {
+			a.DeleteEvaluation(eval.GetId())
+		}
+	}
+}
+
+// retireName ends every grant to the name of a namespace, and records its deletion.
+func (a *applier) retireName(cmd *berthv1.NamespaceDeleted) {
+	release := ownership.ReleaseOf(a, cmd.GetName(), a.Time())
+	for _, t := range release.Tokens {
+		t.ModifyRevision = a.Revision()
+		a.PutToken(t)
+	}
+	for _, p := range release.Policies {
+		p.ModifyRevision = a.Revision()
+		a.PutPolicy(p)
+	}
+	for _, r := range release.Reservations {
+		r.ModifyRevision = a.Revision()
+		a.PutReservation(r)
+	}
+	for _, m := range release.Machines {
+		m.ModifyRevision = a.Revision()
+		a.PutMachine(m)
+	}
+	for _, r := range release.Resources {
+		r.Generation, r.SpecRevision, r.ModifyRevision = r.GetGeneration()+1, a.Revision(), a.Revision()
+		if len(r.GetFinalizers()) == 0 {
+			r.Status = &berthv1.ResourceStatus{Ready: true, ObservedGeneration: r.GetGeneration()}
+		}
+		a.PutResource(r)
+	}
+	groups := slices.Concat(a.DeletedNamespace(cmd.GetName()).GetOidcGroups(), cmd.GetOidcGroups())
+	slices.Sort(groups)
+	a.PutDeletedNamespace(&berthv1.DeletedNamespace{Name: cmd.GetName(), DeleteTime: a.timestamp, OidcGroups: slices.Compact(groups)})
+}
+
+// allowGroup lets an OIDC group's roles apply to the successor of a deleted namespace.
+func (a *applier) allowGroup(cmd *berthv1.AllowGroupRequest) error {
+	deleted := a.DeletedNamespace(cmd.GetName())
+	i := slices.Index(deleted.GetOidcGroups(), cmd.GetGroup())
+	if i < 0 {
+		return problem.New(problem.NotFound, "group", "group %.80q has lost no roles in namespace %.80q", cmd.GetGroup(), cmd.GetName()).
+			WithRemedy("check both names; auth.oidc.groups in the servers' configuration maps groups to roles")
+	}
+	a.PutDeletedNamespace(cloneWith(deleted, func(d *berthv1.DeletedNamespace) { d.OidcGroups = slices.Delete(d.OidcGroups, i, i+1) }))
+	return nil
+}
+
+// successorID returns the ID of a namespace that has the name of a deleted one, and otherwise "".
+func (a *applier) successorID(namespace string) string {
+	if a.DeletedNamespace(namespace) == nil {
+		return ""
+	}
+	return a.NamespaceID(namespace)
 }

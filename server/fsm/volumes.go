@@ -6,6 +6,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 // Each node's disk is the source of truth for its volumes, and the volume table follows the node's
@@ -58,7 +59,9 @@ func (a *applier) reserveVolume(cmd *berthv1.VolumeChanged, stored *berthv1.Volu
 	if stored == nil {
 		stored = a.newVolume(cmd.GetNamespace(), cmd.GetName(), node)
 	}
-	stored = cloneWith(stored, func(v *berthv1.Volume) { v.Owner, v.Mode = cmd.GetIntent().GetOwner(), cmd.GetIntent().GetMode() })
+	stored = cloneWith(stored, func(v *berthv1.Volume) {
+		v.Owner, v.Mode, v.Unowned = cmd.GetIntent().GetOwner(), cmd.GetIntent().GetMode(), false
+	})
 	a.beginVolumeChange(stored, berthv1.Volume_creating, cmd.GetIntent())
 	return nil
 }
@@ -88,8 +91,12 @@ func (a *applier) setVolumeStatus(v *berthv1.Volume, status berthv1.Volume_Statu
 	}))
 }
 
-// admitVolume makes a volume ready, unless its name is in service on another node.
+// admitVolume makes a volume ready, unless it is unowned or its name is in service on another node.
 func (a *applier) admitVolume(v *berthv1.Volume) {
+	if v.GetUnowned() {
+		a.setVolumeStatus(v, berthv1.Volume_conflict, "the data may belong to a deleted namespace of this name; "+volumerules.UnownedRemedy(v))
+		return
+	}
 	taken := slices.ContainsFunc(slices.Collect(a.VolumesNamed(v.GetNamespace(), v.GetName())), func(other *berthv1.Volume) bool {
 		return other.GetNodeId() != v.GetNodeId() && inService(other)
 	})
@@ -163,6 +170,7 @@ func (a *applier) recordVolume(node *berthv1.Node, reported *berthv1.Volume) ber
 	}
 	if v == nil {
 		v = a.newVolume(reported.GetNamespace(), reported.GetName(), node)
+		v.Unowned = a.DeletedNamespace(reported.GetNamespace()) != nil
 	}
 	changed := v.GetPath() != reported.GetPath() || v.GetNodeName() != node.GetName()
 	v = cloneWith(v, func(n *berthv1.Volume) { n.Path, n.NodeName = reported.GetPath(), node.GetName() })

@@ -95,7 +95,8 @@ func isSimpleJob(command *berthv1.JobRegistered) bool {
 // contains its placements.
 func (l *Loop) register(ctx context.Context, b *batch, r *request, now time.Time) {
 	command, spec := r.registers, r.registers.GetJob()
-	if l.jobs[jobKey{r.namespace, r.job}] != nil || l.paused || l.inFlight+len(b.full) > registerMaxInFlight {
+	reused := l.view.DeletedNamespace(r.namespace) != nil // the placement depends on namespace_id, which the FSM sets
+	if l.jobs[jobKey{r.namespace, r.job}] != nil || l.paused || reused || l.inFlight+len(b.full) > registerMaxInFlight {
 		r.answer(errRegisterSeparately)
 		return
 	}

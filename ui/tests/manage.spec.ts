@@ -62,12 +62,13 @@ test("manage namespaces, policies and tokens", async ({ page }) => {
   await expect(row(page, "pipeline")).toContainText("revoked");
   expect(await status()).toBe(401);
 
-  await open(page, "Policies");
-  await confirm(page, row(page, /^deploy/), "Delete", "permanently deleted");
-  await expect(row(page, /^deploy/)).toHaveCount(0);
   await open(page, "Namespaces");
   await confirm(page, row(page, "shop"), "Delete", "its quota");
   await expect(row(page, "shop")).toHaveCount(0);
+  await expect(page.getByLabel("Remains of the namespace")).toContainText("policy deploy: now names shop--deleted");
+  await open(page, "Policies");
+  await confirm(page, row(page, /^deploy/), "Delete", "permanently deleted");
+  await expect(row(page, /^deploy/)).toHaveCount(0);
 });
 
 test("every kind of resource has a list and an editor", async ({ page }) => {

@@ -85,7 +85,11 @@ func (a *app) tokenList() *cobra.Command {
 			t := ui.NewTable(ui.Column{Title: "ID"}, ui.Column{Title: "NAME", Shrink: 12}, ui.Column{Title: "POLICIES", Shrink: 12},
 				ui.Column{Title: "STATUS"}, ui.Column{Title: "CREATED BY", Drop: 1})
 			for _, token := range tokens {
-				t.Add(token.GetId(), token.GetName(), strings.Join(token.GetPolicies(), ","), tokenStatus(token), ui.OneLine(token.GetCreatedBy()))
+				policies := strings.Join(token.GetPolicies(), ",")
+				if deleted := token.GetDeletedNamespaces(); len(deleted) > 0 {
+					policies += " (deleted: " + strings.Join(deleted, ",") + ")"
+				}
+				t.Add(token.GetId(), token.GetName(), policies, tokenStatus(token), ui.OneLine(token.GetCreatedBy()))
 			}
 			return a.Table(t)
 		})

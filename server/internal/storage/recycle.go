@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/internal/tenancy"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
@@ -41,7 +42,7 @@ func (s recycleService) ListRetainedDisks(_ context.Context, q *berthv1.ListReta
 		if claim.Head != nil && claim.Until.IsZero() {
 			d.ExpireTime = nil
 		}
-		inNamespace := ns == "*" || d.GetNamespace() == ns || d.GetNamespace() == ""
+		inNamespace := ns == "*" || lineage.Restorable(d, ns)
 		if inNamespace && (node == nil && (!claim.Wanted || d.GetCopiedTo() != "") || node.GetId() == d.GetNodeId()) {
 			resp.Disks = append(resp.Disks, d)
 		}
@@ -125,6 +126,10 @@ func restoreTarget(view *state.View, d *berthv1.RetainedDisk, allocID string) (*
 		}
 		d = &berthv1.RetainedDisk{Namespace: a.GetNamespace(), Job: a.GetJob(), Group: a.GetGroup(), Index: a.GetIndex()}
 	}
+	if tenancy.IsRetired(d.GetNamespace()) {
+		return nil, problem.New(problem.Conflict, "disk_id", "the disk belongs to a deleted namespace").
+			WithRemedy("give it to an instance in the new namespace of that name with berth recycle restore -to ALLOC %s", d.GetId())
+	}
 	for _, claim := range lineage.Claims(view, view.Job(d.GetNamespace(), d.GetJob())) {
 		if d.BelongsTo(claim.Head) {
 			return claim.Head, nil
@@ -148,7 +153,7 @@ func checkRestore(view *state.View, d *berthv1.RetainedDisk, head *berthv1.Alloc
 	g := rpc.JobOfAlloc(view, head).GroupNamed(head.GetGroup())
 	single := berthv1.PersistentDisk{Task: d.GetTask(), Name: d.GetDisk()}
 	switch claim := lineage.NewIndex(view).Claim(view.Alloc(d.GetId())); {
-	case d.GetNamespace() != "" && d.GetNamespace() != head.GetNamespace():
+	case !lineage.Restorable(d, head.GetNamespace()):
 		return problem.New(problem.Denied, "alloc_id", "the disk belongs to namespace %q", d.GetNamespace())
 	case claim.Head != nil && d.GetCopiedTo() == "" && (claim.Wanted || d.BelongsTo(head)):
 		return problem.New(problem.Conflict, "disk_id", "these are the current disks of %s", d.Instance()).
@@ -230,10 +235,8 @@ func (a *Service) DiscardDisks(ctx context.Context, view *state.View, job *berth
 			ids[alloc.GetNodeId()] = append(ids[alloc.GetNodeId()], alloc.GetId())
 		}
 	}
-	for _, d := range lineage.Retained(view) {
-		if d.GetNamespace() == job.GetNamespace() && d.GetJob() == job.GetName() {
-			ids[d.GetNodeId()] = append(ids[d.GetNodeId()], d.GetId())
-		}
+	for _, d := range lineage.RetainedOf(view, job) {
+		ids[d.GetNodeId()] = append(ids[d.GetNodeId()], d.GetId())
 	}
 	for _, node := range slices.Sorted(maps.Keys(ids)) {
 		if err := a.orderRecycle(ctx, node, &berthv1.RecycleOrder{DeleteIds: ids[node]}); err != nil {

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -25,6 +27,13 @@ func (s volumeService) CreateVolume(ctx context.Context, q *berthv1.CreateVolume
 	view := s.a.Store.View()
 	if _, err := rpc.FindNamespace(view, q.GetNamespace()); err != nil {
 		return nil, err
+	}
+	if v := volumerules.Unowned(view, q.GetNamespace(), q.GetName()); v != nil {
+		if q.GetAdopt() != v.GetName() || proto.Size(q.GetSpec()) > 0 {
+			return nil, problem.New(problem.Exists, "name", "node %s has a volume %q that may belong to a deleted namespace of this name", v.GetNodeName(), v.GetName()).
+				WithRemedy("choose another name; %s", volumerules.UnownedRemedy(v))
+		}
+		q.Spec, q.Adopt, q.Node = nil, "", cmp.Or(q.GetNode(), v.GetNodeId())
 	}
 	if q.GetSpec() != nil || q.GetAdopt() != "" {
 		return s.createInPool(ctx, view, q)

@@ -177,3 +177,16 @@ func TestPurgeRemovesAnEmptyEntryAfterAnInterruptedWrite(t *testing.T) {
 		t.Error("the entry's directory was not removed")
 	}
 }
+
+func TestSuccessorNamespaceHasItsOwnSharedDirectory(t *testing.T) {
+	f := newFixture(t)
+	config, err := structpb.NewStruct(map[string]any{"disks": []any{map[string]any{"name": "root", "storage": "nfs"}}})
+	f.must(err)
+	for id, want := range map[string]string{"": "shop/vm/g.0/t", "id": "shop@id/vm/g.0/t"} {
+		o, r := f.assign("a", "", ""), &record{}
+		o.Alloc.Namespace, o.Job.NamespaceId, o.Job.Groups[0].Tasks[0].Config = "shop", id, config
+		if r.describe(o); len(r.Shared) != 1 || r.Shared[0].Place != want {
+			t.Errorf("got %v, want %s", r.Shared, want)
+		}
+	}
+}

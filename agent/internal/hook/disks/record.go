@@ -15,6 +15,7 @@ import (
 	"github.com/berthd/berth/drivers/storage"
 	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/internal/persist"
+	"github.com/berthd/berth/internal/tenancy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -85,7 +86,8 @@ func (r *record) describe(o *Owner) {
 	}
 	for _, t := range g.GetTasks() {
 		if name := t.SharedStorage(); name != "" {
-			r.Shared = append(r.Shared, sharedDir{name, storage.Place(r.Namespace, r.Job, r.Group, r.Index, t.GetName()), r.ID})
+			place := storage.Place(tenancy.Scope(r.Namespace, o.Job.GetNamespaceId()), r.Job, r.Group, r.Index, t.GetName())
+			r.Shared = append(r.Shared, sharedDir{name, place, r.ID})
 		}
 	}
 }

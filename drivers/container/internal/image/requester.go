@@ -14,6 +14,7 @@ import (
 
 // Requester describes the task that needs an image.
 type Requester struct {
+	// Namespace is a tenancy.Scope.
 	Namespace string
 	// Image is the reference in the task's config.
 	Image string

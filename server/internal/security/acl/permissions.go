@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/internal/tenancy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -50,6 +51,35 @@ func Compile(bindings []string, custom Lookup) Permissions {
 	return p
 }
 
+// ForToken returns the permissions of a token, without those that name a deleted namespace.
+func ForToken(t *berthv1.Token, custom Lookup) Permissions {
+	deleted := t.GetDeletedNamespaces()
+	p := Compile(slices.DeleteFunc(slices.Clone(t.GetPolicies()), func(binding string) bool {
+		_, scope, _ := strings.Cut(binding, ":")
+		return slices.Contains(deleted, scope)
+	}), custom)
+	for _, name := range deleted {
+		delete(p.namespaces, name)
+	}
+	return p
+}
+
+// Names reports whether p has a grant for exactly this namespace, as opposed to a pattern.
+func (p Permissions) Names(namespace string) bool {
+	_, ok := p.namespaces[namespace]
+	return ok
+}
+
+// PrefixOf returns a pattern of p other than "*" that matches the namespace, or "".
+func (p Permissions) PrefixOf(namespace string) string {
+	for _, pattern := range slices.Sorted(maps.Keys(p.namespaces)) {
+		if pattern != "*" && pattern != namespace && covers(pattern, namespace) {
+			return pattern
+		}
+	}
+	return ""
+}
+
 // grant adds c in the namespaces that match both patterns.
 func (p Permissions) grant(pattern, scope string, c Capability) {
 	if c&ImagePush != 0 {
@@ -59,6 +89,7 @@ func (p Permissions) grant(pattern, scope string, c Capability) {
 		c |= Read
 	}
 	switch {
+	case tenancy.IsRetired(pattern), tenancy.IsRetired(scope):
 	case covers(scope, pattern):
 		p.namespaces[pattern] |= c
 	case covers(pattern, scope):
@@ -72,8 +103,12 @@ func covers(pattern, name string) bool {
 	return pattern == name || wildcard && strings.HasPrefix(name, prefix)
 }
 
-// In returns the capabilities in a namespace. For "*" or "" it returns those held in every namespace.
+// In returns the capabilities in a namespace. For "*", "" or a retired name, it returns those held in
+// every namespace.
 func (p Permissions) In(namespace string) (c Capability) {
+	if tenancy.IsRetired(namespace) {
+		namespace = "*"
+	}
 	for pattern, granted := range p.namespaces {
 		if covers(pattern, namespace) {
 			c |= granted

@@ -27,12 +27,13 @@ type Token struct {
 
 type claims struct {
 	jwt.Claims
-	Namespace string `json:"berth_namespace"`
-	Job       string `json:"berth_job"`
-	Group     string `json:"berth_group"`
-	Task      string `json:"berth_task"`
-	AllocID   string `json:"berth_alloc_id"`
-	NodeID    string `json:"berth_node_id"`
+	Namespace   string `json:"berth_namespace"`
+	NamespaceID string `json:"berth_namespace_id,omitempty"`
+	Job         string `json:"berth_job"`
+	Group       string `json:"berth_group"`
+	Task        string `json:"berth_task"`
+	AllocID     string `json:"berth_alloc_id"`
+	NodeID      string `json:"berth_node_id"`
 }
 
 // Identity returns a task's identity token. It reuses previous if that token is still current. It
@@ -56,7 +57,7 @@ func (k *Keyring) Identity(view *state.View, nodeID string, name *berthv1.Identi
 		// Use the parent's name, because child jobs have generated names that no policy could
 		// match.
 		Namespace: alloc.GetNamespace(), Job: cmp.Or(job.GetParent(), job.GetName()), Group: alloc.GetGroup(), Task: name.GetTask(),
-		AllocID: alloc.GetId(), NodeID: nodeID,
+		AllocID: alloc.GetId(), NodeID: nodeID, NamespaceID: view.NamespaceID(alloc.GetNamespace()),
 	}
 	c.Claims = jwt.Claims{
 		Issuer: k.Issuer(view), Audience: spec.GetAudience(), ID: rand.Text(),

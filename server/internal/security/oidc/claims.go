@@ -78,6 +78,7 @@ func (c *Client) user(subject string, id, source claims) (User, error) {
 		groups = []any{value}
 	}
 	for _, group := range groups {
+		u.Groups = append(u.Groups, fmt.Sprint(group))
 		u.Policies = append(u.Policies, c.config.Groups[fmt.Sprint(group)]...)
 	}
 	if len(u.Policies) == 0 {

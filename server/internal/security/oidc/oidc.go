@@ -36,7 +36,9 @@ type Client struct {
 type User struct {
 	Subject, Name string
 	Policies      []string
-	TTL           time.Duration
+	// Groups are the user's groups, whether or not they are mapped to policies.
+	Groups []string
+	TTL    time.Duration
 }
 
 // New returns a client. The provider is not contacted until the first login, so servers can start

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/tenancy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/state"
@@ -159,14 +160,36 @@ func (x *Index) everRan(a *berthv1.Alloc) bool {
 	return a != nil
 }
 
-// Retained returns copies of the retained disks that nodes report, with their node filled in.
+// Retained returns copies of the retained disks that nodes report, with their node filled in. The
+// disks of a deleted namespace have its retired name.
 func Retained(view *state.View) (all []*berthv1.RetainedDisk) {
 	for n := range view.Nodes("") {
 		for _, d := range n.GetRetainedDisks() {
 			d = proto.CloneOf(d)
 			d.NodeId, d.NodeName = n.GetId(), n.GetName()
+			if deleted := view.DeletedNamespace(d.GetNamespace()); deleted != nil && d.GetCreateTime().AsTime().Before(deleted.GetDeleteTime().AsTime()) {
+				d.Namespace, d.Reason = tenancy.Retired(d.GetNamespace()), "namespace "+d.GetNamespace()+" was deleted"
+			}
 			all = append(all, d)
 		}
 	}
 	return all
+}
+
+// Restorable reports whether an instance in a namespace can receive a retained disk. Only operators
+// have access to the disks of an unknown or deleted namespace.
+func Restorable(d *berthv1.RetainedDisk, namespace string) bool {
+	return slices.Contains([]string{namespace, tenancy.Retired(namespace), ""}, d.GetNamespace())
+}
+
+// RetainedOf returns the retained disks of a job. Disks that are older than its oldest retained
+// version are omitted, because they may belong to a purged job of the same name.
+func RetainedOf(view *state.View, job *berthv1.Job) []*berthv1.RetainedDisk {
+	oldest := job
+	for _, version := range view.JobVersions(job.GetNamespace(), job.GetName()) {
+		oldest = version
+	}
+	return slices.DeleteFunc(Retained(view), func(d *berthv1.RetainedDisk) bool {
+		return d.GetNamespace() != job.GetNamespace() || d.GetJob() != job.GetName() || d.GetCreateTime().AsTime().Before(oldest.GetSubmitTime().AsTime())
+	})
 }

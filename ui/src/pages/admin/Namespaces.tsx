@@ -1,5 +1,6 @@
+import { useState } from "react";
 import { Link } from "wouter";
-import { api, kindOf, useQuery } from "../../api/client";
+import { api, kindOf, result, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
 import { Action, Field, listOf, type Form } from "../../components/Action";
 import { Page } from "../../components/layout";
@@ -9,6 +10,7 @@ import { byName, Table } from "../../components/Table";
 import { count, mib, milli, num } from "../../format";
 
 type Namespace = Api<"Namespace">;
+type Deletion = { name: string; remnants: Api<"NamespaceRemnant">[] };
 
 const need = ["cluster-write"] as const;
 
@@ -60,6 +62,7 @@ async function save(form: Form, stored?: Namespace) {
 export function Namespaces() {
   const query = useList(["name", "description"]);
   const namespaces = useQuery("get", "/v1/namespaces", { params: { query } }, listOptions);
+  const [deletion, setDeletion] = useState<Deletion>();
   const actions = (
     <>
       <Search label="Search namespaces" />
@@ -71,6 +74,7 @@ export function Namespaces() {
   );
   return (
     <Page title="Namespaces" actions={actions}>
+      {deletion && deletion.remnants.length > 0 && <Remnants {...deletion} onHide={() => setDeletion(undefined)} />}
       <Load query={namespaces}>
         {(page) => (
           <div className="card stack">
@@ -88,7 +92,7 @@ export function Namespaces() {
                   ].join(", ") || "none",
                 Drivers: (n) => n.allowed_drivers.join(", ") || "any",
                 Weight: (n) => n.weight || 1,
-                Actions: (n) => <Actions namespace={n} />,
+                Actions: (n) => <Actions namespace={n} onDelete={setDeletion} />,
               }}
               sortBy={{ Name: byName }}
             />
@@ -100,9 +104,33 @@ export function Namespaces() {
   );
 }
 
-function Actions({ namespace }: { namespace: Namespace }) {
+function Remnants({ name, remnants, onHide }: Deletion & { onHide: () => void }) {
+  return (
+    <section className="notice" aria-label="Remains of the namespace">
+      <p>Namespace {name} was deleted. These remain:</p>
+      <ul>
+        {remnants.map((r, i) => (
+          <li key={i}>
+            <b>
+              {r.kind} {r.name}
+            </b>
+            : {r.effect} {r.command && <code>{r.command}</code>}
+          </li>
+        ))}
+      </ul>
+      <div className="row">
+        <button onClick={onHide}>Hide</button>
+      </div>
+    </section>
+  );
+}
+
+function Actions({ namespace, onDelete }: { namespace: Namespace; onDelete: (deletion: Deletion) => void }) {
   const { name } = namespace;
-  const remove = () => api.DELETE("/v1/namespaces/{name}", { params: { path: { name } } });
+  const remove = async () => {
+    const { remnants } = await result(api.DELETE("/v1/namespaces/{name}", { params: { path: { name } } }));
+    onDelete({ name, remnants });
+  };
   return (
     <div className="row">
       <Action label="Edit" title={`Edit namespace ${name}`} need={need} run={(form) => save(form, namespace)}>
@@ -112,6 +140,7 @@ function Actions({ namespace }: { namespace: Namespace }) {
         <Action label="Delete" tone="danger" title={`Delete namespace ${name}?`} need={need} run={remove}>
           <p>
             The namespace, its quota and its limits are deleted. This fails while it has jobs, data or other resources.
+            Tokens and policies lose their access to it, and a new namespace of this name inherits nothing.
           </p>
         </Action>
       )}

@@ -16,6 +16,9 @@ const need = ["admin"] as const;
 const stateOf = (t: Token) =>
   t.revoke_time ? "revoked" : t.expire_time && instant(t.expire_time) < Date.now() ? "expired" : "active";
 
+const policiesOf = (t: Token) =>
+  t.policies.join(", ") + (t.deleted_namespaces.length > 0 ? ` (deleted: ${t.deleted_namespaces.join(", ")})` : "");
+
 export function Tokens() {
   const tokens = useQuery("get", "/v1/tokens", { params: { query: useList(["name", "id"]) } }, listOptions);
   const [issued, setIssued] = useState<Api<"IssuedToken">>();
@@ -46,7 +49,7 @@ export function Tokens() {
               columns={{
                 Name: (t) => t.name,
                 ID: (t) => <code>{t.id}</code>,
-                Policies: (t) => t.policies.join(", "),
+                Policies: policiesOf,
                 Status: (t) => <Badge status={stateOf(t)} />,
                 "Created by": (t) => t.created_by,
                 Expires: (t) => time(t.expire_time),

@@ -1,0 +1,56 @@
+// Package tenancy tells a namespace apart from the deleted namespaces that had its name. Servers,
+// agents and drivers share these pure functions. See docs/adr/0050-ownership-by-id.md.
+package tenancy
+
+import (
+	"slices"
+	"strings"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Level is the feature level from which a namespace inherits nothing from its predecessors.
+const Level = 4
+
+// RetiredSuffix ends every retired name. It is part of the stored format.
+const RetiredSuffix = "--deleted"
+
+const maxName = 64
+
+// Retired returns the name that replaces a deleted namespace's name wherever that granted or owned
+// something. The result is valid in specs, but no namespace can be created with it.
+func Retired(name string) string {
+	return name[:min(len(name), maxName-len(RetiredSuffix))] + RetiredSuffix
+}
+
+// IsRetired reports whether name stands for a deleted namespace.
+func IsRetired(name string) bool { return strings.HasSuffix(name, RetiredSuffix) }
+
+// RetireRef returns ref, which is "NAMESPACE" or "NAMESPACE/NAME", with the namespace retired if it
+// is the given one.
+func RetireRef(ref, namespace string) string {
+	if first, _, _ := strings.Cut(ref, "/"); first == namespace {
+		return Retired(namespace) + ref[len(namespace):]
+	}
+	return ref
+}
+
+// Scope returns the key under which nodes store a namespace's data. id is Job.namespace_id, so the
+// first namespace of a name has that name as its key.
+func Scope(namespace, id string) string {
+	if id == "" {
+		return namespace
+	}
+	return namespace + "@" + id
+}
+
+// GroupRequirement returns the feature level that an agent needs to run a group of a job. Older
+// agents ignore the scope, and would open a deleted namespace's directory on shared storage.
+func GroupRequirement(job *berthv1.Job, g *berthv1.Group) berthv1.Requirement {
+	r := berthv1.RequirementOf(g)
+	shared := func(t *berthv1.Task) bool { return t.SharedStorage() != "" }
+	if r.Level < Level && job.GetNamespaceId() != "" && slices.ContainsFunc(g.GetTasks(), shared) {
+		return berthv1.Requirement{Level: Level, Feature: "shared storage in a re-created namespace"}
+	}
+	return r
+}

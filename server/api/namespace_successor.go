@@ -1,0 +1,61 @@
+package api
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/berthd/berth/internal/tenancy"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/security/ownership"
+	"github.com/berthd/berth/server/state"
+)
+
+// oidcGroups returns the configured roles of OIDC groups.
+func (a *API) oidcGroups() ownership.Groups {
+	if a.auth.OIDC == nil {
+		return nil
+	}
+	return a.auth.OIDC.Groups
+}
+
+func (s authService) AllowGroup(ctx context.Context, q *berthv1.AllowGroupRequest) (*berthv1.AllowGroupResponse, error) {
+	if q.GetGroup() == "" {
+		return nil, problem.New(problem.Invalid, "group", "the group is required")
+	}
+	return &berthv1.AllowGroupResponse{}, s.change(ctx, &berthv1.AccessChanged{Change: &berthv1.AccessChanged_AllowGroup{AllowGroup: q}})
+}
+
+// explainLostAccess replaces the remedy of a denial that the deletion of a namespace may have caused.
+func (c *call) explainLostAccess(denied *problem.Error) *problem.Error {
+	lost := c.token.GetDeletedNamespaces()
+	switch {
+	case slices.Contains(lost, c.namespace):
+		lost = []string{c.namespace}
+	case len(lost) == 0 || c.namespace != "":
+		return denied
+	}
+	remedy := "ask an administrator for a new token"
+	if strings.HasPrefix(c.token.GetCreatedBy(), oidcCreator) {
+		remedy = "log in again after an administrator has run berth namespace allow-group NAMESPACE GROUP"
+	}
+	return denied.WithRemedy("the token's access to namespace %s ended when that was deleted; %s", strings.Join(lost, ", "), remedy)
+}
+
+// attributed returns a change of a deleted namespace under that namespace's retired name, so that
+// the tenants of its successor cannot see it.
+func attributed(view *state.View, c state.Change) state.Change {
+	name := c.Namespace
+	if c.Table == state.TableNamespaces {
+		name = c.Key()
+	}
+	former := c.Revision < view.Namespace(name).GetCreateRevision()
+	if deleted := view.DeletedNamespace(name); view.Namespace(name) == nil && deleted != nil {
+		former = c.Time.Before(deleted.GetDeleteTime().AsTime())
+	}
+	if former {
+		c.Namespace = tenancy.Retired(name)
+	}
+	return c
+}
