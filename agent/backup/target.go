@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	restic "github.com/berthd/berth/agent/internal/storage/backup"
+	restic "github.com/berthd/berth/internal/backup"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -10,7 +10,8 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/agent/internal/storage"
-	"github.com/berthd/berth/agent/internal/storage/backup"
+	"github.com/berthd/berth/agent/internal/storage/extents"
+	"github.com/berthd/berth/internal/backup"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -105,6 +106,6 @@ func (m *Manager) restore(ctx context.Context, v *volume, order *berthv1.VolumeO
 		if !v.isDisk() {
 			return found.RestoreDir(ctx, path)
 		}
-		return found.RestoreDisk(ctx, path, v.backend.Capabilities().Zeroed && !v.spec.GetEncrypted())
+		return found.RestoreDisk(ctx, extents.Write, path, v.backend.Capabilities().Zeroed && !v.spec.GetEncrypted())
 	})
 }

@@ -2,10 +2,12 @@ package backup
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"testing"
 
@@ -18,11 +20,22 @@ func restoreDisk(t *testing.T, r *Repository, id string) []byte {
 	t.Helper()
 	found, err := r.Find(t.Context(), "data", id)
 	must(t, err)
-	path := filepath.Join(t.TempDir(), "disk")
-	must(t, os.WriteFile(path, random(255, int(found.size())), 0o600))
-	must(t, found.RestoreDisk(t.Context(), path, false))
-	data, err := os.ReadFile(path)
-	must(t, err)
+	data := random(255, int(found.size()))
+	write := func(_ context.Context, _ string, _ int64, overwrite bool, next nextExtent) error {
+		if overwrite {
+			clear(data)
+		}
+		for {
+			offset, extent, err := next()
+			if errors.Is(err, io.EOF) {
+				return nil
+			} else if err != nil {
+				return err
+			}
+			copy(data[offset:], extent)
+		}
+	}
+	must(t, found.RestoreDisk(t.Context(), write, "", false))
 	return data
 }
 

@@ -13,7 +13,6 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/berthd/berth/agent/internal/storage/extents"
 	"github.com/berthd/berth/problem"
 )
 
@@ -25,6 +24,8 @@ const (
 	// changesFile is a tar archive. Each member is a block, and is named after its index.
 	changesFile = "changes.tar"
 	blockSize   = 64 << 10
+	// maxExtent is the size of the extents in which a full backup is restored.
+	maxExtent = 256 << 10
 	// maxChain limits the backups that a restore reads.
 	maxChain = 30
 
@@ -128,10 +129,14 @@ func (c Content) readDisk(ctx context.Context, w io.Writer) error {
 // nextExtent returns the extents of a backup in ascending order, and then io.EOF.
 type nextExtent = func() (offset int64, data []byte, err error)
 
+// ExtentWriter writes extents of at most 256 KiB to a file or device. With overwrite, it also zeroes the
+// rest of the first size bytes.
+type ExtentWriter func(ctx context.Context, path string, size int64, overwrite bool, next nextExtent) error
+
 // RestoreDisk writes the content of a disk to a file or device. zeroed reports whether that reads as zeros.
-func (f *Found) RestoreDisk(ctx context.Context, path string, zeroed bool) error {
+func (f *Found) RestoreDisk(ctx context.Context, write ExtentWriter, path string, zeroed bool) error {
 	return f.readChain(ctx, func(full bool, next nextExtent) error {
-		return extents.Write(ctx, path, f.size(), full && !zeroed, next)
+		return write(ctx, path, f.size(), full && !zeroed, next)
 	})
 }
 
@@ -176,7 +181,7 @@ func (f *Found) readChain(ctx context.Context, apply func(full bool, next nextEx
 }
 
 func (f *Found) fullExtents(r io.Reader) nextExtent {
-	data, zeros, end := make([]byte, extents.MaxChunk), make([]byte, extents.MaxChunk), int64(0)
+	data, zeros, end := make([]byte, maxExtent), make([]byte, maxExtent), int64(0)
 	return func() (int64, []byte, error) {
 		for {
 			n, err := io.ReadFull(r, data)

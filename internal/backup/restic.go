@@ -3,7 +3,7 @@
 // cluster, or restic alone, can read it with the password. Each backup records the identity of its
 // namespace, and a namesake sees it only after adopting it.
 //
-// The volume orders of package storage and the VM backups of package agent/backup call it.
+// The volume orders of agents, the VM backups of package agent/backup and package cluster call it.
 package backup
 
 import (
