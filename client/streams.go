@@ -84,6 +84,22 @@ func (c *Client) RestoreSnapshot(ctx context.Context, r io.Reader) (*berthv1.Res
 	if err != nil {
 		return nil, err
 	}
+	return upload(stream, r, "the snapshot")
+}
+
+// RestoreImageFile uploads a file of an image that the servers have lost.
+func (c *Client) RestoreImageFile(ctx context.Context, r io.Reader) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := c.Operator.RestoreImageFile(ctx)
+	if err == nil {
+		_, err = upload(stream, r, "the image file")
+	}
+	return err
+}
+
+// upload sends the content of r, and returns the response. what names the content in errors.
+func upload[T any](stream grpc.ClientStreamingClient[berthv1.SnapshotChunk, T], r io.Reader, what string) (*T, error) {
 	buf := make([]byte, chunkBytes)
 	for {
 		n, err := r.Read(buf)
@@ -100,7 +116,7 @@ func (c *Client) RestoreSnapshot(ctx context.Context, r io.Reader) (*berthv1.Res
 			break
 		}
 		if err != nil {
-			return nil, problem.New(problem.Invalid, "", "reading the snapshot: %w", err)
+			return nil, problem.New(problem.Invalid, "", "reading %s: %w", what, err)
 		}
 	}
 	return stream.CloseAndRecv()

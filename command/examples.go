@@ -86,6 +86,7 @@ var examples = map[string][]string{
 	"server":                 {"berth server -bootstrap-expect 1", "berth server -config /etc/berth.d"},
 	"cluster init":           {"berth cluster init -advertise 10.0.0.1"},
 	"cluster token create":   {"berth cluster token create", "berth cluster token create -role server"},
+	"operator snapshot restore": {"berth operator snapshot restore cluster.backup", "berth operator snapshot restore -passphrase-file passphrase.txt -images-only /mnt/backups"},
 	"operator snapshot save": {"berth operator snapshot save -passphrase-file passphrase.txt cluster.backup"},
 	"events":                 {"berth events -topic job,deployment"},
 }

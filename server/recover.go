@@ -4,11 +4,15 @@ import (
 	"cmp"
 	"context"
 	"io"
+	"path/filepath"
+	"fmt"
+	"errors"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/berthd/berth/server/consensus"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/images"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -30,6 +34,26 @@ func OpenSurvivor(ctx context.Context, dataDir string) (*consensus.Survivor, *st
 // Seed fills a new server's data directory with the state of a snapshot file.
 func Seed(dataDir string, snapshot io.Reader) error {
 	return consensus.Seed(dataDir, snapshot, seedFSM{newReplayFSM()})
+}
+
+// SeedImages adds files to the image store in the data directory of a stopped server. read calls add
+// for each file.
+func SeedImages(dataDir string, read func(add func(digest string, content io.Reader) error) error) error {
+	dir := images.Dir(dataDir)
+	store, err := images.Open(dir)
+	if err != nil {
+		return err
+	}
+	err = read(func(want string, content io.Reader) error {
+		_, err := store.Add(content, func(digest string) error {
+			if digest != want {
+				return fmt.Errorf("image file %s has the digest %s", want, digest)
+			}
+			return nil
+		})
+		return err
+	})
+	return errors.Join(err, consensus.InheritOwner(dataDir, filepath.Base(dir)))
 }
 
 // replayFSM is an FSM with its own store, for replaying the log outside Raft.

@@ -113,7 +113,7 @@ func (s *Server) openImages() error {
 	if s.cfg.Consensus.DataDir == "" {
 		return nil
 	}
-	files, err := images.Open(filepath.Join(s.cfg.Consensus.DataDir, "cluster-images"))
+	files, err := images.Open(images.Dir(s.cfg.Consensus.DataDir))
 	if err != nil {
 		return err
 	}

@@ -23,6 +23,7 @@ func init() {
 		ApplySet,
 		BackupTarget,
 		BGP,
+		ClusterBackup,
 		DefaultLimits,
 		DNSZone,
 		ExportedService,

@@ -125,6 +125,13 @@ groups:
         annotations:
           summary: A backup target is damaged or cannot be reached; see berth get backup_target.
 
+      - alert: BerthClusterBackupNotReady
+        expr: berth_resources{kind="cluster_backup", ready="false"} > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: The cluster backup has failed or is incomplete. Run berth get cluster_backup.
+
       - alert: BerthLoadBalancerDown
         expr: berth_job_instances_ready{workload=~"berth-lb-.+"} == 0
         for: 1m

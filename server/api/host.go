@@ -15,6 +15,7 @@ import (
 	"github.com/berthd/berth/server/internal/image"
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/spiffe"
+	"github.com/berthd/berth/server/internal/storage/clusterbackup"
 	"github.com/berthd/berth/server/internal/traffic"
 	"github.com/berthd/berth/server/state"
 )
@@ -34,6 +35,8 @@ func (a *API) initFeatures(c Config) {
 		Images:  image.Config{Files: c.Images, Keeper: c.ImageKeeper, Builder: c.ImageBuilder},
 		Traffic: traffic.Config{SPIFFE: authority, Peering: c.Peering},
 		Cluster: a.cluster, Leader: c.Leader,
+
+		ClusterBackup: clusterbackup.Config{SaveState: a.raft.Save, Keys: a.serverKeys, Images: c.ImageKeeper},
 	})
 	a.admission = a.features.Admission(coreAdmission()...)
 	for _, f := range a.features.All {

@@ -66,7 +66,8 @@ func (s keyringService) RotateKeyring(ctx context.Context, q *berthv1.RotateKeyr
 }
 
 func (s keyringService) ExportServerKeys(ctx context.Context, _ *berthv1.ExportServerKeysRequest) (*berthv1.ExportServerKeysResponse, error) {
-	if err := s.a.keyring.CheckSecret(s.a.store.View().Keyring()); err != nil {
+	keys, err := s.a.serverKeys()
+	if err != nil {
 		return nil, err
 	}
 	if s.a.keyring.Fingerprint() == "" {
@@ -77,7 +78,7 @@ func (s keyringService) ExportServerKeys(ctx context.Context, _ *berthv1.ExportS
 		return nil, problem.New(problem.Unauthenticated, "token", "exporting the server keys requires an admin token in every auth mode").
 			WithRemedy("pass -token, or back up the file that server.keys_file names")
 	}
-	return &berthv1.ExportServerKeysResponse{Keys: s.a.exportKeys()}, nil
+	return &berthv1.ExportServerKeysResponse{Keys: keys}, nil
 }
 
 func (a *API) serveJWKS(w http.ResponseWriter, _ *http.Request) {

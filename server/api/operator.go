@@ -95,7 +95,9 @@ func (s operatorService) RestoreSnapshot(stream grpc.ClientStreamingServer[berth
 
 // chunkReader reads the chunks of a stream.
 type chunkReader struct {
-	stream grpc.ClientStreamingServer[berthv1.SnapshotChunk, berthv1.RestoreSnapshotResponse]
+	stream interface {
+		Recv() (*berthv1.SnapshotChunk, error)
+	}
 	rest   []byte
 }
 

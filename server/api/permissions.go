@@ -213,6 +213,10 @@ var permissions = map[string]rule{
 	"OperatorService/TransferLeadership": inCluster(acl.ClusterWrite),
 	"OperatorService/RemoveRaftPeer":     inCluster(acl.Admin),
 	"OperatorService/SaveSnapshot":       inCluster(acl.Admin).or(acl.Backup),
+	"OperatorService/BackUpCluster": inCluster(acl.Admin).or(acl.Backup),
+	"OperatorService/ListClusterBackups": inCluster(acl.ClusterRead).or(acl.Backup),
+	"OperatorService/ListMissingImageFiles": inCluster(acl.Admin),
+	"OperatorService/RestoreImageFile": inCluster(acl.Admin),
 	"OperatorService/RestoreSnapshot":    inCluster(acl.Admin),
 
 	"StatusService/GetHealth":    public(),

@@ -110,7 +110,10 @@ func (s resourceService) SetResource(ctx context.Context, q *berthv1.SetResource
 	if err != nil {
 		return nil, err
 	}
-	if err := authorizeSpec(ctx, kind, ref, set.GetSpec()); err != nil {
+	if err = authorizeSpec(ctx, kind, ref, set.GetSpec()); err == nil && kind == resource.ClusterBackup {
+		err = s.a.checkClusterBackup(ctx, set)
+	}
+	if err != nil {
 		return nil, err
 	}
 	view := s.a.store.View()

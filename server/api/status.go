@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -54,6 +55,9 @@ func (s statusService) GetHealth(context.Context, *berthv1.GetHealthRequest) (*b
 	}
 	if k := s.a.features.Image.Keeper; k != nil && k.Missing() > 0 {
 		h.Warnings = append(h.Warnings, "image files are missing; see berth operator upgrade check")
+	}
+	if r, _ := resource.ClusterBackupOf(s.a.store.View()); r.GetStatus().GetReason() != "" {
+		h.Warnings = append(h.Warnings, "the cluster backup has failed or is incomplete; see berth get cluster_backup")
 	}
 	switch {
 	case h.GetLeader():

@@ -42,6 +42,9 @@ func (s operatorService) CheckUpgrade(ctx context.Context, q *berthv1.CheckUpgra
 		Servers:                s.diagnoseServers(ctx), Certificates: certificateDeadlines(view), Backups: s.a.features.Backup.Deadlines(view),
 		LostImages: s.a.features.Image.Keeper.LostImages(ctx, view),
 	}
+	if r, status := resource.ClusterBackupOf(view); r != nil {
+		in.ClusterBackup, in.ClusterBackupFault = status.GetLastBackup(), r.GetStatus().GetReason()
+	}
 	for n := range view.Nodes("") {
 		if !n.IsMachine() {
 			in.Nodes = append(in.Nodes, n)

@@ -60,3 +60,7 @@ func inheritOwner(dir, name string) error {
 		return errors.Join(err, root.Lchown(path, int(owner.Uid), int(owner.Gid)))
 	})
 }
+
+// InheritOwner gives a file or directory in dataDir, with its contents, to the owner of dataDir. It does
+// nothing unless the caller is root.
+func InheritOwner(dataDir, name string) error { return inheritOwner(dataDir, name) }

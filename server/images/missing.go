@@ -38,10 +38,7 @@ func (k *Keeper) Lost(ctx context.Context, digests []string) map[string]bool {
 	if len(lacking) == 0 {
 		return lost
 	}
-	select {
-	case k.wake <- struct{}{}: // a file may have disappeared since the last scan
-	default:
-	}
+	k.rescan() // a file may have disappeared since the last scan
 	for _, digest := range lacking {
 		lost[digest] = true
 	}
@@ -57,6 +54,14 @@ func (k *Keeper) Lost(ctx context.Context, digests []string) map[string]bool {
 		}
 	}
 	return lost
+}
+
+// rescan makes Run look for missing files.
+func (k *Keeper) rescan() {
+	select {
+	case k.wake <- struct{}{}:
+	default:
+	}
 }
 
 // Mark sets Missing in the images whose files are lost. The caller must own the images.

@@ -25,7 +25,8 @@ const firstLoginTTL = 365 * 24 * time.Hour
 type initFlags struct {
 	hostFlags
 	parentCert, parentKey, keysFile string
-	backup, passphraseFile          string
+	backup string
+	source operator.SourceFlags
 	unwrap                          bool
 }
 
@@ -39,7 +40,7 @@ func (a *app) clusterInit() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if f.backup+f.passphraseFile != "" || f.unwrap {
+			if f.backup+f.source.PassphraseFile+f.source.ID != "" || f.unwrap {
 				return a.initFromBackup(ctx, host, &f)
 			}
 			keys, err := f.keys()
@@ -52,9 +53,9 @@ func (a *app) clusterInit() *cobra.Command {
 	cmd.Flags().StringVar(&f.parentCert, "parent-ca-cert", "", "PEM `file` with your own CA certificate, which signs the cluster's CA")
 	cmd.Flags().StringVar(&f.parentKey, "parent-ca-key", "", "PEM `file` with the private key of -parent-ca-cert; the key is used once and not stored")
 	cmd.Flags().StringVar(&f.keysFile, "keys", "", "use the key `file` of another server instead of creating keys")
-	cmd.Flags().StringVar(&f.backup, "from-backup", "", "restore the keys and state of a lost cluster from a backup `file`")
+	cmd.Flags().StringVar(&f.backup, "from-backup", "", "restore a lost cluster from a `source`: the keys and state in a backup file, or those and the images at the location of a backup target")
 	cmd.Flags().BoolVar(&f.unwrap, "unwrap", false, "with -from-backup: stop using the backup's key service, and store the key file in plain text")
-	operator.AddPassphraseFlag(cmd, &f.passphraseFile, "decrypt the backup's keys")
+	f.source.Register(cmd, "decrypt the backup")
 	return cmd
 }
 

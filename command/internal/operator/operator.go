@@ -17,7 +17,7 @@ func Commands(core *cli.App) *cobra.Command {
 	a := &app{core}
 	return a.Group("operator", "Administer Raft, snapshots, keys and scheduler settings", "",
 		a.Group("raft", "Manage the Raft configuration", "", a.raftList(), a.raftRecover(), a.raftRemove(), a.raftTransfer()),
-		a.Group("snapshot", "Save, inspect and restore snapshots of the cluster state", "", a.snapshotSave(), a.snapshotRestore(), a.snapshotInspect()),
+		a.Group("snapshot", "Manage snapshots of the cluster state, and backups of the whole cluster", "", a.snapshotSave(), a.snapshotBackUp(), a.snapshotList(), a.snapshotRestore(), a.snapshotInspect()),
 		a.Group("scheduler", "Show or change the scheduler settings", "", a.schedulerGet(), a.schedulerSet()),
 		a.keyringCommands(),
 		a.operatorRebalance(),

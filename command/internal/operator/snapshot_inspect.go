@@ -34,18 +34,22 @@ type SnapshotContent struct {
 	Encrypted   bool `json:"encrypted,omitempty"`
 	HasKeys     bool `json:"has_keys,omitempty"`
 	wrappedKeys []byte
+	// passphrase is set if it has already been read.
+	passphrase string
 	View        *state.View
 }
 
 func (a *app) snapshotInspect() *cobra.Command {
 	var o cli.Output
-	var passphraseFile string
-	cmd := a.Leaf("inspect FILE", "Verify a snapshot and summarize its content", "Reads the whole file as a restore would, without contacting a server.",
-		func(_ context.Context, args []string) error {
-			content, err := ReadSnapshotFile(args[0])
-			if err == nil && passphraseFile != "" {
-				_, err = BackupKeys(a.App, content, args[0], passphraseFile)
+	var flags SourceFlags
+	cmd := a.Leaf("inspect SOURCE", "Verify a snapshot or a cluster backup, and summarize its content", "Reads everything as a restore would, without contacting a server.\n\n"+sourceHelp,
+		func(ctx context.Context, args []string) error {
+			source, err := OpenSource(ctx, a.App, args[0], flags)
+			if err != nil {
+				return err
 			}
+			defer source.Close()
+			content, err := a.verifySource(ctx, source, flags.PassphraseFile)
 			if err != nil {
 				return err
 			}
@@ -56,12 +60,15 @@ func (a *app) snapshotInspect() *cobra.Command {
 				}
 				return ui.PrintJSON(a.Out, raw, o.Template)
 			}
-			a.Printf("%s  saved %s by server %s (berth %s)\n", args[0], ui.Ago(timestamppb.New(content.Created), time.Now()), ui.ShortID(content.Server), content.Version)
+			a.Printf("%s  saved %s by server %s (berth %s)\n", source.Name, ui.Ago(timestamppb.New(content.Created), time.Now()), ui.ShortID(content.Server), content.Version)
 			a.Printf("cluster %s  revision %d  state %s  checksum verified\n", ui.ShortID(content.ClusterID), content.Revision, ui.Bytes(uint64(content.Size)))
 			a.Printf("%s, %s, %s, %s, %s\n", ui.Count(content.Namespaces, "namespace"), ui.Count(content.Jobs, "job"), ui.Count(content.Allocs, "allocation"),
 				ui.Count(content.Evaluations, "evaluation"), ui.Count(content.Nodes, "node"))
+			if source.Backup != nil {
+				a.Printf("%s verified\n", ui.Count(int(source.Backup.GetImageFiles()), "image file"))
+			}
 			switch {
-			case passphraseFile != "":
+			case flags.PassphraseFile != "" && content.HasKeys:
 				a.Printf("The server keys are included, and the passphrase is correct.\n")
 			case content.HasKeys:
 				a.Printf("The server keys are included, encrypted with a passphrase.\n")
@@ -70,10 +77,22 @@ func (a *app) snapshotInspect() *cobra.Command {
 			}
 			return nil
 		})
-	AddPassphraseFlag(cmd, &passphraseFile, "check that the server keys can be decrypted")
+	flags.Register(cmd, "open a location, and check that the server keys can be decrypted")
 	o.Register(cmd)
 	cmd.ValidArgsFunction = cli.CompleteAnyFile
 	return cmd
+}
+
+// verifySource reads all of a source and, given a passphrase, decrypts its keys.
+func (a *app) verifySource(ctx context.Context, source *Source, passphraseFile string) (*SnapshotContent, error) {
+	content, err := source.Read()
+	if err == nil && passphraseFile != "" && (source.Backup == nil || content.HasKeys) {
+		_, err = BackupKeys(a.App, content, source.Name, passphraseFile)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return content, source.ReadImages(ctx, func(string, io.Reader) error { return nil }) // restic checks what it reads
 }
 
 // ReadSnapshotFile verifies and summarizes a snapshot file.

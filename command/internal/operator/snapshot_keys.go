@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/backup/backupfile"
+	"github.com/berthd/berth/internal/backup/cluster"
 	"github.com/berthd/berth/internal/pki"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -23,7 +24,6 @@ import (
 const (
 	// PassphraseFlag is the name of the flag for a backup's passphrase file.
 	PassphraseFlag = "passphrase-file"
-	minPassphrase  = 12   // characters
 	maxPassphrase  = 4096 // bytes
 )
 
@@ -47,8 +47,8 @@ func (a *app) readPassphrase(file string) (string, error) {
 		return "", problem.New(problem.Invalid, file, "cannot read the passphrase: %w", ui.PathCause(err))
 	}
 	passphrase := strings.TrimRight(string(data), "\r\n")
-	if utf8.RuneCountInString(passphrase) < minPassphrase || len(data) > maxPassphrase {
-		return "", problem.New(problem.Invalid, "-"+PassphraseFlag, "the passphrase must have at least %d characters and at most %d bytes", minPassphrase, maxPassphrase)
+	if utf8.RuneCountInString(passphrase) < cluster.MinPassphrase || len(data) > maxPassphrase {
+		return "", problem.New(problem.Invalid, "-"+PassphraseFlag, "the passphrase must have at least %d characters and at most %d bytes", cluster.MinPassphrase, maxPassphrase)
 	}
 	return passphrase, nil
 }
@@ -106,6 +106,10 @@ func SplitBackup(f io.Reader, name string) (wrapped []byte, snapshot io.Reader, 
 // BackupKeys returns the server keys in a backup, after checking that they decrypt its variables.
 func BackupKeys(core *cli.App, content *SnapshotContent, name, passphraseFile string) (*pki.ServerKeys, error) {
 	a := &app{core}
+	if !content.HasKeys && content.passphrase != "" {
+		return nil, problem.New(problem.Invalid, name, "the cluster was not secured, so its backup has no server keys").
+			WithRemedy("start a server with -bootstrap-expect 1, and run berth operator snapshot restore")
+	}
 	if !content.HasKeys {
 		return nil, problem.New(problem.Invalid, name, "the snapshot contains no server keys").
 			WithRemedy("use a backup that was saved with -%s, or pass a server's key file to `berth cluster init -keys`", PassphraseFlag)
@@ -113,11 +117,13 @@ func BackupKeys(core *cli.App, content *SnapshotContent, name, passphraseFile st
 	if passphraseFile == "" {
 		return nil, problem.New(problem.Invalid, name, "the keys in the backup are encrypted").WithRemedy("add -%s FILE", PassphraseFlag)
 	}
-	passphrase, err := a.readPassphrase(passphraseFile)
-	if err != nil {
-		return nil, err
+	if content.passphrase == "" { // standard input can be read only once
+		var err error
+		if content.passphrase, err = a.readPassphrase(passphraseFile); err != nil {
+			return nil, err
+		}
 	}
-	data, err := backupfile.Unwrap(content.wrappedKeys, passphrase)
+	data, err := backupfile.Unwrap(content.wrappedKeys, content.passphrase)
 	if err != nil {
 		return nil, problem.New(problem.Invalid, name, "cannot decrypt the server keys: %w", err)
 	}

@@ -10,9 +10,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 func (a *app) snapshotSave() *cobra.Command {
@@ -56,37 +58,60 @@ func (a *app) snapshotSave() *cobra.Command {
 
 func (a *app) snapshotRestore() *cobra.Command {
 	var o cli.Output
+	var flags SourceFlags
 	var yes bool
-	cmd := a.Leaf("restore FILE", "Restore the cluster state from a snapshot",
-		"All changes since the snapshot are lost. Workloads keep running, except that agents stop allocations that are not in the restored state.",
+	cmd := a.Leaf("restore SOURCE", "Restore the cluster state from a snapshot, or the state and the images from a backup",
+		"All changes since the snapshot are lost. Workloads keep running, except that agents stop allocations that are not in the restored state.\n\n"+sourceHelp,
 		func(ctx context.Context, args []string) error {
 			c, err := a.API()
 			if err != nil {
 				return err
 			}
-			f, err := os.Open(args[0])
-			if err != nil {
-				return problem.New(problem.Invalid, args[0], "cannot read the snapshot: %w", ui.PathCause(err))
-			}
-			defer f.Close()
-			_, snapshot, err := SplitBackup(f, args[0])
+			source, err := OpenSource(ctx, a.App, args[0], flags)
 			if err != nil {
 				return err
 			}
-			if err := a.Confirm(yes, "Replace the entire cluster state with %s?", args[0]); err != nil {
-				return err
+			defer source.Close()
+			r := &berthv1.RestoreSnapshotResponse{}
+			if !flags.imagesOnly {
+				if r, err = a.restoreState(ctx, c, source, yes); err != nil {
+					return err
+				}
+				if !o.Structured() {
+					a.Printf("Restored cluster %s to revision %d.\n", ui.ShortID(r.GetClusterId()), r.GetRevision())
+				}
 			}
-			r, err := c.RestoreSnapshot(ctx, snapshot)
+			restored, err := a.restoreImages(ctx, c, source)
 			if err != nil {
 				return err
 			}
 			return a.Show(&o, r, func() error {
-				a.Printf("Restored cluster %s to revision %d.\n", ui.ShortID(r.GetClusterId()), r.GetRevision())
+				if source.Backup != nil {
+					a.Printf("Restored %s from %s.\n", ui.Count(restored, "missing image file"), source.Name)
+				}
 				return nil
 			})
 		})
+	flags.Register(cmd, "open a location")
+	cmd.Flags().BoolVar(&flags.imagesOnly, "images-only", false, "keep the state, and restore only the missing image files; by default from the newest complete backup")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	o.Register(cmd)
 	cmd.ValidArgsFunction = cli.CompleteAnyFile
 	return cmd
+}
+
+func (a *app) restoreState(ctx context.Context, c *client.Client, source *Source, yes bool) (*berthv1.RestoreSnapshotResponse, error) {
+	f, err := os.Open(source.File)
+	if err != nil {
+		return nil, problem.New(problem.Invalid, source.Name, "cannot read the snapshot: %w", ui.PathCause(err))
+	}
+	defer f.Close()
+	_, snapshot, err := SplitBackup(f, source.Name)
+	if err != nil {
+		return nil, err
+	}
+	if err := a.Confirm(yes, "Replace the entire cluster state with %s?", source.Name); err != nil {
+		return nil, err
+	}
+	return c.RestoreSnapshot(ctx, snapshot)
 }

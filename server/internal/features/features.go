@@ -20,12 +20,14 @@ import (
 	"github.com/berthd/berth/server/internal/packs"
 	"github.com/berthd/berth/server/internal/storage"
 	"github.com/berthd/berth/server/internal/storage/backup"
+	"github.com/berthd/berth/server/internal/storage/clusterbackup"
 	"github.com/berthd/berth/server/internal/traffic"
 	"github.com/berthd/berth/server/internal/workload"
 )
 
 // Config holds the components that features share with the rest of the server.
 type Config struct {
+	ClusterBackup clusterbackup.Config
 	Images  image.Config
 	Traffic traffic.Config
 	Cluster berthv1.ClusterServiceServer
@@ -46,6 +48,7 @@ type Set struct {
 	All []feature.Feature
 
 	Backup   *backup.Service
+	ClusterBackup *clusterbackup.Service
 	Fleet    *fleet.Service
 	Image    *image.Service
 	Storage  *storage.Service
@@ -57,6 +60,7 @@ func New(h *feature.Host, c Config) *Set {
 	machines := metal.NewService(h, c.Cluster)
 	s := &Set{Fleet: fleet.New(h, machines.Controller, c.Plan), Image: image.New(h, c.Images), Storage: storage.New(h), Workload: workload.New(h)}
 	s.Backup = backup.New(h, s.Storage.Volumes, s.Image)
+	s.ClusterBackup = clusterbackup.New(h, c.ClusterBackup)
 	c.Traffic.Commit = c.Commit
 	s.All = []feature.Feature{
 		s.Workload.Feature(),
@@ -65,6 +69,7 @@ func New(h *feature.Host, c Config) *Set {
 		s.Image.Feature(),
 		s.Storage.Feature(),
 		s.Backup.Feature(),
+		s.ClusterBackup.Feature(),
 		s.Fleet.Feature(),
 		machines.Feature(),
 		packs.Feature(h, packs.Config{

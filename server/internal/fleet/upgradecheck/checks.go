@@ -172,6 +172,12 @@ func (c *checker) certificates() string {
 
 func (c *checker) backups() string {
 	var saved time.Time
+	if t := c.ClusterBackup.GetTime(); t != nil {
+		saved = t.AsTime()
+	}
+	if c.ClusterBackupFault != "" {
+		c.add(warning, "see berth describe cluster_backup default", "the cluster backup is not ready: %s", c.ClusterBackupFault)
+	}
 	for _, s := range c.Servers {
 		if t := s.Diagnostics.GetSnapshotTime(); t != nil && t.AsTime().After(saved) {
 			saved = t.AsTime()

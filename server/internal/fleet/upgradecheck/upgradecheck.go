@@ -47,6 +47,10 @@ type Input struct {
 	// Backups are the scheduled backups of volumes and VMs, with the time at which each is due.
 	Backups   []Deadline
 	Immovable []Immovable
+	// ClusterBackup is the newest backup of the cluster_backup resource, or nil. ClusterBackupFault is why
+	// the resource is not ready.
+	ClusterBackup      *berthv1.ClusterBackup
+	ClusterBackupFault string
 	// LostImages names the images that have a file which no reachable server stores.
 	LostImages []string
 }

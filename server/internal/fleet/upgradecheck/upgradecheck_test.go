@@ -43,6 +43,10 @@ func TestCheck(t *testing.T) {
 		change  func(*Input)
 	}{
 		{"", 3, func(*Input) {}},
+		{"", 3, func(in *Input) {
+			in.Servers[2].Diagnostics.SnapshotTime, in.ClusterBackup = nil, &berthv1.ClusterBackup{Time: timestamppb.New(now)}
+		}},
+		{"warning backups the cluster backup is not ready: no space", 3, func(in *Input) { in.ClusterBackupFault = "no space" }},
 		{"warning images the files of images are missing: debian, shop/web", 3, func(in *Input) { in.LostImages = []string{"shop/web", "debian", "debian"} }},
 		{"warning versions the servers run different versions: v3 (s1, s3); v4 (s2)", 3, func(in *Input) { in.Servers[1].Version = "v4" }},
 		{"warning versions agents run other versions than the servers: v2 (n1)", 3, func(in *Input) { in.Nodes[0].Version = "v2" }},

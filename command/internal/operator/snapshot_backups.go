@@ -1,0 +1,120 @@
+package operator
+
+import (
+	"context"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func (a *app) snapshotBackUp() *cobra.Command {
+	var o cli.Output
+	cmd := a.Leaf("backup", "Back up the cluster's state, keys and images to a backup target",
+		"Creates a backup outside the schedule. The cluster_backup resource specifies the target, the passphrase and the number of backups to keep.",
+		func(ctx context.Context, _ []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			b, err := c.Operator.BackUpCluster(ctx, &berthv1.BackUpClusterRequest{})
+			if err != nil {
+				return err
+			}
+			if n := b.GetMissingImageFiles(); n > 0 {
+				a.Note("Warning: the backup lacks %s that no server has. See: berth operator upgrade check", ui.Count(int(n), "image file"))
+			}
+			return a.Show(&o, b, func() error {
+				a.Printf("Created backup %s with the state and %s (%s).\n", b.GetId(), ui.Count(int(b.GetImageFiles()), "image file"), ui.Bytes(b.GetSize()))
+				return nil
+			})
+		})
+	o.Register(cmd)
+	return cmd
+}
+
+func (a *app) snapshotList() *cobra.Command {
+	var o cli.Output
+	var passphraseFile string
+	cmd := a.Leaf("list [LOCATION]", "List the cluster backups at a backup target",
+		"Without LOCATION, the leader lists those at the target of the cluster_backup resource. With it, no server is needed.",
+		func(ctx context.Context, args []string) error {
+			all, err := a.listBackups(ctx, args, passphraseFile)
+			if err != nil {
+				return err
+			}
+			return cli.ShowList(a.App, &o, all, func() error { return a.printBackups(all) })
+		})
+	AddPassphraseFlag(cmd, &passphraseFile, "open LOCATION")
+	o.Register(cmd)
+	cmd.ValidArgsFunction = cli.CompleteAnyFile
+	return cmd
+}
+
+func (a *app) listBackups(ctx context.Context, args []string, passphraseFile string) ([]*berthv1.ClusterBackup, error) {
+	if len(args) > 0 {
+		store, _, err := a.openLocation(args[0], passphraseFile)
+		if err != nil {
+			return nil, err
+		}
+		return store.List(ctx)
+	}
+	c, err := a.API()
+	if err != nil {
+		return nil, err
+	}
+	r, err := c.Operator.ListClusterBackups(ctx, &berthv1.ListClusterBackupsRequest{})
+	return r.GetBackups(), err
+}
+
+func (a *app) printBackups(all []*berthv1.ClusterBackup) error {
+	if len(all) == 0 {
+		a.Printf("No cluster backups found.\n")
+		return nil
+	}
+	t := ui.NewTable(ui.Column{Title: "BACKUP"}, ui.Column{Title: "CREATED"}, ui.Column{Title: "CLUSTER"}, ui.Column{Title: "REVISION", Right: true, Drop: 3},
+		ui.Column{Title: "IMAGE FILES", Right: true, Drop: 2}, ui.Column{Title: "SIZE", Right: true, Drop: 1}, ui.Column{Title: "STATUS"})
+	for _, b := range all {
+		status := "complete"
+		if b.GetDamaged() {
+			status = "in a damaged repository"
+		} else if n := b.GetMissingImageFiles(); n > 0 {
+			status = "lacks " + ui.Count(int(n), "image file")
+		}
+		t.Add(b.GetId(), ui.Ago(b.GetTime(), time.Now()), ui.ShortID(b.GetClusterId()), b.GetRevision(), b.GetImageFiles(), ui.Bytes(b.GetSize()), status)
+	}
+	return a.Table(t)
+}
+
+// restoreImages uploads the image files that the cluster has lost and the source has. It returns their
+// number.
+func (a *app) restoreImages(ctx context.Context, c *client.Client, source *Source) (restored int, err error) {
+	missing, err := c.Operator.ListMissingImageFiles(ctx, &berthv1.ListMissingImageFilesRequest{})
+	if err != nil && source.Backup == nil { // only the warning is lost, as with an older server
+		return 0, nil
+	} else if err != nil || len(missing.GetDigests()) == 0 {
+		return 0, err
+	}
+	err = source.ReadImages(ctx, func(digest string, content io.Reader) error {
+		if _, wanted := slices.BinarySearch(missing.GetDigests(), digest); !wanted {
+			return nil
+		}
+		restored++
+		return c.RestoreImageFile(ctx, content)
+	})
+	if err != nil {
+		return 0, problem.New(problem.KindOf(err), "", "restoring the images: %s", problem.From(err).Reason).
+			WithRemedy("continue with -images-only; add -id to read them from another backup")
+	}
+	if left := len(missing.GetDigests()) - restored; left > 0 {
+		a.Note("Warning: the cluster lacks %s. See: berth operator upgrade check", ui.Count(left, "image file"))
+	}
+	return restored, nil
+}

@@ -1,0 +1,60 @@
+package api
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"google.golang.org/grpc"
+
+	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/images"
+	"github.com/berthd/berth/server/internal/storage/clusterbackup"
+)
+
+func (s operatorService) BackUpCluster(ctx context.Context, _ *berthv1.BackUpClusterRequest) (*berthv1.ClusterBackup, error) {
+	return s.a.features.ClusterBackup.BackUp(ctx)
+}
+
+func (s operatorService) ListClusterBackups(ctx context.Context, _ *berthv1.ListClusterBackupsRequest) (*berthv1.ListClusterBackupsResponse, error) {
+	all, err := s.a.features.ClusterBackup.List(ctx)
+	return &berthv1.ListClusterBackupsResponse{Backups: all}, err
+}
+
+func (s operatorService) ListMissingImageFiles(ctx context.Context, _ *berthv1.ListMissingImageFilesRequest) (*berthv1.ImageFiles, error) {
+	lost := s.a.features.Image.Keeper.Lost(ctx, images.Referenced(s.a.store.View()))
+	return &berthv1.ImageFiles{Digests: slices.Sorted(maps.Keys(lost))}, nil
+}
+
+func (s operatorService) RestoreImageFile(stream grpc.ClientStreamingServer[berthv1.SnapshotChunk, berthv1.ImageFiles]) error {
+	keeper := s.a.features.Image.Keeper
+	if keeper == nil {
+		return problem.New(problem.Unsupported, "", "this server has no image store")
+	}
+	digest, err := keeper.Restore(&chunkReader{stream: stream})
+	if err != nil {
+		return err
+	}
+	return stream.SendAndClose(&berthv1.ImageFiles{Digests: []string{digest}})
+}
+
+// serverKeys returns the content of the key file, or nil if the cluster is not secured.
+func (a *API) serverKeys() ([]byte, error) {
+	if err := a.keyring.CheckSecret(a.store.View().Keyring()); err != nil || a.keyring.Fingerprint() == "" {
+		return nil, err
+	}
+	return a.exportKeys(), nil
+}
+
+// checkClusterBackup checks what the kind's declaration cannot. The backups export the server keys, so
+// they need a token in every auth mode, as ExportServerKeys does.
+func (a *API) checkClusterBackup(ctx context.Context, set *berthv1.ResourceSpecSet) error {
+	if a.keyring.Fingerprint() != "" && identity.FromContext(ctx).Kind != identity.Token {
+		return problem.New(problem.Unauthenticated, "token", "backing up the server keys requires an admin token in every auth mode").WithRemedy("pass -token")
+	}
+	_, err := clusterbackup.ParseSchedule(resource.ClusterBackup.Spec(&berthv1.Resource{Spec: set.GetSpec()}))
+	return err
+}

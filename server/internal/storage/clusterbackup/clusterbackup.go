@@ -1,0 +1,139 @@
+// Package clusterbackup is the server's feature for backups of the cluster itself: its state, its keys
+// and its image store. The leader creates them as the cluster_backup resource specifies. The target is
+// the durable record of what exists, so a new leader or a restored cluster continues the schedule.
+package clusterbackup
+
+import (
+	"context"
+	"io"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/berthd/berth/internal/backup/cluster"
+	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/images"
+	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/state"
+)
+
+// maxRetryDelay limits the delay after a failed backup.
+const maxRetryDelay = 5 * time.Minute
+
+// Config provides the content of a backup.
+type Config struct {
+	// SaveState writes a snapshot file.
+	SaveState func(context.Context, io.Writer) error
+	// Keys returns the server's key file, or nil if the cluster is not secured.
+	Keys func() ([]byte, error)
+	// Images is nil if the server has no data directory.
+	Images *images.Keeper
+}
+
+// Service is the feature.
+type Service struct {
+	*feature.Host
+	Config
+	// busy has capacity 1, and is held while the backups are being changed.
+	busy chan struct{}
+	// changed asks the controller to update the status.
+	changed chan struct{}
+}
+
+// New returns the feature, and starts nothing.
+func New(h *feature.Host, c Config) *Service {
+	return &Service{Host: h, Config: c, busy: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
+}
+
+// Feature declares the feature.
+func (s *Service) Feature() feature.Feature {
+	return feature.Feature{Loops: map[string]func(context.Context){"cluster-backup": s.run}}
+}
+
+func (s *Service) run(ctx context.Context) {
+	kind := resource.ClusterBackup
+	c := controllers.ForKind[*berthv1.ClusterBackupPolicy]{Kind: kind, Name: kind.Controllers[0], Apply: s.apply}.Controller(s.Leader())
+	c.MaxBackoff = maxRetryDelay
+	c.Sources = append(c.Sources, func(ctx context.Context, add func(controller.Key)) {
+		for {
+			select {
+			case <-s.changed:
+				add(controller.Key{Name: kind.FixedName})
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+	c.Run(ctx)
+}
+
+// List returns the backups of all clusters at the target.
+func (s *Service) List(ctx context.Context) ([]*berthv1.ClusterBackup, error) {
+	t, err := s.open(s.Store.View())
+	if err != nil {
+		return nil, err
+	}
+	return t.List(ctx)
+}
+
+// BackUp creates a backup outside the schedule.
+func (s *Service) BackUp(ctx context.Context) (*berthv1.ClusterBackup, error) {
+	defer func() {
+		select {
+		case s.changed <- struct{}{}:
+		default:
+		}
+	}()
+	status, err := s.sync(ctx, true)
+	return status.GetLastBackup(), err
+}
+
+// target is the place of the backups, with the policy that selects it.
+type target struct {
+	*cluster.Store
+	policy     *berthv1.ClusterBackupPolicy
+	spec       *berthv1.BackupTarget
+	passphrase string
+}
+
+func (s *Service) open(view *state.View) (t *target, err error) {
+	r, _ := resource.ClusterBackupOf(view)
+	if r == nil {
+		return nil, problem.New(problem.NotFound, "", "the cluster has no cluster_backup resource").
+			WithRemedy("declare one with berth apply, or save a file with berth operator snapshot save")
+	}
+	t = &target{policy: resource.ClusterBackup.Spec(r)}
+	t.spec = resource.BackupTarget.Spec(view.Resource(resource.BackupTarget.Ref("", t.policy.GetTarget())))
+	ofTarget, err := s.items(view, t.spec.GetCredentials())
+	if err != nil {
+		return nil, err
+	}
+	own, err := s.items(view, t.policy.GetCredentials())
+	if err != nil {
+		return nil, err
+	}
+	switch t.passphrase = strings.TrimRight(own["passphrase"], "\r\n"); {
+	case utf8.RuneCountInString(t.passphrase) < cluster.MinPassphrase:
+		return nil, problem.New(problem.Invalid, "credentials", "variable %s needs an item \"passphrase\" of at least %d characters", t.policy.GetCredentials(), cluster.MinPassphrase).
+			WithRemedy("set it with berth var put, and keep a copy outside the cluster")
+	case t.passphrase == strings.TrimRight(ofTarget["password"], "\r\n"):
+		return nil, problem.New(problem.Invalid, "credentials", "the passphrase is also the password of the target, so nodes could read the server keys").
+			WithRemedy("choose another passphrase")
+	}
+	t.Store, err = cluster.Open(t.spec, ofTarget, t.passphrase)
+	return t, err
+}
+
+// items returns the items of the variable "NAMESPACE/NAME".
+func (s *Service) items(view *state.View, variable string) (map[string]string, error) {
+	namespace, name, _ := strings.Cut(variable, "/")
+	v, err := s.Keyring.Decrypt(view, view.Variable(namespace, name))
+	if v == nil && err == nil {
+		err = problem.New(problem.Conflict, "credentials", "variable %s does not exist", variable).WithRemedy("create it with berth var put -namespace %s %s", namespace, name)
+	}
+	return v.GetItems(), err
+}
