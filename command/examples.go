@@ -82,13 +82,13 @@ var examples = map[string][]string{
 	"token create": {"berth token create -ttl 720h ci developer:shop"},
 	"policy apply": {"berth policy apply -allow shop=submit,logs -cluster cluster-read deploy"},
 
-	"agent":                  {"berth agent -dev", "berth agent -servers 10.0.0.1,10.0.0.2,10.0.0.3 -meta rack=r1"},
-	"server":                 {"berth server -bootstrap-expect 1", "berth server -config /etc/berth.d"},
-	"cluster init":           {"berth cluster init -advertise 10.0.0.1"},
-	"cluster token create":   {"berth cluster token create", "berth cluster token create -role server"},
+	"agent":                     {"berth agent -dev", "berth agent -servers 10.0.0.1,10.0.0.2,10.0.0.3 -meta rack=r1"},
+	"server":                    {"berth server -bootstrap-expect 1", "berth server -config /etc/berth.d"},
+	"cluster init":              {"berth cluster init -advertise 10.0.0.1"},
+	"cluster token create":      {"berth cluster token create", "berth cluster token create -role server"},
 	"operator snapshot restore": {"berth operator snapshot restore cluster.backup", "berth operator snapshot restore -passphrase-file passphrase.txt -images-only /mnt/backups"},
-	"operator snapshot save": {"berth operator snapshot save -passphrase-file passphrase.txt cluster.backup"},
-	"events":                 {"berth events -topic job,deployment"},
+	"operator snapshot save":    {"berth operator snapshot save -passphrase-file passphrase.txt cluster.backup"},
+	"events":                    {"berth events -topic job,deployment"},
 }
 
 // addExample sets the examples of cmd. A top-level shortcut shares those of its job subcommand.

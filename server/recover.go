@@ -3,10 +3,10 @@ package server
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"io"
 	"path/filepath"
-	"fmt"
-	"errors"
 
 	"github.com/hashicorp/raft"
 

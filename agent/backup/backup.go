@@ -194,12 +194,15 @@ func (k *Keeper) List(ctx context.Context, place, machine string) ([]*berthv1.Ba
 	}
 	var found []*berthv1.Backup
 	for _, m := range machines {
-		_, all, err := k.load(ctx, place, m)
+		s, all, err := k.load(ctx, place, m)
 		if err != nil {
 			return nil, err
 		}
 		for _, b := range k.scope.visible(all, m) {
 			b.Job, b.Broken = nil, faultOf(all, b) // only a restore needs the job
+			if t, ok := s.(*targetLocation); ok && t.snapshots[b.GetId()].damaged {
+				b.Broken = "its repository is damaged, so it may not be restorable"
+			}
 			found = append(found, b)
 		}
 	}

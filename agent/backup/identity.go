@@ -67,22 +67,27 @@ func (s Scope) names(machine string) bool { return s.Machine == machine }
 func (s Scope) classify(all []*berthv1.Backup, machine string) {
 	namespace := s.namespace(machine)
 	for _, b := range all {
-		sameID := s.VM != "" && b.GetVmId() == s.VM
+		known, same := s.compare(b)
+		known = known && s.names(machine)
+		b.OtherVm = known && !same
 		switch since := namespace.GetUnrecordedSince(); {
 		case s.Server == nil:
 		case b.GetOwner() != "":
 			b.Foreign = b.GetOwner() != namespace.GetOwner()
 		default:
-			b.Foreign = !sameID && (since == nil || b.GetTime().AsTime().Before(since.AsTime()))
-		}
-		switch {
-		case !s.names(machine):
-		case s.VM != "" && b.GetVmId() != "":
-			b.OtherVm = !sameID
-		case b.GetJob() != nil && s.JobRevision != 0: // the best evidence without IDs
-			b.OtherVm = b.GetJob().GetCreateRevision() != s.JobRevision
+			proven := known && same && (b.GetVmId() == s.VM && s.VM != "" || since != nil) // another cluster may have the job's revision
+			b.Foreign = !proven && (since == nil || b.GetTime().AsTime().Before(since.AsTime()))
 		}
 	}
+}
+
+// compare reports whether a backup is of the scope's VM, if that can be known.
+func (s Scope) compare(b *berthv1.Backup) (known, same bool) {
+	if s.VM != "" && b.GetVmId() != "" {
+		return true, b.GetVmId() == s.VM
+	}
+	// Without IDs, the job is the best evidence.
+	return b.GetJob() != nil && s.JobRevision != 0, b.GetJob().GetCreateRevision() == s.JobRevision
 }
 
 // visible returns the backups under a VM's name that a request may read. Those of a deleted

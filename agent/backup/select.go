@@ -28,6 +28,9 @@ func (k *Keeper) loadFrom(ctx context.Context, s location, machine string) ([]*b
 	}
 	identify(ctx, s, all)
 	k.scope.classify(all, machine)
+	if t, ok := s.(*targetLocation); ok && k.target.GetScope() != nil {
+		t.markAdopted(all)
+	}
 	return all, ctx.Err()
 }
 

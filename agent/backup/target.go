@@ -18,8 +18,8 @@ import (
 // disks. Restic uploads only the data that it lacks. A label holds the manifest without the job, so
 // that one command lists all backups.
 const (
-	labelVM       = "vm"
-	labelManifest = "manifest"
+	labelVM       = restic.LabelVM
+	labelManifest = restic.LabelManifest
 )
 
 // At returns a Keeper that uses a backup target instead of the configured places, or k if target is nil.
@@ -41,6 +41,7 @@ type targetLocation struct {
 type targetBackup struct {
 	snapshot, manifest string
 	backup             *berthv1.Backup
+	foreign, damaged   bool
 }
 
 func (k *Keeper) targetLocation(namespace, vm string) (*targetLocation, error) {
@@ -49,14 +50,21 @@ func (k *Keeper) targetLocation(namespace, vm string) (*targetLocation, error) {
 }
 
 func (t *targetLocation) ids(ctx context.Context) (ids []string, err error) {
-	all, err := t.repository.Snapshots(ctx, restic.Labels{labelVM: t.vm})
+	all, err := t.repository.AllSnapshots(ctx, restic.Labels{labelVM: t.vm})
 	t.snapshots = map[string]targetBackup{}
 	for _, s := range all {
 		if b, err := decodeManifest([]byte(s.Labels[labelManifest])); err == nil && t.snapshots[b.GetId()].snapshot == "" {
-			t.snapshots[b.GetId()], ids = targetBackup{s.ID, s.Labels[labelManifest], b}, append(ids, b.GetId())
+			t.snapshots[b.GetId()], ids = targetBackup{s.ID, s.Labels[labelManifest], b, s.Foreign, s.Damaged}, append(ids, b.GetId())
 		}
 	}
 	return ids, err
+}
+
+// markAdopted clears Foreign in the backups that the namespace has adopted.
+func (t *targetLocation) markAdopted(all []*berthv1.Backup) {
+	for _, b := range all {
+		b.Foreign = b.GetForeign() && t.snapshots[b.GetId()].foreign
+	}
 }
 
 func (t *targetLocation) size(_ context.Context, id, file string) (uint64, error) {

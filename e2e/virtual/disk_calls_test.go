@@ -84,8 +84,8 @@ var callRules = map[string]callRule{
 	"OperatorService/RestoreSnapshot": exercisedBy(
 		func(v *markedVM) { v.restoreSnapshot(v.update) }, func(v *markedVM) { v.restoreSnapshot(v.drainHost) }),
 	"OperatorService/SetSchedulerConfig": {harmless: "affects only new placements"},
-	"OperatorService/BackUpCluster": {harmless: "only reads the state and the images"},
-	"OperatorService/RestoreImageFile": {harmless: "only adds the file of an image"},
+	"OperatorService/BackUpCluster":      {harmless: "only reads the state and the images"},
+	"OperatorService/RestoreImageFile":   {harmless: "only adds the file of an image"},
 	"OperatorService/PlanRebalance":      {harmless: "changes nothing"},
 	"OperatorService/RemoveRaftPeer":     {harmless: "concerns only servers"},
 	"OperatorService/TransferLeadership": {harmless: "concerns only servers"},

@@ -58,6 +58,19 @@ func (r *Repository) owned(all []Snapshot) []Snapshot {
 	return slices.DeleteFunc(all, func(s Snapshot) bool { return s.Labels[labelKind] == kindAdoption || !owns(s) })
 }
 
+// AllSnapshots is like Snapshots, but includes those of other owners.
+func (r *Repository) AllSnapshots(ctx context.Context, labels Labels) ([]Snapshot, error) {
+	all, err := r.snapshots(ctx, labels)
+	if problem.Is(err, problem.NotFound) {
+		return nil, nil
+	}
+	owns := ownership(r.scope, all)
+	for i := range all {
+		all[i].Foreign = !owns(all[i])
+	}
+	return slices.DeleteFunc(all, func(s Snapshot) bool { return s.Labels[labelKind] == kindAdoption }), err
+}
+
 // Adopt gives the scope's owner the present and future backups of another owner.
 func (r *Repository) Adopt(ctx context.Context, owner string) error {
 	if owner == "" || r.scope.GetOwner() == "" {

@@ -39,6 +39,8 @@ type Snapshot struct {
 	Labels Labels
 	// Damaged reports whether the snapshot is in a damaged repository. It may still be readable.
 	Damaged bool
+	// Foreign is set by AllSnapshots in the snapshots of other owners.
+	Foreign bool
 }
 
 // listing is what a Repository remembers of its last listing, so that a later command uses the same

@@ -19,7 +19,9 @@ var ClusterBackup = &Kind[*berthv1.ClusterBackupPolicy]{
 		return cmp.Or(matchAll("target", validName, "default", cmp.Or(p.GetTarget(), "default")),
 			matchAll("credentials", objectRef, "default/cluster-backup", p.GetCredentials()))
 	},
-	Refs: func(p *berthv1.ClusterBackupPolicy) []Ref { return []Ref{{BackupTarget.Name, cmp.Or(p.GetTarget(), "default")}} },
+	Refs: func(p *berthv1.ClusterBackupPolicy) []Ref {
+		return []Ref{{BackupTarget.Name, cmp.Or(p.GetTarget(), "default")}}
+	},
 	Variables: func(p *berthv1.ClusterBackupPolicy) []Variable {
 		v := variableAt(p.GetCredentials())
 		v.Key = "passphrase"

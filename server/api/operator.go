@@ -98,7 +98,7 @@ type chunkReader struct {
 	stream interface {
 		Recv() (*berthv1.SnapshotChunk, error)
 	}
-	rest   []byte
+	rest []byte
 }
 
 func (r *chunkReader) Read(into []byte) (int, error) {

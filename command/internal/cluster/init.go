@@ -25,8 +25,8 @@ const firstLoginTTL = 365 * 24 * time.Hour
 type initFlags struct {
 	hostFlags
 	parentCert, parentKey, keysFile string
-	backup string
-	source operator.SourceFlags
+	backup                          string
+	source                          operator.SourceFlags
 	unwrap                          bool
 }
 

@@ -36,7 +36,7 @@ type SnapshotContent struct {
 	wrappedKeys []byte
 	// passphrase is set if it has already been read.
 	passphrase string
-	View        *state.View
+	View       *state.View
 }
 
 func (a *app) snapshotInspect() *cobra.Command {

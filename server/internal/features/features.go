@@ -28,9 +28,9 @@ import (
 // Config holds the components that features share with the rest of the server.
 type Config struct {
 	ClusterBackup clusterbackup.Config
-	Images  image.Config
-	Traffic traffic.Config
-	Cluster berthv1.ClusterServiceServer
+	Images        image.Config
+	Traffic       traffic.Config
+	Cluster       berthv1.ClusterServiceServer
 	Leader
 }
 
@@ -47,12 +47,12 @@ type Leader struct {
 type Set struct {
 	All []feature.Feature
 
-	Backup   *backup.Service
+	Backup        *backup.Service
 	ClusterBackup *clusterbackup.Service
-	Fleet    *fleet.Service
-	Image    *image.Service
-	Storage  *storage.Service
-	Workload *workload.Service
+	Fleet         *fleet.Service
+	Image         *image.Service
+	Storage       *storage.Service
+	Workload      *workload.Service
 }
 
 // New creates the features, and starts nothing.

@@ -5,13 +5,10 @@ import (
 	"context"
 	"strings"
 
-	"google.golang.org/protobuf/types/known/timestamppb"
-
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
-	"github.com/berthd/berth/server/internal/security/acl"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/storage/volumes"
 )
 
 // ownerLevel is the feature level from which agents tell the owners of backups apart.
@@ -25,7 +22,7 @@ func (s backupService) withScope(ctx context.Context, order *berthv1.StreamOrder
 	if ref == nil && create == nil && restore == nil {
 		return nil
 	}
-	scope := &berthv1.VMBackupScope{Namespaces: map[string]*berthv1.BackupScope{}, AllOwners: rpc.PermissionsOf(ctx).Allows(acl.Storage, rpc.AnyNamespace)}
+	scope := &berthv1.VMBackupScope{Namespaces: map[string]*berthv1.BackupScope{}, AllOwners: rpc.PermissionsOf(ctx).ManagesAllData()}
 	if id := cmp.Or(ref.GetAllocId(), create.GetRequest().GetAllocId(), restore.GetAllocId()); id != "" {
 		task := cmp.Or(ref.GetTask(), create.GetRequest().GetTask(), restore.GetTask())
 		alloc, job, allocNode, err := s.a.LocateTask(ctx, id, &task)
@@ -42,18 +39,9 @@ func (s backupService) withScope(ctx context.Context, order *berthv1.StreamOrder
 	}
 	for ns := range view.Namespaces() {
 		if name == "" || name == ns.GetName() {
-			scope.Namespaces[ns.GetName()] = backupOwnership(view, ns)
+			scope.Namespaces[ns.GetName()] = volumes.BackupScope(view, ns.GetName(), "")
 		}
 	}
 	order.BackupScope = scope
 	return nil
-}
-
-// backupOwnership describes the backups that belong to a namespace.
-func backupOwnership(view *state.View, ns *berthv1.Namespace) *berthv1.BackupScope {
-	scope := &berthv1.BackupScope{Owner: view.ClusterID() + "/" + ns.GetId()}
-	if ns.GetId() == "" { // it may be older than the records of owners
-		scope.UnrecordedSince = &timestamppb.Timestamp{}
-	}
-	return scope
 }
