@@ -42,7 +42,7 @@ var areas = []area{
 		"balancer canary certificates cloud_balancer cloud_certificates clusters federation load_balancer mesh peer",
 	},
 	{"storage", "agent/internal/hook/disks agent/internal/hook/volume drivers/storage", "csi volume"},
-	{"backup", "agent/backup internal/backup", "cluster_backup disaster upgrade_backups vm_backup vm_volume"},
+	{"backup", "agent/backup internal/backup", "cluster_backup disaster replace_host upgrade_backups vm_backup vm_volume"},
 	{"image", "internal/debimage internal/ocirepo server/images", "registry"},
 	{"fleet", "", "alerts conditions drain maint otlp prometheus rebalance remediation"},
 	{"fleet-faults", "", "faults"},

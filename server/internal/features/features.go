@@ -59,8 +59,8 @@ type Set struct {
 func New(h *feature.Host, c Config) *Set {
 	machines := metal.NewService(h, c.Cluster)
 	s := &Set{Fleet: fleet.New(h, machines.Controller, c.Plan), Image: image.New(h, c.Images), Storage: storage.New(h), Workload: workload.New(h)}
-	s.Backup = backup.New(h, s.Storage.Volumes, s.Image)
 	s.ClusterBackup = clusterbackup.New(h, c.ClusterBackup)
+	s.Backup = backup.New(h, s.Storage.Volumes, s.Image, s.ClusterBackup)
 	c.Traffic.Commit = c.Commit
 	s.All = []feature.Feature{
 		s.Workload.Feature(),

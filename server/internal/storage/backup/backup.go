@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/server/internal/feature"
 	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
 	"github.com/berthd/berth/server/internal/image"
+	"github.com/berthd/berth/server/internal/storage/clusterbackup"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/storage/volumes"
 	"github.com/berthd/berth/server/state"
@@ -24,12 +25,13 @@ type Service struct {
 	*feature.Host
 	volumes   *volumes.Manager
 	images    *image.Service
+	cluster   *clusterbackup.Service
 	vmBackups vmBackups
 }
 
 // New returns the feature, and starts nothing.
-func New(h *feature.Host, volumes *volumes.Manager, images *image.Service) *Service {
-	return &Service{Host: h, volumes: volumes, images: images}
+func New(h *feature.Host, volumes *volumes.Manager, images *image.Service, cluster *clusterbackup.Service) *Service {
+	return &Service{Host: h, volumes: volumes, images: images, cluster: cluster}
 }
 
 // Feature declares the feature.

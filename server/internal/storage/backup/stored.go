@@ -25,7 +25,11 @@ func (s backupService) ListStoredBackups(ctx context.Context, q *berthv1.ListSto
 		}
 		query.Namespace = namespace
 	}
-	return s.a.volumes.Stored(ctx, query)
+	r, err := s.a.volumes.Stored(ctx, query)
+	if err == nil && query.Admin && query.Namespace == "" {
+		s.a.cluster.AddStored(ctx, query.Target, r)
+	}
+	return r, err
 }
 
 func (s backupService) AdoptBackups(ctx context.Context, q *berthv1.AdoptBackupsRequest) (*berthv1.ListStoredBackupsResponse, error) {

@@ -80,6 +80,25 @@ func (s *Service) List(ctx context.Context) ([]*berthv1.ClusterBackup, error) {
 	return t.List(ctx)
 }
 
+// AddStored adds the cluster backups to a list of the backups at a target, or at all if name is empty.
+func (s *Service) AddStored(ctx context.Context, name string, list *berthv1.ListStoredBackupsResponse) {
+	r, _ := resource.ClusterBackupOf(s.Store.View())
+	target := resource.ClusterBackup.Spec(r).GetTarget()
+	if r == nil || name != "" && name != target {
+		return
+	}
+	all, err := s.List(ctx)
+	if err != nil {
+		list.Warnings = append(list.Warnings, "cannot list the cluster backups: "+problem.From(err).Reason)
+	}
+	for _, b := range all {
+		list.Backups = append(list.Backups, &berthv1.StoredBackup{
+			Target: target, Kind: "cluster", Name: r.GetName(), SourceId: b.GetClusterId(), Id: b.GetId(), CreateTime: b.GetTime(),
+			SizeMib: (b.GetSize() + 1<<20 - 1) >> 20, Damaged: b.GetDamaged(),
+		})
+	}
+}
+
 // BackUp creates a backup outside the schedule.
 func (s *Service) BackUp(ctx context.Context) (*berthv1.ClusterBackup, error) {
 	defer func() {
