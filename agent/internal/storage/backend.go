@@ -14,6 +14,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -121,12 +122,42 @@ type Lister interface {
 
 // Snapshotter is a Backend with snapshots.
 type Snapshotter interface {
-	// Snapshot takes a snapshot, unless one of that name exists.
+	// Snapshot takes a snapshot, unless one of that name exists. The servers never use a name twice.
 	Snapshot(ctx context.Context, img Image, name string) (handle string, err error)
 	// DeleteSnapshot succeeds if the snapshot does not exist. Clones keep their content.
 	DeleteSnapshot(ctx context.Context, img Image, s Snapshot) error
 	// Revert replaces the content of a detached image. The image keeps the size img.Bytes.
 	Revert(ctx context.Context, img Image, s Snapshot) error
+}
+
+// Surveyor is a Snapshotter that can list and measure its snapshots.
+type Surveyor interface {
+	// Survey is like Stat, and also describes the image's snapshots.
+	Survey(ctx context.Context, img Image) (Survey, error)
+}
+
+// Survey describes an image. Its size plus the used space of its snapshots is the most that it can take
+// in the pool, whatever is written to it.
+type Survey struct {
+	Usage
+	Snapshots []StoredSnapshot
+	// NextSnapshot is the used space of a snapshot that is taken now.
+	NextSnapshot int64
+	// SharesBlocks is set if a new snapshot takes space only as the image changes.
+	SharesBlocks bool
+}
+
+// StoredSnapshot is a snapshot as its pool lists it.
+type StoredSnapshot struct {
+	Name string
+	Usage
+	Created time.Time
+}
+
+// Labeler is a Backend that stores Image.Label.
+type Labeler interface {
+	// Relabel replaces the label of a complete image.
+	Relabel(ctx context.Context, img Image) error
 }
 
 // Cloner is a Backend that copies images within the pool.

@@ -17,7 +17,7 @@ import (
 
 // packages names the Debian packages of the programs that a minimal host lacks.
 var packages = map[string]string{
-	"rbd": "ceph-common", "rados": "ceph-common", "ceph": "ceph-common", "qemu-img": "qemu-utils",
+	"rbd": "ceph-common", "rados": "ceph-common", "ceph": "ceph-common", "qemu-img": "qemu-utils", "qemu-io": "qemu-utils",
 	"qemu-storage-daemon": "qemu-system-common", "mkfs.xfs": "xfsprogs", "xfs_growfs": "xfsprogs",
 	"iscsiadm": "open-iscsi", "mkfs.ext4": "e2fsprogs", "resize2fs": "e2fsprogs", "e2fsck": "e2fsprogs",
 }

@@ -28,14 +28,15 @@ const childName = "berth-volume-io"
 
 var zeros = make([]byte, MaxChunk)
 
-// The arguments are the mode, the path and the size.
+// The arguments are the mode, the path, the size and the offset at which a read starts.
 func init() {
-	if len(os.Args) != 4 || os.Args[0] != childName {
+	if len(os.Args) != 5 || os.Args[0] != childName {
 		return
 	}
 	size, err := strconv.ParseInt(os.Args[3], 10, 64)
-	if err == nil && os.Args[1] == "read" {
-		err = read(os.Args[2], size, os.Stdout)
+	from, fromErr := strconv.ParseInt(os.Args[4], 10, 64)
+	if err = errors.Join(err, fromErr); err == nil && os.Args[1] == "read" {
+		err = read(os.Args[2], from, size, os.Stdout)
 	} else if err == nil {
 		err = write(os.Args[2], size, os.Args[1] == "overwrite", os.Stdin)
 	}
@@ -46,8 +47,8 @@ func init() {
 	os.Exit(0)
 }
 
-func child(ctx context.Context, mode, path string, size int64) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, "/proc/self/exe", mode, path, strconv.FormatInt(size, 10))
+func child(ctx context.Context, mode, path string, from, size int64) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, "/proc/self/exe", mode, path, strconv.FormatInt(size, 10), strconv.FormatInt(from, 10))
 	cmd.Args[0] = childName
 	return cmd
 }
@@ -55,7 +56,12 @@ func child(ctx context.Context, mode, path string, size int64) *exec.Cmd {
 // Read calls emit, in order, with each chunk of the first size bytes that is not all zeros. Equal
 // content yields equal chunks.
 func Read(ctx context.Context, path string, size int64, emit func(offset int64, data []byte) error) error {
-	cmd := child(ctx, "read", path, size)
+	return ReadRange(ctx, path, 0, size, emit)
+}
+
+// ReadRange is like Read, but starts at an offset that is a multiple of MaxChunk.
+func ReadRange(ctx context.Context, path string, from, size int64, emit func(offset int64, data []byte) error) error {
+	cmd := child(ctx, "read", path, from, size)
 	r, w := io.Pipe()
 	cmd.Stdout = w
 	go func() { w.CloseWithError(storage.Wait(ctx, cmd)) }()
@@ -79,7 +85,7 @@ func Read(ctx context.Context, path string, size int64, emit func(offset int64, 
 func Write(ctx context.Context, path string, size int64, overwrite bool, next func() (offset int64, data []byte, err error)) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	cmd := child(ctx, map[bool]string{false: "write", true: "overwrite"}[overwrite], path, size)
+	cmd := child(ctx, map[bool]string{false: "write", true: "overwrite"}[overwrite], path, 0, size)
 	r, w := io.Pipe()
 	cmd.Stdin = r
 	done := make(chan error, 1)
@@ -119,7 +125,7 @@ func writeFrame(w io.Writer, offset int64, data []byte) error {
 	return err
 }
 
-func read(path string, size int64, out io.Writer) error {
+func read(path string, from, size int64, out io.Writer) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err
@@ -129,7 +135,7 @@ func read(path string, size int64, out io.Writer) error {
 		return errors.Join(err, fmt.Errorf("%s has %d bytes instead of %d", path, actual, size))
 	}
 	buffer := make([]byte, MaxChunk)
-	for offset, hole := int64(0), int64(0); offset < size; offset += MaxChunk {
+	for offset, hole := from, int64(0); offset < size; offset += MaxChunk {
 		if offset >= hole {
 			start, err := f.Seek(offset, unix.SEEK_DATA)
 			if errors.Is(err, unix.ENXIO) || err == nil && start >= size {

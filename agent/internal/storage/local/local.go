@@ -30,6 +30,8 @@ import (
 // DataFile is the name of the content in a volume's directory.
 const DataFile = "data.raw"
 
+const labelFile = "name"
+
 // Backend is a directory of volumes.
 type Backend struct {
 	// Root verifies that the storage is present, and returns its root. Nothing is created unless it
@@ -129,7 +131,7 @@ func (b *Backend) stage(ctx context.Context, img storage.Image) (string, error) 
 	b.discardStages(filepath.Dir(dir), img.ID)
 	err = atomicfile.MkdirAll(dir, 0o711)
 	if err == nil {
-		err = os.WriteFile(filepath.Join(dir, "name"), []byte(img.Label+"\n"), 0o600)
+		err = os.WriteFile(filepath.Join(dir, labelFile), []byte(img.Label+"\n"), 0o600)
 	}
 	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
 		return "", storage.Full(err.Error())

@@ -255,6 +255,14 @@ func (b *Backend) Commit(ctx context.Context, img storage.Image) error {
 	})
 }
 
+// Relabel implements storage.Labeler.
+func (b *Backend) Relabel(ctx context.Context, img storage.Image) error {
+	return b.withImage(ctx, img, func(d *disk, l label) error {
+		l.Volume = img.Label
+		return d.write(l)
+	})
+}
+
 // Stat implements storage.Backend.
 func (b *Backend) Stat(ctx context.Context, img storage.Image) (usage storage.Usage, err error) {
 	err = b.withImage(ctx, img, func(_ *disk, l label) error {

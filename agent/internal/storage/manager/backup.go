@@ -106,6 +106,6 @@ func (m *Manager) restore(ctx context.Context, v *volume, order *berthv1.VolumeO
 		if !v.isDisk() {
 			return found.RestoreDir(ctx, path)
 		}
-		return found.RestoreDisk(ctx, extents.Write, path, v.backend.Capabilities().Zeroed && !v.spec.GetEncrypted())
+		return found.RestoreDisk(ctx, extents.Write, path, true)
 	})
 }

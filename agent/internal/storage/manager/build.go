@@ -36,8 +36,12 @@ func (m *Manager) build(ctx context.Context, v *volume, r recipe) (*berthv1.Volu
 	if r.allocate == nil {
 		r.allocate = func() (map[string]string, error) { return v.backend.Create(ctx, v.image) }
 	}
-	if r.exists == nil {
-		r.exists = func() error { return nil }
+	exists, existed := r.exists, false
+	r.exists = func() error {
+		if existed = true; exists == nil {
+			return nil
+		}
+		return exists()
 	}
 	build := m.buildInPlace
 	if _, ok := v.backend.(storage.Stager); ok {
@@ -46,7 +50,8 @@ func (m *Manager) build(ctx context.Context, v *volume, r recipe) (*berthv1.Volu
 	if err := build(ctx, v, r); err != nil {
 		return nil, err
 	}
-	return &berthv1.VolumeResult{SizeMib: uint64(v.bytes() >> 20), Handle: v.image.Handle}, nil
+	// An older agent may have built a volume that existed.
+	return &berthv1.VolumeResult{SizeMib: uint64(v.bytes() >> 20), Handle: v.image.Handle, Exact: !existed}, nil
 }
 
 func (m *Manager) buildStaged(ctx context.Context, v *volume, r recipe) error {
@@ -86,8 +91,10 @@ func (m *Manager) buildInPlace(ctx context.Context, v *volume, r recipe) (err er
 	if state == buildDone {
 		return r.exists()
 	}
-	if r.cloned {
+	if r.cloned && r.fill == nil {
 		return nil
+	} else if r.cloned {
+		return m.withAttachment(ctx, v, v.key, storage.Use{Exclusive: true}, r.fill)
 	}
 	err = m.withAttachment(ctx, v, v.key, storage.Use{Exclusive: true}, func(a *attachment) error {
 		raw := a.rawStack()

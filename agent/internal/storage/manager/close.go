@@ -41,6 +41,7 @@ func (m *Manager) Close(ctx context.Context, alloc string, keep ...string) error
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		delete(m.fail, alloc)
+		delete(m.faults, alloc)
 	}
 	return failures
 }

@@ -35,7 +35,7 @@ func (m *Manager) create(ctx context.Context, v *volume, order *berthv1.VolumeOr
 }
 
 func (m *Manager) createEmpty(ctx context.Context, v *volume) (*berthv1.VolumeResult, error) {
-	if v.isDisk() && !v.spec.GetEncrypted() {
+	if v.isDisk() && v.zeroed() {
 		return m.build(ctx, v, recipe{})
 	}
 	return m.fill(ctx, v, func(string) error { return nil })
@@ -43,7 +43,7 @@ func (m *Manager) createEmpty(ctx context.Context, v *volume) (*berthv1.VolumeRe
 
 // Fill creates a volume whose content write provides, unless the volume is complete. The argument
 // of write is the root of an empty filesystem or, for a disk, a file or block device of at least the
-// volume's size. A disk may not read as zeros, and must not be written with O_DIRECT.
+// volume's size. A disk reads as zeros, and must not be written with O_DIRECT.
 func (m *Manager) Fill(ctx context.Context, access *berthv1.VolumeAccess, write func(path string) error) (*berthv1.VolumeResult, error) {
 	v, err := m.resolve(access)
 	if err == nil {
@@ -82,11 +82,16 @@ func (m *Manager) fill(ctx context.Context, v *volume, write func(path string) e
 	}})
 }
 
-// fillDevice builds a volume from the bytes of its decrypted content.
+// fillDevice builds a volume from the bytes of its decrypted content. write can skip zeros.
 func (m *Manager) fillDevice(ctx context.Context, v *volume, write func(path string) error) (*berthv1.VolumeResult, error) {
 	return m.build(ctx, v, recipe{fill: func(a *attachment) error {
 		if err := a.writeHeader(ctx); err != nil {
 			return err
+		}
+		if !v.zeroed() {
+			if err := a.stack().Zero(ctx); err != nil {
+				return err
+			}
 		}
 		path, err := a.stack().Open(ctx)
 		if err == nil {
@@ -137,14 +142,10 @@ func (v *volume) fit(bytes int64, what string) error {
 	return nil
 }
 
-// convertInto returns the function that copies an image file into the volume's device.
-func (v *volume) convertInto(ctx context.Context, source, format string) func(string) error {
+// convertInto returns the function that copies an image file into a device that reads as zeros.
+func convertInto(ctx context.Context, source, format string) func(string) error {
 	return func(path string) error {
-		args := []string{"convert", "-n", "-U", "-t", "writeback", "-f", format, "-O", "raw"}
-		if v.backend.Capabilities().Zeroed && !v.spec.GetEncrypted() {
-			args = append(args, "--target-is-zero")
-		}
-		_, err := storage.Run(ctx, "qemu-img", append(args, source, path)...)
+		_, err := storage.Run(ctx, "qemu-img", "convert", "-n", "-U", "--target-is-zero", "-t", "writeback", "-f", format, "-O", "raw", source, path)
 		return err
 	}
 }
@@ -169,7 +170,7 @@ func (m *Manager) createFromImage(ctx context.Context, v *volume, format string)
 	if err := v.fit(base.VirtualSize, "the image"); err != nil {
 		return nil, err
 	}
-	return m.fillDevice(ctx, v, v.convertInto(ctx, base.Path, base.Format))
+	return m.fillDevice(ctx, v, convertInto(ctx, base.Path, base.Format))
 }
 
 // clone lets the backend share the source's data if it can, and otherwise copies the content.
@@ -190,7 +191,11 @@ func (m *Manager) clone(ctx context.Context, v *volume, from *berthv1.VolumeAcce
 	}
 	cloner, ok := v.backend.(storage.Cloner)
 	if ok && from.GetPool().GetName() == v.access.GetPool().GetName() && source.headerBytes() == v.headerBytes() && bytes.Equal(from.GetKey(), v.access.GetKey()) {
-		result, err = m.build(ctx, v, recipe{cloned: true, allocate: func() (map[string]string, error) {
+		var zeroTail func(*attachment) error
+		if end := source.bytesAt(s); v.isDisk() && v.spec.GetEncrypted() && v.bytes() > end {
+			zeroTail = func(a *attachment) error { return a.stack().ZeroUnwritten(ctx, end, unshared) }
+		}
+		result, err = m.build(ctx, v, recipe{cloned: true, fill: zeroTail, allocate: func() (map[string]string, error) {
 			return locked(ctx, m, source.key, func() (handle map[string]string, err error) {
 				do := func(ctx context.Context) (err error) {
 					handle, err = cloner.Clone(ctx, v.image, source.image, s)
@@ -214,7 +219,7 @@ func (m *Manager) clone(ctx context.Context, v *volume, from *berthv1.VolumeAcce
 			if err != nil {
 				return err
 			}
-			return v.convertInto(ctx, path, "raw")(target)
+			return convertInto(ctx, path, "raw")(target)
 		})
 	})
 }

@@ -64,8 +64,9 @@ type Manager struct {
 	mu      sync.Mutex
 	locks   map[string]chan struct{} // held locks; closed on release
 	pools   map[string]*poolState
-	watches map[string]*watch       // by attachment
-	fail    map[string]func(string) // Claim.Fail by allocation
+	watches map[string]*watch            // by attachment
+	fail    map[string]func(string)      // Claim.Fail by allocation
+	faults  map[string]map[string]string // by allocation and volume; see reportFault
 	stopped bool
 }
 
@@ -73,7 +74,7 @@ type Manager struct {
 func New(cfg Config) *Manager {
 	m := &Manager{
 		cfg: cfg, log: cfg.Log, wake: make(chan struct{}, 1), orders: newOrderCounter(), locks: map[string]chan struct{}{},
-		pools: map[string]*poolState{}, watches: map[string]*watch{}, fail: map[string]func(string){},
+		pools: map[string]*poolState{}, watches: map[string]*watch{}, fail: map[string]func(string){}, faults: map[string]map[string]string{},
 	}
 	m.images = sync.OnceValues(func() (*image.Store, error) { // MaxBytes: it keeps nothing
 		return image.New(image.Config{Dir: filepath.Join(cfg.DataDir, "volume-images"), MaxBytes: 1, Cluster: cfg.Images, Log: cfg.Log})

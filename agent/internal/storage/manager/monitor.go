@@ -107,6 +107,11 @@ func (m *Manager) inspect(ctx context.Context, a *attachment, periodic bool) {
 	if !a.volume.isDisk() {
 		usage, err = a.stack().Check()
 	}
+	if errors.Is(err, storage.ErrLost) {
+		for _, c := range a.Users {
+			m.reportFault(ctx, c, err)
+		}
+	}
 	_, slow := a.volume.backend.(storage.ClientLister)
 	m.mu.Lock()
 	w := m.watchOf(a)

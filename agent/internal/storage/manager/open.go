@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/berthd/berth/agent/internal/storage"
@@ -76,6 +77,12 @@ func (m *Manager) Open(ctx context.Context, c Claim) (Opened, error) {
 			return Opened{}, err
 		}
 		a, err := m.join(ctx, v, c)
+		if err == nil || errors.As(err, &mountError{}) {
+			m.reportFault(ctx, c, err)
+		}
+		if err == nil {
+			err = a.verifyBlank(ctx, c)
+		}
 		if err != nil {
 			m.startProbe(v.access.GetPool().GetName()) // if the node has lost the pool, the servers place the instance elsewhere
 			return Opened{}, err
@@ -115,7 +122,9 @@ func (m *Manager) find(c Claim) (found *attachment) {
 func (m *Manager) admit(ctx context.Context, c Claim, clients []string) (*berthv1.VolumeAccess, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	return m.cfg.Servers.OpenVolume(ctx, &berthv1.OpenVolumeRequest{NodeId: m.cfg.NodeID, AllocId: c.Alloc, Name: c.Name, Clients: clients, Fill: c.Fill})
+	return m.cfg.Servers.OpenVolume(ctx, &berthv1.OpenVolumeRequest{
+		NodeId: m.cfg.NodeID, AllocId: c.Alloc, Name: c.Name, Clients: clients, Fill: c.Fill, Fault: strings.ToValidUTF8(m.faultOf(c), "?"),
+	})
 }
 
 // join adds an allocation to the attachment that suits its claim, and completes that attachment.
@@ -199,7 +208,7 @@ func (m *Manager) complete(ctx context.Context, a *attachment) error {
 			return err
 		}
 		if err := a.stack().Mount(ctx); err != nil {
-			return err
+			return mountError{err}
 		}
 	}
 	a.Ready = true

@@ -2,6 +2,7 @@ package manager
 
 import (
 	"context"
+	"os"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -55,6 +56,8 @@ func (m *Manager) serve(ctx context.Context, order *berthv1.VolumeOrder, stream 
 		return locked(ctx, m, v.key, func() (*berthv1.VolumeResult, error) { return m.update(ctx, v) })
 	case berthv1.VolumeOrder_stat:
 		return locked(query, m, "stat/"+v.key, func() (*berthv1.VolumeResult, error) { return m.stat(query, v) })
+	case berthv1.VolumeOrder_relabel:
+		return nil, m.do(query, v.key, func() error { return relabel(query, v) })
 	case berthv1.VolumeOrder_inspect:
 		return m.inspectUnknown(query, v)
 	case berthv1.VolumeOrder_snapshot, berthv1.VolumeOrder_delete_snapshot, berthv1.VolumeOrder_revert:
@@ -95,10 +98,7 @@ func (m *Manager) update(ctx context.Context, v *volume) (*berthv1.VolumeResult,
 	if size := v.spec.GetSizeMib(); size < v.state.GetSizeMib() {
 		return nil, problem.New(problem.Invalid, "size", "cannot shrink volume %s from %d MiB to %d MiB", v.image.Label, v.state.GetSizeMib(), size)
 	}
-	if err := v.setSize(v.spec.GetSizeMib()); err != nil {
-		return nil, err
-	}
-	if err := v.backend.Grow(ctx, v.image); err != nil {
+	if err := m.grow(ctx, v); err != nil {
 		return nil, err
 	}
 	for _, name := range []string{v.key, v.key + readOnlySuffix} {
@@ -113,6 +113,18 @@ func (m *Manager) update(ctx context.Context, v *volume) (*berthv1.VolumeResult,
 		}
 	}
 	return &berthv1.VolumeResult{SizeMib: v.spec.GetSizeMib()}, nil
+}
+
+// grow extends a volume's image to the size in its spec.
+func (m *Manager) grow(ctx context.Context, v *volume) error {
+	recorded := *v
+	if err := v.setSize(v.spec.GetSizeMib()); err != nil {
+		return err
+	}
+	if !v.isDisk() || !v.spec.GetEncrypted() || v.bytes() == recorded.bytes() {
+		return v.backend.Grow(ctx, v.image)
+	}
+	return m.growEncrypted(ctx, v, &recorded)
 }
 
 func (a *attachment) update(ctx context.Context, v *volume) error {
@@ -131,21 +143,6 @@ func (a *attachment) update(ctx context.Context, v *volume) error {
 		return problem.New(problem.Unavailable, "", "volume %s was mounted without I/O limits", v.image.Label).WithRemedy("they take effect when its allocation is replaced")
 	}
 	return err
-}
-
-// stat reports the space that files use if the volume is mounted here, and otherwise the allocated space.
-func (m *Manager) stat(ctx context.Context, v *volume) (*berthv1.VolumeResult, error) {
-	usage, err := v.backend.Stat(ctx, v.image)
-	if err != nil {
-		return nil, err
-	}
-	if a, _ := m.load(v.key); a != nil && a.Ready && !v.isDisk() {
-		if mounted, err := a.stack().Check(); err == nil {
-			usage.Used = mounted.Used
-		}
-	}
-	size := max(usage.Bytes-v.headerBytes(), 0)
-	return &berthv1.VolumeResult{SizeMib: uint64(size >> 20), UsedMib: uint64(min(usage.Used+1<<20-1, size) >> 20)}, nil
 }
 
 func (m *Manager) snapshotOrder(ctx context.Context, v *volume, order *berthv1.VolumeOrder) (*berthv1.VolumeResult, error) {
@@ -172,7 +169,7 @@ func (m *Manager) snapshotOrder(ctx context.Context, v *volume, order *berthv1.V
 		return nil, err
 	}
 	return &berthv1.VolumeResult{Snapshot: &berthv1.VolumeSnapshot{
-		Name: s.Name, Handle: s.Handle, SizeMib: uint64(v.bytes() >> 20), CreateTime: timestamppb.Now(),
+		Name: s.Name, Handle: s.Handle, SizeMib: uint64(v.bytes() >> 20), CreateTime: timestamppb.Now(), UsedMib: v.snapshotMiB(ctx, s.Name),
 	}}, nil
 }
 
@@ -196,7 +193,9 @@ func (m *Manager) quiesced(ctx context.Context, v *volume, do func(context.Conte
 		return do(ctx)
 	}
 	if v.isDisk() {
-		return m.quiesceVMs(ctx, a, func() error { return do(ctx) })
+		info, err := os.Stat(a.Device.Path)
+		copied := err == nil && info.Mode().IsRegular() // rather than snapshotted atomically
+		return m.quiesceVMs(ctx, a, copied, func() error { return do(ctx) })
 	}
 	return a.stack().Frozen(ctx, do)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 
@@ -65,15 +64,12 @@ func (m *Manager) eachVM(a *attachment, do func(userVM) error) (n int, err error
 	return n, err
 }
 
-// quiesceVMs calls do while the VMs of a disk are quiesced. A file is copied rather than snapshotted
-// atomically, so its VMs are also paused.
-func (m *Manager) quiesceVMs(ctx context.Context, a *attachment, do func() error) error {
+// quiesceVMs calls do while the VMs of a disk are quiesced, and with pause also paused.
+func (m *Manager) quiesceVMs(ctx context.Context, a *attachment, pause bool, do func() error) error {
 	vms, err := m.vms(a)
 	if err != nil {
 		return err
 	}
-	info, err := os.Stat(a.Device.Path)
-	pause := err == nil && info.Mode().IsRegular()
 	for _, vm := range vms {
 		inner := do
 		do = func() error { return vm.Quiesce(ctx, vm.ID, pause, inner) }
@@ -86,7 +82,11 @@ func (m *Manager) createIncoming(ctx context.Context, v *volume, c Claim) error 
 	if !c.Incoming || !v.isDisk() || v.backend.Capabilities().Shared {
 		return nil
 	}
-	_, err := m.createEmpty(ctx, v)
+	var r recipe // the migration writes every sector, so none needs to be zeroed
+	if v.spec.GetEncrypted() {
+		r.fill = func(a *attachment) error { return a.writeHeader(ctx) }
+	}
+	_, err := m.build(ctx, v, r)
 	return err
 }
 

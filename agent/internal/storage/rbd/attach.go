@@ -46,6 +46,13 @@ func (b *Backend) Attach(ctx context.Context, img storage.Image, use storage.Use
 	if use.Snapshot.Name != "" {
 		options["snapshot"] = use.Snapshot.Name
 	}
+	if !use.VM { // an export may zero a range by discarding it; see package stack
+		conf := filepath.Join(use.Dir, "ceph.conf")
+		if err := os.WriteFile(conf, []byte("[client]\nrbd_skip_partial_discard = false\n"), 0o600); err != nil {
+			return storage.Device{}, err
+		}
+		options["conf"] = conf
+	}
 	if len(b.key) == 0 {
 		return storage.Device{Blockdev: options}, nil
 	}

@@ -124,35 +124,20 @@ func (b *Backend) Create(ctx context.Context, img storage.Image) (map[string]str
 
 // Commit implements storage.Stager.
 func (b *Backend) Commit(ctx context.Context, img storage.Image) error {
-	if err := b.rbd(ctx, "image-meta", "set", b.spec(img, ""), "berth.volume", img.Label); err != nil {
+	if err := b.Relabel(ctx, img); err != nil {
 		return err
 	}
 	return b.rbd(ctx, "rename", b.spec(img, ""), b.spec(storage.Image{ID: img.ID}, ""))
 }
 
+// Relabel implements storage.Labeler.
+func (b *Backend) Relabel(ctx context.Context, img storage.Image) error {
+	return b.rbd(ctx, "image-meta", "set", b.spec(img, ""), "berth.volume", img.Label)
+}
+
 type imageInfo struct {
 	Size   int64
 	Parent *struct{ Pool, Image string }
-}
-
-// Stat implements storage.Backend.
-func (b *Backend) Stat(ctx context.Context, img storage.Image) (storage.Usage, error) {
-	var du struct {
-		Images []struct {
-			Snapshot string
-			Size     int64 `json:"provisioned_size"`
-			Used     int64 `json:"used_size"`
-		}
-	}
-	var usage storage.Usage
-	err := b.query(ctx, &du, "rbd", "du", b.spec(img, ""))
-	for _, i := range du.Images {
-		if usage.Used += i.Used; i.Snapshot == "" { // each entry counts only the changes since the previous one
-			usage.Bytes = i.Size
-		}
-	}
-	usage.Used = min(usage.Used, usage.Bytes)
-	return usage, err
 }
 
 // Grow implements storage.Backend. The added space is thin.

@@ -22,6 +22,8 @@ const (
 	readyFile   = "ready"
 	overlayFile = "overlay.qcow2"
 	qmpSocket   = "qmp"
+	// noDiscardFile exists if the export refuses discards.
+	noDiscardFile = "no-discard"
 )
 
 // exportTimeout limits the start of the daemon, and its exit.
@@ -65,6 +67,14 @@ func (s *Stack) startExport(ctx context.Context, overlay bool) error {
 			return err
 		}
 		top["file"] = map[string]any{"driver": "qcow2", "backing": "disk", "file": map[string]any{"driver": "file", "filename": overlayFile}}
+	} else if !s.ReadOnly && !s.discardZeroes(ctx) {
+		// Before version 8, QEMU serves a request to punch a hole with a discard, and reports success even
+		// if that changes nothing. After ENOSYS, the kernel and qemu-img write zeros instead.
+		refusal := map[string]any{"event": "none", "iotype": "discard", "errno": int(unix.ENOSYS)}
+		top["file"] = map[string]any{"driver": "blkdebug", "image": "disk", "discard": "unmap", "inject-error": []any{refusal}}
+		if err := os.WriteFile(s.private(noDiscardFile), nil, 0o600); err != nil {
+			return err
+		}
 	}
 	add("--blockdev", top)
 	add("--export", map[string]any{"type": "fuse", "id": "export", "node-name": "top", "mountpoint": s.private(exportFile), "writable": !s.ReadOnly || overlay})
@@ -79,6 +89,29 @@ func (s *Stack) startExport(ctx context.Context, overlay bool) error {
 		return problem.New(problem.Unavailable, "", "cannot open the volume: %w", err)
 	}
 	return nil
+}
+
+// discardZeroes reports whether a range reads as zeros after QEMU has discarded it.
+func (s *Stack) discardZeroes(ctx context.Context) bool {
+	if len(s.Key) > 0 || s.Thick {
+		return false
+	}
+	node := s.protocol()
+	if node["driver"] != "file" {
+		return node["driver"] == "rbd"
+	}
+	path, _ := node["filename"].(string)
+	info, err := os.Stat(path)
+	if err == nil { // a hole after the end only tests the filesystem
+		_, err = storage.Run(ctx, "fallocate", "--punch-hole", "-o", strconv.FormatInt(info.Size(), 10), "-l", "4096", path)
+	}
+	return err == nil
+}
+
+// discards reports whether a filesystem should discard the blocks that it frees.
+func (s *Stack) discards() bool {
+	_, err := os.Lstat(s.private(noDiscardFile))
+	return !s.Thick && err != nil
 }
 
 // supportsDirectIO reports whether the protocol below a node can bypass the page cache. If it does, a

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -112,7 +113,7 @@ func (s *Stack) mountDevice(ctx context.Context, device string) error {
 	flags := uintptr(unix.MS_NODEV | unix.MS_NOSUID)
 	if s.ReadOnly {
 		flags |= unix.MS_RDONLY
-	} else if !s.Thick {
+	} else if s.discards() {
 		options += ",discard"
 	}
 	if kind == "ext4" && !s.ReadOnly {
@@ -170,7 +171,8 @@ func (s *Stack) Check() (storage.Usage, error) {
 	if s.daemon().Started() && !s.daemon().Running() {
 		return storage.Usage{}, fmt.Errorf("%w: qemu-storage-daemon has exited", storage.ErrLost)
 	}
-	if storage.MountAt(s.Mountpoint()) == nil {
+	mount := storage.MountAt(s.Mountpoint())
+	if mount == nil {
 		return storage.Usage{}, fmt.Errorf("%w: the filesystem was unmounted", storage.ErrLost)
 	}
 	var st unix.Statfs_t
@@ -178,8 +180,14 @@ func (s *Stack) Check() (storage.Usage, error) {
 	if err == nil {
 		err = unix.Statfs(s.Mountpoint(), &st)
 	}
-	if errors.Is(err, unix.EIO) || st.Flags&unix.ST_RDONLY != 0 && !s.ReadOnly {
-		return storage.Usage{}, fmt.Errorf("%w: the filesystem has shut down after an I/O error; the pool may be full, or the node fenced", storage.ErrLost)
+	// An ext4 filesystem that has shut down still answers stat, but refuses to read attributes.
+	_, attribute := unix.Getxattr(s.Mountpoint(), "user.berth", nil)
+	const cause = "after an I/O error; the pool may be full, or the node fenced"
+	switch options := strings.Split(mount.VFSOptions, ","); {
+	case errors.Is(err, unix.EIO), errors.Is(attribute, unix.EIO), slices.Contains(options, "shutdown"):
+		return storage.Usage{}, fmt.Errorf("%w: the filesystem has shut down %s", storage.ErrLost, cause)
+	case !s.ReadOnly && (st.Flags&unix.ST_RDONLY != 0 || slices.Contains(options, "emergency_ro")): // newer kernels leave the flag rw
+		return storage.Usage{}, fmt.Errorf("%w: the filesystem has become read-only %s", storage.ErrLost, cause)
 	}
 	return storage.Usage{Bytes: int64(st.Blocks) * st.Bsize, Used: int64(st.Blocks-st.Bfree) * st.Bsize}, err
 }

@@ -43,13 +43,7 @@ func (s *Stack) private(name string) string { return filepath.Join(s.Dir, "priva
 
 // Blockdev returns QEMU's options for the decrypted content, and the files of its secrets.
 func (s *Stack) Blockdev() (options map[string]any, secrets map[string]string, err error) {
-	options, secrets = maps.Clone(s.Device.Blockdev), maps.Clone(s.Device.Secrets)
-	if options == nil {
-		options = map[string]any{"driver": "file", "filename": s.Device.Path}
-		if isBlockDevice(s.Device.Path) {
-			options["driver"] = "host_device"
-		}
-	}
+	options, secrets = s.protocol(), maps.Clone(s.Device.Secrets)
 	if len(s.Key) == 0 {
 		return options, secrets, nil
 	}

@@ -33,14 +33,18 @@ func (i testImages) Fetch(_ context.Context, _ string, offset int64, to io.Write
 	return err
 }
 
-// qemuIO opens a disk as a VM would, and runs a command of qemu-io.
-func qemuIO(t testing.TB, disk *drivers.Volume, command string) error {
-	args := []string{"-c", command}
+// qemuArgs returns the arguments with which QEMU's tools open a disk as a VM would.
+func qemuArgs(disk *drivers.Volume) (args []string) {
 	for id, file := range disk.Secrets {
 		args = append(args, "--object", "secret,id="+id+",file="+file)
 	}
 	options, _ := json.Marshal(map[string]any{"driver": "raw", "file": json.RawMessage(disk.Blockdev)})
-	_, err := storage.Run(t.Context(), "qemu-io", append(args, "json:"+string(options))...)
+	return append(args, "json:"+string(options))
+}
+
+// qemuIO runs a command of qemu-io on a disk.
+func qemuIO(t testing.TB, disk *drivers.Volume, command string) error {
+	_, err := storage.Run(t.Context(), "qemu-io", append([]string{"-c", command}, qemuArgs(disk)...)...)
 	return err
 }
 

@@ -2,12 +2,15 @@ package storagetest
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
 
+	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/agent/internal/storage"
@@ -40,6 +43,43 @@ func testDeadExport(t *testing.T, f *fixture) {
 	dir = f.Use(Claim("a", v)).Dir
 	for name, data := range files {
 		expect(t, dir, name, data)
+	}
+}
+
+// testBrokenFilesystem checks that a filesystem that accepts no more writes fails its allocation.
+func testBrokenFilesystem(t *testing.T, f *fixture) {
+	v, data := f.create(&berthv1.VolumeSpec{SizeMib: 16}), random(4096)
+	for want, damage := range map[string]func(dir string) error{
+		"read-only": func(dir string) error {
+			return os.WriteFile(filepath.Join("/sys/fs/ext4", filepath.Base(storage.MountAt(dir).Source), "trigger_fs_error"), []byte("test"), 0)
+		},
+		"shut down": func(dir string) error {
+			const shutdown, flushLog = 0x8004587d, 1
+			root, err := os.Open(dir)
+			if err != nil {
+				return err
+			}
+			defer root.Close()
+			return unix.IoctlSetPointerInt(int(root.Fd()), shutdown, flushLog)
+		},
+	} {
+		claim, failed := f.watch(Claim("a", v))
+		dir := f.Use(claim).Dir
+		must(t, put(dir, "data", data))
+		if err := damage(dir); errors.Is(err, unix.EROFS) { // in a container, /sys is read-only
+			t.Logf("not tested: %s: %v", want, err)
+			f.Release("a")
+			continue
+		} else if err != nil {
+			t.Fatal(err)
+		}
+		reason := await(t, failed)
+		if fault, _ := f.servers.faults.Load("a"); fault == "" || !strings.Contains(reason, fmt.Sprint(fault)) {
+			t.Errorf("%s: the allocation was stopped because %q, and the servers know %q", want, reason, fault)
+		}
+		f.Release("a")
+		f.has(v, data)
+		f.Restart()
 	}
 }
 

@@ -34,6 +34,7 @@ import (
 type Servers struct {
 	volumes sync.Map // *berthv1.VolumeAccess by name
 	clients sync.Map // []string by allocation
+	faults  sync.Map // the last reported fault by allocation
 	// Down makes every call fail.
 	Down atomic.Bool
 }
@@ -49,6 +50,7 @@ func (s *Servers) OpenVolume(_ context.Context, q *berthv1.OpenVolumeRequest) (*
 	if !ok || s.Down.Load() {
 		return nil, problem.New(problem.Unavailable, "", "no server")
 	}
+	s.faults.Store(q.GetAllocId(), q.GetFault())
 	if len(q.GetClients()) > 0 {
 		s.clients.Store(q.GetAllocId(), slices.Clone(q.GetClients()))
 	}

@@ -1,0 +1,74 @@
+package manager
+
+import (
+	"context"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/berthd/berth/agent/internal/storage"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// stat reports the space that files use if the volume is mounted here, and otherwise the allocated space.
+func (m *Manager) stat(ctx context.Context, v *volume) (*berthv1.VolumeResult, error) {
+	usage, survey, err := v.survey(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if a, _ := m.load(v.key); a != nil && a.Ready && !v.isDisk() {
+		if mounted, err := a.stack().Check(); err == nil {
+			usage.Used = mounted.Used
+		}
+	}
+	size := max(usage.Bytes-v.headerBytes(), 0)
+	return &berthv1.VolumeResult{SizeMib: uint64(size >> 20), UsedMib: uint64(min(usage.Used+1<<20-1, size) >> 20), Survey: survey}, nil
+}
+
+// survey returns a volume's usage, and what its pool holds in addition to its content.
+func (v *volume) survey(ctx context.Context) (storage.Usage, *berthv1.VolumeSurvey, error) {
+	surveyor, ok := v.backend.(storage.Surveyor)
+	if !ok {
+		usage, err := v.backend.Stat(ctx, v.image)
+		if _, ok := v.backend.(storage.Snapshotter); !ok {
+			return usage, &berthv1.VolumeSurvey{}, err
+		}
+		return usage, &berthv1.VolumeSurvey{SnapshotMib: uint64(v.bytes() >> 20)}, err
+	}
+	found, err := surveyor.Survey(ctx, v.image)
+	survey := &berthv1.VolumeSurvey{Listed: true, SnapshotMib: v.charge(found.NextSnapshot, found.Bytes)}
+	if !found.SharesBlocks {
+		survey.CopyMib = survey.GetSnapshotMib()
+	}
+	for _, s := range found.Snapshots {
+		survey.HasCopy = survey.GetHasCopy() || s.Name == temporarySnapshot
+		if berthv1.ValidVolumeName(s.Name) {
+			survey.Snapshots = append(survey.Snapshots, &berthv1.VolumeSnapshot{
+				Name: s.Name, CreateTime: timestamppb.New(s.Created), SizeMib: uint64(max(s.Bytes-v.headerBytes(), 0) >> 20), UsedMib: v.charge(s.Used, s.Bytes),
+			})
+		}
+	}
+	return found.Usage, survey, err
+}
+
+// charge returns the MiB that a copy counts as: at least 1, and at most the size of its content.
+func (v *volume) charge(used, imageBytes int64) uint64 {
+	return uint64(max(min(used+1<<20-1, imageBytes-v.headerBytes())>>20, 1))
+}
+
+// snapshotMiB returns the space that a snapshot counts as, or 0 if the pool does not tell.
+func (v *volume) snapshotMiB(ctx context.Context, name string) uint64 {
+	_, survey, _ := v.survey(ctx) // the next stat measures it
+	for _, s := range survey.GetSnapshots() {
+		if s.GetName() == name {
+			return s.GetUsedMib()
+		}
+	}
+	return 0
+}
+
+func relabel(ctx context.Context, v *volume) error {
+	if labeler, ok := v.backend.(storage.Labeler); ok {
+		return labeler.Relabel(ctx, v.image)
+	}
+	return nil
+}
