@@ -53,6 +53,7 @@ var examples = map[string][]string{
 	"mesh bundle":    {"berth mesh bundle > bundle.pem"},
 	"volume create":  {"berth volume create -size 20GiB -pool fast -owner 999:999 pgdata", "berth volume create -node n1 -owner 999:999 postgres"},
 	"volume move":    {"berth volume move -pool fast pgdata", "berth volume move -node n2 scratch"},
+	"volume rename":  {"berth volume rename pgdata pgdata-old"},
 	"volume update":  {"berth volume update -backup-schedule '0 2 * * *' -backup-keep 14 pgdata"},
 	"image prefetch": {"berth image prefetch nginx:1.27 -pool web", "berth image prefetch -job shop -filter 'meta.rack == \"r1\"'"},
 	"image import":   {"berth image import debian-12 debian-12-generic-amd64.qcow2", "berth image import shop:7 shop.tar", "berth image import nginx:1.27 docker://nginx:1.27"},

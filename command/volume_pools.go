@@ -78,9 +78,10 @@ func (a *app) volumeSnapshotCommands() *cobra.Command {
 
 func (a *app) volumeRestore() *cobra.Command {
 	var o cli.Output
-	cmd := a.volumeLeaf("restore NAME", "Take a deleted volume out of the recycle bin", "To restore a backup, use `berth backup restore`.",
+	cmd := a.volumeLeaf("restore NAME [NEW_NAME]", "Take a deleted volume out of the recycle bin",
+		"Give a new name if another volume has taken the old one. To restore a backup, use `berth backup restore`.",
 		func(ctx context.Context, c berthv1.VolumeServiceClient, ref *berthv1.VolumeRef) error {
-			v, err := c.RestoreVolume(ctx, ref)
+			v, err := c.RestoreVolume(ctx, &berthv1.VolumeRef{Name: ref.GetName(), NewName: ref.GetItem()})
 			if err != nil {
 				return err
 			}
@@ -162,6 +163,7 @@ func (a *app) printPoolVolume(v *berthv1.Volume) {
 	line("Node", when(v.GetNodeId() != "", "%s (%s)", v.GetNodeName(), ui.ShortID(v.GetNodeId())), when(spec.GetFollow() && v.GetNodeId() != "", "follows drains"))
 	line("Size", ui.MiB(x.GetSizeMib()), when(x.GetUsedMib() > 0, "%s used", ui.MiB(x.GetUsedMib())), when(spec.GetSizeMib() > x.GetSizeMib(), "growing to %s", ui.MiB(spec.GetSizeMib())))
 	line("Content", spec.GetContent(), when(spec.GetThick(), "thick"), when(spec.GetEncrypted(), "encrypted"))
+	line("Renamed", when(x.GetFormerName() != "", "from %s", x.GetFormerName()))
 	line("Limits", when(spec.GetIops() > 0, "%d IOPS", spec.GetIops()), when(spec.GetBandwidthMib() > 0, "%s/s", ui.MiB(spec.GetBandwidthMib())))
 	line("Snapshot", when(spec.GetSnapshot() != nil, "%q, keep %d", spec.GetSnapshot().GetSchedule(), spec.GetSnapshot().GetKeep()), when(x.GetSnapshotError() != "", "failed: %s", x.GetSnapshotError()))
 	policy, due := spec.GetBackup(), x.GetBackupDueTime()
@@ -175,9 +177,27 @@ func (a *app) printPoolVolume(v *berthv1.Volume) {
 }
 
 func (a *app) printVolumeSnapshots(v *berthv1.Volume) error {
-	t := ui.NewTable(ui.Column{Title: "SNAPSHOT", Shrink: 12}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "SCHEDULED", Drop: 1})
+	t := ui.NewTable(ui.Column{Title: "SNAPSHOT", Shrink: 12}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "SCHEDULED", Drop: 1},
+		ui.Column{Title: "USED", Right: true, Drop: 2}, ui.Column{Title: "STATUS"})
+	found := false
 	for _, s := range v.GetState().GetSnapshots() {
-		t.Add(s.GetName(), ui.Ago(s.GetCreateTime(), time.Now()), ui.MiB(s.GetSizeMib()), map[bool]string{true: "yes", false: "no"}[s.GetScheduled()])
+		t.Add(s.GetName(), ui.Ago(s.GetCreateTime(), time.Now()), ui.MiB(s.GetSizeMib()), map[bool]string{true: "yes", false: "no"}[s.GetScheduled()],
+			optionalMiB(s.GetUsedMib()), snapshotStatus(s))
+		found = found || s.GetFound()
 	}
-	return a.Table(t)
+	err := a.Table(t)
+	if found {
+		a.Printf("\nThe pool held the snapshots marked \"found\" without a record. They are kept until you delete them.\n")
+	}
+	return err
+}
+
+func snapshotStatus(s *berthv1.VolumeSnapshot) string {
+	switch {
+	case s.GetMissing():
+		return "missing"
+	case s.GetFound():
+		return "found"
+	}
+	return "ready"
 }

@@ -164,3 +164,25 @@ func (a *app) volumeMove() *cobra.Command {
 	o.Register(cmd)
 	return cmd
 }
+
+func (a *app) volumeRename() *cobra.Command {
+	var o cli.Output
+	var node string
+	cmd := a.Leaf("rename NAME NEW_NAME", "Rename a volume",
+		"Stop the jobs that use the volume first. Its data, snapshots and backups stay with it. Jobs, packs and files for berth apply keep the old name until you change them.",
+		func(ctx context.Context, args []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			r, err := c.Volumes.RenameVolume(ctx, &berthv1.RenameVolumeRequest{Name: args[0], NewName: args[1], Node: node})
+			if err != nil {
+				return err
+			}
+			a.Warn(r.GetWarnings())
+			return a.Show(&o, r.GetVolume(), func() error { a.Printf("Renamed volume %s to %s.\n", args[0], r.GetVolume().GetName()); return nil })
+		})
+	cmd.Flags().StringVar(&node, "node", "", volumeNodeUsage)
+	o.Register(cmd)
+	return cmd
+}

@@ -22,7 +22,7 @@ const volumeNodeUsage = "name or ID of the `node`, if several nodes have a volum
 func (a *app) volumeCommands() *cobra.Command {
 	return a.Group("volume", "Manage volumes (filesystems and disks that outlive jobs)",
 		"A volume with a size is in a storage pool. One without is a directory on a node. Jobs run where their volumes are. Host volumes are declared in an agent's configuration.",
-		a.volumeCreate(), a.volumeList(), a.volumeStatus(), a.volumeUpdate(), a.volumeResize(), a.volumeMove(), a.volumeSnapshotCommands(),
+		a.volumeCreate(), a.volumeList(), a.volumeStatus(), a.volumeUpdate(), a.volumeResize(), a.volumeMove(), a.volumeRename(), a.volumeSnapshotCommands(),
 		a.volumeDelete(), a.volumeRestore(), a.volumePools())
 }
 
@@ -126,7 +126,13 @@ func (a *app) printVolumes(list []*berthv1.Volume) error {
 		}
 		t.Add(append(row, strings.Join(users, " "))...)
 	}
-	return a.Table(t)
+	err := a.Table(t)
+	for _, v := range list {
+		if warning := v.GetState().GetContentWarning(); warning != "" {
+			a.Printf("\nVolume %s is suspect: %s.\n", v.GetName(), ui.OneLine(warning))
+		}
+	}
+	return err
 }
 
 func (a *app) volumeStatus() *cobra.Command {
@@ -152,6 +158,9 @@ func (a *app) printVolume(v *berthv1.Volume) error {
 	a.Printf("%s  %s volume  %s\n", a.Paint(ui.Bold, v.GetName()), v.GetType(), v.GetStatus())
 	if v.GetStatusReason() != "" {
 		a.Printf("Reason   %s\n", ui.OneLine(v.GetStatusReason()))
+	}
+	if warning := v.GetState().GetContentWarning(); warning != "" {
+		a.Printf("Warning  %s\n", ui.OneLine(warning))
 	}
 	if v.GetSpec() != nil {
 		a.printPoolVolume(v)

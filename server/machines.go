@@ -30,7 +30,7 @@ func distrust(store *state.Store) bool {
 	changed = maintenance.Distrust(store) || changed
 	view := store.View()
 	for v := range view.Volumes("") {
-		next := proto.CloneOf(volumes.Distrust(v))
+		next := proto.CloneOf(volumes.Distrust(v, view.FeatureLevel()))
 		if next.Intent = nil; !proto.Equal(next, v) {
 			changed = true
 			store.Update(view.Revision(), time.Now(), func(tx *state.Tx) { tx.PutVolume(next) })

@@ -126,7 +126,7 @@ func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sen
 		return s.stats(ctx, o.AllocStats, out)
 	case *berthv1.StreamOrder_ReadFile:
 		return s.readFile(ctx, o.ReadFile, out)
-	case *berthv1.StreamOrder_CreateVolume, *berthv1.StreamOrder_DeleteVolume:
+	case *berthv1.StreamOrder_CreateVolume, *berthv1.StreamOrder_DeleteVolume, *berthv1.StreamOrder_RenameVolume:
 		return s.volumes.serve(order)
 	case *berthv1.StreamOrder_Volume:
 		return s.servePool(ctx, o.Volume, out, in)

@@ -11,6 +11,11 @@ type Volumes interface {
 	Delete(*berthv1.DeleteVolumeRequest) error
 }
 
+// volumeRenamer is an optional method of Volumes.
+type volumeRenamer interface {
+	Rename(*berthv1.RenameVolumeRequest) error
+}
+
 type volumeOrders struct {
 	volumes  Volumes
 	onChange func()
@@ -29,6 +34,13 @@ func (v *volumeOrders) serve(order *berthv1.StreamOrder) error {
 	defer v.onChange()
 	if create := order.GetCreateVolume(); create != nil {
 		return v.volumes.Create(create)
+	}
+	if rename := order.GetRenameVolume(); rename != nil {
+		renamer, ok := v.volumes.(volumeRenamer)
+		if !ok {
+			return problem.New(problem.Unsupported, "", "this agent cannot rename volumes")
+		}
+		return renamer.Rename(rename)
 	}
 	return v.volumes.Delete(order.GetDeleteVolume())
 }

@@ -3,6 +3,7 @@ package apply
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -60,6 +61,9 @@ func (h volumes) planInPool(ctx context.Context, c *Change, p *Plan) error {
 	if err := resource.CheckVolumeSpec(spec); err != nil {
 		return err
 	}
+	if live == nil {
+		c.Warnings = append(c.Warnings, h.renamedFrom(ctx, c.ID)...)
+	}
 	source, _, _ := strings.Cut(m.GetClone(), "@")
 	target := ID{Kind: resource.BackupTarget.Name, Name: cmp.Or(m.GetBackup().GetTarget(), "default")}
 	needs := []ID{{Kind: resource.StoragePool.Name, Name: m.GetPool()}}
@@ -81,6 +85,16 @@ func (h volumes) planInPool(ctx context.Context, c *Change, p *Plan) error {
 		return nil // the variable may be among those that this plan has yet to write
 	}
 	return err
+}
+
+// renamedFrom warns that the data that had a new volume's name is now under another name.
+func (h volumes) renamedFrom(ctx context.Context, id ID) (warnings []string) {
+	// Older servers refuse the filter, and cannot rename.
+	r, _ := h.Volumes.ListVolumes(ctx, &berthv1.ListVolumesRequest{Namespace: id.Namespace, Filter: fmt.Sprintf("state.former_name == %q", id.Name)})
+	for _, v := range r.GetVolumes() {
+		warnings = append(warnings, fmt.Sprintf("volume %s was renamed to %s, so this creates a new volume; to use the old data, change the name in the files", id.Name, v.GetName()))
+	}
+	return warnings
 }
 
 // checkCredentials refuses declared pools and backup targets whose credentials are an exported

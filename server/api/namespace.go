@@ -62,6 +62,7 @@ func (s namespaceService) GetNamespaceUsage(ctx context.Context, q *berthv1.GetN
 		}
 	}
 	total := used.Quota()
+	total.DiskMib += volumerules.RetainedMiB(view, ns.GetName())
 	total.StorageMib = volumerules.NamespaceMiB(view, ns.GetName())
 	return &berthv1.NamespaceUsage{Namespace: ns.GetName(), Quota: ns.EffectiveQuota(), Used: total}, nil
 }

@@ -76,6 +76,7 @@ var permissions = map[string]rule{
 	"VolumeService/CreateVolume":         creatingVolume(),
 	"VolumeService/DeleteVolume":         deletingVolume(),
 	"VolumeService/UpdateVolume":         inNamespace(acl.Storage),
+	"VolumeService/RenameVolume":         inNamespace(acl.Storage),
 	"VolumeService/RestoreVolume":        inNamespace(acl.Storage),
 	"VolumeService/SnapshotVolume":       inNamespace(acl.Storage),
 	"VolumeService/DeleteVolumeSnapshot": inNamespace(acl.Storage),

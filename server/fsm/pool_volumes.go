@@ -48,7 +48,7 @@ func (a *applier) replacePoolVolume(stored, next *berthv1.Volume) {
 		}))
 	}
 	before, after := slices.Collect(volumerules.Places(stored)), slices.Collect(volumerules.Places(next))
-	if slices.Equal(before, after) && volumerules.Size(stored) == volumerules.Size(next) {
+	if slices.Equal(before, after) && volumerules.Size(stored) == volumerules.Size(next) && volumerules.Footprint(stored) == volumerules.Footprint(next) {
 		return
 	}
 	for _, place := range append(before, after...) {

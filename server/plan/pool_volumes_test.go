@@ -275,7 +275,7 @@ func TestScheduledSnapshotsAndRecycleBin(t *testing.T) {
 			t.Fatal(err)
 		}
 		deleted := volumerules.Stored(c.store.View(), v)
-		if c.settle(time.Minute); deleted.GetState().GetExpireTime() == nil || volumes.Distrust(deleted).GetState().GetExpireTime() != nil || s.count("destroy") > 0 {
+		if c.settle(time.Minute); deleted.GetState().GetExpireTime() == nil || volumes.Distrust(deleted, berthv1.FeatureLevel()).GetState().GetExpireTime() != nil || s.count("destroy") > 0 {
 			t.Errorf("a deleted volume is kept for a time, and after a restore indefinitely: %v", deleted)
 		}
 		if _, err := s.Delete(ctx, deleted, true, false); err != nil || s.count("destroy") != 1 || volumerules.Stored(c.store.View(), v) != nil {

@@ -20,7 +20,7 @@ test("networks are drawn, and a connection is traced", async ({ page }) => {
   await expect(page).toHaveURL(/\/allocs\//);
 });
 
-test("a volume is created, grown, snapshotted, deleted and restored", async ({ page }) => {
+test("a volume is created, grown, snapshotted, renamed, deleted and restored", async ({ page }) => {
   const submit = async (label, fields) => {
     await button(page, label).click();
     await fill(page.getByRole("dialog"), fields);
@@ -36,9 +36,11 @@ test("a volume is created, grown, snapshotted, deleted and restored", async ({ p
   await submit("Take snapshot", { Name: "first" });
   await confirm(page, row(page, "first"), "Revert", "permanently lost");
   await shot(page, "volume");
+  await submit("Rename", { "New name": "old" });
+  await expect(page).toHaveURL(/\/old\b/);
   await open(page, "Volumes");
-  await confirm(page, row(page, "data"), "Delete", "recycle bin");
-  await button(card(page, "Deleted volumes"), "Restore").click();
+  await confirm(page, row(page, "old"), "Delete", "recycle bin");
+  await submit("Restore", { Name: "data" });
   await expect(page.getByRole("link", { name: "data", exact: true })).toBeVisible();
   await shot(page, "pools");
 });

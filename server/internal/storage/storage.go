@@ -42,6 +42,7 @@ func (a *Service) Feature() feature.Feature {
 		Admission: []feature.Step{
 			{Phase: feature.Validate, On: feature.OpSubmit, Run: feature.Refusing(checkVolumeContents)},
 			{Phase: feature.Limit, On: feature.OpAny, Run: checkInstanceVolumes},
+			{Phase: feature.Limit, On: feature.OpSubmit | feature.OpRevert | feature.OpLaunch | feature.OpScale, Run: checkRetainedDisks},
 		},
 		LeaderMetrics: func(_ *state.View, mayRead func(string) bool) []prometheus.Collector {
 			return []prometheus.Collector{a.Volumes.Collector(mayRead)}

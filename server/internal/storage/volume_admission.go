@@ -87,7 +87,7 @@ func retainedVolume(v *berthv1.Volume) *berthv1.RetainedDisk {
 	}
 	return &berthv1.RetainedDisk{
 		Id: v.GetState().GetId(), Namespace: v.GetNamespace(), Volume: volumerules.Name(v), Pool: v.GetState().GetPool(), NodeId: v.GetNodeId(), NodeName: v.GetNodeName(),
-		Reason: reason, Bytes: volumerules.Size(v) << 20, CreateTime: v.GetCreateTime(), ExpireTime: v.GetState().GetExpireTime(),
+		Reason: reason, Bytes: volumerules.Footprint(v) << 20, CreateTime: v.GetCreateTime(), ExpireTime: v.GetState().GetExpireTime(),
 	}
 }
 

@@ -90,7 +90,7 @@ func (s volumeService) RestoreVolume(ctx context.Context, q *berthv1.VolumeRef) 
 	if err = cmp.Or(err, checkVolumeCount(ctx, view, rpc.NamespaceOf(q))); err != nil {
 		return nil, err
 	}
-	return s.describe(s.a.Volumes.Restore(ctx, v))
+	return s.describe(s.a.Volumes.Restore(ctx, v, q.GetNewName()))
 }
 
 func (s volumeService) operate(ctx context.Context, q *berthv1.VolumeRef, action berthv1.VolumeOperation_Action) (*berthv1.Volume, string, error) {

@@ -99,10 +99,13 @@ func describeVolume(view *state.View, v *berthv1.Volume) *berthv1.Volume {
 	if due := volumes.BackupDue(v); !due.IsZero() {
 		v.State.BackupDueTime = timestamppb.New(due)
 	}
+	if warning := volumerules.ContentWarning(view, v); warning != "" {
+		v.State.ContentWarning = warning
+	}
 	switch node := view.Node(v.GetNodeId()); {
 	case v.GetStatus() != berthv1.Volume_ready:
 	case v.GetSpec() != nil && (node != nil || v.GetNodeId() == ""):
-		if reason := volumes.Unavailable(view, v); reason != "" {
+		if reason := cmp.Or(volumes.Unavailable(view, v), volumerules.Fault(v)); reason != "" {
 			v.Status, v.StatusReason = berthv1.Volume_unavailable, reason
 		}
 	case node == nil:

@@ -128,7 +128,12 @@ func (s volumeService) order(ctx context.Context, v *berthv1.Volume, create bool
 			CreateVolume: &berthv1.CreateVolumeRequest{Namespace: v.GetNamespace(), Name: v.GetName(), Owner: intent.GetOwner(), Mode: intent.GetMode()},
 		}
 	}
-	stream, err := s.a.Open(ctx, v.GetNodeId(), order)
+	return s.send(ctx, v.GetNodeId(), order)
+}
+
+// send is like order, for any order.
+func (s volumeService) send(ctx context.Context, nodeID string, order *berthv1.StreamOrder) (refused bool, err error) {
+	stream, err := s.a.Open(ctx, nodeID, order)
 	if err != nil {
 		return false, err
 	}

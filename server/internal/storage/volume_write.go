@@ -11,6 +11,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/internal/storage/volumes"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -20,9 +21,8 @@ const volumeReportTimeout = 30 * time.Second
 func (s volumeService) CreateVolume(ctx context.Context, q *berthv1.CreateVolumeRequest) (*berthv1.Volume, error) {
 	q = proto.CloneOf(q)
 	q.Namespace = rpc.NamespaceOf(q)
-	if !berthv1.ValidVolumeName(q.GetName()) {
-		return nil, problem.New(problem.Invalid, "name", "invalid volume name %.80q", q.GetName()).
-			WithRemedy(`use at most 63 letters, digits, "-", "_" and ".", with a letter or digit at both ends`)
+	if err := volumes.CheckName("name", q.GetName()); err != nil {
+		return nil, err
 	}
 	view := s.a.Store.View()
 	if _, err := rpc.FindNamespace(view, q.GetNamespace()); err != nil {

@@ -34,14 +34,14 @@ type Manager struct {
 	probes   singleflight.Group
 	pools    *manager.Manager // may be nil
 
-	opMu sync.Mutex // serializes Create, Delete and Resume
+	opMu sync.Mutex // serializes Create, Delete, Rename and Resume
 
 	scratchMu sync.Mutex // serializes scratchDir
 
 	mu       sync.Mutex
 	probed   []*berthv1.Volume                 // hosts with their last known status
 	claims   map[string][]*berthv1.VolumeGrant // by allocation ID
-	deleting string                            // path of the volume that is being deleted
+	deleting string                            // path of the volume that is being deleted or renamed
 }
 
 // New returns a Manager that stores named volumes under root. hosts maps the names of host
@@ -137,7 +137,28 @@ func (m *Manager) Create(q *berthv1.CreateVolumeRequest) error {
 // Delete deletes a named volume and its data, unless an allocation on this node uses it.
 // A missing volume is not an error.
 func (m *Manager) Delete(q *berthv1.DeleteVolumeRequest) error {
-	path, err := m.path(q.GetNamespace(), q.GetName())
+	return m.remove(q.GetNamespace(), q.GetName(), func(path string) error {
+		return persist.Delete(m.log, path, persist.Requested("berth volume delete"))
+	})
+}
+
+// Rename renames a named volume, unless an allocation on this node uses it. It replaces nothing.
+func (m *Manager) Rename(q *berthv1.RenameVolumeRequest) error {
+	to, err := m.path(q.GetNamespace(), q.GetNewName())
+	if err != nil {
+		return err
+	}
+	return m.remove(q.GetNamespace(), q.GetName(), func(path string) error {
+		if _, err := os.Lstat(to); err == nil {
+			return problem.New(problem.Exists, "new_name", "%s already exists", to).WithRemedy("choose another name")
+		}
+		return persist.Move(path, to)
+	})
+}
+
+// remove calls do with the path of a named volume that no allocation uses or can start to use.
+func (m *Manager) remove(namespace, name string, do func(path string) error) error {
+	path, err := m.path(namespace, name)
 	if err != nil {
 		return err
 	}
@@ -145,15 +166,15 @@ func (m *Manager) Delete(q *berthv1.DeleteVolumeRequest) error {
 	defer m.opMu.Unlock()
 	m.mu.Lock()
 	user := m.holder("", func(held *berthv1.VolumeGrant) bool {
-		return held.GetNamespace() == q.GetNamespace() && held.GetName() == q.GetName()
+		return held.GetNamespace() == namespace && held.GetName() == name
 	})
 	if user != "" {
 		m.mu.Unlock()
-		return problem.New(problem.Conflict, "name", "volume %q is still mounted by allocation %s", q.GetName(), user).WithRemedy("try again after the allocation has stopped")
+		return problem.New(problem.Conflict, "name", "volume %q is still mounted by allocation %s", name, user).WithRemedy("try again after the allocation has stopped")
 	}
 	m.deleting = path
 	m.mu.Unlock()
-	err = persist.Delete(m.log, path, persist.Requested("berth volume delete"))
+	err = do(path)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.deleting = ""

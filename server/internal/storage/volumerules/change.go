@@ -41,8 +41,10 @@ func CloneSource(s State, namespace string, spec *berthv1.VolumeSpec) (*berthv1.
 	switch {
 	case source == nil || source.GetStatus() != berthv1.Volume_ready:
 		return nil, "", problem.New(problem.NotFound, "clone", "volume %q does not exist in a pool, or is not ready", name).WithRemedy("see %s", problem.Command("berth volume list"))
-	case snapshot != "" && SnapshotOf(source, snapshot) == nil:
-		return nil, "", NoSnapshot(source, snapshot)
+	case snapshot != "":
+		if err := CheckSnapshot(source, snapshot); err != nil {
+			return nil, "", err
+		}
 	}
 	return source, snapshot, nil
 }
@@ -75,6 +77,21 @@ func SnapshotOf(v *berthv1.Volume, name string) *berthv1.VolumeSnapshot {
 		if snapshot.GetName() == name {
 			return snapshot
 		}
+	}
+	return nil
+}
+
+// StoredName returns the name of a snapshot, which may be nil, in its pool.
+func StoredName(s *berthv1.VolumeSnapshot) string { return cmp.Or(s.GetId(), s.GetName()) }
+
+// CheckSnapshot returns an error unless a volume has a snapshot whose content can be read.
+func CheckSnapshot(v *berthv1.Volume, name string) error {
+	switch s := SnapshotOf(v, name); {
+	case s == nil:
+		return NoSnapshot(v, name)
+	case s.GetMissing():
+		return problem.New(problem.NotFound, "item", "snapshot %q of volume %s is no longer in its pool", name, v.GetName()).
+			WithRemedy("remove its record with %s %s %s", problem.Command("berth volume snapshot delete"), v.GetName(), name)
 	}
 	return nil
 }
@@ -132,7 +149,7 @@ func CheckChange(s State, stored, next *berthv1.Volume) error {
 			return err
 		}
 	}
-	growth := Size(next) - min(Size(next), Size(stored))
+	growth := requested(stored, next)
 	if err := checkQuota(s, namespace, growth); err != nil {
 		return err
 	}
@@ -175,7 +192,7 @@ func checkQuota(s State, namespace string, more uint64) error {
 	}
 	if used := NamespaceMiB(s, namespace); used+more > quota {
 		return problem.New(problem.Exhausted, "size", "namespace %q uses %d MiB of its storage quota of %d MiB, and needs %d MiB more", namespace, used, quota, more).
-			WithRemedy("delete volumes and remove them from the recycle bin, or ask an operator to raise the quota")
+			WithRemedy("delete volumes or snapshots and empty the recycle bin, or ask an operator to raise the quota")
 	}
 	return nil
 }

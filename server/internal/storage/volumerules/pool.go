@@ -95,25 +95,6 @@ func Places(v *berthv1.Volume) iter.Seq[Place] {
 // Size returns the space that a volume, which may be nil, is entitled to.
 func Size(v *berthv1.Volume) uint64 { return max(v.GetSpec().GetSizeMib(), v.GetState().GetSizeMib()) }
 
-// Provisioned returns the total size of the volumes in each place, including deleted ones.
-func Provisioned(s State) map[Place]uint64 {
-	sums := map[Place]uint64{}
-	for v := range s.Volumes("") {
-		for place := range Places(v) {
-			sums[place] += Size(v)
-		}
-	}
-	return sums
-}
-
-// NamespaceMiB returns the total size of a namespace's volumes, including deleted ones.
-func NamespaceMiB(s State, namespace string) (sum uint64) {
-	for v := range s.Volumes(namespace) {
-		sum += Size(v)
-	}
-	return sum
-}
-
 // Space computes the free capacity of a pool.
 type Space struct {
 	Pool
@@ -159,10 +140,7 @@ func (p Pool) Overcommit() uint32 { return cmp.Or(p.Spec.GetOvercommitPercent(),
 func (x *Space) Free(nodeID string) uint64 {
 	capacity, taken := x.Capacity(x.s, nodeID), x.provisioned[Place{x.Name, nodeID}]
 	if x.Name == LocalPool {
-		taken += x.Granted(nodeID)
-		for _, d := range x.s.Node(nodeID).GetRetainedDisks() {
-			taken += d.GetBytes() >> 20
-		}
+		taken += x.Granted(nodeID) + RetainedOn(x.s.Node(nodeID))
 	} else if capacity == 0 {
 		return math.MaxUint64
 	}
@@ -180,7 +158,7 @@ func (x *Space) Check(nodeID string, mib uint64) error {
 		where = " on node " + x.s.Node(nodeID).GetName()
 	}
 	return problem.New(problem.Exhausted, "size", "storage pool %s%s has %d MiB left, and the volume needs %d MiB", x.Name, where, free, mib).
-		WithRemedy("use a smaller size or another pool, or delete volumes; deleted volumes count until they leave the recycle bin")
+		WithRemedy("use a smaller size or another pool, or delete volumes or snapshots; deleted volumes count until they leave the recycle bin")
 }
 
 // CheckResource returns an error if a change would take a pool or a backup target away from its volumes.

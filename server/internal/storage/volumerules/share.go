@@ -7,7 +7,7 @@ import (
 
 // checkShare returns an error if a namespace with the default quota would hold more than
 // max_share_percent of a pool. The capacity of a local pool is the sum over all nodes. The pool
-// LocalPool shares its disks with allocations, so those count too.
+// LocalPool shares its disks with allocations and retained disks, so those count too.
 func checkShare(s State, namespace string, p Pool, more uint64) error {
 	if ns := s.Namespace(namespace); more == 0 || ns.GetQuota() != nil || ns.GetDefaultQuota() == nil {
 		return nil
@@ -27,9 +27,12 @@ func checkShare(s State, namespace string, p Pool, more uint64) error {
 	if capacity == 0 || percent == 0 {
 		return nil
 	}
+	if p.Name == LocalPool {
+		used += RetainedMiB(s, namespace)
+	}
 	for v := range s.Volumes(namespace) {
 		if PlaceOf(v).Pool == p.Name || v.GetState().GetMove().GetPool() == p.Name {
-			used += Size(v)
+			used += Footprint(v)
 		}
 	}
 	if limit := min(capacity, 1<<48) * uint64(p.Overcommit()) / 100 * percent / 100; used+more > limit {

@@ -17,6 +17,8 @@ import (
 const (
 	// Level is the feature level that introduced storage pools.
 	Level = 3
+	// RenameLevel is the feature level from which a volume's name can change.
+	RenameLevel = 4
 	// MaxClaims limits the allocations that use one volume, because its record lists them.
 	MaxClaims = 256
 	// SilenceMargin is how long a silent node's writer is left alone. It allows for a restarting
@@ -26,7 +28,9 @@ const (
 
 // State is the part of the replicated state that the rules read.
 type State interface {
+	FeatureLevel() uint32
 	Namespace(name string) *berthv1.Namespace
+	DeletedNamespace(name string) *berthv1.DeletedNamespace
 	Node(id string) *berthv1.Node
 	Nodes(start string) iter.Seq[*berthv1.Node]
 	Alloc(id string) *berthv1.Alloc
@@ -60,12 +64,20 @@ func BinName(v *berthv1.Volume) string { return Name(v) + "~" + v.GetState().Get
 // Deleted reports whether a volume is in the recycle bin or is being destroyed.
 func Deleted(v *berthv1.Volume) bool { return v.GetState().GetDeleteTime() != nil }
 
-// Stored returns the current record of a volume, which may have been deleted or restored, or nil.
+// Stored returns the current record of a volume, which may have been renamed, deleted or restored, or nil.
 func Stored(s State, v *berthv1.Volume) *berthv1.Volume {
 	if live := Find(s, v.GetNamespace(), Name(v)); live != nil && live.GetState().GetId() == v.GetState().GetId() {
 		return live
 	}
-	return Find(s, v.GetNamespace(), BinName(v))
+	if deleted := Find(s, v.GetNamespace(), BinName(v)); deleted != nil || v.GetState().GetId() == "" || s.FeatureLevel() < RenameLevel {
+		return deleted
+	}
+	for renamed := range s.Volumes(v.GetNamespace()) {
+		if renamed.GetState().GetId() == v.GetState().GetId() {
+			return renamed
+		}
+	}
+	return nil
 }
 
 // Live iterates over the named volumes of a namespace that are not deleted, with or without a pool.

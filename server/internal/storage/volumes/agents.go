@@ -3,6 +3,7 @@ package volumes
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -115,6 +116,10 @@ func addWriter(view *state.View, v *berthv1.Volume, c volumerules.Claim, q *bert
 		w.Clients = union(q.GetClients(), nil)
 	}
 	x.Blank = x.GetBlank() && (q.GetFill() || w.GetReadOnly())
+	x.BlankInDoubt = x.GetBlankInDoubt() && x.GetBlank()
+	if view.FeatureLevel() >= volumerules.AccountingLevel {
+		w.Fault = fmt.Sprintf("%.300s", q.GetFault())
+	}
 	return nil
 }
 

@@ -56,6 +56,11 @@ func (m *Manager) Backup(ctx context.Context, v *berthv1.Volume, target string) 
 	if err != nil {
 		return nil, err
 	}
+	release, err := m.ReserveCopy(ctx, v)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
 	result, err := m.order(ctx, view, subject, node, withAccess(order, access))
 	if err != nil {
 		return nil, err

@@ -235,13 +235,26 @@ func FindDeleted(view *state.View, namespace, name, idPrefix string) (*berthv1.V
 	return nil, problem.New(problem.NotFound, "name", "the recycle bin has no volume %.80q", name).WithRemedy("see %s", problem.Command("berth recycle list"))
 }
 
-// Restore takes a volume out of the recycle bin.
-func (m *Manager) Restore(ctx context.Context, v *berthv1.Volume) (*berthv1.Volume, error) {
-	return m.update(ctx, v, func(_ *state.View, next *berthv1.Volume) error {
+// Restore takes a volume out of the recycle bin, under a new name unless name is empty.
+func (m *Manager) Restore(ctx context.Context, v *berthv1.Volume, name string) (*berthv1.Volume, error) {
+	renamed := name != "" && name != volumerules.Name(v)
+	if err := CheckName("new_name", name); renamed && err != nil {
+		return nil, err
+	}
+	restored, err := m.update(ctx, v, func(_ *state.View, next *berthv1.Volume) error {
 		if next.GetStatus() == berthv1.Volume_deleting {
 			return problem.New(problem.Conflict, "name", "volume %q is being destroyed", volumerules.Name(next))
 		}
 		next.Name, next.State.DeleteTime, next.State.ExpireTime = volumerules.Name(next), nil, nil
+		if renamed {
+			next.Name, next.State.FormerName = name, next.GetName()
+		}
 		return nil
 	})
+	if problem.Is(err, problem.Exists) {
+		return nil, problem.From(err).WithRemedy("choose a free name with %s %s NEW_NAME", problem.Command("berth volume restore"), volumerules.Name(v))
+	} else if err == nil && renamed {
+		m.relabel(ctx, restored)
+	}
+	return restored, err
 }

@@ -194,6 +194,9 @@ func (m *Manager) destroyLeftovers(ctx context.Context, view *state.View, v *ber
 			spare, err = m.missing(ctx, view, v)
 		}
 		if err == nil && !spare {
+			spare, err = m.holdsSnapshots(ctx, view, v, c)
+		}
+		if err == nil && !spare {
 			err = m.destroyAt(ctx, view, copyOf(v, c))
 		}
 		if err == nil {

@@ -54,7 +54,12 @@ func (m *Manager) Operate(ctx context.Context, v *berthv1.Volume, action berthv1
 
 // begin records an operation and its node.
 func (m *Manager) begin(ctx context.Context, v *berthv1.Volume, op *berthv1.VolumeOperation) (*berthv1.Volume, error) {
-	return m.update(ctx, v, func(view *state.View, next *berthv1.Volume) (err error) {
+	if op.GetAction() == berthv1.VolumeOperation_snapshot {
+		if err := m.prepareSnapshot(ctx, v, op); err != nil {
+			return nil, err
+		}
+	}
+	begun, err := m.update(ctx, v, func(view *state.View, next *berthv1.Volume) (err error) {
 		if err := checkOperation(view, next, op); err != nil {
 			return err
 		}
@@ -65,6 +70,11 @@ func (m *Manager) begin(ctx context.Context, v *berthv1.Volume, op *berthv1.Volu
 		next.State.Operation.NodeId, err = nodeFor(view, next)
 		return err
 	})
+	return begun, noSpaceFor("a snapshot", v, err)
+}
+
+func errSnapshotExists(v *berthv1.Volume, name string) error {
+	return problem.New(problem.Exists, "item", "volume %s already has a snapshot %q", v.GetName(), name).WithRemedy("choose another name")
 }
 
 func checkOperation(view *state.View, v *berthv1.Volume, op *berthv1.VolumeOperation) error {
@@ -81,11 +91,14 @@ func checkOperation(view *state.View, v *berthv1.Volume, op *berthv1.VolumeOpera
 	case action != berthv1.VolumeOperation_snapshot && !exists:
 		return volumerules.NoSnapshot(v, op.GetName())
 	case action == berthv1.VolumeOperation_revert:
+		if err := volumerules.CheckSnapshot(v, op.GetName()); err != nil {
+			return err
+		}
 		return checkUnused(view, v, false)
 	case action == berthv1.VolumeOperation_delete_snapshot:
 		return checkNotCloned(view, v)
 	case exists:
-		return problem.New(problem.Exists, "item", "volume %s already has a snapshot %q", v.GetName(), op.GetName()).WithRemedy("choose another name")
+		return errSnapshotExists(v, op.GetName())
 	case len(v.GetState().GetSnapshots()) >= maxSnapshots:
 		return problem.New(problem.Exhausted, "name", "volume %s has reached the limit of %d snapshots", v.GetName(), maxSnapshots).WithRemedy("delete a snapshot")
 	}
@@ -101,7 +114,8 @@ func (m *Manager) perform(ctx context.Context, view *state.View, v *berthv1.Volu
 	if volumerules.Silent(view.Node(op.GetNodeId())) {
 		return m.reassign(ctx, view, v, s)
 	}
-	result, err := m.order(ctx, view, v, op.GetNodeId(), &berthv1.VolumeOrder{Action: operationOrders[op.GetAction()], Name: op.GetName()})
+	name := cmp.Or(op.GetSnapshotId(), volumerules.StoredName(volumerules.SnapshotOf(v, op.GetName())), op.GetName())
+	result, err := m.order(ctx, view, v, op.GetNodeId(), &berthv1.VolumeOrder{Action: operationOrders[op.GetAction()], Name: name})
 	if err != nil && !hadNoEffect(err) {
 		return 0, err
 	}
@@ -152,9 +166,12 @@ func (m *Manager) finish(ctx context.Context, v *berthv1.Volume, s step, result 
 			volumerules.SetSpec(applied, next.GetSpec()) // the settings may have changed again
 			x.SizeMib, x.Outdated = v.GetSpec().GetSizeMib(), applied.GetState().GetOutdated()
 		case action == berthv1.VolumeOperation_snapshot:
-			x.Snapshots = append(x.Snapshots, &berthv1.VolumeSnapshot{
-				Name: op.GetName(), CreateTime: timestamppb.Now(), SizeMib: x.GetSizeMib(), Scheduled: op.GetScheduled(), Handle: result.GetSnapshot().GetHandle(),
-			})
+			taken := &berthv1.VolumeSnapshot{
+				Name: op.GetName(), Id: op.GetSnapshotId(), CreateTime: timestamppb.Now(), SizeMib: x.GetSizeMib(), Scheduled: op.GetScheduled(), Handle: result.GetSnapshot().GetHandle(),
+			}
+			if x.Snapshots = append(x.Snapshots, taken); taken.GetId() != "" {
+				taken.UsedMib = cmp.Or(result.GetSnapshot().GetUsedMib(), op.GetReservedMib())
+			}
 		case action == berthv1.VolumeOperation_delete_snapshot:
 			x.Snapshots = slices.DeleteFunc(x.Snapshots, func(s *berthv1.VolumeSnapshot) bool { return s.GetName() == op.GetName() })
 		default: // a revert, after which the volume grows back to its size

@@ -169,6 +169,9 @@ func (m *Manager) poolAccess(view *state.View, name string) (*berthv1.PoolAccess
 func (m *Manager) access(view *state.View, v *berthv1.Volume) (_ *berthv1.VolumeAccess, err error) {
 	access := &berthv1.VolumeAccess{Volume: copyOf(v, nil)}
 	access.Volume.Name, access.Volume.State.SealedKey = volumerules.Name(v), nil
+	for _, s := range access.GetVolume().GetState().GetSnapshots() {
+		s.Name = volumerules.StoredName(s) // agents know a snapshot only by its name in the pool
+	}
 	if access.Pool, err = m.poolAccess(view, v.GetState().GetPool()); err == nil {
 		access.Key, err = m.cfg.Keyring.VolumeKey(view, v)
 	}

@@ -56,6 +56,9 @@ func (m *Manager) survey(view *state.View, name string) (all []poolEntry) {
 		pool := volumerules.PoolNamed(view, candidate)
 		for _, e := range entriesOf(pool, nodes) {
 			e.CapacityMib, e.ProvisionedMib = pool.Capacity(view, e.place.NodeID), provisioned[e.place]
+			if pool.Name == volumerules.LocalPool {
+				e.ProvisionedMib += volumerules.RetainedOn(view.Node(e.place.NodeID))
+			}
 			if p := m.usage.pool(e.place); p != nil {
 				e.UsedMib, e.UnknownIds, e.Problem = p.usedMiB, p.unknown, cmp.Or(e.GetProblem(), p.problem)
 			}

@@ -115,6 +115,7 @@ func (m *Manager) create(ctx context.Context, view *state.View, v *berthv1.Volum
 		if source, order.Name, err = volumerules.CloneSource(view, v.GetNamespace(), spec); err != nil {
 			return refused(err)
 		}
+		order.Name = volumerules.StoredName(volumerules.SnapshotOf(source, order.GetName()))
 		if order.Source, err = m.access(view, source); err != nil {
 			return refused(err)
 		}
@@ -152,7 +153,9 @@ func (m *Manager) create(ctx context.Context, view *state.View, v *berthv1.Volum
 	if err != nil {
 		return m.noteOutcome(ctx, order.GetBackupScope().GetTarget(), err)
 	}
+	exact := result.GetExact() && spec.GetEncrypted() && volumerules.ContentWarning(view, source) == ""
 	return m.set(ctx, v, func(next *berthv1.Volume) {
+		next.State.Exact = exact && view.FeatureLevel() >= volumerules.AccountingLevel
 		next.StatusReason, next.State.Handle, next.State.SizeMib = "", result.GetHandle(), spec.GetSizeMib()
 		if next.GetStatus() == berthv1.Volume_creating {
 			next.Status = berthv1.Volume_ready
@@ -243,8 +246,8 @@ func moveToBin(v *berthv1.Volume, purge bool) {
 
 // Distrust returns the record of a volume from a restored snapshot without the steps that destroy data,
 // because the volume may have changed since. Copies that the record no longer lists are reported as
-// unknown data.
-func Distrust(v *berthv1.Volume) *berthv1.Volume {
+// unknown data. level is the snapshot's feature level.
+func Distrust(v *berthv1.Volume, level uint32) *berthv1.Volume {
 	if v.GetSpec() == nil {
 		return v
 	}
@@ -254,6 +257,9 @@ func Distrust(v *berthv1.Volume) *berthv1.Volume {
 	if v.GetStatus() == berthv1.Volume_deleting {
 		v.Status = berthv1.Volume_ready
 	}
+	// A VM must not write its image over a disk that has been filled since.
+	x.Blank = x.GetBlank() && level >= volumerules.AccountingLevel
+	x.BlankInDoubt = x.GetBlank()
 	// A fence of that time may have been lifted since, and its node may be the writer again.
 	x.Writers = slices.DeleteFunc(x.Writers, func(w *berthv1.VolumeWriter) bool { return w.GetFenceTime() != nil })
 	return v

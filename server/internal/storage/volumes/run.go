@@ -26,6 +26,7 @@ const (
 func (m *Manager) Run(ctx context.Context) {
 	m.renewed.Clear()
 	m.failures.Clear()
+	m.usage.surveyed.Clear()
 	writers := &controller.Controller[controller.Key]{
 		Name: "volume-writers", Log: m.cfg.Log, Workers: writerWorkers, MaxBackoff: writerPoll, Reconcile: m.reconcileWriters,
 		Sources: m.volumesWhere(func(v *berthv1.Volume) bool { return len(v.GetState().GetClaimNodes()) > 0 }),

@@ -34,6 +34,9 @@ func (m *Manager) Update(ctx context.Context, v *berthv1.Volume, c Change) (_ *b
 		}
 		m.awaitPool(ctx, c.Spec.GetPool())
 	}
+	if c.Node != nil || cmp.Or(c.Spec.GetPool(), v.GetState().GetPool()) != v.GetState().GetPool() {
+		m.stat(ctx, v, probeTimeout) // snapshots without a record also prevent a move
+	}
 	var migrating *berthv1.Alloc
 	var from, to volumerules.Place
 	edit := func(view *state.View, next *berthv1.Volume) (err error) {

@@ -24,8 +24,9 @@ const (
 
 // usageCache holds the usage that nodes have reported to this server. It is never written to the log.
 type usageCache struct {
-	pools   sync.Map // volumerules.Place to *probed
-	volumes sync.Map // ID to MiB
+	pools    sync.Map // volumerules.Place to *probed
+	volumes  sync.Map // ID to MiB
+	surveyed sync.Map // ID to the revision of the record that was last compared with its pool
 }
 
 // probed is the result of a probe.
@@ -48,16 +49,16 @@ func (m *Manager) UsedMiB(v *berthv1.Volume) uint64 {
 	return mib
 }
 
-// Stat asks a node for the usage of a volume. After a failure, the last known usage stays.
-func (m *Manager) Stat(ctx context.Context, v *berthv1.Volume) {
+// Stat asks a node for the usage and the snapshots of a volume. After a failure, the last known usage stays.
+func (m *Manager) Stat(ctx context.Context, v *berthv1.Volume) { m.stat(ctx, v, statTimeout) }
+
+func (m *Manager) stat(ctx context.Context, v *berthv1.Volume, timeout time.Duration) {
 	if v.GetStatus() != berthv1.Volume_ready {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, statTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if result, err := m.order(ctx, m.cfg.Store.View(), v, "", &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_stat}); err == nil {
-		m.usage.volumes.Store(v.GetState().GetId(), result.GetUsedMib())
-	}
+	_, _ = m.surveyVolume(ctx, v)
 }
 
 // knownData returns the IDs of the volumes in each place.
@@ -112,7 +113,8 @@ func (m *Manager) probe(ctx context.Context, places []volumerules.Place) {
 	}
 }
 
-// pollUsage refreshes the usage of the pools that hold volumes, and of the volumes that are open.
+// pollUsage refreshes the usage of the pools that hold volumes, and of the volumes that are open or
+// have changed.
 func (m *Manager) pollUsage(ctx context.Context, _ struct{}) (time.Duration, error) {
 	view := m.cfg.Store.View()
 	places, ids := map[volumerules.Place]bool{}, map[any]bool{}
@@ -130,13 +132,16 @@ func (m *Manager) pollUsage(ctx context.Context, _ struct{}) (time.Duration, err
 	var group errgroup.Group
 	group.SetLimit(maxProbes)
 	for v := range view.Volumes("") {
-		if ids[v.GetState().GetId()] = true; len(v.GetState().GetWriters()) > 0 && ctx.Err() == nil {
-			group.Go(func() error { m.Stat(ctx, v); return nil })
+		ids[v.GetState().GetId()] = true
+		revision, _ := m.usage.surveyed.Load(v.GetState().GetId())
+		if v.GetSpec() != nil && (len(v.GetState().GetWriters()) > 0 || revision != v.GetModifyRevision()) && ctx.Err() == nil {
+			group.Go(func() error { m.stat(ctx, v, probeTimeout); return nil })
 		}
 	}
 	for id := range m.usage.volumes.Range {
 		if !ids[id] {
 			m.usage.volumes.Delete(id)
+			m.usage.surveyed.Delete(id)
 		}
 	}
 	return usageInterval, group.Wait()

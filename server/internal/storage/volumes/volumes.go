@@ -43,6 +43,7 @@ type Manager struct {
 	// The keys of these maps are the IDs of volumes. Their contents are lost with the server.
 	changing  sync.Map // set while Reconcile runs
 	backingUp sync.Map // set while a backup runs
+	copying   sync.Map // set while space is reserved for a temporary copy
 	failures  sync.Map // failureKey to *failure
 	renewed   sync.Map // the time of a fence's last renewal, by ID and allocation
 	usage     usageCache

@@ -70,7 +70,7 @@ func (c capacities) quota(view *state.View, namespace string, l *berthv1.Limits)
 	}
 	for v := range view.Volumes(namespace) {
 		if volumerules.PlaceOf(v).Pool == volumerules.LocalPool {
-			q.DiskMib -= min(q.GetDiskMib()-1, volumerules.Size(v))
+			q.DiskMib -= min(q.GetDiskMib()-1, volumerules.Footprint(v))
 		}
 	}
 	for kind, n := range q.GetDevicesMilli() {

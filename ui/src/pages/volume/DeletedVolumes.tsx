@@ -1,5 +1,5 @@
 import { api, useQuery } from "../../api/client";
-import { Action } from "../../components/Action";
+import { Action, Field } from "../../components/Action";
 import { Card } from "../../components/layout";
 import { Table } from "../../components/Table";
 import { mib, time } from "../../format";
@@ -27,14 +27,21 @@ export function DeletedVolumes({ namespace }: { namespace: string }) {
           Actions: (v) => (
             <Action
               label="Restore"
+              title={`Restore volume ${nameOf(v)}`}
               need={["storage", v.namespace]}
-              run={() =>
+              run={(form) =>
                 api.POST("/v1/volumes/{name}/restore", {
                   params: { path: { name: nameOf(v) } },
-                  body: { namespace: v.namespace, item: v.state?.id },
+                  body: {
+                    namespace: v.namespace,
+                    item: v.state?.id,
+                    new_name: form("name") === nameOf(v) ? undefined : form("name"),
+                  },
                 })
               }
-            />
+            >
+              <Field label="Name" name="name" required defaultValue={nameOf(v)} />
+            </Action>
           ),
         }}
       />

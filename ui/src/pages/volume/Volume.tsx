@@ -1,4 +1,4 @@
-import { Link } from "wouter";
+import { Link, useLocation } from "wouter";
 import { api, polled, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
 import type { Need } from "../../auth/session";
@@ -7,7 +7,7 @@ import { Badge, Card, Facts, Meter, Page } from "../../components/layout";
 import { Load, Warnings } from "../../components/Load";
 import { byId, byName, Table } from "../../components/Table";
 import { mib, num, time } from "../../format";
-import { allocUrl, nodeUrl } from "../../routes";
+import { allocUrl, nodeUrl, volumeUrl } from "../../routes";
 import { notes, RestoreBackup } from "./Backups";
 
 type Props = { volume: Api<"Volume"> };
@@ -16,6 +16,7 @@ const needOf = (volume: Api<"Volume">): Need => ["storage", volume.namespace];
 
 /** Volume shows a volume in a storage pool. */
 export function Volume({ namespace, name }: { namespace: string; name: string }) {
+  const [, navigate] = useLocation();
   const query = useQuery(
     "get",
     "/v1/volumes/{name}",
@@ -26,15 +27,21 @@ export function Volume({ namespace, name }: { namespace: string; name: string })
     <Load query={query}>
       {(volume) => {
         const { spec, state } = volume;
+        const warnings = [volume.status_reason, state?.content_warning, state?.snapshot_error, state?.backup_error];
+        const actions = (
+          <>
+            <Grow volume={volume} />
+            <Rename volume={volume} onRenamed={(to) => navigate(volumeUrl(namespace, to))} />
+          </>
+        );
         return (
-          <Page title={name} status={<Badge status={volume.status} />} actions={spec && <Grow volume={volume} />}>
-            <Warnings
-              warnings={[volume.status_reason, state?.snapshot_error ?? "", state?.backup_error ?? ""].filter(Boolean)}
-            />
+          <Page title={name} status={<Badge status={volume.status} />} actions={spec && actions}>
+            <Warnings warnings={warnings.filter((w): w is string => Boolean(w))} />
             <div className="card stack">
               <Facts
                 facts={{
                   Namespace: namespace,
+                  "Former name": state?.former_name,
                   Pool: state?.pool,
                   Node: volume.node_id && <Link href={nodeUrl(volume.node_id)}>{volume.node_name}</Link>,
                   Content: spec?.content,
@@ -68,6 +75,25 @@ export const Claims = ({ volume }: Props) =>
       <Link href={allocUrl(c.alloc_id)}>{c.alloc_name}</Link> ({c.access})
     </p>
   ));
+
+export function Rename({ volume, onRenamed }: Props & { onRenamed?: (name: string) => void }) {
+  const { name, namespace, node_id: node } = volume;
+  return (
+    <Action
+      label="Rename"
+      title={`Rename volume ${name}`}
+      need={needOf(volume)}
+      run={async (form) => {
+        const body = { namespace, node, new_name: form("new_name") };
+        await api.POST("/v1/volumes/{name}/rename", { params: { path: { name } }, body });
+        onRenamed?.(body.new_name);
+      }}
+    >
+      <p>Stop the jobs that use the volume first. They keep the old name until you change them.</p>
+      <Field label="New name" name="new_name" required defaultValue={name} />
+    </Action>
+  );
+}
 
 function Grow({ volume }: Props) {
   const { name, namespace, spec } = volume;
@@ -118,6 +144,8 @@ function Snapshots({ volume }: Props) {
           Name: (s) => s.name,
           Created: (s) => time(s.create_time),
           Size: (s) => mib(s.size_mib),
+          Used: (s) => num(s.used_mib) > 0 && mib(s.used_mib),
+          Status: (s) => (s.missing ? "missing from the pool" : s.found ? "found without a record" : "ready"),
           Actions: ({ name: item }) => (
             <div className="row">
               <Action

@@ -10,7 +10,7 @@ import { mib } from "../../format";
 import { nodeUrl, volumeUrl } from "../../routes";
 import { DeletedVolumes } from "./DeletedVolumes";
 import { Pools } from "./Pools";
-import { Claims } from "./Volume";
+import { Claims, Rename } from "./Volume";
 
 export function Volumes() {
   const namespace = useNamespace();
@@ -67,29 +67,33 @@ export function Volumes() {
                 Status: (v) => (
                   <>
                     <Badge status={v.status} /> {v.status_reason}
+                    {v.state?.content_warning && <p>Suspect: {v.state.content_warning}</p>}
                   </>
                 ),
                 Node: (v) => v.node_id && <Link href={nodeUrl(v.node_id)}>{v.node_name}</Link>,
                 "Used by": (v) => <Claims volume={v} />,
                 Actions: (v) =>
                   v.type === "named" && (
-                    <Action
-                      label="Delete"
-                      tone="danger"
-                      title={`Delete volume ${v.name}?`}
-                      need={["storage", v.namespace]}
-                      run={() =>
-                        api.DELETE("/v1/volumes/{name}", {
-                          params: { path: { name: v.name }, query: { namespace: v.namespace, node: v.node_id } },
-                        })
-                      }
-                    >
-                      <p>
-                        {v.spec
-                          ? "The volume moves to the recycle bin, and is destroyed when its retention expires."
-                          : `All files in ${v.namespace}/${v.name} on ${v.node_name} are permanently deleted.`}
-                      </p>
-                    </Action>
+                    <div className="row">
+                      <Rename volume={v} />
+                      <Action
+                        label="Delete"
+                        tone="danger"
+                        title={`Delete volume ${v.name}?`}
+                        need={["storage", v.namespace]}
+                        run={() =>
+                          api.DELETE("/v1/volumes/{name}", {
+                            params: { path: { name: v.name }, query: { namespace: v.namespace, node: v.node_id } },
+                          })
+                        }
+                      >
+                        <p>
+                          {v.spec
+                            ? "The volume moves to the recycle bin, and is destroyed when its retention expires."
+                            : `All files in ${v.namespace}/${v.name} on ${v.node_name} are permanently deleted.`}
+                        </p>
+                      </Action>
+                    </div>
                   ),
               }}
               sortBy={{

@@ -1,0 +1,88 @@
+package volumerules
+
+import (
+	"iter"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// AccountingLevel is the feature level from which snapshots have IDs, and from which snapshots,
+// temporary copies and retained disks count against quotas.
+const AccountingLevel = 4
+
+// Footprint returns the most space that a volume, which may be nil, can take in its own place: its size,
+// its snapshots, and the copies that are being made.
+func Footprint(v *berthv1.Volume) uint64 {
+	sum := Size(v) + v.GetState().GetOperation().GetReservedMib() + v.GetState().GetCopyMib()
+	for _, s := range v.GetState().GetSnapshots() {
+		sum += s.GetUsedMib()
+	}
+	return sum
+}
+
+// requested returns the space that a change asks for. The measured size of a snapshot is not a request:
+// the snapshot exists, so it is recorded even if it exceeds a limit.
+func requested(stored, next *berthv1.Volume) uint64 {
+	increase := func(from, to uint64) uint64 { return to - min(to, from) }
+	before, after := stored.GetState(), next.GetState()
+	return increase(Size(stored), Size(next)) + increase(before.GetCopyMib(), after.GetCopyMib()) +
+		increase(before.GetOperation().GetReservedMib(), after.GetOperation().GetReservedMib())
+}
+
+// Provisioned returns the space that is promised to the volumes in each place, including deleted ones.
+func Provisioned(s State) map[Place]uint64 {
+	sums := map[Place]uint64{}
+	for v := range s.Volumes("") {
+		mib := Footprint(v)
+		for place := range Places(v) {
+			sums[place] += mib
+			mib = Size(v) // the copies of a move have no snapshots
+		}
+	}
+	return sums
+}
+
+// NamespaceMiB returns what counts against a namespace's storage quota.
+func NamespaceMiB(s State, namespace string) uint64 {
+	sum := RetainedMiB(s, namespace)
+	for v := range s.Volumes(namespace) {
+		sum += Footprint(v)
+	}
+	return sum
+}
+
+// Retained iterates over the retained VM disks and sticky disks that count against a namespace's quotas.
+// It omits those on silent nodes, which cannot be deleted, the outdated copies that moves leave, and those of
+// a deleted namespace of the same name.
+func Retained(s State, namespace string) iter.Seq[*berthv1.RetainedDisk] {
+	return func(yield func(*berthv1.RetainedDisk) bool) {
+		if s.FeatureLevel() < AccountingLevel {
+			return
+		}
+		predecessor := s.DeletedNamespace(namespace)
+		for n := range s.Nodes("") {
+			for _, d := range n.GetRetainedDisks() {
+				inherited := predecessor != nil && d.GetCreateTime().AsTime().Before(predecessor.GetDeleteTime().AsTime())
+				if d.GetNamespace() == namespace && d.GetCopiedTo() == "" && !Silent(n) && !inherited && !yield(d) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// RetainedMiB returns the total size of the disks in Retained.
+func RetainedMiB(s State, namespace string) (sum uint64) {
+	for d := range Retained(s, namespace) {
+		sum += d.GetBytes() >> 20
+	}
+	return sum
+}
+
+// RetainedOn returns the space that retained disks take in the LocalPool of a node, which may be nil.
+func RetainedOn(n *berthv1.Node) (mib uint64) {
+	for _, d := range n.GetRetainedDisks() {
+		mib += d.GetBytes() >> 20
+	}
+	return mib
+}
