@@ -215,7 +215,7 @@ var permissions = map[string]rule{
 	"OperatorService/RemoveRaftPeer":        inCluster(acl.Admin),
 	"OperatorService/SaveSnapshot":          inCluster(acl.Admin).or(acl.Backup),
 	"OperatorService/BackUpCluster":         inCluster(acl.Admin).or(acl.Backup),
-	"OperatorService/ListClusterBackups":    inCluster(acl.ClusterRead).or(acl.Backup),
+	"OperatorService/ListClusterBackups":    inCluster(acl.ClusterWrite).or(acl.Backup).unaudited(),
 	"OperatorService/ListMissingImageFiles": inCluster(acl.Admin),
 	"OperatorService/RestoreImageFile":      inCluster(acl.Admin),
 	"OperatorService/RestoreSnapshot":       inCluster(acl.Admin),

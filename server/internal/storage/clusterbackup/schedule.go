@@ -46,7 +46,7 @@ func (s *Service) apply(ctx context.Context, _ *berthv1.Resource, _ *berthv1.Clu
 	}
 	if last := details.GetLastBackup(); last.GetMissingImageFiles() > 0 {
 		status.Ready, again = false, min(again, incompleteRetry)
-		status.Reason = fmt.Sprintf("backup %s lacks %d image files that no server has; see berth operator upgrade check", last.GetId(), last.GetMissingImageFiles())
+		status.Reason = fmt.Sprintf("backup %s lacks image files that no server has (%d); see berth operator upgrade check", last.GetId(), last.GetMissingImageFiles())
 	}
 	return again, nil
 }
