@@ -71,14 +71,18 @@ func (l *Loop) checkDrains(ctx context.Context, now time.Time) {
 // awaitsDisks reports whether the node has disks that an instance still needs in order to start on
 // another node. The next change to that instance's job rechecks the drains.
 func (l *Loop) awaitsDisks(node string) bool {
-	awaited := lineage.NewIndex(l.view).Awaited(node)
-	if l.nodes[node].GetDrain().GetStopInPlace() { // an instance without a successor waits for this node
-		awaited = slices.DeleteFunc(awaited, func(a *berthv1.Alloc) bool { return a.GetNextAlloc() == "" })
-	}
+	awaited := AwaitedDisks(l.view, l.nodes[node])
 	for _, a := range awaited {
 		l.job(a.GetNamespace(), a.GetJob()).holdsDrain = true
 	}
 	return len(awaited) > 0
+}
+
+// AwaitedDisks returns the terminated allocations on a draining node whose disks have yet to move.
+func AwaitedDisks(view *state.View, node *berthv1.Node) []*berthv1.Alloc {
+	return slices.DeleteFunc(lineage.NewIndex(view).Awaited(node.GetId()), func(a *berthv1.Alloc) bool {
+		return node.GetDrain().GetStopInPlace() && a.GetNextAlloc() == "" // without a successor, the instance waits for this node
+	})
 }
 
 // recheck marks all drains for another check if any drain is waiting for the job's disks.

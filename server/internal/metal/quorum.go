@@ -4,7 +4,7 @@ import (
 	"context"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/fleet/nodeops"
+	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
 )
 
 // An operation that no operator has requested must not cut the power of a host whose server the quorum
@@ -28,7 +28,7 @@ func (c *Controller) quorumRisk(ctx context.Context, ch *change) string {
 	if err != nil {
 		return "cannot read the Raft configuration: " + err.Error()
 	}
-	voters := nodeops.VotersOf(raft)
+	voters := upgradecheck.VotersOf(raft)
 	for host := range ch.view.NodesByName(hostName(ch.m)) {
 		if host.IsMachine() || len(voters.On(host)) == 0 {
 			continue

@@ -11,7 +11,6 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
-	"github.com/berthd/berth/server/internal/storage/lineage"
 	"github.com/berthd/berth/server/plan"
 )
 
@@ -120,8 +119,8 @@ func (r *run) drainProgress(node *berthv1.Node) outcome {
 			return waiting("volume %s/%s is moving to another node", v.GetNamespace(), v.GetName())
 		}
 	}
-	for _, a := range lineage.NewIndex(view).Awaited(node.GetId()) {
-		return waiting("the disks of %s/%s have not arrived on another node", a.GetNamespace(), a.Name())
+	if awaited := plan.AwaitedDisks(view, node); len(awaited) > 0 {
+		return waiting("the disks of %s/%s have not arrived on another node", awaited[0].GetNamespace(), awaited[0].Name())
 	}
 	return waiting("")
 }

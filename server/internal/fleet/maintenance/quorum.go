@@ -5,7 +5,6 @@ import (
 	"context"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/fleet/nodeops"
 	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
 )
 
@@ -15,7 +14,7 @@ func (r *run) quorumRisk(ctx context.Context, node *berthv1.Node) string {
 	if err != nil {
 		return "cannot read the Raft configuration: " + err.Error()
 	}
-	voters := nodeops.VotersOf(raft)
+	voters := upgradecheck.VotersOf(raft)
 	if why := voters.Risk(node, nil); why != "" || len(voters.On(node)) == 0 || node.MaintainedBy(r.owner) && node.GetHold().Counts() {
 		return why
 	}
@@ -33,7 +32,7 @@ func (r *run) serverMissing(ctx context.Context, node *berthv1.Node) string {
 	if err != nil {
 		return "cannot read the Raft configuration: " + err.Error()
 	}
-	for _, p := range nodeops.VotersOf(raft).On(node) {
+	for _, p := range upgradecheck.VotersOf(raft).On(node) {
 		if name := cmp.Or(p.GetName(), p.GetId()); !upgradecheck.Replicating(p) {
 			return "server " + name + " has not rejoined the cluster; start it, or run berth server forget " + name
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/internal/fleet/nodeops"
+	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -104,7 +104,7 @@ func (t *term) input(ctx context.Context, view *state.View) (Input, error) {
 		in.Policies = append(in.Policies, Policy{r.GetName(), resource.Remediation.Spec(r)})
 	}
 	raft, err := t.Raft(ctx)
-	in.Voters = nodeops.VotersOf(raft)
+	in.Voters = upgradecheck.VotersOf(raft)
 	return in, err
 }
 

@@ -13,6 +13,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/fleet/nodeops"
+	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
 )
 
 const (
@@ -40,7 +41,7 @@ type Input struct {
 	Policies  []Policy
 	Incidents []*berthv1.Incident
 	// Voters are the servers that the cluster should have.
-	Voters nodeops.Voters
+	Voters upgradecheck.Voters
 	// Allocs returns the number of allocations that a drain has yet to move off a node.
 	Allocs func(nodeID string) int
 }

@@ -1,5 +1,6 @@
 // Package upgradecheck decides whether a cluster's daemons can be restarted and upgraded safely.
-// Check is a pure function of what the API has collected.
+// Check is a pure function of what the API has collected. Voters.Risk decides the same for one host,
+// before automation disrupts it.
 //
 // A finding fails if restarting a server could stop the cluster or lock hosts out. Everything else
 // that an operator should know is a warning.

@@ -1,4 +1,4 @@
-package nodeops
+package upgradecheck
 
 import (
 	"cmp"
@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
 )
 
 // Voters are the servers that a cluster should have, as the leader sees them.
@@ -57,7 +56,7 @@ func (v Voters) Risk(n *berthv1.Node, leaving Voters) string {
 		case slices.Contains(own, p):
 		case slices.Contains(leaving, p):
 			cause = cmp.Or(cause, "server "+name+" is being restarted")
-		case upgradecheck.Replicating(p):
+		case Replicating(p):
 			others++
 		case p.GetAlive():
 			cause = cmp.Or(cause, "server "+name+" is unavailable or lagging; see berth operator raft list")
