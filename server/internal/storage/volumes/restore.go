@@ -150,5 +150,5 @@ func (m *Manager) errNoBackup(ctx context.Context, namespace, target, name, id s
 	if len(owners) > 1 {
 		return err.WithRemedy("choose one of the owners %s with berth backup list -A, and run %s -target %s OWNER", strings.Join(owners, ", "), problem.Command("berth backup adopt"), target)
 	}
-	return err.WithRemedy("to give this namespace all backups of that owner, run: %s -target %s %s", problem.Command("berth backup adopt"), target, owners[0])
+	return err.WithRemedy("run `%s -target %s %s` to give this namespace all backups of that owner", problem.Command("berth backup adopt"), target, owners[0])
 }

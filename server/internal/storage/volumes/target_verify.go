@@ -89,7 +89,7 @@ func (m *Manager) verifyTarget(ctx context.Context, name string, since time.Time
 		if err := errors.Join(failures...); err != nil {
 			next.VerifyError = string([]rune(fmt.Sprintf("%.600s", strings.ReplaceAll(err.Error(), "\n", "; "))))
 		} else if next.GetLocation() == status.GetLocation() {
-			next.VerifyError, next.VerifyTime = "", timestamppb.Now()
+			next.VerifyError, next.VerifyTime = "", timestamppb.New(time.Now().Truncate(time.Second))
 		}
 	})
 }
