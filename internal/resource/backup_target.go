@@ -14,6 +14,7 @@ var BackupTarget = &Kind[*berthv1.BackupTarget]{
 	Info: Info{
 		Name: "backup_target", Description: "A place for backups.",
 		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write",
+		Health: func(r *berthv1.Resource) Health { return Health{Failed: !r.GetStatus().GetReady()} },
 		Trusts: []string{"credentials/", "namespaces"},
 	},
 	Example:  &berthv1.BackupTarget{Location: "/mnt/backups", Credentials: "default/backups"},

@@ -42,7 +42,9 @@ func (m *Manager) Run(ctx context.Context) {
 	pools.Sources = append(pools.Sources, m.changedNodes(poolsOfNode))
 	targets := &controller.Controller[controller.Key]{
 		Name: "backup-targets", Log: m.cfg.Log, Workers: backupWorkers, Reconcile: m.reconcileTarget,
-		Sources: []controller.Source[controller.Key]{controllers.Resources(m.cfg.Store, resource.BackupTarget.Name)},
+		Sources: []controller.Source[controller.Key]{controllers.Resources(m.cfg.Store, resource.BackupTarget.Name), controllers.Feed[controller.Key]{
+			Store: m.cfg.Store, Tables: []state.Table{state.TableResources}, All: func(*state.View, func(controller.Key)) {}, Changed: failedTarget,
+		}.Run},
 	}
 	var wg sync.WaitGroup
 	for _, run := range []func(context.Context){writers.Run, backups.Run, targets.Run, usage.Run, pools.Run} {
@@ -88,6 +90,15 @@ func poolsChanged(c *state.Change) bool {
 	after, _ := c.Item().(*berthv1.Node)
 	return before.GetStatus() != after.GetStatus() ||
 		!slices.EqualFunc(before.GetStoragePools(), after.GetStoragePools(), func(a, b *berthv1.NodePool) bool { return proto.Equal(a, b) })
+}
+
+// failedTarget adds a backup target that is no longer ready, so that its recovery is noticed soon.
+func failedTarget(c *state.Change, add func(controller.Key)) {
+	before, _ := c.Before().(*berthv1.Resource)
+	after, _ := c.Item().(*berthv1.Resource)
+	if after.GetKind() == resource.BackupTarget.Name && before.GetStatus().GetReady() && !after.GetStatus().GetReady() {
+		add(controller.Key{Name: after.GetName()})
+	}
 }
 
 // poolsOfNode adds the pools whose health a node's change affects.

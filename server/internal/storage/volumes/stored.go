@@ -76,7 +76,7 @@ func (m *Manager) storedAt(ctx context.Context, target *berthv1.Resource, q Stor
 	}
 	_ = g.Wait() // the errors are in errs
 	status := targetStatus(m.cfg.Store.View(), target.GetName())
-	if slices.ContainsFunc(errs, isTargetFault) || slices.ContainsFunc(slices.Concat(lists...), func(b *berthv1.StoredBackup) bool {
+	if !target.GetStatus().GetReady() || slices.ContainsFunc(errs, isTargetFault) || slices.ContainsFunc(slices.Concat(lists...), func(b *berthv1.StoredBackup) bool {
 		return !hasRepository(status, b.GetNamespace()) || b.GetDamaged()
 	}) {
 		_, _ = m.surveyTarget(ctx, target.GetName(), "", nil) // the controller repeats it

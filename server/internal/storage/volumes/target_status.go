@@ -168,13 +168,10 @@ func (m *Manager) setTargetStatus(ctx context.Context, r *berthv1.Resource, stat
 	return err
 }
 
-// StatusOutdated reports whether the outcome of an order on a namespace's backups, which may be nil, shows
-// something that a target's status may lack.
+// StatusOutdated reports whether a target's status may have changed with an order on a namespace's backups.
+// err is the order's error, or nil.
 func StatusOutdated(view *state.View, target, namespace string, err error) bool {
-	if err != nil {
-		return isTargetFault(err)
-	}
-	return !hasRepository(targetStatus(view, target), namespace)
+	return err != nil || !targetResource(view, target).GetStatus().GetReady() || !hasRepository(targetStatus(view, target), namespace)
 }
 
 // isTargetFault reports whether an order has failed because of damage or a missing directory.

@@ -75,7 +75,7 @@ function Targets() {
           Location: (t) => t.columns[0],
           Status: (t) => (
             <>
-              <Badge status={t.status?.ready ? "ready" : "unavailable"} /> {t.status?.reason}
+              <Badge status={t.status?.ready ? "ready" : "failed"} /> {t.status?.reason}
             </>
           ),
           Verified: (t) => time(t.columns[1]) || "never",
