@@ -26,7 +26,7 @@ var featureTrees = []string{"server/internal/", "agent/internal/", "command/inte
 // areas are in the order of AREAS in the Makefile, which also lists what each one installs.
 var areas = []area{
 	{defaultArea, "server/api server/internal", ""},
-	{"cluster", "server e2e/chaos", "agent dead_server node recover replace_host servers snapshot upgrade"},
+	{"cluster", "server e2e/chaos", "agent dead_server node recover servers snapshot upgrade"},
 	{"scheduler", "scheduler topology server/external server/plan server/schedule e2e/virtual", "limits open_mpi place preempt queue training"},
 	{
 		"workload", "agent drivers",
