@@ -21,6 +21,16 @@ import (
 // for a leader.
 const defaultTimeout = time.Minute
 
+// transferTimeout replaces defaultTimeout for the transfers, which read or write whole backups.
+const transferTimeout = 24 * time.Hour
+
+var transfers = map[string]bool{
+	"OperatorService/BackUpCluster":    true,
+	"BackupService/VerifyBackupTarget": true,
+	"VolumeService/BackupVolume":       true,
+	"VolumeService/VerifyVolumeBackup": true,
+}
+
 // errPanicked is the result that the audit log records for a call that panicked.
 var errPanicked = problem.New(problem.Internal, "", "the call panicked")
 
@@ -59,6 +69,9 @@ func (a *API) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServe
 	}
 	if _, ok := ctx.Deadline(); !ok {
 		limit := defaultTimeout + a.leaderWait
+		if transfers[m.short] {
+			limit = transferTimeout
+		}
 		if q, ok := req.(rpc.Blocking); ok && q.GetIndex() > 0 {
 			limit += rpc.MaxWait + rpc.MaxWait/16
 		}
