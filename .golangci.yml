@@ -68,6 +68,7 @@ linters:
           list-mode: strict
           files: ["**/scheduler/**", "!**/scheduler/sim/**", "!$test"]
           allow:
+            - github.com/berthd/berth/internal/tenancy
             - github.com/berthd/berth/problem
             - github.com/berthd/berth/proto
             - github.com/berthd/berth/scheduler

@@ -13,6 +13,7 @@ var ClusterBackup = &Kind[*berthv1.ClusterBackupPolicy]{
 	Info: Info{
 		Name: "cluster_backup", Description: "Scheduled backups of the cluster's state, keys and images.",
 		Scope: Cluster, FixedName: "default", Since: 4, Read: "cluster-read", Write: "admin", Controllers: []string{"cluster-backup"},
+		Trusts: []string{"credentials/"},
 	},
 	Example: &berthv1.ClusterBackupPolicy{Target: "default", Credentials: "default/cluster-backup", Schedule: "0 3 * * *", Keep: 7},
 	Validate: func(p *berthv1.ClusterBackupPolicy) error {

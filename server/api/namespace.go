@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/security/ownership"
+	"github.com/berthd/berth/server/internal/storage/lineage"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/state"
 )
@@ -109,5 +110,5 @@ func (s namespaceService) DeleteNamespace(ctx context.Context, q *berthv1.Delete
 		return nil, err
 	}
 	admin := rpc.PermissionsOf(ctx).Missing(acl.Admin) == 0
-	return &berthv1.DeleteNamespaceResponse{Remnants: ownership.Remnants(view, q.GetName(), s.a.oidcGroups(), admin)}, nil
+	return &berthv1.DeleteNamespaceResponse{Remnants: ownership.Remnants(view, q.GetName(), s.a.oidcGroups(), lineage.Retained(view), admin)}, nil
 }

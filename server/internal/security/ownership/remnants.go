@@ -10,7 +10,6 @@ import (
 	"github.com/berthd/berth/internal/tenancy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/security/acl"
-	"github.com/berthd/berth/server/internal/storage/lineage"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -21,15 +20,15 @@ type report struct {
 	remnants  []*berthv1.NamespaceRemnant
 }
 
-// Remnants lists what outlives a namespace. view is the state before the deletion. Only callers that
-// may list tokens get their names; the others get their number.
-func Remnants(view *state.View, namespace string, groups Groups, nameTokens bool) []*berthv1.NamespaceRemnant {
+// Remnants lists what outlives a namespace. view and the recycle bin are from before the deletion.
+// Only callers that may list tokens get their names; the others get their number.
+func Remnants(view *state.View, namespace string, groups Groups, bin []*berthv1.RetainedDisk, nameTokens bool) []*berthv1.NamespaceRemnant {
 	r, release := &report{view: view, namespace: namespace}, ReleaseOf(view, namespace, time.Now())
 	if r.tokens(release); !nameTokens {
 		r.countTokens()
 	}
 	r.grants(release, groups)
-	r.data(release)
+	r.data(release, bin)
 	return r.remnants
 }
 
@@ -95,11 +94,11 @@ func (r *report) grants(release Release, groups Groups) {
 	}
 }
 
-func (r *report) data(release Release) {
+func (r *report) data(release Release, bin []*berthv1.RetainedDisk) {
 	for _, m := range release.Machines {
 		r.add("machine", m.GetName(), "", r.effect("keeps its data, which no job can use"), "berth machine clean "+m.GetName())
 	}
-	for _, d := range lineage.Retained(r.view) {
+	for _, d := range bin {
 		if d.GetNamespace() != r.namespace {
 			continue
 		}
