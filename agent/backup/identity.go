@@ -66,6 +66,12 @@ func (s Scope) names(machine string) bool { return s.Machine == machine }
 // classify sets Foreign and OtherVm in the backups that are stored under a VM's name.
 func (s Scope) classify(all []*berthv1.Backup, machine string) {
 	namespace := s.namespace(machine)
+	recorded := map[string]bool{} // the VMs that are known to be the namespace's
+	for _, b := range all {
+		if b.GetOwner() != "" && b.GetOwner() == namespace.GetOwner() && b.GetVmId() != "" {
+			recorded[b.GetVmId()] = true
+		}
+	}
 	for _, b := range all {
 		known, same := s.compare(b)
 		known = known && s.names(machine)
@@ -76,7 +82,7 @@ func (s Scope) classify(all []*berthv1.Backup, machine string) {
 			b.Foreign = b.GetOwner() != namespace.GetOwner()
 		default:
 			proven := known && same && (b.GetVmId() == s.VM && s.VM != "" || since != nil) // another cluster may have the job's revision
-			b.Foreign = !proven && (since == nil || b.GetTime().AsTime().Before(since.AsTime()))
+			b.Foreign = !proven && !recorded[b.GetVmId()] && (since == nil || b.GetTime().AsTime().Before(since.AsTime()))
 		}
 	}
 }

@@ -177,6 +177,10 @@ func TestReleasedManifests(t *testing.T) {
 	if next.GetParent() != released.GetId() {
 		t.Errorf("the next backup builds on %q", next.GetParent())
 	}
+	other.k.scope.namespace(testVM).UnrecordedSince = timestamppb.Now() // an estimate that is too late
+	if !slices.Contains(other.ids(), released.GetId()) {
+		t.Errorf("the namespace no longer sees the released backup of its VM")
+	}
 	if got := v.backUp(1).GetRemoved(); !slices.Equal(got, []string{next.GetId(), released.GetId()}) {
 		t.Errorf("removed %v", got)
 	}
