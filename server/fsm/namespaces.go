@@ -132,9 +132,7 @@ func (a *applier) retireName(cmd *berthv1.NamespaceDeleted) {
 	}
 	for _, r := range release.Resources {
 		r.Generation, r.SpecRevision, r.ModifyRevision = r.GetGeneration()+1, a.Revision(), a.Revision()
-		if len(r.GetFinalizers()) == 0 {
-			r.Status = &berthv1.ResourceStatus{Ready: true, ObservedGeneration: r.GetGeneration()}
-		}
+		a.acceptSpec(r)
 		a.PutResource(r)
 	}
 	groups := slices.Concat(a.DeletedNamespace(cmd.GetName()).GetOidcGroups(), cmd.GetOidcGroups())
@@ -152,12 +150,4 @@ func (a *applier) allowGroup(cmd *berthv1.AllowGroupRequest) error {
 	}
 	a.PutDeletedNamespace(cloneWith(deleted, func(d *berthv1.DeletedNamespace) { d.OidcGroups = slices.Delete(d.OidcGroups, i, i+1) }))
 	return nil
-}
-
-// successorID returns the ID of a namespace that has the name of a deleted one, and otherwise "".
-func (a *applier) successorID(namespace string) string {
-	if a.DeletedNamespace(namespace) == nil {
-		return ""
-	}
-	return a.NamespaceID(namespace)
 }

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/internal/tenancy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -100,6 +102,25 @@ func TestDeletionRetiresTheName(t *testing.T) {
 		if got := describeGrants(restored.View()); got != want {
 			t.Errorf("got  %swant %s", got, want)
 		}
+	}
+}
+
+// The details of a backup target record its damaged repositories.
+func TestDeletionKeepsStatusDetails(t *testing.T) {
+	s := newScripted(t)
+	s.enableOwnership()
+	s.applyNamespace("shop")
+	ref, details := resource.BackupTarget.Ref("", "default"), resource.Encode(&berthv1.BackupTargetStatus{VerifyTime: timestamp(s.at)})
+	s.index++
+	s.store.Update(s.index, s.at, func(tx *state.Tx) {
+		tx.PutResource(&berthv1.Resource{
+			Kind: ref.GetKind(), Name: ref.GetName(), Generation: 1, Status: &berthv1.ResourceStatus{Details: details},
+			Spec: resource.Encode(&berthv1.BackupTarget{Namespaces: []string{"shop"}}),
+		})
+	})
+	s.dropNamespace("shop")
+	if status := s.store.View().Resource(ref).GetStatus(); status.GetObservedGeneration() != 2 || !proto.Equal(status.GetDetails(), details) {
+		t.Errorf("got the status %v", status)
 	}
 }
 

@@ -28,12 +28,7 @@ func (a *applier) changeResource(cmd *berthv1.ResourceChanged) error {
 	case *berthv1.ResourceChanged_Set:
 		next.Spec, next.References, next.Finalizers = change.Set.GetSpec(), change.Set.GetReferences(), change.Set.GetFinalizers()
 		next.Generation, next.SpecRevision, next.ByTenant = next.GetGeneration()+1, a.Revision(), change.Set.GetByTenant()
-		if len(next.GetFinalizers()) == 0 {
-			next.Status = &berthv1.ResourceStatus{Ready: true, ObservedGeneration: next.GetGeneration()}
-			if a.FeatureLevel() >= 4 { // a backup target has details, but nothing to clean up
-				next.Status.Details = stored.GetStatus().GetDetails()
-			}
-		}
+		a.acceptSpec(next)
 	case *berthv1.ResourceChanged_Status:
 		next.Status = change.Status
 	case *berthv1.ResourceChanged_Delete:
@@ -53,6 +48,18 @@ func (a *applier) changeResource(cmd *berthv1.ResourceChanged) error {
 		a.PutResource(next)
 	}
 	return nil
+}
+
+// acceptSpec marks the new generation of a resource without finalizers as ready.
+func (a *applier) acceptSpec(r *berthv1.Resource) {
+	if len(r.GetFinalizers()) > 0 {
+		return
+	}
+	details := r.GetStatus().GetDetails()
+	r.Status = &berthv1.ResourceStatus{Ready: true, ObservedGeneration: r.GetGeneration()}
+	if a.FeatureLevel() >= 4 { // a backup target has details, but nothing to clean up
+		r.Status.Details = details
+	}
 }
 
 // deleteNamespaceResources deletes the settings of a namespace. It fails, without writing, if the

@@ -58,7 +58,7 @@ func (l *Loop) copyHolds(d *dryRun, sets []*askSet, now time.Time) {
 func simulate(view *state.View, spec *berthv1.Job, now time.Time, complete func(*reconcile.Input), prepare func(*dryRun, []*askSet) error) ([]*berthv1.GroupOutcome, error) {
 	fleet := fleetOf(view, now)
 	j := detachedJob(view, spec)
-	next := nextVersion(spec, view.Job(spec.GetNamespace(), spec.GetName()))
+	next := nextVersion(view, spec)
 	for _, g := range next.GetGroups() {
 		if _, err := j.compile(next, g); err != nil {
 			return nil, err
@@ -108,7 +108,7 @@ func simulate(view *state.View, spec *berthv1.Job, now time.Time, complete func(
 // For a batch job, it names the dependency that would keep the job from starting.
 func Rollout(view *state.View, spec *berthv1.Job, now time.Time) (lines []string) {
 	stored := view.Job(spec.GetNamespace(), spec.GetName())
-	next := nextVersion(spec, stored)
+	next := nextVersion(view, spec)
 	if len(next.GetDependsOn()) > 0 && !next.IsParent() {
 		j := detachedJob(view, spec)
 		return reconcile.DescribeDependencies(input(view, scheduler.NewFleet(), j, next, now))
@@ -267,11 +267,12 @@ const maxDryRunPreemptions = 512
 
 // nextVersion returns the job as it would be stored: the stored job if it is unchanged and has not
 // failed, otherwise the next version.
-func nextVersion(spec, stored *berthv1.Job) *berthv1.Job {
-	if stored != nil && !stored.GetStopped() && !stored.Failed() && proto.Equal(specOf(spec), specOf(stored)) {
+func nextVersion(view *state.View, spec *berthv1.Job) *berthv1.Job {
+	stored, next := view.Job(spec.GetNamespace(), spec.GetName()), proto.CloneOf(spec)
+	next.NamespaceId = view.SuccessorID(spec.GetNamespace())
+	if stored != nil && !stored.GetStopped() && !stored.Failed() && proto.Equal(specOf(next), specOf(stored)) {
 		return stored
 	}
-	next := proto.CloneOf(spec)
 	next.Version = stored.GetVersion() + 1
 	next.Stopped, next.Purge, next.Stable, next.RevertedTo = false, false, false, 0
 	next.Status = stored.GetStatus()

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/state"
 )
 
 func (c *cluster) wantRunning(name string, n int) {
@@ -454,6 +455,24 @@ func TestGarbageIsCollected(t *testing.T) {
 		c.settle(time.Second)
 		c.wantRunning("b", 1)
 	})
+}
+
+func TestDryRunInRecreatedNamespace(t *testing.T) {
+	store, spec := state.New(), newJob("a", 2, 1000)
+	spec.Namespace = "shop"
+	stored := proto.CloneOf(spec)
+	stored.Version, stored.NamespaceId = 1, "id"
+	store.Update(1, time.Now(), func(tx *state.Tx) {
+		tx.PutDeletedNamespace(&berthv1.DeletedNamespace{Name: "shop"})
+		tx.PutNamespace(&berthv1.Namespace{Name: "shop", Id: "id"})
+		tx.PutJob(stored)
+	})
+	for version := range uint64(2) { // unchanged, and then changed
+		if next := nextVersion(store.View(), spec); next.GetVersion() != version+1 || next.GetNamespaceId() != "id" {
+			t.Errorf("got version %d in the namespace %q, want version %d", next.GetVersion(), next.GetNamespaceId(), version+1)
+		}
+		spec.Priority++
+	}
 }
 
 func TestDryRunChangesNothing(t *testing.T) {

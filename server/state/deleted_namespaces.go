@@ -21,3 +21,11 @@ func (t *tables) DeletedNamespace(name string) *berthv1.DeletedNamespace {
 
 // PutDeletedNamespace stores the record of a deleted namespace.
 func (tx *Tx) PutDeletedNamespace(d *berthv1.DeletedNamespace) { deletedNamespaces.put(tx, d) }
+
+// SuccessorID returns the ID of a namespace that has the name of a deleted one, and otherwise "".
+func (t *tables) SuccessorID(name string) string {
+	if t.DeletedNamespace(name) == nil {
+		return ""
+	}
+	return t.NamespaceID(name)
+}
