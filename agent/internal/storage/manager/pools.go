@@ -5,6 +5,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -76,21 +77,24 @@ func (m *Manager) startProbe(name string) <-chan struct{} {
 		defer close(done)
 		ctx, cancel := context.WithTimeoutCause(context.Background(), probeTimeout, notResponding(name))
 		defer cancel()
-		var fences bool
+		var fences atomic.Bool // a probe that has timed out is still running
 		usage, err := locked(ctx, m, "probe/"+name, func() (storage.Usage, error) {
 			backend, err := m.backend(access)
 			if err != nil {
 				return storage.Usage{}, err
 			}
-			_, fences = backend.(storage.Fencer)
+			_, ok := backend.(storage.Fencer)
+			fences.Store(ok)
 			return backend.Probe(ctx)
 		})
 		m.changePool(name, func() {
 			if p.probing, p.problem = false, ""; err != nil {
+				// The servers release a writer unfenced if no node reports a fence.
+				p.fences = p.fences || fences.Load()
 				p.problem = err.Error()
 				return
 			}
-			p.usage, p.fences = usage, fences
+			p.usage, p.fences = usage, fences.Load()
 			// A change of the node is written to the log, so small fluctuations are not published.
 			if mib := uint64(usage.Bytes >> 20); max(mib, p.capacityMiB)-min(mib, p.capacityMiB) > p.capacityMiB/100 {
 				p.capacityMiB = mib
