@@ -71,3 +71,17 @@ func TestStopKillsAfterTheGracePeriod(t *testing.T) {
 		t.Errorf("the process ended with %v", signal)
 	}
 }
+
+func TestRemoveLogAfterRotation(t *testing.T) {
+	dir := t.TempDir()
+	path := filepath.Join(dir, "d.log")
+	if err := os.WriteFile(path, make([]byte, MaxLogBytes+1), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	rotateLog(path)
+	rotated, _ := os.ReadDir(dir)
+	err := RemoveLog(path)
+	if left, _ := os.ReadDir(dir); err != nil || len(rotated) != 2 || len(left) != 0 {
+		t.Errorf("RemoveLog() = %v, and left %v of %v", err, left, rotated)
+	}
+}

@@ -20,6 +20,8 @@ import (
 const (
 	// MaxLogBytes is the size above which a log is rotated. One previous file is kept.
 	MaxLogBytes = 10 << 20
+	// rotatedSuffix ends the name of that file.
+	rotatedSuffix = ".1"
 	// killTimeout is how long a process has to exit after SIGKILL.
 	killTimeout = 10 * time.Second
 )
@@ -76,6 +78,14 @@ func LastOutput(log string) string {
 	return "the process exited without a message"
 }
 
+// RemoveLog deletes a daemon's log and its rotated part, if they exist.
+func RemoveLog(path string) error {
+	if err := os.RemoveAll(path + rotatedSuffix); err != nil {
+		return err
+	}
+	return os.RemoveAll(path)
+}
+
 // rotateLog empties a log that has grown too large. The daemon must have opened it with O_APPEND.
 func rotateLog(path string) {
 	if info, err := os.Stat(path); err != nil || info.Size() <= MaxLogBytes {
@@ -86,7 +96,7 @@ func rotateLog(path string) {
 		return
 	}
 	defer log.Close()
-	if previous, err := os.OpenFile(path+".1", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600); err == nil {
+	if previous, err := os.OpenFile(path+rotatedSuffix, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600); err == nil {
 		_, _ = io.Copy(previous, log) // on a full disk, freeing the space matters more than the copy
 		previous.Close()
 	}

@@ -27,6 +27,7 @@ import (
 	"github.com/berthd/berth/agent/internal/resources"
 	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/daemon"
 	"github.com/berthd/berth/internal/engine/ovn"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/internal/tenantnet"
@@ -211,7 +212,7 @@ func (m *Manager) remove(ctx context.Context, n name) error {
 		if err := a.tearDown(ctx); err != nil {
 			return err
 		}
-		if err := os.RemoveAll(a.log); err != nil {
+		if err := daemon.RemoveLog(a.log); err != nil {
 			return err
 		}
 	}
