@@ -55,13 +55,9 @@ func (a *Service) Feature() feature.Feature {
 			"repairs":         a.repairs.Run,
 			"telemetry":       a.Telemetry.Lead,
 		},
-		Metrics: []prometheus.Collector{a.Rebalancer, a.repairs},
+		Metrics: []prometheus.Collector{a.Rebalancer, a.repairs, conditions.Collector(a.leaderNodes), nodepool.Collector(a.leaderView)},
 		LeaderMetrics: func(view *state.View, _ func(string) bool) []prometheus.Collector {
-			return []prometheus.Collector{
-				maintenance.Collector(view),
-				conditions.Collector(func() iter.Seq[*berthv1.Node] { return view.Nodes("") }),
-				nodepool.Collector(func() *state.View { return view }),
-			}
+			return []prometheus.Collector{maintenance.Collector(view)}
 		},
 	}
 }
@@ -72,4 +68,20 @@ func (a *Service) admitMaintenanceJob(ctx context.Context, parent *berthv1.Job) 
 	sub := &feature.Submission{Op: feature.OpLaunch, View: a.Store.View(), Job: parent}
 	err := a.Core.Admit(ctx, sub)
 	return sub.Job, feature.FirstCause(err)
+}
+
+// leaderView returns the state on the leader, and nil on a follower.
+func (a *Service) leaderView() *state.View {
+	if !a.Leadership.IsLeader() {
+		return nil
+	}
+	return a.Store.View()
+}
+
+// leaderNodes returns the nodes on the leader, and nil on a follower.
+func (a *Service) leaderNodes() iter.Seq[*berthv1.Node] {
+	if view := a.leaderView(); view != nil {
+		return view.Nodes("")
+	}
+	return nil
 }
