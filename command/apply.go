@@ -67,7 +67,7 @@ func (a *app) applyCommand() *cobra.Command {
 	r := &applyRun{app: a}
 	var cmd *cobra.Command
 	cmd = a.Leaf("apply", "Create or update the jobs and resources that files declare",
-		"Files are in HCL, YAML or JSON. Validates every object before writing any, writes them in the order of their references, "+
+		"Files are in HCL, YAML or JSON. Validates the resulting state before writing anything, writes the objects in an order that reaches it, "+
 			"and waits until they are ready. Running it again changes nothing, and completes an interrupted run. `berth get` lists the kinds.\n"+
 			"Exit codes: 0 if everything is ready; 1 on error, if an object failed, or after -wait; 130 if interrupted.",
 		func(ctx context.Context, _ []string) error {
@@ -137,17 +137,26 @@ func (r *applyRun) plan(ctx context.Context) (*apply.Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	plan, err := cluster.Plan(ctx, changes)
-	if err == nil && r.setName != "" {
-		r.set, err = cluster.OpenSet(ctx, r.setName, plan)
+	if r.setName != "" {
+		if r.set, err = cluster.OpenSet(ctx, r.setName, changes); err != nil {
+			return nil, err
+		}
 	}
 	for _, c := range changes {
-		r.width = max(r.width, len(c.ID.String()))
+		if r.width = max(r.width, len(c.ID.String())); !r.detach {
+			c.Timeout = r.wait
+		}
 	}
-	if err == nil && r.prune {
+	var prunable []*apply.Object
+	if r.prune {
+		prunable = r.set.Prunable()
 		for _, o := range r.set.Obsolete {
 			r.width = max(r.width, len(o.ID.String()))
 		}
+	}
+	plan, err := cluster.Plan(ctx, changes, prunable...)
+	if err == nil && r.set != nil {
+		err = r.set.Check(ctx)
 	}
 	return plan, err
 }
@@ -172,17 +181,23 @@ func (r *applyRun) write(ctx context.Context, c *apply.Change) error {
 	if !c.Writes() && !c.Skipped {
 		return nil
 	}
+	var err error
+	if !r.dryRun && !c.Skipped {
+		err = c.Write(ctx)
+	}
 	for _, warning := range c.Warnings {
 		r.Warn([]string{c.ID.String() + ": " + warning})
+	}
+	if err != nil {
+		return err
 	}
 	if c.Skipped {
 		r.line(c.ID, c.Action(), "")
 		return nil
 	}
-	if !r.dryRun {
-		if err := c.Write(ctx); err != nil {
-			return err
-		}
+	for _, o := range c.Replaces {
+		r.set.Remove(o)
+		r.line(o.ID, r.done("deleted"), "it is in the way of "+c.ID.String())
 	}
 	if r.line(c.ID, r.done(c.Action()), ""); r.dryRun {
 		r.PrintDiff(c.Diff)
@@ -227,6 +242,9 @@ func (r *applyRun) pruneSet(ctx context.Context) error {
 func deletedWord(o *apply.Object) string {
 	if o.KeepsDisks() {
 		return "stopped, with its disks kept"
+	}
+	if o.Kind == "installation" {
+		return "uninstalled, with its data kept"
 	}
 	return "deleted"
 }

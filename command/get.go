@@ -23,7 +23,8 @@ func (a *app) getCommand() *cobra.Command {
 	var all bool
 	var cmd *cobra.Command
 	cmd = a.Leaf("get [KIND] [NAME...]", "List objects, or export them for berth apply",
-		"Without arguments, lists the kinds. KIND `all` selects every kind that you may read. An export omits secret values, stopped jobs and the jobs that resources own.",
+		"Without arguments, lists the kinds. KIND `all` selects every kind that you may read. An export has the installed packs and the assigned addresses. "+
+			"It omits secret values, stopped jobs, the jobs that resources own, and what runs only once, such as batch jobs and maintenances.",
 		func(ctx context.Context, args []string) error {
 			cluster, err := a.cluster()
 			switch {
@@ -50,10 +51,14 @@ func (a *app) getCommand() *cobra.Command {
 				}
 				return a.printObjects(objects, columns, args[0] == "all")
 			}
-			if len(args) == 1 {
-				objects = slices.DeleteFunc(objects, func(o *apply.Object) bool { return !o.Exported() })
+			export, err := cluster.Export(ctx, objects, len(args) > 1)
+			if err != nil {
+				return err
 			}
-			return a.export(objects, jobspec.Syntax(format))
+			for _, note := range export.Notes {
+				a.Note("%s", note)
+			}
+			return a.printDocuments(export.Documents, jobspec.Syntax(format))
 		})
 	cmd.Flags().StringVarP(&format, "output", "o", "", "output `format`: hcl, yaml, json or text (default: text)")
 	cmd.Flags().BoolVarP(&all, "all-namespaces", "A", false, "list all namespaces that you may read")
@@ -127,11 +132,7 @@ func (a *app) printObjects(objects []*apply.Object, columns []string, withKind b
 	return a.Table(t)
 }
 
-func (a *app) export(objects []*apply.Object, syntax jobspec.Syntax) error {
-	var docs []*jobspec.Document
-	for _, o := range objects {
-		docs = append(docs, o.Document())
-	}
+func (a *app) printDocuments(docs []*jobspec.Document, syntax jobspec.Syntax) error {
 	text, err := jobspec.MarshalDocuments(docs, syntax)
 	if err == nil {
 		_, err = a.Out.Write(text)
@@ -174,7 +175,7 @@ func (a *app) describeCommand() *cobra.Command {
 			}
 		}
 		a.Printf("\n")
-		return a.export(objects, jobspec.HCL)
+		return a.printDocuments([]*jobspec.Document{o.Document()}, jobspec.HCL)
 	})
 }
 

@@ -2,6 +2,8 @@ package jobspec
 
 import (
 	"fmt"
+	"math"
+	"strconv"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -234,6 +236,12 @@ func (d *decoder) stringMap(msg protoreflect.Message, f *schema.Field, n *tree.N
 			d.fail(m.Pos, keyPath, "", "%s is set twice in %s", m.Name, f.Name)
 		case m.Value.Kind == tree.Invalid:
 			d.failed[keyPath] = true
+		case f.Desc.MapValue().Kind() == protoreflect.Uint32Kind:
+			if n, err := strconv.ParseUint(m.Value.Text, 10, 32); err != nil {
+				d.fail(m.Value.Pos, keyPath, "", "%s in %s must be a whole number from 0 to %d", m.Name, f.Name, uint32(math.MaxUint32))
+			} else {
+				out.Set(key, protoreflect.ValueOfUint32(uint32(n)))
+			}
 		case m.Value.Kind == tree.String, m.Value.Kind == tree.Number, m.Value.Kind == tree.Bool:
 			out.Set(key, protoreflect.ValueOfString(m.Value.Text))
 		default:

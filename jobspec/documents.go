@@ -45,6 +45,9 @@ func (d *Document) Place(field string) string {
 	return (&Diagnostic{File: d.file, Line: pos.Line, Col: pos.Col}).Place()
 }
 
+// File returns the name of the file that declares the object.
+func (d *Document) File() string { return d.file }
+
 // EmptyLists returns the fields of a resource that the file sets to an empty list, such as
 // "ingress[0].from". In Spec, they are unset.
 func (d *Document) EmptyLists() []string { return d.emptyLists }

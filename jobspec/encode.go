@@ -48,13 +48,16 @@ func scalarList(f *schema.Field, list protoreflect.List) *tree.Node {
 }
 
 func mapNode(entries protoreflect.Map) *tree.Node {
-	texts := map[string]string{}
+	values := map[string]*tree.Node{}
 	for k, v := range entries.Range {
-		texts[k.String()] = v.String()
+		values[k.String()] = tree.Str(v.String())
+		if _, isText := v.Interface().(string); !isText {
+			values[k.String()].Kind = tree.Number
+		}
 	}
 	n := &tree.Node{Kind: tree.Object}
-	for _, k := range sortedKeys(texts) {
-		n.Add(k, tree.Str(texts[k]))
+	for _, k := range sortedKeys(values) {
+		n.Add(k, values[k])
 	}
 	return n
 }

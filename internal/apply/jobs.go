@@ -177,10 +177,3 @@ func (o *Object) KeepsDisks() bool {
 	job, _ := o.Stored.(*berthv1.Job)
 	return slices.ContainsFunc(job.GetGroups(), func(g *berthv1.Group) bool { return job.KeepsDisks(g.GetName()) })
 }
-
-// Exported reports whether an export of all objects includes this one. Applying a stopped job
-// would start it.
-func (o *Object) Exported() bool {
-	def := resource.Lookup(o.Kind)
-	return o.Status != stopped && o.Status != "deleting" && (def == nil || def.About().ManagedBy == "")
-}

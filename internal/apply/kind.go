@@ -94,11 +94,14 @@ type Cluster struct {
 func New(c *client.Client) *Cluster {
 	handlers := map[string]handler{
 		"namespace": namespaces{c}, "policy": policies{c}, "scheduler": scheduler{c}, "machine": machines{c},
-		"reservation": reservations{c}, "var": variables{c}, "volume": volumes{c},
+		"reservation": reservations{c}, "var": variables{c}, "volume": volumes{c}, installationKind: installations{c},
 	}
 	var own []*Kind
 	for _, m := range resource.Manifests {
-		own = append(own, &Kind{DocumentKind: jobspec.DocumentKind{Name: m.Name, Spec: m.Spec, Namespaced: m.Namespaced}, Persistent: m.Persistent, handler: handlers[m.Name]})
+		own = append(own, &Kind{
+			DocumentKind: jobspec.DocumentKind{Name: m.Name, Spec: m.Spec, Namespaced: m.Namespaced},
+			Columns:      m.Columns, Persistent: m.Persistent, handler: handlers[m.Name],
+		})
 	}
 	generic := map[resource.Order][]*Kind{}
 	for _, def := range resource.Kinds() {
@@ -116,9 +119,13 @@ func New(c *client.Client) *Cluster {
 	return &Cluster{api: c, Kinds: slices.Concat(namespace, generic[resource.First], generic[resource.BeforeJobs], others, []*Kind{job}, generic[resource.AfterJobs])}
 }
 
-// DocumentKinds returns the kinds that files may declare in addition to jobs.
-func DocumentKinds() (kinds []jobspec.DocumentKind) {
-	for _, k := range New(nil).Kinds {
+// DocumentKinds returns the kinds that a pack may declare in addition to jobs.
+func DocumentKinds() []jobspec.DocumentKind {
+	return slices.DeleteFunc(New(nil).documentKinds(), func(k jobspec.DocumentKind) bool { return k.Name == installationKind })
+}
+
+func (c *Cluster) documentKinds() (kinds []jobspec.DocumentKind) {
+	for _, k := range c.Kinds {
 		if k.Name != "job" {
 			kinds = append(kinds, k.DocumentKind)
 		}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -21,8 +22,14 @@ type Change struct {
 	Live     *Object
 	Diff     []*berthv1.FieldDiff
 	Warnings []string
-	// Skipped is set if the declaration lacks the secret values that the object needs.
+	// Skipped is set if the declaration lacks the secret values that the object needs, or would repeat
+	// an operation.
 	Skipped bool
+	// Replaces are the obsolete objects that Write deletes, because they are in the way.
+	Replaces []*Object
+	// Timeout, if set before writing, is how long an installation waits for its objects. Without it,
+	// the pack's hooks do not run.
+	Timeout time.Duration
 	// Unbuilt, if set before planning, compares a job without admission, because its image does not exist yet.
 	Unbuilt bool
 	// Retry, if set before planning, submits an unchanged job again if it or its rollout has failed.
@@ -34,6 +41,18 @@ type Change struct {
 	spec proto.Message
 	// planned lists the declared resources that may refer back to this one.
 	planned []*berthv1.ResourceRef
+	// secrets are the declared variables of an installation, by the name of the secret.
+	secrets map[string]*Change
+	// mayBeExported is set if the spec may have the addresses that an export adds.
+	mayBeExported bool
+	// err is why the change is invalid. refused is the servers' verdict on a resource, which depends on
+	// the other changes.
+	err, refused error
+	// step writes a resource. It may be nil.
+	step *step
+	// late is set if the servers can judge the object only by what installations or jobs will become. It
+	// is validated when it is written, after the others.
+	late bool
 }
 
 // Spec returns the declared spec.
@@ -89,6 +108,10 @@ func (c *Change) locate(err error) (located []*problem.Error) {
 type Plan struct {
 	Changes []*Change
 	byID    map[ID]*Change
+	// declared counts the changes by kind and namespace.
+	declared map[ID]int
+	// installs has the namespaces with a new installation.
+	installs map[string]bool
 }
 
 // pending returns the change that will write an object, or nil. It knows only the changes that
@@ -118,11 +141,15 @@ func (p *Plan) checkIn(namespace string) string {
 
 // Read parses files. It returns their objects in the order in which they must be written.
 func (c *Cluster) Read(files []jobspec.File, opts jobspec.Options) ([]*Change, error) {
-	docs, err := jobspec.ParseDocuments(files, opts, DocumentKinds())
+	docs, err := jobspec.ParseDocuments(files, opts, c.documentKinds())
 	if err != nil {
 		return nil, err
 	}
-	return c.Changes(docs)
+	changes, err := c.Changes(docs)
+	for _, change := range changes {
+		change.mayBeExported = true
+	}
+	return changes, err
 }
 
 // Changes is like Read for parsed documents, which it modifies.
@@ -146,9 +173,24 @@ func (c *Cluster) Changes(docs []*jobspec.Document) ([]*Change, error) {
 	if len(found) > 0 {
 		return nil, join(found)
 	}
-	rank := func(change *Change) int { return slices.Index(c.Kinds, change.kind) }
-	slices.SortStableFunc(changes, func(a, b *Change) int { return rank(a) - rank(b) })
+	slices.SortStableFunc(changes, c.compareOrder)
 	return order(changes, byID)
+}
+
+// compareOrder sorts changes by kind. Among installations and jobs, those that fix the addresses of
+// instances come first, because any other could be assigned one of those.
+func (c *Cluster) compareOrder(a, b *Change) int {
+	position := func(kind string) int { return slices.IndexFunc(c.Kinds, func(k *Kind) bool { return k.Name == kind }) }
+	rank := func(change *Change) int {
+		switch {
+		case !change.fixesInstances():
+			return 3 * position(change.Kind)
+		case change.Kind == installationKind: // it may have other jobs too
+			return 3*position(installationKind) - 1
+		}
+		return 3*position(installationKind) - 2
+	}
+	return rank(a) - rank(b)
 }
 
 // order moves each object after the declared objects that it refers to.
@@ -190,8 +232,7 @@ func order(changes []*Change, byID map[ID]*Change) (sorted []*Change, _ error) {
 // references lists the objects that this one needs.
 func (c *Change) references() (ids []ID) {
 	add := func(kind, name string) {
-		ref := resource.Lookup(kind).About().Ref(c.Namespace, name)
-		ids = append(ids, resourceID(ref))
+		ids = append(ids, resourceID(ID{kind, c.Namespace, name}.ref()))
 	}
 	if def := resource.Lookup(c.Kind); def != nil {
 		refs, _ := def.Check(c.spec) // the servers report errors
@@ -222,42 +263,129 @@ func (c *Change) references() (ids []ID) {
 	return ids
 }
 
-// Plan validates every change against the cluster, and writes nothing.
-func (c *Cluster) Plan(ctx context.Context, changes []*Change) (*Plan, error) {
-	p := &Plan{Changes: changes, byID: map[ID]*Change{}}
-	declared := map[ID]int{} // by kind and namespace
+// Plan validates the state that the changes would produce, and writes nothing. It sorts the changes so
+// that they reach that state. A change replaces those obsolete objects, users first, that are in its way.
+func (c *Cluster) Plan(ctx context.Context, changes []*Change, obsolete ...*Object) (*Plan, error) {
+	p := &Plan{Changes: changes, byID: map[ID]*Change{}, declared: map[ID]int{}, installs: map[string]bool{}}
 	for _, change := range changes {
-		declared[ID{Kind: change.Kind, Namespace: change.Namespace}]++
+		p.declared[ID{Kind: change.Kind, Namespace: change.Namespace}]++
+		live, err := change.kind.get(ctx, change.ID)
+		switch {
+		case err == nil:
+			change.Live = live
+		case endsPlanning(ctx, err):
+			return nil, err
+		case !problem.Is(err, problem.NotFound):
+			change.err = err
+		case change.Kind == installationKind:
+			p.installs[change.Namespace] = true
+		}
+	}
+	for _, change := range changes {
+		if change.err == nil {
+			change.err = p.check(ctx, change)
+		}
+		if endsPlanning(ctx, change.err) {
+			return nil, change.err
+		}
+		p.byID[change.ID] = change
+	}
+	for again := true; again; again = p.deferToJobs() {
+		p.follow(nil)
+		if err := c.sequence(ctx, p, obsolete); err != nil {
+			return nil, err
+		}
 	}
 	var found []*problem.Error
 	for _, change := range changes {
-		live, err := change.kind.get(ctx, change.ID)
-		if err == nil {
-			change.Live = live
-		}
-		if err == nil || problem.Is(err, problem.NotFound) {
-			err = change.kind.plan(ctx, change, p)
-		}
-		if err == nil || p.outdatesCount(change, err) {
-			err = cmp.Or(resource.CheckEmptyLists(change.spec, change.doc.EmptyLists()), p.checkCount(change, declared[ID{Kind: change.Kind, Namespace: change.Namespace}]))
-		}
-		switch kind := problem.KindOf(err); {
-		case err == nil:
-		case ctx.Err() != nil, kind == problem.Unavailable, kind == problem.Unauthenticated:
-			return nil, err
-		default:
+		if err := cmp.Or(change.err, change.refused); err != nil && len(found) < jobspec.MaxDiagnostics {
 			found = append(found, change.locate(err)...)
-		}
-		if p.byID[change.ID] = change; len(found) >= jobspec.MaxDiagnostics {
-			break
 		}
 	}
 	return p, join(found)
 }
 
-// Write writes a planned change. A job, resource or variable that has changed since is refused.
-func (c *Change) Write(ctx context.Context) error {
-	if err := c.kind.write(ctx, c); err != nil {
+// endsPlanning reports whether an error, which may be nil, is not about one object.
+func endsPlanning(ctx context.Context, err error) bool {
+	return err != nil && (ctx.Err() != nil || problem.Is(err, problem.Unavailable) || problem.Is(err, problem.Unauthenticated))
+}
+
+// check validates one change, given those before it.
+func (p *Plan) check(ctx context.Context, c *Change) error {
+	if same, err := p.matchesExport(ctx, c); same || err != nil {
+		return err
+	}
+	err := c.kind.plan(ctx, c, p)
+	if p.awaitsInstallation(c, cmp.Or(err, c.refused)) {
+		c.late, c.refused, err = true, nil, nil
+	}
+	if err != nil && !p.outdatesCount(c, err) {
+		return err
+	}
+	return cmp.Or(resource.CheckEmptyLists(c.spec, c.doc.EmptyLists()), p.checkCount(c, p.declared[ID{Kind: c.Kind, Namespace: c.Namespace}]))
+}
+
+// matchesExport reports whether a change only fixes addresses that the object holds. It then stays
+// as it is, so that applying an export to its own cluster restarts nothing.
+func (p *Plan) matchesExport(ctx context.Context, c *Change) (bool, error) {
+	if !c.mayBeExported || c.Live == nil {
+		return false, nil
+	}
+	bare, err := c.withoutHeld(ctx)
+	if bare == nil || err != nil {
+		return false, err
+	}
+	trial := *c
+	trial.spec = bare
+	return c.kind.plan(ctx, &trial, p) == nil && trial.refused == nil && !trial.Writes(), nil
+}
+
+// awaitsInstallation reports whether a new object, with the result err, may need a new installation's objects.
+func (p *Plan) awaitsInstallation(c *Change, err error) bool {
+	if c.Live != nil || c.Kind == installationKind || !p.installs[c.Namespace] {
+		return false
+	}
+	return problem.Is(err, problem.NotFound) || err == nil && slices.ContainsFunc(c.references(), func(id ID) bool { return p.byID[id] != nil && p.byID[id].late })
+}
+
+// deferToJobs makes the changes late for which awaitsJobs is true, and reports whether there are any.
+func (p *Plan) deferToJobs() (found bool) {
+	for _, c := range p.Changes {
+		if p.awaitsJobs(c) {
+			c.late, c.refused, found = true, nil, true
+		}
+	}
+	return found
+}
+
+// awaitsJobs reports whether a resource's addresses were refused by the networks of jobs that are about to change.
+func (p *Plan) awaitsJobs(c *Change) bool {
+	if c.refused == nil {
+		return false
+	}
+	info, field := resource.Lookup(c.Kind).About(), problem.From(c.refused).Field
+	if info.Order != resource.AfterJobs || info.Addressing == nil || !strings.Contains(field, "address") && !slices.Contains(info.Addressing.Sources, field) {
+		return false
+	}
+	if slices.ContainsFunc(info.Addressing.Sources, func(source string) bool { return source != field && len(slotOf(c.spec, source).get()) > 0 }) {
+		return false // the spec itself selects where the addresses come from
+	}
+	networks := resource.Network.UsedBy
+	return slices.ContainsFunc(p.Changes, func(other *Change) bool {
+		job, isJob := other.spec.(*berthv1.Job)
+		return isJob && other.Namespace == c.Namespace && other.Live != nil && !slices.Equal(networks(job), networks(stored[*berthv1.Job](other.Live)))
+	})
+}
+
+// Write writes a planned change. A job, resource or variable that has changed since is refused. Resources
+// that must change together are all written with the first of them.
+func (c *Change) Write(ctx context.Context) (err error) {
+	if c.step != nil {
+		err = c.step.run(ctx)
+	} else {
+		err = c.kind.write(ctx, c)
+	}
+	if err != nil {
 		return join(c.locate(err))
 	}
 	return nil

@@ -11,7 +11,7 @@ import (
 // Prune deletes an obsolete object, or returns why it is kept. Save then records the result.
 func (s *Set) Prune(ctx context.Context, o *Object, dryRun bool) (kept string, _ error) {
 	if other, ok := s.others[o.Key()]; ok {
-		s.remove(o)
+		s.Remove(o)
 		return "it is a member of " + other.String(), nil
 	}
 	if kept = s.keeps(o); kept != "" {
@@ -27,12 +27,20 @@ func (s *Set) Prune(ctx context.Context, o *Object, dryRun bool) (kept string, _
 	case err != nil && !problem.Is(err, problem.NotFound):
 		return "", err
 	}
-	s.remove(o)
+	s.Remove(o)
 	return "", nil
 }
 
-// remove drops an object from the set, and with a namespace its settings.
-func (s *Set) remove(o *Object) {
+// Prunable returns the obsolete objects that Prune would try to delete.
+func (s *Set) Prunable() []*Object {
+	return slices.DeleteFunc(slices.Clone(s.Obsolete), func(o *Object) bool {
+		_, shared := s.others[o.Key()]
+		return shared || s.keeps(o) != ""
+	})
+}
+
+// Remove drops an object from the set, and with a namespace its settings.
+func (s *Set) Remove(o *Object) {
 	s.Obsolete = slices.DeleteFunc(slices.Clone(s.Obsolete), func(other *Object) bool {
 		return other == o || o.Kind == "namespace" && isSetting(other.ID) && other.Name == o.Name
 	})
@@ -57,7 +65,7 @@ func (s *Set) keeps(o *Object) string {
 	case o.Kind != "namespace":
 		return ""
 	}
-	for _, c := range s.plan.Changes {
+	for _, c := range s.changes {
 		if c.Namespace == o.Name {
 			return "it contains " + c.ID.String()
 		}

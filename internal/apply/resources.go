@@ -79,6 +79,10 @@ func stored[T any](o *Object) (m T) {
 }
 
 func (h resources) plan(ctx context.Context, c *Change, p *Plan) error {
+	if h.def.About().OneTime && c.Live == nil && p.fromOldExport(c) {
+		c.Skipped, c.Warnings = true, []string{"the file is an export of a whole cluster, so this would run again; to run it, apply it from a file of its own"}
+		return nil
+	}
 	q := h.request(c)
 	q.DryRun = true
 	if ns := h.def.About().Ref(c.Namespace, c.Name).GetNamespace(); p.creates(ID{Kind: "namespace", Name: ns}) {
@@ -86,7 +90,7 @@ func (h resources) plan(ctx context.Context, c *Change, p *Plan) error {
 	}
 	ids := c.references()
 	for _, ref := range h.def.About().Implicit {
-		ids = append(ids, resourceID(resource.Lookup(ref.Kind).About().Ref(c.Namespace, ref.Name)))
+		ids = append(ids, resourceID(ID{ref.Kind, c.Namespace, ref.Name}.ref()))
 	}
 	for _, id := range ids {
 		if def := resource.Lookup(id.Kind); def != nil && p.creates(id) {
@@ -97,10 +101,16 @@ func (h resources) plan(ctx context.Context, c *Change, p *Plan) error {
 	if c.compare(); len(c.Diff) == 0 && c.Live != nil && !r.GetUnchanged() {
 		c.Diff = []*berthv1.FieldDiff{{Kind: berthv1.FieldDiff_removed, Path: "fields that this berth does not know"}}
 	}
-	if err == nil && c.Writes() {
+	if endsPlanning(ctx, err) {
+		return err
+	}
+	if !p.outdatesCount(c, err) {
+		c.refused = err
+	}
+	if c.Writes() {
 		c.Warnings = h.warn(ctx, c)
 	}
-	return err
+	return nil
 }
 
 func (h resources) write(ctx context.Context, c *Change) error {

@@ -15,8 +15,7 @@ type Set struct {
 	cluster  *Cluster
 	name     string
 	revision uint64
-	declared []string
-	plan     *Plan
+	changes  []*Change
 	// home is the change that creates the set's own namespace, or nil.
 	home *Change
 	// others names another set for each object that is in one.
@@ -28,18 +27,14 @@ type Set struct {
 	Obsolete []*Object
 }
 
-// OpenSet reads a set, which need not exist, and checks that it can hold the plan's objects.
-func (c *Cluster) OpenSet(ctx context.Context, name string, p *Plan) (*Set, error) {
-	s := &Set{cluster: c, name: name, plan: p, Deleter: c.Deleter()}
-	self := ID{resource.ApplySet.Name, c.api.Namespace(), name}
-	if change := p.byID[self]; change != nil {
-		return nil, join(change.locate(problem.New(problem.Invalid, "", "a set cannot contain itself").WithRemedy("remove this block, or omit -set")))
-	}
-	if home := (ID{Kind: "namespace", Name: self.Namespace}); p.creates(home) {
-		s.home = p.byID[home]
-	}
-	for _, change := range p.Changes {
-		s.declared = append(s.declared, change.Key())
+// OpenSet reads a set, which need not exist. The changes are its new members.
+func (c *Cluster) OpenSet(ctx context.Context, name string, changes []*Change) (*Set, error) {
+	s := &Set{cluster: c, name: name, changes: changes, Deleter: c.Deleter()}
+	self, declared := ID{resource.ApplySet.Name, c.api.Namespace(), name}, map[ID]bool{}
+	for _, change := range changes {
+		if declared[change.ID] = true; change.ID == self {
+			return nil, join(change.locate(problem.New(problem.Invalid, "", "a set cannot contain itself").WithRemedy("remove this block, or omit -set")))
+		}
 	}
 	stored, err := c.api.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: resource.ApplySet.Name, Name: name})
 	if err != nil && !problem.Is(err, problem.NotFound) {
@@ -52,7 +47,7 @@ func (c *Cluster) OpenSet(ctx context.Context, name string, p *Plan) (*Set, erro
 		if err != nil {
 			return nil, problem.From(err).WithRemedy("set %q was written by a newer berth; upgrade this one", name)
 		}
-		if id := kind.ID(parts[1], parts[2]); p.byID[id] == nil {
+		if id := kind.ID(parts[1], parts[2]); !declared[id] {
 			o, err := kind.get(ctx, id)
 			if err != nil && !problem.Is(err, problem.NotFound) {
 				return nil, err
@@ -65,10 +60,17 @@ func (c *Cluster) OpenSet(ctx context.Context, name string, p *Plan) (*Set, erro
 	rank := func(o *Object) int { return slices.IndexFunc(c.Kinds, func(k *Kind) bool { return k.Name == o.Kind }) }
 	slices.SortStableFunc(s.Obsolete, func(a, b *Object) int { return rank(b) - rank(a) })
 	s.Obsolete = UsersFirst(s.Obsolete)
-	if err := s.readOthers(ctx, self); err != nil {
-		return nil, err
+	return s, s.readOthers(ctx, self)
+}
+
+// Check returns an error unless the set can hold its members. Their changes must have been planned.
+func (s *Set) Check(ctx context.Context) error {
+	for _, change := range s.changes {
+		if change.ID == (ID{Kind: "namespace", Name: s.cluster.api.Namespace()}) && change.Live == nil {
+			s.home = change
+		}
 	}
-	return s, s.write(ctx, true)
+	return s.write(ctx, true)
 }
 
 // UsersFirst moves each resource before the resources and variables that it refers to.
@@ -131,7 +133,10 @@ func (s *Set) Save(ctx context.Context) error {
 }
 
 func (s *Set) write(ctx context.Context, dryRun bool) error {
-	members := slices.Clone(s.declared)
+	var members []string
+	for _, change := range s.changes {
+		members = append(members, change.Key())
+	}
 	for _, o := range slices.Backward(s.Obsolete) {
 		members = append(members, o.Key())
 	}

@@ -75,8 +75,12 @@ func (a Admission) operatorOnly(field, setting string) error {
 type Detail struct{ Title, Field string }
 
 // detail returns a string or a list of strings from a resource's status details.
-func detail(r *berthv1.Resource, field string) (values []string) {
-	v := r.GetStatus().GetDetails().GetFields()[field]
+func detail(r *berthv1.Resource, field string) []string {
+	return stringsOf(r.GetStatus().GetDetails().GetFields()[field])
+}
+
+// stringsOf returns a string or a list of strings, without the empty ones.
+func stringsOf(v *structpb.Value) (values []string) {
 	for _, item := range append([]*structpb.Value{v}, v.GetListValue().GetValues()...) {
 		if text := item.GetStringValue(); text != "" {
 			values = append(values, text)

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"github.com/berthd/berth/internal/tenantnet"
 	"github.com/berthd/berth/problem"
@@ -74,18 +73,12 @@ func opensTo(n *berthv1.ExternalNetwork, namespace string) bool {
 }
 
 // externalAddresses returns the addresses that a user of an external network has or requests.
-func externalAddresses(r *berthv1.Resource) (all []netip.Addr) {
+func externalAddresses(r *berthv1.Resource) []netip.Addr {
 	if r.GetKind() == LoadBalancer.Name { // its floating IP has the address
 		return nil
 	}
-	requested := r.GetSpec().GetFields()["address"].GetStringValue()
-	for _, text := range slices.Concat(detail(r, "external_addresses"), detail(r, "address"), []string{requested}) {
-		text, _, _ = strings.Cut(text, "/")
-		if a, err := netip.ParseAddr(text); err == nil {
-			all = append(all, a)
-		}
-	}
-	return all
+	spec := r.GetSpec().GetFields()
+	return parseAll(slices.Concat(detail(r, "external_addresses"), detail(r, "address"), stringsOf(spec["address"]), stringsOf(spec["external_addresses"])))
 }
 
 // admitGateway refuses an external network, if one is named, that the namespace may not use.

@@ -15,6 +15,7 @@ var FloatingIP = &Kind[*berthv1.FloatingIP]{
 	Info: Info{
 		Name: "floating_ip", Description: "An address on an external network that leads to workloads.",
 		Scope: Namespaced, Since: 3, Read: "read", Write: "network", Controllers: []string{"floating_ip"},
+		Addressing: heldIn("address", "external_network"),
 	},
 	Example:  &berthv1.FloatingIP{ExternalNetwork: "public", Target: "shop.web[0]"},
 	Validate: validateFloatingIP,
@@ -103,18 +104,5 @@ func admitFloatingIP(a Admission, f *berthv1.FloatingIP) error {
 			}
 		}
 	}
-	address, _ := tenantnet.ParseAddress(f.GetAddress())
-	external := a.Resource(ExternalNetwork.Ref("", f.GetExternalNetwork()))
-	if !address.IsValid() || external == nil {
-		return nil
-	}
-	if spec := ExternalNetwork.Spec(external); !inRanges(spec, address) {
-		return conflict("address", "%s is outside the ranges of external network %q", address, external.GetName()).WithRemedy("use an address in %s", join(spec.GetRanges()))
-	}
-	for r := range a.others("", external.Ref()) {
-		if slices.Contains(externalAddresses(r), address) {
-			return conflict("address", "%s is used by %s", address, a.describe(r)).WithRemedy("remove address to get a free one")
-		}
-	}
-	return nil
+	return admitExternalAddresses(a, "address", f.GetExternalNetwork(), f.GetAddress())
 }

@@ -1,7 +1,7 @@
 // Package resource declares the kinds of resources. Storage, the API, access control, events, the
 // CLI, the console and the reference all follow from a declaration.
 //
-// The FSM calls a kind's UsedBy, HeldBy, Admit, AdmitStatus and Retire, so those functions must be
+// The FSM calls a kind's UsedBy, HeldBy, Addressing, Admit, AdmitStatus and Retire, so those functions must be
 // deterministic and must not change within a feature level.
 package resource
 
@@ -81,6 +81,10 @@ type Info struct {
 	Health func(r *berthv1.Resource) Health
 	// Settles is set if a changed resource can be ready for a moment before it fails.
 	Settles bool
+	// Addressing describes the addresses that the cluster assigns. It may be nil.
+	Addressing *Addressing
+	// OneTime is set if a resource is an operation that runs once. Exports omit it.
+	OneTime bool
 	// Generated returns the generated variables that the agents in a resource's status read. It may be nil.
 	Generated func(r *berthv1.Resource) []string
 }

@@ -29,7 +29,8 @@ var LoadBalancer = &Kind[*berthv1.LoadBalancer]{
 		Name: "load_balancer", Description: "HAProxy replicas that route connections and requests to services.",
 		Scope: Namespaced, Since: 3, Read: "read", Write: "network", Controllers: []string{"load_balancer"},
 		Order: AfterJobs, Implicit: []Ref{{"address_pool", DefaultAddressPool}},
-		Health: loadBalancerHealth, Settles: true, // the replicas may yet reject the configuration
+		Addressing: &Addressing{Sources: []string{"network", "external_network", "address_pool"}, Held: loadBalancerAddresses},
+		Health:     loadBalancerHealth, Settles: true, // the replicas may yet reject the configuration
 		Generated: func(r *berthv1.Resource) (names []string) {
 			for _, c := range LoadBalancerStatus(r).GetCertificates() {
 				names = append(names, c.GetVariable())
@@ -139,6 +140,7 @@ func validateLoadBalancer(lb *berthv1.LoadBalancer) error {
 	if err := cmp.Or(
 		checkOptionalName("network", lb.GetNetwork()), checkOptionalName("external_network", lb.GetExternalNetwork()),
 		checkOptionalName("address_pool", lb.GetAddressPool()), checkLength("listeners", len(lb.GetListeners()), maxListeners), validateReplicas(lb),
+		checkOnePerFamily("virtual_addresses", lb.GetVirtualAddresses()),
 	); err != nil {
 		return err
 	}

@@ -32,7 +32,7 @@ const (
 var Maintenance = &Kind[*berthv1.Maintenance]{
 	Info: Info{
 		Name: maintenanceKind, Description: "A run that drains, updates, reboots and verifies nodes, rack by rack.",
-		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write", Controllers: []string{maintenanceKind},
+		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write", Controllers: []string{maintenanceKind}, OneTime: true,
 	},
 	Example:  &berthv1.Maintenance{Pool: "web", Job: "default/patch", Reboot: true},
 	Validate: validateMaintenance,

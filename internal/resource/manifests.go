@@ -13,6 +13,8 @@ type Manifest struct {
 	Namespaced bool
 	// Persistent is as in Info.
 	Persistent bool
+	// Columns are the titles of the kind's own columns in tables.
+	Columns []string
 }
 
 // Manifests lists those kinds, except jobs, in the order in which they are written.
@@ -24,4 +26,5 @@ var Manifests = []Manifest{
 	{Name: "reservation", Spec: &berthv1.ReservationManifest{}},
 	{Name: "var", Spec: &berthv1.VariableManifest{}, Namespaced: true, Persistent: true}, // a block named "variable" declares an input of the file
 	{Name: "volume", Spec: &berthv1.VolumeManifest{}, Namespaced: true, Persistent: true},
+	{Name: "installation", Spec: &berthv1.InstallationManifest{}, Namespaced: true, Columns: []string{"pack", "version"}},
 }

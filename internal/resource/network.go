@@ -14,7 +14,8 @@ var Network = &Kind[*berthv1.TenantNetwork]{
 	Info: Info{
 		Name: "network", Description: "A layer 2 network that spans nodes.",
 		Scope: Namespaced, Since: 3, Read: "read", Write: "network", Controllers: []string{"network"},
-		UsedBy: attached(func(a *berthv1.NetworkAttach) []string { return []string{a.GetNetwork()} }),
+		Addressing: heldIn("external_addresses", "gateway"),
+		UsedBy:     attached(func(a *berthv1.NetworkAttach) []string { return []string{a.GetNetwork()} }),
 	},
 	Example:  &berthv1.TenantNetwork{Subnets: []string{"10.20.0.0/24", "fd20::/64"}},
 	Validate: validateNetwork,
@@ -51,6 +52,7 @@ func validateNetwork(n *berthv1.TenantNetwork) error {
 	if err := cmp.Or(
 		checkAddressing(n.GetSubnets(), n.GetRanges(), n.GetRouterAddresses()), checkPhysical(n.GetPhysical()), checkOptionalName("gateway", n.GetGateway()),
 		checkList("dns_servers", n.GetDnsServers(), 3, "use IP addresses without ports", checkUnicast),
+		checkGatewayAddresses(n.GetGateway(), n.GetExternalAddresses()),
 	); err != nil {
 		return err
 	}
@@ -76,7 +78,8 @@ func admitNetwork(a Admission, n *berthv1.TenantNetwork) error {
 			return err
 		}
 	}
-	if err := cmp.Or(admitPhysical(a, n.GetPhysical()), admitGateway(a, "gateway", n.GetGateway()), keepsAddresses(a, n), keepsMachines(a, n), keepsVirtualIPs(a, n)); err != nil {
+	if err := cmp.Or(admitPhysical(a, n.GetPhysical()), admitGatewayAddresses(a, n.GetGateway(), n.GetExternalAddresses()),
+		keepsAddresses(a, n), keepsMachines(a, n), keepsVirtualIPs(a, n)); err != nil {
 		return err
 	}
 	if ovn := a.Resource(OVN.Ref("", OVN.FixedName)); ovn != nil {

@@ -1,7 +1,14 @@
 package resource
 
 import (
+	"compress/gzip"
+	"encoding/base64"
+	"fmt"
+	"io"
 	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -28,4 +35,34 @@ var PackArchive = &Kind[*berthv1.PackArchive]{
 		Scope: Namespaced, Since: 3, Read: "read", Write: "submit", ManagedBy: "berth pack",
 	},
 	Example: &berthv1.PackArchive{Data: "H4sI"},
+}
+
+// PackArchiveName returns the name of a PackArchive.
+func PackArchiveName(installation string, revision, part uint32) string {
+	return fmt.Sprintf("%s-%d-%d", installation, revision, part)
+}
+
+// PackContentOf returns the files and values of an installation's revision. get returns a PackArchive.
+func PackContentOf(installation string, revision *berthv1.PackRevision, get func(name string) (*berthv1.Resource, error)) (*berthv1.PackContent, error) {
+	var encoded strings.Builder // only the last part is padded
+	for i := range revision.GetParts() {
+		r, err := get(PackArchiveName(installation, revision.GetNumber(), i))
+		if err != nil {
+			return nil, err
+		}
+		encoded.WriteString(PackArchive.Spec(r).GetData())
+	}
+	content := &berthv1.PackContent{}
+	var data []byte
+	r, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, strings.NewReader(encoded.String())))
+	if err == nil {
+		data, err = io.ReadAll(r)
+	}
+	if err == nil {
+		err = proto.Unmarshal(data, content)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("reading revision %d of %q: %w", revision.GetNumber(), installation, err)
+	}
+	return content, nil
 }

@@ -17,6 +17,10 @@ var PeerGateway = &Kind[*berthv1.PeerGateway]{
 	Info: Info{
 		Name: "peer_gateway", Description: "HAProxy replicas that carry calls to and from peers over mutual TLS.",
 		Scope: Namespaced, Since: 3, Read: "read", Write: "network", Controllers: []string{"peer_gateway"},
+		Order: AfterJobs, // its replicas must not take the addresses that jobs fix
+		Addressing: &Addressing{Sources: []string{"network"}, Keeps: true, Held: func(r *berthv1.Resource, get Getter) Addresses {
+			return Addresses{"address": ownedDetail(r, get, "floating_ip", tenantnet.PeerGatewayName(r.GetName()), "address")}
+		}},
 	},
 	Example:  &berthv1.PeerGateway{Replicas: 2, Port: 7466, HttpPort: 7467, TcpPort: 17000},
 	Validate: validatePeerGateway,
@@ -49,6 +53,7 @@ func validatePeerGateway(g *berthv1.PeerGateway) error {
 	first, end := g.GetTcpPort(), g.GetTcpPort()+GatewayTCPPorts
 	overlaps := func(port uint32) bool { return first <= port && port < end }
 	reserved := func(port uint32) bool { return firstOwnPort <= port && port <= lastOwnPort }
+	address := stringsOf(Encode(g).GetFields()["address"])
 	switch {
 	case g.GetPort() == g.GetHttpPort():
 		return invalid("http_port", "port and http_port are both %d", g.GetPort())
@@ -56,9 +61,11 @@ func validatePeerGateway(g *berthv1.PeerGateway) error {
 		return invalid("tcp_port", "the ports %d-%d include port or http_port", first, end-1)
 	case reserved(g.GetPort()) || reserved(g.GetHttpPort()) || first <= lastOwnPort && firstOwnPort < end:
 		return invalid("port", "the ports %d-%d are reserved for Berth", firstOwnPort, lastOwnPort).WithRemedy("change port, http_port or tcp_port")
+	case len(address) > 0 && g.GetNetwork() == "":
+		return invalid("address", "address needs a tenant network").WithRemedy("set network, or remove address")
 	}
 	return cmp.Or(
-		checkOptionalName("network", g.GetNetwork()),
+		checkOptionalName("network", g.GetNetwork()), checkOnePerFamily("address", address),
 		checkList("advertise", g.GetAdvertise(), MaxPeerAddresses, `use "IP:PORT", such as "203.0.113.7:7466"`, parses(ParseEndpoint)),
 		checkList("clients", g.GetClients(), 32, `use a CIDR, such as "10.0.0.0/8"`, parses(tenantnet.ParsePrefix)))
 }

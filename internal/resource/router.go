@@ -14,7 +14,8 @@ var Router = &Kind[*berthv1.Router]{
 	Info: Info{
 		Name: "router", Description: "Connects networks to each other and to the outside.",
 		Scope: Namespaced, Since: 3, Read: "read", Write: "network", Controllers: []string{"router"},
-		Trusts: []string{"peers/"},
+		Trusts:     []string{"peers/"},
+		Addressing: heldIn("external_addresses", "gateway"),
 	},
 	Example:  &berthv1.Router{Networks: []string{"shop"}, Gateway: "public"},
 	Validate: validateRouter,
@@ -32,6 +33,7 @@ var Router = &Kind[*berthv1.Router]{
 func validateRouter(r *berthv1.Router) error {
 	if err := cmp.Or(
 		checkNames("networks", 64, r.GetNetworks()...), checkOptionalName("gateway", r.GetGateway()), checkLength("routes", len(r.GetRoutes()), 256),
+		checkGatewayAddresses(r.GetGateway(), r.GetExternalAddresses()),
 		checkList("peers", r.GetPeers(), 32, `use "NAME" or "NAMESPACE/NAME"`, func(text string) error {
 			_, _, err := tenantnet.ParseRouterPeer(text, "")
 			return err
@@ -79,5 +81,5 @@ func admitRouter(a Admission, r *berthv1.Router) error {
 			return conflict("networks", "network %q has a gateway, and so a router of its own", name).WithRemedy("first remove gateway from the network")
 		}
 	}
-	return cmp.Or(admitGateway(a, "gateway", r.GetGateway()), a.checkRouting(a.Ref.GetNamespace(), r, "networks", nil), a.keepsSites(r))
+	return cmp.Or(admitGatewayAddresses(a, r.GetGateway(), r.GetExternalAddresses()), a.checkRouting(a.Ref.GetNamespace(), r, "networks", nil), a.keepsSites(r))
 }

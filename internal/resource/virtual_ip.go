@@ -15,6 +15,7 @@ var VirtualIP = &Kind[*berthv1.VirtualIP]{
 	Info: Info{
 		Name: berthv1.KindVirtualIP, Description: "A stable address on a tenant network for the service of the same name.",
 		Scope: Namespaced, Since: 3, Read: "read", Write: "network", Controllers: []string{"virtual_ip"},
+		Addressing: heldIn("addresses", "network"),
 	},
 	Example:  &berthv1.VirtualIP{Network: "shop", Ports: []string{"5432/tcp"}},
 	Validate: validateVirtualIP,
@@ -57,16 +58,9 @@ func validateVirtualIP(v *berthv1.VirtualIP) error {
 		}
 		return err
 	}
-	if err := cmp.Or(
+	return cmp.Or(
 		checkNames("network", 1, v.GetNetwork()), checkList("ports", v.GetPorts(), 32, `write a port as "80/tcp" or "53/udp"`, checkPort),
-		checkList("addresses", v.GetAddresses(), 2, "use an address without a prefix length", parses(tenantnet.ParseAddress)),
-	); err != nil {
-		return err
-	}
-	if fixed := FixedAddresses(v); len(fixed) == 2 && fixed[0].Is4() == fixed[1].Is4() {
-		return invalid("addresses", "both addresses are of the same family").WithRemedy("use at most one IPv4 and one IPv6 address")
-	}
-	return nil
+		checkOnePerFamily("addresses", v.GetAddresses()))
 }
 
 func admitVirtualIP(a Admission, v *berthv1.VirtualIP) error {
@@ -110,7 +104,7 @@ func admitVirtualAddresses(a Admission, status *berthv1.ResourceStatus) error {
 	oldNetwork, old := stored.VirtualAddresses()
 	for _, held := range old {
 		replaced := slices.ContainsFunc(FixedAddresses(spec), func(fixed netip.Addr) bool { return fixed.Is4() == held.Is4() && fixed != held })
-		if oldNetwork == spec.GetNetwork() && !replaced && stored.GetDeleteTime() == nil && !slices.Contains(addresses, held) {
+		if oldNetwork == spec.GetNetwork() && !replaced && stored.GetDeleteTime() == nil && !slices.Contains(addresses, held) && !HandsOver(a, stored, held) {
 			return conflict("status", "virtual IP %q already has the address %s", stored.GetName(), held)
 		}
 	}

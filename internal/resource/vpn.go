@@ -16,6 +16,7 @@ var VPN = &Kind[*berthv1.VPN]{
 	Info: Info{
 		Name: "vpn", Description: "An IPsec tunnel between a router and a remote site.",
 		Scope: Namespaced, Since: 3, Read: "read", Write: "network", Controllers: []string{"vpn"},
+		Addressing: heldIn("address", "external_network"),
 	},
 	Example: &berthv1.VPN{
 		Router: "main", ExternalNetwork: "public", RemoteAddress: "198.51.100.7", RemoteSubnets: []string{"192.168.0.0/16"}, Key: "vpn/office",

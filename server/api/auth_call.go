@@ -151,6 +151,7 @@ func (c *call) record(result string) audit.Record {
 		r.Target = tokenTarget(t)
 	}
 	c.addJoinToken(r.Target)
+	addResources(r.Target, c.request)
 	return r
 }
 

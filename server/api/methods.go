@@ -107,6 +107,7 @@ var idempotent = map[string]bool{
 	"NodeService/DrainNode":              true, // a repeat only restarts the deadline
 	"MachineService/SetFencingPolicy":    true,
 	"NamespaceService/SetNamespace":      true,
+	"ResourceService/PlanResources":      true,
 	"ResourceService/SetResource":        true,
 	"RegistryService/GetBlob":            true,
 	"RegistryService/GetManifest":        true,

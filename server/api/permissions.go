@@ -89,11 +89,13 @@ var permissions = map[string]rule{
 	"NetworkService/TraceConnection": inNamespace(acl.Read),
 	"NetworkService/CapturePackets":  insideAlloc(acl.Exec, acl.Sensitive),
 
-	"ResourceService/ListKinds":      authenticated(),
-	"ResourceService/ListResources":  onResource(false),
-	"ResourceService/GetResource":    onResource(false),
-	"ResourceService/SetResource":    onResource(true),
-	"ResourceService/DeleteResource": onResource(true),
+	"ResourceService/ListKinds":       authenticated(),
+	"ResourceService/ListResources":   onResource(false),
+	"ResourceService/GetResource":     onResource(false),
+	"ResourceService/SetResource":     onResource(true),
+	"ResourceService/DeleteResource":  onResource(true),
+	"ResourceService/PlanResources":   onEachResource().unaudited(),
+	"ResourceService/ChangeResources": onEachResource(),
 
 	// The calls that these make for the caller are authorized again.
 	"PackService/ListCatalogue": authenticated(),

@@ -16,7 +16,6 @@ import (
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/internal/traffic/balancer"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -101,29 +100,54 @@ func usersOf(ctx context.Context, view *state.View, ref *berthv1.ResourceRef) (u
 	return slices.Compact(users)
 }
 
-func (s resourceService) SetResource(ctx context.Context, q *berthv1.SetResourceRequest) (*berthv1.SetResourceResponse, error) {
+// prepare validates and authorizes a spec, as far as that does not depend on other resources.
+func (s resourceService) prepare(ctx context.Context, q *berthv1.SetResourceRequest) (resource.Definition, *berthv1.ResourceChanged, error) {
 	kind, ref, err := locateWritable(q)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	set, err := s.accept(kind, ref, q)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	if err = authorizeSpec(ctx, kind, ref, set.GetSpec()); err == nil && kind == resource.ClusterBackup {
-		err = s.a.checkClusterBackup(ctx, set)
+	if err := authorizeSpec(ctx, kind, ref, set.GetSpec()); err != nil {
+		return nil, nil, err
 	}
+	if authorize := kindHooks[ref.GetKind()].authorize; authorize != nil {
+		if err := authorize(ctx, s.a, ref, set); err != nil {
+			return nil, nil, err
+		}
+	}
+	set.ByTenant = rpc.PermissionsOf(ctx).Missing(acl.ClusterWrite) != 0
+	return kind, &berthv1.ResourceChanged{Ref: ref, Check: q.GetCheck(), CheckRevision: q.GetCheckRevision(), Change: &berthv1.ResourceChanged_Set{Set: set}}, nil
+}
+
+// admitChange checks a change against a state, and gives it that state's limit. The planned resources
+// count as existing, and those in cyclic do for the references that may form a cycle.
+func admitChange(ctx context.Context, view *state.View, change *berthv1.ResourceChanged, planned, cyclic []*berthv1.ResourceRef) error {
+	ref, set := change.GetRef(), change.GetSet()
+	if set != nil && resource.Lookup(ref.GetKind()).About().Scope == resource.Namespaced {
+		set.MaxCount = resource.MaxCount(rpc.LimitsOf(ctx, view, ref.GetNamespace()), ref.GetKind())
+	}
+	if err := cmp.Or(resourcerules.Check(view, change, planned), resourcerules.CheckCyclic(view, ref, set.GetReferences(), cyclic),
+		volumerules.CheckResource(view, change)); err != nil {
+		return err
+	}
+	stored, admit := view.Resource(ref), kindHooks[ref.GetKind()].admit
+	if set == nil || admit == nil || stored != nil && proto.Equal(stored.GetSpec(), set.GetSpec()) {
+		return nil
+	}
+	return admit(view, &berthv1.Resource{
+		Kind: ref.GetKind(), Namespace: ref.GetNamespace(), Name: ref.GetName(), Spec: set.GetSpec(), Status: stored.GetStatus(), ByTenant: set.GetByTenant(),
+	}, planned)
+}
+
+func (s resourceService) SetResource(ctx context.Context, q *berthv1.SetResourceRequest) (*berthv1.SetResourceResponse, error) {
+	kind, change, err := s.prepare(ctx, q)
 	if err != nil {
 		return nil, err
 	}
-	view := s.a.store.View()
-	if ref.GetKind() == resource.ApplySet.Name {
-		set.Spec = deletableMembers(rpc.PermissionsOf(ctx), set.GetSpec(), view.Resource(ref))
-	}
-	if kind.About().Scope == resource.Namespaced {
-		set.MaxCount = resource.MaxCount(rpc.LimitsOf(ctx, view, ref.GetNamespace()), ref.GetKind())
-	}
-	set.ByTenant = rpc.PermissionsOf(ctx).Missing(acl.ClusterWrite) != 0
+	view, ref, set := s.a.store.View(), change.GetRef(), change.GetSet()
 	var planned []*berthv1.ResourceRef
 	if q.GetDryRun() {
 		planned = q.GetPlanned()
@@ -134,19 +158,11 @@ func (s resourceService) SetResource(ctx context.Context, q *berthv1.SetResource
 	} else if enable != nil {
 		planned = append(slices.Clip(planned), enable.GetRef())
 	}
-	change := &berthv1.ResourceChanged{Ref: ref, Check: q.GetCheck(), CheckRevision: q.GetCheckRevision(), Change: &berthv1.ResourceChanged_Set{Set: set}}
-	if err := cmp.Or(resourcerules.Check(view, change, planned), resourcerules.CheckCyclic(view, ref, set.GetReferences(), q.GetPlanned()),
-		volumerules.CheckResource(view, change)); err != nil {
+	if err := admitChange(ctx, view, change, planned, q.GetPlanned()); err != nil {
 		return nil, err
 	}
 	stored := withColumns(kind, view.Resource(ref))
 	resp := &berthv1.SetResourceResponse{Resource: stored, Previous: stored, Unchanged: stored != nil && proto.Equal(stored.GetSpec(), set.GetSpec())}
-	if ref.GetKind() == resource.LoadBalancer.Name && !resp.GetUnchanged() {
-		r := &berthv1.Resource{Kind: ref.GetKind(), Namespace: ref.GetNamespace(), Name: ref.GetName(), Spec: set.GetSpec(), Status: stored.GetStatus(), ByTenant: set.GetByTenant()}
-		if err := balancer.Admit(view, r, planned); err != nil {
-			return nil, err
-		}
-	}
 	switch {
 	case resp.GetUnchanged():
 	case q.GetDryRun():

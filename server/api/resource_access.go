@@ -77,11 +77,49 @@ func onResource(write bool) rule {
 	}}
 }
 
+// onEachResource is like onResource for a request with several changes.
+func onEachResource() rule {
+	one := onResource(true)
+	return rule{audit: true, check: func(ctx context.Context, c *call, req proto.Message) error {
+		for _, q := range resourceRequests(req) {
+			if err := one.check(ctx, c, q); err != nil {
+				return err
+			}
+		}
+		return nil
+	}}
+}
+
+// resourceRequests returns the changes in a request that has several.
+func resourceRequests(req proto.Message) (all []resourceRequest) {
+	if q, ok := req.(interface {
+		GetSets() []*berthv1.SetResourceRequest
+	}); ok {
+		for _, set := range q.GetSets() {
+			all = append(all, set)
+		}
+	}
+	if q, ok := req.(*berthv1.ChangeResourcesRequest); ok {
+		for _, deletion := range q.GetDeletions() {
+			all = append(all, deletion)
+		}
+	}
+	return all
+}
+
+// addResources names those changes in an audit record's target.
+func addResources(target map[string]string, req proto.Message) {
+	const most = 100
+	all := resourceRequests(req)
+	for i, q := range all[:min(len(all), most)] {
+		if _, ref, err := locateResource(q); err == nil {
+			target[fmt.Sprint("resource.", i)] = fmt.Sprintf("%.200s", ref.Key())
+		}
+	}
+}
+
 // authorizeSpec checks the capabilities that the content of a spec requires.
 func authorizeSpec(ctx context.Context, kind resource.Definition, ref *berthv1.ResourceRef, spec *structpb.Struct) error {
-	if kind == resource.Sidecar {
-		return authorizeSidecar(ctx, resource.Sidecar.Spec(&berthv1.Resource{Spec: spec}))
-	}
 	for _, need := range kind.Requires(spec) {
 		if c := acl.Named(need.Capability); kind.About().Scope == resource.Cluster {
 			if !rpc.PermissionsOf(ctx).Holds(c, "") {

@@ -7,6 +7,7 @@ import (
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/state"
 )
 
 // ovnOnDemand returns the change that enables tenant networks, if a development server must commit it
@@ -25,6 +26,21 @@ func (s resourceService) ovnOnDemand(set *berthv1.ResourceSpecSet, planned []*be
 	}
 	defaults, err := s.accept(resource.OVN, ref, &berthv1.SetResourceRequest{Spec: resource.Encode(&berthv1.OVN{})})
 	return &berthv1.ResourceChanged{Ref: ref, Check: true, Change: &berthv1.ResourceChanged_Set{Set: defaults}}, err
+}
+
+// planOVN adds the result of ovnOnDemand for any of the sets to a draft.
+func (s resourceService) planOVN(draft *state.Draft, sets []*berthv1.ResourceChanged, planned []*berthv1.ResourceRef) error {
+	for _, c := range sets {
+		enable, err := s.ovnOnDemand(c.GetSet(), planned)
+		if err != nil {
+			return err
+		}
+		if ref := enable.GetRef(); ref != nil {
+			draft.SetResource(ref, &berthv1.Resource{Kind: ref.GetKind(), Name: ref.GetName(), Spec: enable.GetSet().GetSpec()})
+			break
+		}
+	}
+	return nil
 }
 
 // enableOVN commits the result of ovnOnDemand, which may be nil.

@@ -14,7 +14,7 @@ import (
 
 // deleteNeeds has the capability that deletes each kind with its own service. Others need admin.
 var deleteNeeds = map[string]acl.Capability{
-	"job": acl.Submit, "var": acl.SecretWrite, "volume": acl.Storage,
+	"job": acl.Submit, "installation": acl.Submit, "var": acl.SecretWrite, "volume": acl.Storage,
 	"namespace": acl.ClusterWrite, "reservation": acl.ClusterWrite, "scheduler": acl.ClusterWrite,
 }
 

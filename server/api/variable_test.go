@@ -106,7 +106,9 @@ func TestVariablesInUse(t *testing.T) {
 		c.put("operator", kind+"/default", spec, 200, "")
 		path := "variables/" + kind + "?namespace=shop"
 		c.call("operator", "DELETE", path, 409, "is used by "+kind)
-		c.call("shop", "DELETE", path, 409, "is used by an operator's "+kind)
+		if kind == "metrics_source" { // it is not shared with the tenant
+			c.call("shop", "DELETE", path, 409, "is used by an operator's "+kind)
+		}
 		set(kind, `"password": "one", "access_key": "new"`, "").want(t, 200)
 		if kind == "backup_target" {
 			set(kind, `"password": "two"`, "").contains(t, 409, "encrypts the data")

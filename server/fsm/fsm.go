@@ -254,6 +254,8 @@ func (a *applier) applySecurity(entry *berthv1.LogEntry) error {
 		return a.changeMachine(f.MachineChanged)
 	case *berthv1.LogEntry_ResourceChanged:
 		return a.changeResource(f.ResourceChanged)
+	case *berthv1.LogEntry_ResourcesChanged:
+		return a.changeResources(f.ResourcesChanged)
 	case *berthv1.LogEntry_ImageRegistered:
 		return a.registerImage(f.ImageRegistered)
 	case *berthv1.LogEntry_ImageDeleted:

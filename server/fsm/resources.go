@@ -9,13 +9,41 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/resourcerules"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/state"
 )
 
 func (a *applier) changeResource(cmd *berthv1.ResourceChanged) error {
-	stored := a.Resource(cmd.GetRef())
 	if err := cmp.Or(resourcerules.Check(a, cmd, nil), volumerules.CheckResource(a, cmd)); err != nil {
 		return err
 	}
+	a.writeResource(cmd)
+	return nil
+}
+
+// changeResources applies specs and deletions of different resources, or none of them.
+func (a *applier) changeResources(cmd *berthv1.ResourcesChanged) error {
+	seen := map[string]bool{}
+	for _, c := range cmd.GetChanges() {
+		if seen[c.GetRef().Key()] || c.GetSet() == nil && !c.GetDelete() {
+			return problem.New(problem.Invalid, "", "the log entry must set or delete each resource once")
+		}
+		seen[c.GetRef().Key()] = true
+	}
+	check := func(view *state.View, c *berthv1.ResourceChanged) error {
+		return cmp.Or(resourcerules.Check(view, c, nil), volumerules.CheckResource(view, c))
+	}
+	for _, err := range resourcerules.CheckTogether(a.Draft(), cmd.GetChanges(), check) {
+		return err
+	}
+	for _, c := range cmd.GetChanges() {
+		a.writeResource(c)
+	}
+	return nil
+}
+
+// writeResource applies a valid change.
+func (a *applier) writeResource(cmd *berthv1.ResourceChanged) {
+	stored := a.Resource(cmd.GetRef())
 	next := &berthv1.Resource{
 		Kind: cmd.GetRef().GetKind(), Namespace: cmd.GetRef().GetNamespace(), Name: cmd.GetRef().GetName(),
 		CreateRevision: a.Revision(), CreateTime: a.timestamp, Owner: cmd.GetOwner(),
@@ -33,7 +61,7 @@ func (a *applier) changeResource(cmd *berthv1.ResourceChanged) error {
 		next.Status = change.Status
 	case *berthv1.ResourceChanged_Delete:
 		if next.GetDeleteTime() != nil {
-			return nil
+			return
 		}
 		next.DeleteTime = a.timestamp
 		if next.GetKind() == resource.Network.Name {
@@ -47,7 +75,6 @@ func (a *applier) changeResource(cmd *berthv1.ResourceChanged) error {
 	} else {
 		a.PutResource(next)
 	}
-	return nil
 }
 
 // acceptSpec marks the new generation of a resource without finalizers as ready.

@@ -91,6 +91,9 @@ func orNil(item proto.Message, ok bool) proto.Message {
 
 // recordChange records a write in the history, for Revised and for watchers.
 func (tx *Tx) recordChange(c change) {
+	if tx.store == nil { // see Draft
+		return
+	}
 	*tx.store.history.next() = Change{
 		Revision: tx.revision, Time: tx.time, Table: c.table, Kind: kindOf(c.before != nil, c.after != nil),
 		Namespace: c.namespace, key: c.key, item: c.after, before: c.before,

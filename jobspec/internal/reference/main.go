@@ -270,6 +270,9 @@ func (w *writer) typ(f *schema.Field) string {
 		}
 		return "block"
 	case schema.Map:
+		if f.Desc.MapValue().Kind() != protoreflect.StringKind {
+			return "map of numbers"
+		}
 		return "map of strings"
 	case schema.Free:
 		return "block"

@@ -24,7 +24,7 @@ type Kind uint8
 const (
 	Scalar   Kind = iota // a string, bool, number, enum or duration
 	Block                // a message
-	Map                  // map<string, string>
+	Map                  // map<string, string> or map<string, uint32>
 	Free                 // google.protobuf.Struct: a driver's config
 	Internal             // not allowed in specs
 )
@@ -158,7 +158,7 @@ func kindOf(fd protoreflect.FieldDescriptor, o *berthv1.SpecOptions) Kind {
 	case o.GetServerSet():
 		return Internal
 	case fd.IsMap():
-		if fd.MapKey().Kind() == protoreflect.StringKind && fd.MapValue().Kind() == protoreflect.StringKind {
+		if fd.MapKey().Kind() == protoreflect.StringKind && (fd.MapValue().Kind() == protoreflect.StringKind || fd.MapValue().Kind() == protoreflect.Uint32Kind) {
 			return Map
 		}
 		return Internal

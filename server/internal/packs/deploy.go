@@ -41,6 +41,8 @@ type deployment struct {
 	// growing are the per_instance volumes to grow, and oversized the warnings about those that cannot shrink.
 	growing   []*berthv1.UpdateVolumeRequest
 	oversized []string
+	// unknownAddresses are the keys in the request's addresses that name nothing in the pack.
+	unknownAddresses []string
 	// warned holds the warnings that were reported, because several objects can have the same.
 	warned []string
 	// before are the actions that precede the writes.
@@ -58,6 +60,9 @@ func (d *deployment) run(ctx context.Context) error {
 	}
 	for _, warning := range append(d.oversized, d.sharedPorts()...) {
 		d.report("warning", "", warning)
+	}
+	for _, key := range d.unknownAddresses {
+		d.report("warning", "", fmt.Sprintf("the address for %.200q is unused, because the pack has no such object or field", key))
 	}
 	content := &berthv1.PackContent{Files: d.pack.Files(), Values: d.result.Explicit, Image: d.input.Image}
 	parts, err := split(content)
@@ -135,13 +140,20 @@ func (d *deployment) plan(ctx context.Context, unbuilt bool) (err error) {
 	if err := d.planSizes(ctx); err != nil {
 		return err
 	}
+	if d.unknownAddresses, err = d.cluster.FixAddresses(ctx, d.result.Documents, d.q.GetAddresses()); err != nil {
+		return err
+	}
 	if d.changes, err = d.cluster.Changes(d.result.Documents); err != nil {
 		return err
 	}
 	for _, c := range d.changes {
 		c.Unbuilt, c.Retry = unbuilt, true
 	}
-	if _, err := d.cluster.Plan(ctx, d.changes); err != nil {
+	obsolete, err := d.members(ctx, d.declared())
+	if err != nil {
+		return err
+	}
+	if _, err := d.cluster.Plan(ctx, d.changes, slices.DeleteFunc(obsolete, d.holdsData)...); err != nil {
 		return d.rephrase(err)
 	}
 	d.skipCompleted(ctx)
@@ -204,7 +216,7 @@ func (d *deployment) writeRevision(ctx context.Context, parts []*berthv1.PackArc
 		Time: time.Now().UTC().Format(time.RFC3339), User: d.user, Note: d.note, Parts: uint32(len(parts)),
 	}
 	for i, part := range parts {
-		if _, err := d.cfg.Write(ctx, resource.PackArchive.Ref(d.namespace, d.archiveName(r.GetNumber(), uint32(i))), part, nil); err != nil {
+		if _, err := d.cfg.Write(ctx, resource.PackArchive.Ref(d.namespace, resource.PackArchiveName(d.name, r.GetNumber(), uint32(i))), part, nil); err != nil {
 			return err
 		}
 	}
@@ -255,6 +267,9 @@ func (d *deployment) apply(ctx context.Context) error {
 		if d.warn(c); c.Writes() {
 			if err := c.Write(ctx); err != nil {
 				return err
+			}
+			for _, o := range c.Replaces {
+				d.report("delete", o.ID.String(), "deleted")
 			}
 			d.report("write", c.ID.String(), c.Action())
 		}

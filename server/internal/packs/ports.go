@@ -18,15 +18,25 @@ import (
 // choosePorts returns the installation's ports. A new port is free in the whole cluster, so that a
 // member can run on any node.
 func (d *deployment) choosePorts(ctx context.Context, wanted []*berthv1.PackPort) (map[string]uint32, error) {
+	for _, name := range slices.Sorted(maps.Keys(d.q.GetPorts())) {
+		if !slices.ContainsFunc(wanted, func(p *berthv1.PackPort) bool { return p.GetName() == name }) && d.record.GetPorts()[name] == 0 {
+			d.report("warning", "", fmt.Sprintf("the port %.80q is unused, because the pack has no such port", name))
+		} else if n := d.q.GetPorts()[name]; n == 0 || n > math.MaxUint16 {
+			return nil, problem.New(problem.Invalid, "ports["+name+"]", "invalid port %d", n)
+		}
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	var used map[uint32]bool
 	ports := map[string]uint32{}
 	for _, p := range wanted {
-		n := d.record.GetPorts()[p.GetName()]
+		n := cmp.Or(d.q.GetPorts()[p.GetName()], d.record.GetPorts()[p.GetName()])
 		if n == 0 {
 			if used == nil {
 				used = d.usedPorts(d.cfg.Store.View())
+				for _, requested := range d.q.GetPorts() {
+					used[requested] = true
+				}
 			}
 			// Admission refuses a port outside the limits, if a job uses it as a static port.
 			n = cmp.Or(freePort(p.GetPrefer(), used, d.cfg.Limits(ctx, d.namespace)), freePort(p.GetPrefer(), used, nil))

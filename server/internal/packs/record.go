@@ -7,7 +7,6 @@ import (
 	"context"
 	"encoding/base64"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"time"
@@ -115,10 +114,6 @@ func (s *session) addRevision(r *berthv1.PackRevision) {
 	s.record.History = history
 }
 
-func (s *session) archiveName(revision, part uint32) string {
-	return fmt.Sprintf("%s-%d-%d", s.name, revision, part)
-}
-
 // split returns the archives that hold a revision's content.
 func split(content *berthv1.PackContent) (parts []*berthv1.PackArchive, _ error) {
 	data, err := proto.Marshal(content)
@@ -141,24 +136,11 @@ func split(content *berthv1.PackContent) (parts []*berthv1.PackArchive, _ error)
 
 // content returns the files and values of a revision.
 func (s *session) content(ctx context.Context, revision *berthv1.PackRevision) (*pack.Pack, *berthv1.PackContent, error) {
-	var encoded strings.Builder // partSize is a multiple of 3, so only the last part is padded
-	for i := range revision.GetParts() {
-		r, err := s.api.Resources.GetResource(ctx, &berthv1.GetResourceRequest{
-			Kind: resource.PackArchive.Name, Namespace: s.namespace, Name: s.archiveName(revision.GetNumber(), i),
-		})
-		if err != nil {
-			return nil, nil, err
-		}
-		encoded.WriteString(resource.PackArchive.Spec(r).GetData())
-	}
-	content := &berthv1.PackContent{}
-	var data []byte
-	r, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, strings.NewReader(encoded.String())))
-	if err == nil {
-		data, err = io.ReadAll(r)
-	}
-	if err = cmp.Or(err, proto.Unmarshal(data, content)); err != nil {
-		return nil, nil, fmt.Errorf("reading revision %d of %q: %w", revision.GetNumber(), s.name, err)
+	content, err := resource.PackContentOf(s.name, revision, func(name string) (*berthv1.Resource, error) {
+		return s.api.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: resource.PackArchive.Name, Namespace: s.namespace, Name: name})
+	})
+	if err != nil {
+		return nil, nil, err
 	}
 	p, err := pack.New(content.GetFiles())
 	return p, content, err
@@ -181,7 +163,7 @@ func (s *session) renderRevision(ctx context.Context, revision *berthv1.PackRevi
 func (s *session) deleteArchives(ctx context.Context, keep []*berthv1.PackRevision) error {
 	for r := range s.cfg.Store.View().Resources(resource.PackArchive.Name, s.namespace) {
 		var number, part uint32
-		if _, err := fmt.Sscanf(strings.TrimPrefix(r.GetName(), s.name), "-%d-%d", &number, &part); err != nil || r.GetName() != s.archiveName(number, part) {
+		if _, err := fmt.Sscanf(strings.TrimPrefix(r.GetName(), s.name), "-%d-%d", &number, &part); err != nil || r.GetName() != resource.PackArchiveName(s.name, number, part) {
 			continue // another installation's
 		}
 		if !slices.ContainsFunc(keep, func(kept *berthv1.PackRevision) bool { return kept.GetNumber() == number && part < kept.GetParts() }) {

@@ -42,7 +42,7 @@ func offline() *apply.Cluster { return apply.New(&client.Client{}) }
 func writableKinds() []*apply.Kind {
 	return slices.DeleteFunc(offline().Kinds, func(k *apply.Kind) bool {
 		def := kinds.Lookup(k.Name)
-		return def != nil && def.About().ManagedBy != ""
+		return def != nil && def.About().ManagedBy != "" || k.Name == "installation"
 	})
 }
 

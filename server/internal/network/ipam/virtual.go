@@ -17,7 +17,8 @@ import (
 func Virtual(view *state.View, r *berthv1.Resource, network *berthv1.TenantNetwork, chosen map[netip.Addr]bool) (addresses []netip.Addr, err error) {
 	name, known := r.RequestedVirtualAddresses()
 	if on, stored := r.VirtualAddresses(); on == name {
-		known = append(known, stored...)
+		given := resource.HandedOver(view, r, stored)
+		known = append(known, slices.DeleteFunc(stored, func(a netip.Addr) bool { return slices.Contains(given, a) })...)
 	}
 	namespace := r.GetNamespace()
 	free := func(a netip.Addr) bool {

@@ -18,9 +18,12 @@ type claim struct {
 	owner    owner
 	external *external // nil if it needs none
 	families []family
-	fixed    netip.Addr
+	// fixed are the addresses in the spec, at most one per family.
+	fixed []netip.Addr
 	// stored are the addresses in the status.
 	stored []netip.Addr
+	// given are those of them that another resource takes over.
+	given []netip.Addr
 
 	// The result of ledger.assign.
 	assigned []netip.Addr
@@ -47,7 +50,8 @@ func newClaim(r *berthv1.Resource) *claim {
 
 // accepts reports whether the claim may keep an address. It may be outside ranges that have shrunk.
 func (c *claim) accepts(a netip.Addr) bool {
-	return c.external != nil && c.external.usable(a) && slices.Contains(c.families, familyOf(a)) && (!c.fixed.IsValid() || a == c.fixed)
+	fixed, isFixed := first(c.fixed, familyOf(a).has)
+	return c.external != nil && c.external.usable(a) && slices.Contains(c.families, familyOf(a)) && (!isFixed || a == fixed) && !slices.Contains(c.given, a)
 }
 
 // active returns the addresses that a claim may use in OVN.
@@ -112,7 +116,10 @@ func (l *ledger) take(o owner, addresses ...netip.Addr) {
 func (l *ledger) assign(s *space, c *claim) (released bool) {
 	l.take(c.owner, c.stored...)
 	l.held[c.owner] = slices.DeleteFunc(l.held[c.owner], func(a netip.Addr) bool {
-		unused := !c.accepts(a) && !slices.Contains(c.stored, a)
+		replaced := slices.ContainsFunc(c.stored, func(other netip.Addr) bool {
+			return familyOf(a).has(other) && c.accepts(other) && l.holders[other] == c.owner
+		})
+		unused := (replaced || !c.accepts(a)) && !slices.Contains(c.stored, a)
 		if unused {
 			delete(l.holders, a)
 			released = true
@@ -157,10 +164,11 @@ func (l *ledger) free(s *space, c *claim, f family) (netip.Addr, error) {
 		return netip.Addr{}, fmt.Errorf("namespace %q holds its quota of %d addresses on external network %q; delete a floating IP or ask an operator to raise the quota",
 			s.name, e.spec.GetQuota(), e.name())
 	}
+	fixed, isFixed := first(c.fixed, f.has)
 	for _, text := range e.spec.GetRanges() {
 		a, last, ok := tenantnet.ParseRange(text)
-		if c.fixed.IsValid() {
-			a, last, ok = c.fixed, c.fixed, ok && !c.fixed.Less(a) && !last.Less(c.fixed)
+		if isFixed {
+			a, last, ok = fixed, fixed, ok && !fixed.Less(a) && !last.Less(fixed)
 		}
 		for ; ok && f.has(a) && contains(prefixesOf(e.subnets), a) && !last.Less(a); a = a.Next() {
 			if _, taken := l.holders[a]; !taken && e.usable(a) {
@@ -168,8 +176,8 @@ func (l *ledger) free(s *space, c *claim, f family) (netip.Addr, error) {
 			}
 		}
 	}
-	if c.fixed.IsValid() {
-		return netip.Addr{}, fmt.Errorf("address %s is not available on external network %q; choose another, or omit it", c.fixed, e.name())
+	if isFixed {
+		return netip.Addr{}, fmt.Errorf("address %s is not available on external network %q; choose another, or omit it", fixed, e.name())
 	}
 	return netip.Addr{}, fmt.Errorf("external network %q has no free %s address; release one or ask an operator to add a range", e.name(), f.title())
 }

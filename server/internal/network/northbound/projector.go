@@ -124,7 +124,7 @@ func (p *projector) assignAddresses() {
 		}
 		// Fixed addresses go first, and then the oldest resources.
 		rank := func(c *claim) uint64 {
-			if c.fixed.IsValid() {
+			if len(c.fixed) > 0 {
 				return 0
 			}
 			return w.space(c.owner.namespace).resources[c.owner].GetCreateRevision()

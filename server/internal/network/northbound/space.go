@@ -75,7 +75,7 @@ func (w *world) space(name string) *space {
 		for _, r := range byAge(w.view.Resources(kind, name)) {
 			s.resources[ownerOf(r)] = r
 			if c := newClaim(r); c != nil {
-				s.claims[c.owner] = c
+				s.claims[c.owner], c.given = c, resource.HandedOver(w.view, r, c.stored)
 			}
 			if live(r) != nil {
 				s.add(w, r)
@@ -99,7 +99,7 @@ func (s *space) add(w *world, r *berthv1.Resource) {
 		spec := resource.Network.Spec(r)
 		s.networks[o.name] = &network{owner: o, revision: r.GetSpecRevision(), spec: spec, subnets: tenantnet.Subnets(spec)}
 		if spec.GetGateway() != "" {
-			s.addRouter(w, r, &berthv1.Router{Networks: []string{o.name}, Gateway: spec.GetGateway()})
+			s.addRouter(w, r, &berthv1.Router{Networks: []string{o.name}, Gateway: spec.GetGateway(), ExternalAddresses: spec.GetExternalAddresses()})
 		}
 	case kindRouter:
 		s.routers[o.name] = s.addRouter(w, r, resource.Router.Spec(r))
@@ -124,12 +124,12 @@ func (s *space) add(w *world, r *berthv1.Resource) {
 		}
 		c := s.claims[o]
 		c.external = s.usableExternal(w, o, f.spec.GetExternalNetwork())
-		c.fixed, _ = tenantnet.ParseAddress(f.spec.GetAddress())
+		c.fixed = parseAddresses(f.spec.GetAddress())
 		if c.external != nil {
 			c.families = []family{c.external.defaultFamily()}
 		}
-		if c.fixed.IsValid() {
-			c.families = []family{familyOf(c.fixed)}
+		if len(c.fixed) > 0 {
+			c.families = []family{familyOf(c.fixed[0])}
 		}
 	}
 }
@@ -177,7 +177,8 @@ func (s *space) addRouter(w *world, res *berthv1.Resource, spec *berthv1.Router)
 	}
 	c := s.claims[r.owner]
 	r.gateway, c.external, c.families = e, e, []family{e.defaultFamily()}
-	if c.families[0] == ipv4 && e.offers(ipv6) && len(ipv6.prefixes(r.prefixes())) > 0 {
+	c.fixed = parseAddresses(spec.GetExternalAddresses()...)
+	if c.families[0] == ipv4 && e.offers(ipv6) && (len(ipv6.prefixes(r.prefixes())) > 0 || slices.ContainsFunc(c.fixed, ipv6.has)) {
 		c.families = append(c.families, ipv6)
 	}
 	return r

@@ -14,7 +14,7 @@ func (s *space) addVPN(w *world, r *berthv1.Resource) {
 	spec, c := resource.VPN.Spec(r), s.claims[ownerOf(r)]
 	remote, _ := tenantnet.ParseAddress(spec.GetRemoteAddress())
 	c.external, c.families = s.usableExternal(w, c.owner, spec.GetExternalNetwork()), []family{familyOf(remote)}
-	c.fixed, _ = tenantnet.ParseAddress(spec.GetAddress())
+	c.fixed = parseAddresses(spec.GetAddress())
 	s.addSite(r, spec.GetRouter())
 }
 

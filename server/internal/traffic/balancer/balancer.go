@@ -77,6 +77,9 @@ func load(view *state.View, r *berthv1.Resource, spec *berthv1.LoadBalancer) *ba
 
 func (cfg Config) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.LoadBalancer, status *berthv1.ResourceStatus) (again time.Duration, err error) {
 	b := load(cfg.Store.View(), r, spec)
+	if err := b.yield(ctx, cfg.Leader); err != nil {
+		return 0, err
+	}
 	// After a refusal, the replicas keep running as they are, and their address still fails over.
 	place, job, refused := b.design()
 	if refused == nil {
@@ -171,6 +174,9 @@ func (cfg Config) addAffected(c *state.Change, add func(controller.Key)) {
 		case resource.VirtualIP.Name, resource.FloatingIP.Name:
 			if name, ok := strings.CutPrefix(item.GetOwner(), resource.LoadBalancer.Name+"/"); ok {
 				add(controller.Key{Namespace: item.GetNamespace(), Name: name})
+			}
+			if c.Kind == state.Deleted || before.GetStatus().GetObservedGeneration() != item.GetStatus().GetObservedGeneration() {
+				addAll(item.GetNamespace(), unready) // one of them may be waiting for the address
 			}
 		case resource.LoadBalancer.Name:
 			if held := resource.LoadBalancerStatus(before).GetAnnounced().GetAddress(); held != "" &&

@@ -67,6 +67,8 @@ func (b *balancer) design() (placement, *berthv1.Job, error) {
 	switch {
 	case p.network == "" && b.spec.GetExternalNetwork() != "":
 		return p, nil, problem.New(problem.Invalid, "external_network", "external_network needs a tenant network, and no routed service is on one").WithRemedy("set network")
+	case p.network == "" && len(b.spec.GetVirtualAddresses()) > 0:
+		return p, nil, problem.New(problem.Invalid, "virtual_addresses", "virtual_addresses needs a tenant network, and no routed service is on one").WithRemedy("set network")
 	case p == (placement{}) && b.spec.GetAddress() != "":
 		return p, nil, problem.New(problem.Invalid, "address", "address needs an address pool or a tenant network").WithRemedy("set address_pool or network, or remove address")
 	}

@@ -36,7 +36,7 @@ func (b *balancer) tenantSpecs(name string) (virtual *berthv1.VirtualIP, floatin
 	spec, gateway := resource.Network.Spec(network), resource.ExternalNetworkOf(b.view, network)
 	address, _ := netip.ParseAddr(b.spec.GetAddress())
 	inside := slices.ContainsFunc(tenantnet.Subnets(spec), func(s tenantnet.Subnet) bool { return s.Prefix.Contains(address) })
-	virtual = &berthv1.VirtualIP{Network: name}
+	virtual = &berthv1.VirtualIP{Network: name, Addresses: b.spec.GetVirtualAddresses()}
 	floating = &berthv1.FloatingIP{Network: name, ExternalNetwork: cmp.Or(b.spec.GetExternalNetwork(), gateway), Address: b.spec.GetAddress()}
 	for _, number := range haproxy.Ports(b.spec) {
 		port := fmt.Sprint(number, "/tcp")
@@ -44,11 +44,13 @@ func (b *balancer) tenantSpecs(name string) (virtual *berthv1.VirtualIP, floatin
 		floating.Forwards = append(floating.Forwards, &berthv1.PortForward{Port: port, Target: tenantnet.ServiceTarget + b.ownedName()})
 	}
 	if inside {
-		virtual.Addresses, floating.Address, floating.ExternalNetwork = []string{address.String()}, "", b.spec.GetExternalNetwork()
+		virtual.Addresses, floating.Address, floating.ExternalNetwork = withAddress(virtual, address), "", b.spec.GetExternalNetwork()
 	}
 	switch {
 	case inside && spec.GetPhysical() != nil:
 		return nil, nil, problem.New(problem.Conflict, "address", "network %q is a physical network, which cannot have virtual IPs", name).WithRemedy("remove address")
+	case len(virtual.GetAddresses()) > 0 && spec.GetPhysical() != nil:
+		return nil, nil, problem.New(problem.Conflict, "virtual_addresses", "network %q is a physical network, which cannot have virtual IPs", name).WithRemedy("remove virtual_addresses")
 	case floating.GetExternalNetwork() == "" && floating.GetAddress() != "":
 		return nil, nil, problem.New(problem.Conflict, "address", "%s is not on network %q, which has no gateway", address, name).
 			WithRemedy("use an address of the network, or set its gateway")
@@ -61,6 +63,14 @@ func (b *balancer) tenantSpecs(name string) (virtual *berthv1.VirtualIP, floatin
 	return virtual, floating, nil
 }
 
+// withAddress returns the fixed addresses of a virtual IP together with another.
+func withAddress(virtual *berthv1.VirtualIP, address netip.Addr) []string {
+	if slices.Contains(resource.FixedAddresses(virtual), address) {
+		return virtual.GetAddresses()
+	}
+	return append(slices.Clip(virtual.GetAddresses()), address.String())
+}
+
 // checkAddresses returns an error if the FSM would refuse the address of the virtual IP or the floating IP.
 func (b *balancer) checkAddresses(network string) error {
 	virtual, floating, err := b.tenantSpecs(network)
@@ -68,14 +78,19 @@ func (b *balancer) checkAddresses(network string) error {
 		return resource.Admission{State: b.view, Ref: kind.About().Ref(b.r.GetNamespace(), b.ownedName()), ByTenant: b.r.GetByTenant()}
 	}
 	if err == nil && virtual != nil {
-		err = resource.VirtualIP.Admit(admission(resource.VirtualIP), virtual)
+		if err = resource.VirtualIP.Validate(virtual); err == nil {
+			err = resource.VirtualIP.Admit(admission(resource.VirtualIP), virtual)
+		}
 	}
 	if err == nil && floating != nil {
 		err = resource.FloatingIP.Admit(admission(resource.FloatingIP), floating)
 	}
 	if err != nil && problem.From(err).Field == "addresses" {
-		p := problem.From(err)
-		return problem.New(p.Kind, "address", "%s", p.Reason).WithRemedy("%s", p.Remedy)
+		p, field := problem.From(err), "address"
+		if len(b.spec.GetVirtualAddresses()) > 0 {
+			field = "virtual_addresses"
+		}
+		return problem.New(p.Kind, field, "%s", p.Reason).WithRemedy("%s", p.Remedy)
 	}
 	return err
 }

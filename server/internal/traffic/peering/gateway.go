@@ -144,7 +144,7 @@ func (m *Manager) syncFloatingIP(ctx context.Context, r *berthv1.Resource, spec 
 		return nil, reason
 	}
 	err := owned.SetResource(ctx, m.cfg.Leader, r, resource.FloatingIP, name, &berthv1.FloatingIP{
-		Network: spec.GetNetwork(), ExternalNetwork: external,
+		Network: spec.GetNetwork(), ExternalNetwork: external, Address: r.GetSpec().GetFields()["address"].GetStringValue(),
 		Forwards: []*berthv1.PortForward{{Port: fmt.Sprint(spec.GetPort(), "/tcp"), Target: tenantnet.ServiceTarget + name}},
 	})
 	floating := owned.Resource(m.cfg.Store.View(), r, resource.FloatingIP, name)
