@@ -140,7 +140,7 @@ func TestDisksOnS3(t *testing.T) {
 	if want := []string{ids[0], ids[3], ids[4]}; fmt.Sprint(kept) != fmt.Sprint(want) {
 		t.Errorf("kept %v, want %v", kept, want)
 	}
-	if !bytes.Equal(restoreDisk(t, r, ""), random(4, 2<<20)) {
+	if !bytes.Equal(restoreDisk(t, r, ids[4]), random(4, 2<<20)) {
 		t.Error("the newest backup differs")
 	}
 	if _, err := open(t, location, "wrong").VolumeBackups(ctx, "data"); !problem.Is(err, problem.Denied) {

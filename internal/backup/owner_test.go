@@ -59,6 +59,38 @@ func TestOwnership(t *testing.T) {
 	}
 }
 
+func TestFind(t *testing.T) {
+	saved := func(id, name, volumeID, parent string, foreign bool) Snapshot {
+		return Snapshot{ID: id, Foreign: foreign, Labels: Labels{labelVolume: name, labelID: volumeID, labelLink: id, labelParent: parent}}
+	}
+	all := []Snapshot{
+		saved("released", "db", "1", "", true), saved("upgraded", "db", "1", "released", false), saved("stranger", "db", "2", "", true),
+		saved("original", "web", "3", "", false), saved("namesake", "web", "4", "", false),
+	}
+	for source, want := range map[string]string{
+		"db":           "released upgraded",
+		"db@released":  "there is no backup",
+		"web":          "several volumes",
+		"web@original": "original",
+	} {
+		name, id, _ := strings.Cut(source, "@")
+		found, err := new(Repository).findIn(all, name, id)
+		if err != nil {
+			if !strings.HasPrefix(problem.From(err).Reason, want) {
+				t.Errorf("%s: got %v, want %s", source, err, want)
+			}
+			continue
+		}
+		var chain []string
+		for _, s := range found.chain {
+			chain = append(chain, s.ID)
+		}
+		if got := strings.Join(chain, " "); got != want {
+			t.Errorf("%s: got the chain %s, want %s", source, got, want)
+		}
+	}
+}
+
 // A namesake neither restores nor expires a backup, even of a volume with the same ID, until it adopts it.
 func TestAdoption(t *testing.T) {
 	suite.Full(t)

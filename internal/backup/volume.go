@@ -147,23 +147,24 @@ func (r *Repository) saveFilesystem(ctx context.Context, labels Labels, dir stri
 
 // VolumeBackups lists the backups of the volumes that have had a name or have one of the IDs, oldest first.
 func (r *Repository) VolumeBackups(ctx context.Context, name string, ids ...string) (all []*berthv1.VolumeBackup, err error) {
-	snapshots, err := r.volumeSnapshots(ctx, name, ids)
-	for _, s := range snapshots {
+	snapshots, err := r.Snapshots(ctx, nil)
+	for _, s := range ofVolumes(snapshots, name, ids) {
 		all = append(all, s.backup())
 	}
 	return all, err
 }
 
-// volumeSnapshots includes the snapshots from before and after a volume was renamed.
-func (r *Repository) volumeSnapshots(ctx context.Context, name string, ids []string) ([]Snapshot, error) {
-	all, err := r.Snapshots(ctx, nil)
+// ofVolumes returns the owner's snapshots of the volumes that have had a name or have one of the IDs. It
+// includes those from before and after a rename.
+func ofVolumes(all []Snapshot, name string, ids []string) []Snapshot {
+	all = slices.DeleteFunc(slices.Clone(all), func(s Snapshot) bool { return s.Foreign })
 	wanted := map[string]bool{}
 	for _, s := range all {
 		if id := s.Labels[labelID]; id != "" && (s.Labels[labelVolume] == name || slices.Contains(ids, id)) {
 			wanted[id] = true
 		}
 	}
-	return slices.DeleteFunc(all, func(s Snapshot) bool { return !wanted[s.Labels[labelID]] }), err
+	return slices.DeleteFunc(all, func(s Snapshot) bool { return !wanted[s.Labels[labelID]] })
 }
 
 // Found is a backup of a volume.
@@ -175,15 +176,26 @@ type Found struct {
 	chain []Snapshot
 }
 
-// Find returns a volume's backup, or its newest if id is empty.
+// Find returns a volume's backup. If id is empty, it returns the newest, provided that only one volume has
+// had the name.
 func (r *Repository) Find(ctx context.Context, volume, id string) (*Found, error) {
-	snapshots, err := r.volumeSnapshots(ctx, volume, nil)
+	all, err := r.AllSnapshots(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
+	return r.findIn(all, volume, id)
+}
+
+func (r *Repository) findIn(all []Snapshot, volume, id string) (*Found, error) {
+	snapshots := ofVolumes(all, volume, nil)
+	if id == "" && slices.ContainsFunc(snapshots, func(s Snapshot) bool { return s.Labels[labelID] != snapshots[0].Labels[labelID] }) {
+		return nil, problem.New(problem.Conflict, "restore", "several volumes have backups under the name %s", volume).
+			WithRemedy("select one as %s@BACKUP; see berth backup list volume/%s", volume, volume)
+	}
 	for _, s := range slices.Backward(snapshots) {
 		if id == "" || len(id) >= idLength && strings.HasPrefix(s.ID, id) {
-			return &Found{VolumeBackup: s.backup(), r: r, snapshot: s, chain: linksOf(snapshots).chain(s)}, nil
+			// A chain that began before an upgrade has several owners, and an adoption may cover only the last.
+			return &Found{VolumeBackup: s.backup(), r: r, snapshot: s, chain: linksOf(all).chain(s)}, nil
 		}
 	}
 	name := strings.TrimSuffix(volume+"@"+id, "@")
