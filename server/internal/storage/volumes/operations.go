@@ -193,23 +193,38 @@ func nextRun(expression string, last *timestamppb.Timestamp) time.Time {
 // scheduleSnapshots deletes the scheduled snapshots that the policy no longer keeps, and takes one that
 // is due. Missed times are not made up for.
 func (m *Manager) scheduleSnapshots(ctx context.Context, v *berthv1.Volume) (time.Duration, error) {
-	policy, x := v.GetSpec().GetSnapshot(), v.GetState()
-	due := nextRun(policy.GetSchedule(), cmp.Or(x.GetSnapshotTime(), v.GetCreateTime()))
+	due := nextRun(v.GetSpec().GetSnapshot().GetSchedule(), cmp.Or(v.GetState().GetSnapshotTime(), v.GetCreateTime()))
 	if wait := m.backoff(v, stepOperation); wait > 0 || due.IsZero() {
 		return wait, nil
 	}
-	scheduled := slices.DeleteFunc(slices.Clone(x.GetSnapshots()), func(s *berthv1.VolumeSnapshot) bool { return !s.GetScheduled() })
-	op := &berthv1.VolumeOperation{Action: berthv1.VolumeOperation_snapshot, Name: "auto-" + time.Now().UTC().Format(snapshotTime), Scheduled: true}
-	switch wait := time.Until(due); {
-	case wait <= 0 && len(x.GetSnapshots()) < maxSnapshots && len(scheduled) <= int(policy.GetKeep())+1:
-	case len(scheduled) > int(max(policy.GetKeep(), 1)):
-		op.Action, op.Name = berthv1.VolumeOperation_delete_snapshot, scheduled[0].GetName()
-	case wait > 0:
-		return wait, nil
-	}
-	if _, err := m.begin(ctx, v, op); err != nil {
+	wait := time.Until(due)
+	begun, err := beginScheduled(v, wait <= 0, func(op *berthv1.VolumeOperation) error {
+		_, err := m.begin(ctx, v, op)
+		return err
+	})
+	if err != nil {
 		_ = m.note(v, stepOperation, err)
 		return m.backoff(v, stepOperation), m.set(ctx, v, func(next *berthv1.Volume) { next.State.SnapshotError = reasonOf(err) })
+	} else if !begun {
+		return wait, nil
 	}
 	return 0, nil
+}
+
+// beginScheduled calls begin with the next operation of a volume's snapshot policy, and reports whether there
+// was one. A snapshot that is due precedes the last deletion, unless it needs the space.
+func beginScheduled(v *berthv1.Volume, due bool, begin func(*berthv1.VolumeOperation) error) (bool, error) {
+	all, keep := v.GetState().GetSnapshots(), int(v.GetSpec().GetSnapshot().GetKeep())
+	scheduled := slices.DeleteFunc(slices.Clone(all), func(s *berthv1.VolumeSnapshot) bool { return !s.GetScheduled() })
+	expired := len(scheduled) > max(keep, 1)
+	if due && (!expired || len(all) < maxSnapshots && len(scheduled) <= keep+1) {
+		err := begin(&berthv1.VolumeOperation{Action: berthv1.VolumeOperation_snapshot, Name: "auto-" + time.Now().UTC().Format(snapshotTime), Scheduled: true})
+		if !expired || !problem.Is(err, problem.Exhausted) {
+			return true, err
+		}
+	}
+	if !expired {
+		return false, nil
+	}
+	return true, begin(&berthv1.VolumeOperation{Action: berthv1.VolumeOperation_delete_snapshot, Name: scheduled[0].GetName(), Scheduled: true})
 }
