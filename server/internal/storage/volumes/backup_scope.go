@@ -146,7 +146,7 @@ func targetNodes(view *state.View, target, preferred string) []*berthv1.Node {
 func (m *Manager) sendToTarget(ctx context.Context, preferred string, order *berthv1.VolumeOrder) (*berthv1.VolumeResult, error) {
 	var first error
 	for _, n := range targetNodes(m.cfg.Store.View(), order.GetBackupScope().GetTarget(), preferred) {
-		result, err := m.send(ctx, n.GetId(), order)
+		result, err := m.sendIfSupported(ctx, n, order)
 		if err == nil || problem.From(err).Field != "location" && !problem.Is(err, problem.Unsupported) {
 			return result, err
 		}
@@ -160,4 +160,13 @@ func (m *Manager) sendToTarget(ctx context.Context, preferred string, order *ber
 		first = errNoNode
 	}
 	return nil, refused(first)
+}
+
+// sendIfSupported refuses the orders that an older agent would mistake for those about an invalid volume.
+func (m *Manager) sendIfSupported(ctx context.Context, n *berthv1.Node, order *berthv1.VolumeOrder) (*berthv1.VolumeResult, error) {
+	if a := order.GetAction(); n.AgentFeatureLevel() < scopeLevel && a != berthv1.VolumeOrder_list_backups && a != berthv1.VolumeOrder_verify_backup {
+		return nil, problem.New(problem.Unsupported, "target", "the agent is too old to list, verify or adopt the backups of a whole target").
+			WithRemedy("upgrade an agent that can reach the target")
+	}
+	return m.send(ctx, n.GetId(), order)
 }
