@@ -13,7 +13,7 @@ import (
 var BackupTarget = &Kind[*berthv1.BackupTarget]{
 	Info: Info{
 		Name: "backup_target", Description: "A place for backups.",
-		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write",
+		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write", PrivateStatus: true,
 		Health: func(r *berthv1.Resource) Health { return Health{Failed: !r.GetStatus().GetReady()} },
 		Trusts: []string{"credentials/", "namespaces"},
 	},

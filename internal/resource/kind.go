@@ -79,6 +79,9 @@ type Info struct {
 	Implicit []Ref
 	// Health describes a resource in addition to its readiness. It may be nil.
 	Health func(r *berthv1.Resource) Health
+	// PrivateStatus is set if the details and the reason in a status name namespaces. Only callers who can
+	// read every namespace see them.
+	PrivateStatus bool
 	// Settles is set if a changed resource can be ready for a moment before it fails.
 	Settles bool
 	// Addressing describes the addresses that the cluster assigns. It may be nil.

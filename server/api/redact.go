@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/internal/tenancy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
@@ -131,6 +132,8 @@ func (c *call) redactText(m proto.Message) {
 		if !p.Allows(acl.Read, m.GetNamespace()) {
 			m.Namespace, m.Job, m.Group, m.Index = rpc.Hidden, rpc.Hidden, rpc.Hidden, 0
 		}
+	case *berthv1.Resource:
+		redactStatus(m)
 	case *berthv1.Image:
 		m.Jobs = rpc.HideNames(p, m.Jobs...)
 	case *berthv1.Reservation:
@@ -141,5 +144,15 @@ func (c *call) redactText(m proto.Message) {
 		view := c.api.store.View()
 		m.AwaitedAllocs = slices.DeleteFunc(m.AwaitedAllocs, func(id string) bool { return !visible(p, view.Alloc(id)) })
 		m.InstanceDisks = slices.DeleteFunc(m.InstanceDisks, func(d *berthv1.RetainedDisk) bool { return !visible(p, view.Alloc(d.GetId())) })
+	}
+}
+
+// redactStatus removes the details and the reason from a private status.
+func redactStatus(r *berthv1.Resource) {
+	if kind := resource.Lookup(r.GetKind()); kind == nil || !kind.About().PrivateStatus || r.GetStatus() == nil {
+		return
+	}
+	if r.Status.Details = nil; r.GetStatus().GetReason() != "" {
+		r.Status.Reason = "only callers who can read every namespace see the reason"
 	}
 }

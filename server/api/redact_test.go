@@ -1,10 +1,12 @@
 package api
 
 import (
+	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/security/acl"
 )
@@ -37,5 +39,22 @@ func TestMentionsAreRedactedWhateverTheWording(t *testing.T) {
 				t.Errorf("got %v, want %v", got, tc.want)
 			}
 		}
+	}
+}
+
+// Tenants have cluster-read, and a backup target's status names every namespace with a repository.
+func TestPrivateStatus(t *testing.T) {
+	list := &berthv1.ListResourcesResponse{Resources: []*berthv1.Resource{{Kind: resource.BackupTarget.Name, Name: "default", Status: &berthv1.ResourceStatus{
+		Reason:  "repository rival is damaged",
+		Details: resource.Encode(&berthv1.BackupTargetStatus{Repositories: []*berthv1.BackupRepository{{Namespace: "rival", Name: "rival"}}}),
+	}}}}
+	as := func(role string) *berthv1.ListResourcesResponse {
+		return redacted(&call{permissions: acl.Compile([]string{role}, nil)}, list)
+	}
+	if got := as("admin:shop"); len(got.GetResources()) != 1 || got.GetResources()[0].GetStatus().GetReason() == "" || strings.Contains(got.String(), "rival") {
+		t.Errorf("a tenant sees %v", got)
+	}
+	if got := as("viewer").String(); strings.Count(got, "rival") != 3 {
+		t.Errorf("a viewer of every namespace sees %s", got)
 	}
 }
