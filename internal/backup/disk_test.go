@@ -116,7 +116,7 @@ func TestChains(t *testing.T) {
 	manual := exec.CommandContext(ctx, "sh", "-ec", fmt.Sprintf(`restic --no-cache dump %s /disk.raw >disk.raw
 		restic --no-cache dump %s /changes.tar | tar -x --to-command 'dd of=disk.raw bs=64K seek=$TAR_FILENAME conv=notrunc status=none'
 		cat disk.raw`, last.chain[0].ID, last.chain[1].ID))
-	manual.Dir, manual.Env = t.TempDir(), r.env
+	manual.Dir, manual.Env = t.TempDir(), append(slices.Clone(r.env), "RESTIC_REPOSITORY="+r.location(r.namespace))
 	if got, err := manual.Output(); err != nil || !bytes.Equal(got, data) {
 		t.Errorf("the disk that restic and tar restore differs: %v", err)
 	}
