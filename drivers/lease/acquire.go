@@ -90,11 +90,20 @@ func Remove(root, dir, prefix string) error {
 
 // LastHeldBy reports whether the id of the last holder of a directory's lease starts with prefix.
 func LastHeldBy(dir, prefix string) (bool, error) {
-	e, err := newest(dir)
+	holder, err := LastHolder(dir)
 	if errors.Is(err, os.ErrNotExist) {
 		return false, nil
 	}
-	return err == nil && strings.HasPrefix(e.holder.ID, prefix), err
+	return err == nil && strings.HasPrefix(holder.ID, prefix), err
+}
+
+// LastHolder returns the last holder of a directory's lease. Its ID is empty if that is unknown.
+func LastHolder(dir string) (Holder, error) {
+	e, err := newest(dir)
+	if err != nil {
+		return Holder{}, err
+	}
+	return e.holder, nil
 }
 
 // RemoveWith is like Remove, but calls remove to delete the directory while it holds the lease.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -29,6 +30,9 @@ const (
 
 	writersDir = "writers"
 )
+
+// contenderPrefix starts the ID of a holder that takes a lease only to revoke it.
+const contenderPrefix = "fence-"
 
 func keeperOf(use storage.Use) storage.Daemon {
 	return storage.Daemon(filepath.Join(use.Dir, "keeper"))
@@ -57,7 +61,7 @@ func (b *Backend) Attach(ctx context.Context, img storage.Image, use storage.Use
 	if err := os.MkdirAll(own, 0o700); err != nil {
 		return storage.Device{}, err
 	}
-	if _, err := lease.Take(ctx, own, lease.Holder{ID: b.pool.NodeID, Node: b.pool.NodeName, Term: term}, "", nil); err != nil {
+	if err := b.takeOwn(ctx, own, term); err != nil {
 		return storage.Device{}, err
 	}
 	gate := filepath.Join(use.Dir, gateLink)
@@ -72,6 +76,20 @@ func (b *Backend) Attach(ctx context.Context, img storage.Image, use storage.Use
 		}
 	}
 	return storage.Device{Blockdev: map[string]any{"driver": "file", "filename": gate}}, nil
+}
+
+// takeOwn takes this node's lease. It does not wait for a contender, which never writes to the volume. A
+// contender that is still waiting sees the renewals, so its fence fails.
+func (b *Backend) takeOwn(ctx context.Context, dir string, term time.Duration) error {
+	last, err := lease.LastHolder(dir)
+	if err != nil {
+		return err
+	}
+	if !strings.HasPrefix(last.ID, contenderPrefix) {
+		last.ID = ""
+	}
+	_, err = lease.Take(ctx, dir, lease.Holder{ID: b.pool.NodeID, Node: b.pool.NodeName, Term: term}, last.ID, nil)
+	return err
 }
 
 // awaitOthers waits until the lease of every other node is released or has expired. It protects the
@@ -103,7 +121,7 @@ func (b *Backend) outlast(ctx context.Context, dir string, term time.Duration) e
 
 // contender returns an identity that has never held a lease.
 func (b *Backend) contender(term time.Duration) lease.Holder {
-	return lease.Holder{ID: "fence-" + rand.Text(), Node: b.pool.NodeName, Term: term}
+	return lease.Holder{ID: contenderPrefix + rand.Text(), Node: b.pool.NodeName, Term: term}
 }
 
 // Detach implements storage.Backend.
