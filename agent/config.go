@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/berthd/berth/agent/internal/storage/manager"
 	"github.com/berthd/berth/agent/session"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/egress"
@@ -109,6 +110,8 @@ type Config struct {
 	ImagePeers ImagePeers
 	// Dialer replaces the network in tests.
 	Dialer func(ctx context.Context, addr string) (net.Conn, error)
+	// ConfigurePools replaces storage in tests. Package agenttest sets it.
+	ConfigurePools func(*manager.Config)
 }
 
 // Reserved lists the resources that are never granted.

@@ -15,7 +15,7 @@ import (
 
 func (a *Agent) newPools() *manager.Manager {
 	hostname, _ := os.Hostname() // only for messages
-	return manager.New(manager.Config{
+	cfg := manager.Config{
 		NodeID: a.store.NodeID(), NodeName: cmp.Or(a.cfg.Name, hostname), DataDir: a.cfg.DataDir, RunDir: poolsRunDir(a.store.NodeID()),
 		Storage: a.cfg.Storage, Servers: poolServers{a}, Images: poolServers{a}, VMs: a.vmsOf, Log: a.log,
 		OnChange: func() {
@@ -23,7 +23,11 @@ func (a *Agent) newPools() *manager.Manager {
 				a.republish()
 			}
 		},
-	})
+	}
+	if a.cfg.ConfigurePools != nil {
+		a.cfg.ConfigurePools(&cfg)
+	}
+	return manager.New(cfg)
 }
 
 // vmsOf returns the started VMs of an allocation. Orders arrive only once the runner exists.

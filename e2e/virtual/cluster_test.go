@@ -35,6 +35,8 @@ type cluster struct {
 
 // serverHost is a server's host. Its disk outlives the process.
 type serverHost struct {
+	configure func(*server.Config) // may be nil
+
 	c      *cluster
 	name   string
 	stores *consensus.Stores
@@ -132,6 +134,9 @@ func (s *serverHost) start() {
 		if len(s.c.servers) > 1 {
 			cfg.Consensus.Join = append(cfg.Consensus.Join, consensustest.GossipAddress(other.name))
 		}
+	}
+	if s.configure != nil {
+		s.configure(&cfg)
 	}
 	proc, err := server.New(cfg)
 	if err != nil {

@@ -25,6 +25,9 @@ func (m *Manager) backend(access *berthv1.PoolAccess) (storage.Backend, error) {
 		Name: name, Spec: access.GetSpec(), Credentials: access.GetCredentials(), Dir: m.poolDir(name),
 		NodeID: m.cfg.NodeID, NodeName: m.cfg.NodeName, Log: m.log,
 	}
+	if replacement := m.cfg.Backends[name]; replacement != nil {
+		return replacement(p), nil
+	}
 	switch {
 	case p.Spec != nil:
 	case name == localPool:

@@ -48,6 +48,8 @@ type Config struct {
 	Images  image.Cluster
 	// VMs, unless nil, returns the started VMs of an allocation.
 	VMs func(alloc string) []VM
+	// Backends replaces the backends of pools in tests, by name.
+	Backends map[string]func(storage.Pool) storage.Backend
 	// OnChange is called when the result of Pools has changed.
 	OnChange func()
 	Log      *slog.Logger
