@@ -47,5 +47,5 @@ func validateAdmissionWebhook(w *berthv1.AdmissionWebhook) error {
 	}
 	return cmp.Or(matchAll("url", metricsURL, "https://rules.example.com/admit", w.GetUrl()),
 		matchAll("credentials", objectRef, "platform/rules", cmp.Or(w.GetCredentials(), "unset/unset")),
-		matchAll("namespaces", validName, "default", w.GetNamespaces()...), matchAll("skip_namespaces", validName, "platform", w.GetSkipNamespaces()...))
+		matchAll("namespaces", validName, "default", w.GetNamespaces()...), matchAll("skip_namespaces", trustedNamespace, "platform", w.GetSkipNamespaces()...))
 }

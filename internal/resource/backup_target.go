@@ -45,5 +45,5 @@ func validateTarget(t *berthv1.BackupTarget) error {
 			err = invalid("verify", "invalid schedule %.80q: %w", schedule, cause).WithRemedy(`use a cron expression such as "0 3 * * 0", or "never"`)
 		}
 	}
-	return cmp.Or(err, matchAll("credentials", objectRef, "default/backups", t.GetCredentials()), matchAll("namespaces", validName, "default", t.GetNamespaces()...))
+	return cmp.Or(err, matchAll("credentials", objectRef, "default/backups", t.GetCredentials()), matchAll("namespaces", trustedNamespace, "default", t.GetNamespaces()...))
 }

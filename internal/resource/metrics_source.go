@@ -30,7 +30,7 @@ func validateMetricsSource(s *berthv1.MetricsSource) error {
 	if strings.ContainsAny(s.GetUrl(), "@?") { // the error must not repeat a password or a token
 		return problem.New(problem.Invalid, "url", "the URL contains credentials or a query").WithRemedy("put credentials in the variable that credentials names")
 	}
-	err := cmp.Or(matchAll("url", metricsURL, "https://prometheus.example.com:9090", s.GetUrl()), matchAll("namespaces", validName, "default", s.GetNamespaces()...))
+	err := cmp.Or(matchAll("url", metricsURL, "https://prometheus.example.com:9090", s.GetUrl()), matchAll("namespaces", trustedNamespace, "default", s.GetNamespaces()...))
 	if err == nil && s.GetCredentials() != "" {
 		err = matchAll("credentials", objectRef, "default/prometheus", s.GetCredentials())
 	}

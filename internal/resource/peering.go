@@ -95,7 +95,12 @@ func CheckHostPort(text string) error {
 func validatePeering(p *berthv1.Peering) error {
 	const remedy = `use "HOST:PORT", such as "192.0.2.1:7465"`
 	return cmp.Or(
-		checkNames("namespaces", 256, p.GetNamespaces()...),
+		checkList("namespaces", p.GetNamespaces(), 256, "use exact names", func(name string) error {
+			if !trustedNamespace.MatchString(name) {
+				return fmt.Errorf("invalid name %.80q", name)
+			}
+			return nil
+		}),
 		checkList("advertise", p.GetAdvertise(), MaxPeerAddresses, remedy, CheckHostPort),
 		checkList("addresses", p.GetAddresses(), MaxPeerAddresses, remedy, CheckHostPort))
 }

@@ -10,6 +10,12 @@ import (
 	"github.com/berthd/berth/internal/tenancy"
 )
 
+// The values of a field in Trusts: a namespace, or "NAMESPACE/NAME". Both accept retired names.
+var (
+	trustedNamespace = newPattern(`^` + tenancy.NamePattern + `$`)
+	objectRef        = newPattern(`^` + tenancy.NamePattern + `/[A-Za-z0-9][A-Za-z0-9._/-]{0,255}$`)
+)
+
 // Retire returns a copy of spec in which the fields of Trusts no longer name a namespace, or nil if
 // they do not name it.
 func (k *Info) Retire(spec *structpb.Struct, namespace string) *structpb.Struct {

@@ -1,8 +1,11 @@
 package resource
 
 import (
+	"cmp"
+	"encoding/json"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
@@ -19,14 +22,15 @@ func TestRetire(t *testing.T) {
 		return s
 	}
 	for _, c := range []struct{ kind, spec, want string }{
-		{"address_pool", `{"namespaces": ["a"]}`, `{"namespaces": ["a--deleted"]}`},
-		{"address_pool", `{"namespaces": ["a--deleted", "ab", "a"]}`, `{"namespaces": ["a--deleted", "ab"]}`},
-		{"backup_target", `{"credentials": "a/a"}`, `{"credentials": "a--deleted/a"}`},
-		{"storage_pool", `{"namespaces": ["b", "a"]}`, `{"namespaces": ["b", "a--deleted"]}`},
-		{"router", `{"peers": ["a", "a/r", "b/a"]}`, `{"peers": ["a", "a--deleted/r", "b/a"]}`},
-		{"service_policy", `{"rules": [{"namespace": "a"}, {"job": "a"}]}`, `{"rules": [{"namespace": "a--deleted"}, {"job": "a"}]}`},
-		{"admission_webhook", `{"namespaces": ["a"], "skip_namespaces": ["a"]}`, `{"namespaces": ["a"], "skip_namespaces": ["a--deleted"]}`},
+		{"address_pool", `{"namespaces": ["a"]}`, `{"namespaces": ["a.deleted"]}`},
+		{"address_pool", `{"namespaces": ["a.deleted", "ab", "a"]}`, `{"namespaces": ["a.deleted", "ab"]}`},
+		{"backup_target", `{"credentials": "a/a"}`, `{"credentials": "a.deleted/a"}`},
+		{"storage_pool", `{"namespaces": ["b", "a"]}`, `{"namespaces": ["b", "a.deleted"]}`},
+		{"router", `{"peers": ["a", "a/r", "b/a"]}`, `{"peers": ["a", "a.deleted/r", "b/a"]}`},
+		{"service_policy", `{"rules": [{"namespace": "a"}, {"job": "a"}]}`, `{"rules": [{"namespace": "a.deleted"}, {"job": "a"}]}`},
+		{"admission_webhook", `{"namespaces": ["a"], "skip_namespaces": ["a"]}`, `{"namespaces": ["a"], "skip_namespaces": ["a.deleted"]}`},
 		{"address_pool", `{"namespaces": ["b"]}`, ""},
+		{"address_pool", `{"namespaces": ["a--deleted"]}`, ""},
 		{"image_policy", `{"namespaces": ["a"]}`, ""},
 	} {
 		kind, spec := Lookup(c.kind), parse(c.spec)
@@ -34,6 +38,61 @@ func TestRetire(t *testing.T) {
 		if c.want == "" && got != nil || c.want != "" && !proto.Equal(got, parse(c.want)) || !proto.Equal(spec, parse(c.spec)) {
 			t.Errorf("%s %s: got %v, want %s", c.kind, c.spec, got, c.want)
 		}
+	}
+}
+
+// An export contains retired names, and must still apply.
+func TestRetiredSpecsStayValid(t *testing.T) {
+	// additions complete the examples in which a field of Trusts needs other fields.
+	additions := map[string]string{
+		"bgp subnets.namespace":                `{"subnets": [{"within": "203.0.113.0/24"}]}`,
+		"ovn external.credentials/":            `{"external": {"northbound": ["ssl:db:6641"]}}`,
+		"remediation rules.steps.credentials/": `{"rules": [{"conditions": ["x"], "steps": [{"action": "webhook", "url": "https://example.com"}]}]}`,
+		"storage_pool csi.plugin/":             `{"rbd": null, "csi": {}}`,
+	}
+	for _, kind := range Kinds() {
+		for _, trust := range kind.About().Trusts {
+			for _, namespace := range []string{"a", strings.Repeat("a", 64)} {
+				name, fields := kind.About().Name+" "+trust, kind.Describe().GetExample().AsMap()
+				if err := json.Unmarshal([]byte(cmp.Or(additions[name], "{}")), &fields); err != nil {
+					t.Fatal(err)
+				}
+				example, err := structpb.NewStruct(fields)
+				if err != nil {
+					t.Fatal(err)
+				}
+				spec, value := kind.New(), namespace
+				if err := Decode(example, spec); err != nil {
+					t.Fatalf("%s: %v", name, err)
+				}
+				path, qualified := strings.CutSuffix(trust, "/")
+				if qualified {
+					value += "/x"
+				}
+				setString(spec.ProtoReflect(), strings.Split(path, "."), value)
+				retired, next := kind.About().Retire(Encode(spec), namespace), kind.New()
+				if err := Decode(retired, next); retired == nil || err != nil {
+					t.Fatalf("%s: retired to %v: %v", name, retired, err)
+				}
+				if _, err := kind.Check(next); err != nil {
+					t.Errorf("%s: %v", name, err)
+				}
+			}
+		}
+	}
+}
+
+// setString sets or appends the string at a path. It follows the first item of a list of messages.
+func setString(m protoreflect.Message, path []string, value string) {
+	switch f := m.Descriptor().Fields().ByTextName(path[0]); {
+	case len(path) > 1 && f.IsList():
+		setString(m.Get(f).List().Get(0).Message(), path[1:], value)
+	case len(path) > 1:
+		setString(m.Mutable(f).Message(), path[1:], value)
+	case f.IsList():
+		m.Mutable(f).List().Append(protoreflect.ValueOfString(value))
+	default:
+		m.Set(f, protoreflect.ValueOfString(value))
 	}
 }
 

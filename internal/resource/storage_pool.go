@@ -42,7 +42,6 @@ const (
 
 var (
 	storagePath  = newPattern(`^` + pathPattern + `$`)
-	objectRef    = newPattern(`^[a-z0-9-]{1,64}/[A-Za-z0-9][A-Za-z0-9._/-]{0,255}$`)
 	cephMonitor  = newPattern(`^` + hostPattern + portPattern + `$`)
 	cephName     = newPattern(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,63}$`)
 	mountOption  = newPattern(`^[a-z][a-z0-9_]{0,31}(=[A-Za-z0-9._:@+-]{1,128})?$`)
@@ -133,7 +132,7 @@ func validatePool(p *berthv1.StoragePool) (err error) {
 	if err == nil && p.GetCredentials() != "" {
 		err = matchAll("credentials", objectRef, "default/ceph", p.GetCredentials())
 	}
-	return cmp.Or(err, matchAll("namespaces", validName, "default", p.GetNamespaces()...))
+	return cmp.Or(err, matchAll("namespaces", trustedNamespace, "default", p.GetNamespaces()...))
 }
 
 // checkPorts checks the ports of values that match cephMonitor.

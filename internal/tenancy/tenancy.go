@@ -12,8 +12,12 @@ import (
 // Level is the feature level from which a namespace inherits nothing from its predecessors.
 const Level = 4
 
-// RetiredSuffix ends every retired name. It is part of the stored format.
-const RetiredSuffix = "--deleted"
+// RetiredSuffix ends every retired name. It is part of the stored format. No namespace's name has
+// ever contained a dot.
+const RetiredSuffix = ".deleted"
+
+// NamePattern is an unanchored regular expression for a namespace's name or a retired name.
+const NamePattern = `([a-z0-9-]{1,64}|[a-z0-9-]{1,56}\.deleted)`
 
 const maxName = 64
 

@@ -1,6 +1,7 @@
 package tenancy
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 
@@ -10,7 +11,7 @@ import (
 )
 
 func TestRetiredNameFitsTheLimit(t *testing.T) {
-	if name := Retired(strings.Repeat("a", maxName)); len(name) != maxName || !IsRetired(name) {
+	if name := Retired(strings.Repeat("a", maxName)); len(name) != maxName || !IsRetired(name) || !regexp.MustCompile("^"+NamePattern+"$").MatchString(name) {
 		t.Errorf("got %q", name)
 	}
 }

@@ -73,9 +73,6 @@ func (s namespaceService) SetNamespace(ctx context.Context, q *berthv1.SetNamesp
 	if err := checkNamespaceName("namespace.name", name); err != nil {
 		return nil, err
 	}
-	if tenancy.IsRetired(name) && s.a.store.View().Namespace(name) == nil {
-		return nil, problem.New(problem.Invalid, "namespace.name", "names that end in %q stand for deleted namespaces", tenancy.RetiredSuffix).WithRemedy("choose another name")
-	}
 	if weight := q.GetNamespace().GetWeight(); weight > maxNamespaceWeight {
 		return nil, problem.New(problem.Invalid, "namespace.weight", "weight %d exceeds the maximum of %d", weight, maxNamespaceWeight)
 	}

@@ -66,7 +66,7 @@ func TestSuccessorInheritsNoTokens(t *testing.T) {
 		ended := make(chan response, 1)
 		go func() { ended <- c.rest(both, "GET", "/v1/events?namespace=interns", "") }()
 
-		want := "policy team: now names interns--deleted, which matches no namespace\n" +
+		want := "policy team: now names interns.deleted, which matches no namespace\n" +
 			"token both: lost its access to the namespace\ntoken custom: lost its access to the namespace\ntoken only: revoked\n" +
 			"token prefix: keeps its access to intern*, which includes a new namespace of this name\n"
 		if got := c.recreate(c.admin); got != want {
@@ -89,7 +89,26 @@ func TestSuccessorInheritsNoTokens(t *testing.T) {
 		for _, secret := range []string{fresh, prefix, all, c.issue("new", `"viewer:interns"`)} {
 			c.rest(secret, "GET", jobs+"interns", "").want(t, 200)
 		}
-		c.rest(c.admin, "PUT", "/v1/namespaces/interns--deleted", "{}").contains(t, 400, "stand for deleted namespaces")
+		c.rest(c.admin, "PUT", "/v1/namespaces/interns.deleted", "{}").contains(t, 400, "invalid namespace name")
+	})
+}
+
+func TestRetiredNamesCollideWithNoNamespace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSuccession(t, tenancy.Level)
+		const jobs = "/v1/jobs?namespace="
+		c.must("PUT", "/v1/namespaces/interns--deleted", "{}")
+		similar := c.issue("similar", `"viewer:interns--deleted"`)
+		c.recreate(c.admin)
+		c.rest(similar, "GET", jobs+"interns--deleted", "").want(t, 200)
+
+		const policy = `{"name":"exported","namespaces":[{"name":%q,"capabilities":["read"]}]}`
+		c.rest(c.admin, "POST", "/v1/policies", fmt.Sprintf(policy, "intern*.deleted")).contains(t, 400, "invalid namespace pattern")
+		c.must("POST", "/v1/policies", fmt.Sprintf(policy, tenancy.Retired("interns")))
+		exported := c.issue("exported", `"exported"`)
+		for _, namespace := range []string{"interns", "interns--deleted"} {
+			c.rest(exported, "GET", jobs+namespace, "").want(t, 403)
+		}
 	})
 }
 

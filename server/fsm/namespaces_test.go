@@ -86,8 +86,8 @@ func describeGrants(view *state.View) string {
 func TestDeletionRetiresTheName(t *testing.T) {
 	for enabled, want := range map[bool]string{
 		false: "token true policy shop shop* reservation [shop] [shop/web default/shop] machine shop pool [shop] 1 leftovers 1 true record false\n",
-		true: "token false policy shop--deleted shop* reservation [shop--deleted] [shop--deleted/web default/shop] machine shop--deleted " +
-			"pool [shop--deleted] 2 leftovers 0 false record true\n",
+		true: "token false policy shop.deleted shop* reservation [shop.deleted] [shop.deleted/web default/shop] machine shop.deleted " +
+			"pool [shop.deleted] 2 leftovers 0 false record true\n",
 	} {
 		s := newScripted(t)
 		if s.addGrants(); enabled {

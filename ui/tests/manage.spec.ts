@@ -65,7 +65,7 @@ test("manage namespaces, policies and tokens", async ({ page }) => {
   await open(page, "Namespaces");
   await confirm(page, row(page, "shop"), "Delete", "its quota");
   await expect(row(page, "shop")).toHaveCount(0);
-  await expect(page.getByLabel("Remains of the namespace")).toContainText("policy deploy: now names shop--deleted");
+  await expect(page.getByLabel("Remains of the namespace")).toContainText("policy deploy: now names shop.deleted");
   await open(page, "Policies");
   await confirm(page, row(page, /^deploy/), "Delete", "permanently deleted");
   await expect(row(page, /^deploy/)).toHaveCount(0);

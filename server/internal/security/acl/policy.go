@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/internal/tenancy"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -15,8 +16,9 @@ const (
 )
 
 var (
-	validName    = regexp.MustCompile(`^[a-z0-9-]{1,64}$`)
-	validPattern = regexp.MustCompile(`^[a-z0-9-]{0,63}[a-z0-9*-]$`)
+	validName     = regexp.MustCompile(`^[a-z0-9-]{1,64}$`)
+	validPattern  = regexp.MustCompile(`^[a-z0-9-]{0,63}[a-z0-9*-]$`)
+	nameOrRetired = regexp.MustCompile(`^` + tenancy.NamePattern + `$`)
 
 	roles = []*berthv1.Policy{
 		role("admin", "Everything, including tokens, keys and snapshots", allCluster, allNamespaced),
@@ -75,7 +77,7 @@ func Validate(p *berthv1.Policy) error {
 		return problem.New(problem.Invalid, "policy", "policy %q grants nothing", p.GetName()).WithRemedy("add a namespace rule or a cluster capability")
 	}
 	for _, rule := range p.GetNamespaces() {
-		if err := checkPattern(rule.GetName()); err != nil {
+		if err := checkPattern(rule.GetName()); err != nil && !nameOrRetired.MatchString(rule.GetName()) {
 			return err
 		}
 		if err := checkNames("namespace", rule.GetCapabilities(), allNamespaced); err != nil {
