@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/tenancy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -33,6 +34,7 @@ var Maintenance = &Kind[*berthv1.Maintenance]{
 	Info: Info{
 		Name: maintenanceKind, Description: "A run that drains, updates, reboots and verifies nodes, rack by rack.",
 		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write", Controllers: []string{maintenanceKind}, OneTime: true,
+		Trusts: []string{"job/", "verify_job/"},
 	},
 	Example:  &berthv1.Maintenance{Pool: "web", Job: "default/patch", Reboot: true},
 	Validate: validateMaintenance,
@@ -60,7 +62,7 @@ func MaintenanceStatus(r *berthv1.Resource) *berthv1.MaintenanceStatus {
 
 var (
 	anyNodeName = newPattern(`^\S{1,253}$`)
-	jobRef      = newPattern(`^[a-z0-9-]{1,64}/[^\s/]{1,128}$`)
+	jobRef      = newPattern(`^` + tenancy.NamePattern + `/[^\s/]{1,128}$`)
 )
 
 func validateMaintenance(s *berthv1.Maintenance) error {
@@ -106,6 +108,7 @@ func admitMaintenance(a Admission, s *berthv1.Maintenance) error {
 	again := fmt.Sprintf("delete it with berth delete maintenance %s, or use another name", name)
 	settings := proto.CloneOf(s)
 	settings.Paused, settings.Skip, settings.Retry = old.GetPaused(), old.GetSkip(), old.GetRetry()
+	settings.Job, settings.VerifyJob = asStored(s.GetJob(), old.GetJob()), asStored(s.GetVerifyJob(), old.GetVerifyJob())
 	sameNodes := slices.Equal(old.GetNodes(), s.GetNodes()) && old.GetPool() == s.GetPool() &&
 		slices.EqualFunc(old.GetConstraints(), s.GetConstraints(), func(x, y *berthv1.Constraint) bool { return proto.Equal(x, y) })
 	switch {
@@ -117,6 +120,15 @@ func admitMaintenance(a Admission, s *berthv1.Maintenance) error {
 		return conflict("nodes", "maintenance %q has started, so its selection of nodes cannot change", name).WithRemedy("list nodes in skip, or %s", again)
 	}
 	return nil
+}
+
+// asStored returns stored if it is ref after the deletion of ref's namespace, and otherwise ref.
+// The file of a finished maintenance thus still applies.
+func asStored(ref, stored string) string {
+	if namespace, _ := SplitJob(ref); ref != "" && tenancy.RetireRef(ref, namespace) == stored {
+		return stored
+	}
+	return ref
 }
 
 // SplitJob returns the namespace and the name in a maintenance's reference to a job.

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/tenancy"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
@@ -152,6 +153,9 @@ func failedConstraint(job *berthv1.Job, node *berthv1.Node) string {
 
 // template returns the job whose copies run on the nodes, or why it is unsuitable.
 func (r *run) template(ref string) (*berthv1.Job, string) {
+	if namespace, _ := resource.SplitJob(ref); tenancy.IsRetired(namespace) {
+		return nil, "the namespace of job " + ref + " was deleted; apply the maintenance with the job to run and resume it, or delete it"
+	}
 	job := r.view().Job(resource.SplitJob(ref))
 	p := job.GetParameters()
 	switch {
