@@ -57,7 +57,7 @@ func describeRemnant(r *berthv1.NamespaceRemnant) string {
 
 func (a *app) namespaceAllowGroup() *cobra.Command {
 	return a.Leaf("allow-group NAME GROUP", "Grant an OIDC group its roles in a re-created namespace",
-		"Deleting a namespace suspends the roles that auth.oidc.groups limits to it. This command applies a group's roles to the new namespace, from the next login.",
+		"Deleting a namespace suspends the roles and policies in auth.oidc.groups that name it. This command applies a group's roles to the new namespace, from the next login.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.API()
 			if err != nil {

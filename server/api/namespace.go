@@ -101,7 +101,7 @@ func (s namespaceService) DeleteNamespace(ctx context.Context, q *berthv1.Delete
 		return nil, err
 	}
 	if view.FeatureLevel() >= tenancy.Level {
-		deleted.OidcGroups = s.a.oidcGroups().Naming(q.GetName())
+		deleted.OidcGroups = s.a.oidcGroups().Naming(view, q.GetName())
 	}
 	if _, err := s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_NamespaceDeleted{NamespaceDeleted: deleted} }); err != nil {
 		return nil, err

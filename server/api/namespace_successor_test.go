@@ -148,6 +148,34 @@ func TestSuccessorInheritsNoOIDCGroups(t *testing.T) {
 	})
 }
 
+func TestPolicyReadmitsNoOIDCGroup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSuccession(t, tenancy.Level)
+		const policy = `{"name":"team","namespaces":[{"name":"interns","capabilities":["secret-read"]},{"name":"shop","capabilities":["read"]}]}`
+		c.must("POST", "/v1/policies", policy)
+		groups := ownership.Groups{"old": {"team"}, "shop": {"team:shop"}}
+		c.leader.api.auth.OIDC = &OIDCConfig{Groups: groups}
+		if got := c.recreate(c.admin); !strings.HasPrefix(got, "oidc_group old: lost its roles in the namespace\npolicy team") {
+			t.Errorf("got %s", got)
+		}
+		groups["new"], groups["viewers"] = []string{"team"}, []string{"viewer:interns"}
+		login := func(want string, memberOf ...string) {
+			t.Helper()
+			if bindings, lost, err := groups.Bindings(c.leader.store.View(), memberOf); fmt.Sprint(bindings, lost) != want || err != nil {
+				t.Errorf("%s: got %v %v, %v, want %s", memberOf, bindings, lost, err, want)
+			}
+		}
+		login("[team] [interns]", "old")
+		c.must("POST", "/v1/policies", policy)
+		login("[team] [interns]", "old")
+		login("[team] []", "new")
+		login("[team] []", "old", "new")
+		login("[team viewer:interns] [interns]", "old", "viewers")
+		c.must("POST", "/v1/auth/allow-group", `{"name":"interns","group":"old"}`)
+		login("[team] []", "old")
+	})
+}
+
 func TestSuccessorInheritsNoRecycledDisks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSuccession(t, tenancy.Level)

@@ -2,6 +2,7 @@ package state
 
 import (
 	"cmp"
+	"iter"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -17,6 +18,11 @@ var (
 // may have that name.
 func (t *tables) DeletedNamespace(name string) *berthv1.DeletedNamespace {
 	return get(deletedNamespaces.in(t), &berthv1.DeletedNamespace{Name: name})
+}
+
+// DeletedNamespaces returns the records of all deleted namespaces, ordered by name.
+func (t *tables) DeletedNamespaces() iter.Seq[*berthv1.DeletedNamespace] {
+	return deletedNamespaces.all(t)
 }
 
 // PutDeletedNamespace stores the record of a deleted namespace.

@@ -3,8 +3,10 @@ package ownership
 import (
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/state"
 )
@@ -13,10 +15,11 @@ import (
 // deletion cannot change, so the state records the groups that have lost a namespace.
 type Groups map[string][]string
 
-// Naming returns the sorted groups that have a binding limited to the namespace.
-func (g Groups) Naming(namespace string) []string {
+// Naming returns the sorted groups that name the namespace, in a binding or through a policy.
+func (g Groups) Naming(view *state.View, namespace string) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(g)), func(group string) bool {
-		return !slices.ContainsFunc(g[group], func(binding string) bool { return scopeOf(binding) == namespace })
+		limited := slices.ContainsFunc(g[group], func(binding string) bool { return scopeOf(binding) == namespace })
+		return !limited && !acl.Compile(g[group], view.Policy).Names(namespace)
 	})
 }
 
@@ -31,7 +34,6 @@ func (g Groups) Bindings(view *state.View, memberOf []string) (bindings, lost []
 				bindings = append(bindings, binding)
 				continue
 			}
-			lost = append(lost, namespace)
 			denied = problem.New(problem.Denied, "", "group %q lost its roles when namespace %q was deleted", group, namespace).
 				WithRemedy("an administrator grants them in the new namespace with berth namespace allow-group %s %q", namespace, group)
 		}
@@ -39,6 +41,35 @@ func (g Groups) Bindings(view *state.View, memberOf []string) (bindings, lost []
 	if len(bindings) == 0 {
 		return nil, nil, denied
 	}
-	lost = slices.DeleteFunc(lost, acl.Compile(bindings, view.Policy).Names) // another group grants these
-	return slices.Compact(slices.Sorted(slices.Values(bindings))), slices.Compact(slices.Sorted(slices.Values(lost))), nil
+	for deleted := range view.DeletedNamespaces() {
+		if g.loses(view, deleted, memberOf, bindings) {
+			lost = append(lost, deleted.GetName())
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(bindings))), lost, nil
+}
+
+// loses reports whether the token of a member, which has the bindings, must exclude a deleted
+// namespace. Any custom policy counts, because it may name the namespace again while the token lives.
+func (g Groups) loses(view *state.View, deleted *berthv1.DeletedNamespace, memberOf, bindings []string) bool {
+	namespace := deleted.GetName()
+	var suspended, others []string
+	for _, group := range memberOf {
+		if slices.Contains(deleted.GetOidcGroups(), group) {
+			suspended = append(suspended, g[group]...)
+		} else {
+			others = append(others, g[group]...)
+		}
+	}
+	if !slices.ContainsFunc(suspended, func(binding string) bool {
+		name, scope, _ := strings.Cut(binding, ":")
+		return scope == namespace || acl.Role(name) == nil
+	}) {
+		return false
+	}
+	// A token excludes a namespace as a whole. It keeps one that another group names, unless a
+	// suspended group's policy would add a capability there.
+	granted := acl.Compile(others, view.Policy)
+	byPattern := acl.ForToken(&berthv1.Token{Policies: bindings, DeletedNamespaces: []string{namespace}}, view.Policy)
+	return !granted.Names(namespace) || acl.Compile(bindings, view.Policy).In(namespace) != granted.In(namespace)|byPattern.In(namespace)
 }

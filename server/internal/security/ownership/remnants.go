@@ -79,7 +79,7 @@ func (r *report) grants(release Release, groups Groups) {
 	for _, p := range release.Policies {
 		r.add("policy", p.GetName(), "", renamed, "berth policy status "+p.GetName())
 	}
-	for _, group := range groups.Naming(r.namespace) {
+	for _, group := range groups.Naming(r.view, r.namespace) {
 		r.add("oidc_group", group, "", r.effect("lost its roles in the namespace"), fmt.Sprintf("berth namespace allow-group %s %q", r.namespace, group))
 	}
 	for _, reservation := range release.Reservations {
