@@ -51,7 +51,7 @@ func (c *Client) checkParty(id claims, audience []string) error {
 	return nil
 }
 
-// user returns the user that an ID token names, with the policies of the groups in source.
+// user returns the user that an ID token names, with the groups in source.
 func (c *Client) user(subject string, id, source claims) (User, error) {
 	email, _ := id["email"].(string)
 	username, _ := id["preferred_username"].(string)
@@ -79,13 +79,10 @@ func (c *Client) user(subject string, id, source claims) (User, error) {
 	}
 	for _, group := range groups {
 		u.Groups = append(u.Groups, fmt.Sprint(group))
-		u.Policies = append(u.Policies, c.config.Groups[fmt.Sprint(group)]...)
 	}
-	if len(u.Policies) == 0 {
+	if !slices.ContainsFunc(u.Groups, func(group string) bool { return len(c.config.Groups[group]) > 0 }) {
 		return User{}, problem.New(problem.Denied, "", "no group of user %q is mapped to a role: claim %q is %v", u.Name, claim, groups).
 			WithRemedy("ask an administrator to add a group to auth.oidc.groups")
 	}
-	slices.Sort(u.Policies)
-	u.Policies = slices.Compact(u.Policies)
 	return u, nil
 }

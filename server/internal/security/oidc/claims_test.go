@@ -75,29 +75,29 @@ func TestClaims(t *testing.T) {
 	p := newStrictProvider(t, "null")
 	const email = `"email":"a@example.com"`
 	for _, c := range []struct{ claim, id, access, want string }{
-		{"realm_access.roles", `"realm_access":{"roles":["sre"]}`, "", "operator"},
-		{"resource_access.my.app.roles", `"resource_access":{"my.app":{"roles":["sre"]}}`, "", "operator"},
-		{"https://example.com/groups", `"https://example.com/groups":["sre"]`, "", "operator"},
+		{"realm_access.roles", `"realm_access":{"roles":["sre"]}`, "", "sre"},
+		{"resource_access.my.app.roles", `"resource_access":{"my.app":{"roles":["sre"]}}`, "", "sre"},
+		{"https://example.com/groups", `"https://example.com/groups":["sre"]`, "", "sre"},
 		{"realm_access.roles", `"realm_access":"sre"`, "", "has no claim"},
 
-		{"realm_access.roles", "", `"aud":"account","azp":"berth","realm_access":{"roles":["sre"]}`, "operator"},
+		{"realm_access.roles", "", `"aud":"account","azp":"berth","realm_access":{"roles":["sre"]}`, "sre"},
 		{"realm_access.roles", "", `"aud":"account","azp":"other","realm_access":{"roles":["sre"]}`, "has no claim"},
 		{"realm_access.roles", "", `"sub":"u2","azp":"berth","realm_access":{"roles":["sre"]}`, "has no claim"},
 		{"realm_access.roles", "", `"iss":"other","azp":"berth","realm_access":{"roles":["sre"]}`, "has no claim"},
 
 		{"", `"_claim_names":{"groups":"src1"},"_claim_sources":{"src1":{"endpoint":"https://graph.invalid"}}`, "", "too many groups"},
 
-		{"email", email + `,"email_verified":true`, "", "admin"},
-		{"email", email + `,"email_verified":"true"`, "", "admin"},
-		{"email", email, "", "admin"},
+		{"email", email + `,"email_verified":true`, "", "a@example.com"},
+		{"email", email + `,"email_verified":"true"`, "", "a@example.com"},
+		{"email", email, "", "a@example.com"},
 		{"email", email + `,"email_verified":false`, "", "has not verified"},
 		{"email", email + `,"email_verified":"false"`, "", "has not verified"},
 		{"email", email + `,"xms_edov":false`, "", "has not verified"},
-		{"", email + `,"email_verified":false,"groups":["sre"]`, "", "operator"},
+		{"", email + `,"email_verified":false,"groups":["sre"]`, "", "sre"},
 		{"", email + `,"email_verified":false,"groups":[]`, "", `user "u1"`},
 
-		{"", `"groups":"sre","azp":"berth","aud":["berth","other"]`, "", "operator"},
-		{"", `"groups":"sre","azp":"ci"`, "", "operator"},
+		{"", `"groups":"sre","azp":"berth","aud":["berth","other"]`, "", "sre"},
+		{"", `"groups":"sre","azp":"ci"`, "", "sre"},
 		{"", `"groups":"sre","azp":"other"`, "", "issued to client"},
 		{"", `"groups":"sre","aud":["berth","other"]`, "", "several audiences"},
 	} {

@@ -35,7 +35,6 @@ type Client struct {
 // User is the result of a login.
 type User struct {
 	Subject, Name string
-	Policies      []string
 	// Groups are the user's groups, whether or not they are mapped to policies.
 	Groups []string
 	TTL    time.Duration

@@ -29,18 +29,18 @@ func startProvider(t *testing.T) (*mockoidc.MockOIDC, *Client) {
 	}))
 }
 
-// wantLogin checks that the login's error contains want, or that its policies equal it.
+// wantLogin checks that the login's error contains want, or that its groups equal it.
 func wantLogin(t *testing.T, c *Client, q *berthv1.LoginRequest, want string) {
 	t.Helper()
 	user, err := c.Login(t.Context(), q)
-	if err == nil && strings.Join(user.Policies, ",") != want || err != nil && (!strings.Contains(err.Error(), want) || c.config.ClientSecret != "" && strings.Contains(err.Error(), c.config.ClientSecret)) {
+	if err == nil && strings.Join(user.Groups, ",") != want || err != nil && (!strings.Contains(err.Error(), want) || c.config.ClientSecret != "" && strings.Contains(err.Error(), c.config.ClientSecret)) {
 		t.Errorf("got %v, %v; want %q", user, err, want)
 	}
 }
 
 func TestAuthorizationCode(t *testing.T) {
 	for want, change := range map[string]func(*Client, *berthv1.LoginRequest){
-		"developer:shop,viewer":           func(*Client, *berthv1.LoginRequest) {},
+		"engineering,design":              func(*Client, *berthv1.LoginRequest) {},
 		"another login":                   func(_ *Client, q *berthv1.LoginRequest) { q.Nonce = "other" },
 		"invalid_grant":                   func(_ *Client, q *berthv1.LoginRequest) { q.CodeVerifier = oauth2.GenerateVerifier() },
 		"invalid_client":                  func(c *Client, _ *berthv1.LoginRequest) { c.config.ClientSecret = "outdated-secret" },
@@ -70,7 +70,7 @@ func TestIDToken(t *testing.T) {
 		claims[claim] = value
 		return &berthv1.LoginRequest{IdToken: must(key.SignJWT(claims))}
 	}
-	wantLogin(t, c, sign(provider.Keypair, "sub", "ci"), "operator")
+	wantLogin(t, c, sign(provider.Keypair, "sub", "ci"), "sre")
 	wantLogin(t, c, sign(provider.Keypair, "exp", 1), "expired")
 	wantLogin(t, c, sign(provider.Keypair, "aud", "another-app"), "audience")
 	wantLogin(t, c, sign(provider.Keypair, "iss", "another-issuer"), "different provider")
