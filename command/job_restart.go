@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -104,10 +105,8 @@ func (r *restarter) restart(ctx context.Context, id string) error {
 		default:
 			readySince = time.Time{}
 		}
-		select {
-		case <-ctx.Done():
+		if delay.Sleep(ctx, restartPollInterval) != nil {
 			return ctx.Err()
-		case <-time.After(restartPollInterval):
 		}
 	}
 }

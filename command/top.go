@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -99,10 +100,7 @@ func (a *app) measureAll(ctx context.Context, args []string, node string) ([]tas
 	}
 	errs := make([]error, len(allocs))
 	before := sampleStats(ctx, c, allocs, errs)
-	select {
-	case <-ctx.Done():
-	case <-time.After(measurePeriod):
-	}
+	delay.Sleep(ctx, measurePeriod)
 	after := sampleStats(ctx, c, allocs, errs)
 	if ctx.Err() != nil {
 		return nil, &cli.ExitStatus{Code: cli.ExitInterrupted}

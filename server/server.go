@@ -14,13 +14,13 @@ import (
 	"net/http"
 	"path/filepath"
 	"sync"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
 	"github.com/berthd/berth/internal/debimage"
+	"github.com/berthd/berth/internal/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/api"
 	"github.com/berthd/berth/server/consensus"
@@ -236,10 +236,7 @@ func (s *Server) Run(ctx context.Context) error {
 		case <-s.cluster.left:
 			s.log.Info("this server has left the cluster and is shutting down")
 			s.ovn.Leave(ctx)
-			select {
-			case <-ctx.Done():
-			case <-time.After(leaveResponseDelay):
-			}
+			delay.Sleep(ctx, leaveResponseDelay)
 			return context.Canceled
 		}
 	})

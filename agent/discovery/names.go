@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/atomicfile"
+	"github.com/berthd/berth/internal/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -165,10 +166,7 @@ func (c *Catalog) SaveNames(ctx context.Context, path string, log *slog.Logger) 
 			signal(c.unsaved)
 			done = ctx.Err() != nil
 		}
-		select {
-		case <-time.After(savePause):
-		case <-ctx.Done():
-		}
+		delay.Sleep(ctx, savePause)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -158,7 +159,7 @@ func (t *task) drain(ctx context.Context) bool {
 		if err == nil || problem.Is(err, problem.Unsupported) || problem.Is(err, problem.Denied) {
 			break
 		}
-		sleep(callCtx, drainRetry)
+		delay.Sleep(callCtx, drainRetry)
 	}
 	if ctx.Err() != nil {
 		return false

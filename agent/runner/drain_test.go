@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -31,7 +32,7 @@ func (b *balancers) DrainAlloc(ctx context.Context, _ string, onResponse func(*b
 		return b.err
 	}
 	onResponse(&berthv1.DrainAllocResponse{Resources: []string{"load_balancer/www"}, Timeout: durationpb.New(b.timeout)})
-	if sleep(ctx, time.Until(b.idleAt)); ctx.Err() != nil {
+	if delay.Sleep(ctx, time.Until(b.idleAt)); ctx.Err() != nil {
 		return ctx.Err()
 	}
 	onResponse(&berthv1.DrainAllocResponse{Done: true})

@@ -16,6 +16,7 @@ import (
 	"github.com/berthd/berth/agent/store"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/egress"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/panics"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/topology"
@@ -165,7 +166,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	m.mu.Unlock()
 	m.wg.Go(func() {
 		for panics.Catch(m.log, panics.Runner, func() { m.disks.Run(ctx) }) != nil && ctx.Err() == nil {
-			sleep(ctx, retryMax)
+			delay.Sleep(ctx, retryMax)
 		}
 	})
 	m.housekeeping(ctx)

@@ -85,24 +85,14 @@ func (t *task) observe(ctx context.Context, o drivers.Observer, onReport func())
 		err := o.Observe(ctx, taskID(t.key.Alloc, t.key.Task), func(c drivers.Condition) {
 			now := time.Now()
 			limitedUntil = later(limitedUntil, now).Add(conditionInterval)
-			sleep(ctx, limitedUntil.Sub(now)-conditionBurst*conditionInterval)
+			delay.Sleep(ctx, limitedUntil.Sub(now)-conditionBurst*conditionInterval)
 			t.updateAndWake(func() { t.conditions = append(t.conditions, c) })
 			onReport()
 		})
 		if err == nil || ctx.Err() != nil || problem.Is(err, problem.NotFound) {
 			return // the task has exited; Wait returns its exit status
 		}
-		sleep(ctx, backoff.NextBackOff())
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	if d <= 0 {
-		return
-	}
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
+		delay.Sleep(ctx, backoff.NextBackOff())
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -140,7 +141,7 @@ func TestNotReadyIsNotHealthy(t *testing.T) {
 		n.load()
 		n.driver.observe = func(ctx context.Context, report func(drivers.Condition)) error {
 			report(drivers.Condition{State: "running"})
-			sleep(ctx, time.Minute)
+			delay.Sleep(ctx, time.Minute)
 			report(drivers.Condition{State: "running", Ready: true})
 			<-ctx.Done()
 			return ctx.Err()

@@ -7,6 +7,7 @@ import (
 	"github.com/berthd/berth/agent/health"
 	"github.com/berthd/berth/agent/store"
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/panics"
 	"github.com/berthd/berth/problem"
 	"github.com/berthd/berth/topology"
@@ -78,7 +79,7 @@ func (t *task) handlePanic(ctx context.Context, cause error) {
 		t.m.guard(func() { t.abandon(ctx) })
 	}
 	t.m.guard(func() { t.publish(true) })
-	sleep(ctx, min(time.Duration(t.panics-1)*retryMin, retryMax))
+	delay.Sleep(ctx, min(time.Duration(t.panics-1)*retryMin, retryMax))
 }
 
 // abandon ends a task whose normal stop or cleanup keeps panicking. A task that may still be

@@ -198,9 +198,9 @@ func (c *Client) Run(ctx context.Context) error {
 			if time.Since(began) >= stableSession {
 				break // the list may have changed
 			}
-			sleep(ctx, jitter(dialMin/5))
+			delay.Sleep(ctx, jitter(dialMin/5))
 		}
-		sleep(ctx, backoff.NextBackOff())
+		delay.Sleep(ctx, backoff.NextBackOff())
 	}
 	return nil
 }
@@ -314,16 +314,6 @@ func (c *Client) updateServers(servers []string) {
 	c.log.Info("updated the server list", "servers", servers)
 	if err := c.cfg.Memory.SetServers(servers); err != nil {
 		c.log.Warn("cannot store the servers' addresses", "error", err)
-	}
-}
-
-// sleep waits for d, or until ctx is cancelled.
-func sleep(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-timer.C:
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/berthd/berth/internal/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -36,7 +37,7 @@ func (s *session) renewIfDue(ctx context.Context, ack *berthv1.HeartbeatAck) {
 			s.c.log.Info("renewed the node's certificate")
 		} else if ctx.Err() == nil {
 			s.c.log.Log(ctx, s.c.logLevel("renewal"), "cannot renew the node's certificate; retrying", "error", err)
-			sleep(ctx, jitter(renewRetry))
+			delay.Sleep(ctx, jitter(renewRetry))
 		}
 	})
 }

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/berthd/berth/internal/delay"
 )
 
 // memory is a process's memory usage in bytes.
@@ -117,9 +119,7 @@ func (h *host) killShims(ctx context.Context) error {
 			killed[pid] = true
 			_ = syscall.Kill(pid, syscall.SIGKILL) // fails only if it has already exited
 		}
-		select {
-		case <-time.After(50 * time.Millisecond):
-		case <-ctx.Done():
+		if delay.Sleep(ctx, 50*time.Millisecond) != nil {
 			return fmt.Errorf("%d tasks could not be killed: %w", len(shims), context.Cause(ctx))
 		}
 	}

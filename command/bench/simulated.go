@@ -67,10 +67,8 @@ func (a *agents) session(ctx context.Context, links []link, next int, node *bert
 		if time.Since(began) > maxBackoff {
 			backoff.Reset()
 		}
-		select {
-		case <-ctx.Done():
+		if delay.Sleep(ctx, backoff.NextBackOff()) != nil {
 			return nil
-		case <-time.After(backoff.NextBackOff()):
 		}
 	}
 }

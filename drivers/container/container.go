@@ -20,6 +20,7 @@ import (
 	"github.com/berthd/berth/drivers/container/internal/daemon"
 	"github.com/berthd/berth/drivers/container/internal/image"
 	"github.com/berthd/berth/drivers/container/internal/spec"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -123,10 +124,8 @@ func (d *Driver) Info() drivers.Info {
 func (d *Driver) Run(ctx context.Context) error {
 	defer d.daemon.Close()
 	for {
-		select {
-		case <-ctx.Done():
+		if delay.Sleep(ctx, gcInterval) != nil {
 			return nil
-		case <-time.After(gcInterval):
 		}
 		if !d.daemon.Listening() {
 			continue

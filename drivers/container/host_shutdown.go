@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/delay"
 )
 
 // shutdownTimeout applies to a container whose record has no kill timeout.
@@ -67,9 +68,7 @@ func (r *record) shutDown(ctx context.Context, alloc string) error {
 	defer cancel()
 	_ = syscall.Kill(r.PID, sig) // it may have exited
 	for r.running(alloc) {
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-ctx.Done():
+		if delay.Sleep(ctx, 20*time.Millisecond) != nil {
 			_ = syscall.Kill(r.PID, syscall.SIGKILL)
 			return fmt.Errorf("killed, because it did not exit within its kill_timeout of %s", timeout)
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/cgroup"
+	"github.com/berthd/berth/internal/delay"
 )
 
 const (
@@ -36,10 +37,8 @@ func (d *Driver) Wait(ctx context.Context, id string) (*drivers.Exit, error) {
 		case isNotFound(err):
 			c.setExit(&drivers.Exit{At: time.Now(), Err: "exit status unknown: containerd no longer has the container's task"})
 		default:
-			select {
-			case <-ctx.Done():
+			if delay.Sleep(ctx, reconnectDelay) != nil {
 				return nil, ctx.Err()
-			case <-time.After(reconnectDelay):
 			}
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/berthd/berth/drivers/logs"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/sock"
+	"github.com/berthd/berth/internal/delay"
 )
 
 // console copies a VM's output to the task's logs and shares its serial console.
@@ -162,7 +163,7 @@ func (c *console) listen(ctx context.Context) {
 		}
 		conn, err := sock.Dial(ctx, string(c.dir), machine.ConsoleSocket)
 		if err != nil {
-			sleep(ctx, 200*time.Millisecond)
+			delay.Sleep(ctx, 200*time.Millisecond)
 			continue
 		}
 		c.mu.Lock()

@@ -10,6 +10,7 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/qemu/internal/query"
 	"github.com/berthd/berth/drivers/qemu/qmp"
+	"github.com/berthd/berth/internal/delay"
 )
 
 // A mark is a checkpoint for incremental copies. It is a QEMU dirty bitmap, created on every disk
@@ -130,6 +131,6 @@ func (t *task) closeDisks(ctx context.Context, mon *qmp.Monitor) {
 		return
 	}
 	for _ = mon.Quit(ctx); t.dir.alive() && ctx.Err() == nil; {
-		sleep(ctx, 10*time.Millisecond)
+		delay.Sleep(ctx, 10*time.Millisecond)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu/internal/query"
 	"github.com/berthd/berth/drivers/qemu/qmp"
 	"github.com/berthd/berth/internal/atomicfile"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -158,9 +159,7 @@ func waitCopyJobs(ctx context.Context, mon *qmp.Monitor, progress func(done, tot
 		if !running {
 			return dismissCopyJobs(ctx, mon, jobs)
 		}
-		select {
-		case <-time.After(50 * time.Millisecond):
-		case <-ctx.Done():
+		if delay.Sleep(ctx, 50*time.Millisecond) != nil {
 			return ctx.Err()
 		}
 	}
@@ -209,9 +208,7 @@ func cancelCopyJobs(ctx context.Context, mon *qmp.Monitor) error {
 			}
 			return dismissCopyJobs(ctx, mon, jobs)
 		}
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-ctx.Done():
+		if delay.Sleep(ctx, 20*time.Millisecond) != nil {
 			return ctx.Err()
 		}
 	}

@@ -90,7 +90,7 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 		// can use it. Back off, because each poll adds a line to the guest's journal.
 		backoff := delay.Doubling(qga.Poll, time.Second)
 		for err == nil && result == nil {
-			sleep(ctx, backoff.NextBackOff())
+			delay.Sleep(ctx, backoff.NextBackOff())
 			err = t.withAgent(ctx, func(ctx context.Context, a *qga.Agent) (err error) {
 				result, err = a.Ended(ctx, pid)
 				return err

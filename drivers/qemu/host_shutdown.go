@@ -11,6 +11,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qga"
 	"github.com/berthd/berth/drivers/qemu/qmp"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -76,7 +77,7 @@ func (s stateDir) powerDown(ctx context.Context, mon *qmp.Monitor, timeout time.
 	defer wg.Wait()
 	defer cancel()
 	wg.Go(func() {
-		sleep(shutdownCtx, min(agentShutdownDelay, timeout/3))
+		delay.Sleep(shutdownCtx, min(agentShutdownDelay, timeout/3))
 		if a, err := qga.Dial(shutdownCtx, string(s), machine.AgentSocket); err == nil {
 			defer a.Close()
 			_, _ = a.Thaw(shutdownCtx)
@@ -93,6 +94,6 @@ func (s stateDir) powerDown(ctx context.Context, mon *qmp.Monitor, timeout time.
 			return fmt.Errorf("powered off, because the guest did not shut down within %s (agent.qemu.shutdown_timeout)", timeout)
 		}
 		_ = mon.Powerdown(ctx) // the next Status reports a broken connection
-		sleep(shutdownCtx, powerButtonInterval)
+		delay.Sleep(shutdownCtx, powerButtonInterval)
 	}
 }

@@ -151,7 +151,7 @@ func (s *supervisor) pollGuest(ctx context.Context) {
 	backoff := delay.Doubling(time.Second, 10*time.Second)
 	for {
 		t.thaw(ctx)
-		sleep(ctx, backoff.NextBackOff())
+		delay.Sleep(ctx, backoff.NextBackOff())
 		if ctx.Err() != nil {
 			return
 		}

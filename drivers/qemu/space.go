@@ -12,6 +12,7 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/qemu/image"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/persist"
 	"github.com/berthd/berth/problem"
 )
@@ -122,6 +123,6 @@ func (s *supervisor) resumeWithSpace(ctx context.Context) error {
 	if err := s.mon.Continue(ctx); err != nil || len(r.Machine.Volumes()) == 0 {
 		return err
 	}
-	sleep(ctx, retryWait) // a VM whose volume still fails is not reported as running
+	delay.Sleep(ctx, retryWait) // a VM whose volume still fails is not reported as running
 	return nil
 }

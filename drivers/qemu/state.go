@@ -16,6 +16,7 @@ import (
 	"github.com/berthd/berth/drivers/cgroup"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/internal/atomicfile"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -227,9 +228,7 @@ func (s stateDir) kill(ctx context.Context, group *cgroup.Group) error {
 		if time.Since(started) > killTimeout {
 			return problem.New(problem.Unavailable, "", "QEMU did not exit within %s of being killed", killTimeout)
 		}
-		select {
-		case <-time.After(5 * time.Millisecond):
-		case <-ctx.Done():
+		if delay.Sleep(ctx, 5*time.Millisecond) != nil {
 			return ctx.Err()
 		}
 	}

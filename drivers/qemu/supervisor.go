@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/drivers/lease"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qmp"
+	"github.com/berthd/berth/internal/delay"
 )
 
 // supervisor owns the connections to one QEMU. It runs until QEMU exits or the driver detaches.
@@ -124,7 +125,7 @@ func (s *supervisor) watchVM(ctx context.Context) *drivers.Exit {
 			return s.t.recordCrash(s.process)
 		default:
 			s.t.d.log.Debug("cannot connect to the VM's monitor", "task", s.t.id, "error", err)
-			sleep(ctx, 100*time.Millisecond)
+			delay.Sleep(ctx, 100*time.Millisecond)
 		}
 	}
 	events, cancel := s.mon.Subscribe()
@@ -243,12 +244,5 @@ func (t *task) recordExit(e *drivers.Exit) {
 	if err := t.dir.write(exitFile, e); err != nil {
 		// A restarted agent will treat this as a QEMU crash.
 		t.d.log.Error("cannot record the VM's exit status", "task", t.id, "error", fmt.Errorf("%w", err))
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qmp"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -140,9 +141,7 @@ func (u *updater) unplug(ctx context.Context, s *machine.Step) error {
 		if time.Since(started) > unplugTimeout {
 			return problem.New(problem.Conflict, "", "the guest did not release the device within %s; the request will be retried", unplugTimeout)
 		}
-		select {
-		case <-time.After(50 * time.Millisecond):
-		case <-ctx.Done():
+		if delay.Sleep(ctx, 50*time.Millisecond) != nil {
 			return ctx.Err()
 		}
 	}
@@ -244,9 +243,7 @@ func (u *updater) resizeBalloon(ctx context.Context) error {
 			_ = u.mon.Run(ctx, "balloon", map[string]uint64{"value": before << 20}, nil)
 			return problem.New(problem.Unavailable, "memory", "the guest did not shrink below %d MiB", info.Actual>>20)
 		}
-		select {
-		case <-time.After(50 * time.Millisecond):
-		case <-ctx.Done():
+		if delay.Sleep(ctx, 50*time.Millisecond) != nil {
 			return ctx.Err()
 		}
 	}

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/berthd/berth/internal/delay"
 )
 
 // announce sends LLDP on a machine's port, as switch "lab-switch" with port "swpN", until ctx is
@@ -29,10 +31,8 @@ func announce(ctx context.Context, tap string, number int) {
 	defer unix.Close(fd)
 	for {
 		_ = unix.Sendto(fd, []byte(frame), 0, &unix.SockaddrLinklayer{Ifindex: port.Index}) // fails while the machine is off
-		select {
-		case <-ctx.Done():
+		if delay.Sleep(ctx, time.Second) != nil {
 			return
-		case <-time.After(time.Second):
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -47,10 +48,8 @@ func (d *Deleter) Delete(ctx context.Context, o *Object) error {
 		d.addLeavingUsers(ctx, o)
 	}
 	for problem.Is(err, problem.Conflict) && (len(d.leaving) > 0 || o.Kind == "volume" && time.Now().Before(d.volumesUntil)) {
-		select {
-		case <-ctx.Done():
+		if delay.Sleep(ctx, releasePollInterval) != nil {
 			return ctx.Err()
-		case <-time.After(releasePollInterval):
 		}
 		d.dropGone(ctx)
 		if err = kind.delete(ctx, o); problem.Is(err, problem.Conflict) && len(d.leaving) > 0 && !d.leaving[0].reported && d.OnWait != nil {
@@ -76,10 +75,7 @@ func (d *Deleter) Wait(ctx context.Context) error {
 			first.reported = true
 			d.OnWait(first.Object)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(releasePollInterval):
-		}
+		delay.Sleep(ctx, releasePollInterval)
 	}
 	return ctx.Err()
 }

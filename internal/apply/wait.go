@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/berthd/berth/internal/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -60,10 +61,8 @@ func (w *Waiter) Wait(ctx context.Context, changes []*Change) (notReady *Object,
 		if waiting = rest; len(waiting) == 0 {
 			return nil, nil
 		}
-		select {
-		case <-ctx.Done():
+		if delay.Sleep(ctx, waitPollInterval) != nil {
 			return nil, ctx.Err()
-		case <-time.After(waitPollInterval):
 		}
 	}
 }

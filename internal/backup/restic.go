@@ -242,9 +242,7 @@ func (r *Repository) runLocked(ctx context.Context, wait time.Duration, c comman
 		if err := r.run(ctx, command{repository: c.repository, args: []string{"unlock"}}); err != nil {
 			return err
 		}
-		select {
-		case <-time.After(backoff.NextBackOff()):
-		case <-ctx.Done():
+		if delay.Sleep(ctx, backoff.NextBackOff()) != nil {
 			return ctx.Err()
 		}
 	}

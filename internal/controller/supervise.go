@@ -30,9 +30,6 @@ func Supervise(ctx context.Context, log *slog.Logger, name string, run func(cont
 		if time.Since(start) > maxRestartDelay {
 			backoff.Reset()
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(backoff.NextBackOff()):
-		}
+		delay.Sleep(ctx, backoff.NextBackOff())
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/identity"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -28,10 +29,7 @@ func (a *API) watchAdminTokens(ctx context.Context) {
 			logged = err.Error()
 			a.logger.Warn("cannot import an admin token yet; retrying", "error", err)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(importPeriod):
-		}
+		delay.Sleep(ctx, importPeriod)
 	}
 }
 

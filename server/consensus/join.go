@@ -30,10 +30,8 @@ func (c *Consensus) join(ctx context.Context, r *running) {
 				warned = true
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if delay.Sleep(ctx, backoff.NextBackOff()) != nil {
 			return
-		case <-time.After(backoff.NextBackOff()):
 		}
 	}
 }

@@ -4,7 +4,8 @@ import (
 	"context"
 	"errors"
 	"sync"
-	"time"
+
+	"github.com/berthd/berth/internal/delay"
 )
 
 // lead runs the leader-only tasks whenever Raft reports leadership.
@@ -66,10 +67,8 @@ func (c *Consensus) awaitApplied(ctx context.Context, r *running) (uint64, bool)
 		if err != nil && !errors.Is(err, ErrNotLeader) && ctx.Err() == nil {
 			c.logger.Warn("taking over leadership is delayed", "error", err)
 		}
-		select {
-		case <-ctx.Done():
+		if delay.Sleep(ctx, c.conf.Timing.Heartbeat) != nil {
 			return 0, false
-		case <-time.After(c.conf.Timing.Heartbeat):
 		}
 	}
 }

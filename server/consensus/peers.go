@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -170,14 +171,12 @@ func (c *Consensus) Leave(ctx context.Context) error {
 			c.stepDown(ctx, r)
 			steppedDown = true
 		}
-		select {
-		case <-ctx.Done():
+		if delay.Sleep(ctx, c.conf.Timing.Heartbeat/5) != nil {
 			// The remaining servers remove this server as soon as they can.
 			c.logger.Warn("leaving without having been removed from the Raft configuration", "error", ctx.Err())
 			short, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.conf.Timing.Drain)
 			defer cancel()
 			return r.gossip.Leave(short)
-		case <-time.After(c.conf.Timing.Heartbeat / 5):
 		}
 	}
 	return r.gossip.Leave(ctx)

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -133,7 +134,7 @@ func (d *Dispatcher) DrainAlloc(req *berthv1.DrainAllocRequest, to grpc.ServerSt
 	}
 	if plan.settle {
 		d.awaitUnready(ctx, req.GetAllocId())
-		sleep(ctx, settleDelay)
+		delay.Sleep(ctx, settleDelay)
 	}
 	wg.Wait()
 	return to.Send(&berthv1.DrainAllocResponse{Done: true, UnconfirmedNodes: slices.DeleteFunc(unconfirmed, func(name string) bool { return name == "" })})
@@ -142,7 +143,7 @@ func (d *Dispatcher) DrainAlloc(req *berthv1.DrainAllocRequest, to grpc.ServerSt
 // awaitUnready waits until none of an allocation's instances is ready.
 func (d *Dispatcher) awaitUnready(ctx context.Context, allocID string) {
 	for ctx.Err() == nil && slices.ContainsFunc(slices.Collect(d.cfg.Store.View().ServicesOfAlloc(allocID)), (*berthv1.ServiceInstance).GetReady) {
-		sleep(ctx, drainRetry/5)
+		delay.Sleep(ctx, drainRetry/5)
 	}
 }
 
@@ -153,8 +154,8 @@ func (d *Dispatcher) drainOn(ctx context.Context, nodeID string, req *berthv1.Dr
 		attempt, cancel := context.WithCancel(ctx)
 		var wg sync.WaitGroup
 		wg.Go(func() { // a partitioned node's stream does not fail
-			for sleep(attempt, drainRetry); attempt.Err() == nil && !d.isDown(nodeID); {
-				sleep(attempt, drainRetry)
+			for delay.Sleep(attempt, drainRetry); attempt.Err() == nil && !d.isDown(nodeID); {
+				delay.Sleep(attempt, drainRetry)
 			}
 			cancel()
 		})
@@ -163,7 +164,7 @@ func (d *Dispatcher) drainOn(ctx context.Context, nodeID string, req *berthv1.Dr
 		if wg.Wait(); err == nil {
 			return true
 		}
-		sleep(ctx, drainRetry)
+		delay.Sleep(ctx, drainRetry)
 	}
 	return false
 }

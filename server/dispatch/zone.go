@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/traffic/peerroutes"
 	"github.com/berthd/berth/server/state"
@@ -36,10 +37,10 @@ func (s *session) followZone(ctx context.Context) {
 		}
 		if !zone.GetZoneComplete() {
 			watch.Close()
-			sleep(ctx, largeZonePause)
+			delay.Sleep(ctx, largeZonePause)
 			continue
 		}
-		sleep(ctx, zonePause)
+		delay.Sleep(ctx, zonePause)
 		select {
 		case <-ctx.Done():
 		case <-watch.C:

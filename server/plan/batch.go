@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/rows"
@@ -222,10 +223,7 @@ const failureDelay = 100 * time.Millisecond
 // are not delayed, because those schedulers pace their own retries.
 func (l *Loop) deliver(ctx context.Context, p *proposal) {
 	if (p.err != nil || len(p.result.Refused) > 0) && p.entry.request == nil {
-		select {
-		case <-time.After(failureDelay):
-		case <-ctx.Done():
-		}
+		delay.Sleep(ctx, failureDelay)
 	}
 	l.completed <- p
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/panics"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -114,10 +115,7 @@ func (l *Loop) pauseAfterPanic(ctx context.Context) {
 		l.lastPause = 0
 	}
 	l.lastPause, l.lastPanic = min(max(2*l.lastPause, minPanicPause), maxPanicPause), time.Now()
-	select {
-	case <-time.After(l.lastPause):
-	case <-ctx.Done():
-	}
+	delay.Sleep(ctx, l.lastPause)
 }
 
 // publishDemand passes the device demand to the fleet. The demand combines all jobs and only ranks

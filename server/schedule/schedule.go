@@ -21,6 +21,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/panics"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/jobspec/cron"
@@ -107,10 +108,8 @@ func addAll(view *state.View, add func(jobKey)) {
 // followClock adds every job when the wall clock has moved against the monotonic clock of timers.
 func (r *Runner) followClock(ctx context.Context, add func(jobKey)) {
 	for since := time.Now(); ; {
-		select {
-		case <-ctx.Done():
+		if delay.Sleep(ctx, pollInterval) != nil {
 			return
-		case <-time.After(pollInterval):
 		}
 		if now := time.Now(); (now.Round(0).Sub(since.Round(0)) - now.Sub(since)).Abs() > maxClockStep {
 			since = now
@@ -233,12 +232,9 @@ func Running(view *state.View, job *berthv1.Job) (running []*berthv1.Job) {
 
 func (r *Runner) propose(ctx context.Context, commands []*berthv1.ScheduleRun) error {
 	for _, command := range commands {
-		result, err := r.proposer.Propose(ctx, fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
+		err := controllers.Commit(ctx, r.proposer.Propose, func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_ScheduleRun{ScheduleRun: command}
-		}))
-		if err == nil {
-			err = result.Err
-		}
+		})
 		if err != nil {
 			return err
 		}

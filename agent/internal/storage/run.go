@@ -10,7 +10,6 @@ import (
 	"runtime"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/berthd/berth/problem"
 )
@@ -95,21 +94,6 @@ func lastLine(text string) string {
 		text = text[i+3:] // QEMU repeats its JSON argument
 	}
 	return text[:min(len(text), 500)]
-}
-
-// Poll calls done until it returns true, and reports whether it did so before the timeout and before
-// ctx was cancelled.
-func Poll(ctx context.Context, timeout time.Duration, done func() bool) bool {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	for pause := time.Millisecond; !done(); pause = min(2*pause, 50*time.Millisecond) {
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-			return false
-		}
-	}
-	return true
 }
 
 // Abandonable runs f in a goroutine, and returns early if ctx is cancelled. It is for system calls

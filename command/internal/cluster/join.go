@@ -15,6 +15,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/enroll"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/pki"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -81,10 +82,8 @@ func (j *joiner) call(ctx context.Context, req *berthv1.JoinClusterRequest) (*be
 		if time.Now().After(deadline) {
 			return nil, problem.From(err).WithRemedy("start the server, open its gRPC port, or pass its address with -addr")
 		}
-		select {
-		case <-ctx.Done():
+		if delay.Sleep(ctx, 250*time.Millisecond) != nil {
 			return nil, ctx.Err()
-		case <-time.After(250 * time.Millisecond):
 		}
 	}
 }

@@ -36,10 +36,8 @@ func (d *daemon) serverKeys(ctx context.Context) (*pki.ServerKeys, error) {
 		}
 		d.log.Warn("waiting for the key service", "error", err)
 		notifySystemd(d.opts.Getenv, "STATUS=Waiting for the key service\nEXTEND_TIMEOUT_USEC=60000000")
-		select {
-		case <-ctx.Done():
+		if delay.Sleep(ctx, backoff.NextBackOff()) != nil {
 			return nil, ctx.Err()
-		case <-time.After(backoff.NextBackOff()):
 		}
 	}
 }

@@ -194,10 +194,8 @@ func retry(ctx context.Context, d *download, attempt func() error) error {
 			return err
 		}
 		d.report("retrying: " + problem.From(err).Reason)
-		select {
-		case <-ctx.Done():
+		if delay.Sleep(ctx, backoff.NextBackOff()) != nil {
 			return context.Cause(ctx)
-		case <-time.After(backoff.NextBackOff()):
 		}
 	}
 }

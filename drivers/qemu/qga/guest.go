@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"time"
+
+	"github.com/berthd/berth/internal/delay"
 )
 
 // Freeze flushes and freezes the guest's file systems, and returns how many it froze. The agent
@@ -140,9 +142,7 @@ func (a *Agent) Wait(ctx context.Context, pid int) (*Result, error) {
 		if result, err := a.Ended(ctx, pid); err != nil || result != nil {
 			return result, err
 		}
-		select {
-		case <-time.After(Poll):
-		case <-ctx.Done():
+		if delay.Sleep(ctx, Poll) != nil {
 			return nil, ctx.Err()
 		}
 	}

@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/berthd/berth/internal/delay"
 )
 
 const (
@@ -182,9 +184,7 @@ func (c Client) awaitReload(ctx context.Context, before Processes) error {
 				return nil
 			}
 		}
-		select {
-		case <-time.After(10 * time.Millisecond):
-		case <-ctx.Done():
+		if delay.Sleep(ctx, 10*time.Millisecond) != nil {
 			return fmt.Errorf("waiting for the reload: %w", ctx.Err())
 		}
 	}

@@ -115,6 +115,12 @@ func (l Leader) change(ctx context.Context, r *berthv1.Resource, c *berthv1.Reso
 	return cmp.Or(err, result.Err)
 }
 
+// Commit proposes the log entry that set fills in. If the FSM refuses the entry, Commit returns its error.
+func Commit(ctx context.Context, propose func(context.Context, *berthv1.LogEntry) (fsm.Result, error), set func(*berthv1.LogEntry)) error {
+	result, err := propose(ctx, fsm.NewEntry(time.Now(), set))
+	return cmp.Or(err, result.Err)
+}
+
 // Resources returns a source of the resources of a kind. It ignores changes of their own status, so
 // that a controller does not trigger itself.
 func Resources(store *state.Store, kind string) controller.Source[controller.Key] {

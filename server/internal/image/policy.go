@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/feature"
@@ -75,10 +76,7 @@ func (a *Service) AdmitRevert(reverted *berthv1.Job) (*berthv1.Job, error) {
 	c.results[key] = result
 	a.Go(func() {
 		defer func() {
-			select {
-			case <-time.After(revertCheckTTL):
-			case <-a.Lifetime.Done():
-			}
+			delay.Sleep(a.Lifetime, revertCheckTTL)
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			delete(c.results, key)

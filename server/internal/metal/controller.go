@@ -15,6 +15,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/security/keyring"
 	"github.com/berthd/berth/server/state"
 )
@@ -107,9 +108,5 @@ func (c *Controller) logChange(before, m *berthv1.Machine) {
 }
 
 func (c *Controller) propose(ctx context.Context, set func(*berthv1.LogEntry)) error {
-	result, err := c.cfg.Propose(ctx, fsm.NewEntry(time.Now(), set))
-	if err != nil {
-		return err
-	}
-	return result.Err
+	return controllers.Commit(ctx, c.cfg.Propose, set)
 }

@@ -10,6 +10,8 @@ import (
 	"log/slog"
 	"slices"
 	"time"
+
+	"github.com/berthd/berth/internal/delay"
 )
 
 const (
@@ -53,10 +55,8 @@ func (w *Watcher) Run(ctx context.Context) {
 	for {
 		start := time.Now()
 		w.check(ctx)
-		select {
-		case <-ctx.Done():
+		if delay.Sleep(ctx, max(Period, 9*time.Since(start))) != nil {
 			return
-		case <-time.After(max(Period, 9*time.Since(start))):
 		}
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/berthd/berth/agent/access"
 	"github.com/berthd/berth/agent/runner"
 	"github.com/berthd/berth/internal/atomicfile"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/otlp"
 )
 
@@ -70,10 +71,8 @@ func Run(ctx context.Context, cfg Config) error {
 			wait = 0
 		}
 		failing = err != nil
-		select {
-		case <-ctx.Done():
+		if delay.Sleep(ctx, wait) != nil {
 			return nil
-		case <-time.After(wait):
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -48,10 +49,8 @@ func (m *Manager) Run(ctx context.Context) {
 		case <-time.After(scanPeriod):
 		case <-m.wake:
 		}
-		select {
-		case <-ctx.Done():
+		if delay.Sleep(ctx, settleDelay) != nil {
 			return
-		case <-time.After(settleDelay):
 		}
 	}
 }

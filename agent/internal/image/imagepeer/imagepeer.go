@@ -28,6 +28,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -127,10 +128,8 @@ func (n *Node) Run(ctx context.Context) {
 		case <-time.After(next - announceDelay):
 		case <-n.changed:
 		}
-		select {
-		case <-ctx.Done():
+		if delay.Sleep(ctx, announceDelay) != nil {
 			return
-		case <-time.After(announceDelay):
 		}
 	}
 }

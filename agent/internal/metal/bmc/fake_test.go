@@ -11,6 +11,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/berthd/berth/internal/delay"
 )
 
 const (
@@ -95,7 +97,7 @@ func (f *fake) CloseIdleConnections() {}
 func (f *fake) RoundTrip(r *http.Request) (*http.Response, error) {
 	path := strings.TrimSuffix(r.URL.Path, "/")
 	if f.delay != nil {
-		if err := sleep(r.Context(), f.delay(path)); err != nil {
+		if err := delay.Sleep(r.Context(), f.delay(path)); err != nil {
 			return nil, err
 		}
 	}

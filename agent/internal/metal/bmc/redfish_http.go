@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -111,7 +112,7 @@ func (p *redfishConn) watchTask(ctx context.Context, monitor string) error {
 		case state == "Exception", state == "Killed", state == "Cancelled":
 			task.status = http.StatusAccepted
 			return p.refusalOf(http.MethodPost, task)
-		case task.status != http.StatusAccepted && (state == "" || state == "Completed"), sleep(ctx, 500*time.Millisecond) != nil:
+		case task.status != http.StatusAccepted && (state == "" || state == "Completed"), delay.Sleep(ctx, 500*time.Millisecond) != nil:
 			return nil
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -34,7 +35,7 @@ func (c *Client) InsertMedia(ctx context.Context, urls ...string) (drive string,
 		drive, err = p.insertMedia(ctx, urls)
 		return err
 	})
-	for deadline := time.Now().Add(attachWait); err == nil; err = sleep(ctx, time.Second) {
+	for deadline := time.Now().Add(attachWait); err == nil; err = delay.Sleep(ctx, time.Second) {
 		var r resource
 		err = c.do(ctx, operation, commandTimeout, func(ctx context.Context) (err error) {
 			r, err = p.get(ctx, drive)

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -107,7 +108,7 @@ func (c *Client) step(ctx context.Context, request func(context.Context) error) 
 			if preempted, err := c.tryStep(ctx, request); !preempted {
 				return err
 			}
-			if err := sleep(ctx, preemptAfter); err != nil {
+			if err := delay.Sleep(ctx, preemptAfter); err != nil {
 				return err
 			}
 		}
@@ -140,13 +141,13 @@ func (c *Client) setPreempt(cancel func()) (waiting bool) {
 // whileBusy repeats attempt for up to limit while the BMC refuses it as busy.
 func whileBusy(ctx context.Context, limit time.Duration, attempt func() error) error {
 	deadline := time.Now().Add(limit)
-	for delay := 500 * time.Millisecond; ; delay = min(2*delay, 2*time.Second) {
+	for pause := 500 * time.Millisecond; ; pause = min(2*pause, 2*time.Second) {
 		err := attempt()
 		r, ok := errors.AsType[*refusal](err)
 		if !ok || !r.transient {
 			return err
 		}
-		if wait := max(delay, r.retryAfter); time.Until(deadline) < wait || sleep(ctx, wait) != nil {
+		if wait := max(pause, r.retryAfter); time.Until(deadline) < wait || delay.Sleep(ctx, wait) != nil {
 			return err
 		}
 	}
@@ -209,11 +210,3 @@ func (c *Client) disconnect() {
 
 // newLimiter allows perSecond requests on the wire, in bursts of at most ten.
 func newLimiter(perSecond rate.Limit) *rate.Limiter { return rate.NewLimiter(perSecond, 10) }
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err()
-}

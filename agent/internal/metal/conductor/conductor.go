@@ -29,6 +29,7 @@ import (
 	"github.com/berthd/berth/agent/internal/metal/bmc"
 	"github.com/berthd/berth/agent/internal/metal/netboot"
 	"github.com/berthd/berth/agent/internal/metal/order"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -162,7 +163,7 @@ func (c *Conductor) Run(ctx context.Context) {
 				c.cfg.Log.Error("cannot serve a provisioning network; no machines are managed until this is fixed",
 					"error", err, "fix", problem.From(err).Remedy)
 			}
-			if sleep(ctx, 2*time.Second) != nil {
+			if delay.Sleep(ctx, 2*time.Second) != nil {
 				return
 			}
 		}
@@ -183,7 +184,7 @@ func (c *Conductor) manage(ctx context.Context) {
 				c.cfg.Log.Warn("cannot pull machines from the servers", "error", err)
 			}
 			lastError = err.Error()
-			_ = sleep(ctx, retryDelay)
+			_ = delay.Sleep(ctx, retryDelay)
 			continue
 		}
 		lastError = ""
@@ -238,15 +239,4 @@ func (c *Conductor) apply(ctx context.Context, wg *sync.WaitGroup, response *ber
 		macs = append(macs, o.GetMachine().GetSpec().GetBootMac())
 	}
 	c.gate.SetKnown(macs)
-}
-
-// sleep waits for d. It returns ctx's error if ctx is cancelled first.
-func sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
-	return ctx.Err()
 }

@@ -104,7 +104,7 @@ func (c *console) connect(ctx context.Context) {
 				return
 			}
 		}
-		_ = sleep(ctx, backoff.NextBackOff())
+		_ = delay.Sleep(ctx, backoff.NextBackOff())
 	}
 }
 

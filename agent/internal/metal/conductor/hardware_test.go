@@ -9,6 +9,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/metal/bmc"
 	"github.com/berthd/berth/agent/internal/metal/order"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -123,7 +124,7 @@ type fakeBMC struct {
 }
 
 func (b *fakeBMC) request(ctx context.Context, acts bool, do func(hardwareState)) error {
-	if err := sleep(ctx, 100*time.Millisecond); err != nil {
+	if err := delay.Sleep(ctx, 100*time.Millisecond); err != nil {
 		return err
 	}
 	s := b.h.get()
@@ -139,7 +140,7 @@ func (b *fakeBMC) request(ctx context.Context, acts bool, do func(hardwareState)
 		}
 		b.h.set(func(s *hardwareState) { s.loseReply = false })
 	}
-	_ = sleep(ctx, 5*time.Second)
+	_ = delay.Sleep(ctx, 5*time.Second)
 	return problem.New(problem.Unavailable, "", "BMC does not respond").WithRemedy("reset the BMC")
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/agent/internal/metal/bmc"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -166,7 +167,7 @@ func (m *machine) execute(ctx, term context.Context, op *operation, conn *connec
 		return op
 	}
 	// A new order is usually in flight. If none arrives, request the current one.
-	if sleep(ctx, refetchDelay) == nil {
+	if delay.Sleep(ctx, refetchDelay) == nil {
 		m.revision.Store(0)
 	}
 	return nil
@@ -178,7 +179,7 @@ func (m *machine) watchPower(ctx context.Context, machine *berthv1.Machine, conn
 		return
 	}
 	last, alarms := machine.GetPower(), m.newAlarmWatch(machine)
-	for now := conn.awaitsPin(); now || sleep(ctx, alarms.interval()/2+rand.N(alarms.interval())) == nil; now = false {
+	for now := conn.awaitsPin(); now || delay.Sleep(ctx, alarms.interval()/2+rand.N(alarms.interval())) == nil; now = false {
 		state, err := conn.bmc.Power(ctx)
 		if problem.Is(err, problem.Denied) {
 			return // more logins could lock the account

@@ -15,6 +15,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/metal/bmc"
 	"github.com/berthd/berth/agent/internal/metal/iso"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -93,7 +94,7 @@ func (o *operation) insertMedia(ctx context.Context) (string, error) {
 		case ctx.Err() != nil:
 		case problem.Is(err, problem.Unavailable):
 			failure = err
-			_ = sleep(ctx, time.Second)
+			_ = delay.Sleep(ctx, time.Second)
 		case problem.Is(err, problem.Denied), problem.Is(err, problem.Invalid):
 			return "", err
 		default: // a BMC that cannot download the image also answers "bad request", so this is retried

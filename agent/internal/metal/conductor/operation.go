@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -237,7 +238,7 @@ func (o *operation) retry(ctx context.Context, cause error) error {
 	}
 	o.progress.Attempt++
 	o.restart(index)
-	return sleep(ctx, attemptDelay*time.Duration(o.progress.Attempt-1))
+	return delay.Sleep(ctx, attemptDelay*time.Duration(o.progress.Attempt-1))
 }
 
 func (o *operation) fail(cause error) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/agent/internal/metal/bmc"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -30,7 +31,7 @@ const (
 func (c *Conductor) switchPower(ctx context.Context, b BMC, action bmc.Action, want bmc.Power, observe func(bmc.Power)) error {
 	var sent time.Time
 	var refusal, failure error
-	for delay := powerPoll; ; delay = min(delay+powerPoll/2, 3*time.Second) {
+	for pause := powerPoll; ; pause = min(pause+powerPoll/2, 3*time.Second) {
 		if time.Since(sent) >= resendInterval && c.lease.check(ctx) == nil {
 			err := b.SetPower(ctx, action)
 			if problem.Is(err, problem.Denied) || problem.Is(err, problem.Invalid) {
@@ -52,7 +53,7 @@ func (c *Conductor) switchPower(ctx context.Context, b BMC, action bmc.Action, w
 			failure = problem.New(problem.Timeout, "", "the BMC accepted the power command %q, but still reports %q", action, state).
 				WithRemedy("check the machine's power supply, or reset the BMC")
 		}
-		if sleep(ctx, delay) != nil {
+		if delay.Sleep(ctx, pause) != nil {
 			return cmp.Or(refusal, failure, error(problem.New(problem.Timeout, "", "the BMC does not respond").WithRemedy(remedyResetBMC)))
 		}
 	}
@@ -122,7 +123,7 @@ func (o *operation) shutDown(ctx context.Context) (string, error) {
 		if isPermanent(err) {
 			return "skipped: " + problem.From(err).Reason, nil
 		}
-		if sleep(ctx, time.Second) != nil {
+		if delay.Sleep(ctx, time.Second) != nil {
 			return "the system did not shut down in time", nil
 		}
 	}
@@ -134,7 +135,7 @@ func (o *operation) fence(ctx context.Context) (string, error) {
 		return "", err
 	}
 	for range fenceReadings - 1 {
-		if err := sleep(ctx, time.Second); err != nil {
+		if err := delay.Sleep(ctx, time.Second); err != nil {
 			return "", problem.New(problem.Timeout, "", "the machine powered off too late to be verified").WithRemedy(remedyResetBMC)
 		}
 		state, err := o.conn.bmc.Power(ctx)
@@ -157,7 +158,7 @@ func (o *operation) stopRamdisk(ctx context.Context) (string, error) {
 			return "", cmp.Or(contradiction, err)
 		}
 		off := time.Now()
-		err := sleep(ctx, ramdiskSilence)
+		err := delay.Sleep(ctx, ramdiskSilence)
 		// A report may have been in flight when the power was cut.
 		if o.boot.snapshot().lastContact.After(off.Add(ramdiskSilence / 5)) {
 			contradiction = problem.New(problem.Conflict, "", "the BMC reports that the machine is off, but its ramdisk is still running").
@@ -202,7 +203,7 @@ func (o *operation) setBoot(device bmc.Device) func(context.Context) (string, er
 			if failure = err; !problem.Is(err, problem.Unavailable) {
 				answers++
 			}
-			_ = sleep(ctx, time.Second)
+			_ = delay.Sleep(ctx, time.Second)
 		}
 		if device == bmc.Disk {
 			return "relying on the firmware's boot order: " + problem.From(failure).Reason, nil

@@ -36,7 +36,7 @@ func callUntilAnswered[Q, R any](ctx context.Context, c *Conductor, method rpc[Q
 		if err == nil || isPermanent(err) || problem.Is(err, problem.Conflict) {
 			return response, err
 		}
-		if err := sleep(ctx, backoff.NextBackOff()); err != nil {
+		if err := delay.Sleep(ctx, backoff.NextBackOff()); err != nil {
 			return response, err
 		}
 	}

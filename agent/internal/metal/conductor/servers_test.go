@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -70,7 +71,7 @@ func (s *servers) sync(ctx context.Context, q *berthv1.SyncMachinesRequest) (*be
 		if response := s.changes(q); len(response.Orders)+len(response.Removed) > 0 || time.Since(start) >= leaseTime/3 {
 			return response, nil
 		}
-		if err := sleep(ctx, time.Second); err != nil {
+		if err := delay.Sleep(ctx, time.Second); err != nil {
 			return nil, err
 		}
 	}

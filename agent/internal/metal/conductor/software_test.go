@@ -20,6 +20,7 @@ import (
 	"github.com/insomniacslk/dhcp/iana"
 
 	"github.com/berthd/berth/agent/internal/metal/order"
+	"github.com/berthd/berth/internal/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -36,7 +37,9 @@ var (
 	phoneHomeURL = regexp.MustCompile(`http://[0-9.:]+/phone-home/[A-Z2-7]+`)
 )
 
-func (s *session) wait(ticks int) bool { return sleep(s.ctx, time.Duration(ticks)*s.w.tick) == nil }
+func (s *session) wait(ticks int) bool {
+	return delay.Sleep(s.ctx, time.Duration(ticks)*s.w.tick) == nil
+}
 
 func (s *session) run(name string) {
 	s.set(func(h *hardwareState) {

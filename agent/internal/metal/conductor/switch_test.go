@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -34,7 +35,7 @@ func newFakeSwitch(w *world, h *hardware, refuses uint32) *fakeSwitch {
 
 func (s *fakeSwitch) configure(c *Config) {
 	c.MovePort = func(ctx context.Context, _ *berthv1.Machine, vlan uint32) error {
-		if err := sleep(ctx, time.Second); err != nil || vlan == s.refuses {
+		if err := delay.Sleep(ctx, time.Second); err != nil || vlan == s.refuses {
 			return problem.New(problem.Unavailable, "", "the switch does not respond")
 		}
 		if s.vlan.Swap(vlan) != vlan && s.h.Powered() {

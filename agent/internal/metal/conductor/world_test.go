@@ -22,6 +22,7 @@ import (
 	"github.com/berthd/berth/agent/internal/metal/bmc"
 	"github.com/berthd/berth/agent/internal/metal/netboot"
 	"github.com/berthd/berth/agent/internal/metal/order"
+	"github.com/berthd/berth/internal/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -110,7 +111,7 @@ func (w *world) newProcess(n byte, change func(*Config)) *process {
 		}},
 		Servers: func() (berthv1.ConductorServiceClient, error) { return p, nil },
 		Fetch: func(ctx context.Context, img *berthv1.Image, _ bool) (string, func(), error) {
-			return filepath.Join(w.files, img.GetName()), func() {}, sleep(ctx, w.tick)
+			return filepath.Join(w.files, img.GetName()), func() {}, delay.Sleep(ctx, w.tick)
 		},
 	}
 	if change != nil {
@@ -155,7 +156,7 @@ func (w *world) alive() []*process {
 // after runs f later, unless the world has stopped.
 func (w *world) after(d time.Duration, f func()) {
 	w.wg.Go(func() {
-		if sleep(w.ctx, d) == nil {
+		if delay.Sleep(w.ctx, d) == nil {
 			f()
 		}
 	})

@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/agent/internal/metal/disk"
 	"github.com/berthd/berth/agent/internal/metal/image"
 	"github.com/berthd/berth/agent/internal/metal/order"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -91,7 +92,7 @@ func (t *task) resolve(ctx context.Context, id order.DiskID) (err error) {
 		if !problem.Is(err, problem.NotFound) || time.Since(t.started) >= t.diskWait {
 			return err
 		}
-		if !sleep(ctx, scanInterval) {
+		if delay.Sleep(ctx, scanInterval) != nil {
 			return ctx.Err()
 		}
 	}

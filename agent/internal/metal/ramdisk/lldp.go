@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/agent/internal/metal/order"
+	"github.com/berthd/berth/internal/delay"
 )
 
 // resetTime is how long an adapter may need to get its link back after a reset.
@@ -106,7 +107,7 @@ func (n *neighbors) discover(ctx context.Context, started time.Time, listen time
 				unhidden[i.Index] = true
 			}
 		}
-		if len(waiting) == 0 || !time.Now().Before(deadline) || !sleep(ctx, scanInterval) {
+		if len(waiting) == 0 || !time.Now().Before(deadline) || delay.Sleep(ctx, scanInterval) != nil {
 			return
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -28,7 +29,7 @@ func startShell(ctx context.Context, log *slog.Logger) error {
 			shell.Env = []string{"PATH=/bin", "HOME=/", "TERM=vt100", "PS1=rescue# "}
 			shell.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 			log.Info("the rescue shell exited", "err", shell.Run())
-			if !sleep(ctx, time.Second) {
+			if delay.Sleep(ctx, time.Second) != nil {
 				return
 			}
 		}

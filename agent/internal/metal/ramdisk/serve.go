@@ -125,13 +125,3 @@ func (m *machine) start(ctx context.Context, c *client, o *order.Order) *executi
 	}()
 	return e
 }
-
-// sleep waits for d, and reports whether d elapsed before ctx was cancelled.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
-}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/metal/disk"
 	"github.com/berthd/berth/agent/internal/metal/order"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -81,7 +82,7 @@ func (m *machine) listDisks(ctx context.Context) (disks []order.Disk, notes []st
 			return nil, nil, problem.New(problem.Timeout, "", "the list of disks is incomplete after %s; controllers that are not ready: %q", waited.Round(time.Second), c.probing).
 				WithRemedy("read the recorded console, and replace or remove the faulty controller or disk")
 		}
-		if !sleep(ctx, scanInterval) {
+		if delay.Sleep(ctx, scanInterval) != nil {
 			return nil, nil, ctx.Err()
 		}
 	}

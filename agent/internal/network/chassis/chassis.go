@@ -18,6 +18,7 @@ import (
 	"github.com/berthd/berth/agent/internal/resources"
 	"github.com/berthd/berth/internal/controller"
 	"github.com/berthd/berth/internal/daemon"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/engine/ovn"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/internal/tenantnet"
@@ -136,9 +137,7 @@ func (c *Chassis) await(ctx context.Context) (ovn.Switch, error) {
 		if s, ok := c.running(); ok {
 			return s, nil
 		}
-		select {
-		case <-time.After(checkInterval / 5):
-		case <-ctx.Done():
+		if delay.Sleep(ctx, checkInterval/5) != nil {
 			return ovn.Switch{}, problem.New(problem.Unavailable, "", "Open vSwitch is not running on this node").
 				WithRemedy("see the node's attribute %s, or run berth doctor on it", tenantnet.AttrProblem)
 		}

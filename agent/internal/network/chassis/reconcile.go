@@ -12,6 +12,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/engine/ovn"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/internal/tenantnet"
@@ -176,10 +177,8 @@ func whileRunning(ctx context.Context, d ovn.Daemon) (_ context.Context, stop fu
 	wg.Go(func() {
 		defer cancel()
 		for d.PID() != 0 {
-			select {
-			case <-ctx.Done():
+			if delay.Sleep(ctx, checkInterval) != nil {
 				return
-			case <-time.After(checkInterval):
 			}
 		}
 	})

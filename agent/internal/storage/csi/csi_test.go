@@ -11,6 +11,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/csi/fileplugin"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/testkit/suite"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -97,7 +98,7 @@ func TestMockDriver(t *testing.T) {
 	must(t, mock.Start())
 	t.Cleanup(func() { _ = mock.Wait() })
 	var err error
-	storage.Poll(ctx, time.Minute, func() bool { _, err = b.Probe(ctx); return err == nil })
+	delay.Poll(ctx, time.Minute, func() bool { _, err = b.Probe(ctx); return err == nil })
 	must(t, err)
 
 	img, use := create(t, b, "a"), storage.Use{Dir: root, Exclusive: true}

@@ -16,6 +16,7 @@ import (
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/drivers/qemu/guest"
 	"github.com/berthd/berth/internal/debs"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/testkit/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -85,7 +86,7 @@ func useVolume(t *testing.T, b *Backend) {
 	ctx, img, use := t.Context(), image(filepath.Base(t.Name()), 4), storage.Use{Dir: "a"}
 	var usage storage.Usage
 	var err error
-	if !storage.Poll(ctx, time.Minute, func() bool { usage, err = b.Probe(ctx); return err == nil }) || usage.Bytes != 31<<20 {
+	if !delay.Poll(ctx, time.Minute, func() bool { usage, err = b.Probe(ctx); return err == nil }) || usage.Bytes != 31<<20 {
 		t.Fatalf("Probe = %v, %v", usage, err)
 	}
 	img.Handle, err = b.Create(ctx, img)

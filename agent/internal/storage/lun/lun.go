@@ -13,6 +13,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/window"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -65,7 +66,7 @@ var errStop = errors.New("stop")
 func (b *Backend) scan(ctx context.Context, wwids []string, visit func(*disk, []label) error) (unread error) {
 	added, connectErr := b.connect(ctx) // one path is enough
 	if added {
-		storage.Poll(ctx, scanTimeout, func() bool {
+		delay.Poll(ctx, scanTimeout, func() bool {
 			return !slices.ContainsFunc(wwids, func(wwid string) bool { _, err := b.device(wwid); return err != nil })
 		})
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/drivers/qemu/qmp"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -159,7 +160,7 @@ func (s *Stack) growExport(ctx context.Context) error {
 	if err := s.command(ctx, "block_resize", map[string]any{"node-name": "top", "size": s.Bytes}); err != nil {
 		return err
 	}
-	if !storage.Poll(ctx, exportTimeout, grown) { // the kernel caches the size for a second
+	if !delay.Poll(ctx, exportTimeout, grown) { // the kernel caches the size for a second
 		return fmt.Errorf("the export has not grown to %d bytes", s.Bytes)
 	}
 	return nil

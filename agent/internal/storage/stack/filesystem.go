@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -140,7 +141,7 @@ func (s *Stack) unmount(ctx context.Context) error {
 		defer cancel()
 		err := storage.Abandonable(limited, func() (err error) {
 			s.Thaw()
-			storage.Poll(limited, 3*time.Second, func() bool { // a starting process may hold an inherited descriptor
+			delay.Poll(limited, 3*time.Second, func() bool { // a starting process may hold an inherited descriptor
 				err = unix.Unmount(dir, 0)
 				return !errors.Is(err, unix.EBUSY)
 			})
@@ -159,7 +160,7 @@ func (s *Stack) unmount(ctx context.Context) error {
 	} else if err != nil {
 		return err
 	}
-	if s.daemon().Started() && !s.daemon().Running() || storage.Poll(ctx, 10*time.Second, func() bool { return !inUse(s.path()) }) {
+	if s.daemon().Started() && !s.daemon().Running() || delay.Poll(ctx, 10*time.Second, func() bool { return !inUse(s.path()) }) {
 		return nil
 	}
 	_ = os.Mkdir(dir, 0o700) // the next call checks again

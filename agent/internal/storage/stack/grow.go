@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -31,7 +32,7 @@ func (s *Stack) Grow(ctx context.Context) (err error) {
 		}
 		return err != nil || size >= s.Bytes
 	}
-	if !storage.Poll(ctx, 30*time.Second, grown) {
+	if !delay.Poll(ctx, 30*time.Second, grown) {
 		return fmt.Errorf("%s has %d bytes instead of %d", mount.Source, size, s.Bytes)
 	}
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/berthd/berth/agent/internal/hook"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/atomicfile"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/engine/haproxy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -90,10 +91,7 @@ func (r *replica) run(ctx context.Context) {
 			r.log.Debug("cannot update a gateway's HAProxy; retrying", "error", err)
 			next = 0
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(pause):
-		}
+		delay.Sleep(ctx, pause)
 		select {
 		case <-ctx.Done():
 		case <-r.sub.C:

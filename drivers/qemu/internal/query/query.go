@@ -57,10 +57,7 @@ func Until(ctx context.Context, maxWait time.Duration, cond func() (bool, error)
 		if ok, err := cond(); ok || err != nil {
 			return err
 		}
-		select {
-		case <-time.After(backoff.NextBackOff()):
-		case <-ctx.Done():
-		}
+		delay.Sleep(ctx, backoff.NextBackOff())
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}

@@ -15,7 +15,6 @@ import (
 
 	"github.com/berthd/berth/internal/controller"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/state"
 )
@@ -42,10 +41,10 @@ func Controller(l controllers.Leader) *controller.Controller[struct{}] {
 				if view.FeatureLevel() < berthv1.RequirementOf(change).Level {
 					return time.Minute, nil
 				}
-				result, err := l.Propose(ctx, fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
+				err := controllers.Commit(ctx, l.Propose, func(e *berthv1.LogEntry) {
 					e.Fact = &berthv1.LogEntry_NodesChanged{NodesChanged: change}
-				}))
-				if err = cmp.Or(err, result.Err); err != nil {
+				})
+				if err != nil {
 					return 0, err
 				}
 			}

@@ -1,12 +1,10 @@
 package maintenance
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -16,7 +14,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
-	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/schedule"
 )
 
@@ -109,8 +107,7 @@ func (r *run) stopJob(ctx context.Context, job *berthv1.Job, purge bool) error {
 }
 
 func (r *run) propose(ctx context.Context, set func(*berthv1.LogEntry)) error {
-	result, err := r.Ops.Propose(ctx, fsm.NewEntry(time.Now(), set))
-	return cmp.Or(err, result.Err)
+	return controllers.Commit(ctx, r.Ops.Propose, set)
 }
 
 // admitted returns a template as a dispatch would run it, or nil and the reason. Admission precedes the

@@ -6,14 +6,13 @@
 package nodeops
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"time"
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -71,10 +70,9 @@ func (o Ops) Release(ctx context.Context, nodeID, owner string) error {
 }
 
 func (o Ops) change(ctx context.Context, nodeID string, drain *berthv1.Drain, hold *berthv1.HoldChange) error {
-	result, err := o.Propose(ctx, fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
+	return controllers.Commit(ctx, o.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_NodesChanged{NodesChanged: &berthv1.NodesChanged{NodeIds: []string{nodeID}, Drain: drain, Hold: hold}}
-	}))
-	return cmp.Or(err, result.Err)
+	})
 }
 
 // Rebooted reports whether a node is ready in another boot than bootID.

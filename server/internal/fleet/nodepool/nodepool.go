@@ -16,7 +16,6 @@ import (
 	"github.com/berthd/berth/internal/controller"
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
 	"github.com/berthd/berth/server/state"
@@ -58,10 +57,10 @@ func offers(l controllers.Leader, measured *telemetry.Store) *controller.Control
 			}
 			changes := outdated(view.Nodes(""), offering, func(node string) *berthv1.BestEffortOffer { return measured.Offer(node, now) })
 			for batch := range slices.Chunk(changes, maxOffersPerEntry) {
-				result, err := l.Propose(ctx, fsm.NewEntry(now, func(e *berthv1.LogEntry) {
+				err := controllers.Commit(ctx, l.Propose, func(e *berthv1.LogEntry) {
 					e.Fact = &berthv1.LogEntry_NodesChanged{NodesChanged: &berthv1.NodesChanged{BestEffort: &berthv1.BestEffortOffersChanged{Offers: batch}}}
-				}))
-				if err = cmp.Or(err, result.Err); err != nil {
+				})
+				if err != nil {
 					return 0, err
 				}
 			}

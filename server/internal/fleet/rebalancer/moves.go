@@ -13,7 +13,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/consensus"
-	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/fleet/nodeops"
 )
 
@@ -178,10 +178,10 @@ func (p *policy) observe(ctx context.Context, m *berthv1.RebalanceMove) error {
 	case p.now.Sub(m.GetTime().AsTime()) >= timeout:
 		reason := fmt.Sprintf("the move did not finish within %s", timeout)
 		if next.Awaits() && old.MovedTo() == "" { // the VM keeps running on its source
-			result, err := p.ops.Propose(ctx, fsm.NewEntry(p.now, func(e *berthv1.LogEntry) {
+			err := controllers.Commit(ctx, p.ops.Propose, func(e *berthv1.LogEntry) {
 				e.Fact = &berthv1.LogEntry_Plan{Plan: &berthv1.Plan{Changes: []*berthv1.AllocChange{{AllocId: next.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: reason}}}}
-			}))
-			if err := cmp.Or(err, result.Err); err != nil {
+			})
+			if err != nil {
 				return fmt.Errorf("cancelling a migration: %w", err)
 			}
 		}

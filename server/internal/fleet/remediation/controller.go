@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -127,10 +128,7 @@ func (t *term) reconcile(ctx context.Context, _ struct{}) (time.Duration, error)
 		}
 	}
 	t.queued = queued
-	select {
-	case <-ctx.Done():
-	case <-time.After(spacing):
-	}
+	delay.Sleep(ctx, spacing)
 	if active {
 		return tick, err
 	}

@@ -21,7 +21,7 @@ import (
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/fleet/nodeops"
 	"github.com/berthd/berth/server/state"
 )
@@ -97,10 +97,9 @@ func (s *Records) delete(ctx context.Context, in *berthv1.Incident) error {
 
 func (s *Records) change(ctx context.Context, in *berthv1.Incident, c *berthv1.ResourceChanged) error {
 	c.Ref, c.Check, c.CheckRevision = refOf(in.GetId()), true, in.GetModifyRevision()
-	result, err := s.Ops.Propose(ctx, fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
+	return controllers.Commit(ctx, s.Ops.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_ResourceChanged{ResourceChanged: c}
-	}))
-	return cmp.Or(err, result.Err)
+	})
 }
 
 // update applies edit to an incident that has not ended, and retries after conflicts.

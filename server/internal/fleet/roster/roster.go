@@ -15,9 +15,11 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/consensus"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -62,10 +64,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 		if err := k.update(ctx, ""); err != nil {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if delay.Sleep(ctx, interval) != nil {
 			return nil
-		case <-time.After(interval):
 		}
 	}
 }
@@ -86,13 +86,9 @@ func (k *Keeper) update(ctx context.Context, forgotten string) error {
 	if alone || next.GetPeerSet() == "" || proto.Equal(stored, next) {
 		return nil
 	}
-	result, err := k.Propose(ctx, fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
+	return controllers.Commit(ctx, k.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_ServerRosterSet{ServerRosterSet: next}
-	}))
-	if err != nil {
-		return err
-	}
-	return result.Err
+	})
 }
 
 // observe returns the stored roster, or nil if there is none for this Raft cluster, and its successor.

@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/controllers"
@@ -47,10 +48,8 @@ func (c *Checker) Controller(l controllers.Leader) *controller.Controller[contro
 // cancelOnChange ends a scan when its policy is changed or deleted.
 func cancelOnChange(ctx context.Context, cancel func(), store *state.Store, r *berthv1.Resource) {
 	for {
-		select {
-		case <-ctx.Done():
+		if delay.Sleep(ctx, time.Second) != nil {
 			return
-		case <-time.After(time.Second):
 		}
 		if now := store.View().Resource(r.Ref()); now.GetSpecRevision() != r.GetSpecRevision() || now.GetDeleteTime() != nil {
 			cancel()

@@ -94,10 +94,7 @@ func (p *projector) stayConnected(ctx context.Context, _ func(struct{})) {
 				p.Log.Warn("cannot use OVN's northbound database; retrying", "error", err)
 			}
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(backoff.NextBackOff()):
-		}
+		delay.Sleep(ctx, backoff.NextBackOff())
 	}
 }
 

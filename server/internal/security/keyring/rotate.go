@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/controllers"
 )
 
 var errWaiting = errors.New("waiting until every server has the cluster secret")
@@ -136,9 +136,5 @@ func (k *Keyring) update(ctx context.Context, edit func(*berthv1.Keyring) error)
 }
 
 func (k *Keyring) propose(ctx context.Context, set func(*berthv1.LogEntry)) error {
-	result, err := k.cfg.Propose(ctx, fsm.NewEntry(time.Now(), set))
-	if err != nil {
-		return err
-	}
-	return result.Err
+	return controllers.Commit(ctx, k.cfg.Propose, set)
 }

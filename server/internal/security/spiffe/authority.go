@@ -6,7 +6,6 @@
 package spiffe
 
 import (
-	"cmp"
 	"context"
 	"crypto"
 	"crypto/ecdsa"
@@ -26,6 +25,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/security/keyring"
 	"github.com/berthd/berth/server/state"
 )
@@ -191,10 +191,9 @@ func (a *Authority) replace(ctx context.Context, trustDomain string, previous *c
 		items[itemPrevious], items[itemCross] = previous.items[itemCert], string(certs.PEM(cross))
 	}
 	return a.cfg.Keyring.Write(ctx, &berthv1.Variable{Namespace: fsm.DefaultNamespace, Name: variableName, Items: items}, func(stored *berthv1.Variable) error {
-		result, err := a.cfg.Propose(ctx, fsm.NewEntry(now, func(e *berthv1.LogEntry) {
+		return controllers.Commit(ctx, a.cfg.Propose, func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_VariableSet{VariableSet: &berthv1.VariableSet{Variable: stored, Check: true, CheckRevision: revision}}
-		}))
-		return cmp.Or(err, result.Err)
+		})
 	})
 }
 

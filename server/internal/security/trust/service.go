@@ -60,13 +60,9 @@ func (s *Service) commit(ctx context.Context, change *berthv1.TrustChanged) erro
 	if s.Cluster == nil {
 		return errNoCluster
 	}
-	result, err := s.Cluster.Propose(ctx, fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
+	return controllers.Commit(ctx, s.Cluster.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_TrustChanged{TrustChanged: change}
-	}))
-	if err != nil {
-		return err
-	}
-	return result.Err
+	})
 }
 
 // currentCA returns the CA. If the state lacks the CA in the key file, it commits that CA first.

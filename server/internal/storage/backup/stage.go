@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
@@ -53,9 +54,7 @@ func (a *Service) awaitRetained(ctx context.Context, id string) (*berthv1.Retain
 		if d, err := storage.FindRetained(a.Store.View(), id); err == nil {
 			return d, nil
 		}
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
+		if delay.Sleep(ctx, 100*time.Millisecond) != nil {
 			return nil, ctx.Err()
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/security/keyring"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/state"
@@ -73,8 +74,7 @@ func errNotFound(namespace, name string) error {
 }
 
 func (m *Manager) propose(ctx context.Context, set func(*berthv1.LogEntry)) error {
-	result, err := m.cfg.Propose(ctx, fsm.NewEntry(time.Now(), set))
-	return cmp.Or(err, result.Err)
+	return controllers.Commit(ctx, m.cfg.Propose, set)
 }
 
 func (m *Manager) commit(ctx context.Context, change *berthv1.PoolVolumeChanged) error {

@@ -95,10 +95,9 @@ func (m *Manager) write(ctx context.Context, namespace, name string, items map[s
 }
 
 func (m *Manager) delete(ctx context.Context, v *berthv1.Variable) error {
-	result, err := m.leader.Propose(ctx, fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
+	return controllers.Commit(ctx, m.leader.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_VariableDeleted{VariableDeleted: &berthv1.VariableDeleted{Namespace: v.GetNamespace(), Name: v.GetName()}}
-	}))
-	return cmp.Or(err, result.Err)
+	})
 }
 
 // Cleanup deletes the certificates of a load balancer.

@@ -35,7 +35,7 @@ func (t *term) startDialer(region string) {
 
 func (t *term) redial(ctx context.Context, region string) {
 	newBackoff := func() *delay.Backoff { return delay.Jittered(t.timing.maxBackoff/32, t.timing.maxBackoff) }
-	for backoff := newBackoff(); ctx.Err() == nil; sleep(ctx, backoff.NextBackOff()) {
+	for backoff := newBackoff(); ctx.Err() == nil; delay.Sleep(ctx, backoff.NextBackOff()) {
 		w, f := t.connect(ctx, region)
 		if f != nil {
 			t.fail(ctx, region, f)

@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/panics"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
@@ -84,7 +85,7 @@ func (t *term) acceptAll(ctx context.Context, l net.Listener) {
 	for ctx.Err() == nil {
 		conn, err := l.Accept()
 		if err != nil { // such as too many open files
-			sleep(ctx, 100*time.Millisecond)
+			delay.Sleep(ctx, 100*time.Millisecond)
 			continue
 		}
 		select {
@@ -168,11 +169,4 @@ func (t *term) authenticate(r *record, key []byte, hello *berthv1.LinkHello) err
 		return failed(stateRefused, "the token expired at %s", expiry.Format(time.RFC3339))
 	}
 	return nil
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }

@@ -9,9 +9,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/resourcerules"
 )
 
@@ -87,10 +88,7 @@ func (t *term) remove(ctx context.Context, region string) error {
 	t.withPeer(region, func(p *peer) { l = p.link })
 	if l != nil {
 		signal(l.goodbye)
-		select {
-		case <-l.ctx.Done():
-		case <-time.After(goodbyeTimeout):
-		}
+		delay.Sleep(l.ctx, goodbyeTimeout)
 	}
 	if err := t.discard(ctx, region); err != nil {
 		return err
@@ -180,8 +178,7 @@ func (m *Manager) change(ctx context.Context, c *berthv1.ResourceChanged) error 
 }
 
 func (m *Manager) propose(ctx context.Context, set func(*berthv1.LogEntry)) error {
-	result, err := m.cfg.Propose(ctx, fsm.NewEntry(time.Now(), set))
-	return cmp.Or(err, result.Err)
+	return controllers.Commit(ctx, m.cfg.Propose, set)
 }
 
 // signal sends on a channel of capacity 1 without blocking.

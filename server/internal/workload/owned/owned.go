@@ -8,7 +8,6 @@ package owned
 import (
 	"cmp"
 	"context"
-	"time"
 
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
@@ -17,7 +16,6 @@ import (
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/workload/share"
 	"github.com/berthd/berth/server/state"
@@ -131,6 +129,5 @@ func evaluation(namespace, job string, version uint64) *berthv1.Evaluation {
 }
 
 func propose(ctx context.Context, l controllers.Leader, set func(*berthv1.LogEntry)) error {
-	result, err := l.Propose(ctx, fsm.NewEntry(time.Now(), set))
-	return cmp.Or(err, result.Err)
+	return controllers.Commit(ctx, l.Propose, set)
 }

@@ -1,7 +1,6 @@
 package recurring
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -11,7 +10,6 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
-	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/state"
 )
@@ -48,13 +46,13 @@ func advance(ctx context.Context, l controllers.Leader, name string) (again time
 	if err != nil {
 		return 0, err
 	}
-	result, err := l.Propose(ctx, fsm.NewEntry(now, func(e *berthv1.LogEntry) {
+	err = controllers.Commit(ctx, l.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_ReservationAdvanced{ReservationAdvanced: &berthv1.ReservationAdvanced{Name: name, CreateRevision: r.GetCreateRevision(), Upcoming: upcoming}}
-	}))
-	if problem.Is(result.Err, problem.Conflict) {
+	})
+	if problem.Is(err, problem.Conflict) {
 		return 0, nil
 	}
-	return 0, cmp.Or(err, result.Err)
+	return 0, err
 }
 
 var (

@@ -14,7 +14,6 @@ import (
 	"github.com/berthd/berth/internal/controller"
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/fleet/usage"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
@@ -124,10 +123,10 @@ func Controller(l controllers.Leader) *controller.Controller[struct{}] {
 			}
 			last = time.Now()
 			for _, change := range outdated(l.Store.View()) {
-				result, err := l.Propose(ctx, fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
+				err := controllers.Commit(ctx, l.Propose, func(e *berthv1.LogEntry) {
 					e.Fact = &berthv1.LogEntry_DefaultQuotaSet{DefaultQuotaSet: change}
-				}))
-				if err = cmp.Or(err, result.Err); err != nil {
+				})
+				if err != nil {
 					return 0, err
 				}
 			}
