@@ -451,6 +451,7 @@ lint: $(call tool,golangci-lint) $(NODE_MODULES) ## Lint the Go code, the consol
 	@hack/need pyflakes3 pyflakes3
 	@hack/need mypy mypy
 	$(TOOLS)/golangci-lint run ./...
+	$(GO) run ./hack/orlint ./...
 	CGO_ENABLED=1 $(TOOLS)/golangci-lint run ./cmd/berth-device-nvidia
 	cd ui && npm run --silent check
 	shellcheck $(SCRIPTS)

@@ -29,6 +29,7 @@ func TestNormalize(t *testing.T) {
 		{"agent -dev -data-dir /x", "agent --dev --data-dir /x"},
 		{"server -join a,b members", "server --join a,b members"},
 		{"-n shop logs -n=x -f web", "--namespace shop logs --namespace=x -f web"},
+		{"alloc logs -n shop -n=5 -n=a x", "alloc logs --namespace shop -n=5 --namespace=a x"},
 		{"-n shop alloc logs -n 5 x", "--namespace shop alloc logs -n 5 x"},
 		{"exec -n shop web ls -n", "exec --namespace shop web -- ls -n"},
 		{"job status job", "job status job"},

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -79,7 +80,7 @@ func (a *app) printContexts(cmd *cobra.Command, results []*contextResult, oneTab
 		err = ui.PrintJSON(a.Out, mergeJSON(results), flagText(cmd, "template"))
 	}
 	for _, t := range mergeTables(results) {
-		err = cmp.Or(err, a.Table(t))
+		err = errors.Join(err, a.Table(t))
 	}
 	code := cli.ExitOK
 	for _, r := range results {

@@ -1,7 +1,6 @@
 package command
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -170,7 +169,10 @@ func (l *logStreams) follow(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return nil // Ctrl-C is the normal way to stop following
 	}
-	return cmp.Or(err, l.result())
+	if err != nil {
+		return err
+	}
+	return l.result()
 }
 
 // tasks returns the selected tasks of alloc that have started, and so may have output.

@@ -3,6 +3,7 @@ package command
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -53,7 +54,7 @@ func (a *app) showLoadBalancer(ctx context.Context, r *berthv1.Resource, state s
 	for _, t := range []*ui.Table{replicas, certificateTable(status), routes} {
 		if t != nil {
 			a.Printf("\n")
-			err = cmp.Or(err, a.Table(t))
+			err = errors.Join(err, a.Table(t))
 		}
 	}
 	return err

@@ -53,6 +53,7 @@ func (a *app) root() *cobra.Command {
 		a.AddAllNamespacesFlag(cmd)
 		a.AddFormatFlag(cmd)
 		addExample(cmd)
+		keepReleased(cmd)
 		if cmd.Name() == "list" {
 			cmd.Aliases = append(cmd.Aliases, "ls")
 		}

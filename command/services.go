@@ -58,7 +58,7 @@ func (a *app) serviceInfo() *cobra.Command {
 	var o cli.Output
 	var tag string
 	var ready bool
-	cmd := a.Leaf("info SERVICE", "Show the instances of a service", "", func(ctx context.Context, args []string) error {
+	cmd := a.Leaf("status SERVICE", "Show the instances of a service", "", func(ctx context.Context, args []string) error {
 		c, err := a.API()
 		if err != nil {
 			return err

@@ -27,7 +27,7 @@ import (
 const leaderPoll = 50 * time.Millisecond
 
 var errNoLeader = problem.New(problem.Unavailable, "", "the cluster has no leader").
-	WithRemedy("wait for the election; run berth server members to list the servers")
+	WithRemedy("wait for the election; run berth server list to list the servers")
 
 // leaveResponseDelay is how long a server keeps running after it has left the cluster, so that the
 // response to the leave request is delivered.

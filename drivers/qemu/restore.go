@@ -1,7 +1,6 @@
 package qemu
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -159,7 +158,10 @@ func installRestored(spec *drivers.Task) error {
 			err = errors.Join(err, stateDir(dir).write(identityFile, &identity{ID: state.ID, Lineage: state.Lineage}))
 		}
 	}
-	if err := cmp.Or(err, state.Files.install(home)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := state.Files.install(home); err != nil {
 		return err
 	}
 	// The earlier snapshots were in the replaced disks.

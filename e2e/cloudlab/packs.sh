@@ -8,7 +8,7 @@ all_servers=$BERTH_ADDR
 # instances SERVICE prints "INDEX READY NODE ADDRESS PORT ALLOC" for each instance of a service.
 # It avoids an isolated server even in a background job that started earlier.
 instances() {
-	BERTH_ADDR=$(cat "$LAB/servers" 2>/dev/null || echo "$BERTH_ADDR") berth service info -t '{{range .instances}}{{or .index 0}} {{or .ready false}} {{.node_name}} {{.address}} {{or .port 0}} {{.alloc_id}}{{"\n"}}{{end}}' "$1"
+	BERTH_ADDR=$(cat "$LAB/servers" 2>/dev/null || echo "$BERTH_ADDR") berth service status -t '{{range .instances}}{{or .index 0}} {{or .ready false}} {{.node_name}} {{.address}} {{or .port 0}} {{.alloc_id}}{{"\n"}}{{end}}' "$1"
 }
 first_line() { awk 'NF && !found { print; found = 1 } END { exit !found }'; }
 

@@ -98,7 +98,7 @@ output_of() {
 }
 until_true() { output_of "$@" >/dev/null; }
 
-leader() { "$berth" server members -t '{{range .}}{{if .leader}}{{.name}}{{end}}{{end}}' | grep -x 's[123]'; }
+leader() { "$berth" server list -t '{{range .}}{{if .leader}}{{.name}}{{end}}{{end}}' | grep -x 's[123]'; }
 ready_nodes() { "$berth" node status -t '{{range .}}{{if eq .status "ready"}}{{.name}} {{end}}{{end}}'; }
 nodes_ready() { [ "$(ready_nodes | wc -w)" -eq 3 ]; }
 
@@ -119,7 +119,7 @@ shop() { "$berth" job run -wait "${limit}s" -var hello="$PWD/.build/hello" "$@" 
 # ask_shop queries each ready instance and counts the responses by version.
 ask_shop() {
   local at
-  for at in $("$berth" service info -ready -t '{{range .instances}}{{.address}}:{{.port}} {{end}}' shop); do
+  for at in $("$berth" service status -ready -t '{{range .instances}}{{.address}}:{{.port}} {{end}}' shop); do
     curl -fsS --max-time 30 "http://$at/" || return 1
   done | awk '{ print $NF }' | sort | uniq -c | awk '{ printf "%s%d of %s", sep, $1, $2; sep = ", " } END { print "" }'
 }
@@ -148,7 +148,7 @@ done
 three_voters() { [ "$("$berth" operator raft list -t '{{range .peers}}{{if .voter}}x{{end}}{{end}}')" = xxx ]; }
 until_true three_voters
 until_true nodes_ready
-"$berth" server members
+"$berth" server list
 "$berth" node status
 note "while the demo runs, the web console is at https://127.0.0.1:17460/ui/ (the token is in $BERTH_LOGIN_FILE)"
 note "a request without a token is refused:"
@@ -235,7 +235,7 @@ four_run() { [ "$(web_urls | grep -c http)" -eq 4 ]; }
 until_true four_run
 note "the web service was scaled to 4 meanwhile, $((SECONDS - killed)) s after the kill"
 server "${old#s}"
-members_alive() { [ "$("$berth" server members -t '{{range .}}{{if eq .state "alive"}}x{{end}}{{end}}')" = xxx ]; }
+members_alive() { [ "$("$berth" server list -t '{{range .}}{{if eq .state "alive"}}x{{end}}{{end}}')" = xxx ]; }
 until_true members_alive
 note "$old is back"
 

@@ -78,7 +78,10 @@ func (m *machine) destroy() {
 
 // ready publishes the BMC's address.
 func (m *machine) ready(bmc string) error {
-	return cmp.Or(os.WriteFile(m.path("bmc.new"), []byte(bmc+"\n"), 0o644), os.Rename(m.path("bmc.new"), m.path("bmc")))
+	if err := os.WriteFile(m.path("bmc.new"), []byte(bmc+"\n"), 0o644); err != nil {
+		return err
+	}
+	return os.Rename(m.path("bmc.new"), m.path("bmc"))
 }
 
 // command returns QEMU's command line. Like many servers, the machine tries the network first

@@ -89,7 +89,8 @@ func replace(path string, mode fs.FileMode, durability Durability, write func(io
 	if err == nil && durability != NoSync {
 		err = f.Sync()
 	}
-	if err = cmp.Or(err, f.Close()); err == nil {
+	closeErr := f.Close()
+	if err = cmp.Or(err, closeErr); err == nil {
 		err = os.Rename(f.Name(), path)
 	}
 	if err != nil {

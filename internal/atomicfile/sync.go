@@ -19,7 +19,8 @@ func Sync(path string) error {
 	if err = f.Sync(); errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
 		err = nil
 	}
-	return cmp.Or(err, f.Close())
+	closeErr := f.Close()
+	return cmp.Or(err, closeErr)
 }
 
 // Rename is like os.Rename, and also syncs both directories. The caller must have synced the
@@ -50,5 +51,8 @@ func MkdirAll(dir string, mode fs.FileMode) error {
 	if info, err := os.Stat(dir); err == nil && info.Mode().Perm() != mode {
 		_ = os.Chmod(dir, mode|info.Mode()&fs.ModeSetgid) // some file systems refuse chmod
 	}
-	return cmp.Or(Sync(dir), Sync(filepath.Dir(dir)))
+	if err := Sync(dir); err != nil {
+		return err
+	}
+	return Sync(filepath.Dir(dir))
 }

@@ -173,7 +173,8 @@ func (f *Found) readChain(ctx context.Context, apply func(full bool, next nextEx
 		}()
 		err := apply(i == 0, extentsOf(r))
 		r.Close()
-		if err = cmp.Or(err, <-dumped); err != nil {
+		dumpErr := <-dumped
+		if err = cmp.Or(err, dumpErr); err != nil {
 			return err
 		}
 	}

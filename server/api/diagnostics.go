@@ -61,7 +61,7 @@ func (s operatorService) GetDiagnostics(ctx context.Context, q *berthv1.GetDiagn
 		return m.GetId() == q.GetServer() || m.GetName() == q.GetServer() && m.GetState() != "left"
 	})
 	if i < 0 {
-		return nil, problem.New(problem.NotFound, "server", "server %.80q not found", q.GetServer()).WithRemedy("list them with berth server members")
+		return nil, problem.New(problem.NotFound, "server", "server %.80q not found", q.GetServer()).WithRemedy("list them with berth server list")
 	}
 	conn, err := s.a.peers.Ready(ctx, members[i].GetGrpcAddress())
 	if err != nil {

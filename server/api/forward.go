@@ -39,7 +39,7 @@ func NotLeader(cause error) error {
 	if cause != nil {
 		p = problem.New(problem.Unavailable, notLeaderField, "the leader cannot be reached: %w", cause)
 	}
-	return p.WithRemedy("retry shortly; if this persists, check `berth server members` for missing servers")
+	return p.WithRemedy("retry shortly; if this persists, check `berth server list` for missing servers")
 }
 
 func isNotLeader(err error) bool {

@@ -143,7 +143,7 @@ func (c *Consensus) notLeader() error {
 	switch {
 	case !ok:
 		return problem.New(problem.Unavailable, "", "%w, and no leader is known", ErrNotLeader).
-			WithRemedy("retry in a second; if that fails, check with berth server members that a majority is alive")
+			WithRemedy("retry in a second; if that fails, check with berth server list that a majority is alive")
 	case l.ID == c.conf.ID:
 		return problem.New(problem.Unavailable, "", "%w: leadership is being transferred", ErrNotLeader).WithRemedy("try again")
 	}

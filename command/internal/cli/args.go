@@ -37,7 +37,7 @@ func Normalize(root *cobra.Command, args []string) []string {
 				positionals++
 			}
 		default:
-			if value, ok := NamespaceShorthand(cmd, arg); ok {
+			if value, ok := NamespaceShorthand(cmd, out[i:]...); ok {
 				out[i] = "--namespace" + value
 			} else if long, ok := longForm(cmd, arg); ok {
 				out[i] = long
@@ -50,11 +50,16 @@ func Normalize(root *cobra.Command, args []string) []string {
 	return out
 }
 
-// NamespaceShorthand reports whether arg is -n or -n=VALUE and stands for -namespace, and returns
-// the rest of arg. pflag cannot declare this shorthand, because `alloc logs` has its own -n.
-func NamespaceShorthand(cmd *cobra.Command, arg string) (string, bool) {
-	rest, ok := strings.CutPrefix(arg, "-n")
-	return rest, ok && (rest == "" || rest[0] == '=') && lookupLetter(cmd, "n") == nil
+// NamespaceShorthand reports whether args start with -n or -n=VALUE for -namespace, and returns the rest
+// of that word. pflag cannot declare this shorthand, because in `alloc logs` -n with a number counts lines.
+func NamespaceShorthand(cmd *cobra.Command, args ...string) (string, bool) {
+	rest, ok := strings.CutPrefix(args[0], "-n")
+	value, attached := strings.CutPrefix(rest, "=")
+	if !attached && len(args) > 1 {
+		value = args[1]
+	}
+	_, notNumber := strconv.ParseInt(value, 0, 64)
+	return rest, ok && (rest == "" || attached) && (lookupLetter(cmd, "n") == nil || value != "" && notNumber != nil)
 }
 
 // isCompletion reports whether arg starts a shell completion request.

@@ -68,7 +68,8 @@ func writeStream(ctx context.Context, path string, isPipe bool, write func(io.Wr
 		f, err := os.OpenFile(path, os.O_WRONLY|syscall.O_NONBLOCK, 0)
 		if err == nil {
 			defer context.AfterFunc(ctx, func() { _ = f.SetWriteDeadline(time.Now()) })()
-			return cmp.Or(write(f), f.Close())
+			writeErr, closeErr := write(f), f.Close()
+			return cmp.Or(writeErr, closeErr)
 		}
 		if !isPipe || !errors.Is(err, syscall.ENXIO) {
 			return err

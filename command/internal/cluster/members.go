@@ -15,7 +15,7 @@ import (
 // MemberCommands returns the subcommands of `berth server`.
 func MemberCommands(core *cli.App) []*cobra.Command {
 	a := &app{core}
-	return []*cobra.Command{cli.ListOf(a.serverMembers(), "List servers (same as members)"), a.serverMembers(), a.serverJoin(), a.serverLeave(), a.serverForget(), a.serverRevoke()}
+	return []*cobra.Command{cli.ListOf(a.serverMembers(), "List the servers"), a.serverMembers(), a.serverJoin(), a.serverLeave(), a.serverForget(), a.serverRevoke()}
 }
 
 func (a *app) serverMembers() *cobra.Command {

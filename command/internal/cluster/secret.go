@@ -29,7 +29,7 @@ func (a *app) printRotatedSecret() {
 func (a *app) authSet() *cobra.Command {
 	cmd := a.ClusterLeaf("set MODE", "Set the cluster's authentication mode",
 		`MODE is enforce or permissive. It applies to all servers without a restart. The cluster cannot be permissive while a server's auth.mode is "enforce". `+
-			"`berth server members` shows the mode of each server.",
+			"`berth server list` shows the mode of each server.",
 		func(ctx context.Context, c berthv1.ClusterServiceClient, args []string) error {
 			if _, err := c.SetAuthMode(ctx, &berthv1.SetAuthModeRequest{Mode: args[0]}); err != nil {
 				return err

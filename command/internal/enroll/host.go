@@ -46,7 +46,10 @@ func Open(role, configDir string, settings map[string]string) (h *Host, err erro
 	h.Config.DataDir, h.Config.Bind = "", "" // to detect whether a file sets them
 	if exists(h.ConfigDir) {
 		files, err := config.Files([]string{h.ConfigDir})
-		if err = cmp.Or(err, h.Config.ReadFiles(files)); err != nil {
+		if err == nil {
+			err = h.Config.ReadFiles(files)
+		}
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -168,7 +171,7 @@ func (h *Host) Save(keys []byte) error {
 	if err := h.chown(created); err != nil {
 		return err
 	}
-	return cmp.Or(atomicfile.Sync(h.KeysFile()), atomicfile.Sync(h.Config.DataDir)) // for the new owner
+	return errors.Join(atomicfile.Sync(h.KeysFile()), atomicfile.Sync(h.Config.DataDir)) // for the new owner
 }
 
 // chown changes the owner of the files that root has created to the daemon's user: berth for a

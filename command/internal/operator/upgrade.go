@@ -62,7 +62,7 @@ func (a *app) checkUpgrade(ctx context.Context, q *berthv1.CheckUpgradeRequest) 
 	}
 	if problem.Is(err, problem.Unsupported) {
 		return nil, problem.New(problem.Unsupported, "", "the server is too old for this check").
-			WithRemedy("use -addr with an upgraded server, or see berth operator raft list and berth server members")
+			WithRemedy("use -addr with an upgraded server, or see berth operator raft list and berth server list")
 	}
 	return report, err
 }

@@ -1,7 +1,6 @@
 package packs
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"os"
@@ -53,7 +52,11 @@ func (a *app) initialize() *cobra.Command {
 		}
 		for _, f := range p.Files() {
 			path := filepath.Join(dir, f.GetName())
-			if err := cmp.Or(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, f.GetData(), 0o644)); err != nil {
+			err := os.MkdirAll(filepath.Dir(path), 0o755)
+			if err == nil {
+				err = os.WriteFile(path, f.GetData(), 0o644)
+			}
+			if err != nil {
 				return problem.New(problem.Invalid, path, "cannot write the file: %w", ui.PathCause(err))
 			}
 		}

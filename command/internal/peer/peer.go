@@ -76,7 +76,7 @@ func (a app) join() *cobra.Command {
 	var o cli.Output
 	q := &berthv1.JoinPeeringRequest{}
 	cmd := a.leaf("join TOKEN", "Become a peer of the cluster that created a token",
-		"Use - to read the token from standard input. If that cluster cannot be reached, the command fails, and the servers keep trying until `berth peer end`.",
+		"Use - to read the token from standard input. If that cluster cannot be reached, the command fails, and the servers keep trying until `berth peer delete`.",
 		func(ctx context.Context, c *client.Client, args []string) error {
 			if q.Secret = args[0]; args[0] == "-" {
 				data, err := io.ReadAll(io.LimitReader(a.In, maxToken))
@@ -92,7 +92,7 @@ func (a app) join() *cobra.Command {
 			}
 			if p.GetState() != "connected" && p.GetState() != "slow" {
 				return problem.New(problem.Unavailable, "", "the peering with %s is not established: %s", p.GetRegion(), p.GetReason()).
-					WithRemedy("the servers keep trying; watch them with berth peer list, or stop them with berth peer end %s", p.GetRegion())
+					WithRemedy("the servers keep trying; watch them with berth peer list, or stop them with berth peer delete %s", p.GetRegion())
 			}
 			return a.Show(&o, p, func() error {
 				a.Printf("Peered with region %s (trust domain %s).\n", p.GetRegion(), p.GetTrustDomain())
@@ -107,7 +107,7 @@ func (a app) join() *cobra.Command {
 
 func (a app) end() *cobra.Command {
 	var yes bool
-	cmd := a.leaf("end REGION", "End a peering",
+	cmd := a.leaf("delete REGION", "Delete a peering",
 		"Deletes the peer's trust bundle and services, and closes its connections. The peer is notified if the link works. Only a new token restores the peering.",
 		func(ctx context.Context, c *client.Client, args []string) error {
 			get := &berthv1.GetResourceRequest{Kind: resource.Peering.Name, Name: args[0]}

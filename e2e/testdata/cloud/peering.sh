@@ -221,7 +221,7 @@ eu apply -f "$LAB/echo.hcl"
 until_true echoes
 hold
 flowing
-us peer end -yes eu
+us peer delete -yes eu
 until_true state eu ended
 until_true grep closed "$LAB/held"
 until_true prints NXDOMAIN at us busybox nslookup shop.default.eu.berth

@@ -18,7 +18,7 @@ vm=$(output_of running vm) client=$(output_of running client)
 say 'Names, the MTU and the check'
 output_of prints 'Address: 10.20.0.[0-9]{2}' berth alloc logs -all "$vm"
 prints 'mtu 1442' berth alloc logs -all "$vm"
-output_of prints '1 of 1 ready' berth service info vm
+output_of prints '1 of 1 ready' berth service status vm
 ! berth alloc exec "$client" busybox timeout 3 busybox wget -qO- http://10.20.0.15:8080/ || fail 'the check has opened port 8080'
 until_true echoed_more_than 2
 
@@ -35,7 +35,7 @@ vm=$(output_of running vm)
 until_true echoed_more_than $(($(echoed) + 5))
 berth alloc logs -all "$client" | awk '$0 != NR { exit 1 }' || fail 'the connection broke'
 note "$before lines before, $(echoed) after"
-output_of prints '1 of 1 ready' berth service info vm
+output_of prints '1 of 1 ready' berth service status vm
 
 say 'Hot-unplug'
 sed -i '/attach "second"/d' "$spec"

@@ -5,6 +5,7 @@ package wiring
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -104,7 +105,7 @@ func Connect(a Namespace, aDevice string, b Namespace, bDevice string) error {
 	if err := a.IP(fmt.Sprintf("link add name %s up type veth peer name %s netns %s", aDevice, bDevice, peer)); err != nil {
 		return err
 	}
-	return cmp.Or(b.IP("link set "+bDevice+" up"), a.disableOffload(aDevice), b.disableOffload(bDevice))
+	return errors.Join(b.IP("link set "+bDevice+" up"), a.disableOffload(aDevice), b.disableOffload(bDevice))
 }
 
 func (n Namespace) disableOffload(device string) error {

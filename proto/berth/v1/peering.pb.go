@@ -637,7 +637,9 @@ type PeerGateway struct {
 	MemoryMib uint64 `protobuf:"varint,9,opt,name=memory_mib,json=memoryMib,proto3" json:"memory_mib,omitempty"`
 	// Networks of the local workloads that may call the peers' services, as CIDRs. Default: the private,
 	// shared and loopback ranges, or every workload on the tenant network.
-	Clients       []string `protobuf:"bytes,10,rep,name=clients,proto3" json:"clients,omitempty"`
+	Clients []string `protobuf:"bytes,10,rep,name=clients,proto3" json:"clients,omitempty"`
+	// With network: the address of the floating IP. Default: a free one.
+	Address       string `protobuf:"bytes,20,opt,name=address,proto3" json:"address,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -740,6 +742,13 @@ func (x *PeerGateway) GetClients() []string {
 		return x.Clients
 	}
 	return nil
+}
+
+func (x *PeerGateway) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
 }
 
 // PeerGatewayStatus is the status of a gateway.
@@ -1055,7 +1064,7 @@ const file_berth_v1_peering_proto_rawDesc = "" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12/\n" +
 	"\aservice\x18\x02 \x01(\v2\x15.berth.v1.PeerServiceR\aservice\x12\x1f\n" +
 	"\vport_offset\x18\x03 \x01(\rR\n" +
-	"portOffset\"\xa4\x03\n" +
+	"portOffset\"\xc4\x03\n" +
 	"\vPeerGateway\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12'\n" +
 	"\breplicas\x18\x02 \x01(\rB\v\xea\xe0\x18\a:\x011@\x01H\bR\breplicas\x12$\n" +
@@ -1070,7 +1079,8 @@ const file_berth_v1_peering_proto_rawDesc = "" +
 	"memory_mib\x18\t \x01(\x04B\x18\xea\xe0\x18\x14\n" +
 	"\x06memory\x10\x01:\b\"256MiB\"R\tmemoryMib\x12\x18\n" +
 	"\aclients\x18\n" +
-	" \x03(\tR\aclients\"j\n" +
+	" \x03(\tR\aclients\x12\x1e\n" +
+	"\aaddress\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\aaddress\"j\n" +
 	"\x11PeerGatewayStatus\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12%\n" +
 	"\x0eready_replicas\x18\x02 \x01(\rR\rreadyReplicas\x12\x1c\n" +

@@ -89,7 +89,8 @@ func (k ForKind[T]) reconcile(ctx context.Context, l Leader, key controller.Key)
 	if k.Name != k.Kind.Controllers[0] || ctx.Err() != nil || proto.Equal(status, r.GetStatus()) {
 		return again, err
 	}
-	return again, cmp.Or(err, l.change(ctx, r, &berthv1.ResourceChanged{Change: &berthv1.ResourceChanged_Status{Status: status}}))
+	writeErr := l.change(ctx, r, &berthv1.ResourceChanged{Change: &berthv1.ResourceChanged_Status{Status: status}})
+	return again, cmp.Or(err, writeErr)
 }
 
 // nextStatus returns a copy of a resource's status for the outcome of a reconciliation.

@@ -45,7 +45,12 @@ func (c *Controller) Enroll(ctx context.Context, q *berthv1.EnrollMachineRequest
 	}
 	view := c.cfg.Store.View()
 	if stored := view.MachineNamed(q.GetName()); stored != nil && q.GetUpdate() {
-		return c.update(ctx, stored.GetId(), func(ch *change) error { return cmp.Or(checkUpdate(ch.m, spec, q), edit(ch)) })
+		return c.update(ctx, stored.GetId(), func(ch *change) error {
+			if err := checkUpdate(ch.m, spec, q); err != nil {
+				return err
+			}
+			return edit(ch)
+		})
 	}
 	ch := &change{view: view, now: time.Now(), m: &berthv1.Machine{Id: uuid.NewString(), Name: q.GetName(), CleanPending: q.GetMode() == "clean"}}
 	ch.m.CreateTime, ch.m.PhaseTime = ch.timestamp(), ch.timestamp()

@@ -251,7 +251,10 @@ func (d *deployment) preview(ctx context.Context) error {
 
 // apply makes the cluster match the revision.
 func (d *deployment) apply(ctx context.Context) error {
-	if err := cmp.Or(d.deleteArchives(ctx, d.record.GetHistory()), d.writeSecrets(ctx)); err != nil {
+	if err := d.deleteArchives(ctx, d.record.GetHistory()); err != nil {
+		return err
+	}
+	if err := d.writeSecrets(ctx); err != nil {
 		return err
 	}
 	if err := d.copyVolumes(ctx); err != nil {

@@ -58,10 +58,11 @@ func (s *session) showLogs(ctx context.Context, namespace, job string) error {
 			}
 			for _, stream := range []string{"stdout", "stderr"} {
 				q := &berthv1.LogsRequest{AllocId: a.GetId(), Task: t.GetTask(), Stream: stream, TailBytes: maxLogBytes}
-				err = cmp.Or(err, s.api.FollowLogs(ctx, q, func(f *berthv1.LogFrame) error {
+				logErr := s.api.FollowLogs(ctx, q, func(f *berthv1.LogFrame) error {
 					s.output(memberName(a), stream)(f.GetData())
 					return nil
-				}))
+				})
+				err = cmp.Or(err, logErr)
 			}
 		}
 	}

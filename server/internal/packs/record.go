@@ -79,7 +79,8 @@ func (s *session) finish(ctx context.Context, err error, success string, revisio
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), saveTimeout)
 	defer cancel()
-	return cmp.Or(err, s.save(ctx))
+	saveErr := s.save(ctx) // a failure is recorded too
+	return cmp.Or(err, saveErr)
 }
 
 // latest returns the newest revision, or nil.

@@ -48,7 +48,11 @@ func NewHost(t *testing.T) *Host {
 func (h *Host) create(name string, create func(path string) error) {
 	path := filepath.Join(h.Root, name)
 	_ = os.Remove(path)
-	if err := cmp.Or(os.MkdirAll(filepath.Dir(path), 0o755), create(path)); err != nil {
+	err := os.MkdirAll(filepath.Dir(path), 0o755)
+	if err == nil {
+		err = create(path)
+	}
+	if err != nil {
 		h.t.Fatal(err)
 	}
 }

@@ -63,7 +63,8 @@ func (c *Client) EjectMedia(ctx context.Context, name string) error {
 		drives, err := p.drives(ctx)
 		for _, drive := range drives {
 			if image := drive.text("Image", "ImageName"); drive.loaded() && (image == "" || strings.Contains(image, name)) {
-				err = cmp.Or(err, p.eject(ctx, drive))
+				ejectErr := p.eject(ctx, drive) // try every drive
+				err = cmp.Or(err, ejectErr)
 			}
 		}
 		return err

@@ -1,7 +1,6 @@
 package bmc
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -156,7 +155,10 @@ func whileBusy(ctx context.Context, limit time.Duration, attempt func() error) e
 // run executes a request while the lock is held. If a reused session has gone stale, for example
 // because the BMC was reset, the request is repeated on a new one.
 func (c *Client) run(ctx context.Context, timeout time.Duration, login *rejection, request func(context.Context) error) error {
-	if err := cmp.Or(c.commandLogin.recent(), login.recent()); err != nil {
+	if err := c.commandLogin.recent(); err != nil {
+		return err
+	}
+	if err := login.recent(); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)

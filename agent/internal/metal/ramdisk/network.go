@@ -59,7 +59,7 @@ func maintainAddress(ctx context.Context, mac string, configured chan<- struct{}
 
 // setAddress gives the boot interface its static address once it has a link, and closes configured.
 func setAddress(ctx context.Context, params order.Boot, configured chan<- struct{}, log *slog.Logger) {
-	for warned := time.Now(); delay.Sleep(ctx, 200*time.Millisecond); {
+	for warned := time.Now(); delay.Sleep(ctx, 200*time.Millisecond) == nil; {
 		link, err := findLink(params.MAC)
 		if err == nil {
 			err = applyStatic(link, params)

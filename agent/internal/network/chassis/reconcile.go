@@ -106,10 +106,13 @@ func (c *Chassis) setUp(ctx context.Context, d *desired, attributes map[string]s
 			return err
 		}
 		attributes[tenantnet.AttrChassis] = name
-		return cmp.Or(c.own().Controller(c.cfg.Dir).Stop(), c.configure(ctx, d))
+		stopErr, configureErr := c.own().Controller(c.cfg.Dir).Stop(), c.configure(ctx, d) // independent steps
+		return cmp.Or(stopErr, configureErr)
 	}
 	attributes[tenantnet.AttrAddress] = d.address
-	if err := cmp.Or(c.flowCache.configure(ctx, d.sw), c.renew(ctx, d), c.configure(ctx, d)); err != nil {
+	// The switch is configured even while no server can renew the certificate.
+	cacheErr, renewErr, configureErr := c.flowCache.configure(ctx, d.sw), c.renew(ctx, d), c.configure(ctx, d)
+	if err := cmp.Or(cacheErr, renewErr, configureErr); err != nil {
 		return err
 	}
 	if c.controller(d).Dir != c.cfg.Dir {

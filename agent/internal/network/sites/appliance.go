@@ -1,7 +1,6 @@
 package sites
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -93,7 +92,13 @@ func (a *appliance) create(ctx context.Context, identity string) error {
 		return err
 	}
 	// The namespace goes first, because it creates the shared parent directory with the usual mode.
-	if err := cmp.Or(a.ns.Create(), os.MkdirAll(a.dir, 0o700), a.ns.Do(enableForwarding)); err != nil {
+	if err := a.ns.Create(); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(a.dir, 0o700); err != nil {
+		return err
+	}
+	if err := a.ns.Do(enableForwarding); err != nil {
 		return err
 	}
 	return os.WriteFile(a.file("ports"), []byte(identity), 0o600)

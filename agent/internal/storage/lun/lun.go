@@ -209,7 +209,10 @@ func (b *Backend) Create(ctx context.Context, img storage.Image) (map[string]str
 		return nil, problem.New(problem.Conflict, "", "LUN %s already holds data, and no other free LUN has %d MiB", strings.Join(refused, ", "), (img.Bytes+dataOffset)>>20).
 			WithRemedy("add a LUN, or zero the first and last %d MiB of that one if its data is not needed", edgeBytes>>20)
 	}
-	return nil, cmp.Or(unread, storage.Full(fmt.Sprintf("no free LUN has %d MiB", (img.Bytes+dataOffset)>>20)))
+	if unread != nil {
+		return nil, unread
+	}
+	return nil, storage.Full(fmt.Sprintf("no free LUN has %d MiB", (img.Bytes+dataOffset)>>20))
 }
 
 // claim tries to reserve a blank LUN, and zeroes the image's range.

@@ -1,7 +1,6 @@
 package manager
 
 import (
-	"cmp"
 	"context"
 	"io"
 	"os/exec"
@@ -97,7 +96,10 @@ func (m *Manager) restore(ctx context.Context, v *volume, order *berthv1.VolumeO
 	name, id, _ := strings.Cut(v.spec.GetRestore(), "@")
 	found, err := r.Find(ctx, name, id)
 	if err == nil {
-		err = cmp.Or(found.CheckContent(v.isDisk()), v.fit(int64(min(found.GetSizeMib(), maxSizeMiB))<<20, "the backup"))
+		err = found.CheckContent(v.isDisk())
+	}
+	if err == nil {
+		err = v.fit(int64(min(found.GetSizeMib(), maxSizeMiB))<<20, "the backup")
 	}
 	if err != nil {
 		return nil, err

@@ -80,7 +80,8 @@ func (r *replica) desiredSidecar() (*haproxy.Input, error) {
 		in.Binds = append(in.Binds, netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), uint16(l.GetPort())))
 	}
 	r.sub.Want(slices.Concat(upstreams, r.topics(in), r.topics(r.accepted)))
-	return in, cmp.Or(missing, r.addDiscovered(in))
+	discoveryErr := r.addDiscovered(in) // also if an upstream is missing
+	return in, cmp.Or(missing, discoveryErr)
 }
 
 // inbound returns the group's services. The network hook redirects each port to the sidecar's.

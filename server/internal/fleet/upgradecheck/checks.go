@@ -70,7 +70,7 @@ func (c *checker) quorum() string {
 	const remedy = "see berth operator raft list; start or replace each server, or remove it with berth server forget"
 	switch {
 	case !c.HasLeader:
-		c.add(failed, "see berth server members, and start the missing servers", "the cluster has no leader")
+		c.add(failed, "see berth server list, and start the missing servers", "the cluster has no leader")
 	case len(missing) > 0 && spare < 1:
 		c.add(failed, remedy, "restarting a server would lose the quorum; unreachable or lagging: %s", names(missing))
 	case len(missing) > 0:

@@ -27,7 +27,8 @@ func (k *Keyring) Run(ctx context.Context) {
 	c := controller.Controller[struct{}]{
 		Name: "keyring", Log: k.cfg.Log, MaxBackoff: maxBackoff, Sources: []controller.Source[struct{}]{controller.Once},
 		Reconcile: func(ctx context.Context, _ struct{}) (time.Duration, error) {
-			if err := cmp.Or(k.enable(ctx), k.Rewrap(ctx)); err != nil {
+			enableErr, rewrapErr := k.enable(ctx), k.Rewrap(ctx) // independent steps
+			if err := cmp.Or(enableErr, rewrapErr); err != nil {
 				return 0, fmt.Errorf("cannot encrypt all variables yet: %w", err)
 			}
 			return reconcileInterval, nil
@@ -37,7 +38,8 @@ func (k *Keyring) Run(ctx context.Context) {
 }
 
 func (k *Keyring) reconcile(ctx context.Context) error {
-	return cmp.Or(k.reencrypt(ctx), ignoreConflict(k.update(ctx, k.prune)))
+	encryptErr, pruneErr := k.reencrypt(ctx), ignoreConflict(k.update(ctx, k.prune)) // prune keeps the keys in use
+	return cmp.Or(encryptErr, pruneErr)
 }
 
 // reencrypt encrypts every variable, BMC password and volume key with the active key.

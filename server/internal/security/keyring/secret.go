@@ -75,5 +75,6 @@ func (k *Keyring) Rewrap(ctx context.Context) error {
 		ring.PreviousSecretFingerprint, ring.SecretFingerprint = ring.GetSecretFingerprint(), fingerprintOf(keys[active])
 		return k.addKey(ring)
 	})
-	return cmp.Or(err, k.reconcile(ctx))
+	reconcileErr := k.reconcile(ctx)
+	return cmp.Or(err, reconcileErr)
 }

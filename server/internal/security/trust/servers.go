@@ -88,7 +88,7 @@ func (s *Service) findServer(ctx context.Context, ref string, preferDead bool) (
 	}
 	switch len(found) {
 	case 0:
-		return nil, problem.New(problem.NotFound, "server", "server %q not found", ref).WithRemedy("see `berth server members`")
+		return nil, problem.New(problem.NotFound, "server", "server %q not found", ref).WithRemedy("see `berth server list`")
 	case 1:
 		return &berthv1.ServerRef{Id: found[0].GetId(), Name: found[0].GetName()}, nil
 	}
@@ -115,7 +115,7 @@ func (s *Service) RevokeServer(ctx context.Context, req *berthv1.RevokeServerReq
 	}
 	server, err := s.findServer(ctx, req.GetServer(), false)
 	if problem.Is(err, problem.NotFound) {
-		return nil, problem.From(err).WithRemedy("see `berth server members`; to lock out a server that is no longer listed, run `berth cluster secret rotate`")
+		return nil, problem.From(err).WithRemedy("see `berth server list`; to lock out a server that is no longer listed, run `berth cluster secret rotate`")
 	}
 	if err != nil {
 		return nil, err

@@ -5,8 +5,8 @@ import (
 	"log/slog"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/berthd/berth/client"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
@@ -52,10 +52,10 @@ func (s backupService) noteOutcome(ctx context.Context, access *berthv1.BackupAc
 	if target == "" || !volumes.StatusOutdated(s.a.Store.View(), target, namespace, err) {
 		return err
 	}
-	api, listErr := client.New(client.Config{DialOptions: []grpc.DialOption{grpc.WithContextDialer(s.a.Core.Dial)}})
+	conn, listErr := grpc.NewClient("passthrough:///self", grpc.WithContextDialer(s.a.Core.Dial), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if listErr == nil {
-		defer api.Close()
-		_, listErr = api.Backups.ListStoredBackups(s.a.Core.AsCaller(ctx), &berthv1.ListStoredBackupsRequest{Target: target, Namespace: namespace})
+		defer conn.Close()
+		_, listErr = berthv1.NewBackupServiceClient(conn).ListStoredBackups(s.a.Core.AsCaller(ctx), &berthv1.ListStoredBackupsRequest{Target: target, Namespace: namespace})
 	}
 	if listErr != nil { // the leader surveys the target every hour
 		s.a.Log.Debug("cannot update the status of a backup target", slog.String("target", target), slog.Any("error", listErr))

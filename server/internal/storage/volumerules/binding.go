@@ -75,7 +75,8 @@ func Bind(s State, c *Claimant, request *berthv1.VolumeRequest) *Binding {
 		err = b.create(request.GetPerInstance())
 	default:
 		b.locate(c, request.GetPerInstance())
-		err = cmp.Or(b.checkClaims(c), b.follow(c), b.checkGrowth())
+		claimErr, followErr := b.checkClaims(c), b.follow(c) // follow also completes the binding
+		err = cmp.Or(claimErr, followErr, b.checkGrowth())
 		b.Floating = err == nil && b.floats(c)
 	}
 	if err != nil {

@@ -128,7 +128,9 @@ func (cfg Config) cleanup(ctx context.Context, r *berthv1.Resource, _ *berthv1.L
 		return err
 	}
 	name := tenantnet.LoadBalancerName(r.GetName())
-	if err := cmp.Or(owned.DeleteResource(ctx, cfg.Leader, r, resource.FloatingIP, name), owned.DeleteResource(ctx, cfg.Leader, r, resource.VirtualIP, name)); err != nil {
+	// Both deletions start now, although each returns an error until it has finished.
+	floatingErr, virtualErr := owned.DeleteResource(ctx, cfg.Leader, r, resource.FloatingIP, name), owned.DeleteResource(ctx, cfg.Leader, r, resource.VirtualIP, name)
+	if err := cmp.Or(floatingErr, virtualErr); err != nil {
 		return err
 	}
 	return cfg.Certificates.Cleanup(ctx, r)

@@ -56,7 +56,7 @@ func (t *term) fail(ctx context.Context, region string, f *failure) {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case f.state == stateEnded:
-			r.finish(stateEnded, fmt.Sprintf("the peer has ended the peering; delete it with berth peer end %s", region))
+			r.finish(stateEnded, fmt.Sprintf("the peer has ended the peering; delete it with berth peer delete %s", region))
 		case f.state == stateRefused && !established(r.PeeringStatus):
 			r.finish(stateRefused, fmt.Sprintf("%s; run berth peer token %s in region %s", f.reason, t.cfg.Region, region))
 		default: // a refusal of an established peering may come from an impostor, or from a restored backup

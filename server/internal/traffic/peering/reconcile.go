@@ -3,6 +3,7 @@ package peering
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -106,7 +107,7 @@ func (t *term) discard(ctx context.Context, region string) error {
 			return nil // a new token has replaced it
 		}
 		t.disconnect(region)
-		return cmp.Or(t.storeImports(ctx, region, &berthv1.LinkServices{Complete: true}), t.deleteKey(ctx, region))
+		return errors.Join(t.storeImports(ctx, region, &berthv1.LinkServices{Complete: true}), t.deleteKey(ctx, region))
 	})
 }
 

@@ -87,7 +87,7 @@ func (t *term) reset(ctx context.Context, region string, change *berthv1.Peering
 		if !established(s) {
 			return nil
 		}
-		return problem.New(problem.Conflict, "region", "this cluster already has a peering with %s", region).WithRemedy("to replace it, run berth peer end %s first", region)
+		return problem.New(problem.Conflict, "region", "this cluster already has a peering with %s", region).WithRemedy("to replace it, run berth peer delete %s first", region)
 	}
 	spec := proto.CloneOf(cmp.Or(resource.Peering.Spec(r), &berthv1.Peering{}))
 	replace := func(field *[]string, with []string) {
