@@ -113,7 +113,7 @@ func (a *app) allocBackupList(o *cli.Output) *cobra.Command {
 
 func (a *app) printBackups(backups []*berthv1.Backup) error {
 	if len(backups) == 0 {
-		a.Printf("No backups found. Create one with: berth alloc backup create ALLOC\n")
+		a.Printf("No backups found. Create one with: berth backup create ALLOC\n")
 		return nil
 	}
 	t := ui.NewTable(ui.Column{Title: "BACKUP"}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "KIND"}, ui.Column{Title: "VM", Drop: 1},

@@ -18,7 +18,7 @@ import (
 // findBackup returns the backup that ref selects, without its job.
 func findBackup(ctx context.Context, c *client.Client, ref *berthv1.BackupRef) (*berthv1.Backup, error) {
 	if ref.GetAllocId() == "" && ref.GetMachine() == "" {
-		return nil, problem.New(problem.Invalid, "-machine", "no VM is selected").WithRemedy("choose one from berth alloc backup list -node %s", ref.GetNode())
+		return nil, problem.New(problem.Invalid, "-machine", "no VM is selected").WithRemedy("choose one from berth backup list -node %s", ref.GetNode())
 	}
 	ref = proto.CloneOf(ref)
 	ref.Selected = true // older servers and agents return all backups
@@ -31,7 +31,7 @@ func findBackup(ctx context.Context, c *client.Client, ref *berthv1.BackupRef) (
 			return b, nil
 		}
 	}
-	return nil, problem.New(problem.NotFound, "id", "the VM has no backup %q", ref.GetId()).WithRemedy("list the backups with berth alloc backup list")
+	return nil, problem.New(problem.NotFound, "id", "the VM has no backup %q", ref.GetId()).WithRemedy("list the backups with berth backup list")
 }
 
 // restoreAsJob starts a job from a backup: as the same VM under the job's original name, and
@@ -114,7 +114,7 @@ func jobRestoreWarnings(b *berthv1.Backup, job, stored *berthv1.Job) (warnings [
 		warnings = append(warnings, "the backup has only disks, so the VM gets a new UUID, generated MAC addresses, UEFI variables and TPM state")
 	}
 	if (stored == nil || stored.GetPurge()) && (g.GetCount() > 1 || len(job.GetGroups()) > 1) {
-		warnings = append(warnings, "the job's other instances start as new ones; restore each in place with berth alloc backup restore ALLOC")
+		warnings = append(warnings, "the job's other instances start as new ones; restore each in place with berth backup restore ALLOC")
 	}
 	return warnings
 }

@@ -43,7 +43,6 @@ var examples = map[string][]string{
 	"backup create":         {"berth backup create volume/pgdata", "berth backup create -target offsite 8f3a"},
 	"backup adopt":          {"berth backup adopt -n shop 4f1c09aa/9b2e77d0", "berth backup adopt -n '*' 4f1c09aa"},
 	"backup restore":        {"berth backup restore -to pgdata-old -pool fast volume/pgdata"},
-	"alloc backup create":   {"berth alloc backup create -consistent -keep 7 8f3a"},
 	"deployment promote":    {"berth deployment promote 51c2"},
 
 	"var put":        {"berth var put shop/db user=shop password=@password.txt"},

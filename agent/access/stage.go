@@ -59,7 +59,7 @@ func stagedEntry(b *berthv1.Backup) (*berthv1.RetainedDisk, error) {
 		return nil, problem.New(problem.Unsupported, "id", "%s was ephemeral, and had no lasting identity", entry.Instance())
 	case task.SharedStorage() != "":
 		return nil, problem.New(problem.Conflict, "id", "%s has disks on shared storage, which can only be restored in place", entry.Instance()).
-			WithRemedy("run its job, and then berth alloc backup restore ALLOC, which also restores its identity")
+			WithRemedy("run its job, and then berth backup restore ALLOC, which also restores its identity")
 	}
 	entry.Reason = "unpacked from backup " + b.GetId()
 	return entry, nil

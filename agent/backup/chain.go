@@ -89,9 +89,9 @@ func chainOf(all []*berthv1.Backup, id string) ([]*berthv1.Backup, error) {
 		i := slices.IndexFunc(all, func(b *berthv1.Backup) bool { return b.GetId() == next })
 		switch {
 		case len(all) == 0:
-			return nil, problem.New(problem.NotFound, "id", "the VM has no backups in this location").WithRemedy("create one with berth alloc backup create")
+			return nil, problem.New(problem.NotFound, "id", "the VM has no backups in this location").WithRemedy("create one with berth backup create")
 		case i < 0 && next == id:
-			return nil, problem.New(problem.NotFound, "id", "the VM has no backup %q", id).WithRemedy("list the backups with berth alloc backup list")
+			return nil, problem.New(problem.NotFound, "id", "the VM has no backup %q", id).WithRemedy("list the backups with berth backup list")
 		case i < 0:
 			return nil, problem.New(problem.Conflict, "id", "parent backup %s is missing", next)
 		case all[i].GetBroken() != "" && next == id:

@@ -99,7 +99,7 @@ func TestNamesakeInheritsNothing(t *testing.T) {
 		old.backUp(0)
 		lost := old.backUp(0)
 		v := newNamesake(t, place, "c/", "new")
-		v.wantRefused(v.k, "", problem.NotFound, "berth alloc backup restore -id "+lost.GetId()+" a")
+		v.wantRefused(v.k, "", problem.NotFound, "berth backup restore -id "+lost.GetId()+" a")
 		v.wantSelected(v.operator(), "", lost)
 
 		first, second := v.backUp(1), v.backUp(1)

@@ -71,7 +71,7 @@ func (s Scope) latest(visible []*berthv1.Backup, place, machine string) (string,
 	if s.names(machine) {
 		if visible = where(visible, isOwn); len(visible) == 0 {
 			return "", problem.New(problem.NotFound, "id", "this VM has no backups: those of %s belong to an earlier VM with the same name", machine).
-				WithRemedy("to restore the newest of those, run %s%s -id %s %s", problem.Command("berth alloc backup restore"), placeFlag(place), newest.GetId(), s.AllocID)
+				WithRemedy("to restore the newest of those, run %s%s -id %s %s", problem.Command("berth backup restore"), placeFlag(place), newest.GetId(), s.AllocID)
 		}
 	}
 	last := visible[len(visible)-1]
