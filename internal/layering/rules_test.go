@@ -45,7 +45,7 @@ var rules = []rule{
 		why: "every package imports problem, so it may import only proto"},
 	{from: []string{"internal/atomicfile", "internal/linklocal"}, forbid: []string{"module", "lib:"},
 		why: "external driver plugins link them, so they must have no dependencies"},
-	{from: []string{"internal/resource"}, forbid: []string{"module"}, except: []string{"internal/tenancy", "internal/tenantnet", "jobspec/cron", "proto", "problem"},
+	{from: []string{"internal/resource"}, forbid: []string{"module"}, except: []string{"internal/tenancy", "internal/tenantnet", "proto", "problem"},
 		why: "servers, agents and the CLI share the declarations of kinds"},
 	{from: []string{"internal/backup"}, forbid: []string{"module"}, except: []string{"internal/atomicfile", "internal/delay", "internal/persist", "proto", "problem"},
 		why: "agents, servers and the CLI share the format of backups"},

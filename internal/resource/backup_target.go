@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"strings"
 
-	"github.com/berthd/berth/jobspec/cron"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -39,11 +38,6 @@ func validateTarget(t *berthv1.BackupTarget) error {
 		err = problem.New(problem.Invalid, "location", "the location contains credentials").WithRemedy("put them in the variable that credentials names")
 	default:
 		err = matchAll("location", s3Location, "s3:https://s3.example.com/bucket/berth", location)
-	}
-	if schedule := t.GetVerify(); err == nil && schedule != "" && schedule != "never" {
-		if cause := cron.Check(schedule); cause != nil {
-			err = invalid("verify", "invalid schedule %.80q: %w", schedule, cause).WithRemedy(`use a cron expression such as "0 3 * * 0", or "never"`)
-		}
 	}
 	return cmp.Or(err, matchAll("credentials", objectRef, "default/backups", t.GetCredentials()), matchAll("namespaces", trustedNamespace, "default", t.GetNamespaces()...))
 }

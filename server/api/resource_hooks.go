@@ -6,6 +6,7 @@ import (
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/storage/backup"
 	"github.com/berthd/berth/server/internal/traffic/balancer"
 	"github.com/berthd/berth/server/state"
 )
@@ -24,6 +25,7 @@ var kindHooks = map[string]kindHook{
 		set.Spec = deletableMembers(rpc.PermissionsOf(ctx), set.GetSpec(), a.store.View().Resource(ref))
 		return nil
 	}},
+	resource.BackupTarget.Name: {admit: backup.AdmitTarget},
 	resource.ClusterBackup.Name: {authorize: func(ctx context.Context, a *API, _ *berthv1.ResourceRef, set *berthv1.ResourceSpecSet) error {
 		return a.checkClusterBackup(ctx, set)
 	}},

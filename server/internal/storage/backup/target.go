@@ -1,0 +1,21 @@
+package backup
+
+import (
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/jobspec/cron"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/state"
+)
+
+// AdmitTarget refuses a backup target with an invalid verification schedule.
+func AdmitTarget(_ *state.View, r *berthv1.Resource, _ []*berthv1.ResourceRef) error {
+	schedule := resource.BackupTarget.Spec(r).GetVerify()
+	if schedule == "" || schedule == "never" {
+		return nil
+	}
+	if err := cron.Check(schedule); err != nil {
+		return problem.New(problem.Invalid, "spec.verify", "invalid schedule %.80q: %w", schedule, err).WithRemedy(`use a cron expression such as "0 3 * * 0", or "never"`)
+	}
+	return nil
+}
