@@ -83,7 +83,8 @@ export function Variables() {
 function Actions({ variable }: { variable: Variable }) {
   const { name, namespace, items } = variable;
   const need = ["secret-write", namespace] as const;
-  const remove = () => api.DELETE("/v1/variables/{name}", { params: { path: { name }, query: { namespace, if_unused: true } } });
+  const remove = () =>
+    api.DELETE("/v1/variables/{name}", { params: { path: { name }, query: { namespace, if_unused: true } } });
   return (
     <div className="row">
       <Action label="Edit" title={`Edit ${name}`} need={need} run={(form) => save(form, items)}>
