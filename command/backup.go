@@ -32,7 +32,7 @@ func (a *app) backupCommands() *cobra.Command {
 	verify := a.backupCommand(a.allocBackupVerify, "verify [SOURCE]", "Read a backup or a whole target completely and check it",
 		"Without SOURCE, all data at the target is checked.", a.verifyVolumeBackup, a.verifyBackupTarget)
 	restore = a.backupCommand(a.allocBackupRestore, "restore [SOURCE]", "Restore a volume or a VM from a backup",
-		"A volume is restored as a new volume with the original's size, encryption and settings. If several volumes have had the name, -id must select the backup. A VM is restored as with `berth backup restore`.",
+		"A volume is restored as a new volume with the original's size, encryption and settings. If several volumes have had the name, -id must select the backup. A VM restarts with the backup's disks, or is cloned with -job.",
 		func(ctx context.Context, c *client.Client, ref *berthv1.VolumeRef, o *cli.Output) (err error) {
 			if q.Spec.SizeMib, err = parseMiB("-size", size); err != nil {
 				return err

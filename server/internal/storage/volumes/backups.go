@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/state"
 )
 
 const defaultTarget = "default"
@@ -141,7 +142,17 @@ func (m *Manager) Verify(ctx context.Context, namespace, name, target, id string
 
 // TargetFor returns target, or if that is empty, the backup target of a volume that need not exist.
 func (m *Manager) TargetFor(namespace, name, target string) string {
-	return cmp.Or(target, targetOf(volumerules.Find(m.cfg.Store.View(), namespace, name).GetSpec()))
+	return cmp.Or(target, targetOf(lastNamed(m.cfg.Store.View(), namespace, name).GetSpec()))
+}
+
+// lastNamed returns the volume that has a name, or else the last one in the recycle bin that had it, or nil.
+// Its backups may be stored under the names that it had before.
+func lastNamed(view *state.View, namespace, name string) *berthv1.Volume {
+	if v := volumerules.Find(view, namespace, name); v != nil {
+		return v
+	}
+	v, _ := FindDeleted(view, namespace, name, "") // the only error is that there is none
+	return v
 }
 
 // readRepository sends an order that needs only a backup target, if possible to the volume's node.
@@ -154,9 +165,9 @@ func (m *Manager) readRepository(ctx context.Context, namespace, name, target st
 	if err != nil {
 		return nil, err
 	}
-	v, node := volumerules.Find(view, namespace, name), ""
-	if v != nil {
-		node, _ = nodeFor(view, v) // any other node will do
+	v, node := lastNamed(view, namespace, name), ""
+	if live := volumerules.Find(view, namespace, name); live != nil {
+		node, _ = nodeFor(view, live) // any other node will do
 	}
 	order.Access = &berthv1.VolumeAccess{Volume: &berthv1.Volume{Namespace: namespace, Name: name, State: &berthv1.VolumeState{Id: v.GetState().GetId()}}}
 	return m.sendToTarget(ctx, node, withAccess(order, access))
