@@ -18,7 +18,7 @@ import (
 
 func TestSupervisor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var starts []time.Duration
+		var starts []int64
 		var began time.Time
 		var probeErr error
 		s, stops, failures := &Supervisor{Log: slog.New(slog.DiscardHandler)}, 0, 0
@@ -27,14 +27,14 @@ func TestSupervisor(t *testing.T) {
 			for ; time.Since(began) < period; time.Sleep(50 * time.Millisecond) {
 				s.Ensure(t.Context(), Daemon{
 					Name: "d", State: state, OnFailure: func() { failures++ },
-					Start: func(context.Context) error { starts = append(starts, time.Since(began)/time.Millisecond); return nil },
+					Start: func(context.Context) error { starts = append(starts, time.Since(began).Milliseconds()); return nil },
 					Stop:  func() error { stops++; return nil },
 					Probe: func(context.Context) error { return probeErr },
 				})
 			}
 		}
 		run(Exited, 30*time.Second)
-		if want := []time.Duration{0, 250, 750, 1750, 3750, 7750, 15750, 23750}; !slices.Equal(starts, want) || failures != len(want) || stops != 0 {
+		if want := []int64{0, 250, 750, 1750, 3750, 7750, 15750, 23750}; !slices.Equal(starts, want) || failures != len(want) || stops != 0 {
 			t.Errorf("a crashing daemon was started at %d ms, with %d failures and %d stops", starts, failures, stops)
 		}
 		if run(Outdated, time.Millisecond); len(starts) != 1 || stops != 1 {
@@ -44,7 +44,7 @@ func TestSupervisor(t *testing.T) {
 			t.Errorf("a healthy daemon was restarted at %d ms", starts)
 		}
 		probeErr = errors.New("no response")
-		if run(Running, hungAfter+time.Minute); len(starts) != 1 || starts[0]*time.Millisecond < hungAfter-probeInterval || stops != 2 {
+		if run(Running, hungAfter+time.Minute); len(starts) != 1 || starts[0] < (hungAfter-probeInterval).Milliseconds() || stops != 2 {
 			t.Errorf("a hung daemon was restarted at %d ms, with %d stops", starts, stops)
 		}
 	})

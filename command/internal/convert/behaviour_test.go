@@ -220,7 +220,7 @@ func TestUnmountedDataDir(t *testing.T) {
 		{"example/postgres", "/etc", ""},
 		{"nginx", "/etc", ""},
 	} {
-		if got := compose.UnmountedDataDir(c.image, []compose.ComposeMount{{Target: c.target}}); got != c.want {
+		if got := compose.UnmountedDataDir(c.image, []compose.Mount{{Target: c.target}}); got != c.want {
 			t.Errorf("%s with %s: got %q, want %q", c.image, c.target, got, c.want)
 		}
 	}

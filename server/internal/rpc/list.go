@@ -46,7 +46,7 @@ type Pager[T proto.Message] struct {
 
 // NewPager validates a list request. item is an empty item of the list's type.
 func NewPager[T proto.Message](q Lister, item T) (*Pager[T], error) {
-	from, err := DecodeToken(q.GetPageToken())
+	from, err := decodeToken(q.GetPageToken())
 	if err != nil {
 		return nil, err
 	}
@@ -126,9 +126,10 @@ func FilterSeq[T any](items iter.Seq[T], keep func(T) bool) iter.Seq[T] {
 	}
 }
 
+// EncodeToken returns the page token for the key of a page's first item.
 func EncodeToken(key string) string { return base64.RawURLEncoding.EncodeToString([]byte(key)) }
 
-func DecodeToken(token string) (string, error) {
+func decodeToken(token string) (string, error) {
 	key, err := base64.RawURLEncoding.DecodeString(token)
 	if err != nil {
 		return "", problem.New(problem.Invalid, "page_token", "invalid page token").

@@ -123,6 +123,7 @@ func FindNode(view *state.View, nameOrID string) (*berthv1.Node, error) {
 	return nil, Nodes.errAmbiguous(nameOrID, named)
 }
 
+// FindNamespace returns the namespace with a name.
 func FindNamespace(view *state.View, name string) (*berthv1.Namespace, error) {
 	if ns := view.Namespace(name); ns != nil {
 		return ns, nil
@@ -130,6 +131,7 @@ func FindNamespace(view *state.View, name string) (*berthv1.Namespace, error) {
 	return nil, problem.New(problem.NotFound, "name", "namespace %q not found", name).WithRemedy("list the namespaces with berth namespace list")
 }
 
+// JobOfAlloc returns the job version that an allocation runs, or nil.
 func JobOfAlloc(view *state.View, alloc *berthv1.Alloc) *berthv1.Job {
 	return view.JobVersion(alloc.GetNamespace(), alloc.GetJob(), alloc.GetJobVersion())
 }

@@ -55,6 +55,7 @@ func (s recycleService) ListRetainedDisks(_ context.Context, q *berthv1.ListReta
 	return resp, nil
 }
 
+// ErrNoRetainedDisk returns the error for a disk that is not in the recycle bin.
 func ErrNoRetainedDisk(idPrefix string) error {
 	return problem.New(problem.NotFound, "disk_id", "the recycle bin has no disk %q", idPrefix).WithRemedy("list the disks with %s", problem.Command("berth recycle list"))
 }

@@ -30,7 +30,7 @@ type compose struct {
 	// groups holds the group of each service. A service in another's network shares its group.
 	groups map[string]*composeGroup
 	// mounts caches mountsOf.
-	mounts map[string][]ComposeMount
+	mounts map[string][]Mount
 	// writers holds the groups that write to each volume.
 	writers map[string]map[*composeGroup]bool
 	// gpuUsers holds the services that request a GPU.
@@ -83,7 +83,7 @@ func Convert(ctx context.Context, base *translate.Converter, src []byte) error {
 		Converter: base, composeSource: source, root: root, services: root.Block("services"),
 		name: translate.DNSLabel(root.Get("name").Text()), namespace: cmp.Or(base.Opts.Namespace, "default"),
 		awaited: map[awaitedCondition]bool{}, groups: map[string]*composeGroup{},
-		mounts: map[string][]ComposeMount{}, writers: map[string]map[*composeGroup]bool{}, gpuUsers: map[*translate.Node]bool{},
+		mounts: map[string][]Mount{}, writers: map[string]map[*composeGroup]bool{}, gpuUsers: map[*translate.Node]bool{},
 		routed: map[string]routedPort{},
 	}
 	if len(c.services.Items()) == 0 {

@@ -22,7 +22,7 @@ var dataDirs = map[string]string{
 var hubImage = regexp.MustCompile(`^(?:docker\.io/)?(?:library/)?([\w/-]+)(?:[:@]|$)`)
 
 // UnmountedDataDir returns the data directory of a known image, unless a mount overlaps it.
-func UnmountedDataDir(image string, mounts []ComposeMount) string {
+func UnmountedDataDir(image string, mounts []Mount) string {
 	name := hubImage.FindStringSubmatch(image)
 	if name == nil {
 		return ""

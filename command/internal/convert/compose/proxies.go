@@ -13,7 +13,7 @@ var nginxCustomisation = regexp.MustCompile(`^/etc/nginx/(htpasswd|conf\.d|vhost
 
 // customisesNginx reports whether a service is an nginx-proxy with directives from the user's files.
 func (c *compose) customisesNginx(n *translate.Node) bool {
-	return translate.NginxProxyImage.MatchString(n.Peek("image").Text()) && slices.ContainsFunc(c.mountsOf(n), func(m ComposeMount) bool {
+	return translate.NginxProxyImage.MatchString(n.Peek("image").Text()) && slices.ContainsFunc(c.mountsOf(n), func(m Mount) bool {
 		return nginxCustomisation.MatchString(m.Target) && (m.kind == "bind" || strings.Contains(m.Target, "htpasswd"))
 	})
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/berthd/berth/jobspec"
 )
 
-// ComposeMount is an entry of volumes, as a service sees it.
-type ComposeMount struct {
+// Mount is an entry of volumes, as a service sees it.
+type Mount struct {
 	node         *translate.Node
 	kind, Target string
 	// source is a path or the name of a volume. An anonymous volume is named after its service.
@@ -26,19 +26,19 @@ type ComposeMount struct {
 
 // mountsOf returns a service's mounts, including those of volumes_from. That setting implies a
 // dependency, so there is no cycle.
-func (c *compose) mountsOf(n *translate.Node) []ComposeMount {
+func (c *compose) mountsOf(n *translate.Node) []Mount {
 	if mounts, ok := c.mounts[n.Name]; ok {
 		return mounts
 	}
-	var mounts []ComposeMount
+	var mounts []Mount
 	targets := map[string]bool{}
-	add := func(m ComposeMount) {
+	add := func(m Mount) {
 		if !targets[m.Target] {
 			mounts, targets[m.Target] = append(mounts, m), true
 		}
 	}
 	for _, v := range n.Blocks("volumes") {
-		m := ComposeMount{node: v, kind: v.Get("type").Text(), Target: translate.Absolute(v.Get("target").Text()), source: v.Get("source").Text(), readOnly: v.Get("read_only").Text() == "true"}
+		m := Mount{node: v, kind: v.Get("type").Text(), Target: translate.Absolute(v.Get("target").Text()), source: v.Get("source").Text(), readOnly: v.Get("read_only").Text() == "true"}
 		if m.kind == "volume" && m.source == "" {
 			m = c.anonymous(n, m)
 		}
@@ -57,18 +57,18 @@ func (c *compose) mountsOf(n *translate.Node) []ComposeMount {
 	taken := slices.Clone(mounts)
 	for _, tmpfs := range c.project.Services[n.Name].Tmpfs {
 		target, _, _ := strings.Cut(tmpfs, ":")
-		taken = append(taken, ComposeMount{Target: translate.Absolute(target)})
+		taken = append(taken, Mount{Target: translate.Absolute(target)})
 	}
 	if dir := UnmountedDataDir(n.Peek("image").Text(), taken); dir != "" {
 		image := n.Peek("image")
-		add(c.anonymous(n, ComposeMount{node: &translate.Node{Name: image.Name, Path: image.Path, Line: image.Line}, kind: "volume", Target: dir}))
+		add(c.anonymous(n, Mount{node: &translate.Node{Name: image.Name, Path: image.Path, Line: image.Line}, kind: "volume", Target: dir}))
 	}
 	c.mounts[n.Name] = mounts
 	return mounts
 }
 
 // anonymous names the volume of a mount that has no source.
-func (c *compose) anonymous(n *translate.Node, m ComposeMount) ComposeMount {
+func (c *compose) anonymous(n *translate.Node, m Mount) Mount {
 	m.source, m.perInstance = n.Name+strings.ReplaceAll(m.Target, "/", "-"), c.replicas(n) > 1
 	return m
 }
@@ -110,7 +110,7 @@ func (c *compose) storage(g *composeGroup, task *translate.Block, n *translate.N
 	}
 }
 
-func (c *compose) mount(g *composeGroup, task *translate.Block, m ComposeMount) {
+func (c *compose) mount(g *composeGroup, task *translate.Block, m Mount) {
 	n, config := m.node, task.Section("config")
 	n.Get("consistency") // applies only to Docker Desktop
 	if device := c.boundDevice(m); device != "" {
@@ -153,7 +153,7 @@ func (c *compose) mount(g *composeGroup, task *translate.Block, m ComposeMount) 
 }
 
 // boundDevice returns the host directory of a volume that the local driver bind-mounts, or "".
-func (c *compose) boundDevice(m ComposeMount) string {
+func (c *compose) boundDevice(m Mount) string {
 	options := c.project.Volumes[m.source].DriverOpts
 	if m.kind != "volume" || !slices.Contains(strings.Split(options["o"], ","), "bind") || !path.IsAbs(options["device"]) {
 		return ""
@@ -168,7 +168,7 @@ func (c *compose) onlyReads(g *composeGroup, volume string) bool {
 }
 
 // claim returns the group's volume block for a mount.
-func (c *compose) claim(g *composeGroup, m ComposeMount) *translate.Block {
+func (c *compose) claim(g *composeGroup, m Mount) *translate.Block {
 	if b := g.volumes[m.source]; b != nil {
 		return b
 	}

@@ -84,5 +84,5 @@ func (c *compose) proxyArgs(task *translate.Block, n *translate.Node, args []str
 
 // discovers reports whether a service may read labels from Docker.
 func (c *compose) discovers(n *translate.Node) bool {
-	return translate.DiscoveryProvider.MatchString(n.FlatText()) || slices.ContainsFunc(c.mountsOf(n), func(m ComposeMount) bool { return translate.RuntimeSocket.MatchString(m.source) })
+	return translate.DiscoveryProvider.MatchString(n.FlatText()) || slices.ContainsFunc(c.mountsOf(n), func(m Mount) bool { return translate.RuntimeSocket.MatchString(m.source) })
 }

@@ -74,7 +74,7 @@ func Convert(_ context.Context, base *translate.Converter, src []byte) error {
 	}
 	for _, o := range c.objects {
 		if !o.root.Used {
-			reason := cmp.Or(otherKinds[o.kind], translate.Alternative{translate.Differs, "Berth has no equivalent of this kind"})
+			reason := cmp.Or(otherKinds[o.kind], translate.Alternative{Kind: translate.Differs, Text: "Berth has no equivalent of this kind"})
 			c.Omit(reason.Kind, c.File, o.root, "%s", reason.Text)
 		}
 	}

@@ -13,43 +13,43 @@ const noKubernetesAPI = "tasks have no Kubernetes API, so a program that calls i
 
 // otherKinds explains the built-in kinds that are not converted.
 var otherKinds = map[string]translate.Alternative{
-	"ServiceAccount":     {translate.Info, "tasks get no token; for a JWT, add an identity block"},
-	"Role":               {translate.Differs, noKubernetesAPI},
-	"ClusterRole":        {translate.Differs, noKubernetesAPI},
-	"RoleBinding":        {translate.Info, "tasks have no service accounts"},
-	"ClusterRoleBinding": {translate.Info, "tasks have no service accounts"},
-	"PersistentVolume":   {translate.Step, "its claim becomes an empty volume, to which you copy the data"},
-	"StorageClass":       {translate.Step, "declare a storage_pool, and set pool in the volumes"},
-	"IngressClass":       {translate.Info, "a load_balancer serves the routes"},
-	"PriorityClass":      {translate.Step, "set priority in the jobs, from 1 to 100"},
-	"ResourceQuota":      {translate.Step, "set the quota with berth namespace apply"},
-	"LimitRange":         {translate.Step, "declare limits for the namespace"},
-	"PodSecurityPolicy":  {translate.Step, "declare limits for the namespace"},
+	"ServiceAccount":     {Kind: translate.Info, Text: "tasks get no token; for a JWT, add an identity block"},
+	"Role":               {Kind: translate.Differs, Text: noKubernetesAPI},
+	"ClusterRole":        {Kind: translate.Differs, Text: noKubernetesAPI},
+	"RoleBinding":        {Kind: translate.Info, Text: "tasks have no service accounts"},
+	"ClusterRoleBinding": {Kind: translate.Info, Text: "tasks have no service accounts"},
+	"PersistentVolume":   {Kind: translate.Step, Text: "its claim becomes an empty volume, to which you copy the data"},
+	"StorageClass":       {Kind: translate.Step, Text: "declare a storage_pool, and set pool in the volumes"},
+	"IngressClass":       {Kind: translate.Info, Text: "a load_balancer serves the routes"},
+	"PriorityClass":      {Kind: translate.Step, Text: "set priority in the jobs, from 1 to 100"},
+	"ResourceQuota":      {Kind: translate.Step, Text: "set the quota with berth namespace apply"},
+	"LimitRange":         {Kind: translate.Step, Text: "declare limits for the namespace"},
+	"PodSecurityPolicy":  {Kind: translate.Step, Text: "declare limits for the namespace"},
 }
 
 // otherFields explains the fields that are not converted, by name.
 var otherFields = map[string]translate.Alternative{
-	"automountServiceAccountToken": {translate.Info, "tasks get no token"},
-	"serviceAccount":               {translate.Info, "tasks have no service accounts"},
-	"serviceAccountName":           {translate.Info, "tasks have no service accounts"},
-	"enableServiceLinks":           {translate.Differs, "tasks get no NAME_SERVICE_HOST variables; use the service's name"},
-	"revisionHistoryLimit":         {translate.Info, "the servers decide how many versions are kept"},
-	"ttlSecondsAfterFinished":      {translate.Info, "the servers decide when a finished job is deleted"},
-	"terminationMessagePath":       {translate.Info, "use berth logs"},
-	"terminationMessagePolicy":     {translate.Info, "use berth logs"},
-	"fsGroupChangePolicy":          {translate.Info, "the owners of a volume's files are never changed"},
-	"runAsNonRoot":                 {translate.Info, "the image's user is not checked; set user"},
-	"seLinuxOptions":               {translate.Info, "containers have no SELinux labels"},
-	"priorityClassName":            {translate.Step, "set priority in the job, from 1 to 100"},
-	"storageClassName":             {translate.Step, `the volume is in the pool "local"; set pool to choose another`},
-	"ingressClassName":             {translate.Info, "a load_balancer serves the routes"},
-	"appProtocol":                  {translate.Info, "services have no application protocol"},
-	"externalTrafficPolicy":        {translate.Differs, "instances see the load balancer's address as the client's"},
-	"postStart":                    {translate.Differs, "add the command to the entrypoint, or run it in a poststart task"},
-	"preStop":                      {translate.Differs, "the task gets only kill_signal"},
-	"hostPort":                     {translate.Differs, "a tenant network publishes no ports on the node; add a load_balancer or a floating_ip"},
-	"tolerationSeconds":            {translate.Info, "see on_disconnect"},
-	"stdinOnce":                    {translate.Info, "nothing can attach to standard input"},
+	"automountServiceAccountToken": {Kind: translate.Info, Text: "tasks get no token"},
+	"serviceAccount":               {Kind: translate.Info, Text: "tasks have no service accounts"},
+	"serviceAccountName":           {Kind: translate.Info, Text: "tasks have no service accounts"},
+	"enableServiceLinks":           {Kind: translate.Differs, Text: "tasks get no NAME_SERVICE_HOST variables; use the service's name"},
+	"revisionHistoryLimit":         {Kind: translate.Info, Text: "the servers decide how many versions are kept"},
+	"ttlSecondsAfterFinished":      {Kind: translate.Info, Text: "the servers decide when a finished job is deleted"},
+	"terminationMessagePath":       {Kind: translate.Info, Text: "use berth logs"},
+	"terminationMessagePolicy":     {Kind: translate.Info, Text: "use berth logs"},
+	"fsGroupChangePolicy":          {Kind: translate.Info, Text: "the owners of a volume's files are never changed"},
+	"runAsNonRoot":                 {Kind: translate.Info, Text: "the image's user is not checked; set user"},
+	"seLinuxOptions":               {Kind: translate.Info, Text: "containers have no SELinux labels"},
+	"priorityClassName":            {Kind: translate.Step, Text: "set priority in the job, from 1 to 100"},
+	"storageClassName":             {Kind: translate.Step, Text: `the volume is in the pool "local"; set pool to choose another`},
+	"ingressClassName":             {Kind: translate.Info, Text: "a load_balancer serves the routes"},
+	"appProtocol":                  {Kind: translate.Info, Text: "services have no application protocol"},
+	"externalTrafficPolicy":        {Kind: translate.Differs, Text: "instances see the load balancer's address as the client's"},
+	"postStart":                    {Kind: translate.Differs, Text: "add the command to the entrypoint, or run it in a poststart task"},
+	"preStop":                      {Kind: translate.Differs, Text: "the task gets only kill_signal"},
+	"hostPort":                     {Kind: translate.Differs, Text: "a tenant network publishes no ports on the node; add a load_balancer or a floating_ip"},
+	"tolerationSeconds":            {Kind: translate.Info, Text: "see on_disconnect"},
+	"stdinOnce":                    {Kind: translate.Info, Text: "nothing can attach to standard input"},
 }
 
 // impliedFields holds the values, by field, that Berth has without a setting.
@@ -128,7 +128,7 @@ func (c *kube) reportFields(b *translate.Block, n *translate.Node) {
 		case isImplied(child):
 			child.Ignore()
 		default:
-			reason := cmp.Or(otherFields[child.Name], translate.Alternative{translate.Differs, "Berth has no equivalent"})
+			reason := cmp.Or(otherFields[child.Name], translate.Alternative{Kind: translate.Differs, Text: "Berth has no equivalent"})
 			child.Ignore()
 			relative := *child
 			relative.Name = strings.TrimPrefix(strings.TrimPrefix(child.Path, n.Path), ".")
