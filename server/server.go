@@ -130,7 +130,7 @@ func (s *Server) newDispatcher() *dispatch.Dispatcher {
 		Endpoints: endpointsFunc(s.httpEndpoints),
 	}
 	if s.images != nil {
-		c.Images, c.LocalImages, c.ImageCopier, c.HasImage = s.images, s.images.Files(), s.images, s.images.Files().Has
+		c.Images, c.LocalImages, c.ImageCopier, c.ImageIndex = s.images, s.images.Files(), s.images, s.images.Files()
 	}
 	return dispatch.New(c)
 }

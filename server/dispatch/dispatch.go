@@ -106,8 +106,8 @@ type Config struct {
 	// be nil.
 	Images      Images
 	LocalImages LocalImages
-	// HasImage reports whether this server stores a file. It may be nil.
-	HasImage func(digest string) bool
+	// ImageIndex reports whether this server stores a file. It may be nil.
+	ImageIndex interface{ Has(digest string) bool }
 	// ImageCopier fetches a file from another server. It may be nil.
 	ImageCopier interface {
 		Copy(ctx context.Context, digest string) error

@@ -70,8 +70,8 @@ func (d *Dispatcher) CopyImage(ctx context.Context, req *berthv1.FetchImageReque
 // FindImageFiles implements berthv1.InternalServiceServer.
 func (d *Dispatcher) FindImageFiles(_ context.Context, req *berthv1.ImageFiles) (*berthv1.ImageFiles, error) {
 	found := &berthv1.ImageFiles{}
-	if d.cfg.HasImage != nil {
-		found.Digests = slices.DeleteFunc(req.GetDigests(), func(digest string) bool { return !d.cfg.HasImage(digest) })
+	if d.cfg.ImageIndex != nil {
+		found.Digests = slices.DeleteFunc(req.GetDigests(), func(digest string) bool { return !d.cfg.ImageIndex.Has(digest) })
 	}
 	return found, nil
 }
