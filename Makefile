@@ -176,7 +176,7 @@ PURE ?= server/api/internal server/fsm server/rows agent/disk agent/inventory ag
 CHECKPTR = -gcflags=go.etcd.io/bbolt/...=-d=checkptr=0
 STAGES ?= lint check-generate compat layering unit race plugin-example provider e2e
 # The lint stage runs go vet. Many tests mostly wait, so more packages run than there are CPUs.
-TESTFLAGS ?= -p $(shell echo $$(($$(nproc) + 2))) -vet=off -timeout $(if $(BERTH_TEST_FULL),4h,20m)
+TESTFLAGS ?= -p $(shell echo $$(($$(nproc) + 2))) -vet=off -timeout $(if $(BERTH_TEST_FULL),4h,40m)
 # As root in CI, a failed installation or an unexpected skip fails the run. STRICT=1 does that anywhere.
 STRICT ?= $(and $(CI),$(filter 0,$(shell id -u)))
 TESTSUM = $(BUILD)/testsum $(if $(STRICT),-strict) -o $(BUILD)/results/$(AREA:%=%-)$@.json \

@@ -42,5 +42,5 @@ none_lost() {
 # one_writer VOLUME succeeds if one allocation has the volume open, and all fences have been lifted.
 one_writer() { [ "$(berth volume status -t '{{len .state.writers}}' "$1")" = 1 ]; }
 
-# released HOST succeeds if a host runs no VM and has no volume attached.
-released() { ! cloudlab on "$1" pgrep '^qemu-' && ! cloudlab on "$1" grep /dev/loop /proc/mounts; }
+# released HOST succeeds if a host runs no VM and has no volume attached. Mounts outside its /run are inherited.
+released() { ! cloudlab on "$1" pgrep '^qemu-' && ! cloudlab on "$1" grep '^/dev/loop[0-9]* /run/' /proc/mounts; }
