@@ -2,6 +2,7 @@ package health
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -41,6 +42,7 @@ func closed(t *testing.T) string {
 }
 
 func TestHTTP(t *testing.T) {
+	x509.SystemCertPool() // the first use loads the roots, which may take longer than a probe's timeout
 	elsewhere := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("a request reached another host") }))
 	defer elsewhere.Close()
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
