@@ -9,11 +9,9 @@ import (
 
 // SignChassis requests the node's certificate for OVN.
 func (c *Client) SignChassis(ctx context.Context, publicKey []byte) (*berthv1.SignChassisResponse, error) {
-	c.mu.Lock()
-	rpc := c.rpc
-	c.mu.Unlock()
-	if rpc == nil {
-		return nil, problem.New(problem.Unavailable, "", "the agent has no session with a server")
+	rpc, err := c.service()
+	if err != nil {
+		return nil, err
 	}
 	resp, err := rpc.SignChassis(ctx, &berthv1.SignChassisRequest{NodeId: c.cfg.Node().GetId(), PublicKey: publicKey})
 	if err != nil {

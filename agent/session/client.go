@@ -123,8 +123,9 @@ type Client struct {
 
 	instanceID  string // distinguishes this process from others with the same node id
 	nodeChanged chan struct{}
-	lastServer  string      // address that Run dialled last
-	drainAllocs atomic.Bool // as in the latest Welcome
+	established chan struct{} // closed by the first session
+	lastServer  string        // address that Run dialled last
+	drainAllocs atomic.Bool   // as in the latest Welcome
 
 	mu          sync.Mutex
 	revision    uint64    // revision of the current assignments
@@ -145,7 +146,10 @@ func New(cfg Config) *Client {
 	if cfg.Clock == nil {
 		cfg.Clock = func(time.Duration) {}
 	}
-	return &Client{cfg: cfg, log: cfg.Log, instanceID: uuid.NewString(), revision: cfg.Revision, nodeChanged: make(chan struct{}, 1)}
+	return &Client{
+		cfg: cfg, log: cfg.Log, instanceID: uuid.NewString(), revision: cfg.Revision,
+		nodeChanged: make(chan struct{}, 1), established: make(chan struct{}),
+	}
 }
 
 // NodeChanged resends the node from Config.Node.
@@ -161,6 +165,16 @@ func (c *Client) Connected() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.connected
+}
+
+// service returns a client for the session's server, or an error of kind Unavailable.
+func (c *Client) service() (berthv1.AgentServiceClient, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.rpc == nil {
+		return nil, problem.New(problem.Unavailable, "", "the agent has no session with a server")
+	}
+	return c.rpc, nil
 }
 
 // errRedirect closes a session whose server sent a redirect.

@@ -20,11 +20,9 @@ func (c *Client) FetchDisk(ctx context.Context, allocID string) (io.ReadCloser, 
 
 // FetchRetainedDisk is like FetchDisk, but fetches the given disk from another node's recycle bin.
 func (c *Client) FetchRetainedDisk(ctx context.Context, allocID, diskID string) (io.ReadCloser, error) {
-	c.mu.Lock()
-	rpc := c.rpc
-	c.mu.Unlock()
-	if rpc == nil {
-		return nil, problem.New(problem.Unavailable, "", "the agent has no session with a server")
+	rpc, err := c.service()
+	if err != nil {
+		return nil, err
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	stream, err := rpc.FetchDisk(ctx, &berthv1.FetchDiskRequest{NodeId: c.cfg.Node().GetId(), AllocId: allocID, DiskId: diskID})

@@ -14,7 +14,7 @@ func (c *Client) DrainsAllocs() bool { return c.drainAllocs.Load() }
 
 // DrainAlloc takes an allocation out of the load balancers, and passes each response to onResponse.
 func (c *Client) DrainAlloc(ctx context.Context, allocID string, onResponse func(*berthv1.DrainAllocResponse)) error {
-	rpc, err := c.Images().rpc()
+	rpc, err := c.service()
 	if err != nil {
 		return err
 	}

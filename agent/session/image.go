@@ -16,18 +16,9 @@ type Images struct{ client *Client }
 // Images returns a client for the cluster's images.
 func (c *Client) Images() *Images { return &Images{client: c} }
 
-func (i *Images) rpc() (berthv1.AgentServiceClient, error) {
-	i.client.mu.Lock()
-	defer i.client.mu.Unlock()
-	if i.client.rpc == nil {
-		return nil, problem.New(problem.Unavailable, "", "the agent has no session with a server")
-	}
-	return i.client.rpc, nil
-}
-
 // Resolve returns the digest that a name currently refers to.
 func (i *Images) Resolve(ctx context.Context, name string) (string, error) {
-	rpc, err := i.rpc()
+	rpc, err := i.client.service()
 	if err != nil {
 		return "", err
 	}
@@ -40,7 +31,7 @@ func (i *Images) Resolve(ctx context.Context, name string) (string, error) {
 
 // Fetch writes an image's content, starting at offset. After Unavailable, the caller may resume.
 func (i *Images) Fetch(ctx context.Context, digest string, offset int64, to io.Writer) error {
-	rpc, err := i.rpc()
+	rpc, err := i.client.service()
 	if err != nil {
 		return err
 	}

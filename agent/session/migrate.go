@@ -17,11 +17,9 @@ type Talk struct {
 
 // TakeOver opens the control stream to the agent of a local allocation's predecessor.
 func (c *Client) TakeOver(ctx context.Context, allocID string) (*Talk, error) {
-	c.mu.Lock()
-	rpc := c.rpc
-	c.mu.Unlock()
-	if rpc == nil {
-		return nil, problem.New(problem.Unavailable, "", "the agent has no session with a server")
+	rpc, err := c.service()
+	if err != nil {
+		return nil, err
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	stream, err := rpc.TakeOver(ctx)

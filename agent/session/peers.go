@@ -8,7 +8,7 @@ import (
 
 // FindPeers returns the agents from which to download a blob.
 func (i *Images) FindPeers(ctx context.Context, req *berthv1.FindPeersRequest) (*berthv1.FindPeersResponse, error) {
-	rpc, err := i.rpc()
+	rpc, err := i.client.service()
 	if err != nil {
 		return nil, err
 	}
@@ -17,7 +17,7 @@ func (i *Images) FindPeers(ctx context.Context, req *berthv1.FindPeersRequest) (
 
 // AnnounceBlobs lists the blobs that the node serves.
 func (i *Images) AnnounceBlobs(ctx context.Context, req *berthv1.AnnounceBlobsRequest) error {
-	rpc, err := i.rpc()
+	rpc, err := i.client.service()
 	if err == nil {
 		_, err = rpc.AnnounceBlobs(ctx, req)
 	}

@@ -200,6 +200,9 @@ func (s *session) handleAssignments(as *berthv1.Assignments) error {
 	c.mu.Lock()
 	c.revision = as.GetResultsIn()
 	if first {
+		if c.conn == nil {
+			close(c.established)
+		}
 		c.connected, c.conn, c.rpc = s.addr, s.conn, s.rpc
 	}
 	c.mu.Unlock()

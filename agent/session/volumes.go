@@ -7,9 +7,14 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// OpenPool returns the settings and credentials of a storage pool.
+// OpenPool returns the settings and credentials of a storage pool. It waits for the first session, because
+// a restarted agent opens its pools before it has one.
 func (c *Client) OpenPool(ctx context.Context, q *berthv1.OpenPoolRequest) (*berthv1.PoolAccess, error) {
-	rpc, err := c.Images().rpc()
+	select {
+	case <-c.established:
+	case <-ctx.Done():
+	}
+	rpc, err := c.service()
 	if err != nil {
 		return nil, err
 	}
@@ -22,7 +27,7 @@ func (c *Client) OpenPool(ctx context.Context, q *berthv1.OpenPoolRequest) (*ber
 
 // OpenVolume records the node as a writer of a volume, and returns access to it.
 func (c *Client) OpenVolume(ctx context.Context, q *berthv1.OpenVolumeRequest) (*berthv1.VolumeAccess, error) {
-	rpc, err := c.Images().rpc()
+	rpc, err := c.service()
 	if err != nil {
 		return nil, err
 	}
@@ -35,7 +40,7 @@ func (c *Client) OpenVolume(ctx context.Context, q *berthv1.OpenVolumeRequest) (
 
 // CloseVolume reports that an allocation can no longer write to a volume.
 func (c *Client) CloseVolume(ctx context.Context, q *berthv1.OpenVolumeRequest) error {
-	rpc, err := c.Images().rpc()
+	rpc, err := c.service()
 	if err != nil {
 		return err
 	}

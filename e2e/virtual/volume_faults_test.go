@@ -7,9 +7,12 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"testing"
+	"testing/synctest"
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
 )
 
 // volumeFaults are the events that no call causes.
@@ -26,6 +29,28 @@ var volumeFaults = []volumeOperation{
 			m.leader()
 		})
 	}},
+}
+
+// A restarted agent opens its pools before it has a session. That must not count as a failure of the pool,
+// which would refuse operations until the next retry.
+func TestPoolIsUsableOnceRestartedAgentConnects(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newVolumeModel(t, 0)
+		defer m.close()
+		m.awaitNodes()
+		m.declare("storage_pool", sharedPool, map[string]any{"filesystem": map[string]any{"type": "mounted", "source": "/memory"}})
+		m.awaitPool()
+		h := m.agents[0]
+		h.crash()
+		h.setPartitioned(true)
+		h.start()
+		time.Sleep(100 * time.Millisecond)
+		h.setPartitioned(false)
+		time.Sleep(3 * time.Second)
+		if reason := scheduler.PoolRefuses(m.node(h.name), sharedPool); reason != "" {
+			t.Error(reason)
+		}
+	})
 }
 
 func (m *volumeModel) awaitSilence(h *agentHost) {
