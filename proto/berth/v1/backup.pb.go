@@ -794,7 +794,7 @@ func (x *Backup) GetDamagedFile() string {
 	return ""
 }
 
-// VMBackupScope tells an agent whose VM backups an order is about.
+// VMBackupScope specifies whose VM backups an order is about.
 type VMBackupScope struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The namespaces that the order concerns, by name.

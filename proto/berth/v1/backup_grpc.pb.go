@@ -51,7 +51,7 @@ type BackupServiceClient interface {
 	// ListStoredBackups lists the backups of volumes and VMs at backup targets. Only administrators see
 	// those of other clusters and of deleted namespaces.
 	ListStoredBackups(ctx context.Context, in *ListStoredBackupsRequest, opts ...grpc.CallOption) (*ListStoredBackupsResponse, error)
-	// AdoptBackups gives a namespace the backups that its namesake in another cluster, or an earlier
+	// AdoptBackups transfers to a namespace the backups that its namesake in another cluster, or an earlier
 	// namespace of the same name, has created. It returns them.
 	AdoptBackups(ctx context.Context, in *AdoptBackupsRequest, opts ...grpc.CallOption) (*ListStoredBackupsResponse, error)
 	// VerifyBackupTarget reads and checks all data at a backup target.
@@ -245,7 +245,7 @@ type BackupServiceServer interface {
 	// ListStoredBackups lists the backups of volumes and VMs at backup targets. Only administrators see
 	// those of other clusters and of deleted namespaces.
 	ListStoredBackups(context.Context, *ListStoredBackupsRequest) (*ListStoredBackupsResponse, error)
-	// AdoptBackups gives a namespace the backups that its namesake in another cluster, or an earlier
+	// AdoptBackups transfers to a namespace the backups that its namesake in another cluster, or an earlier
 	// namespace of the same name, has created. It returns them.
 	AdoptBackups(context.Context, *AdoptBackupsRequest) (*ListStoredBackupsResponse, error)
 	// VerifyBackupTarget reads and checks all data at a backup target.

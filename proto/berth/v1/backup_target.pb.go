@@ -169,7 +169,7 @@ func (x *BackupRepository) GetMissing() bool {
 	return false
 }
 
-// BackupScope tells a node which backups in a namespace's repositories belong to the namespace.
+// BackupScope specifies which backups in a namespace's repositories belong to the namespace.
 type BackupScope struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the backup_target resource.
@@ -261,7 +261,7 @@ type StoredBackup struct {
 	Kind string `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`
 	// Name of the volume, or "job.group[0]/task", at the time of the backup.
 	Name string `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
-	// Identity of the volume or VM, which tells namesakes apart. Empty if it was not recorded.
+	// Identity of the volume or VM, which distinguishes namesakes. Empty if it was not recorded.
 	SourceId   string                 `protobuf:"bytes,5,opt,name=source_id,json=sourceId,proto3" json:"source_id,omitempty"`
 	Id         string                 `protobuf:"bytes,6,opt,name=id,proto3" json:"id,omitempty"`
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
@@ -503,7 +503,7 @@ func (x *ListStoredBackupsResponse) GetWarnings() []string {
 	return nil
 }
 
-// AdoptBackupsRequest gives a namespace the backups of a namesake.
+// AdoptBackupsRequest transfers the backups of a namesake to a namespace.
 type AdoptBackupsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty: "default".

@@ -29,8 +29,9 @@ type ClusterBackupPolicy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of a backup_target resource. The servers must be able to reach its location.
 	Target string `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
-	// Variable, as "NAMESPACE/NAME". Its item "passphrase" encrypts the backups, and is all that a
-	// restore needs. It must differ from the target's password, which nodes receive.
+	// Omit it to take the passphrase from the write-only variable "@cluster-backup". Otherwise a variable,
+	// as "NAMESPACE/NAME", with the item "passphrase". That is unsafe: operators and the jobs of that
+	// namespace can read it, and with it all secrets in the backups.
 	Credentials string `protobuf:"bytes,2,opt,name=credentials,proto3" json:"credentials,omitempty"`
 	// Cron expression, in UTC.
 	Schedule string `protobuf:"bytes,3,opt,name=schedule,proto3" json:"schedule,omitempty"`
@@ -482,10 +483,10 @@ var File_berth_v1_cluster_backup_proto protoreflect.FileDescriptor
 
 const file_berth_v1_cluster_backup_proto_rawDesc = "" +
 	"\n" +
-	"\x1dberth/v1/cluster_backup.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb9\x01\n" +
+	"\x1dberth/v1/cluster_backup.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb1\x01\n" +
 	"\x13ClusterBackupPolicy\x12'\n" +
-	"\x06target\x18\x01 \x01(\tB\x0f\xea\xe0\x18\v:\t\"default\"R\x06target\x12(\n" +
-	"\vcredentials\x18\x02 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\vcredentials\x12-\n" +
+	"\x06target\x18\x01 \x01(\tB\x0f\xea\xe0\x18\v:\t\"default\"R\x06target\x12 \n" +
+	"\vcredentials\x18\x02 \x01(\tR\vcredentials\x12-\n" +
 	"\bschedule\x18\x03 \x01(\tB\x11\xea\xe0\x18\r:\v\"0 3 * * *\"R\bschedule\x12 \n" +
 	"\x04keep\x18\x04 \x01(\rB\f\xea\xe0\x18\b:\x017@\x01H\x90NR\x04keep\"\xdf\x01\n" +
 	"\x13ClusterBackupStatus\x128\n" +

@@ -87,7 +87,7 @@ type Namespace struct {
 	Borrow bool `protobuf:"varint,7,opt,name=borrow,proto3" json:"borrow,omitempty"`
 	// The quota that applies if quota is absent. Servers derive it from the limit max_share_percent.
 	DefaultQuota *Quota `protobuf:"bytes,8,opt,name=default_quota,json=defaultQuota,proto3" json:"default_quota,omitempty"`
-	// Permanent ID, which tells the namespace apart from others that had its name. Servers assign it. It
+	// Permanent ID, which distinguishes the namespace from others that had its name. Servers assign it. It
 	// is empty for "default" and for a namespace that was created before feature level 4.
 	Id             string `protobuf:"bytes,9,opt,name=id,proto3" json:"id,omitempty"`
 	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
@@ -277,7 +277,7 @@ type NamespaceRemnant struct {
 	Id string `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
 	// Human-readable effect of the deletion on the object.
 	Effect string `protobuf:"bytes,4,opt,name=effect,proto3" json:"effect,omitempty"`
-	// Command that inspects the object or gives it to a new namespace. May be empty.
+	// Command that inspects the object or transfers it to a new namespace. May be empty.
 	Command       string `protobuf:"bytes,5,opt,name=command,proto3" json:"command,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -1699,7 +1699,7 @@ type ChangePackRequest struct {
 	AuthVariable string `protobuf:"bytes,17,opt,name=auth_variable,json=authVariable,proto3" json:"auth_variable,omitempty"`
 	// For install and upgrade: numbers of the pack's static ports. Default: the current ones, or else free ones.
 	Ports map[string]uint32 `protobuf:"bytes,30,rep,name=ports,proto3" json:"ports,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// For install and upgrade: addresses, separated by commas, for new objects that the pack gives none. A key
+	// For install and upgrade: addresses, separated by commas, for new objects without an address in the pack. A key
 	// is "KIND/NAME/FIELD", or "job/NAME/GROUP/NETWORK".
 	Addresses     map[string]string `protobuf:"bytes,31,rep,name=addresses,proto3" json:"addresses,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields

@@ -54,8 +54,10 @@ type RetainedDisk struct {
 	NodeId   string `protobuf:"bytes,14,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	NodeName string `protobuf:"bytes,15,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
 	// Set for a deleted volume: its name and its pool.
-	Volume        string `protobuf:"bytes,16,opt,name=volume,proto3" json:"volume,omitempty"`
-	Pool          string `protobuf:"bytes,17,opt,name=pool,proto3" json:"pool,omitempty"`
+	Volume string `protobuf:"bytes,16,opt,name=volume,proto3" json:"volume,omitempty"`
+	Pool   string `protobuf:"bytes,17,opt,name=pool,proto3" json:"pool,omitempty"`
+	// The Job.namespace_id of the allocation that last used the data.
+	NamespaceId   string `protobuf:"bytes,300,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -205,6 +207,13 @@ func (x *RetainedDisk) GetVolume() string {
 func (x *RetainedDisk) GetPool() string {
 	if x != nil {
 		return x.Pool
+	}
+	return ""
+}
+
+func (x *RetainedDisk) GetNamespaceId() string {
+	if x != nil {
+		return x.NamespaceId
 	}
 	return ""
 }
@@ -681,7 +690,7 @@ var File_berth_v1_recycle_proto protoreflect.FileDescriptor
 
 const file_berth_v1_recycle_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/recycle.proto\x12\bberth.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe5\x03\n" +
+	"\x16berth/v1/recycle.proto\x12\bberth.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x89\x04\n" +
 	"\fRetainedDisk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x10\n" +
@@ -702,7 +711,8 @@ const file_berth_v1_recycle_proto_rawDesc = "" +
 	"\anode_id\x18\x0e \x01(\tR\x06nodeId\x12\x1b\n" +
 	"\tnode_name\x18\x0f \x01(\tR\bnodeName\x12\x16\n" +
 	"\x06volume\x18\x10 \x01(\tR\x06volume\x12\x12\n" +
-	"\x04pool\x18\x11 \x01(\tR\x04pool\"Q\n" +
+	"\x04pool\x18\x11 \x01(\tR\x04pool\x12\"\n" +
+	"\fnamespace_id\x18\xac\x02 \x01(\tR\vnamespaceId\"Q\n" +
 	"\x18ListRetainedDisksRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\"\xaf\x01\n" +

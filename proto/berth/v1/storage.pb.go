@@ -1055,6 +1055,10 @@ type VolumeState struct {
 	FormerName string `protobuf:"bytes,63,opt,name=former_name,json=formerName,proto3" json:"former_name,omitempty"`
 	// Space that is reserved for the temporary copy of a backup.
 	CopyMib uint64 `protobuf:"varint,64,opt,name=copy_mib,json=copyMib,proto3" json:"copy_mib,omitempty"`
+	// The pool does not have the volume's data.
+	Missing bool `protobuf:"varint,65,opt,name=missing,proto3" json:"missing,omitempty"`
+	// A placement has created the record, and the leader has yet to look up the backup that it restores.
+	RestoreUnresolved bool `protobuf:"varint,75,opt,name=restore_unresolved,json=restoreUnresolved,proto3" json:"restore_unresolved,omitempty"`
 	// The servers chose the node of this local volume, and no allocation has opened it yet. A placement
 	// may move it to the node of its instance.
 	Floating bool `protobuf:"varint,48,opt,name=floating,proto3" json:"floating,omitempty"`
@@ -1190,6 +1194,20 @@ func (x *VolumeState) GetCopyMib() uint64 {
 		return x.CopyMib
 	}
 	return 0
+}
+
+func (x *VolumeState) GetMissing() bool {
+	if x != nil {
+		return x.Missing
+	}
+	return false
+}
+
+func (x *VolumeState) GetRestoreUnresolved() bool {
+	if x != nil {
+		return x.RestoreUnresolved
+	}
+	return false
 }
 
 func (x *VolumeState) GetFloating() bool {
@@ -1721,7 +1739,7 @@ type VolumeBackup struct {
 	Content string `protobuf:"bytes,5,opt,name=content,proto3" json:"content,omitempty"`
 	// Bytes that the backup added to the repository.
 	UploadedBytes uint64 `protobuf:"varint,6,opt,name=uploaded_bytes,json=uploadedBytes,proto3" json:"uploaded_bytes,omitempty"`
-	// VolumeState.id of the volume, which tells namesakes apart.
+	// VolumeState.id of the volume, which distinguishes namesakes.
 	VolumeId string `protobuf:"bytes,7,opt,name=volume_id,json=volumeId,proto3" json:"volume_id,omitempty"`
 	// The volume's settings, including its encryption. Absent if the backup is older than this field.
 	Settings *VolumeSpec `protobuf:"bytes,8,opt,name=settings,proto3" json:"settings,omitempty"`
@@ -1912,7 +1930,8 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\n" +
 	"namespaces\x18\x03 \x03(\tR\n" +
 	"namespaces\x12\x1c\n" +
-	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\xad\t\n" +
+	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\x82\n" +
+	"\n" +
 	"\vVolumeState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x19\n" +
@@ -1924,7 +1943,9 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\x0fcontent_warning\x18> \x01(\tR\x0econtentWarning\x12%\n" +
 	"\vformer_name\x18? \x01(\tB\x04\xf0\xe0\x18\x04R\n" +
 	"formerName\x12\x1f\n" +
-	"\bcopy_mib\x18@ \x01(\x04B\x04\xf0\xe0\x18\x04R\acopyMib\x12 \n" +
+	"\bcopy_mib\x18@ \x01(\x04B\x04\xf0\xe0\x18\x04R\acopyMib\x12\x1e\n" +
+	"\amissing\x18A \x01(\bB\x04\xf0\xe0\x18\x04R\amissing\x123\n" +
+	"\x12restore_unresolved\x18K \x01(\bB\x04\xf0\xe0\x18\x04R\x11restoreUnresolved\x12 \n" +
 	"\bfloating\x180 \x01(\bB\x04\xf0\xe0\x18\x04R\bfloating\x126\n" +
 	"\tsnapshots\x18\x05 \x03(\v2\x18.berth.v1.VolumeSnapshotR\tsnapshots\x120\n" +
 	"\awriters\x18\x06 \x03(\v2\x16.berth.v1.VolumeWriterR\awriters\x12\x1d\n" +

@@ -171,7 +171,9 @@ type Volume struct {
 	Mode  string `protobuf:"bytes,16,opt,name=mode,proto3" json:"mode,omitempty"`
 	// The node's directory may hold the data of a deleted namespace of the same name. Jobs cannot use
 	// it until an operator takes it over.
-	Unowned       bool `protobuf:"varint,300,opt,name=unowned,proto3" json:"unowned,omitempty"`
+	Unowned bool `protobuf:"varint,300,opt,name=unowned,proto3" json:"unowned,omitempty"`
+	// In a node's report: the Namespace.id that is recorded with the directory, if any.
+	NamespaceId   string `protobuf:"bytes,301,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -339,12 +341,21 @@ func (x *Volume) GetUnowned() bool {
 	return false
 }
 
+func (x *Volume) GetNamespaceId() string {
+	if x != nil {
+		return x.NamespaceId
+	}
+	return ""
+}
+
 // VolumeIntent holds the parameters of an unfinished change to a volume. It is empty for a deletion.
 type VolumeIntent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// As in CreateVolumeRequest.
-	Owner         string `protobuf:"bytes,1,opt,name=owner,proto3" json:"owner,omitempty"`
-	Mode          string `protobuf:"bytes,2,opt,name=mode,proto3" json:"mode,omitempty"`
+	Owner string `protobuf:"bytes,1,opt,name=owner,proto3" json:"owner,omitempty"`
+	Mode  string `protobuf:"bytes,2,opt,name=mode,proto3" json:"mode,omitempty"`
+	// The namespace takes over the directory of another namespace.
+	Adopt         bool `protobuf:"varint,3,opt,name=adopt,proto3" json:"adopt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -391,6 +402,13 @@ func (x *VolumeIntent) GetMode() string {
 		return x.Mode
 	}
 	return ""
+}
+
+func (x *VolumeIntent) GetAdopt() bool {
+	if x != nil {
+		return x.Adopt
+	}
+	return false
 }
 
 // VolumeClaim is an allocation's use of a volume.
@@ -766,9 +784,13 @@ type CreateVolumeRequest struct {
 	// the content and the encryption are taken.
 	RestoreSettings bool `protobuf:"varint,40,opt,name=restore_settings,json=restoreSettings,proto3" json:"restore_settings,omitempty"`
 	// With spec.restore: do not encrypt the volume, even if the original was encrypted.
-	Decrypt       bool `protobuf:"varint,41,opt,name=decrypt,proto3" json:"decrypt,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Decrypt bool `protobuf:"varint,41,opt,name=decrypt,proto3" json:"decrypt,omitempty"`
+	// Set by the servers in the order to an agent, and ignored in requests: the Namespace.id to record
+	// with the directory, and the Job.namespace_id of the jobs that may mount it.
+	NamespaceId    string `protobuf:"bytes,300,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
+	JobNamespaceId string `protobuf:"bytes,301,opt,name=job_namespace_id,json=jobNamespaceId,proto3" json:"job_namespace_id,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *CreateVolumeRequest) Reset() {
@@ -869,6 +891,20 @@ func (x *CreateVolumeRequest) GetDecrypt() bool {
 		return x.Decrypt
 	}
 	return false
+}
+
+func (x *CreateVolumeRequest) GetNamespaceId() string {
+	if x != nil {
+		return x.NamespaceId
+	}
+	return ""
+}
+
+func (x *CreateVolumeRequest) GetJobNamespaceId() string {
+	if x != nil {
+		return x.JobNamespaceId
+	}
+	return ""
 }
 
 // DeleteVolumeRequest names a volume.
@@ -1698,7 +1734,7 @@ var File_berth_v1_volume_proto protoreflect.FileDescriptor
 
 const file_berth_v1_volume_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/volume.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xfd\x05\n" +
+	"\x15berth/v1/volume.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa1\x06\n" +
 	"\x06Volume\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -1720,16 +1756,18 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\x05state\x18\x0e \x01(\v2\x15.berth.v1.VolumeStateB\x04\xf0\xe0\x18\x03R\x05state\x12\x1a\n" +
 	"\x05owner\x18\x0f \x01(\tB\x04\xf0\xe0\x18\x03R\x05owner\x12\x18\n" +
 	"\x04mode\x18\x10 \x01(\tB\x04\xf0\xe0\x18\x03R\x04mode\x12\x19\n" +
-	"\aunowned\x18\xac\x02 \x01(\bR\aunowned\"N\n" +
+	"\aunowned\x18\xac\x02 \x01(\bR\aunowned\x12\"\n" +
+	"\fnamespace_id\x18\xad\x02 \x01(\tR\vnamespaceId\"N\n" +
 	"\x06Status\x12\t\n" +
 	"\x05ready\x10\x00\x12\f\n" +
 	"\bcreating\x10\x01\x12\f\n" +
 	"\bdeleting\x10\x02\x12\x0f\n" +
 	"\vunavailable\x10\x03\x12\f\n" +
-	"\bconflict\x10\x04\"8\n" +
+	"\bconflict\x10\x04\"T\n" +
 	"\fVolumeIntent\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x12\n" +
-	"\x04mode\x18\x02 \x01(\tR\x04mode\"}\n" +
+	"\x04mode\x18\x02 \x01(\tR\x04mode\x12\x1a\n" +
+	"\x05adopt\x18\x03 \x01(\bB\x04\xf0\xe0\x18\x04R\x05adopt\"}\n" +
 	"\vVolumeClaim\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x1d\n" +
 	"\n" +
@@ -1762,7 +1800,7 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\x05stale\x18g \x01(\bR\x05stale\x12\x1e\n" +
 	"\n" +
 	"consistent\x18h \x01(\bR\n" +
-	"consistent\"\xb5\x02\n" +
+	"consistent\"\x84\x03\n" +
 	"\x13CreateVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
@@ -1773,7 +1811,9 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\x04spec\x18\x15 \x01(\v2\x14.berth.v1.VolumeSpecB\x04\xf0\xe0\x18\x03R\x04spec\x12\x1a\n" +
 	"\x05adopt\x18\x16 \x01(\tB\x04\xf0\xe0\x18\x03R\x05adopt\x12)\n" +
 	"\x10restore_settings\x18( \x01(\bR\x0frestoreSettings\x12\x18\n" +
-	"\adecrypt\x18) \x01(\bR\adecrypt\"\x8d\x01\n" +
+	"\adecrypt\x18) \x01(\bR\adecrypt\x12\"\n" +
+	"\fnamespace_id\x18\xac\x02 \x01(\tR\vnamespaceId\x12)\n" +
+	"\x10job_namespace_id\x18\xad\x02 \x01(\tR\x0ejobNamespaceId\"\x8d\x01\n" +
 	"\x13DeleteVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
