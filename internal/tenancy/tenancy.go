@@ -48,6 +48,15 @@ func Scope(namespace, id string) string {
 	return namespace + "@" + id
 }
 
+// ForeignDisk reports whether a retained disk belongs to another namespace than ns, which has its name.
+// deleted is the record of that name's deletion. Both may be nil.
+func ForeignDisk(d *berthv1.RetainedDisk, ns *berthv1.Namespace, deleted *berthv1.DeletedNamespace) bool {
+	if d.GetNamespaceId() != "" {
+		return d.GetNamespaceId() != ns.GetId()
+	}
+	return deleted != nil && d.GetCreateTime().AsTime().Before(deleted.GetDeleteTime().AsTime())
+}
+
 // GroupRequirement returns the feature level that an agent needs to run a group of a job. Older
 // agents ignore the scope, and would open a deleted namespace's directory on shared storage.
 func GroupRequirement(job *berthv1.Job, g *berthv1.Group) berthv1.Requirement {

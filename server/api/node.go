@@ -124,7 +124,7 @@ func (s nodeService) SetNodeTaints(ctx context.Context, q *berthv1.SetNodeTaints
 }
 
 func (s nodeService) RemoveNode(ctx context.Context, q *berthv1.RemoveNodeRequest) (*berthv1.RemoveNodeResponse, error) {
-	node, err := rpc.FindNode(s.a.store.View(), q.GetNodeId())
+	node, err := rpc.FindDownNode(s.a.store.View(), q.GetNodeId())
 	if err != nil {
 		return nil, err
 	}

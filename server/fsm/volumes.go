@@ -172,10 +172,19 @@ func (a *applier) recordVolume(node *berthv1.Node, reported *berthv1.Volume) ber
 		v = a.newVolume(reported.GetNamespace(), reported.GetName(), node)
 		v.Unowned = a.DeletedNamespace(reported.GetNamespace()) != nil
 	}
-	changed := v.GetPath() != reported.GetPath() || v.GetNodeName() != node.GetName()
-	v = cloneWith(v, func(n *berthv1.Volume) { n.Path, n.NodeName = reported.GetPath(), node.GetName() })
+	// Only directories from feature level 4 on have an owner. It counts in a state restored from a lower level too.
+	unowned := v.GetUnowned()
+	if owner := reported.GetNamespaceId(); owner != "" {
+		unowned = owner != a.NamespaceID(reported.GetNamespace())
+	}
+	if unowned && v.GetIntent().GetAdopt() {
+		return v.GetStatus() // the agent has yet to record the new owner
+	}
+	ownerChanged := unowned != v.GetUnowned()
+	changed := ownerChanged || v.GetPath() != reported.GetPath() || v.GetNodeName() != node.GetName()
+	v = cloneWith(v, func(n *berthv1.Volume) { n.Path, n.NodeName, n.Unowned = reported.GetPath(), node.GetName(), unowned })
 	switch status := v.GetStatus(); {
-	case status == berthv1.Volume_creating, status == berthv1.Volume_unavailable:
+	case status == berthv1.Volume_creating, status == berthv1.Volume_unavailable, ownerChanged && status != berthv1.Volume_deleting:
 		a.admitVolume(v)
 	case changed:
 		a.setVolumeStatus(v, status, v.GetStatusReason())

@@ -125,3 +125,38 @@ func TestVolumeNameHasOneNode(t *testing.T) {
 		}
 	}
 }
+
+// After a snapshot restore, nodes report the directories of a later namespace with the same name.
+func TestVolumeOfAnotherNamespaceIsNotAdmitted(t *testing.T) {
+	s := newScripted(t)
+	s.enableOwnership()
+	own := s.applyNamespace("red")
+	report := func(owner, want string, unowned bool) {
+		t.Helper()
+		node := proto.CloneOf(s.store.View().Node("n0"))
+		node.Volumes = []*berthv1.Volume{{Namespace: "red", NamespaceId: owner, Name: "data", Type: berthv1.VolumeNamed, Path: "/data"}}
+		s.mustApply(func(e *berthv1.LogEntry) {
+			e.Fact = &berthv1.LogEntry_NodeRegistered{NodeRegistered: &berthv1.NodeRegistered{Node: node}}
+		})
+		if s.wantVolumes("n0 " + want); s.store.View().Volume("red", "data", "n0").GetUnowned() != unowned {
+			t.Fatalf("unowned is not %t", unowned)
+		}
+	}
+	change := func(action berthv1.VolumeChanged_Action, adopt bool) {
+		s.mustApply(func(e *berthv1.LogEntry) {
+			e.Fact = &berthv1.LogEntry_VolumeChanged{VolumeChanged: &berthv1.VolumeChanged{
+				Action: action, Namespace: "red", Name: "data", NodeId: "n0", Intent: &berthv1.VolumeIntent{Adopt: adopt},
+			}}
+		})
+	}
+	report("", "ready", false) // from a release
+	report("successor", "conflict", true)
+	change(berthv1.VolumeChanged_create, false)
+	report("successor", "conflict", true)
+	change(berthv1.VolumeChanged_create, true)
+	report("successor", "creating", false)
+	change(berthv1.VolumeChanged_abort, false) // also drops the record
+	report("successor", "conflict", true)
+	change(berthv1.VolumeChanged_create, true)
+	report(own, "ready", false)
+}

@@ -3,12 +3,14 @@ package node
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
@@ -248,6 +250,29 @@ func (a *app) nodeEligibility() *cobra.Command {
 	return cmd
 }
 
+// nodeToRemove resolves a name or an ID. If a replacement has the name of a node that is down, it returns
+// the node that is down.
+func nodeToRemove(ctx context.Context, c *client.Client, ref string) (*berthv1.Node, error) {
+	n, err := c.Nodes.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: ref})
+	if err != nil || n.GetStatus() == berthv1.Node_down || n.GetName() != ref {
+		return n, err
+	}
+	list, err := c.Nodes.ListNodes(ctx, &berthv1.ListNodesRequest{Filter: fmt.Sprintf(`name == %q and status == "down"`, ref)})
+	var down []string
+	for _, other := range list.GetNodes() {
+		if other.GetName() == ref && other.GetStatus() == berthv1.Node_down && !other.IsMachine() {
+			down = append(down, other.GetId())
+		}
+	}
+	switch {
+	case err != nil || len(down) == 0:
+		return n, err
+	case len(down) > 1:
+		return nil, problem.New(problem.Invalid, ref, "several nodes of this name are down: %s", strings.Join(down, ", ")).WithRemedy("use the node's ID")
+	}
+	return c.Nodes.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: down[0]})
+}
+
 func (a *app) nodeRemove() *cobra.Command {
 	var yes bool
 	cmd := a.Leaf("remove NODE", "Remove a node that is permanently down", "If the node returns, it registers again.",
@@ -256,7 +281,7 @@ func (a *app) nodeRemove() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			n, err := c.Nodes.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: args[0]})
+			n, err := nodeToRemove(ctx, c, args[0])
 			if err != nil {
 				return err
 			}

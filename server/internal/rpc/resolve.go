@@ -99,7 +99,17 @@ func (k Resolver[T]) errAmbiguous(query string, found []T) error {
 }
 
 // FindNode returns the node with an ID, unique ID prefix or unique name.
+// Among nodes of one name, it selects the one that is not down, such as the replacement of a lost host.
 func FindNode(view *state.View, nameOrID string) (*berthv1.Node, error) {
+	return findNode(view, nameOrID, false)
+}
+
+// FindDownNode is like FindNode, but among nodes of one name it selects the one that is down.
+func FindDownNode(view *state.View, nameOrID string) (*berthv1.Node, error) {
+	return findNode(view, nameOrID, true)
+}
+
+func findNode(view *state.View, nameOrID string, down bool) (*berthv1.Node, error) {
 	if n := view.Node(nameOrID); n != nil || nameOrID == "" {
 		return Nodes.Find(view, nameOrID)
 	}
@@ -109,6 +119,10 @@ func FindNode(view *state.View, nameOrID string) (*berthv1.Node, error) {
 	}
 	if len(named) > 1 { // a machine that runs an agent has two nodes with one name; prefer the agent's node
 		named = slices.DeleteFunc(named, (*berthv1.Node).IsMachine)
+	}
+	preferred := slices.DeleteFunc(slices.Clone(named), func(n *berthv1.Node) bool { return (n.GetStatus() == berthv1.Node_down) != down })
+	if len(preferred) == 1 {
+		return preferred[0], nil
 	}
 	switch len(named) {
 	case 0:
@@ -120,7 +134,7 @@ func FindNode(view *state.View, nameOrID string) (*berthv1.Node, error) {
 	case 1:
 		return named[0], nil
 	}
-	return nil, Nodes.errAmbiguous(nameOrID, named)
+	return nil, problem.From(Nodes.errAmbiguous(nameOrID, named)).WithRemedy("use the node's ID")
 }
 
 // FindNamespace returns the namespace with a name.

@@ -159,8 +159,8 @@ func checkRestore(view *state.View, d *berthv1.RetainedDisk, head *berthv1.Alloc
 	case claim.Head != nil && d.GetCopiedTo() == "" && (claim.Wanted || d.BelongsTo(head)):
 		return problem.New(problem.Conflict, "disk_id", "these are the current disks of %s", d.Instance()).
 			WithRemedy("start the instance with %s or %s", problem.Command("berth job run"), problem.Command("berth job scale"))
-	case g.Leased():
-		return problem.New(problem.Conflict, "disk_id", "%s needs no restore: it reuses its disks on shared storage", head.Name())
+	case g.Leased() && (single.Name != "" || !d.BelongsTo(head)):
+		return problem.New(problem.Conflict, "disk_id", "%s has its disks on shared storage, and can receive only those of an earlier job of its name", head.Name())
 	case single.Name != "" && !slices.ContainsFunc(g.PersistentDisks(), single.SameName):
 		return problem.New(problem.Conflict, "disk_id", "%s has no disk %q in task %q", head.Name(), single.Name, single.Task).
 			WithRemedy("add the disk to the job first")

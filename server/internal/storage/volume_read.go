@@ -103,6 +103,8 @@ func describeVolume(view *state.View, v *berthv1.Volume) *berthv1.Volume {
 		v.State.ContentWarning = warning
 	}
 	switch node := view.Node(v.GetNodeId()); {
+	case v.GetStatus() == berthv1.Volume_unavailable && v.GetSpec() == nil:
+		v.StatusReason += "; put it back, or delete the record with berth volume delete"
 	case v.GetStatus() != berthv1.Volume_ready:
 	case v.GetSpec() != nil && (node != nil || v.GetNodeId() == ""):
 		if reason := cmp.Or(volumes.Unavailable(view, v), volumerules.Fault(v)); reason != "" {

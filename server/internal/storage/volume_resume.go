@@ -124,9 +124,15 @@ func (s volumeService) order(ctx context.Context, v *berthv1.Volume, create bool
 		DeleteVolume: &berthv1.DeleteVolumeRequest{Namespace: v.GetNamespace(), Name: v.GetName()},
 	}}
 	if create {
-		order.Order = &berthv1.StreamOrder_CreateVolume{
-			CreateVolume: &berthv1.CreateVolumeRequest{Namespace: v.GetNamespace(), Name: v.GetName(), Owner: intent.GetOwner(), Mode: intent.GetMode()},
+		view := s.a.Store.View()
+		q := &berthv1.CreateVolumeRequest{
+			Namespace: v.GetNamespace(), Name: v.GetName(), Owner: intent.GetOwner(), Mode: intent.GetMode(),
+			NamespaceId: view.NamespaceID(v.GetNamespace()), JobNamespaceId: view.SuccessorID(v.GetNamespace()),
 		}
+		if intent.GetAdopt() {
+			q.Adopt = v.GetName()
+		}
+		order.Order = &berthv1.StreamOrder_CreateVolume{CreateVolume: q}
 	}
 	return s.send(ctx, v.GetNodeId(), order)
 }

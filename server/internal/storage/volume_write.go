@@ -28,12 +28,13 @@ func (s volumeService) CreateVolume(ctx context.Context, q *berthv1.CreateVolume
 	if _, err := rpc.FindNamespace(view, q.GetNamespace()); err != nil {
 		return nil, err
 	}
+	intent := &berthv1.VolumeIntent{Owner: q.GetOwner(), Mode: q.GetMode()}
 	if v := volumerules.Unowned(view, q.GetNamespace(), q.GetName()); v != nil {
 		if q.GetAdopt() != v.GetName() || proto.Size(q.GetSpec()) > 0 {
 			return nil, problem.New(problem.Exists, "name", "node %s has a volume %q that may belong to a deleted namespace of this name", v.GetNodeName(), v.GetName()).
 				WithRemedy("choose another name; %s", volumerules.UnownedRemedy(v))
 		}
-		q.Spec, q.Adopt, q.Node = nil, "", cmp.Or(q.GetNode(), v.GetNodeId())
+		q.Spec, q.Adopt, q.Node, intent.Adopt = nil, "", cmp.Or(q.GetNode(), v.GetNodeId()), true
 	}
 	if q.GetSpec() != nil || q.GetAdopt() != "" {
 		return s.createInPool(ctx, view, q)
@@ -54,7 +55,7 @@ func (s volumeService) CreateVolume(ctx context.Context, q *berthv1.CreateVolume
 	if q.GetDryRun() {
 		return v, nil
 	}
-	if err := s.change(ctx, v, berthv1.VolumeChanged_create, &berthv1.VolumeIntent{Owner: q.GetOwner(), Mode: q.GetMode()}); err != nil {
+	if err := s.change(ctx, v, berthv1.VolumeChanged_create, intent); err != nil {
 		return nil, err
 	}
 	return findVolume(s.a.Store.View(), v.GetNamespace(), v.GetName(), node.GetId())

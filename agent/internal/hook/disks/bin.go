@@ -25,7 +25,7 @@ const reasonRestored = "replaced by a restore"
 // newBinEntry returns a bin entry for data that is being removed from r's allocation.
 func (r *record) newBinEntry(reason string) *record {
 	return &record{
-		ID: uuid.NewString(), Namespace: r.Namespace, Job: r.Job, Group: r.Group, Index: r.Index, Created: r.Created,
+		ID: uuid.NewString(), Namespace: r.Namespace, NamespaceID: r.NamespaceID, Job: r.Job, Group: r.Group, Index: r.Index, Created: r.Created,
 		binState: binState{Reason: reason, Expires: r.expiry(time.Now())},
 	}
 }
@@ -133,10 +133,11 @@ func (m *Manager) binSource(id string) *source {
 	return nil
 }
 
-// binEntriesWithData describes the entries that have data on this node.
-func (m *Manager) binEntriesWithData() (all []*berthv1.RetainedDisk) {
+// binEntriesWithData describes the entries that have data on this node, except those whose recorded
+// Job.namespace_id differs.
+func (m *Manager) binEntriesWithData(namespaceID string) (all []*berthv1.RetainedDisk) {
 	for _, e := range m.entries() {
-		if m.binSource(e.ID) != nil {
+		if m.binSource(e.ID) != nil && (e.NamespaceID == "" || e.NamespaceID == namespaceID) {
 			all = append(all, e.proto())
 		}
 	}
@@ -192,8 +193,12 @@ func (m *Manager) purgeShared(s sharedDir, cause persist.Cause) (kept bool, err 
 		return true, err
 	}
 	dir, holder := filepath.Join(root, s.Place), s.Alloc+"/"
-	if !cause.Valid() {
-		return lease.LastHeldBy(dir, holder)
+	if kept, err = lease.LastHeldBy(dir, holder); !kept && err == nil {
+		dir = aside(dir, s.Alloc)
+		kept, err = lease.LastHeldBy(dir, holder)
+	}
+	if !cause.Valid() || err != nil {
+		return kept, err
 	}
 	if err := persist.Resume(filepath.Dir(dir)); err != nil {
 		return true, err

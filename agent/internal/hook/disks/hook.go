@@ -45,6 +45,9 @@ func (m *Manager) Teardown(_ context.Context, a *hook.Alloc) error {
 func (m *Manager) setup(ctx context.Context, t *hook.Task) error {
 	o := m.cfg.Owner(t.ID)
 	o.Job = t.Job // the allocation may be updated concurrently
+	if err := m.claimShared(ctx, o, t); err != nil {
+		return err
+	}
 	if err := m.takeRestored(ctx, o, t); err != nil {
 		return err
 	}
@@ -139,7 +142,7 @@ func (m *Manager) inherit(o *Owner, t *hook.Task) (*remoteDisks, error) {
 		if !required && !p.ran() && p.Alloc.GetPreviousAlloc() != "" {
 			continue
 		}
-		if orphan := berthv1.NewestOrphan(m.binEntriesWithData(), p.Alloc, lineage); orphan != nil {
+		if orphan := berthv1.NewestOrphan(m.binEntriesWithData(t.Job.GetNamespaceId()), p.Alloc, lineage); orphan != nil {
 			return nil, m.take(m.binSource(orphan.GetId()), t)
 		}
 		if required && p == o {

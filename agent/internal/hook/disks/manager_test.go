@@ -115,7 +115,7 @@ func TestReleaseListsDisksReplacedSinceTheLastScan(t *testing.T) {
 	f.must(err)
 	f.must(f.Release(o, true))
 	reasons := map[string]string{}
-	for _, d := range f.binEntriesWithData() {
+	for _, d := range f.binEntriesWithData("") {
 		reasons[d.GetDisk()] = d.GetReason()
 	}
 	if len(reasons) != 2 || reasons["root"] != reasonRestored {

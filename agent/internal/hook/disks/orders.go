@@ -16,7 +16,7 @@ func (m *Manager) Serve(ctx context.Context, node string, order *berthv1.Recycle
 	defer m.scheduleScan()
 	switch d := order.GetRestore(); {
 	case d != nil:
-		return m.restore(ctx, order.GetAllocId(), d, d.GetNodeId() == node)
+		return m.restoreAll(ctx, order.GetAllocId(), d, d.GetNodeId() == node)
 	case order.GetStartEmpty():
 		return m.withRecord(order.GetAllocId(), func(r *record) error {
 			if len(m.lostDisks(r)) > 0 {
@@ -65,6 +65,24 @@ func (m *Manager) discard(id string) error {
 			r.Discard = true
 			return m.save(r)
 		}
+	}
+	return nil
+}
+
+// restoreAll stages the local part of a retained disk, and its part on shared storage.
+func (m *Manager) restoreAll(ctx context.Context, alloc string, d *berthv1.RetainedDisk, local bool) error {
+	var r *record
+	if err := m.withRecord(alloc, func(found *record) error { r = found; return nil }); err != nil {
+		return err
+	}
+	if o := m.cfg.Owner(alloc); o != nil && o.Job.GroupNamed(r.Group).Leased() {
+		return m.stageShared(ctx, r, d.GetId())
+	}
+	if err := m.restore(ctx, alloc, d, local); err != nil {
+		return err
+	}
+	if err := m.stageShared(ctx, r, d.GetId()); !problem.Is(err, problem.NotFound) {
+		return err
 	}
 	return nil
 }

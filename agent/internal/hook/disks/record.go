@@ -30,6 +30,9 @@ type record struct {
 	Group     string    `json:"group,omitempty"`
 	Index     uint32    `json:"index,omitempty"`
 	Created   time.Time `json:"created,omitzero"`
+	// NamespaceID and JobRevision are Job.namespace_id and Job.create_revision.
+	NamespaceID string `json:"namespace_id,omitempty"`
+	JobRevision uint64 `json:"job_revision,omitempty"`
 	// Retention is stateful.recycle; nil for the default.
 	Retention *time.Duration           `json:"retention,omitempty"`
 	Disks     []berthv1.PersistentDisk `json:"disks,omitempty"`
@@ -78,7 +81,7 @@ type sharedDir struct {
 func (r *record) describe(o *Owner) {
 	a := o.Alloc
 	r.ID, r.Namespace, r.Job, r.Group, r.Index = a.GetId(), a.GetNamespace(), a.GetJob(), a.GetGroup(), a.GetIndex()
-	r.Created = a.GetCreateTime().AsTime()
+	r.Created, r.NamespaceID, r.JobRevision = a.GetCreateTime().AsTime(), o.Job.GetNamespaceId(), o.Job.GetCreateRevision()
 	g := o.Job.GroupNamed(r.Group)
 	r.Retention, r.Disks, r.Shared = nil, g.PersistentDisks(), nil
 	if d, explicit := g.DiskRetention(); explicit {
@@ -86,7 +89,7 @@ func (r *record) describe(o *Owner) {
 	}
 	for _, t := range g.GetTasks() {
 		if name := t.SharedStorage(); name != "" {
-			place := storage.Place(tenancy.Scope(r.Namespace, o.Job.GetNamespaceId()), r.Job, r.Group, r.Index, t.GetName())
+			place := storage.Place(tenancy.Scope(r.Namespace, r.NamespaceID), r.Job, r.Group, r.Index, t.GetName())
 			r.Shared = append(r.Shared, sharedDir{name, place, r.ID})
 		}
 	}
@@ -112,7 +115,7 @@ func (r *record) cause() persist.Cause {
 func (r *record) proto() *berthv1.RetainedDisk {
 	d := &berthv1.RetainedDisk{
 		Id: r.ID, Namespace: r.Namespace, Job: r.Job, Group: r.Group, Index: r.Index, Task: r.Single.Task, Disk: r.Single.Name,
-		Reason: r.Reason, CreateTime: timestamppb.New(r.Created), Orphaned: r.Orphaned, CopiedTo: r.CopiedTo,
+		Reason: r.Reason, CreateTime: timestamppb.New(r.Created), Orphaned: r.Orphaned, CopiedTo: r.CopiedTo, NamespaceId: r.NamespaceID,
 	}
 	if !r.Expires.IsZero() {
 		d.ExpireTime = timestamppb.New(r.Expires)

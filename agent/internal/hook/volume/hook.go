@@ -3,6 +3,7 @@ package volume
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -170,6 +171,10 @@ func (m *Manager) rootOf(ctx context.Context, t *hook.Task, claim *berthv1.Volum
 	}
 	if err == nil {
 		err = m.probe(ctx, source)
+	}
+	// A restored snapshot assigns allocations before the servers have seen the node's volumes.
+	if err == nil && claim.GetNamespace() != "" && !readOwner(source).admits(t.Job.GetNamespaceId()) {
+		err = errors.New("its data belongs to another namespace of this name")
 	}
 	if err != nil {
 		return "", fmt.Errorf("%s is unavailable: %w", claim.Describe(), err)

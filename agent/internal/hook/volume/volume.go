@@ -1,7 +1,7 @@
 // Package volume manages the named volumes and host volumes of a node, and mounts them in tasks.
 //
-// A named volume is the directory NAMESPACE/NAME under the Manager's root. The directories are the
-// only record of the volumes. The agent reports the directories that exist, and deletes a volume
+// A named volume is the directory NAMESPACE/NAME under the Manager's root. The directories and their
+// owner files are the only record of the volumes. The agent reports the directories that exist, and deletes a volume
 // only on an explicit request. Volumes in pools are opened through package manager.
 package volume
 
@@ -69,7 +69,8 @@ func (m *Manager) List() []*berthv1.Volume {
 func (m *Manager) listNamed() (all []*berthv1.Volume) {
 	for _, namespace := range m.subdirs(m.root, validNamespace) {
 		for _, name := range m.subdirs(filepath.Join(m.root, namespace), berthv1.ValidVolumeName) {
-			all = append(all, &berthv1.Volume{Namespace: namespace, Name: name, Type: berthv1.VolumeNamed, Path: filepath.Join(m.root, namespace, name)})
+			path := filepath.Join(m.root, namespace, name)
+			all = append(all, &berthv1.Volume{Namespace: namespace, NamespaceId: readOwner(path).NamespaceID, Name: name, Type: berthv1.VolumeNamed, Path: path})
 		}
 	}
 	return all
@@ -99,7 +100,8 @@ func (m *Manager) path(namespace, name string) (string, error) {
 	return filepath.Join(m.root, namespace, name), nil
 }
 
-// Create creates an empty named volume. An existing volume is left unchanged.
+// Create creates an empty named volume. An existing volume is left unchanged, except that q.adopt
+// gives it to the requesting namespace.
 func (m *Manager) Create(q *berthv1.CreateVolumeRequest) error {
 	path, err := m.path(q.GetNamespace(), q.GetName())
 	if err != nil {
@@ -111,7 +113,11 @@ func (m *Manager) Create(q *berthv1.CreateVolumeRequest) error {
 	}
 	m.opMu.Lock()
 	defer m.opMu.Unlock()
+	by := owner{q.GetNamespaceId(), q.GetJobNamespaceId()}
 	if checkDir(path) == nil {
+		if q.GetAdopt() != "" {
+			return by.write(path)
+		}
 		return nil
 	}
 	if len(m.listNamed()) >= berthv1.MaxNodeVolumes {
@@ -123,7 +129,7 @@ func (m *Manager) Create(q *berthv1.CreateVolumeRequest) error {
 	_ = os.Remove(staged) // left empty by a crash
 	err = os.MkdirAll(staged, 0o700)
 	if err == nil {
-		err = errors.Join(os.Chown(staged, uid, gid), unix.Chmod(staged, mode))
+		err = errors.Join(os.Chown(staged, uid, gid), unix.Chmod(staged, mode), by.write(path))
 	}
 	if err == nil {
 		err = persist.Move(staged, path)
@@ -152,6 +158,9 @@ func (m *Manager) Rename(q *berthv1.RenameVolumeRequest) error {
 		if _, err := os.Lstat(to); err == nil {
 			return problem.New(problem.Exists, "new_name", "%s already exists", to).WithRemedy("choose another name")
 		}
+		if err := readOwner(path).write(to); err != nil {
+			return err
+		}
 		return persist.Move(path, to)
 	})
 }
@@ -174,7 +183,9 @@ func (m *Manager) remove(namespace, name string, do func(path string) error) err
 	}
 	m.deleting = path
 	m.mu.Unlock()
-	err = do(path)
+	if err = do(path); err == nil {
+		err = owner{}.write(path)
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.deleting = ""

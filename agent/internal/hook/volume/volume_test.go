@@ -103,3 +103,28 @@ func TestInvalidInput(t *testing.T) {
 		}
 	}
 }
+
+func TestDirectoryKeepsItsOwner(t *testing.T) {
+	m := newManager(t, nil)
+	check := func(err error, owner string, mounts bool) {
+		t.Helper()
+		task := mounting("a", "named", "") // of the first namespace with the name
+		_, refused := m.Setup(t.Context(), task)
+		if got := m.List()[0].GetNamespaceId(); err != nil || got != owner || (refused == nil) != mounts {
+			t.Fatalf("%v: the owner is %q, want %q; mounting: %v", err, got, owner, refused)
+		}
+		m.Teardown(t.Context(), &task.Alloc)
+	}
+	if err := m.Create(&berthv1.CreateVolumeRequest{Namespace: "default", Name: "new", NamespaceId: "b", JobNamespaceId: "b"}); err != nil {
+		t.Fatal(err)
+	}
+	check(m.Rename(&berthv1.RenameVolumeRequest{Namespace: "default", Name: "new", NewName: "data"}), "b", false)
+	q := &berthv1.CreateVolumeRequest{Namespace: "default", Name: "data", NamespaceId: "a"}
+	check(m.Create(q), "b", false)
+	q.Adopt = "data"
+	check(m.Create(q), "a", true)
+	err := m.Delete(&berthv1.DeleteVolumeRequest{Namespace: "default", Name: "data"})
+	if left, _ := os.ReadDir(filepath.Join(m.root, "default")); err != nil || len(left) > 0 {
+		t.Errorf("%v: left %v", err, left)
+	}
+}

@@ -167,7 +167,7 @@ func Retained(view *state.View) (all []*berthv1.RetainedDisk) {
 		for _, d := range n.GetRetainedDisks() {
 			d = proto.CloneOf(d)
 			d.NodeId, d.NodeName = n.GetId(), n.GetName()
-			if deleted := view.DeletedNamespace(d.GetNamespace()); deleted != nil && d.GetCreateTime().AsTime().Before(deleted.GetDeleteTime().AsTime()) {
+			if tenancy.ForeignDisk(d, view.Namespace(d.GetNamespace()), view.DeletedNamespace(d.GetNamespace())) {
 				d.Namespace, d.Reason = tenancy.Retired(d.GetNamespace()), "namespace "+d.GetNamespace()+" was deleted"
 			}
 			all = append(all, d)

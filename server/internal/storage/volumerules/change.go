@@ -2,6 +2,7 @@ package volumerules
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -192,9 +193,24 @@ func checkQuota(s State, namespace string, more uint64) error {
 	}
 	if used := NamespaceMiB(s, namespace); used+more > quota {
 		return problem.New(problem.Exhausted, "size", "namespace %q uses %d MiB of its storage quota of %d MiB, and needs %d MiB more", namespace, used, quota, more).
-			WithRemedy("delete volumes or snapshots and empty the recycle bin, or ask an operator to raise the quota")
+			WithRemedy("%sdelete volumes or snapshots and empty the recycle bin, or ask an operator to raise the quota", strandedRemedy(s, namespace))
 	}
 	return nil
+}
+
+// strandedRemedy returns the start of a remedy if a volume on a silent node counts against a quota, or "".
+func strandedRemedy(s State, namespace string) string {
+	for v := range s.Volumes(namespace) {
+		switch node := s.Node(v.GetNodeId()); {
+		case v.GetNodeId() == "" || v.GetSpec() == nil || !Silent(node) || lost(s, v):
+		case node != nil && s.FeatureLevel() >= AccountingLevel:
+			return fmt.Sprintf("volume %s is on node %s, which is %s: if the node is lost, berth node remove %s frees its quota; otherwise ",
+				Name(v), node.GetName(), node.GetStatus(), node.GetId())
+		default:
+			return fmt.Sprintf("volume %s is on the unreachable node %s: if the node is lost, remove it and purge the volume; otherwise ", Name(v), v.GetNodeName())
+		}
+	}
+	return ""
 }
 
 // CheckWriters returns an error if next has a new writer that another writer excludes.

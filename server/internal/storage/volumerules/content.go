@@ -30,8 +30,12 @@ func sharesSoundBlocks(s State, clone *berthv1.Volume) bool {
 	return files && sameVolume && source.GetState().GetPool() == pool.Name && ContentWarning(s, source) == ""
 }
 
-// Fault returns why a node that has a volume open cannot use its filesystem, or "".
+// Fault returns why a volume's data is unusable, according to its pool or a node that has it open, or "".
 func Fault(v *berthv1.Volume) string {
+	if v.GetState().GetMissing() {
+		return "its data is missing from pool " + v.GetState().GetPool() + "; delete the record with berth volume delete -purge, " +
+			"then restore a backup, or adopt the data if berth volume pools lists it"
+	}
 	for _, w := range v.GetState().GetWriters() {
 		if w.GetFault() != "" && w.GetFenceTime() == nil {
 			return w.GetFault()

@@ -3,6 +3,7 @@ package volumerules
 import (
 	"iter"
 
+	"github.com/berthd/berth/internal/tenancy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -46,9 +47,17 @@ func Provisioned(s State) map[Place]uint64 {
 func NamespaceMiB(s State, namespace string) uint64 {
 	sum := RetainedMiB(s, namespace)
 	for v := range s.Volumes(namespace) {
-		sum += Footprint(v)
+		if !lost(s, v) {
+			sum += Footprint(v)
+		}
 	}
 	return sum
+}
+
+// lost reports whether a volume's node was removed. Such a volume does not count against quotas, so that
+// its backup can be restored.
+func lost(s State, v *berthv1.Volume) bool {
+	return v.GetNodeId() != "" && s.Node(v.GetNodeId()) == nil && s.FeatureLevel() >= AccountingLevel
 }
 
 // Retained iterates over the retained VM disks and sticky disks that count against a namespace's quotas.
@@ -59,11 +68,10 @@ func Retained(s State, namespace string) iter.Seq[*berthv1.RetainedDisk] {
 		if s.FeatureLevel() < AccountingLevel {
 			return
 		}
-		predecessor := s.DeletedNamespace(namespace)
+		ns, predecessor := s.Namespace(namespace), s.DeletedNamespace(namespace)
 		for n := range s.Nodes("") {
 			for _, d := range n.GetRetainedDisks() {
-				inherited := predecessor != nil && d.GetCreateTime().AsTime().Before(predecessor.GetDeleteTime().AsTime())
-				if d.GetNamespace() == namespace && d.GetCopiedTo() == "" && !Silent(n) && !inherited && !yield(d) {
+				if d.GetNamespace() == namespace && d.GetCopiedTo() == "" && !Silent(n) && !tenancy.ForeignDisk(d, ns, predecessor) && !yield(d) {
 					return
 				}
 			}

@@ -31,14 +31,14 @@ func checkShare(s State, namespace string, p Pool, more uint64) error {
 		used += RetainedMiB(s, namespace)
 	}
 	for v := range s.Volumes(namespace) {
-		if PlaceOf(v).Pool == p.Name || v.GetState().GetMove().GetPool() == p.Name {
+		if (PlaceOf(v).Pool == p.Name || v.GetState().GetMove().GetPool() == p.Name) && !lost(s, v) {
 			used += Footprint(v)
 		}
 	}
 	if limit := min(capacity, 1<<48) * uint64(p.Overcommit()) / 100 * percent / 100; used+more > limit {
 		return problem.New(problem.Exhausted, "size", "namespace %q uses %d MiB of its default quota of %d MiB in storage pool %s, and needs %d MiB more",
 			namespace, used, limit, p.Name, more).
-			WithRemedy("delete volumes and remove them from the recycle bin, or ask an operator to raise max_share_percent or set a quota")
+			WithRemedy("%sdelete volumes and remove them from the recycle bin, or ask an operator to raise max_share_percent or set a quota", strandedRemedy(s, namespace))
 	}
 	return nil
 }

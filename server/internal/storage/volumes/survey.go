@@ -32,10 +32,14 @@ func (m *Manager) surveyVolume(ctx context.Context, v *berthv1.Volume) (*berthv1
 	v = cmp.Or(volumerules.Stored(view, v), v)
 	result, err := m.order(ctx, view, v, "", &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_stat})
 	if err != nil {
+		if next := withMissingData(v, err); next != nil && view.FeatureLevel() >= volumerules.AccountingLevel {
+			_ = m.commit(ctx, &berthv1.PoolVolumeChanged{Volume: next, CheckRevision: v.GetModifyRevision()}) // otherwise the next survey does it
+		}
 		return nil, err
 	}
 	m.usage.volumes.Store(v.GetState().GetId(), result.GetUsedMib())
 	next, survey := proto.CloneOf(v), result.GetSurvey()
+	next.State.Missing = false
 	if v.GetState().GetOperation() == nil && v.GetState().GetMove() == nil {
 		recordSnapshots(next.GetState(), survey, view.FeatureLevel() >= volumerules.AccountingLevel)
 	}
@@ -47,6 +51,17 @@ func (m *Manager) surveyVolume(ctx context.Context, v *berthv1.Volume) (*berthv1
 		m.usage.surveyed.Store(v.GetState().GetId(), v.GetModifyRevision())
 	}
 	return survey, nil
+}
+
+// withMissingData returns the next record of a volume if a survey's error is the first to show that its
+// pool lacks the data, and otherwise nil.
+func withMissingData(v *berthv1.Volume, err error) *berthv1.Volume {
+	if !hadNoEffect(err) || !problem.Is(err, problem.NotFound) || volumerules.Busy(v) != nil || v.GetState().GetMissing() {
+		return nil
+	}
+	next := proto.CloneOf(v)
+	next.State.Missing = true
+	return next
 }
 
 // recordSnapshots adds the snapshots that only the pool has. With accounting, it also marks those that the

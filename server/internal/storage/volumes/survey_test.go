@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
@@ -88,6 +89,25 @@ func TestReference(t *testing.T) {
 	} {
 		if effect, wanted := reference(c.request, c.name, c.count); (effect != "") != c.refers || wanted != c.wanted {
 			t.Errorf("%v, %s of %d: got %q, %t", c.request, c.name, c.count, effect, wanted)
+		}
+	}
+}
+
+func TestMissingData(t *testing.T) {
+	v, gone := &berthv1.Volume{State: &berthv1.VolumeState{Pool: "fast"}}, problem.New(problem.NotFound, "", "no such file")
+	next := withMissingData(v, refused(gone))
+	if fault := volumerules.Fault(next); !strings.Contains(fault, "missing from pool fast; delete the record") || volumerules.Fault(v) != "" {
+		t.Errorf("the fault is %q", fault)
+	}
+	moving := &berthv1.Volume{State: &berthv1.VolumeState{Move: &berthv1.VolumeCopy{}}}
+	for name, got := range map[string]*berthv1.Volume{
+		"already recorded":  withMissingData(next, refused(gone)),
+		"no answer":         withMissingData(v, gone),
+		"an unusable pool":  withMissingData(v, refused(problem.New(problem.Unavailable, "", "not mounted"))),
+		"a move is running": withMissingData(moving, refused(gone)),
+	} {
+		if got != nil {
+			t.Errorf("%s: recorded %v", name, got)
 		}
 	}
 }

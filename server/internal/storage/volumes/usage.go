@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -15,6 +16,8 @@ import (
 
 const (
 	usageInterval = time.Minute
+	// usageRetry applies if an agent has not answered, as while it reconnects after a snapshot restore.
+	usageRetry = 5 * time.Second
 	// probeTimeout limits a round of probes, and statTimeout the question about one volume.
 	probeTimeout = 20 * time.Second
 	statTimeout  = 2 * time.Second
@@ -52,13 +55,15 @@ func (m *Manager) UsedMiB(v *berthv1.Volume) uint64 {
 // Stat asks a node for the usage and the snapshots of a volume. After a failure, the last known usage stays.
 func (m *Manager) Stat(ctx context.Context, v *berthv1.Volume) { m.stat(ctx, v, statTimeout) }
 
-func (m *Manager) stat(ctx context.Context, v *berthv1.Volume, timeout time.Duration) {
+// stat reports whether the survey should be repeated soon, because a ready node could not be reached.
+func (m *Manager) stat(ctx context.Context, v *berthv1.Volume, timeout time.Duration) (retry bool) {
 	if v.GetStatus() != berthv1.Volume_ready {
-		return
+		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	_, _ = m.surveyVolume(ctx, v)
+	_, err := m.surveyVolume(ctx, v)
+	return err != nil && !hadNoEffect(err) && ctx.Err() == nil
 }
 
 // knownData returns the IDs of the volumes in each place.
@@ -131,11 +136,12 @@ func (m *Manager) pollUsage(ctx context.Context, _ struct{}) (time.Duration, err
 	m.probe(ctx, slices.Collect(maps.Keys(places)))
 	var group errgroup.Group
 	group.SetLimit(maxProbes)
+	var retry atomic.Bool
 	for v := range view.Volumes("") {
 		ids[v.GetState().GetId()] = true
 		revision, _ := m.usage.surveyed.Load(v.GetState().GetId())
 		if v.GetSpec() != nil && (len(v.GetState().GetWriters()) > 0 || revision != v.GetModifyRevision()) && ctx.Err() == nil {
-			group.Go(func() error { m.stat(ctx, v, probeTimeout); return nil })
+			group.Go(func() error { retry.CompareAndSwap(false, m.stat(ctx, v, probeTimeout)); return nil })
 		}
 	}
 	for id := range m.usage.volumes.Range {
@@ -144,5 +150,8 @@ func (m *Manager) pollUsage(ctx context.Context, _ struct{}) (time.Duration, err
 			m.usage.surveyed.Delete(id)
 		}
 	}
-	return usageInterval, group.Wait()
+	if err := group.Wait(); err != nil || retry.Load() {
+		return usageRetry, err
+	}
+	return usageInterval, nil
 }

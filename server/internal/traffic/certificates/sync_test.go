@@ -185,3 +185,21 @@ func TestIssuerRules(t *testing.T) {
 		}
 	})
 }
+
+func TestRecreatedNamespaceHasItsOwnAccount(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fixture) {
+		var keys []string
+		for range 2 {
+			f.must(f.commit(&berthv1.LogEntry{Fact: &berthv1.LogEntry_NamespaceSet{NamespaceSet: &berthv1.Namespace{Name: "red"}}}))
+			key, err := f.accountKey(t.Context(), "red")
+			f.must(err)
+			public, err := x509.MarshalPKIXPublicKey(key.Public())
+			f.must(err)
+			keys = append(keys, string(public))
+			f.must(f.commit(&berthv1.LogEntry{Fact: &berthv1.LogEntry_NamespaceDeleted{NamespaceDeleted: &berthv1.NamespaceDeleted{Name: "red"}}}))
+		}
+		if keys[0] == keys[1] {
+			t.Error("the successor can use the authorizations of the deleted namespace")
+		}
+	})
+}
