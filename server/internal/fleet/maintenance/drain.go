@@ -79,7 +79,11 @@ func (r *run) remaining(node *berthv1.Node) []plan.Remaining {
 	if r.survey == nil {
 		r.survey = plan.NewDrainSurvey(r.view(), r.now)
 	}
-	return r.survey.Remaining(node.GetId())
+	left := r.survey.Remaining(node.GetId())
+	for i := range left {
+		explainFollow(r.view(), node, &left[i])
+	}
+	return left
 }
 
 // blocker returns why an allocation can neither move nor stop in place, or "".
