@@ -40,6 +40,8 @@ type Consensus struct {
 	running   atomic.Pointer[running]
 	elections atomic.Uint64
 
+	changed chan struct{} // capacity 1; see MembershipChanged
+
 	expelling sync.Map // IDs of the servers for which Expel is running
 }
 
@@ -78,7 +80,7 @@ func New(conf Config) (*Consensus, error) {
 		}
 	}
 	disk := newFailStopLog(stores.Log)
-	c := &Consensus{conf: conf, stores: stores, disk: disk, log: &meteredLog{LogStore: disk}, fsm: newMeteredFSM(conf.FSM)}
+	c := &Consensus{conf: conf, stores: stores, disk: disk, log: &meteredLog{LogStore: disk}, fsm: newMeteredFSM(conf.FSM), changed: make(chan struct{}, 1)}
 	if err := c.loadID(); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}

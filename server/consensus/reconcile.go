@@ -3,6 +3,7 @@ package consensus
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -147,17 +148,26 @@ func (v view) quorumWithout(id raft.ServerID) bool {
 	return voters > 0 && live >= voters/2+1
 }
 
+// MembershipChanged returns a channel that is signalled on the leader after Peers, Members or PeerSet
+// has changed, apart from the peers' progress. It is meant for one receiver.
+func (c *Consensus) MembershipChanged() <-chan struct{} { return c.changed }
+
 // reconcile is the leader's loop that keeps the Raft configuration in sync with gossip.
 func (c *Consensus) reconcile(ctx context.Context, r *running) {
 	tick := time.NewTicker(c.conf.Timing.Reconcile)
 	defer tick.Stop()
 	gone := map[string]time.Time{} // reset for each new leader
 	foreign, outdated := map[string]bool{}, map[string]bool{}
+	var last view
 	for {
 		if err := c.breakInstallLoop(ctx, r); err != nil && ctx.Err() == nil {
 			c.logger.Warn("cannot take the snapshot that a follower needs; retrying", "error", err)
 		}
 		v := c.view(r, gone)
+		if v.set != last.set || !slices.Equal(v.peers, last.peers) || !maps.Equal(v.members, last.members) {
+			last = view{set: v.set, peers: slices.Clone(v.peers), members: maps.Clone(v.members)}
+			signal(c.changed)
+		}
 		c.warnForeign(v, foreign)
 		c.excludeOutdated(v, outdated)
 		if next := decide(v); next.kind != noChange {

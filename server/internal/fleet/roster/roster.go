@@ -11,11 +11,9 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/consensus"
 	"github.com/berthd/berth/server/fsm"
@@ -23,18 +21,15 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-const (
-	// interval is how often the leader compares the roster with the Raft configuration.
-	interval = time.Second
-	// storedSince is the feature level from which the roster is replicated.
-	storedSince = 4
-)
+// storedSince is the feature level from which the roster is replicated.
+const storedSince = 4
 
 // Cluster is a server's view of Raft and gossip.
 type Cluster interface {
 	Peers() ([]consensus.Peer, error)
 	Members() []consensus.Member
 	PeerSet() string
+	MembershipChanged() <-chan struct{}
 }
 
 // Keeper reads and updates the roster.
@@ -60,14 +55,32 @@ func (k *Keeper) Absent(peers []consensus.Peer) (absent []*berthv1.RaftPeer) {
 
 // Run keeps the stored roster up to date until ctx is cancelled or a proposal fails. Leader only.
 func (k *Keeper) Run(ctx context.Context) error {
-	for {
-		if err := k.update(ctx, ""); err != nil {
+	for ctx.Err() == nil {
+		if err := k.updateAndWait(ctx); err != nil {
 			return err
 		}
-		if delay.Sleep(ctx, interval) != nil {
-			return nil
-		}
 	}
+	return nil
+}
+
+// updateAndWait updates the roster, and waits until one of its inputs may have changed.
+func (k *Keeper) updateAndWait(ctx context.Context) error {
+	revocations := k.Store.Watch(state.Topic{Table: state.TableTrust})
+	defer revocations.Close()
+	var nextEntry <-chan struct{} // the feature level cannot be watched
+	if revision := k.Store.Revision(); k.Store.FeatureLevel() < storedSince {
+		nextEntry = k.Store.Reached(revision + 1)
+	}
+	if err := k.update(ctx, ""); err != nil {
+		return err
+	}
+	select {
+	case <-ctx.Done():
+	case <-k.Cluster.MembershipChanged():
+	case <-revocations.C:
+	case <-nextEntry:
+	}
+	return nil
 }
 
 // Forget removes a dead server from the roster. Leader only.
