@@ -45,11 +45,17 @@ func (a *Addressing) Releases(stored *berthv1.Resource, spec *structpb.Struct, g
 	return slices.ContainsFunc(requested, func(address netip.Addr) bool { return !slices.Contains(held, address) })
 }
 
+// Requested returns the addresses that a spec fixes.
+func Requested(spec *structpb.Struct) (all []netip.Addr) {
+	for _, field := range []string{"address", "addresses", "external_addresses", "virtual_addresses"} {
+		all = append(all, parseAll(stringsOf(spec.GetFields()[field]))...)
+	}
+	return all
+}
+
 // Requests reports whether a resource's spec fixes an address.
 func Requests(r *berthv1.Resource, address netip.Addr) bool {
-	return slices.ContainsFunc([]string{"address", "addresses", "external_addresses", "virtual_addresses"}, func(field string) bool {
-		return slices.Contains(parseAll(stringsOf(r.GetSpec().GetFields()[field])), address)
-	})
+	return slices.Contains(Requested(r.GetSpec()), address)
 }
 
 // HandsOver reports whether a resource must give up an address that it holds, because its spec stopped

@@ -44,11 +44,16 @@ func (k *Kind[T]) Admits(a Admission, spec *structpb.Struct) error {
 func (a Admission) others(kind string, target *berthv1.ResourceRef) iter.Seq[*berthv1.Resource] {
 	return func(yield func(*berthv1.Resource) bool) {
 		for r := range a.ResourceUsers(target) {
-			if (kind == "" || r.GetKind() == kind) && r.Ref().Key() != a.Ref.Key() && !yield(r) {
+			if (kind == "" || r.GetKind() == kind) && !a.admits(r) && !yield(r) {
 				return
 			}
 		}
 	}
+}
+
+// admits reports whether r is the admitted resource.
+func (a Admission) admits(r *berthv1.Resource) bool {
+	return r.GetName() == a.Ref.GetName() && r.GetNamespace() == a.Ref.GetNamespace() && r.GetKind() == a.Ref.GetKind()
 }
 
 // describe names another resource, unless it belongs to another tenant.

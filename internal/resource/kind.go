@@ -7,6 +7,7 @@ package resource
 
 import (
 	"fmt"
+	"time"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -86,10 +87,23 @@ type Info struct {
 	Settles bool
 	// Addressing describes the addresses that the cluster assigns. It may be nil.
 	Addressing *Addressing
+	// Frontend describes how the resources send traffic to service instances. It may be nil.
+	Frontend *Frontend
 	// OneTime is set if a resource is an operation that runs once. Exports omit it.
 	OneTime bool
 	// Generated returns the generated variables that the agents in a resource's status read. It may be nil.
 	Generated func(r *berthv1.Resource) []string
+}
+
+// Frontend describes a kind that must stop sending to an instance before the instance stops. One
+// function is set.
+type Frontend struct {
+	// Reaches reports whether the resource with the name of an instance's service sends to it while it is
+	// ready. replica is set if the instance belongs to a kind with a DrainTimeout.
+	Reaches func(i *berthv1.ServiceInstance, replica bool) bool
+	// DrainTimeout is for a kind whose replicas are a job that it owns, on the nodes in its status. It
+	// returns how long they may take to release an instance of some services, or 0 if they use none of those.
+	DrainTimeout func(r *berthv1.Resource, services map[string]bool) time.Duration
 }
 
 // Order is the position of a kind in an export, and in the writes of berth apply.

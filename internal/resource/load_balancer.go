@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/berthd/berth/internal/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -57,6 +58,21 @@ var LoadBalancer = &Kind[*berthv1.LoadBalancer]{
 		{"services", func(lb *berthv1.LoadBalancer) string { return abridge(RoutedServices(lb)) }},
 	},
 	Details: []Detail{{"addresses", "addresses"}, {"urls", "urls"}},
+}
+
+// drainTimeout decodes the spec, so a literal would be an initialization cycle.
+func init() { LoadBalancer.Frontend = &Frontend{DrainTimeout: drainTimeout} }
+
+// drainTimeout returns the longest timeout of the routes to some services, or 0 if there is no route.
+func drainTimeout(r *berthv1.Resource, services map[string]bool) (timeout time.Duration) {
+	for _, l := range LoadBalancer.Spec(r).GetListeners() {
+		for _, route := range l.GetRoutes() {
+			if slices.ContainsFunc(RouteBackends(route), func(b *berthv1.RouteBackend) bool { return services[b.GetService()] }) {
+				timeout = max(timeout, route.GetDrainTimeout().AsDuration())
+			}
+		}
+	}
+	return timeout
 }
 
 // loadBalancerNeeds returns the capabilities to run the replicas, and to use the listeners' keys.

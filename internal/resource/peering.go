@@ -49,6 +49,7 @@ var ExportedService = &Kind[*berthv1.ExportedService]{
 	Info: Info{
 		Name: "exported_service", Description: "Offers the service of the same name to peers.",
 		Scope: Namespaced, Since: 3, Read: "read", Write: "network", Controllers: []string{"exported_service"},
+		Frontend: &Frontend{Reaches: func(*berthv1.ServiceInstance, bool) bool { return true }},
 	},
 	Example:  &berthv1.ExportedService{Peers: []string{"us"}, Failover: []string{"us"}},
 	Validate: validateExport,

@@ -16,6 +16,7 @@ var VirtualIP = &Kind[*berthv1.VirtualIP]{
 		Name: berthv1.KindVirtualIP, Description: "A stable address on a tenant network for the service of the same name.",
 		Scope: Namespaced, Since: 3, Read: "read", Write: "network", Controllers: []string{"virtual_ip"},
 		Addressing: heldIn("addresses", "network"),
+		Frontend:   &Frontend{Reaches: func(i *berthv1.ServiceInstance, replica bool) bool { return !replica && i.GetNetwork() != "" }},
 	},
 	Example:  &berthv1.VirtualIP{Network: "shop", Ports: []string{"5432/tcp"}},
 	Validate: validateVirtualIP,

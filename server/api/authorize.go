@@ -10,12 +10,10 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/berthd/berth/internal/identity"
-	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
-	"github.com/berthd/berth/server/internal/workload/sidecar"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -154,10 +152,8 @@ func (c *call) AuthorizeGroup(namespace string, group *berthv1.Group, mask acl.C
 	return nil
 }
 
-// authorizeSidecar requires the capabilities that submitting a sidecar's tasks would need in each of
-// its namespaces. The submitters of jobs need none of them.
-func authorizeSidecar(ctx context.Context, spec *berthv1.Sidecar) error {
-	c, namespaces := callFrom(ctx), spec.GetNamespaces()
+func (core) AuthorizeTasks(ctx context.Context, namespaces []string, group *berthv1.Group) error {
+	c := callFrom(ctx)
 	if c == nil {
 		return nil
 	}
@@ -165,7 +161,6 @@ func authorizeSidecar(ctx context.Context, spec *berthv1.Sidecar) error {
 		namespaces = []string{rpc.AnyNamespace}
 	}
 	defer func(audited string) { c.namespace = audited }(c.namespace)
-	group := &berthv1.Group{Name: "*", Tasks: sidecar.NewSet(resource.Sidecar.Name, spec.GetTasks(), nil)}
 	for _, namespace := range namespaces {
 		if err := cmp.Or(c.require(acl.Submit, namespace, "namespaces"), c.AuthorizeGroup(namespace, group, acl.Sensitive), c.authorizeScrapers(group)); err != nil {
 			return err

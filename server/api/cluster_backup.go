@@ -7,12 +7,9 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/berthd/berth/internal/identity"
-	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/images"
-	"github.com/berthd/berth/server/internal/storage/clusterbackup"
 )
 
 func (s operatorService) BackUpCluster(ctx context.Context, _ *berthv1.BackUpClusterRequest) (*berthv1.ClusterBackup, error) {
@@ -47,14 +44,4 @@ func (a *API) serverKeys() ([]byte, error) {
 		return nil, err
 	}
 	return a.exportKeys(), nil
-}
-
-// checkClusterBackup checks what the kind's declaration cannot. The backups export the server keys, so
-// they need a token in every auth mode, as ExportServerKeys does.
-func (a *API) checkClusterBackup(ctx context.Context, set *berthv1.ResourceSpecSet) error {
-	if a.keyring.Fingerprint() != "" && identity.FromContext(ctx).Kind != identity.Token {
-		return problem.New(problem.Unauthenticated, "token", "backing up the server keys requires an admin token in every auth mode").WithRemedy("pass -token")
-	}
-	_, err := clusterbackup.ParseSchedule(resource.ClusterBackup.Spec(&berthv1.Resource{Spec: set.GetSpec()}))
-	return err
 }

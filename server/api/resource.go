@@ -113,8 +113,8 @@ func (s resourceService) prepare(ctx context.Context, q *berthv1.SetResourceRequ
 	if err := authorizeSpec(ctx, kind, ref, set.GetSpec()); err != nil {
 		return nil, nil, err
 	}
-	if authorize := kindHooks[ref.GetKind()].authorize; authorize != nil {
-		if err := authorize(ctx, s.a, ref, set); err != nil {
+	if authorize := s.a.features.Kind(ref.GetKind()).Authorize; authorize != nil {
+		if err := authorize(ctx, ref, set); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -124,7 +124,7 @@ func (s resourceService) prepare(ctx context.Context, q *berthv1.SetResourceRequ
 
 // admitChange checks a change against a state, and gives it that state's limit. The planned resources
 // count as existing, and those in cyclic do for the references that may form a cycle.
-func admitChange(ctx context.Context, view *state.View, change *berthv1.ResourceChanged, planned, cyclic []*berthv1.ResourceRef) error {
+func (s resourceService) admitChange(ctx context.Context, view *state.View, change *berthv1.ResourceChanged, planned, cyclic []*berthv1.ResourceRef) error {
 	ref, set := change.GetRef(), change.GetSet()
 	if set != nil && resource.Lookup(ref.GetKind()).About().Scope == resource.Namespaced {
 		set.MaxCount = resource.MaxCount(rpc.LimitsOf(ctx, view, ref.GetNamespace()), ref.GetKind())
@@ -133,7 +133,7 @@ func admitChange(ctx context.Context, view *state.View, change *berthv1.Resource
 		volumerules.CheckResource(view, change)); err != nil {
 		return err
 	}
-	stored, admit := view.Resource(ref), kindHooks[ref.GetKind()].admit
+	stored, admit := view.Resource(ref), s.a.features.Kind(ref.GetKind()).Admit
 	if set == nil || admit == nil || stored != nil && proto.Equal(stored.GetSpec(), set.GetSpec()) {
 		return nil
 	}
@@ -158,7 +158,7 @@ func (s resourceService) SetResource(ctx context.Context, q *berthv1.SetResource
 	} else if enable != nil {
 		planned = append(slices.Clip(planned), enable.GetRef())
 	}
-	if err := admitChange(ctx, view, change, planned, q.GetPlanned()); err != nil {
+	if err := s.admitChange(ctx, view, change, planned, q.GetPlanned()); err != nil {
 		return nil, err
 	}
 	stored := withColumns(kind, view.Resource(ref))

@@ -46,13 +46,30 @@ func (b *batch) add(i int, c *berthv1.ResourceChanged) error {
 	return nil
 }
 
-// checker checks the batch's changes. The planned resources and namespaces count as existing.
-func (b *batch) checker(ctx context.Context, planned []*berthv1.ResourceRef) resourcerules.Checker {
+// checker checks a batch's changes. The planned resources and namespaces count as existing.
+func (s resourceService) checker(ctx context.Context, b *batch, planned []*berthv1.ResourceRef) resourcerules.Checker {
+	amongPlanned, amongSets := among(planned), among(b.refs)
 	return func(view *state.View, c *berthv1.ResourceChanged) error {
-		if c.GetRef().GetKind() == "job" {
+		kind, namespace := resource.Lookup(c.GetRef().GetKind()), c.GetRef().GetNamespace()
+		if kind == nil { // a job
 			return nil
 		}
-		return admitChange(ctx, view, c, planned, b.refs)
+		used := append(slices.Clip(c.GetSet().GetReferences()), &berthv1.ResourceRef{Kind: "namespace", Name: namespace})
+		for _, ref := range kind.About().Implicit {
+			used = append(used, resource.Lookup(ref.Kind).About().Ref(namespace, ref.Name))
+		}
+		return s.admitChange(ctx, view, c, amongPlanned(used), amongSets(used))
+	}
+}
+
+// among returns a function that selects the references that are also in all.
+func among(all []*berthv1.ResourceRef) func([]*berthv1.ResourceRef) []*berthv1.ResourceRef {
+	keys := map[string]bool{}
+	for _, ref := range all {
+		keys[ref.Key()] = true
+	}
+	return func(refs []*berthv1.ResourceRef) []*berthv1.ResourceRef {
+		return slices.DeleteFunc(slices.Clone(refs), func(ref *berthv1.ResourceRef) bool { return !keys[ref.Key()] })
 	}
 }
 
@@ -85,7 +102,7 @@ func (s resourceService) PlanResources(ctx context.Context, q *berthv1.PlanResou
 	if err := s.planOVN(draft, sets, b.refs); err != nil {
 		return nil, err
 	}
-	steps, refused, err := resourcerules.Order(ctx, draft, sets, b.deletable(ctx, &draft.View, q.GetObsolete()), b.checker(ctx, planned))
+	steps, refused, err := resourcerules.Order(ctx, draft, sets, b.deletable(ctx, &draft.View, q.GetObsolete()), s.checker(ctx, b, planned))
 	if err != nil {
 		return nil, err
 	}
@@ -168,7 +185,7 @@ func (s resourceService) ChangeResources(ctx context.Context, q *berthv1.ChangeR
 	if err := s.checkAtomic(changes); err != nil {
 		return nil, err
 	}
-	for _, err := range resourcerules.CheckTogether(s.a.store.Draft(), changes, b.checker(ctx, nil)) {
+	for _, err := range resourcerules.CheckTogether(s.a.store.Draft(), changes, s.checker(ctx, b, nil)) {
 		return nil, err
 	}
 	_, err = s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) {

@@ -2,6 +2,7 @@ package dispatch
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -28,20 +29,28 @@ const (
 	meshCallers = "callers in the mesh"
 )
 
-// balancerKinds are the kinds of resources that lead to service instances.
-var balancerKinds = []string{resource.LoadBalancer.Name, resource.VirtualIP.Name, resource.ExportedService.Name}
+// frontends are the kinds of resources that lead to service instances, by name.
+var frontends = sync.OnceValue(func() map[string]*resource.Frontend {
+	all := map[string]*resource.Frontend{}
+	for _, kind := range resource.Kinds() {
+		if info := kind.About(); info.Frontend != nil {
+			all[info.Name] = info.Frontend
+		}
+	}
+	return all
+})
 
 func changesBalancers(c *state.Change) bool {
 	if c.Table != state.TableResources || c.Kind != state.Created && c.Kind != state.Deleted {
 		return false
 	}
 	kind, _, _ := strings.Cut(c.Key(), "/")
-	return slices.Contains(balancerKinds, kind)
+	return frontends()[kind] != nil
 }
 
 func (d *Dispatcher) updateBalancing() {
 	view, found := d.cfg.Store.View(), false
-	for _, kind := range balancerKinds {
+	for kind := range frontends() {
 		for range view.Resources(kind, "") {
 			found = true
 			break
@@ -62,29 +71,33 @@ type drainPlan struct {
 func planDrain(view *state.View, row *state.AllocRow) (p drainPlan) {
 	namespace, services := row.Namespace(), map[string]bool{}
 	owner := view.Job(namespace, row.Job()).GetOwner()
-	isReplica := strings.HasPrefix(owner, resource.LoadBalancer.Name+"/")
+	ownerKind, _, _ := strings.Cut(owner, "/")
+	isReplica := frontends()[ownerKind] != nil && frontends()[ownerKind].DrainTimeout != nil
+	kinds := slices.Sorted(maps.Keys(frontends()))
 	for i := range view.ServicesOfAlloc(row.ID().String()) {
 		services[i.GetService()] = true
 		if !slices.Contains(p.resources, meshCallers) && isMeshed(view, i) {
-			p.resources, p.timeout, p.settle = append(p.resources, meshCallers), settleTimeout, true
+			p.settleFor(meshCallers)
 		}
-		if view.Resource(resource.ExportedService.Ref(namespace, i.GetService())) != nil {
-			p.resources, p.timeout, p.settle = append(p.resources, resource.ExportedService.Name+"/"+i.GetService()), settleTimeout, true
-		}
-		if !isReplica && i.GetNetwork() != "" && view.Resource(resource.VirtualIP.Ref(namespace, i.GetService())) != nil {
-			p.resources, p.timeout, p.settle = append(p.resources, resource.VirtualIP.Name+"/"+i.GetService()), settleTimeout, true
+		for _, kind := range kinds {
+			ref := &berthv1.ResourceRef{Kind: kind, Namespace: namespace, Name: i.GetService()}
+			if reaches := frontends()[kind].Reaches; reaches != nil && reaches(i, isReplica) && view.Resource(ref) != nil {
+				p.settleFor(kind + "/" + i.GetService())
+			}
 		}
 	}
 	if isReplica && row.Wanted() { // it restarts in place; a replica that stops has a shutdown_delay
-		p.resources, p.timeout, p.settle = append(p.resources, owner), settleTimeout, true
+		p.settleFor(owner)
 	}
-	if len(services) == 0 {
-		return p
-	}
-	for r := range view.Resources(resource.LoadBalancer.Name, namespace) {
-		nodes := r.GetStatus().GetNodeIds()
-		if timeout := drainTimeout(resource.LoadBalancer.Spec(r), services); timeout > 0 && len(nodes) > 0 {
-			p.resources, p.nodes, p.timeout = append(p.resources, r.GetKind()+"/"+r.GetName()), append(p.nodes, nodes...), max(p.timeout, timeout)
+	for _, kind := range kinds {
+		drainTimeout := frontends()[kind].DrainTimeout
+		if drainTimeout == nil || len(services) == 0 {
+			continue
+		}
+		for r := range view.Resources(kind, namespace) {
+			if timeout, nodes := drainTimeout(r, services), r.GetStatus().GetNodeIds(); timeout > 0 && len(nodes) > 0 {
+				p.resources, p.nodes, p.timeout = append(p.resources, r.AsOwner()), append(p.nodes, nodes...), max(p.timeout, timeout)
+			}
 		}
 	}
 	slices.Sort(p.nodes)
@@ -92,16 +105,9 @@ func planDrain(view *state.View, row *state.AllocRow) (p drainPlan) {
 	return p
 }
 
-// drainTimeout returns the longest timeout of the routes to some services, or 0 if there is no route.
-func drainTimeout(lb *berthv1.LoadBalancer, services map[string]bool) (timeout time.Duration) {
-	for _, l := range lb.GetListeners() {
-		for _, route := range l.GetRoutes() {
-			if slices.ContainsFunc(resource.RouteBackends(route), func(b *berthv1.RouteBackend) bool { return services[b.GetService()] }) {
-				timeout = max(timeout, route.GetDrainTimeout().AsDuration())
-			}
-		}
-	}
-	return timeout
+// settleFor adds a sender that does not confirm.
+func (p *drainPlan) settleFor(sender string) {
+	p.resources, p.timeout, p.settle = append(p.resources, sender), max(p.timeout, settleTimeout), true
 }
 
 // DrainAlloc implements berthv1.AgentServiceServer.

@@ -27,11 +27,22 @@ type Feature struct {
 	Loops map[string]func(context.Context)
 	// Admission refuses or changes jobs before they are stored.
 	Admission []Step
+	// Kinds has the server's part of the rules for the feature's kinds of resources, by name.
+	Kinds map[string]KindRules
 	// Metrics are served by every server.
 	Metrics []prometheus.Collector
 	// LeaderMetrics returns the collectors for one scrape of the leader. They name only the namespaces
 	// that mayRead accepts.
 	LeaderMetrics func(view *state.View, mayRead func(namespace string) bool) []prometheus.Collector
+}
+
+// KindRules is the part of a kind's admission that needs the caller's permissions or a server's
+// packages, and so cannot be in its declaration. Each function may be nil.
+type KindRules struct {
+	// Authorize checks a spec in addition to the kind's Needs. It may modify the spec.
+	Authorize func(ctx context.Context, ref *berthv1.ResourceRef, set *berthv1.ResourceSpecSet) error
+	// Admit checks a changed resource. planned lists the resources that it uses and that count as existing.
+	Admit func(view *state.View, r *berthv1.Resource, planned []*berthv1.ResourceRef) error
 }
 
 // Host is what a server offers to its features.
@@ -53,6 +64,9 @@ func (h *Host) Leader() controllers.Leader {
 type Core interface {
 	// Admit leaves in s.Job the job as the cluster would store it.
 	Admit(ctx context.Context, s *Submission) error
+	// AuthorizeTasks requires the capabilities that submitting a group's tasks would need in each
+	// namespace, or in all namespaces if there is none.
+	AuthorizeTasks(ctx context.Context, namespaces []string, group *berthv1.Group) error
 	// UpdateJob stores an admitted version of a job, unless the stored one has changed.
 	UpdateJob(ctx context.Context, job, stored *berthv1.Job, updatedBy string) error
 	// Autoscale admits and commits the count in an event.

@@ -92,6 +92,16 @@ func (s *Set) Loops() map[string]func(context.Context) {
 	return all
 }
 
+// Kind returns the rules that a feature has for a kind of resource. They may be empty.
+func (s *Set) Kind(name string) feature.KindRules {
+	for _, f := range s.All {
+		if rules, ok := f.Kinds[name]; ok {
+			return rules
+		}
+	}
+	return feature.KindRules{}
+}
+
 // Admission returns the core's and the features' steps in the order in which they run.
 func (s *Set) Admission(core ...feature.Step) []feature.Step {
 	for _, f := range s.All {

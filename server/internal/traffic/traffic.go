@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
+	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/internal/feature"
@@ -42,6 +43,7 @@ func Feature(h *feature.Host, c Config) feature.Feature {
 			berthv1.RegisterMeshServiceServer(r, meshService{a: a})
 			berthv1.RegisterPeeringServiceServer(r, peeringService{a: a})
 		},
+		Kinds: map[string]feature.KindRules{resource.LoadBalancer.Name: {Admit: balancer.Admit}},
 		Loops: map[string]func(context.Context){
 			"acme":             certs.RunACME,
 			"peering":          c.Peering.Run,

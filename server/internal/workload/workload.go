@@ -7,6 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/feature"
 	"github.com/berthd/berth/server/internal/workload/autoscale"
@@ -48,6 +49,10 @@ func (a *Service) Feature() feature.Feature {
 			{Phase: feature.Validate, On: feature.OpSubmit, Run: feature.Refusing(checkMetricsSources)},
 			{Phase: feature.Validate, On: feature.OpSubmit, Run: feature.Refusing(func(view *state.View, job *berthv1.Job) error { return depends.Check(view, job) })},
 			{Phase: feature.Review, On: feature.OpSubmit | feature.OpRevert | feature.OpLaunch | feature.OpScale, Run: a.callWebhooks},
+		},
+		Kinds: map[string]feature.KindRules{
+			resource.ApplySet.Name: {Authorize: a.authorizeSet},
+			resource.Sidecar.Name:  {Authorize: a.authorizeSidecar},
 		},
 		Metrics: []prometheus.Collector{a.Autoscaler, recurring.Metrics{Store: a.Store}, sidecar.Collector{Store: a.Store}},
 	}

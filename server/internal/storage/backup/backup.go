@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
+	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/feature"
 	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
@@ -39,6 +40,7 @@ func (a *Service) Feature() feature.Feature {
 	return feature.Feature{
 		Register: func(r grpc.ServiceRegistrar) { berthv1.RegisterBackupServiceServer(r, backupService{a: a}) },
 		Loops:    map[string]func(context.Context){"vm-backups": a.RunBackups},
+		Kinds:    map[string]feature.KindRules{resource.BackupTarget.Name: {Admit: AdmitTarget}},
 		LeaderMetrics: func(_ *state.View, mayRead func(string) bool) []prometheus.Collector {
 			return []prometheus.Collector{a.vmBackups.collector(mayRead)}
 		},

@@ -12,6 +12,7 @@ import (
 
 	"github.com/berthd/berth/internal/backup/cluster"
 	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/identity"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -51,7 +52,20 @@ func New(h *feature.Host, c Config) *Service {
 
 // Feature declares the feature.
 func (s *Service) Feature() feature.Feature {
-	return feature.Feature{Loops: map[string]func(context.Context){"cluster-backup": s.run}}
+	return feature.Feature{
+		Loops: map[string]func(context.Context){"cluster-backup": s.run},
+		Kinds: map[string]feature.KindRules{resource.ClusterBackup.Name: {Authorize: s.authorize}},
+	}
+}
+
+// authorize checks what the kind's declaration cannot. The backups export the server keys, so
+// they need a token in every auth mode, as ExportServerKeys does.
+func (s *Service) authorize(ctx context.Context, _ *berthv1.ResourceRef, set *berthv1.ResourceSpecSet) error {
+	if s.Keyring.Fingerprint() != "" && identity.FromContext(ctx).Kind != identity.Token {
+		return problem.New(problem.Unauthenticated, "token", "backing up the server keys requires an admin token in every auth mode").WithRemedy("pass -token")
+	}
+	_, err := ParseSchedule(resource.ClusterBackup.Spec(&berthv1.Resource{Spec: set.GetSpec()}))
+	return err
 }
 
 func (s *Service) run(ctx context.Context) {
