@@ -24,7 +24,8 @@ func (a *app) getCommand() *cobra.Command {
 	var cmd *cobra.Command
 	cmd = a.Leaf("get [KIND] [NAME...]", "List objects, or export them for berth apply",
 		"Without arguments, lists the kinds. KIND `all` selects every kind that you may read. An export has the installed packs and the assigned addresses. "+
-			"It omits secret values, stopped jobs, the jobs that resources own, and what runs only once, such as batch jobs and maintenances.",
+			"It omits secret values, stopped jobs, the jobs that resources own, and what runs only once, such as batch jobs and maintenances. "+
+			"A tenant's export of `all` as HCL or YAML also omits the objects that the tenant may not write.",
 		func(ctx context.Context, args []string) error {
 			cluster, err := a.cluster()
 			switch {
@@ -51,7 +52,12 @@ func (a *app) getCommand() *cobra.Command {
 				}
 				return a.printObjects(objects, columns, args[0] == "all")
 			}
-			export, err := cluster.Export(ctx, objects, len(args) > 1)
+			var export *apply.Export
+			if args[0] == "all" && format != "json" { // programs read JSON as a list of everything
+				export, err = cluster.ExportAll(ctx, objects)
+			} else {
+				export, err = cluster.Export(ctx, objects, len(args) > 1)
+			}
 			if err != nil {
 				return err
 			}

@@ -37,20 +37,27 @@ type cluster struct {
 	*apply.Cluster
 	api *client.Client
 	ovn string
+	// address is the server's gRPC address.
+	address string
 }
 
-func newCluster(t *testing.T) *cluster {
+func newCluster(t *testing.T, change ...func(*server.Config)) *cluster {
 	c := &cluster{T: t, ovn: ovntest.Start(t).NB}
 	network := consensustest.NewNetwork()
 	listener, err := net.Listen("tcp", "127.0.0.1:0") // a peering listens on the same host
 	c.must(err)
-	s, err := server.New(server.Config{
+	c.address = listener.Addr().String()
+	cfg := server.Config{
 		GRPCListener: listener, HTTPListener: bufconn.Listen(1), Logger: slog.New(slog.DiscardHandler),
 		Consensus: consensus.Config{
 			ID: "s", Name: "s", Cluster: "test", BootstrapExpect: 1, GRPCAddress: "s", HTTPAddress: "s",
 			Stores: consensustest.MemoryStores(), Transport: network.Transport("s", "s"), StartGossip: network.StartGossip,
 		},
-	})
+	}
+	for _, f := range change {
+		f(&cfg)
+	}
+	s, err := server.New(cfg)
 	c.must(err)
 	var running sync.WaitGroup
 	ctx, cancel := context.WithCancel(context.Background())
@@ -59,7 +66,7 @@ func newCluster(t *testing.T) *cluster {
 			t.Error(err)
 		}
 	})
-	c.api, err = client.New(client.Config{Address: listener.Addr().String(), RetryFor: time.Minute})
+	c.api, err = client.New(client.Config{Address: c.address, RetryFor: time.Minute})
 	c.must(err)
 	t.Cleanup(func() {
 		_ = c.api.Close()
@@ -163,7 +170,9 @@ func (c *cluster) settle() {
 		all := map[string]*berthv1.Resource{}
 		for _, kind := range resource.Kinds() {
 			r, err := c.api.Resources.ListResources(c.Context(), &berthv1.ListResourcesRequest{Kind: kind.About().Name, Namespace: "*"})
-			c.must(err)
+			if !problem.Is(err, problem.Denied) {
+				c.must(err)
+			}
 			for _, one := range r.GetResources() {
 				all[one.Ref().Key()] = one
 			}
@@ -184,7 +193,8 @@ func (c *cluster) objects() (all []*apply.Object) {
 	c.Helper()
 	for _, kind := range c.Kinds {
 		some, err := kind.List(c.Context(), "*")
-		if all = append(all, some...); !problem.Is(err, problem.Unsupported) {
+		if !problem.Is(err, problem.Unsupported) && !problem.Is(err, problem.Denied) {
+			all = append(all, some...)
 			c.must(err)
 		}
 	}

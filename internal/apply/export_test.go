@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/berthd/berth/internal/apply"
+	"github.com/berthd/berth/internal/tenantnet"
 	"github.com/berthd/berth/jobspec"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -49,6 +51,28 @@ func TestExport(t *testing.T) {
 	old := text + block("maintenance", "october", "reboot = true")
 	if written := empty.apply(old); len(written) > 0 {
 		t.Errorf("an old export wrote %v", written)
+	}
+}
+
+func TestExportFixesTheAddressOfAPeerGateway(t *testing.T) {
+	c := newCluster(t)
+	c.apply(site + block("router", "r", `networks = ["a"]`, `gateway = "public"`) + floating("gone"))
+	c.apply(block("peer_gateway", "g", `network = "a"`))
+	gateway := slices.DeleteFunc(c.objects(), func(o *apply.Object) bool {
+		if o.Name == "gone" { // an empty cluster would assign its address
+			c.must(c.Deleter().Delete(t.Context(), o))
+		}
+		return o.Kind != "peer_gateway"
+	})
+	c.settle()
+	if text, _ := c.exportOf(gateway, jobspec.HCL); !strings.Contains(text, `"203.0.113.12"`) {
+		t.Fatalf("the export lacks the address:\n%s", text)
+	}
+	empty := newCluster(t)
+	c.checkRebuilds(empty, jobspec.HCL)
+	r, err := empty.api.Resources.GetResource(t.Context(), &berthv1.GetResourceRequest{Kind: "floating_ip", Name: tenantnet.PeerGatewayName("g")})
+	if got := r.GetStatus().GetDetails().GetFields()["address"].GetStringValue(); got != "203.0.113.12" {
+		t.Errorf("the rebuilt gateway has the address %q: %v", got, err)
 	}
 }
 

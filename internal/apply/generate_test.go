@@ -284,6 +284,21 @@ job "web" {
 %s`, text, 1+g.IntN(3), network, installation(pick(g, "one", "two"), fmt.Sprintf(`values = { word = %q }`, pick(g, "a", "b")), ""))
 }
 
+// volumes returns volumes that grow with each round, and a clone that precedes its source.
+func (g generator) volumes(round int) string {
+	text := block("volume", fmt.Sprint("copy", round), `clone = "shop"`)
+	for _, name := range names {
+		lines := []string{
+			`node = "n1"`, fmt.Sprintf(`size = "%dMiB"`, 64*(round+1)), fmt.Sprintf("iops = %d", 100*g.IntN(3)), fmt.Sprintf("follow = %t", g.IntN(2) == 0),
+		}
+		if name != "shop" {
+			lines = append(lines, fmt.Sprintf("namespace = %q", pick(g, "default", "team")))
+		}
+		text += block("volume", name, lines...)
+	}
+	return text
+}
+
 // installation returns the block of a small pack with further objects.
 func installation(name, attributes, objects string) string {
 	return fmt.Sprintf(`installation %q {

@@ -35,7 +35,7 @@ func TestGeneratorCoversEveryKind(t *testing.T) {
 func TestSeededConfigurations(t *testing.T) {
 	for seed := range uint64(suite.Size(1, 25)) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			g, c := newGenerator(seed), newCluster(t)
+			g, c := newGenerator(seed), newCluster(t).withNode()
 			var config configuration
 			for round := range suite.Size(3, 5) {
 				prune := round%2 == 0
@@ -44,7 +44,7 @@ func TestSeededConfigurations(t *testing.T) {
 				} else {
 					config = g.variation(config)
 				}
-				file := g.file(config)
+				file := g.file(config) + newGenerator(seed<<8+uint64(round)).volumes(round)
 				written, err := c.try(file, prune)
 				if err != nil {
 					before, _ := c.export(jobspec.HCL)
@@ -53,7 +53,7 @@ func TestSeededConfigurations(t *testing.T) {
 				t.Logf("round %d wrote %v", round, written)
 				c.checkReached(file, prune)
 				syntax := []jobspec.Syntax{jobspec.HCL, jobspec.YAML, jobspec.JSON}[round%3]
-				t.Run("rebuild", func(t *testing.T) { c.checkRebuilds(newCluster(t), syntax) })
+				t.Run("rebuild", func(t *testing.T) { c.checkRebuilds(newCluster(t).withNode(), syntax) })
 			}
 		})
 	}

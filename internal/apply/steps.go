@@ -44,7 +44,7 @@ func (c *Cluster) sequence(ctx context.Context, p *Plan, obsolete []*Object) err
 	}
 	r, err := c.api.Resources.PlanResources(ctx, q)
 	if err != nil {
-		if endsPlanning(ctx, err) {
+		if endsPlanning(ctx, err) || problem.Is(err, problem.Exhausted) && problem.From(err).Field == "sets" {
 			return err
 		}
 		return nil // the single verdicts stand

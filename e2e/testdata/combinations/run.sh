@@ -13,8 +13,6 @@ declare -A known_gaps=(
 	[vm token]='a tenant cannot import a VM image'
 	[vm backup]="a VM's backup omits its volumes"
 	[pack network]='packs cannot join a tenant network'
-	[pack export]='an installation cannot be exported'
-	[all reapply]="a tenant's export has the cluster's objects too, which the tenant may not apply"
 )
 
 # With only a token, the tenant supplies the image, reads the logs and restarts the workload.

@@ -1,0 +1,126 @@
+package apply
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/jobspec"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Change is one declared object, and how it differs from the cluster's.
+type Change struct {
+	ID
+	// Live is nil if the object is new.
+	Live     *Object
+	Diff     []*berthv1.FieldDiff
+	Warnings []string
+	// Skipped is set if the declaration lacks the secret values that the object needs, or would repeat
+	// an operation.
+	Skipped bool
+	// Replaces are the obsolete objects that Write deletes, because they are in the way.
+	Replaces []*Object
+	// Timeout, if set before writing, is how long an installation waits for its objects. Without it,
+	// the pack's hooks do not run.
+	Timeout time.Duration
+	// Unbuilt, if set before planning, compares a job without admission, because its image does not exist yet.
+	Unbuilt bool
+	// Retry, if set before planning, submits an unchanged job again if it or its rollout has failed.
+	Retry bool
+
+	kind *Kind
+	doc  *jobspec.Document
+	// spec is the declared spec. A handler's plan may complete it.
+	spec proto.Message
+	// planned lists the declared resources that may refer back to this one.
+	planned []*berthv1.ResourceRef
+	// secrets are the declared variables of an installation, by the name of the secret.
+	secrets map[string]*Change
+	// mayBeExported is set if the spec may have the addresses that an export adds.
+	mayBeExported bool
+	// err is why the change is invalid. refused is the servers' verdict on a resource, which depends on
+	// the other changes.
+	err, refused error
+	// step writes a resource. It may be nil.
+	step *step
+	// late is set if the servers can judge the object only by what installations or jobs will become. It
+	// is validated when it is written, after the others.
+	late bool
+}
+
+// Spec returns the declared spec.
+func (c *Change) Spec() proto.Message { return c.spec }
+
+// Writes reports whether the object must be created or updated.
+func (c *Change) Writes() bool { return !c.Skipped && (c.Live == nil || len(c.Diff) > 0) }
+
+// Action returns "created", "updated", "unchanged" or "skipped".
+func (c *Change) Action() string {
+	switch {
+	case c.Skipped:
+		return "skipped"
+	case c.Live == nil:
+		return "created"
+	case len(c.Diff) > 0:
+		return "updated"
+	}
+	return "unchanged"
+}
+
+// compare sets Diff from the live spec.
+func (c *Change) compare() {
+	var live proto.Message
+	if c.Live != nil {
+		live = c.Live.Spec
+	}
+	c.Diff = jobspec.DiffMessages(live, c.spec)
+}
+
+// locate returns err with the place in the file that it concerns.
+func (c *Change) locate(err error) (located []*problem.Error) {
+	p := problem.From(err)
+	for _, cause := range p.Causes {
+		located = append(located, c.locate(cause)...)
+	}
+	if len(located) > 0 {
+		return located
+	}
+	field := p.Field
+	for _, prefix := range []string{c.Kind + ".", "spec.", "variable."} {
+		field = strings.TrimPrefix(field, prefix)
+	}
+	place, reason := c.doc.Place(field), p.Reason
+	// The place is only that of an enclosing block if, for example, the field is omitted.
+	if i := strings.LastIndexByte(field, '.'); i > 0 && p.Kind == problem.Invalid && place == c.doc.Place(field[:i]) && !strings.Contains(reason, field[i+1:]) {
+		reason += " (in " + field + ")"
+	}
+	return []*problem.Error{{Kind: p.Kind, Field: place, Reason: c.ID.String() + ": " + reason, Remedy: p.Remedy, NamespacedCommands: p.NamespacedCommands}}
+}
+
+// Write writes a planned change. A job, resource or variable that has changed since is refused. Resources
+// that must change together are all written with the first of them.
+func (c *Change) Write(ctx context.Context) (err error) {
+	if c.step != nil {
+		err = c.step.run(ctx)
+	} else {
+		err = c.kind.write(ctx, c)
+	}
+	if err != nil {
+		return join(c.locate(err))
+	}
+	return nil
+}
+
+// Current returns the object as it is now.
+func (c *Change) Current(ctx context.Context) (*Object, error) { return c.kind.get(ctx, c.ID) }
+
+func join(found []*problem.Error) error {
+	if len(found) == 0 {
+		return nil
+	}
+	return problem.Join(found[0].Kind, "", found)
+}
