@@ -257,7 +257,8 @@ func nodeToRemove(ctx context.Context, c *client.Client, ref string) (*berthv1.N
 	if err != nil || n.GetStatus() == berthv1.Node_down || n.GetName() != ref {
 		return n, err
 	}
-	list, err := c.Nodes.ListNodes(ctx, &berthv1.ListNodesRequest{Filter: fmt.Sprintf(`name == %q and status == "down"`, ref)})
+	// After an error, the caller reports that the node is not down.
+	list, _ := c.Nodes.ListNodes(ctx, &berthv1.ListNodesRequest{Filter: fmt.Sprintf(`name == %q and status == "down"`, ref)})
 	var down []string
 	for _, other := range list.GetNodes() {
 		if other.GetName() == ref && other.GetStatus() == berthv1.Node_down && !other.IsMachine() {
@@ -265,8 +266,8 @@ func nodeToRemove(ctx context.Context, c *client.Client, ref string) (*berthv1.N
 		}
 	}
 	switch {
-	case err != nil || len(down) == 0:
-		return n, err
+	case len(down) == 0:
+		return n, nil
 	case len(down) > 1:
 		return nil, problem.New(problem.Invalid, ref, "several nodes of this name are down: %s", strings.Join(down, ", ")).WithRemedy("use the node's ID")
 	}
