@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/consensus"
@@ -34,13 +35,8 @@ type featureGate struct {
 
 // run raises the feature level as servers are upgraded. It runs on the leader.
 func (g *featureGate) run(ctx context.Context) {
-	for g.store.FeatureLevel() < berthv1.FeatureLevel() {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(featurePoll):
-			g.tryRaise(ctx)
-		}
+	for g.store.FeatureLevel() < berthv1.FeatureLevel() && delay.Sleep(ctx, featurePoll) == nil {
+		g.tryRaise(ctx)
 	}
 }
 

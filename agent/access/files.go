@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -187,12 +188,5 @@ func (s *Server) awaitGrowth(ctx context.Context, alloc string) bool {
 	if info, err := s.allocs.Find(alloc); err != nil || info.Ended {
 		return false
 	}
-	timer := time.NewTimer(pollPeriod)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-timer.C:
-		return true
-	}
+	return delay.Sleep(ctx, pollPeriod) == nil
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/berthd/berth/internal/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -73,12 +74,7 @@ func (s *Server) Run(ctx context.Context) error {
 			s.cfg.Log.Warn("cannot serve DNS; retrying", "address", s.cfg.Address, "error", err)
 			lastError = message
 		}
-		timer := time.NewTimer(listenRetry)
-		select {
-		case <-ctx.Done():
-		case <-timer.C:
-		}
-		timer.Stop()
+		delay.Sleep(ctx, listenRetry)
 	}
 	return nil
 }

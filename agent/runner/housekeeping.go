@@ -154,12 +154,8 @@ func (a *alloc) maybeCleanUp() {
 			break
 		}
 		m.log.Warn("cannot delete an unassigned allocation yet", "alloc", a.id, "error", err)
-		timer := time.NewTimer(backoff.NextBackOff())
-		select {
-		case <-ctx.Done():
-			timer.Stop()
+		if delay.Sleep(ctx, backoff.NextBackOff()) != nil {
 			return
-		case <-timer.C:
 		}
 	}
 	if ready {

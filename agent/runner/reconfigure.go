@@ -121,15 +121,13 @@ func (t *task) startReconfigure(ctx context.Context, s *spec) {
 			return
 		}
 		// Readiness depends on main tasks only, so a sidecar restarts without draining.
-		delay, draining := s.task.GetShutdownDelay().AsDuration(), roleOf(s.task) == roleMain
+		wait, draining := s.task.GetShutdownDelay().AsDuration(), roleOf(s.task) == roleMain
 		if draining {
-			delay += s.group.GetShutdownDelay().AsDuration()
+			wait += s.group.GetShutdownDelay().AsDuration()
 		}
 		report(reconfigureStatus{draining: draining})
-		select {
-		case <-time.After(delay):
+		if delay.Sleep(ctx, wait) == nil {
 			report(reconfigureStatus{draining: draining, ready: true})
-		case <-ctx.Done():
 		}
 	}
 	go func() {
@@ -172,9 +170,7 @@ func prefetch(ctx context.Context, d drivers.Prefetcher, dt *drivers.Task, progr
 			return err
 		}
 		progress("retrying: " + err.Error())
-		select {
-		case <-time.After(backoff.NextBackOff()):
-		case <-ctx.Done():
+		if delay.Sleep(ctx, backoff.NextBackOff()) != nil {
 			return ctx.Err()
 		}
 	}

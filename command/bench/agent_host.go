@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -135,12 +136,8 @@ func (h *host) pollUntil(cond func() (bool, error)) error {
 
 // sleep waits for d or until the benchmark is cancelled.
 func (h *host) sleep(d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-h.ctx.Done():
-		return context.Cause(h.ctx)
-	}
+	delay.Sleep(h.ctx, d)
+	return context.Cause(h.ctx)
 }
 
 // cause returns err, or the cancellation cause if the benchmark was cancelled or a daemon exited.

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/internal/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server"
 )
@@ -21,8 +22,8 @@ const (
 )
 
 // sendUsage sends a report like a real agent's after a delay, and then each period.
-func (s *simAgent) sendUsage(ctx context.Context, delay time.Duration) {
-	time.AfterFunc(delay, func() {
+func (s *simAgent) sendUsage(ctx context.Context, wait time.Duration) {
+	time.AfterFunc(wait, func() {
 		period := time.Duration(s.usagePeriod.Load())
 		report := &berthv1.UsageReport{Node: &berthv1.NodeSample{CpuMilli: 8000, MemoryMib: 4096}, Period: durationpb.New(period)}
 		s.allocsMu.Lock()
@@ -42,10 +43,8 @@ func (r *run) measureUsage(ctx context.Context, leader *server.Server, result *R
 	var before uint64
 	for _, wait := range []time.Duration{5 * time.Second, usageWindow} { // the last jobs settle first
 		before = leader.Stats().LogEntries
-		select {
-		case <-ctx.Done():
+		if delay.Sleep(ctx, wait) != nil {
 			return ctx.Err()
-		case <-time.After(wait):
 		}
 	}
 	result.UsageEntries = leader.Stats().LogEntries - before

@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/cgroup"
 	"github.com/berthd/berth/drivers/internal/logcopy"
+	"github.com/berthd/berth/internal/delay"
 )
 
 const (
@@ -107,15 +108,11 @@ func (l *logger) tryLock() (*os.File, error) {
 
 // drain waits until the copier has written all output and exited.
 func (l *logger) drain(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
-	defer cancel()
-	for ; ctx.Err() == nil; time.Sleep(5 * time.Millisecond) {
+	delay.Poll(ctx, drainTimeout, func() bool {
 		lock, err := l.tryLock()
 		if err == nil {
 			lock.Close()
 		}
-		if !errors.Is(err, syscall.EWOULDBLOCK) {
-			return
-		}
-	}
+		return !errors.Is(err, syscall.EWOULDBLOCK)
+	})
 }

@@ -9,13 +9,13 @@ import (
 	"strings"
 	"sync"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/exec/shim"
 	"github.com/berthd/berth/drivers/internal/grant"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -76,9 +76,7 @@ func (s stateDir) awaitRecord(ctx context.Context) (*record, bool, error) {
 			r, ok := s.find()
 			return r, ok, nil
 		}
-		select {
-		case <-time.After(pollInterval):
-		case <-ctx.Done():
+		if delay.Sleep(ctx, pollInterval) != nil {
 			return nil, false, ctx.Err()
 		}
 	}

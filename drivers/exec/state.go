@@ -171,9 +171,7 @@ func (s stateDir) kill(ctx context.Context, group *cgroup.Group) error {
 		} else if time.Since(start) > killTimeout {
 			return problem.New(problem.Unavailable, "", "the shim has not recorded its pid after %s", killTimeout)
 		}
-		select {
-		case <-time.After(pollInterval):
-		case <-ctx.Done():
+		if delay.Sleep(ctx, pollInterval) != nil {
 			return ctx.Err()
 		}
 	}
@@ -199,9 +197,7 @@ func (t *task) wait(ctx context.Context) (*drivers.Exit, error) {
 		if !t.dir.alive() {
 			return t.recordShimDeath()
 		}
-		select {
-		case <-time.After(backoff.NextBackOff()):
-		case <-ctx.Done():
+		if delay.Sleep(ctx, backoff.NextBackOff()) != nil {
 			return nil, ctx.Err()
 		}
 	}

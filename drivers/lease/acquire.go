@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/persist"
 )
 
@@ -48,9 +49,7 @@ func Take(ctx context.Context, dir string, holder Holder, from string, progress 
 		}
 		waited = true
 		progress(e.waitMessage(remaining, alive))
-		select {
-		case <-time.After(min(remaining, holder.interval())):
-		case <-ctx.Done():
+		if delay.Sleep(ctx, min(remaining, holder.interval())) != nil {
 			return nil, ctx.Err()
 		}
 	}

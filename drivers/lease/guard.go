@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/atomicfile"
+	"github.com/berthd/berth/internal/delay"
 )
 
 // A guard is a process that runs a program under a lease and outlives its starter. It is this
@@ -162,9 +163,7 @@ func Come(ctx context.Context, stateDir string) error {
 		} else if message != "" {
 			return errors.New(message)
 		}
-		select {
-		case <-time.After(time.Millisecond):
-		case <-ctx.Done():
+		if delay.Sleep(ctx, time.Millisecond) != nil {
 			return ctx.Err()
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -57,11 +58,11 @@ func run(ctx context.Context, t *task, req *drivers.ExecRequest) (int, error) {
 		}
 		return code, nil
 	case "sleep":
-		delay, err := time.ParseDuration(rest)
+		wait, err := time.ParseDuration(rest)
 		if err != nil {
 			return 0, problem.New(problem.Invalid, "command[1]", "%q is not a duration", rest)
 		}
-		return 0, untilExit(ctx, t, func() { _ = sleep(ctx, delay) })
+		return 0, untilExit(ctx, t, func() { delay.Sleep(ctx, wait) })
 	case "size":
 		return 0, printSizes(ctx, t, req, out)
 	default:

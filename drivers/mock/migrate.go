@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -99,7 +100,7 @@ func (d *Driver) Send(ctx context.Context, id string, offer []byte, notify func(
 	for _, phase := range []string{"disks", "memory"} {
 		status.Phase = phase
 		notify(status)
-		if err := sleep(ctx, copyTime); err != nil {
+		if err := delay.Sleep(ctx, copyTime); err != nil {
 			return err
 		}
 		status.SentBytes += 1 << 20

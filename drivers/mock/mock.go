@@ -17,6 +17,7 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/config"
 	"github.com/berthd/berth/drivers/logs"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -92,11 +93,11 @@ func (d *Driver) Prepare(ctx context.Context, t *drivers.Task, progress func(str
 	if err != nil {
 		return err
 	}
-	if delay := c.GetPrepareDelay().AsDuration(); delay > 0 {
+	if wait := c.GetPrepareDelay().AsDuration(); wait > 0 {
 		if progress != nil {
-			progress("preparing for " + delay.String())
+			progress("preparing for " + wait.String())
 		}
-		if err := sleep(ctx, delay); err != nil {
+		if err := delay.Sleep(ctx, wait); err != nil {
 			return err
 		}
 	}
@@ -126,7 +127,7 @@ func (d *Driver) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	if err != nil {
 		return nil, err
 	}
-	if err := sleep(ctx, c.GetStartDelay().AsDuration()); err != nil {
+	if err := delay.Sleep(ctx, c.GetStartDelay().AsDuration()); err != nil {
 		return nil, err
 	}
 	if c.GetStartError() != "" {
@@ -311,18 +312,4 @@ func write(t *drivers.Task, stream, text string) {
 	w := logs.Open(t.Dirs.Logs, t.Name, stream, t.Logs.MaxFiles, t.Logs.MaxFileBytes)
 	defer w.Close()
 	_, _ = w.Write([]byte(text))
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	if d <= 0 {
-		return ctx.Err()
-	}
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

@@ -151,8 +151,7 @@ func (s *supervisor) pollGuest(ctx context.Context) {
 	backoff := delay.Doubling(time.Second, 10*time.Second)
 	for {
 		t.thaw(ctx)
-		delay.Sleep(ctx, backoff.NextBackOff())
-		if ctx.Err() != nil {
+		if delay.Sleep(ctx, backoff.NextBackOff()) != nil {
 			return
 		}
 		if reported = reported || t.phonedHome(); reported {

@@ -76,7 +76,7 @@ var rules = []rule{
 	{but: []string{"cmd", "command", "e2e"}, forbid: []string{"command"},
 		why: "command composes the program and is not a library"},
 	{from: []string{"command/internal/cli"}, forbid: []string{"module"},
-		except: []string{"client", "command/config", "command/internal/ui", "command/near", "internal/atomicfile", "internal/clienttls", "jobspec", "problem", "proto"},
+		except: []string{"client", "command/config", "command/internal/ui", "command/near", "internal/atomicfile", "internal/clienttls", "internal/delay", "jobspec", "problem", "proto"},
 		why:    "every command imports the CLI's core, so it must not depend on a command or a daemon"},
 	{but: []string{"e2e", "hack", "internal/layering"}, forbid: []string{"e2e", "hack", "internal/layering"},
 		why: "tests and tools are not part of the product"},

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/agent/internal/hook"
+	"github.com/berthd/berth/internal/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/topology"
 )
@@ -72,7 +73,7 @@ func (m *Manager) awaitClaim(ctx context.Context, t *hook.Task, granted *berthv1
 			reported = obstacle
 			t.Progress("waiting for device", obstacle)
 		}
-		if !Sleep(ctx, pollInterval) {
+		if delay.Sleep(ctx, pollInterval) != nil {
 			return nil, ctx.Err()
 		}
 	}
@@ -108,14 +109,4 @@ func (m *Manager) tryClaim(t *hook.Task, granted *berthv1.DeviceGrant) (c *claim
 	c = &claim{Alloc: t.ID, Task: t.Resolved.Name, BootID: m.bootID, Device: d, Shared: shared, fail: t.Fail}
 	m.claims = append(m.claims, c)
 	return c, "", false
-}
-
-// Sleep waits for d and reports whether ctx is still active.
-func Sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }

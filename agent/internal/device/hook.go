@@ -9,6 +9,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/hook"
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -120,7 +121,7 @@ func (m *Manager) adopt(t *hook.Task) {
 		if c.revoked {
 			t.Go(func(ctx context.Context) {
 				for m.release(c) != nil {
-					if !Sleep(ctx, time.Second) {
+					if delay.Sleep(ctx, time.Second) != nil {
 						return // Teardown or the next Recover retries
 					}
 				}

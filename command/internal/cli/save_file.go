@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/atomicfile"
+	"github.com/berthd/berth/internal/delay"
 )
 
 const (
@@ -74,10 +75,8 @@ func writeStream(ctx context.Context, path string, isPipe bool, write func(io.Wr
 		if !isPipe || !errors.Is(err, syscall.ENXIO) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if delay.Sleep(ctx, readerPoll) != nil {
 			return ctx.Err()
-		case <-time.After(readerPoll):
 		}
 	}
 }

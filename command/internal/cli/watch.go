@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -117,10 +118,8 @@ func (a *App) Repeat(ctx context.Context, text bool, run func() error) error {
 				return err
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if delay.Sleep(ctx, watchInterval) != nil {
 			return nil
-		case <-time.After(watchInterval):
 		}
 	}
 }

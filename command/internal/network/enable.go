@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/internal/tenantnet"
 	"github.com/berthd/berth/problem"
@@ -111,12 +112,10 @@ func (r *enableRun) merge(stored *berthv1.OVN) *berthv1.OVN {
 }
 
 func pause(ctx context.Context) error {
-	select {
-	case <-ctx.Done():
+	if delay.Sleep(ctx, enablePollInterval) != nil {
 		return &cli.ExitStatus{Code: cli.ExitInterrupted}
-	case <-time.After(enablePollInterval):
-		return nil
 	}
+	return nil
 }
 
 func (r *enableRun) awaitDatabases(ctx context.Context, c *client.Client) error {

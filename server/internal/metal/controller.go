@@ -90,7 +90,7 @@ func (c *Controller) commit(ctx context.Context, ch *change) (*berthv1.Machine, 
 	if entry == nil || ch.dryRun {
 		return ch.m, nil
 	}
-	err := c.propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_MachineChanged{MachineChanged: entry} })
+	err := controllers.Commit(ctx, c.cfg.Propose, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_MachineChanged{MachineChanged: entry} })
 	if err != nil {
 		return nil, err
 	}
@@ -105,8 +105,4 @@ func (c *Controller) logChange(before, m *berthv1.Machine) {
 	case op != nil && op.GetId() != before.GetOperation().GetId():
 		c.cfg.Log.Info("started a machine operation", "machine", m.GetName(), "operation", op.GetKind(), "reason", op.GetReason(), "disks", len(op.GetDisks()))
 	}
-}
-
-func (c *Controller) propose(ctx context.Context, set func(*berthv1.LogEntry)) error {
-	return controllers.Commit(ctx, c.cfg.Propose, set)
 }

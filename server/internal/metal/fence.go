@@ -13,6 +13,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -39,7 +40,7 @@ func (c *Controller) SetPolicy(ctx context.Context, p *berthv1.FencingPolicy) er
 	stored := c.cfg.Store.View().FencingPolicy()
 	p = proto.CloneOf(p)
 	p.Recent, p.ModifyRevision = stored.GetRecent(), stored.GetModifyRevision()
-	return c.propose(ctx, func(e *berthv1.LogEntry) {
+	return controllers.Commit(ctx, c.cfg.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_MachineChanged{MachineChanged: &berthv1.MachineChanged{Fencing: p}}
 	})
 }
@@ -169,7 +170,7 @@ func (c *Controller) releaseHost(ctx context.Context, m *berthv1.Machine, h *hos
 		}
 	}
 	for batch := range slices.Chunk(changes, releaseBatchSize) {
-		if err := c.propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_Plan{Plan: &berthv1.Plan{Changes: batch}} }); err != nil {
+		if err := controllers.Commit(ctx, c.cfg.Propose, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_Plan{Plan: &berthv1.Plan{Changes: batch}} }); err != nil {
 			return err
 		}
 	}

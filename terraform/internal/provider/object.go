@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/terraform-plugin-framework/tfsdk"
 
 	"github.com/berthd/berth/internal/apply"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -147,10 +148,8 @@ func (o *object) await(ctx context.Context, id apply.ID, timeout time.Duration, 
 		if done(live) || !time.Now().Before(deadline) {
 			return live, nil
 		}
-		select {
-		case <-ctx.Done():
+		if delay.Sleep(ctx, pollInterval) != nil {
 			return live, ctx.Err()
-		case <-time.After(pollInterval):
 		}
 	}
 }

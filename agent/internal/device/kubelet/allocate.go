@@ -13,6 +13,7 @@ import (
 	cdi "tags.cncf.io/container-device-interface/specs-go"
 
 	"github.com/berthd/berth/agent/internal/device"
+	"github.com/berthd/berth/internal/delay"
 )
 
 // Prepare implements device.Provider.
@@ -49,7 +50,7 @@ func (p *Provider) awaitClient(ctx context.Context, resource string) (api.Device
 		if ready {
 			return pl.client, nil
 		}
-		if !device.Sleep(ctx, retryInterval) {
+		if delay.Sleep(ctx, retryInterval) != nil {
 			return nil, errors.New("not connected")
 		}
 	}

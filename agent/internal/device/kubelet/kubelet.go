@@ -21,6 +21,7 @@ import (
 	api "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
 
 	"github.com/berthd/berth/agent/internal/device"
+	"github.com/berthd/berth/internal/delay"
 )
 
 const (
@@ -169,7 +170,7 @@ func (r *registrar) watch(ctx context.Context, pl *plugin) {
 			lost = time.Now()
 			r.update(func() { pl.problem = fmt.Sprintf("is disconnected: %.200q", status.Convert(err).Message()) })
 		}
-		if !device.Sleep(ctx, retryInterval) {
+		if delay.Sleep(ctx, retryInterval) != nil {
 			return
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/agent/internal/device"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/gpuwire"
 )
 
@@ -92,7 +93,7 @@ func (*Provider) Name() string { return "nvidia" }
 func (p *Provider) Run(ctx context.Context, host device.Host) {
 	defer p.Stop()
 	var retryAt time.Time
-	for active := true; active; active = device.Sleep(ctx, pollInterval) {
+	for active := true; active; active = delay.Sleep(ctx, pollInterval) == nil {
 		p.mu.Lock()
 		rebound := p.rebound
 		p.rebound = false

@@ -15,6 +15,7 @@ import (
 	cdi "tags.cncf.io/container-device-interface/specs-go"
 
 	"github.com/berthd/berth/agent/internal/device"
+	"github.com/berthd/berth/internal/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -209,7 +210,7 @@ func await(ctx context.Context, done func() bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, linkTimeout)
 	defer cancel()
 	for !done() {
-		if !device.Sleep(ctx, 50*time.Millisecond) {
+		if delay.Sleep(ctx, 50*time.Millisecond) != nil {
 			return false
 		}
 	}

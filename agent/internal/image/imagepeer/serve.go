@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/identity"
 	"github.com/berthd/berth/problem"
 )
@@ -34,10 +35,7 @@ func (n *Node) serve(ctx context.Context) {
 	for ctx.Err() == nil {
 		conn, err := n.listener.Accept()
 		if err != nil {
-			select { // the process may be out of file descriptors
-			case <-ctx.Done():
-			case <-time.After(100 * time.Millisecond):
-			}
+			delay.Sleep(ctx, 100*time.Millisecond) // the process may be out of file descriptors
 			continue
 		}
 		select {

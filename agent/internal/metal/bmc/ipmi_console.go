@@ -10,6 +10,8 @@ import (
 	"github.com/bougou/go-ipmi/pkg/command/transport"
 	"github.com/bougou/go-ipmi/pkg/types"
 	"golang.org/x/time/rate"
+
+	"github.com/berthd/berth/internal/delay"
 )
 
 const (
@@ -58,12 +60,7 @@ func (p *ipmi) console(ctx context.Context, in io.Reader, out io.Writer) error {
 // keepAlive sends commands until ctx is cancelled. Some BMCs do not count console traffic as
 // activity, and expire the session before go-ipmi's own keepalive is due.
 func keepAlive(ctx context.Context, session *client.Client) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(keepAliveInterval):
-			_, _ = session.GetDeviceID(ctx)
-		}
+	for delay.Sleep(ctx, keepAliveInterval) == nil {
+		_, _ = session.GetDeviceID(ctx)
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/metal/disk"
 	"github.com/berthd/berth/agent/internal/metal/order"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -47,7 +48,7 @@ func NewWriter(ctx context.Context, image order.Image, fetch Fetch) (*Writer, er
 	for {
 		data, err := fetchManifest(ctx, fetch)
 		if err != nil {
-			if err := pause(ctx); err != nil {
+			if err := delay.Sleep(ctx, retryDelay); err != nil {
 				return nil, err
 			}
 			continue
@@ -88,15 +89,6 @@ func parseManifest(data []byte, size int64) (order.Manifest, error) {
 		previous = c.Offset
 	}
 	return m, nil
-}
-
-func pause(ctx context.Context) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(retryDelay):
-		return nil
-	}
 }
 
 // Write writes the image to the start of the disk. If resume is set, it skips the chunks that the
@@ -157,7 +149,7 @@ func (w *Writer) writeRange(ctx context.Context, from, to int, resume bool) erro
 		if end == from {
 			from++
 		} else if from = w.download(writeCtx, writes, from, end); from < end {
-			_ = pause(writeCtx)
+			delay.Sleep(writeCtx, retryDelay)
 		}
 	}
 	if err := writes.Wait(); err != nil {

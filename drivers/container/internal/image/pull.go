@@ -14,6 +14,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -33,15 +34,13 @@ func (s *Store) pull(ctx context.Context, store content.Store, src source, repor
 		if attempt == pullAttempts || !problem.Is(reason, problem.Unavailable) || errdefs.IsFailedPrecondition(err) {
 			return target, err
 		}
-		delay := s.retryDelay << (attempt - 1)
+		wait := s.retryDelay << (attempt - 1)
 		if limit, ok := errors.AsType[*rateLimitError](err); ok {
-			delay = max(delay, min(limit.retryAfter, maxRetryAfter))
+			wait = max(wait, min(limit.retryAfter, maxRetryAfter))
 		}
-		report(fmt.Sprintf("%s; retrying in %s", problem.From(reason).Reason, delay))
-		select {
-		case <-ctx.Done():
+		report(fmt.Sprintf("%s; retrying in %s", problem.From(reason).Reason, wait))
+		if delay.Sleep(ctx, wait) != nil {
 			return target, ctx.Err()
-		case <-time.After(delay):
 		}
 	}
 }

@@ -57,8 +57,7 @@ func Until(ctx context.Context, maxWait time.Duration, cond func() (bool, error)
 		if ok, err := cond(); ok || err != nil {
 			return err
 		}
-		delay.Sleep(ctx, backoff.NextBackOff())
-		if ctx.Err() != nil {
+		if delay.Sleep(ctx, backoff.NextBackOff()) != nil {
 			return ctx.Err()
 		}
 	}

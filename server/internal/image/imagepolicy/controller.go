@@ -47,10 +47,7 @@ func (c *Checker) Controller(l controllers.Leader) *controller.Controller[contro
 
 // cancelOnChange ends a scan when its policy is changed or deleted.
 func cancelOnChange(ctx context.Context, cancel func(), store *state.Store, r *berthv1.Resource) {
-	for {
-		if delay.Sleep(ctx, time.Second) != nil {
-			return
-		}
+	for delay.Sleep(ctx, time.Second) == nil {
 		if now := store.View().Resource(r.Ref()); now.GetSpecRevision() != r.GetSpecRevision() || now.GetDeleteTime() != nil {
 			cancel()
 		}

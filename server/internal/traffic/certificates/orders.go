@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -122,10 +123,8 @@ func (m *Manager) reconcileHost(ctx context.Context, key controller.Key) (time.D
 		_, err := m.write(ctx, key.Namespace, key.Name, items, v.GetModifyRevision())
 		return wait, err
 	}
-	select {
-	case <-ctx.Done():
+	if delay.Sleep(ctx, settleTime) != nil {
 		return 0, ctx.Err()
-	case <-time.After(settleTime):
 	}
 	if issuerFor(m.leader.Store.View(), key) != issuer {
 		return 0, nil // the change has queued the key
@@ -143,11 +142,11 @@ func (m *Manager) attempt(ctx context.Context, v *berthv1.Variable, issuer *bert
 	if err != nil {
 		return err
 	}
-	delay := backoff[min(attempts, len(backoff)-1)]
+	pause := backoff[min(attempts, len(backoff)-1)]
 	after := func(d time.Duration) string { return time.Now().Add(d + time.Second).UTC().Format(time.RFC3339) }
 	items := map[string]string{}
 	maps.Copy(items, v.GetItems())
-	items[itemAttempts], items[itemIssuer], items[itemRetry] = strconv.Itoa(attempts+1), fmt.Sprint(issuer.GetSpecRevision()), after(delay)
+	items[itemAttempts], items[itemIssuer], items[itemRetry] = strconv.Itoa(attempts+1), fmt.Sprint(issuer.GetSpecRevision()), after(pause)
 	revision, err := m.write(ctx, v.GetNamespace(), v.GetName(), maps.Clone(items), v.GetModifyRevision())
 	if err != nil {
 		return err
@@ -163,7 +162,7 @@ func (m *Manager) attempt(ctx context.Context, v *berthv1.Variable, issuer *bert
 	}
 	if err != nil {
 		m.leader.Log.Warn("cannot obtain a certificate", "namespace", v.GetNamespace(), "host", host, "error", err)
-		items[itemProblem], items[itemRetry] = oneLine(err.Error()), after(max(delay, min(retryAfter, maxRetryAfter)))
+		items[itemProblem], items[itemRetry] = oneLine(err.Error()), after(max(pause, min(retryAfter, maxRetryAfter)))
 	} else {
 		m.leader.Log.Info("obtained a certificate", "namespace", v.GetNamespace(), "host", host)
 		// The pause bounds the rate of orders if the CA's clock makes each certificate due immediately.

@@ -68,13 +68,13 @@ func Sync(ctx context.Context, l controllers.Leader, r *berthv1.Resource, job *b
 		return nil
 	}
 	if first := share.First(view, namespace, resource.LimitsFor(view.Resource, namespace, r.GetByTenant())); first != nil {
-		if err := propose(ctx, l, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_DefaultQuotaSet{DefaultQuotaSet: first} }); err != nil {
+		if err := controllers.Commit(ctx, l.Propose, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_DefaultQuotaSet{DefaultQuotaSet: first} }); err != nil {
 			return err
 		}
 	}
 	job = proto.CloneOf(job)
 	job.Version = stored.GetVersion() + 1
-	return propose(ctx, l, func(e *berthv1.LogEntry) {
+	return controllers.Commit(ctx, l.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_JobRegistered{JobRegistered: &berthv1.JobRegistered{
 			Job: job, Check: true, CheckRevision: stored.GetSpecRevision(), Evaluation: evaluation(namespace, name, job.GetVersion()),
 		}}
@@ -83,7 +83,7 @@ func Sync(ctx context.Context, l controllers.Leader, r *berthv1.Resource, job *b
 
 // StopAlloc stops an allocation, which the scheduler then replaces if it can.
 func StopAlloc(ctx context.Context, l controllers.Leader, a *berthv1.Alloc, reason string) error {
-	return propose(ctx, l, func(e *berthv1.LogEntry) {
+	return controllers.Commit(ctx, l.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_Plan{Plan: &berthv1.Plan{
 			Changes:     []*berthv1.AllocChange{{AllocId: a.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: reason}},
 			Evaluations: []*berthv1.Evaluation{evaluation(a.GetNamespace(), a.GetJob(), a.GetJobVersion())},
@@ -101,7 +101,7 @@ func Delete(ctx context.Context, l controllers.Leader, r *berthv1.Resource, name
 	}
 	waiting := controllers.Waiting("waiting for job " + name + " to stop")
 	if !job.GetPurge() {
-		return cmp.Or(propose(ctx, l, func(e *berthv1.LogEntry) {
+		return cmp.Or(controllers.Commit(ctx, l.Propose, func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_JobStopped{JobStopped: &berthv1.JobStopped{
 				Namespace: r.GetNamespace(), Job: name, Purge: true, Check: true, CheckRevision: job.GetSpecRevision(),
 				Evaluation: evaluation(r.GetNamespace(), name, job.GetVersion()),
@@ -126,8 +126,4 @@ func Delete(ctx context.Context, l controllers.Leader, r *berthv1.Resource, name
 
 func evaluation(namespace, job string, version uint64) *berthv1.Evaluation {
 	return &berthv1.Evaluation{Id: uuid.NewString(), Namespace: namespace, Job: job, JobVersion: version, Trigger: berthv1.Evaluation_job_changed}
-}
-
-func propose(ctx context.Context, l controllers.Leader, set func(*berthv1.LogEntry)) error {
-	return controllers.Commit(ctx, l.Propose, set)
 }

@@ -54,5 +54,5 @@ func DeleteResource(ctx context.Context, l controllers.Leader, r *berthv1.Resour
 }
 
 func change(ctx context.Context, l controllers.Leader, c *berthv1.ResourceChanged) error {
-	return propose(ctx, l, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ResourceChanged{ResourceChanged: c} })
+	return controllers.Commit(ctx, l.Propose, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ResourceChanged{ResourceChanged: c} })
 }
