@@ -56,7 +56,7 @@ type assignedAlloc struct {
 // loadAlloc creates an allocation and its tasks from their stored state, which may be nil.
 func loadAlloc(m *Manager, p assignedAlloc, stored *store.Content) *alloc {
 	a := &alloc{m: m, id: p.alloc.GetId(), cur: p.alloc, job: p.job, states: map[string]*berthv1.TaskState{}, statusSince: time.Now()}
-	a.group = findGroup(p.job, p.alloc.GetGroup())
+	a.group = p.job.GroupNamed(p.alloc.GetGroup())
 	a.hooks.busy = make(chan struct{}, 1)
 	if p.job == nil && p.alloc.Ended() {
 		a.terminalOnly, a.status = true, p.alloc.GetStatus()
@@ -127,15 +127,6 @@ func (a *alloc) validate() string {
 	return ""
 }
 
-func findGroup(job *berthv1.Job, name string) *berthv1.Group {
-	for _, g := range job.GetGroups() {
-		if g.GetName() == name {
-			return g
-		}
-	}
-	return nil
-}
-
 // wantsStop reports whether the servers want the allocation stopped.
 func wantsStop(a *berthv1.Alloc) bool {
 	return !a.Wanted() || a.GetStatus() == berthv1.Alloc_lost
@@ -166,7 +157,7 @@ func (a *alloc) setAssignment(p assignedAlloc) (changed bool) {
 	old := a.cur
 	changed = !proto.Equal(old.GetAssignment(), p.alloc.GetAssignment()) || old.GetJobVersion() != p.alloc.GetJobVersion()
 	a.cur = p.alloc
-	if g := findGroup(p.job, p.alloc.GetGroup()); g != nil && hasTasks(g, a.tasks) {
+	if g := p.job.GroupNamed(p.alloc.GetGroup()); g != nil && hasTasks(g, a.tasks) {
 		if t := &a.monitor.healthTracker; t.version == old.GetJobVersion() && g.SameHealth(a.group) {
 			t.version = p.alloc.GetJobVersion() // the health result still applies
 		}

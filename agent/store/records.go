@@ -237,8 +237,6 @@ func checkRecords(tx *bbolt.Tx, path string) error {
 	return err
 }
 
-func trimSpace(b []byte) []byte { return bytes.TrimSpace(b) }
-
 // Image describes the image that a task has run. It is immutable.
 type Image struct {
 	// Config is Task.Config at that start.

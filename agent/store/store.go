@@ -9,6 +9,7 @@
 package store
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -168,7 +169,7 @@ func (s *Store) loadNodeID(path string) error {
 	}
 	plain := ""
 	if b, err := os.ReadFile(path); err == nil {
-		if id, err := uuid.ParseBytes(trimSpace(b)); err == nil {
+		if id, err := uuid.ParseBytes(bytes.TrimSpace(b)); err == nil {
 			plain = id.String()
 		} else {
 			s.log.Warn("rewriting the node-id file, which has no valid ID", "file", path)

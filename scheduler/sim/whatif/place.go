@@ -126,7 +126,7 @@ func gangOf(job *berthv1.Job, group string) string {
 	switch name := job.GetNamespace() + "/" + job.GetName(); {
 	case job.GetGang():
 		return name
-	case groupOf(job, group).GetGang():
+	case job.GroupNamed(group).GetGang():
 		return name + "/" + group
 	}
 	return ""
@@ -197,7 +197,7 @@ func (w *simulation) holders(node string) []scheduler.Holder {
 	for _, a := range w.held[node] {
 		job := w.jobs[a.GetNamespace()+"/"+a.GetJob()]
 		h := scheduler.HolderOf(a, job.GetPriority())
-		g := groupOf(job, a.GetGroup())
+		g := job.GroupNamed(a.GetGroup())
 		if h.Gang = gangOf(job, a.GetGroup()); h.Gang != "" {
 			h.GangSize = 0
 			for _, member := range job.GetGroups() {
@@ -215,18 +215,9 @@ func (w *simulation) holders(node string) []scheduler.Holder {
 
 // budget returns how many running instances of a group may be preempted.
 func (w *simulation) budget(key scheduler.GroupKey) int {
-	g := groupOf(w.jobs[key.Namespace+"/"+key.Job], key.Group)
+	g := w.jobs[key.Namespace+"/"+key.Job].GroupNamed(key.Group)
 	count := scheduler.GroupCount(g)
 	return max(0, scheduler.MaxUnavailable(g, count)-max(0, count-w.tallies[key].up))
-}
-
-func groupOf(job *berthv1.Job, name string) *berthv1.Group {
-	for _, g := range job.GetGroups() {
-		if g.GetName() == name {
-			return g
-		}
-	}
-	return nil
 }
 
 // computeLoad computes the resulting load.
