@@ -7,6 +7,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/fleet/telemetry"
 	"github.com/berthd/berth/server/plan/internal/queue"
 	"github.com/berthd/berth/server/plan/internal/reconcile"
 	"github.com/berthd/berth/server/state"
@@ -34,8 +35,8 @@ func (l *Loop) Balance(ctx context.Context, policy *berthv1.RebalancePolicy, jou
 	}
 	fleet := fleetOf(view, b.Now)
 	m := &policyMovers{
-		movers: movers{view: view, occupancy: newOccupancy(func() *state.View { return view }), groups: map[scheduler.GroupKey]*movableGroup{}},
-		loop:   l, policy: policy, binder: binder{view: view, fleet: fleet, now: b.Now, listening: l.silence.Load().since}, unhealthy: map[scheduler.GroupKey]bool{},
+		movers:   movers{view: view, occupancy: newOccupancy(func() *state.View { return view }), groups: map[scheduler.GroupKey]*movableGroup{}},
+		measured: l.cfg.Telemetry, policy: policy, binder: binder{view: view, fleet: fleet, now: b.Now, listening: l.silence.Load().since}, unhealthy: map[scheduler.GroupKey]bool{},
 	}
 	b.MoversOn = m.on
 	b.Load = func(n *berthv1.Node) *scheduler.NodeLoad {
@@ -89,7 +90,7 @@ func (l *Loop) addQueue(b *scheduler.Balance) {
 // policyMovers decides which allocations a policy may move, and how.
 type policyMovers struct {
 	movers
-	loop      *Loop
+	measured  *telemetry.Store // may be nil
 	policy    *berthv1.RebalancePolicy
 	binder    binder
 	unhealthy map[scheduler.GroupKey]bool
@@ -158,7 +159,7 @@ func (m *policyMovers) hasUnhealthy(key scheduler.GroupKey) bool {
 
 // used returns an allocation's latest sample, or its grant if it has none.
 func (m *policyMovers) used(id state.AllocID) scheduler.Load {
-	if store := m.loop.cfg.Telemetry; store != nil {
+	if store := m.measured; store != nil {
 		if sample, ok := store.Alloc(id, m.binder.now); ok {
 			return scheduler.Load{CPUMilli: float64(sample.CPUMilli), MemoryMiB: float64(sample.MemoryMiB)}
 		}
@@ -169,7 +170,7 @@ func (m *policyMovers) used(id state.AllocID) scheduler.Load {
 
 // load returns a node's measured use without that of best-effort work, or nil if it is unknown.
 func (m *policyMovers) load(n *berthv1.Node) *scheduler.NodeLoad {
-	store := m.loop.cfg.Telemetry
+	store := m.measured
 	if store == nil {
 		return nil
 	}

@@ -48,7 +48,9 @@ func (l *Loop) evaluate(j *job, now time.Time) *work {
 	in := input(l.view, l.fleet, j, spec, now)
 	in.Node = func(id string) *berthv1.Node { return l.nodes[id] }
 	in.Told = func(id string) bool { return l.occupancy.stopping[id] }
-	in.Requests = l.servedSince
+	in.Requests = func(allocIDs []string, since time.Time) *berthv1.RequestCounts {
+		return l.cfg.Telemetry.ServedSince(l.view, allocIDs, since)
+	}
 	if r := j.refusedRevert; r != nil && r.specRevision == spec.GetSpecRevision() {
 		in.RevertRefused = r.reason
 	}

@@ -1,4 +1,4 @@
-package plan
+package telemetry
 
 import (
 	"time"
@@ -6,24 +6,25 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/fleet/telemetry"
+	"github.com/berthd/berth/server/state"
 )
 
-// servedSince implements reconcile.Input.Requests. It sums over all services that the allocations have.
-func (l *Loop) servedSince(allocIDs []string, since time.Time) *berthv1.RequestCounts {
-	if l.cfg.Telemetry == nil {
+// ServedSince sums the requests that allocations have served, over all their services. It returns nil
+// if none is known, or if s is nil.
+func (s *Store) ServedSince(view *state.View, allocIDs []string, since time.Time) *berthv1.RequestCounts {
+	if s == nil {
 		return nil
 	}
-	var sum telemetry.Counts
-	seen := map[telemetry.Service]bool{}
+	var sum Counts
+	seen := map[Service]bool{}
 	for _, id := range allocIDs {
-		for i := range l.view.ServicesOfAlloc(id) {
-			key := telemetry.Service{Namespace: i.GetNamespace(), Name: i.GetService()}
+		for i := range view.ServicesOfAlloc(id) {
+			key := Service{Namespace: i.GetNamespace(), Name: i.GetService()}
 			if seen[key] {
 				continue
 			}
 			seen[key] = true
-			traffic, known := l.cfg.Telemetry.TrafficSince(key, since, time.Now())
+			traffic, known := s.TrafficSince(key, since, time.Now())
 			if !known {
 				continue // the counts may lack the latest errors
 			}
