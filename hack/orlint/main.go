@@ -10,12 +10,14 @@ import (
 	"go/types"
 	"os"
 	"regexp"
+	"slices"
 
 	"golang.org/x/tools/go/packages"
 	"golang.org/x/tools/go/types/typeutil"
 )
 
-var pureName = regexp.MustCompile(`^(?i:check|validate|match|admit|keeps|authorize|require|err|new|from|join|with|notFound|cause$|or$)`)
+// pureName matches the first word of a name, so that checkName is pure and checkpoint is not.
+var pureName = regexp.MustCompile(`^(?i:check|validate|match|admit|keeps|authorize|require|err|errorf?|new|from|join|within|notFound|cause|or)([A-Z]|$)|^With[A-Z]`)
 
 func main() {
 	mode := packages.NeedSyntax | packages.NeedTypes | packages.NeedTypesInfo
@@ -65,6 +67,9 @@ func isPure(e ast.Expr, info *types.Info) bool {
 			return isPure(e.Args[0], info)
 		}
 		callee := typeutil.Callee(info, e)
+		if f, ok := callee.(*types.Func); ok && (f.FullName() == "cmp.Or" || f.FullName() == "errors.Join") {
+			return !slices.ContainsFunc(e.Args, func(arg ast.Expr) bool { return !isPure(arg, info) })
+		}
 		return callee != nil && pureName.MatchString(callee.Name())
 	}
 	return true

@@ -13,11 +13,14 @@ const source = `package cmp
 func Or[T comparable](values ...T) T { return values[0] }
 func commit() error { return nil }
 func checkName() error { return nil }
+func checkpoint() error { return nil }
+func withLock() error { return nil }
 func name() string { return "" }
 func f(err error, done chan error, hooks []func() error) {
 	_ = Or(commit(), err, checkName(), error(checkName()))
 	_ = Or("", name())
 	_ = Or(err, commit(), <-done, hooks[0](), error(commit()))
+	_ = Or(err, checkpoint(), withLock(), Or(commit(), err), Or(checkName(), err))
 }`
 
 func TestEagerArguments(t *testing.T) {
@@ -34,7 +37,7 @@ func TestEagerArguments(t *testing.T) {
 	for _, arg := range eagerArguments(file, info) {
 		got = append(got, types.ExprString(arg))
 	}
-	if want := []string{"commit()", "<-done", "hooks[0]()", "error(commit())"}; !slices.Equal(got, want) {
+	if want := []string{"commit()", "<-done", "hooks[0]()", "error(commit())", "checkpoint()", "withLock()", "Or(commit(), err)"}; !slices.Equal(got, want) {
 		t.Errorf("found %q, want %q", got, want)
 	}
 }
