@@ -90,7 +90,7 @@ func (a *app) verifyBackupTarget(ctx context.Context, c *client.Client, target s
 func (a *app) backupAdopt() *cobra.Command {
 	var o cli.Output
 	q := &berthv1.AdoptBackupsRequest{}
-	cmd := a.Leaf("adopt [OWNER]", "Give a namespace the backups of another cluster or of a deleted namespace",
+	cmd := a.Leaf("adopt [OWNER]", "Transfer the backups of another cluster or of a deleted namespace to a namespace",
 		"A namespace can restore only its own backups. This adds those of a namesake, for volumes and VMs. `berth backup list` shows the owners. OWNER may be omitted if there is only one. "+
 			"With -n '*' and the ID of a cluster as OWNER, every namespace adopts its namesake's backups from that cluster.",
 		func(ctx context.Context, args []string) error {

@@ -79,7 +79,7 @@ func (a *app) volumeSnapshotCommands() *cobra.Command {
 func (a *app) volumeRestore() *cobra.Command {
 	var o cli.Output
 	cmd := a.volumeLeaf("restore NAME [NEW_NAME]", "Take a deleted volume out of the recycle bin",
-		"Give a new name if another volume has taken the old one. To restore a backup, use `berth backup restore`.",
+		"Pass a new name if another volume has taken the old one. To restore a backup, use `berth backup restore`.",
 		func(ctx context.Context, c berthv1.VolumeServiceClient, ref *berthv1.VolumeRef) error {
 			v, err := c.RestoreVolume(ctx, &berthv1.VolumeRef{Name: ref.GetName(), NewName: ref.GetItem()})
 			if err != nil {

@@ -32,7 +32,7 @@ type DiskUnpacker interface {
 	UnpackDisks(ctx context.Context, files []DiskLayers, dir string) error
 }
 
-// DiskIdentifier is an optional extension of Copier, which tells apart the backups of tasks that have
+// DiskIdentifier is an optional extension of Copier, which distinguishes the backups of tasks that have
 // had the same name. The plugin protocol does not carry it.
 type DiskIdentifier interface {
 	// DiskLineage returns a value that stays the same while a running task's disks are restarted,

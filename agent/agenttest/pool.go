@@ -1,4 +1,4 @@
-// Package agenttest gives agents that run in one process a shared storage pool in memory, with snapshots,
+// Package agenttest provides agents that run in one process with a shared storage pool in memory, with snapshots,
 // clones and fences. Everything above the backend is the agent's own code. Its volumes must be
 // unencrypted disks, which need no kernel devices.
 //
@@ -48,7 +48,7 @@ func NewPool(name string) *Pool {
 	return &Pool{name: name, images: map[string]*image{}, unreachable: map[string]bool{}}
 }
 
-// Connect gives an agent the pool. The agent records its attachments in runDir.
+// Connect adds the pool to an agent. The agent records its attachments in runDir.
 func (p *Pool) Connect(cfg *agent.Config, runDir string) {
 	cfg.ConfigurePools = func(c *manager.Config) {
 		c.RunDir = runDir
@@ -72,7 +72,7 @@ func (p *Pool) Reboot(node string) {
 	}
 }
 
-// Writable reports whether a node has attached the volume with this ID, and has not been cut off.
+// Writable reports whether a node has attached the volume with this ID, and has not been fenced.
 func (p *Pool) Writable(node, id string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -80,7 +80,7 @@ func (p *Pool) Writable(node, id string) bool {
 	return img != nil && img.writers[node] != nil && !img.writers[node].lost
 }
 
-// Overlaps describes, and then forgets, each time that a node attached a volume exclusively while another
+// Overlaps describes, and then clears, each time that a node attached a volume exclusively while another
 // could still write to it. As in Ceph, the other node then lost the volume.
 func (p *Pool) Overlaps() (all []string) {
 	p.mu.Lock()
@@ -118,7 +118,7 @@ func newFile() (*os.File, error) {
 // pathOf returns a path by which child processes can open a file too.
 func pathOf(f *os.File) string { return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), f.Fd()) }
 
-// fill gives a file the content of from, which may be nil, and at least a size.
+// fill copies the content of from, which may be nil, to a file, and grows it to a minimum size.
 func fill(f, from *os.File, size int64) (err error) {
 	var data []byte
 	if from != nil {

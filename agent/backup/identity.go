@@ -97,7 +97,7 @@ func (s Scope) compare(b *berthv1.Backup) (known, same bool) {
 }
 
 // visible returns the backups under a VM's name that a request may read. Those of a deleted
-// namespace are out of reach through the allocations of its successor, whoever asks.
+// namespace are out of reach through the allocations of its successor, for every caller.
 func (s Scope) visible(all []*berthv1.Backup, machine string) []*berthv1.Backup {
 	return where(all, func(b *berthv1.Backup) bool {
 		return !b.GetForeign() || s.Server.GetAllOwners() && (s.Machine == "" || !s.ofDeletedNamespace(b, machine))

@@ -186,7 +186,7 @@ func TestReleasedManifests(t *testing.T) {
 	}
 }
 
-// Without an ID from the driver, only the job tells namesakes apart.
+// Without an ID from the driver, only the job distinguishes namesakes.
 func TestUnidentifiedVMs(t *testing.T) {
 	f := setUp(t, t.TempDir())
 	for i, c := range []struct {

@@ -45,8 +45,8 @@ func (j journal) record(pkg, test string) error {
 	return errors.Join(err, f.Close())
 }
 
-// forget makes all tests of a package run again.
-func (j journal) forget(pkg string) error {
+// reset deletes a package's results, so that all its tests run again.
+func (j journal) reset(pkg string) error {
 	if j == "" {
 		return nil
 	}

@@ -133,7 +133,7 @@ func (r *reader) handle(e event) error {
 		}
 		if e.Action == "fail" && r.progress != nil && !r.failing[e.Package] {
 			// The package has failed outside its tests, so any of them may be the cause.
-			return r.progress.journal.forget(e.Package)
+			return r.progress.journal.reset(e.Package)
 		}
 	}
 	return nil

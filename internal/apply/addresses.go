@@ -199,7 +199,7 @@ func (c *Change) fixesInstances() bool {
 	return false
 }
 
-// FixAddresses gives addresses, as in InstallationManifest, to the documents of new objects that fix
+// FixAddresses assigns addresses, as in InstallationManifest, to the documents of new objects that fix
 // none. It returns the keys that name nothing in the documents.
 func (c *Cluster) FixAddresses(ctx context.Context, docs []*jobspec.Document, addresses map[string]string) (unknown []string, _ error) {
 	for _, key := range slices.Sorted(maps.Keys(addresses)) {

@@ -18,7 +18,7 @@ import (
 // Export is objects in a form that rebuilds them in another cluster.
 type Export struct {
 	Documents []*jobspec.Document
-	// Notes tell the user what will not return.
+	// Notes list what the export cannot restore.
 	Notes []string
 }
 

@@ -90,7 +90,7 @@ func (c configuration) add(kind resource.Definition, ref *berthv1.ResourceRef, s
 	return true
 }
 
-// generator draws specs from so few values that two configurations often give one to different resources.
+// generator draws specs from so few values that two configurations often assign one to different resources.
 type generator struct{ *rand.Rand }
 
 func pick[T any](g generator, values ...T) T { return values[g.IntN(len(values))] }

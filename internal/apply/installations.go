@@ -181,7 +181,7 @@ func (h installations) plan(ctx context.Context, c *Change, p *Plan) error {
 	if c.skipWithoutSecret(err) {
 		return nil
 	}
-	// The servers judge the pack by objects that this plan has yet to write. They check it again then.
+	// The servers validate the pack against objects that this plan has yet to write. They check it again then.
 	if secret := c.secretIn(err); secret != nil && secret.Writes() {
 		return nil
 	}

@@ -106,7 +106,7 @@ func (p *Plan) follow(steps []*step) {
 	copy(p.Changes, append(sorted, late...))
 }
 
-// run makes the step's changes, unless it has done so already.
+// run applies the step's changes, unless it has done so already.
 func (s *step) run(ctx context.Context) error {
 	if s.done {
 		return nil

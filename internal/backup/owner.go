@@ -23,7 +23,7 @@ const (
 
 	labelKind    = "kind"
 	kindAdoption = "adoption"
-	// labelAdopts is the owner whose snapshots an adoption gives to its own owner.
+	// labelAdopts is the owner whose snapshots an adoption transfers to its own owner.
 	labelAdopts = "adopts"
 
 	// LabelVM is "namespace/job.group[0]/task" in the backup of a VM.
@@ -71,7 +71,7 @@ func (r *Repository) AllSnapshots(ctx context.Context, labels Labels) ([]Snapsho
 	return slices.DeleteFunc(all, func(s Snapshot) bool { return s.Labels[labelKind] == kindAdoption }), err
 }
 
-// Adopt gives the scope's owner the present and future backups of another owner.
+// Adopt transfers the present and future backups of another owner to the scope's owner.
 func (r *Repository) Adopt(ctx context.Context, owner string) error {
 	if owner == "" || r.scope.GetOwner() == "" {
 		return problem.New(problem.Invalid, "owner", "an adoption needs both owners")

@@ -20,7 +20,7 @@ import (
 const (
 	// MaxLogBytes is the size above which a log is rotated. One previous file is kept.
 	MaxLogBytes = 10 << 20
-	// rotatedSuffix ends the name of that file.
+	// rotatedSuffix is appended to the name of that file.
 	rotatedSuffix = ".1"
 	// killTimeout is how long a process has to exit after SIGKILL.
 	killTimeout = 10 * time.Second

@@ -29,7 +29,7 @@ type Addressing struct {
 	Keeps bool
 }
 
-// Releases reports whether a new spec makes a stored resource give up an address. a may be nil.
+// Releases reports whether a new spec releases an address of a stored resource. a may be nil.
 func (a *Addressing) Releases(stored *berthv1.Resource, spec *structpb.Struct, get Getter) bool {
 	if a == nil || stored == nil {
 		return false
@@ -58,7 +58,7 @@ func Requests(r *berthv1.Resource, address netip.Addr) bool {
 	return slices.Contains(Requested(r.GetSpec()), address)
 }
 
-// HandsOver reports whether a resource must give up an address that it holds, because its spec stopped
+// HandsOver reports whether a resource must release an address that it holds, because its spec stopped
 // fixing it in the same log entry in which another began to. It scans all resources that have addresses.
 func HandsOver(s State, r *berthv1.Resource, address netip.Addr) bool {
 	if r.GetGeneration() < 2 || Requests(r, address) {
@@ -155,7 +155,7 @@ func checkGatewayAddresses(gateway string, list []string) error {
 	return checkOnePerFamily("external_addresses", list)
 }
 
-// admitExternalAddresses refuses fixed addresses that an external network cannot give to the admitted resource.
+// admitExternalAddresses refuses fixed addresses that an external network cannot assign to the admitted resource.
 func admitExternalAddresses(a Admission, field, network string, list ...string) error {
 	external := a.Resource(ExternalNetwork.Ref("", network))
 	if external == nil {

@@ -1,4 +1,4 @@
-// Package tenancy tells a namespace apart from the deleted namespaces that had its name. Servers,
+// Package tenancy distinguishes a namespace from the deleted namespaces that had its name. Servers,
 // agents and drivers share these pure functions. See docs/adr/0050-ownership-by-id.md.
 package tenancy
 
@@ -12,7 +12,7 @@ import (
 // Level is the feature level from which a namespace inherits nothing from its predecessors.
 const Level = 4
 
-// RetiredSuffix ends every retired name. It is part of the stored format. No namespace's name has
+// RetiredSuffix is the suffix of every retired name. It is part of the stored format. No namespace's name has
 // ever contained a dot.
 const RetiredSuffix = ".deleted"
 

@@ -122,7 +122,7 @@ func (s resourceService) prepare(ctx context.Context, q *berthv1.SetResourceRequ
 	return kind, &berthv1.ResourceChanged{Ref: ref, Check: q.GetCheck(), CheckRevision: q.GetCheckRevision(), Change: &berthv1.ResourceChanged_Set{Set: set}}, nil
 }
 
-// admitChange checks a change against a state, and gives it that state's limit. The planned resources
+// admitChange checks a change against a state, and sets its limit from that state. The planned resources
 // count as existing, and those in cyclic do for the references that may form a cycle.
 func (s resourceService) admitChange(ctx context.Context, view *state.View, change *berthv1.ResourceChanged, planned, cyclic []*berthv1.ResourceRef) error {
 	ref, set := change.GetRef(), change.GetSet()

@@ -61,6 +61,6 @@ func inheritOwner(dir, name string) error {
 	})
 }
 
-// InheritOwner gives a file or directory in dataDir, with its contents, to the owner of dataDir. It does
+// InheritOwner recursively changes the owner of a file or directory in dataDir to that of dataDir. It does
 // nothing unless the caller is root.
 func InheritOwner(dataDir, name string) error { return inheritOwner(dataDir, name) }

@@ -111,7 +111,7 @@ func (a *applier) deleteLeftovers(namespace string) {
 	}
 }
 
-// retireName ends every grant to the name of a namespace, and records its deletion.
+// retireName revokes every grant to the name of a namespace, and records its deletion.
 func (a *applier) retireName(cmd *berthv1.NamespaceDeleted) {
 	release := ownership.ReleaseOf(a, cmd.GetName(), a.Time())
 	for _, t := range release.Tokens {

@@ -91,7 +91,7 @@ func (a *applier) setVolumeStatus(v *berthv1.Volume, status berthv1.Volume_Statu
 	}))
 }
 
-// admitVolume makes a volume ready, unless it is unowned or its name is in service on another node.
+// admitVolume marks a volume ready, unless it is unowned or its name is in service on another node.
 func (a *applier) admitVolume(v *berthv1.Volume) {
 	if v.GetUnowned() {
 		a.setVolumeStatus(v, berthv1.Volume_conflict, "the data may belong to a deleted namespace of this name; "+volumerules.UnownedRemedy(v))

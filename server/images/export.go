@@ -49,7 +49,7 @@ func (k *Keeper) Restore(r io.Reader) (digest string, err error) {
 	return digest, err
 }
 
-// Link checks a file against its digest, and gives it a hard link in dir, which must be from MkdirTemp.
+// Link checks a file against its digest, and hard-links it into dir, which must be from MkdirTemp.
 // It first fetches a file that is missing or corrupt. The error is ErrNoCopy if that is impossible.
 func (k *Keeper) Link(ctx context.Context, digest, dir string) (size int64, err error) {
 	read := func() (int64, error) {

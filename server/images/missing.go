@@ -56,7 +56,7 @@ func (k *Keeper) Lost(ctx context.Context, digests []string) map[string]bool {
 	return lost
 }
 
-// rescan makes Run look for missing files.
+// rescan triggers Run's search for missing files.
 func (k *Keeper) rescan() {
 	select {
 	case k.wake <- struct{}{}:

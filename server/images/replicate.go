@@ -43,7 +43,7 @@ type Keeper struct {
 	cfg     Config
 	flights singleflight.Group
 	missing atomic.Int64
-	// wake makes Run look for missing files.
+	// wake triggers Run's search for missing files.
 	wake chan struct{}
 
 	// Downloads use ctx and hold a read lock on copying, so that no download writes after Run has

@@ -57,7 +57,7 @@ func (s *refusals) record(group string, cause error, now time.Time) {
 }
 
 // withhold marks the sets of groups that are backing off, and returns when the first may be retried, or
-// the zero time. A new spec ends all series.
+// the zero time. A new spec resets all series.
 func (s *refusals) withhold(spec *berthv1.Job, sets []*askSet, now time.Time) (retryAt time.Time) {
 	if s.specRevision != spec.GetSpecRevision() {
 		*s = refusals{specRevision: spec.GetSpecRevision()}

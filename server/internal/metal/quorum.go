@@ -40,7 +40,7 @@ func (c *Controller) quorumRisk(ctx context.Context, ch *change) string {
 	return ""
 }
 
-// withdrawRepair ends a power cycle that was held back until its incident released the host.
+// withdrawRepair cancels a power cycle that was held back until its incident released the host.
 func (c *change) withdrawRepair(quorumRisk func() string) {
 	if op := c.m.GetOperation(); !op.GetRepair() || op.GetKind() != berthv1.MachineOperation_boot || !c.m.Busy() {
 		return

@@ -21,7 +21,7 @@ type Step struct {
 	Waits bool
 }
 
-// Order returns steps that make all sets, or else the errors of those that would be invalid in the
+// Order returns steps that apply all sets, or else the errors of those that would be invalid in the
 // resulting state, by index. The steps keep the order of the sets where they can. They include only
 // those deletions that a set needs. Order modifies d.
 func Order(ctx context.Context, d *state.Draft, sets, deletions []*berthv1.ResourceChanged, check Checker) ([]Step, map[int]error, error) {

@@ -22,7 +22,7 @@ func CheckCount[T any](ctx context.Context, view *state.View, kind, namespace st
 	return resourcerules.CheckCount(existing, resource.MaxCount(LimitsOf(ctx, view, namespace), kind), kind, namespace)
 }
 
-// LimitShare gives a namespace its default quota before the caller adds work to it.
+// LimitShare sets a namespace's default quota before the caller adds work to it.
 func (b *Backend) LimitShare(ctx context.Context, namespace string) (err error) {
 	view := b.Store.View()
 	if first := share.First(view, namespace, LimitsOf(ctx, view, namespace)); first != nil {

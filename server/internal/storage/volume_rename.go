@@ -81,5 +81,5 @@ func (s volumeService) renameDirectory(ctx context.Context, v *berthv1.Volume, n
 	if err := s.awaitReport(ctx, next); err != nil || s.a.Store.View().Volume(v.GetNamespace(), v.GetName(), v.GetNodeId()) == nil {
 		return err
 	}
-	return s.record(ctx, v, berthv1.VolumeChanged_delete, nil) // without an intent, no agent is told
+	return s.record(ctx, v, berthv1.VolumeChanged_delete, nil) // without an intent, no agent is notified
 }

@@ -140,7 +140,7 @@ func (m *Manager) checkLost(r *record, t *hook.Task) error {
 	return m.save(r)
 }
 
-// renewLineage makes the VM whose disks are in dir a new one for its backups, so that backups of an
+// renewLineage assigns a new backup identity to the VM whose disks are in dir, so that backups of an
 // empty disk do not expire those of the lost one.
 func renewLineage(dir string) error {
 	var identity struct {

@@ -13,8 +13,8 @@ type mountError struct{ error }
 
 func (e mountError) Unwrap() error { return e.error }
 
-// reportFault tells the servers why a claim cannot use its volume's filesystem, or with nil that it can
-// again. If they do not answer, the claim's next admission tells them.
+// reportFault reports to the servers why a claim cannot use its volume's filesystem, or with nil that it can
+// again. If they do not answer, the claim's next admission reports it.
 func (m *Manager) reportFault(ctx context.Context, c Claim, fault error) {
 	text := ""
 	if fault != nil {

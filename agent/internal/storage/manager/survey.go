@@ -55,7 +55,7 @@ func (v *volume) charge(used, imageBytes int64) uint64 {
 	return uint64(max(min(used+1<<20-1, imageBytes-v.headerBytes())>>20, 1))
 }
 
-// snapshotMiB returns the space that a snapshot counts as, or 0 if the pool does not tell.
+// snapshotMiB returns the space that a snapshot counts as, or 0 if the pool does not report it.
 func (v *volume) snapshotMiB(ctx context.Context, name string) uint64 {
 	_, survey, _ := v.survey(ctx) // the next stat measures it
 	for _, s := range survey.GetSnapshots() {

@@ -17,7 +17,7 @@ func (v *volume) zeroed() bool { return v.backend.Capabilities().Zeroed && !v.sp
 func unshared(step func() error) error { return step() }
 
 // growEncrypted grows an encrypted disk from its recorded size, and makes the new space read as zeros
-// before a VM is told of it. The caller holds the volume's lock, which keeps VMs from starting.
+// before a VM is notified. The caller holds the volume's lock, which keeps VMs from starting.
 func (m *Manager) growEncrypted(ctx context.Context, v, recorded *volume) error {
 	open, err := m.load(v.key)
 	if err != nil {

@@ -133,7 +133,7 @@ func testSnapshotContent(t *testing.T, f *fixture, encrypted bool) {
 	d.check("a revert to a smaller snapshot")
 }
 
-// testCopiedContent clones to another pool, which makes the manager copy the decrypted content.
+// testCopiedContent clones to another pool, so that the manager copies the decrypted content.
 func testCopiedContent(_ *testing.T, f *fixture, encrypted bool) {
 	source := f.servers.Volume(&berthv1.PoolAccess{Name: "local"}, &berthv1.VolumeSpec{SizeMib: 3, Content: "disk", Image: "base"})
 	f.Do(berthv1.VolumeOrder_create, source, "")

@@ -71,7 +71,7 @@ func (s *nomadScope) update() {
 	}
 	blocks := []*translate.Node{s.group.node.Block("update"), s.job.Block("update")}
 	b := s.group.out.Add("update", "")
-	if translate.Inherited("max_parallel", blocks...).Text() == "0" { // no deployment: all instances are replaced at once
+	if translate.Inherited("max_parallel", blocks...).Text() == "0" { // no deployment: all instances are replaced concurrently
 		blocks[0].Ignore()
 		blocks[1].Ignore()
 		b.SetText("max_parallel", "100%")

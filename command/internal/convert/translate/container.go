@@ -16,7 +16,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// KeptWatcher gives the replacement for autoheal or Watchtower if its container stays in the job.
+// KeptWatcher describes the replacement for autoheal or Watchtower if its container stays in the job.
 func (c *Converter) KeptWatcher(b *Block, n *Node, image string) {
 	switch {
 	case AutohealImage.MatchString(image):

@@ -14,7 +14,7 @@ var logSource = regexp.MustCompile(`docker\.sock|/var/lib/docker|docker_sd_confi
 // AllocsDir holds the allocations of an agent with the default data_dir.
 const AllocsDir = "/var/lib/berth/allocs"
 
-// ShipperStep tells a log shipper where the output of Berth's tasks is.
+// ShipperStep describes where a log shipper finds the output of Berth's tasks.
 func (c *Converter) ShipperStep(task *Block, n *Node, program string) {
 	if !LogShipper.MatchString(program) || !logSource.MatchString(n.FlatText()) {
 		return

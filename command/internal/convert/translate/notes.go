@@ -39,7 +39,7 @@ func (c *Converter) Remark(kind Kind, b *Block, n *Node, format string, args ...
 	b.Comments = append(b.Comments, fmt.Sprintf("%s: %s [%s]", Printable(n.Name), text, kind))
 }
 
-// Once is like remark, but skips a note that was already made.
+// Once is like Remark, but skips a note that was already added.
 func (c *Converter) Once(kind Kind, b *Block, n *Node, format string, args ...any) {
 	if text := fmt.Sprintf(format, args...); !c.Noted[text] {
 		c.Noted[text] = true
@@ -97,7 +97,7 @@ var offByDefault = map[string]bool{
 	"oom_kill_disable": true, "per_alloc": true, "render_templates": true, "chown": true,
 }
 
-// Alternative says what Berth offers in place of a setting.
+// Alternative describes what Berth offers in place of a setting.
 type Alternative struct {
 	Kind Kind
 	Text string

@@ -242,7 +242,7 @@ var (
 	notInHeredoc   = regexp.MustCompile(`EOT|[$%]{2}|[$%]\n|[\x00-\x08\x0b-\x1f]`)
 )
 
-// StringExpr is like quote, but uses a heredoc for multi-line text that a heredoc can represent
+// StringExpr is like Quote, but uses a heredoc for multi-line text that a heredoc can represent
 // exactly.
 func StringExpr(text string) string {
 	if strings.Count(text, "\n") < 2 || !strings.HasSuffix(text, "\n") || notInHeredoc.MatchString(text) {

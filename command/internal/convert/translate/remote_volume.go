@@ -4,7 +4,7 @@ import (
 	"strings"
 )
 
-// RemoteVolume makes the claim b a host volume for a filesystem that Docker's local driver mounted.
+// RemoteVolume turns the claim b into a host volume for a filesystem that Docker's local driver mounted.
 // A volume in a pool is an image file, so it would not show the files that are already on the server.
 func (c *Converter) RemoteVolume(b *Block, n *Node, name, kind, options, device string) {
 	b.SetText("type", "host")

@@ -74,7 +74,7 @@ func ValidName(name string, limit int) string {
 	return cmp.Or(strings.TrimRight(name[:min(len(name), limit)], "._-"), "unnamed")
 }
 
-// VolumeName is like validName, but ends a name that is too long with a hash, so that volumes
+// VolumeName is like ValidName, but ends a name that is too long with a hash, so that volumes
 // with a common prefix stay distinct.
 func VolumeName(name string) string { return HashedName(name, MaxName) }
 

@@ -34,7 +34,7 @@ func (c *incident) quorumRisk() string {
 func (c *incident) trackDisruption(step *berthv1.IncidentStep) {
 	waited := c.in.GetReason() != ""
 	c.in.Reason = ""
-	// A BMC's conductor retries by itself, and package metal holds it back.
+	// A BMC's conductor retries automatically, and package metal holds it back.
 	if action := step.GetStep().GetAction(); !step.GetDelivered() || (action == powerCycle || action == reinstall) && !nodeops.Rebooted(c.node, step.GetBootId()) {
 		c.in.Reason = c.quorumRisk()
 	}

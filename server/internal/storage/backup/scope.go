@@ -11,10 +11,10 @@ import (
 	"github.com/berthd/berth/server/internal/storage/volumes"
 )
 
-// ownerLevel is the feature level from which agents tell the owners of backups apart.
+// ownerLevel is the feature level from which agents distinguish the owners of backups.
 const ownerLevel = 4
 
-// withScope tells the agent whose VM backups an order concerns. node is nil if the order goes to the
+// withScope specifies whose VM backups an order concerns. node is nil if the order goes to the
 // node of its allocation.
 func (s backupService) withScope(ctx context.Context, order *berthv1.StreamOrder, node *berthv1.Node) error {
 	ref := cmp.Or(order.GetListBackups(), order.GetVerifyBackup(), order.GetStageBackup(), order.GetCapture().GetBackup())

@@ -12,7 +12,7 @@ import (
 const AccountingLevel = 4
 
 // Footprint returns the most space that a volume, which may be nil, can take in its own place: its size,
-// its snapshots, and the copies that are being made.
+// its snapshots, and the copies in progress.
 func Footprint(v *berthv1.Volume) uint64 {
 	sum := Size(v) + v.GetState().GetOperation().GetReservedMib() + v.GetState().GetCopyMib()
 	for _, s := range v.GetState().GetSnapshots() {

@@ -36,7 +36,7 @@ func BackupScope(view *state.View, namespace, target string) *berthv1.BackupScop
 	if ns == nil {
 		return scope
 	}
-	// The revision tells apart the namespaces that have no ID.
+	// The revision distinguishes the namespaces that have no ID.
 	scope.Owner = view.ClusterID() + "/" + cmp.Or(ns.GetId(), fmt.Sprint("r", ns.GetCreateRevision()))
 	if ns.GetId() == "" {
 		scope.UnrecordedSince = oldestRecord(view, namespace)

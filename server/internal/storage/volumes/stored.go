@@ -123,7 +123,7 @@ func (m *Manager) storedIn(ctx context.Context, target, namespace string) ([]*be
 	return result.GetStored(), err
 }
 
-// AdoptBackups gives a namespace the backups of a namesake, and returns them. owner may abbreviate both of its
+// AdoptBackups transfers the backups of a namesake to a namespace, and returns them. owner may abbreviate both of its
 // IDs or omit the second, and may be empty if there is only one namesake.
 func (m *Manager) AdoptBackups(ctx context.Context, namespace, target, owner string) ([]*berthv1.StoredBackup, error) {
 	target = cmp.Or(target, defaultTarget)

@@ -101,7 +101,7 @@ func recordSnapshots(x *berthv1.VolumeState, survey *berthv1.VolumeSurvey, accou
 	}
 }
 
-// prepareSnapshot gives a new snapshot its ID, and the space to reserve for it. Below AccountingLevel,
+// prepareSnapshot sets a new snapshot's ID, and the space to reserve for it. Below AccountingLevel,
 // the survey at least records a forgotten namesake, so that the name is refused.
 func (m *Manager) prepareSnapshot(ctx context.Context, v *berthv1.Volume, op *berthv1.VolumeOperation) error {
 	view := m.cfg.Store.View()

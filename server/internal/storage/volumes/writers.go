@@ -87,7 +87,7 @@ func fencer(view *state.View, v *berthv1.Volume, w *berthv1.VolumeWriter) (strin
 	})
 }
 
-// hasFence reports whether a pool can cut off a node, which may be nil. The answer does not depend on
+// hasFence reports whether a pool can fence a node, which may be nil. The answer does not depend on
 // whether the pool is reachable now.
 func hasFence(view *state.View, pool string, node *berthv1.Node) bool {
 	if volumerules.NodePool(node, pool).GetFences() {
