@@ -3,8 +3,11 @@ package backup
 import (
 	"context"
 	"crypto/rand"
+	"errors"
+	"fmt"
 	"log/slog"
-	"sync"
+	"os"
+	"path/filepath"
 	"syscall"
 
 	"github.com/berthd/berth/internal/atomicfile"
@@ -14,10 +17,7 @@ import (
 
 // Concurrent runs of restic init all succeed, and leave one repository with several master keys. Backups
 // to it also succeed, but cannot be read. A directory is therefore created under another name and then
-// renamed. S3 has no rename, so the servers let one node at a time call Create.
-
-// s3CreateMu serializes this node's creations of repositories on S3.
-var s3CreateMu sync.Mutex
+// renamed. S3 has no rename, so the repository is created locally, and s3Store.create uploads it.
 
 // Create creates the repository if it does not exist.
 func (r *Repository) Create(ctx context.Context) error {
@@ -42,15 +42,18 @@ func (r *Repository) Prepare(ctx context.Context, labels Labels) ([]Snapshot, er
 }
 
 func (r *Repository) initialize(ctx context.Context, name string) error {
-	if r.dir == "" {
-		s3CreateMu.Lock()
-		defer s3CreateMu.Unlock()
-		return r.run(ctx, command{repository: name, args: []string{"init"}})
+	if r.s3 != nil {
+		own, err := r.newSeed(ctx)
+		if err != nil {
+			return err
+		}
+		if err := r.s3.create(ctx, name, own); err != nil {
+			return problem.New(problem.Unavailable, "target", "cannot create the backup repository %s: %w", r.location(name), err)
+		}
+		return nil
 	}
 	draft := ".new-" + rand.Text()
-	defer func() {
-		_ = persist.Delete(slog.New(slog.DiscardHandler), r.location(draft), persist.Requested("the creation of a backup repository")) // it has no backups
-	}()
+	defer deleteDraft(r.location(draft))
 	if err := r.run(ctx, command{repository: draft, args: []string{"init"}, uncached: true}); err != nil {
 		return err
 	}
@@ -60,4 +63,28 @@ func (r *Repository) initialize(ctx context.Context, name string) error {
 			WithRemedy("make sure that %s is absent or empty, and is not a mount point", r.location(name))
 	}
 	return nil
+}
+
+func deleteDraft(dir string) {
+	_ = persist.Delete(slog.New(slog.DiscardHandler), dir, persist.Requested("the creation of a backup repository")) // it has no backups
+}
+
+// newSeed returns the files of a new repository with r's password.
+func (r *Repository) newSeed(ctx context.Context) (seed, error) {
+	dir, err := os.MkdirTemp("", "berth-restic-")
+	if err != nil {
+		return seed{}, err
+	}
+	defer deleteDraft(dir)
+	local := &Repository{root: dir, env: r.env}
+	if err := local.run(ctx, command{args: []string{"init"}, uncached: true}); err != nil {
+		return seed{}, err
+	}
+	keys, _ := filepath.Glob(filepath.Join(dir, "keys", "*"))
+	if len(keys) != 1 {
+		return seed{}, fmt.Errorf("restic init has created %d keys instead of one", len(keys))
+	}
+	key, keyErr := os.ReadFile(keys[0])
+	config, err := os.ReadFile(filepath.Join(dir, "config"))
+	return seed{filepath.Base(keys[0]), key, config}, errors.Join(keyErr, err)
 }

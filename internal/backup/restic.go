@@ -35,7 +35,7 @@ const (
 )
 
 // errLocked means that another restic holds a conflicting lock.
-var errLocked = errors.New("the backup repository is locked by another operation")
+var errLocked error = problem.New(problem.Unavailable, "target", "the backup repository is locked by another operation")
 
 // Repository is a namespace's backups at a target. They are in one restic repository, or after damage in
 // several.
@@ -43,8 +43,10 @@ type Repository struct {
 	// root is the target's location.
 	root, namespace string
 	// dir is root, or "" for S3.
-	dir   string
-	list  lister
+	dir  string
+	list lister
+	// s3 is nil for a directory.
+	s3    *s3Store
 	scope *berthv1.BackupScope
 	env   []string
 	// cache holds the options for restic's metadata cache.
@@ -86,7 +88,8 @@ func openTarget(access *berthv1.BackupAccess) (*Repository, error) {
 	case strings.HasPrefix(location, "s3:"):
 		// Without keys, restic would use the node's own cloud identity.
 		items = append(items, [2]string{"access_key", "AWS_ACCESS_KEY_ID"}, [2]string{"secret_key", "AWS_SECRET_ACCESS_KEY"})
-		r.list = listS3(r.root, credentials["access_key"], credentials["secret_key"])
+		r.s3 = &s3Store{r.root, credentials["access_key"], credentials["secret_key"]}
+		r.list = r.s3.list
 	case filepath.IsAbs(location):
 		r.dir, r.list = location, listDirectory(location)
 	default:

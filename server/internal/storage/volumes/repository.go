@@ -43,8 +43,8 @@ func (m *Manager) CreateRepository(ctx context.Context, nodeID, namespace string
 	return err
 }
 
-// createRepository lets one node at a time create a repository. If two do so concurrently on S3, no backup
-// in it can be read.
+// createRepository lets one node at a time create a repository. Older agents, and all on an S3 store without
+// conditional writes, can otherwise leave one in which no backup can be read.
 func (m *Manager) createRepository(ctx context.Context, nodeID, namespace string, access *berthv1.BackupAccess) error {
 	confirmed, unlock, err := m.lock(ctx, strings.TrimSuffix(access.GetTarget().GetLocation(), "/")+"/"+namespace)
 	if err != nil {

@@ -1,0 +1,82 @@
+package backup
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/johannesboyne/gofakes3"
+	"github.com/johannesboyne/gofakes3/backend/s3mem"
+)
+
+// Concurrent and interrupted creations leave one key, and the config that belongs to it.
+func TestSeedsOnS3(t *testing.T) {
+	var interrupt, unconditional atomic.Bool
+	backend := s3mem.New()
+	fake := gofakes3.New(backend).Server()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case interrupt.Load() && strings.HasSuffix(r.URL.Path, "/config"):
+			w.WriteHeader(http.StatusForbidden)
+		case unconditional.Load() && r.Header.Get("If-None-Match") != "":
+			w.WriteHeader(http.StatusNotImplemented)
+		default:
+			fake.ServeHTTP(w, r)
+		}
+	}))
+	defer server.Close()
+	s := &s3Store{"s3:" + server.URL + "/bucket", "a", "b"}
+	create := func(name string, node int) error {
+		id := fmt.Sprint(node)
+		return s.create(t.Context(), name, seed{id, []byte(id), []byte(id)})
+	}
+	var wg sync.WaitGroup
+	for node := range 8 {
+		wg.Go(func() {
+			if err := create("raced", node); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	wg.Wait()
+	must(t, create("raced", 8))
+	if interrupt.Store(true); create("interrupted", 1) == nil {
+		t.Error("the creation has succeeded without a config")
+	}
+	interrupt.Store(false)
+	must(t, create("interrupted", 2))
+	unconditional.Store(true)
+	must(t, create("plain", 1))
+	for _, name := range []string{"raced", "interrupted", "plain"} {
+		object, err := backend.GetObject("bucket", name+"/config", nil)
+		must(t, err)
+		config, _ := io.ReadAll(object.Contents)
+		keys, _ := s.list(t.Context(), name+"/keys")
+		if files, _ := s.list(t.Context(), name); !slices.Equal(keys, []string{string(config)}) || len(files) != 2 {
+			t.Errorf("%s has the files %v, the keys %v and the config %s", name, files, keys, config)
+		}
+	}
+}
+
+// Restic opens the repository that two nodes have created together.
+func TestConcurrentCreationOnS3(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewServer(gofakes3.New(s3mem.New()).Server())
+	defer server.Close()
+	results, r := make(chan error, 2), open(t, "s3:"+server.URL+"/bucket/prefix", "p")
+	for range 2 {
+		go func() { results <- r.initialize(t.Context(), "default") }()
+	}
+	must(t, <-results)
+	must(t, <-results)
+	_, err := r.snapshotsIn(t.Context(), "default", nil)
+	if keys, _ := r.list(t.Context(), "default/keys"); err != nil || len(keys) != 1 {
+		t.Errorf("the repository has the keys %v: %v", keys, err)
+	}
+}
