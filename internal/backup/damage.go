@@ -110,7 +110,7 @@ func (r *Repository) replace(ctx context.Context, repository, damage string) err
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("the repository %s is damaged, and creating its successor failed: %w", r.location(repository), err)
+		return problem.New(problem.Unavailable, "target", "the repository %s is damaged, and creating its successor failed: %w", r.location(repository), err)
 	}
 	return problem.New(problem.Unavailable, "repository", "%s is damaged: %s", r.location(repository), damage).
 		WithRemedy("create new backups, which go to a new repository; other backups in this one may still be intact")

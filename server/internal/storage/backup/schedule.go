@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -152,16 +153,24 @@ func (s backupService) reconcileVM(ctx context.Context, b vmBackup, alloc *berth
 	if b.due = schedule.Next(cmp.Or(b.newest, alloc.GetCreateTime().AsTime())); err != nil || !canRun || b.due.IsZero() || time.Now().Before(b.due) {
 		return b, err
 	}
-	began, discard := time.Now(), func(*berthv1.StreamFrame) error { return nil }
-	q := &berthv1.BackupAllocRequest{AllocId: alloc.GetId(), Task: task, Consistent: true}
-	if err = s.backUp(ctx, q, discard); err != nil && ctx.Err() == nil && problem.From(err).Field != "target" { // the guest may have no agent
-		q.Consistent = false
-		err = s.backUp(ctx, q, discard)
-	}
+	began := time.Now()
+	err = preferFrozen(ctx, func(frozen bool) error {
+		return s.backUp(ctx, &berthv1.BackupAllocRequest{AllocId: alloc.GetId(), Task: task, Consistent: frozen}, func(*berthv1.StreamFrame) error { return nil })
+	})
 	if err == nil {
 		b.newest, b.due = began, schedule.Next(began)
 	}
 	return b, err
+}
+
+// preferFrozen backs up a frozen guest. The guest may have no agent, so a failure is followed by an attempt
+// without the freeze, unless the target has caused it.
+func preferFrozen(ctx context.Context, backUp func(frozen bool) error) error {
+	err := backUp(true)
+	if err == nil || ctx.Err() != nil || slices.Contains([]string{"target", "repository", "location", "credentials"}, problem.From(err).Field) {
+		return err
+	}
+	return backUp(false)
 }
 
 var (
