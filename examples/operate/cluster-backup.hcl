@@ -2,7 +2,7 @@
 # a copy of the passphrase outside the cluster:
 #
 #   berth var put backups password=...
-#   berth var put cluster-backup passphrase=...
+#   berth var put @cluster-backup passphrase=...
 
 backup_target "default" {
   location    = "/mnt/backups"
@@ -10,7 +10,6 @@ backup_target "default" {
 }
 
 cluster_backup "default" {
-  credentials = "default/cluster-backup"
-  schedule    = "0 3 * * *"
-  keep        = 14
+  schedule = "0 3 * * *"
+  keep     = 14
 }

@@ -7,6 +7,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
+// ClusterPassphrase is the variable in the namespace "default" with the passphrase of the cluster backups.
+// An admin sets it. As with a generated variable, no user, task or agent can read it.
+const ClusterPassphrase = "@cluster-backup"
+
 // ClusterBackup is the kind "cluster_backup". Only an admin may write it, because a backup holds the
 // server keys.
 var ClusterBackup = &Kind[*berthv1.ClusterBackupPolicy]{
@@ -14,17 +18,18 @@ var ClusterBackup = &Kind[*berthv1.ClusterBackupPolicy]{
 		Name: "cluster_backup", Description: "Scheduled backups of the cluster's state, keys and images.",
 		Scope: Cluster, FixedName: "default", Since: 4, Read: "cluster-read", Write: "admin", Controllers: []string{"cluster-backup"},
 		Trusts: []string{"credentials/"},
+		Health: func(r *berthv1.Resource) Health { return Health{Summary: ClusterBackupWarning(r)} },
 	},
-	Example: &berthv1.ClusterBackupPolicy{Target: "default", Credentials: "default/cluster-backup", Schedule: "0 3 * * *", Keep: 7},
+	Example: &berthv1.ClusterBackupPolicy{Target: "default", Schedule: "0 3 * * *", Keep: 7},
 	Validate: func(p *berthv1.ClusterBackupPolicy) error {
 		return cmp.Or(matchAll("target", validName, "default", cmp.Or(p.GetTarget(), "default")),
-			matchAll("credentials", objectRef, "default/cluster-backup", p.GetCredentials()))
+			matchAll("credentials", objectRef, "default/cluster-backup", cmp.Or(p.GetCredentials(), "default/none")))
 	},
 	Refs: func(p *berthv1.ClusterBackupPolicy) []Ref {
 		return []Ref{{BackupTarget.Name, cmp.Or(p.GetTarget(), "default")}}
 	},
 	Variables: func(p *berthv1.ClusterBackupPolicy) []Variable {
-		v := variableAt(p.GetCredentials())
+		v := variableAt(PassphraseOf(p))
 		v.Key = "passphrase"
 		return []Variable{v}
 	},
@@ -40,4 +45,17 @@ var ClusterBackup = &Kind[*berthv1.ClusterBackupPolicy]{
 func ClusterBackupOf(s State) (*berthv1.Resource, *berthv1.ClusterBackupStatus) {
 	r := s.Resource(ClusterBackup.Ref("", ClusterBackup.FixedName))
 	return r, Details(r, &berthv1.ClusterBackupStatus{})
+}
+
+// PassphraseOf returns the variable with a policy's passphrase, as "NAMESPACE/NAME".
+func PassphraseOf(p *berthv1.ClusterBackupPolicy) string {
+	return cmp.Or(p.GetCredentials(), "default/"+ClusterPassphrase)
+}
+
+// ClusterBackupWarning returns a warning if a cluster_backup, which may be nil, has a readable passphrase.
+func ClusterBackupWarning(r *berthv1.Resource) string {
+	if r.GetSpec().GetFields()["credentials"].GetStringValue() == "" {
+		return ""
+	}
+	return "the cluster backup is unsafe: operators and jobs can read its passphrase, and with it all secrets; omit credentials, and use the variable " + ClusterPassphrase
 }

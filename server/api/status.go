@@ -56,8 +56,12 @@ func (s statusService) GetHealth(context.Context, *berthv1.GetHealthRequest) (*b
 	if k := s.a.features.Image.Keeper; k != nil && k.Missing() > 0 {
 		h.Warnings = append(h.Warnings, "image files are missing; see berth operator upgrade check")
 	}
-	if r, _ := resource.ClusterBackupOf(s.a.store.View()); r.GetStatus().GetReason() != "" {
+	backup, _ := resource.ClusterBackupOf(s.a.store.View())
+	if backup.GetStatus().GetReason() != "" {
 		h.Warnings = append(h.Warnings, "the cluster backup has failed or is incomplete; see berth get cluster_backup")
+	}
+	if resource.ClusterBackupWarning(backup) != "" { // the health needs no token, so it omits the cause
+		h.Warnings = append(h.Warnings, "the cluster backup has an unsafe setting; see \"credentials\" in the disaster recovery guide")
 	}
 	switch {
 	case h.GetLeader():

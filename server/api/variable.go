@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
@@ -90,6 +91,9 @@ func (s variableService) GetVariable(ctx context.Context, q *berthv1.GetVariable
 }
 
 func findVariable(view *state.View, namespace, name string) (*berthv1.Variable, error) {
+	if name == resource.ClusterPassphrase {
+		return nil, problem.New(problem.Invalid, "name", "variable %s is write-only, so it cannot be read or deleted", name).WithRemedy("replace it with berth var put -force")
+	}
 	if v := view.Variable(namespace, name); v != nil && !berthv1.IsGeneratedVariable(name) {
 		return v, nil
 	}
@@ -101,7 +105,7 @@ func (s variableService) SetVariable(ctx context.Context, q *berthv1.SetVariable
 	if v.GetNamespace() == "" {
 		v.Namespace = defaultNamespace
 	}
-	if err := checkVariable(v); err != nil {
+	if err := cmp.Or(s.a.features.ClusterBackup.CheckVariable(ctx, v), checkVariable(v)); err != nil {
 		return nil, err
 	}
 	view := s.a.store.View()
@@ -137,10 +141,7 @@ func (s variableService) SetVariable(ctx context.Context, q *berthv1.SetVariable
 	if err != nil {
 		return nil, err
 	}
-	stored, err := findVariable(s.a.store.View(), v.GetNamespace(), v.GetName())
-	if err != nil {
-		return nil, err
-	}
+	stored := cmp.Or(s.a.store.View().Variable(v.GetNamespace(), v.GetName()), v)
 	// Another caller may already have replaced the stored items, and this caller may not be
 	// allowed to read them. Return the items from the request instead.
 	written := keyring.Metadata(stored)
@@ -158,7 +159,7 @@ func validVariableName(name string) bool {
 
 // checkVariable performs the validation that does not depend on the state.
 func checkVariable(v *berthv1.Variable) error {
-	if !validVariableName(v.GetName()) {
+	if !validVariableName(v.GetName()) && v.GetName() != resource.ClusterPassphrase {
 		return problem.New(problem.Invalid, "variable.name", "invalid variable name %.140q", v.GetName()).
 			WithRemedy(`use up to 128 letters, digits, "-", "_" and ".", with "/" between path elements: "app/db"`)
 	}

@@ -25,11 +25,10 @@ func (s backupService) ListStoredBackups(ctx context.Context, q *berthv1.ListSto
 		}
 		query.Namespace = namespace
 	}
-	r, err := s.a.volumes.Stored(ctx, query)
-	if err == nil && query.Admin && query.Namespace == "" {
-		s.a.cluster.AddStored(ctx, query.Target, r)
+	if query.Admin && query.Namespace == "" {
+		query.Cluster = s.a.cluster.Stored
 	}
-	return r, err
+	return s.a.volumes.Stored(ctx, query)
 }
 
 func (s backupService) AdoptBackups(ctx context.Context, q *berthv1.AdoptBackupsRequest) (*berthv1.ListStoredBackupsResponse, error) {

@@ -8,11 +8,9 @@ import (
 	"io"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/berthd/berth/internal/backup/cluster"
 	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/identity"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -41,6 +39,10 @@ type Service struct {
 	Config
 	// busy has capacity 1, and is held while the backups are being changed.
 	busy chan struct{}
+	// status is the result of the last attempt under the spec with this revision, which the resource may
+	// not show yet. busy guards both.
+	status       *berthv1.ClusterBackupStatus
+	specRevision uint64
 	// changed asks the controller to update the status.
 	changed chan struct{}
 }
@@ -56,16 +58,6 @@ func (s *Service) Feature() feature.Feature {
 		Loops: map[string]func(context.Context){"cluster-backup": s.run},
 		Kinds: map[string]feature.KindRules{resource.ClusterBackup.Name: {Authorize: s.authorize}},
 	}
-}
-
-// authorize checks what the kind's declaration cannot. The backups export the server keys, so
-// they need a token in every auth mode, as ExportServerKeys does.
-func (s *Service) authorize(ctx context.Context, _ *berthv1.ResourceRef, set *berthv1.ResourceSpecSet) error {
-	if s.Keyring.Fingerprint() != "" && identity.FromContext(ctx).Kind != identity.Token {
-		return problem.New(problem.Unauthenticated, "token", "backing up the server keys requires an admin token in every auth mode").WithRemedy("pass -token")
-	}
-	_, err := ParseSchedule(resource.ClusterBackup.Spec(&berthv1.Resource{Spec: set.GetSpec()}))
-	return err
 }
 
 func (s *Service) run(ctx context.Context) {
@@ -94,23 +86,20 @@ func (s *Service) List(ctx context.Context) ([]*berthv1.ClusterBackup, error) {
 	return t.List(ctx)
 }
 
-// AddStored adds the cluster backups to a list of the backups at a target, or at all if name is empty.
-func (s *Service) AddStored(ctx context.Context, name string, list *berthv1.ListStoredBackupsResponse) {
+// Stored lists the cluster backups if they are at this target.
+func (s *Service) Stored(ctx context.Context, target string) (stored []*berthv1.StoredBackup, err error) {
 	r, _ := resource.ClusterBackupOf(s.Store.View())
-	target := resource.ClusterBackup.Spec(r).GetTarget()
-	if r == nil || name != "" && name != target {
-		return
+	if r == nil || target != resource.ClusterBackup.Spec(r).GetTarget() {
+		return nil, nil
 	}
 	all, err := s.List(ctx)
-	if err != nil {
-		list.Warnings = append(list.Warnings, "cannot list the cluster backups: "+problem.From(err).Reason)
-	}
 	for _, b := range all {
-		list.Backups = append(list.Backups, &berthv1.StoredBackup{
+		stored = append(stored, &berthv1.StoredBackup{
 			Target: target, Kind: "cluster", Name: r.GetName(), SourceId: b.GetClusterId(), Id: b.GetId(), CreateTime: b.GetTime(),
 			SizeMib: (b.GetSize() + 1<<20 - 1) >> 20, Damaged: b.GetDamaged(),
 		})
 	}
+	return stored, err
 }
 
 // BackUp creates a backup outside the schedule.
@@ -145,15 +134,14 @@ func (s *Service) open(view *state.View) (t *target, err error) {
 	if err != nil {
 		return nil, err
 	}
-	own, err := s.items(view, t.policy.GetCredentials())
+	own, err := s.items(view, resource.PassphraseOf(t.policy))
+	if err == nil {
+		t.passphrase, err = passphraseIn(resource.PassphraseOf(t.policy), own)
+	}
 	if err != nil {
 		return nil, err
 	}
-	switch t.passphrase = strings.TrimRight(own["passphrase"], "\r\n"); {
-	case utf8.RuneCountInString(t.passphrase) < cluster.MinPassphrase:
-		return nil, problem.New(problem.Invalid, "credentials", "variable %s needs an item \"passphrase\" of at least %d characters", t.policy.GetCredentials(), cluster.MinPassphrase).
-			WithRemedy("set it with berth var put, and keep a copy outside the cluster")
-	case t.passphrase == strings.TrimRight(ofTarget["password"], "\r\n"):
+	if t.passphrase == strings.TrimRight(ofTarget["password"], "\r\n") {
 		return nil, problem.New(problem.Invalid, "credentials", "the passphrase is also the password of the target, so nodes could read the server keys").
 			WithRemedy("choose another passphrase")
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/internal/resource"
@@ -64,33 +65,49 @@ func (s *Service) sync(ctx context.Context, force bool) (*berthv1.ClusterBackupS
 	if err != nil {
 		return nil, err
 	}
-	schedule, err := ParseSchedule(t.policy)
-	if err != nil {
+	r, stored := resource.ClusterBackupOf(view)
+	if s.specRevision != r.GetSpecRevision() || s.status.GetLocation() != t.spec.GetLocation() {
+		if s.status, s.specRevision = stored, r.GetSpecRevision(); stored.GetLocation() != t.spec.GetLocation() {
+			s.status = &berthv1.ClusterBackupStatus{Location: t.spec.GetLocation()}
+		}
+	}
+	if err := s.advance(ctx, view, t, s.status, force); err != nil {
 		return nil, err
 	}
-	_, status := resource.ClusterBackupOf(view)
-	if status.GetLocation() != t.spec.GetLocation() {
-		status = &berthv1.ClusterBackupStatus{Location: t.spec.GetLocation()}
+	return proto.CloneOf(s.status), nil
+}
+
+// advance does the work that is due, and updates status. A backup becomes its LastBackup only after the
+// check and the retention, so that a later call repeats those if they have failed.
+func (s *Service) advance(ctx context.Context, view *state.View, t *target, status *berthv1.ClusterBackupStatus, force bool) error {
+	schedule, err := ParseSchedule(t.policy)
+	if err != nil {
+		return err
 	}
 	own, err := t.backupsOf(ctx, view.ClusterID())
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if len(own) == 0 && (status.GetLastBackup() != nil || t.lostRepositories(view)) {
-		return nil, problem.New(problem.Unavailable, "target", "%s lacks its earlier backups on this server: it is not mounted, or they were deleted", status.GetLocation()).
+		return problem.New(problem.Unavailable, "target", "%s lacks its earlier backups on this server: it is not mounted, or they were deleted", status.GetLocation()).
 			WithRemedy("mount it; to start again without them, delete the cluster_backup resource and apply it again")
 	}
-	lost := func() int { return len(s.Images.Lost(ctx, images.Referenced(view))) }
-	if force || isDue(own, schedule, time.Now(), lost) {
-		if own, err = s.backUpAndExpire(ctx, t, status); err != nil {
-			return nil, err
+	var last *berthv1.ClusterBackup
+	if lost := func() int { return len(s.Images.Lost(ctx, images.Referenced(view))) }; force || isDue(own, schedule, time.Now(), lost) {
+		if last, err = s.create(ctx, t); err == nil {
+			last, err = s.checkAndExpire(ctx, t, last, status)
 		}
+	} else if last = own[len(own)-1]; last.GetId() != status.GetLastBackup().GetId() && last.GetRevision() >= status.GetLastBackup().GetRevision() {
+		last, err = s.checkAndExpire(ctx, t, last, status) // with a lower revision, it is last only because the clock has gone back
 	}
-	status.LastBackup, status.DueTime = own[len(own)-1], nil
-	if due := schedule.Next(status.GetLastBackup().GetTime().AsTime()); !due.IsZero() {
+	if err != nil {
+		return err
+	}
+	status.LastBackup, status.DueTime = last, nil
+	if due := schedule.Next(last.GetTime().AsTime()); !due.IsZero() {
 		status.DueTime = timestamppb.New(due)
 	}
-	return status, nil
+	return nil
 }
 
 // backupsOf returns the backups of one cluster, oldest first.
@@ -117,13 +134,9 @@ func isDue(own []*berthv1.ClusterBackup, schedule *cron.Schedule, now time.Time,
 	return last.GetDamaged() || !next.IsZero() && !now.Before(next) || last.GetMissingImageFiles() > 0 && lost() == 0
 }
 
-// backUpAndExpire creates a backup, checks it if that is due, and applies the retention. It returns the
-// cluster's backups, which end with the new one, and sets the VerifyTime of status.
-func (s *Service) backUpAndExpire(ctx context.Context, t *target, status *berthv1.ClusterBackupStatus) ([]*berthv1.ClusterBackup, error) {
-	b, err := s.create(ctx, t)
-	if err != nil {
-		return nil, err
-	}
+// checkAndExpire checks a new backup if that is due, and applies the retention. It returns the backup as
+// listed, or its replacement after damage, and sets the VerifyTime of status.
+func (s *Service) checkAndExpire(ctx context.Context, t *target, b *berthv1.ClusterBackup, status *berthv1.ClusterBackupStatus) (*berthv1.ClusterBackup, error) {
 	if t.spec.GetVerify() != "never" && (b.GetSize() <= alwaysCheck || time.Since(status.GetVerifyTime().AsTime()) >= checkInterval) {
 		damaged, err := t.Check(ctx)
 		if damaged {
@@ -148,7 +161,7 @@ func (s *Service) backUpAndExpire(ctx context.Context, t *target, status *berthv
 	if err := t.Delete(ctx, expired(own, int(t.policy.GetKeep()))); err != nil {
 		return nil, fmt.Errorf("backup %s succeeded, but deleting older ones failed: %w", b.GetId(), err)
 	}
-	return own, nil
+	return own[i], nil
 }
 
 // expired returns the backups that precede the newest keep complete ones. An incomplete backup does not

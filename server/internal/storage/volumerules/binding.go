@@ -257,6 +257,7 @@ func (b *Binding) Record(allocID string, node *berthv1.Node) *berthv1.Volume {
 		}
 		id := sha256.Sum256([]byte(allocID + b.Grant.GetName()))
 		v = New(b.Grant.GetNamespace(), b.Grant.GetName(), fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:16]), b.spec, home)
+		v.State.RestoreUnresolved = b.spec.GetRestore() != "" && b.s.FeatureLevel() >= AccountingLevel
 	} else {
 		SetSpec(v, b.spec)
 	}

@@ -122,22 +122,31 @@ func (m *Manager) Backups(ctx context.Context, namespace, name, target string) (
 	}), err
 }
 
-// Verify reads a backup completely. An empty id selects the newest, of the current volume if that has any.
+// Verify reads a backup completely. An empty id selects the newest of the volume that has the name.
 func (m *Manager) Verify(ctx context.Context, namespace, name, target, id string) (*berthv1.VolumeBackup, error) {
 	all, err := m.Backups(ctx, namespace, name, target)
 	if err != nil {
 		return nil, err
 	}
-	current := volumerules.Find(m.cfg.Store.View(), namespace, name)
-	isOther := func(b *berthv1.VolumeBackup) bool { return b.GetVolumeId() != current.GetState().GetId() }
-	if own := slices.DeleteFunc(slices.Clone(all), isOther); id == "" && len(own) > 0 {
-		all = own
-	}
-	backup, err := selectBackup(all, name, id, current)
+	backup, err := selectToVerify(all, name, id, volumerules.Find(m.cfg.Store.View(), namespace, name))
 	if err == nil {
 		_, err = m.readRepository(ctx, namespace, backup.GetVolume(), target, &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_verify_backup, Name: backup.GetId()})
 	}
 	return backup, m.noteOutcome(ctx, target, err)
+}
+
+// selectToVerify is like selectBackup, but without an id it never selects a namesake of the current volume.
+func selectToVerify(all []*berthv1.VolumeBackup, name, id string, current *berthv1.Volume) (*berthv1.VolumeBackup, error) {
+	if id != "" || current == nil || len(all) == 0 {
+		return selectBackup(all, name, id, current)
+	}
+	for _, b := range slices.Backward(all) {
+		if b.GetVolumeId() == current.GetState().GetId() || b.GetVolumeId() == "" { // an older agent reports no ID
+			return b, nil
+		}
+	}
+	return nil, problem.New(problem.NotFound, "id", "volume %s has no backups: those under its name belong to an earlier volume", name).
+		WithRemedy("create one with %s volume/%s, or verify the newest of those with -id %s", problem.Command("berth backup create"), name, all[len(all)-1].GetId())
 }
 
 // TargetFor returns target, or if that is empty, the backup target of a volume that need not exist.

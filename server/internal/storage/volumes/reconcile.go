@@ -109,6 +109,9 @@ func (m *Manager) failed(ctx context.Context, v *berthv1.Volume, s step, err err
 }
 
 func (m *Manager) create(ctx context.Context, view *state.View, v *berthv1.Volume) (err error) {
+	if v.GetState().GetRestoreUnresolved() {
+		return m.resolveRestore(ctx, v)
+	}
 	order, spec, node := &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_create}, v.GetSpec(), ""
 	var source *berthv1.Volume
 	if spec.GetClone() != "" {

@@ -61,11 +61,23 @@ func (m *Manager) RestoreSpec(ctx context.Context, namespace string, spec *berth
 	spec.SizeMib, spec.Content = cmp.Or(spec.GetSizeMib(), backup.GetSizeMib()), cmp.Or(spec.GetContent(), backup.GetContent())
 	switch {
 	case spec.GetContent() != backup.GetContent():
-		return nil, problem.New(problem.Invalid, "content", "the backup is of a %s", backup.GetContent()).WithRemedy("omit the content")
+		return nil, problem.New(problem.Invalid, "content", "the backup is of a %s", backup.GetContent()).WithRemedy("set the content to %q", backup.GetContent())
 	case spec.GetContent() == volumerules.Disk && spec.GetSizeMib() < backup.GetSizeMib():
 		return nil, problem.New(problem.Invalid, "size", "the initial content needs %d MiB", backup.GetSizeMib()).WithRemedy("omit the size, or raise it")
 	}
 	return spec, nil
+}
+
+// resolveRestore gives a per-instance volume the ID and the encryption of its backup. The placement that
+// has created the record cannot read the target.
+func (m *Manager) resolveRestore(ctx context.Context, v *berthv1.Volume) error {
+	spec, err := m.RestoreSpec(ctx, v.GetNamespace(), v.GetSpec(), RestoreOptions{})
+	if err != nil {
+		return err
+	}
+	return m.set(ctx, v, func(next *berthv1.Volume) {
+		next.Spec.Restore, next.Spec.Encrypted, next.State.RestoreUnresolved = spec.GetRestore(), spec.GetEncrypted(), false
+	})
 }
 
 // withSettings returns the recorded settings, overridden by those that spec sets.

@@ -26,6 +26,8 @@ type StoredQuery struct {
 	// Admin is set if the caller may know about the backups of other clusters and of deleted namespaces. They
 	// are not listed for one existing namespace.
 	Admin bool
+	// Cluster, if not nil, lists the cluster backups at a target.
+	Cluster func(ctx context.Context, target string) ([]*berthv1.StoredBackup, error)
 }
 
 // Stored lists the backups at targets. It fails only if it has nothing to show, and otherwise warns.
@@ -36,9 +38,20 @@ func (m *Manager) Stored(ctx context.Context, q StoredQuery) (*berthv1.ListStore
 	}
 	var failures []error
 	for r := range view.Resources(resource.BackupTarget.Name, "") {
-		if q.Target == "" || q.Target == r.GetName() {
-			all, errs := m.storedAt(ctx, r, q)
-			response.Backups, failures = append(response.Backups, all...), append(failures, errs...)
+		if q.Target != "" && q.Target != r.GetName() {
+			continue
+		}
+		all, errs := m.storedAt(ctx, r, q)
+		if q.Cluster != nil {
+			ofCluster, err := q.Cluster(ctx, r.GetName())
+			all, errs = append(all, ofCluster...), append(errs, err)
+		}
+		response.Backups = append(response.Backups, all...)
+		for _, err := range errs {
+			if err != nil {
+				failures = append(failures, err)
+				response.Warnings = append(response.Warnings, fmt.Sprintf("the list is incomplete: target %s: %s", r.GetName(), reasonOf(err)))
+			}
 		}
 	}
 	if view.Namespace(q.Namespace) != nil || !q.Admin {
@@ -50,9 +63,6 @@ func (m *Manager) Stored(ctx context.Context, q StoredQuery) (*berthv1.ListStore
 	}
 	if len(failures) > 0 && len(response.GetBackups()) == 0 {
 		return nil, failures[0]
-	}
-	for _, err := range failures {
-		response.Warnings = append(response.Warnings, reasonOf(err))
 	}
 	slices.SortStableFunc(response.Backups, func(a, b *berthv1.StoredBackup) int { // each repository's list is sorted by time
 		return cmp.Or(cmp.Compare(a.GetTarget(), b.GetTarget()), cmp.Compare(a.GetNamespace(), b.GetNamespace()), cmp.Compare(a.GetKind(), b.GetKind()), cmp.Compare(a.GetName(), b.GetName()))
@@ -81,7 +91,7 @@ func (m *Manager) storedAt(ctx context.Context, target *berthv1.Resource, q Stor
 	}) {
 		_, _ = m.surveyTarget(ctx, target.GetName(), "", nil) // the controller repeats it
 	}
-	return slices.Concat(lists...), slices.DeleteFunc(errs, func(err error) bool { return err == nil })
+	return slices.Concat(lists...), errs
 }
 
 // namespacesAt returns the namespaces whose repositories at a target a query selects.
