@@ -156,7 +156,7 @@ func (a *app) allocBackupVerify(o *cli.Output) *cobra.Command {
 				return err
 			}
 			return a.Show(o, f.backup, func() error {
-				a.Printf("Verified backup %s.\n", f.backup.GetId())
+				a.printVerified(f.backup.GetId(), "VM "+f.backup.GetMachine(), f.backup.GetVmId(), f.backup.GetTime())
 				return nil
 			})
 		})

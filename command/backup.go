@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
@@ -32,7 +33,7 @@ func (a *app) backupCommands() *cobra.Command {
 	verify := a.backupCommand(a.allocBackupVerify, "verify [SOURCE]", "Read a backup or a whole target completely and check it",
 		"Without SOURCE, all data at the target is checked.", a.verifyVolumeBackup, a.verifyBackupTarget)
 	restore = a.backupCommand(a.allocBackupRestore, "restore [SOURCE]", "Restore a volume or a VM from a backup",
-		"A volume is restored as a new volume with the original's size, encryption and settings. If several volumes have had the name, -id must select the backup. A VM restarts with the backup's disks, or is cloned with -job.",
+		"A volume is restored as a new volume with the original's size, encryption and settings. If several volumes have had the name, -id must select the backup. With -id, SOURCE may be omitted for a volume. A VM restarts with the backup's disks, or is cloned with -job.",
 		func(ctx context.Context, c *client.Client, ref *berthv1.VolumeRef, o *cli.Output) (err error) {
 			if q.Spec.SizeMib, err = parseMiB("-size", size); err != nil {
 				return err
@@ -62,7 +63,13 @@ func (a *app) backupCommand(forVM func(*cli.Output) *cobra.Command, use, short, 
 	cmd.Use, cmd.Short, cmd.Long = use, short, strings.TrimSpace("SOURCE is volume/NAME, or the allocation of a VM. "+long)
 	output := &cobra.Command{}
 	new(cli.Output).Register(output)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		changed := cmd.Flags().Changed
+		if len(args) == 0 && changed("id") && !changed("machine") && !changed("place") {
+			if args, err = a.findSource(cmd); err != nil {
+				return err
+			}
+		}
 		isVolume, misplaced := len(args) > 0 && strings.HasPrefix(args[0], volumePrefix), ""
 		cmd.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) {
 			shared := slices.Contains(sharedBackupFlags, f.Name) && (f.Name != "node" || cmd.Name() == "restore") || output.Flags().Lookup(f.Name) != nil
@@ -70,7 +77,6 @@ func (a *app) backupCommand(forVM func(*cli.Output) *cobra.Command, use, short, 
 				misplaced = f.Name
 			}
 		})
-		changed := cmd.Flags().Changed
 		isTarget := forTarget != nil && len(args) == 0 && !slices.ContainsFunc([]string{"machine", "place", "task", "id"}, changed) && (changed("target") || !changed("node"))
 		switch {
 		case misplaced != "" && isVolume:
@@ -134,9 +140,14 @@ func (a *app) verifyVolumeBackup(ctx context.Context, c *client.Client, ref *ber
 		return err
 	}
 	return a.Show(o, b, func() error {
-		a.Printf("Verified backup %s.\n", b.GetId())
+		a.printVerified(b.GetId(), "volume "+b.GetVolume(), b.GetVolumeId(), b.GetCreateTime())
 		return nil
 	})
+}
+
+// printVerified names a backup's source, because several volumes or VMs may have had its name.
+func (a *app) printVerified(id, source, sourceID string, created *timestamppb.Timestamp) {
+	a.Printf("Verified backup %s. Source: %s (ID %s). Created: %s.\n", id, source, cmp.Or(ui.ShortID(sourceID), "unknown"), ui.Ago(created, time.Now()))
 }
 
 func (a *app) restoreVolume(ctx context.Context, c *client.Client, ref *berthv1.VolumeRef, q *berthv1.CreateVolumeRequest, encryptionGiven bool, o *cli.Output) error {

@@ -41,6 +41,37 @@ func (a *app) listStoredBackups(ctx context.Context, c *client.Client, target st
 	})
 }
 
+// findSource returns the SOURCE argument for the backup that -id selects, and sets -target to its target.
+func (a *app) findSource(cmd *cobra.Command) ([]string, error) {
+	c, err := a.API()
+	if err != nil {
+		return nil, err
+	}
+	id, target := cmd.Flag("id").Value.String(), cmd.Flag("target").Value
+	r, err := c.Backups.ListStoredBackups(cmd.Context(), &berthv1.ListStoredBackupsRequest{Target: target.String(), Namespace: c.Namespace()})
+	if err != nil {
+		return nil, err
+	}
+	a.Warn(r.GetWarnings())
+	found := slices.DeleteFunc(r.GetBackups(), func(b *berthv1.StoredBackup) bool { return !strings.HasPrefix(b.GetId(), id) })
+	switch {
+	case len(found) == 0 || id == "":
+		return nil, problem.New(problem.NotFound, "-id", "namespace %q has no backup %q at a backup target", c.Namespace(), id).
+			WithRemedy("find its namespace with berth backup list -A; for a VM's backup elsewhere, add the allocation, or -node and -machine")
+	case len(found) > 1:
+		return nil, problem.New(problem.Invalid, "-id", "%q matches %d backups", id, len(found)).WithRemedy("use the whole ID, or add SOURCE or -target")
+	case found[0].GetKind() == "volume":
+		return []string{volumePrefix + found[0].GetName()}, target.Set(found[0].GetTarget())
+	}
+	b, job := found[0], ""
+	if cmd.Name() == "restore" {
+		job = " -job NAME"
+	}
+	machine := b.GetNamespace() + "/" + b.GetName()
+	return nil, problem.New(problem.Invalid, "SOURCE", "backup %s is of VM %s", b.GetId(), machine).
+		WithRemedy("add -target %s and either the VM's allocation, or -node NODE -machine %s%s", b.GetTarget(), cli.ShellQuote(machine), job)
+}
+
 func storedBackupTable(all []*berthv1.StoredBackup) *ui.Table {
 	t := ui.NewTable(ui.Column{Title: "BACKUP"}, ui.Column{Title: "TARGET", Drop: 2}, ui.Column{Title: "NAMESPACE", Shrink: 9}, ui.Column{Title: "SOURCE", Shrink: 16},
 		ui.Column{Title: "SOURCE ID", Drop: 1}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true, Drop: 3}, ui.Column{Title: "NOTES"})

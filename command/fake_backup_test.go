@@ -70,6 +70,14 @@ func (b *fakeBackups) ListBackups(context.Context, *berthv1.BackupRef) (*berthv1
 	return &berthv1.ListBackupsResponse{Backups: b.backups}, nil
 }
 
+func (b *fakeBackups) ListStoredBackups(context.Context, *berthv1.ListStoredBackupsRequest) (*berthv1.ListStoredBackupsResponse, error) {
+	r := &berthv1.ListStoredBackupsResponse{}
+	for _, one := range b.backups {
+		r.Backups = append(r.Backups, &berthv1.StoredBackup{Id: one.GetId(), Kind: "vm", Target: "offsite", Namespace: "default", Name: "web.web[0]/server"})
+	}
+	return r, nil
+}
+
 func (b *fakeBackups) VerifyBackup(r *berthv1.BackupRef, s berthv1.BackupService_VerifyBackupServer) error {
 	for _, one := range b.backups {
 		if r.GetId() == one.GetId() {
