@@ -17,6 +17,8 @@ type Remaining struct {
 	Alloc *berthv1.Alloc
 	// Unplaceable is set if no other node can run the instance.
 	Unplaceable bool
+	// Live is set if the drain migrates the instance live, or will try to.
+	Live bool
 	// Volume describes the local volume that binds an unplaceable instance to its node, or is "".
 	Volume string
 	// Waits is why the allocation may not stop now, as a phrase that follows its name, or "".
@@ -103,11 +105,11 @@ func (s *DrainSurvey) outlookOf(job *berthv1.Job, node *berthv1.Node) *outlook {
 // explain completes the record of a service's allocation.
 func (s *DrainSurvey) explain(r *Remaining, job *berthv1.Job, node *berthv1.Node, o *outlook) {
 	a := r.Alloc
-	if o.migrating[a.GetId()] {
+	if r.Live = o.migrating[a.GetId()]; r.Live {
 		return
 	}
-	live := s.sim.migratesLive(job, a, node) && o.failedMigrations[a.GetId()] < reconcile.MaxMigrationAttempts
-	placed, follows, err := s.sim.place(job, a, live)
+	r.Live = s.sim.migratesLive(job, a, node) && o.failedMigrations[a.GetId()] < reconcile.MaxMigrationAttempts
+	placed, follows, err := s.sim.place(job, a, r.Live)
 	if err != nil {
 		r.Waits = "has an invalid job spec"
 		return
@@ -116,7 +118,7 @@ func (s *DrainSurvey) explain(r *Remaining, job *berthv1.Job, node *berthv1.Node
 		r.Volume = s.localVolume(a)
 	}
 	switch obstacle := reconcile.DriverObstacle(a); {
-	case o.mayStop[a.GetId()] || placed && live:
+	case o.mayStop[a.GetId()] || placed && r.Live:
 	case obstacle != nil && obstacle.Kind == problem.Conflict:
 		r.Waits = "may not stop: " + obstacle.Reason
 	default:

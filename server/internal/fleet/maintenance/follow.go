@@ -1,8 +1,6 @@
 package maintenance
 
 import (
-	"slices"
-
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/plan"
@@ -31,22 +29,11 @@ func explainFollow(view *state.View, node *berthv1.Node, a *plan.Remaining) {
 	}
 	switch {
 	case a.Volume != "" || job.GetType() != berthv1.Job_service:
-	case stays != "" && (a.Unplaceable || !mayMigrate(node, job, a.Alloc)):
+	case stays != "" && (a.Unplaceable || !a.Live): // a live migration also moves the volumes without follow
 		a.Unplaceable, a.Volume = true, stays
 	case a.Unplaceable && busy != "":
 		a.Unplaceable, a.Waits = false, "cannot move while "+busy
 	case a.Unplaceable:
 		a.Volume = follows
 	}
-}
-
-// mayMigrate reports whether a driver offers to migrate an allocation live, which also moves the volumes without follow.
-func mayMigrate(node *berthv1.Node, job *berthv1.Job, a *berthv1.Alloc) bool {
-	g := job.GroupNamed(a.GetGroup())
-	if job.GetGang() || g.GetGang() || slices.ContainsFunc(a.GetTasks(), func(t *berthv1.TaskState) bool { return t.GetStays() != nil }) {
-		return false
-	}
-	return slices.ContainsFunc(node.GetDrivers(), func(d *berthv1.DriverInfo) bool {
-		return slices.Contains(d.GetCapabilities(), "migrate") && slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool { return t.GetDriver() == d.GetName() })
-	})
 }
