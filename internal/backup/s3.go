@@ -111,7 +111,11 @@ func (s *s3Store) create(ctx context.Context, name string, own seed) error {
 			return err
 		}
 	}
-	return d.RemoveObject(ctx, d.bucket, d.prefix+seedObject, minio.RemoveObjectOptions{})
+	err = d.RemoveObject(ctx, d.bucket, d.prefix+seedObject, minio.RemoveObjectOptions{})
+	if minio.ToErrorResponse(err).Code == minio.AccessDenied { // append-only keys; the repository is complete
+		return nil
+	}
+	return err
 }
 
 // agree stores a seed unless there is one, and returns the stored one.
