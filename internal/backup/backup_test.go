@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -72,6 +73,33 @@ func TestFilesystem(t *testing.T) {
 	info, _ := os.Stat(to)
 	if string(text) != "plain text" || info.Mode().Perm() != 0o751 || found.GetSizeMib() != 16 || found.GetContent() != "filesystem" {
 		t.Errorf("restored %q (%v) in a root with mode %v from %v", text, err, info.Mode(), found.VolumeBackup)
+	}
+}
+
+// A full target refuses backups with the cause, and still serves restores.
+func TestFullTarget(t *testing.T) {
+	t.Parallel()
+	location, from, to := t.TempDir(), t.TempDir(), t.TempDir()
+	if err := syscall.Mount("tmpfs", location, "tmpfs", 0, "size=2m"); err != nil {
+		t.Skip("needs root to mount a tmpfs:", err)
+	}
+	t.Cleanup(func() { _ = syscall.Unmount(location, syscall.MNT_DETACH) })
+	must(t, os.WriteFile(from+"/a", []byte("kept"), 0o600))
+	r, content := open(t, location, "p"), Content{Dir: from, SizeMiB: 16}
+	b, err := r.SaveVolume(t.Context(), volume("1", 0), content)
+	must(t, err)
+	if err := os.WriteFile(location+"/filler", make([]byte, 2<<20), 0o600); !errors.Is(err, syscall.ENOSPC) {
+		t.Fatalf("filling the target: %v", err)
+	}
+	if _, err = r.SaveVolume(t.Context(), volume("1", 0), content); err == nil || !strings.Contains(err.Error(), "no space left") || strings.Contains(err.Error(), ".go:") {
+		t.Errorf("the backup's error is %v, want the cause without a stack trace", err)
+	}
+	found, err := r.Find(t.Context(), "data", b.GetId())
+	must(t, err)
+	must(t, found.Verify(t.Context()))
+	must(t, found.RestoreDir(t.Context(), to))
+	if text, err := os.ReadFile(to + "/a"); string(text) != "kept" {
+		t.Errorf("restored %q, %v", text, err)
 	}
 }
 

@@ -11,10 +11,10 @@ import (
 )
 
 // mayBeDamage reports whether restic has failed for an unknown reason. Restic 0.14 exits with 2 if a dump
-// fails, but so does a crash. A full or read-only target cannot be locked.
+// fails, but so does a crash.
 func mayBeDamage(err error) bool {
 	var f failure
-	return errors.As(err, &f) && (f.code == 1 || f.code == 2) && !strings.Contains(f.stderr, "goroutine ") && !strings.Contains(f.stderr, "unable to create lock")
+	return errors.As(err, &f) && (f.code == 1 || f.code == 2) && !strings.Contains(f.stderr, "goroutine ")
 }
 
 // Check reads all data in the repository that receives new backups. If that is damaged, Check creates its

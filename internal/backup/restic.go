@@ -15,6 +15,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -34,8 +35,14 @@ const (
 	exitWait = 10 * time.Second
 )
 
-// errLocked means that another restic holds a conflicting lock.
-var errLocked error = problem.New(problem.Unavailable, "target", "the backup repository is locked by another operation")
+var (
+	// errLocked means that another restic holds a conflicting lock.
+	errLocked error = problem.New(problem.Unavailable, "target", "the backup repository is locked by another operation")
+	// errUnwritable means that restic cannot write its lock, as at a full or read-only target.
+	errUnwritable = errors.New("cannot write to the backup repository")
+	// stackFrame matches a function and its file in the stack traces that restic prints with some errors.
+	stackFrame = regexp.MustCompile(`(?m)^\S+\n\t\S+:\d+$`)
+)
 
 // Repository is a namespace's backups at a target. They are in one restic repository, or after damage in
 // several.
@@ -194,7 +201,7 @@ func (w *trackedWriter) Write(p []byte) (int, error) {
 type tail struct{ text []byte }
 
 func (t *tail) Write(p []byte) (int, error) {
-	const limit = 2048
+	const limit = 8192
 	t.text = append(t.text, p...)
 	t.text = t.text[max(0, len(t.text)-limit):]
 	return len(p), nil
@@ -208,10 +215,13 @@ func explain(location, operation, stderr string, err error) error {
 	if exit := new(exec.ExitError); errors.As(err, &exit) {
 		code = exit.ExitCode()
 	}
-	text := strings.Join(strings.Fields(stderr), " ")
+	text := strings.Join(strings.Fields(stackFrame.ReplaceAllString(stderr, "")), " ")
+	end := cmp.Or(text[max(0, len(text)-500):], err.Error())
 	switch {
 	case code == 11 || strings.Contains(text, "repository is already locked"):
 		return errLocked
+	case strings.Contains(text, "unable to create lock"):
+		return problem.New(problem.Unavailable, "target", "%w %s: %s", errUnwritable, location, end).WithRemedy("check that the target has free space and is writable")
 	case operation == "restore" && strings.Contains(text, "no space left on device"):
 		return problem.New(problem.Exhausted, "size", "the backup's files do not fit into the new volume").
 			WithRemedy("restore with a larger size; sparse files need their full length")
@@ -221,7 +231,7 @@ func explain(location, operation, stderr string, err error) error {
 	case code == 10 || strings.Contains(text, "unable to open config file") && (strings.Contains(text, "no such file") || strings.Contains(text, "does not exist")):
 		return problem.New(problem.NotFound, "target", "there are no backups at %s", location)
 	}
-	return problem.New(problem.Unavailable, "target", "restic %s: %w", operation, failure{cmp.Or(text[max(0, len(text)-500):], err.Error()), text, code})
+	return problem.New(problem.Unavailable, "target", "restic %s: %w", operation, failure{end, text, code})
 }
 
 // failure is an error of restic that has no known cause.
@@ -233,6 +243,17 @@ type failure struct {
 }
 
 func (f failure) Error() string { return f.text }
+
+// runReading runs a command that only reads. It takes a lock against deletions, unless the target is
+// not writable.
+func (r *Repository) runReading(ctx context.Context, c command) error {
+	err := r.runLocked(ctx, lockWait, c)
+	if errors.Is(err, errUnwritable) {
+		c.args = append(slices.Clone(c.args), "--no-lock")
+		return r.run(ctx, c)
+	}
+	return err
+}
 
 // runLocked runs a command that takes a lock. It removes stale locks, and waits for the others.
 func (r *Repository) runLocked(ctx context.Context, wait time.Duration, c command) error {

@@ -177,7 +177,7 @@ func (r *Repository) Dump(ctx context.Context, id, file string, w io.Writer) err
 	if err != nil {
 		return err
 	}
-	err = r.runLocked(ctx, lockWait, command{repository: repository, args: []string{"dump", id, file}, stdout: out, uncached: true})
+	err = r.runReading(ctx, command{repository: repository, args: []string{"dump", id, file}, stdout: out, uncached: true})
 	if out.err != nil {
 		return out.err
 	}

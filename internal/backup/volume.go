@@ -224,7 +224,7 @@ func (f *Found) RestoreDir(ctx context.Context, dir string) error {
 	if f.snapshot.Labels[labelEmpty] == "" {
 		repository, err := f.r.repositoryOf(ctx, f.snapshot.ID)
 		if err == nil {
-			err = f.r.runLocked(ctx, lockWait, command{repository: repository, args: []string{"restore", "--quiet", "--target", dir, f.snapshot.ID}})
+			err = f.r.runReading(ctx, command{repository: repository, args: []string{"restore", "--quiet", "--target", dir, f.snapshot.ID}})
 		}
 		if err != nil {
 			return f.r.diagnoseRead(ctx, repository, f.snapshot.ID, err)
