@@ -43,6 +43,8 @@ type Service struct {
 	// not show yet. busy guards both.
 	status       *berthv1.ClusterBackupStatus
 	specRevision uint64
+	// failed is set while the last attempt to create a backup has failed, even one that was not due. busy guards it.
+	failed bool
 	// changed asks the controller to update the status.
 	changed chan struct{}
 }

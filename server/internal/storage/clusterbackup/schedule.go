@@ -93,8 +93,9 @@ func (s *Service) advance(ctx context.Context, view *state.View, t *target, stat
 			WithRemedy("mount it; to start again without them, delete the cluster_backup resource and apply it again")
 	}
 	var last *berthv1.ClusterBackup
-	if lost := func() int { return len(s.Images.Lost(ctx, images.Referenced(view))) }; force || isDue(own, schedule, time.Now(), lost) {
-		if last, err = s.create(ctx, t); err == nil {
+	if lost := func() int { return len(s.Images.Lost(ctx, images.Referenced(view))) }; force || s.failed || isDue(own, schedule, time.Now(), lost) {
+		last, err = s.create(ctx, t)
+		if s.failed = err != nil; err == nil {
 			last, err = s.checkAndExpire(ctx, t, last, status)
 		}
 	} else if last = own[len(own)-1]; last.GetId() != status.GetLastBackup().GetId() && last.GetRevision() >= status.GetLastBackup().GetRevision() {

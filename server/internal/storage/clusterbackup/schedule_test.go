@@ -101,4 +101,10 @@ echo '[{"id": "old", "time": %[2]q, "tags": ["cluster=c", "revision=1"]}, {"id":
 			t.Errorf("attempt %d: got %v and the status %v after the calls %q", i, err, status, calls)
 		}
 	}
+	s := new(Service) // it has no data directory, so its backups fail
+	for _, force := range []bool{true, false} {
+		if s.advance(t.Context(), store.View(), at, status, force) == nil {
+			t.Errorf("a requested backup that has failed counts as done (force is %t)", force)
+		}
+	}
 }
