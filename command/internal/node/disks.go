@@ -11,6 +11,16 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
+// warnNodeVolumes names the volumes that removing a node abandons.
+func (a *app) warnNodeVolumes(ctx context.Context, c *client.Client, n *berthv1.Node) {
+	list, _ := c.Volumes.ListVolumes(ctx, &berthv1.ListVolumesRequest{Namespace: "*", Filter: fmt.Sprintf("node_id == %q", n.GetId())}) // the caller may lack access
+	for _, v := range list.GetVolumes() {
+		if v.GetNodeId() == n.GetId() && v.GetType() != berthv1.VolumeHost {
+			a.Warn([]string{fmt.Sprintf("volume %s/%s is on the node; its jobs wait until the node returns or the volume is replaced", v.GetNamespace(), v.GetName())})
+		}
+	}
+}
+
 // warnNodeDisks names the disks that removing a node abandons.
 func (a *app) warnNodeDisks(ctx context.Context, c *client.Client, n *berthv1.Node) {
 	r, err := cli.RetainedDisks(ctx, c, &berthv1.ListRetainedDisksRequest{Namespace: "*", NodeId: n.GetId()})

@@ -290,6 +290,7 @@ func (a *app) nodeRemove() *cobra.Command {
 				return problem.New(problem.Conflict, args[0], "the node is %s, and only nodes that are down can be removed", n.GetStatus()).
 					WithRemedy("stop its agent first")
 			}
+			a.warnNodeVolumes(ctx, c, n)
 			a.warnNodeDisks(ctx, c, n)
 			if err := a.Confirm(yes, "Remove node %s (%s)?", cli.NodeLabel(n.GetName(), n.GetId()), ui.ShortID(n.GetId())); err != nil {
 				return err
