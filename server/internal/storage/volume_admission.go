@@ -103,7 +103,8 @@ func (s recycleService) restoreVolume(ctx context.Context, d *berthv1.RetainedDi
 // checkUnsizedVolume refuses a volume without a size if the limits forbid those.
 func checkUnsizedVolume(ctx context.Context, view *state.View, namespace string) error {
 	if l := rpc.LimitsOf(ctx, view, namespace); l != nil && l.UnsizedVolumes != nil && !l.GetUnsizedVolumes() {
-		return problem.New(problem.Denied, "size", "namespace %q allows only volumes with a size", namespace).WithRemedy("give a size, such as -size 10GiB")
+		return problem.New(problem.Denied, "size", "namespace %q allows only volumes with a size", namespace).
+			WithRemedy("give a size, such as -size 10GiB, or ask an operator to set the limit unsized_volumes")
 	}
 	return nil
 }
