@@ -252,6 +252,8 @@ func TestUploadLimitAndSlowPeer(t *testing.T) {
 	b.mustFetch().wantFailure(errSlow)
 	f.wantFromOrigin(len(f.data))
 
+	b.stop() // to serve with the normal limits
+	b.start(b.cfg.Dir, 0)
 	c := f.host("c", b)
 	c.limits.window, c.limits.minRate = 0, 1e18
 	c.mustFetch().wantFailure(errSlow)
