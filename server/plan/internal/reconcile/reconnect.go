@@ -106,7 +106,7 @@ func (r *reconciler) reinstate(g *group, kept []*berthv1.Alloc) {
 	if !r.Reinstates || g.keepsDisks() {
 		return
 	}
-	var contested map[uint32]bool // indexes with a replacement on an unreachable node
+	var contested map[uint32]bool // indexes with a replacement that still waits for its node
 	for _, a := range kept {
 		if a.GetNextAlloc() == "" || a.GetStatus() == berthv1.Alloc_unknown {
 			continue
@@ -114,7 +114,9 @@ func (r *reconciler) reinstate(g *group, kept []*berthv1.Alloc) {
 		if contested == nil {
 			contested = map[uint32]bool{}
 			for _, other := range g.unreachable {
-				contested[other.GetIndex()] = true
+				if r.Now.Before(r.waitFor(g, other).lostAt) {
+					contested[other.GetIndex()] = true
+				}
 			}
 		}
 		if !contested[a.GetIndex()] {
