@@ -91,6 +91,19 @@ func (h *host) background(line ...string) (stop func()) {
 	return stop
 }
 
+// serveOnHost answers connections to a port of the simulated host with "host".
+func (h *host) serveOnHost(port string) net.Listener {
+	l, err := net.Listen("tcp", netnstest.Address+port)
+	h.check(err)
+	go func() {
+		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
+			fmt.Fprint(c, "host")
+			c.Close()
+		}
+	}()
+	return l
+}
+
 func TestBesideFirewalld(t *testing.T) {
 	onHostWith(t, "firewalld", func(h *host) {
 		h.sh(`mkdir /run/dbus; echo '<busconfig><listen>unix:path=/run/dbus/system_bus_socket</listen><policy context="default">
@@ -103,16 +116,33 @@ func TestBesideFirewalld(t *testing.T) {
 			}
 			return stop
 		}
-		zone := func() string { name, err := callFirewalld("getZoneOfInterface", "berth0"); h.check(err); return name }
+		zone := func() string {
+			name, err := callFirewalld[string]("zone.getZoneOfInterface", "s", "berth0")
+			h.check(err)
+			return name
+		}
 		stop := start()
 		works := h.bridgeWorkload()
-		h.want(zone(), trustedZone)
+		h.want(zone(), bridgeZone)
 		works()
-		h.sh("firewall-cmd --reload")
+		alloc := netns.Namespace("/run/berth/netns/a0")
+		defer h.serveOnHost(":22").Close()
+		defer h.serveOnHost(":53").Close()
+		defer h.serveOnHost(":8080").Close()
+		h.want(h.get(alloc, "192.0.2.10:22"), "unreachable")
+		h.want(h.get(alloc, "192.0.2.10:8080"), "unreachable")
+		h.want(h.get(alloc, "192.0.2.10:53"), "host")
+		h.want(h.get(alloc, "192.0.2.10:25000"), "10.212.0.1")
+		h.want(h.get(h.setup(h.task(mode("bridge"))), "10.212.0.2:80"), "10.212.0.3")
+		h.teardown(h.tasks[1])
+		h.sh("firewall-cmd --permanent --zone=berth --add-port=8080/tcp; firewall-cmd --reload; firewall-cmd --add-port=9/tcp")
 		works()
+		h.want(h.get(alloc, "192.0.2.10:8080"), "host")
+		h.want(h.get(alloc, "192.0.2.10:22"), "unreachable")
+		h.sh("firewall-cmd --query-port=9/tcp") // the agent has not reloaded again
 		stop()
 		start()
-		h.want(h.get(netns.Namespace("/run/berth/netns/a0"), "192.0.2.1:443"), "unreachable")
+		h.want(h.get(alloc, "192.0.2.1:443"), "unreachable")
 		works()
 		h.removeVM()
 		h.teardown(h.tasks[0])
