@@ -48,7 +48,7 @@ func TestOnlyOwnBridgesAreDeleted(t *testing.T) {
 	plan := func(device string) (string, string) {
 		var changes transaction
 		l := hostLayout()
-		name := l.needUplink(&changes, &netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: device}})
+		name := l.needUplink(&changes, &netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: device, MasterIndex: 7}})
 		l.deleteUnneeded(&changes)
 		return name, strings.Join(changes, " ")
 	}
@@ -58,6 +58,15 @@ func TestOnlyOwnBridgesAreDeleted(t *testing.T) {
 	name, changes := plan("enp129s0f1np1")
 	if len(name) > 15 || !strings.Contains(changes, "add-port "+name+" enp129s0f1np1") || strings.Count(changes, "del-br") != 1 || !strings.HasSuffix(changes, "del-br bx-eth3") {
 		t.Errorf("a new uplink has the bridge %s and the changes %q", name, changes)
+	}
+}
+
+func TestUplinkThatLeftTheKernelDatapathIsReplaced(t *testing.T) {
+	var changes transaction
+	l := hostLayout()
+	l.needUplink(&changes, &netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "eth3"}}) // the same index, without a master
+	if got := strings.Join(append(l.stale, changes...), " "); !strings.Contains(got, "del-port eth3 -- --may-exist add-port bx-eth3 eth3") {
+		t.Errorf("the changes are %q", got)
 	}
 }
 

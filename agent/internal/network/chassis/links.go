@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"os"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -87,22 +89,43 @@ func setUpWithParent(link netlink.Link) error {
 	return netlink.LinkSetUp(link)
 }
 
-// linkIndexes changes when the device of a physical network appears, disappears or is replaced.
+// linkIndexes changes when the device of a physical network appears, disappears, is replaced or changes its master.
 func (c *Chassis) linkIndexes() (indexes []int) {
 	for _, device := range slices.Sorted(maps.Values(c.cfg.PhysicalNetworks)) {
 		if link, err := netlink.LinkByName(device); err == nil {
-			indexes = append(indexes, link.Attrs().Index)
+			indexes = append(indexes, link.Attrs().Index, link.Attrs().MasterIndex)
 		}
 	}
 	return indexes
 }
 
+// attached reports whether the datapath receives the packets of a port's device. The kernel datapath is the
+// master of its devices, and the userspace datapath binds a packet socket to each.
+func attached(link netlink.Link, netdev bool) bool {
+	if !netdev {
+		return link.Attrs().MasterIndex != 0
+	}
+	sockets, err := os.ReadFile("/proc/thread-self/net/packet")
+	if err != nil {
+		return true // unknown, which is no reason to interrupt traffic
+	}
+	const allProtocols = "0003"
+	for line := range strings.Lines(string(sockets)) {
+		// The columns start with sk, RefCnt, Type, Proto and Iface.
+		if f := strings.Fields(line); len(f) > 4 && f[3] == allProtocols && f[4] == strconv.Itoa(link.Attrs().Index) {
+			return true
+		}
+	}
+	return false
+}
+
 // needPort adds a device to a bridge of Berth. A network manager deletes and creates bonds and VLAN
 // interfaces when it restarts, and Open vSwitch does not reopen a device, so such a port is replaced.
+// A device can also return with its old index, for example from another network namespace.
 func (l *layout) needPort(t *transaction, bridge string, link netlink.Link) {
 	device, index := link.Attrs().Name, strconv.Itoa(link.Attrs().Index)
 	opened := l.indexes[device]
-	if opened == index {
+	if opened == index && attached(link, l.sw.Netdev) {
 		return
 	}
 	if opened != "" {

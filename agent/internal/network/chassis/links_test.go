@@ -94,6 +94,42 @@ func TestUplinkComesBack(t *testing.T) {
 	}
 }
 
+func TestUplinkReturnsWithItsIndex(t *testing.T) {
+	d := onHostWithSwitch(t)
+	if d == nil {
+		return
+	}
+	const create = "ip link add nic1 index 77 type veth peer name wire netns outside; ip -n outside link set wire up"
+	netnstest.Shell(t, create)
+	c := restartAgent(t, d, "nic1")
+	repair := func() (port string) {
+		c.configured = ""
+		must(t, c.configure(t.Context(), d))
+		port, err := d.sw.Ctl(t.Context(), "get", "Port", "nic1", "_uuid")
+		must(t, err)
+		return port
+	}
+	receives := func() bool { // the bridge learns the sender of a broadcast
+		netnstest.Shell(t, "ip -n outside address replace 198.51.100.1/24 dev wire; ip -n outside neighbour flush dev wire; "+
+			"ip netns exec outside bash -c 'echo >/dev/udp/198.51.100.2/9'")
+		table, err := d.sw.Forwarder().Control(t.Context(), "fdb/show", "bx-nic1")
+		must(t, err)
+		return strings.Contains(table, netnstest.Shell(t, "ip netns exec outside cat /sys/class/net/wire/address"))
+	}
+	for i, script := range []string{"ip link set nic1 netns outside; ip -n outside link set nic1 netns $$", "ip link delete nic1; " + create} {
+		// A busy ovs-vswitchd does not notice the device's absence.
+		must(t, syscall.Kill(d.sw.Forwarder().PID(), syscall.SIGSTOP))
+		netnstest.Shell(t, fmt.Sprintf("trap 'kill -CONT %d' EXIT; %s; ip -n outside link set wire address 02:00:00:00:00:0%d", d.sw.Forwarder().PID(), script, i+1))
+		port := repair()
+		if !delay.Poll(t.Context(), 20*time.Second, receives) {
+			t.Fatalf("the bridge receives nothing after: %s", script)
+		}
+		if repair() != port {
+			t.Error("a working port was replaced")
+		}
+	}
+}
+
 func TestReplacedUplinkKeepsTheHostsAddress(t *testing.T) {
 	if !netnstest.Enter(t) {
 		return
