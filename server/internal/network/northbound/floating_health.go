@@ -11,11 +11,26 @@ import (
 )
 
 // checkGateways makes the owner unready if no node can forward between a router and its external network.
+// The last report of a silent node is no evidence that it can.
 func (p *projection) checkGateways(r *router) {
 	physical := r.physicalNetworks()
-	if nodes := p.gatewaysOf(r, physical...); len(nodes) == 0 || !working(nodes[0], physical...) {
-		p.noGateway(physical...)
+	var silentNodes []string
+	for _, node := range p.gatewaysOf(r, physical...) {
+		if !working(node, physical...) {
+			continue
+		}
+		if !silent(node) {
+			return
+		}
+		silentNodes = append(silentNodes, node.GetName())
 	}
+	if silentNodes == nil {
+		p.noGateway(physical...)
+		return
+	}
+	slices.Sort(silentNodes)
+	p.notReady("every gateway node with a link to physical network %s is down or disconnected (%s); see berth node status",
+		strings.Join(physical, " and "), strings.Join(silentNodes, ", "))
 }
 
 // noteClosed adds a warning to targets for each instance that accepts no connection through a floating IP. It has

@@ -96,3 +96,22 @@ func TestFloatingIPStatus(t *testing.T) {
 	f.node("n1", "up", nil)
 	f.wantStatus(kindFloating, "a", "ip", "ready")
 }
+
+func TestFloatingIPNeedsResponsiveGateway(t *testing.T) {
+	f := newFixture(t)
+	f.node("n1", "up", nil)
+	f.node("n2", "up", nil)
+	f.node("n3", "down", nil)
+	f.set("", "public", publicNetwork(0))
+	f.set("a", "shop", overlay("public", "10.1.0.0/24"))
+	w := f.run("a", "web", "n3", on("shop"), "10.1.0.3/24")
+	f.set("a", "ip", &berthv1.FloatingIP{ExternalNetwork: "public", Target: w.instance()})
+	f.wantStatus(kindFloating, "a", "ip", "ready")
+	for _, back := range []string{"n1", "n2"} { // one of them is not the preferred gateway
+		f.changeNode("n1", func(n *berthv1.Node) { n.Status = berthv1.Node_down })
+		f.changeNode("n2", func(n *berthv1.Node) { n.Status = berthv1.Node_disconnected })
+		f.wantStatus(kindFloating, "a", "ip", "is down or disconnected (n1, n2)")
+		f.node(back, "up", nil)
+		f.wantStatus(kindFloating, "a", "ip", "ready")
+	}
+}
