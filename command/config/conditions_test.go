@@ -9,6 +9,8 @@ import (
 func TestConditionsBlock(t *testing.T) {
 	for block, want := range map[string]string{
 		`check "cpu-pressure" { action = "off" }`:                    "<nil>",
+		`check "bond-degraded" { action = "taint" }`:                 "<nil>",
+		`check "ovn-uplink-down" { action = "off" }`:                 "<nil>",
 		`check "raid" { command = ["/bin/check", "-q"] }`:            "<nil>",
 		`check "nvme" { kernel_log = ["nvme\\d+: reset"] }`:          "<nil>",
 		`check "cpu-presure" { action = "off" }`:                     "not a built-in condition",

@@ -11,6 +11,7 @@ import (
 // Built-in values of NodeCondition.Type.
 const (
 	ConditionBMCAlarm             = "bmc-alarm"
+	ConditionBondDegraded         = "bond-degraded"
 	ConditionClockSkew            = "clock-skew"
 	ConditionConntrackExhausted   = "conntrack-exhausted"
 	ConditionCPUPressure          = "cpu-pressure"
@@ -25,6 +26,7 @@ const (
 	ConditionMachineCheck         = "machine-check"
 	ConditionMemoryPressure       = "memory-pressure"
 	ConditionOOMStorm             = "oom-storm"
+	ConditionOVNUplinkDown        = "ovn-uplink-down"
 	ConditionPIDsExhausted        = "pids-exhausted"
 	ConditionRuntimeHung          = "runtime-hung"
 	ConditionUplinkDown           = "uplink-down"
@@ -33,10 +35,10 @@ const (
 // BuiltinConditions returns the built-in condition types, sorted.
 func BuiltinConditions() []string {
 	return []string{
-		ConditionBMCAlarm, ConditionClockSkew, ConditionConntrackExhausted, ConditionCPUPressure, ConditionDescriptorsExhausted,
+		ConditionBMCAlarm, ConditionBondDegraded, ConditionClockSkew, ConditionConntrackExhausted, ConditionCPUPressure, ConditionDescriptorsExhausted,
 		ConditionDiskPressure, ConditionFilesystemHung, ConditionFilesystemReadOnly, ConditionGPUFailed, ConditionIOPressure,
 		ConditionKernelLockup, ConditionKernelOops, ConditionMachineCheck, ConditionMemoryPressure, ConditionOOMStorm,
-		ConditionPIDsExhausted, ConditionRuntimeHung, ConditionUplinkDown,
+		ConditionOVNUplinkDown, ConditionPIDsExhausted, ConditionRuntimeHung, ConditionUplinkDown,
 	}
 }
 

@@ -86,8 +86,8 @@ func New(cfg Config) (*Monitor, error) {
 	m.add(berthv1.ConditionMemoryPressure, sustainedRounds, endRounds, h.pressureCheck("memory", "full", 20))
 	m.add(berthv1.ConditionIOPressure, sustainedRounds, endRounds, h.pressureCheck("io", "full", 60))
 	m.add(berthv1.ConditionUplinkDown, startRounds, endRounds, m.uplinks.checkHost)
-	m.add(conditionOVNUplinkDown, startRounds, endRounds, m.uplinks.checkTenants)
-	m.add(conditionBondDegraded, startRounds, endRounds, m.uplinks.checkBonds)
+	m.add(berthv1.ConditionOVNUplinkDown, startRounds, endRounds, m.uplinks.checkTenants)
+	m.add(berthv1.ConditionBondDegraded, startRounds, endRounds, m.uplinks.checkBonds)
 	for name, check := range cfg.Sources {
 		m.add(name, 2, 2, check)
 	}

@@ -43,7 +43,7 @@ type Check struct {
 // which the scheduler already avoids the affected driver, device or network.
 var reportedByDefault = []string{
 	berthv1.ConditionClockSkew, berthv1.ConditionCPUPressure, berthv1.ConditionIOPressure, berthv1.ConditionMemoryPressure,
-	berthv1.ConditionGPUFailed, berthv1.ConditionRuntimeHung, conditionBondDegraded, conditionOVNUplinkDown,
+	berthv1.ConditionGPUFailed, berthv1.ConditionRuntimeHung, berthv1.ConditionBondDegraded, berthv1.ConditionOVNUplinkDown,
 }
 
 // Action returns the action of a condition type.

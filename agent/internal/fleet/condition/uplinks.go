@@ -14,11 +14,6 @@ import (
 )
 
 const (
-	conditionBondDegraded  = "bond-degraded"
-	conditionOVNUplinkDown = "ovn-uplink-down"
-)
-
-const (
 	hostUse = "host"
 	// maxStack limits how many layers of interfaces are searched for bonds.
 	maxStack = 4
