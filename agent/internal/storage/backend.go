@@ -47,8 +47,9 @@ type Image struct {
 	Handle map[string]string
 	// Snapshots are those of which the servers have a handle.
 	Snapshots []Snapshot `json:"-"`
-	// Sole is set if the servers have admitted no other node to the image. It is not stored, because it may change.
-	Sole bool `json:"-"`
+	// Sole reports whether the servers have admitted no other node to the image. The result may change, so
+	// call it just before relying on it. It is nil if that is unknown.
+	Sole func(context.Context) bool `json:"-"`
 }
 
 // TemporarySnapshot is the snapshot from which the current content is read. It is not a valid name for users.

@@ -3,10 +3,12 @@ package csi_test
 import (
 	"os"
 	"os/exec"
+	"strings"
 	"testing"
 
 	"github.com/berthd/berth/agent/internal/storage/csi"
 	"github.com/berthd/berth/agent/internal/storage/storagetest"
+	"github.com/berthd/berth/internal/csidir"
 	"github.com/berthd/berth/internal/testkit/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -32,6 +34,24 @@ func TestNodeIsReported(t *testing.T) {
 	if got := servers.Clients("a"); len(got) != 1 || got[0] != "node" {
 		t.Errorf("the clients are %q", got)
 	}
+	node.Release("a")
+	node.Do(berthv1.VolumeOrder_destroy, v, "")
+}
+
+// A node that is admitted second can attach a volume first, and keeps it until it is no longer admitted.
+func TestVolumeOfALiveNode(t *testing.T) {
+	pool, servers := csi.StartPool(t), &storagetest.Servers{}
+	node, v := storagetest.NewNode(t, servers, nil), servers.Volume(pool, &berthv1.VolumeSpec{SizeMib: 4, Content: "disk"})
+	node.Do(berthv1.VolumeOrder_create, v, "")
+	state, claim := v.GetVolume().GetState(), storagetest.Claim("a", v)
+	state.Handle[csidir.NodeKey], claim.Access = "other", berthv1.AccessReadOnly
+	csi.PublishOn(t, "other", state.GetHandle())
+	servers.AfterOpen = func() { state.Writers = []*berthv1.VolumeWriter{{NodeId: "other", AllocId: "b", ReadOnly: true}} }
+	if _, err := node.Open(t.Context(), claim); err == nil || !strings.Contains(err.Error(), "published on other") {
+		t.Errorf("while the other node is admitted: %v", err)
+	}
+	servers.AfterOpen, state.Writers = nil, nil
+	node.Use(claim)
 	node.Release("a")
 	node.Do(berthv1.VolumeOrder_destroy, v, "")
 }

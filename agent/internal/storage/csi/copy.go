@@ -69,7 +69,7 @@ func (b *Backend) deleteLeftoverCopies(ctx context.Context, p *plugin, img stora
 			return err
 		}
 		v := b.onNode(p, name, handle)
-		v.sole, v.lastNode = true, img.Handle[csidir.NodeKey]
+		v.sole, v.lastNode = func(context.Context) bool { return true }, img.Handle[csidir.NodeKey]
 		if err := v.unpublish(ctx); err != nil && !refused(err) { // the deletion reports a refusal that matters
 			return err
 		}

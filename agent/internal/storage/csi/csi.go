@@ -171,9 +171,13 @@ func (b *Backend) Stat(ctx context.Context, img storage.Image) (storage.Usage, e
 }
 
 func (b *Backend) expand(ctx context.Context, p *plugin, img storage.Image) error {
-	_, err := p.ControllerExpandVolume(ctx, &spec.ControllerExpandVolumeRequest{
+	r, err := p.ControllerExpandVolume(ctx, &spec.ControllerExpandVolumeRequest{
 		VolumeId: img.Handle[handleID], CapacityRange: &spec.CapacityRange{RequiredBytes: img.Bytes}, VolumeCapability: blockVolume, Secrets: b.pool.Credentials,
 	})
+	if size := r.GetCapacityBytes(); size > 0 && size < img.Bytes { // 0 means unknown
+		return problem.New(problem.Exhausted, "size", "the plugin grew volume %s to %d MiB instead of %d", img.Label, size>>20, img.Bytes>>20).
+			WithRemedy("choose a smaller size, or raise the limit in the plugin's storage")
+	}
 	return err
 }
 

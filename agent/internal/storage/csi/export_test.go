@@ -3,6 +3,7 @@ package csi
 import (
 	"cmp"
 	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/berthd/berth/agent/internal/storage/csi/fileplugin"
@@ -31,4 +32,13 @@ func startPool(t *testing.T, ceph bool) *berthv1.PoolAccess {
 		}
 	})
 	return &berthv1.PoolAccess{Name: "plugin", Spec: poolSpec}
+}
+
+// PublishOn has the plugin's controller attach a volume to another node.
+func PublishOn(t *testing.T, node string, handle map[string]string) {
+	b := newNode(t, fileplugin.Config{Dir: filepath.Dir(volumeContext(handle)["file"]), Node: node})
+	must(t, b.withPlugin(t.Context(), func(p *plugin) error {
+		_, err := b.onNode(p, "a", handle).controllerPublish(t.Context())
+		return err
+	}))
 }

@@ -27,8 +27,8 @@ type nodeVolume struct {
 	*plugin
 	id, dir          string
 	context, secrets map[string]string
-	// sole is set if no other node uses the volume. lastNode is the plugin's ID of the last node that did.
-	sole     bool
+	// sole, unless nil, reports whether no other node uses the volume. lastNode is the plugin's ID of the last node that did.
+	sole     func(context.Context) bool
 	lastNode string
 }
 
@@ -140,7 +140,9 @@ func (b *Backend) withAttachment(ctx context.Context, img storage.Image, use sto
 			}
 		}
 		v := b.onNode(p, volume, handle)
-		v.sole = img.Sole && use.Snapshot.Name == ""
+		if use.Snapshot.Name == "" {
+			v.sole = img.Sole
+		}
 		return do(v, filepath.Join(v.dir, name+".user"))
 	})
 }

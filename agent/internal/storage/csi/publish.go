@@ -35,7 +35,7 @@ func (v *nodeVolume) controllerPublish(ctx context.Context) (published map[strin
 		return nil, err
 	}
 	if v.isPublished() { // another attachment on this node uses it
-		v.sole = false
+		v.sole = nil
 	}
 	err = v.reclaiming(ctx, func() error {
 		r, err := v.ControllerPublishVolume(ctx, &spec.ControllerPublishVolumeRequest{
@@ -64,16 +64,16 @@ func (v *nodeVolume) delete(ctx context.Context) error {
 // other node may use the volume, reclaiming unpublishes the volume and repeats the call.
 func (v *nodeVolume) reclaiming(ctx context.Context, call func() error) error {
 	err := call()
-	if !v.sole || !v.controllerCan(spec.ControllerServiceCapability_RPC_PUBLISH_UNPUBLISH_VOLUME) {
+	if v.sole == nil || !v.controllerCan(spec.ControllerServiceCapability_RPC_PUBLISH_UNPUBLISH_VOLUME) {
 		return err
 	}
-	if refused(err) && v.lastNode != "" { // not all plugins use the specified code
+	if refused(err) && v.lastNode != "" && v.sole(ctx) { // not all plugins use the specified code
 		if err := v.controllerUnpublish(ctx, v.lastNode); err != nil && !refused(err) {
 			return err
 		}
 		err = call()
 	}
-	if codeOf(err) == codes.FailedPrecondition && v.controllerUnpublish(ctx, "") == nil { // the node has no record
+	if codeOf(err) == codes.FailedPrecondition && v.sole(ctx) && v.controllerUnpublish(ctx, "") == nil { // the node has no record
 		err = call()
 	}
 	return err

@@ -1,6 +1,7 @@
 package csi
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -59,11 +60,23 @@ func TestVolumeOfADeadNode(t *testing.T) {
 	if err := publish(second); err == nil || !strings.Contains(err.Error(), "published on n1") {
 		t.Fatalf("while the first node is admitted: %v", err)
 	}
-	img.Sole = true
+	img.Sole = func(context.Context) bool { return true }
 	must(t, publish(second))
 	img.Handle[csidir.NodeKey] = "n2"
 	must(t, first.Destroy(ctx, img))
 	wantEmpty(t, dir)
+}
+
+// The servers would record a size at which the volume can never be attached.
+func TestGrowthThatFallsShort(t *testing.T) {
+	b := newNode(t, fileplugin.Config{Dir: t.TempDir(), MaxBytes: 16 << 20})
+	img := create(t, b, "a")
+	img.Bytes = 16 << 20
+	must(t, b.Grow(t.Context(), img))
+	img.Bytes = 32 << 20
+	if err := b.Grow(t.Context(), img); err == nil || !strings.Contains(err.Error(), "16 MiB instead of 32") {
+		t.Errorf("beyond the plugin's limit: %v", err)
+	}
 }
 
 // A read of the temporary snapshot was interrupted, under the present or the old name of its copy.

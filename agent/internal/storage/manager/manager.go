@@ -162,7 +162,7 @@ func (m *Manager) resolve(access *berthv1.VolumeAccess) (*volume, error) {
 	v.image = storage.Image{
 		ID: v.state.GetId(), Label: access.GetVolume().GetNamespace() + "/" + access.GetVolume().GetName(),
 		Thick: v.spec.GetThick(), Handle: v.state.GetHandle(),
-		Sole: !slices.ContainsFunc(v.state.GetWriters(), func(w *berthv1.VolumeWriter) bool { return w.GetNodeId() != m.cfg.NodeID }),
+		Sole: func(context.Context) bool { return m.soleNode(access) }, // no writer is admitted during an order that attaches it
 	}
 	for _, s := range v.state.GetSnapshots() {
 		if s.GetHandle() != "" {
@@ -170,6 +170,11 @@ func (m *Manager) resolve(access *berthv1.VolumeAccess) (*volume, error) {
 		}
 	}
 	return v, v.setSize(cmp.Or(v.state.GetSizeMib(), v.spec.GetSizeMib()))
+}
+
+// soleNode reports whether a volume has no writer on another node.
+func (m *Manager) soleNode(access *berthv1.VolumeAccess) bool {
+	return !slices.ContainsFunc(access.GetVolume().GetState().GetWriters(), func(w *berthv1.VolumeWriter) bool { return w.GetNodeId() != m.cfg.NodeID })
 }
 
 // maxSizeMiB is 1 PiB.

@@ -67,6 +67,10 @@ func (m *Manager) Open(ctx context.Context, c Claim) (Opened, error) {
 		if err != nil {
 			return Opened{}, err
 		}
+		v.image.Sole = func(ctx context.Context) bool { // another node may have been admitted since
+			current, err := m.admit(ctx, c, nil)
+			return err == nil && m.soleNode(current)
+		}
 	}
 	if err := v.needKey(); err != nil {
 		return Opened{}, err

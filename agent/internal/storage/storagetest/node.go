@@ -37,6 +37,8 @@ type Servers struct {
 	faults  sync.Map // the last reported fault by allocation
 	// Down makes every call fail.
 	Down atomic.Bool
+	// AfterOpen, unless nil, is called once the result of OpenVolume is fixed.
+	AfterOpen func()
 }
 
 // OpenPool implements manager.Servers.
@@ -53,6 +55,9 @@ func (s *Servers) OpenVolume(_ context.Context, q *berthv1.OpenVolumeRequest) (*
 	s.faults.Store(q.GetAllocId(), q.GetFault())
 	if len(q.GetClients()) > 0 {
 		s.clients.Store(q.GetAllocId(), slices.Clone(q.GetClients()))
+	}
+	if s.AfterOpen != nil {
+		defer s.AfterOpen()
 	}
 	return proto.CloneOf(access.(*berthv1.VolumeAccess)), nil
 }

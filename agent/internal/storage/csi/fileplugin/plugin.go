@@ -39,6 +39,8 @@ type Config struct {
 	Ceph bool
 	// Lenient allows any name for a volume, as the specification does.
 	Lenient bool
+	// MaxBytes, unless 0, is the size at which an expansion stops without an error.
+	MaxBytes int64
 	// Violation reports a call that violates the specification, such as its order of states.
 	Violation func(format string, args ...any)
 }
@@ -208,7 +210,9 @@ func (p *filePlugin) ValidateVolumeCapabilities(_ context.Context, q *spec.Valid
 }
 
 func (p *filePlugin) ControllerExpandVolume(_ context.Context, q *spec.ControllerExpandVolumeRequest) (*spec.ControllerExpandVolumeResponse, error) {
-	return &spec.ControllerExpandVolumeResponse{}, p.grow(q.GetVolumeId(), q.GetCapacityRange().GetRequiredBytes())
+	bytes := q.GetCapacityRange().GetRequiredBytes()
+	bytes = min(bytes, cmp.Or(p.MaxBytes, bytes))
+	return &spec.ControllerExpandVolumeResponse{CapacityBytes: bytes}, p.grow(q.GetVolumeId(), bytes)
 }
 
 func (p *filePlugin) CreateSnapshot(_ context.Context, q *spec.CreateSnapshotRequest) (*spec.CreateSnapshotResponse, error) {
