@@ -62,10 +62,11 @@ func (c Conditions) check(report func(field, remedy, format string, args ...any)
 func (c ConditionCheck) check(report func(field, remedy, format string, args ...any)) {
 	field := fmt.Sprintf("agent.conditions.check[%s]", c.Name)
 	builtin, script, patterns := slices.Contains(berthv1.BuiltinConditions(), c.Name), len(c.Command) > 0, len(c.KernelLog) > 0
+	replaceable := c.Name == berthv1.ConditionBondDegraded || c.Name == berthv1.ConditionOVNUplinkDown // released versions let checks have these names
 	switch {
 	case !conditionType.MatchString(c.Name):
 		report(field, "use at most 63 lowercase letters, digits and hyphens, starting with a letter", "invalid condition type %q", c.Name)
-	case builtin && (script || patterns):
+	case builtin && !replaceable && (script || patterns):
 		report(field, "choose another name, or set only action", "%s is a built-in condition", c.Name)
 	case script && patterns:
 		report(field, "use two checks", "the check has both command and kernel_log")

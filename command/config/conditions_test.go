@@ -11,6 +11,7 @@ func TestConditionsBlock(t *testing.T) {
 		`check "cpu-pressure" { action = "off" }`:                    "<nil>",
 		`check "bond-degraded" { action = "taint" }`:                 "<nil>",
 		`check "ovn-uplink-down" { action = "off" }`:                 "<nil>",
+		`check "bond-degraded" { command = ["/bin/check"] }`:         "<nil>",
 		`check "raid" { command = ["/bin/check", "-q"] }`:            "<nil>",
 		`check "nvme" { kernel_log = ["nvme\\d+: reset"] }`:          "<nil>",
 		`check "cpu-presure" { action = "off" }`:                     "not a built-in condition",

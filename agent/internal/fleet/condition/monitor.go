@@ -88,6 +88,7 @@ func New(cfg Config) (*Monitor, error) {
 	m.add(berthv1.ConditionUplinkDown, startRounds, endRounds, m.uplinks.checkHost)
 	m.add(berthv1.ConditionOVNUplinkDown, startRounds, endRounds, m.uplinks.checkTenants)
 	m.add(berthv1.ConditionBondDegraded, startRounds, endRounds, m.uplinks.checkBonds)
+	m.detectors = slices.DeleteFunc(m.detectors, func(d *detector) bool { return cfg.defines(d.name) })
 	for name, check := range cfg.Sources {
 		m.add(name, 2, 2, check)
 	}

@@ -46,12 +46,20 @@ var reportedByDefault = []string{
 	berthv1.ConditionGPUFailed, berthv1.ConditionRuntimeHung, berthv1.ConditionBondDegraded, berthv1.ConditionOVNUplinkDown,
 }
 
+// defines reports whether the operator's own check decides a condition.
+func (s *Settings) defines(name string) bool {
+	return slices.ContainsFunc(s.Checks, func(c Check) bool { return c.Name == name && len(c.Command)+len(c.KernelLog) > 0 })
+}
+
 // Action returns the action of a condition type.
 func (s *Settings) Action(name string) string {
 	for _, c := range s.Checks {
 		if c.Name == name && c.Action != "" {
 			return c.Action
 		}
+	}
+	if s.defines(name) {
+		return Taint
 	}
 	relaxed := s.ReportOnly && name != berthv1.ConditionDiskPressure && slices.Contains(berthv1.BuiltinConditions(), name)
 	if relaxed || slices.Contains(reportedByDefault, name) {

@@ -2,6 +2,7 @@ package condition
 
 import (
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/uplink"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // links writes files below /sys/class/net, given as FILE=TEXT.
@@ -90,4 +92,19 @@ func TestBondOfOpenVSwitch(t *testing.T) {
 		f.links("eth1/operstate=down")
 		f.expectUplinks("ovn-uplink-down", "[{br-ex down public [{eth1 down} {eth2 down}]}]")
 	})
+}
+
+func TestOwnCheckReplacesBondDegraded(t *testing.T) {
+	const name = berthv1.ConditionBondDegraded
+	for want, check := range map[int]Check{0: {Name: name, KernelLog: []string{"bond"}}, 1: {Name: name, Command: []string{"/bin/true"}}} {
+		m, err := New(Config{Settings: Settings{Root: t.TempDir(), Checks: []Check{check}}, DataDir: t.TempDir(), Log: slog.New(slog.DiscardHandler)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		m.stopScripts()
+		detectors := slices.DeleteFunc(m.detectors, func(d *detector) bool { return d.name != name })
+		if len(detectors) != want || m.cfg.Action(name) != Taint {
+			t.Errorf("%v has %d detectors and the action %s", check, len(detectors), m.cfg.Action(name))
+		}
+	}
 }
