@@ -173,7 +173,7 @@ func (c *Chassis) startSwitch(ctx context.Context, d *desired) error {
 		return errors.New(`the kernel datapath is not available; load the modules openvswitch and geneve, or set the ovn resource's datapath to "auto"`)
 	case adopt && (!hostRuns || host.Forwarder().PID() == 0):
 		c.services.resumeSwitch(ctx)
-		return errors.New("the host's Open vSwitch is not running; run: systemctl start openvswitch-switch")
+		return errors.New("the host's Open vSwitch is not running; run: systemctl start openvswitch-switch (on RHEL: openvswitch)")
 	case adopt:
 		return c.stopOwn(ctx)
 	}
