@@ -43,6 +43,9 @@ func Main(ctx context.Context, args []string, streams Streams) int {
 		// global, so leave it alone in tests.
 		grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
 	}
+	if streams.Err == os.Stderr { // the environment is global too
+		_ = os.Setenv("PATH", withSystemDirs(os.Getenv("PATH"))) // fails only for an invalid name
+	}
 
 	a := newApp(streams)
 	root := a.root()
