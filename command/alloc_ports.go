@@ -4,17 +4,30 @@ import (
 	"cmp"
 	"context"
 
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// nodeOfPorts returns the node of a live allocation with ports, whose address may have changed
-// since the placement. It returns nil if the caller may not read the node.
-func nodeOfPorts(ctx context.Context, nodes berthv1.NodeServiceClient, alloc *berthv1.Alloc) *berthv1.Node {
-	if len(alloc.GetAssignment().GetPorts()) == 0 || len(alloc.GetAssignment().GetAttachments()) > 0 || alloc.Terminal() {
-		return nil
+// nodesOfPorts returns the nodes of the live allocations with ports, by allocation ID. A node's address
+// may have changed since the placement. Nodes that the caller may not read are nil.
+func nodesOfPorts(ctx context.Context, service berthv1.NodeServiceClient, allocs ...*berthv1.Alloc) map[string]*berthv1.Node {
+	byAlloc, byNode := map[string]*berthv1.Node{}, map[string]*berthv1.Node{}
+	for _, alloc := range allocs {
+		if len(alloc.GetAssignment().GetPorts()) == 0 || len(alloc.GetAssignment().GetAttachments()) > 0 || alloc.Terminal() {
+			continue
+		}
+		node, asked := byNode[alloc.GetNodeId()]
+		if !asked {
+			var err error
+			node, err = service.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: alloc.GetNodeId()})
+			if err != nil && !problem.Is(err, problem.NotFound) {
+				break // the other nodes would fail too
+			}
+			byNode[alloc.GetNodeId()] = node
+		}
+		byAlloc[alloc.GetId()] = node
 	}
-	node, _ := nodes.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: alloc.GetNodeId()})
-	return node
+	return byAlloc
 }
 
 // formatPort formats a port such as "192.0.2.7:8000-8010/udp -> 9000-9010". node may be nil.

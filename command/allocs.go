@@ -69,7 +69,7 @@ func (a *app) showAlloc(ctx context.Context, o *cli.Output, id string) error {
 		return err
 	}
 	return a.Show(o, alloc, func() error {
-		a.printAlloc(alloc, nodeOfPorts(ctx, c.Nodes, alloc))
+		a.printAlloc(alloc, nodesOfPorts(ctx, c.Nodes, alloc)[alloc.GetId()])
 		a.printDiskUsage(ctx, c.Allocs, alloc)
 		s, err := c.Services.ListAllocServices(ctx, &berthv1.ListAllocServicesRequest{AllocId: alloc.GetId()})
 		if err != nil {

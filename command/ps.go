@@ -45,7 +45,7 @@ func (a *app) psCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return a.printInstances(allocs, unready, long)
+				return a.printInstances(allocs, unready, nodesOfPorts(ctx, c.Nodes, allocs...), long)
 			})
 		})
 	cmd.Flags().BoolVarP(&all, "all", "a", false, "also list terminated allocations")
@@ -99,7 +99,7 @@ func unreadyInstances(ctx context.Context, c *client.Client) (map[string]string,
 	return reasons, err
 }
 
-func (a *app) printInstances(allocs []*berthv1.Alloc, unready map[string]string, long bool) error {
+func (a *app) printInstances(allocs []*berthv1.Alloc, unready map[string]string, nodes map[string]*berthv1.Node, long bool) error {
 	t := ui.NewTable(ui.Column{Title: "ALLOC"}, cli.NamespaceColumn, ui.Column{Title: "JOB", Shrink: 8}, ui.Column{Title: "GROUP", Shrink: 8, Drop: 2},
 		ui.Column{Title: "NODE", Shrink: 6, Drop: 5}, ui.Column{Title: "STATUS"}, ui.Column{Title: "RESTARTS", Right: true, Drop: 3},
 		ui.Column{Title: "SINCE", Drop: 7}, ui.Column{Title: "PORTS", Shrink: 12, Drop: 4}, ui.Column{Title: "REASON", Shrink: 8, Drop: 6})
@@ -120,19 +120,19 @@ func (a *app) printInstances(allocs []*berthv1.Alloc, unready map[string]string,
 		}
 		t.Add(cli.FormatID(alloc.GetId(), long), a.NamespaceCell(alloc.GetNamespace()), alloc.GetJob(), cli.InstanceName(alloc),
 			cli.NodeLabel(alloc.GetNodeName(), alloc.GetNodeId()), ui.Status(status), nonZero(restarts),
-			ui.Ago(cli.FirstNonNil(alloc.GetStatusTime(), alloc.GetCreateTime()), time.Now()), formatPorts(alloc), reason)
+			ui.Ago(cli.FirstNonNil(alloc.GetStatusTime(), alloc.GetCreateTime()), time.Now()), formatPorts(alloc, nodes[alloc.GetId()]), reason)
 	}
 	return a.Table(t)
 }
 
-// formatPorts lists the ports that an allocation holds: "http=10.0.0.1:20001->8080".
-func formatPorts(alloc *berthv1.Alloc) string {
+// formatPorts lists the ports that an allocation holds: "http=10.0.0.1:20001->8080". node may be nil.
+func formatPorts(alloc *berthv1.Alloc, node *berthv1.Node) string {
 	if !alloc.HoldsGrant() {
 		return ""
 	}
 	var ports []string
 	for _, p := range alloc.GetAssignment().GetPorts() {
-		text := p.GetName() + "=" + net.JoinHostPort(cmp.Or(p.GetAddress(), "*"), fmt.Sprint(p.GetPort()))
+		text := p.GetName() + "=" + net.JoinHostPort(cmp.Or(p.AddressOn(node), "*"), fmt.Sprint(p.GetPort()))
 		if p.GetTo() != 0 && p.GetTo() != p.GetPort() {
 			text += fmt.Sprintf("->%d", p.GetTo())
 		}

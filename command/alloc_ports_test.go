@@ -1,0 +1,39 @@
+package command
+
+import (
+	"context"
+	"testing"
+
+	"google.golang.org/grpc"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// movedNodes counts the requests for nodes, whose address is always 192.0.2.9.
+type movedNodes struct {
+	berthv1.NodeServiceClient
+	calls int
+}
+
+func (m *movedNodes) GetNode(context.Context, *berthv1.GetNodeRequest, ...grpc.CallOption) (*berthv1.Node, error) {
+	m.calls++
+	return &berthv1.Node{Address: "192.0.2.9"}, nil
+}
+
+func TestPortsShowTheNodesCurrentAddress(t *testing.T) {
+	var allocs []*berthv1.Alloc
+	for _, id := range []string{"a", "b"} {
+		allocs = append(allocs, &berthv1.Alloc{
+			Id: id, NodeId: "n", Status: berthv1.Alloc_running,
+			Assignment: &berthv1.Assignment{Ports: []*berthv1.PortGrant{{Name: "http", Address: "192.0.2.1", Port: 80}}},
+		})
+	}
+	service := &movedNodes{}
+	nodes := nodesOfPorts(t.Context(), service, allocs...)
+	if got := formatPorts(allocs[1], nodes["b"]); got != "http=192.0.2.9:80" || service.calls != 1 {
+		t.Errorf("got %q after %d requests, want the new address after 1", got, service.calls)
+	}
+	if got := formatPorts(allocs[1], nil); got != "http=192.0.2.1:80" {
+		t.Errorf("without access to the node: got %q", got)
+	}
+}
