@@ -76,6 +76,7 @@ install_package() {
 	install_page h2 'berth host setup' -yes
 	on h2 'berth host setup | grep "Nothing to change"'
 	install_page h2 'berth doctor'
+	on h2 'PATH=/usr/bin berth host setup | grep "Nothing to change"' # as after su without a hyphen
 	create_cluster h2
 	on h2 "cat >job.hcl <<'HCL'
 $(sed s/NAME/second/ "$here/job.hcl")
@@ -94,7 +95,7 @@ sandbox() {
 	END
 }
 
-# task_answers HOST waits until the agent has recovered a task.
+# task_answers HOST waits until the agent of a host with a server has recovered a task.
 task_answers() { on "$1" "await berth alloc exec \$(basename $allocs/*.process .process) /bin/true"; }
 
 upgrade_package() {
@@ -205,7 +206,8 @@ restart_berth() {
 		if systemctl restart berth-workloads || berth system shutdown-vms; then fail 'workloads were stopped on a running host'; fi
 		same "\$(systemctl show -P CPUWeight berth-workloads)" 100
 		same "\$(cat $allocs/*.recorder/memory.max)" 33554432
-		same "\$(cat $allocs/cgroup.subtree_control)" 'cpuset cpu io memory hugetlb pids'
+		# runc enables the remaining controllers too.
+		same "\$(cut -d' ' -f1-6 $allocs/cgroup.subtree_control)" 'cpuset cpu io memory hugetlb pids'
 	END
 }
 
@@ -337,7 +339,7 @@ reboot_second() {
 	on h2 'kill -KILL "$(cat /sys/fs/cgroup/berth-workloads.service/placeholder/cgroup.procs)"'
 	before=$(tasks h2)
 	on h2 'systemctl stop berth-agent; systemctl daemon-reload; systemctl start berth-agent'
-	task_answers h2
+	until_true berth alloc exec "$(on h2 "basename $allocs/*.process .process")" /bin/true
 	same "$(tasks h2)" "$before"
 	reboot_with_vm h2
 	reaches tenant remote 10.0.0.8
