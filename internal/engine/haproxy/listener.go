@@ -64,7 +64,7 @@ func (r *renderer) listener(l *berthv1.Listener) {
 	r.section("backend %s_newest", name)
 	r.handOver(l, "")
 	if isHTTP(l) {
-		r.line("server h2 unix@%s.sock send-proxy-v2%s weight 0", name, http2Server)
+		r.line("server h2 unix@%s.sock send-proxy-v2%s weight 0", name, dualServer)
 		r.line("use-server h2 if { fc_http_major 2 }")
 	}
 	for i, route := range l.GetRoutes() {
@@ -127,7 +127,7 @@ func (r *renderer) bindOptions(l *berthv1.Listener) (options string) {
 
 // frontend renders the routing of a listener. sni fetches the server name of a terminated TLS connection.
 func (r *renderer) frontend(l *berthv1.Listener, sni string) {
-	name, idle := frontendName(l), millis(l.GetIdleTimeout())
+	idle := millis(l.GetIdleTimeout())
 	r.line("mode %s", mode(l))
 	r.line("maxconn %d", l.GetMaxConnections())
 	r.line("timeout client %d", idle)
@@ -152,12 +152,31 @@ func (r *renderer) frontend(l *berthv1.Listener, sni string) {
 	if isHTTP(l) && l.GetTls() == nil {
 		r.answerChallenges()
 	}
+	r.selectRoute(l)
+}
+
+// selectRoute renders the rules that select the backend of the first matching route.
+func (r *renderer) selectRoute(l *berthv1.Listener) {
+	name := frontendName(l)
+	var conditions []string
+	for i, route := range l.GetRoutes() {
+		b := Backend{Name: routeName(l, i), Route: route, HTTP: isHTTP(l)}
+		if conditions = append(conditions, r.conditions(b.Name, route)); b.isHTTP2() {
+			r.probeWebSocket(b.Name, route, conditions[i])
+		} else if slices.ContainsFunc(l.GetRoutes()[i:], isHTTP2) && isHTTP(l) { // no later route probes
+			r.line("http-request set-var(txn.websocket,ifnotset) str(h1) if %s%s", isWebSocket, conditions[i])
+		}
+	}
 	r.line("use_backend %s_newest if { stopping } { var(%s) -m bool }", name, replacedVariable)
 	for i, route := range l.GetRoutes() {
-		backend := routeName(l, i)
-		matches := r.conditions(backend, route)
+		backend, matches := routeName(l, i), conditions[i]
+		b := Backend{Name: backend, Route: route, HTTP: isHTTP(l)}
 		if route.GetRedirect() == nil { // nbsrv is 0 in a stopping worker, although its servers work
-			r.line("use_backend %s if%s { nbsrv(%s) eq 0 } !{ stopping }", Backend{Name: backend}.HoldName(), matches, backend)
+			r.line("use_backend %s if%s { nbsrv(%s) eq 0 } !{ stopping }", b.HoldName(), matches, backend)
+		}
+		if b.isHTTP2() {
+			r.line("use_backend %s if%s %s !{ stopping }", b.HoldName(), matches, b.awaitsWakeUp())
+			r.line("use_backend %s if%s %s", b.http1Name(), matches, wantsHTTP1)
 		}
 		if matches == "" {
 			r.line("default_backend %s", backend)

@@ -145,7 +145,7 @@ func (r *renderer) forwardToSocket(name string, http bool) {
 	if http {
 		r.line("option http-server-close")
 		r.line("http-reuse never")
-		r.line("server h2 unix@%s.sock send-proxy-v2%s weight 0", name, http2Server)
+		r.line("server h2 unix@%s.sock send-proxy-v2%s weight 0", name, dualServer)
 		r.line("use-server h2 if { fc_http_major 2 }")
 	}
 }
@@ -154,6 +154,10 @@ func (r *renderer) forwardToSocket(name string, http bool) {
 func (r *renderer) inboundBackend(s Inbound, policy *berthv1.ServicePolicy) {
 	keyword, accept, caller, refusal := "tcp-request content", "accept", "var(sess.caller)", "reject"
 	r.section("backend %s_service", s.name())
+	if s.Protocol == "http2" && s.listener == nil { // before the policy, whose rules end the evaluation
+		r.declineUpgrades()
+		r.probeWebSocket(s.name(), nil, "")
+	}
 	if s.isHTTP() {
 		keyword, accept, caller = "http-request", "allow", "req.fhdr("+callerHeader+")"
 		refusal = `return status 403 content-type text/plain string "The service_policy does not allow this call.\n"`
@@ -182,10 +186,7 @@ func (r *renderer) inboundBackend(s Inbound, policy *berthv1.ServicePolicy) {
 	if s.isHTTP() {
 		r.line("errorfile 503 /dev/null") // without a response, the caller retries on another instance
 	}
-	if s.Protocol == "http2" {
-		r.declineUpgrades()
-	}
-	r.line("server task %s%s", s.Target, map[string]string{"http2": http2Server}[s.Protocol])
+	r.taskServers(s)
 }
 
 // allow renders an action for the calls that a rule matches.

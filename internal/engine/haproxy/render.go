@@ -83,6 +83,8 @@ type Backend struct {
 	Servers []Server
 
 	tls string // as in renderer
+	// http1 marks the second backend of a route with HTTP/2, which forwards WebSockets over HTTP/1.1.
+	http1 bool
 }
 
 // HoldName returns the name of the HAProxy backend in which the route's requests wait while it has no
@@ -103,6 +105,8 @@ type renderer struct {
 	config *Config
 	// tls holds the options of a bind or a server in the mesh. It is empty without an identity.
 	tls string
+	// variables holds the names and values of constant process variables.
+	variables []string
 }
 
 // Render returns the configuration for an input. All its paths are relative to the working directory.
@@ -166,6 +170,7 @@ func (r *renderer) global(listeners []*berthv1.Listener) {
 	r.line("stats maxconn 32")
 	r.line("log unix@%s format raw local0 debug", WakeSocket)
 	r.line("lua-load-per-thread %s", r.file(".lua", holdScript))
+	r.line("lua-load-per-thread %s", r.file(".lua", webSocketScript))
 	r.line("tune.lua.session-timeout 0")
 	r.line("httpclient.ssl.verify none") // the client is unused, and loading the system's CAs slows every reload
 	r.line("ssl-default-bind-options ssl-min-ver TLSv1.2")
@@ -181,6 +186,12 @@ func (r *renderer) global(listeners []*berthv1.Listener) {
 	}
 	for _, b := range r.config.Backends {
 		r.dynamic("set-var %s bool(%t)", b.standbyVariable(), b.hasStandby())
+		if b.isHTTP2() && !b.http1 {
+			r.dynamic("set-var %s %s", b.probeVariable(), b.probeList())
+		}
+	}
+	for _, variable := range r.variables {
+		r.line("set-var %s", variable)
 	}
 }
 

@@ -14,10 +14,6 @@ import (
 // idempotentMethods may be retried after an instance has received the request.
 const idempotentMethods = "GET HEAD OPTIONS PUT DELETE TRACE"
 
-// http2Server holds the options of a server that speaks HTTP/2. WebSockets use HTTP/1.1, because few servers
-// implement RFC 8441.
-const http2Server = " proto h2 ws h1"
-
 func scheme(l *berthv1.Listener) string {
 	if l.GetTls() != nil {
 		return "https"
@@ -35,14 +31,9 @@ func refuse(l *berthv1.Listener, status int, message string) string {
 
 // route renders the backends of a route.
 func (r *renderer) route(l *berthv1.Listener, name string, route *berthv1.Route) {
-	r.section("backend %s", name)
-	r.line("mode %s", mode(l))
-	if limit := route.GetRateLimit(); limit > 0 {
-		// Refused requests do not count, so a client that sends too many still gets its share.
+	r.routeSection(l, name, name, route)
+	if route.GetRateLimit() > 0 {
 		r.line("%s gpc0_rate(1s)", clientTable)
-		r.line("%s track-sc1 src", rule(l))
-		r.line("%s if { sc1_gpc0_rate ge %d }", refuse(l, 429, "Too many requests."), limit)
-		r.line("%s sc-inc-gpc0(1)", rule(l))
 	}
 	if route.GetRedirect() != nil {
 		r.redirect(l, route)
@@ -51,6 +42,30 @@ func (r *renderer) route(l *berthv1.Listener, name string, route *berthv1.Route)
 	servers, err := r.in.servers(route)
 	r.fail(err)
 	b := Backend{Name: name, Route: route, HTTP: isHTTP(l), Servers: servers, tls: r.tls}
+	r.forward(l, b)
+	r.hold(l, b)
+	if b.isHTTP2() {
+		b.Name, b.http1 = b.http1Name(), true
+		r.routeSection(l, b.Name, name, route)
+		r.forward(l, b)
+	}
+}
+
+// routeSection starts a backend of a route. table names the backend that has the table of clients.
+func (r *renderer) routeSection(l *berthv1.Listener, name, table string, route *berthv1.Route) {
+	r.section("backend %s", name)
+	r.line("mode %s", mode(l))
+	if limit := route.GetRateLimit(); limit > 0 {
+		// Refused requests do not count, so a client that sends too many still gets its share.
+		r.line("%s track-sc1 src table %s", rule(l), table)
+		r.line("%s if { sc1_gpc0_rate ge %d }", refuse(l, 429, "Too many requests."), limit)
+		r.line("%s sc-inc-gpc0(1)", rule(l))
+	}
+}
+
+// forward renders the rules and servers of a backend.
+func (r *renderer) forward(l *berthv1.Listener, b Backend) {
+	route := b.Route
 	r.config.Backends = append(r.config.Backends, b)
 	r.line("%s lua.wake if { var(%s) -m bool }", rule(l), b.standbyVariable())
 	r.balance(route)
@@ -66,40 +81,34 @@ func (r *renderer) route(l *berthv1.Listener, name string, route *berthv1.Route)
 		r.declineUpgrades()
 		r.countGRPCErrors()
 	}
+	if b.HTTP && route.GetStickyCookie() != "" {
+		r.stickyCookie(l, route)
+	}
+	if b.isHTTP2() {
+		r.line("use-server %%[var(txn.websocket_server)] if { var(txn.websocket_server) -m found }")
+	}
 	if route.GetEjectAfter() > 0 {
 		r.line("option allbackups")
 	}
 	if options := b.serverOptions() + b.proxyOption() + b.ejectionOptions(); options != "" {
 		r.line("#%s", options) // a change needs a reload
 	}
-	for _, s := range servers {
+	for _, s := range b.Servers {
 		r.dynamic("server %s", b.serverArguments(s))
 	}
-	r.hold(l, b)
 }
 
-func (b Backend) isHTTP2() bool { return b.HTTP && b.Route.GetBackendProtocol() == "http2" }
-
-func (b Backend) protocolOption() string {
-	if b.isHTTP2() {
-		return http2Server
-	}
-	return ""
+func isHTTP2(route *berthv1.Route) bool {
+	return route.GetBackendProtocol() == "http2" && route.GetRedirect() == nil
 }
 
-// declineUpgrades makes a request that offers a protocol other than WebSocket an ordinary one. HAProxy would
-// send it to an HTTP/2 server as an extended CONNECT.
-func (r *renderer) declineUpgrades() {
-	for _, header := range []string{"connection", "http2-settings", "upgrade"} {
-		r.line("http-request del-header %s if { req.fhdr(upgrade) -m found } !{ req.hdr(upgrade) -i websocket }", header)
-	}
-}
+func (b Backend) isHTTP2() bool { return b.HTTP && isHTTP2(b.Route) }
 
 func (b Backend) serverOptions() (options string) {
 	if limit := b.Route.GetMaxInstanceRequests(); limit > 0 {
 		options += fmt.Sprintf(" maxconn %d", limit)
 	}
-	return options + b.protocolOption()
+	return options
 }
 
 func (b Backend) proxyOption() string {
@@ -125,6 +134,11 @@ func (b Backend) ejectionOptions() string {
 // explicit ID to put an added server on the hash ring.
 func (b Backend) serverArguments(s Server) string {
 	options := b.serverOptions()
+	if b.http1 || b.isHTTP2() && s.verifyHost != "" {
+		options += dualServer
+	} else if b.isHTTP2() {
+		options += http2Server
+	}
 	if s.verifyHost == "" {
 		options += b.proxyOption()
 	} else {
@@ -175,9 +189,6 @@ func (r *renderer) forwardHTTP(l *berthv1.Listener, route *berthv1.Route) {
 	}
 	r.setHeaders("http-request", rewrite.GetRequestHeaders())
 	r.setHeaders("http-response", rewrite.GetResponseHeaders())
-	if route.GetStickyCookie() != "" {
-		r.stickyCookie(l, route)
-	}
 }
 
 // forwardedHeaders replaces the headers that describe the client.
@@ -262,8 +273,11 @@ func (r *renderer) hold(l *berthv1.Listener, b Backend) {
 	r.line("%s if { be_conn,sub(txn.released) gt %d }", refuse(l, 503, "Too many requests are waiting for an instance."), b.Route.GetMaxHeld())
 	r.line("%s lua.hold %s %d %d", rule(l), b.Name, timeout, interval)
 	r.line("%s if { nbsrv(%s) eq 0 } !{ stopping }", refuse(l, 503, "No instance is ready."), b.Name)
-	if b.isHTTP2() {
-		r.declineUpgrades()
+	if !b.isHTTP2() {
+		r.handOver(l, "")
+		return
 	}
-	r.handOver(l, b.protocolOption()) // gRPC does not survive HTTP/1.1
+	r.line("%s if %s !{ stopping }", refuse(l, 503, "No instance is ready."), b.awaitsWakeUp())
+	r.declineUpgrades()
+	r.handOver(l, dualServer) // gRPC does not survive HTTP/1.1
 }

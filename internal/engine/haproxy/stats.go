@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -106,10 +107,16 @@ func (c Client) Sync(ctx context.Context, config *Config) (disabled int, err err
 		return 0, err
 	}
 	backends := map[string]bool{}
-	for _, b := range config.Backends {
+	// The order is reversed because a route's first backend releases held requests, also to its second.
+	for _, b := range slices.Backward(config.Backends) {
 		backends[b.Name] = true
 		if err := c.setVariable(ctx, b.standbyVariable(), b.hasStandby()); err != nil {
 			return 0, err
+		}
+		if b.isHTTP2() && !b.http1 {
+			if err := c.change(ctx, "experimental-mode on; set var %s %s", b.probeVariable(), b.probeList()); err != nil {
+				return 0, err
+			}
 		}
 		for _, s := range b.Servers {
 			key := Key{b.Name, s.Name}

@@ -244,28 +244,6 @@ func TestUpgradesToHTTP2Backend(t *testing.T) {
 	ping()
 }
 
-func TestBackendWithoutHTTP1(t *testing.T) {
-	t.Parallel()
-	l := newLab(t)
-	listener, instance := l.listen("web")
-	server := &http.Server{Protocols: new(http.Protocols), Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
-	server.Protocols.SetUnencryptedHTTP2(true)
-	go server.Serve(listener)
-	defer server.Close()
-	l.serve("web", instance)
-	l.routes(`{'service': 'web', 'backend_protocol': 'http2'}`)
-	l.start()
-	socket := l.get("/", "Connection", "Upgrade", "Upgrade", "websocket", "Sec-WebSocket-Version", "13", "Sec-WebSocket-Key", "AAAAAAAAAAAAAAAAAAAAAA==")
-	if socket.status != http.StatusBadGateway {
-		t.Errorf("WebSocket: %+v", socket)
-	}
-	for _, got := range []answer{l.get("/"), l.get("/", "Connection", "Upgrade", "Upgrade", "h2c")} {
-		if got.status != http.StatusOK {
-			t.Errorf("ordinary request: %+v", got)
-		}
-	}
-}
-
 func TestGRPCStatusesCountAsErrors(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
