@@ -21,7 +21,8 @@ func checkHAProxy(ctx context.Context, cfg *config.Config) []Result {
 	case errors.Is(err, haproxy.ErrNotInstalled):
 		return []Result{{check, Warn, "load balancers cannot run on this node: HAProxy is not installed", distro.Remedy(distro.HAProxy)}}
 	case err != nil:
-		return []Result{{check, Warn, "load balancers cannot run on this node: " + err.Error(), "install haproxy 2.6 or later, with Lua and OpenSSL"}}
+		remedy := "install HAProxy 2.6 or later, with Lua and OpenSSL; " + distro.Remedy(distro.HAProxy)
+		return []Result{{check, Warn, "load balancers cannot run on this node: " + err.Error(), remedy}}
 	}
 	return []Result{pass(check, "version %s, at %s", version, path)}
 }

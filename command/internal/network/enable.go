@@ -15,6 +15,7 @@ import (
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/distro"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/internal/tenantnet"
 	"github.com/berthd/berth/problem"
@@ -42,8 +43,9 @@ type enableRun struct {
 func (a *app) enableCommand() *cobra.Command {
 	r := &enableRun{app: a}
 	r.cmd = a.Leaf("enable", "Enable tenant networks",
-		"Creates or updates the ovn resource, and waits until the databases and the nodes are ready. Servers need the package ovn-central, "+
-			"and nodes need ovn-host and openvswitch-switch. Settings without a flag keep their values. `berth delete ovn default` disables tenant networks.\n"+
+		"Creates or updates the ovn resource, and waits until the databases and the nodes are ready. "+
+			"To prepare a server, "+distro.RemoteRemedy(distro.OVNCentral)+". To prepare a node, "+distro.RemoteRemedy(distro.OVNHost)+". "+
+			"Settings without a flag keep their values. `berth delete ovn default` disables tenant networks.\n"+
 			"Exit codes: 0 if the databases and at least one node are ready; 1 otherwise.",
 		func(ctx context.Context, _ []string) error { return r.run(ctx) })
 	f := r.cmd.Flags()

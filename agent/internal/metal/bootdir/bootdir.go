@@ -195,7 +195,7 @@ func (b *builder) assemble(program []byte) (map[string][]byte, error) {
 	for name, paths := range loaders[b.Arch] {
 		if files[name], err = os.ReadFile(b.find(paths...)); err != nil {
 			return nil, problem.New(problem.Invalid, "-root", "%s has no %s", b.Root, strings.Join(paths, " or ")).
-				WithRemedy("install the boot loader: ipxe for amd64, grub-efi-arm64-bin for arm64")
+				WithRemedy("omit -root to download Debian's boot loader, or install it there: iPXE for amd64, GRUB for UEFI for arm64")
 		}
 	}
 	var missing []string
