@@ -210,7 +210,7 @@ needs_container := utilities containers
 needs_vm := utilities qemu debian ovn lab storage releases
 needs_vm-driver := utilities qemu containers
 needs_hosts := utilities qemu containers mmdebstrap deb signing releases
-needs_network := utilities qemu containers ovn lab firewalls sites haproxy
+needs_network := utilities qemu containers ovn lab faketime firewalls sites haproxy
 needs_traffic := utilities containers ovn lab haproxy prometheus
 needs_storage := utilities qemu containers ovn lab storage $(call tool,mock-driver) releases
 needs_backup := utilities qemu containers ovn lab storage releases
@@ -330,6 +330,10 @@ export PATH := $(PATH):/usr/sbin:$(UNPACKED)/usr/bin:$(UNPACKED)/usr/sbin:$(UNPA
 .PHONY: ovn
 ovn:
 	@hack/unpack $(UNPACKED) ovn-northd openvswitch-common openvswitch-switch ovn-common ovn-central ovn-host
+
+.PHONY: faketime
+faketime:
+	@hack/unpack $(UNPACKED) faketime faketime libfaketime
 
 .PHONY: firewalls
 firewalls:
