@@ -39,6 +39,8 @@ type Consensus struct {
 	// running is set only while Run is active.
 	running   atomic.Pointer[running]
 	elections atomic.Uint64
+	// transferred is when this server last began or finished a leadership transfer.
+	transferred atomic.Pointer[time.Time]
 
 	changed chan struct{} // capacity 1; see MembershipChanged
 
@@ -214,9 +216,10 @@ func (c *Consensus) start() (_ *running, err error) {
 	if err != nil {
 		return nil, err
 	}
-	in := newInbox(r.trans)
+	in, conf := newInbox(r.trans), c.conf.raftConfig()
+	conf.Logger = filteredRaftLogger(c.conf.Logger, c.isExpected)
 	err = guard(func() (err error) {
-		r.raft, err = raft.NewRaft(c.conf.raftConfig(), c.fsm, cache, c.stores.Stable, c.stores.Snapshots, in)
+		r.raft, err = raft.NewRaft(conf, c.fsm, cache, c.stores.Stable, c.stores.Snapshots, in)
 		return err
 	})
 	if err != nil {

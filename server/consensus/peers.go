@@ -121,11 +121,19 @@ func (c *Consensus) TransferLeadership(ctx context.Context, id string) error {
 		case !p.Voter:
 			return problem.New(problem.Conflict, "server_id", "server %s is not a voter yet", id).WithRemedy("wait until it has caught up")
 		}
-		return c.await(ctx, "transferring leadership to "+id, func(r *running) raft.Future {
+		return c.transfer(ctx, "transferring leadership to "+id, func(r *running) raft.Future {
 			return r.raft.LeadershipTransferToServer(raft.ServerID(id), raft.ServerAddress(p.Address))
 		})
 	}
-	return c.await(ctx, "transferring leadership", func(r *running) raft.Future { return r.raft.LeadershipTransfer() })
+	return c.transfer(ctx, "transferring leadership", func(r *running) raft.Future { return r.raft.LeadershipTransfer() })
+}
+
+// transfer awaits a leadership transfer, and records its time for isExpected.
+func (c *Consensus) transfer(ctx context.Context, operation string, start func(*running) raft.Future) error {
+	record := func() { c.transferred.Store(new(time.Now())) }
+	record()
+	defer record()
+	return c.await(ctx, operation, start)
 }
 
 // Members returns the servers in the gossip pool, sorted by name.
