@@ -58,12 +58,13 @@ func (c *Change) Spec() proto.Message { return c.spec }
 // Writes reports whether the object must be created or updated.
 func (c *Change) Writes() bool { return !c.Skipped && (c.Live == nil || len(c.Diff) > 0) }
 
-// Action returns "created", "updated", "unchanged" or "skipped".
+// Action returns "created", "updated", "unchanged" or "skipped". A purged job counts as new, although the
+// servers keep its record while it has retained disks or an allocation on a node that is down.
 func (c *Change) Action() string {
 	switch {
 	case c.Skipped:
 		return "skipped"
-	case c.Live == nil:
+	case c.Live == nil || c.Live.purged():
 		return "created"
 	case len(c.Diff) > 0:
 		return "updated"

@@ -177,3 +177,9 @@ func (o *Object) KeepsDisks() bool {
 	job, _ := o.Stored.(*berthv1.Job)
 	return slices.ContainsFunc(job.GetGroups(), func(g *berthv1.Group) bool { return job.KeepsDisks(g.GetName()) })
 }
+
+// purged reports whether the object is a job that awaits deletion.
+func (o *Object) purged() bool {
+	job, _ := o.Stored.(*berthv1.Job)
+	return job.GetPurge()
+}
