@@ -19,6 +19,13 @@ type While func() bool
 // LogValue returns an empty group, which handlers omit.
 func (While) LogValue() slog.Value { return slog.GroupValue() }
 
+// Since is an attribute value for a warning that is marked with While. It holds when a service began to
+// start, if that was after the daemon's start. Grace then counts from that time.
+type Since time.Time
+
+// LogValue returns an empty group, which handlers omit.
+func (Since) LogValue() slog.Value { return slog.GroupValue() }
+
 // NewHandler returns a handler that passes records to next, and defers marked warnings until Grace has
 // passed.
 func NewHandler(next slog.Handler) slog.Handler { return handler{next, time.Now().Add(Grace)} }
@@ -38,17 +45,25 @@ func (h handler) WithGroup(name string) slog.Handler {
 
 func (h handler) Handle(ctx context.Context, r slog.Record) error {
 	var persists While
-	if r.Level == slog.LevelWarn && time.Now().Before(h.end) {
+	end := h.end
+	if r.Level == slog.LevelWarn {
 		r.Attrs(func(a slog.Attr) bool {
-			persists, _ = a.Value.Any().(While)
-			return persists == nil
+			switch v := a.Value.Any().(type) {
+			case While:
+				persists = v
+			case Since:
+				if later := time.Time(v).Add(Grace); later.After(end) {
+					end = later
+				}
+			}
+			return true
 		})
 	}
-	if persists == nil {
+	if persists == nil || !time.Now().Before(end) {
 		return h.Handler.Handle(ctx, r)
 	}
 	warning := r.Clone()
-	time.AfterFunc(time.Until(h.end), func() {
+	time.AfterFunc(time.Until(end), func() {
 		if warning.Time = time.Now(); persists() {
 			_ = h.Handler.Handle(context.WithoutCancel(ctx), warning)
 		}

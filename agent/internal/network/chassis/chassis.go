@@ -67,6 +67,7 @@ type Chassis struct {
 	supervisor                       daemon.Supervisor
 	configured                       string // describes the last configuration that was applied
 	configuredAt, failing, connected time.Time
+	enabled                          time.Time // the first reconciliation
 	signedAt                         time.Time
 	controllerSeen                   time.Time // the host's ovn-controller was running
 	signError, pinError              error
@@ -109,15 +110,16 @@ func (c *Chassis) Run(ctx context.Context) {
 	}
 }
 
-// publish stores the state, and announces changed attributes.
-func (c *Chassis) publish(next ovn.ChassisState) {
+// publish stores the state, and announces changed attributes. A problem is normal for a while after starting,
+// which may be zero.
+func (c *Chassis) publish(next ovn.ChassisState, starting time.Time) {
 	old := c.state.Swap(&next)
 	changed := !maps.Equal(old.Attributes, next.Attributes)
 	if changed || old.Switch != next.Switch || old.BootID != next.BootID {
 		_ = next.Write(c.cfg.Dir) // the next agent derives it again
 	}
 	if text := next.Attributes[tenantnet.AttrProblem]; text != "" && text != old.Attributes[tenantnet.AttrProblem] {
-		c.cfg.Log.Warn("tenant networks are not fully available on this node", "reason", text,
+		c.cfg.Log.Warn("tenant networks are not fully available on this node", "reason", text, "since", startup.Since(starting),
 			"while", startup.While(func() bool { return c.state.Load().Attributes[tenantnet.AttrProblem] == text }))
 	}
 	if changed {

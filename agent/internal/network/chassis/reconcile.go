@@ -49,6 +49,7 @@ type desired struct {
 func (c *Chassis) reconcile(ctx context.Context, r *berthv1.Resource, spec *berthv1.OVN) {
 	d := &desired{spec: spec, status: resource.OVNStatus(r), node: c.cfg.Node(), external: spec.GetExternal() != nil}
 	d.address = cmp.Or(c.cfg.Address, d.node.GetAddress())
+	c.enabled = cmp.Or(c.enabled, time.Now())
 	attributes := map[string]string{}
 	err := c.setUp(ctx, d, attributes)
 	if ctx.Err() != nil {
@@ -71,8 +72,11 @@ func (c *Chassis) reconcile(ctx context.Context, r *berthv1.Resource, spec *bert
 			attributes[tenantnet.AttrPhysical+name] = "up"
 		}
 	}
+	var starting time.Time
 	if err == nil {
-		err = c.checkConnection(ctx, d, worked, r.GetStatus().GetReady())
+		if err = c.checkConnection(ctx, d, worked, r.GetStatus().GetReady()); err != nil {
+			starting = c.enabled // the servers create the databases meanwhile
+		}
 	}
 	switch {
 	case err != nil:
@@ -86,7 +90,7 @@ func (c *Chassis) reconcile(ctx context.Context, r *berthv1.Resource, spec *bert
 		attributes[tenantnet.AttrProblem] = warning
 	}
 	next.Attributes = attributes
-	c.publish(next)
+	c.publish(next, starting)
 }
 
 // setUp starts and configures the daemons, and sets d.sw.
@@ -315,7 +319,7 @@ func (c *Chassis) remove(ctx context.Context) error {
 			return err
 		}
 	}
-	c.configured = ""
+	c.configured, c.enabled = "", time.Time{}
 	c.links.Store(nil)
 	if old := c.state.Swap(&ovn.ChassisState{}); len(old.Attributes) > 0 {
 		c.cfg.Changed()

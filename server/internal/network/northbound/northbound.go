@@ -83,6 +83,7 @@ func awaitUse(ctx context.Context, store *state.Store) (used bool) {
 func (p *projector) stayConnected(ctx context.Context, _ func(struct{})) {
 	backoff := delay.Doubling(50*time.Millisecond, maxReconnectDelay)
 	var logged string
+	enabled := time.Now() // the databases may still be starting, or electing a leader like the servers
 	var failed atomic.Pointer[time.Time]
 	failing := func() bool { return ctx.Err() == nil && time.Since(*failed.Load()) < 2*maxReconnectDelay+probeInterval }
 	for ctx.Err() == nil {
@@ -94,9 +95,11 @@ func (p *projector) stayConnected(ctx context.Context, _ func(struct{})) {
 		if err != nil && ctx.Err() == nil {
 			p.note(func(n *pending) { n.db, n.offline = nil, err })
 			failed.Store(new(time.Now()))
-			if err.Error() != logged && !errors.Is(err, ovndb.ErrDisabled) {
+			if errors.Is(err, ovndb.ErrDisabled) {
+				enabled, logged = time.Now(), ""
+			} else if err.Error() != logged {
 				logged = err.Error()
-				p.Log.Warn("cannot use OVN's northbound database; retrying", "error", err, "while", startup.While(failing))
+				p.Log.Warn("cannot use OVN's northbound database; retrying", "error", err, "while", startup.While(failing), "since", startup.Since(enabled))
 			}
 		}
 		delay.Sleep(ctx, backoff.NextBackOff())
