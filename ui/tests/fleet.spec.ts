@@ -38,6 +38,37 @@ test("an incident shows its timeline and evidence, and its node the condition an
   await expect.poll(() => berth("node", "status", "-t", "{{.eligibility}}", "n1")).toBe("eligible");
 });
 
+test("a node shows its uplinks and the members of their bonds", async ({ page }) => {
+  // A real bond needs a guest.
+  let attributes = {};
+  await page.route("**/v1/nodes/*/usage*", async (route) => {
+    const usage = await (await route.fetch()).json();
+    await route.fulfill({ json: { ...usage, node: { ...usage.node, attributes } } });
+  });
+  await page.goto("nodes");
+  await link(page, "n2").click();
+  await expect(page.getByRole("heading", { name: "n2", level: 1 })).toBeVisible();
+  const uplinks = card(page, "Uplinks");
+  await expect(uplinks).toHaveCount(0);
+
+  attributes = {
+    "uplink.state.eth0": "up",
+    "uplink.use.eth0": "host",
+    "uplink.state.bond0.100": "degraded",
+    "uplink.use.bond0.100": "physical network public",
+    "uplink.members.bond0.100": "eth1:down eth2:up",
+  };
+  await page.reload();
+  await expect(uplinks.locator("td")).toHaveText([
+    ...["bond0.100", "degraded", "physical network public", /^eth1 down\s*eth2 up$/],
+    ...["eth0", "up", "host", ""],
+  ]);
+  await expect(uplinks.locator(".badge.warn")).toHaveText("degraded");
+  await expect(uplinks.locator(".badge.bad")).toHaveText("down");
+  await shot(page, "node-uplinks");
+  await page.unrouteAll({ behavior: "ignoreErrors" });
+});
+
 test("a maintenance is resumed, stops at a failure, and continues after a skip", async ({ page }) => {
   berth("apply", "-detach", "-f", "maintenance.hcl");
   await page.goto("");
