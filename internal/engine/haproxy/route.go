@@ -45,10 +45,13 @@ func (r *renderer) route(l *berthv1.Listener, name string, route *berthv1.Route)
 	r.forward(l, b)
 	r.hold(l, b)
 	if b.isHTTP2() {
-		b.Name, b.http1 = b.http1Name(), true
-		r.routeSection(l, b.Name, name, route)
-		r.forward(l, b)
+		second := b
+		second.Name, second.http1 = b.http1Name(), true
+		r.routeSection(l, second.Name, name, route)
+		r.forward(l, second)
+		r.config.Backends = append(r.config.Backends, second) // gets its servers before b's release held requests
 	}
+	r.config.Backends = append(r.config.Backends, b)
 }
 
 // routeSection starts a backend of a route. table names the backend that has the table of clients.
@@ -66,7 +69,6 @@ func (r *renderer) routeSection(l *berthv1.Listener, name, table string, route *
 // forward renders the rules and servers of a backend.
 func (r *renderer) forward(l *berthv1.Listener, b Backend) {
 	route := b.Route
-	r.config.Backends = append(r.config.Backends, b)
 	r.line("%s lua.wake if { var(%s) -m bool }", rule(l), b.standbyVariable())
 	r.balance(route)
 	r.line("timeout connect %d", millis(route.GetConnectTimeout()))

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -107,8 +106,7 @@ func (c Client) Sync(ctx context.Context, config *Config) (disabled int, err err
 		return 0, err
 	}
 	backends := map[string]bool{}
-	// The order is reversed because a route's first backend releases held requests, also to its second.
-	for _, b := range slices.Backward(config.Backends) {
+	for _, b := range config.Backends {
 		backends[b.Name] = true
 		if err := c.setVariable(ctx, b.standbyVariable(), b.hasStandby()); err != nil {
 			return 0, err
