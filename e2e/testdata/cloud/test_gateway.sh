@@ -29,7 +29,7 @@ fails_over h1 >/dev/null
 say "The gateway's ovn-controller dies and cannot be restarted"
 old=$(gateway)
 cloudlab on "$old" mount --bind /bin/false "$(command -v ovn-controller)"
-crash "$old" "$(chassis "$old")/ovn-controller.pid"
+crash "$old" "$(chassis "$old")/ovn-controller.pid" || note "the agent had already stopped it, because its program changed"
 fails_over "$old"
 until_true prints 'cannot start ovn-controller' attribute "$old" ovn.problem
 cloudlab on "$old" umount "$(command -v ovn-controller)"
