@@ -97,9 +97,16 @@ func testCrashes(t *testing.T, f *fixture) {
 		crashes += f.crashing(crashStep{}, order(berthv1.VolumeOrder_snapshot))
 		must(t, put(dir, "data", nil)) // blocks if the filesystem is still frozen
 	}
+	growsOffline := f.NoFUSEExport && daemonOf(dir).Started()
+	if growsOffline {
+		f.Release("a")
+	}
 	v.Volume.Spec.SizeMib = 400
 	crashes += f.crashing(crashStep{}, order(berthv1.VolumeOrder_update))
 	v.Volume.State.SizeMib = 400
+	if growsOffline {
+		f.Use(Claim("a", v))
+	}
 	crashes += f.crashing(crashStep{Close: true}, order(berthv1.VolumeOrder_stat))
 	if f.Snapshots {
 		crashes += f.crashing(crashStep{}, order(berthv1.VolumeOrder_revert))
