@@ -2,6 +2,7 @@ package guest
 
 import (
 	"bytes"
+	"context"
 	"os"
 	"os/exec"
 	"strings"
@@ -26,7 +27,9 @@ func boot(t *testing.T, arch string, args ...string) string {
 	}
 	args = append(append(emulator[1:len(emulator):len(emulator)], "-accel", "tcg", "-m", "256", "-display", "none", "-monitor", "none",
 		"-serial", "stdio", "-no-reboot"), args...)
-	cmd := exec.CommandContext(t.Context(), emulator[0], args...)
+	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute) // a guest that hangs must show its console
+	defer cancel()
+	cmd := exec.CommandContext(ctx, emulator[0], args...)
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	began := time.Now()
