@@ -19,8 +19,6 @@ import (
 const (
 	bridgeZone       = "berth"
 	firewalldTimeout = 5 * time.Second
-	// reloadTimeout is busctl's own timeout. A reload replaces all of firewalld's rules.
-	reloadTimeout = 25 * time.Second
 )
 
 // zoneSettings is a D-Bus dictionary in busctl's syntax. The target applies to forwarded traffic. The rich
@@ -41,33 +39,27 @@ func callFirewalld[T any](method string, args ...string) (result T, err error) {
 	if _, err := exec.LookPath("firewall-cmd"); err != nil {
 		return result, err
 	}
-	object, api, timeout := "/org/fedoraproject/FirewallD1", service, firewalldTimeout
-	if part, name, ok := strings.Cut(method, "."); ok {
-		if api, method = service+"."+part, name; part == "config" {
-			object += "/config"
-		}
+	object := "/org/fedoraproject/FirewallD1"
+	part, name, _ := strings.Cut(method, ".")
+	if part == "config" {
+		object += "/config"
 	}
-	if method == "reload" {
-		timeout = reloadTimeout
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), firewalldTimeout)
 	defer cancel()
 	var stderr strings.Builder
-	cmd := exec.CommandContext(ctx, "busctl", append([]string{"--auto-start=no", "--json=short", "--", "call", service, object, api, method}, args...)...)
+	cmd := exec.CommandContext(ctx, "busctl", append([]string{"--auto-start=no", "--json=short", "--", "call", service, object, service + "." + part, name}, args...)...)
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
 		return result, fmt.Errorf("%w: %s", err, strings.TrimSpace(stderr.String()))
 	}
 	var reply struct{ Data [1]T }
-	if len(out) > 0 { // otherwise the method has no result
-		err = json.Unmarshal(out, &reply)
-	}
+	err = json.Unmarshal(out, &reply)
 	return reply.Data[0], err
 }
 
 // needZone creates the bridge's zone, unless it exists. firewalld has only permanent zones, and loads a new one
-// by a reload. That discards the operator's runtime settings, so it is not repeated. The zone is never
+// by a reload. That discards the operator's runtime settings, so only the operator reloads. The zone is never
 // changed or deleted, because the operator adds ports to it.
 func needZone() error {
 	if loaded, err := callFirewalld[[]string]("zone.getZones"); err != nil || slices.Contains(loaded, bridgeZone) {
@@ -77,16 +69,12 @@ func needZone() error {
 	if err != nil {
 		return err
 	}
-	if slices.Contains(stored, bridgeZone) {
-		return errors.New("the zone is not loaded; run: firewall-cmd --reload")
+	if !slices.Contains(stored, bridgeZone) {
+		if _, err := callFirewalld[string]("config.addZone2", append([]string{"sa{sv}", bridgeZone}, zoneSettings...)...); err != nil {
+			return fmt.Errorf("creating the zone: %w", err)
+		}
 	}
-	if _, err := callFirewalld[string]("config.addZone2", append([]string{"sa{sv}", bridgeZone}, zoneSettings...)...); err != nil {
-		return fmt.Errorf("creating the zone: %w", err)
-	}
-	if _, err := callFirewalld[any]("reload"); err != nil {
-		return fmt.Errorf("reloading firewalld: %w", err)
-	}
-	return nil
+	return errors.New("the zone is not loaded; save any runtime settings, and run: firewall-cmd --reload")
 }
 
 // zoneMarker exists if Berth, rather than the operator, has put the bridge in its zone.

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -122,9 +123,15 @@ func TestBesideFirewalld(t *testing.T) {
 			return name
 		}
 		stop := start()
+		h.sh("firewall-cmd --add-port=9/tcp")
 		works := h.bridgeWorkload()
-		h.want(zone(), bridgeZone)
+		if _, err := h.hook.Repair(netnstest.Address); err == nil || !strings.Contains(err.Error(), "firewall-cmd --reload") {
+			h.Errorf("before the zone is loaded: %v", err)
+		}
+		h.sh("firewall-cmd --query-port=9/tcp") // the operator's runtime settings remain
+		h.sh("firewall-cmd --reload")
 		works()
+		h.want(zone(), bridgeZone)
 		alloc := netns.Namespace("/run/berth/netns/a0")
 		defer h.serveOnHost(":22").Close()
 		defer h.serveOnHost(":53").Close()
@@ -135,11 +142,10 @@ func TestBesideFirewalld(t *testing.T) {
 		h.want(h.get(alloc, "192.0.2.10:25000"), "10.212.0.1")
 		h.want(h.get(h.setup(h.task(mode("bridge"))), "10.212.0.2:80"), "10.212.0.3")
 		h.teardown(h.tasks[1])
-		h.sh("firewall-cmd --permanent --zone=berth --add-port=8080/tcp; firewall-cmd --reload; firewall-cmd --add-port=9/tcp")
+		h.sh("firewall-cmd --permanent --zone=berth --add-port=8080/tcp; firewall-cmd --reload")
 		works()
 		h.want(h.get(alloc, "192.0.2.10:8080"), "host")
 		h.want(h.get(alloc, "192.0.2.10:22"), "unreachable")
-		h.sh("firewall-cmd --query-port=9/tcp") // the agent has not reloaded again
 		stop()
 		start()
 		h.want(h.get(alloc, "192.0.2.1:443"), "unreachable")

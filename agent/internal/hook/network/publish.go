@@ -104,8 +104,8 @@ func (h *Hook) Repair(nodeAddress string) (repaired int, errs error) {
 			if users, err := b.users(); err != nil || len(users) == 0 { // the last user has just left
 				return err
 			}
-			zones, zoneErr := b.joinZone() // first, because a reload of firewalld may remove rules
 			rules, rulesErr := b.syncRules()
+			zones, zoneErr := b.joinZone()
 			repaired += rules + zones
 			return errors.Join(rulesErr, zoneErr)
 		}))
