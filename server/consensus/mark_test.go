@@ -271,6 +271,7 @@ func TestLogOpensAfterAnyInterruption(t *testing.T) {
 						t.Errorf("%s: appending afterwards: %v", name, err)
 					}
 					_ = crash(again)
+					_ = os.RemoveAll(dir) // each segment reserves 64 MiB
 				}
 			}
 		}
