@@ -428,6 +428,35 @@ func TestBrokenAssignments(t *testing.T) {
 	})
 }
 
+// On a disk that is fairly full, a finished job's logs remain for a while, unless space runs out.
+func TestFullDiskKeepsRecentDirectories(t *testing.T) {
+	for name, end := range map[string]func(*Manager){
+		"later":         func(*Manager) { time.Sleep(logGrace) },
+		"disk pressure": func(m *Manager) { m.diskPressure.Store(true) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := newNode(t)
+				n.start()
+				defer n.end()
+				n.m.cfg.MaxDiskPercent = -1 // any disk is above it
+				job := jobOf(berthv1.Job_batch, map[string]map[string]any{"t": {"run_for": "1s"}})
+				n.assign(complete(1, job, allocOf(job, "a")))
+				time.Sleep(2 * housekeepingPeriod)
+				n.want("a", berthv1.Alloc_complete)
+				if n.m.cfg.Layout.isEmpty("a") {
+					t.Fatal("the directory was deleted within minutes")
+				}
+				end(n.m)
+				time.Sleep(2 * housekeepingPeriod)
+				if !n.m.cfg.Layout.isEmpty("a") {
+					t.Error("the directory was not deleted")
+				}
+			})
+		})
+	}
+}
+
 func TestOldDirectoriesAreCollected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)

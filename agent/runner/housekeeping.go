@@ -20,6 +20,8 @@ const (
 	// housekeepingPeriod is how often disk usage is checked while the node is idle.
 	housekeepingPeriod = 5 * time.Minute
 	refusedRetry       = 10 * time.Second
+	// logGrace is how long a terminated allocation's logs stay readable above MaxDiskPercent.
+	logGrace = time.Hour
 )
 
 // housekeeping performs node-wide maintenance until ctx is cancelled. It retries assignments that
@@ -219,7 +221,8 @@ func (m *Manager) deleteOldDirs() {
 		return strings.Compare(a.id, b.id)
 	})
 	for i, d := range dead {
-		if len(dead)-i <= m.cfg.MaxDead && diskPercent(m.cfg.Layout.Data) <= m.cfg.MaxDiskPercent && !m.diskPressure.Load() {
+		early := time.Since(d.at) >= logGrace && diskPercent(m.cfg.Layout.Data) > m.cfg.MaxDiskPercent
+		if len(dead)-i <= m.cfg.MaxDead && !early && !m.diskPressure.Load() {
 			return
 		}
 		if err := m.cfg.Layout.removeAlloc(d.id); err != nil {

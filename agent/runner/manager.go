@@ -68,7 +68,7 @@ type Config struct {
 	// MaxDead is how many terminated allocations keep their directories, by default 50.
 	MaxDead int
 	// MaxDiskPercent is the disk usage above which the directories of terminated allocations are
-	// deleted early, by default 80.
+	// deleted after an hour, by default 80. Under disk pressure they are deleted immediately.
 	MaxDiskPercent int
 	// Disk is the policy that WatchDisk applies.
 	Disk DiskPolicy
