@@ -33,6 +33,9 @@ exec chroot /mnt /usr/bin/env TMPDIR=/var/tmp BERTH_TEST_FULL=1 %s
 // and reaches the addresses of the caller's network namespace. env holds NAME=VALUE pairs.
 func InGuest(t *testing.T, pattern string, modules []string, env ...string) {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("emulating the instrumented binary takes too long for -short")
+	}
 	self, err := os.Executable()
 	if _, missing := exec.LookPath("qemu-system-x86_64"); err != nil || missing != nil || runtime.GOARCH != "amd64" {
 		t.Skip("needs qemu-system-x86_64 on amd64")
