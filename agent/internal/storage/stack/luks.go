@@ -35,10 +35,7 @@ func (s *Stack) WriteHeader(ctx context.Context) error {
 		return err
 	}
 	header := filepath.Join(s.Dir, "luks.header")
-	// The key is random, so a slow key derivation would add nothing.
-	_, err = storage.Run(ctx, "qemu-img", "create", "-q", "-f", "luks", "--object", "secret,id=key,file="+strings.ReplaceAll(passphrase, ",", ",,"),
-		"-o", "key-secret=key,iter-time=10", header, "0")
-	if err != nil {
+	if err := createHeader(ctx, header, passphrase); err != nil {
 		return err
 	}
 	data, err := os.ReadFile(header)
@@ -61,6 +58,23 @@ func (s *Stack) WriteHeader(ctx context.Context) error {
 		return err
 	}
 	return raw.Close(ctx, false)
+}
+
+// headerAttempts bounds the attempts of createHeader. Each takes a fraction of a second.
+const headerAttempts = 20
+
+// createHeader writes a LUKS1 header to a file. qemu-img times its key derivation first, and fails
+// if that ends within one tick of the kernel's CPU accounting. That is random, so it is retried.
+func createHeader(ctx context.Context, path, passphraseFile string) (err error) {
+	for range headerAttempts {
+		// The key is random, so a slow key derivation would add nothing.
+		_, err = storage.Run(ctx, "qemu-img", "create", "-q", "-f", "luks", "--object", "secret,id=key,file="+strings.ReplaceAll(passphraseFile, ",", ",,"),
+			"-o", "key-secret=key,iter-time=10", path, "0")
+		if err == nil || !strings.Contains(err.Error(), "Unable to get accurate CPU usage") {
+			break
+		}
+	}
+	return err
 }
 
 func (s *Stack) mapperName() string { return fmt.Sprintf("berth-%.12x", sha256.Sum256([]byte(s.Dir))) }
