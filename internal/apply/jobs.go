@@ -40,7 +40,9 @@ func (h jobs) get(ctx context.Context, id ID) (*Object, error) {
 		o.Ready = true
 	case current && deployment.GetStatus() == berthv1.Deployment_failed:
 		o.Status, o.Reason, o.Failed = berthv1.JobFailed, deployment.GetStatusReason(), true
-	case o.Status == berthv1.JobFailed || o.Status == berthv1.JobCrashLooping:
+	case o.Status == berthv1.JobCrashLooping: // a job without an update block is rolled out without a deployment
+		o.Failed = !h.outdated(ctx, health.GetAllocId(), job)
+	case o.Status == berthv1.JobFailed:
 		o.Failed = !updating || !h.outdated(ctx, health.GetAllocId(), job)
 	case updating:
 		if o.Status == berthv1.JobHealthy { // the health may still describe the previous version

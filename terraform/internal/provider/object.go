@@ -125,10 +125,7 @@ func (o *object) write(ctx context.Context, planned tfsdk.Plan, saved *tfsdk.Sta
 		}
 	}
 	timeout, _ := waitTimeout(state) // see ValidateConfig
-	live, err := o.await(ctx, change.ID, timeout, func(live *apply.Object) bool { return live == nil || live.Ready || live.Failed })
-	if err == nil && timeout > 0 && live != nil && !live.Ready {
-		err = problem.New(problem.Unavailable, "", "%s is not ready: %s", change.ID, cmp.Or(live.Reason, live.Status))
-	}
+	live, err := awaitReady(ctx, change, timeout)
 	if err != nil && o.isJob() { // the difference makes the next apply retry, instead of reporting success
 		state["spec"] = notReady + text(state, "spec")
 	}
@@ -136,22 +133,21 @@ func (o *object) write(ctx context.Context, planned tfsdk.Plan, saved *tfsdk.Sta
 	return err
 }
 
-// await polls an object until done accepts it or the timeout expires. A missing object is nil.
-func (o *object) await(ctx context.Context, id apply.ID, timeout time.Duration, done func(*apply.Object) bool) (*apply.Object, error) {
-	for deadline := time.Now().Add(timeout); ; {
-		live, err := o.kind.Get(ctx, id)
-		if problem.Is(err, problem.NotFound) {
-			live = nil
-		} else if err != nil {
-			return nil, err
-		}
-		if done(live) || !time.Now().Before(deadline) {
-			return live, nil
-		}
-		if delay.Sleep(ctx, pollInterval) != nil {
-			return live, ctx.Err()
+// awaitReady waits as berth apply does, unless the timeout is 0. It returns the object, or nil if it is missing.
+func awaitReady(ctx context.Context, change *apply.Change, timeout time.Duration) (live *apply.Object, err error) {
+	if timeout > 0 {
+		w := &apply.Waiter{Timeout: timeout, OnStatus: func(*apply.Object) {}}
+		if live, err = w.Wait(ctx, []*apply.Change{change}); live != nil {
+			return live, problem.New(problem.Unavailable, "", "%s is not ready: %s", change.ID, cmp.Or(live.Reason, live.Status))
 		}
 	}
+	if err == nil {
+		live, err = change.Current(ctx)
+	}
+	if problem.Is(err, problem.NotFound) {
+		return nil, nil
+	}
+	return live, err
 }
 
 func (o *object) save(saved *tfsdk.State, state values, live *apply.Object) {
@@ -216,11 +212,21 @@ func (o *object) delete(ctx context.Context, state values) error {
 		return err
 	}
 	timeout, _ := waitTimeout(state)
-	gone := func(live *apply.Object) bool { return live == nil || live.Status == berthv1.JobHealthStopped }
-	if live, err = o.await(ctx, id, timeout, gone); err == nil && timeout > 0 && !gone(live) {
-		return problem.New(problem.Unavailable, "", "%s is still being deleted: %s", id, cmp.Or(live.Reason, live.Status))
+	for deadline := time.Now().Add(timeout); timeout > 0; {
+		live, err := o.kind.Get(ctx, id)
+		switch {
+		case problem.Is(err, problem.NotFound), err == nil && live.Status == berthv1.JobHealthStopped:
+			return nil
+		case err != nil:
+			return err
+		case time.Now().After(deadline):
+			return problem.New(problem.Unavailable, "", "%s is still being deleted: %s", id, cmp.Or(live.Reason, live.Status))
+		}
+		if err := delay.Sleep(ctx, pollInterval); err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 // ImportState accepts NAME, or NAMESPACE/NAME for a kind that has namespaces.
