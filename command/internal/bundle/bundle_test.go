@@ -122,6 +122,8 @@ func TestStatusAndLogsAreScrubbed(t *testing.T) {
 		&berthv1.Evaluation{StatusReason: "cannot use PLANTED-in-a-spec"},
 		&berthv1.Namespace{Description: secret, Meta: map[string]string{"a": secret}},
 		&berthv1.Node{Meta: map[string]string{"a": secret}, Conditions: []*berthv1.NodeCondition{{Type: "own", Message: secret, Evidence: []string{secret}}}},
+		&berthv1.NodeCondition{Type: berthv1.ConditionBondDegraded, Message: secret},
+		&berthv1.NodeCondition{Type: berthv1.ConditionOVNUplinkDown, Message: secret},
 	}
 	var log strings.Builder
 	for _, l := range []*slog.Logger{slog.New(slog.NewTextHandler(&log, nil)), slog.New(slog.NewJSONHandler(&log, nil))} {

@@ -94,7 +94,8 @@ func redactForeignText(m proto.Message) {
 			blank(&x.Reason)
 		}
 	case *berthv1.NodeCondition:
-		if !slices.Contains(berthv1.BuiltinConditions(), x.GetType()) {
+		// An operator's own check may have the name of a condition that became built in later.
+		if t := x.GetType(); !slices.Contains(berthv1.BuiltinConditions(), t) || t == berthv1.ConditionBondDegraded || t == berthv1.ConditionOVNUplinkDown {
 			blank(&x.Message)
 		}
 	}
