@@ -4,28 +4,44 @@ import (
 	"cmp"
 	"context"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
+// maxNodeRequests is the number of nodes above which one list is quicker than a request for each.
+const maxNodeRequests = 16
+
 // nodesOfPorts returns the nodes of the live allocations with ports, by allocation ID. A node's address
 // may have changed since the placement. Nodes that the caller may not read are nil.
 func nodesOfPorts(ctx context.Context, service berthv1.NodeServiceClient, allocs ...*berthv1.Alloc) map[string]*berthv1.Node {
-	byAlloc, byNode := map[string]*berthv1.Node{}, map[string]*berthv1.Node{}
+	allocsOn := map[string][]string{}
 	for _, alloc := range allocs {
-		if len(alloc.GetAssignment().GetPorts()) == 0 || len(alloc.GetAssignment().GetAttachments()) > 0 || alloc.Terminal() {
-			continue
+		if len(alloc.GetAssignment().GetPorts()) > 0 && len(alloc.GetAssignment().GetAttachments()) == 0 && !alloc.Terminal() {
+			allocsOn[alloc.GetNodeId()] = append(allocsOn[alloc.GetNodeId()], alloc.GetId())
 		}
-		node, asked := byNode[alloc.GetNodeId()]
-		if !asked {
-			var err error
-			node, err = service.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: alloc.GetNodeId()})
-			if err != nil && !problem.Is(err, problem.NotFound) {
-				break // the other nodes would fail too
-			}
-			byNode[alloc.GetNodeId()] = node
+	}
+	byAlloc := map[string]*berthv1.Node{}
+	add := func(id string, node *berthv1.Node) {
+		for _, alloc := range allocsOn[id] {
+			byAlloc[alloc] = node
 		}
-		byAlloc[alloc.GetId()] = node
+	}
+	if len(allocsOn) > maxNodeRequests {
+		for node := range client.Pages(func(token string) ([]*berthv1.Node, string, error) {
+			r, err := service.ListNodes(ctx, &berthv1.ListNodesRequest{PageToken: token})
+			return r.GetNodes(), r.GetNextPageToken(), err
+		}) {
+			add(node.GetId(), node) // an error ends the list
+		}
+		return byAlloc
+	}
+	for id := range allocsOn {
+		node, err := service.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: id})
+		if err != nil && !problem.Is(err, problem.NotFound) {
+			break // the other nodes would fail too
+		}
+		add(id, node)
 	}
 	return byAlloc
 }

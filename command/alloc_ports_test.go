@@ -2,6 +2,7 @@ package command
 
 import (
 	"context"
+	"strconv"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -18,6 +19,24 @@ type movedNodes struct {
 func (m *movedNodes) GetNode(context.Context, *berthv1.GetNodeRequest, ...grpc.CallOption) (*berthv1.Node, error) {
 	m.calls++
 	return &berthv1.Node{Address: "192.0.2.9"}, nil
+}
+
+func (m *movedNodes) ListNodes(context.Context, *berthv1.ListNodesRequest, ...grpc.CallOption) (*berthv1.ListNodesResponse, error) {
+	m.calls++
+	return &berthv1.ListNodesResponse{Nodes: []*berthv1.Node{{Id: "7", Address: "192.0.2.9"}}}, nil
+}
+
+func TestPortsOnManyNodesTakeOneList(t *testing.T) {
+	var allocs []*berthv1.Alloc
+	for i := range 100 {
+		allocs = append(allocs, &berthv1.Alloc{
+			Id: "a" + strconv.Itoa(i), NodeId: strconv.Itoa(i), Assignment: &berthv1.Assignment{Ports: []*berthv1.PortGrant{{Port: 80}}},
+		})
+	}
+	service := &movedNodes{}
+	if nodes := nodesOfPorts(t.Context(), service, allocs...); nodes["a7"].GetAddress() != "192.0.2.9" || service.calls != 1 {
+		t.Errorf("got %v after %d requests, want a7's node after 1", nodes, service.calls)
+	}
 }
 
 func TestPortsShowTheNodesCurrentAddress(t *testing.T) {
