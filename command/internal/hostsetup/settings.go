@@ -137,6 +137,7 @@ func (h *host) noteFirewalls(ctx context.Context, p *plan) {
 		p.notes = append(p.notes, fmt.Sprintf(format, "ufw"))
 	}
 	if h.systemctl(ctx, "is-active", "firewalld.service") {
-		p.notes = append(p.notes, fmt.Sprintf(format, "firewalld"))
+		p.notes = append(p.notes, fmt.Sprintf(format, "firewalld"),
+			"After the first allocation on the bridge, run firewall-cmd --reload once; see \"The firewalld zone\" in docs/operate/host-network.md.")
 	}
 }

@@ -116,6 +116,12 @@ func TestDebianIsRepeatable(t *testing.T) {
 	}
 }
 
+func TestNamesTheReloadOfFirewalld(t *testing.T) {
+	f := newFixture(t, distro.Debian, 0)
+	f.write("on-firewalld.service", "")
+	f.want(f.setup(confirmed, "containers"), "firewalld is active", "firewall-cmd --reload", "!error")
+}
+
 func TestKeepsWhatTheOperatorHas(t *testing.T) {
 	f := newFixture(t, distro.Debian, 0)
 	f.write("installed", "installed,containerd.io,containerd (= 2.1), runc\ninstalled,haproxy,\nconfig-files,tini,\n")
