@@ -76,7 +76,7 @@ func runHost(t *testing.T, g *guest.Guest, binary, script, qemu string) {
 	g = g.WithFiles(t, map[string]string{"bin/berth": binary, "host.sh": "testdata/hosts/host.sh", "test.sh": "testdata/hosts/" + script})
 	// The timer options keep the guest running if calibration fails on a busy host.
 	// pivot_root, which the exec driver needs, does not work on the initramfs mount itself.
-	cmdline := "intel_iommu=on no_timer_check nohz=off highres=off panic=-1 " + g.Cmdline("mount -o rbind / /mnt", "cd /mnt", "mount -o move . /", "exec chroot . sh /host.sh")
+	cmdline := "intel_iommu=on nohz=off highres=off panic=-1 " + g.Cmdline("mount -o rbind / /mnt", "cd /mnt", "mount -o move . /", "exec chroot . sh /host.sh")
 	args := append(strings.Fields(qemu), "-accel", "tcg", "-nodefaults", "-display", "none", "-serial", "stdio", "-no-reboot",
 		"-kernel", g.Kernel, "-initrd", g.Initrd, "-append", cmdline)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Minute)

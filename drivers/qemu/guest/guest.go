@@ -124,7 +124,7 @@ func (g *Guest) build(ctx context.Context, dir string) error {
 // and then a shell on its console. The commands can use the functions of init.sh: tick, hog MIB,
 // panic, boots DISK, net and seed. They cannot contain double quotes.
 func (g *Guest) Cmdline(commands ...string) string {
-	line := "console=ttyS0 quiet"
+	line := "console=ttyS0 quiet no_timer_check" // without KVM, a busy host fails that check and the kernel panics
 	if g.Arch == "arm64" {
 		line = "console=ttyAMA0 quiet"
 	}

@@ -37,7 +37,7 @@ start_guest() {
 	qemu-system-x86_64 -daemonize -pidfile "$LAB/h$n.pid" -M q35 -m 4096 -nodefaults -display none -device virtio-rng "${nics[@]}" \
 		-accel tcg,tb-size=1024 -cpu qemu64,+ssse3,+sse4.1,+sse4.2,+popcnt,+cx16 -icount shift=1,sleep=on -rtc clock=vm \
 		-serial "file:$LAB/h$n.console" -monitor "tcp:127.0.0.1:500$n,server,nowait" -drive "if=virtio,cache=unsafe,file=$LAB/h$n.qcow2" \
-		-kernel "$image/vmlinuz" -initrd "$image/initrd" -append "root=/dev/vda rw console=ttyS0 quiet systemd.show_status=1 \
+		-kernel "$image/vmlinuz" -initrd "$image/initrd" -append "root=/dev/vda rw console=ttyS0 quiet no_timer_check systemd.show_status=1 \
 			systemd.hostname=h$n systemd.firstboot=0 net.ifnames=0 cryptomgr.notests nokaslr mitigations=off"
 }
 

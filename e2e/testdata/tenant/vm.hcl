@@ -33,7 +33,7 @@ job "vm" {
         kernel  = var.kernel
         initrd  = var.initrd
         cmdline = <<-EOT
-          console=ttyS0 quiet -- net "nc -ll -p 7 -e cat &" "ip link show eth0" "nslookup -type=a vm-0.vm.default.berth 10.20.0.2" "until ip link set eth1 up 2>/dev/null; do sleep 1; done" "udhcpc -q -i eth1 -s /bin/dhcp" "ip -4 -o addr show eth1"
+          console=ttyS0 quiet no_timer_check -- net "nc -ll -p 7 -e cat &" "ip link show eth0" "nslookup -type=a vm-0.vm.default.berth 10.20.0.2" "until ip link set eth1 up 2>/dev/null; do sleep 1; done" "udhcpc -q -i eth1 -s /bin/dhcp" "ip -4 -o addr show eth1"
         EOT
       }
       resources { memory = "192MiB" }

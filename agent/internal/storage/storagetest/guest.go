@@ -56,7 +56,7 @@ func InGuest(t *testing.T, pattern string, modules []string, env ...string) {
 		"-netdev", "user,id=net,ipv6=off", "-device", "virtio-net-pci,netdev=net,romfile=",
 		"-fsdev", "local,id=host,path=/,security_model=none,readonly=on,multidevs=remap", "-device", "virtio-9p-pci,fsdev=host,mount_tag=host",
 		"-kernel", g.Kernel, "-initrd", g.Initrd,
-		"-append", "no_timer_check panic=-1 "+g.Cmdline("sh /test.sh && echo GUEST TESTS PASSED || dmesg | tail", "poweroff -f"))
+		"-append", "panic=-1 "+g.Cmdline("sh /test.sh && echo GUEST TESTS PASSED || dmesg | tail", "poweroff -f"))
 	var console strings.Builder
 	cmd.Stdout = io.MultiWriter(&console, t.Output())
 	if err := storage.Wait(ctx, cmd); err != nil || !strings.Contains(console.String(), "\nGUEST TESTS PASSED") || strings.Contains(console.String(), "--- SKIP") || !strings.Contains(console.String(), "--- PASS") {
