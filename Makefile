@@ -202,7 +202,7 @@ test: ## Run the CI suite (STAGES="unit e2e" selects stages)
 AREA :=
 AREAS := core cluster scheduler workload container vm vm-driver hosts network traffic storage backup image fleet fleet-faults \
 	security metal metal-boot packs packs-postgresql packs-stores packs-kubernetes console combinations
-needs_core := utilities qemu containers opentofu terraform $(call tool,protoc-gen-openapiv3) releases
+needs_core := utilities qemu containers ovn lab opentofu terraform $(call tool,protoc-gen-openapiv3) releases
 needs_cluster := utilities lab qemu releases
 needs_scheduler := utilities lab mpi
 needs_workload := utilities qemu containers prometheus releases
