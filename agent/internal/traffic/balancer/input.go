@@ -28,14 +28,14 @@ func (r *replica) desired() (*haproxy.Input, error) {
 	}
 	lb := r.m.cfg.Resources.Get(resource.LoadBalancer.Ref(r.namespace, r.name))
 	in := &haproxy.Input{
-		Spec: resource.LoadBalancer.Spec(lb), Status: resource.LoadBalancerStatus(lb), Root: os.Geteuid() == 0, Namespace: r.namespace,
+		Spec: resource.TCPPart(resource.LoadBalancer.Spec(lb)), Status: resource.LoadBalancerStatus(lb), Root: os.Geteuid() == 0, Namespace: r.namespace,
 		Salt: fmt.Sprint(lb.GetCreateTime().AsTime().UnixNano(), lb.GetCreateRevision()),
 	}
 	r.sub.Want(append(r.topics(in), r.topics(r.accepted)...))
 	if lb == nil {
 		return nil, fmt.Errorf("%w for the load balancer", errWaiting)
 	}
-	if r.addAddresses(in); len(in.Binds) == 0 {
+	if r.addAddresses(in); len(in.Binds) == 0 && len(in.Spec.GetListeners()) > 0 {
 		return nil, fmt.Errorf("%w for an address", errWaiting)
 	}
 	if err := r.addDiscovered(in); err != nil {
@@ -72,8 +72,8 @@ func (r *replica) addAddresses(in *haproxy.Input) {
 	for _, a := range tenant {
 		in.Network, addresses = tenant[0].GetNetwork(), append(addresses, a.GetAddress())
 	}
-	if announced := in.Status.GetAnnounced().GetAddress(); announced != "" && len(tenant) == 0 {
-		addresses = append(addresses, announced)
+	if len(tenant) == 0 {
+		addresses = resource.AnnouncedAddresses(in.Status.GetAnnounced())
 	}
 	for _, address := range addresses {
 		for _, port := range ports {
@@ -84,6 +84,7 @@ func (r *replica) addAddresses(in *haproxy.Input) {
 	}
 	for _, p := range grant.GetPorts() {
 		switch {
+		case p.GetProtocol() == "udp":
 		case p.GetName() == haproxy.HealthPort && len(tenant) > 0:
 			in.Health = addrPort(addresses[0], p.Target())
 		case p.GetName() == haproxy.HealthPort:
