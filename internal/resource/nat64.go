@@ -23,7 +23,7 @@ var NAT64 = &Kind[*berthv1.NAT64]{
 		{"prefix", (*berthv1.NAT64).GetPrefix},
 		{"pool", (*berthv1.NAT64).GetPool},
 	},
-	Details: []Detail{{"node", "node"}},
+	Details: []Detail{{"node", "node"}, {"floating ips", "floating_ips"}},
 }
 
 // usableIPv6 reports whether an address is in the global or the unique local range.

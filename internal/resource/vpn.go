@@ -33,7 +33,7 @@ var VPN = &Kind[*berthv1.VPN]{
 		{"remote", (*berthv1.VPN).GetRemoteAddress},
 		{"remote subnets", func(v *berthv1.VPN) string { return abridge(v.GetRemoteSubnets()) }},
 	},
-	Details: []Detail{{"address", "address"}, {"tunnel", "tunnel"}, {"node", "node"}},
+	Details: []Detail{{"address", "address"}, {"tunnel", "tunnel"}, {"node", "node"}, {"dns", "dns_servers"}},
 }
 
 var (
