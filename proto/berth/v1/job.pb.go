@@ -1198,7 +1198,10 @@ type Scaling struct {
 	// Number of started instances to keep out of service, in addition to the count.
 	Standby uint32 `protobuf:"varint,8,opt,name=standby,proto3" json:"standby,omitempty"`
 	// Time after an instance starts in which its use does not raise the count. Default: 30s.
-	Warmup        *durationpb.Duration `protobuf:"bytes,9,opt,name=warmup,proto3" json:"warmup,omitempty"`
+	Warmup *durationpb.Duration `protobuf:"bytes,9,opt,name=warmup,proto3" json:"warmup,omitempty"`
+	// Time that a stopping instance has to finish its requests, unless a route allows more. At most 1h.
+	// Default: 5m with a concurrency target.
+	DrainTimeout  *durationpb.Duration `protobuf:"bytes,10,opt,name=drain_timeout,json=drainTimeout,proto3" json:"drain_timeout,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1292,6 +1295,13 @@ func (x *Scaling) GetStandby() uint32 {
 func (x *Scaling) GetWarmup() *durationpb.Duration {
 	if x != nil {
 		return x.Warmup
+	}
+	return nil
+}
+
+func (x *Scaling) GetDrainTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.DrainTimeout
 	}
 	return nil
 }
@@ -3815,7 +3825,7 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	" \x01(\bR\n" +
 	"autoRevert\x127\n" +
 	"\atraffic\x18\v \x01(\v2\x17.berth.v1.CanaryTrafficB\x04\xf0\xe0\x18\x03R\atraffic\x12\x1b\n" +
-	"\x05order\x18\xc8\x01 \x03(\tB\x04\xf0\xe0\x18\x03R\x05order\"\xf2\x03\n" +
+	"\x05order\x18\xc8\x01 \x03(\tB\x04\xf0\xe0\x18\x03R\x05order\"\xb8\x04\n" +
 	"\aScaling\x12\x10\n" +
 	"\x03min\x18\x01 \x01(\rR\x03min\x12\x1c\n" +
 	"\x03max\x18\x02 \x01(\rB\n" +
@@ -3831,7 +3841,9 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\n" +
 	"stop_after\x18\a \x01(\v2\x19.google.protobuf.DurationB\x04\xf0\xe0\x18\x03R\tstopAfter\x12%\n" +
 	"\astandby\x18\b \x01(\rB\v\xea\xe0\x18\x03H\x90N\xf0\xe0\x18\x03R\astandby\x127\n" +
-	"\x06warmup\x18\t \x01(\v2\x19.google.protobuf.DurationB\x04\xf0\xe0\x18\x03R\x06warmup\"\xb4\x03\n" +
+	"\x06warmup\x18\t \x01(\v2\x19.google.protobuf.DurationB\x04\xf0\xe0\x18\x03R\x06warmup\x12D\n" +
+	"\rdrain_timeout\x18\n" +
+	" \x01(\v2\x19.google.protobuf.DurationB\x04\xf0\xe0\x18\x04R\fdrainTimeout\"\xb4\x03\n" +
 	"\fScalingEvent\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\tR\x03job\x12\x14\n" +
@@ -4231,71 +4243,72 @@ var file_berth_v1_job_proto_depIdxs = []int32{
 	46, // 31: berth.v1.Scaling.idle_after:type_name -> google.protobuf.Duration
 	46, // 32: berth.v1.Scaling.stop_after:type_name -> google.protobuf.Duration
 	46, // 33: berth.v1.Scaling.warmup:type_name -> google.protobuf.Duration
-	47, // 34: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
-	51, // 35: berth.v1.ScalingEvent.inputs:type_name -> berth.v1.ScalingInput
-	46, // 36: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
-	35, // 37: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
-	52, // 38: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
-	42, // 39: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
-	43, // 40: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
-	44, // 41: berth.v1.Group.spreads:type_name -> berth.v1.Spread
-	26, // 42: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
-	27, // 43: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
-	28, // 44: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
-	29, // 45: berth.v1.Group.network:type_name -> berth.v1.Network
-	20, // 46: berth.v1.Group.tasks:type_name -> berth.v1.Task
-	36, // 47: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
-	45, // 48: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
-	19, // 49: berth.v1.Group.disruption:type_name -> berth.v1.Disruption
-	9,  // 50: berth.v1.Group.update:type_name -> berth.v1.UpdateStrategy
-	53, // 51: berth.v1.Group.services:type_name -> berth.v1.Service
-	12, // 52: berth.v1.Group.stateful:type_name -> berth.v1.Stateful
-	10, // 53: berth.v1.Group.scaling:type_name -> berth.v1.Scaling
-	46, // 54: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
-	17, // 55: berth.v1.Group.volumes:type_name -> berth.v1.VolumeRequest
-	16, // 56: berth.v1.Group.group_dependencies:type_name -> berth.v1.GroupDependency
-	5,  // 57: berth.v1.Group.checkpoint:type_name -> berth.v1.Checkpoint
-	54, // 58: berth.v1.Group.backup:type_name -> berth.v1.BackupPolicy
-	55, // 59: berth.v1.Group.mesh:type_name -> berth.v1.Mesh
-	56, // 60: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
-	57, // 61: berth.v1.Task.config:type_name -> google.protobuf.Struct
-	37, // 62: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
-	58, // 63: berth.v1.Task.resources:type_name -> berth.v1.Resources
-	42, // 64: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
-	46, // 65: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
-	26, // 66: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
-	33, // 67: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
-	38, // 68: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
-	23, // 69: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
-	46, // 70: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
-	24, // 71: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
-	25, // 72: berth.v1.Task.templates:type_name -> berth.v1.Template
-	18, // 73: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
-	22, // 74: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
-	21, // 75: berth.v1.Task.injected:type_name -> berth.v1.Injection
-	46, // 76: berth.v1.Injection.min_healthy_time:type_name -> google.protobuf.Duration
-	46, // 77: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
-	39, // 78: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
-	40, // 79: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
-	46, // 80: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
-	46, // 81: berth.v1.Template.splay:type_name -> google.protobuf.Duration
-	46, // 82: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
-	46, // 83: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
-	46, // 84: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
-	46, // 85: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
-	46, // 86: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
-	46, // 87: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
-	46, // 88: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
-	46, // 89: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
-	32, // 90: berth.v1.Network.ports:type_name -> berth.v1.Port
-	31, // 91: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
-	41, // 92: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
-	30, // 93: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
-	94, // [94:94] is the sub-list for method output_type
-	94, // [94:94] is the sub-list for method input_type
-	94, // [94:94] is the sub-list for extension type_name
-	94, // [94:94] is the sub-list for extension extendee
-	0,  // [0:94] is the sub-list for field type_name
+	46, // 34: berth.v1.Scaling.drain_timeout:type_name -> google.protobuf.Duration
+	47, // 35: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
+	51, // 36: berth.v1.ScalingEvent.inputs:type_name -> berth.v1.ScalingInput
+	46, // 37: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
+	35, // 38: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
+	52, // 39: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
+	42, // 40: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
+	43, // 41: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
+	44, // 42: berth.v1.Group.spreads:type_name -> berth.v1.Spread
+	26, // 43: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
+	27, // 44: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
+	28, // 45: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
+	29, // 46: berth.v1.Group.network:type_name -> berth.v1.Network
+	20, // 47: berth.v1.Group.tasks:type_name -> berth.v1.Task
+	36, // 48: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
+	45, // 49: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
+	19, // 50: berth.v1.Group.disruption:type_name -> berth.v1.Disruption
+	9,  // 51: berth.v1.Group.update:type_name -> berth.v1.UpdateStrategy
+	53, // 52: berth.v1.Group.services:type_name -> berth.v1.Service
+	12, // 53: berth.v1.Group.stateful:type_name -> berth.v1.Stateful
+	10, // 54: berth.v1.Group.scaling:type_name -> berth.v1.Scaling
+	46, // 55: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
+	17, // 56: berth.v1.Group.volumes:type_name -> berth.v1.VolumeRequest
+	16, // 57: berth.v1.Group.group_dependencies:type_name -> berth.v1.GroupDependency
+	5,  // 58: berth.v1.Group.checkpoint:type_name -> berth.v1.Checkpoint
+	54, // 59: berth.v1.Group.backup:type_name -> berth.v1.BackupPolicy
+	55, // 60: berth.v1.Group.mesh:type_name -> berth.v1.Mesh
+	56, // 61: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
+	57, // 62: berth.v1.Task.config:type_name -> google.protobuf.Struct
+	37, // 63: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
+	58, // 64: berth.v1.Task.resources:type_name -> berth.v1.Resources
+	42, // 65: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
+	46, // 66: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
+	26, // 67: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
+	33, // 68: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
+	38, // 69: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
+	23, // 70: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
+	46, // 71: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
+	24, // 72: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
+	25, // 73: berth.v1.Task.templates:type_name -> berth.v1.Template
+	18, // 74: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
+	22, // 75: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
+	21, // 76: berth.v1.Task.injected:type_name -> berth.v1.Injection
+	46, // 77: berth.v1.Injection.min_healthy_time:type_name -> google.protobuf.Duration
+	46, // 78: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
+	39, // 79: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
+	40, // 80: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
+	46, // 81: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
+	46, // 82: berth.v1.Template.splay:type_name -> google.protobuf.Duration
+	46, // 83: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
+	46, // 84: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
+	46, // 85: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
+	46, // 86: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
+	46, // 87: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
+	46, // 88: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
+	46, // 89: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
+	46, // 90: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
+	32, // 91: berth.v1.Network.ports:type_name -> berth.v1.Port
+	31, // 92: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
+	41, // 93: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
+	30, // 94: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
+	95, // [95:95] is the sub-list for method output_type
+	95, // [95:95] is the sub-list for method input_type
+	95, // [95:95] is the sub-list for extension type_name
+	95, // [95:95] is the sub-list for extension extendee
+	0,  // [0:95] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_job_proto_init() }

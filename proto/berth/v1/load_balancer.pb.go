@@ -53,8 +53,17 @@ type LoadBalancer struct {
 	AccessLog bool `protobuf:"varint,10,opt,name=access_log,json=accessLog,proto3" json:"access_log,omitempty"`
 	// With a tenant network: the virtual IP's addresses, at most one per family. Default: free ones.
 	VirtualAddresses []string `protobuf:"bytes,20,rep,name=virtual_addresses,json=virtualAddresses,proto3" json:"virtual_addresses,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Take both an IPv4 and an IPv6 address from the external network or the pool.
+	DualStack bool `protobuf:"varint,30,opt,name=dual_stack,json=dualStack,proto3" json:"dual_stack,omitempty"`
+	// With dual_stack: the IPv6 address to take. address is then the IPv4 one. Default: a free one.
+	Ipv6Address string `protobuf:"bytes,31,opt,name=ipv6_address,json=ipv6Address,proto3" json:"ipv6_address,omitempty"`
+	// Total size of the headers of a request or response, from 16KiB to 256KiB. A busy connection needs
+	// twice as much memory. Default: about 15KiB.
+	MaxHeaderKib uint64 `protobuf:"varint,40,opt,name=max_header_kib,json=maxHeaderKib,proto3" json:"max_header_kib,omitempty"`
+	// Number of headers of a request or response, from 100 to 2000. Default: about 100.
+	MaxHeaders    uint32 `protobuf:"varint,41,opt,name=max_headers,json=maxHeaders,proto3" json:"max_headers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LoadBalancer) Reset() {
@@ -164,23 +173,52 @@ func (x *LoadBalancer) GetVirtualAddresses() []string {
 	return nil
 }
 
+func (x *LoadBalancer) GetDualStack() bool {
+	if x != nil {
+		return x.DualStack
+	}
+	return false
+}
+
+func (x *LoadBalancer) GetIpv6Address() string {
+	if x != nil {
+		return x.Ipv6Address
+	}
+	return ""
+}
+
+func (x *LoadBalancer) GetMaxHeaderKib() uint64 {
+	if x != nil {
+		return x.MaxHeaderKib
+	}
+	return 0
+}
+
+func (x *LoadBalancer) GetMaxHeaders() uint32 {
+	if x != nil {
+		return x.MaxHeaders
+	}
+	return 0
+}
+
 // Listener accepts connections on one port.
 type Listener struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Port  uint32                 `protobuf:"varint,2,opt,name=port,proto3" json:"port,omitempty"`
 	// "http" serves HTTP/1.1, HTTP/2, gRPC and WebSocket. "tcp" forwards bytes. "tls" forwards TLS
-	// connections by their server name without decrypting them.
+	// connections by their server name without decrypting them. "udp" forwards datagrams, and can share
+	// its port number with a listener of another protocol.
 	Protocol string `protobuf:"bytes,3,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	// Terminate TLS.
 	Tls *ListenerTLS `protobuf:"bytes,4,opt,name=tls,proto3" json:"tls,omitempty"`
 	// The first route that matches is used.
 	Routes []*Route `protobuf:"bytes,5,rep,name=routes,proto3" json:"routes,omitempty"`
-	// Concurrent connections per replica.
+	// Concurrent connections, or UDP flows, per replica.
 	MaxConnections uint32 `protobuf:"varint,6,opt,name=max_connections,json=maxConnections,proto3" json:"max_connections,omitempty"`
 	// Concurrent connections per client address and replica. 0: no limit.
 	MaxClientConnections uint32 `protobuf:"varint,7,opt,name=max_client_connections,json=maxClientConnections,proto3" json:"max_client_connections,omitempty"`
-	// Time after which an inactive connection is closed.
+	// Time after which an inactive connection or UDP flow is closed.
 	IdleTimeout *durationpb.Duration `protobuf:"bytes,8,opt,name=idle_timeout,json=idleTimeout,proto3" json:"idle_timeout,omitempty"`
 	// Expect the PROXY protocol from clients.
 	AcceptProxy bool `protobuf:"varint,9,opt,name=accept_proxy,json=acceptProxy,proto3" json:"accept_proxy,omitempty"`
@@ -188,9 +226,12 @@ type Listener struct {
 	// and the service_policy of that name applies.
 	MeshService string `protobuf:"bytes,250,opt,name=mesh_service,json=meshService,proto3" json:"mesh_service,omitempty"`
 	// Addresses and CIDRs of the clients that may connect, at most 64. Default: all.
-	AllowFrom     []string `protobuf:"bytes,251,rep,name=allow_from,json=allowFrom,proto3" json:"allow_from,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AllowFrom []string `protobuf:"bytes,251,rep,name=allow_from,json=allowFrom,proto3" json:"allow_from,omitempty"`
+	// Addresses and CIDRs of the proxies in front of the listener, at most 64. Their X-Forwarded-For
+	// names the client. With accept_proxy, they must send the PROXY protocol instead, and others cannot.
+	TrustedProxies []string `protobuf:"bytes,40,rep,name=trusted_proxies,json=trustedProxies,proto3" json:"trusted_proxies,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Listener) Reset() {
@@ -300,6 +341,13 @@ func (x *Listener) GetAllowFrom() []string {
 	return nil
 }
 
+func (x *Listener) GetTrustedProxies() []string {
+	if x != nil {
+		return x.TrustedProxies
+	}
+	return nil
+}
+
 // ListenerTLS selects the source of a listener's certificates. By default the cluster's CA issues
 // them for the routes' hosts.
 type ListenerTLS struct {
@@ -310,9 +358,13 @@ type ListenerTLS struct {
 	// Obtain certificates for the routes' hosts by ACME.
 	Acme bool `protobuf:"varint,2,opt,name=acme,proto3" json:"acme,omitempty"`
 	// With acme: the acme_issuer resource. Default: "default".
-	Issuer        string `protobuf:"bytes,3,opt,name=issuer,proto3" json:"issuer,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Issuer string `protobuf:"bytes,3,opt,name=issuer,proto3" json:"issuer,omitempty"`
+	// CA certificates in PEM form. Clients must present a certificate that one of them verifies.
+	ClientCa string `protobuf:"bytes,40,opt,name=client_ca,json=clientCa,proto3" json:"client_ca,omitempty"`
+	// With client_ca: also accept clients that present no certificate.
+	ClientOptional bool `protobuf:"varint,41,opt,name=client_optional,json=clientOptional,proto3" json:"client_optional,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ListenerTLS) Reset() {
@@ -366,12 +418,26 @@ func (x *ListenerTLS) GetIssuer() string {
 	return ""
 }
 
+func (x *ListenerTLS) GetClientCa() string {
+	if x != nil {
+		return x.ClientCa
+	}
+	return ""
+}
+
+func (x *ListenerTLS) GetClientOptional() bool {
+	if x != nil {
+		return x.ClientOptional
+	}
+	return false
+}
+
 // Route selects requests or connections, and forwards or redirects them.
 type Route struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Host or TLS server name, such as "shop.example.com" or "*.example.com". Default: any.
 	Host string `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
-	// Prefix of the path, in whole segments. Default: any.
+	// Prefix of the path, in whole segments, unless path_type is set. Default: any.
 	Path string `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
 	// Headers that must have exactly these values.
 	Headers map[string]string `protobuf:"bytes,3,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
@@ -413,7 +479,13 @@ type Route struct {
 	// connections. If all instances are ejected, all receive traffic. 0: never.
 	EjectAfter uint32 `protobuf:"varint,250,opt,name=eject_after,json=ejectAfter,proto3" json:"eject_after,omitempty"`
 	// With eject_after: how long an instance is ejected, from 1s to 1h. Default: 30s.
-	EjectFor      *durationpb.Duration `protobuf:"bytes,251,opt,name=eject_for,json=ejectFor,proto3" json:"eject_for,omitempty"`
+	EjectFor *durationpb.Duration `protobuf:"bytes,251,opt,name=eject_for,json=ejectFor,proto3" json:"eject_for,omitempty"`
+	// How path is compared. A "regex" has RE2 syntax and must match the whole path. Default: "prefix".
+	PathType string `protobuf:"bytes,40,opt,name=path_type,json=pathType,proto3" json:"path_type,omitempty"`
+	// Connect to the backends with TLS, and verify their certificates.
+	BackendTls *BackendTLS `protobuf:"bytes,41,opt,name=backend_tls,json=backendTls,proto3" json:"backend_tls,omitempty"`
+	// Health check of the route's fixed addresses.
+	Check         *AddressCheck `protobuf:"bytes,42,opt,name=check,proto3" json:"check,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -609,6 +681,189 @@ func (x *Route) GetEjectFor() *durationpb.Duration {
 	return nil
 }
 
+func (x *Route) GetPathType() string {
+	if x != nil {
+		return x.PathType
+	}
+	return ""
+}
+
+func (x *Route) GetBackendTls() *BackendTLS {
+	if x != nil {
+		return x.BackendTls
+	}
+	return nil
+}
+
+func (x *Route) GetCheck() *AddressCheck {
+	if x != nil {
+		return x.Check
+	}
+	return nil
+}
+
+// BackendTLS configures TLS from a load balancer to a route's backends.
+type BackendTLS struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// DNS name that is sent as the server name, and that the backends' certificates must have.
+	ServerName string `protobuf:"bytes,1,opt,name=server_name,json=serverName,proto3" json:"server_name,omitempty"`
+	// CA certificates in PEM form. Default: those of the replica's node.
+	Ca string `protobuf:"bytes,2,opt,name=ca,proto3" json:"ca,omitempty"`
+	// Variable with the items "cert" and "key" in PEM form: the client certificate to present.
+	Secret        string `protobuf:"bytes,3,opt,name=secret,proto3" json:"secret,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackendTLS) Reset() {
+	*x = BackendTLS{}
+	mi := &file_berth_v1_load_balancer_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackendTLS) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackendTLS) ProtoMessage() {}
+
+func (x *BackendTLS) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_load_balancer_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackendTLS.ProtoReflect.Descriptor instead.
+func (*BackendTLS) Descriptor() ([]byte, []int) {
+	return file_berth_v1_load_balancer_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *BackendTLS) GetServerName() string {
+	if x != nil {
+		return x.ServerName
+	}
+	return ""
+}
+
+func (x *BackendTLS) GetCa() string {
+	if x != nil {
+		return x.Ca
+	}
+	return ""
+}
+
+func (x *BackendTLS) GetSecret() string {
+	if x != nil {
+		return x.Secret
+	}
+	return ""
+}
+
+// AddressCheck is a health check that each replica runs. A failing address gets no traffic.
+type AddressCheck struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Path of an HTTP GET request, which must return a status from 200 to 399. Default: only connect.
+	Path string `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	// With path: the Host header. Default: the route's rewritten host, TLS server name or host.
+	Host string `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
+	// Port to check. Default: that of each address.
+	Port     uint32               `protobuf:"varint,3,opt,name=port,proto3" json:"port,omitempty"`
+	Interval *durationpb.Duration `protobuf:"bytes,4,opt,name=interval,proto3" json:"interval,omitempty"`
+	Timeout  *durationpb.Duration `protobuf:"bytes,5,opt,name=timeout,proto3" json:"timeout,omitempty"`
+	// Consecutive successes after which the check passes.
+	SuccessThreshold uint32 `protobuf:"varint,6,opt,name=success_threshold,json=successThreshold,proto3" json:"success_threshold,omitempty"`
+	// Consecutive failures after which the check fails.
+	FailureThreshold uint32 `protobuf:"varint,7,opt,name=failure_threshold,json=failureThreshold,proto3" json:"failure_threshold,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *AddressCheck) Reset() {
+	*x = AddressCheck{}
+	mi := &file_berth_v1_load_balancer_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddressCheck) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddressCheck) ProtoMessage() {}
+
+func (x *AddressCheck) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_load_balancer_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AddressCheck.ProtoReflect.Descriptor instead.
+func (*AddressCheck) Descriptor() ([]byte, []int) {
+	return file_berth_v1_load_balancer_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *AddressCheck) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *AddressCheck) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *AddressCheck) GetPort() uint32 {
+	if x != nil {
+		return x.Port
+	}
+	return 0
+}
+
+func (x *AddressCheck) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+func (x *AddressCheck) GetTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.Timeout
+	}
+	return nil
+}
+
+func (x *AddressCheck) GetSuccessThreshold() uint32 {
+	if x != nil {
+		return x.SuccessThreshold
+	}
+	return 0
+}
+
+func (x *AddressCheck) GetFailureThreshold() uint32 {
+	if x != nil {
+		return x.FailureThreshold
+	}
+	return 0
+}
+
 // RouteBackend is a service or a list of fixed addresses.
 type RouteBackend struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -627,7 +882,7 @@ type RouteBackend struct {
 
 func (x *RouteBackend) Reset() {
 	*x = RouteBackend{}
-	mi := &file_berth_v1_load_balancer_proto_msgTypes[4]
+	mi := &file_berth_v1_load_balancer_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -639,7 +894,7 @@ func (x *RouteBackend) String() string {
 func (*RouteBackend) ProtoMessage() {}
 
 func (x *RouteBackend) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_load_balancer_proto_msgTypes[4]
+	mi := &file_berth_v1_load_balancer_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -652,7 +907,7 @@ func (x *RouteBackend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteBackend.ProtoReflect.Descriptor instead.
 func (*RouteBackend) Descriptor() ([]byte, []int) {
-	return file_berth_v1_load_balancer_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_load_balancer_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RouteBackend) GetService() string {
@@ -699,7 +954,7 @@ type RouteRedirect struct {
 
 func (x *RouteRedirect) Reset() {
 	*x = RouteRedirect{}
-	mi := &file_berth_v1_load_balancer_proto_msgTypes[5]
+	mi := &file_berth_v1_load_balancer_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -711,7 +966,7 @@ func (x *RouteRedirect) String() string {
 func (*RouteRedirect) ProtoMessage() {}
 
 func (x *RouteRedirect) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_load_balancer_proto_msgTypes[5]
+	mi := &file_berth_v1_load_balancer_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -724,7 +979,7 @@ func (x *RouteRedirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteRedirect.ProtoReflect.Descriptor instead.
 func (*RouteRedirect) Descriptor() ([]byte, []int) {
-	return file_berth_v1_load_balancer_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_load_balancer_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RouteRedirect) GetScheme() string {
@@ -778,7 +1033,7 @@ type RouteRewrite struct {
 
 func (x *RouteRewrite) Reset() {
 	*x = RouteRewrite{}
-	mi := &file_berth_v1_load_balancer_proto_msgTypes[6]
+	mi := &file_berth_v1_load_balancer_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -790,7 +1045,7 @@ func (x *RouteRewrite) String() string {
 func (*RouteRewrite) ProtoMessage() {}
 
 func (x *RouteRewrite) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_load_balancer_proto_msgTypes[6]
+	mi := &file_berth_v1_load_balancer_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -803,7 +1058,7 @@ func (x *RouteRewrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteRewrite.ProtoReflect.Descriptor instead.
 func (*RouteRewrite) Descriptor() ([]byte, []int) {
-	return file_berth_v1_load_balancer_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_load_balancer_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RouteRewrite) GetPath() string {
@@ -860,7 +1115,7 @@ type LoadBalancerStatus struct {
 
 func (x *LoadBalancerStatus) Reset() {
 	*x = LoadBalancerStatus{}
-	mi := &file_berth_v1_load_balancer_proto_msgTypes[7]
+	mi := &file_berth_v1_load_balancer_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -872,7 +1127,7 @@ func (x *LoadBalancerStatus) String() string {
 func (*LoadBalancerStatus) ProtoMessage() {}
 
 func (x *LoadBalancerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_load_balancer_proto_msgTypes[7]
+	mi := &file_berth_v1_load_balancer_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -885,7 +1140,7 @@ func (x *LoadBalancerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadBalancerStatus.ProtoReflect.Descriptor instead.
 func (*LoadBalancerStatus) Descriptor() ([]byte, []int) {
-	return file_berth_v1_load_balancer_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_load_balancer_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *LoadBalancerStatus) GetAddresses() []string {
@@ -970,13 +1225,15 @@ type AnnouncedAddress struct {
 	// holder forwards their packets to one of previous_addresses.
 	PreviousNodeId    string   `protobuf:"bytes,5,opt,name=previous_node_id,json=previousNodeId,proto3" json:"previous_node_id,omitempty"`
 	PreviousAddresses []string `protobuf:"bytes,6,rep,name=previous_addresses,json=previousAddresses,proto3" json:"previous_addresses,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// With dual_stack: the IPv6 address, which the same node holds.
+	Ipv6Address   string `protobuf:"bytes,7,opt,name=ipv6_address,json=ipv6Address,proto3" json:"ipv6_address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AnnouncedAddress) Reset() {
 	*x = AnnouncedAddress{}
-	mi := &file_berth_v1_load_balancer_proto_msgTypes[8]
+	mi := &file_berth_v1_load_balancer_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -988,7 +1245,7 @@ func (x *AnnouncedAddress) String() string {
 func (*AnnouncedAddress) ProtoMessage() {}
 
 func (x *AnnouncedAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_load_balancer_proto_msgTypes[8]
+	mi := &file_berth_v1_load_balancer_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1001,7 +1258,7 @@ func (x *AnnouncedAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnnouncedAddress.ProtoReflect.Descriptor instead.
 func (*AnnouncedAddress) Descriptor() ([]byte, []int) {
-	return file_berth_v1_load_balancer_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_load_balancer_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *AnnouncedAddress) GetAddress() string {
@@ -1046,6 +1303,13 @@ func (x *AnnouncedAddress) GetPreviousAddresses() []string {
 	return nil
 }
 
+func (x *AnnouncedAddress) GetIpv6Address() string {
+	if x != nil {
+		return x.Ipv6Address
+	}
+	return ""
+}
+
 // CertificateStatus is the state of one certificate of a listener.
 type CertificateStatus struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -1061,14 +1325,16 @@ type CertificateStatus struct {
 	// The secret, or the host of a certificate from ACME.
 	Name string `protobuf:"bytes,7,opt,name=name,proto3" json:"name,omitempty"`
 	// When the certificate is renewed, or a failed order is retried. Absent for a secret.
-	RenewTime     *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=renew_time,json=renewTime,proto3" json:"renew_time,omitempty"`
+	RenewTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=renew_time,json=renewTime,proto3" json:"renew_time,omitempty"`
+	// For ACME: "dns-01", or empty for HTTP-01.
+	Challenge     string `protobuf:"bytes,9,opt,name=challenge,proto3" json:"challenge,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CertificateStatus) Reset() {
 	*x = CertificateStatus{}
-	mi := &file_berth_v1_load_balancer_proto_msgTypes[9]
+	mi := &file_berth_v1_load_balancer_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1080,7 +1346,7 @@ func (x *CertificateStatus) String() string {
 func (*CertificateStatus) ProtoMessage() {}
 
 func (x *CertificateStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_load_balancer_proto_msgTypes[9]
+	mi := &file_berth_v1_load_balancer_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1093,7 +1359,7 @@ func (x *CertificateStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateStatus.ProtoReflect.Descriptor instead.
 func (*CertificateStatus) Descriptor() ([]byte, []int) {
-	return file_berth_v1_load_balancer_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_load_balancer_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *CertificateStatus) GetListener() string {
@@ -1152,6 +1418,13 @@ func (x *CertificateStatus) GetRenewTime() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *CertificateStatus) GetChallenge() string {
+	if x != nil {
+		return x.Challenge
+	}
+	return ""
+}
+
 // AddressPool provides addresses on the nodes' own network to load balancers.
 type AddressPool struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1169,7 +1442,7 @@ type AddressPool struct {
 
 func (x *AddressPool) Reset() {
 	*x = AddressPool{}
-	mi := &file_berth_v1_load_balancer_proto_msgTypes[10]
+	mi := &file_berth_v1_load_balancer_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1181,7 +1454,7 @@ func (x *AddressPool) String() string {
 func (*AddressPool) ProtoMessage() {}
 
 func (x *AddressPool) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_load_balancer_proto_msgTypes[10]
+	mi := &file_berth_v1_load_balancer_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1194,7 +1467,7 @@ func (x *AddressPool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressPool.ProtoReflect.Descriptor instead.
 func (*AddressPool) Descriptor() ([]byte, []int) {
-	return file_berth_v1_load_balancer_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_load_balancer_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *AddressPool) GetRanges() []string {
@@ -1235,14 +1508,16 @@ type ACMEIssuer struct {
 	// Certificates in PEM form that verify the directory's server. Default: the system's.
 	Ca string `protobuf:"bytes,3,opt,name=ca,proto3" json:"ca,omitempty"`
 	// Namespaces that may use the issuer. Default: all.
-	Namespaces    []string `protobuf:"bytes,4,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
+	Namespaces []string `protobuf:"bytes,4,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
+	// Domains whose hosts and wildcards are validated by DNS-01. The longest matching domain applies.
+	Domains       []*ACMEDomain `protobuf:"bytes,5,rep,name=domains,proto3" json:"domains,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ACMEIssuer) Reset() {
 	*x = ACMEIssuer{}
-	mi := &file_berth_v1_load_balancer_proto_msgTypes[11]
+	mi := &file_berth_v1_load_balancer_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1254,7 +1529,7 @@ func (x *ACMEIssuer) String() string {
 func (*ACMEIssuer) ProtoMessage() {}
 
 func (x *ACMEIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_load_balancer_proto_msgTypes[11]
+	mi := &file_berth_v1_load_balancer_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1267,7 +1542,7 @@ func (x *ACMEIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ACMEIssuer.ProtoReflect.Descriptor instead.
 func (*ACMEIssuer) Descriptor() ([]byte, []int) {
-	return file_berth_v1_load_balancer_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_load_balancer_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ACMEIssuer) GetDirectory() string {
@@ -1298,11 +1573,137 @@ func (x *ACMEIssuer) GetNamespaces() []string {
 	return nil
 }
 
+func (x *ACMEIssuer) GetDomains() []*ACMEDomain {
+	if x != nil {
+		return x.Domains
+	}
+	return nil
+}
+
+// ACMEDomain specifies how the TXT records of a domain's DNS-01 challenges are published.
+type ACMEDomain struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The domain, such as "example.com". It includes all names below it.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Namespaces that may obtain certificates for any name in the domain.
+	Namespaces []string `protobuf:"bytes,2,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
+	// DNS server that accepts dynamic updates, as "HOST" or "HOST:PORT". Set this or hook.
+	Rfc2136 string `protobuf:"bytes,3,opt,name=rfc2136,proto3" json:"rfc2136,omitempty"`
+	// Base URL of an HTTP service. The leader posts each record to URL/present and URL/cleanup.
+	Hook string `protobuf:"bytes,4,opt,name=hook,proto3" json:"hook,omitempty"`
+	// Variable, as "NAMESPACE/NAME". For rfc2136: the TSIG key, with the items "name", "secret" and
+	// optionally "algorithm". For hook: "token", or "username" and "password", and optionally "ca".
+	Credentials string `protobuf:"bytes,5,opt,name=credentials,proto3" json:"credentials,omitempty"`
+	// Domain into which CNAME records delegate the challenges. Default: CNAME records are not followed.
+	DelegatedTo string `protobuf:"bytes,6,opt,name=delegated_to,json=delegatedTo,proto3" json:"delegated_to,omitempty"`
+	// Recursive resolvers that see the same DNS as the CA, as "HOST" or "HOST:PORT". Default: the system's.
+	Resolvers []string `protobuf:"bytes,7,rep,name=resolvers,proto3" json:"resolvers,omitempty"`
+	// Servers that must all have a record before the CA validates it. Default: the zone's NS records.
+	Nameservers []string `protobuf:"bytes,8,rep,name=nameservers,proto3" json:"nameservers,omitempty"`
+	// How long a record may take to reach those servers, at most 1h.
+	PropagationTimeout *durationpb.Duration `protobuf:"bytes,9,opt,name=propagation_timeout,json=propagationTimeout,proto3" json:"propagation_timeout,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
+}
+
+func (x *ACMEDomain) Reset() {
+	*x = ACMEDomain{}
+	mi := &file_berth_v1_load_balancer_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ACMEDomain) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ACMEDomain) ProtoMessage() {}
+
+func (x *ACMEDomain) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_load_balancer_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ACMEDomain.ProtoReflect.Descriptor instead.
+func (*ACMEDomain) Descriptor() ([]byte, []int) {
+	return file_berth_v1_load_balancer_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ACMEDomain) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ACMEDomain) GetNamespaces() []string {
+	if x != nil {
+		return x.Namespaces
+	}
+	return nil
+}
+
+func (x *ACMEDomain) GetRfc2136() string {
+	if x != nil {
+		return x.Rfc2136
+	}
+	return ""
+}
+
+func (x *ACMEDomain) GetHook() string {
+	if x != nil {
+		return x.Hook
+	}
+	return ""
+}
+
+func (x *ACMEDomain) GetCredentials() string {
+	if x != nil {
+		return x.Credentials
+	}
+	return ""
+}
+
+func (x *ACMEDomain) GetDelegatedTo() string {
+	if x != nil {
+		return x.DelegatedTo
+	}
+	return ""
+}
+
+func (x *ACMEDomain) GetResolvers() []string {
+	if x != nil {
+		return x.Resolvers
+	}
+	return nil
+}
+
+func (x *ACMEDomain) GetNameservers() []string {
+	if x != nil {
+		return x.Nameservers
+	}
+	return nil
+}
+
+func (x *ACMEDomain) GetPropagationTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.PropagationTimeout
+	}
+	return nil
+}
+
 var File_berth_v1_load_balancer_proto protoreflect.FileDescriptor
 
 const file_berth_v1_load_balancer_proto_rawDesc = "" +
 	"\n" +
-	"\x1cberth/v1/load_balancer.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe3\x03\n" +
+	"\x1cberth/v1/load_balancer.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa9\x05\n" +
 	"\fLoadBalancer\x12B\n" +
 	"\tlisteners\x18\x01 \x03(\v2\x12.berth.v1.ListenerB\x10\xea\xe0\x18\f\n" +
 	"\blistener \x01R\tlisteners\x12\"\n" +
@@ -1320,11 +1721,18 @@ const file_berth_v1_load_balancer_proto_rawDesc = "" +
 	"\n" +
 	"access_log\x18\n" +
 	" \x01(\bR\taccessLog\x121\n" +
-	"\x11virtual_addresses\x18\x14 \x03(\tB\x04\xf0\xe0\x18\x04R\x10virtualAddresses\"\x91\x04\n" +
+	"\x11virtual_addresses\x18\x14 \x03(\tB\x04\xf0\xe0\x18\x04R\x10virtualAddresses\x12#\n" +
+	"\n" +
+	"dual_stack\x18\x1e \x01(\bB\x04\xf0\xe0\x18\x04R\tdualStack\x12'\n" +
+	"\fipv6_address\x18\x1f \x01(\tB\x04\xf0\xe0\x18\x04R\vipv6Address\x12F\n" +
+	"\x0emax_header_kib\x18( \x01(\x04B \xea\xe0\x18\x18\n" +
+	"\x0fmax_header_size\x10\x03@\x10H\x80\x02\xf0\xe0\x18\x04R\fmaxHeaderKib\x12.\n" +
+	"\vmax_headers\x18) \x01(\rB\r\xea\xe0\x18\x05@dH\xd0\x0f\xf0\xe0\x18\x04R\n" +
+	"maxHeaders\"\xdf\x04\n" +
 	"\bListener\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12 \n" +
-	"\x04port\x18\x02 \x01(\rB\f\xea\xe0\x18\b \x01@\x01H\xff\xff\x03R\x04port\x128\n" +
-	"\bprotocol\x18\x03 \x01(\tB\x1c\xea\xe0\x18\x182\x04http2\x03tcp2\x03tls:\x06\"http\"R\bprotocol\x12'\n" +
+	"\x04port\x18\x02 \x01(\rB\f\xea\xe0\x18\b \x01@\x01H\xff\xff\x03R\x04port\x12W\n" +
+	"\bprotocol\x18\x03 \x01(\tB;\xea\xe0\x18\x1d2\x04http2\x03tcp2\x03tls2\x03udp:\x06\"http\"\xf0\xe0\x18\x04\xfa\xe0\x18\x04http\xfa\xe0\x18\x03tcp\xfa\xe0\x18\x03tlsR\bprotocol\x12'\n" +
 	"\x03tls\x18\x04 \x01(\v2\x15.berth.v1.ListenerTLSR\x03tls\x126\n" +
 	"\x06routes\x18\x05 \x03(\v2\x0f.berth.v1.RouteB\r\xea\xe0\x18\t\n" +
 	"\x05route \x01R\x06routes\x129\n" +
@@ -1335,12 +1743,14 @@ const file_berth_v1_load_balancer_proto_rawDesc = "" +
 	"\faccept_proxy\x18\t \x01(\bR\vacceptProxy\x12\"\n" +
 	"\fmesh_service\x18\xfa\x01 \x01(\tR\vmeshService\x12\x1e\n" +
 	"\n" +
-	"allow_from\x18\xfb\x01 \x03(\tR\tallowFrom\"S\n" +
+	"allow_from\x18\xfb\x01 \x03(\tR\tallowFrom\x12-\n" +
+	"\x0ftrusted_proxies\x18( \x03(\tB\x04\xf0\xe0\x18\x04R\x0etrustedProxies\"\xa5\x01\n" +
 	"\vListenerTLS\x12\x18\n" +
 	"\asecrets\x18\x01 \x03(\tR\asecrets\x12\x12\n" +
 	"\x04acme\x18\x02 \x01(\bR\x04acme\x12\x16\n" +
-	"\x06issuer\x18\x03 \x01(\tR\x06issuer\"\xdc\n" +
-	"\n" +
+	"\x06issuer\x18\x03 \x01(\tR\x06issuer\x12!\n" +
+	"\tclient_ca\x18( \x01(\tB\x04\xf0\xe0\x18\x04R\bclientCa\x12-\n" +
+	"\x0fclient_optional\x18) \x01(\bB\x04\xf0\xe0\x18\x04R\x0eclientOptional\"\x8a\f\n" +
 	"\x05Route\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x126\n" +
@@ -1372,7 +1782,11 @@ const file_berth_v1_load_balancer_proto_rawDesc = "" +
 	"\farch_weights\x18\x15 \x03(\v2 .berth.v1.Route.ArchWeightsEntryR\varchWeights\x12)\n" +
 	"\veject_after\x18\xfa\x01 \x01(\rB\a\xea\xe0\x18\x03H\xe8\aR\n" +
 	"ejectAfter\x127\n" +
-	"\teject_for\x18\xfb\x01 \x01(\v2\x19.google.protobuf.DurationR\bejectFor\x1a:\n" +
+	"\teject_for\x18\xfb\x01 \x01(\v2\x19.google.protobuf.DurationR\bejectFor\x12;\n" +
+	"\tpath_type\x18( \x01(\tB\x1e\xea\xe0\x18\x162\x06prefix2\x05exact2\x05regex\xf0\xe0\x18\x04R\bpathType\x12;\n" +
+	"\vbackend_tls\x18) \x01(\v2\x14.berth.v1.BackendTLSB\x04\xf0\xe0\x18\x04R\n" +
+	"backendTls\x122\n" +
+	"\x05check\x18* \x01(\v2\x16.berth.v1.AddressCheckB\x04\xf0\xe0\x18\x04R\x05check\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a>\n" +
@@ -1381,7 +1795,23 @@ const file_berth_v1_load_balancer_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01B\n" +
 	"\n" +
 	"\b_retriesB\v\n" +
-	"\t_max_held\"\x8c\x01\n" +
+	"\t_max_held\"]\n" +
+	"\n" +
+	"BackendTLS\x12'\n" +
+	"\vserver_name\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\n" +
+	"serverName\x12\x0e\n" +
+	"\x02ca\x18\x02 \x01(\tR\x02ca\x12\x16\n" +
+	"\x06secret\x18\x03 \x01(\tR\x06secret\"\xce\x02\n" +
+	"\fAddressCheck\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
+	"\x04host\x18\x02 \x01(\tR\x04host\x12\x1c\n" +
+	"\x04port\x18\x03 \x01(\rB\b\xea\xe0\x18\x04H\xff\xff\x03R\x04port\x12A\n" +
+	"\binterval\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\n" +
+	"\xea\xe0\x18\x06:\x04\"2s\"R\binterval\x12?\n" +
+	"\atimeout\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\n" +
+	"\xea\xe0\x18\x06:\x04\"3s\"R\atimeout\x129\n" +
+	"\x11success_threshold\x18\x06 \x01(\rB\f\xea\xe0\x18\b:\x011@\x01H\xe8\aR\x10successThreshold\x129\n" +
+	"\x11failure_threshold\x18\a \x01(\rB\f\xea\xe0\x18\b:\x013@\x01H\xe8\aR\x10failureThreshold\"\x8c\x01\n" +
 	"\fRouteBackend\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\tR\x03tag\x12\x1c\n" +
@@ -1417,14 +1847,15 @@ const file_berth_v1_load_balancer_proto_rawDesc = "" +
 	"\fcertificates\x18\b \x03(\v2\x1b.berth.v1.CertificateStatusR\fcertificates\x12'\n" +
 	"\x0facme_thumbprint\x18\t \x01(\tR\x0eacmeThumbprint\x12\x14\n" +
 	"\x05notes\x18\n" +
-	" \x03(\tR\x05notes\"\xd0\x01\n" +
+	" \x03(\tR\x05notes\"\xf9\x01\n" +
 	"\x10AnnouncedAddress\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x1c\n" +
 	"\tinterface\x18\x03 \x01(\tR\tinterface\x12\x17\n" +
 	"\anode_id\x18\x04 \x01(\tR\x06nodeId\x12(\n" +
 	"\x10previous_node_id\x18\x05 \x01(\tR\x0epreviousNodeId\x12-\n" +
-	"\x12previous_addresses\x18\x06 \x03(\tR\x11previousAddresses\"\x9f\x02\n" +
+	"\x12previous_addresses\x18\x06 \x03(\tR\x11previousAddresses\x12'\n" +
+	"\fipv6_address\x18\a \x01(\tB\x04\xf0\xe0\x18\x04R\vipv6Address\"\xbd\x02\n" +
 	"\x11CertificateStatus\x12\x1a\n" +
 	"\blistener\x18\x01 \x01(\tR\blistener\x12\x1a\n" +
 	"\bvariable\x18\x02 \x01(\tR\bvariable\x12\x14\n" +
@@ -1435,14 +1866,15 @@ const file_berth_v1_load_balancer_proto_rawDesc = "" +
 	"\x06source\x18\x06 \x01(\tR\x06source\x12\x12\n" +
 	"\x04name\x18\a \x01(\tR\x04name\x129\n" +
 	"\n" +
-	"renew_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\trenewTime\"\x8c\x01\n" +
+	"renew_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\trenewTime\x12\x1c\n" +
+	"\tchallenge\x18\t \x01(\tR\tchallenge\"\x8c\x01\n" +
 	"\vAddressPool\x12\x1e\n" +
 	"\x06ranges\x18\x01 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\x06ranges\x12\x1c\n" +
 	"\tinterface\x18\x02 \x01(\tR\tinterface\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x03 \x03(\tR\n" +
 	"namespaces\x12\x1f\n" +
-	"\x05quota\x18\x04 \x01(\rB\t\xea\xe0\x18\x05:\x018@\x01R\x05quota\"x\n" +
+	"\x05quota\x18\x04 \x01(\rB\t\xea\xe0\x18\x05:\x018@\x01R\x05quota\"\xb7\x01\n" +
 	"\n" +
 	"ACMEIssuer\x12$\n" +
 	"\tdirectory\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\tdirectory\x12\x14\n" +
@@ -1450,7 +1882,23 @@ const file_berth_v1_load_balancer_proto_rawDesc = "" +
 	"\x02ca\x18\x03 \x01(\tR\x02ca\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x04 \x03(\tR\n" +
-	"namespacesB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"namespaces\x12=\n" +
+	"\adomains\x18\x05 \x03(\v2\x14.berth.v1.ACMEDomainB\r\xea\xe0\x18\x05\n" +
+	"\x03dns\xf0\xe0\x18\x04R\adomains\"\xdd\x02\n" +
+	"\n" +
+	"ACMEDomain\x12\x1c\n" +
+	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12&\n" +
+	"\n" +
+	"namespaces\x18\x02 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\n" +
+	"namespaces\x12\x18\n" +
+	"\arfc2136\x18\x03 \x01(\tR\arfc2136\x12\x12\n" +
+	"\x04hook\x18\x04 \x01(\tR\x04hook\x12 \n" +
+	"\vcredentials\x18\x05 \x01(\tR\vcredentials\x12!\n" +
+	"\fdelegated_to\x18\x06 \x01(\tR\vdelegatedTo\x12\x1c\n" +
+	"\tresolvers\x18\a \x03(\tR\tresolvers\x12 \n" +
+	"\vnameservers\x18\b \x03(\tR\vnameservers\x12V\n" +
+	"\x13propagation_timeout\x18\t \x01(\v2\x19.google.protobuf.DurationB\n" +
+	"\xea\xe0\x18\x06:\x04\"5m\"R\x12propagationTimeoutB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_load_balancer_proto_rawDescOnce sync.Once
@@ -1464,53 +1912,62 @@ func file_berth_v1_load_balancer_proto_rawDescGZIP() []byte {
 	return file_berth_v1_load_balancer_proto_rawDescData
 }
 
-var file_berth_v1_load_balancer_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_berth_v1_load_balancer_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_berth_v1_load_balancer_proto_goTypes = []any{
 	(*LoadBalancer)(nil),          // 0: berth.v1.LoadBalancer
 	(*Listener)(nil),              // 1: berth.v1.Listener
 	(*ListenerTLS)(nil),           // 2: berth.v1.ListenerTLS
 	(*Route)(nil),                 // 3: berth.v1.Route
-	(*RouteBackend)(nil),          // 4: berth.v1.RouteBackend
-	(*RouteRedirect)(nil),         // 5: berth.v1.RouteRedirect
-	(*RouteRewrite)(nil),          // 6: berth.v1.RouteRewrite
-	(*LoadBalancerStatus)(nil),    // 7: berth.v1.LoadBalancerStatus
-	(*AnnouncedAddress)(nil),      // 8: berth.v1.AnnouncedAddress
-	(*CertificateStatus)(nil),     // 9: berth.v1.CertificateStatus
-	(*AddressPool)(nil),           // 10: berth.v1.AddressPool
-	(*ACMEIssuer)(nil),            // 11: berth.v1.ACMEIssuer
-	nil,                           // 12: berth.v1.Route.HeadersEntry
-	nil,                           // 13: berth.v1.Route.ArchWeightsEntry
-	nil,                           // 14: berth.v1.RouteRewrite.RequestHeadersEntry
-	nil,                           // 15: berth.v1.RouteRewrite.ResponseHeadersEntry
-	(*durationpb.Duration)(nil),   // 16: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 17: google.protobuf.Timestamp
+	(*BackendTLS)(nil),            // 4: berth.v1.BackendTLS
+	(*AddressCheck)(nil),          // 5: berth.v1.AddressCheck
+	(*RouteBackend)(nil),          // 6: berth.v1.RouteBackend
+	(*RouteRedirect)(nil),         // 7: berth.v1.RouteRedirect
+	(*RouteRewrite)(nil),          // 8: berth.v1.RouteRewrite
+	(*LoadBalancerStatus)(nil),    // 9: berth.v1.LoadBalancerStatus
+	(*AnnouncedAddress)(nil),      // 10: berth.v1.AnnouncedAddress
+	(*CertificateStatus)(nil),     // 11: berth.v1.CertificateStatus
+	(*AddressPool)(nil),           // 12: berth.v1.AddressPool
+	(*ACMEIssuer)(nil),            // 13: berth.v1.ACMEIssuer
+	(*ACMEDomain)(nil),            // 14: berth.v1.ACMEDomain
+	nil,                           // 15: berth.v1.Route.HeadersEntry
+	nil,                           // 16: berth.v1.Route.ArchWeightsEntry
+	nil,                           // 17: berth.v1.RouteRewrite.RequestHeadersEntry
+	nil,                           // 18: berth.v1.RouteRewrite.ResponseHeadersEntry
+	(*durationpb.Duration)(nil),   // 19: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 20: google.protobuf.Timestamp
 }
 var file_berth_v1_load_balancer_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.LoadBalancer.listeners:type_name -> berth.v1.Listener
 	2,  // 1: berth.v1.Listener.tls:type_name -> berth.v1.ListenerTLS
 	3,  // 2: berth.v1.Listener.routes:type_name -> berth.v1.Route
-	16, // 3: berth.v1.Listener.idle_timeout:type_name -> google.protobuf.Duration
-	12, // 4: berth.v1.Route.headers:type_name -> berth.v1.Route.HeadersEntry
-	4,  // 5: berth.v1.Route.backends:type_name -> berth.v1.RouteBackend
-	5,  // 6: berth.v1.Route.redirect:type_name -> berth.v1.RouteRedirect
-	6,  // 7: berth.v1.Route.rewrite:type_name -> berth.v1.RouteRewrite
-	16, // 8: berth.v1.Route.connect_timeout:type_name -> google.protobuf.Duration
-	16, // 9: berth.v1.Route.timeout:type_name -> google.protobuf.Duration
-	16, // 10: berth.v1.Route.hold_timeout:type_name -> google.protobuf.Duration
-	16, // 11: berth.v1.Route.drain_timeout:type_name -> google.protobuf.Duration
-	13, // 12: berth.v1.Route.arch_weights:type_name -> berth.v1.Route.ArchWeightsEntry
-	16, // 13: berth.v1.Route.eject_for:type_name -> google.protobuf.Duration
-	14, // 14: berth.v1.RouteRewrite.request_headers:type_name -> berth.v1.RouteRewrite.RequestHeadersEntry
-	15, // 15: berth.v1.RouteRewrite.response_headers:type_name -> berth.v1.RouteRewrite.ResponseHeadersEntry
-	8,  // 16: berth.v1.LoadBalancerStatus.announced:type_name -> berth.v1.AnnouncedAddress
-	9,  // 17: berth.v1.LoadBalancerStatus.certificates:type_name -> berth.v1.CertificateStatus
-	17, // 18: berth.v1.CertificateStatus.expire_time:type_name -> google.protobuf.Timestamp
-	17, // 19: berth.v1.CertificateStatus.renew_time:type_name -> google.protobuf.Timestamp
-	20, // [20:20] is the sub-list for method output_type
-	20, // [20:20] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	19, // 3: berth.v1.Listener.idle_timeout:type_name -> google.protobuf.Duration
+	15, // 4: berth.v1.Route.headers:type_name -> berth.v1.Route.HeadersEntry
+	6,  // 5: berth.v1.Route.backends:type_name -> berth.v1.RouteBackend
+	7,  // 6: berth.v1.Route.redirect:type_name -> berth.v1.RouteRedirect
+	8,  // 7: berth.v1.Route.rewrite:type_name -> berth.v1.RouteRewrite
+	19, // 8: berth.v1.Route.connect_timeout:type_name -> google.protobuf.Duration
+	19, // 9: berth.v1.Route.timeout:type_name -> google.protobuf.Duration
+	19, // 10: berth.v1.Route.hold_timeout:type_name -> google.protobuf.Duration
+	19, // 11: berth.v1.Route.drain_timeout:type_name -> google.protobuf.Duration
+	16, // 12: berth.v1.Route.arch_weights:type_name -> berth.v1.Route.ArchWeightsEntry
+	19, // 13: berth.v1.Route.eject_for:type_name -> google.protobuf.Duration
+	4,  // 14: berth.v1.Route.backend_tls:type_name -> berth.v1.BackendTLS
+	5,  // 15: berth.v1.Route.check:type_name -> berth.v1.AddressCheck
+	19, // 16: berth.v1.AddressCheck.interval:type_name -> google.protobuf.Duration
+	19, // 17: berth.v1.AddressCheck.timeout:type_name -> google.protobuf.Duration
+	17, // 18: berth.v1.RouteRewrite.request_headers:type_name -> berth.v1.RouteRewrite.RequestHeadersEntry
+	18, // 19: berth.v1.RouteRewrite.response_headers:type_name -> berth.v1.RouteRewrite.ResponseHeadersEntry
+	10, // 20: berth.v1.LoadBalancerStatus.announced:type_name -> berth.v1.AnnouncedAddress
+	11, // 21: berth.v1.LoadBalancerStatus.certificates:type_name -> berth.v1.CertificateStatus
+	20, // 22: berth.v1.CertificateStatus.expire_time:type_name -> google.protobuf.Timestamp
+	20, // 23: berth.v1.CertificateStatus.renew_time:type_name -> google.protobuf.Timestamp
+	14, // 24: berth.v1.ACMEIssuer.domains:type_name -> berth.v1.ACMEDomain
+	19, // 25: berth.v1.ACMEDomain.propagation_timeout:type_name -> google.protobuf.Duration
+	26, // [26:26] is the sub-list for method output_type
+	26, // [26:26] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_load_balancer_proto_init() }
@@ -1520,14 +1977,14 @@ func file_berth_v1_load_balancer_proto_init() {
 	}
 	file_berth_v1_spec_proto_init()
 	file_berth_v1_load_balancer_proto_msgTypes[3].OneofWrappers = []any{}
-	file_berth_v1_load_balancer_proto_msgTypes[4].OneofWrappers = []any{}
+	file_berth_v1_load_balancer_proto_msgTypes[6].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_load_balancer_proto_rawDesc), len(file_berth_v1_load_balancer_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   16,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

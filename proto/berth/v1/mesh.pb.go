@@ -38,8 +38,13 @@ type Mesh struct {
 	MemoryMib uint64 `protobuf:"varint,4,opt,name=memory_mib,json=memoryMib,proto3" json:"memory_mib,omitempty"`
 	// Lifetime of the sidecar's certificates, from 10s to 24h. Each is replaced after half of it.
 	CertificateTtl *durationpb.Duration `protobuf:"bytes,5,opt,name=certificate_ttl,json=certificateTtl,proto3" json:"certificate_ttl,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Total size of the headers of a request or response, from 16KiB to 256KiB. A busy connection needs
+	// twice as much memory. Default: about 15KiB.
+	MaxHeaderKib uint64 `protobuf:"varint,40,opt,name=max_header_kib,json=maxHeaderKib,proto3" json:"max_header_kib,omitempty"`
+	// Number of headers of a request or response, from 100 to 2000. Default: about 100.
+	MaxHeaders    uint32 `protobuf:"varint,41,opt,name=max_headers,json=maxHeaders,proto3" json:"max_headers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Mesh) Reset() {
@@ -105,6 +110,20 @@ func (x *Mesh) GetCertificateTtl() *durationpb.Duration {
 		return x.CertificateTtl
 	}
 	return nil
+}
+
+func (x *Mesh) GetMaxHeaderKib() uint64 {
+	if x != nil {
+		return x.MaxHeaderKib
+	}
+	return 0
+}
+
+func (x *Mesh) GetMaxHeaders() uint32 {
+	if x != nil {
+		return x.MaxHeaders
+	}
+	return 0
 }
 
 // MeshUpstream is a service whose name resolves to the group's sidecar.
@@ -592,7 +611,7 @@ var File_berth_v1_mesh_proto protoreflect.FileDescriptor
 
 const file_berth_v1_mesh_proto_rawDesc = "" +
 	"\n" +
-	"\x13berth/v1/mesh.proto\x12\bberth.v1\x1a\x1cberth/v1/load_balancer.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa7\x02\n" +
+	"\x13berth/v1/mesh.proto\x12\bberth.v1\x1a\x1cberth/v1/load_balancer.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9f\x03\n" +
 	"\x04Mesh\x12D\n" +
 	"\tupstreams\x18\x01 \x03(\v2\x16.berth.v1.MeshUpstreamB\x0e\xea\xe0\x18\n" +
 	"\n" +
@@ -604,7 +623,11 @@ const file_berth_v1_mesh_proto_rawDesc = "" +
 	"\n" +
 	"memory_mib\x18\x04 \x01(\x04B\x18\xea\xe0\x18\x14\n" +
 	"\x06memory\x10\x01:\b\"128MiB\"R\tmemoryMib\x12O\n" +
-	"\x0fcertificate_ttl\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\v\xea\xe0\x18\a:\x05\"24h\"R\x0ecertificateTtl\"\x8c\x01\n" +
+	"\x0fcertificate_ttl\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\v\xea\xe0\x18\a:\x05\"24h\"R\x0ecertificateTtl\x12F\n" +
+	"\x0emax_header_kib\x18( \x01(\x04B \xea\xe0\x18\x18\n" +
+	"\x0fmax_header_size\x10\x03@\x10H\x80\x02\xf0\xe0\x18\x04R\fmaxHeaderKib\x12.\n" +
+	"\vmax_headers\x18) \x01(\rB\r\xea\xe0\x18\x05@dH\xd0\x0f\xf0\xe0\x18\x04R\n" +
+	"maxHeaders\"\x8c\x01\n" +
 	"\fMeshUpstream\x12\"\n" +
 	"\aservice\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\aservice\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12:\n" +

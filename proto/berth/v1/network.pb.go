@@ -258,7 +258,7 @@ func (x *OVNStatus) GetProblems() map[string]string {
 type TenantNetwork struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// At most one IPv4 and one IPv6 subnet, in CIDR notation. The first address of each is the
-	// router's, and the second the DNS server's.
+	// router's, and the second the DNS server's. A subnet in use can be widened.
 	Subnets []string `protobuf:"bytes,1,rep,name=subnets,proto3" json:"subnets,omitempty"`
 	// External network for outbound NAT and floating IPs. This gives the network a router of its
 	// own, so a router resource cannot also list it.
@@ -437,8 +437,14 @@ type TenantNetworkStatus struct {
 	// Addresses of the network's own router on its external network.
 	ExternalAddresses []string `protobuf:"bytes,1,rep,name=external_addresses,json=externalAddresses,proto3" json:"external_addresses,omitempty"`
 	Mtu               uint32   `protobuf:"varint,2,opt,name=mtu,proto3" json:"mtu,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Subnets from before a widening that instances still have. Their router and DNS addresses keep working.
+	FormerSubnets []string `protobuf:"bytes,3,rep,name=former_subnets,json=formerSubnets,proto3" json:"former_subnets,omitempty"`
+	// The node that answers the DNS queries of bare-metal machines, or the reason why none does.
+	MachineDns string `protobuf:"bytes,10,opt,name=machine_dns,json=machineDns,proto3" json:"machine_dns,omitempty"`
+	// ID of that node.
+	MachineDnsNodeId string `protobuf:"bytes,11,opt,name=machine_dns_node_id,json=machineDnsNodeId,proto3" json:"machine_dns_node_id,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *TenantNetworkStatus) Reset() {
@@ -485,20 +491,44 @@ func (x *TenantNetworkStatus) GetMtu() uint32 {
 	return 0
 }
 
+func (x *TenantNetworkStatus) GetFormerSubnets() []string {
+	if x != nil {
+		return x.FormerSubnets
+	}
+	return nil
+}
+
+func (x *TenantNetworkStatus) GetMachineDns() string {
+	if x != nil {
+		return x.MachineDns
+	}
+	return ""
+}
+
+func (x *TenantNetworkStatus) GetMachineDnsNodeId() string {
+	if x != nil {
+		return x.MachineDnsNodeId
+	}
+	return ""
+}
+
 // ExternalNetwork is a physical network that provides outside access and floating IPs.
 type ExternalNetwork struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Physical *PhysicalNetwork       `protobuf:"bytes,1,opt,name=physical,proto3" json:"physical,omitempty"`
-	// At most one IPv4 and one IPv6 subnet, in CIDR notation.
+	// Address blocks on the link, in CIDR notation. Each has its own upstream router.
 	Subnets []string `protobuf:"bytes,2,rep,name=subnets,proto3" json:"subnets,omitempty"`
-	// Addresses of the upstream routers. Default: the first address of each subnet.
+	// Addresses of the upstream routers, at most one per subnet. Default: the first address of each.
 	RouterAddresses []string `protobuf:"bytes,3,rep,name=router_addresses,json=routerAddresses,proto3" json:"router_addresses,omitempty"`
-	// Addresses for routers and floating IPs, as "FIRST-LAST".
+	// Addresses for routers and floating IPs, as "FIRST-LAST" within a subnet or a routed block. They are
+	// assigned in this order.
 	Ranges []string `protobuf:"bytes,4,rep,name=ranges,proto3" json:"ranges,omitempty"`
 	// Namespaces that may use the network. Default: all.
 	Namespaces []string `protobuf:"bytes,5,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
 	// Number of addresses that one namespace may hold.
-	Quota         uint32 `protobuf:"varint,6,opt,name=quota,proto3" json:"quota,omitempty"`
+	Quota uint32 `protobuf:"varint,6,opt,name=quota,proto3" json:"quota,omitempty"`
+	// Address blocks that an upstream router routes to the link.
+	Routed        []*RoutedBlock `protobuf:"bytes,7,rep,name=routed,proto3" json:"routed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -575,18 +605,83 @@ func (x *ExternalNetwork) GetQuota() uint32 {
 	return 0
 }
 
+func (x *ExternalNetwork) GetRouted() []*RoutedBlock {
+	if x != nil {
+		return x.Routed
+	}
+	return nil
+}
+
+// RoutedBlock is a block of external addresses without a router of its own. All of them are usable.
+type RoutedBlock struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In CIDR notation.
+	Subnet string `protobuf:"bytes,1,opt,name=subnet,proto3" json:"subnet,omitempty"`
+	// Next hop of the upstream route: an address in subnets and outside ranges, at which Berth then
+	// answers. Omit it if the route names only the interface, or is announced by BGP.
+	Via           string `protobuf:"bytes,2,opt,name=via,proto3" json:"via,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RoutedBlock) Reset() {
+	*x = RoutedBlock{}
+	mi := &file_berth_v1_network_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RoutedBlock) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RoutedBlock) ProtoMessage() {}
+
+func (x *RoutedBlock) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_network_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RoutedBlock.ProtoReflect.Descriptor instead.
+func (*RoutedBlock) Descriptor() ([]byte, []int) {
+	return file_berth_v1_network_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *RoutedBlock) GetSubnet() string {
+	if x != nil {
+		return x.Subnet
+	}
+	return ""
+}
+
+func (x *RoutedBlock) GetVia() string {
+	if x != nil {
+		return x.Via
+	}
+	return ""
+}
+
 // ExternalNetworkStatus is the state of an external network.
 type ExternalNetworkStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Names of the nodes that can act as gateways.
-	Gateways      []string `protobuf:"bytes,1,rep,name=gateways,proto3" json:"gateways,omitempty"`
+	Gateways []string `protobuf:"bytes,1,rep,name=gateways,proto3" json:"gateways,omitempty"`
+	// Use of the ranges in each subnet and routed block, such as "3 of 90 addresses used".
+	Blocks        map[string]string `protobuf:"bytes,2,rep,name=blocks,proto3" json:"blocks,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ExternalNetworkStatus) Reset() {
 	*x = ExternalNetworkStatus{}
-	mi := &file_berth_v1_network_proto_msgTypes[7]
+	mi := &file_berth_v1_network_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -598,7 +693,7 @@ func (x *ExternalNetworkStatus) String() string {
 func (*ExternalNetworkStatus) ProtoMessage() {}
 
 func (x *ExternalNetworkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_network_proto_msgTypes[7]
+	mi := &file_berth_v1_network_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -611,12 +706,19 @@ func (x *ExternalNetworkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExternalNetworkStatus.ProtoReflect.Descriptor instead.
 func (*ExternalNetworkStatus) Descriptor() ([]byte, []int) {
-	return file_berth_v1_network_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_network_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ExternalNetworkStatus) GetGateways() []string {
 	if x != nil {
 		return x.Gateways
+	}
+	return nil
+}
+
+func (x *ExternalNetworkStatus) GetBlocks() map[string]string {
+	if x != nil {
+		return x.Blocks
 	}
 	return nil
 }
@@ -643,7 +745,7 @@ type Router struct {
 
 func (x *Router) Reset() {
 	*x = Router{}
-	mi := &file_berth_v1_network_proto_msgTypes[8]
+	mi := &file_berth_v1_network_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -655,7 +757,7 @@ func (x *Router) String() string {
 func (*Router) ProtoMessage() {}
 
 func (x *Router) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_network_proto_msgTypes[8]
+	mi := &file_berth_v1_network_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -668,7 +770,7 @@ func (x *Router) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Router.ProtoReflect.Descriptor instead.
 func (*Router) Descriptor() ([]byte, []int) {
-	return file_berth_v1_network_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_network_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Router) GetNetworks() []string {
@@ -724,7 +826,7 @@ type StaticRoute struct {
 
 func (x *StaticRoute) Reset() {
 	*x = StaticRoute{}
-	mi := &file_berth_v1_network_proto_msgTypes[9]
+	mi := &file_berth_v1_network_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -736,7 +838,7 @@ func (x *StaticRoute) String() string {
 func (*StaticRoute) ProtoMessage() {}
 
 func (x *StaticRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_network_proto_msgTypes[9]
+	mi := &file_berth_v1_network_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -749,7 +851,7 @@ func (x *StaticRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StaticRoute.ProtoReflect.Descriptor instead.
 func (*StaticRoute) Descriptor() ([]byte, []int) {
-	return file_berth_v1_network_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_network_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *StaticRoute) GetTo() string {
@@ -779,7 +881,7 @@ type RouterStatus struct {
 
 func (x *RouterStatus) Reset() {
 	*x = RouterStatus{}
-	mi := &file_berth_v1_network_proto_msgTypes[10]
+	mi := &file_berth_v1_network_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -791,7 +893,7 @@ func (x *RouterStatus) String() string {
 func (*RouterStatus) ProtoMessage() {}
 
 func (x *RouterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_network_proto_msgTypes[10]
+	mi := &file_berth_v1_network_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -804,7 +906,7 @@ func (x *RouterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterStatus.ProtoReflect.Descriptor instead.
 func (*RouterStatus) Descriptor() ([]byte, []int) {
-	return file_berth_v1_network_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_network_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RouterStatus) GetExternalAddresses() []string {
@@ -835,7 +937,7 @@ type SecurityGroup struct {
 
 func (x *SecurityGroup) Reset() {
 	*x = SecurityGroup{}
-	mi := &file_berth_v1_network_proto_msgTypes[11]
+	mi := &file_berth_v1_network_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -847,7 +949,7 @@ func (x *SecurityGroup) String() string {
 func (*SecurityGroup) ProtoMessage() {}
 
 func (x *SecurityGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_network_proto_msgTypes[11]
+	mi := &file_berth_v1_network_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -860,7 +962,7 @@ func (x *SecurityGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecurityGroup.ProtoReflect.Descriptor instead.
 func (*SecurityGroup) Descriptor() ([]byte, []int) {
-	return file_berth_v1_network_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_network_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SecurityGroup) GetIngress() []*SecurityRule {
@@ -894,7 +996,7 @@ type SecurityRule struct {
 
 func (x *SecurityRule) Reset() {
 	*x = SecurityRule{}
-	mi := &file_berth_v1_network_proto_msgTypes[12]
+	mi := &file_berth_v1_network_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -906,7 +1008,7 @@ func (x *SecurityRule) String() string {
 func (*SecurityRule) ProtoMessage() {}
 
 func (x *SecurityRule) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_network_proto_msgTypes[12]
+	mi := &file_berth_v1_network_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -919,7 +1021,7 @@ func (x *SecurityRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecurityRule.ProtoReflect.Descriptor instead.
 func (*SecurityRule) Descriptor() ([]byte, []int) {
-	return file_berth_v1_network_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_network_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SecurityRule) GetPorts() []string {
@@ -949,20 +1051,24 @@ type FloatingIP struct {
 	ExternalNetwork string                 `protobuf:"bytes,1,opt,name=external_network,json=externalNetwork,proto3" json:"external_network,omitempty"`
 	// Default: a free IPv4 address.
 	Address string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	// Take a free IPv6 address instead of an IPv4 one.
+	Ipv6 bool `protobuf:"varint,30,opt,name=ipv6,proto3" json:"ipv6,omitempty"`
 	// Network of the targets. Default: the first attachment of a target that has a route to the
 	// external network.
 	Network string `protobuf:"bytes,3,opt,name=network,proto3" json:"network,omitempty"`
 	// Receiver of all traffic: an instance as "JOB.GROUP[INDEX]", or an address on network. Empty:
 	// the address is only reserved, or has forward blocks.
-	Target        string         `protobuf:"bytes,4,opt,name=target,proto3" json:"target,omitempty"`
-	Forwards      []*PortForward `protobuf:"bytes,5,rep,name=forwards,proto3" json:"forwards,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Target   string         `protobuf:"bytes,4,opt,name=target,proto3" json:"target,omitempty"`
+	Forwards []*PortForward `protobuf:"bytes,5,rep,name=forwards,proto3" json:"forwards,omitempty"`
+	// Forward ports of the external address of network's router, instead of taking another address.
+	UseRouterAddress bool `protobuf:"varint,6,opt,name=use_router_address,json=useRouterAddress,proto3" json:"use_router_address,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *FloatingIP) Reset() {
 	*x = FloatingIP{}
-	mi := &file_berth_v1_network_proto_msgTypes[13]
+	mi := &file_berth_v1_network_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -974,7 +1080,7 @@ func (x *FloatingIP) String() string {
 func (*FloatingIP) ProtoMessage() {}
 
 func (x *FloatingIP) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_network_proto_msgTypes[13]
+	mi := &file_berth_v1_network_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -987,7 +1093,7 @@ func (x *FloatingIP) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FloatingIP.ProtoReflect.Descriptor instead.
 func (*FloatingIP) Descriptor() ([]byte, []int) {
-	return file_berth_v1_network_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_network_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *FloatingIP) GetExternalNetwork() string {
@@ -1002,6 +1108,13 @@ func (x *FloatingIP) GetAddress() string {
 		return x.Address
 	}
 	return ""
+}
+
+func (x *FloatingIP) GetIpv6() bool {
+	if x != nil {
+		return x.Ipv6
+	}
+	return false
 }
 
 func (x *FloatingIP) GetNetwork() string {
@@ -1025,14 +1138,22 @@ func (x *FloatingIP) GetForwards() []*PortForward {
 	return nil
 }
 
-// PortForward forwards one port of a floating IP.
+func (x *FloatingIP) GetUseRouterAddress() bool {
+	if x != nil {
+		return x.UseRouterAddress
+	}
+	return false
+}
+
+// PortForward forwards ports of a floating IP.
 type PortForward struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Port and protocol, such as "2222/tcp".
+	// Port or range with its protocol, such as "2222/tcp" or "60000-60100/udp".
 	Port string `protobuf:"bytes,1,opt,name=port,proto3" json:"port,omitempty"`
 	// As FloatingIP.target, or "service:NAME" for the ready instances of a service on network.
 	Target string `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
-	// Port of the target. Default: the service's port, or else the same.
+	// Port of the target, or the first of its range. Default: the same, or for a single port the
+	// service's port.
 	To            uint32 `protobuf:"varint,3,opt,name=to,proto3" json:"to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1040,7 +1161,7 @@ type PortForward struct {
 
 func (x *PortForward) Reset() {
 	*x = PortForward{}
-	mi := &file_berth_v1_network_proto_msgTypes[14]
+	mi := &file_berth_v1_network_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1052,7 +1173,7 @@ func (x *PortForward) String() string {
 func (*PortForward) ProtoMessage() {}
 
 func (x *PortForward) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_network_proto_msgTypes[14]
+	mi := &file_berth_v1_network_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1065,7 +1186,7 @@ func (x *PortForward) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PortForward.ProtoReflect.Descriptor instead.
 func (*PortForward) Descriptor() ([]byte, []int) {
-	return file_berth_v1_network_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_network_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PortForward) GetPort() string {
@@ -1094,14 +1215,16 @@ type FloatingIPStatus struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Address string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
 	// Address of each target, or the reason why it has none.
-	Targets       map[string]string `protobuf:"bytes,2,rep,name=targets,proto3" json:"targets,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Targets map[string]string `protobuf:"bytes,2,rep,name=targets,proto3" json:"targets,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// With use_router_address: the holder of the address, as "router/NAME" or "network/NAME".
+	Router        string `protobuf:"bytes,3,opt,name=router,proto3" json:"router,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FloatingIPStatus) Reset() {
 	*x = FloatingIPStatus{}
-	mi := &file_berth_v1_network_proto_msgTypes[15]
+	mi := &file_berth_v1_network_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1113,7 +1236,7 @@ func (x *FloatingIPStatus) String() string {
 func (*FloatingIPStatus) ProtoMessage() {}
 
 func (x *FloatingIPStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_network_proto_msgTypes[15]
+	mi := &file_berth_v1_network_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1126,7 +1249,7 @@ func (x *FloatingIPStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FloatingIPStatus.ProtoReflect.Descriptor instead.
 func (*FloatingIPStatus) Descriptor() ([]byte, []int) {
-	return file_berth_v1_network_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_network_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *FloatingIPStatus) GetAddress() string {
@@ -1141,6 +1264,13 @@ func (x *FloatingIPStatus) GetTargets() map[string]string {
 		return x.Targets
 	}
 	return nil
+}
+
+func (x *FloatingIPStatus) GetRouter() string {
+	if x != nil {
+		return x.Router
+	}
+	return ""
 }
 
 // VirtualIP is a stable address for the service that has the resource's name. Each connection goes to
@@ -1160,7 +1290,7 @@ type VirtualIP struct {
 
 func (x *VirtualIP) Reset() {
 	*x = VirtualIP{}
-	mi := &file_berth_v1_network_proto_msgTypes[16]
+	mi := &file_berth_v1_network_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1172,7 +1302,7 @@ func (x *VirtualIP) String() string {
 func (*VirtualIP) ProtoMessage() {}
 
 func (x *VirtualIP) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_network_proto_msgTypes[16]
+	mi := &file_berth_v1_network_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1185,7 +1315,7 @@ func (x *VirtualIP) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VirtualIP.ProtoReflect.Descriptor instead.
 func (*VirtualIP) Descriptor() ([]byte, []int) {
-	return file_berth_v1_network_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_network_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *VirtualIP) GetNetwork() string {
@@ -1220,7 +1350,7 @@ type VirtualIPStatus struct {
 
 func (x *VirtualIPStatus) Reset() {
 	*x = VirtualIPStatus{}
-	mi := &file_berth_v1_network_proto_msgTypes[17]
+	mi := &file_berth_v1_network_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1232,7 +1362,7 @@ func (x *VirtualIPStatus) String() string {
 func (*VirtualIPStatus) ProtoMessage() {}
 
 func (x *VirtualIPStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_network_proto_msgTypes[17]
+	mi := &file_berth_v1_network_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1245,7 +1375,7 @@ func (x *VirtualIPStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VirtualIPStatus.ProtoReflect.Descriptor instead.
 func (*VirtualIPStatus) Descriptor() ([]byte, []int) {
-	return file_berth_v1_network_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_network_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *VirtualIPStatus) GetNetwork() string {
@@ -1276,7 +1406,7 @@ type DNSZone struct {
 
 func (x *DNSZone) Reset() {
 	*x = DNSZone{}
-	mi := &file_berth_v1_network_proto_msgTypes[18]
+	mi := &file_berth_v1_network_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1288,7 +1418,7 @@ func (x *DNSZone) String() string {
 func (*DNSZone) ProtoMessage() {}
 
 func (x *DNSZone) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_network_proto_msgTypes[18]
+	mi := &file_berth_v1_network_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1301,7 +1431,7 @@ func (x *DNSZone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DNSZone.ProtoReflect.Descriptor instead.
 func (*DNSZone) Descriptor() ([]byte, []int) {
-	return file_berth_v1_network_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_network_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DNSZone) GetDomain() string {
@@ -1341,7 +1471,7 @@ type DNSRecord struct {
 
 func (x *DNSRecord) Reset() {
 	*x = DNSRecord{}
-	mi := &file_berth_v1_network_proto_msgTypes[19]
+	mi := &file_berth_v1_network_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1353,7 +1483,7 @@ func (x *DNSRecord) String() string {
 func (*DNSRecord) ProtoMessage() {}
 
 func (x *DNSRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_network_proto_msgTypes[19]
+	mi := &file_berth_v1_network_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1366,7 +1496,7 @@ func (x *DNSRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DNSRecord.ProtoReflect.Descriptor instead.
 func (*DNSRecord) Descriptor() ([]byte, []int) {
-	return file_berth_v1_network_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_network_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DNSRecord) GetName() string {
@@ -1397,16 +1527,21 @@ func (x *DNSRecord) GetTtl() uint32 {
 	return 0
 }
 
-// TrafficMirror copies the packets of workloads to a collector.
+// TrafficMirror copies the packets of workloads to an instance or to a collector.
 type TrafficMirror struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Network string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`
 	// Workloads, as "JOB", "JOB.GROUP" or "JOB.GROUP[INDEX]". Default: all on the network.
 	Sources []string `protobuf:"bytes,2,rep,name=sources,proto3" json:"sources,omitempty"`
-	// Address of the collector, which the nodes must be able to reach.
-	Collector     string `protobuf:"bytes,3,opt,name=collector,proto3" json:"collector,omitempty"`
+	// Instance of the namespace that receives the copies in VXLAN on UDP port 4789, as
+	// "JOB.GROUP[INDEX]". Needs the capability exec. Set either target or collector.
+	Target string `protobuf:"bytes,7,opt,name=target,proto3" json:"target,omitempty"`
+	// Address of a collector that the nodes can reach. Needs the capability cluster-write.
+	Collector string `protobuf:"bytes,3,opt,name=collector,proto3" json:"collector,omitempty"`
+	// Encapsulation for a collector.
 	Encapsulation string `protobuf:"bytes,4,opt,name=encapsulation,proto3" json:"encapsulation,omitempty"`
-	// GRE key or ERSPAN index. With the direction "both", incoming packets have the next higher one.
+	// VXLAN network identifier, GRE key or ERSPAN index. With the direction "both", incoming packets
+	// have the next higher one.
 	Key uint32 `protobuf:"varint,5,opt,name=key,proto3" json:"key,omitempty"`
 	// Direction, as seen by the workload.
 	Direction     string `protobuf:"bytes,6,opt,name=direction,proto3" json:"direction,omitempty"`
@@ -1416,7 +1551,7 @@ type TrafficMirror struct {
 
 func (x *TrafficMirror) Reset() {
 	*x = TrafficMirror{}
-	mi := &file_berth_v1_network_proto_msgTypes[20]
+	mi := &file_berth_v1_network_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1428,7 +1563,7 @@ func (x *TrafficMirror) String() string {
 func (*TrafficMirror) ProtoMessage() {}
 
 func (x *TrafficMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_network_proto_msgTypes[20]
+	mi := &file_berth_v1_network_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1441,7 +1576,7 @@ func (x *TrafficMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficMirror.ProtoReflect.Descriptor instead.
 func (*TrafficMirror) Descriptor() ([]byte, []int) {
-	return file_berth_v1_network_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_network_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *TrafficMirror) GetNetwork() string {
@@ -1456,6 +1591,13 @@ func (x *TrafficMirror) GetSources() []string {
 		return x.Sources
 	}
 	return nil
+}
+
+func (x *TrafficMirror) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
 }
 
 func (x *TrafficMirror) GetCollector() string {
@@ -1531,10 +1673,15 @@ const file_berth_v1_network_proto_rawDesc = "" +
 	"\x0fPhysicalNetwork\x12\x1a\n" +
 	"\x04name\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x04name\x12\x1b\n" +
 	"\x04vlan\x18\x02 \x01(\rB\a\xea\xe0\x18\x03H\xfe\x1fR\x04vlan\x12\x14\n" +
-	"\x05trunk\x18\x03 \x01(\bR\x05trunk\"V\n" +
+	"\x05trunk\x18\x03 \x01(\bR\x05trunk\"\xcd\x01\n" +
 	"\x13TenantNetworkStatus\x12-\n" +
 	"\x12external_addresses\x18\x01 \x03(\tR\x11externalAddresses\x12\x10\n" +
-	"\x03mtu\x18\x02 \x01(\rR\x03mtu\"\xfe\x01\n" +
+	"\x03mtu\x18\x02 \x01(\rR\x03mtu\x12%\n" +
+	"\x0eformer_subnets\x18\x03 \x03(\tR\rformerSubnets\x12\x1f\n" +
+	"\vmachine_dns\x18\n" +
+	" \x01(\tR\n" +
+	"machineDns\x12-\n" +
+	"\x13machine_dns_node_id\x18\v \x01(\tR\x10machineDnsNodeId\"\xb3\x02\n" +
 	"\x0fExternalNetwork\x12=\n" +
 	"\bphysical\x18\x01 \x01(\v2\x19.berth.v1.PhysicalNetworkB\x06\xea\xe0\x18\x02 \x01R\bphysical\x12 \n" +
 	"\asubnets\x18\x02 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\asubnets\x12)\n" +
@@ -1543,9 +1690,17 @@ const file_berth_v1_network_proto_rawDesc = "" +
 	"\n" +
 	"namespaces\x18\x05 \x03(\tR\n" +
 	"namespaces\x12\x1f\n" +
-	"\x05quota\x18\x06 \x01(\rB\t\xea\xe0\x18\x05:\x018@\x01R\x05quota\"3\n" +
+	"\x05quota\x18\x06 \x01(\rB\t\xea\xe0\x18\x05:\x018@\x01R\x05quota\x123\n" +
+	"\x06routed\x18\a \x03(\v2\x15.berth.v1.RoutedBlockB\x04\xf0\xe0\x18\x04R\x06routed\"?\n" +
+	"\vRoutedBlock\x12\x1e\n" +
+	"\x06subnet\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x06subnet\x12\x10\n" +
+	"\x03via\x18\x02 \x01(\tR\x03via\"\xb3\x01\n" +
 	"\x15ExternalNetworkStatus\x12\x1a\n" +
-	"\bgateways\x18\x01 \x03(\tR\bgateways\"\xf3\x01\n" +
+	"\bgateways\x18\x01 \x03(\tR\bgateways\x12C\n" +
+	"\x06blocks\x18\x02 \x03(\v2+.berth.v1.ExternalNetworkStatus.BlocksEntryR\x06blocks\x1a9\n" +
+	"\vBlocksEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf3\x01\n" +
 	"\x06Router\x12\x1a\n" +
 	"\bnetworks\x18\x01 \x03(\tR\bnetworks\x12\x18\n" +
 	"\agateway\x18\x02 \x01(\tR\agateway\x12#\n" +
@@ -1572,22 +1727,25 @@ const file_berth_v1_network_proto_rawDesc = "" +
 	"\fSecurityRule\x12\x14\n" +
 	"\x05ports\x18\x01 \x03(\tR\x05ports\x12\x12\n" +
 	"\x04from\x18\x02 \x03(\tR\x04from\x12\x0e\n" +
-	"\x02to\x18\x03 \x03(\tR\x02to\"\xcd\x01\n" +
+	"\x02to\x18\x03 \x03(\tR\x02to\"\x9b\x02\n" +
 	"\n" +
 	"FloatingIP\x121\n" +
 	"\x10external_network\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x0fexternalNetwork\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
+	"\x04ipv6\x18\x1e \x01(\bB\x04\xf0\xe0\x18\x04R\x04ipv6\x12\x18\n" +
 	"\anetwork\x18\x03 \x01(\tR\anetwork\x12\x16\n" +
 	"\x06target\x18\x04 \x01(\tR\x06target\x12@\n" +
 	"\bforwards\x18\x05 \x03(\v2\x15.berth.v1.PortForwardB\r\xea\xe0\x18\t\n" +
-	"\aforwardR\bforwards\"c\n" +
+	"\aforwardR\bforwards\x122\n" +
+	"\x12use_router_address\x18\x06 \x01(\bB\x04\xf0\xe0\x18\x04R\x10useRouterAddress\"c\n" +
 	"\vPortForward\x12\x1a\n" +
 	"\x04port\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x04port\x12\x1e\n" +
 	"\x06target\x18\x02 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x06target\x12\x18\n" +
-	"\x02to\x18\x03 \x01(\rB\b\xea\xe0\x18\x04H\xff\xff\x03R\x02to\"\xab\x01\n" +
+	"\x02to\x18\x03 \x01(\rB\b\xea\xe0\x18\x04H\xff\xff\x03R\x02to\"\xc3\x01\n" +
 	"\x10FloatingIPStatus\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12A\n" +
-	"\atargets\x18\x02 \x03(\v2'.berth.v1.FloatingIPStatus.TargetsEntryR\atargets\x1a:\n" +
+	"\atargets\x18\x02 \x03(\v2'.berth.v1.FloatingIPStatus.TargetsEntryR\atargets\x12\x16\n" +
+	"\x06router\x18\x03 \x01(\tR\x06router\x1a:\n" +
 	"\fTargetsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"i\n" +
@@ -1607,11 +1765,12 @@ const file_berth_v1_network_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x04name\x12E\n" +
 	"\x04type\x18\x02 \x01(\tB1\xea\xe0\x18-2\x01A2\x04AAAA2\x03CAA2\x05CNAME2\x02MX2\x03PTR2\x03SRV2\x03TXT:\x03\"A\"R\x04type\x12\x1e\n" +
 	"\x06values\x18\x03 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\x06values\x12\x1e\n" +
-	"\x03ttl\x18\x04 \x01(\rB\f\xea\xe0\x18\b:\x0260H\x80\xf5$R\x03ttl\"\x86\x02\n" +
+	"\x03ttl\x18\x04 \x01(\rB\f\xea\xe0\x18\b:\x0260H\x80\xf5$R\x03ttl\"\x9c\x02\n" +
 	"\rTrafficMirror\x12 \n" +
 	"\anetwork\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\anetwork\x12\x18\n" +
-	"\asources\x18\x02 \x03(\tR\asources\x12$\n" +
-	"\tcollector\x18\x03 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\tcollector\x12>\n" +
+	"\asources\x18\x02 \x03(\tR\asources\x12\x1c\n" +
+	"\x06target\x18\a \x01(\tB\x04\xf0\xe0\x18\x04R\x06target\x12\x1c\n" +
+	"\tcollector\x18\x03 \x01(\tR\tcollector\x12>\n" +
 	"\rencapsulation\x18\x04 \x01(\tB\x18\xea\xe0\x18\x142\x03gre2\x06erspan:\x05\"gre\"R\rencapsulation\x12\x10\n" +
 	"\x03key\x18\x05 \x01(\rR\x03key\x12A\n" +
 	"\tdirection\x18\x06 \x01(\tB#\xea\xe0\x18\x1f2\x04both2\aingress2\x06egress:\x06\"both\"R\tdirectionB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
@@ -1628,7 +1787,7 @@ func file_berth_v1_network_proto_rawDescGZIP() []byte {
 	return file_berth_v1_network_proto_rawDescData
 }
 
-var file_berth_v1_network_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_berth_v1_network_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_berth_v1_network_proto_goTypes = []any{
 	(*OVN)(nil),                   // 0: berth.v1.OVN
 	(*OVNExternal)(nil),           // 1: berth.v1.OVNExternal
@@ -1637,43 +1796,47 @@ var file_berth_v1_network_proto_goTypes = []any{
 	(*PhysicalNetwork)(nil),       // 4: berth.v1.PhysicalNetwork
 	(*TenantNetworkStatus)(nil),   // 5: berth.v1.TenantNetworkStatus
 	(*ExternalNetwork)(nil),       // 6: berth.v1.ExternalNetwork
-	(*ExternalNetworkStatus)(nil), // 7: berth.v1.ExternalNetworkStatus
-	(*Router)(nil),                // 8: berth.v1.Router
-	(*StaticRoute)(nil),           // 9: berth.v1.StaticRoute
-	(*RouterStatus)(nil),          // 10: berth.v1.RouterStatus
-	(*SecurityGroup)(nil),         // 11: berth.v1.SecurityGroup
-	(*SecurityRule)(nil),          // 12: berth.v1.SecurityRule
-	(*FloatingIP)(nil),            // 13: berth.v1.FloatingIP
-	(*PortForward)(nil),           // 14: berth.v1.PortForward
-	(*FloatingIPStatus)(nil),      // 15: berth.v1.FloatingIPStatus
-	(*VirtualIP)(nil),             // 16: berth.v1.VirtualIP
-	(*VirtualIPStatus)(nil),       // 17: berth.v1.VirtualIPStatus
-	(*DNSZone)(nil),               // 18: berth.v1.DNSZone
-	(*DNSRecord)(nil),             // 19: berth.v1.DNSRecord
-	(*TrafficMirror)(nil),         // 20: berth.v1.TrafficMirror
-	nil,                           // 21: berth.v1.OVNStatus.MembersEntry
-	nil,                           // 22: berth.v1.OVNStatus.ProblemsEntry
-	nil,                           // 23: berth.v1.RouterStatus.PeersEntry
-	nil,                           // 24: berth.v1.FloatingIPStatus.TargetsEntry
+	(*RoutedBlock)(nil),           // 7: berth.v1.RoutedBlock
+	(*ExternalNetworkStatus)(nil), // 8: berth.v1.ExternalNetworkStatus
+	(*Router)(nil),                // 9: berth.v1.Router
+	(*StaticRoute)(nil),           // 10: berth.v1.StaticRoute
+	(*RouterStatus)(nil),          // 11: berth.v1.RouterStatus
+	(*SecurityGroup)(nil),         // 12: berth.v1.SecurityGroup
+	(*SecurityRule)(nil),          // 13: berth.v1.SecurityRule
+	(*FloatingIP)(nil),            // 14: berth.v1.FloatingIP
+	(*PortForward)(nil),           // 15: berth.v1.PortForward
+	(*FloatingIPStatus)(nil),      // 16: berth.v1.FloatingIPStatus
+	(*VirtualIP)(nil),             // 17: berth.v1.VirtualIP
+	(*VirtualIPStatus)(nil),       // 18: berth.v1.VirtualIPStatus
+	(*DNSZone)(nil),               // 19: berth.v1.DNSZone
+	(*DNSRecord)(nil),             // 20: berth.v1.DNSRecord
+	(*TrafficMirror)(nil),         // 21: berth.v1.TrafficMirror
+	nil,                           // 22: berth.v1.OVNStatus.MembersEntry
+	nil,                           // 23: berth.v1.OVNStatus.ProblemsEntry
+	nil,                           // 24: berth.v1.ExternalNetworkStatus.BlocksEntry
+	nil,                           // 25: berth.v1.RouterStatus.PeersEntry
+	nil,                           // 26: berth.v1.FloatingIPStatus.TargetsEntry
 }
 var file_berth_v1_network_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.OVN.external:type_name -> berth.v1.OVNExternal
-	21, // 1: berth.v1.OVNStatus.members:type_name -> berth.v1.OVNStatus.MembersEntry
-	22, // 2: berth.v1.OVNStatus.problems:type_name -> berth.v1.OVNStatus.ProblemsEntry
+	22, // 1: berth.v1.OVNStatus.members:type_name -> berth.v1.OVNStatus.MembersEntry
+	23, // 2: berth.v1.OVNStatus.problems:type_name -> berth.v1.OVNStatus.ProblemsEntry
 	4,  // 3: berth.v1.TenantNetwork.physical:type_name -> berth.v1.PhysicalNetwork
 	4,  // 4: berth.v1.ExternalNetwork.physical:type_name -> berth.v1.PhysicalNetwork
-	9,  // 5: berth.v1.Router.routes:type_name -> berth.v1.StaticRoute
-	23, // 6: berth.v1.RouterStatus.peers:type_name -> berth.v1.RouterStatus.PeersEntry
-	12, // 7: berth.v1.SecurityGroup.ingress:type_name -> berth.v1.SecurityRule
-	12, // 8: berth.v1.SecurityGroup.egress:type_name -> berth.v1.SecurityRule
-	14, // 9: berth.v1.FloatingIP.forwards:type_name -> berth.v1.PortForward
-	24, // 10: berth.v1.FloatingIPStatus.targets:type_name -> berth.v1.FloatingIPStatus.TargetsEntry
-	19, // 11: berth.v1.DNSZone.records:type_name -> berth.v1.DNSRecord
-	12, // [12:12] is the sub-list for method output_type
-	12, // [12:12] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	7,  // 5: berth.v1.ExternalNetwork.routed:type_name -> berth.v1.RoutedBlock
+	24, // 6: berth.v1.ExternalNetworkStatus.blocks:type_name -> berth.v1.ExternalNetworkStatus.BlocksEntry
+	10, // 7: berth.v1.Router.routes:type_name -> berth.v1.StaticRoute
+	25, // 8: berth.v1.RouterStatus.peers:type_name -> berth.v1.RouterStatus.PeersEntry
+	13, // 9: berth.v1.SecurityGroup.ingress:type_name -> berth.v1.SecurityRule
+	13, // 10: berth.v1.SecurityGroup.egress:type_name -> berth.v1.SecurityRule
+	15, // 11: berth.v1.FloatingIP.forwards:type_name -> berth.v1.PortForward
+	26, // 12: berth.v1.FloatingIPStatus.targets:type_name -> berth.v1.FloatingIPStatus.TargetsEntry
+	20, // 13: berth.v1.DNSZone.records:type_name -> berth.v1.DNSRecord
+	14, // [14:14] is the sub-list for method output_type
+	14, // [14:14] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_network_proto_init() }
@@ -1682,14 +1845,14 @@ func file_berth_v1_network_proto_init() {
 		return
 	}
 	file_berth_v1_spec_proto_init()
-	file_berth_v1_network_proto_msgTypes[8].OneofWrappers = []any{}
+	file_berth_v1_network_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_network_proto_rawDesc), len(file_berth_v1_network_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   25,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

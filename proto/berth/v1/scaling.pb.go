@@ -33,7 +33,8 @@ type ScalingTarget struct {
 	Metric string `protobuf:"bytes,1,opt,name=metric,proto3" json:"metric,omitempty"`
 	// cpu, memory and gpu: average use as a percentage of the request.
 	Percent uint32 `protobuf:"varint,2,opt,name=percent,proto3" json:"percent,omitempty"`
-	// requests: requests per second through load balancers that one instance should serve.
+	// requests: requests per second through load balancers and the mesh that one instance should serve.
+	// concurrency: requests, streams or TCP connections that one instance should have in flight.
 	// prometheus: the part of the query's value that one instance should handle.
 	PerInstance float64 `protobuf:"fixed64,3,opt,name=per_instance,json=perInstance,proto3" json:"per_instance,omitempty"`
 	// prometheus: a query that returns one number.
@@ -582,9 +583,10 @@ var File_berth_v1_scaling_proto protoreflect.FileDescriptor
 
 const file_berth_v1_scaling_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/scaling.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xcd\x01\n" +
-	"\rScalingTarget\x12H\n" +
-	"\x06metric\x18\x01 \x01(\tB0\xea\xe0\x18,\x18\x01 \x012\x03cpu2\x06memory2\x03gpu2\brequests2\n" +
+	"\x16berth/v1/scaling.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x91\x02\n" +
+	"\rScalingTarget\x12\x8b\x01\n" +
+	"\x06metric\x18\x01 \x01(\tBs\xea\xe0\x189\x18\x01 \x012\x03cpu2\x06memory2\x03gpu2\brequests2\vconcurrency2\n" +
+	"prometheus\xf0\xe0\x18\x04\xfa\xe0\x18\x03cpu\xfa\xe0\x18\x06memory\xfa\xe0\x18\x03gpu\xfa\xe0\x18\brequests\xfa\xe0\x18\n" +
 	"prometheusR\x06metric\x12!\n" +
 	"\apercent\x18\x02 \x01(\rB\a\xea\xe0\x18\x03H\xe8\aR\apercent\x12!\n" +
 	"\fper_instance\x18\x03 \x01(\x01R\vperInstance\x12\x14\n" +

@@ -26,9 +26,13 @@ const (
 )
 
 type DrainAllocRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	AllocId       string                 `protobuf:"bytes,2,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	NodeId  string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	AllocId string                 `protobuf:"bytes,2,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
+	// Only in an order from a server: replaces the routes' drain_timeout if it is longer.
+	MinTimeout *durationpb.Duration `protobuf:"bytes,3,opt,name=min_timeout,json=minTimeout,proto3" json:"min_timeout,omitempty"`
+	// Only in an order from a server: wait for the calls in the allocation's own sidecar instead.
+	Inbound       bool `protobuf:"varint,4,opt,name=inbound,proto3" json:"inbound,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -75,6 +79,20 @@ func (x *DrainAllocRequest) GetAllocId() string {
 		return x.AllocId
 	}
 	return ""
+}
+
+func (x *DrainAllocRequest) GetMinTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.MinTimeout
+	}
+	return nil
+}
+
+func (x *DrainAllocRequest) GetInbound() bool {
+	if x != nil {
+		return x.Inbound
+	}
+	return false
 }
 
 type DrainAllocResponse struct {
@@ -1554,6 +1572,7 @@ type ServerMessage struct {
 	//	*ServerMessage_Redirect
 	//	*ServerMessage_Known
 	//	*ServerMessage_Resources
+	//	*ServerMessage_Routed
 	Body          isServerMessage_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1668,6 +1687,15 @@ func (x *ServerMessage) GetResources() *ResourceUpdate {
 	return nil
 }
 
+func (x *ServerMessage) GetRouted() *RoutedServices {
+	if x != nil {
+		if x, ok := x.Body.(*ServerMessage_Routed); ok {
+			return x.Routed
+		}
+	}
+	return nil
+}
+
 type isServerMessage_Body interface {
 	isServerMessage_Body()
 }
@@ -1706,6 +1734,10 @@ type ServerMessage_Resources struct {
 	Resources *ResourceUpdate `protobuf:"bytes,8,opt,name=resources,proto3,oneof"`
 }
 
+type ServerMessage_Routed struct {
+	Routed *RoutedServices `protobuf:"bytes,9,opt,name=routed,proto3,oneof"`
+}
+
 func (*ServerMessage_Welcome) isServerMessage_Body() {}
 
 func (*ServerMessage_Assignments) isServerMessage_Body() {}
@@ -1721,6 +1753,55 @@ func (*ServerMessage_Redirect) isServerMessage_Body() {}
 func (*ServerMessage_Known) isServerMessage_Body() {}
 
 func (*ServerMessage_Resources) isServerMessage_Body() {}
+
+func (*ServerMessage_Routed) isServerMessage_Body() {}
+
+// RoutedServices lists the services to which load balancers open TCP connections. It replaces the
+// previous list.
+type RoutedServices struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Sorted hashes of the namespaces and names.
+	Hashes        []uint64 `protobuf:"fixed64,1,rep,packed,name=hashes,proto3" json:"hashes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RoutedServices) Reset() {
+	*x = RoutedServices{}
+	mi := &file_berth_v1_session_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RoutedServices) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RoutedServices) ProtoMessage() {}
+
+func (x *RoutedServices) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_session_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RoutedServices.ProtoReflect.Descriptor instead.
+func (*RoutedServices) Descriptor() ([]byte, []int) {
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *RoutedServices) GetHashes() []uint64 {
+	if x != nil {
+		return x.Hashes
+	}
+	return nil
+}
 
 // ResourceUpdate holds the resources that a node needs, either in full (complete) or as a delta.
 // The first update of a session is complete, and follows the complete assignments.
@@ -1739,7 +1820,7 @@ type ResourceUpdate struct {
 
 func (x *ResourceUpdate) Reset() {
 	*x = ResourceUpdate{}
-	mi := &file_berth_v1_session_proto_msgTypes[21]
+	mi := &file_berth_v1_session_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1751,7 +1832,7 @@ func (x *ResourceUpdate) String() string {
 func (*ResourceUpdate) ProtoMessage() {}
 
 func (x *ResourceUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[21]
+	mi := &file_berth_v1_session_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1764,7 +1845,7 @@ func (x *ResourceUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResourceUpdate.ProtoReflect.Descriptor instead.
 func (*ResourceUpdate) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{21}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ResourceUpdate) GetComplete() bool {
@@ -1813,7 +1894,7 @@ type Welcome struct {
 
 func (x *Welcome) Reset() {
 	*x = Welcome{}
-	mi := &file_berth_v1_session_proto_msgTypes[22]
+	mi := &file_berth_v1_session_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1825,7 +1906,7 @@ func (x *Welcome) String() string {
 func (*Welcome) ProtoMessage() {}
 
 func (x *Welcome) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[22]
+	mi := &file_berth_v1_session_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1838,7 +1919,7 @@ func (x *Welcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Welcome.ProtoReflect.Descriptor instead.
 func (*Welcome) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{22}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Welcome) GetClusterId() string {
@@ -1897,7 +1978,7 @@ type HeartbeatAck struct {
 
 func (x *HeartbeatAck) Reset() {
 	*x = HeartbeatAck{}
-	mi := &file_berth_v1_session_proto_msgTypes[23]
+	mi := &file_berth_v1_session_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1909,7 +1990,7 @@ func (x *HeartbeatAck) String() string {
 func (*HeartbeatAck) ProtoMessage() {}
 
 func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[23]
+	mi := &file_berth_v1_session_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1922,7 +2003,7 @@ func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatAck.ProtoReflect.Descriptor instead.
 func (*HeartbeatAck) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{23}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *HeartbeatAck) GetServerTime() *timestamppb.Timestamp {
@@ -1957,7 +2038,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_berth_v1_session_proto_msgTypes[24]
+	mi := &file_berth_v1_session_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1969,7 +2050,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[24]
+	mi := &file_berth_v1_session_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1982,7 +2063,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{24}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReportAck) GetSequence() uint64 {
@@ -2008,7 +2089,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_berth_v1_session_proto_msgTypes[25]
+	mi := &file_berth_v1_session_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2020,7 +2101,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[25]
+	mi := &file_berth_v1_session_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2033,7 +2114,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{25}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Redirect) GetReason() string {
@@ -2062,7 +2143,7 @@ type Assignments struct {
 
 func (x *Assignments) Reset() {
 	*x = Assignments{}
-	mi := &file_berth_v1_session_proto_msgTypes[26]
+	mi := &file_berth_v1_session_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2074,7 +2155,7 @@ func (x *Assignments) String() string {
 func (*Assignments) ProtoMessage() {}
 
 func (x *Assignments) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[26]
+	mi := &file_berth_v1_session_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2087,7 +2168,7 @@ func (x *Assignments) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignments.ProtoReflect.Descriptor instead.
 func (*Assignments) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{26}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Assignments) GetComplete() bool {
@@ -2188,7 +2269,7 @@ type StreamOrder struct {
 
 func (x *StreamOrder) Reset() {
 	*x = StreamOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[27]
+	mi := &file_berth_v1_session_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2200,7 +2281,7 @@ func (x *StreamOrder) String() string {
 func (*StreamOrder) ProtoMessage() {}
 
 func (x *StreamOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[27]
+	mi := &file_berth_v1_session_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2213,7 +2294,7 @@ func (x *StreamOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOrder.ProtoReflect.Descriptor instead.
 func (*StreamOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{27}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *StreamOrder) GetStreamId() string {
@@ -2849,7 +2930,7 @@ type SendDiskOrder struct {
 
 func (x *SendDiskOrder) Reset() {
 	*x = SendDiskOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[28]
+	mi := &file_berth_v1_session_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2861,7 +2942,7 @@ func (x *SendDiskOrder) String() string {
 func (*SendDiskOrder) ProtoMessage() {}
 
 func (x *SendDiskOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[28]
+	mi := &file_berth_v1_session_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2874,7 +2955,7 @@ func (x *SendDiskOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendDiskOrder.ProtoReflect.Descriptor instead.
 func (*SendDiskOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{28}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *SendDiskOrder) GetAllocId() string {
@@ -2905,7 +2986,7 @@ type FetchDiskRequest struct {
 
 func (x *FetchDiskRequest) Reset() {
 	*x = FetchDiskRequest{}
-	mi := &file_berth_v1_session_proto_msgTypes[29]
+	mi := &file_berth_v1_session_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2917,7 +2998,7 @@ func (x *FetchDiskRequest) String() string {
 func (*FetchDiskRequest) ProtoMessage() {}
 
 func (x *FetchDiskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[29]
+	mi := &file_berth_v1_session_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2930,7 +3011,7 @@ func (x *FetchDiskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchDiskRequest.ProtoReflect.Descriptor instead.
 func (*FetchDiskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{29}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *FetchDiskRequest) GetNodeId() string {
@@ -2965,7 +3046,7 @@ type TakeOverRequest struct {
 
 func (x *TakeOverRequest) Reset() {
 	*x = TakeOverRequest{}
-	mi := &file_berth_v1_session_proto_msgTypes[30]
+	mi := &file_berth_v1_session_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2977,7 +3058,7 @@ func (x *TakeOverRequest) String() string {
 func (*TakeOverRequest) ProtoMessage() {}
 
 func (x *TakeOverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[30]
+	mi := &file_berth_v1_session_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2990,7 +3071,7 @@ func (x *TakeOverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOverRequest.ProtoReflect.Descriptor instead.
 func (*TakeOverRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{30}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *TakeOverRequest) GetNodeId() string {
@@ -3018,7 +3099,7 @@ type HandOverOrder struct {
 
 func (x *HandOverOrder) Reset() {
 	*x = HandOverOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[31]
+	mi := &file_berth_v1_session_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3030,7 +3111,7 @@ func (x *HandOverOrder) String() string {
 func (*HandOverOrder) ProtoMessage() {}
 
 func (x *HandOverOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[31]
+	mi := &file_berth_v1_session_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3043,7 +3124,7 @@ func (x *HandOverOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandOverOrder.ProtoReflect.Descriptor instead.
 func (*HandOverOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{31}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *HandOverOrder) GetAllocId() string {
@@ -3078,7 +3159,7 @@ type MoveFrame struct {
 
 func (x *MoveFrame) Reset() {
 	*x = MoveFrame{}
-	mi := &file_berth_v1_session_proto_msgTypes[32]
+	mi := &file_berth_v1_session_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3090,7 +3171,7 @@ func (x *MoveFrame) String() string {
 func (*MoveFrame) ProtoMessage() {}
 
 func (x *MoveFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[32]
+	mi := &file_berth_v1_session_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3103,7 +3184,7 @@ func (x *MoveFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveFrame.ProtoReflect.Descriptor instead.
 func (*MoveFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{32}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *MoveFrame) GetBody() isMoveFrame_Body {
@@ -3188,7 +3269,7 @@ type HandedOver struct {
 
 func (x *HandedOver) Reset() {
 	*x = HandedOver{}
-	mi := &file_berth_v1_session_proto_msgTypes[33]
+	mi := &file_berth_v1_session_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3200,7 +3281,7 @@ func (x *HandedOver) String() string {
 func (*HandedOver) ProtoMessage() {}
 
 func (x *HandedOver) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[33]
+	mi := &file_berth_v1_session_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3213,7 +3294,7 @@ func (x *HandedOver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandedOver.ProtoReflect.Descriptor instead.
 func (*HandedOver) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{33}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *HandedOver) GetDowntime() *durationpb.Duration {
@@ -3262,7 +3343,7 @@ type StreamFrame struct {
 
 func (x *StreamFrame) Reset() {
 	*x = StreamFrame{}
-	mi := &file_berth_v1_session_proto_msgTypes[34]
+	mi := &file_berth_v1_session_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3274,7 +3355,7 @@ func (x *StreamFrame) String() string {
 func (*StreamFrame) ProtoMessage() {}
 
 func (x *StreamFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[34]
+	mi := &file_berth_v1_session_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3287,7 +3368,7 @@ func (x *StreamFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamFrame.ProtoReflect.Descriptor instead.
 func (*StreamFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{34}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *StreamFrame) GetBody() isStreamFrame_Body {
@@ -3735,7 +3816,7 @@ type RelayOrder struct {
 
 func (x *RelayOrder) Reset() {
 	*x = RelayOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[35]
+	mi := &file_berth_v1_session_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3747,7 +3828,7 @@ func (x *RelayOrder) String() string {
 func (*RelayOrder) ProtoMessage() {}
 
 func (x *RelayOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[35]
+	mi := &file_berth_v1_session_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3760,7 +3841,7 @@ func (x *RelayOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayOrder.ProtoReflect.Descriptor instead.
 func (*RelayOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{35}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RelayOrder) GetNodeId() string {
@@ -3790,7 +3871,7 @@ type HttpEndpoints_Server struct {
 
 func (x *HttpEndpoints_Server) Reset() {
 	*x = HttpEndpoints_Server{}
-	mi := &file_berth_v1_session_proto_msgTypes[36]
+	mi := &file_berth_v1_session_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3802,7 +3883,7 @@ func (x *HttpEndpoints_Server) String() string {
 func (*HttpEndpoints_Server) ProtoMessage() {}
 
 func (x *HttpEndpoints_Server) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[36]
+	mi := &file_berth_v1_session_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3843,10 +3924,13 @@ var File_berth_v1_session_proto protoreflect.FileDescriptor
 
 const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x14berth/v1/image.proto\x1a\x19berth/v1/image_peer.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x13berth/v1/mesh.proto\x1a\x1aberth/v1/network_api.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x16berth/v1/peering.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x18berth/v1/telemetry.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1bberth/v1/volume_order.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"G\n" +
+	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x14berth/v1/image.proto\x1a\x19berth/v1/image_peer.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x13berth/v1/mesh.proto\x1a\x1aberth/v1/network_api.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x16berth/v1/peering.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x18berth/v1/telemetry.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1bberth/v1/volume_order.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9d\x01\n" +
 	"\x11DrainAllocRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x19\n" +
-	"\balloc_id\x18\x02 \x01(\tR\aallocId\"\xa8\x01\n" +
+	"\balloc_id\x18\x02 \x01(\tR\aallocId\x12:\n" +
+	"\vmin_timeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"minTimeout\x12\x18\n" +
+	"\ainbound\x18\x04 \x01(\bR\ainbound\"\xa8\x01\n" +
 	"\x12DrainAllocResponse\x12\x1c\n" +
 	"\tresources\x18\x01 \x03(\tR\tresources\x123\n" +
 	"\atimeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12\x12\n" +
@@ -3949,7 +4033,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\rR\x04port\x12\x12\n" +
 	"\x04gpus\x18\x03 \x01(\rR\x04gpus\x12\x1a\n" +
-	"\blauncher\x18\x04 \x01(\bR\blauncher\"\xa4\x03\n" +
+	"\blauncher\x18\x04 \x01(\bR\blauncher\"\xd8\x03\n" +
 	"\rServerMessage\x12-\n" +
 	"\awelcome\x18\x01 \x01(\v2\x11.berth.v1.WelcomeH\x00R\awelcome\x129\n" +
 	"\vassignments\x18\x02 \x01(\v2\x15.berth.v1.AssignmentsH\x00R\vassignments\x12'\n" +
@@ -3958,8 +4042,11 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x04open\x18\x05 \x01(\v2\x15.berth.v1.StreamOrderH\x00R\x04open\x120\n" +
 	"\bredirect\x18\x06 \x01(\v2\x12.berth.v1.RedirectH\x00R\bredirect\x12'\n" +
 	"\x05known\x18\a \x01(\v2\x0f.berth.v1.KnownH\x00R\x05known\x128\n" +
-	"\tresources\x18\b \x01(\v2\x18.berth.v1.ResourceUpdateH\x00R\tresourcesB\x06\n" +
-	"\x04body\"\xa3\x01\n" +
+	"\tresources\x18\b \x01(\v2\x18.berth.v1.ResourceUpdateH\x00R\tresources\x122\n" +
+	"\x06routed\x18\t \x01(\v2\x18.berth.v1.RoutedServicesH\x00R\x06routedB\x06\n" +
+	"\x04body\"(\n" +
+	"\x0eRoutedServices\x12\x16\n" +
+	"\x06hashes\x18\x01 \x03(\x06R\x06hashes\"\xa3\x01\n" +
 	"\x0eResourceUpdate\x12\x1a\n" +
 	"\bcomplete\x18\x01 \x01(\bR\bcomplete\x120\n" +
 	"\tresources\x18\x02 \x03(\v2\x12.berth.v1.ResourceR\tresources\x12/\n" +
@@ -4136,7 +4223,7 @@ func file_berth_v1_session_proto_rawDescGZIP() []byte {
 	return file_berth_v1_session_proto_rawDescData
 }
 
-var file_berth_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_berth_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_berth_v1_session_proto_goTypes = []any{
 	(*DrainAllocRequest)(nil),           // 0: berth.v1.DrainAllocRequest
 	(*DrainAllocResponse)(nil),          // 1: berth.v1.DrainAllocResponse
@@ -4159,262 +4246,265 @@ var file_berth_v1_session_proto_goTypes = []any{
 	(*GangRoster)(nil),                  // 18: berth.v1.GangRoster
 	(*GangMember)(nil),                  // 19: berth.v1.GangMember
 	(*ServerMessage)(nil),               // 20: berth.v1.ServerMessage
-	(*ResourceUpdate)(nil),              // 21: berth.v1.ResourceUpdate
-	(*Welcome)(nil),                     // 22: berth.v1.Welcome
-	(*HeartbeatAck)(nil),                // 23: berth.v1.HeartbeatAck
-	(*ReportAck)(nil),                   // 24: berth.v1.ReportAck
-	(*Redirect)(nil),                    // 25: berth.v1.Redirect
-	(*Assignments)(nil),                 // 26: berth.v1.Assignments
-	(*StreamOrder)(nil),                 // 27: berth.v1.StreamOrder
-	(*SendDiskOrder)(nil),               // 28: berth.v1.SendDiskOrder
-	(*FetchDiskRequest)(nil),            // 29: berth.v1.FetchDiskRequest
-	(*TakeOverRequest)(nil),             // 30: berth.v1.TakeOverRequest
-	(*HandOverOrder)(nil),               // 31: berth.v1.HandOverOrder
-	(*MoveFrame)(nil),                   // 32: berth.v1.MoveFrame
-	(*HandedOver)(nil),                  // 33: berth.v1.HandedOver
-	(*StreamFrame)(nil),                 // 34: berth.v1.StreamFrame
-	(*RelayOrder)(nil),                  // 35: berth.v1.RelayOrder
-	(*HttpEndpoints_Server)(nil),        // 36: berth.v1.HttpEndpoints.Server
-	(*durationpb.Duration)(nil),         // 37: google.protobuf.Duration
-	(*Node)(nil),                        // 38: berth.v1.Node
-	(*UsageReport)(nil),                 // 39: berth.v1.UsageReport
-	(*AllocStatusUpdate)(nil),           // 40: berth.v1.AllocStatusUpdate
-	(*SVIDName)(nil),                    // 41: berth.v1.SVIDName
-	(*ServiceInstance)(nil),             // 42: berth.v1.ServiceInstance
-	(*Variable)(nil),                    // 43: berth.v1.Variable
-	(*GatewayRoutes)(nil),               // 44: berth.v1.GatewayRoutes
-	(*SVID)(nil),                        // 45: berth.v1.SVID
-	(*ServicePolicy)(nil),               // 46: berth.v1.ServicePolicy
-	(*ServiceRoute)(nil),                // 47: berth.v1.ServiceRoute
-	(*Resource)(nil),                    // 48: berth.v1.Resource
-	(*ResourceRef)(nil),                 // 49: berth.v1.ResourceRef
-	(*timestamppb.Timestamp)(nil),       // 50: google.protobuf.Timestamp
-	(*Problem)(nil),                     // 51: berth.v1.Problem
-	(*Job)(nil),                         // 52: berth.v1.Job
-	(*Alloc)(nil),                       // 53: berth.v1.Alloc
-	(*BackupAccess)(nil),                // 54: berth.v1.BackupAccess
-	(*VMBackupScope)(nil),               // 55: berth.v1.VMBackupScope
-	(*LogsRequest)(nil),                 // 56: berth.v1.LogsRequest
-	(*ExecStart)(nil),                   // 57: berth.v1.ExecStart
-	(*ListFilesRequest)(nil),            // 58: berth.v1.ListFilesRequest
-	(*StatFileRequest)(nil),             // 59: berth.v1.StatFileRequest
-	(*ReadFileRequest)(nil),             // 60: berth.v1.ReadFileRequest
-	(*SignalAllocRequest)(nil),          // 61: berth.v1.SignalAllocRequest
-	(*RestartAllocRequest)(nil),         // 62: berth.v1.RestartAllocRequest
-	(*AttachStart)(nil),                 // 63: berth.v1.AttachStart
-	(*ControlAllocRequest)(nil),         // 64: berth.v1.ControlAllocRequest
-	(*ScreenshotAllocRequest)(nil),      // 65: berth.v1.ScreenshotAllocRequest
-	(*SnapshotAllocRequest)(nil),        // 66: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),   // 67: berth.v1.ListAllocSnapshotsRequest
-	(*RevertAllocRequest)(nil),          // 68: berth.v1.RevertAllocRequest
-	(*DeleteAllocSnapshotRequest)(nil),  // 69: berth.v1.DeleteAllocSnapshotRequest
-	(*ExportAllocRequest)(nil),          // 70: berth.v1.ExportAllocRequest
-	(*CaptureOrder)(nil),                // 71: berth.v1.CaptureOrder
-	(*BackupOrder)(nil),                 // 72: berth.v1.BackupOrder
-	(*BackupRef)(nil),                   // 73: berth.v1.BackupRef
-	(*RestoreAllocRequest)(nil),         // 74: berth.v1.RestoreAllocRequest
-	(*CreateVolumeRequest)(nil),         // 75: berth.v1.CreateVolumeRequest
-	(*DeleteVolumeRequest)(nil),         // 76: berth.v1.DeleteVolumeRequest
-	(*RenameVolumeRequest)(nil),         // 77: berth.v1.RenameVolumeRequest
-	(*RecycleOrder)(nil),                // 78: berth.v1.RecycleOrder
-	(*GetDiskUsageRequest)(nil),         // 79: berth.v1.GetDiskUsageRequest
-	(*GetAllocStatsRequest)(nil),        // 80: berth.v1.GetAllocStatsRequest
-	(*GetDeviceStatsRequest)(nil),       // 81: berth.v1.GetDeviceStatsRequest
-	(*PartitionDeviceRequest)(nil),      // 82: berth.v1.PartitionDeviceRequest
-	(*MachineCommand)(nil),              // 83: berth.v1.MachineCommand
-	(*HostAction)(nil),                  // 84: berth.v1.HostAction
-	(*GetDiagnosticsRequest)(nil),       // 85: berth.v1.GetDiagnosticsRequest
-	(*PrefetchOrder)(nil),               // 86: berth.v1.PrefetchOrder
-	(*CapturePacketsRequest)(nil),       // 87: berth.v1.CapturePacketsRequest
-	(*VolumeOrder)(nil),                 // 88: berth.v1.VolumeOrder
-	(*ClearNodeConditionsRequest)(nil),  // 89: berth.v1.ClearNodeConditionsRequest
-	(*Migration)(nil),                   // 90: berth.v1.Migration
-	(*LogFrame)(nil),                    // 91: berth.v1.LogFrame
-	(*ExecFrame)(nil),                   // 92: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),           // 93: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                    // 94: berth.v1.FileInfo
-	(*FileChunk)(nil),                   // 95: berth.v1.FileChunk
-	(*AttachFrame)(nil),                 // 96: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),     // 97: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),               // 98: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),  // 99: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                   // 100: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),         // 101: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                   // 102: berth.v1.DiskUsage
-	(*AllocStats)(nil),                  // 103: berth.v1.AllocStats
-	(*GetDeviceStatsResponse)(nil),      // 104: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),     // 105: berth.v1.PartitionDeviceResponse
-	(*PowerMachineResponse)(nil),        // 106: berth.v1.PowerMachineResponse
-	(*GetMachineSensorsResponse)(nil),   // 107: berth.v1.GetMachineSensorsResponse
-	(*BmcReport)(nil),                   // 108: berth.v1.BmcReport
-	(*PrefetchProgress)(nil),            // 109: berth.v1.PrefetchProgress
-	(*VolumeResult)(nil),                // 110: berth.v1.VolumeResult
-	(*Diagnostics)(nil),                 // 111: berth.v1.Diagnostics
-	(*ClearNodeConditionsResponse)(nil), // 112: berth.v1.ClearNodeConditionsResponse
-	(*ResolveImageRequest)(nil),         // 113: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),           // 114: berth.v1.FetchImageRequest
-	(*FindPeersRequest)(nil),            // 115: berth.v1.FindPeersRequest
-	(*AnnounceBlobsRequest)(nil),        // 116: berth.v1.AnnounceBlobsRequest
-	(*OpenPoolRequest)(nil),             // 117: berth.v1.OpenPoolRequest
-	(*OpenVolumeRequest)(nil),           // 118: berth.v1.OpenVolumeRequest
-	(*Image)(nil),                       // 119: berth.v1.Image
-	(*ImageChunk)(nil),                  // 120: berth.v1.ImageChunk
-	(*FindPeersResponse)(nil),           // 121: berth.v1.FindPeersResponse
-	(*AnnounceBlobsResponse)(nil),       // 122: berth.v1.AnnounceBlobsResponse
-	(*PoolAccess)(nil),                  // 123: berth.v1.PoolAccess
-	(*VolumeAccess)(nil),                // 124: berth.v1.VolumeAccess
-	(*CloseVolumeResponse)(nil),         // 125: berth.v1.CloseVolumeResponse
+	(*RoutedServices)(nil),              // 21: berth.v1.RoutedServices
+	(*ResourceUpdate)(nil),              // 22: berth.v1.ResourceUpdate
+	(*Welcome)(nil),                     // 23: berth.v1.Welcome
+	(*HeartbeatAck)(nil),                // 24: berth.v1.HeartbeatAck
+	(*ReportAck)(nil),                   // 25: berth.v1.ReportAck
+	(*Redirect)(nil),                    // 26: berth.v1.Redirect
+	(*Assignments)(nil),                 // 27: berth.v1.Assignments
+	(*StreamOrder)(nil),                 // 28: berth.v1.StreamOrder
+	(*SendDiskOrder)(nil),               // 29: berth.v1.SendDiskOrder
+	(*FetchDiskRequest)(nil),            // 30: berth.v1.FetchDiskRequest
+	(*TakeOverRequest)(nil),             // 31: berth.v1.TakeOverRequest
+	(*HandOverOrder)(nil),               // 32: berth.v1.HandOverOrder
+	(*MoveFrame)(nil),                   // 33: berth.v1.MoveFrame
+	(*HandedOver)(nil),                  // 34: berth.v1.HandedOver
+	(*StreamFrame)(nil),                 // 35: berth.v1.StreamFrame
+	(*RelayOrder)(nil),                  // 36: berth.v1.RelayOrder
+	(*HttpEndpoints_Server)(nil),        // 37: berth.v1.HttpEndpoints.Server
+	(*durationpb.Duration)(nil),         // 38: google.protobuf.Duration
+	(*Node)(nil),                        // 39: berth.v1.Node
+	(*UsageReport)(nil),                 // 40: berth.v1.UsageReport
+	(*AllocStatusUpdate)(nil),           // 41: berth.v1.AllocStatusUpdate
+	(*SVIDName)(nil),                    // 42: berth.v1.SVIDName
+	(*ServiceInstance)(nil),             // 43: berth.v1.ServiceInstance
+	(*Variable)(nil),                    // 44: berth.v1.Variable
+	(*GatewayRoutes)(nil),               // 45: berth.v1.GatewayRoutes
+	(*SVID)(nil),                        // 46: berth.v1.SVID
+	(*ServicePolicy)(nil),               // 47: berth.v1.ServicePolicy
+	(*ServiceRoute)(nil),                // 48: berth.v1.ServiceRoute
+	(*Resource)(nil),                    // 49: berth.v1.Resource
+	(*ResourceRef)(nil),                 // 50: berth.v1.ResourceRef
+	(*timestamppb.Timestamp)(nil),       // 51: google.protobuf.Timestamp
+	(*Problem)(nil),                     // 52: berth.v1.Problem
+	(*Job)(nil),                         // 53: berth.v1.Job
+	(*Alloc)(nil),                       // 54: berth.v1.Alloc
+	(*BackupAccess)(nil),                // 55: berth.v1.BackupAccess
+	(*VMBackupScope)(nil),               // 56: berth.v1.VMBackupScope
+	(*LogsRequest)(nil),                 // 57: berth.v1.LogsRequest
+	(*ExecStart)(nil),                   // 58: berth.v1.ExecStart
+	(*ListFilesRequest)(nil),            // 59: berth.v1.ListFilesRequest
+	(*StatFileRequest)(nil),             // 60: berth.v1.StatFileRequest
+	(*ReadFileRequest)(nil),             // 61: berth.v1.ReadFileRequest
+	(*SignalAllocRequest)(nil),          // 62: berth.v1.SignalAllocRequest
+	(*RestartAllocRequest)(nil),         // 63: berth.v1.RestartAllocRequest
+	(*AttachStart)(nil),                 // 64: berth.v1.AttachStart
+	(*ControlAllocRequest)(nil),         // 65: berth.v1.ControlAllocRequest
+	(*ScreenshotAllocRequest)(nil),      // 66: berth.v1.ScreenshotAllocRequest
+	(*SnapshotAllocRequest)(nil),        // 67: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),   // 68: berth.v1.ListAllocSnapshotsRequest
+	(*RevertAllocRequest)(nil),          // 69: berth.v1.RevertAllocRequest
+	(*DeleteAllocSnapshotRequest)(nil),  // 70: berth.v1.DeleteAllocSnapshotRequest
+	(*ExportAllocRequest)(nil),          // 71: berth.v1.ExportAllocRequest
+	(*CaptureOrder)(nil),                // 72: berth.v1.CaptureOrder
+	(*BackupOrder)(nil),                 // 73: berth.v1.BackupOrder
+	(*BackupRef)(nil),                   // 74: berth.v1.BackupRef
+	(*RestoreAllocRequest)(nil),         // 75: berth.v1.RestoreAllocRequest
+	(*CreateVolumeRequest)(nil),         // 76: berth.v1.CreateVolumeRequest
+	(*DeleteVolumeRequest)(nil),         // 77: berth.v1.DeleteVolumeRequest
+	(*RenameVolumeRequest)(nil),         // 78: berth.v1.RenameVolumeRequest
+	(*RecycleOrder)(nil),                // 79: berth.v1.RecycleOrder
+	(*GetDiskUsageRequest)(nil),         // 80: berth.v1.GetDiskUsageRequest
+	(*GetAllocStatsRequest)(nil),        // 81: berth.v1.GetAllocStatsRequest
+	(*GetDeviceStatsRequest)(nil),       // 82: berth.v1.GetDeviceStatsRequest
+	(*PartitionDeviceRequest)(nil),      // 83: berth.v1.PartitionDeviceRequest
+	(*MachineCommand)(nil),              // 84: berth.v1.MachineCommand
+	(*HostAction)(nil),                  // 85: berth.v1.HostAction
+	(*GetDiagnosticsRequest)(nil),       // 86: berth.v1.GetDiagnosticsRequest
+	(*PrefetchOrder)(nil),               // 87: berth.v1.PrefetchOrder
+	(*CapturePacketsRequest)(nil),       // 88: berth.v1.CapturePacketsRequest
+	(*VolumeOrder)(nil),                 // 89: berth.v1.VolumeOrder
+	(*ClearNodeConditionsRequest)(nil),  // 90: berth.v1.ClearNodeConditionsRequest
+	(*Migration)(nil),                   // 91: berth.v1.Migration
+	(*LogFrame)(nil),                    // 92: berth.v1.LogFrame
+	(*ExecFrame)(nil),                   // 93: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),           // 94: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                    // 95: berth.v1.FileInfo
+	(*FileChunk)(nil),                   // 96: berth.v1.FileChunk
+	(*AttachFrame)(nil),                 // 97: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),     // 98: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),               // 99: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),  // 100: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                   // 101: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),         // 102: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                   // 103: berth.v1.DiskUsage
+	(*AllocStats)(nil),                  // 104: berth.v1.AllocStats
+	(*GetDeviceStatsResponse)(nil),      // 105: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),     // 106: berth.v1.PartitionDeviceResponse
+	(*PowerMachineResponse)(nil),        // 107: berth.v1.PowerMachineResponse
+	(*GetMachineSensorsResponse)(nil),   // 108: berth.v1.GetMachineSensorsResponse
+	(*BmcReport)(nil),                   // 109: berth.v1.BmcReport
+	(*PrefetchProgress)(nil),            // 110: berth.v1.PrefetchProgress
+	(*VolumeResult)(nil),                // 111: berth.v1.VolumeResult
+	(*Diagnostics)(nil),                 // 112: berth.v1.Diagnostics
+	(*ClearNodeConditionsResponse)(nil), // 113: berth.v1.ClearNodeConditionsResponse
+	(*ResolveImageRequest)(nil),         // 114: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),           // 115: berth.v1.FetchImageRequest
+	(*FindPeersRequest)(nil),            // 116: berth.v1.FindPeersRequest
+	(*AnnounceBlobsRequest)(nil),        // 117: berth.v1.AnnounceBlobsRequest
+	(*OpenPoolRequest)(nil),             // 118: berth.v1.OpenPoolRequest
+	(*OpenVolumeRequest)(nil),           // 119: berth.v1.OpenVolumeRequest
+	(*Image)(nil),                       // 120: berth.v1.Image
+	(*ImageChunk)(nil),                  // 121: berth.v1.ImageChunk
+	(*FindPeersResponse)(nil),           // 122: berth.v1.FindPeersResponse
+	(*AnnounceBlobsResponse)(nil),       // 123: berth.v1.AnnounceBlobsResponse
+	(*PoolAccess)(nil),                  // 124: berth.v1.PoolAccess
+	(*VolumeAccess)(nil),                // 125: berth.v1.VolumeAccess
+	(*CloseVolumeResponse)(nil),         // 126: berth.v1.CloseVolumeResponse
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
-	37,  // 0: berth.v1.DrainAllocResponse.timeout:type_name -> google.protobuf.Duration
-	7,   // 1: berth.v1.AgentMessage.hello:type_name -> berth.v1.Hello
-	8,   // 2: berth.v1.AgentMessage.heartbeat:type_name -> berth.v1.Heartbeat
-	9,   // 3: berth.v1.AgentMessage.report:type_name -> berth.v1.StatusReport
-	38,  // 4: berth.v1.AgentMessage.node:type_name -> berth.v1.Node
-	10,  // 5: berth.v1.AgentMessage.watch:type_name -> berth.v1.Watch
-	39,  // 6: berth.v1.AgentMessage.usage:type_name -> berth.v1.UsageReport
-	38,  // 7: berth.v1.Hello.node:type_name -> berth.v1.Node
-	40,  // 8: berth.v1.StatusReport.updates:type_name -> berth.v1.AllocStatusUpdate
-	11,  // 9: berth.v1.Watch.topics:type_name -> berth.v1.Topic
-	13,  // 10: berth.v1.Topic.service:type_name -> berth.v1.ServiceName
-	15,  // 11: berth.v1.Topic.variable:type_name -> berth.v1.VariableName
-	12,  // 12: berth.v1.Topic.identity:type_name -> berth.v1.IdentityName
-	14,  // 13: berth.v1.Topic.instance:type_name -> berth.v1.InstanceName
-	41,  // 14: berth.v1.Topic.svid:type_name -> berth.v1.SVIDName
-	13,  // 15: berth.v1.Topic.policy:type_name -> berth.v1.ServiceName
-	11,  // 16: berth.v1.Known.topic:type_name -> berth.v1.Topic
-	42,  // 17: berth.v1.Known.instances:type_name -> berth.v1.ServiceInstance
-	43,  // 18: berth.v1.Known.variable:type_name -> berth.v1.Variable
-	16,  // 19: berth.v1.Known.zone:type_name -> berth.v1.Known
-	18,  // 20: berth.v1.Known.gang:type_name -> berth.v1.GangRoster
-	44,  // 21: berth.v1.Known.gateway:type_name -> berth.v1.GatewayRoutes
-	42,  // 22: berth.v1.Known.virtual_ip:type_name -> berth.v1.ServiceInstance
-	45,  // 23: berth.v1.Known.svid:type_name -> berth.v1.SVID
-	46,  // 24: berth.v1.Known.policy:type_name -> berth.v1.ServicePolicy
-	47,  // 25: berth.v1.Known.route:type_name -> berth.v1.ServiceRoute
-	17,  // 26: berth.v1.Known.api:type_name -> berth.v1.HttpEndpoints
-	36,  // 27: berth.v1.HttpEndpoints.servers:type_name -> berth.v1.HttpEndpoints.Server
-	19,  // 28: berth.v1.GangRoster.members:type_name -> berth.v1.GangMember
-	22,  // 29: berth.v1.ServerMessage.welcome:type_name -> berth.v1.Welcome
-	26,  // 30: berth.v1.ServerMessage.assignments:type_name -> berth.v1.Assignments
-	24,  // 31: berth.v1.ServerMessage.ack:type_name -> berth.v1.ReportAck
-	23,  // 32: berth.v1.ServerMessage.heartbeat:type_name -> berth.v1.HeartbeatAck
-	27,  // 33: berth.v1.ServerMessage.open:type_name -> berth.v1.StreamOrder
-	25,  // 34: berth.v1.ServerMessage.redirect:type_name -> berth.v1.Redirect
-	16,  // 35: berth.v1.ServerMessage.known:type_name -> berth.v1.Known
-	21,  // 36: berth.v1.ServerMessage.resources:type_name -> berth.v1.ResourceUpdate
-	48,  // 37: berth.v1.ResourceUpdate.resources:type_name -> berth.v1.Resource
-	49,  // 38: berth.v1.ResourceUpdate.removed:type_name -> berth.v1.ResourceRef
-	37,  // 39: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
-	37,  // 40: berth.v1.Welcome.usage_period:type_name -> google.protobuf.Duration
-	50,  // 41: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
-	51,  // 42: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
-	52,  // 43: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
-	53,  // 44: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
-	54,  // 45: berth.v1.StreamOrder.backup_access:type_name -> berth.v1.BackupAccess
-	55,  // 46: berth.v1.StreamOrder.backup_scope:type_name -> berth.v1.VMBackupScope
-	56,  // 47: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
-	57,  // 48: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
-	58,  // 49: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
-	59,  // 50: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
-	60,  // 51: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
-	61,  // 52: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
-	62,  // 53: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
-	28,  // 54: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
-	63,  // 55: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
-	64,  // 56: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
-	65,  // 57: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
-	66,  // 58: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
-	67,  // 59: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
-	68,  // 60: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
-	69,  // 61: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
-	31,  // 62: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
-	70,  // 63: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
-	71,  // 64: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
-	72,  // 65: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
-	73,  // 66: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
-	73,  // 67: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
-	74,  // 68: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
-	73,  // 69: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
-	75,  // 70: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
-	76,  // 71: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
-	77,  // 72: berth.v1.StreamOrder.rename_volume:type_name -> berth.v1.RenameVolumeRequest
-	78,  // 73: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
-	79,  // 74: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
-	80,  // 75: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
-	81,  // 76: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
-	82,  // 77: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
-	83,  // 78: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
-	84,  // 79: berth.v1.StreamOrder.host_action:type_name -> berth.v1.HostAction
-	85,  // 80: berth.v1.StreamOrder.diagnostics:type_name -> berth.v1.GetDiagnosticsRequest
-	86,  // 81: berth.v1.StreamOrder.prefetch:type_name -> berth.v1.PrefetchOrder
-	87,  // 82: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
-	88,  // 83: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
-	0,   // 84: berth.v1.StreamOrder.drain:type_name -> berth.v1.DrainAllocRequest
-	89,  // 85: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
-	90,  // 86: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	33,  // 87: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	37,  // 88: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	91,  // 89: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	92,  // 90: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	93,  // 91: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	94,  // 92: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	95,  // 93: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	51,  // 94: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	35,  // 95: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	96,  // 96: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	97,  // 97: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	98,  // 98: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	99,  // 99: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	30,  // 100: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	32,  // 101: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	100, // 102: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	101, // 103: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	102, // 104: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	103, // 105: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
-	104, // 106: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	105, // 107: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	106, // 108: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
-	107, // 109: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
-	108, // 110: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
-	109, // 111: berth.v1.StreamFrame.prefetch:type_name -> berth.v1.PrefetchProgress
-	110, // 112: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
-	111, // 113: berth.v1.StreamFrame.diagnostics:type_name -> berth.v1.Diagnostics
-	112, // 114: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
-	27,  // 115: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	6,   // 116: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	34,  // 117: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	29,  // 118: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	34,  // 119: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	113, // 120: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	114, // 121: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	2,   // 122: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
-	115, // 123: berth.v1.AgentService.FindPeers:input_type -> berth.v1.FindPeersRequest
-	116, // 124: berth.v1.AgentService.AnnounceBlobs:input_type -> berth.v1.AnnounceBlobsRequest
-	4,   // 125: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
-	117, // 126: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
-	118, // 127: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
-	118, // 128: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
-	0,   // 129: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
-	20,  // 130: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	34,  // 131: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	95,  // 132: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	34,  // 133: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	119, // 134: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	120, // 135: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	3,   // 136: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
-	121, // 137: berth.v1.AgentService.FindPeers:output_type -> berth.v1.FindPeersResponse
-	122, // 138: berth.v1.AgentService.AnnounceBlobs:output_type -> berth.v1.AnnounceBlobsResponse
-	5,   // 139: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
-	123, // 140: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
-	124, // 141: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
-	125, // 142: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
-	1,   // 143: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
-	130, // [130:144] is the sub-list for method output_type
-	116, // [116:130] is the sub-list for method input_type
-	116, // [116:116] is the sub-list for extension type_name
-	116, // [116:116] is the sub-list for extension extendee
-	0,   // [0:116] is the sub-list for field type_name
+	38,  // 0: berth.v1.DrainAllocRequest.min_timeout:type_name -> google.protobuf.Duration
+	38,  // 1: berth.v1.DrainAllocResponse.timeout:type_name -> google.protobuf.Duration
+	7,   // 2: berth.v1.AgentMessage.hello:type_name -> berth.v1.Hello
+	8,   // 3: berth.v1.AgentMessage.heartbeat:type_name -> berth.v1.Heartbeat
+	9,   // 4: berth.v1.AgentMessage.report:type_name -> berth.v1.StatusReport
+	39,  // 5: berth.v1.AgentMessage.node:type_name -> berth.v1.Node
+	10,  // 6: berth.v1.AgentMessage.watch:type_name -> berth.v1.Watch
+	40,  // 7: berth.v1.AgentMessage.usage:type_name -> berth.v1.UsageReport
+	39,  // 8: berth.v1.Hello.node:type_name -> berth.v1.Node
+	41,  // 9: berth.v1.StatusReport.updates:type_name -> berth.v1.AllocStatusUpdate
+	11,  // 10: berth.v1.Watch.topics:type_name -> berth.v1.Topic
+	13,  // 11: berth.v1.Topic.service:type_name -> berth.v1.ServiceName
+	15,  // 12: berth.v1.Topic.variable:type_name -> berth.v1.VariableName
+	12,  // 13: berth.v1.Topic.identity:type_name -> berth.v1.IdentityName
+	14,  // 14: berth.v1.Topic.instance:type_name -> berth.v1.InstanceName
+	42,  // 15: berth.v1.Topic.svid:type_name -> berth.v1.SVIDName
+	13,  // 16: berth.v1.Topic.policy:type_name -> berth.v1.ServiceName
+	11,  // 17: berth.v1.Known.topic:type_name -> berth.v1.Topic
+	43,  // 18: berth.v1.Known.instances:type_name -> berth.v1.ServiceInstance
+	44,  // 19: berth.v1.Known.variable:type_name -> berth.v1.Variable
+	16,  // 20: berth.v1.Known.zone:type_name -> berth.v1.Known
+	18,  // 21: berth.v1.Known.gang:type_name -> berth.v1.GangRoster
+	45,  // 22: berth.v1.Known.gateway:type_name -> berth.v1.GatewayRoutes
+	43,  // 23: berth.v1.Known.virtual_ip:type_name -> berth.v1.ServiceInstance
+	46,  // 24: berth.v1.Known.svid:type_name -> berth.v1.SVID
+	47,  // 25: berth.v1.Known.policy:type_name -> berth.v1.ServicePolicy
+	48,  // 26: berth.v1.Known.route:type_name -> berth.v1.ServiceRoute
+	17,  // 27: berth.v1.Known.api:type_name -> berth.v1.HttpEndpoints
+	37,  // 28: berth.v1.HttpEndpoints.servers:type_name -> berth.v1.HttpEndpoints.Server
+	19,  // 29: berth.v1.GangRoster.members:type_name -> berth.v1.GangMember
+	23,  // 30: berth.v1.ServerMessage.welcome:type_name -> berth.v1.Welcome
+	27,  // 31: berth.v1.ServerMessage.assignments:type_name -> berth.v1.Assignments
+	25,  // 32: berth.v1.ServerMessage.ack:type_name -> berth.v1.ReportAck
+	24,  // 33: berth.v1.ServerMessage.heartbeat:type_name -> berth.v1.HeartbeatAck
+	28,  // 34: berth.v1.ServerMessage.open:type_name -> berth.v1.StreamOrder
+	26,  // 35: berth.v1.ServerMessage.redirect:type_name -> berth.v1.Redirect
+	16,  // 36: berth.v1.ServerMessage.known:type_name -> berth.v1.Known
+	22,  // 37: berth.v1.ServerMessage.resources:type_name -> berth.v1.ResourceUpdate
+	21,  // 38: berth.v1.ServerMessage.routed:type_name -> berth.v1.RoutedServices
+	49,  // 39: berth.v1.ResourceUpdate.resources:type_name -> berth.v1.Resource
+	50,  // 40: berth.v1.ResourceUpdate.removed:type_name -> berth.v1.ResourceRef
+	38,  // 41: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
+	38,  // 42: berth.v1.Welcome.usage_period:type_name -> google.protobuf.Duration
+	51,  // 43: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
+	52,  // 44: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
+	53,  // 45: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
+	54,  // 46: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
+	55,  // 47: berth.v1.StreamOrder.backup_access:type_name -> berth.v1.BackupAccess
+	56,  // 48: berth.v1.StreamOrder.backup_scope:type_name -> berth.v1.VMBackupScope
+	57,  // 49: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
+	58,  // 50: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
+	59,  // 51: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
+	60,  // 52: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
+	61,  // 53: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
+	62,  // 54: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
+	63,  // 55: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
+	29,  // 56: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
+	64,  // 57: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
+	65,  // 58: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
+	66,  // 59: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
+	67,  // 60: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
+	68,  // 61: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
+	69,  // 62: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
+	70,  // 63: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
+	32,  // 64: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
+	71,  // 65: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
+	72,  // 66: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
+	73,  // 67: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
+	74,  // 68: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
+	74,  // 69: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
+	75,  // 70: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
+	74,  // 71: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
+	76,  // 72: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
+	77,  // 73: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
+	78,  // 74: berth.v1.StreamOrder.rename_volume:type_name -> berth.v1.RenameVolumeRequest
+	79,  // 75: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
+	80,  // 76: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
+	81,  // 77: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
+	82,  // 78: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
+	83,  // 79: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
+	84,  // 80: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
+	85,  // 81: berth.v1.StreamOrder.host_action:type_name -> berth.v1.HostAction
+	86,  // 82: berth.v1.StreamOrder.diagnostics:type_name -> berth.v1.GetDiagnosticsRequest
+	87,  // 83: berth.v1.StreamOrder.prefetch:type_name -> berth.v1.PrefetchOrder
+	88,  // 84: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
+	89,  // 85: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
+	0,   // 86: berth.v1.StreamOrder.drain:type_name -> berth.v1.DrainAllocRequest
+	90,  // 87: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
+	91,  // 88: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	34,  // 89: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	38,  // 90: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	92,  // 91: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	93,  // 92: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	94,  // 93: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	95,  // 94: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	96,  // 95: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	52,  // 96: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	36,  // 97: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	97,  // 98: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	98,  // 99: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	99,  // 100: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	100, // 101: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	31,  // 102: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	33,  // 103: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	101, // 104: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	102, // 105: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	103, // 106: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	104, // 107: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
+	105, // 108: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	106, // 109: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	107, // 110: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
+	108, // 111: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
+	109, // 112: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
+	110, // 113: berth.v1.StreamFrame.prefetch:type_name -> berth.v1.PrefetchProgress
+	111, // 114: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
+	112, // 115: berth.v1.StreamFrame.diagnostics:type_name -> berth.v1.Diagnostics
+	113, // 116: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
+	28,  // 117: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	6,   // 118: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	35,  // 119: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	30,  // 120: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	35,  // 121: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	114, // 122: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	115, // 123: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	2,   // 124: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
+	116, // 125: berth.v1.AgentService.FindPeers:input_type -> berth.v1.FindPeersRequest
+	117, // 126: berth.v1.AgentService.AnnounceBlobs:input_type -> berth.v1.AnnounceBlobsRequest
+	4,   // 127: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
+	118, // 128: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
+	119, // 129: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
+	119, // 130: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
+	0,   // 131: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
+	20,  // 132: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	35,  // 133: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	96,  // 134: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	35,  // 135: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	120, // 136: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	121, // 137: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	3,   // 138: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
+	122, // 139: berth.v1.AgentService.FindPeers:output_type -> berth.v1.FindPeersResponse
+	123, // 140: berth.v1.AgentService.AnnounceBlobs:output_type -> berth.v1.AnnounceBlobsResponse
+	5,   // 141: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
+	124, // 142: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
+	125, // 143: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
+	126, // 144: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
+	1,   // 145: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
+	132, // [132:146] is the sub-list for method output_type
+	118, // [118:132] is the sub-list for method input_type
+	118, // [118:118] is the sub-list for extension type_name
+	118, // [118:118] is the sub-list for extension extendee
+	0,   // [0:118] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
@@ -4477,8 +4567,9 @@ func file_berth_v1_session_proto_init() {
 		(*ServerMessage_Redirect)(nil),
 		(*ServerMessage_Known)(nil),
 		(*ServerMessage_Resources)(nil),
+		(*ServerMessage_Routed)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[27].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[28].OneofWrappers = []any{
 		(*StreamOrder_Logs)(nil),
 		(*StreamOrder_Exec)(nil),
 		(*StreamOrder_ListFiles)(nil),
@@ -4519,13 +4610,13 @@ func file_berth_v1_session_proto_init() {
 		(*StreamOrder_Drain)(nil),
 		(*StreamOrder_ClearConditions)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[32].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[33].OneofWrappers = []any{
 		(*MoveFrame_Description)(nil),
 		(*MoveFrame_Offer)(nil),
 		(*MoveFrame_Progress)(nil),
 		(*MoveFrame_HandedOver)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[34].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[35].OneofWrappers = []any{
 		(*StreamFrame_StreamId)(nil),
 		(*StreamFrame_Log)(nil),
 		(*StreamFrame_Exec)(nil),
@@ -4561,7 +4652,7 @@ func file_berth_v1_session_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_session_proto_rawDesc), len(file_berth_v1_session_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   37,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -530,9 +530,11 @@ func (x *BGPSession) GetIgnoredRoutes() []string {
 
 // SiteRoute is a route.
 type SiteRoute struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	To            string                 `protobuf:"bytes,1,opt,name=to,proto3" json:"to,omitempty"`
-	Via           string                 `protobuf:"bytes,2,opt,name=via,proto3" json:"via,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	To    string                 `protobuf:"bytes,1,opt,name=to,proto3" json:"to,omitempty"`
+	Via   string                 `protobuf:"bytes,2,opt,name=via,proto3" json:"via,omitempty"`
+	// MTU of the destination, if it is below that of the appliance's port.
+	Mtu           uint32 `protobuf:"varint,3,opt,name=mtu,proto3" json:"mtu,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -579,6 +581,13 @@ func (x *SiteRoute) GetVia() string {
 		return x.Via
 	}
 	return ""
+}
+
+func (x *SiteRoute) GetMtu() uint32 {
+	if x != nil {
+		return x.Mtu
+	}
+	return 0
 }
 
 // VPN connects a router to a remote site with IKEv2 and IPsec.
@@ -733,8 +742,10 @@ type VPNStatus struct {
 	Ike string `protobuf:"bytes,5,opt,name=ike,proto3" json:"ike,omitempty"`
 	Esp string `protobuf:"bytes,6,opt,name=esp,proto3" json:"esp,omitempty"`
 	// "kernel" or "userspace": the implementation of ESP.
-	Datapath      string     `protobuf:"bytes,7,opt,name=datapath,proto3" json:"datapath,omitempty"`
-	Appliance     *Appliance `protobuf:"bytes,8,opt,name=appliance,proto3" json:"appliance,omitempty"`
+	Datapath  string     `protobuf:"bytes,7,opt,name=datapath,proto3" json:"datapath,omitempty"`
+	Appliance *Appliance `protobuf:"bytes,8,opt,name=appliance,proto3" json:"appliance,omitempty"`
+	// Addresses at which the remote site reaches Berth's DNS server.
+	DnsServers    []string `protobuf:"bytes,9,rep,name=dns_servers,json=dnsServers,proto3" json:"dns_servers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -825,7 +836,15 @@ func (x *VPNStatus) GetAppliance() *Appliance {
 	return nil
 }
 
-// NAT64 translates between the IPv6 and IPv4 workloads of a router, and to IPv4 hosts outside.
+func (x *VPNStatus) GetDnsServers() []string {
+	if x != nil {
+		return x.DnsServers
+	}
+	return nil
+}
+
+// NAT64 translates between the IPv6 and IPv4 workloads of a router, to IPv4 hosts outside, and from
+// IPv6 floating IPs to IPv4 targets.
 type NAT64 struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Router string                 `protobuf:"bytes,1,opt,name=router,proto3" json:"router,omitempty"`
@@ -966,8 +985,10 @@ type NAT64Status struct {
 	// Name of the node that translates.
 	Node string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	// Networks whose workloads use the gateway.
-	Networks      []string   `protobuf:"bytes,2,rep,name=networks,proto3" json:"networks,omitempty"`
-	Appliance     *Appliance `protobuf:"bytes,3,opt,name=appliance,proto3" json:"appliance,omitempty"`
+	Networks  []string   `protobuf:"bytes,2,rep,name=networks,proto3" json:"networks,omitempty"`
+	Appliance *Appliance `protobuf:"bytes,3,opt,name=appliance,proto3" json:"appliance,omitempty"`
+	// IPv6 floating IPs that reach IPv4 targets through the gateway.
+	FloatingIps   []string `protobuf:"bytes,4,rep,name=floating_ips,json=floatingIps,proto3" json:"floating_ips,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1023,6 +1044,13 @@ func (x *NAT64Status) GetAppliance() *Appliance {
 	return nil
 }
 
+func (x *NAT64Status) GetFloatingIps() []string {
+	if x != nil {
+		return x.FloatingIps
+	}
+	return nil
+}
+
 // Appliance is the network namespace in which a node runs the daemon of a bgp, vpn or nat64 resource.
 type Appliance struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -1032,7 +1060,9 @@ type Appliance struct {
 	// Addresses of the loopback interface.
 	Loopback []string `protobuf:"bytes,4,rep,name=loopback,proto3" json:"loopback,omitempty"`
 	// A BGP speaker announces nothing, because its node is draining or has lost a link.
-	Withdrawn     bool `protobuf:"varint,5,opt,name=withdrawn,proto3" json:"withdrawn,omitempty"`
+	Withdrawn bool `protobuf:"varint,5,opt,name=withdrawn,proto3" json:"withdrawn,omitempty"`
+	// Networks for which the appliance answers DNS queries.
+	Resolvers     []*ApplianceResolver `protobuf:"bytes,6,rep,name=resolvers,proto3" json:"resolvers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1102,6 +1132,67 @@ func (x *Appliance) GetWithdrawn() bool {
 	return false
 }
 
+func (x *Appliance) GetResolvers() []*ApplianceResolver {
+	if x != nil {
+		return x.Resolvers
+	}
+	return nil
+}
+
+// ApplianceResolver is the DNS server of a network in an appliance.
+type ApplianceResolver struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Network string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`
+	// Addresses of the server, with the prefix lengths of their subnets.
+	Addresses     []string `protobuf:"bytes,2,rep,name=addresses,proto3" json:"addresses,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ApplianceResolver) Reset() {
+	*x = ApplianceResolver{}
+	mi := &file_berth_v1_site_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ApplianceResolver) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ApplianceResolver) ProtoMessage() {}
+
+func (x *ApplianceResolver) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_site_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ApplianceResolver.ProtoReflect.Descriptor instead.
+func (*ApplianceResolver) Descriptor() ([]byte, []int) {
+	return file_berth_v1_site_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ApplianceResolver) GetNetwork() string {
+	if x != nil {
+		return x.Network
+	}
+	return ""
+}
+
+func (x *ApplianceResolver) GetAddresses() []string {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
+}
+
 // AppliancePort is an interface of an appliance.
 type AppliancePort struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1109,15 +1200,17 @@ type AppliancePort struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Mac  string `protobuf:"bytes,2,opt,name=mac,proto3" json:"mac,omitempty"`
 	// Addresses with their prefix lengths.
-	Addresses     []string `protobuf:"bytes,3,rep,name=addresses,proto3" json:"addresses,omitempty"`
-	Mtu           uint32   `protobuf:"varint,4,opt,name=mtu,proto3" json:"mtu,omitempty"`
+	Addresses []string `protobuf:"bytes,3,rep,name=addresses,proto3" json:"addresses,omitempty"`
+	Mtu       uint32   `protobuf:"varint,4,opt,name=mtu,proto3" json:"mtu,omitempty"`
+	// Further prefixes that the interface reaches without a router.
+	OnLink        []string `protobuf:"bytes,20,rep,name=on_link,json=onLink,proto3" json:"on_link,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AppliancePort) Reset() {
 	*x = AppliancePort{}
-	mi := &file_berth_v1_site_proto_msgTypes[13]
+	mi := &file_berth_v1_site_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1129,7 +1222,7 @@ func (x *AppliancePort) String() string {
 func (*AppliancePort) ProtoMessage() {}
 
 func (x *AppliancePort) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_site_proto_msgTypes[13]
+	mi := &file_berth_v1_site_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1142,7 +1235,7 @@ func (x *AppliancePort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliancePort.ProtoReflect.Descriptor instead.
 func (*AppliancePort) Descriptor() ([]byte, []int) {
-	return file_berth_v1_site_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_site_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AppliancePort) GetName() string {
@@ -1173,6 +1266,138 @@ func (x *AppliancePort) GetMtu() uint32 {
 	return 0
 }
 
+func (x *AppliancePort) GetOnLink() []string {
+	if x != nil {
+		return x.OnLink
+	}
+	return nil
+}
+
+// TrafficMirrorStatus is the state of a traffic mirror that has a target.
+type TrafficMirrorStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Address of the target, or the reason why it has none.
+	Target    string `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
+	TargetMac string `protobuf:"bytes,2,opt,name=target_mac,json=targetMac,proto3" json:"target_mac,omitempty"`
+	// Number of mirrored instances.
+	Sources       uint32          `protobuf:"varint,3,opt,name=sources,proto3" json:"sources,omitempty"`
+	Senders       []*MirrorSender `protobuf:"bytes,4,rep,name=senders,proto3" json:"senders,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrafficMirrorStatus) Reset() {
+	*x = TrafficMirrorStatus{}
+	mi := &file_berth_v1_site_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrafficMirrorStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrafficMirrorStatus) ProtoMessage() {}
+
+func (x *TrafficMirrorStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_site_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrafficMirrorStatus.ProtoReflect.Descriptor instead.
+func (*TrafficMirrorStatus) Descriptor() ([]byte, []int) {
+	return file_berth_v1_site_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *TrafficMirrorStatus) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *TrafficMirrorStatus) GetTargetMac() string {
+	if x != nil {
+		return x.TargetMac
+	}
+	return ""
+}
+
+func (x *TrafficMirrorStatus) GetSources() uint32 {
+	if x != nil {
+		return x.Sources
+	}
+	return 0
+}
+
+func (x *TrafficMirrorStatus) GetSenders() []*MirrorSender {
+	if x != nil {
+		return x.Senders
+	}
+	return nil
+}
+
+// MirrorSender sends the copies of one node's packets.
+type MirrorSender struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Appliance *Appliance             `protobuf:"bytes,1,opt,name=appliance,proto3" json:"appliance,omitempty"`
+	// Names of the mirrored logical switch ports.
+	Sources       []string `protobuf:"bytes,2,rep,name=sources,proto3" json:"sources,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorSender) Reset() {
+	*x = MirrorSender{}
+	mi := &file_berth_v1_site_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorSender) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorSender) ProtoMessage() {}
+
+func (x *MirrorSender) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_site_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorSender.ProtoReflect.Descriptor instead.
+func (*MirrorSender) Descriptor() ([]byte, []int) {
+	return file_berth_v1_site_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *MirrorSender) GetAppliance() *Appliance {
+	if x != nil {
+		return x.Appliance
+	}
+	return nil
+}
+
+func (x *MirrorSender) GetSources() []string {
+	if x != nil {
+		return x.Sources
+	}
+	return nil
+}
+
 // SiteReport is an agent's report on one of its appliances. It omits the names of tenants' objects.
 type SiteReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1197,7 +1422,7 @@ type SiteReport struct {
 
 func (x *SiteReport) Reset() {
 	*x = SiteReport{}
-	mi := &file_berth_v1_site_proto_msgTypes[14]
+	mi := &file_berth_v1_site_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1209,7 +1434,7 @@ func (x *SiteReport) String() string {
 func (*SiteReport) ProtoMessage() {}
 
 func (x *SiteReport) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_site_proto_msgTypes[14]
+	mi := &file_berth_v1_site_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1222,7 +1447,7 @@ func (x *SiteReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SiteReport.ProtoReflect.Descriptor instead.
 func (*SiteReport) Descriptor() ([]byte, []int) {
-	return file_berth_v1_site_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_site_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SiteReport) GetResource() uint64 {
@@ -1338,10 +1563,11 @@ const file_berth_v1_site_proto_rawDesc = "" +
 	"\aproblem\x18\x04 \x01(\tR\aproblem\x12\x1a\n" +
 	"\baccepted\x18\x05 \x01(\rR\baccepted\x12\x18\n" +
 	"\aignored\x18\x06 \x01(\rR\aignored\x12%\n" +
-	"\x0eignored_routes\x18\a \x03(\tR\rignoredRoutes\"-\n" +
+	"\x0eignored_routes\x18\a \x03(\tR\rignoredRoutes\"?\n" +
 	"\tSiteRoute\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\tR\x02to\x12\x10\n" +
-	"\x03via\x18\x02 \x01(\tR\x03via\"\x88\x03\n" +
+	"\x03via\x18\x02 \x01(\tR\x03via\x12\x10\n" +
+	"\x03mtu\x18\x03 \x01(\rR\x03mtu\"\x88\x03\n" +
 	"\x03VPN\x12\x1e\n" +
 	"\x06router\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x06router\x121\n" +
 	"\x10external_network\x18\x02 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x0fexternalNetwork\x12\x18\n" +
@@ -1354,7 +1580,7 @@ const file_berth_v1_site_proto_rawDesc = "" +
 	"\tremote_id\x18\t \x01(\tR\bremoteId\x12#\n" +
 	"\rike_proposals\x18\n" +
 	" \x03(\tR\fikeProposals\x12#\n" +
-	"\resp_proposals\x18\v \x03(\tR\fespProposals\"\xe9\x01\n" +
+	"\resp_proposals\x18\v \x03(\tR\fespProposals\"\x8a\x02\n" +
 	"\tVPNStatus\x12\x16\n" +
 	"\x06tunnel\x18\x01 \x01(\tR\x06tunnel\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x12\n" +
@@ -1363,7 +1589,9 @@ const file_berth_v1_site_proto_rawDesc = "" +
 	"\x03ike\x18\x05 \x01(\tR\x03ike\x12\x10\n" +
 	"\x03esp\x18\x06 \x01(\tR\x03esp\x12\x1a\n" +
 	"\bdatapath\x18\a \x01(\tR\bdatapath\x121\n" +
-	"\tappliance\x18\b \x01(\v2\x13.berth.v1.ApplianceR\tappliance\"\xf3\x01\n" +
+	"\tappliance\x18\b \x01(\v2\x13.berth.v1.ApplianceR\tappliance\x12\x1f\n" +
+	"\vdns_servers\x18\t \x03(\tR\n" +
+	"dnsServers\"\xf3\x01\n" +
 	"\x05NAT64\x12\x1e\n" +
 	"\x06router\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x06router\x12.\n" +
 	"\x06prefix\x18\x02 \x01(\tB\x16\xea\xe0\x18\x12:\x10\"fd64:ff9b::/96\"R\x06prefix\x12*\n" +
@@ -1375,22 +1603,37 @@ const file_berth_v1_site_proto_rawDesc = "" +
 	"\x06_dns64\"F\n" +
 	"\fNAT64Mapping\x12\x1a\n" +
 	"\x04ipv4\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x04ipv4\x12\x1a\n" +
-	"\x04ipv6\x18\x02 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x04ipv6\"p\n" +
+	"\x04ipv6\x18\x02 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x04ipv6\"\x93\x01\n" +
 	"\vNAT64Status\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1a\n" +
 	"\bnetworks\x18\x02 \x03(\tR\bnetworks\x121\n" +
-	"\tappliance\x18\x03 \x01(\v2\x13.berth.v1.ApplianceR\tappliance\"\xba\x01\n" +
+	"\tappliance\x18\x03 \x01(\v2\x13.berth.v1.ApplianceR\tappliance\x12!\n" +
+	"\ffloating_ips\x18\x04 \x03(\tR\vfloatingIps\"\xf5\x01\n" +
 	"\tAppliance\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12-\n" +
 	"\x05ports\x18\x02 \x03(\v2\x17.berth.v1.AppliancePortR\x05ports\x12+\n" +
 	"\x06routes\x18\x03 \x03(\v2\x13.berth.v1.SiteRouteR\x06routes\x12\x1a\n" +
 	"\bloopback\x18\x04 \x03(\tR\bloopback\x12\x1c\n" +
-	"\twithdrawn\x18\x05 \x01(\bR\twithdrawn\"e\n" +
+	"\twithdrawn\x18\x05 \x01(\bR\twithdrawn\x129\n" +
+	"\tresolvers\x18\x06 \x03(\v2\x1b.berth.v1.ApplianceResolverR\tresolvers\"K\n" +
+	"\x11ApplianceResolver\x12\x18\n" +
+	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x1c\n" +
+	"\taddresses\x18\x02 \x03(\tR\taddresses\"~\n" +
 	"\rAppliancePort\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03mac\x18\x02 \x01(\tR\x03mac\x12\x1c\n" +
 	"\taddresses\x18\x03 \x03(\tR\taddresses\x12\x10\n" +
-	"\x03mtu\x18\x04 \x01(\rR\x03mtu\"\x93\x02\n" +
+	"\x03mtu\x18\x04 \x01(\rR\x03mtu\x12\x17\n" +
+	"\aon_link\x18\x14 \x03(\tR\x06onLink\"\x98\x01\n" +
+	"\x13TrafficMirrorStatus\x12\x16\n" +
+	"\x06target\x18\x01 \x01(\tR\x06target\x12\x1d\n" +
+	"\n" +
+	"target_mac\x18\x02 \x01(\tR\ttargetMac\x12\x18\n" +
+	"\asources\x18\x03 \x01(\rR\asources\x120\n" +
+	"\asenders\x18\x04 \x03(\v2\x16.berth.v1.MirrorSenderR\asenders\"[\n" +
+	"\fMirrorSender\x121\n" +
+	"\tappliance\x18\x01 \x01(\v2\x13.berth.v1.ApplianceR\tappliance\x12\x18\n" +
+	"\asources\x18\x02 \x03(\tR\asources\"\x93\x02\n" +
 	"\n" +
 	"SiteReport\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\x04R\bresource\x12\x1e\n" +
@@ -1417,7 +1660,7 @@ func file_berth_v1_site_proto_rawDescGZIP() []byte {
 	return file_berth_v1_site_proto_rawDescData
 }
 
-var file_berth_v1_site_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_berth_v1_site_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_berth_v1_site_proto_goTypes = []any{
 	(*BGP)(nil),                 // 0: berth.v1.BGP
 	(*BGPGateway)(nil),          // 1: berth.v1.BGPGateway
@@ -1432,17 +1675,20 @@ var file_berth_v1_site_proto_goTypes = []any{
 	(*NAT64Mapping)(nil),        // 10: berth.v1.NAT64Mapping
 	(*NAT64Status)(nil),         // 11: berth.v1.NAT64Status
 	(*Appliance)(nil),           // 12: berth.v1.Appliance
-	(*AppliancePort)(nil),       // 13: berth.v1.AppliancePort
-	(*SiteReport)(nil),          // 14: berth.v1.SiteReport
-	(*PhysicalNetwork)(nil),     // 15: berth.v1.PhysicalNetwork
-	(*durationpb.Duration)(nil), // 16: google.protobuf.Duration
+	(*ApplianceResolver)(nil),   // 13: berth.v1.ApplianceResolver
+	(*AppliancePort)(nil),       // 14: berth.v1.AppliancePort
+	(*TrafficMirrorStatus)(nil), // 15: berth.v1.TrafficMirrorStatus
+	(*MirrorSender)(nil),        // 16: berth.v1.MirrorSender
+	(*SiteReport)(nil),          // 17: berth.v1.SiteReport
+	(*PhysicalNetwork)(nil),     // 18: berth.v1.PhysicalNetwork
+	(*durationpb.Duration)(nil), // 19: google.protobuf.Duration
 }
 var file_berth_v1_site_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.BGP.gateways:type_name -> berth.v1.BGPGateway
 	2,  // 1: berth.v1.BGP.neighbors:type_name -> berth.v1.BGPNeighbor
-	15, // 2: berth.v1.BGP.physical:type_name -> berth.v1.PhysicalNetwork
+	18, // 2: berth.v1.BGP.physical:type_name -> berth.v1.PhysicalNetwork
 	3,  // 3: berth.v1.BGP.subnets:type_name -> berth.v1.BGPSubnet
-	16, // 4: berth.v1.BGP.hold_time:type_name -> google.protobuf.Duration
+	19, // 4: berth.v1.BGP.hold_time:type_name -> google.protobuf.Duration
 	5,  // 5: berth.v1.BGPStatus.sessions:type_name -> berth.v1.BGPSession
 	6,  // 6: berth.v1.BGPStatus.announced:type_name -> berth.v1.SiteRoute
 	6,  // 7: berth.v1.BGPStatus.learned:type_name -> berth.v1.SiteRoute
@@ -1450,15 +1696,18 @@ var file_berth_v1_site_proto_depIdxs = []int32{
 	12, // 9: berth.v1.VPNStatus.appliance:type_name -> berth.v1.Appliance
 	10, // 10: berth.v1.NAT64.mappings:type_name -> berth.v1.NAT64Mapping
 	12, // 11: berth.v1.NAT64Status.appliance:type_name -> berth.v1.Appliance
-	13, // 12: berth.v1.Appliance.ports:type_name -> berth.v1.AppliancePort
+	14, // 12: berth.v1.Appliance.ports:type_name -> berth.v1.AppliancePort
 	6,  // 13: berth.v1.Appliance.routes:type_name -> berth.v1.SiteRoute
-	5,  // 14: berth.v1.SiteReport.sessions:type_name -> berth.v1.BGPSession
-	6,  // 15: berth.v1.SiteReport.learned:type_name -> berth.v1.SiteRoute
-	16, // [16:16] is the sub-list for method output_type
-	16, // [16:16] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	13, // 14: berth.v1.Appliance.resolvers:type_name -> berth.v1.ApplianceResolver
+	16, // 15: berth.v1.TrafficMirrorStatus.senders:type_name -> berth.v1.MirrorSender
+	12, // 16: berth.v1.MirrorSender.appliance:type_name -> berth.v1.Appliance
+	5,  // 17: berth.v1.SiteReport.sessions:type_name -> berth.v1.BGPSession
+	6,  // 18: berth.v1.SiteReport.learned:type_name -> berth.v1.SiteRoute
+	19, // [19:19] is the sub-list for method output_type
+	19, // [19:19] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_site_proto_init() }
@@ -1475,7 +1724,7 @@ func file_berth_v1_site_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_site_proto_rawDesc), len(file_berth_v1_site_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

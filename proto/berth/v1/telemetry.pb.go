@@ -359,8 +359,10 @@ type ServiceTraffic struct {
 	// Requests in progress, including the held ones.
 	Active uint32 `protobuf:"varint,7,opt,name=active,proto3" json:"active,omitempty"`
 	// Requests that wait for a ready instance.
-	Held          uint32             `protobuf:"varint,8,opt,name=held,proto3" json:"held,omitempty"`
-	Instances     []*InstanceTraffic `protobuf:"bytes,9,rep,name=instances,proto3" json:"instances,omitempty"`
+	Held      uint32             `protobuf:"varint,8,opt,name=held,proto3" json:"held,omitempty"`
+	Instances []*InstanceTraffic `protobuf:"bytes,9,rep,name=instances,proto3" json:"instances,omitempty"`
+	// Requests that instances refused in the period for lack of capacity, as with status 429 or 503.
+	Refused       uint64 `protobuf:"varint,10,opt,name=refused,proto3" json:"refused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -458,6 +460,13 @@ func (x *ServiceTraffic) GetInstances() []*InstanceTraffic {
 	return nil
 }
 
+func (x *ServiceTraffic) GetRefused() uint64 {
+	if x != nil {
+		return x.Refused
+	}
+	return 0
+}
+
 // InstanceTraffic counts the requests to one instance that finished in the period.
 type InstanceTraffic struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -466,7 +475,9 @@ type InstanceTraffic struct {
 	// Responses with a 5xx status, failed connections and timeouts.
 	Errors uint64 `protobuf:"varint,3,opt,name=errors,proto3" json:"errors,omitempty"`
 	// Sum of the response times.
-	Latency       *durationpb.Duration `protobuf:"bytes,4,opt,name=latency,proto3" json:"latency,omitempty"`
+	Latency *durationpb.Duration `protobuf:"bytes,4,opt,name=latency,proto3" json:"latency,omitempty"`
+	// Requests in progress at the end of the period.
+	Active        uint32 `protobuf:"varint,5,opt,name=active,proto3" json:"active,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -529,6 +540,13 @@ func (x *InstanceTraffic) GetLatency() *durationpb.Duration {
 	return nil
 }
 
+func (x *InstanceTraffic) GetActive() uint32 {
+	if x != nil {
+		return x.Active
+	}
+	return 0
+}
+
 var File_berth_v1_telemetry_proto protoreflect.FileDescriptor
 
 const file_berth_v1_telemetry_proto_rawDesc = "" +
@@ -563,7 +581,7 @@ const file_berth_v1_telemetry_proto_rawDesc = "" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x16\n" +
 	"\x06caller\x18\x03 \x01(\tR\x06caller\x12\x14\n" +
-	"\x05count\x18\x04 \x01(\x04R\x05count\"\xc0\x02\n" +
+	"\x05count\x18\x04 \x01(\x04R\x05count\"\xda\x02\n" +
 	"\x0eServiceTraffic\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x1c\n" +
@@ -574,12 +592,15 @@ const file_berth_v1_telemetry_proto_rawDesc = "" +
 	"\brequests\x18\x06 \x01(\x04R\brequests\x12\x16\n" +
 	"\x06active\x18\a \x01(\rR\x06active\x12\x12\n" +
 	"\x04held\x18\b \x01(\rR\x04held\x127\n" +
-	"\tinstances\x18\t \x03(\v2\x19.berth.v1.InstanceTrafficR\tinstances\"\x95\x01\n" +
+	"\tinstances\x18\t \x03(\v2\x19.berth.v1.InstanceTrafficR\tinstances\x12\x18\n" +
+	"\arefused\x18\n" +
+	" \x01(\x04R\arefused\"\xad\x01\n" +
 	"\x0fInstanceTraffic\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x1a\n" +
 	"\brequests\x18\x02 \x01(\x04R\brequests\x12\x16\n" +
 	"\x06errors\x18\x03 \x01(\x04R\x06errors\x123\n" +
-	"\alatency\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\alatencyB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\alatency\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\alatency\x12\x16\n" +
+	"\x06active\x18\x05 \x01(\rR\x06activeB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_telemetry_proto_rawDescOnce sync.Once
