@@ -102,7 +102,7 @@ var table = [...]row{
 	SWTPM:         {VMs, Agent, "", "swtpm", "", "swtpm", ""},
 	// These RPMs have the version in their names, such as ovn24.03-host, so dnf finds them by a file.
 	OVNCentral:  {Networks, Server, "", "ovn-central", "", "/usr/bin/ovn-northd", nfvSIG},
-	OVNHost:     {Networks, Agent, "", "ovn-host openvswitch-switch", "", "/usr/bin/ovn-controller /usr/sbin/ovs-vswitchd", nfvSIG},
+	OVNHost:     {Networks, Agent, "", "ovn-host openvswitch-switch logrotate", "", "/usr/bin/ovn-controller /usr/sbin/ovs-vswitchd logrotate", nfvSIG},
 	Filesystems: {Storage, Agent, "", "xfsprogs e2fsprogs util-linux", "", "xfsprogs e2fsprogs util-linux", ""},
 	// qemu-storage-daemon is in qemu-system-common on Debian 12, and in qemu-utils on Debian 13.
 	StorageDaemon: {Storage, Agent, "", "qemu-utils qemu-system-common", "", "qemu-img", ""},

@@ -110,7 +110,7 @@ func TestDebianIsRepeatable(t *testing.T) {
 	if after := f.read("calls"); after != before || f.read(inotify) != "8192" {
 		t.Errorf("inotify limit %s, calls:\n%s", f.read(inotify), after)
 	}
-	f.want(f.setup(confirmed, "sites"), "ovn-host", "tayga", "!haproxy", "!error")
+	f.want(f.setup(confirmed, "sites"), "ovn-host", "logrotate", "tayga", "!haproxy", "!error")
 	if text := f.read(presetFile); strings.Count(text, "haproxy") != 1 || strings.Count(text, "#") != 1 || !strings.Contains(text, "disable tayga.service\n") {
 		t.Errorf("presets:\n%s", text)
 	}
