@@ -154,7 +154,7 @@ func (l *layout) connect(t *transaction, device string) (bridge string, uplinks 
 		return "", nil, fmt.Errorf("there is no interface or bridge %s", device)
 	}
 	// A known port may name a device that has since been re-created for the host's own use.
-	if l.bridgeOf[device] == "" || link.Attrs().MasterIndex == 0 {
+	if l.bridgeOf[device] == "" || !inKernelDatapath(link) {
 		if err := checkUnused(link, l.sw.Netdev); err != nil {
 			return "", nil, err
 		}

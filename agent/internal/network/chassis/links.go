@@ -12,6 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/berthd/berth/internal/engine/ovn"
 	"github.com/berthd/berth/internal/uplink"
 )
 
@@ -101,22 +102,47 @@ func (c *Chassis) linkIndexes() (indexes []int) {
 
 // attached reports whether the datapath receives the packets of a port's device. The kernel datapath is the
 // master of its devices, and the userspace datapath binds a packet socket to each.
-func attached(link netlink.Link, netdev bool) bool {
-	if !netdev {
+func attached(link netlink.Link, sw ovn.Switch) bool {
+	if !sw.Netdev {
 		return link.Attrs().MasterIndex != 0
 	}
-	sockets, err := os.ReadFile("/proc/thread-self/net/packet")
-	if err != nil {
+	sockets, socketsErr := os.ReadFile("/proc/thread-self/net/packet")
+	files, filesErr := openFiles(sw.Forwarder().PID()) // lldpd and tcpdump have such sockets too
+	if socketsErr != nil || filesErr != nil {
 		return true // unknown, which is no reason to interrupt traffic
 	}
-	const allProtocols = "0003"
+	const ifaceColumn, inodeColumn = 4, 8
 	for line := range strings.Lines(string(sockets)) {
-		// The columns start with sk, RefCnt, Type, Proto and Iface.
-		if f := strings.Fields(line); len(f) > 4 && f[3] == allProtocols && f[4] == strconv.Itoa(link.Attrs().Index) {
+		f := strings.Fields(line)
+		if len(f) > inodeColumn && f[ifaceColumn] == strconv.Itoa(link.Attrs().Index) && files["socket:["+f[inodeColumn]+"]"] {
 			return true
 		}
 	}
 	return false
+}
+
+// openFiles returns the targets of a process's file descriptors.
+func openFiles(pid int) (map[string]bool, error) {
+	dir := fmt.Sprintf("/proc/%d/fd/", pid)
+	entries, err := os.ReadDir(dir)
+	files := map[string]bool{}
+	for _, entry := range entries {
+		target, err := os.Readlink(dir + entry.Name())
+		if err != nil && !os.IsNotExist(err) {
+			return nil, err
+		}
+		files[target] = true
+	}
+	return files, err
+}
+
+// inKernelDatapath reports whether a device's master is Open vSwitch, rather than a Linux bridge or bond.
+func inKernelDatapath(link netlink.Link) bool {
+	if link.Attrs().MasterIndex == 0 {
+		return false
+	}
+	master, err := netlink.LinkByIndex(link.Attrs().MasterIndex)
+	return err != nil || master.Type() == "openvswitch" // an error is no reason to interrupt traffic
 }
 
 // needPort adds a device to a bridge of Berth. A network manager deletes and creates bonds and VLAN
@@ -125,7 +151,7 @@ func attached(link netlink.Link, netdev bool) bool {
 func (l *layout) needPort(t *transaction, bridge string, link netlink.Link) {
 	device, index := link.Attrs().Name, strconv.Itoa(link.Attrs().Index)
 	opened := l.indexes[device]
-	if opened == index && attached(link, l.sw.Netdev) {
+	if opened == index && attached(link, l.sw) {
 		return
 	}
 	if opened != "" {

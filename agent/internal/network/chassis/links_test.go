@@ -94,6 +94,15 @@ func TestUplinkComesBack(t *testing.T) {
 	}
 }
 
+// capture binds a packet socket to a device, as lldpd and tcpdump do.
+func capture(t *testing.T, index int) {
+	t.Helper()
+	fd, err := syscall.Socket(syscall.AF_PACKET, syscall.SOCK_RAW|syscall.SOCK_CLOEXEC, 0)
+	must(t, err)
+	t.Cleanup(func() { _ = syscall.Close(fd) })
+	must(t, syscall.Bind(fd, &syscall.SockaddrLinklayer{Protocol: syscall.ETH_P_ALL << 8, Ifindex: index})) // in network byte order
+}
+
 func TestUplinkReturnsWithItsIndex(t *testing.T) {
 	d := onHostWithSwitch(t)
 	if d == nil {
@@ -120,6 +129,7 @@ func TestUplinkReturnsWithItsIndex(t *testing.T) {
 		// A busy ovs-vswitchd does not notice the device's absence.
 		must(t, syscall.Kill(d.sw.Forwarder().PID(), syscall.SIGSTOP))
 		netnstest.Shell(t, fmt.Sprintf("trap 'kill -CONT %d' EXIT; %s; ip -n outside link set wire address 02:00:00:00:00:0%d", d.sw.Forwarder().PID(), script, i+1))
+		capture(t, 77)
 		port := repair()
 		if !delay.Poll(t.Context(), 20*time.Second, receives) {
 			t.Fatalf("the bridge receives nothing after: %s", script)
@@ -143,6 +153,10 @@ func TestReplacedUplinkKeepsTheHostsAddress(t *testing.T) {
 	changes = nil
 	if _, _, err := hostLayout().connect(&changes, "eth3"); err == nil || len(changes) > 0 {
 		t.Errorf("a device with an address: %v, with the changes %v", err, changes)
+	}
+	netnstest.Shell(t, "ip address flush dev eth3; ip link add br0 type bridge; ip link set eth3 master br0")
+	if _, _, err := hostLayout().connect(&changes, "eth3"); err == nil || len(changes) > 0 {
+		t.Errorf("a device on a Linux bridge: %v, with the changes %v", err, changes)
 	}
 }
 
