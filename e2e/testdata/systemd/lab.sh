@@ -53,7 +53,7 @@ on() {
 	{
 		printf '(set -euo pipefail; cd /opt\n%s\n%s\n) </dev/null 2>&1; echo "@exit $?"; exit\n' \
 			"$(declare -f fail same lacks await pid)" "${2:-$(cat)}" >&3
-		timeout 1800 cat <&3
+		timeout 3600 cat <&3
 	} 3<>"/dev/tcp/192.0.2.${1#h}/2222" | relay
 }
 

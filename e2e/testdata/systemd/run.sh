@@ -29,10 +29,10 @@ steps() { for name; do step "$name" || true; done; }
 start_network
 start_guest 1
 start_guest 2
-{ step install_package && steps sandbox upgrade_package remove_package; } &
+{ step install_package && steps sandbox rotate_logs upgrade_package remove_package; } &
 second=$!
 if step install_release && step run_workloads && step upgrade_release; then
-	steps legacy_cgroups confined_swtpm restart_berth restart_engines upgrade_engines firewall reboot_first clean_logs
+	steps legacy_cgroups confined_swtpm restart_berth restart_engines upgrade_engines firewall reboot_first last_requests clean_logs
 	wait $second || true
 	if step join_second; then steps tunnel bond_networkd bond_ifupdown vlan degraded_bond reboot_second; fi
 fi

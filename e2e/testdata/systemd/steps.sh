@@ -7,6 +7,7 @@ legacy=/sys/fs/cgroup/berth.slice
 install_page() { documented start/install.md "$@"; }
 join_token() { sed -n 's/^ *berth cluster join //p' "$LAB/$1.init"; }
 running() { [ -n "$(berth alloc status -filter "job == \"$1\" and status == \"running\"" -t '{{range .}}x{{end}}')" ]; }
+both_running() { prints '^2$' berth alloc status -filter "job == \"$1\" and status == \"running\"" -t '{{len .}}'; }
 serves() { prints "hello from $1" curl -sS -m 20 "http://$2"; }
 run_job() { sed "s/NAME/$1/" "$here/job.hcl" | berth job run -detach -var tpm="$2" -; }
 # tasks HOST prints the first process of each task.
@@ -95,6 +96,18 @@ sandbox() {
 	END
 }
 
+# The distribution's daemons continue in new files.
+rotate_logs() {
+	on h2 <<-'END'
+		systemctl is-active logrotate.timer
+		logrotate -f /etc/logrotate.conf
+		for log in /var/log/ovn/ovn-controller.log /var/log/openvswitch/ovs{-vswitchd,db-server}.log; do
+			ls "$log".1*
+			await grep 'opened log file' "$log"
+		done
+	END
+}
+
 # task_answers HOST waits until the agent of a host with a server has recovered a task.
 task_answers() { on "$1" "await berth alloc exec \$(basename $allocs/*.process .process) /bin/true"; }
 
@@ -151,7 +164,7 @@ run_workloads() {
 
 upgrade_release() {
 	undisturbed install_current h1
-	prints 'feature level ([0-9]+) of \1' berth version -server
+	output_of prints 'feature level ([0-9]+) of \1' berth version -server
 	same "$(berth operator raft list -t '{{range .peers}}{{.address}}{{end}}')" 192.0.2.1:7462
 }
 
@@ -181,7 +194,7 @@ confined_swtpm() {
 	on h1 "await sh -c '! ls -d $allocs/*.process 2>/dev/null'"
 	confine_swtpm 'include "/usr/share/berth/apparmor/usr.bin.swtpm"'
 	run_job confined true
-	until_true prints '^xx$' berth alloc status -filter 'job == "confined" and status == "running"' -t '{{range .}}x{{end}}'
+	until_true both_running confined
 }
 
 # briefly SCRIPT runs a script on h1, and fails if it cuts the tenant network off for more than 10 s of the guest's time.
@@ -217,8 +230,9 @@ restart_engines() {
 
 upgrade_engines() { undisturbed briefly 'apt-get install -qq --reinstall containerd ovn-host openvswitch-switch'; }
 
-# ufw keeps its default policies, and stays enabled for the remaining steps.
+# nftables.service deletes all rules. ufw keeps its default policies, and stays enabled for the remaining steps.
 firewall() {
+	undisturbed on h1 'systemctl restart nftables'
 	undisturbed briefly 'ufw allow 2222,7460:7463,6642,80,8080/tcp; ufw allow 6081/udp; ufw --force enable'
 	undisturbed briefly 'ufw reload'
 	output_of berth exec bridged timeout 20 nslookup -type=a bridged.default.berth.
@@ -247,9 +261,12 @@ reboot_first() {
 	same "$(berth operator raft list -t '{{range .peers}}{{.address}}{{end}}')" 192.0.2.1:7462
 }
 
+# The containers reached the lab's web server while the host was shutting down.
+last_requests() { grep 'stopped=bridged&dns=0' "$LAB/www.log" && grep 'stopped=tenant' "$LAB/www.log"; }
+
 # clean_logs [HOST] checks all boots and shutdowns on the console, and the last boot in the journal.
 clean_logs() {
-	lacks 'FAILED|DEPEND|TIME *\]|I/O error|Call Trace|[Oo]rdering cycle|has been shut down' <"$LAB/${1:-h1}.console"
+	lacks 'FAILED|DEPEND|TIME *\]|I/O error|Call Trace|[Oo]rdering cycle|has been shut down|Waiting for process' <"$LAB/${1:-h1}.console"
 	on "${1:-h1}" <<-'END'
 		same "$(systemctl is-system-running --wait; systemctl --failed --no-legend)" running
 		journalctl -b -q -u 'berth-*' -p warning | lacks .
@@ -335,7 +352,8 @@ degraded_bond() {
 # The placeholder of berth-workloads.service is killed first, which must not prevent a clean shutdown.
 reboot_second() {
 	local before
-	sed s/NAME/second/ "$here/job.hcl" | berth job run -var node=h2 -
+	sed s/NAME/second/ "$here/job.hcl" | berth job run -detach -var node=h2 -
+	until_true both_running second
 	on h2 'kill -KILL "$(cat /sys/fs/cgroup/berth-workloads.service/placeholder/cgroup.procs)"'
 	before=$(tasks h2)
 	on h2 'systemctl stop berth-agent; systemctl daemon-reload; systemctl start berth-agent'

@@ -1,7 +1,13 @@
 # One workload of each kind, on the first guest.
 locals {
   image = "oci-archive:/opt/busybox.tar"
-  serve = "echo hello from $BERTH_JOB_NAME >/local/index.html; exec httpd -f -p 8080 -h /local"
+  # The task needs its resolver and its network a few seconds after SIGTERM.
+  serve = <<-END
+    trap 'sleep 2; nslookup -type=a bridged.default.berth.; wget -q --spider "http://192.0.2.254/?stopped=$BERTH_JOB_NAME&dns=$?"; exit' TERM
+    echo hello from $BERTH_JOB_NAME >/local/index.html
+    httpd -f -p 8080 -h /local &
+    wait
+  END
   # The task needs its volume for a second after SIGTERM.
   record = "trap 'sleep 1; echo stopped >>/data/record; exit 0' TERM; echo started >>/data/record; sleep infinity & wait"
 }
