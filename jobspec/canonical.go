@@ -45,6 +45,9 @@ var optionalBlocks = map[protoreflect.FullName]bool{
 	"berth.v1.Route.redirect": true, // forward
 	"berth.v1.Route.rewrite":  true, // forward unchanged
 
+	"berth.v1.Route.backend_tls": true, // plain text
+	"berth.v1.Route.check":       true, // no checks
+
 	"berth.v1.VolumeRequest.per_instance": true, // the volume must exist
 	"berth.v1.VolumeSpec.snapshot":        true, // no scheduled snapshots
 	"berth.v1.VolumeSpec.backup":          true, // no scheduled backups
