@@ -12,6 +12,7 @@ import (
 
 // TLSSecrets returns the sorted names of the variables from which a load balancer takes certificates.
 func TLSSecrets(lb *berthv1.LoadBalancer) (names []string) {
+	names = BackendSecrets(lb)
 	for _, l := range lb.GetListeners() {
 		names = append(names, l.GetTls().GetSecrets()...)
 	}

@@ -83,6 +83,9 @@ func loadBalancerNeeds(lb *berthv1.LoadBalancer) []Need {
 			needs = append(needs, Need{"secret-read", "listeners[" + l.GetName() + "].tls.secrets"})
 		}
 	}
+	if len(BackendSecrets(lb)) > 0 {
+		needs = append(needs, Need{"secret-read", "listeners.routes.backend_tls.secret"})
+	}
 	return needs
 }
 
@@ -209,7 +212,7 @@ func validateReplicas(lb *berthv1.LoadBalancer) error {
 func protocolOf(l *berthv1.Listener) string { return cmp.Or(l.GetProtocol(), "http") }
 
 func validateListener(at string, l *berthv1.Listener) error {
-	if err := cmp.Or(checkNames(at+"name", 1, l.GetName()), checkTimeout(at+"idle_timeout", l.GetIdleTimeout()), validateListenerTLS(at+"tls", l)); err != nil {
+	if err := cmp.Or(checkNames(at+"name", 1, l.GetName()), checkTimeout(at+"idle_timeout", l.GetIdleTimeout()), validateListenerTLS(at+"tls", l), validateClients(at, l)); err != nil {
 		return err
 	}
 	if limit := l.GetMaxConnections(); limit != 0 && l.GetMaxClientConnections() > limit {

@@ -23,10 +23,10 @@ var routeDefaults = &berthv1.Route{
 }
 
 var (
-	httpFields       = []protoreflect.Name{"path", "headers", "redirect", "rewrite", "sticky_cookie", "backend_protocol", "timeout"}
+	httpFields       = []protoreflect.Name{"path", "path_type", "headers", "redirect", "rewrite", "sticky_cookie", "backend_protocol", "timeout"}
 	forwardingFields = []protoreflect.Name{
 		"service", "backends", "rewrite", "balance", "hash", "sticky_cookie", "max_instance_requests", "connect_timeout", "timeout", "retries",
-		"backend_protocol", "proxy_protocol", "hold_timeout", "max_held", "drain_timeout", "arch_weights", "eject_after", "eject_for",
+		"backend_protocol", "proxy_protocol", "hold_timeout", "max_held", "drain_timeout", "arch_weights", "eject_after", "eject_for", "backend_tls", "check",
 	}
 )
 
@@ -49,7 +49,7 @@ func validateRoute(at string, l *berthv1.Listener, r *berthv1.Route) error {
 	if r.GetHost() != "" && protocol == "tcp" && l.GetTls() == nil {
 		return invalid(at+"host", "a plain TCP connection has no host name").WithRemedy(`remove host, or use the protocol "tls" or "http"`)
 	}
-	if err := cmp.Or(checkHostField(at+"host", r.GetHost(), true), checkPath(at+"path", r.GetPath()), checkHeaders(at+"headers", r.GetHeaders(), false)); err != nil {
+	if err := cmp.Or(checkHostField(at+"host", r.GetHost(), true), validateRoutePath(at, r), checkHeaders(at+"headers", r.GetHeaders(), false)); err != nil {
 		return err
 	}
 	if r.GetRedirect() != nil {
@@ -65,6 +65,7 @@ func validateRoute(at string, l *berthv1.Listener, r *berthv1.Route) error {
 		validateBackends(at, r), validateHash(at+"hash", protocol, r), validateRewrite(at+"rewrite.", r.GetRewrite()), validateArchWeights(at+"arch_weights", r),
 		checkTimeout(at+"connect_timeout", r.GetConnectTimeout()), checkTimeout(at+"timeout", r.GetTimeout()),
 		checkTimeout(at+"hold_timeout", r.GetHoldTimeout()), checkTimeout(at+"drain_timeout", r.GetDrainTimeout()), validateEjection(at+"eject_for", r),
+		validateBackendTLS(at+"backend_tls", protocol, r.GetBackendTls()), validateAddressCheck(at+"check", r),
 	)
 }
 
@@ -146,8 +147,8 @@ func validateRedirect(at string, l *berthv1.Listener, r *berthv1.Route) error {
 		return invalid(at+".status", "invalid redirect status %d", to.GetStatus()).WithRemedy("use 301, 302, 303, 307 or 308")
 	}
 	if cmp.Or(to.GetScheme(), scheme) == scheme && cmp.Or(to.GetHost(), r.GetHost()) == r.GetHost() && cmp.Or(to.GetPort(), l.GetPort()) == l.GetPort() &&
-		(to.GetPath() == "" || pathPrefix(to.GetPath()) == pathPrefix(r.GetPath())) {
-		return invalid(at, "the redirect leads to the same URL").WithRemedy("set another scheme, host, port or path")
+		redirectsToSamePath(r) {
+		return invalid(at, "the redirect leads to the same URL").WithRemedy(`set another scheme, host, port or path; to add a final slash, set path_type = "exact"`)
 	}
 	return cmp.Or(checkHostField(at+".host", to.GetHost(), false), checkPath(at+".path", to.GetPath()))
 }
@@ -170,7 +171,7 @@ func shadows(a, b *berthv1.Route) bool {
 			return false
 		}
 	}
-	return (a.GetHost() == "" || HostCovers(a.GetHost(), b.GetHost())) && strings.HasPrefix(pathPrefix(b.GetPath()), pathPrefix(a.GetPath()))
+	return (a.GetHost() == "" || HostCovers(a.GetHost(), b.GetHost())) && coversPaths(a, b)
 }
 
 // pathPrefix returns a route's path with exactly one final slash.

@@ -42,7 +42,7 @@ func DefaultRoute(service string) *berthv1.Route {
 func validateServiceRoute(s *berthv1.ServiceRoute) error {
 	for i, r := range s.GetRoutes() {
 		at := fmt.Sprintf("routes[%d].", i)
-		if name := firstSet(r, []protoreflect.Name{"backend_protocol", "proxy_protocol", "drain_timeout"}); name != "" {
+		if name := firstSet(r, []protoreflect.Name{"backend_protocol", "proxy_protocol", "drain_timeout", "backend_tls", "check"}); name != "" {
 			return invalid(at+name, "%s has no effect in the mesh", name).WithRemedy("remove it")
 		}
 		if j := slices.IndexFunc(r.GetBackends(), func(b *berthv1.RouteBackend) bool { return len(b.GetAddresses()) > 0 }); j >= 0 {
