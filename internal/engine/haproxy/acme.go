@@ -21,8 +21,8 @@ func withACMEListener(listeners []*berthv1.Listener) []*berthv1.Listener {
 	}
 	return append(slices.Clone(listeners), &berthv1.Listener{
 		Name: "(acme)", Port: acmePort, Protocol: "http", MaxConnections: 256, IdleTimeout: durationpb.New(10 * time.Second),
-		AcceptProxy: listeners[i].GetAcceptProxy(),
-		Routes:      []*berthv1.Route{{Redirect: &berthv1.RouteRedirect{Scheme: "https", Port: listeners[i].GetPort(), Status: 308}}},
+		AcceptProxy: listeners[i].GetAcceptProxy(), TrustedProxies: listeners[i].GetTrustedProxies(),
+		Routes: []*berthv1.Route{{Redirect: &berthv1.RouteRedirect{Scheme: "https", Port: listeners[i].GetPort(), Status: 308}}},
 	})
 }
 
@@ -33,9 +33,11 @@ func (r *renderer) answerChallenges() {
 	if thumbprint == "" || len(hosts) == 0 {
 		return
 	}
+	var entries []string
 	for _, host := range hosts {
-		r.line("acl acme_host req.fhdr(host),field(1,:),lower,rtrim(.) -m bin %s", r.pattern(host))
+		entries = append(entries, "^"+hostPattern(host)+"$ own")
 	}
+	r.line("acl acme_host req.fhdr(host),%s -m str own", r.patternMap("acme", entries, "other"))
 	r.line(`http-request return status 200 content-type text/plain lf-string %%[path,field(4,/)].%s if { path_beg %s } acme_host { path,bytes(%d) -m reg ^[A-Za-z0-9_-]+$ }`,
 		r.value(thumbprint), challengePath, len(challengePath))
 }

@@ -65,10 +65,11 @@ type gatewayRenderer struct {
 // digests or in hex.
 func RenderGateway(in *GatewayInput) (*GatewayConfig, error) {
 	r := &gatewayRenderer{gateway: in, spec: in.Routes.GetSpec(), allowed: map[string]bool{}}
-	r.config = &Config{Files: map[string][]byte{}}
-	r.certificate = r.keyPair(in.SVID)
+	r.config = newConfig()
+	r.certificate = r.keyPair("gateway", in.SVID.GetChain()+"\n"+in.SVID.GetKey())
 	r.fromPeers()
 	r.toPeers()
+	r.preloadSection()
 	r.section("frontend health")
 	r.line("mode http")
 	r.line("bind %s", gatewayAddress(in.Health))
@@ -78,8 +79,7 @@ func RenderGateway(in *GatewayInput) (*GatewayConfig, error) {
 	proxies := r.text.String()
 	r.text.Reset()
 	r.gatewayGlobal()
-	r.config.ID = digest(r.static.String())
-	r.line("description %s", r.config.ID)
+	r.identify()
 	r.section("defaults")
 	for _, line := range []string{
 		"mode tcp", "option dontlognull", "option tcpka", "timeout connect 5s", "timeout client 1h", "timeout server 1h",
@@ -107,10 +107,6 @@ func (r *gatewayRenderer) gatewayGlobal() {
 		r.line("uid %d", nobody)
 		r.line("gid %d", nobody)
 	}
-}
-
-func (r *gatewayRenderer) keyPair(svid *berthv1.SVID) string {
-	return r.file(".pem", []byte(svid.GetChain()+"\n"+svid.GetKey()+"\n"))
 }
 
 func gatewayAddress(a netip.AddrPort) string {
@@ -213,25 +209,33 @@ func (r *gatewayRenderer) meshed(e *berthv1.GatewayExport) bool {
 func (r *gatewayRenderer) exportBackend(e *berthv1.GatewayExport, region string) {
 	name := exportName(e, region)
 	r.section("backend %s", name)
-	r.instanceServers(e, r.gateway.ForPeers[region])
-	r.line("server http unix@exports.sock %s weight 0", sendExport)
+	r.instanceServers(name, e, region, poolServer{name: "http", arguments: "http unix@exports.sock " + sendExport + " weight 0"})
 	r.line("use-server http if { ssl_fc_alpn -m str %s }", gatewayALPN)
 	r.section("backend http_%s", name)
 	r.line("mode http")
 	r.retryIdempotent()
-	r.instanceServers(e, r.gateway.ForPeers[region])
+	r.instanceServers("http_"+name, e, region)
 }
 
-// instanceServers lists an export's instances. Those in the mesh need an identity, which may be nil.
-func (r *gatewayRenderer) instanceServers(e *berthv1.GatewayExport, svid *berthv1.SVID) {
+// instanceServers lists servers and an export's instances. Those in the mesh need the identity for a region's calls.
+func (r *gatewayRenderer) instanceServers(backend string, e *berthv1.GatewayExport, region string, servers ...poolServer) {
 	r.line("balance roundrobin")
+	tls := ""
+	if svid := r.gateway.ForPeers[region]; svid != nil {
+		tls = " ssl verify required ssl-min-ver TLSv1.3 crt " + r.keyPair("for-"+digest(region), svid.GetChain()+"\n"+svid.GetKey()) +
+			" ca-file " + r.file(".pem", []byte(svid.GetBundle()))
+		r.preload(tls)
+	}
 	instances := r.instances(e)
 	for _, a := range slices.SortedFunc(maps.Keys(instances), netip.AddrPort.Compare) {
-		if !instances[a].GetMesh() {
-			r.line("server %s %s", digest(a.String()), gatewayAddress(a))
-		} else if svid != nil {
-			r.line("server %s %s ssl crt %s ca-file %s verify required verifyhost %s alpn berth-mesh", digest(a.String()), gatewayAddress(a),
-				r.keyPair(svid), r.file(".pem", []byte(svid.GetBundle())), r.name(e.GetName()+"."+e.GetNamespace()+".berth"))
+		target := gatewayAddress(a)
+		if instances[a].GetMesh() {
+			if tls == "" {
+				continue
+			}
+			target += tls + " alpn " + meshALPN + " verifyhost " + r.name(e.GetName()+"."+e.GetNamespace()+".berth")
 		}
+		servers = append(servers, poolServer{name: digest(target), arguments: digest(target) + " " + target + " weight 1", weight: 1})
 	}
+	r.pool(pool{backend: backend, servers: servers})
 }

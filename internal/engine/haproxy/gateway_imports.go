@@ -123,7 +123,7 @@ func (r *importRenderer) backends(i *berthv1.ImportedService) (names []string) {
 		case region == r.gateway.Routes.GetRegion() && local != nil:
 			r.section("backend %s", name)
 			r.line("mode %s", mode)
-			r.instanceServers(local, r.gateway.ForPeers[region])
+			r.instanceServers(name, local, region)
 		case other != nil:
 			r.remoteBackend(name, mode, region, other)
 		default:

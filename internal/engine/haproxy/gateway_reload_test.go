@@ -17,8 +17,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// startMaster is like start. reload loads the current input.
-func (r *region) startMaster() (reload func()) {
+// startMaster is like start. reload and sync apply the current input.
+func (r *region) startMaster() (reload, sync func()) {
 	if Path() == "" {
 		r.Skip("needs haproxy")
 	}
@@ -32,7 +32,7 @@ func (r *region) startMaster() (reload func()) {
 		}
 		return config
 	}
-	write()
+	first := write()
 	r.must(Check(r.Context(), Path(), client.Dir, ConfigFile))
 	cmd := exec.Command(Path(), Args()...)
 	cmd.Dir, cmd.SysProcAttr = client.Dir, &syscall.SysProcAttr{Setpgid: true}
@@ -40,14 +40,21 @@ func (r *region) startMaster() (reload func()) {
 	r.Cleanup(func() { syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL); cmd.Wait() })
 	r.await("unknown.default.eu.berth", "no peer exports")
 	return func() {
-		write()
-		pin, err := client.Reload(r.Context())
-		r.must(err)
-		pin.Close()
-	}
+			write()
+			pin, err := client.Reload(r.Context())
+			r.must(err)
+			pin.Close()
+		}, func() {
+			config := write()
+			if config.ID != first.ID {
+				r.Fatal("the change needs a reload")
+			}
+			_, err := client.Sync(r.Context(), nil, &config.Config)
+			r.must(err)
+		}
 }
 
-func TestGatewayReloadKeepsHTTPConnections(t *testing.T) {
+func TestGatewayChangesKeepHTTPConnections(t *testing.T) {
 	suite.Full(t)
 	eu, us := newRegion(t, "eu"), newRegion(t, "us")
 	eu.peer(us)
@@ -57,7 +64,14 @@ func TestGatewayReloadKeepsHTTPConnections(t *testing.T) {
 	us.Routes.Imports = []*berthv1.ImportedService{{Region: "eu", Service: &berthv1.PeerService{
 		Namespace: "default", Name: "web", Protocol: "http", Gateway: "default/main", Available: true,
 	}}}
-	reloadEU, reloadUS := eu.startMaster(), us.startMaster()
+	// Calls succeed only after both certificates have been replaced.
+	validEU, validUS := eu.SVID, us.SVID
+	eu.SVID, us.SVID = eu.issue("spiffe://eu/other", "*."+GatewayDomain("other")), us.issue("spiffe://us/other")
+	reloadEU, syncEU := eu.startMaster()
+	reloadUS, syncUS := us.startMaster()
+	eu.SVID, us.SVID = validEU, validUS
+	syncEU()
+	syncUS()
 	us.await("web.default.eu.berth", "default in eu")
 
 	conn, err := net.Dial("tcp", fmt.Sprint(us.Addresses[0], ":", us.Routes.GetSpec().GetHttpPort()))
@@ -77,12 +91,17 @@ func TestGatewayReloadKeepsHTTPConnections(t *testing.T) {
 	post("default in eu")
 
 	// The first instance has left the service, but still accepts requests.
+	original := eu.Instances["default/web"]
 	eu.Instances["default/web"] = eu.Instances["replacement/web"]
+	syncEU()
+	post("replacement in eu")
+	post("replacement in eu")
+	eu.Instances["default/web"] = original
 	reloadEU()
-	post("replacement in eu")
-	post("replacement in eu")
+	post("default in eu")
+	post("default in eu")
 	reloadUS()
-	post("replacement in eu")
+	post("default in eu")
 }
 
 func TestDefaultClients(t *testing.T) {

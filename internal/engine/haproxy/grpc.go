@@ -14,7 +14,7 @@ const (
 )
 
 func (r *renderer) grpcErrorTable() {
-	if slices.ContainsFunc(r.config.Backends, Backend.isHTTP2) {
+	if r.http2 {
 		r.section("backend %s", grpcErrors)
 		r.line("stick-table type string len 64 size 10k expire 1h store gpc0")
 	}

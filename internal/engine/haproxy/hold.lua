@@ -8,18 +8,22 @@ local function now_ms()
   return now.sec * 1000 + now.usec // 1000
 end
 
--- The second condition is Backend.awaitsWakeUp.
-local function unavailable(txn, backend)
-  local standby = txn:get_var("proc.standby_" .. backend)
-  return txn.f:nbsrv(backend) == 0 or txn:get_var("txn.websocket") == "unknown" and (standby == true or standby == 1)
+local function is_true(value)
+  return value == true or value == 1
 end
 
--- Waits until the backend has a server, the worker is stopping, or the timeout has passed.
+-- A WebSocket also waits for a standby instance that was too slow to answer a probe.
+local function unavailable(txn, backend)
+  return txn.f:nbsrv(backend) == 0 or txn:get_var("txn.websocket") == "unknown" and is_true(txn:get_var("proc.standby_" .. backend))
+end
+
+-- Waits until the backend has a server, its route has been removed or the worker is stopping. After the timeout, it
+-- sets txn.expired.
 core.register_action("hold", { "http-req", "tcp-req" }, function(txn, backend, timeout_ms, interval_ms)
   local deadline = now_ms() + tonumber(timeout_ms)
-  while unavailable(txn, backend) and now_ms() < deadline do
-    local stopping = txn.f:stopping()
-    if stopping == true or stopping == 1 then
+  while unavailable(txn, backend) and not is_true(txn.f:stopping()) and not is_true(txn:get_var("proc.retired_" .. backend)) do
+    if now_ms() >= deadline then
+      txn:set_var("txn.expired", true)
       return
     end
     core.msleep(tonumber(interval_ms))

@@ -2,12 +2,10 @@ package haproxy
 
 import (
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -37,8 +35,6 @@ func mode(l *berthv1.Listener) string {
 
 func frontendName(l *berthv1.Listener) string { return fmt.Sprintf("%s%d", mode(l), l.GetPort()) }
 
-func routeName(l *berthv1.Listener, i int) string { return fmt.Sprintf("%s_%d", frontendName(l), i) }
-
 // listener renders two frontends with the same routes. Clients connect to the first. The second is a
 // Unix socket that always leads to the newest worker: it receives released requests, and those that
 // reach an old worker, whose servers can no longer be changed.
@@ -48,9 +44,17 @@ func (r *renderer) listener(l *berthv1.Listener) {
 		return
 	}
 	name := frontendName(l)
+	layout, slotOf := r.assignSlots(l)
+	r.config.Layouts[name] = layout
+	var entries []string
+	for i, route := range l.GetRoutes() {
+		entries = append(entries, r.routeEntries(route, slotName(name, slotOf[i]))...)
+	}
+	routes := r.patternMap(name, entries, name+"_unrouted")
 	if l.GetMeshService() == "" {
 		r.config.Listeners[name] = l.GetName()
 		r.clientFrontend(l, binds)
+		r.frontend(l, "ssl_fc_sni", routes)
 	} else {
 		s := Inbound{Service: l.GetMeshService(), Protocol: l.GetProtocol(), Binds: binds, listener: l}
 		r.config.Listeners[s.name()] = l.GetName()
@@ -59,7 +63,11 @@ func (r *renderer) listener(l *berthv1.Listener) {
 
 	r.section("frontend %s_inner", name)
 	r.line("bind unix@%s.sock mode 666 accept-proxy", name)
-	r.frontend(l, "fc_pp_authority")
+	r.line("# layout %d", layout.Generation)
+	if isHTTP(l) && verifiesClients(l) && !l.GetTls().GetClientOptional() { // an old worker may not have asked for one
+		r.line("http-request deny unless { req.fhdr(%scert) -m found }", clientHeader)
+	}
+	r.frontend(l, "fc_pp_authority", routes)
 
 	r.section("backend %s_newest", name)
 	r.handOver(l, "")
@@ -67,66 +75,34 @@ func (r *renderer) listener(l *berthv1.Listener) {
 		r.line("server h2 unix@%s.sock send-proxy-v2%s weight 0", name, dualServer)
 		r.line("use-server h2 if { fc_http_major 2 }")
 	}
-	for i, route := range l.GetRoutes() {
-		r.route(l, routeName(l, i), route)
+	for i, s := range layout.Slots {
+		r.slot(l, slotName(name, i), s, slotName(name, slices.Index(slotOf, i)))
 	}
 	if isHTTP(l) {
 		r.section("backend %s_unrouted", name)
 		r.line("mode http")
+		r.line("http-request set-var(txn.label) be_name")
 		r.line(`http-request return status 404 content-type text/plain string "No route matches the request.\n"`)
 	}
 }
 
 func (r *renderer) clientFrontend(l *berthv1.Listener, binds []netip.AddrPort) {
 	r.section("frontend %s", frontendName(l))
+	options := r.listenerTLS(l)
+	if l.GetAcceptProxy() && len(l.GetTrustedProxies()) == 0 {
+		options += " accept-proxy"
+	}
 	for _, bind := range binds {
-		r.line("bind %s%s", r.bindAddress(bind), r.bindOptions(l))
+		r.line("bind %s%s", r.bindAddress(bind), options)
 	}
-	stage := "connection"
-	if l.GetAcceptProxy() {
-		stage = "session" // after the PROXY header
+	if r.admitConnections(l); isHTTP(l) && verifiesClients(l) {
+		r.describeClient()
 	}
-	for _, text := range l.GetAllowFrom() {
-		source, err := resource.ParseSource(text)
-		r.fail(err)
-		r.line("acl allowed src %s", source)
-	}
-	if len(l.GetAllowFrom()) > 0 {
-		r.line("tcp-request %s reject unless allowed", stage)
-	}
-	if limit := l.GetMaxClientConnections(); limit > 0 {
-		r.line("%s conn_cur", clientTable)
-		r.line("tcp-request %s track-sc0 src", stage)
-		r.line("tcp-request %s reject if { sc0_conn_cur gt %d }", stage, limit)
-	}
-	r.frontend(l, "ssl_fc_sni")
 }
 
-func (r *renderer) bindOptions(l *berthv1.Listener) (options string) {
-	if l.GetAcceptProxy() {
-		options = " accept-proxy"
-	}
-	if l.GetTls() == nil {
-		return options
-	}
-	var list []byte
-	for _, c := range r.in.Status.GetCertificates() {
-		if pem := r.in.Certificates[c.GetVariable()]; c.GetListener() == l.GetName() && pem != "" {
-			list = append(list, r.file(".pem", []byte(pem))+"\n"...)
-		}
-	}
-	if list == nil {
-		r.fail(fmt.Errorf("listener %.80q has no certificate", l.GetName()))
-	}
-	options += " ssl crt-list " + r.file(".list", list)
-	if isHTTP(l) {
-		options += " alpn h2,http/1.1"
-	}
-	return options
-}
-
-// frontend renders the routing of a listener. sni fetches the server name of a terminated TLS connection.
-func (r *renderer) frontend(l *berthv1.Listener, sni string) {
+// frontend renders the routing of a listener. sni fetches the server name of a terminated TLS connection, and
+// routes converts a key to a slot.
+func (r *renderer) frontend(l *berthv1.Listener, sni, routes string) {
 	idle := millis(l.GetIdleTimeout())
 	r.line("mode %s", mode(l))
 	r.line("maxconn %d", l.GetMaxConnections())
@@ -134,7 +110,7 @@ func (r *renderer) frontend(l *berthv1.Listener, sni string) {
 	host := sni
 	switch l.GetProtocol() {
 	case "http":
-		host = "req.fhdr(host),field(1,:)"
+		host = "req.fhdr(host)"
 		r.line("option idle-close-on-response")
 		r.line("timeout http-keep-alive %d", idle)
 		r.line("timeout http-request %d", min(idle, requestTimeoutMillis))
@@ -143,75 +119,45 @@ func (r *renderer) frontend(l *berthv1.Listener, sni string) {
 		r.line("tcp-request inspect-delay %d", min(idle, requestTimeoutMillis))
 		r.line("tcp-request content reject unless { req.ssl_hello_type 1 }")
 	}
-	if r.in.Spec.GetAccessLog() || slices.ContainsFunc(l.GetRoutes(), func(route *berthv1.Route) bool { return route.GetHost() != "" }) {
-		r.line("%s set-var(txn.host) %s,lower,rtrim(.)", rule(l), host)
-	}
 	if r.in.Spec.GetAccessLog() {
+		r.line("%s set-var(txn.host) %s,field(1,:),lower,rtrim(.)", rule(l), host)
 		r.accessLog(l)
+	}
+	if trustsHeaders(l) {
+		r.findClient(l)
+		r.line(`http-request deny content-type text/plain string "The client's address is not allowed.\n" unless { src -f %s }`, r.allowedClients(l))
 	}
 	if isHTTP(l) && l.GetTls() == nil {
 		r.answerChallenges()
 	}
-	r.selectRoute(l)
+	r.selectRoute(l, host, routes)
 }
 
-// selectRoute renders the rules that select the backend of the first matching route.
-func (r *renderer) selectRoute(l *berthv1.Listener) {
-	name := frontendName(l)
-	var conditions []string
-	for i, route := range l.GetRoutes() {
-		b := Backend{Name: routeName(l, i), Route: route, HTTP: isHTTP(l)}
-		if conditions = append(conditions, r.conditions(b.Name, route)); b.isHTTP2() {
-			r.probeWebSocket(b.Name, route, conditions[i])
-		} else if slices.ContainsFunc(l.GetRoutes()[i:], isHTTP2) && isHTTP(l) { // no later route probes
-			r.line("http-request set-var(txn.websocket,ifnotset) str(h1) if %s%s", isWebSocket, conditions[i])
-		}
-	}
-	r.line("use_backend %s_newest if { stopping } { var(%s) -m bool }", name, replacedVariable)
-	for i, route := range l.GetRoutes() {
-		backend, matches := routeName(l, i), conditions[i]
-		b := Backend{Name: backend, Route: route, HTTP: isHTTP(l)}
-		if route.GetRedirect() == nil { // nbsrv is 0 in a stopping worker, although its servers work
-			r.line("use_backend %s if%s { nbsrv(%s) eq 0 } !{ stopping }", b.HoldName(), matches, backend)
-		}
-		if b.isHTTP2() {
-			r.line("use_backend %s if%s %s !{ stopping }", b.HoldName(), matches, b.awaitsWakeUp())
-			r.line("use_backend %s if%s %s", b.http1Name(), matches, wantsHTTP1)
-		}
-		if matches == "" {
-			r.line("default_backend %s", backend)
-			return
-		}
-		r.line("use_backend %s if%s", backend, matches)
-	}
+// selectRoute renders the rules that select the slot of the first matching route.
+func (r *renderer) selectRoute(l *berthv1.Listener, host, routes string) {
+	name, path := frontendName(l), ""
 	if isHTTP(l) {
-		r.line("default_backend %s_unrouted", name)
+		path = "%[path]"
 	}
-}
-
-// conditions declares the ACLs of a route, and returns their names, each after a space.
-func (r *renderer) conditions(backend string, route *berthv1.Route) (names string) {
-	acl := func(suffix, format string, args ...any) {
-		r.line("acl %s_%s %s", backend, suffix, fmt.Sprintf(format, args...))
-		names += " " + backend + "_" + suffix
+	r.line(`%s set-var-fmt(txn.route) %%[%s]\n%s\n`, rule(l), host, path)
+	r.line("%s set-var(txn.route) var(txn.route),%s", rule(l), routes)
+	if isHTTP(l) {
+		r.line(`http-request set-var-fmt(txn.key) %%[%s]\n%s\n\n%%[req.hdrs] if { var(txn.route) -m str %s }`, host, path, needsHeaders)
+		r.line("http-request set-var(txn.route) var(txn.key),%s", routes) // has no effect without txn.key
 	}
-	if domain, wildcard := strings.CutPrefix(route.GetHost(), "*."); wildcard {
-		acl("host", "var(txn.host),hex -m end %s", r.pattern("."+domain))
-	} else if domain != "" {
-		acl("host", "var(txn.host) -m bin %s", r.pattern(domain))
+	http2 := isHTTP(l) && slices.ContainsFunc(r.config.Layouts[name].Slots, func(s Slot) bool { return isHTTP2(s.Route) })
+	if http2 {
+		r.line("http-request lua.websocket if %s", isWebSocket)
 	}
-	if prefix := pathPrefix(route); prefix != "" {
-		acl("path", "%s", r.pathMatch(prefix))
+	slot := Backend{Name: "%[var(txn.route)]"}
+	r.line("use_backend %s_newest if { stopping } { var(%s) -m bool }", name, replacedVariable)
+	// nbsrv is 0 in a stopping worker, although its servers work. A redirect has no backend for holding.
+	r.line("use_backend %s if { var(txn.route),nbsrv eq 0 } !{ stopping } { var(txn.route),concat(%s),nbsrv -m found }", slot.HoldName(), Backend{}.HoldName())
+	if http2 {
+		r.line("use_backend %s if %s !{ stopping }", slot.HoldName(), versionUnknown)
+		r.line("use_backend %s if %s", slot.http1Name(), wantsHTTP1)
 	}
-	for i, header := range slices.Sorted(maps.Keys(route.GetHeaders())) {
-		acl(fmt.Sprint("header", i), "req.fhdr(%s) -m bin %s", r.name(header), r.pattern(route.GetHeaders()[header]))
-	}
-	return names
-}
-
-// pathMatch returns the ACL for the paths that start with whole segments. prefix has no final slash.
-func (r *renderer) pathMatch(prefix string) string {
-	return fmt.Sprintf("path,bytes(0,%d),concat(/),bytes(0,%[1]d) -m bin %s", len(prefix)+1, r.pattern(prefix+"/"))
+	r.line("use_backend %s", slot.Name)
 }
 
 func pathPrefix(route *berthv1.Route) string { return strings.TrimSuffix(route.GetPath(), "/") }
@@ -221,7 +167,7 @@ func (r *renderer) accessLog(l *berthv1.Listener) {
 	fields := `"time":"%[date,utime(%Y-%m-%dT%H:%M:%SZ)]","listener":"` + r.value(r.name(strings.Trim(l.GetName(), "()"))) +
 		`","client":"%ci","host":"%[var(txn.host),bytes(0,128),json(ascii)]"`
 	if isHTTP(l) {
-		// Routing cuts the host at its first colon, which may be part of an IPv6 address.
+		// The host was cut at its first colon, which may be part of an IPv6 address.
 		r.line("http-request set-var(txn.host) 'req.fhdr(host),regsub(:[0-9]*$,)' if { var(txn.host) -m beg [ }")
 		r.line("http-request set-var(txn.path) path,bytes(0,400)")
 		fields += `,"method":"%[capture.req.method,bytes(0,16),json(ascii)]","path":"%[var(txn.path),json(ascii)]","status":%ST,"duration_ms":%Ta`
@@ -229,7 +175,7 @@ func (r *renderer) accessLog(l *berthv1.Listener) {
 		fields += `,"duration_ms":%Tt`
 	}
 	r.line("log stdout len 4095 format raw local0")
-	r.line(`log-format '{%s,"route":"%%b","instance":"%%s","bytes_in":%%U,"bytes_out":%%B,"termination":"%%ts"}'`, fields)
+	r.line(`log-format '{%s,"route":"%%[var(txn.label,%s)]","instance":"%%s","bytes_in":%%U,"bytes_out":%%B,"termination":"%%ts"}'`, fields, frontendName(l))
 }
 
 // handOver ends a backend that passes its requests to the newest worker, which also logs them.
@@ -240,6 +186,12 @@ func (r *renderer) handOver(l *berthv1.Listener, serverOptions string) {
 	if isHTTP(l) {
 		r.line("option http-server-close")
 		r.line("http-reuse never")
+	}
+	if isHTTP(l) && !r.in.Sidecar && !verifiesClients(l) { // the newest worker may rely on them
+		r.line("http-request del-header %s -m beg", clientHeader)
+	}
+	if trustsHeaders(l) {
+		r.line("http-request set-src var(txn.proxy)")
 	}
 	r.line("server %s unix@%s.sock send-proxy-v2 proxy-v2-options authority%s", HandOverServer, frontendName(l), serverOptions)
 }

@@ -1,6 +1,7 @@
 package haproxy
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -11,14 +12,14 @@ import (
 )
 
 const (
-	// IdentityFile holds Config.Identity. Its name is fixed, so that the runtime API can replace it.
+	// IdentityFile holds the SVID and its key. Its name is fixed, so that the runtime API can replace it.
 	IdentityFile = "svid.pem"
 	// callerHeader carries the caller's SPIFFE ID to the service.
 	callerHeader = "spiffe-id"
 	// meshALPN distinguishes the mesh's TLS from TLS that a service terminates itself.
 	meshALPN = "berth-mesh"
 	// unsafePath matches the paths that a service might resolve to a place outside their prefix.
-	unsafePath = `/\.\.?(/|;|$)|%(2e|2f|5c|25)|[\x5c#]`
+	unsafePath = `[^\n]*(?i:/\.\.?[/;\n]|%(?:2e|2f|5c|25)|[\x5c#])`
 )
 
 // Inbound is a service of the mesh that a replica provides.
@@ -45,11 +46,9 @@ func (r *renderer) identity() {
 	if svid == nil {
 		return
 	}
-	r.config.Identity = svid.GetChain() + svid.GetKey()
+	r.mutableFile(&r.config.keyPairs, IdentityFile, svid.GetChain(), svid.GetKey())
 	r.tls = fmt.Sprintf(" ssl crt %s ca-file %s verify required ssl-min-ver TLSv1.3", IdentityFile, r.file(".ca", []byte(svid.GetBundle())))
-	// A server that the runtime API adds can use only files that are already loaded.
-	r.section("backend identity")
-	r.line("server unused 127.0.0.1:1 disabled%s", r.tls)
+	r.preload(r.tls)
 }
 
 // inbound renders a service. As for a listener, an old worker passes its requests to the newest one, so a
@@ -152,27 +151,29 @@ func (r *renderer) forwardToSocket(name string, http bool) {
 
 // inboundBackend applies a policy, and forwards to the service. Its table counts the calls that no rule allows.
 func (r *renderer) inboundBackend(s Inbound, policy *berthv1.ServicePolicy) {
-	keyword, accept, caller, refusal := "tcp-request content", "accept", "var(sess.caller)", "reject"
+	keyword, caller, request, refusal := "tcp-request content", "var(sess.caller)", "", "reject"
 	r.section("backend %s_service", s.name())
-	if s.Protocol == "http2" && s.listener == nil { // before the policy, whose rules end the evaluation
+	if s.Protocol == "http2" && s.listener == nil { // before the policy, whose rule ends the evaluation
 		r.declineUpgrades()
-		r.probeWebSocket(s.name(), nil, "")
+		r.line("http-request set-var(txn.route) str(%s)", s.name())
+		r.line("http-request lua.websocket if %s", isWebSocket)
 	}
+	accept := "accept"
 	if s.isHTTP() {
-		keyword, accept, caller = "http-request", "allow", "req.fhdr("+callerHeader+")"
+		keyword, accept, caller, request = "http-request", "allow", "req.fhdr("+callerHeader+")", `%[method]\n%[path]\n`
 		refusal = `return status 403 content-type text/plain string "The service_policy does not allow this call.\n"`
 		r.line("mode http")
 		// After that upgrade, the policy would not see the connection's further requests.
 		r.line("http-request del-header upgrade if { req.fhdr(upgrade) -i -m sub h2c }")
 	}
 	r.line("stick-table type string len 400 size 1000 expire 1h store gpc0")
-	r.line("%s set-var(txn.caller) %s,concat(/)", keyword, caller)
+	var entries []string
 	for _, rule := range policy.GetRules() {
-		if s.isHTTP() || len(rule.GetMethods())+len(rule.GetPaths()) == 0 {
-			r.allow(keyword+" "+accept, rule)
-		}
+		entries = append(entries, r.ruleEntries(rule)...)
 	}
-	r.line("%s set-var(txn.caller) str(/) unless { var(txn.caller) -m found }", keyword)
+	r.line(`%s set-var-fmt(txn.call) %%[%s]/\n%s`, keyword, caller, request)
+	r.line("%s %s if { var(txn.call),%s -m str allow }", keyword, accept, r.patternMap(s.name(), entries, "deny"))
+	r.line("%s set-var-fmt(txn.caller) %%[%s]/", keyword, caller)
 	r.line("%s track-sc2 var(txn.caller)", keyword)
 	r.line("%s sc-inc-gpc0(2)", keyword)
 	if !resource.Permissive(policy) {
@@ -189,26 +190,24 @@ func (r *renderer) inboundBackend(s Inbound, policy *berthv1.ServicePolicy) {
 	r.taskServers(s)
 }
 
-// allow renders an action for the calls that a rule matches.
-func (r *renderer) allow(action string, rule *berthv1.ServiceRule) {
+// ruleEntries returns the map entries of a rule. The key is the caller with a final slash, and for HTTP also the
+// method and the path.
+func (r *renderer) ruleEntries(rule *berthv1.ServiceRule) (entries []string) {
 	trustDomain, _, _ := strings.Cut(strings.TrimPrefix(r.in.SVID.GetId(), "spiffe://"), "/")
 	path := strings.TrimSuffix(resource.RuleCaller(rule, r.in.Namespace).Path(), "/"+resource.AnyNamespace)
-	condition := "{ var(txn.caller) -m beg spiffe://" + r.name(trustDomain)
-	for _, segment := range strings.Split(path, "/")[1:] {
-		condition += "/" + r.name(segment)
+	pattern := "^" + literal("spiffe://"+trustDomain+path+"/") + anyLine + `\n`
+	var methods []string
+	for _, method := range rule.GetMethods() {
+		methods = append(methods, literal(method))
 	}
-	condition += "/ }"
-	if len(rule.GetMethods()) > 0 {
-		condition += " { method"
-		for _, method := range rule.GetMethods() {
-			condition += " " + r.name(method)
-		}
-		condition += " }"
+	if len(methods)+len(rule.GetPaths()) > 0 {
+		pattern += "(?:" + cmp.Or(strings.Join(methods, "|"), anyLine) + `)\n`
 	}
 	if len(rule.GetPaths()) == 0 {
-		r.line("%s if %s", action, condition)
+		return []string{pattern + " allow"}
 	}
 	for _, prefix := range rule.GetPaths() {
-		r.line("%s if %s { %s } !{ path -i -m reg '%s' }", action, condition, r.pathMatch(strings.TrimSuffix(prefix, "/")), unsafePath)
+		entries = append(entries, pattern+"(?=/)(?="+prefixPattern(prefix)+`\n)(?!`+unsafePath+") allow")
 	}
+	return entries
 }

@@ -52,8 +52,8 @@ func Probe(ctx context.Context, path string) (version string, err error) {
 	if minor, _ := strconv.Atoi(m[3]); major < 2 || major == 2 && minor < 6 {
 		return "", fmt.Errorf("%s has version %s; install 2.6 or later", path, m[1])
 	}
-	if !bytes.Contains(out, []byte("+LUA")) || !bytes.Contains(out, []byte("+OPENSSL")) {
-		return "", fmt.Errorf("%s lacks Lua or OpenSSL; install a build with both, such as Debian's", path)
+	if !bytes.Contains(out, []byte("+LUA")) || !bytes.Contains(out, []byte("+OPENSSL")) || !bytes.Contains(out, []byte("+PCRE")) && !bytes.Contains(out, []byte("+STATIC_PCRE")) {
+		return "", fmt.Errorf("%s lacks Lua, OpenSSL or PCRE; install a build with all three, such as Debian's", path)
 	}
 	return m[1], nil
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -21,6 +22,8 @@ const (
 	replacedVariable = "proc.replaced"
 	// inboundHops is the largest number of frontends that a call from the mesh passes.
 	inboundHops = 3
+	// defaultBufferSize is HAProxy's. bufferReserve is the part of a buffer that is kept for added headers.
+	defaultBufferSize, bufferReserve = 16 << 10, 1 << 10
 )
 
 // Input determines a replica's configuration.
@@ -42,6 +45,8 @@ type Input struct {
 	Certificates map[string]string
 	// Root reports whether HAProxy starts as root, so that its workers must drop privileges.
 	Root bool
+	// Layouts is the Config.Layouts that HAProxy runs, if any.
+	Layouts Layouts
 
 	// Namespace is the replica's. Services of others are named by ServiceKey.
 	Namespace string
@@ -62,17 +67,19 @@ type Input struct {
 type Config struct {
 	// ID changes whenever a change needs a reload. Info reports the ID of a running worker.
 	ID string
+	// Revision also covers routes, policies and certificates, but neither instances nor the identity.
+	Revision string
 	// Text is the content of ConfigFile.
 	Text string
-	// Files holds the files that Text refers to. A name always has the same content.
+	// Files holds the files that Text refers to.
 	Files    map[string][]byte
 	Backends []Backend
 	// Listeners maps the names of frontends to those of their listeners.
 	Listeners map[string]string
 	// Inbound maps the names of frontends to the services of the mesh that they provide.
 	Inbound map[string]string
-	// Identity is the content of IdentityFile, or empty. A change needs no reload.
-	Identity string
+	Layouts Layouts
+	runtimeState
 }
 
 // Backend is a route that forwards.
@@ -82,7 +89,10 @@ type Backend struct {
 	HTTP    bool
 	Servers []Server
 
-	tls string // as in renderer
+	// meshTLS and tls hold the options of the servers in the mesh and outside it.
+	meshTLS, tls string
+	// retired marks a removed route that may still have requests.
+	retired bool
 	// http1 marks the second backend of a route with HTTP/2, which forwards WebSockets over HTTP/1.1.
 	http1 bool
 }
@@ -105,13 +115,22 @@ type renderer struct {
 	config *Config
 	// tls holds the options of a bind or a server in the mesh. It is empty without an identity.
 	tls string
-	// variables holds the names and values of constant process variables.
-	variables []string
+	// preloads holds the arguments of preload.
+	preloads []string
+	// revision holds the changeable settings that are not in a file.
+	revision strings.Builder
+	// slotName is the slot that is being rendered, and slotValues the number of its variables.
+	slotName   string
+	slotValues int
+	// http2 reports whether a slot, even a free one, speaks HTTP/2.
+	http2 bool
+	// checks reports whether a slot has a check of fixed addresses.
+	checks bool
 }
 
 // Render returns the configuration for an input. All its paths are relative to the working directory.
 func Render(in *Input) (*Config, error) {
-	r := &renderer{in: in, config: &Config{Files: map[string][]byte{}, Listeners: map[string]string{}, Inbound: map[string]string{}}}
+	r := &renderer{in: in, config: newConfig()}
 	r.identity()
 	for _, s := range in.Inbound {
 		r.inbound(s)
@@ -121,6 +140,7 @@ func Render(in *Input) (*Config, error) {
 		r.listener(l)
 	}
 	r.grpcErrorTable()
+	r.preloadSection()
 	if in.Sidecar && len(in.Inbound)+len(listeners) == 0 { // HAProxy needs a listener
 		r.section("frontend unused")
 		r.line("bind unix@unused.sock mode 600")
@@ -137,8 +157,7 @@ func Render(in *Input) (*Config, error) {
 	proxies := r.text.String()
 	r.text.Reset()
 	r.global(listeners)
-	r.config.ID = digest(r.static.String())
-	r.line("description %s", r.config.ID)
+	r.identify()
 	r.section("defaults")
 	r.line("option dontlognull")
 	r.line("timeout connect 5s")
@@ -174,9 +193,17 @@ func (r *renderer) global(listeners []*berthv1.Listener) {
 	r.line("tune.lua.session-timeout 0")
 	r.line("httpclient.ssl.verify none") // the client is unused, and loading the system's CAs slows every reload
 	r.line("ssl-default-bind-options ssl-min-ver TLSv1.2")
+	r.line("tune.pattern.cache-size 0") // most keys contain a path, so the cache would only cost memory
+	if r.checks {
+		r.line("max-spread-checks 50") // a failing address gets traffic until its first check
+	}
+	r.headerLimits()
 	if r.in.Sidecar {
-		r.line("tune.ssl.cachesize 0")
 		r.line("# program %s", digest(r.in.Program))
+	}
+	// Listeners share the cache, so a session from another listener would skip the check of the client.
+	if r.in.Sidecar || slices.ContainsFunc(listeners, verifiesClients) {
+		r.line("tune.ssl.cachesize 0")
 	} else {
 		r.line("tune.ssl.cachesize %d", sessionCacheSize)
 	}
@@ -184,15 +211,23 @@ func (r *renderer) global(listeners []*berthv1.Listener) {
 		r.line("uid %d", nobody)
 		r.line("gid %d", nobody)
 	}
-	for _, b := range r.config.Backends {
-		r.dynamic("set-var %s bool(%t)", b.standbyVariable(), b.hasStandby())
-		if b.isHTTP2() && !b.http1 {
-			r.dynamic("set-var %s %s", b.probeVariable(), b.probeList())
-		}
+	for _, v := range r.config.variables {
+		r.dynamic("set-var %s %s", v.name, v.expression)
 	}
-	for _, variable := range r.variables {
-		r.line("set-var %s", variable)
+}
+
+func (r *renderer) headerLimits() {
+	// HAProxy counts pseudo-headers and the added ones, and stores each header with a descriptor.
+	const defaultHeaders, addedHeaders, descriptorSize = 100, 32, 8
+	headers := defaultHeaders
+	if limit := r.in.Spec.GetMaxHeaders(); limit > 0 {
+		headers = int(limit) + addedHeaders
+		r.line("tune.http.maxhdr %d", headers)
 	}
+	if size := int(r.in.Spec.GetMaxHeaderKib()) << 10; size > 0 {
+		r.config.bufferSize = max(r.config.bufferSize, size+headers*descriptorSize+bufferReserve)
+	}
+	r.line("tune.bufsize %d", r.config.bufferSize)
 }
 
 // FilePrefix starts the names in Config.Files.

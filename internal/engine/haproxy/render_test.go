@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"pgregory.net/rapid"
 
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/jobspec"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -20,16 +21,18 @@ import (
 // fullInput sets every string field that the renderer reads.
 func fullInput() *Input {
 	spec := &berthv1.LoadBalancer{AccessLog: true, Listeners: []*berthv1.Listener{
-		{Name: "web", Port: 8080, MaxClientConnections: 5, Routes: []*berthv1.Route{
+		{Name: "web", Port: 8080, MaxClientConnections: 5, TrustedProxies: []string{"10.0.0.0/8"}, Routes: []*berthv1.Route{
 			{Host: "a.test", Path: "/old", Redirect: &berthv1.RouteRedirect{Scheme: "https", Host: "b.test", Path: "/new", Port: 8443}},
 			{
 				Host: "*.test", Path: "/api", Headers: map[string]string{"x-beta": "1"}, Balance: "hash", Hash: "header:x-user", StickyCookie: "lb",
 				Backends:  []*berthv1.RouteBackend{{Service: "web", Tag: "blue"}, {Addresses: []string{"192.0.2.1:80"}}},
 				RateLimit: 5, MaxInstanceRequests: 5, BackendProtocol: "http2", ProxyProtocol: "v2", ArchWeights: map[string]uint32{"amd64": 1},
+				Check: &berthv1.AddressCheck{Path: "/health", Host: "e.test", Port: 81}, EjectAfter: 3,
 				Rewrite: &berthv1.RouteRewrite{
 					Path: "/v2", Host: "inner", RequestHeaders: map[string]string{"x-in": "1"}, ResponseHeaders: map[string]string{"x-out": "1"},
 				},
 			},
+			{Path: "/[a-z]+", PathType: "regex", Service: "web", BackendTls: &berthv1.BackendTLS{ServerName: "f.test"}},
 		}},
 		{Name: "acme", Port: 443, Tls: &berthv1.ListenerTLS{Acme: true}, Routes: []*berthv1.Route{{Host: "d.test", Service: "web"}}},
 		{Name: "pass", Port: 8443, Protocol: "tls", Routes: []*berthv1.Route{{Host: "c.test", Service: "web"}}},
@@ -97,11 +100,19 @@ func punctuation(r rune) rune {
 
 // checkStructure appends text to one string of an input. Unless the input is then refused, the
 // configuration must have the same keywords and punctuation as with harmless text.
-func checkStructure(t interface{ Fatalf(string, ...any) }, field int, text string) {
+func checkStructure(t interface{ Fatalf(string, ...any) }, field int, texts ...string) {
 	structure := func(text string) (lines []string, err error) {
 		in := fullInput()
 		all := in.setters()
 		all[field%len(all)](func(old string) string { return old + "x" + text + "x" })
+		in.Layouts = Layouts{} // without spare slots, which repeat the others
+		for _, l := range in.Spec.GetListeners() {
+			var slots []Slot
+			for _, route := range l.GetRoutes() {
+				slots = append(slots, Slot{Route: route})
+			}
+			in.Layouts[frontendName(l)] = Layout{Slots: slots}
+		}
 		config, err := Render(in)
 		if err != nil {
 			return nil, err
@@ -111,32 +122,34 @@ func checkStructure(t interface{ Fatalf(string, ...any) }, field int, text strin
 				lines = append(lines, keyword+" "+strings.Map(punctuation, rest))
 			}
 		}
+		for _, name := range config.maps {
+			for entry := range strings.Lines(string(config.Files[name])) {
+				lines = append(lines, strings.Fields(entry)[1:]...)
+			}
+		}
 		return lines, nil
 	}
-	got, err := structure(text)
-	if err != nil {
-		return
-	}
-	if want, err := structure("harmless"); err != nil || !slices.Equal(got, want) {
-		t.Fatalf("%q in string %d changes the configuration (%v):\n%s", text, field, err, strings.Join(got, "\n"))
+	want, wantErr := structure("harmless")
+	for _, text := range texts {
+		if got, err := structure(text); err == nil && (wantErr != nil || !slices.Equal(got, want)) {
+			t.Fatalf("%q in string %d changes the configuration (%v):\n%s", text, field, wantErr, strings.Join(got, "\n"))
+		}
 	}
 }
 
-var syntax = []string{" ", "\n", "\r", "\t", "\x00", "#", `"`, "'", `\`, "$", "${HOME}", "%", "%[src]", "]", ")", "(", ",", "{", " }", " if ", ";", "\n  server a b", "é", "a"}
+var metacharacters = []string{" ", "\n", "\r", "\t", "\x00", "#", `"`, "'", `\`, "$", "${HOME}", "%", "%[src]", "]", ")", "(", ",", "{", " }", " if ", ";", "\n  server a b", "é", "a"}
 
 func TestTextNeverBecomesSyntax(t *testing.T) {
 	for field := range fullInput().setters() {
-		for _, text := range syntax {
-			checkStructure(t, field, text)
-		}
+		checkStructure(t, field, metacharacters...)
 	}
 	rapid.Check(t, func(t *rapid.T) {
-		checkStructure(t, rapid.IntRange(0, 999).Draw(t, "field"), strings.Join(rapid.SliceOf(rapid.SampledFrom(syntax)).Draw(t, "text"), ""))
+		checkStructure(t, rapid.IntRange(0, 999).Draw(t, "field"), strings.Join(rapid.SliceOf(rapid.SampledFrom(metacharacters)).Draw(t, "text"), ""))
 	})
 }
 
 func FuzzRender(f *testing.F) {
-	for i, text := range syntax {
+	for i, text := range metacharacters {
 		f.Add(uint8(i), text)
 	}
 	f.Fuzz(func(t *testing.T, field uint8, text string) { checkStructure(t, int(field), text) })
@@ -172,22 +185,35 @@ func TestHAProxyChecksTheConfiguration(t *testing.T) {
 	}
 }
 
-func TestOnlyInstancesChangeWithoutReload(t *testing.T) {
-	id := func(change func(*Input)) string {
+func TestWhichChangesReload(t *testing.T) {
+	base, err := Render(fullInput())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, c := range map[string]struct {
+		reloads bool
+		change  func(*Input, *berthv1.Listener)
+	}{
+		"instances":  {false, func(in *Input, _ *berthv1.Listener) { in.Instances = nil }},
+		"order":      {false, func(_ *Input, l *berthv1.Listener) { slices.Reverse(l.Routes) }},
+		"removal":    {false, func(_ *Input, l *berthv1.Listener) { l.Routes = l.Routes[:1] }},
+		"addition":   {false, func(_ *Input, l *berthv1.Listener) { l.Routes = append(l.Routes, resource.DefaultRoute("new")) }},
+		"conditions": {false, func(_ *Input, l *berthv1.Listener) { l.Routes[1].Host, l.Routes[1].Path = "", "/longer" }},
+		"values":     {false, func(_ *Input, l *berthv1.Listener) { l.Routes[1].RateLimit, l.Routes[1].Rewrite.Host = 9, "other" }},
+		"allow_from": {false, func(_ *Input, l *berthv1.Listener) { l.AllowFrom = []string{"192.0.2.0/24"} }},
+		"servers":    {true, func(_ *Input, l *berthv1.Listener) { l.Routes[1].MaxInstanceRequests++ }},
+		"check":      {true, func(_ *Input, l *berthv1.Listener) { l.Routes[1].Check.FailureThreshold++ }},
+	} {
 		in := fullInput()
-		change(in)
+		in.Layouts = base.Layouts
+		c.change(in, in.Spec.Listeners[0])
 		config, err := Render(in)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return config.ID
-	}
-	base := id(func(*Input) {})
-	if id(func(in *Input) { in.Instances = nil }) != base {
-		t.Error("removing the instances needs a reload")
-	}
-	if id(func(in *Input) { in.Spec.Listeners[0].Routes[1].MaxInstanceRequests++ }) == base {
-		t.Error("an option of the servers changes without a reload")
+		if (config.ID != base.ID) != c.reloads || (config.Revision == base.Revision) != (name == "instances") {
+			t.Errorf("%s: new ID: %t, new revision: %t", name, config.ID != base.ID, config.Revision != base.Revision)
+		}
 	}
 }
 

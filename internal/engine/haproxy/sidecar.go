@@ -48,7 +48,7 @@ func UpstreamListener(namespace string, i int, u *berthv1.MeshUpstream, routes *
 		l.Protocol, l.IdleTimeout = "tcp", durationpb.New(24*time.Hour)
 	}
 	for _, route := range append(slices.Clip(routes.GetRoutes()), resource.DefaultRoute(u.GetService())) {
-		matchesAll := route.GetHost() == "" && pathPrefix(route) == "" && len(route.GetHeaders()) == 0
+		matchesAll := route.GetHost() == "" && pathPrefix(route) == "" && resource.MatchesPrefix(route) && len(route.GetHeaders()) == 0
 		if !isHTTP(l) && (!matchesAll || route.GetRedirect() != nil) {
 			continue
 		}

@@ -29,11 +29,16 @@ func (w *writer) section(format string, args ...any) {
 }
 
 func (w *writer) line(format string, args ...any) {
+	start := w.text.Len()
 	w.dynamic(format, args...)
-	fmt.Fprintf(&w.static, format+"\n", args...)
+	w.static.WriteString(w.text.String()[start:])
 }
 
-func (w *writer) dynamic(format string, args ...any) { fmt.Fprintf(&w.text, "  "+format+"\n", args...) }
+func (w *writer) dynamic(format string, args ...any) {
+	w.text.WriteString("  ")
+	fmt.Fprintf(&w.text, format, args...)
+	w.text.WriteByte('\n')
+}
 
 func (w *writer) fail(err error) { w.err = cmp.Or(w.err, err) }
 

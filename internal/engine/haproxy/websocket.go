@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/internal/resource"
 )
 
 // A server that speaks HTTP/2 accepts WebSockets either over HTTP/2 (RFC 8441) or over HTTP/1.1, and HAProxy
@@ -33,36 +33,33 @@ const (
 // http1Name returns the name of the backend for a route's WebSockets over HTTP/1.1.
 func (b Backend) http1Name() string { return b.Name + "_h1" }
 
-// probeVariable holds probeList.
+// probeVariable holds probeSettings.
 func (b Backend) probeVariable() string { return "proc.probe_" + b.Name }
 
-// probeList returns an expression for the servers to probe. Meshed instances are omitted: their sidecars
-// accept both versions.
-func (b Backend) probeList() string {
-	var list []string
+// probeSettings returns an expression for "PROXY_PROTOCOL:COOKIE:TIMEOUT", followed by "+NAME/ADDRESS/WEIGHT" for
+// each server to probe. Servers with TLS are omitted, because their options handle both versions.
+func (r *renderer) probeSettings(b Backend) string {
+	optional := func(name string) string {
+		if name == "" {
+			return ""
+		}
+		return r.name(name)
+	}
+	list := []string{fmt.Sprintf("%s:%s:%d", optional(b.Route.GetProxyProtocol()), optional(b.Route.GetStickyCookie()), millis(b.Route.GetTimeout()))}
 	for _, s := range b.Servers {
-		if !s.backup && s.verifyHost == "" && len(list) < maxProbed {
+		if !s.backup && s.verifyHost == "" && b.tls == "" && len(list) <= maxProbed {
 			list = append(list, fmt.Sprintf("%s/%s/%d", s.Name, s.Address, s.Weight))
 		}
 	}
-	return "str(+" + strings.Join(list, "+") + ")"
+	return "str(" + strings.Join(list, "+") + ")"
 }
 
-// awaitsWakeUp is the condition for a WebSocket that is held because a standby instance is too slow to answer a probe.
-func (b Backend) awaitsWakeUp() string {
-	return fmt.Sprintf("%s { var(%s) -m bool }", versionUnknown, b.standbyVariable())
-}
-
-// probeWebSocket renders the rule that selects the HTTP version of a WebSocket that meets conditions.
-func (r *renderer) probeWebSocket(backend string, route *berthv1.Route, conditions string) {
-	proxyProtocol, cookie := "-", "-"
-	if route.GetProxyProtocol() != "" {
-		proxyProtocol = r.name(route.GetProxyProtocol())
-	}
-	if route.GetStickyCookie() != "" {
-		cookie = r.name(route.GetStickyCookie())
-	}
-	r.line("http-request lua.websocket %s %s %s if %s%s !{ var(txn.websocket) -m found }", backend, proxyProtocol, cookie, isWebSocket, conditions)
+// pinWebSocket keeps a WebSocket, with its retries, on the server that lua.websocket has selected. Another server
+// may need the other version.
+func (r *renderer) pinWebSocket() {
+	const pinned = "{ var(txn.websocket_server) -m found }"
+	r.line("force-persist if %s", pinned)
+	r.line("use-server %%[var(txn.websocket_server)] if %s", pinned)
 }
 
 // taskServers renders the servers for the task behind a sidecar.
@@ -71,8 +68,8 @@ func (r *renderer) taskServers(s Inbound) {
 		r.line("server task %s", s.Target)
 		return
 	}
-	b := Backend{Name: s.name(), Servers: []Server{{Name: "task", Address: s.Target, Weight: 1}}}
-	r.variables = append(r.variables, b.probeVariable()+" "+b.probeList())
+	b := Backend{Name: s.name(), Route: resource.DefaultRoute(s.Service), Servers: []Server{{Name: "task", Address: s.Target, Weight: 1}}}
+	r.setVariable(b.probeVariable(), r.probeSettings(b))
 	r.line("server task %s%s", s.Target, http2Server)
 	r.line("server task_h1 %s%s weight 0", s.Target, dualServer)
 	r.line("use-server task_h1 if %s", wantsHTTP1)

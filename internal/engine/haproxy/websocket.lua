@@ -6,7 +6,7 @@ local SETTINGS, ENABLE_CONNECT_PROTOCOL = 4, 8
 local PREFACE = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" .. string.pack(">I3BBI4", 0, SETTINGS, 0, 0)
 local PROXY_HEADERS = { v1 = "PROXY UNKNOWN\r\n", v2 = "\r\n\r\n\0\r\nQUIT\n\x20\0\0\0" }
 
--- results[backend][server] is { version, expires, standby }.
+-- results[backend][server] is { version, expires }.
 local results = {}
 
 local function now()
@@ -37,70 +37,117 @@ local function read_version(socket)
   return "h1"
 end
 
-local function probe(address, proxy_protocol)
-  local socket = core.tcp()
-  socket:settimeout(PROBE_TIMEOUT)
-  local version
-  if socket:connect(address) and socket:send((PROXY_HEADERS[proxy_protocol] or "") .. PREFACE) then
+-- Probes a server, and reports whether it answered.
+local function probe(server, timeout)
+  local socket, result, start, version = core.tcp(), server.result, now(), nil
+  if result.version then -- concurrent requests use the previous result
+    result.expires = start + RESULT_TTL
+  end
+  socket:settimeout(timeout)
+  if socket:connect(server.address) and socket:send(server.greeting) then
     version = read_version(socket)
   end
   socket:close()
-  return version
+  -- After a failure, the delay grows with the time that it cost: a refused connection is retried immediately.
+  result.version, result.expires = version or result.version, now() + RESULT_TTL * (version and 1 or math.min(1, now() - start))
+  return version ~= nil
 end
 
--- Returns the servers whose version is known. list has the form of Backend.probeList.
-local function known_servers(backend, list, proxy_protocol, standby)
+local function parse_servers(backend, list, proxy_protocol)
   local previous, current, servers = results[backend] or {}, {}, {}
+  local greeting = (PROXY_HEADERS[proxy_protocol] or "") .. PREFACE
   for name, address, weight in list:gmatch("([^+/]+)/([^+/]+)/(%d+)") do
     current[name] = previous[name] or { expires = 0 }
-    table.insert(servers, { name = name, address = address, weight = tonumber(weight), result = current[name] })
+    table.insert(servers, { name = name, address = address, weight = tonumber(weight), greeting = greeting, result = current[name] })
   end
   results[backend] = current
+  return servers
+end
+
+-- Returns the servers whose version is known, after renewing expired results.
+local function known_servers(servers)
   local deadline, known = now() + TOTAL_TIMEOUT, {}
   for _, server in ipairs(servers) do
-    local result, start = server.result, now()
-    -- A standby instance may have been woken since the last probe.
-    if (result.expires <= start or result.standby and not standby) and start < deadline then
-      result.standby = standby
-      if result.version then -- concurrent requests use the previous result
-        result.expires = start + RESULT_TTL
-      end
-      local version = probe(server.address, proxy_protocol)
-      -- After a failure, the delay grows with the time that it cost: a refused connection is retried immediately.
-      result.version, result.expires = version or result.version, now() + (version and RESULT_TTL or 10 * (now() - start))
+    if server.result.expires <= now() and now() < deadline then
+      probe(server, PROBE_TIMEOUT)
     end
-    if result.version then
+    if server.result.version then
       table.insert(known, server)
     end
   end
-  return known, #servers
+  return known
 end
 
--- Returns the server that a sticky cookie names, or else a random one by weight.
+-- Returns the first server that answers, with growing timeouts. It gives up once all fail without a timeout.
+local function await_server(servers, deadline)
+  local timeout = TOTAL_TIMEOUT
+  repeat
+    local start = now()
+    timeout = 2 * timeout
+    for _, server in ipairs(servers) do
+      local left = deadline - now()
+      if left > 0 and probe(server, math.min(timeout, left)) then
+        return server
+      end
+    end
+  until now() - start < PROBE_TIMEOUT
+end
+
+-- Returns the index of the server that a sticky cookie names, or else a random one by weight.
 local function choose(txn, servers, cookie)
-  local sticky, total, chosen = cookie ~= "-" and txn.f:req_cook(cookie), 0, nil
-  for _, server in ipairs(servers) do
+  local sticky, total, chosen = cookie ~= "" and txn.f:req_cook(cookie), 0, nil
+  for i, server in ipairs(servers) do
     if server.name == sticky then
-      return server
+      return i
     end
     total = total + server.weight
     if txn.f:rand(total) < server.weight then
-      chosen = server
+      chosen = i
     end
   end
   return chosen
 end
 
--- Sets txn.websocket to "h1", "h2" or "unknown". If the servers differ, it also sets txn.websocket_server.
-core.register_action("websocket", { "http-req" }, function(txn, backend, proxy_protocol, cookie)
-  local list, standby = txn:get_var("proc.probe_" .. backend), txn:get_var("proc.standby_" .. backend)
-  local servers, listed = known_servers(backend, list, proxy_protocol, standby == true or standby == 1)
-  local chosen = choose(txn, servers, cookie)
-  txn:set_var("txn.websocket", chosen and chosen.result.version or listed > 0 and "unknown" or "h2")
+-- Returns a server that is up and answers now, or else the first choice. This takes the place of a redispatch.
+local function choose_live(txn, backend, servers, cookie, deadline)
+  local first
+  repeat
+    local server = table.remove(servers, choose(txn, servers, cookie))
+    local name = backend .. (server.result.version == "h1" and "_h1/" or "/") .. server.name
+    local _, up = pcall(txn.f.srv_is_up, txn.f, name) -- fails for a server that is about to be added
+    if (up == true or up == 1) and probe(server, PROBE_TIMEOUT) then
+      return server
+    end
+    first = first or server
+  until #servers == 0 or now() >= deadline
+  return first
+end
+
+-- Sets txn.websocket to "h1" or "h2", or to "unknown" for a standby instance that does not answer. If the servers
+-- may differ, it also sets txn.websocket_server.
+core.register_action("websocket", { "http-req" }, function(txn)
+  local backend = txn:get_var("txn.route")
+  local proxy_protocol, cookie, timeout_ms, list = (txn:get_var("proc.probe_" .. backend) or ""):match("^(.-):(.-):(%d+)(%+.*)")
+  if not list then
+    return
+  end
+  local servers, standby = parse_servers(backend, list, proxy_protocol), txn:get_var("proc.standby_" .. backend)
+  local deadline = now() + tonumber(timeout_ms) / 1000
+  local known = known_servers(servers)
+  if #known == 0 and (standby == true or standby == 1) then
+    txn:set_var("txn.websocket", "unknown")
+    return
+  end
+  local chosen = known[1] or await_server(servers, deadline)
+  if not chosen then
+    return
+  end
   for _, server in ipairs(servers) do
     if server.result.version ~= chosen.result.version then
+      chosen = #known > 1 and choose_live(txn, backend, known, cookie, deadline) or chosen
       txn:set_var("txn.websocket_server", chosen.name)
-      return
+      break
     end
   end
-end, 3)
+  txn:set_var("txn.websocket", chosen.result.version)
+end)

@@ -188,13 +188,7 @@ func (m *Manager) Refresh(_ context.Context, t *hook.Task, _ drivers.Driver) (ho
 	if _, ok := owner(t); !ok || r == nil {
 		return hook.Refreshed{}, nil
 	}
-	if o := r.outcome.Load(); o != nil && o != r.reported {
-		if r.reported = o; o.problem != "" {
-			t.Progress(haproxy.EventRejected, o.problem)
-		} else {
-			t.Progress(haproxy.EventLoaded, "configuration "+o.configID)
-		}
-	}
+	r.emitEvents(t)
 	return hook.Refreshed{}, nil
 }
 

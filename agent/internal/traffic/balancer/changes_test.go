@@ -59,12 +59,12 @@ func TestNoRequestFailsThroughChanges(t *testing.T) {
 	l := newLab(t)
 	current := l.app("i0")
 	l.serve("web", current.ServiceInstance)
-	const route = `{'service': 'web', 'retries': 0, 'rewrite': {'response_headers': {'X-Round': '%d'}}}`
+	const route = `{'service': 'web', 'retries': 0, 'rewrite': {'response_headers': {'X-Round%d': 'a new name needs a reload'}}}`
 	l.routes(route, -1)
 	l.start()
 	stop := l.load()
 	for round := range suite.Size(6, 60) {
-		l.reloading(func() { l.routes(route, round) })
+		l.applying(func() { l.routes(route, round) })
 		next := l.app(fmt.Sprint("i", round+1))
 		if round%2 == 0 { // otherwise requests are held until the next instance is ready
 			l.serve("web", current.ServiceInstance, next.ServiceInstance)
@@ -109,7 +109,7 @@ func TestConnectionsOutliveReloads(t *testing.T) {
 	check(t, err)
 	socket, ping := l.webSocket()
 	ping()
-	l.reloading(func() { l.routes(`{'service': 'web', 'drain_timeout': '3600s', 'retries': 0}`) })
+	l.applying(func() { l.routes(`{'service': 'web', 'drain_timeout': '3600s', 'retries': 0}`) })
 	l.restartAgent(false)
 	l.serve("web", old.ServiceInstance, l.instance("new"))
 
@@ -134,7 +134,7 @@ func TestOldWorkersAreBoundedByMemory(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	l.serve("web", l.instance("web"))
-	const route, reloads = `{'service': 'web', 'rewrite': {'response_headers': {'X-Round': '%d'}}}`, 12
+	const route, reloads = `{'service': 'web', 'rewrite': {'response_headers': {'X-Round%d': 'a new name needs a reload'}}}`, 12
 	l.routes(route, -1)
 	l.start()
 	l.m.replica("replica").memoryMiB.Store(28)
@@ -144,7 +144,7 @@ func TestOldWorkersAreBoundedByMemory(t *testing.T) {
 	for round := range reloads {
 		_, ping := l.webSocket()
 		pings = append(pings, ping)
-		l.reloading(func() { l.routes(route, round) })
+		l.applying(func() { l.routes(route, round) })
 	}
 	stop()
 	if n := len(l.workers()); n < 4 || n > 9 {
@@ -166,7 +166,7 @@ func TestWebSocketsOutliveManyReloads(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	l.serve("web", l.instance("web"))
-	const route = `{'service': 'web', 'rewrite': {'response_headers': {'X-Round': '%d'}}}`
+	const route = `{'service': 'web', 'rewrite': {'response_headers': {'X-Round%d': 'a new name needs a reload'}}}`
 	l.routes(route, -1)
 	l.start()
 	l.m.replica("replica").memoryMiB.Store(256)
@@ -177,7 +177,7 @@ func TestWebSocketsOutliveManyReloads(t *testing.T) {
 	}
 	stop := l.load()
 	for round := range 60 {
-		l.reloading(func() { l.routes(route, round) })
+		l.applying(func() { l.routes(route, round) })
 	}
 	t.Logf("%d requests", stop())
 	for _, ping := range pings {

@@ -138,6 +138,11 @@ func (r *replica) addCertificates(in *haproxy.Input) error {
 		if l.GetTls() != nil && !served[l.GetName()] {
 			return fmt.Errorf("%w for a certificate for listener %q", errWaiting, l.GetName())
 		}
+		for _, route := range l.GetRoutes() {
+			if secret := route.GetBackendTls().GetSecret(); secret != "" && in.ClientCertificate(route) == "" {
+				return fmt.Errorf("%w for the client certificate in variable %q", errWaiting, secret)
+			}
+		}
 	}
 	return nil
 }

@@ -264,8 +264,8 @@ func (l *lab) outcome() outcome {
 	return outcome{}
 }
 
-// reloading waits until change has led to a new configuration.
-func (l *lab) reloading(change func()) {
+// applying waits until change has led to a new configuration.
+func (l *lab) applying(change func()) {
 	l.t.Helper()
 	before := l.outcome().configID
 	change()

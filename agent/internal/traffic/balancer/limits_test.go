@@ -170,7 +170,7 @@ func TestHolding(t *testing.T) {
 	if got := l.get("/"); got.status != http.StatusServiceUnavailable || !strings.Contains(got.body, "Too many") {
 		t.Errorf("beyond max_held: %+v", got)
 	}
-	l.reloading(func() { l.routes(routes, 2) })
+	l.applying(func() { l.routes(routes, 2) })
 	l.serve("web", l.instance("web"))
 	for _, got := range []answer{<-first, <-second} {
 		if got.Instance != "web" || got.Header.Get("X-Forwarded-For") != "127.0.0.1" {

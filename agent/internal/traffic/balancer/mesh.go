@@ -72,19 +72,6 @@ func (r *replica) addMesh(in *haproxy.Input) error {
 	return nil
 }
 
-// renewIdentity replaces the newest worker's certificate without a reload, which would leave long
-// connections in an old worker.
-func (r *replica) renewIdentity(ctx context.Context, config *haproxy.Config) error {
-	if r.newest.identity == config.Identity {
-		return nil
-	}
-	err := r.client.SetIdentity(ctx, config.Identity)
-	if err == nil {
-		r.newest.identity = config.Identity
-	}
-	return err
-}
-
 // countDenied adds the calls that a worker has denied since its last sample.
 func (r *replica) countDenied(ctx context.Context, w *worker) {
 	counts, err := r.client.Denied(ctx, w.pid, w.inbound)

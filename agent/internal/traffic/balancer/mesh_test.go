@@ -88,7 +88,7 @@ func TestOutlierEjection(t *testing.T) {
 	l.eventually("the ejected instance is used, because there is no other", func() bool { return l.get("/").Instance == "bad" })
 
 	l.serve("web", good, bad)
-	l.reloading(func() { l.routes(`{'service': 'web', 'eject_after': 1, 'eject_for': '1s'}`) })
+	l.applying(func() { l.routes(`{'service': 'web', 'eject_after': 1, 'eject_for': '1s'}`) })
 	for range 2 {
 		l.eventually("the instance returns", func() bool { return l.get("/").Instance == "bad" })
 	}

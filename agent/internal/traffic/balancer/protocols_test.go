@@ -164,7 +164,7 @@ func TestTLS(t *testing.T) {
 		t.Errorf("held connection: %q", got)
 	}
 
-	l.reloading(func() { a = l.certify("https", "a.test") })
+	l.applying(func() { a = l.certify("https", "a.test") })
 	check(t, get(trusting("a.test", a), true).err)
 
 	// A rejected certificate keeps the old one, and instances still change.
@@ -172,7 +172,7 @@ func TestTLS(t *testing.T) {
 	l.eventually("the rejection is reported", func() bool { return strings.Contains(l.outcome().problem, "HAProxy rejects") })
 	l.serve("web", l.instance("new"))
 	l.eventually("the new instance answers", func() bool { return get(trusting("a.test", a), true).Instance == "new" })
-	l.reloading(func() { a = l.certify("https", "a.test") })
+	l.applying(func() { a = l.certify("https", "a.test") })
 	check(t, get(trusting("a.test", a), true).err)
 }
 
@@ -270,7 +270,7 @@ func TestGRPCStatusesCountAsErrors(t *testing.T) {
 				t.Fatalf("got %v, want %s", err, code)
 			}
 		}
-		l.reloading(func() { l.routes(`{'service': 'rpc', 'backend_protocol': 'http2', 'retries': %d}`, 5+round) })
+		l.applying(func() { l.routes(`{'service': 'rpc', 'backend_protocol': 'http2', 'retries': %d}`, 5+round) })
 		l.eventually("the server's errors are reported", func() bool { s := l.traffic("rpc"); return s.finished == 5*round && s.errors == 3*round })
 	}
 }
@@ -308,7 +308,7 @@ func TestGRPC(t *testing.T) {
 	}
 	_, err = stream.Recv()
 	check(t, err)
-	l.reloading(func() { l.routes(`{'service': 'rpc', 'backend_protocol': 'http2', 'retries': 1}`) })
+	l.applying(func() { l.routes(`{'service': 'rpc', 'backend_protocol': 'http2', 'retries': 1}`) })
 	call("missing", codes.NotFound)
 	check(t, <-errs)
 	service.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)

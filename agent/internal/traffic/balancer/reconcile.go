@@ -5,24 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/internal/engine/haproxy"
 )
 
-const (
-	candidateFile = "candidate.cfg"
-	// maxDisabled is the number of disabled servers above which a reload frees their memory.
-	maxDisabled = 256
-	// waitGrace is how long an input may be missing before that is reported.
-	waitGrace = 3 * time.Second
-)
+// waitGrace is how long an input may be missing before that is reported.
+const waitGrace = 3 * time.Second
 
 var errPortInUse = errors.New("another program on the node listens")
 
@@ -36,6 +28,7 @@ type rejection struct {
 // reconcile loads the desired configuration. If that is incomplete or rejected, it keeps the accepted one
 // and updates only its instances, identity and policies. An error is temporary.
 func (r *replica) reconcile(ctx context.Context) error {
+	r.releaseSlots(ctx)
 	in, err := r.desired()
 	var config *haproxy.Config
 	if err == nil {
@@ -47,12 +40,12 @@ func (r *replica) reconcile(ctx context.Context) error {
 			r.rejected.since = time.Now()
 		}
 		r.rejected.configID, r.rejected.err = "", err
-	case config.ID == r.rejected.configID && time.Since(r.rejected.since) < resyncInterval:
+	case config.Revision == r.rejected.configID && time.Since(r.rejected.since) < resyncInterval:
 	default:
 		if err = r.check(ctx, in, config); err == nil {
 			if err = r.apply(ctx, in, config); err == nil {
 				r.rejected = rejection{}
-				r.setOutcome(outcome{configID: config.ID})
+				r.setOutcome(outcome{configID: config.Revision})
 			}
 			if !errors.Is(err, haproxy.ErrReloadFailed) {
 				return err
@@ -61,7 +54,7 @@ func (r *replica) reconcile(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return err
 		}
-		r.rejected = rejection{config.ID, err, time.Now()}
+		r.rejected = rejection{config.Revision, err, time.Now()}
 	}
 	if !errors.Is(r.rejected.err, errWaiting) || time.Since(r.rejected.since) > waitGrace {
 		r.setOutcome(outcome{problem: r.rejected.err.Error(), portInUse: errors.Is(r.rejected.err, errPortInUse)})
@@ -79,16 +72,26 @@ func (r *replica) reconcile(ctx context.Context) error {
 	return r.apply(ctx, &previous, config)
 }
 
+// releaseSlots frees the slots of removed routes whose requests have finished.
+func (r *replica) releaseSlots(ctx context.Context) {
+	if r.newest != nil && r.newest.synced != nil && r.accepted.Layouts.HasRetired() && r.sample(ctx) == nil {
+		r.accepted.Layouts = r.accepted.Layouts.Release(r.newest.stats)
+	}
+}
+
 // render renders an input without the drained instances.
 func (r *replica) render(in *haproxy.Input) (*haproxy.Config, error) {
 	filtered := *in
 	filtered.Instances = r.withoutDrained(in.Instances)
+	if r.accepted != nil {
+		filtered.Layouts = r.accepted.Layouts
+	}
 	return haproxy.Render(&filtered)
 }
 
 // check reports why HAProxy would fail to load a configuration.
 func (r *replica) check(ctx context.Context, in *haproxy.Input, config *haproxy.Config) error {
-	if r.config != nil && r.config.ID == config.ID {
+	if r.config != nil && r.config.Revision == config.Revision {
 		return nil
 	}
 	// A failed bind would pause the running worker's listeners for seconds.
@@ -97,10 +100,7 @@ func (r *replica) check(ctx context.Context, in *haproxy.Input, config *haproxy.
 			return fmt.Errorf("%w on %s", errPortInUse, address)
 		}
 	}
-	if err := r.write(candidateFile, config); err != nil {
-		return err
-	}
-	return haproxy.Check(ctx, r.program, r.client.Dir, candidateFile)
+	return config.Check(ctx, r.program, r.client.Dir)
 }
 
 // inUse reports whether binding an address as HAProxy does conflicts with another socket.
@@ -120,29 +120,11 @@ func inUse(address netip.AddrPort) bool {
 	return errors.Is(unix.Bind(fd, socketAddress), unix.EADDRINUSE)
 }
 
-// write writes a configuration under a name, and the files that it refers to.
-func (r *replica) write(name string, config *haproxy.Config) error {
-	for file, content := range config.Files {
-		if _, err := os.Stat(r.path(file)); err == nil {
-			continue
-		}
-		if err := atomicfile.Write(r.path(file), content, 0o600, atomicfile.NoSync); err != nil {
-			return err
-		}
-	}
-	if config.Identity != "" {
-		if err := atomicfile.Write(r.path(haproxy.IdentityFile), []byte(config.Identity), 0o600, atomicfile.NoSync); err != nil {
-			return err
-		}
-	}
-	return atomicfile.Write(r.path(name), []byte(config.Text), 0o600, atomicfile.NoSync)
-}
-
 // apply makes the configuration file and the running HAProxy match a configuration.
 func (r *replica) apply(ctx context.Context, in *haproxy.Input, config *haproxy.Config) error {
 	first := r.config == nil
-	if first || r.config.Text != config.Text || r.config.Identity != config.Identity {
-		if err := r.write(haproxy.ConfigFile, config); err != nil {
+	if in.Layouts = config.Layouts; !config.Equal(r.config) {
+		if err := config.Write(r.client.Dir); err != nil {
 			return err
 		}
 		r.unsaved = true
@@ -160,7 +142,6 @@ func (r *replica) apply(ctx context.Context, in *haproxy.Input, config *haproxy.
 			return err
 		}
 		r.unsaved = false
-		r.prune(config)
 	}
 	return err
 }
@@ -180,14 +161,14 @@ func (r *replica) update(ctx context.Context, config *haproxy.Config) error {
 	}
 	if info.ConfigID == config.ID {
 		r.newest.learn(config)
-		disabled, err := r.client.Sync(ctx, config)
-		if err == nil {
-			err = r.renewIdentity(ctx, config)
+		disabled, err := r.client.Sync(ctx, r.newest.synced, config)
+		if r.newest.synced = nil; err == nil {
+			r.newest.synced = config
 		}
-		if err == nil && disabled <= maxDisabled || ctx.Err() != nil {
+		if err == nil && disabled <= haproxy.MaxDisabled || ctx.Err() != nil {
 			return err
 		} else if err != nil {
-			r.log.Warn("cannot change HAProxy's servers or certificate; reloading instead", "error", err)
+			r.log.Warn("cannot change the running HAProxy; reloading instead", "error", err)
 		}
 	}
 	r.countDenied(ctx, r.newest) // a stopping worker empties its tables
@@ -200,15 +181,8 @@ func (r *replica) update(ctx context.Context, config *haproxy.Config) error {
 	if info, err = r.client.Info(ctx); err != nil {
 		return err
 	}
-	return r.track(ctx, info)
-}
-
-// prune deletes the files that only earlier configurations refer to, among them old keys.
-func (r *replica) prune(config *haproxy.Config) {
-	entries, _ := os.ReadDir(r.client.Dir)
-	for _, e := range entries {
-		if _, used := config.Files[e.Name()]; !used && strings.HasPrefix(e.Name(), haproxy.FilePrefix) {
-			_ = os.Remove(r.path(e.Name()))
-		}
+	if err = r.track(ctx, info); err == nil && info.ConfigID == config.ID {
+		r.newest.synced = config
 	}
+	return err
 }

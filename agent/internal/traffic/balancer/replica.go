@@ -33,7 +33,7 @@ const (
 
 // outcome is the result of the latest change of the configuration.
 type outcome struct {
-	configID string
+	configID string // a Config.Revision
 	// problem is why the desired configuration is not in use.
 	problem string
 	// portInUse is set if the problem is a conflict that another node may not have.
@@ -63,8 +63,11 @@ type replica struct {
 	// staleAt is when the latest identity should long have been replaced. It is nil without one.
 	staleAt atomic.Pointer[time.Time]
 	outcome atomic.Pointer[outcome]
-	// reported is the last outcome that became an event. Only the task's goroutine uses it.
-	reported *outcome
+	// failing holds the latest result of Config.Failing, a string.
+	failing atomic.Value
+	// reported and reportedFailing are the last values that became events. Only the task's goroutine uses them.
+	reported        *outcome
+	reportedFailing string
 
 	changed, woken, stop chan struct{} // capacity 1
 	drainRequests        chan *drain
@@ -214,16 +217,4 @@ func (r *replica) loop(ctx context.Context) {
 			poll = time.After(pollInterval)
 		}
 	}
-}
-
-// setOutcome has the task's goroutine report a changed outcome.
-func (r *replica) setOutcome(o outcome) {
-	if old := r.outcome.Load(); old != nil && *old == o {
-		return
-	}
-	if o.problem != "" {
-		r.log.Warn("HAProxy's configuration is not in use", "reason", o.problem)
-	}
-	r.outcome.Store(&o)
-	r.onOutcome()
 }

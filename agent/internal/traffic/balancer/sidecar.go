@@ -56,8 +56,8 @@ func (m *Manager) awaitSidecar(ctx context.Context, t *hook.Task) error {
 func (r *replica) desiredSidecar() (*haproxy.Input, error) {
 	g := r.group.Load()
 	in := &haproxy.Input{
-		Spec: &berthv1.LoadBalancer{CpuMilli: g.GetMesh().GetCpuMilli()}, Namespace: r.namespace, Root: os.Geteuid() == 0,
-		Sidecar: true, Inbound: g.inbound(),
+		Spec:      &berthv1.LoadBalancer{CpuMilli: g.GetMesh().GetCpuMilli(), MaxHeaderKib: g.GetMesh().GetMaxHeaderKib(), MaxHeaders: g.GetMesh().GetMaxHeaders()},
+		Namespace: r.namespace, Root: os.Geteuid() == 0, Sidecar: true, Inbound: g.inbound(),
 	}
 	if program, err := os.Stat(r.program); err == nil {
 		in.Program = fmt.Sprint(program.Size(), program.ModTime().UnixNano())

@@ -198,3 +198,37 @@ func TestWebSocketsThroughSidecarsToHTTP2Tasks(t *testing.T) {
 		}
 	}
 }
+
+func TestWebSocketWaitsForSlowTask(t *testing.T) {
+	if !netnstest.Enter(t) {
+		return
+	}
+	l := newMeshLab(t)
+	listener, task := l.listen("slow")
+	l.policy("slow", allowWeb)
+	l.route("slow", `{'service': 'slow', 'retries': 0}`, l.callee("slow", "http2", task))
+	l.caller("slow:http2")
+	go func() {
+		if probe, err := listener.Accept(); err == nil {
+			io.Copy(io.Discard, probe) // until it times out
+			probe.Close()
+			l.app("slow").server.Serve(listener)
+		}
+	}()
+	_, err := pingWebSocket(t, upstreamAt(0), nil)
+	check(t, err)
+}
+
+func TestWebSocketsAvoidFailedInstanceOfTheOtherKind(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	dual := l.app("dual")
+	l.serve("web", dual.ServiceInstance, l.http2Only("pure", false))
+	l.routes(`{'service': 'web', 'backend_protocol': 'http2'}`)
+	l.start()
+	for range 20 {
+		_, err := pingWebSocket(t, l.at(8080), nil)
+		check(t, err)
+		dual.server.Close()
+	}
+}

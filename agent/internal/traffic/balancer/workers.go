@@ -21,8 +21,8 @@ type worker struct {
 	denied  map[haproxy.Denial]uint64    // at the last sample
 	// grpcErrors holds the counters of the last sample, by server name.
 	grpcErrors map[string]uint64
-	// identity is the Config.Identity that the worker is known to have.
-	identity string
+	// synced is the configuration that the worker is known to have, or nil.
+	synced *haproxy.Config
 
 	listeners, inbound map[string]string
 	backends           map[string]haproxy.Backend
@@ -146,5 +146,6 @@ func (r *replica) sample(ctx context.Context) error {
 		return finished[w]
 	})
 	r.measure()
+	r.reportChecks()
 	return failed
 }

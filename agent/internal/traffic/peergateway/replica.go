@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -22,7 +21,6 @@ import (
 )
 
 const (
-	candidateFile = "candidate.cfg"
 	// pause separates reloads, and the attempts to reach a starting HAProxy.
 	pause = 250 * time.Millisecond
 	// resyncInterval is also the delay before a rejected configuration is tried again.
@@ -50,7 +48,10 @@ type replica struct {
 
 	// Only run uses the remaining fields.
 	sub     *discovery.Subscription
-	written string // the ID of the configuration file
+	written *haproxy.Config
+	// synced is the configuration that the worker with the process ID syncedPID is known to have.
+	synced    *haproxy.Config
+	syncedPID int
 	// enforced is the ID of the configuration whose revoked connections have been closed.
 	enforced string
 }
@@ -160,7 +161,7 @@ func (r *replica) reconcile(ctx context.Context) error {
 		return nil
 	}
 	config, err := haproxy.RenderGateway(in)
-	if err == nil && config.ID != r.written {
+	if err == nil && !config.Equal(r.written) {
 		err = r.write(ctx, config)
 	}
 	if err == nil {
@@ -180,30 +181,18 @@ func (r *replica) reconcile(ctx context.Context) error {
 
 // write replaces the configuration file, if HAProxy accepts the content.
 func (r *replica) write(ctx context.Context, config *haproxy.GatewayConfig) error {
-	for name, content := range config.Files {
-		if err := r.writeFile(name, content); err != nil {
+	if r.written == nil || r.written.Revision != config.Revision {
+		if err := config.Check(ctx, r.program, r.client.Dir); err != nil {
 			return err
 		}
 	}
-	if err := r.writeFile(candidateFile, []byte(config.Text)); err != nil {
+	if err := config.Write(r.client.Dir); err != nil {
 		return err
 	}
-	if err := haproxy.Check(ctx, r.program, r.client.Dir, candidateFile); err != nil {
-		return err
-	}
-	if err := r.writeFile(haproxy.ConfigFile, []byte(config.Text)); err != nil {
-		return err
-	}
-	if r.written == "" {
+	if r.written == nil {
 		defer close(r.prepared)
 	}
-	r.written = config.ID
-	entries, _ := os.ReadDir(r.client.Dir)
-	for _, e := range entries { // among them old keys
-		if _, used := config.Files[e.Name()]; !used && strings.HasPrefix(e.Name(), haproxy.FilePrefix) {
-			_ = os.Remove(filepath.Join(r.client.Dir, e.Name()))
-		}
-	}
+	r.written = &config.Config
 	return r.writeFile(haproxy.GatewayStateFile, []byte("1\n")) // the format's version, and no servers
 }
 
@@ -211,7 +200,25 @@ func (r *replica) writeFile(name string, content []byte) error {
 	return atomicfile.Write(filepath.Join(r.client.Dir, name), content, 0o600, atomicfile.NoSync)
 }
 
-// load reloads HAProxy unless it runs the configuration.
+// sync changes instances and certificates through the runtime API, and reports whether that has avoided a reload.
+func (r *replica) sync(ctx context.Context, info haproxy.Info, config *haproxy.Config) bool {
+	from := r.synced
+	if r.synced = nil; info.ConfigID != config.ID {
+		return false
+	}
+	if info.PID != r.syncedPID {
+		from = nil
+	}
+	disabled, err := r.client.Sync(ctx, from, config)
+	if err == nil {
+		r.synced, r.syncedPID = config, info.PID
+	} else if ctx.Err() == nil {
+		r.log.Warn("cannot change a gateway's running HAProxy; reloading instead", "error", err)
+	}
+	return err == nil && disabled <= haproxy.MaxDisabled
+}
+
+// load makes HAProxy run the configuration.
 func (r *replica) load(ctx context.Context, config *haproxy.GatewayConfig) error {
 	info, err := r.client.Info(ctx)
 	if err != nil {
@@ -222,7 +229,7 @@ func (r *replica) load(ctx context.Context, config *haproxy.GatewayConfig) error
 	} else if ended > 0 {
 		r.log.Warn("closed the connections of a gateway's oldest workers; more memory keeps them longer", "workers", ended)
 	}
-	if info.ConfigID != config.ID {
+	if !r.sync(ctx, info, &config.Config) {
 		states, err := r.client.ServerStates(ctx) // otherwise an unreachable peer would get calls again
 		if err == nil {
 			err = r.writeFile(haproxy.GatewayStateFile, states)
@@ -235,6 +242,10 @@ func (r *replica) load(ctx context.Context, config *haproxy.GatewayConfig) error
 			return err
 		}
 		pin.Close()
+		if info, err = r.client.Info(ctx); err != nil {
+			return err
+		}
+		r.synced, r.syncedPID = &config.Config, info.PID
 	}
 	if r.enforced != config.ID {
 		if err := r.client.CloseRevoked(ctx, config); err != nil {

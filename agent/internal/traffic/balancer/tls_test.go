@@ -1,0 +1,158 @@
+package balancer
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/berthd/berth/internal/resource"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func (ca *testCA) pem() string { return encodePEM("CERTIFICATE", ca.cert.Raw) }
+
+// secureInstance has a certificate for web.default.berth, requires one of its clients, and answers with their subject.
+func (l *lab) secureInstance(ca *testCA) *berthv1.ServiceInstance {
+	listener, instance := l.listen("secure")
+	svid := ca.issue("/server", time.Hour, "web")
+	pair, err := tls.X509KeyPair([]byte(svid.GetChain()), []byte(svid.GetKey()))
+	check(l.t, err)
+	server := &http.Server{
+		TLSConfig: &tls.Config{Certificates: []tls.Certificate{pair}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: trusting("", ca.cert).RootCAs},
+		ErrorLog:  log.New(io.Discard, "", 0),
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Header.Get("Upgrade") != "" {
+				echoWebSocket(w, r)
+				return
+			}
+			w.Header().Set("Connection", "close")
+			fmt.Fprint(w, r.Proto, " ", r.TLS.ServerName, " ", r.TLS.PeerCertificates[0].Subject.Names[0].Value)
+		}),
+	}
+	go server.ServeTLS(listener, "", "")
+	return instance
+}
+
+func TestTLSToBackends(t *testing.T) {
+	t.Parallel()
+	l, ca := newLab(t), newTestCA(t)
+	present := func(name string) {
+		svid := ca.issue(name, time.Hour)
+		l.setCertificate(resource.BackendCertificates, "client", svid.GetChain(), svid.GetKey())
+		l.status.Certificates[0].Name = "client"
+	}
+	present("/first")
+	web := l.secureInstance(ca)
+	route := func(path, name, authority, more string) string {
+		return fmt.Sprintf(`{'path': '%s', 'retries': 0, 'backend_tls': {'server_name': '%s.default.berth', 'ca': %q, 'secret': 'client'}, %s}`, path, name, authority, more)
+	}
+	const service = `'service': 'web'`
+	l.routes("%s", strings.Join([]string{
+		route("/h1", "web", ca.pem(), service), route("/h2", "web", ca.pem(), service+`, 'backend_protocol': 'http2'`),
+		route("/name", "other", ca.pem(), service), route("/ca", "web", newTestCA(t).pem(), service), route("/system", "web", "", service),
+		route("/fixed", "web", ca.pem(), `'backend_protocol': 'http2', 'check': {'path': '/', 'interval': '0.1s'}, 'backends': [{'addresses': ['`+addressOf(web)+`']}]`),
+	}, ","))
+	l.start()
+	workers := fmt.Sprint(l.workers())
+	l.serve("web", web)
+	for path, want := range map[string]string{"/h1": "HTTP/1.1", "/h2": "HTTP/2.0"} {
+		if got := l.get(path); got.body != want+" web.default.berth spiffe://c1/first" {
+			t.Errorf("%s: %+v", path, got)
+		}
+		_, err := pingWebSocket(t, l.at(8080)+path, nil)
+		check(t, err)
+	}
+	for _, path := range []string{"/name", "/ca", "/system"} {
+		if got := l.get(path); got.status != http.StatusServiceUnavailable {
+			t.Errorf("%s: %+v", path, got)
+		}
+	}
+	l.applying(func() { present("/second") })
+	for _, path := range []string{"/h1", "/fixed"} {
+		if got := l.get(path); !strings.HasSuffix(got.body, "/second") || fmt.Sprint(l.workers()) != workers {
+			t.Errorf("%s after the renewal: %+v, workers %v instead of %s", path, got, l.workers(), workers)
+		}
+	}
+}
+
+func TestClientCertificates(t *testing.T) {
+	t.Parallel()
+	l, ca := newLab(t), newTestCA(t)
+	l.serve("web", l.instance("web"))
+	roots := []*x509.Certificate{l.certify("required", "a.test"), l.certify("optional", "b.test")}
+	l.declare(`{'listeners': [{'name': 'required', 'port': 8443, 'tls': {'client_ca': %q}, 'routes': [{'path': '/late', 'service': 'late'}, {'service': 'web'}]},
+		{'name': 'optional', 'port': 8444, 'tls': {'client_ca': %[1]q, 'client_optional': true}, 'routes': [{'service': 'web'}]}]}`, ca.pem())
+	l.start()
+	l.withoutReload(func() { roots[0] = l.certify("required", "a.test") })
+	const header = "X-Forwarded-Tls-Client-"
+	client := func(listener int, svid *berthv1.SVID) func(path string) answer {
+		config := trusting(roots[listener].DNSNames[0], roots[listener])
+		config.GetClientCertificate, config.ClientSessionCache = ca.clientTLS(svid, "").GetClientCertificate, tls.NewLRUClientSessionCache(1)
+		c := &http.Client{Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}
+		return func(path string) answer {
+			return l.do(c, "GET", "https://"+l.at(8443+listener)+path, header+"Subject", "forged", "X_Forwarded_Tls_Client_Cert", "forged")
+		}
+	}
+	alice := ca.issue("/alice", time.Hour)
+	isAlice := func(a answer) {
+		t.Helper()
+		block, _ := pem.Decode([]byte(alice.GetChain()))
+		if a.Header.Get(header+"Subject") != "description=spiffe://c1/alice" || a.Header.Get(header+"Cert") != base64.StdEncoding.EncodeToString(block.Bytes) || strings.Contains(a.body, "forged") {
+			t.Errorf("with a certificate: %+v", a)
+		}
+	}
+	for listener := range roots {
+		get := client(listener, alice)
+		isAlice(get("/"))
+		isAlice(get("/resumed"))
+		for _, svid := range []*berthv1.SVID{ca.issue("/expired", -time.Minute), newTestCA(t).issue("/stranger", time.Hour)} {
+			if got := client(listener, svid)("/"); got.err == nil {
+				t.Errorf("listener %d accepts %s", listener, svid.GetId())
+			}
+		}
+		if got := client(listener, nil)("/"); (got.Instance == "web") != (listener == 1) || strings.Contains(got.body, header) {
+			t.Errorf("listener %d without a certificate: %+v", listener, got)
+		}
+	}
+	held := make(chan answer, 1)
+	go func() { held <- client(0, alice)("/late") }()
+	l.eventually("the request is held", func() bool { return l.traffic("late").held == 1 })
+	l.serve("late", l.instance("late"))
+	isAlice(<-held)
+}
+
+func TestCertificatesChangeWithoutReload(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	const spec = `{'listeners': [{'name': 'https', 'port': 8443, 'tls': {}, 'routes': [{'service': 'web'}]}]}`
+	serves := func(host string, want *x509.Certificate) {
+		t.Helper()
+		conn, err := tls.Dial("tcp", l.at(8443), &tls.Config{ServerName: host, InsecureSkipVerify: true})
+		check(t, err)
+		defer conn.Close()
+		if got := conn.ConnectionState().PeerCertificates[0]; !got.Equal(want) {
+			t.Errorf("%q gets another certificate, for %s", host, got.DNSNames)
+		}
+	}
+	a := l.certify("https", "a.test")
+	l.declare(spec)
+	l.start()
+	b := l.certify("https", "*.b.test")
+	l.withoutReload(func() { l.declare(spec) })
+	l.restartAgent(false)
+	serves("", a)
+	serves("a.test", a)
+	serves("x.b.test", b)
+	l.status.Certificates = l.status.Certificates[1:]
+	l.withoutReload(func() { l.declare(spec) })
+	serves("", b)
+	serves("a.test", b)
+}
