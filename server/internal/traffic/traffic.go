@@ -43,7 +43,7 @@ func Feature(h *feature.Host, c Config) feature.Feature {
 			berthv1.RegisterMeshServiceServer(r, meshService{a: a})
 			berthv1.RegisterPeeringServiceServer(r, peeringService{a: a})
 		},
-		Kinds: map[string]feature.KindRules{resource.LoadBalancer.Name: {Admit: balancer.Admit}},
+		Kinds: map[string]feature.KindRules{resource.LoadBalancer.Name: {Admit: balancer.Admit}, resource.ServiceRoute.Name: {Admit: mesh.AdmitRoute}},
 		Loops: map[string]func(context.Context){
 			"acme":             certs.RunACME,
 			"peering":          c.Peering.Run,

@@ -65,7 +65,7 @@ func (b *balancer) blocksDrain(replicas []replica) *berthv1.Alloc {
 // describe fills in the details, and returns the nodes that need the resource.
 func (b *balancer) describe(replicas []replica) (nodeIDs []string) {
 	d := b.details
-	d.Job, d.Replicas, d.ReadyReplicas, d.Notes = b.job.GetName(), b.job.GroupNamed(group).GetCount(), 0, b.serviceNotes()
+	d.Job, d.Replicas, d.ReadyReplicas, d.Notes = b.job.GetName(), b.job.GroupNamed(group).GetCount(), 0, append(b.serviceNotes(), checkNotes(replicas)...)
 	for _, r := range replicas {
 		if nodeIDs = append(nodeIDs, r.GetNodeId()); r.ready {
 			d.ReadyReplicas++

@@ -31,6 +31,11 @@ var (
 // parsePair parses the items of a secret, either of which may hold both parts. Its errors never
 // contain the key.
 func parsePair(certText, keyText string) (*pair, error) {
+	return parsePairFor(x509.ExtKeyUsageServerAuth, certText, keyText)
+}
+
+// parsePairFor is like parsePair, for a server's or a client's certificate.
+func parsePairFor(role x509.ExtKeyUsage, certText, keyText string) (*pair, error) {
 	p, b := &pair{}, &bundle{}
 	text := certText + "\n" + keyText
 	blocks := pemBlock.FindAllStringSubmatch(text, -1)
@@ -66,7 +71,7 @@ func parsePair(certText, keyText string) (*pair, error) {
 	if err := p.setChain(b); err != nil {
 		return nil, err
 	}
-	return p, p.checkUsable()
+	return p, p.checkUsable(role)
 }
 
 // parseKey returns nil for an invalid key. It ignores the block's type, which tools often get wrong.
@@ -91,13 +96,16 @@ func (p *pair) setChain(b *bundle) (err error) {
 }
 
 // checkUsable refuses what OpenSSL would refuse to load, or clients to accept.
-func (p *pair) checkUsable() error {
+func (p *pair) checkUsable(role x509.ExtKeyUsage) error {
 	for _, c := range p.chain {
 		if err := checkStrength(c); err != nil {
 			return err
 		}
 	}
-	if usage := p.chain[0].ExtKeyUsage; len(usage) > 0 && !slices.Contains(usage, x509.ExtKeyUsageServerAuth) && !slices.Contains(usage, x509.ExtKeyUsageAny) {
+	if usage := p.chain[0].ExtKeyUsage; len(usage) > 0 && !slices.Contains(usage, role) && !slices.Contains(usage, x509.ExtKeyUsageAny) {
+		if role == x509.ExtKeyUsageClientAuth {
+			return errors.New("the certificate is not for clients: its extended key usage lacks clientAuth")
+		}
 		return errors.New("the certificate is not for servers: its extended key usage lacks serverAuth")
 	}
 	return nil

@@ -54,6 +54,13 @@ func (m *Manager) Sync(ctx context.Context, r *berthv1.Resource, spec *berthv1.L
 		}
 		all = append(all, list...)
 	}
+	for _, name := range resource.BackendSecrets(spec) {
+		c, err := p.secret(ctx, name, x509.ExtKeyUsageClientAuth)
+		if err != nil {
+			return 0, "", fmt.Errorf("cannot store the client certificate %s: %w", name, err)
+		}
+		c.Listener, reason, all = resource.BackendCertificates, cmp.Or(reason, c.GetProblem()), append(all, c)
+	}
 	status.Certificates, status.AcmeThumbprint = all, ""
 	if resource.IssuerOf(spec) != "" {
 		key, err := m.accountKey(ctx, r.GetNamespace())
@@ -142,7 +149,7 @@ func served(c *berthv1.CertificateStatus) bool { return c.GetVariable() != "" }
 func (p *pass) secrets(ctx context.Context, l *berthv1.Listener) (list []*berthv1.CertificateStatus, err error) {
 	complete := true
 	for _, name := range l.GetTls().GetSecrets() {
-		c, err := p.secret(ctx, name)
+		c, err := p.secret(ctx, name, x509.ExtKeyUsageServerAuth)
 		if err != nil {
 			return nil, err
 		}
@@ -161,13 +168,17 @@ func (p *pass) secrets(ctx context.Context, l *berthv1.Listener) (list []*berthv
 }
 
 // secret copies a secret if it is valid, and otherwise keeps the previous copy.
-func (p *pass) secret(ctx context.Context, name string) (*berthv1.CertificateStatus, error) {
-	variable, stored, err := p.load(sourceSecret, name)
+func (p *pass) secret(ctx context.Context, name string, role x509.ExtKeyUsage) (*berthv1.CertificateStatus, error) {
+	folder := sourceSecret
+	if role == x509.ExtKeyUsageClientAuth { // a secret may be valid for only one of its roles
+		folder = "client"
+	}
+	variable, stored, err := p.load(folder, name)
 	if err != nil {
 		return nil, err
 	}
 	c, items := &berthv1.CertificateStatus{Source: sourceSecret, Name: name}, stored.GetItems()
-	if pair, err := p.readSecret(name); err != nil {
+	if pair, err := p.readSecret(name, role); err != nil {
 		if c.Problem = oneLine(fmt.Sprintf("secret %s: %v", name, err)); stored != nil {
 			c.Problem += " (the previous certificate stays in service)"
 		}
@@ -181,7 +192,7 @@ func (p *pass) secret(ctx context.Context, name string) (*berthv1.CertificateSta
 	return c, nil
 }
 
-func (p *pass) readSecret(name string) (map[string]string, error) {
+func (p *pass) readSecret(name string, role x509.ExtKeyUsage) (map[string]string, error) {
 	v, err := p.read(p.r.GetNamespace(), name)
 	if err != nil {
 		return nil, err
@@ -189,7 +200,7 @@ func (p *pass) readSecret(name string) (map[string]string, error) {
 	if v == nil {
 		return nil, errors.New("the variable does not exist; create it with berth var put " + name + " cert=@FILE key=@FILE")
 	}
-	pair, err := parsePair(v.GetItems()[itemCert], v.GetItems()[itemKey])
+	pair, err := parsePairFor(role, v.GetItems()[itemCert], v.GetItems()[itemKey])
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,21 @@
+package mesh
+
+import (
+	"github.com/berthd/berth/internal/engine/haproxy"
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/state"
+)
+
+// AdmitRoute refuses a service_route with a field that the agent of some caller's sidecar could ignore.
+func AdmitRoute(view *state.View, r *berthv1.Resource, _ []*berthv1.ResourceRef) error {
+	needed := berthv1.RequirementOf(resource.ServiceRoute.Spec(r))
+	for node := range view.Nodes("") {
+		if node.AgentFeatureLevel() < needed.Level && node.GetAttributes()[haproxy.Attribute] == "true" {
+			return problem.New(problem.Unsupported, needed.Feature, "the agent of node %s is too old for this field", node.GetName()).
+				WithRemedy("upgrade the agents of all nodes that have HAProxy")
+		}
+	}
+	return nil
+}
