@@ -44,11 +44,14 @@ func TestKubernetesBehaviour(t *testing.T) {
 	replicaSet := manifest("ReplicaSet", "web-h, ownerReferences: [{kind: Deployment, name: web}]", "")
 	const declared = `(?m)^load_balancer`
 	for name, tc := range map[string]struct{ src, want, refuse string }{
-		"an open Ingress is declared":            {ingress("", "Prefix"), declared, `#lb\|`},
-		"one with authentication is not":         {ingress("nginx.ingress.kubernetes.io/auth-url: x", "Prefix"), `#lb\| load_balancer`, declared},
-		"nor one that would serve further paths": {ingress("", "Exact"), `#lb\| load_balancer`, declared},
+		"an open Ingress is declared":    {ingress("", "Prefix"), declared, `#lb\|`},
+		"one with authentication is not": {ingress("nginx.ingress.kubernetes.io/auth-url: x", "Prefix"), `#lb\| load_balancer`, declared},
 		"nor a Service with source ranges": {
 			web + manifest("Service", "web", "spec: {type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8], selector: {app: web}, ports: [{port: 80}]}"), `#lb\|`, declared,
+		},
+		"an exact path stays exact": {ingress("", "Exact"), `path += "/a"\s+path_type = "exact"`, `#lb\|`},
+		"a regular expression is kept": {
+			strings.Replace(ingress("nginx.ingress.kubernetes.io/use-regex: 'true'", "ImplementationSpecific"), "/a,", "/a+,", 1), `"\(\?i:/a\+\)\.\*"\s+path_type = "regex"`, "use-regex",
 		},
 		"an export runs each workload once":   {pod + replicaSet + web, `job "web"`, `job "web-h`},
 		"also without its ReplicaSets":        {pod + web, `job "web"`, `job "web-h`},

@@ -8,7 +8,11 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/command/internal/convert/translate"
+	"github.com/berthd/berth/internal/resource"
 )
+
+// nginx starts the annotations of ingress-nginx.
+const nginx = "nginx.ingress.kubernetes.io/"
 
 // restriction matches the annotations with which a controller may limit who reaches a route.
 var restriction = regexp.MustCompile(`(?i)auth|(white|allow|deny|black|block)list|source-range|cidr|snippet|middleware|waf|security|internal|private|scheme|load-balancer-type|(^|/)(iap|oidc|plugins)`)
@@ -106,7 +110,6 @@ func (c *kubeNamespace) declareIngresses() {
 }
 
 func (c *kubeNamespace) ingress(lb *kubeBalancer, o *object) {
-	const nginx = "nginx.ingress.kubernetes.io/"
 	secured := c.ingressTLS(lb, o)
 	plainToo := c.annotation(o.metadata, nginx+"ssl-redirect").Text() == "false"
 	add := func(r translate.Route, backend *translate.Node) {
@@ -129,21 +132,36 @@ func (c *kubeNamespace) ingress(lb *kubeBalancer, o *object) {
 	for _, rule := range o.spec.Blocks("rules") {
 		host := rule.Get("host").Text()
 		for _, n := range rule.Block("http").Blocks("paths") {
-			path := strings.TrimSuffix(strings.TrimSuffix(n.Get("path").Text(), "/*"), "/")
-			if n.Get("pathType").Text() == "Exact" {
-				lb.withheld = true
-				c.Note(lb.notes, n, "the route also matches the paths below %.200s/", path)
+			if r, ok := c.ingressPath(o, host, n); ok {
+				add(r, n.Block("backend"))
+			} else {
+				c.Drop(lb.notes, n, `the path's pattern has no exact equivalent; write a route with path_type = "regex"`)
 			}
-			if strings.ContainsAny(path, `*()[]|^$\?+{}`) {
-				c.Drop(lb.notes, n, "a route matches a prefix, not a regular expression")
-				continue
-			}
-			add(translate.Route{Host: host, Path: path, Priority: translate.Specificity(host, path)}, n.Block("backend"))
 		}
 	}
 	if backend := cmp.Or(o.spec.Block("defaultBackend"), o.spec.Block("backend")); backend != nil {
 		add(translate.Route{Priority: -1}, backend)
 	}
+}
+
+// ingressPath returns the conditions of a route for one of a rule's paths.
+func (c *kubeNamespace) ingressPath(o *object, host string, n *translate.Node) (r translate.Route, ok bool) {
+	const exactFirst = 512 // the length of the longest path
+	text := n.Get("path").Text()
+	prefix := strings.TrimSuffix(strings.TrimSuffix(text, "/*"), "/")
+	r = translate.Route{Host: host, Path: prefix, Priority: translate.Specificity(host, prefix)}
+	exact := n.Get("pathType").Text() == "Exact"
+	if exact {
+		r.Path, r.PathType, r.Priority = cmp.Or(text, "/"), resource.PathExact, r.Priority+exactFirst
+	}
+	if !strings.ContainsAny(r.Path, `*()[]|^$\?+{}`) {
+		return r, true
+	}
+	// ingress-nginx ignores case, and anchors only the start. A rewrite-target refers to groups, which a route cannot.
+	r.Path, r.PathType = "(?i:"+text+").*", resource.PathRegex
+	_, err := resource.ParsePathRegex(r.Path)
+	rewrites := o.metadata.Peek("annotations").Peek(nginx+"rewrite-target") != nil
+	return r, err == nil && !exact && !rewrites && c.annotation(o.metadata, nginx+"use-regex").Text() == "true"
 }
 
 // ingressTLS collects the certificates of an Ingress, and returns the hosts that use TLS. "" stands for all.

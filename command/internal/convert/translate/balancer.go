@@ -30,9 +30,9 @@ type Route struct {
 	Port     int
 	Security security
 	// Priority orders the routes of a listener. The highest comes first.
-	Priority   int
-	Host, Path string
-	Headers    map[string]string
+	Priority             int
+	Host, Path, PathType string
+	Headers              map[string]string
 	// Target is the port of the instances, if the proxy's settings name it.
 	Service, Target string
 	// Redirect is the status of a redirect to HTTPS, or 0.
@@ -75,7 +75,7 @@ func Specificity(host, path string) int {
 
 // WithRedirect returns an HTTPS route and the route that redirects plain requests to it.
 func WithRedirect(r Route, status int) []Route {
-	return []Route{r, {Port: 80, Priority: r.Priority, Host: r.Host, Path: r.Path, Redirect: status}}
+	return []Route{r, {Port: 80, Priority: r.Priority, Host: r.Host, Path: r.Path, PathType: r.PathType, Redirect: status}}
 }
 
 func (lb *Balancer) uses(s security) bool {
@@ -128,8 +128,9 @@ func (r Route) write(b *Block) {
 		}
 	}
 	b.SetText("host", strings.ToLower(r.Host))
-	if r.Path != "/" {
+	if r.Path != "/" || r.PathType != "" {
 		b.SetText("path", r.Path)
+		b.SetText("path_type", r.PathType)
 	}
 	headers(b, "headers", r.Headers)
 	if r.Redirect != 0 {
