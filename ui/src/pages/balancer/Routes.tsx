@@ -8,12 +8,24 @@ import { serviceUrl } from "../../routes";
 /** Spec is the part of berth.v1.LoadBalancer that the console shows. A resource's spec omits empty fields. */
 export interface Spec {
   access_log?: boolean;
-  listeners?: { name: string; port: number; protocol: string; tls?: object; routes?: Route[] }[];
+  listeners?: Listener[];
+}
+
+interface Listener {
+  name: string;
+  port: number;
+  protocol: string;
+  tls?: { client_ca?: string };
+  trusted_proxies?: string[];
+  routes?: Route[];
 }
 
 interface Route {
   host?: string;
   path?: string;
+  path_type?: string;
+  backend_tls?: object;
+  check?: object;
   headers?: Record<string, string>;
   service?: string;
   backends?: Backend[];
@@ -37,8 +49,17 @@ const maxCharts = 8;
 
 const backendsOf = (route: Route): Backend[] => (route.service ? [{ service: route.service }] : (route.backends ?? []));
 
-const matchOf = ({ host, path, headers }: Route) =>
-  [(host || "*") + (path ?? ""), ...Object.entries(headers ?? {}).map(([name, value]) => `${name}=${value}`)].join(" ");
+const matchOf = ({ host, path, path_type, headers }: Route) =>
+  [
+    (host || "*") + (path ?? ""),
+    ...(path_type && path_type !== "prefix" ? [`(${path_type})`] : []),
+    ...Object.entries(headers ?? {}).map(([name, value]) => `${name}=${value}`),
+  ].join(" ");
+
+const traitsOf = ({ protocol, tls, trusted_proxies }: Listener) =>
+  [protocol, tls && "TLS", tls?.client_ca && "client certificates", trusted_proxies && "trusted proxies"]
+    .filter(Boolean)
+    .join(", ");
 
 /** useInstances returns a service's instances, or undefined while they are unknown. */
 export function useInstances(namespace: string, service: string) {
@@ -62,17 +83,18 @@ export function Routes({ namespace, spec }: Props) {
         empty="The load balancer has no routes."
         columns={{
           Listener: (r) => r.listener.name,
-          Port: ({ listener: l }) => `${l.port} (${l.protocol}${l.tls ? ", TLS" : ""})`,
+          Port: ({ listener: l }) => `${l.port} (${traitsOf(l)})`,
           Match: (r) => <code>{matchOf(r.route)}</code>,
           Backend: ({ route, backend: { service, tag, addresses } }) =>
             service ? (
               <>
                 <Link href={serviceUrl(namespace, service)}>{service}</Link> {tag && `(${tag})`}
+                {route.backend_tls && " over TLS"}
               </>
             ) : route.redirect ? (
               `redirect ${route.redirect.status}`
             ) : (
-              addresses?.join(", ")
+              [addresses?.join(", "), route.backend_tls && " over TLS", route.check && " (checked)"].join("")
             ),
           Weight: (r) => backendsOf(r.route).length > 1 && r.backend.weight,
           Instances: ({ backend: { service, tag } }) =>
