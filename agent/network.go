@@ -46,6 +46,7 @@ func (a *Agent) runTenantNetworks(ctx context.Context) {
 	defer wg.Wait()
 	wg.Go(func() { a.network.RunZones(ctx, a.resources, a.log) })
 	wg.Go(func() { a.network.RunDNS64(ctx, a.resources, a.log) })
+	wg.Go(func() { a.network.RunWidening(ctx, a.resources, a.log) })
 	wg.Go(func() { a.sites.Run(ctx) })
 	ticker, lastError := time.NewTicker(networkInterval), ""
 	defer ticker.Stop()

@@ -50,6 +50,8 @@ func (c configuration) ResourceUsers(ref *berthv1.ResourceRef) iter.Seq[*berthv1
 	})
 }
 
+func (configuration) FeatureLevel() uint32 { return berthv1.FeatureLevel() }
+
 func (c configuration) VirtualIPAt(namespace, _ string, address netip.Addr) *berthv1.Resource {
 	for r := range c.Resources(resource.VirtualIP.Name, namespace) {
 		if resource.Requests(r, address) {

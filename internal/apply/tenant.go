@@ -20,7 +20,11 @@ func (c *Cluster) ExportAll(ctx context.Context, objects []*Object) (*Export, er
 	var omitted []string
 	if p := caller.GetPermissions(); isTenant(p) {
 		objects = slices.DeleteFunc(slices.Clone(objects), func(o *Object) bool {
-			readOnly := !holds(p, resource.WriteCapability(o.Kind), o.Namespace)
+			needs := resource.WriteCapability(o.Kind)
+			if r, ok := o.Stored.(*berthv1.Resource); ok && resource.Lookup(o.Kind) != nil {
+				needs = resource.Lookup(o.Kind).About().WriteFor(r.GetSpec())
+			}
+			readOnly := !holds(p, needs, o.Namespace)
 			if readOnly && !slices.Contains(omitted, o.Kind) {
 				omitted = append(omitted, o.Kind)
 			}

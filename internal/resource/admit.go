@@ -22,6 +22,7 @@ type State interface {
 	PortAt(namespace, network string, address netip.Addr) *berthv1.NetworkPort
 	VirtualIPAt(namespace, network string, address netip.Addr) *berthv1.Resource
 	Node(id string) *berthv1.Node
+	FeatureLevel() uint32
 }
 
 // Admission is the context of a new or changed spec.
@@ -74,6 +75,15 @@ func (a Admission) operatorOnly(field, setting string) error {
 		return nil
 	}
 	return problem.New(problem.Denied, field, "a %s with %s needs the capability cluster-write", a.Ref.GetKind(), setting).WithRemedy("ask an operator to apply it")
+}
+
+// needsLevel refuses a new use of an existing field while servers of an older release may be running.
+func (a Admission) needsLevel(level uint32, field, feature string) error {
+	if a.FeatureLevel() >= level {
+		return nil
+	}
+	return problem.New(problem.Unsupported, field, "%s needs feature level %d, and the cluster is at %d", feature, level, a.FeatureLevel()).
+		WithRemedy("complete the upgrade of the servers first")
 }
 
 // Detail is a table column that shows a field of the status details.

@@ -177,20 +177,13 @@ func admitBGP(a Admission, b *berthv1.BGP) error {
 
 // checkSpeakers checks the addresses of the gateways and neighbors against the external network.
 func checkSpeakers(b *berthv1.BGP, external *berthv1.ExternalNetwork) error {
-	subnets := tenantnet.Subnets(&berthv1.TenantNetwork{Subnets: external.GetSubnets(), RouterAddresses: external.GetRouterAddresses()})
-	own, peered := prefixes(external.GetSubnets()), map[string]bool{}
+	own, peered := prefixes(blocksOf(external)), map[string]bool{}
 	for i, g := range b.GetGateways() {
-		at, shared, peers := fmt.Sprintf("gateways[%d]", i), own, false
-		if len(g.GetAddresses()) != len(subnets) {
-			return conflict(at+".addresses", "gateway %q needs one address in each of %s", g.GetName(), join(external.GetSubnets()))
+		at, peers := fmt.Sprintf("gateways[%d]", i), false
+		if err := checkSpeakerAddresses(at+".addresses", g, external); err != nil {
+			return err
 		}
-		for _, s := range subnets {
-			if !slices.ContainsFunc(prefixes(g.GetAddresses()), func(p netip.Prefix) bool {
-				return tenantnet.Hosts(s.Prefix).Contains(p.Addr()) && p.Addr() != s.Router && !inRanges(external, p.Addr())
-			}) {
-				return conflict(at+".addresses", "gateway %q needs an address in %s that is outside the external network's ranges, and is not %s", g.GetName(), s.Prefix, s.Router)
-			}
-		}
+		shared := slices.DeleteFunc(slices.Clone(own), func(p netip.Prefix) bool { return !slices.ContainsFunc(parseAll(g.GetAddresses()), p.Contains) })
 		if b.GetPhysical() != nil {
 			shared = nil
 			for _, text := range g.GetPeeringAddresses() {

@@ -25,7 +25,7 @@ var ExternalNetwork = &Kind[*berthv1.ExternalNetwork]{
 	Validate: validateExternalNetwork,
 	Refs:     func(*berthv1.ExternalNetwork) []Ref { return []Ref{needsOVN} },
 	Columns: []Column[*berthv1.ExternalNetwork]{
-		{"subnets", func(n *berthv1.ExternalNetwork) string { return join(n.GetSubnets()) }},
+		{"subnets", func(n *berthv1.ExternalNetwork) string { return join(blocksOf(n)) }},
 		{"physical", func(n *berthv1.ExternalNetwork) string { return formatPhysical(n.GetPhysical()) }},
 		{"namespaces", func(n *berthv1.ExternalNetwork) string { return cmp.Or(join(n.GetNamespaces()), "all") }},
 		{"quota", func(n *berthv1.ExternalNetwork) string { return fmt.Sprint(n.GetQuota()) }},
@@ -35,15 +35,15 @@ var ExternalNetwork = &Kind[*berthv1.ExternalNetwork]{
 
 func validateExternalNetwork(n *berthv1.ExternalNetwork) error {
 	if err := cmp.Or(
-		checkAddressing(n.GetSubnets(), n.GetRanges(), n.GetRouterAddresses()), checkPhysical(n.GetPhysical()),
-		checkNamespaces(n.GetNamespaces()),
+		checkSizes("subnets", n.GetSubnets(), 30, 126), checkSubnets(n.GetSubnets(), n.GetRouterAddresses(), maxBlocks), checkBlocks(n),
+		checkRanges(tenantnet.Blocks(n), n.GetRanges()), checkPhysical(n.GetPhysical()), checkNamespaces(n.GetNamespaces()),
 	); err != nil {
 		return err
 	}
 	if n.GetPhysical().GetTrunk() {
 		return invalid("physical.trunk", "an external network cannot be a trunk")
 	}
-	for _, s := range tenantnet.Subnets(&berthv1.TenantNetwork{Subnets: n.GetSubnets(), RouterAddresses: n.GetRouterAddresses()}) {
+	for _, s := range tenantnet.Blocks(n) {
 		if inRanges(n, s.Router) {
 			return invalid("ranges", "the ranges contain the upstream router %s", s.Router).WithRemedy("narrow the range, or set router_addresses")
 		}
@@ -78,7 +78,7 @@ func externalAddresses(r *berthv1.Resource) []netip.Addr {
 		return nil
 	}
 	spec := r.GetSpec().GetFields()
-	return parseAll(slices.Concat(detail(r, "external_addresses"), detail(r, "address"), stringsOf(spec["address"]), stringsOf(spec["external_addresses"])))
+	return parseAll(slices.Concat(detail(r, "external_addresses"), ownAddress(r), stringsOf(spec["address"]), stringsOf(spec["external_addresses"])))
 }
 
 // admitGateway refuses an external network, if one is named, that the namespace may not use.
@@ -91,7 +91,7 @@ func admitGateway(a Admission, field, name string) error {
 }
 
 func admitExternalNetwork(a Admission, n *berthv1.ExternalNetwork) error {
-	if err := cmp.Or(admitPhysical(a, n.GetPhysical()), admitRanges(a, PoolRanges(&berthv1.AddressPool{Ranges: n.GetRanges()}), AddressPool.Name)); err != nil {
+	if err := cmp.Or(admitPhysical(a, n.GetPhysical()), admitBlocks(a, n), admitRanges(a, PoolRanges(&berthv1.AddressPool{Ranges: n.GetRanges()}), AddressPool.Name)); err != nil {
 		return err
 	}
 	for r := range a.others("", a.Ref) {
@@ -116,7 +116,7 @@ func admitExternalNetwork(a Admission, n *berthv1.ExternalNetwork) error {
 		case Router.Name:
 			router = Router.Spec(r)
 		}
-		if err := a.checkRouting(r.GetNamespace(), router, "subnets", n.GetSubnets()); err != nil {
+		if err := a.checkRouting(r.GetNamespace(), router, "subnets", blocksOf(n)); err != nil {
 			return err
 		}
 	}

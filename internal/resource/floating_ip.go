@@ -3,6 +3,7 @@ package resource
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -15,7 +16,11 @@ var FloatingIP = &Kind[*berthv1.FloatingIP]{
 	Info: Info{
 		Name: "floating_ip", Description: "An address on an external network that leads to workloads.",
 		Scope: Namespaced, Since: 3, Read: "read", Write: "network", Controllers: []string{"floating_ip"},
-		Addressing: heldIn("address", "external_network"),
+		Addressing: &Addressing{
+			Sources: []string{"external_network", "ipv6", "use_router_address"},
+			Held:    func(r *berthv1.Resource, _ Getter) Addresses { return Addresses{"address": ownAddress(r)} },
+		},
+		Health: floatingHealth,
 	},
 	Example:  &berthv1.FloatingIP{ExternalNetwork: "public", Target: "shop.web[0]"},
 	Validate: validateFloatingIP,
@@ -33,6 +38,29 @@ var FloatingIP = &Kind[*berthv1.FloatingIP]{
 		}},
 	},
 	Details: []Detail{{"address", "address"}},
+}
+
+// ownAddress returns the address in a status, unless it is a router's.
+func ownAddress(r *berthv1.Resource) []string {
+	if len(detail(r, "router")) > 0 {
+		return nil
+	}
+	return detail(r, "address")
+}
+
+// FloatingWarning follows the name of a target in the key of a warning in FloatingIPStatus.targets.
+const FloatingWarning = " (warning)"
+
+// floatingHealth lists the targets that receive nothing although the floating IP is ready.
+func floatingHealth(r *berthv1.Resource) Health {
+	var warnings []string
+	targets := Details(r, &berthv1.FloatingIPStatus{}).GetTargets()
+	for _, key := range slices.Sorted(maps.Keys(targets)) {
+		if target, ok := strings.CutSuffix(key, FloatingWarning); ok {
+			warnings = append(warnings, target+" "+targets[key])
+		}
+	}
+	return Health{Summary: strings.Join(warnings, "; ")}
 }
 
 // floatingTargets returns the targets of a floating IP, and the field of each.
@@ -57,17 +85,11 @@ func validateFloatingIP(f *berthv1.FloatingIP) error {
 	if f.GetTarget() != "" && len(f.GetForwards()) > 0 {
 		return invalid("target", "target receives all ports, so there can be no forward blocks").WithRemedy("remove one of them")
 	}
-	seen := map[tenantnet.Ports]bool{}
-	for i, forward := range f.GetForwards() {
-		at := fmt.Sprintf("forwards[%d].port", i)
-		p, err := tenantnet.ParsePorts(forward.GetPort())
-		if err != nil || p.First == 0 || p.First != p.Last {
-			return invalid(at, "invalid port %.80q", forward.GetPort()).WithRemedy(`use one port with its protocol, such as "2222/tcp"`)
-		}
-		if seen[p] {
-			return invalid(at, "port %s is forwarded twice", p)
-		}
-		seen[p] = true
+	if f.GetIpv6() && address.Is4() {
+		return invalid("ipv6", "ipv6 is set, but %s is an IPv4 address", address).WithRemedy("remove one of them")
+	}
+	if err := checkForwards(f); err != nil {
+		return err
 	}
 	targets, fields := floatingTargets(f)
 	for i, text := range targets {
@@ -83,7 +105,7 @@ func validateFloatingIP(f *berthv1.FloatingIP) error {
 			return invalid(fields[i], "invalid target %.80q", text).WithRemedy(`use an instance such as "shop.web[0]", or an address`)
 		case f.GetNetwork() == "":
 			return invalid("network", "the target %s is an address, so its network must be named", t.Address)
-		case t.Address.Is6() != address.Is6():
+		case t.Address.Is6() != (address.Is6() || f.GetIpv6()):
 			return invalid(fields[i], "the target %s and the floating IP are of different address families", t.Address)
 		}
 	}
@@ -104,5 +126,5 @@ func admitFloatingIP(a Admission, f *berthv1.FloatingIP) error {
 			}
 		}
 	}
-	return admitExternalAddresses(a, "address", f.GetExternalNetwork(), f.GetAddress())
+	return cmp.Or(admitForwards(a, f), admitExternalAddresses(a, "address", f.GetExternalNetwork(), f.GetAddress()))
 }

@@ -44,6 +44,9 @@ type Info struct {
 	Since uint32
 	// Read and Write name capabilities, as policies do.
 	Read, Write string
+	// OperatorField names a field of the spec. To write, replace or delete a spec that sets it, a caller
+	// needs cluster-write instead of Write.
+	OperatorField string
 	// Controllers name the controllers that act on the kind. Each holds a finalizer. Without any,
 	// a resource is ready as soon as it is written.
 	Controllers []string
@@ -93,6 +96,14 @@ type Info struct {
 	OneTime bool
 	// Generated returns the generated variables that the agents in a resource's status read. It may be nil.
 	Generated func(r *berthv1.Resource) []string
+}
+
+// WriteFor returns the capability that writes, replaces or deletes a spec, which may be nil.
+func (i *Info) WriteFor(spec *structpb.Struct) string {
+	if i.OperatorField != "" && spec.GetFields()[i.OperatorField].GetStringValue() != "" {
+		return "cluster-write"
+	}
+	return i.Write
 }
 
 // Frontend describes a kind that must stop sending to an instance before the instance stops. One

@@ -34,6 +34,7 @@ var Network = &Kind[*berthv1.TenantNetwork]{
 func init() {
 	Network.Admit, Router.Admit, ExternalNetwork.Admit = admitNetwork, admitRouter, admitExternalNetwork
 	FloatingIP.Admit, DNSZone.Admit, OVN.Admit = admitFloatingIP, admitDNSZone, admitOVN
+	TrafficMirror.Admit = admitTrafficMirror
 }
 
 // attached returns a UsedBy that collects names from a job's attach blocks.
@@ -49,8 +50,12 @@ func attached(names func(*berthv1.NetworkAttach) []string) func(*berthv1.Job) []
 }
 
 func validateNetwork(n *berthv1.TenantNetwork) error {
+	if both := prefixes(n.GetSubnets()); len(both) == 2 && both[0].Addr().Is4() == both[1].Addr().Is4() {
+		return invalid("subnets", "a network has at most one IPv4 and one IPv6 subnet").WithRemedy("to add addresses, widen the subnet")
+	}
 	if err := cmp.Or(
-		checkAddressing(n.GetSubnets(), n.GetRanges(), n.GetRouterAddresses()), checkPhysical(n.GetPhysical()), checkOptionalName("gateway", n.GetGateway()),
+		checkSizes("subnets", n.GetSubnets(), 29, 124), checkSubnets(n.GetSubnets(), n.GetRouterAddresses(), 2), checkRanges(tenantnet.Subnets(n), n.GetRanges()),
+		checkPhysical(n.GetPhysical()), checkOptionalName("gateway", n.GetGateway()),
 		checkList("dns_servers", n.GetDnsServers(), 3, "use IP addresses without ports", checkUnicast),
 		checkGatewayAddresses(n.GetGateway(), n.GetExternalAddresses()),
 	); err != nil {
@@ -79,7 +84,7 @@ func admitNetwork(a Admission, n *berthv1.TenantNetwork) error {
 		}
 	}
 	if err := cmp.Or(admitPhysical(a, n.GetPhysical()), admitGatewayAddresses(a, n.GetGateway(), n.GetExternalAddresses()),
-		keepsAddresses(a, n), keepsMachines(a, n), keepsVirtualIPs(a, n)); err != nil {
+		keepsAddresses(a, n), admitWidening(a, n), keepsMachines(a, n), keepsVirtualIPs(a, n)); err != nil {
 		return err
 	}
 	if ovn := a.Resource(OVN.Ref("", OVN.FixedName)); ovn != nil {
@@ -115,9 +120,9 @@ func keepsAddresses(a Admission, n *berthv1.TenantNetwork) error {
 	for port := range a.Ports(a.Ref.GetNamespace(), a.Ref.GetName()) {
 		for _, text := range port.GetGrant().GetAddresses() {
 			p, _ := netip.ParsePrefix(text)
-			if !slices.ContainsFunc(subnets, func(s tenantnet.Subnet) bool { return s.Prefix == p.Masked() && s.Assignable(p.Addr()) }) {
+			if !slices.ContainsFunc(subnets, func(s tenantnet.Subnet) bool { return s.Prefix.Bits() <= p.Bits() && s.Assignable(p.Addr()) }) {
 				return conflict("subnets", "%s has the address %s, which the network would no longer provide", port.Instance(), text).
-					WithRemedy("purge the jobs on the network first, or move them to a new network")
+					WithRemedy("a subnet in use can only be widened; otherwise purge the jobs on the network first, or move them to a new network")
 			}
 		}
 	}

@@ -39,46 +39,52 @@ func checkUnicast(text string) error {
 	return err
 }
 
-// checkAddressing checks the fields that networks and external networks share.
-func checkAddressing(subnetList, ranges, routers []string) error {
-	subnets := prefixes(subnetList)
-	err := checkList("subnets", subnetList, 2, `use a CIDR such as "10.20.0.0/24" or "fd20::/64"`, func(text string) error {
+// checkSubnets checks the subnets of a network or an external network, and their existing routers.
+func checkSubnets(subnetList, routers []string, limit int) error {
+	err := checkList("subnets", subnetList, limit, `use a CIDR such as "10.20.0.0/24" or "fd20::/64"`, func(text string) error {
 		switch p, err := tenantnet.ParsePrefix(text); {
 		case err != nil:
 			return err
-		case p.Addr().Is4() && (p.Bits() < 8 || p.Bits() > 29), p.Addr().Is6() && (p.Bits() < 48 || p.Bits() > 124):
-			return fmt.Errorf("subnet %s must be between /8 and /29 for IPv4, or /48 and /124 for IPv6", p)
 		case slices.ContainsFunc(specialPrefixes, p.Overlaps):
 			return fmt.Errorf("subnet %s contains loopback, link-local, multicast or reserved addresses", p)
-		case len(subnets) == 2 && subnets[0].Addr().Is4() == subnets[1].Addr().Is4():
-			return fmt.Errorf("a network has at most one IPv4 and one IPv6 subnet")
 		}
 		return nil
 	})
-	families := map[bool]bool{}
-	return cmp.Or(err, checkRanges(subnets, ranges), checkList("router_addresses", routers, 2, "use at most one address in each subnet", func(text string) error {
-		switch a, err := tenantnet.ParseAddress(text); {
+	subnets, seen := prefixes(subnetList), map[int]bool{}
+	return cmp.Or(err, checkList("router_addresses", routers, limit, "use at most one address in each subnet", func(text string) error {
+		a, err := tenantnet.ParseAddress(text)
+		i := slices.IndexFunc(subnets, func(p netip.Prefix) bool { return tenantnet.Hosts(p).Contains(a) })
+		switch {
 		case err != nil:
 			return err
-		case !isHost(subnets, a):
+		case i < 0:
 			return fmt.Errorf("%s is not a host address of a subnet", a)
-		case families[a.Is4()]:
+		case seen[i]:
 			return fmt.Errorf("%s is the second router of its subnet", a)
-		default:
-			families[a.Is4()] = true
 		}
+		seen[i] = true
 		return nil
 	}))
 }
 
-func checkRanges(subnets []netip.Prefix, ranges []string) error {
+// checkSizes refuses subnets that are too large, or have longer prefixes than the given ones.
+func checkSizes(field string, subnets []string, longest4, longest6 int) error {
+	for _, p := range prefixes(subnets) {
+		if p.Addr().Is4() && (p.Bits() < 8 || p.Bits() > longest4) || p.Addr().Is6() && (p.Bits() < 48 || p.Bits() > longest6) {
+			return invalid(field, "subnet %s must be between /8 and /%d for IPv4, or /48 and /%d for IPv6", p, longest4, longest6)
+		}
+	}
+	return nil
+}
+
+func checkRanges(subnets []tenantnet.Subnet, ranges []string) error {
 	var seen []tenantnet.Range
-	return checkList("ranges", ranges, 64, `use "FIRST-LAST" within a subnet`, func(text string) error {
+	return checkList("ranges", ranges, 256, `use "FIRST-LAST" within a subnet`, func(text string) error {
 		first, last, ok := tenantnet.ParseRange(text)
 		switch {
 		case !ok:
 			return fmt.Errorf("invalid range %.80q", text)
-		case !isHost(subnets, first) || !isHost(subnets, last):
+		case !slices.ContainsFunc(subnets, func(s tenantnet.Subnet) bool { return s.Hosts().Contains(first) && s.Hosts().Contains(last) }):
 			return fmt.Errorf("range %s-%s is not within the host addresses of a subnet", first, last)
 		case slices.ContainsFunc(seen, tenantnet.Range{First: first, Last: last}.Overlaps):
 			return fmt.Errorf("range %s-%s overlaps another range", first, last)
@@ -146,9 +152,10 @@ type segment struct {
 // segment returns a network or external network. If it is being admitted, subnets are its new ones.
 func (a Admission) segment(kind, namespace, name string, subnets []string) segment {
 	if ref := (&berthv1.ResourceRef{Kind: kind, Namespace: namespace, Name: name}); ref.Key() != a.Ref.Key() {
-		subnets = nil
-		for _, v := range a.Resource(ref).GetSpec().GetFields()["subnets"].GetListValue().GetValues() {
-			subnets = append(subnets, v.GetStringValue())
+		spec := a.Resource(ref).GetSpec().GetFields()
+		subnets = stringsOf(spec["subnets"])
+		for _, block := range spec["routed"].GetListValue().GetValues() {
+			subnets = append(subnets, block.GetStructValue().GetFields()["subnet"].GetStringValue())
 		}
 	}
 	return segment{kind, name, prefixes(subnets)}

@@ -80,7 +80,7 @@ func admitVirtualIP(a Admission, v *berthv1.VirtualIP) error {
 // checkVirtualAddresses returns an error unless the admitted virtual IP may have some addresses.
 func checkVirtualAddresses(a Admission, network string, addresses []netip.Addr) error {
 	namespace := a.Ref.GetNamespace()
-	subnets := tenantnet.Subnets(Network.Spec(a.Resource(Network.Ref(namespace, network))))
+	subnets := SubnetsOf(a, a.Resource(Network.Ref(namespace, network)))
 	for _, address := range addresses {
 		const remedy = "choose another address, or omit it to get a free one"
 		if !slices.ContainsFunc(subnets, func(s tenantnet.Subnet) bool { return s.Assignable(address) }) {

@@ -59,6 +59,14 @@ func (p Ports) String() string {
 	return fmt.Sprintf("%d-%d/%s", p.First, p.Last, p.Protocol)
 }
 
+// Count returns the number of ports from First to Last.
+func (p Ports) Count() int { return int(p.Last-p.First) + 1 }
+
+// Overlaps reports whether two ranges have the same protocol and a port in common.
+func (p Ports) Overlaps(o Ports) bool {
+	return p.Protocol == o.Protocol && p.First <= o.Last && o.First <= p.Last
+}
+
 // ParseAddress parses an address without a zone. IPv4-mapped addresses are refused.
 func ParseAddress(text string) (netip.Addr, error) {
 	a, err := netip.ParseAddr(text)

@@ -28,22 +28,40 @@ func (r Range) Size() (n float64) {
 	return n + 1
 }
 
-// Hosts returns the addresses of a prefix without the first one, and without IPv4's broadcast address.
-func Hosts(p netip.Prefix) Range {
+// Span returns all addresses of a prefix.
+func Span(p netip.Prefix) Range {
 	b := p.Masked().Addr().AsSlice()
 	for i := p.Bits(); i < len(b)*8; i++ {
 		b[i/8] |= 0x80 >> (i % 8)
 	}
 	last, _ := netip.AddrFromSlice(b)
-	if last.Is4() {
-		last = last.Prev()
+	return Range{p.Masked().Addr(), last}
+}
+
+// Hosts returns the addresses of a prefix without the first one, and without IPv4's broadcast address.
+func Hosts(p netip.Prefix) Range {
+	r := Span(p)
+	if r.Last.Is4() {
+		r.Last = r.Last.Prev()
 	}
-	return Range{p.Masked().Addr().Next(), last}
+	return Range{r.First.Next(), r.Last}
 }
 
 // Assignable reports whether a workload may have an address of the subnet.
 func (s Subnet) Assignable(a netip.Addr) bool {
-	return Range{s.DNS.Next(), Hosts(s.Prefix).Last}.Contains(a) && a != s.Router
+	return Range{s.DNS.Next(), Hosts(s.Prefix).Last}.Contains(a) && !slices.Contains(s.reserved(), a)
+}
+
+// reserved returns the addresses, in ascending order, that are reserved wherever they are in the subnet.
+func (s Subnet) reserved() []netip.Addr {
+	all := []netip.Addr{s.Router}
+	for _, f := range s.Former {
+		if all = append(all, f.Prefix.Addr(), f.Gateway, f.DNS); f.DNS.Is4() {
+			all = append(all, Span(f.Prefix).Last)
+		}
+	}
+	slices.SortFunc(all, netip.Addr.Compare)
+	return all
 }
 
 // Pool returns the subnet's addresses that are assigned automatically, in ascending order.
@@ -65,8 +83,10 @@ func (s Subnet) Pool(network *berthv1.TenantNetwork) (pool []Range) {
 		if whole.Last.Less(r.Last) {
 			r.Last = whole.Last
 		}
-		if r.Contains(s.Router) {
-			pool, r.First = append(pool, Range{r.First, s.Router.Prev()}), s.Router.Next()
+		for _, a := range s.reserved() {
+			if r.Contains(a) {
+				pool, r.First = append(pool, Range{r.First, a.Prev()}), a.Next()
+			}
 		}
 		pool = append(pool, r)
 	}

@@ -55,6 +55,11 @@ type Subnet struct {
 	Gateway, DNS netip.Addr
 	// Router is the default router: Gateway, or an existing router on a physical network.
 	Router netip.Addr
+	// Former are the narrower subnets that instances still have after a widening. See WithFormer.
+	Former []Subnet
+	// Routed is set for a routed block of an external network, and Via is its next hop, if any. See Blocks.
+	Routed bool
+	Via    netip.Addr
 }
 
 // Subnets returns the subnets of a valid network, IPv4 first.
@@ -93,3 +98,6 @@ func DNSPort(namespace, network string) string { return Switch(namespace, networ
 
 // DNSMAC is the MAC address of every DNSPort.
 const DNSMAC = "02:be:00:00:00:53"
+
+// MirrorMACPrefix starts the MAC addresses from which nodes send the copies of a traffic mirror.
+const MirrorMACPrefix = "02:be:00:54:"

@@ -58,7 +58,7 @@ func onResource(write bool) rule {
 		}
 		needs, where := acl.Named(kind.About().Read), ""
 		if write {
-			needs = acl.Named(kind.About().Write)
+			needs = c.writeCapability(kind.About(), ref, req)
 		}
 		if kind.About().Scope != resource.Cluster {
 			c.namespace, where = ref.GetNamespace(), fmt.Sprintf(" for namespace %q", ref.GetNamespace())
@@ -75,6 +75,17 @@ func onResource(write bool) rule {
 		}
 		return c.Denied("", needs, where)
 	}}
+}
+
+// writeCapability returns the capability that the stored spec requires if the caller lacks it, and
+// otherwise that of the new spec.
+func (c *call) writeCapability(info *resource.Info, ref *berthv1.ResourceRef, req proto.Message) acl.Capability {
+	stored := c.api.store.View().Resource(ref)
+	needs := acl.Named(info.WriteFor(stored.GetSpec()))
+	if set, ok := req.(*berthv1.SetResourceRequest); ok && (stored == nil || c.permissions.Holds(needs, ref.GetNamespace())) {
+		return acl.Named(info.WriteFor(set.GetSpec()))
+	}
+	return needs
 }
 
 // onEachResource is like onResource for a request with several changes.

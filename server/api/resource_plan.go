@@ -121,7 +121,7 @@ func (b *batch) deletable(ctx context.Context, view *state.View, refs []*berthv1
 	for i, ref := range refs {
 		var allowed bool
 		if kind := resource.Lookup(ref.GetKind()); kind != nil {
-			allowed = view.Resource(ref) != nil && kind.About().ManagedBy == "" && p.Holds(acl.Named(kind.About().Write), ref.GetNamespace())
+			allowed = view.Resource(ref) != nil && kind.About().ManagedBy == "" && p.Holds(acl.Named(kind.About().WriteFor(view.Resource(ref).GetSpec())), ref.GetNamespace())
 		} else if job := view.Job(ref.GetNamespace(), ref.GetName()); ref.GetKind() == "job" {
 			allowed = job != nil && job.GetOwner() == "" && p.Allows(acl.Submit, ref.GetNamespace())
 		}

@@ -49,7 +49,10 @@ func (a *applier) attachmentConflict(alloc *berthv1.Alloc, grant *berthv1.Attach
 	subnets := tenantnet.Subnets(resource.Network.Spec(network))
 	for _, text := range grant.GetAddresses() {
 		p, _ := netip.ParsePrefix(text)
-		if !slices.ContainsFunc(subnets, func(s tenantnet.Subnet) bool { return s.Prefix == p.Masked() && s.Assignable(p.Addr()) }) {
+		kept := slices.Contains(own.GetGrant().GetAddresses(), text) // also after a widening
+		if !slices.ContainsFunc(subnets, func(s tenantnet.Subnet) bool {
+			return (s.Prefix == p.Masked() || kept && s.Widens(p)) && s.Assignable(p.Addr())
+		}) {
 			return "address " + text + " is not assignable"
 		}
 		if other := a.PortAt(namespace, name, p.Addr()); other != nil && other != own {

@@ -29,7 +29,7 @@ var (
 		nodes skip node_id node_name alloc_id host_node rack zone class reservation scheduler arch driver user attribute among key port
 		network networks external_network address_pool gateway subnets address addresses ranges security_groups host hosts mode type access
 		destination kill_signal signal crons time_zone max_parallel canary max_unavailable conditions component credentials secrets issuer
-		step stage`)
+		step stage subnet via`)
 	// outputs lists the fields that hold the output of programs, or values that users and plugins choose freely.
 	outputs = set(`output evidence summary console nonce description options parameters handle meta headers env columns`)
 	// ownEvents lists the task events whose messages cannot quote a task's data.

@@ -125,6 +125,9 @@ func (a *app) printNetwork(r *berthv1.Resource) {
 		a.Printf("reason   %s\n", ui.OneLine(reason))
 	}
 	a.Printf("subnets  %s\n", strings.Join(spec.GetSubnets(), " "))
+	if former := status.GetFormerSubnets(); len(former) > 0 {
+		a.Printf("former   %s (older instances keep these until their next allocation)\n", strings.Join(former, " "))
+	}
 	if status.GetMtu() != 0 {
 		a.Printf("mtu      %d\n", status.GetMtu())
 	}

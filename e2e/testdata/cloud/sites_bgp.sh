@@ -97,6 +97,13 @@ until_true prints 'from .2001:db8:20::1' from_outside 2001:db8:20::1 '[2001:db8:
 until_true big from_outside 172.20.0.1 198.18.0.80
 ! quick || exit 0
 
+say 'An address in a further block is announced and reachable'
+sed 's|^  ranges.*= \[|  routed { subnet = "198.19.7.0/29" }\n&"198.19.7.0", |' "$examples/sites/bgp.hcl" | berth apply -f - -wait 5m
+printf 'floating_ip "block" {\n external_network = "routed"\n address = "198.19.7.0"\n target = "web.g[0]"\n}\n' | berth apply -f - -wait 5m
+until_true paths 198.19.7.0/32 2
+until_true from_outside 172.20.0.1 198.19.7.0
+berth delete -yes floating_ip block
+
 say 'The border router spreads connections over both gateways'
 first=$(forwarded h1) second=$(forwarded h2)
 for _ in $(seq 40); do until_true from_outside 172.20.0.1 198.18.0.80; done

@@ -116,6 +116,13 @@ works
 note "traffic returned after $((SECONDS - start)) s"
 cloudlab heal "$node" eth1
 
+say 'The tunnel can end in a routed block'
+sed 's|198.51.100.|198.19.6.|g' "$examples/networks/blocks.hcl" | berth apply -f - -wait 5m
+outside ip route add 198.19.7.0/29 via 203.0.113.5
+office 's/203.0.113.50/198.19.7.0/'
+sed 's/203.0.113.50/198.19.7.0/' "$examples/sites/vpn.hcl" | berth apply -f - -wait 5m
+works
+
 say 'Deletion removes the daemon and its devices'
 berth delete -yes vpn office
 until_true no_appliances

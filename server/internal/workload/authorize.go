@@ -29,11 +29,12 @@ func (a *Service) authorizeSet(ctx context.Context, ref *berthv1.ResourceRef, se
 	spec := resource.ApplySet.Spec(&berthv1.Resource{Spec: set.GetSpec()})
 	spec.Members = slices.DeleteFunc(spec.Members, func(member string) bool {
 		parts := strings.SplitN(member, "/", 3) // validated by the kind
-		namespace := parts[1]
+		namespace, needs := parts[1], resource.WriteCapability(parts[0])
 		if kind := resource.Lookup(parts[0]); kind != nil {
-			namespace = kind.About().Ref(namespace, parts[2]).GetNamespace()
+			ref := kind.About().Ref(namespace, parts[2])
+			namespace, needs = ref.GetNamespace(), kind.About().WriteFor(a.Store.View().Resource(ref).GetSpec())
 		}
-		return !known[member] && !rpc.PermissionsOf(ctx).Holds(acl.Named(resource.WriteCapability(parts[0])), namespace)
+		return !known[member] && !rpc.PermissionsOf(ctx).Holds(acl.Named(needs), namespace)
 	})
 	set.Spec = resource.Encode(spec)
 	return nil

@@ -68,6 +68,8 @@ type tenantResolvers struct {
 	names *dns.Server
 	zones zoneStore
 	dns64 dns64Store
+	// widened has the []tenantnet.Subnet of each network whose spec has changed, by controller.Key.
+	widened sync.Map
 
 	mu        sync.Mutex
 	endpoints map[string]*endpoint // by allocation ID
@@ -164,7 +166,7 @@ func (r *tenantResolvers) forwarder(on tenantPort, e *endpoint) *dns.Forwarder {
 	}
 	tenant := &dns.Tenant{Namespace: on.Tenant, NAT64: r.dns64.prefixFor(e.Ports)}
 	for _, p := range e.Ports {
-		tenant.Networks, tenant.Subnets = append(tenant.Networks, p.Network), append(tenant.Subnets, p.Addresses...)
+		tenant.Networks, tenant.Subnets = append(tenant.Networks, p.Network), append(tenant.Subnets, r.subnetsOf(p)...)
 	}
 	tenant.Zones = r.zones.on(tenant.Namespace, tenant.Networks)
 	f := &dns.Forwarder{

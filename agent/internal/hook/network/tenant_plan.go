@@ -54,6 +54,9 @@ type tenantPort struct {
 
 func (p tenantPort) interfaceName() string { return fmt.Sprint("eth", p.Index) }
 
+// PortPrefix starts the names of the host's devices for the ports of allocations.
+const PortPrefix = "bp"
+
 // deviceName returns a name of 15 characters, the kernel's limit.
 func deviceName(prefix string, identity ...any) string {
 	sum := sha256.Sum256(fmt.Appendln(nil, identity...))
@@ -92,7 +95,7 @@ func portOf(t *hook.Task, g *berthv1.AttachmentGrant) (tenantPort, error) {
 		_ = config.Decode(t.Resolved.Config, vm) // the driver reports an invalid config
 		p.MultiQueue = slices.ContainsFunc(vm.GetNics(), func(n *berthv1.QemuNic) bool { return n.GetNetwork() == p.Network && n.GetQueues() > 1 })
 	}
-	p.Device = deviceName("bp", t.ID, p.Port, p.MAC, p.Addresses, p.MultiQueue)
+	p.Device = deviceName(PortPrefix, t.ID, p.Port, p.MAC, p.Addresses, p.MultiQueue)
 	return p, nil
 }
 

@@ -39,3 +39,6 @@ func (v Veth) Ensure(ctx context.Context, c Chassis, ns netns.Namespace, plugged
 func (v Veth) Remove(ctx context.Context, c Chassis) error {
 	return errors.Join(c.Unplug(ctx, v.Device), removeLink(v.Device))
 }
+
+// HideHost makes the host's own network stack ignore a device that leads to a tenant network.
+func HideHost(device string) error { return hideHost(device) }

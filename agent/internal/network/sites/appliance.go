@@ -25,8 +25,8 @@ const (
 	// repairInterval is how often the ports are restored if another program has removed them.
 	repairInterval = 10 * time.Second
 	maxPorts       = 2
-	// The protocols mark the routes from the status, and those of the engine.
-	layoutRoutes, engineRoutes netlink.RouteProtocol = unix.RTPROT_STATIC, unix.RTPROT_BGP
+	// The protocols mark the routes of the ports, the others from the status, and those of the engine.
+	linkRoutes, layoutRoutes, engineRoutes netlink.RouteProtocol = unix.RTPROT_BOOT, unix.RTPROT_STATIC, unix.RTPROT_BGP
 )
 
 // appliance is a network namespace with a daemon. Only the reconciliation of its resource uses it.
@@ -76,7 +76,7 @@ func (a *appliance) build(ctx context.Context, layout *berthv1.Appliance) error 
 		}
 		a.repaired = time.Now()
 	}
-	return a.setRoutes(layoutRoutes, routesOf(layout.GetRoutes()))
+	return errors.Join(a.setRoutes(linkRoutes, onLinkOf(layout)), a.setRoutes(layoutRoutes, routesOf(layout.GetRoutes())))
 }
 
 func (a *appliance) create(ctx context.Context, identity string) error {
@@ -159,7 +159,7 @@ func (a *appliance) tearDown(ctx context.Context) error {
 	if a.repaired = (time.Time{}); err != nil {
 		return err
 	}
-	return errors.Join(a.ns.Remove(), os.RemoveAll(a.dir))
+	return errors.Join(a.removeMirror(), a.ns.Remove(), os.RemoveAll(a.dir))
 }
 
 // nextHop is a router's address, or else a device.
@@ -174,6 +174,18 @@ func routesOf(given []*berthv1.SiteRoute) map[netip.Prefix]nextHop {
 		to, errTo := netip.ParsePrefix(r.GetTo())
 		if via, errVia := netip.ParseAddr(r.GetVia()); errTo == nil && errVia == nil {
 			routes[to] = nextHop{via: via}
+		}
+	}
+	return routes
+}
+
+func onLinkOf(layout *berthv1.Appliance) map[netip.Prefix]nextHop {
+	routes := map[netip.Prefix]nextHop{}
+	for i, p := range layout.GetPorts() {
+		for _, text := range p.GetOnLink() {
+			if to, err := netip.ParsePrefix(text); err == nil {
+				routes[to] = nextHop{device: fmt.Sprint("eth", i)}
+			}
 		}
 	}
 	return routes
@@ -201,6 +213,9 @@ func (a *appliance) setRoutes(protocol netlink.RouteProtocol, wanted map[netip.P
 			route := &netlink.Route{Dst: ipNet(to), Gw: hop.via.AsSlice(), Protocol: protocol, Priority: 1000 + int(protocol)}
 			if link, err := netlink.LinkByName(hop.device); hop.device != "" && err == nil {
 				route.LinkIndex = link.Attrs().Index
+			}
+			if protocol == linkRoutes { // only such a route can lead to a next hop
+				route.Scope = netlink.SCOPE_LINK
 			}
 			if err := netlink.RouteReplace(route); err != nil {
 				errs = errors.Join(errs, fmt.Errorf("adding a route: %w", err))

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -145,7 +146,7 @@ type filter struct {
 }
 
 func newFilter(spec *berthv1.BGP, layout *berthv1.Appliance) filter {
-	return filter{spec.GetAsn(), append(subnetsOf(layout.GetPorts()...), resource.BGPSubnets(spec)...)}
+	return filter{spec.GetAsn(), slices.Concat(subnetsOf(layout.GetPorts()...), slices.Collect(maps.Keys(onLinkOf(layout))), resource.BGPSubnets(spec))}
 }
 
 func within(p, outer netip.Prefix) bool { return outer.Bits() <= p.Bits() && outer.Contains(p.Addr()) }

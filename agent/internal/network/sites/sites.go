@@ -138,6 +138,7 @@ func (m *Manager) Run(ctx context.Context) {
 			return []*berthv1.Appliance{resource.Details(r, &berthv1.VPNStatus{}).GetAppliance()}
 		})
 	})
+	wg.Go(func() { runKind(ctx, m, resource.TrafficMirror, func() engine { return &mirror{} }, mirrorLayouts) })
 	runKind(ctx, m, resource.NAT64, func() engine { return translator{} }, func(r *berthv1.Resource) []*berthv1.Appliance {
 		return []*berthv1.Appliance{resource.Details(r, &berthv1.NAT64Status{}).GetAppliance()}
 	})

@@ -12,7 +12,7 @@ import (
 func TestFilter(t *testing.T) {
 	f := newFilter(
 		&berthv1.BGP{Asn: 65010, Subnets: []*berthv1.BGPSubnet{{Within: "10.64.0.0/16"}}},
-		&berthv1.Appliance{Ports: []*berthv1.AppliancePort{{Addresses: []string{"203.0.113.2/24"}}}})
+		&berthv1.Appliance{Ports: []*berthv1.AppliancePort{{Addresses: []string{"203.0.113.2/24"}, OnLink: []string{"198.19.0.0/28"}}}})
 	all, some := &berthv1.BGPNeighbor{Accept: []string{"0.0.0.0/0"}}, &berthv1.BGPNeighbor{Accept: []string{"172.20.0.0/16"}, AcceptDefault: true}
 	for _, c := range []struct {
 		neighbor *berthv1.BGPNeighbor
@@ -23,6 +23,7 @@ func TestFilter(t *testing.T) {
 		{all, "10.0.0.0/8", 1, ""},
 		{all, "0.0.0.0/0", 1, "accept_default"},
 		{all, "203.0.113.80/32", 1, "this cluster"},
+		{all, "198.19.0.5/32", 1, "this cluster"},
 		{all, "10.64.3.0/24", 1, "this cluster"},
 		{all, "169.254.1.0/30", 1, "reserved"},
 		{all, "192.0.2.0/24", 65010, "AS path"},

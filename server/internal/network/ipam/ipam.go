@@ -83,7 +83,10 @@ func (a *Allocator) Grant(view *state.View, r Request) (grants []*berthv1.Attach
 		grant := r.Keep.Attachment(attach.GetNetwork())
 		if grant == nil {
 			c := chooser{Allocator: a, Request: r, view: view, key: Network{r.Job.GetNamespace(), attach.GetNetwork()}, attach: attach}
-			if grant, refusal = c.choose(); refusal != nil {
+			if grant, refusal = c.choose(); refusal != nil && a.dropFormer(c.key) {
+				grant, refusal = c.choose()
+			}
+			if refusal != nil {
 				refusal.Network = c.key
 				return nil, refusal
 			}
@@ -168,7 +171,7 @@ func (c *chooser) choose() (*berthv1.AttachmentGrant, *Refusal) {
 		} else if address = c.free(n.pools[i]); !address.IsValid() {
 			return nil, &Refusal{
 				Reason: fmt.Sprintf("network %q has no free address in %s", c.key.Name, s.Prefix), Exhausted: true,
-				Remedy: "widen the network's ranges, or stop or purge other jobs on it",
+				Remedy: "widen the network's ranges or subnet, or stop or purge other jobs on it",
 			}
 		}
 		grant.Addresses = append(grant.Addresses, netip.PrefixFrom(address, s.Prefix.Bits()).String())

@@ -167,3 +167,18 @@ func TestVirtualAddressesComeFromTheEnd(t *testing.T) {
 		t.Errorf("the usage is %s", got)
 	}
 }
+
+func TestWideningReservesTheFormerBroadcastAddress(t *testing.T) {
+	f := newFixture(t)
+	old := f.run(f.job("old", fixed("10.0.0.6")), "10.0.0.6/29")
+	f.spec.Subnets, f.spec.Ranges = []string{"10.0.0.0/28"}, []string{"10.0.0.7-10.0.0.8"}
+	f.update(func(tx *state.Tx) {
+		tx.PutResource(&berthv1.Resource{Kind: resource.Network.Name, Namespace: "default", Name: "net", Spec: resource.Encode(f.spec), Generation: 2, SpecRevision: tx.Revision()})
+	})
+	web := f.job("web")
+	f.run(web, "10.0.0.8/28")
+	f.expect(f.Allocator, web, "no free address")
+	f.end(old)
+	f.run(f.job("old", fixed("10.0.0.6")), "10.0.0.6/28")
+	f.run(web, "10.0.0.7/28")
+}

@@ -32,7 +32,7 @@ func (a *Allocator) network(view *state.View, key Network) *network {
 		return n
 	}
 	spec := resource.Network.Spec(r)
-	n := &network{revisions: revisions, subnets: tenantnet.Subnets(spec), template: &berthv1.AttachmentGrant{
+	n := &network{revisions: revisions, subnets: resource.SubnetsOf(view, r), template: &berthv1.AttachmentGrant{
 		Network: key.Name, Mtu: tenantnet.MTU(spec, resource.OVN.Spec(ovn)), DnsServers: spec.GetDnsServers(),
 	}}
 	for _, s := range n.subnets {
@@ -44,6 +44,17 @@ func (a *Allocator) network(view *state.View, key Network) *network {
 	}
 	a.networks[key] = n
 	return n
+}
+
+// dropFormer drops a decoded network that reserves addresses for former subnets, whose last port may have
+// gone since. It reports whether it did.
+func (a *Allocator) dropFormer(key Network) bool {
+	n := a.networks[key]
+	if n == nil || !slices.ContainsFunc(n.subnets, func(s tenantnet.Subnet) bool { return len(s.Former) > 0 }) {
+		return false
+	}
+	delete(a.networks, key)
+	return true
 }
 
 // Unassignable returns the reason why a workload cannot have an address on a network, or "".
@@ -118,7 +129,7 @@ type Usage struct {
 // UsageOf returns the usage of each subnet of a network.
 func UsageOf(view *state.View, r *berthv1.Resource) (all []Usage) {
 	spec, used := resource.Network.Spec(r), addressesOn(view, r)
-	for _, s := range tenantnet.Subnets(spec) {
+	for _, s := range resource.SubnetsOf(view, r) {
 		u, pool := Usage{Subnet: s.Prefix}, s.Pool(spec)
 		for _, span := range pool {
 			u.Free += span.Size()

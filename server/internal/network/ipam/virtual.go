@@ -24,10 +24,10 @@ func Virtual(view *state.View, r *berthv1.Resource, network *berthv1.TenantNetwo
 	free := func(a netip.Addr) bool {
 		return !chosen[a] && view.PortAt(namespace, name, a) == nil && view.VirtualIPAt(namespace, name, a) == nil && !view.AddressDeclared(namespace, name, a)
 	}
-	for _, s := range tenantnet.Subnets(network) {
+	for k, s := range tenantnet.Subnets(network) {
 		if i := slices.IndexFunc(known, s.Prefix.Contains); i >= 0 {
 			addresses = append(addresses, known[i])
-		} else if a := lastIn(s.Pool(network), free); a.IsValid() {
+		} else if a := lastIn(tenantnet.WithFormer(network, view.Ports(namespace, name))[k].Pool(network), free); a.IsValid() {
 			addresses, chosen[a] = append(addresses, a), true
 		} else {
 			err = fmt.Errorf("network %q has no free address in %s; widen its ranges, or purge other jobs on it", name, s.Prefix)

@@ -24,6 +24,8 @@ type claim struct {
 	stored []netip.Addr
 	// given are those of them that another resource takes over.
 	given []netip.Addr
+	// lender is the claim of the router whose address a floating IP uses, or nil.
+	lender *claim
 
 	// The result of ledger.assign.
 	assigned []netip.Addr
@@ -39,7 +41,9 @@ func newClaim(r *berthv1.Resource) *claim {
 	case kindRouter:
 		c.stored = parseAddresses(detailsOf(r, &berthv1.RouterStatus{}).GetExternalAddresses()...)
 	case kindFloating:
-		c.stored = parseAddresses(detailsOf(r, &berthv1.FloatingIPStatus{}).GetAddress())
+		if status := detailsOf(r, &berthv1.FloatingIPStatus{}); status.GetRouter() == "" {
+			c.stored = parseAddresses(status.GetAddress())
+		}
 	case kindVPN:
 		c.stored = parseAddresses(detailsOf(r, &berthv1.VPNStatus{}).GetAddress())
 	default:
@@ -51,11 +55,14 @@ func newClaim(r *berthv1.Resource) *claim {
 // accepts reports whether the claim may keep an address. It may be outside ranges that have shrunk.
 func (c *claim) accepts(a netip.Addr) bool {
 	fixed, isFixed := first(c.fixed, familyOf(a).has)
-	return c.external != nil && c.external.usable(a) && slices.Contains(c.families, familyOf(a)) && (!isFixed || a == fixed) && !slices.Contains(c.given, a)
+	return c.external != nil && c.lender == nil && c.external.usable(a) && slices.Contains(c.families, familyOf(a)) && (!isFixed || a == fixed) && !slices.Contains(c.given, a)
 }
 
 // active returns the addresses that a claim may use in OVN.
 func (w *world) active(c *claim) []netip.Addr {
+	if c.lender != nil {
+		return slices.DeleteFunc(w.active(c.lender), func(a netip.Addr) bool { return !c.families[0].has(a) })
+	}
 	return slices.DeleteFunc(slices.Clone(c.stored), func(a netip.Addr) bool {
 		return !c.accepts(a) || w.ledger != nil && w.ledger.holders[a] != c.owner
 	})
@@ -74,7 +81,7 @@ func (p *projection) addresses(c *claim) (assigned, active []netip.Addr) {
 // usable reports whether an address is a host address that is not the upstream router's.
 func (e *external) usable(a netip.Addr) bool {
 	s, ok := subnetOf(e.subnets, a)
-	return ok && a != s.Router && a != s.Prefix.Addr() && (a.Is6() || s.Prefix.Contains(a.Next()))
+	return ok && a != s.Router && s.Hosts().Contains(a)
 }
 
 func (e *external) offers(f family) bool {
@@ -129,7 +136,7 @@ func (l *ledger) assign(s *space, c *claim) (released bool) {
 	c.assigned, c.problem = nil, ""
 	delete(l.waiting, c.owner)
 	for _, f := range c.families {
-		if c.external == nil {
+		if c.external == nil || c.lender != nil {
 			break
 		}
 		a, ok := first(l.held[c.owner], func(a netip.Addr) bool { return f.has(a) && c.accepts(a) })
@@ -179,5 +186,5 @@ func (l *ledger) free(s *space, c *claim, f family) (netip.Addr, error) {
 	if isFixed {
 		return netip.Addr{}, fmt.Errorf("address %s is not available on external network %q; choose another, or omit it", fixed, e.name())
 	}
-	return netip.Addr{}, fmt.Errorf("external network %q has no free %s address; release one or ask an operator to add a range", e.name(), f.title())
+	return netip.Addr{}, fmt.Errorf("external network %q has no free %s address; release one or ask an operator to add a range or a block", e.name(), f.title())
 }

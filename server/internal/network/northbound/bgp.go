@@ -153,6 +153,11 @@ func (p *projection) speaker(e *external, spec *berthv1.BGP, s speaker) *berthv1
 		}
 	}
 	p.appliancePort(a, name+".ext."+e.name(), p.ref(ownerOf(e.resource), tableSwitch, ""), externalMTU, own...)
+	for _, block := range prefixesOf(e.subnets) {
+		if !contains(own, block.Addr()) {
+			p.reachOnLink(a, block)
+		}
+	}
 	if spec.GetPhysical() == nil {
 		return a
 	}

@@ -44,7 +44,7 @@ func (w *world) announcements(e *external, spec *berthv1.BGP) (announced, routed
 		}
 	}
 	slices.SortFunc(prefixes, netip.Prefix.Compare)
-	for _, p := range prefixes {
+	for _, p := range slices.Compact(prefixes) { // floating IPs may use a router's address
 		announced = append(announced, &berthv1.SiteRoute{To: p.String()})
 	}
 	return append(announced, w.poolAnnouncements(spec.GetAddressPools())...), routed

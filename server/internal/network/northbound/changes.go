@@ -103,10 +103,16 @@ func (p *projector) apply(n pending) {
 	}
 	p.world.view = p.Store.View()
 	p.applyResources(n.resources)
-	sets := map[string]bool{} // the namespaces in which a set's summary has changed
+	sets := map[string]bool{}    // the namespaces in which a set's summary has changed
+	networks := map[owner]bool{} // those whose ports have changed
 	for o := range n.ports {
 		network, name, _ := strings.Cut(o.name, "/")
+		networks[owner{kindNetwork, o.namespace, network}] = true
 		p.applyPort(o, p.world.view.Port(o.namespace, network, name), sets)
+	}
+	for o := range networks {
+		p.applyFormer(o)
+		p.markFollowers(o)
 	}
 	for o := range n.services {
 		p.applyService(o)
@@ -143,7 +149,7 @@ func (p *projector) applySites() {
 			}
 		}
 	}
-	for _, kind := range []string{kindBGP, kindVPN, kindNAT64} {
+	for _, kind := range []string{kindBGP, kindVPN, kindNAT64, kindMirror} {
 		for r := range w.view.Resources(kind, "") {
 			p.dirty[ownerOf(r)] = true
 		}
@@ -156,6 +162,7 @@ func (p *projector) markDependents() {
 	if len(p.dirty) == 0 {
 		return
 	}
+	p.markUplinks()
 	for o := range p.dirty {
 		if o.kind != kindNetwork {
 			continue

@@ -49,7 +49,7 @@ func newFixture(t testing.TB) *fixture {
 	f := &fixture{TB: t, ovn: ovntest.Start(t), store: state.New(), chassis: map[string]*ovntest.Chassis{}}
 	f.fsm = fsm.New(f.store, func(err error) { t.Error(err) })
 	f.write(&berthv1.LogEntry{Fact: &berthv1.LogEntry_ClusterCreated{ClusterCreated: &berthv1.ClusterCreated{ClusterId: "c"}}})
-	f.write(&berthv1.LogEntry{Fact: &berthv1.LogEntry_FeatureLevelRaised{FeatureLevelRaised: &berthv1.FeatureLevelRaised{Level: 3}}})
+	f.write(&berthv1.LogEntry{Fact: &berthv1.LogEntry_FeatureLevelRaised{FeatureLevelRaised: &berthv1.FeatureLevelRaised{Level: 4}}})
 	f.update(func(tx *state.Tx) {
 		for _, name := range []string{"a", "b", "marker"} {
 			tx.PutNamespace(&berthv1.Namespace{Name: name})

@@ -34,10 +34,23 @@ type binding struct {
 }
 
 type forward struct {
-	protocol string
-	port     uint16
-	// to receive new connections. draining may still have some.
+	ports  tenantnet.Ports
+	target string
+	// to receive new connections to the first port. draining may still have some.
 	to, draining []netip.AddrPort
+}
+
+// backends returns the receivers of one of the ports.
+func (fw forward) backends(port uint16) (all []netip.AddrPort) {
+	for _, to := range fw.to {
+		all = append(all, netip.AddrPortFrom(to.Addr(), to.Port()+(port-fw.ports.First)))
+	}
+	return all
+}
+
+// portsAt returns the ports on which a backend receives the connections.
+func (fw forward) portsAt(to netip.AddrPort) tenantnet.Ports {
+	return tenantnet.Ports{Protocol: fw.ports.Protocol, First: to.Port(), Last: to.Port() + (fw.ports.Last - fw.ports.First)}
 }
 
 func (s *space) floatingIP(name string) *floatingIP {
@@ -133,7 +146,7 @@ func (w *world) bind(s *space, f *floatingIP) *binding {
 		ports, err := tenantnet.ParsePorts(given.GetPort())
 		if a := resolve(given.GetTarget()); err == nil && a.IsValid() {
 			to := netip.AddrPortFrom(a, cmp.Or(uint16(given.GetTo()), ports.First))
-			b.forwards = append(b.forwards, forward{protocol: ports.Protocol, port: ports.First, to: []netip.AddrPort{to}})
+			b.forwards = append(b.forwards, forward{ports: ports, target: given.GetTarget(), to: []netip.AddrPort{to}})
 		}
 	}
 	f.bound = b
@@ -166,22 +179,32 @@ func (p *projection) floatingIP(s *space, f *floatingIP) {
 	if f == nil {
 		return
 	}
-	assigned, active := p.addresses(s.claims[f.owner])
+	c := s.claims[f.owner]
+	assigned, active := p.addresses(c)
 	b := p.bind(s, f)
 	p.reasons = append(p.reasons, b.problems...)
-	targets := maps.Clone(b.targets)
-	p.noteClosed(s, b, targets)
-	p.details = &berthv1.FloatingIPStatus{Address: cmp.Or(texts(assigned)...), Targets: targets}
+	status := &berthv1.FloatingIPStatus{Address: cmp.Or(texts(assigned)...), Targets: maps.Clone(b.targets)}
+	p.noteClosed(s, f, status.Targets)
+	if p.details = status; c.lender != nil {
+		status.Address, status.Router = cmp.Or(texts(active)...), c.lender.owner.kind+"/"+c.lender.owner.name
+		if len(active) == 0 {
+			p.noAddress(c.lender.owner, c.families[0])
+		}
+	}
 	public, ok := p.publicAddress(s, f)
 	if !ok {
 		if len(active) > 0 && b.router != nil {
-			p.notReady("%s %q has no external %s address; see its status", b.router.kind, b.router.name, familyOf(active[0]).title())
+			p.noAddress(b.router.owner, familyOf(active[0]))
 		}
 		return
 	}
 	p.checkGateways(b.router)
 	lr := p.ref(b.router.owner, tableRouter, "")
-	p.allowPublic(b.router, []netip.Prefix{hostPrefix(public)})
+	if c.lender == nil {
+		p.allowPublic(b.router, []netip.Prefix{hostPrefix(public)})
+		p.routeInbound(c.external, public, p.ownAddress(b.router, familyOf(public)))
+	}
+	p.routeBySource(f, b, public)
 	if b.target.IsValid() {
 		m := &nat{Type: "dnat", ExternalIP: public.String(), LogicalIP: b.target.String()}
 		if p.outboundIP(b.router, b.target) == f {
@@ -199,7 +222,10 @@ func (p *projection) floatingIP(s *space, f *floatingIP) {
 	}
 	balancers := p.balancers("berth."+s.name+"."+f.name, nil, parents...)
 	for _, fw := range b.forwards {
-		balancers(fw.protocol, netip.AddrPortFrom(public, fw.port), fw.to)
+		for i := range fw.ports.Count() { // OVN has no ranges
+			port := fw.ports.First + uint16(i)
+			balancers(fw.ports.Protocol, netip.AddrPortFrom(public, port), fw.backends(port))
+		}
 	}
-	p.keepDraining(b, public)
+	p.keepDraining(s, b, public)
 }

@@ -1,12 +1,14 @@
 package northbound
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/internal/tenantnet"
 )
 
@@ -33,29 +35,56 @@ func (p *projection) checkGateways(r *router) {
 		strings.Join(physical, " and "), strings.Join(silentNodes, ", "))
 }
 
-// noteClosed adds a warning to targets for each instance that accepts no connection through a floating IP. It has
+func (p *projection) noAddress(router owner, f family) {
+	p.notReady("%s %q has no external %s address; see its status", router.kind, router.name, f.title())
+}
+
+// noteClosed adds a warning to targets for each target that accepts no connection through a floating IP. It has
 // its own key, because programs parse the instance's address. The floating IP stays ready, because it is still
-// the source of the instance's own connections.
-func (p *projection) noteClosed(s *space, b *binding, targets map[string]string) {
-	for text, address := range b.targets {
-		a, err := netip.ParseAddr(address)
-		if err != nil {
-			continue
+// the source of the instance's own connections, and because it may precede its job.
+func (p *projection) noteClosed(s *space, f *floatingIP, targets map[string]string) {
+	b := p.bind(s, f)
+	note := func(target, why string) {
+		if key := target + resource.FloatingWarning; why != "" && targets[key] == "" {
+			targets[key] = "accepts no connections from outside: " + why
 		}
-		n := b.router.networkAt(a)
-		if n == nil {
-			continue
+	}
+	for target, state := range b.targets {
+		if state == errNotRunning.Error() {
+			note(target, state)
 		}
-		if stored := p.view.PortAt(s.name, n.name, a); stored != nil {
-			if why := s.closed(newPort(p.view, stored), familyOf(a), b.router.prefixes()); why != "" {
-				targets[text+" (warning)"] = "accepts no connections from outside: " + why
-			}
+	}
+	if b.target.IsValid() {
+		note(f.spec.GetTarget(), p.closedAt(b.router, b.target, tenantnet.Ports{}))
+	}
+	if s.resources[f.owner].GetOwner() != "" { // the listeners of a load balancer are open, and it reports its replicas
+		return
+	}
+	for _, fw := range b.forwards {
+		why := "it has no ready instance"
+		for i := 0; i < len(fw.to) && why != ""; i++ {
+			why = p.closedAt(b.router, fw.to[i].Addr(), fw.portsAt(fw.to[i]))
 		}
+		note(fw.target, why)
 	}
 }
 
-// closed returns why a port, which may be nil, accepts no connection from an external address, or "".
-func (s *space) closed(p *port, f family, private []netip.Prefix) string {
+// closedAt returns why an address behind a router accepts no external connection on any of some ports, or "".
+// The zero Ports stands for all.
+func (w *world) closedAt(r *router, a netip.Addr, ports tenantnet.Ports) string {
+	n := r.networkAt(a)
+	holder := newPort(w.view, w.view.PortAt(n.namespace, n.name, a))
+	if holder == nil {
+		holder = cmp.Or(w.portsAt(n, a)...)
+	}
+	if holder == nil && n.spec.GetPhysical() == nil {
+		return "no running instance has the address " + a.String()
+	}
+	return w.space(n.namespace).closed(holder, familyOf(a), r.prefixes(), ports)
+}
+
+// closed is like closedAt for a port, which may be nil.
+func (s *space) closed(p *port, f family, private []netip.Prefix, ports tenantnet.Ports) string {
 	if p == nil || p.attach == nil {
 		return ""
 	}
@@ -65,14 +94,21 @@ func (s *space) closed(p *port, f family, private []netip.Prefix) string {
 	external := func(peer tenantnet.Peer) bool {
 		return peer.Prefix.IsValid() && f.has(peer.Prefix.Addr()) && !covers(private, peer.Prefix)
 	}
+	admits := func(rule tenantnet.Ports) bool {
+		return ports.First == 0 || f.protocol(rule) == f.protocol(ports) && (rule.First == 0 || rule.Overlaps(ports))
+	}
 	var names []string
 	for _, name := range p.attach.GetSecurityGroups() {
 		for _, r := range rulesOf(s.groups[name], ingress) {
-			if len(r.peers) == 0 || slices.ContainsFunc(r.peers, external) {
+			if (len(r.peers) == 0 || slices.ContainsFunc(r.peers, external)) && (len(r.ports) == 0 || slices.ContainsFunc(r.ports, admits)) {
 				return ""
 			}
 		}
 		names = append(names, strconv.Quote(name))
 	}
-	return fmt.Sprintf("add an ingress rule for external %s addresses to security group %s", f.title(), strings.Join(names, " or "))
+	missing := "external " + f.title() + " addresses"
+	if ports.First != 0 {
+		missing = ports.String() + " from " + missing
+	}
+	return fmt.Sprintf("add an ingress rule for %s to security group %s", missing, strings.Join(names, " or "))
 }

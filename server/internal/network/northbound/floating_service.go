@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/internal/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -29,8 +30,8 @@ func (w *world) bindService(s *space, f *floatingIP, b *binding, given *berthv1.
 		}
 		return all
 	}
-	fw := forward{protocol: ports.Protocol, port: ports.First, to: on(w.backends(n, service, c.families[0], false))}
-	if fw.protocol == "tcp" {
+	fw := forward{ports: ports, target: given.GetTarget(), to: on(w.backends(n, service, c.families[0], false))}
+	if ports.Protocol == "tcp" {
 		fw.draining = on(w.backends(n, service, c.families[0], true))
 	}
 	b.router, b.forwards = n.router, append(b.forwards, fw)
@@ -40,7 +41,7 @@ func (w *world) bindService(s *space, f *floatingIP, b *binding, given *berthv1.
 // keepDraining lets instances that are no longer ready finish their connections. A router translates
 // replies only from the backends of its load balancers, so those instances remain the backends of an
 // unused port, which the external switch blocks.
-func (p *projection) keepDraining(b *binding, public netip.Addr) {
+func (p *projection) keepDraining(s *space, b *binding, public netip.Addr) {
 	var draining []netip.AddrPort
 	for _, fw := range b.forwards {
 		draining = append(draining, fw.draining...)
@@ -49,15 +50,38 @@ func (p *projection) keepDraining(b *binding, public netip.Addr) {
 		return
 	}
 	slices.SortFunc(draining, netip.AddrPort.Compare)
-	port := uint16(math.MaxUint16)
-	for slices.ContainsFunc(b.forwards, func(fw forward) bool { return fw.port == port }) {
-		port--
-	}
-	protocol := "tcp"
+	protocol, port := "tcp", s.sparePort(p.owner)
 	p.add("draining", &loadBalancer{
 		Name: "berth-draining." + p.owner.namespace + "." + p.owner.name, Protocol: &protocol,
 		VIPs: map[string]string{netip.AddrPortFrom(public, port).String(): joinBackends(slices.Compact(draining))},
 	}, p.ref(b.router.owner, tableRouter, ""))
 	p.acl(p.ref(ownerOf(b.router.gateway.resource), tableSwitch, ""), ingress, priorityGuard, drop,
 		ingress.ofPort(b.router.uplinkName()), anyIn("dst", []netip.Prefix{hostPrefix(public)}), fmt.Sprint("tcp.dst == ", port))
+}
+
+// sparePort returns a TCP port of a floating IP's address that has no other use. On a router's address, each
+// floating IP gets another one, from below the source ports of outbound connections.
+func (s *space) sparePort(o owner) uint16 {
+	var used []tenantnet.Ports
+	lender, skip, seen := s.claims[o].lender, 0, 0
+	for _, f := range s.floating {
+		if f.owner == o {
+			skip = seen
+		}
+		if f.owner == o || lender != nil && s.claims[f.owner].lender == lender {
+			used, seen = append(used, resource.ForwardedPorts(f.spec)...), seen+1
+		}
+	}
+	for i := range uint16(math.MaxUint16) {
+		port := math.MaxUint16 - i
+		if lender != nil {
+			port = i + 1
+		}
+		if !slices.ContainsFunc(used, tenantnet.Ports{Protocol: "tcp", First: port, Last: port}.Overlaps) {
+			if skip--; skip < 0 {
+				return port
+			}
+		}
+	}
+	return math.MaxUint16
 }

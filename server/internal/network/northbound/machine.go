@@ -52,7 +52,7 @@ func (t *tracer) unfiltered(n *network, remote netip.Addr) string {
 	switch {
 	case n.router == nil || n.existingRouter(s) || contains(prefixesOf(n.subnets), remote):
 		return "a machine's security groups apply only at Berth's router"
-	case !slices.Contains([]uint8{1, 6, 58}, t.protocol(t.ports)):
+	case !slices.Contains([]uint8{1, 6, 58}, familyOf(t.dst).protocol(t.ports)):
 		return "a machine's security groups apply only to TCP and ping"
 	}
 	return ""

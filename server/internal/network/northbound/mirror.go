@@ -20,10 +20,15 @@ func directionsOf(m *berthv1.TrafficMirror) []direction {
 
 // mirror adds a row for each direction. Each becomes a tunnel, and Open vSwitch refuses two tunnels
 // with the same collector and key.
-func (p *projection) mirror(m *berthv1.TrafficMirror) {
+func (p *projection) mirror(s *space, m *berthv1.TrafficMirror) {
 	if m == nil {
 		return
 	}
+	if m.GetTarget() != "" {
+		p.mirrorToTarget(s, m)
+		return
+	}
+	p.details = &berthv1.TrafficMirrorStatus{} // it may have had a target
 	for i, d := range directionsOf(m) {
 		p.add(d.name, &mirrorRule{
 			Name: "berth." + p.owner.namespace + "." + p.owner.name + "." + d.name, Filter: d.pipeline,
@@ -32,14 +37,22 @@ func (p *projection) mirror(m *berthv1.TrafficMirror) {
 	}
 }
 
-// mirrorsOf returns the rows of the mirrors that select a port.
+// namesInstance reports whether a source or target of a mirror names the instance of a port.
+func namesInstance(text string, p *berthv1.NetworkPort) bool {
+	target, err := tenantnet.ParseTarget(text)
+	return err == nil && target.Matches(p.GetJob(), p.GetGroup(), p.GetIndex())
+}
+
+// mirrors reports whether a mirror copies the packets of a port of its namespace.
+func mirrors(m *berthv1.TrafficMirror, p *berthv1.NetworkPort) bool {
+	return m.GetNetwork() == p.GetGrant().GetNetwork() && !namesInstance(m.GetTarget(), p) &&
+		(len(m.GetSources()) == 0 || slices.ContainsFunc(m.GetSources(), func(text string) bool { return namesInstance(text, p) }))
+}
+
+// mirrorsOf returns the rows of the mirrors with a collector that select a port.
 func (w *world) mirrorsOf(s *space, p *port) (rows []ref) {
-	selects := func(text string) bool {
-		target, err := tenantnet.ParseTarget(text)
-		return err == nil && target.Matches(p.GetJob(), p.GetGroup(), p.GetIndex())
-	}
 	for name, m := range s.mirrors {
-		if m.GetNetwork() == p.network() && (len(m.GetSources()) == 0 || slices.ContainsFunc(m.GetSources(), selects)) {
+		if m.GetTarget() == "" && mirrors(m, p.NetworkPort) {
 			for _, d := range directionsOf(m) {
 				rows = append(rows, w.ref(owner{kindMirror, s.name, name}, tableMirror, d.name))
 			}

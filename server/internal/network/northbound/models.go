@@ -166,6 +166,7 @@ type routerPolicy struct {
 	Priority    int               `ovsdb:"priority"`
 	Match       string            `ovsdb:"match"`
 	Action      string            `ovsdb:"action"`
+	Nexthops    []string          `ovsdb:"nexthops"`
 }
 
 type nat struct {

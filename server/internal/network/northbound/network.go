@@ -73,13 +73,13 @@ func (p *projection) network(n *network) {
 	}
 	sw := p.addSwitch(n.switchName(), n.spec.GetPhysical())
 	dns := []string{tenantnet.DNSMAC}
-	for _, s := range n.subnets {
+	for _, s := range n.served() {
 		dns = append(dns, s.DNS.String())
 		p.dhcp(n, s)
 	}
 	p.add("dns", &switchPort{Name: tenantnet.DNSPort(n.namespace, n.name), Type: "localport", Addresses: []string{strings.Join(dns, " ")}}, sw)
 	p.defaultRules(n, sw)
-	status := &berthv1.TenantNetworkStatus{Mtu: tenantnet.MTU(n.spec, p.ovn)}
+	status := &berthv1.TenantNetworkStatus{Mtu: tenantnet.MTU(n.spec, p.ovn), FormerSubnets: texts(formerOf(n.subnets))}
 	if n.router != nil {
 		p.routerInterface(n, sw)
 		if n.router.owner == n.owner {
@@ -98,7 +98,7 @@ func (p *projection) defaultRules(n *network, sw ref) {
 	p.acl(all, egress, priorityDefault, allow, out, "ip")
 	p.acl(all, ingress, priorityInfrastructure, allow, in, dns, "ip") // health checks
 	p.acl(sw, egress, priorityInfrastructure, allow, dns, "ip")
-	for _, s := range n.subnets {
+	for _, s := range n.served() {
 		p.acl(all, egress, priorityInfrastructure, allow, out, anyIn("dst", []netip.Prefix{hostPrefix(s.DNS)})).Options = n.egressStage()
 	}
 	p.acl(all, egress, priorityInfrastructure, allow, out, "ip4.dst == 255.255.255.255 && udp.src == 68 && udp.dst == 67").Options = n.egressStage()
@@ -128,11 +128,15 @@ func (n *network) egressStage() map[string]string {
 }
 
 // dhcpKey returns the key of a DHCP_Options row.
-func dhcpKey(f family, defaultRoute bool) string {
-	if f == ipv4 && defaultRoute {
-		return "ip4 with router"
+func (n *network) dhcpKey(s tenantnet.Subnet, defaultRoute bool) string {
+	key := string(familyOf(s.DNS))
+	if s.DNS.Is4() && defaultRoute {
+		key += " with router"
 	}
-	return string(f)
+	if current, _ := subnetOf(n.subnets, s.DNS); current.DNS != s.DNS {
+		key += " " + s.DNS.String()
+	}
+	return key
 }
 
 // dnsServers returns the servers that a subnet's workloads are configured with.
@@ -158,11 +162,12 @@ func (p *projection) dhcp(n *network, s tenantnet.Subnet) {
 	if servers := n.dnsServers(s); len(servers) > 0 {
 		options["dns_server"] = "{" + strings.Join(servers, ", ") + "}"
 	}
-	p.add(dhcpKey(familyOf(s.DNS), false), &dhcpOptions{CIDR: s.Prefix.String(), Options: options})
+	current, _ := subnetOf(n.subnets, s.DNS) // a renewed lease has the wider mask
+	p.add(n.dhcpKey(s, false), &dhcpOptions{CIDR: current.Prefix.String(), Options: options})
 	if s.DNS.Is4() {
 		options = maps.Clone(options)
 		options["router"] = s.Router.String()
-		p.add(dhcpKey(ipv4, true), &dhcpOptions{CIDR: s.Prefix.String(), Options: options})
+		p.add(n.dhcpKey(s, true), &dhcpOptions{CIDR: current.Prefix.String(), Options: options})
 	}
 }
 
@@ -170,7 +175,7 @@ func (p *projection) dhcp(n *network, s tenantnet.Subnet) {
 func (p *projection) routerInterface(n *network, sw ref) {
 	// The MAC does not depend on the router, so the workloads' neighbor caches stay valid after a move.
 	port := &routerPort{Name: n.routerPortName(), MAC: p.mac(n.switchName() + ".gw").String()}
-	for _, s := range n.subnets {
+	for _, s := range n.served() {
 		port.Networks = append(port.Networks, netip.PrefixFrom(s.Gateway, s.Prefix.Bits()).String())
 		if s.Gateway.Is6() && !n.existingRouter(s) {
 			port.RA = map[string]string{

@@ -117,14 +117,12 @@ func (p *projection) port(s *space, port *port) {
 	for _, set := range port.sets {
 		r.parents = append(r.parents, p.ref(set, tablePortGroup, n.name))
 	}
-	for _, a := range port.addresses {
-		if _, ok := subnetOf(n.subnets, a); ok {
-			options := p.ref(n.owner, tableDHCP, dhcpKey(familyOf(a), port.primary))
-			if r.uses = append(r.uses, options); a.Is4() {
-				m.DHCPv4 = &options.uuid
-			} else {
-				m.DHCPv6 = &options.uuid
-			}
+	for _, subnet := range n.subnetsOf(port) {
+		options := p.ref(n.owner, tableDHCP, n.dhcpKey(subnet, port.primary))
+		if r.uses = append(r.uses, options); subnet.DNS.Is4() {
+			m.DHCPv4 = &options.uuid
+		} else {
+			m.DHCPv6 = &options.uuid
 		}
 	}
 	for _, mirror := range p.mirrorsOf(s, port) {

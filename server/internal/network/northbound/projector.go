@@ -135,8 +135,13 @@ func (p *projector) assignAddresses() {
 		}
 		return released
 	}
-	if assign(p.dirty) {
+	held := len(w.ledger.holders)
+	released := assign(p.dirty)
+	if released {
 		assign(maps.Clone(w.ledger.waiting))
+	}
+	if released || held != len(w.ledger.holders) { // their statuses count the addresses
+		p.markExternal()
 	}
 	heldAddresses.Set(float64(len(w.ledger.holders)))
 	waitingClaims.Set(float64(len(w.ledger.waiting)))

@@ -30,14 +30,18 @@ func (p *projection) explicitRouter(r *router) {
 	}
 }
 
-// router adds a router and returns its external addresses. Each network adds its own port.
-func (p *projection) router(r *router) []string {
-	p.add("", &logicalRouter{Name: r.routerName(), Options: map[string]string{
+func newLogicalRouter(name string) *logicalRouter {
+	return &logicalRouter{Name: name, Options: map[string]string{
 		// Without these two, the flows and MAC bindings on an external network grow with the square of
 		// the number of routers.
 		"dynamic_neigh_routers": "true", "always_learn_from_arp_request": "false",
 		"mac_binding_age_threshold": neighborSeconds,
-	}})
+	}}
+}
+
+// router adds a router and returns its external addresses. Each network adds its own port.
+func (p *projection) router(r *router) []string {
+	p.add("", newLogicalRouter(r.routerName()))
 	for _, route := range r.routes {
 		p.addRoute(route.to, route.via, route.network.routerPortName())
 	}
@@ -62,10 +66,11 @@ func (p *projection) uplink(r *router, addresses []netip.Addr) {
 	lr, sw := p.ref(r.owner, tableRouter, ""), p.ref(ownerOf(r.gateway.resource), tableSwitch, "")
 	// The MAC follows the address, so ARP caches stay valid when another router gets the address.
 	port := &routerPort{Name: r.externalPortName(), MAC: p.mac(addresses[0].String()).String(), Options: map[string]string{"gateway_mtu": strconv.Itoa(int(mtu))}}
+	port.Networks = texts(p.joinBlocks(r))
 	var public []netip.Prefix
 	for _, a := range addresses {
 		s, _ := subnetOf(r.gateway.subnets, a)
-		port.Networks = append(port.Networks, netip.PrefixFrom(a, s.Prefix.Bits()).String())
+		p.routeInbound(r.gateway, a, a)
 		if !p.learnRoutes(r, familyOf(a), port.Name) {
 			p.addRoute(familyOf(a).all(), s.Router, port.Name)
 		}
@@ -128,7 +133,8 @@ func (p *projection) externalNetwork(e *external) {
 	for _, d := range []direction{ingress, egress} {
 		p.acl(sw, d, priorityInfrastructure, "allow", "nd") // its hop limit of 255 shows that it was not routed
 	}
-	status, physical := &berthv1.ExternalNetworkStatus{}, e.spec.GetPhysical().GetName()
+	p.nextHops(e, sw)
+	status, physical := &berthv1.ExternalNetworkStatus{Blocks: p.ledger.usageOf(e)}, e.spec.GetPhysical().GetName()
 	for _, node := range p.nodesOn(physical) {
 		if working(node, physical) {
 			status.Gateways = append(status.Gateways, node.GetName())

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/google/uuid"
@@ -107,7 +108,9 @@ func (p *projection) add(key string, m model.Model, parents ...ref) *row {
 }
 
 func (p *projection) notReady(format string, args ...any) {
-	p.reasons = append(p.reasons, fmt.Sprintf(format, args...))
+	if reason := fmt.Sprintf(format, args...); !slices.Contains(p.reasons, reason) {
+		p.reasons = append(p.reasons, reason)
+	}
 }
 
 // project returns the desired rows of an owner. An owner that does not exist has none.
@@ -137,7 +140,7 @@ func (w *world) project(o owner) *projection {
 	case kindVirtual:
 		p.virtualIP(s.virtual[o.name])
 	case kindMirror:
-		p.mirror(s.mirrors[o.name])
+		p.mirror(s, s.mirrors[o.name])
 	case kindVPN:
 		p.vpn(s)
 	case kindNAT64:

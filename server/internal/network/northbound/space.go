@@ -97,7 +97,7 @@ func (s *space) add(w *world, r *berthv1.Resource) {
 	switch o := ownerOf(r); o.kind {
 	case kindNetwork:
 		spec := resource.Network.Spec(r)
-		s.networks[o.name] = &network{owner: o, revision: r.GetSpecRevision(), spec: spec, subnets: tenantnet.Subnets(spec)}
+		s.networks[o.name] = &network{owner: o, revision: r.GetSpecRevision(), spec: spec, subnets: resource.SubnetsOf(w.view, r)}
 		if spec.GetGateway() != "" {
 			s.addRouter(w, r, &berthv1.Router{Networks: []string{o.name}, Gateway: spec.GetGateway(), ExternalAddresses: spec.GetExternalAddresses()})
 		}
@@ -115,22 +115,7 @@ func (s *space) add(w *world, r *berthv1.Resource) {
 	case kindNAT64:
 		s.addSite(r, resource.NAT64.Spec(r).GetRouter())
 	case kindFloating:
-		f := &floatingIP{owner: o, spec: resource.FloatingIP.Spec(r)}
-		s.floating = append(s.floating, f)
-		for _, given := range f.spec.GetForwards() {
-			if ports, err := tenantnet.ParsePorts(given.GetPort()); err == nil {
-				s.openListeners(r, ports)
-			}
-		}
-		c := s.claims[o]
-		c.external = s.usableExternal(w, o, f.spec.GetExternalNetwork())
-		c.fixed = parseAddresses(f.spec.GetAddress())
-		if c.external != nil {
-			c.families = []family{c.external.defaultFamily()}
-		}
-		if len(c.fixed) > 0 {
-			c.families = []family{familyOf(c.fixed[0])}
-		}
+		s.addFloating(w, r)
 	}
 }
 

@@ -91,7 +91,7 @@ func (t *tracer) run(from, to endpoint) bool {
 func (t *tracer) translateOwn(n *network) bool {
 	s := t.space(n.namespace)
 	f := t.floatingAt(s, t.dst)
-	return f == nil || t.bind(s, f).router != n.router || f.spec.GetTarget() != "" || t.translate(f)
+	return f == nil || t.bind(s, f).router != n.router || f.spec.GetTarget() != "" || t.answersPing(n.router) || t.translate(f)
 }
 
 func (t *tracer) fromOutside(to endpoint) bool {
@@ -130,7 +130,6 @@ func (t *tracer) fromOutside(to endpoint) bool {
 
 // deliver passes the packet to the holder of an address on a network.
 func (t *tracer) deliver(n *network, a netip.Addr) bool {
-	s, _ := subnetOf(n.subnets, a)
 	ports := t.portsAt(n, a)
 	switch {
 	case len(ports) > 0 && a != t.dst && ports[0].machine:
@@ -141,9 +140,9 @@ func (t *tracer) deliver(n *network, a netip.Addr) bool {
 		return t.portStep(n, ports[0], ingress, a)
 	case t.view.VirtualIPAt(n.namespace, n.name, a) != nil:
 		return t.step(n.owner, a, false, "a virtual IP is reachable only from the overlay networks of its namespace")
-	case a == s.DNS:
+	case n.isDNS(a):
 		return t.step(n.owner, a, true, "sent to the network's DNS server")
-	case a == s.Gateway && n.router != nil:
+	case n.isGateway(a) && n.router != nil:
 		return t.step(n.router.owner, a, t.ports.Protocol == "icmp", "a router answers only ICMP")
 	case n.spec.GetPhysical() != nil:
 		return t.step(n.owner, a, true, "sent to the physical network")
@@ -191,7 +190,7 @@ func (t *tracer) route(r *router) bool {
 	}
 	if own, ok := first(t.active(cmp.Or(t.space(r.namespace).claims[r.owner], &claim{})), familyOf(t.dst).has); ok {
 		s, _ := subnetOf(r.gateway.subnets, own)
-		consider(s.Prefix, func() bool { return t.toOutside(r, own) })
+		consider(s.Interface(own), func() bool { return t.toOutside(r, own) })
 		consider(familyOf(own).all(), func() bool { return t.toOutside(r, own) })
 	}
 	if follow == nil {
@@ -235,6 +234,9 @@ func (t *tracer) toOutside(r *router, own netip.Addr) bool {
 	} else if r.snat() {
 		t.src, how = own, fmt.Sprintf("from %s (SNAT)", own)
 	}
+	if block, ok := subnetOf(r.gateway.subnets, t.src); ok && r.gateway.severalBlocks() {
+		how += " in block " + block.Prefix.String()
+	}
 	if !t.crossGateway(r, "sent to external network %q %s", r.gateway.name(), how) {
 		return false
 	}
@@ -242,51 +244,11 @@ func (t *tracer) toOutside(r *router, own netip.Addr) bool {
 		return true
 	}
 	for res := range t.view.Resources(kindFloating, "") {
-		if slices.Contains(newClaim(res).stored, t.dst) {
+		if detailsOf(res, &berthv1.FloatingIPStatus{}).GetAddress() == t.dst.String() {
 			if f := t.floatingAt(t.space(res.GetNamespace()), t.dst); f != nil {
 				return t.enter(f.namespace, func() bool { return t.toFloating(f, r) })
 			}
 		}
 	}
 	return true
-}
-
-func (t *tracer) floatingAt(s *space, a netip.Addr) *floatingIP {
-	f, _ := first(s.floating, func(f *floatingIP) bool { return slices.Contains(t.active(s.claims[f.owner]), a) })
-	return f
-}
-
-// toFloating follows a packet from the external network, or from the router that sent it there.
-func (t *tracer) toFloating(f *floatingIP, from *router) bool {
-	if !t.translate(f) {
-		return false
-	}
-	r := t.bind(t.space(f.namespace), f).router
-	switch {
-	case r == from && r.networkAt(t.src) != nil && r.networkAt(t.src) == r.networkAt(t.dst):
-		return t.step(r.owner, netip.Addr{}, false, "without SNAT, the reply bypasses the router; connect to %s", t.dst)
-	case r == from:
-	case contains(t.private(r), t.src):
-		return t.step(r.owner, netip.Addr{}, false, "the private address %s cannot be a source on the external network", t.src)
-	case !t.crossGateway(r, "received from external network %q", r.gateway.name()):
-		return false
-	}
-	return t.route(r)
-}
-
-// translate replaces the destination with the target of a floating IP.
-func (t *tracer) translate(f *floatingIP) bool {
-	s, public := t.space(f.namespace), t.dst
-	b := t.bind(s, f)
-	fw, forwarded := first(b.forwards, func(fw forward) bool { return fw.protocol == t.ports.Protocol && fw.port == t.ports.First })
-	if _, ok := t.publicAddress(s, f); !ok {
-		return t.step(f.owner, public, false, "it has no running target behind a router with an external address")
-	} else if forwarded && len(fw.to) > 0 {
-		t.dst, t.ports.First, t.ports.Last = fw.to[0].Addr(), fw.to[0].Port(), fw.to[0].Port()
-		return t.step(f.owner, public, true, "port %d forwarded to %s", fw.port, fw.to[0])
-	} else if !b.target.IsValid() {
-		return t.step(f.owner, public, false, "it forwards %s to no running target", t.ports)
-	}
-	t.dst = b.target
-	return t.step(f.owner, public, true, "translated to %s", t.dst)
 }

@@ -20,7 +20,7 @@ func (t *tracer) filter(n *network, p *port, d direction) (allowed bool, reason 
 	if why := t.unfiltered(n, remote); p.machine && why != "" {
 		return true, d.name + " allowed (" + why + ")"
 	}
-	if s, ok := subnetOf(n.subnets, remote); ok && s.DNS == remote {
+	if n.isDNS(remote) {
 		return true, d.name + " allowed (DNS server)"
 	}
 	for _, set := range p.sets {
@@ -72,15 +72,16 @@ func (t *tracer) filter(n *network, p *port, d direction) (allowed bool, reason 
 }
 
 // protocol returns the IP protocol number.
-func (t *tracer) protocol(p tenantnet.Ports) uint8 {
-	if p.Protocol == "icmp" && t.dst.Is6() {
+func (f family) protocol(p tenantnet.Ports) uint8 {
+	if p.Protocol == "icmp" && f == ipv6 {
 		return 58
 	}
 	return max(p.Number, map[string]uint8{"icmp": 1, "tcp": 6, "udp": 17, "sctp": 132}[p.Protocol])
 }
 
 func (t *tracer) matchesPorts(p tenantnet.Ports) bool {
-	return t.protocol(p) == t.protocol(t.ports) && (p.First == 0 || p.First <= t.ports.First && t.ports.First <= p.Last)
+	f := familyOf(t.dst)
+	return f.protocol(p) == f.protocol(t.ports) && (p.First == 0 || p.First <= t.ports.First && t.ports.First <= p.Last)
 }
 
 func (t *tracer) matchesPeer(from *network, peer tenantnet.Peer, a netip.Addr) bool {

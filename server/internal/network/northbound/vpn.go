@@ -90,15 +90,19 @@ func (p *projection) guardTunnel(s *site, port string, local []netip.Prefix) {
 // address, so no packet of the tunnel enters or leaves unencrypted, whatever the state of the daemon.
 func (p *projection) tunnelEnd(a *berthv1.Appliance, e *external, own netip.Addr, remotes []netip.Addr) {
 	subnet, _ := subnetOf(e.subnets, own)
-	m := p.appliancePort(a, p.applianceName()+".ext."+e.name(), p.ref(ownerOf(e.resource), tableSwitch, ""), externalMTU, netip.PrefixFrom(own, subnet.Prefix.Bits()))
+	m := p.appliancePort(a, p.applianceName()+".ext."+e.name(), p.ref(ownerOf(e.resource), tableSwitch, ""), externalMTU, subnet.Interface(own))
 	m.PortSecurity = m.Addresses
+	p.routeInbound(e, own, own)
 	for _, remote := range remotes {
-		if !subnet.Prefix.Contains(remote) {
+		if !subnet.Interface(own).Contains(remote) {
 			via, bits := subnet.Router, -1
 			for _, route := range p.learned(e) {
 				if route.to.Contains(remote) && route.to.Bits() > bits {
 					via, bits = route.via, route.to.Bits()
 				}
+			}
+			if !subnet.Interface(own).Contains(via) {
+				p.reachOnLink(a, hostPrefix(via))
 			}
 			a.Routes = append(a.Routes, &berthv1.SiteRoute{To: hostPrefix(remote).String(), Via: via.String()})
 		}

@@ -66,7 +66,7 @@ func detailsOf[T proto.Message](r *berthv1.Resource, m T) T {
 type external struct {
 	resource *berthv1.Resource
 	spec     *berthv1.ExternalNetwork
-	subnets  []tenantnet.Subnet
+	subnets  []tenantnet.Subnet // including the routed blocks
 }
 
 // external returns an external network, or nil.
@@ -79,7 +79,7 @@ func (w *world) external(name string) *external {
 		return nil
 	}
 	spec := resource.ExternalNetwork.Spec(r)
-	w.externals[name] = &external{r, spec, tenantnet.Subnets(&berthv1.TenantNetwork{Subnets: spec.GetSubnets(), RouterAddresses: spec.GetRouterAddresses()})}
+	w.externals[name] = &external{r, spec, tenantnet.Blocks(spec)}
 	return w.externals[name]
 }
 

@@ -6,6 +6,7 @@ import { Empty, Load, Warnings } from "../../components/Load";
 import { Drawing } from "../../components/Drawing";
 import { Table } from "../../components/Table";
 import { allocUrl, kindUrl } from "../../routes";
+import { FloatingIps } from "./FloatingIps";
 import { layOut } from "./layout";
 import { Trace } from "./Trace";
 
@@ -24,6 +25,8 @@ export function Networks() {
     security_group: "Security groups",
     floating_ip: "Floating IPs",
     dns_zone: "DNS zones",
+    traffic_mirror: "Traffic mirrors",
+    external_network: "External networks",
   };
   return (
     <Page title="Networks" actions={<NamespaceFilter />}>
@@ -74,6 +77,7 @@ function NamespaceNetworks({ namespace }: { namespace: string }) {
             <Drawing label="Topology" canvas={layOut({ networks, routers, floatingIps, attachments })} />
           )}
           {next_page_token && <Warnings warnings={[`Only the first ${page_size} attachments are shown.`]} />}
+          {floatingIps.length > 0 && <FloatingIps rows={floatingIps} />}
           <Trace namespace={namespace} />
           <details>
             <summary>Attachments</summary>

@@ -8,8 +8,8 @@ type Resource = Api<"Resource">;
 /** maxInstances is the number of instances that are drawn for one network. */
 const maxInstances = 12;
 
-const field = (object: unknown, name: string) => (object as Record<string, unknown> | undefined)?.[name];
-const strings = (object: unknown, name: string) => [field(object, name) ?? []].flat() as string[];
+export const field = (object: unknown, name: string) => (object as Record<string, unknown> | undefined)?.[name];
+export const strings = (object: unknown, name: string) => [field(object, name) ?? []].flat() as string[];
 
 export interface Inventory {
   networks: Resource[];
@@ -44,7 +44,9 @@ export function layOut({ networks, routers, floatingIps, attachments }: Inventor
     field(network.spec, "gateway") ? network : routers.find((r) => strings(r.spec, "networks").includes(network.name));
   for (const n of networks.toSorted((a, b) => (routerOf(a)?.name ?? "").localeCompare(routerOf(b)?.name ?? ""))) {
     const members = attachments.filter((a) => a.grant?.network === n.name);
-    const network = add(2, bottoms[3] ?? 0, "network", n.name, { lines: strings(n.spec, "subnets"), ...about(n) });
+    const former = strings(n.status?.details, "former_subnets").map((subnet) => `was ${subnet}`);
+    const lines = [...strings(n.spec, "subnets"), ...former];
+    const network = add(2, bottoms[3] ?? 0, "network", n.name, { lines, ...about(n) });
     const router = routerOf(n);
     if (router) edges.push({ from: addRouter(router, network.y), to: network });
     for (const a of members.slice(0, maxInstances)) {

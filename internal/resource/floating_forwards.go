@@ -1,0 +1,86 @@
+package resource
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/berthd/berth/internal/tenantnet"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// maxForwardedPorts limits the ports of a floating IP, because OVN has rules for each.
+const maxForwardedPorts = 2048
+
+// ForwardedPorts returns the ports of each forward block of a valid spec.
+func ForwardedPorts(f *berthv1.FloatingIP) (all []tenantnet.Ports) {
+	for _, forward := range f.GetForwards() {
+		p, _ := tenantnet.ParsePorts(forward.GetPort())
+		all = append(all, p)
+	}
+	return all
+}
+
+// SharedPorts returns ports of f that another floating IP forwards too, if both use a router's address of the
+// same family.
+func SharedPorts(f, other *berthv1.FloatingIP) (tenantnet.Ports, bool) {
+	if f.GetUseRouterAddress() && other.GetUseRouterAddress() && f.GetIpv6() == other.GetIpv6() {
+		taken := ForwardedPorts(other)
+		for _, p := range ForwardedPorts(f) {
+			if slices.ContainsFunc(taken, p.Overlaps) {
+				return p, true
+			}
+		}
+	}
+	return tenantnet.Ports{}, false
+}
+
+func checkForwards(f *berthv1.FloatingIP) error {
+	all, count := ForwardedPorts(f), 0
+	for i, p := range all {
+		at, forward := fmt.Sprintf("forwards[%d]", i), f.GetForwards()[i]
+		switch count += p.Count(); {
+		case p.First == 0:
+			return invalid(at+".port", "invalid port %.80q", forward.GetPort()).WithRemedy(`use a port or a range with its protocol, such as "2222/tcp" or "60000-60100/udp"`)
+		case slices.ContainsFunc(all[:i], p.Overlaps):
+			return invalid(at+".port", "a port of %s is forwarded twice", p)
+		case int(forward.GetTo())+p.Count()-1 > math.MaxUint16:
+			return invalid(at+".to", "%d ports from %d would end above 65535", p.Count(), forward.GetTo())
+		case p.Count() > 1 && strings.HasPrefix(forward.GetTarget(), tenantnet.ServiceTarget):
+			return invalid(at+".target", "a service has one port, so it cannot receive the range %s", p).WithRemedy("use an instance or an address")
+		}
+	}
+	switch {
+	case count > maxForwardedPorts:
+		return invalid("forwards", "%d ports are forwarded; the limit is %d", count, maxForwardedPorts).WithRemedy("set target instead, and select the ports in a security group")
+	case !f.GetUseRouterAddress():
+	case f.GetAddress() != "":
+		return invalid("address", "use_router_address excludes address").WithRemedy("set external_addresses in the router or the network")
+	case count == 0:
+		return invalid("forwards", "use_router_address needs forward blocks, because the router uses the other ports")
+	case f.GetNetwork() == "":
+		return invalid("network", "use_router_address needs network, which selects the router")
+	}
+	return nil
+}
+
+func admitForwards(a Admission, f *berthv1.FloatingIP) error {
+	if f.GetUseRouterAddress() {
+		networks := []string{f.GetNetwork()}
+		for r := range a.others(Router.Name, Network.Ref(a.Ref.GetNamespace(), f.GetNetwork())) {
+			networks = Router.Spec(r).GetNetworks()
+		}
+		for _, name := range networks {
+			for r := range a.others(FloatingIP.Name, Network.Ref(a.Ref.GetNamespace(), name)) {
+				if p, ok := SharedPorts(f, FloatingIP.Spec(r)); ok && r.GetDeleteTime() == nil {
+					return conflict("forwards", "%s already forwards a port of %s on the router's address", a.describe(r), p).WithRemedy("choose another port")
+				}
+			}
+		}
+	}
+	if slices.ContainsFunc(ForwardedPorts(f), func(p tenantnet.Ports) bool { return p.Count() > 1 }) {
+		return a.needsLevel(4, "forwards", "forwarding a range of ports")
+	}
+	return nil
+}
