@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -35,6 +36,14 @@ func mode(l *berthv1.Listener) string {
 
 func frontendName(l *berthv1.Listener) string { return fmt.Sprintf("%s%d", mode(l), l.GetPort()) }
 
+// directVariable is true while all of a listener's requests go to its first slot, as with most upstreams of
+// sidecars. They then skip the map.
+func directVariable(l *berthv1.Listener) string { return "proc.direct_" + frontendName(l) }
+
+func matchesAll(route *berthv1.Route) bool {
+	return route.GetHost() == "" && pathPrefix(route) == "" && resource.MatchesPrefix(route) && len(route.GetHeaders()) == 0
+}
+
 // listener renders two frontends with the same routes. Clients connect to the first. The second is a
 // Unix socket that always leads to the newest worker: it receives released requests, and those that
 // reach an old worker, whose servers can no longer be changed.
@@ -51,6 +60,8 @@ func (r *renderer) listener(l *berthv1.Listener) {
 		entries = append(entries, r.routeEntries(route, slotName(name, slotOf[i]))...)
 	}
 	routes := r.patternMap(name, entries, name+"_unrouted")
+	direct := len(slotOf) > 0 && slotOf[0] == 0 && matchesAll(l.GetRoutes()[0]) && !isHTTP2(l.GetRoutes()[0])
+	r.config.variables = append(r.config.variables, variable{directVariable(l), fmt.Sprintf("bool(%t)", direct), direct})
 	if l.GetMeshService() == "" {
 		r.config.Listeners[name] = l.GetName()
 		r.clientFrontend(l, binds)
@@ -138,6 +149,8 @@ func (r *renderer) selectRoute(l *berthv1.Listener, host, routes string) {
 	name, path := frontendName(l), ""
 	if isHTTP(l) {
 		path = "%[path]"
+		r.line("http-request allow if { var(%s) -m bool } { nbsrv(%s) gt 0 }", directVariable(l), slotName(name, 0))
+		r.line("use_backend %s unless { var(txn.route) -m found }", slotName(name, 0))
 	}
 	r.line(`%s set-var-fmt(txn.route) %%[%s]\n%s\n`, rule(l), host, path)
 	r.line("%s set-var(txn.route) var(txn.route),%s", rule(l), routes)

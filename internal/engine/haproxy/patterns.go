@@ -3,6 +3,7 @@ package haproxy
 import (
 	"fmt"
 	"maps"
+	"regexp"
 	"regexp/syntax"
 	"slices"
 	"strings"
@@ -71,8 +72,8 @@ func prefixPattern(prefix string) string {
 // literal returns the pattern that matches only text.
 func literal(text string) string {
 	var b strings.Builder
-	for _, c := range []byte(text) {
-		if c < unicode.MaxASCII && (unicode.IsLetter(rune(c)) || unicode.IsDigit(rune(c))) || c == '/' || c == '-' {
+	for _, c := range []byte(regexp.QuoteMeta(text)) {
+		if ' ' < c && c < unicode.MaxASCII {
 			b.WriteByte(c)
 		} else {
 			fmt.Fprintf(&b, `\x%02x`, c)

@@ -225,7 +225,7 @@ func (r *renderer) headerLimits() {
 		r.line("tune.http.maxhdr %d", headers)
 	}
 	if size := int(r.in.Spec.GetMaxHeaderKib()) << 10; size > 0 {
-		r.config.bufferSize = max(r.config.bufferSize, size+headers*descriptorSize+bufferReserve)
+		r.config.bufferSize = size + headers*descriptorSize + bufferReserve
 	}
 	r.line("tune.bufsize %d", r.config.bufferSize)
 }

@@ -48,8 +48,7 @@ func UpstreamListener(namespace string, i int, u *berthv1.MeshUpstream, routes *
 		l.Protocol, l.IdleTimeout = "tcp", durationpb.New(24*time.Hour)
 	}
 	for _, route := range append(slices.Clip(routes.GetRoutes()), resource.DefaultRoute(u.GetService())) {
-		matchesAll := route.GetHost() == "" && pathPrefix(route) == "" && resource.MatchesPrefix(route) && len(route.GetHeaders()) == 0
-		if !isHTTP(l) && (!matchesAll || route.GetRedirect() != nil) {
+		if !isHTTP(l) && (!matchesAll(route) || route.GetRedirect() != nil) {
 			continue
 		}
 		route = proto.CloneOf(route)
@@ -63,7 +62,7 @@ func UpstreamListener(namespace string, i int, u *berthv1.MeshUpstream, routes *
 		if !isHTTP(l) {
 			route.Hash = ""
 		}
-		if l.Routes = append(l.Routes, route); matchesAll {
+		if l.Routes = append(l.Routes, route); matchesAll(route) {
 			break
 		}
 	}

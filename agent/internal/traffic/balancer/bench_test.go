@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -51,21 +52,33 @@ backend web
 var wrkRate = regexp.MustCompile(`Requests/sec:\s+([\d.]+)`)
 
 // BenchmarkRequestRate alternates between a replica and a hand-configured HAProxy, and reports medians.
-func BenchmarkRequestRate(b *testing.B) {
+func BenchmarkRequestRate(b *testing.B) { compareRates(b, `{'service': 'web'}`, handConfig) }
+
+// BenchmarkRoutedRate is like BenchmarkRequestRate, for requests that pass ten other routes.
+func BenchmarkRoutedRate(b *testing.B) {
+	var routes, rules strings.Builder
+	for i := range 10 {
+		fmt.Fprintf(&routes, `{'host': 's%d.test', 'service': 'web'}, `, i)
+		fmt.Fprintf(&rules, "use_backend web if { hdr(host) -i s%d.test }\n  ", i)
+	}
+	compareRates(b, routes.String()+`{'service': 'web'}`, strings.Replace(handConfig, "default_backend", rules.String()+"default_backend", 1))
+}
+
+func compareRates(b *testing.B, routes, baseline string) {
 	wrk, err := exec.LookPath("wrk")
 	if err != nil {
 		b.Skip("wrk is not installed")
 	}
 	l := newLab(b)
 	l.reportInterval = reportInterval
-	for _, config := range []string{instancesConfig, handConfig} {
+	for _, config := range []string{instancesConfig, baseline} {
 		dir := b.TempDir()
 		check(b, os.WriteFile(filepath.Join(dir, "cfg"), fmt.Appendf(nil, config, l.address), 0o600))
 		runHAProxy(b, dir, filepath.Join(dir, "stdout"), "-db", "-f", "cfg")
 	}
 	l.serve("web", &berthv1.ServiceInstance{AllocId: "a", Address: l.address, Port: 9001, Ready: true},
 		&berthv1.ServiceInstance{AllocId: "b", Address: l.address, Port: 9002, Ready: true})
-	l.routes(`{'service': 'web'}`)
+	l.routes("%s", routes)
 	l.start()
 	l.eventually("both proxies answer", func() bool { return l.get("/").body == "ok" && l.get("http://"+l.at(8081)).body == "ok" })
 	rate := func(port int) float64 {

@@ -137,7 +137,8 @@ func TestOldWorkersAreBoundedByMemory(t *testing.T) {
 	const route, reloads = `{'service': 'web', 'rewrite': {'response_headers': {'X-Round%d': 'a new name needs a reload'}}}`, 12
 	l.routes(route, -1)
 	l.start()
-	l.m.replica("replica").memoryMiB.Store(28)
+	limit := 10 * anonymousKiB(l.workers()[0]) >> 10 // a worker's size depends on HAProxy's version
+	l.m.replica("replica").memoryMiB.Store(uint64(limit))
 	stop := l.load()
 	oldest, _ := l.webSocket()
 	var pings []func()
@@ -148,7 +149,7 @@ func TestOldWorkersAreBoundedByMemory(t *testing.T) {
 	}
 	stop()
 	if n := len(l.workers()); n < 4 || n > 9 {
-		t.Errorf("%d workers in 28 MiB", n)
+		t.Errorf("%d workers in %d MiB", n, limit)
 	}
 	for _, ping := range pings[reloads-3:] {
 		ping()

@@ -58,6 +58,24 @@ func TestWaitingRequestsSurviveTheirRoute(t *testing.T) {
 	}
 }
 
+func TestLargeConditionsAndCertificates(t *testing.T) {
+	t.Parallel()
+	l, ca := newLab(t), newTestCA(t)
+	l.serve("web", l.instance("web"))
+	l.certify("https", "a.test")
+	value := strings.Repeat(`#;\E $<<`, 128)
+	l.declare(`{'listeners': [{'name': 'https', 'port': 8443, 'tls': {}, 'routes': [{'service': 'web', 'headers': {'A': %q, 'B': %[1]q, 'C': %[1]q, 'D': %[1]q}}]}]}`, value)
+	l.start()
+	svid := ca.issue("/large", time.Hour, slices.Repeat([]string{"web"}, 1000)...)
+	l.applying(func() { l.setCertificate("https", "a.test", svid.GetChain(), svid.GetKey()) })
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: trusting("web.default.berth", ca.cert), ForceAttemptHTTP2: true, DisableKeepAlives: true}}
+	for last, want := range map[string]int{value: http.StatusOK, value[1:]: http.StatusNotFound} {
+		if got := l.do(client, "GET", "https://"+l.at(8443), "A", value, "B", value, "C", value, "D", last); got.status != want {
+			t.Errorf("status %d (%v), want %d", got.status, got.err, want)
+		}
+	}
+}
+
 // churn changes a load balancer and two sidecars. The load balancer and the sidecar "web" call the sidecar "api".
 type churn struct {
 	*meshLab
@@ -122,17 +140,20 @@ func (c *churn) change(n int) {
 	}
 }
 
+func anonymousKiB(pid int) (kib int) {
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	_, text, _ := strings.Cut(string(status), "RssAnon:")
+	fmt.Sscan(text, &kib)
+	return kib
+}
+
 // memoryKiB returns the anonymous memory of all workers, and records them.
 func (c *churn) memoryKiB() (total int) {
 	for _, alloc := range churnProxies {
 		p, err := c.m.replica(alloc).client.Processes(c.t.Context())
 		check(c.t, err)
 		for _, pid := range p.Workers {
-			status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-			_, text, _ := strings.Cut(string(status), "RssAnon:")
-			var kib int
-			fmt.Sscan(text, &kib)
-			total, c.pids[pid] = total+kib, true
+			total, c.pids[pid] = total+anonymousKiB(pid), true
 		}
 	}
 	return total
