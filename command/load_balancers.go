@@ -82,7 +82,7 @@ func replicaTable(ctx context.Context, c *client.Client, namespace string, statu
 	for _, i := range instances {
 		announces := ""
 		if i.GetNodeId() == status.GetAnnounced().GetNodeId() {
-			announces = status.GetAnnounced().GetAddress()
+			announces = strings.Join(resource.AnnouncedAddresses(status.GetAnnounced()), ",")
 		}
 		t.Add(fmt.Sprintf("%.8s", i.GetAllocId()), i.GetNodeName(), ui.Status(map[bool]string{true: "ready", false: "pending"}[i.GetReady()]), announces, i.GetReason())
 	}
@@ -115,13 +115,17 @@ func routeTable(ctx context.Context, c *client.Client, namespace string, spec *b
 	t := ui.NewTable(ui.Column{Title: "LISTENER"}, ui.Column{Title: "PORT", Right: true}, ui.Column{Title: "ROUTE", Shrink: 20}, ui.Column{Title: "BACKEND", Shrink: 12},
 		ui.Column{Title: "WEIGHT", Right: true, Drop: 2}, ui.Column{Title: "READY", Right: true}, ui.Column{Title: "STANDBY", Right: true, Drop: 1})
 	for _, l := range spec.GetListeners() {
+		port := fmt.Sprint(l.GetPort())
+		if resource.IsUDP(l) {
+			port += "/udp"
+		}
 		for _, r := range l.GetRoutes() {
 			match := cmp.Or(r.GetHost(), "*") + r.GetPath()
 			for _, name := range cli.SortedKeys(r.GetHeaders()) {
 				match += " " + name + "=" + r.GetHeaders()[name]
 			}
 			if r.GetRedirect() != nil {
-				t.Add(l.GetName(), l.GetPort(), match, fmt.Sprint("redirect ", r.GetRedirect().GetStatus()), "", "-", "")
+				t.Add(l.GetName(), port, match, fmt.Sprint("redirect ", r.GetRedirect().GetStatus()), "", "-", "")
 			}
 			for _, b := range resource.RouteBackends(r) {
 				name, ready, standby := describeBackend(b, instances[b.GetService()])
@@ -129,7 +133,7 @@ func routeTable(ctx context.Context, c *client.Client, namespace string, spec *b
 				if len(r.GetBackends()) > 1 {
 					weight = fmt.Sprint(b.GetWeight())
 				}
-				t.Add(l.GetName(), l.GetPort(), match, name, weight, ready, standby)
+				t.Add(l.GetName(), port, match, name, weight, ready, standby)
 			}
 		}
 	}

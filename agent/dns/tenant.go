@@ -45,6 +45,9 @@ func (t *Tenant) sees(n name) bool {
 // So does a service that shares a network with t, if the virtual IP is on another one.
 func (t *Tenant) offered(n name, data *berthv1.Known) []*berthv1.ServiceInstance {
 	v := data.GetVirtualIp()
+	if v != nil && v.GetNetwork() == "" && n.tag == "" { // a load balancer's addresses from a pool
+		return []*berthv1.ServiceInstance{v}
+	}
 	if t == nil || v == nil || n.tag != "" {
 		return data.GetInstances()
 	}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/protobuf/types/known/structpb"
+
 	"github.com/berthd/berth/internal/tenantnet"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -85,6 +87,11 @@ func PoolRanges(p *berthv1.AddressPool) (ranges []tenantnet.Range) {
 	return ranges
 }
 
+// StoredRanges returns the ranges of a stored pool or external network.
+func StoredRanges(r *berthv1.Resource) []tenantnet.Range {
+	return PoolRanges(&berthv1.AddressPool{Ranges: stringsOf(r.GetSpec().GetFields()["ranges"])})
+}
+
 // PoolContains reports whether an address is in a pool, which may be nil.
 func PoolContains(p *berthv1.AddressPool, a netip.Addr) bool {
 	return slices.ContainsFunc(PoolRanges(p), func(r tenantnet.Range) bool { return r.Contains(a) })
@@ -95,39 +102,39 @@ func PoolOpen(p *berthv1.AddressPool, namespace string) bool {
 	return p != nil && (len(p.GetNamespaces()) == 0 || slices.Contains(p.GetNamespaces(), namespace))
 }
 
-// announced returns the pool and the address in a load balancer's status.
-func announced(r *berthv1.Resource) (pool string, address netip.Addr) {
-	fields := r.GetStatus().GetDetails().GetFields()["announced"].GetStructValue().GetFields()
-	address, _ = netip.ParseAddr(fields["address"].GetStringValue())
-	return fields["pool"].GetStringValue(), address
+// announced returns the pool and the addresses in a load balancer's status.
+func announced(r *berthv1.Resource) (pool string, addresses []netip.Addr) {
+	a := r.GetStatus().GetDetails().GetFields()["announced"].GetStructValue()
+	return a.GetFields()["pool"].GetStringValue(), addressPair(a)
+}
+
+// addressPair returns the addresses in a load balancer's spec, or in an AnnouncedAddress.
+func addressPair(s *structpb.Struct) []netip.Addr {
+	return parseAll([]string{s.GetFields()["address"].GetStringValue(), s.GetFields()["ipv6_address"].GetStringValue()})
 }
 
 // PoolClaims returns the addresses that a load balancer holds in a pool or requests from it, and
 // whether it counts towards the pool's quota.
 func PoolClaims(r *berthv1.Resource, pool string) (addresses []netip.Addr, uses bool) {
 	if name, held := announced(r); name == pool {
-		addresses, uses = append(addresses, held), true
+		addresses, uses = held, true
 	}
-	spec := r.GetSpec().GetFields()
-	if named := spec["address_pool"].GetStringValue(); named == pool {
-		if requested, err := netip.ParseAddr(spec["address"].GetStringValue()); err == nil {
-			addresses = append(addresses, requested)
-		}
-		uses = true
+	if r.GetSpec().GetFields()["address_pool"].GetStringValue() == pool {
+		addresses, uses = append(addresses, addressPair(r.GetSpec())...), true
 	}
 	return addresses, uses
 }
 
 // CheckPoolUse returns an error unless a load balancer may take an address from a pool. The zero
-// address stands for any.
-func CheckPoolUse(a Admission, name string, address netip.Addr) error {
+// address stands for any. field is the spec's field for the address.
+func CheckPoolUse(a Admission, name, field string, address netip.Addr) error {
 	pool, namespace := AddressPool.Spec(a.Resource(AddressPool.Ref("", name))), a.Ref.GetNamespace()
 	if !PoolOpen(pool, namespace) {
 		return problem.New(problem.Denied, "address_pool", "namespace %q may not use address pool %q", namespace, name).
 			WithRemedy("choose one from berth get address_pool, or ask an operator to add the namespace")
 	}
 	if address.IsValid() && !PoolContains(pool, address) {
-		return conflict("address", "%s is outside address pool %q", address, name).WithRemedy("use an address in %s", abridge(pool.GetRanges()))
+		return conflict(field, "%s is outside address pool %q", address, name).WithRemedy("use an address in %s", abridge(pool.GetRanges()))
 	}
 	used := uint32(0)
 	for other := range a.Resources(a.Ref.GetKind(), "") {
@@ -136,7 +143,7 @@ func CheckPoolUse(a Admission, name string, address netip.Addr) error {
 			continue
 		}
 		if slices.Contains(addresses, address) {
-			return conflict("address", "%s is used by %s", address, a.describe(other)).WithRemedy("remove address to get a free one")
+			return conflict(field, "%s is used by %s", address, a.describe(other)).WithRemedy("remove %s to get a free one", field)
 		}
 		if other.GetNamespace() == namespace {
 			used++

@@ -47,7 +47,7 @@ func (a *Addressing) Releases(stored *berthv1.Resource, spec *structpb.Struct, g
 
 // Requested returns the addresses that a spec fixes.
 func Requested(spec *structpb.Struct) (all []netip.Addr) {
-	for _, field := range []string{"address", "addresses", "external_addresses", "virtual_addresses"} {
+	for _, field := range []string{"address", "addresses", "external_addresses", "ipv6_address", "virtual_addresses"} {
 		all = append(all, parseAll(stringsOf(spec.GetFields()[field]))...)
 	}
 	return all
@@ -121,19 +121,6 @@ func ownedDetail(r *berthv1.Resource, get Getter, kind, name, field string) []st
 		return detail(owned, field)
 	}
 	return nil
-}
-
-// loadBalancerAddresses omits the nodes' own addresses, which the cluster does not assign.
-func loadBalancerAddresses(r *berthv1.Resource, get Getter) Addresses {
-	if _, address := announced(r); address.IsValid() {
-		return Addresses{"address": {address.String()}}
-	}
-	name, fixed := tenantnet.LoadBalancerName(r.GetName()), stringsOf(r.GetSpec().GetFields()["address"])
-	floating, virtual := ownedDetail(r, get, "floating_ip", name, "address"), ownedDetail(r, get, berthv1.KindVirtualIP, name, "addresses")
-	if len(floating) == 0 && len(virtual) == 1 && slices.Equal(parseAll(virtual), parseAll(fixed)) {
-		return Addresses{"address": virtual}
-	}
-	return Addresses{"address": floating, "virtual_addresses": virtual}
 }
 
 // checkOnePerFamily checks a list of at most one IPv4 and one IPv6 address.

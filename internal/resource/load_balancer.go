@@ -159,18 +159,13 @@ func validateLoadBalancer(lb *berthv1.LoadBalancer) error {
 	if err := cmp.Or(
 		checkOptionalName("network", lb.GetNetwork()), checkOptionalName("external_network", lb.GetExternalNetwork()),
 		checkOptionalName("address_pool", lb.GetAddressPool()), checkLength("listeners", len(lb.GetListeners()), maxListeners), validateReplicas(lb),
-		checkOnePerFamily("virtual_addresses", lb.GetVirtualAddresses()),
+		checkOnePerFamily("virtual_addresses", lb.GetVirtualAddresses()), validateFrontAddresses(lb),
 	); err != nil {
 		return err
 	}
 	if lb.GetAddressPool() != "" && cmp.Or(lb.GetNetwork(), lb.GetExternalNetwork()) != "" {
 		return invalid("address_pool", "a load balancer on a tenant network gets its address from an external network").
 			WithRemedy("remove address_pool, or network and external_network")
-	}
-	if lb.GetAddress() != "" {
-		if err := checkUnicast(lb.GetAddress()); err != nil {
-			return invalid("address", "%w", err)
-		}
 	}
 	routes, acme := 0, slices.ContainsFunc(lb.GetListeners(), func(l *berthv1.Listener) bool { return l.GetTls().GetAcme() })
 	for i, l := range lb.GetListeners() {
@@ -182,14 +177,14 @@ func validateLoadBalancer(lb *berthv1.LoadBalancer) error {
 			if earlier.GetName() == l.GetName() {
 				return invalid(at+"name", "two listeners are named %.80q", l.GetName())
 			}
-			if earlier.GetPort() == l.GetPort() {
+			if earlier.GetPort() == l.GetPort() && IsUDP(earlier) == IsUDP(l) {
 				return invalid(at+"port", "listener %q already uses port %d", earlier.GetName(), l.GetPort()).WithRemedy("put all routes of a port in one listener")
 			}
 		}
-		if acme && l.GetPort() == acmePort && (protocolOf(l) != "http" || l.GetTls() != nil) {
+		if acme && l.GetPort() == acmePort && !IsUDP(l) && (protocolOf(l) != "http" || l.GetTls() != nil) {
 			return invalid(at+"port", "ACME needs port %d for plain HTTP", acmePort).WithRemedy("use another port, or the protocol http without tls")
 		}
-		if err := cmp.Or(validateListener(at, l), validateGateway(at, lb, l)); err != nil {
+		if err := cmp.Or(validateUDP(at, l), validateListener(at, l), validateGateway(at, lb, l)); err != nil {
 			return err
 		}
 	}

@@ -97,22 +97,32 @@ func admitFixedBackends(a Admission, lb *berthv1.LoadBalancer) error {
 // admitPoolUse checks the pool that a spec names, and a fixed address in that pool or the default one.
 func admitPoolUse(a Admission, lb *berthv1.LoadBalancer) error {
 	address, _ := tenantnet.ParseAddress(lb.GetAddress())
+	second, _ := tenantnet.ParseAddress(lb.GetIpv6Address())
 	name := lb.GetAddressPool()
 	if name == "" && cmp.Or(lb.GetNetwork(), lb.GetExternalNetwork()) == "" &&
-		PoolContains(AddressPool.Spec(a.Resource(AddressPool.Ref("", DefaultAddressPool))), address) {
+		PoolContains(AddressPool.Spec(a.Resource(AddressPool.Ref("", DefaultAddressPool))), cmp.Or(address, second)) {
 		name = DefaultAddressPool
 	}
 	if a.Resource(AddressPool.Ref("", name)) == nil {
 		return nil
 	}
-	return CheckPoolUse(a, name, address)
+	if err := CheckPoolUse(a, name, "address", address); err != nil || !second.IsValid() {
+		return err
+	}
+	return CheckPoolUse(a, name, "ipv6_address", second)
 }
 
 // admitAnnounced guarantees that concurrent reconciliations and writes never grant an address twice.
 func admitAnnounced(a Admission, status *berthv1.ResourceStatus) error {
-	pool, address := announced(&berthv1.Resource{Status: status})
-	if oldPool, old := announced(a.Resource(a.Ref)); !address.IsValid() || pool == oldPool && address == old {
-		return nil
+	pool, addresses := announced(&berthv1.Resource{Status: status})
+	oldPool, old := announced(a.Resource(a.Ref))
+	for _, address := range addresses {
+		if pool == oldPool && slices.Contains(old, address) {
+			continue
+		}
+		if err := CheckPoolUse(a, pool, "address", address); err != nil {
+			return err
+		}
 	}
-	return CheckPoolUse(a, pool, address)
+	return nil
 }

@@ -38,3 +38,9 @@ func LoadBalancerName(name string) string {
 	hash.Write([]byte(name))
 	return fmt.Sprintf("berth-lb-%.37s-%016x", name, hash.Sum64())
 }
+
+// LoadBalancerFloatingNames returns the names that a load balancer's floating IPs can have.
+func LoadBalancerFloatingNames(name string) [2]string {
+	first := LoadBalancerName(name)
+	return [2]string{first, "berth-ip-" + strings.TrimPrefix(first, "berth-lb-")}
+}

@@ -148,6 +148,9 @@ func stateTopics(topics []*berthv1.Topic) []state.Topic {
 			}
 			add(state.Topic{Table: state.TableServices, Key: state.JobKey(t.Service.GetNamespace(), t.Service.GetService())})
 			add(state.ResourceTopic(virtualIPRef(t.Service)))
+			if ref := balancerRef(t.Service); ref != nil {
+				add(state.ResourceTopic(ref))
+			}
 			add(state.ResourceTopic(routeRef(t.Service)))
 		case *berthv1.Topic_Policy:
 			add(state.ResourceTopic(policyRef(t.Policy)))
@@ -182,7 +185,7 @@ func topicData(view *state.View, topic *berthv1.Topic) *berthv1.Known {
 			k.Instances = peerroutes.Instances(view, region, t.Service.GetNamespace(), service)
 			break
 		}
-		k.VirtualIp = virtualInstance(view.Resource(virtualIPRef(t.Service)))
+		k.VirtualIp = stableInstance(view, t.Service)
 		for i := range view.ServiceInstances(t.Service.GetNamespace(), t.Service.GetService()) {
 			sent := withoutChecks(i)
 			sent.Arch, sent.Mesh = view.Node(i.GetNodeId()).GetArch(), isMeshed(view, i)

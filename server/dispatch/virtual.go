@@ -1,13 +1,41 @@
 package dispatch
 
 import (
+	"strings"
+
 	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/state"
 )
 
 func virtualIPRef(name *berthv1.ServiceName) *berthv1.ResourceRef {
 	return resource.VirtualIP.Ref(name.GetNamespace(), name.GetService())
+}
+
+// balancerRef returns the load balancer whose replicas have a service's name, or nil.
+func balancerRef(name *berthv1.ServiceName) *berthv1.ResourceRef {
+	if balancer, ok := strings.CutPrefix(name.GetService(), tenantnet.LoadBalancerName("")); ok {
+		return resource.LoadBalancer.Ref(name.GetNamespace(), balancer)
+	}
+	return nil
+}
+
+// stableInstance describes a service's virtual IP or pool addresses for DNS. It returns nil if there are none.
+func stableInstance(view *state.View, name *berthv1.ServiceName) *berthv1.ServiceInstance {
+	ref := balancerRef(name)
+	if i := virtualInstance(view.Resource(virtualIPRef(name))); i != nil || ref == nil {
+		return i
+	}
+	addresses := resource.AnnouncedAddresses(resource.LoadBalancerStatus(view.Resource(ref)).GetAnnounced())
+	if len(addresses) == 0 {
+		return nil
+	}
+	i := &berthv1.ServiceInstance{Address: addresses[0], Ready: true}
+	for _, a := range addresses[1:] {
+		i.Addresses = append(i.Addresses, &berthv1.TenantAddress{Address: a})
+	}
+	return i
 }
 
 // virtualInstance describes a virtual IP, which may be nil, for DNS. It returns nil if there is no address.
@@ -26,8 +54,13 @@ func virtualInstance(r *berthv1.Resource) *berthv1.ServiceInstance {
 	return i
 }
 
-// withVirtualIPs adds the virtual IPs to the names of a zone. It returns false if there are too many.
+// withVirtualIPs adds the virtual IPs and pool addresses to the names of a zone. It returns false if there are too many.
 func withVirtualIPs(view *state.View, names []*berthv1.Known) (_ []*berthv1.Known, complete bool) {
+	for _, k := range names {
+		if name := k.GetTopic().GetService(); balancerRef(name) != nil {
+			k.VirtualIp = stableInstance(view, name)
+		}
+	}
 	var byKey map[string]*berthv1.Known
 	count := 0
 	for r := range view.Resources(resource.VirtualIP.Name, "") {

@@ -16,6 +16,7 @@ import (
 	"github.com/berthd/berth/server/internal/image"
 	"github.com/berthd/berth/server/internal/metal"
 	"github.com/berthd/berth/server/internal/network"
+	"github.com/berthd/berth/server/internal/network/northbound"
 	"github.com/berthd/berth/server/internal/network/ovndb"
 	"github.com/berthd/berth/server/internal/packs"
 	"github.com/berthd/berth/server/internal/storage"
@@ -61,7 +62,7 @@ func New(h *feature.Host, c Config) *Set {
 	s := &Set{Fleet: fleet.New(h, machines.Controller, c.Plan), Image: image.New(h, c.Images), Storage: storage.New(h), Workload: workload.New(h)}
 	s.ClusterBackup = clusterbackup.New(h, c.ClusterBackup)
 	s.Backup = backup.New(h, s.Storage.Volumes, s.Image, s.ClusterBackup)
-	c.Traffic.Commit = c.Commit
+	c.Traffic.Commit, c.Traffic.Trace = c.Commit, northbound.Trace
 	s.All = []feature.Feature{
 		s.Workload.Feature(),
 		network.Feature(h, c.OVN),

@@ -25,6 +25,7 @@ type Config struct {
 	SPIFFE *spiffe.Authority
 	// Peering is nil if the server does not support peering.
 	Peering *peering.Manager
+	Trace   balancer.Tracer
 	// Commit proposes the jobs of load balancers without going through the plan loop.
 	Commit func(context.Context, *berthv1.LogEntry) (fsm.Result, error)
 }
@@ -51,7 +52,7 @@ func Feature(h *feature.Host, c Config) feature.Feature {
 			"load-balancers": func(ctx context.Context) {
 				leader := h.Leader()
 				leader.Propose = c.Commit
-				balancer.Controller(balancer.Config{Leader: leader, Certificates: certs, Health: h.Core.JobHealth, PrepareJob: c.SPIFFE.PrepareJob}).Run(ctx)
+				balancer.Controller(balancer.Config{Leader: leader, Certificates: certs, Health: h.Core.JobHealth, Trace: c.Trace, PrepareJob: c.SPIFFE.PrepareJob}).Run(ctx)
 			},
 		},
 		LeaderMetrics: func(view *state.View, mayRead func(string) bool) []prometheus.Collector {

@@ -17,6 +17,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"strings"
 	"sync"
 	"time"
 
@@ -86,9 +87,12 @@ func New(cfg Config) *Announcer {
 func (a *Announcer) Controller(cache *resources.Cache) *controller.Controller[controller.Key] {
 	c := resources.ForKind[*berthv1.LoadBalancer]{
 		Kind: resource.LoadBalancer, Name: "announce", Apply: a.apply,
-		Remove: func(_ context.Context, key controller.Key) error { return a.remove(key) },
+		Remove: func(_ context.Context, key controller.Key) error {
+			return errors.Join(a.remove(key), a.remove(secondKey(key)))
+		},
 		Existing: func(_ context.Context, add func(controller.Key)) {
 			for _, key := range a.recorded() {
+				key.Name = strings.TrimSuffix(key.Name, secondSuffix)
 				add(key)
 			}
 		},
@@ -157,9 +161,33 @@ func (a *Announcer) remove(key controller.Key) error {
 	return a.release(key)
 }
 
+// secondSuffix, which no name contains, marks the key of a dual-stack load balancer's IPv6 address.
+const secondSuffix = "+ipv6"
+
+func secondKey(key controller.Key) controller.Key {
+	key.Name += secondSuffix
+	return key
+}
+
 func (a *Announcer) apply(_ context.Context, r *berthv1.Resource, _ *berthv1.LoadBalancer) (time.Duration, error) {
 	key, want := controller.Key{Namespace: r.GetNamespace(), Name: r.GetName()}, resource.LoadBalancerStatus(r).GetAnnounced()
-	address, err := netip.ParseAddr(want.GetAddress())
+	// In both cases, an address that changes its key is recorded under the new one first, and so stays on the host.
+	if want.GetIpv6Address() == "" {
+		again, err := a.applyAddress(key, want.GetAddress(), want)
+		return again, errors.Join(err, a.remove(secondKey(key)))
+	}
+	again6, err6 := a.applyAddress(secondKey(key), want.GetIpv6Address(), want)
+	again4, err4 := a.applyAddress(key, want.GetAddress(), want)
+	if err4 != nil && err6 != nil {
+		return 0, errors.Join(err4, err6)
+	}
+	// Report has a single failure. Backing off would delay the checks of the other address.
+	return max(min(again4, again6), checkInterval/2), nil
+}
+
+// applyAddress holds or releases one address, which may be empty.
+func (a *Announcer) applyAddress(key controller.Key, text string, want *berthv1.AnnouncedAddress) (time.Duration, error) {
+	address, err := netip.ParseAddr(text)
 	if err != nil {
 		return 0, a.remove(key)
 	}

@@ -111,7 +111,10 @@ func (w *world) poolAnnouncements(pools []string) (routes []*berthv1.SiteRoute) 
 			continue
 		}
 		node := w.view.Node(held.GetNodeId())
-		for _, a := range parseAddresses(held.GetAddress()) {
+		for _, a := range parseAddresses(resource.AnnouncedAddresses(held)...) {
+			if node.GetAnnouncements()[a.String()] != "" { // the node reports why it cannot hold the address
+				continue
+			}
 			if via, ok := first(parseAddresses(append([]string{node.GetAddress()}, node.GetHostAddresses()...)...), familyOf(a).has); ok {
 				routes = append(routes, &berthv1.SiteRoute{To: hostPrefix(a).String(), Via: via.String()})
 			}

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/tenantnet"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -16,34 +17,88 @@ func (b *balancer) pool(name string) *berthv1.AddressPool {
 	return resource.AddressPool.Spec(b.view.Resource(resource.AddressPool.Ref("", name)))
 }
 
+// need is one address that a load balancer needs from its pool.
+type need struct {
+	// field is the spec's field that can fix the address, and fixed its value.
+	field, fixed string
+	// noun describes the addresses for which inFamily is true.
+	noun     string
+	inFamily func(netip.Addr) bool
+}
+
+func (b *balancer) needs() []need {
+	if !b.spec.GetDualStack() {
+		return []need{{"address", b.spec.GetAddress(), "address", netip.Addr.IsValid}}
+	}
+	return []need{{"address", b.spec.GetAddress(), "IPv4 address", netip.Addr.Is4}, {"ipv6_address", b.spec.GetIpv6Address(), "IPv6 address", netip.Addr.Is6}}
+}
+
+// checkFamilies returns an error if the ranges of a pool or an external network lack a family that dual_stack needs.
+func (b *balancer) checkFamilies(kind resource.Definition, name string) error {
+	source := b.view.Resource(kind.About().Ref("", name))
+	if source == nil || !b.spec.GetDualStack() {
+		return nil
+	}
+	for _, n := range b.needs() {
+		if !slices.ContainsFunc(resource.StoredRanges(source), func(r tenantnet.Range) bool { return n.inFamily(r.First) }) {
+			return problem.New(problem.Conflict, "dual_stack", "%s %q has no %s", source.GetKind(), name, n.noun).WithRemedy("ask an operator to add a range, or remove dual_stack")
+		}
+	}
+	return nil
+}
+
 // adopt records a placement in the status. claimed is set if that contains a new address of a pool.
 func (b *balancer) adopt(p placement) (claimed bool, err error) {
 	if p.pool == "" {
 		b.details.Network, b.details.Announced = p.network, nil
 		return false, nil
 	}
-	pool, held := b.pool(p.pool), b.details.GetAnnounced()
-	address, _ := netip.ParseAddr(b.spec.GetAddress())
-	if held.GetPool() == p.pool && (!address.IsValid() || held.GetAddress() == address.String()) {
-		held.Interface = pool.GetInterface()
-		return false, nil
+	next := &berthv1.AnnouncedAddress{Pool: p.pool}
+	var chosen [2]string
+	for i, n := range b.needs() {
+		if chosen[i] = b.heldFor(n, p.pool); chosen[i] != "" {
+			next = b.details.GetAnnounced() // an address that remains also keeps its node
+			continue
+		}
+		if chosen[i], err = b.claim(n, p.pool); err != nil {
+			return false, err
+		}
+		claimed = true
 	}
-	if err := resource.CheckPoolUse(resource.Admission{State: b.view, Ref: b.r.Ref(), ByTenant: true}, p.pool, address); err != nil {
-		return false, err
+	next.Address, next.Ipv6Address, next.Interface = chosen[0], chosen[1], b.pool(p.pool).GetInterface()
+	b.details.Network, b.details.Announced = "", next
+	return claimed, nil
+}
+
+// heldFor returns the address of a pool that the load balancer already has for a need, or "".
+func (b *balancer) heldFor(n need, pool string) string {
+	fixed, _ := netip.ParseAddr(n.fixed)
+	for _, text := range resource.AnnouncedAddresses(b.details.GetAnnounced()) {
+		if a, _ := netip.ParseAddr(text); b.details.GetAnnounced().GetPool() == pool && n.inFamily(a) && cmp.Or(fixed, a) == a {
+			return text
+		}
+	}
+	return ""
+}
+
+// claim returns a new address of a pool.
+func (b *balancer) claim(n need, pool string) (string, error) {
+	address, _ := netip.ParseAddr(n.fixed)
+	if err := resource.CheckPoolUse(resource.Admission{State: b.view, Ref: b.r.Ref(), ByTenant: true}, pool, n.field, address); err != nil {
+		return "", err
 	}
 	if !address.IsValid() {
-		if address = b.freeAddress(p.pool, pool); !address.IsValid() {
-			return false, problem.New(problem.Exhausted, "address_pool", "address pool %q has no free address", p.pool).WithRemedy("ask an operator to add a range")
+		if address = b.freeAddress(n, pool); !address.IsValid() {
+			return "", problem.New(problem.Exhausted, "address_pool", "address pool %q has no free %s", pool, n.noun).WithRemedy("ask an operator to add a range")
 		}
 	} else if b.nodeAddresses()[address] {
-		return false, problem.New(problem.Conflict, "address", "%s is the address of a node", address).WithRemedy("remove address to get a free one")
+		return "", problem.New(problem.Conflict, n.field, "%s is the address of a node", address).WithRemedy("remove %s to get a free one", n.field)
 	}
-	b.details.Network, b.details.Announced = "", &berthv1.AnnouncedAddress{Address: address.String(), Pool: p.pool, Interface: pool.GetInterface()}
-	return true, nil
+	return address.String(), nil
 }
 
 // freeAddress returns the first address of a pool that no load balancer or node uses, or the zero value.
-func (b *balancer) freeAddress(name string, pool *berthv1.AddressPool) netip.Addr {
+func (b *balancer) freeAddress(n need, name string) netip.Addr {
 	used := b.nodeAddresses()
 	for r := range b.view.Resources(resource.LoadBalancer.Name, "") {
 		addresses, _ := resource.PoolClaims(r, name)
@@ -51,8 +106,8 @@ func (b *balancer) freeAddress(name string, pool *berthv1.AddressPool) netip.Add
 			used[a] = true
 		}
 	}
-	for _, r := range resource.PoolRanges(pool) {
-		for a := r.First; a.IsValid() && r.Contains(a); a = a.Next() {
+	for _, r := range resource.PoolRanges(b.pool(name)) {
+		for a := r.First; n.inFamily(a) && r.Contains(a); a = a.Next() {
 			if !used[a] {
 				return a
 			}
@@ -83,9 +138,14 @@ func (b *balancer) announce(replicas []replica) {
 	on := func(node string, test func(replica) bool) bool {
 		return slices.ContainsFunc(replicas, func(r replica) bool { return r.GetNodeId() == node && test(r) })
 	}
-	able := func(r replica) bool { return r.ready && r.node.GetAnnouncements()[a.GetAddress()] == "" }
 	// A node whose agent is restarting keeps an address, but cannot take one.
-	others := slices.DeleteFunc(slices.Clone(replicas), func(r replica) bool { return !able(r) || r.node.GetStatus() != berthv1.Node_ready })
+	others := slices.DeleteFunc(slices.Clone(replicas), func(r replica) bool { return !r.ready || r.node.GetStatus() != berthv1.Node_ready })
+	most := 1 // if no node can announce both addresses, one that can announce either holds them
+	for _, r := range others {
+		most = max(most, b.announceable(r.node))
+	}
+	able := func(r replica) bool { return r.ready && b.announceable(r.node) >= most }
+	others = slices.DeleteFunc(others, func(r replica) bool { return !able(r) })
 	switch {
 	case on(a.GetNodeId(), able):
 	case len(others) > 0:
@@ -113,19 +173,29 @@ func (b *balancer) rank(r replica) uint64 {
 	return rank
 }
 
-// announcementProblem describes why no node holds the pool's address, or returns "".
-func (b *balancer) announcementProblem() string {
-	a := b.details.GetAnnounced()
-	if a == nil {
-		return ""
-	}
-	if failure, ok := b.view.Node(a.GetNodeId()).GetAnnouncements()[a.GetAddress()]; ok && failure == "" {
-		return ""
-	}
-	for _, r := range b.replicas() {
-		if failure := r.node.GetAnnouncements()[a.GetAddress()]; failure != "" {
-			return fmt.Sprintf("node %s cannot announce %s: %s", r.GetNodeName(), a.GetAddress(), failure)
+// announceable counts the addresses that a node can announce.
+func (b *balancer) announceable(node *berthv1.Node) (n int) {
+	for _, address := range resource.AnnouncedAddresses(b.details.GetAnnounced()) {
+		if node.GetAnnouncements()[address] == "" {
+			n++
 		}
 	}
-	return "waiting for a node to announce " + a.GetAddress()
+	return n
+}
+
+// announcementProblem describes why no node holds an address of the pool, or returns "".
+func (b *balancer) announcementProblem() string {
+	a := b.details.GetAnnounced()
+	for _, address := range resource.AnnouncedAddresses(a) {
+		if failure, ok := b.view.Node(a.GetNodeId()).GetAnnouncements()[address]; ok && failure == "" {
+			continue
+		}
+		for _, r := range b.replicas() {
+			if failure := r.node.GetAnnouncements()[address]; failure != "" {
+				return fmt.Sprintf("node %s cannot announce %s: %s", r.GetNodeName(), address, failure)
+			}
+		}
+		return "waiting for a node to announce " + address
+	}
+	return ""
 }

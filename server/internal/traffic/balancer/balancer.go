@@ -43,6 +43,7 @@ type Config struct {
 	Certificates Certificates
 	// Health returns a job's health.
 	Health func(*state.View, *berthv1.Job) *berthv1.JobHealth
+	Trace  Tracer
 	// PrepareJob creates the CA of X.509 identities if the replicas need it. It may be nil.
 	PrepareJob func(context.Context, *berthv1.Job) error
 }
@@ -52,7 +53,7 @@ func Controller(cfg Config) *controller.Controller[controller.Key] {
 	kind := resource.LoadBalancer
 	c := controllers.ForKind[*berthv1.LoadBalancer]{Kind: kind, Name: kind.Name, Apply: cfg.apply, Cleanup: cfg.cleanup}.Controller(cfg.Leader)
 	c.Sources = append(c.Sources, owned.Source(cfg.Store, kind.Name), cfg.Certificates.Source(),
-		controllers.FeedOf(cfg.Store, kind.Name, []state.Table{state.TableJobs, state.TableNodes, state.TableResources}, cfg.addAffected))
+		controllers.FeedOf(cfg.Store, kind.Name, []state.Table{state.TableJobs, state.TableNodes, state.TableResources, state.TableServices}, cfg.addAffected))
 	return c
 }
 
@@ -115,7 +116,8 @@ func (cfg Config) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.
 	if err != nil { // returning the error would discard a failover
 		again, certificateProblem = time.Second, err.Error()
 	}
-	status.Reason = cmp.Or(reasonOf(refused), b.replicaProblem(replicas, cfg.Health), b.announcementProblem(), b.addressProblem(), b.serviceProblem(), certificateProblem)
+	status.Reason = cmp.Or(reasonOf(refused), b.replicaProblem(replicas, cfg.Health), b.announcementProblem(), b.addressProblem(), b.serviceProblem(),
+		b.securityProblem(replicas, cfg.Trace), certificateProblem)
 	status.Ready, status.Details = status.GetReason() == "", resource.Encode(b.details)
 	if !status.GetReady() {
 		again = min(cmp.Or(again, recheckDelay), recheckDelay)
@@ -127,16 +129,13 @@ func (cfg Config) cleanup(ctx context.Context, r *berthv1.Resource, _ *berthv1.L
 	if err := owned.Delete(ctx, cfg.Leader, r, tenantnet.LoadBalancerName(r.GetName())); err != nil {
 		return err
 	}
-	name := tenantnet.LoadBalancerName(r.GetName())
-	// Both deletions start now, although each returns an error until it has finished.
-	floatingErr, virtualErr := owned.DeleteResource(ctx, cfg.Leader, r, resource.FloatingIP, name), owned.DeleteResource(ctx, cfg.Leader, r, resource.VirtualIP, name)
-	if err := cmp.Or(floatingErr, virtualErr); err != nil {
+	if err := syncFronts(ctx, cfg.Leader, r, frontsOf(r)); err != nil {
 		return err
 	}
 	return cfg.Certificates.Cleanup(ctx, r)
 }
 
-// addAffected adds the load balancers that depend on a changed job, node or resource.
+// addAffected adds the load balancers that depend on a changed job, instance, node or resource.
 func (cfg Config) addAffected(c *state.Change, add func(controller.Key)) {
 	addAll := func(namespace string, affected func(*berthv1.Resource) bool) {
 		for r := range cfg.Store.View().Resources(resource.LoadBalancer.Name, namespace) {
@@ -154,6 +153,12 @@ func (cfg Config) addAffected(c *state.Change, add func(controller.Key)) {
 		} else if c.Kind == state.Deleted { // it may have had the name that a load balancer needs
 			addAll(item.GetNamespace(), unready)
 		}
+	case *berthv1.ServiceInstance:
+		if item.GetNetwork() != "" { // its security groups may refuse the replicas
+			addAll(item.GetNamespace(), func(r *berthv1.Resource) bool {
+				return slices.Contains(resource.RoutedServices(resource.LoadBalancer.Spec(r)), item.GetService())
+			})
+		}
 	case *berthv1.Node:
 		before, _ := c.Before().(*berthv1.Node)
 		if runsHAProxy(item) != runsHAProxy(before) || runsHAProxy(item) && (c.Kind == state.Deleted || !sameCapacity(item, before)) {
@@ -169,7 +174,7 @@ func (cfg Config) addAffected(c *state.Change, add func(controller.Key)) {
 		switch before, _ := c.Before().(*berthv1.Resource); item.GetKind() {
 		case resource.AddressPool.Name, resource.Limits.Name, resource.DefaultLimits.Name:
 			addAll(item.GetNamespace(), nil)
-		case resource.Network.Name, resource.Router.Name:
+		case resource.Network.Name, resource.Router.Name, resource.SecurityGroup.Name, resource.ExternalNetwork.Name:
 			if before.GetSpecRevision() != item.GetSpecRevision() || item.GetDeleteTime() != nil {
 				addAll(item.GetNamespace(), nil)
 			}
@@ -181,12 +186,15 @@ func (cfg Config) addAffected(c *state.Change, add func(controller.Key)) {
 				addAll(item.GetNamespace(), unready) // one of them may be waiting for the address
 			}
 		case resource.LoadBalancer.Name:
-			if held := resource.LoadBalancerStatus(before).GetAnnounced().GetAddress(); held != "" &&
-				(c.Kind == state.Deleted || held != resource.LoadBalancerStatus(item).GetAnnounced().GetAddress()) {
+			if held := poolAddresses(before); len(held) > 0 && (c.Kind == state.Deleted || !slices.Equal(held, poolAddresses(item))) {
 				addAll("", unready) // one of them may be waiting for the address
 			}
 		}
 	}
+}
+
+func poolAddresses(r *berthv1.Resource) []string {
+	return resource.AnnouncedAddresses(resource.LoadBalancerStatus(r).GetAnnounced())
 }
 
 func hasServices(job *berthv1.Job) bool {
@@ -195,5 +203,5 @@ func hasServices(job *berthv1.Job) bool {
 
 // sameCapacity reports whether two versions of a node can run the same replicas.
 func sameCapacity(a, b *berthv1.Node) bool {
-	return a.GetPool() == b.GetPool() && usable(a) == usable(b) && tenantnet.Chassis(a) == tenantnet.Chassis(b)
+	return a.GetPool() == b.GetPool() && usable(a) == usable(b) && a.AgentFeatureLevel() == b.AgentFeatureLevel() && tenantnet.Chassis(a) == tenantnet.Chassis(b)
 }

@@ -50,7 +50,7 @@ func run(t *testing.T, test func(*fixture)) {
 		f := &fixture{T: t, store: state.NewSized(4096)}
 		f.fsm = fsm.New(f.store, func(err error) { t.Error(err) })
 		f.must(f.write(&berthv1.LogEntry{Fact: &berthv1.LogEntry_ClusterCreated{ClusterCreated: &berthv1.ClusterCreated{ClusterId: "c"}}}))
-		f.must(f.write(&berthv1.LogEntry{Fact: &berthv1.LogEntry_FeatureLevelRaised{FeatureLevelRaised: &berthv1.FeatureLevelRaised{Level: 3}}}))
+		f.must(f.write(&berthv1.LogEntry{Fact: &berthv1.LogEntry_FeatureLevelRaised{FeatureLevelRaised: &berthv1.FeatureLevelRaised{Level: berthv1.FeatureLevel()}}}))
 		go Controller(Config{
 			Leader: controllers.Leader{Store: f.store, Propose: f.propose, Log: slog.New(slog.DiscardHandler)}, Certificates: noCertificates{},
 			Health: func(*state.View, *berthv1.Job) *berthv1.JobHealth {

@@ -46,10 +46,16 @@ func Admit(view *state.View, r *berthv1.Resource, planned []*berthv1.ResourceRef
 			}
 		}
 	}
-	if slices.ContainsFunc(planned, func(ref *berthv1.ResourceRef) bool { return ref.GetKind() == resource.AddressPool.Name }) {
+	b := load(view, r, spec)
+	if err := b.checkAgents(); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(planned, func(ref *berthv1.ResourceRef) bool {
+		// The plan may add the family that dual_stack needs.
+		return ref.GetKind() == resource.AddressPool.Name || spec.GetDualStack() && (ref.GetKind() == resource.Network.Name || ref.GetKind() == resource.ExternalNetwork.Name)
+	}) {
 		return nil
 	}
-	b := load(view, r, spec)
 	known := slices.ContainsFunc(b.services, func(s service) bool { return s.declared })
 	if b.job == nil && cmp.Or(spec.GetNetwork(), spec.GetAddressPool()) == "" && len(b.services) > 0 && !known {
 		return nil
@@ -71,8 +77,10 @@ func (b *balancer) design() (placement, *berthv1.Job, error) {
 		return p, nil, problem.New(problem.Invalid, "virtual_addresses", "virtual_addresses needs a tenant network, and no routed service is on one").WithRemedy("set network")
 	case p == (placement{}) && b.spec.GetAddress() != "":
 		return p, nil, problem.New(problem.Invalid, "address", "address needs an address pool or a tenant network").WithRemedy("set address_pool or network, or remove address")
+	case p == (placement{}) && b.spec.GetDualStack():
+		return p, nil, problem.New(problem.Invalid, "dual_stack", "dual_stack needs an address pool or a tenant network").WithRemedy("set address_pool or network, or remove dual_stack")
 	}
-	if err := cmp.Or(b.checkPorts(p), b.checkAddresses(p.network)); err != nil {
+	if err := cmp.Or(b.checkAgents(), b.checkPorts(p), b.checkFamilies(resource.AddressPool, p.pool), b.checkAddresses(p.network)); err != nil {
 		return p, nil, err
 	}
 	job, err := owned.Admit(b.view, b.r, b.build(p))
@@ -82,12 +90,36 @@ func (b *balancer) design() (placement, *berthv1.Job, error) {
 	return p, job, err
 }
 
+// listenPort is a port on which clients reach the load balancer.
+type listenPort struct {
+	number   uint32
+	protocol string
+}
+
+func (b *balancer) ports() (all []listenPort) {
+	for _, number := range haproxy.Ports(resource.TCPPart(b.spec)) {
+		all = append(all, listenPort{number, "tcp"})
+	}
+	for _, number := range haproxy.Ports(resource.UDPPart(b.spec)) {
+		all = append(all, listenPort{number, "udp"})
+	}
+	return all
+}
+
+// transport returns the protocol of a listener's port.
+func transport(l *berthv1.Listener) string {
+	if resource.IsUDP(l) {
+		return "udp"
+	}
+	return "tcp"
+}
+
 // checkPorts checks the ports of replicas in the nodes' network. A port on a pool's address also
 // keeps other programs from listening on all addresses, so limits apply, except to HTTP and HTTPS.
 func (b *balancer) checkPorts(p placement) error {
 	limits := resource.LimitsFor(b.view.Resource, b.r.GetNamespace(), b.r.GetByTenant())
-	for _, port := range haproxy.Ports(b.spec) {
-		switch {
+	for _, l := range b.ports() {
+		switch port := l.number; {
 		case p.network != "":
 		case firstOwnPort <= port && port <= lastOwnPort:
 			return problem.New(problem.Invalid, "listeners", "port %d is reserved for Berth", port).WithRemedy("use a port outside %d-%d", firstOwnPort, lastOwnPort)
@@ -134,13 +166,15 @@ func (b *balancer) build(p placement) *berthv1.Job {
 	} else {
 		g.Network.Mode, health.HostAddress = "host", "node"
 	}
-	for _, port := range haproxy.Ports(b.spec) {
+	b.addRelay(g, p)
+	tcp := resource.TCPPart(b.spec)
+	for _, port := range haproxy.Ports(tcp) {
 		granted := &berthv1.Port{Name: fmt.Sprint("p", port), Static: port, Protocol: "tcp", HostAddress: "node"}
 		if p.network != "" {
 			granted = &berthv1.Port{Name: granted.GetName(), To: port, Protocol: "tcp"}
 		}
 		// Sidecars choose a replica themselves, so a service of the mesh is on each replica's own address.
-		service := haproxy.MeshService(b.spec, port)
+		service := haproxy.MeshService(tcp, port)
 		if service != "" {
 			g.Services = append(g.Services, &berthv1.Service{Name: service, Port: granted.GetName(), Checks: []*berthv1.Check{haproxy.ReplicaCheck()}})
 		}
@@ -149,6 +183,25 @@ func (b *balancer) build(p placement) *berthv1.Job {
 		}
 	}
 	return &berthv1.Job{Name: name, NodePool: b.spec.GetNodePool(), Groups: []*berthv1.Group{g}}
+}
+
+// addRelay adds the task, check and ports that UDP listeners need, if there are any.
+func (b *balancer) addRelay(g *berthv1.Group, p placement) {
+	task := haproxy.RelayTask(b.spec)
+	if task == nil {
+		return
+	}
+	health := &berthv1.Port{Name: haproxy.RelayHealthPort, Protocol: "tcp", HostAddress: "node"}
+	if p.network != "" {
+		health.HostAddress, health.To = "", haproxy.RelayHealthTarget(b.spec)
+	}
+	g.Tasks, g.Network.Ports = append(g.Tasks, task), append(g.Network.Ports, health)
+	g.Services[0].Checks = append(g.Services[0].Checks, haproxy.RelayCheck())
+	if p == (placement{}) {
+		for _, port := range haproxy.Ports(resource.UDPPart(b.spec)) {
+			g.Network.Ports = append(g.Network.Ports, &berthv1.Port{Name: fmt.Sprint("u", port), Static: port, Protocol: "udp", HostAddress: "node"})
+		}
+	}
 }
 
 // count returns the number of replicas. The default never drops: a lower count stops the highest

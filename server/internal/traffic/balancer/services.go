@@ -18,6 +18,8 @@ type service struct {
 	declared, hasPort, hasInstances, meshed bool
 	// networks are those on which a group has an address. "" is the nodes' network.
 	networks []string
+	// protocols are those of its ports. "" is both TCP and UDP.
+	protocols []string
 }
 
 func servicesOf(view *state.View, namespace string, spec *berthv1.LoadBalancer) (services []service) {
@@ -44,12 +46,23 @@ func (s *service) add(g *berthv1.Group, declared *berthv1.Service) {
 	s.declared, s.hasPort = true, s.hasPort || declared.GetPort() != ""
 	s.hasInstances = s.hasInstances || g.Count == nil || g.GetCount() > 0
 	s.meshed = s.meshed || g.MeshesPort(declared.GetPort())
+	protocol := ""
+	for _, port := range g.GetNetwork().GetPorts() {
+		if port.GetName() == declared.GetPort() {
+			protocol = port.GetProtocol()
+		}
+	}
+	s.protocols = append(s.protocols, protocol)
 	if len(g.GetNetwork().GetAttachments()) == 0 {
 		s.networks = append(s.networks, "")
 	}
 	for _, a := range g.GetNetwork().GetAttachments() {
 		s.networks = append(s.networks, a.GetNetwork())
 	}
+}
+
+func (s *service) accepts(protocol string) bool {
+	return slices.Contains(s.protocols, protocol) || slices.Contains(s.protocols, "")
 }
 
 // network returns the tenant network of the replicas, or "". Moving changes the load balancer's
@@ -78,11 +91,16 @@ func (b *balancer) network() string {
 
 // serviceProblem describes a service that the replicas cannot reach, or returns "".
 func (b *balancer) serviceProblem() string {
+	tcp, udp := resource.RoutedServices(resource.TCPPart(b.spec)), resource.RoutedServices(resource.UDPPart(b.spec))
 	for _, s := range b.services {
 		switch network := b.details.GetNetwork(); {
 		case !s.declared:
 		case !s.hasPort:
 			return fmt.Sprintf("service %q has no port; set port in its service block", s.name)
+		case slices.Contains(tcp, s.name) && !s.accepts("tcp"), slices.Contains(udp, s.name) && !s.accepts("udp"):
+			return fmt.Sprintf("the port of service %q accepts only %s, unlike its listener; remove protocol from the port block", s.name, s.protocols[0])
+		case s.meshed && slices.Contains(udp, s.name):
+			return fmt.Sprintf("service %q is in the mesh, which does not carry UDP; route to a service on a port outside the mesh", s.name)
 		case s.meshed && b.sendsProxyHeader(s.name):
 			return fmt.Sprintf("service %q is in the mesh, which does not carry the PROXY protocol; remove proxy_protocol", s.name)
 		case !slices.Contains(s.networks, network):

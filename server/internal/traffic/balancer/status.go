@@ -79,9 +79,9 @@ func (b *balancer) describe(replicas []replica) (nodeIDs []string) {
 // addresses returns the addresses at which clients reach the load balancer.
 func (b *balancer) addresses(replicas []replica) (addresses []string) {
 	if a := b.details.GetAnnounced(); a != nil {
-		return []string{a.GetAddress()}
+		return resource.AnnouncedAddresses(a)
 	}
-	if addresses = b.tenantAddresses(); b.owned(resource.VirtualIP) != nil {
+	if addresses = b.tenantAddresses(); b.stored(frontsOf(b.r)[virtualFront]) != nil {
 		return addresses
 	}
 	for _, r := range replicas {

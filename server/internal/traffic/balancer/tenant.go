@@ -8,7 +8,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/berthd/berth/internal/engine/haproxy"
+	"google.golang.org/protobuf/proto"
+
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/internal/tenantnet"
 	"github.com/berthd/berth/problem"
@@ -17,13 +18,79 @@ import (
 	"github.com/berthd/berth/server/internal/workload/owned"
 )
 
-// On a tenant network, a load balancer owns a virtual IP and a floating IP. Both have the name of the
-// replicas' service, and lead to its ready instances.
+// front is a virtual IP or a floating IP that a load balancer on a tenant network can own. It leads to the
+// ready replicas.
+type front struct {
+	kind resource.Definition
+	name string
+	// spec is nil if the load balancer does not need the resource.
+	spec proto.Message
+}
 
-func (b *balancer) ownedName() string { return tenantnet.LoadBalancerName(b.r.GetName()) }
+// virtualFront is the index of the virtual IP, which follows the floating IPs.
+const virtualFront = 2
 
-func (b *balancer) owned(kind resource.Definition) *berthv1.Resource {
-	return owned.Resource(b.view, b.r, kind, b.ownedName())
+// frontsOf returns a load balancer's fronts, without specs.
+func frontsOf(r *berthv1.Resource) []front {
+	names := tenantnet.LoadBalancerFloatingNames(r.GetName())
+	return []front{{kind: resource.FloatingIP, name: names[0]}, {kind: resource.FloatingIP, name: names[1]}, {kind: resource.VirtualIP, name: tenantnet.LoadBalancerName(r.GetName())}}
+}
+
+func (b *balancer) stored(f front) *berthv1.Resource {
+	return owned.Resource(b.view, b.r, f.kind, f.name)
+}
+
+// fronts returns the fronts with the specs that they need on a network.
+func (b *balancer) fronts(network string) ([]front, error) {
+	all := frontsOf(b.r)
+	virtual, floating, err := b.tenantSpecs(network)
+	if err = cmp.Or(err, b.checkDualStack(network, floating)); err != nil {
+		return nil, err
+	}
+	if virtual != nil {
+		all[virtualFront].spec = virtual
+	}
+	if floating == nil {
+		return all, nil
+	}
+	if all[0].spec = floating; b.spec.GetDualStack() {
+		second := proto.CloneOf(floating)
+		second.Address, second.Ipv6 = b.spec.GetIpv6Address(), true
+		all[1].spec = second
+	}
+	// A family stays in the floating IP that has it, so that changing dual_stack keeps its address. The
+	// replicas' ports are open only while a front has their name.
+	holds := func(f front, spec proto.Message) bool {
+		wanted, ok := spec.(*berthv1.FloatingIP)
+		return ok && b.stored(f) != nil && isIPv6(resource.FloatingIP.Spec(b.stored(f))) == isIPv6(wanted)
+	}
+	if holds(all[0], all[1].spec) || holds(all[1], floating) && virtual != nil {
+		all[0].spec, all[1].spec = all[1].spec, all[0].spec
+	}
+	return all, nil
+}
+
+func isIPv6(f *berthv1.FloatingIP) bool {
+	address, _ := netip.ParseAddr(f.GetAddress())
+	return f.GetIpv6() || address.Is6()
+}
+
+// checkDualStack returns an error if dual_stack cannot take effect on a network. floating may be nil.
+func (b *balancer) checkDualStack(name string, floating *berthv1.FloatingIP) error {
+	network := b.view.Resource(resource.Network.Ref(b.r.GetNamespace(), name))
+	if network == nil || !b.spec.GetDualStack() {
+		return nil
+	}
+	for _, n := range b.needs() {
+		if !slices.ContainsFunc(tenantnet.Subnets(resource.Network.Spec(network)), func(s tenantnet.Subnet) bool { return n.inFamily(s.Prefix.Addr()) }) {
+			return problem.New(problem.Conflict, "dual_stack", "network %q has no %s", name, n.noun).WithRemedy("add a subnet, or remove dual_stack")
+		}
+	}
+	if floating == nil && b.spec.GetIpv6Address() != "" {
+		return problem.New(problem.Conflict, "ipv6_address", "ipv6_address selects a floating IP, and the load balancer has no external network").
+			WithRemedy("use virtual_addresses, or set external_network")
+	}
+	return b.checkFamilies(resource.ExternalNetwork, floating.GetExternalNetwork())
 }
 
 // tenantSpecs returns the virtual IP and the floating IP that the load balancer needs on a network. Either
@@ -38,10 +105,10 @@ func (b *balancer) tenantSpecs(name string) (virtual *berthv1.VirtualIP, floatin
 	inside := slices.ContainsFunc(tenantnet.Subnets(spec), func(s tenantnet.Subnet) bool { return s.Prefix.Contains(address) })
 	virtual = &berthv1.VirtualIP{Network: name, Addresses: b.spec.GetVirtualAddresses()}
 	floating = &berthv1.FloatingIP{Network: name, ExternalNetwork: cmp.Or(b.spec.GetExternalNetwork(), gateway), Address: b.spec.GetAddress()}
-	for _, number := range haproxy.Ports(b.spec) {
-		port := fmt.Sprint(number, "/tcp")
+	for _, p := range b.ports() {
+		port := fmt.Sprint(p.number, "/", p.protocol)
 		virtual.Ports = append(virtual.Ports, port)
-		floating.Forwards = append(floating.Forwards, &berthv1.PortForward{Port: port, Target: tenantnet.ServiceTarget + b.ownedName()})
+		floating.Forwards = append(floating.Forwards, &berthv1.PortForward{Port: port, Target: tenantnet.ServiceTarget + tenantnet.LoadBalancerName(b.r.GetName())})
 	}
 	if inside {
 		virtual.Addresses, floating.Address, floating.ExternalNetwork = withAddress(virtual, address), "", b.spec.GetExternalNetwork()
@@ -71,69 +138,82 @@ func withAddress(virtual *berthv1.VirtualIP, address netip.Addr) []string {
 	return append(slices.Clip(virtual.GetAddresses()), address.String())
 }
 
-// checkAddresses returns an error if the FSM would refuse the address of the virtual IP or the floating IP.
+// checkAddresses returns an error if the FSM would refuse the address of a front.
 func (b *balancer) checkAddresses(network string) error {
-	virtual, floating, err := b.tenantSpecs(network)
-	admission := func(kind resource.Definition) resource.Admission {
-		return resource.Admission{State: b.view, Ref: kind.About().Ref(b.r.GetNamespace(), b.ownedName()), ByTenant: b.r.GetByTenant()}
-	}
-	if err == nil && virtual != nil {
-		if err = resource.VirtualIP.Validate(virtual); err == nil {
-			err = resource.VirtualIP.Admit(admission(resource.VirtualIP), virtual)
+	fronts, err := b.fronts(network)
+	for _, f := range slices.Backward(fronts) {
+		admission, field := resource.Admission{State: b.view, Ref: f.kind.About().Ref(b.r.GetNamespace(), f.name), ByTenant: b.r.GetByTenant()}, "address"
+		switch spec := f.spec.(type) {
+		case *berthv1.VirtualIP:
+			if err = resource.VirtualIP.Validate(spec); err == nil {
+				err = resource.VirtualIP.Admit(admission, spec)
+			}
+			if len(b.spec.GetVirtualAddresses()) > 0 {
+				field = "virtual_addresses"
+			}
+		case *berthv1.FloatingIP:
+			if err = resource.FloatingIP.Admit(admission, spec); spec.GetIpv6() {
+				field = "ipv6_address"
+			}
 		}
-	}
-	if err == nil && floating != nil {
-		err = resource.FloatingIP.Admit(admission(resource.FloatingIP), floating)
-	}
-	if err != nil && problem.From(err).Field == "addresses" {
-		p, field := problem.From(err), "address"
-		if len(b.spec.GetVirtualAddresses()) > 0 {
-			field = "virtual_addresses"
+		if err == nil {
+			continue
 		}
-		return problem.New(p.Kind, field, "%s", p.Reason).WithRemedy("%s", p.Remedy)
+		if p := problem.From(err); p.Field == "address" || p.Field == "addresses" {
+			return problem.New(p.Kind, field, "%s", p.Reason).WithRemedy("%s", p.Remedy)
+		}
+		break
 	}
 	return err
 }
 
-// syncAddresses creates, changes or deletes the virtual IP and the floating IP.
+// syncAddresses creates, changes or deletes the fronts.
 func (b *balancer) syncAddresses(ctx context.Context, l controllers.Leader, network string) error {
-	virtual, floating, err := b.tenantSpecs(network)
+	fronts, err := b.fronts(network)
 	if err != nil {
 		return err
 	}
-	var errs [2]error
-	if virtual != nil {
-		errs[0] = owned.SetResource(ctx, l, b.r, resource.VirtualIP, b.ownedName(), virtual)
-	} else {
-		errs[0] = owned.DeleteResource(ctx, l, b.r, resource.VirtualIP, b.ownedName())
-	}
-	if floating != nil {
-		errs[1] = owned.SetResource(ctx, l, b.r, resource.FloatingIP, b.ownedName(), floating)
-	} else {
-		errs[1] = owned.DeleteResource(ctx, l, b.r, resource.FloatingIP, b.ownedName())
-	}
-	if errors.As(errs[0], new(controllers.Waiting)) {
-		return cmp.Or(errs[1], errs[0])
-	}
-	return cmp.Or(errs[0], errs[1])
+	return syncFronts(ctx, l, b.r, fronts)
 }
 
-// tenantAddresses returns the floating IP, and then the virtual IP.
-func (b *balancer) tenantAddresses() (addresses []string) {
-	if public := b.owned(resource.FloatingIP).GetStatus().GetDetails().GetFields()["address"].GetStringValue(); public != "" {
-		addresses = append(addresses, public)
+// syncFronts starts all changes, although a deletion returns an error until it has finished.
+func syncFronts(ctx context.Context, l controllers.Leader, r *berthv1.Resource, fronts []front) error {
+	var failed, waiting error
+	for _, f := range fronts {
+		var err error
+		if f.spec != nil {
+			err = owned.SetResource(ctx, l, r, f.kind, f.name, f.spec)
+		} else {
+			err = owned.DeleteResource(ctx, l, r, f.kind, f.name)
+		}
+		if errors.As(err, new(controllers.Waiting)) {
+			waiting = cmp.Or(waiting, err)
+		} else {
+			failed = cmp.Or(failed, err)
+		}
 	}
-	_, virtual := b.owned(resource.VirtualIP).VirtualAddresses()
+	return cmp.Or(failed, waiting)
+}
+
+// tenantAddresses returns the floating IPs, and then the virtual IP.
+func (b *balancer) tenantAddresses() (addresses []string) {
+	fronts := frontsOf(b.r)
+	for _, f := range fronts[:virtualFront] {
+		if public := b.stored(f).GetStatus().GetDetails().GetFields()["address"].GetStringValue(); public != "" {
+			addresses = append(addresses, public)
+		}
+	}
+	_, virtual := b.stored(fronts[virtualFront]).VirtualAddresses()
 	for _, a := range virtual {
 		addresses = append(addresses, a.String())
 	}
 	return addresses
 }
 
-// addressProblem describes why the virtual IP or the floating IP is not ready, or returns "".
+// addressProblem describes why a front is not ready, or returns "".
 func (b *balancer) addressProblem() string {
-	for _, kind := range []resource.Definition{resource.FloatingIP, resource.VirtualIP} {
-		if r := b.owned(kind); r != nil && !r.Ready() {
+	for _, f := range frontsOf(b.r) {
+		if r := b.stored(f); r != nil && !r.Ready() {
 			return r.GetKind() + ": " + cmp.Or(r.GetStatus().GetReason(), "assigning an address")
 		}
 	}

@@ -17,19 +17,26 @@ func (b *balancer) yield(ctx context.Context, l controllers.Leader) error {
 	if b.r.GetGeneration() < 2 || b.r.Ready() {
 		return nil
 	}
-	if b.wantedElsewhere(b.details.GetAnnounced().GetAddress(), "") {
-		b.details.Announced = nil
+	if a := b.details.GetAnnounced(); a != nil {
+		for _, address := range []*string{&a.Address, &a.Ipv6Address} {
+			if b.wantedElsewhere(*address, "") {
+				*address = ""
+			}
+		}
+		if len(resource.AnnouncedAddresses(a)) == 0 {
+			b.details.Announced = nil
+		}
 	}
-	for _, kind := range []resource.Definition{resource.FloatingIP, resource.VirtualIP} {
+	for _, f := range frontsOf(b.r) {
 		namespace := ""
-		if kind == resource.VirtualIP { // other tenants' networks have the same addresses
+		if f.kind == resource.VirtualIP { // other tenants' networks have the same addresses
 			namespace = b.r.GetNamespace()
 		}
-		for _, held := range kind.About().Addressing.Held(b.owned(kind), b.view.Resource) {
+		for _, held := range f.kind.About().Addressing.Held(b.stored(f), b.view.Resource) {
 			if !slices.ContainsFunc(held, func(text string) bool { return b.wantedElsewhere(text, namespace) }) {
 				continue
 			}
-			if err := owned.DeleteResource(ctx, l, b.r, kind, b.ownedName()); err != nil && !errors.As(err, new(controllers.Waiting)) {
+			if err := owned.DeleteResource(ctx, l, b.r, f.kind, f.name); err != nil && !errors.As(err, new(controllers.Waiting)) {
 				return err
 			}
 			b.view = l.Store.View()

@@ -14,7 +14,7 @@ interface Status {
   replicas?: number;
   ready_replicas?: number;
   network?: string;
-  announced?: { address?: string; pool?: string; node_id?: string };
+  announced?: { address?: string; ipv6_address?: string; pool?: string; node_id?: string };
   certificates?: Certificate[];
   notes?: string[];
 }
@@ -102,7 +102,8 @@ function Replicas({ namespace, job, announced }: { namespace: string; job: strin
             </>
           ),
           ...(announced && {
-            Announces: (i: Api<"ServiceInstance">) => i.node_id === announced.node_id && announced.address,
+            Announces: (i: Api<"ServiceInstance">) =>
+              i.node_id === announced.node_id && [announced.address, announced.ipv6_address].filter(Boolean).join(", "),
           }),
         }}
       />
