@@ -380,6 +380,8 @@ haproxy:
 	@hack/unpack $(UNPACKED) haproxy haproxy
 	@hack/unpack $(UNPACKED) pebble pebble
 	@hack/need wrk wrk
+	@hack/need /usr/sbin/dnsmasq dnsmasq-base
+	@hack/need dig bind9-dnsutils
 
 .PHONY: prometheus
 prometheus:
