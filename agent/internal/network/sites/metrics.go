@@ -36,6 +36,8 @@ func (m *Manager) Collect(ch chan<- prometheus.Metric) {
 	for n, s := range m.states {
 		up, bytes := tunnelMetric, tunnelBytesMetric
 		switch n.kind {
+		case resource.TrafficMirror.Name: // its status has the state
+			continue
 		case resource.BGP.Name:
 			gauge(announcedMetric, float64(s.announced), n.Name)
 			for _, session := range s.report.GetSessions() {

@@ -174,7 +174,7 @@ func (c *chooser) choose() (*berthv1.AttachmentGrant, *Refusal) {
 				Remedy: "widen the network's ranges or subnet, or stop or purge other jobs on it",
 			}
 		}
-		grant.Addresses = append(grant.Addresses, netip.PrefixFrom(address, s.Prefix.Bits()).String())
+		grant.Addresses = append(grant.Addresses, c.keepInstalled(grant, s, address).String())
 	}
 	if grant.Port = c.own.GetGrant().GetPort(); grant.GetPort() == "" {
 		h := fnv.New64a()
@@ -182,6 +182,22 @@ func (c *chooser) choose() (*berthv1.AttachmentGrant, *Refusal) {
 		grant.Port = fmt.Sprintf("%s.%016x", tenantnet.Switch(c.key.Namespace, c.key.Name), h.Sum64())
 	}
 	return grant, c.chooseMAC(grant)
+}
+
+// keepInstalled returns an address with its prefix length. A machine keeps a former subnet, with its router and
+// DNS server, because its installed system is never reconfigured.
+func (c *chooser) keepInstalled(grant *berthv1.AttachmentGrant, s tenantnet.Subnet, address netip.Addr) netip.Prefix {
+	for _, former := range s.Former {
+		if c.Group.MetalTask() == nil || !slices.Contains(c.own.GetGrant().GetAddresses(), former.Interface(address).String()) {
+			continue
+		}
+		grant.Routers[slices.Index(grant.Routers, s.Router.String())] = former.Router.String()
+		if i := slices.Index(grant.DnsServers, s.DNS.String()); i >= 0 {
+			grant.DnsServers[i] = former.DNS.String()
+		}
+		return former.Interface(address)
+	}
+	return s.Interface(address)
 }
 
 // findOwn finds the port of a persistent instance.

@@ -171,14 +171,30 @@ func TestVirtualAddressesComeFromTheEnd(t *testing.T) {
 func TestWideningReservesTheFormerBroadcastAddress(t *testing.T) {
 	f := newFixture(t)
 	old := f.run(f.job("old", fixed("10.0.0.6")), "10.0.0.6/29")
-	f.spec.Subnets, f.spec.Ranges = []string{"10.0.0.0/28"}, []string{"10.0.0.7-10.0.0.8"}
-	f.update(func(tx *state.Tx) {
-		tx.PutResource(&berthv1.Resource{Kind: resource.Network.Name, Namespace: "default", Name: "net", Spec: resource.Encode(f.spec), Generation: 2, SpecRevision: tx.Revision()})
-	})
+	f.setSubnet("10.0.0.0/28", "10.0.0.7-10.0.0.8")
 	web := f.job("web")
 	f.run(web, "10.0.0.8/28")
 	f.expect(f.Allocator, web, "no free address")
 	f.end(old)
 	f.run(f.job("old", fixed("10.0.0.6")), "10.0.0.6/28")
 	f.run(web, "10.0.0.7/28")
+}
+
+func (f *fixture) setSubnet(subnet string, ranges ...string) {
+	f.spec.Subnets, f.spec.Ranges = []string{subnet}, ranges
+	f.update(func(tx *state.Tx) {
+		tx.PutResource(&berthv1.Resource{Kind: resource.Network.Name, Namespace: "default", Name: "net", Spec: resource.Encode(f.spec), Generation: 2, SpecRevision: tx.Revision()})
+	})
+}
+
+func TestMachineKeepsItsFormerSubnet(t *testing.T) {
+	f := newFixture(t)
+	f.setSubnet("10.0.1.0/24")
+	machine := f.job("db", stateful, func(g *berthv1.Group) { g.Tasks = []*berthv1.Task{{Driver: berthv1.MetalDriver}} })
+	f.end(f.run(machine, "10.0.1.3/24"))
+	f.setSubnet("10.0.0.0/23")
+	grant := f.expect(f.Allocator, machine, "10.0.1.3/24")[0]
+	if got := fmt.Sprint(grant.GetRouters(), grant.GetDnsServers()); got != "[10.0.1.1] [10.0.1.2]" {
+		t.Errorf("routers and DNS servers: %s", got)
+	}
 }

@@ -73,6 +73,9 @@ func (p *projection) noteClosed(s *space, f *floatingIP, targets map[string]stri
 // The zero Ports stands for all.
 func (w *world) closedAt(r *router, a netip.Addr, ports tenantnet.Ports) string {
 	n := r.networkAt(a)
+	if n == nil {
+		return ""
+	}
 	holder := newPort(w.view, w.view.PortAt(n.namespace, n.name, a))
 	if holder == nil {
 		holder = cmp.Or(w.portsAt(n, a)...)

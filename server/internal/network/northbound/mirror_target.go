@@ -26,7 +26,7 @@ func (p *projection) mirrorTarget(s *space, m *berthv1.TrafficMirror) (found *po
 	for _, stored := range p.portsOf(s.name, target) {
 		port := newPort(p.view, stored)
 		// Linux fragments the packets of a tunnel only in IPv4, and the copy of a full packet exceeds the MTU.
-		if port == nil || s.networks[port.network()] == nil || !slices.ContainsFunc(port.addresses, ipv4.has) {
+		if port == nil || s.networks[port.network()] == nil || len(ipv4.prefixes(prefixesOf(s.networks[port.network()].subnetsOf(port)))) == 0 {
 			continue
 		}
 		if port.network() == m.GetNetwork() {
