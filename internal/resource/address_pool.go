@@ -189,7 +189,13 @@ func admitAddressPool(a Admission, p *berthv1.AddressPool) error {
 func admitRanges(a Admission, ranges []tenantnet.Range, kinds ...string) error {
 	for _, kind := range kinds {
 		for r := range a.Resources(kind, "") {
-			for _, v := range r.GetSpec().GetFields()["ranges"].GetListValue().GetValues() {
+			taken := slices.Clip(r.GetSpec().GetFields()["ranges"].GetListValue().GetValues())
+			for _, block := range r.GetSpec().GetFields()["routed"].GetListValue().GetValues() {
+				if via := block.GetStructValue().GetFields()["via"]; via != nil {
+					taken = append(taken, via)
+				}
+			}
+			for _, v := range taken {
 				if other, _ := parsePoolRange(v.GetStringValue()); r.Ref().Key() != a.Ref.Key() && slices.ContainsFunc(ranges, other.Overlaps) {
 					return conflict("ranges", "the ranges overlap %s of %s", v.GetStringValue(), a.describe(r))
 				}

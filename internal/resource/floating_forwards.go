@@ -10,7 +10,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// maxForwardedPorts limits the ports of a floating IP, because OVN has rules for each.
+// maxForwardedPorts limits the ports of an address, because OVN has rules for each.
 const maxForwardedPorts = 2048
 
 // ForwardedPorts returns the ports of each forward block of a valid spec.
@@ -36,11 +36,18 @@ func SharedPorts(f, other *berthv1.FloatingIP) (tenantnet.Ports, bool) {
 	return tenantnet.Ports{}, false
 }
 
+func countPorts(f *berthv1.FloatingIP) (count int) {
+	for _, p := range ForwardedPorts(f) {
+		count += p.Count()
+	}
+	return count
+}
+
 func checkForwards(f *berthv1.FloatingIP) error {
-	all, count := ForwardedPorts(f), 0
+	all, count := ForwardedPorts(f), countPorts(f)
 	for i, p := range all {
 		at, forward := fmt.Sprintf("forwards[%d]", i), f.GetForwards()[i]
-		switch count += p.Count(); {
+		switch {
 		case p.First == 0:
 			return invalid(at+".port", "invalid port %.80q", forward.GetPort()).WithRemedy(`use a port or a range with its protocol, such as "2222/tcp" or "60000-60100/udp"`)
 		case slices.ContainsFunc(all[:i], p.Overlaps):
@@ -71,9 +78,17 @@ func admitForwards(a Admission, f *berthv1.FloatingIP) error {
 		for r := range a.others(Router.Name, Network.Ref(a.Ref.GetNamespace(), f.GetNetwork())) {
 			networks = Router.Spec(r).GetNetworks()
 		}
+		count := countPorts(f)
 		for _, name := range networks {
 			for r := range a.others(FloatingIP.Name, Network.Ref(a.Ref.GetNamespace(), name)) {
-				if p, ok := SharedPorts(f, FloatingIP.Spec(r)); ok && r.GetDeleteTime() == nil {
+				other := FloatingIP.Spec(r)
+				if r.GetDeleteTime() != nil || !other.GetUseRouterAddress() || other.GetIpv6() != f.GetIpv6() {
+					continue
+				}
+				if count += countPorts(other); count > maxForwardedPorts {
+					return conflict("forwards", "the router's address would forward more than %d ports", maxForwardedPorts).WithRemedy("remove use_router_address")
+				}
+				if p, ok := SharedPorts(f, other); ok {
 					return conflict("forwards", "%s already forwards a port of %s on the router's address", a.describe(r), p).WithRemedy("choose another port")
 				}
 			}

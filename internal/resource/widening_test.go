@@ -45,3 +45,34 @@ func TestNewUsesOfOldFieldsWaitForTheUpgrade(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// crowded has one other resource, which uses every resource.
+type crowded struct {
+	upgrading
+	other *berthv1.Resource
+}
+
+func (c crowded) Resources(string, string) iter.Seq[*berthv1.Resource] {
+	return slices.Values([]*berthv1.Resource{c.other})
+}
+
+func (c crowded) ResourceUsers(*berthv1.ResourceRef) iter.Seq[*berthv1.Resource] {
+	return c.Resources("", "")
+}
+
+func TestSharedExternalAddresses(t *testing.T) {
+	forwarding := func(port string) *berthv1.FloatingIP {
+		return &berthv1.FloatingIP{UseRouterAddress: true, Forwards: []*berthv1.PortForward{{Port: port}}}
+	}
+	full := &berthv1.Resource{Kind: FloatingIP.Name, Spec: Encode(forwarding("1-2048/udp"))}
+	routed := &berthv1.Resource{Kind: ExternalNetwork.Name, Spec: Encode(&berthv1.ExternalNetwork{Routed: []*berthv1.RoutedBlock{{Via: "192.0.2.5"}}})}
+	pool := PoolRanges(&berthv1.AddressPool{Ranges: []string{"192.0.2.1-192.0.2.9"}})
+	for want, err := range map[string]error{
+		"more than 2048 ports": admitForwards(Admission{State: crowded{other: full}}, forwarding("1/tcp")),
+		"overlap 192.0.2.5":    admitRanges(Admission{State: crowded{other: routed}}, pool, ExternalNetwork.Name),
+	} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}

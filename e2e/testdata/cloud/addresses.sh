@@ -99,13 +99,6 @@ say 'The VM migrates with its former subnet'
 berth alloc migrate "$(berth network status -t '{{range .}}{{if eq .instance "db.vm[0]"}}{{.alloc_id}}{{end}}{{end}}')"
 until_true prints 'hello from db' from_job new 10.0.0.60
 
-say "The tenant's export applies unchanged"
-printf 'traffic_mirror "audit" {\n network = "front"\n collector = "192.0.2.254"\n}\n' | berth apply -f -
-tenant export >"$LAB/export.hcl"
-grep -q use_router_address "$LAB/export.hcl"
-not grep collector "$LAB/export.hcl" || fail "the export has an operator's mirror"
-tenant diff -f "$LAB/export.hcl"
-
 say 'Deleted mirrors leave nothing behind'
 tenant delete -yes traffic_mirror ids vm
 until_true no_appliances
@@ -118,4 +111,13 @@ for job in site box db; do berth job stop -purge -yes $job; done
 until_true not prints '^former' tenant network status private
 web heir private 10.0.0.50 site | tenant apply -f - -wait 5m
 until_true prints 'from .*10\.0\.0\.50' from_job heir new.red.berth
+
+say "The tenant's export applies unchanged"
+tenant apply -f "$examples/networks/mirror.hcl" -wait 5m
+printf 'traffic_mirror "audit" {\n network = "front"\n collector = "192.0.2.254"\n}\n' | berth apply -f -
+tenant get all -o hcl >"$LAB/export.hcl"
+for text in use_router_address traffic_mirror; do grep -q $text "$LAB/export.hcl"; done
+not grep collector "$LAB/export.hcl" || fail "the export has an operator's mirror"
+tenant apply -f "$LAB/export.hcl" -wait 5m | tee "$LAB/applied"
+not grep -E 'created|updated' "$LAB/applied" || fail 'the export changed something'
 say Done
