@@ -91,6 +91,10 @@ func Run(ctx context.Context, opts Options) error {
 	if err != nil {
 		return err
 	}
+	if cfg.Agent.Enabled {
+		// As in the systemd unit. With a stricter mask, a private containerd unpacks images that only root can read.
+		syscall.Umask(0o022)
+	}
 	d := &daemon{opts: opts, cfg: cfg, level: new(slog.LevelVar)}
 	d.log = newLogger(io.MultiWriter(&d.recent, opts.Err), cfg, d.level)
 	defer d.close()

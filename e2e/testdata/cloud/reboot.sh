@@ -38,10 +38,14 @@ logged() { until_true prints "^$2\$" berth job logs "$1"; }
 # Other tests may load the machine, which the agent rightly reports.
 no_warnings() { ! grep -E 'level=(WARN|ERROR)' "$LAB"/h1/{server,agent}.log | grep -Ev 'type=[a-z]+-pressure' || fail 'the boot logged warnings'; }
 
-say 'A batch task and a container write to their volumes'
-{ job batch batch exec '' && job web service container "image = \"oci-archive:$image\""; } | berth apply -detach -f - >/dev/null
+say 'A batch task and a container write to their volumes, on a host with a strict umask'
+cloudlab shutdown h1
+(umask 077 && cloudlab poweron h1)
+{ job batch batch exec '' && job web service container "image = \"oci-archive:$image\""; } >"$LAB/jobs.hcl"
+until_true berth apply -detach -f "$LAB/jobs.hcl" # fails until the node has reported its pool
 logged batch start
 logged web start
+[ "$(output_of berth exec web stat -c %a /)" = 755 ] || fail 'only root can read the image'
 
 say 'The server keeps its address beside a bridge and a new private address'
 cloudlab on h1 ip address add 10.99.0.1/24 dev eth0
