@@ -77,7 +77,11 @@ var engineTests = map[string]string{
 
 // TestHostsEngines runs other tests of this package with Debian 13's programs, on this host's kernel.
 func TestHostsEngines(t *testing.T) {
-	_, disk := needDebian(t)
+	g, disk := needDebian(t)
+	// The first disk downloads the boot loaders, and the tests have no network.
+	if err := g.Disk(t.Context(), filepath.Join(t.TempDir(), "disk")); err != nil {
+		t.Fatal(err)
+	}
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
