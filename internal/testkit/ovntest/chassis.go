@@ -2,6 +2,8 @@ package ovntest
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"time"
@@ -21,7 +23,8 @@ type Chassis struct {
 	// Address is the chassis's address on the underlay.
 	Address string
 
-	o *OVN
+	o      *OVN
+	aborts int
 }
 
 // Chassis starts a chassis in a new network namespace, connected to the other chassis and to the
@@ -73,11 +76,27 @@ func (c *Chassis) followFlows() {
 	c.o.t.Cleanup(wg.Wait)
 	wg.Go(func() {
 		for delay.Sleep(ctx, 500*time.Millisecond) == nil {
+			c.restartAborted()
 			if err := follower.Sync(ctx); err != nil && ctx.Err() == nil {
 				c.o.t.Log(err)
 			}
 		}
 	})
+}
+
+// restartAborted restarts ovs-vswitchd, as an agent does, after a known assertion of Open vSwitch 3.1.0. It fails
+// when a packet arrives for a NAT connection that has just expired. Any other exit fails the test.
+func (c *Chassis) restartAborted() {
+	d, t := c.Forwarder(), c.o.t
+	if d.PID() != 0 {
+		return
+	}
+	log, _ := os.ReadFile(filepath.Join(c.Dir, "ovs-vswitchd.log"))
+	if aborts := strings.Count(string(log), "CT_CONN_TYPE_DEFAULT failed"); aborts > c.aborts {
+		c.aborts = aborts
+		err := c.Namespace.Do(func() error { return d.Start(t.Context()) })
+		t.Log("restarted ovs-vswitchd after it aborted; error:", err)
+	}
 }
 
 // Workload returns a new namespace whose eth0 is plugged in as a logical port. The addresses are in

@@ -20,11 +20,10 @@ type flowFollower struct {
 	failing  bool
 }
 
-// followFlows starts a pass, unless one is running or the node neither translates addresses nor uses the
-// userspace datapath.
+// followFlows starts a pass, unless one is running.
 func (c *Chassis) followFlows(ctx context.Context, sw ovn.Switch) {
 	f := &c.flows
-	if !sw.Netdev && len(c.cfg.PhysicalNetworks) == 0 || !f.mu.TryLock() {
+	if !f.mu.TryLock() {
 		return
 	}
 	go func() {
@@ -33,7 +32,7 @@ func (c *Chassis) followFlows(ctx context.Context, sw ovn.Switch) {
 		if start.Before(f.next) {
 			return
 		}
-		f.follower.Switch, f.follower.Dir = sw, c.cfg.Dir
+		f.follower.Switch, f.follower.Dir, f.follower.OverlayOnly = sw, c.cfg.Dir, len(c.cfg.PhysicalNetworks) == 0
 		err := f.follower.Sync(context.WithoutCancel(ctx)) // each command has a timeout
 		if err != nil && !f.failing {
 			c.cfg.Log.Warn("cannot follow the flows of OVN; retrying", "error", err)

@@ -64,6 +64,24 @@ func (f flow) inState(flags ...string) flow {
 
 func (f flow) key() string { return strings.Join(f.match, ",") }
 
+func (f flow) String() string { return f.key() + " actions=" + f.actions }
+
+func (f flow) isUDP() bool {
+	return slices.Contains(f.match, "udp") || slices.Contains(f.match, "udp6")
+}
+
+// balances reports whether the flow selects a backend for a UDP port.
+func (f flow) balances() bool {
+	return strings.Contains(f.actions, "group:") && f.isUDP() && f.value("tp_dst") != ""
+}
+
+// filtersAdvertisements reports whether the flow is from the ACL that keeps a standby gateway from answering IPv6
+// hosts. OVN 25.03 passes neighbor discovery before any ACL, so it needs a copy on both datapaths.
+func (f flow) filtersAdvertisements() bool {
+	const guardPriority = "2003" // Berth's priority for guards, plus OVN's offset
+	return f.value("icmp_type") == "136" && f.value("priority") == guardPriority
+}
+
 // preferred returns the flow with the next higher priority.
 func (f flow) preferred() flow {
 	priority, _ := strconv.Atoi(f.value("priority")) // OVN always sets one

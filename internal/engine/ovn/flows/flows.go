@@ -1,6 +1,6 @@
-// Package flows follows the OpenFlow rules that ovn-controller installs, and does two things that
-// OVN 23.03 omits. It removes the tracked connections of NAT rules that no longer exist, and it passes IP
-// fragments through load balancers and ACLs on the userspace datapath.
+// Package flows follows the OpenFlow rules that ovn-controller installs, and does what
+// OVN omits. It removes the tracked connections that a change of NAT rules or load balancers has outdated,
+// and it passes IP fragments and ICMP errors through load balancers and ACLs on the userspace datapath.
 package flows
 
 import (
@@ -26,11 +26,16 @@ type Follower struct {
 	Switch ovn.Switch
 	// Dir holds its files.
 	Dir string
+	// OverlayOnly is set on a node without physical networks.
+	OverlayOnly bool
 
 	// version identifies the flows that the last complete pass has seen.
 	version string
 	// leaving are the NAT rules that the last pass has missed.
 	leaving []translation
+	// balanced are the UDP load balancers of the last pass, and bypassing the connections that predate the new ones.
+	balanced  map[string]bool
+	bypassing []bypass
 }
 
 // Sync acts on the changes since the last call. Call it at short intervals: it is cheap if there are none.
@@ -40,20 +45,39 @@ func (f *Follower) Sync(ctx context.Context) error {
 		return fmt.Errorf("checking for changed flows: %w", err)
 	}
 	version := fmt.Sprint(f.Switch, f.Switch.Forwarder().PID(), " ", changes)
-	if version == f.version && len(f.leaving) == 0 {
+	if version == f.version && len(f.leaving)+len(f.bypassing) == 0 {
 		return nil
 	}
-	dump, err := f.ofctl(ctx, "dump-flows", "--no-stats")
+	dump, err := f.dump(ctx)
 	if err != nil {
 		return err
 	}
 	if all := parse(dump); len(all) > 0 { // otherwise ovn-controller has not connected yet
-		err = errors.Join(f.flushConnections(ctx, translations(all)), f.passFragments(ctx, all))
+		if f.Switch.Netdev && !slices.ContainsFunc(all, func(c flow) bool { return c.cookie&ownMask == ownCookie }) {
+			f.balanced = map[string]bool{} // without the copies, fragments have bypassed every load balancer
+		}
+		err = errors.Join(f.flushConnections(ctx, translations(all)), f.installCopies(ctx, all), f.flushBypassing(ctx, all))
 	}
 	if err == nil {
 		f.version = version
 	}
 	return err
+}
+
+// dump returns the flows. On the kernel datapath, a node that is no gateway needs only its ports and load balancers.
+func (f *Follower) dump(ctx context.Context) (string, error) {
+	if f.Switch.Netdev || !f.OverlayOnly {
+		return f.ofctl(ctx, "dump-flows", "--no-stats")
+	}
+	var parts []string
+	for _, match := range []string{"table=0", "udp", "udp6"} {
+		part, err := f.ofctl(ctx, "dump-flows", "--no-stats", match)
+		if err != nil {
+			return "", err
+		}
+		parts = append(parts, part)
+	}
+	return strings.Join(parts, "\n"), nil
 }
 
 // flushConnections removes the connections of the rules that two passes have missed. Until the second, the
@@ -99,15 +123,16 @@ func (f *Follower) flush(ctx context.Context, t translation) error {
 	return nil
 }
 
-func (f *Follower) passFragments(ctx context.Context, all []flow) error {
-	if !f.Switch.Netdev {
-		return nil
-	}
-	if _, err := f.ofctl(ctx, "set-frags", "nx-match"); err != nil { // flows see the ports of a first fragment
-		return err
-	}
-	if err := f.setMinFragments(ctx, minFragment, minFragment); err != nil {
-		return err
+func (f *Follower) installCopies(ctx context.Context, all []flow) error {
+	if f.Switch.Netdev {
+		if _, err := f.ofctl(ctx, "set-frags", "nx-match"); err != nil { // flows see the ports of a first fragment
+			return err
+		}
+		if err := f.setMinFragments(ctx, minFragment, minFragment); err != nil {
+			return err
+		}
+	} else {
+		all = slices.DeleteFunc(slices.Clone(all), func(c flow) bool { return !c.filtersAdvertisements() && c.cookie&ownMask != ownCookie })
 	}
 	commands := copyChanges(all)
 	if len(commands) == 0 {
@@ -124,10 +149,13 @@ func (f *Follower) passFragments(ctx context.Context, all []flow) error {
 
 // Undo removes the copies of flows, and restores the switch's defaults for fragments.
 func (f *Follower) Undo(ctx context.Context) error {
-	if f.version = ""; !f.Switch.Netdev || f.Switch.Forwarder().PID() == 0 {
+	if f.version = ""; f.Switch.Dir == "" || f.Switch.Forwarder().PID() == 0 {
 		return nil
 	}
 	_, deleteErr := f.ofctl(ctx, "del-flows", fmt.Sprintf("cookie=%#x/%#x", ownCookie, ownMask))
+	if !f.Switch.Netdev {
+		return deleteErr
+	}
 	_, modeErr := f.ofctl(ctx, "set-frags", "normal")
 	return errors.Join(deleteErr, modeErr, f.setMinFragments(ctx, "1200", "1280"))
 }

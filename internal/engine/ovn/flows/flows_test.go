@@ -26,14 +26,42 @@ func TestTranslations(t *testing.T) {
 func TestCopiesConverge(t *testing.T) {
 	added := copyChanges(parse(dump))
 	text := strings.Join(added, "\n")
-	if len(added) != 4 || !strings.Contains(text, "=clone(group:1),clone(group:2)") || !strings.Contains(text, "=conjunction(7,1/2),conjunction(8,1/2)") {
+	if len(added) != 4+len(reorderFlows()) || !strings.Contains(text, "ct_mark=54 actions=group:2") || !strings.Contains(text, "=conjunction(7,1/2),conjunction(8,1/2)") {
 		t.Errorf("wrong copies:\n%s", text)
 	}
 	copies := strings.ReplaceAll(text, "add ", "")
 	if again := copyChanges(parse(dump + copies)); len(again) > 0 {
 		t.Errorf("a second pass has changes: %q", again)
 	}
-	if orphans := copyChanges(parse(copies)); len(orphans) != 2 || !strings.HasPrefix(orphans[0], "delete ") {
+	if orphans := copyChanges(parse(copies)); len(orphans) != 3 || !strings.HasPrefix(orphans[0], "delete ") {
 		t.Errorf("without the originals: %q", orphans)
+	}
+}
+
+func TestFragmentsDoNotBypassSNATLookup(t *testing.T) {
+	got := sharedAddressCopies(parse(`
+ table=12, priority=120,udp,metadata=0x3,nw_dst=203.0.113.5,tp_dst=53 actions=resubmit(,13)
+ table=12, priority=100,ip,metadata=0x3,nw_dst=203.0.113.5 actions=ct(table=13,nat)
+ table=12, priority=100,ip,metadata=0x4,nw_dst=203.0.113.6 actions=ct(table=13,nat)
+`))
+	if want := []string{"table=12,ip,metadata=0x3,nw_dst=203.0.113.5,nw_frag=yes,priority=121 actions=ct(table=13,nat)"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestBypassesStayWithinTheirSwitch(t *testing.T) {
+	all := parse(`
+ priority=100,in_port=3 actions=set_field:0x7->reg13,set_field:0x2->reg11,set_field:0x3->metadata,resubmit(,8)
+ priority=100,in_port=4 actions=set_field:0x8->reg13,set_field:0x4->metadata,resubmit(,8)
+ priority=100,in_port=5 actions=set_field:0xa/0xffff->reg13,set_field:0x3->metadata,resubmit(,8)
+ table=20, priority=120,udp,metadata=0x3,nw_dst=10.0.0.9,tp_dst=53 actions=group:1
+ table=20, priority=120,udp,metadata=0x3,nw_dst=10.0.0.9,tp_dst=54 actions=group:2
+`)
+	known, got := newBypasses(all, map[string]bool{})
+	if want := []bypass{{7, "nw_", "10.0.0.9"}, {10, "nw_", "10.0.0.9"}}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+	if _, got = newBypasses(all, known); got != nil {
+		t.Errorf("a second pass flushes %v", got)
 	}
 }

@@ -15,12 +15,12 @@ import (
 //
 // OVN's own ACLs still see the first fragment, without which a datagram never arrives.
 
-const (
-	// ownCookie marks the copies. The other bits are a hash of the copy. OVN uses only the lower 32.
-	ownCookie, ownMask uint64 = 0xbe27 << 48, 0xffff << 48
-	// maxBalancers limits the UDP ports of an address, because a later fragment is offered to each.
-	maxBalancers = 8
-)
+// ownCookie marks the copies. The other bits are a hash of the copy. OVN uses only the lower 32.
+const ownCookie, ownMask uint64 = 0xbe27 << 48, 0xffff << 48
+
+// originalPort has the port of a load balancer, for the flows that detect a backend's connections to itself.
+// For fragments, it has any of the address's ports.
+const originalPort = "reg2"
 
 // needsHeader matches the actions that drop or answer a packet, or use its transport header.
 var needsHeader = regexp.MustCompile(`(?i)^drop|controller\(|udp_|icmp|tp_`)
@@ -40,7 +40,10 @@ func laterCopy(f flow) (flow, bool) {
 	default:
 		return f, false
 	}
-	f.actions, _, _ = strings.Cut(f.actions, ",learn(") // the first fragment does that
+	if actions, _, hairpin := strings.Cut(f.actions, ",learn("); hairpin { // the first fragment does that
+		f = f.without(originalPort)
+		f.actions = actions
+	}
 	if f.value("nw_frag") != "" || needsHeader.MatchString(f.actions) {
 		return f, false
 	}
@@ -51,44 +54,54 @@ func laterCopy(f flow) (flow, bool) {
 }
 
 // copiesFor returns the flows for originals that have the same later copy.
-//
-// A later fragment goes to every load balancer of its address. It is reassembled in the one that has the first
-// fragment, provided that both have come through flows with the same cookie. So the first gets a copy too.
 func copiesFor(originals []flow) (copies []string) {
-	later, _ := laterCopy(originals[0])
+	if balancers := slices.DeleteFunc(slices.Clone(originals), func(f flow) bool { return !f.balances() }); len(balancers) > 0 {
+		return balancerCopies(balancers)
+	}
+	var later flow
 	var actions []string
-	if !strings.Contains(later.actions, "group:") {
-		for _, f := range originals {
-			c, _ := laterCopy(f)
-			actions = append(actions, c.actions)
-		}
-		return []string{later.key() + " actions=" + merge(actions)}
-	}
-	if len(originals) > maxBalancers {
-		return nil
-	}
 	for _, f := range originals {
-		actions = append(actions, "clone("+f.actions+")")
-		copies = append(copies, f.preferred().with("nw_frag=first").key()+" actions="+f.actions)
+		later, _ = laterCopy(f)
+		actions = append(actions, later.actions)
+		if strings.Contains(f.actions, ",learn(") && f.value(originalPort) != "" {
+			copies = append(copies, f.without(originalPort).preferred().with("nw_frag=first").String())
+		}
 	}
-	slices.Sort(actions)
 	slices.Sort(copies)
-	return append(copies, later.key()+" actions="+strings.Join(slices.Compact(actions), ","))
+	later.actions = merge(actions)
+	return append(slices.Compact(copies), later.String())
 }
 
 // wantedCopies returns the copies for the flows of a bridge, by cookie.
 func wantedCopies(all []flow) map[uint64][]string {
+	all = slices.DeleteFunc(slices.Clone(all), func(f flow) bool { return f.cookie&ownMask == ownCookie })
 	originals := map[string][]flow{} // by the match of their copy
 	for _, f := range all {
-		if c, ok := laterCopy(f); ok && f.cookie&ownMask != ownCookie {
+		if c, ok := laterCopy(f); ok {
 			originals[c.key()] = append(originals[c.key()], f)
 		}
 	}
 	wanted := map[uint64][]string{}
-	for _, same := range originals {
-		copies, hash := copiesFor(same), fnv.New64a()
+	want := func(copies ...string) {
+		hash := fnv.New64a()
 		_, _ = fmt.Fprint(hash, copies)
 		wanted[ownCookie|hash.Sum64()&^ownMask] = copies
+	}
+	for _, same := range originals {
+		want(copiesFor(same)...)
+	}
+	single := append(sharedAddressCopies(all), trustedErrorCopies(all)...)
+	for _, f := range all {
+		single = append(single, errorCopies(f)...)
+		if f.filtersAdvertisements() {
+			single = append(single, f.without("priority").with(aboveBuiltin).String())
+		}
+	}
+	for _, c := range single {
+		want(c)
+	}
+	if slices.ContainsFunc(all, flow.balances) {
+		want(reorderFlows()...)
 	}
 	return wanted
 }

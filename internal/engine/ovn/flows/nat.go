@@ -2,9 +2,12 @@ package flows
 
 import (
 	"cmp"
+	"context"
+	"fmt"
 	"net/netip"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -62,4 +65,54 @@ func removed(rules, current []translation) []translation {
 		_, found := slices.BinarySearchFunc(current, t, translation.compare)
 		return found
 	})
+}
+
+// bypass selects the untranslated UDP flows from one port to a load balancer's address. Tenants share addresses,
+// but not the zones of their ports.
+type bypass struct {
+	zone            uint64
+	family, address string
+}
+
+// portEntry matches the actions that give a port's packets their zone and switch.
+var portEntry = regexp.MustCompile(`^set_field:(0x[0-9a-f]+)(?:/0xffff)?->reg13,.*?set_field:(0x[0-9a-f]+)->metadata`)
+
+// newBypasses returns the keys of the UDP load balancers' flows, and the bypasses of those that are not known.
+func newBypasses(all []flow, known map[string]bool) (current map[string]bool, found []bypass) {
+	zones := map[string][]uint64{}
+	for _, f := range all {
+		if m := portEntry.FindStringSubmatch(f.actions); m != nil && f.value("in_port") != "" {
+			zone, _ := strconv.ParseUint(m[1], 0, 16)
+			zones[m[2]] = append(zones[m[2]], zone)
+		}
+	}
+	current = map[string]bool{}
+	for _, f := range all {
+		if !f.balances() || f.cookie&ownMask == ownCookie {
+			continue
+		}
+		if current[f.key()] = true; known == nil || known[f.key()] {
+			continue
+		}
+		for _, zone := range zones[f.value("metadata")] {
+			for _, family := range []string{"nw_", "ipv6_"} {
+				if b := (bypass{zone, family, f.value(family + "dst")}); b.address != "" && !slices.Contains(found, b) {
+					found = append(found, b)
+				}
+			}
+		}
+	}
+	return current, found
+}
+
+// flushBypassing removes the UDP flows that began before their load balancer existed, one pass after it has appeared.
+func (f *Follower) flushBypassing(ctx context.Context, all []flow) error {
+	for ; len(f.bypassing) > 0; f.bypassing = f.bypassing[1:] {
+		b := f.bypassing[0]
+		if _, err := f.ofctl(ctx, "ct-flush", fmt.Sprint("zone=", b.zone), "ct_nw_proto=17,ct_"+b.family+"dst="+b.address, "ct_"+b.family+"src="+b.address); err != nil {
+			return fmt.Errorf("removing the flows that bypass a load balancer, which needs Open vSwitch 3.1: %w", err)
+		}
+	}
+	f.balanced, f.bypassing = newBypasses(all, f.balanced)
+	return nil
 }
