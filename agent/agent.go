@@ -117,12 +117,12 @@ func New(cfg Config) (*Agent, error) {
 		return nil, err
 	}
 	a.chassis = a.newChassis()
-	a.sites = a.newSites()
 	a.announcer = announce.New(announce.Config{Dir: filepath.Join(cfg.DataDir, "announce"), NodeID: st.NodeID(), Log: cfg.Logger, OnChange: a.republish})
 	if a.network, err = a.newNetwork(); err != nil {
 		st.Close()
 		return nil, err
 	}
+	a.sites = a.newSites()
 	if a.conductor, err = a.newConductor(); err != nil {
 		st.Close()
 		return nil, err

@@ -55,6 +55,6 @@ func (a *Agent) newChassis() *chassis.Chassis {
 func (a *Agent) newSites() *sites.Manager {
 	return sites.New(sites.Config{
 		Dir: filepath.Join(a.cfg.DataDir, "sites"), NodeID: a.store.NodeID(), Chassis: a.chassis, Resources: a.resources,
-		Lookup: a.catalog.Lookup, OnChange: a.republish, Log: a.log,
+		Lookup: a.catalog.Lookup, ServeDNS: a.network.ServeAppliance, OnChange: a.republish, Log: a.log,
 	})
 }

@@ -114,16 +114,18 @@ func runUnderLoad(t *testing.T, script string) {
 	runLabScript(t, script, traffic)
 }
 
-// TestKernelDatapathGuest runs two nodes in a guest whose kernel has Open vSwitch and Geneve. The guest
+// TestKernelDatapathGuest runs two nodes in a guest whose kernel has Open vSwitch, Geneve and ESP. The guest
 // reads OVN and its libraries from the host.
 func TestKernelDatapathGuest(t *testing.T) {
 	suite.Full(t)
-	needCloud(t, "qemu-system-x86_64", "ip")
+	needCloud(t, "qemu-system-x86_64", "ip", "charon-systemd")
 	if runtime.GOARCH != "amd64" {
 		t.Skip("needs amd64")
 	}
 	prefix := filepath.Dir(filepath.Dir(ovn.Path("ovn-northd")))
-	g := guest.For(t, "amd64").WithFullKernel(t, "crc32c_generic", "openvswitch", "vport_geneve", "veth", "virtio_pci", "9pnet_virtio", "9p")
+	g := guest.For(t, "amd64").WithFullKernel(t, "crc32c_generic", "openvswitch", "vport_geneve", "veth", "virtio_pci", "9pnet_virtio", "9p",
+		"xfrm_user", "esp4", "sha512_generic", "jitterentropy_rng", "drbg", "seqiv", "ctr", "ghash_generic", "gcm")
+	g = g.WithFiles(t, map[string]string{"bin/datagram": buildTool(t, t.TempDir(), "datagram")})
 	runHost(t, g, filepath.Join(bin, "berth"), "ovn.sh", `qemu-system-x86_64 -M q35 -cpu Westmere -smp 2 -m 2G
 		-fsdev local,id=usr,path=/usr,security_model=none,readonly=on -device virtio-9p-pci,fsdev=usr,mount_tag=usr
 		-fsdev local,id=ovn,path=`+prefix+`,security_model=none,readonly=on -device virtio-9p-pci,fsdev=ovn,mount_tag=ovn`)

@@ -1,17 +1,19 @@
 package e2e
 
 import (
+	"os"
+	"os/exec"
 	"testing"
 
 	"github.com/berthd/berth/internal/testkit/suite"
 )
 
-// TestSites connects a lab to BIRD and to a hand-configured strongSwan, and translates with tayga.
+// TestSites connects a lab to BIRD and to a hand-configured strongSwan, translates with tayga, and serves a machine.
 // Outside the full suite, bgp and vpn run together, and end once they have carried traffic.
 func TestSites(t *testing.T) {
 	for name, programs := range map[string][]string{
 		"bgp": {"gobgpd", "bird", "haproxy"}, "vpn": {"charon-systemd", "swanctl"}, "nat64": {"tayga"},
-		"failover": {"tayga"},
+		"failover": {"tayga"}, "machine": {"qemu-system-x86_64"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name != "bgp" && name != "vpn" {
@@ -21,7 +23,24 @@ func TestSites(t *testing.T) {
 				t.Parallel()
 			}
 			needCloud(t, append(programs, labPrograms...)...)
-			runLabScript(t, "testdata/cloud/sites_"+name+".sh")
+			tools := t.TempDir()
+			if name == "machine" {
+				buildTool(t, tools, "metallab")
+			} else if suite.IsFull() {
+				buildTool(t, tools, "datagram")
+			}
+			runLabScript(t, "testdata/cloud/sites_"+name+".sh", tools)
 		})
 	}
+}
+
+// buildTool builds a program of this directory into dir, and returns its path.
+func buildTool(t *testing.T, dir, name string) string {
+	t.Helper()
+	build := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-o", dir, "./"+name)
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	return dir + "/" + name
 }

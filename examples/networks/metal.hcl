@@ -5,8 +5,7 @@
 #   berth image import debian-12 debian-12-generic-amd64.qcow2
 #   berth apply -f examples/networks/metal.hcl
 network "rack" {
-  subnets     = ["10.50.0.0/24"]
-  dns_servers = ["203.0.113.53"]
+  subnets = ["10.50.0.0/24"]
   physical {
     name = "dc"
     vlan = 200
@@ -20,6 +19,12 @@ network "apps" {
 router "main" {
   networks = ["rack", "apps"]
   gateway  = "public"
+}
+
+# The machine resolves backup.default.berth to this address, and connects through the router.
+virtual_ip "backup" {
+  network = "apps"
+  ports   = ["8000/tcp"]
 }
 
 security_group "database" {

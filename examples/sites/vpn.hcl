@@ -21,3 +21,19 @@ vpn "office" {
 security_group "office" {
   ingress { from = ["192.168.7.0/24", "fd77::/64"] }
 }
+
+# The office resolves web.default.berth and www.corp.example at 10.20.0.2, and connects to this address.
+virtual_ip "web" {
+  network = "shop"
+  ports   = ["8080/tcp", "8080/udp"]
+}
+
+dns_zone "corp" {
+  domain   = "corp.example"
+  networks = ["shop"]
+  record {
+    name   = "www"
+    type   = "CNAME"
+    values = ["web.default.berth."]
+  }
+}

@@ -42,10 +42,20 @@ job "$1" {
 END
 }
 
-# inside JOB COMMAND... runs a command in a job's instance.
-inside() {
-	berth alloc exec "$(berth alloc status -t '{{range .}}{{.id}} {{.job}} {{.status}}{{"\n"}}{{end}}' | awk -v job="$1" '$2 == job && $3 == "running" { print $1; exit }')" "${@:2}"
+alloc_of() { berth alloc status -t '{{range .}}{{.id}} {{.job}} {{.status}}{{"\n"}}{{end}}' | awk -v job="$1" '$2 == job && $3 == "running" { print $1; exit }'; }
+# inside JOB COMMAND... runs a command in a job's instance, and next_to only in its network namespace.
+inside() { berth alloc exec "$(alloc_of "$1")" "${@:2}"; }
+next_to() { cloudlab on h1 nsenter --net="/run/berth/netns/$(alloc_of "$1")" "${@:2}"; }
+# echoes JOB answers datagrams on the port of the job's web server.
+echoes() { next_to "$1" setsid -f datagram serve "$1" 8080 </dev/null >/dev/null 2>&1; }
+# every_size HOST PREFIX... sends datagrams around each MTU, with a prefix such as "outside".
+every_size() {
+	until_true "${@:2}" datagram send "$1:8080" 100
+	for family in -4 -6; do "${@:2}" ip $family route flush cache; done
+	until_true "${@:2}" datagram send "$1:8080" 1232 1253 1273 1353 1373 1395 1415 1453 1473 4000 8900
 }
+# resolves NAME SERVER ADDRESS waits until a DNS server gives the outside host an address.
+resolves() { until_true prints "Address: $3\$" outside timeout 5 busybox nslookup -type=A "$1" "$2"; }
 # from_job JOB HOST [PATH] and from_outside SOURCE HOST [PATH] request a page.
 from_job() { inside "$1" timeout 10 busybox wget -Y off -qO- "http://$2:8080/${3:-cgi-bin/me}"; }
 from_outside() { outside curl -gfsS --noproxy '*' --max-time 5 --interface "$1" "http://$2:8080/${3:-cgi-bin/me}"; }

@@ -1,6 +1,7 @@
 # IPv6 and IPv4 workloads reach each other through tayga, by names that DNS64 synthesizes.
 # shellcheck shell=bash source=e2e/testdata/cloud/sites.sh
 . testdata/cloud/sites.sh
+PATH=$1:$PATH # the helper programs
 berth network enable -wait 5m
 berth apply -f "$examples/cloud/public.hcl"
 {
@@ -22,6 +23,29 @@ until_true big from_job dynamic four.default.berth
 say 'An IPv4 workload reaches a mapped address'
 until_true prints 'from .fd64:ff9b::a28:a' from_job four 100.127.0.10
 until_true big from_job four 100.127.0.10
+
+say 'An IPv6 client outside reaches an IPv4 workload through floating IPs'
+outside ip address add 2001:db8::1/64 dev eth0 nodad
+{
+	cat "$examples/sites/nat64-inbound.hcl"
+	web legacy legacy 10.41.0.10 legacy
+	printf 'floating_ip "ports" {\n external_network = "public"\n address = "2001:db8::81"\n network = "legacy"\n'
+	printf ' forward {\n port = "8080/%s"\n target = "service:legacy"\n }\n' tcp udp
+	echo '}'
+} | berth apply -f - -wait 5m
+prints 'legacy, ?ports|ports, ?legacy' berth get nat64
+echoes legacy
+for host in '[2001:db8::81]' '[2001:db8::80]'; do
+	until_true prints 'from .*100\.127\.' from_outside 2001:db8::1 "$host"
+	until_true big from_outside 2001:db8::1 "$host"
+	every_size "$host" outside
+done
+outside ip route add fd64:ff9b::/96 via 2001:db8::80
+not from_outside 2001:db8::1 '[fd64:ff9b::a29:a]' || fail 'the prefix is reachable from outside'
+berth delete -yes nat64 legacy
+shows floating_ip legacy 'a nat64 gateway to router'
+one_gateway() { [ "$(daemons tayga | wc -l)" -eq 1 ]; }
+until_true one_gateway
 
 say 'The gateway outlives its agent, and the agent restarts it'
 node=$(detail nat64 mixed node) pid=$(daemons tayga)

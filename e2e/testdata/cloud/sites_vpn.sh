@@ -1,6 +1,7 @@
 # A vpn resource connects to a strongSwan that is configured by hand, and reports each kind of mismatch.
 # shellcheck shell=bash source=e2e/testdata/cloud/sites.sh
 . testdata/cloud/sites.sh
+PATH=$1:$PATH # the helper programs
 berth network enable -wait 5m
 berth apply -f "$examples/cloud/public.hcl"
 
@@ -51,7 +52,45 @@ until_true big from_job web 192.168.7.1
 until_true big from_outside 192.168.7.1 10.20.0.10
 until_true prints 'carried by the tunnel' berth network trace 'web.g[0]' 192.168.7.1 8080/tcp
 ! grep -rq 'replace this key' "$LAB"/h*/agent "$LAB"/h*/*.log || fail "the key is on a node's disk"
+
+say 'The office resolves names and reaches a virtual IP'
+names() {
+	resolves web.default.berth 10.20.0.2 10.20.0.254
+	resolves www.corp.example fd20::2 10.20.0.254
+}
+names
+until_true prints 'from .*192\.168\.7\.1\W' from_outside 192.168.7.1 10.20.0.254
+until_true big from_outside 192.168.7.1 10.20.0.254
+until_true prints 'forwarded to 10.20.0.10' berth network trace 192.168.7.1 web 8080/tcp
 ! quick || exit 0
+not prints 10.20.0.254 outside timeout 5 busybox nslookup web.default.berth 203.0.113.50 || fail 'the public address answers DNS queries'
+
+say 'Packets of every size cross the tunnel, also to a narrow network'
+office 's|remote_ts = |&10.22.0.0/24, fd22::/64, |'
+{
+	printf 'network "narrow" {\n subnets = ["10.22.0.0/24", "fd22::/64"]\n mtu = 1300\n}\n'
+	sed '0,/\["shop"\]/s//["shop", "narrow"]/' "$examples/sites/vpn.hcl"
+	web thin narrow 10.22.0.10 office
+} | berth apply -f - -wait 5m
+works
+echoes web
+echoes thin
+outside setsid -f datagram serve office 8080 </dev/null >/dev/null 2>&1
+for host in 10.20.0.254 10.20.0.10 10.22.0.10 "[$(inside thin printenv BERTH_ALLOC_IP6)]" "[$(inside web printenv BERTH_ALLOC_IP6)]"; do
+	every_size "$host" outside
+done
+for host in 192.168.7.1 '[fd77::1]'; do every_size "$host" next_to web; done
+outside ip route flush cache
+until_true outside datagram send 10.22.0.10:8080 4000 # fragments that are too large for the network
+
+say 'An open flow follows the backend of a virtual IP'
+until_true prints ': web' outside datagram flow 10.20.0.254:8080 4000
+web next shop 10.20.0.11 office | sed 's/service "next"/service "web"/' | berth apply -f - -wait 5m
+echoes next
+berth job stop -yes web
+until_true prints ': next' outside datagram flow 10.20.0.254:8080 4000
+for job in next thin; do berth job stop -yes $job; done
+web web shop 10.20.0.10 office | cat - "$examples/sites/vpn.hcl" | berth apply -f - -wait 5m
 
 say 'Mismatches are named, and the tunnel returns when they are corrected'
 office 's/aes256-sha256-modp2048/aes128-sha1-modp1536/'
@@ -100,7 +139,9 @@ works
 
 say 'The tunnel outlives its agent'
 node=$(detail vpn office node) before=$(daemons charon-systemd)
+names
 cloudlab stop "$node" agent
+names
 until_true from_outside 192.168.7.1 10.20.0.10
 cloudlab start "$node" agent
 works
@@ -114,6 +155,7 @@ cloudlab cut "$node" eth1
 until_true not prints "\"$node\"" berth describe vpn office
 works
 note "traffic returned after $((SECONDS - start)) s"
+names
 cloudlab heal "$node" eth1
 
 say 'The tunnel can end in a routed block'

@@ -12,18 +12,20 @@ ln -s /run /var/run
 $ip -batch - <<END || fail 'wiring'
 netns add far
 netns add outside
+netns add rack
+link add eth2 up type veth peer name eth0 netns rack
 link add eth0 up type veth peer name eth0 netns far
 link add eth1 up type veth peer name eth0 netns outside
 address add 192.0.2.1/24 dev eth0
 END
-for peer in far:192.0.2.2 outside:203.0.113.1; do
+for peer in far:192.0.2.2 outside:203.0.113.1 rack:10.3.0.9; do
 	printf 'link set lo up\nlink set eth0 up\naddress add %s/24 dev eth0\n' "${peer#*:}" | $ip -n "${peer%:*}" -batch -
 done
 
 # eth0 has the host's address, so the agent must refuse to put it on a bridge.
 echo 'agent {
   address = "192.0.2.1"
-  ovn { physical_networks = { public = "eth1", wrong = "eth0" } }
+  ovn { physical_networks = { public = "eth1", rack = "eth2", wrong = "eth0" } }
 }' >/etc/berth.d/ovn.hcl
 export BERTH_ADDR=192.0.2.1:7461
 berth server -name host -data-dir /data/server -config /etc/berth.d -bind 192.0.2.1 -bootstrap-expect 1 >/tmp/server.log 2>&1 &
@@ -35,20 +37,21 @@ expect 'host +ready' berth node status
 expect 'kernel datapath: 2' berth network enable -wait 5m
 expect 'eth0 has the address 192.0.2.1' berth node status -json host
 
-job() { # job NODE ADDRESS SCRIPT
+job() { # job NAME ADDRESS SCRIPT [NODE NETWORK]
 	cat <<END
 job "$1" {
   constraint {
     attribute = "node.name"
-    value     = "$1"
+    value     = "${4:-$1}"
   }
   group "g" {
     network {
-      attach "private" {
+      attach "${5:-private}" {
         address         = "$2"
         security_groups = ["web"]
       }
     }
+    service "$1" {}
     task "$1" {
       driver = "exec"
       config {
@@ -69,11 +72,40 @@ external_network "public" {
 }
 network "private" {
   subnets = ["10.0.0.0/24"]
-  gateway = "public"
+}
+network "rack" {
+  subnets = ["10.3.0.0/24"]
+  physical { name = "rack" }
+}
+router "main" {
+  networks           = ["private", "rack"]
+  gateway            = "public"
+  external_addresses = ["203.0.113.10"]
 }
 security_group "web" {
-  ingress { ports = ["8080/tcp"] }
+  ingress { ports = ["8080/tcp", "7000-7001/udp"] }
 }
+virtual_ip "far" {
+  network = "private"
+  ports   = ["7000/udp", "7001/udp"]
+}
+floating_ip "ports" {
+  external_network = "public"
+  address          = "203.0.113.18"
+  forward {
+    port   = "7000/udp"
+    target = "host.g[0]"
+  }
+  forward {
+    port   = "7001/udp"
+    target = "far.g[0]"
+  }
+}
+network "office" {
+  subnets = ["10.9.0.0/24"]
+  mtu     = 1300
+}
+router "office" { networks = ["office"] }
 floating_ip "web" {
   external_network = "public"
   address          = "203.0.113.19"
@@ -81,7 +113,8 @@ floating_ip "web" {
 }
 END
 	job far 10.0.0.12 'nc -ll -p 8081 -e echo secret & exec nc -ll -p 8080 -e head -c 300000 /dev/zero'
-	job host 10.0.0.11 'while :; do echo got $(nc -w 20 10.0.0.12 8080 </dev/null | wc -c) and $(nc -w 2 10.0.0.12 8081 </dev/null | wc -c); sleep 1; done'
+	job host 10.0.0.11 'while :; do echo got $(nc -w 20 10.0.0.12 8080 </dev/null | wc -c) and $(nc -w 2 10.0.0.12 8081 </dev/null | wc -c); sleep 10; done'
+	job office 10.9.0.9 'exec sleep 9999' host office
 } >/tmp/all.hcl
 berth apply -f /tmp/all.hcl -wait 10m || fail 'apply'
 
@@ -91,8 +124,68 @@ expect '^300000' nsenter -n/run/netns/outside sh -c 'nc -w 10 203.0.113.19 8080 
 expect 'genev_sys_6081' ovs-dpctl show
 if logs host | grep 'and [1-9]'; then fail 'a closed port answered'; fi
 
-for name in host far; do berth job stop -purge -yes $name || fail "stopping $name"; done
-for object in floating_ip:web security_group:web network:private external_network:public ovn:default; do
+# at NAME COMMAND... runs a command in the network namespace of a host or, with "job-", of a job.
+at() {
+	name=$1
+	shift
+	nsenter -n"/run/netns/$name" "$@"
+}
+berth alloc status -t '{{range .}}{{.id}} {{.job}}{{"\n"}}{{end}}' | grep . | while read -r id name; do
+	ln -s "/run/berth/netns/$id" "/run/netns/job-$name"
+	at "job-$name" datagram serve "$name" 7000 7001 &
+done
+at rack $ip route add default via 10.3.0.1
+
+# check REGEXP COMMAND... is like expect, but the test continues, so that one boot shows every broken path.
+broken=
+check() {
+	pattern=$1
+	shift
+	for _ in 1 2 3 4; do
+		if "$@" >/tmp/out 2>&1 && grep -Eq "$pattern" /tmp/out; then
+			echo "ok: $*"
+			return
+		fi
+		sleep 3
+	done
+	echo "BROKEN: $*: $(cat /tmp/out)"
+	broken=1
+}
+every_size() { # every_size FROM HOST:PORT
+	for ns in "$1" job-far; do at "$ns" $ip route flush cache; done
+	check 'all arrived' at "$1" datagram send "$2" 100 1273 1414 1415 1473 4000 20000
+}
+for to in 10.0.0.12:7000 10.0.0.254:7001 203.0.113.18:7001; do every_size job-host $to; done
+for to in 203.0.113.19:7000 203.0.113.18:7000 203.0.113.18:7001; do every_size outside $to; done
+every_size rack 10.0.0.254:7001
+every_size job-far 10.0.0.254:7001
+
+# The kernel needs no copies of flows, and passes the small fragments that the userspace datapath drops.
+expect '^0$' sh -c 'ovs-ofctl dump-flows unix:/data/ovn/br-int.mgmt >/tmp/flows && grep -c nw_frag=first /tmp/flows'
+at job-host $ip route add 10.0.0.12 dev eth0 mtu lock 300
+check 'all arrived' at job-host datagram send 10.0.0.12:7000 1000
+
+# Open flows follow their targets. The same change connects two routers by a tunnel with the kernel's ESP.
+for to in 203.0.113.19:7000 203.0.113.18:7001; do check ': far' at outside datagram flow $to 100; done
+berth var put vpn/key key='a key for the test' || fail 'storing the key'
+{
+	sed 's/"far.g/"host.g/' /tmp/all.hcl
+	printf 'vpn "%s" {\n router = "%s"\n external_network = "public"\n address = "%s"\n remote_address = "%s"\n remote_subnets = [%s]\n key = "vpn/key"\n}\n' \
+		main main 203.0.113.16 203.0.113.17 '"10.9.0.0/24"' office office 203.0.113.17 203.0.113.16 '"10.0.0.0/24", "10.3.0.0/24"'
+} | berth apply -f - -detach || fail 'apply'
+for to in 203.0.113.19:7000 203.0.113.18:7001; do expect ': host' at outside datagram flow $to 100; done
+expect 'main +ready' berth describe vpn main
+expect 'datapath +"kernel"' berth describe vpn main
+expect 'all arrived' at job-far datagram send 10.9.0.9:7000 100
+every_size job-far 10.9.0.9:7000
+every_size rack 10.9.0.9:7000
+every_size job-office 10.0.0.254:7000
+check 10.0.0.254 at job-office nslookup -type=A far.default.berth 10.0.0.2
+[ -z "$broken" ] || fail 'some paths are broken'
+
+for name in host far office; do berth job stop -purge -yes $name || fail "stopping $name"; done
+for object in vpn:main vpn:office floating_ip:web floating_ip:ports virtual_ip:far security_group:web router:main router:office \
+	network:private network:rack network:office external_network:public ovn:default; do
 	expect 'not found|no .* named' sh -c "berth delete -yes ${object%:*} ${object#*:}; berth get ${object%:*} ${object#*:}"
 done
 expect '^0$' sh -c "$ip link | grep -cE 'br-int|bx-|ovs-system|genev'"

@@ -82,8 +82,7 @@ func (c *change) attachment() (grant *berthv1.AttachmentGrant, vlan uint32, err 
 		return nil, 0, problem.New(problem.Invalid, "", "cannot join network %q: %s", grant.GetNetwork(), why).
 			WithRemedy("correct the job, or set -physical-network and -switch with berth machine enroll -update")
 	}
-	// Berth's DNS server is reachable only from the nodes' own workloads.
-	grant.DnsServers, grant.Mac, grant.Mtu = network.GetDnsServers(), c.m.GetSpec().GetBootMac(), tenantnet.MTU(network, nil)
+	grant.DnsServers, grant.Mac, grant.Mtu = nameservers(c.view, network), c.m.GetSpec().GetBootMac(), tenantnet.MTU(network, nil)
 	return grant, physical.GetVlan(), nil
 }
 
@@ -135,6 +134,22 @@ func addressesOf(installed *berthv1.MachineInstallation, seen []string) (address
 	return addresses
 }
 
+// nameservers returns the name servers of a network's machines. Berth's own needs a node on the physical network.
+func nameservers(view *state.View, network *berthv1.TenantNetwork) (servers []string) {
+	if len(network.GetDnsServers()) > 0 || !tenantnet.ServesMachines(network) {
+		return network.GetDnsServers()
+	}
+	for node := range view.Nodes("") {
+		if has := node.GetAttributes(); has[tenantnet.AttrPhysical+network.GetPhysical().GetName()] != "" && has[tenantnet.AttrSite+"network"] != "" {
+			for _, s := range tenantnet.Subnets(network) {
+				servers = append(servers, s.DNS.String())
+			}
+			break
+		}
+	}
+	return servers
+}
+
 // nameserverWarnings names the groups whose machines would have no name server.
 func nameserverWarnings(view *state.View, job *berthv1.Job) (warnings []string) {
 	for _, g := range job.GetGroups() {
@@ -143,7 +158,7 @@ func nameserverWarnings(view *state.View, job *berthv1.Job) (warnings []string) 
 			continue
 		}
 		config, _ := g.MetalTask().MetalConfig() // validation reports an invalid config
-		if len(config.GetNetwork().GetNameservers())+len(networkOf(view, job.GetNamespace(), attach.GetNetwork()).GetDnsServers()) == 0 {
+		if len(config.GetNetwork().GetNameservers())+len(nameservers(view, networkOf(view, job.GetNamespace(), attach.GetNetwork()))) == 0 {
 			warnings = append(warnings, fmt.Sprintf("the machines of group %s get no name server; set dns_servers in network %s, or config.network.nameservers",
 				g.GetName(), attach.GetNetwork()))
 		}

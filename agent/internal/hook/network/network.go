@@ -28,6 +28,8 @@ type Hook struct {
 	standby standby
 	// served has a *resolver for each allocation ID whose name resolution is set up.
 	served sync.Map
+	// appliances has a *resolver for the state directory of each appliance that serves DNS.
+	appliances sync.Map
 	// published has a *publication for each allocation ID on the bridge or a CNI network.
 	published sync.Map
 	ports     portHolder
@@ -164,6 +166,10 @@ func (h *Hook) Close() (err error) {
 	h.guests.close()
 	for id := range h.tenant.allocs.Range {
 		h.tenant.forget(id.(string))
+	}
+	for dir, r := range h.appliances.Range {
+		h.appliances.Delete(dir)
+		r.(*resolver).stop()
 	}
 	for id, r := range h.served.Range {
 		h.served.Delete(id)

@@ -132,6 +132,8 @@ type endpoint struct {
 	Guest netip.Addr `json:"guest"`
 	// Ports are the allocation's ports on tenant networks, whose DNS ports hold its forwarders.
 	Ports []tenantPort `json:"ports,omitempty"`
+	// Appliance is set for the forwarders in an appliance.
+	Appliance *ApplianceDNS `json:"appliance,omitempty"`
 }
 
 func endpointOf(t *hook.Task, a *attachment) endpoint {

@@ -60,6 +60,9 @@ func runStandby(updates *json.Decoder) {
 	for _, u := range all {
 		wg.Go(func() {
 			serveWhilePermitted(u, func() (func(), error) {
+				if u.Endpoint.Appliance != nil {
+					return u.Endpoint.Appliance.listen(tenants)
+				}
 				if len(u.Endpoint.Ports) > 0 {
 					if err := tenants.set(u.Alloc, &u.Endpoint); err != nil {
 						return nil, err

@@ -39,6 +39,8 @@ type appliance struct {
 	engine   engine
 	layout   *berthv1.Appliance
 	repaired time.Time
+	// reassembling is set once reassemble has run for the namespace.
+	reassembling bool
 	process
 }
 
@@ -140,23 +142,38 @@ func (a *appliance) plug(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		err = netlink.LinkSetUp(lo)
-		for _, text := range a.layout.GetLoopback() {
-			if address, invalid := netip.ParseAddr(text); invalid == nil {
-				err = errors.Join(err, netlink.AddrReplace(lo, &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(address, address.BitLen()))}))
-			}
-		}
-		return err
+		return errors.Join(netlink.LinkSetUp(lo), addLoopback(lo, a.layout.GetLoopback()))
 	})
+}
+
+func addLoopback(lo netlink.Link, addresses []string) (errs error) {
+	for _, text := range addresses {
+		if address, err := netip.ParseAddr(text); err == nil {
+			errs = errors.Join(errs, netlink.AddrReplace(lo, &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(address, address.BitLen())), Flags: unix.IFA_F_NODAD}))
+		}
+	}
+	return errs
+}
+
+// reassemble keeps the appliance from splitting fragments again. That leaves small ones in the middle of a
+// datagram, which the userspace datapath of any node would drop.
+func (a *appliance) reassemble() {
+	if a.reassembling {
+		return
+	}
+	a.reassembling = true
+	if err := network.Reassemble(a.ns); err != nil && a.cfg.Chassis.Userspace() {
+		a.cfg.Log.Warn("an appliance cannot reassemble datagrams, so some large ones may be lost; install iptables", "error", err)
+	}
 }
 
 // tearDown removes everything but the log.
 func (a *appliance) tearDown(ctx context.Context) error {
-	err := a.stop()
+	err := errors.Join(a.stop(), a.cfg.ServeDNS(a.dir, network.ApplianceDNS{}))
 	for i := range maxPorts {
 		err = errors.Join(err, network.Veth{Device: a.device(i)}.Remove(ctx, a.cfg.Chassis))
 	}
-	if a.repaired = (time.Time{}); err != nil {
+	if a.repaired, a.reassembling = (time.Time{}), false; err != nil {
 		return err
 	}
 	return errors.Join(a.removeMirror(), a.ns.Remove(), os.RemoveAll(a.dir))
@@ -166,6 +183,9 @@ func (a *appliance) tearDown(ctx context.Context) error {
 type nextHop struct {
 	via    netip.Addr
 	device string
+	// source and mtu are optional.
+	source netip.Addr
+	mtu    int
 }
 
 func routesOf(given []*berthv1.SiteRoute) map[netip.Prefix]nextHop {
@@ -173,7 +193,7 @@ func routesOf(given []*berthv1.SiteRoute) map[netip.Prefix]nextHop {
 	for _, r := range given {
 		to, errTo := netip.ParsePrefix(r.GetTo())
 		if via, errVia := netip.ParseAddr(r.GetVia()); errTo == nil && errVia == nil {
-			routes[to] = nextHop{via: via}
+			routes[to] = nextHop{via: via, mtu: int(r.GetMtu())}
 		}
 	}
 	return routes
@@ -200,7 +220,7 @@ func (a *appliance) setRoutes(protocol netlink.RouteProtocol, wanted map[netip.P
 		for _, route := range existing {
 			to, _ := netip.ParsePrefix(route.Dst.String())
 			via, _ := netip.AddrFromSlice(route.Gw)
-			if hop, ok := wanted[to]; ok && hop.via == via.Unmap() {
+			if hop, ok := wanted[to]; ok && hop.via == via.Unmap() && hop.mtu == route.MTU && route.Src.Equal(hop.source.AsSlice()) {
 				current[to] = true
 			} else if !ok {
 				errs = errors.Join(errs, netlink.RouteDel(&route))
@@ -211,6 +231,7 @@ func (a *appliance) setRoutes(protocol netlink.RouteProtocol, wanted map[netip.P
 				continue
 			}
 			route := &netlink.Route{Dst: ipNet(to), Gw: hop.via.AsSlice(), Protocol: protocol, Priority: 1000 + int(protocol)}
+			route.Src, route.MTU, route.MTULock = hop.source.AsSlice(), hop.mtu, hop.mtu > 0 // older kernels forward only by a locked MTU
 			if link, err := netlink.LinkByName(hop.device); hop.device != "" && err == nil {
 				route.LinkIndex = link.Attrs().Index
 			}

@@ -11,6 +11,7 @@ var (
 	receivedMetric  = prometheus.NewDesc("berth_bgp_received_routes", "Routes that a neighbor announces, by whether they are accepted or ignored.", []string{"bgp", "neighbor", "result"}, nil)
 	announcedMetric = prometheus.NewDesc("berth_bgp_announced_routes", "Routes that the node announces.", []string{"bgp"}, nil)
 
+	resolverMetric    = prometheus.NewDesc("berth_machine_dns_up", "1 while the node serves DNS to the machines of a network.", []string{"namespace", "network"}, nil)
 	tunnelMetric      = prometheus.NewDesc("berth_vpn_up", "1 while the tunnel is established.", []string{"namespace", "vpn"}, nil)
 	tunnelBytesMetric = prometheus.NewDesc("berth_vpn_bytes_total", "Bytes that the tunnel's end has received from and sent to the external network.", []string{"namespace", "vpn", "direction"}, nil)
 
@@ -20,7 +21,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (*Manager) Describe(ch chan<- *prometheus.Desc) {
-	for _, desc := range []*prometheus.Desc{sessionMetric, receivedMetric, announcedMetric, tunnelMetric, tunnelBytesMetric, translatorMetric, translatorBytesMetric} {
+	for _, desc := range []*prometheus.Desc{sessionMetric, receivedMetric, announcedMetric, tunnelMetric, tunnelBytesMetric, translatorMetric, translatorBytesMetric, resolverMetric} {
 		ch <- desc
 	}
 }
@@ -45,6 +46,9 @@ func (m *Manager) Collect(ch chan<- prometheus.Metric) {
 				gauge(receivedMetric, float64(session.GetAccepted()), n.Name, session.GetNeighbor(), "accepted")
 				gauge(receivedMetric, float64(session.GetIgnored()), n.Name, session.GetNeighbor(), "ignored")
 			}
+			continue
+		case resource.Network.Name:
+			gauge(resolverMetric, one[s.report.GetUp()], n.Namespace, n.Name)
 			continue
 		case resource.NAT64.Name:
 			up, bytes = translatorMetric, translatorBytesMetric

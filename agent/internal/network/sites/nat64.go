@@ -43,6 +43,7 @@ func (translator) check(ctx context.Context, a *appliance, r *berthv1.Resource, 
 	if err := errors.Join(errPrefix, errPool); err != nil {
 		return err
 	}
+	a.reassemble()
 	var attached bool
 	if err := a.ns.Do(func() (err error) { attached, err = ensureTun(a.layout.GetPorts()[0].GetMtu()); return err }); err != nil {
 		return fmt.Errorf("creating a TUN device: %w", err)

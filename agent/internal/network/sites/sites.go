@@ -1,4 +1,5 @@
-// Package sites runs the node's part of the kinds bgp, vpn and nat64: gobgpd, strongSwan and tayga.
+// Package sites runs the node's part of the kinds bgp, vpn and nat64: gobgpd, strongSwan and tayga. It also
+// answers the DNS queries of VPN sites and bare-metal machines.
 //
 // Each resource gets an appliance, which is a network namespace with ports on OVN's switches and one
 // daemon. The leader describes the appliance in the resource's status, and the agent reports its state
@@ -51,6 +52,8 @@ type Config struct {
 	Resources *resources.Cache
 	// Lookup returns a variable.
 	Lookup func(context.Context, *berthv1.Topic) (*berthv1.Known, error)
+	// ServeDNS is network.Hook.ServeAppliance.
+	ServeDNS func(dir string, d network.ApplianceDNS) error
 	// OnChange is called when the reports have changed.
 	OnChange func()
 	Log      *slog.Logger
@@ -128,6 +131,7 @@ func (m *Manager) appliance(n name) *appliance {
 // Run reconciles the appliances until ctx is cancelled.
 func (m *Manager) Run(ctx context.Context) {
 	var wg sync.WaitGroup
+	wg.Go(func() { runKind(ctx, m, resource.Network, func() engine { return machineResolver{} }, machineLayouts) })
 	wg.Go(func() {
 		runKind(ctx, m, resource.BGP, func() engine { return &speaker{} }, func(r *berthv1.Resource) []*berthv1.Appliance {
 			return resource.Details(r, &berthv1.BGPStatus{}).GetSpeakers()
@@ -254,6 +258,7 @@ func (m *Manager) AddTo(node *berthv1.Node) {
 	if node.Attributes[tenantnet.AttrDatapath] != "" {
 		for kind, installed := range map[string]bool{
 			resource.BGP.Name: ovn.Path("gobgpd") != "" && ovn.Path("gobgp") != "", resource.VPN.Name: hasStrongSwan(), resource.NAT64.Name: ovn.Path("tayga") != "",
+			resource.Network.Name: true,
 		} {
 			if installed {
 				node.Attributes[tenantnet.AttrSite+kind] = "true"

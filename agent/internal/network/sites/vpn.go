@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -17,7 +16,6 @@ import (
 	"github.com/berthd/berth/internal/engine/ovn"
 	"github.com/berthd/berth/internal/engine/strongswan"
 	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -41,6 +39,12 @@ type tunnel struct {
 }
 
 func (t *tunnel) check(ctx context.Context, a *appliance, r *berthv1.Resource, s *state) error {
+	dnsErr := errors.Join(a.holdResolvers(), a.serveDNS(r)) // the tunnel runs without them
+	return cmp.Or(t.connect(ctx, a, r, s), dnsErr)
+}
+
+func (t *tunnel) connect(ctx context.Context, a *appliance, r *berthv1.Resource, s *state) error {
+	a.reassemble()
 	spec, status := resource.VPN.Spec(r), resource.Details(r, &berthv1.VPNStatus{})
 	if err := t.route(a, spec); err != nil {
 		return err
@@ -70,25 +74,6 @@ func (t *tunnel) check(ctx context.Context, a *appliance, r *berthv1.Resource, s
 		return err
 	}
 	return cmp.Or(t.failure, errors.New("connecting to the remote gateway"))
-}
-
-// route probes the kernel. Its ESP needs routes that lead to the policies. The userspace one adds its own.
-func (t *tunnel) route(a *appliance, spec *berthv1.VPN) error {
-	if t.datapath == "" {
-		if err := a.ns.Do(func() error {
-			t.datapath = map[bool]string{true: "kernel", false: "userspace"}[hasKernelESP()]
-			return nil
-		}); err != nil {
-			return err
-		}
-	}
-	routes := map[netip.Prefix]nextHop{}
-	for _, text := range spec.GetRemoteSubnets() {
-		if to, err := tenantnet.ParsePrefix(text); err == nil && t.datapath == "kernel" {
-			routes[to] = nextHop{device: outsideDevice}
-		}
-	}
-	return a.setRoutes(engineRoutes, routes)
 }
 
 // start runs the daemon. Any change of the connection or the key restarts it, so no association outlives

@@ -1,5 +1,6 @@
 // Package dnszone is the leader's controller of the kind dns_zone. It sends each zone to the nodes
-// that have a port on one of its networks, whose agents serve it. The leader runs it.
+// that have a port on one of its networks, or answer there for a VPN or for machines. Their agents
+// serve it. The leader runs it.
 package dnszone
 
 import (
@@ -26,6 +27,10 @@ func Controller(l controllers.Leader) *controller.Controller[controller.Key] {
 				for p := range view.Ports(r.GetNamespace(), network) {
 					status.NodeIds = append(status.NodeIds, nodesOf(p)...)
 				}
+				status.NodeIds = append(status.NodeIds, resolverNodes(view.Resource(resource.Network.Ref(r.GetNamespace(), network)), network)...)
+				for vpn := range view.Resources(resource.VPN.Name, r.GetNamespace()) {
+					status.NodeIds = append(status.NodeIds, resolverNodes(vpn, network)...)
+				}
 			}
 			return 0, nil
 		},
@@ -51,6 +56,7 @@ func addAffected(view *state.View, c *state.Change, add func(controller.Key)) {
 	if r, _ := c.Item().(*berthv1.Resource); r.GetKind() == resource.DNSZone.Name {
 		add(controller.Key{Namespace: r.GetNamespace(), Name: r.GetName()})
 	}
+	addForResolvers(view, c, add)
 	before, _ := c.Before().(*berthv1.NetworkPort)
 	after, _ := c.Item().(*berthv1.NetworkPort)
 	p := cmp.Or(after, before)
@@ -62,6 +68,39 @@ func addAffected(view *state.View, c *state.Change, add func(controller.Key)) {
 			add(controller.Key{Namespace: r.GetNamespace(), Name: r.GetName()})
 		}
 	}
+}
+
+// addForResolvers adds the zones of the networks whose resolver for a VPN or for machines has moved.
+func addForResolvers(view *state.View, c *state.Change, add func(controller.Key)) {
+	before, _ := c.Before().(*berthv1.Resource)
+	after, _ := c.Item().(*berthv1.Resource)
+	changed := cmp.Or(after, before)
+	if changed.GetKind() != resource.VPN.Name && changed.GetKind() != resource.Network.Name {
+		return
+	}
+	moved := func(network string) bool {
+		return !slices.Equal(resolverNodes(before, network), resolverNodes(after, network))
+	}
+	for r := range view.Resources(resource.DNSZone.Name, changed.GetNamespace()) {
+		if slices.ContainsFunc(resource.DNSZone.Spec(r).GetNetworks(), moved) {
+			add(controller.Key{Namespace: r.GetNamespace(), Name: r.GetName()})
+		}
+	}
+}
+
+// resolverNodes returns the node, if any, on which the appliance of a vpn or network resource answers for a network.
+func resolverNodes(r *berthv1.Resource, network string) []string {
+	if r.GetKind() == resource.VPN.Name {
+		a := resource.Details(r, &berthv1.VPNStatus{}).GetAppliance()
+		if slices.ContainsFunc(a.GetResolvers(), func(s *berthv1.ApplianceResolver) bool { return s.GetNetwork() == network }) {
+			return []string{a.GetNodeId()}
+		}
+	} else if r.GetName() == network {
+		if id := resource.Details(r, &berthv1.TenantNetworkStatus{}).GetMachineDnsNodeId(); id != "" {
+			return []string{id}
+		}
+	}
+	return nil
 }
 
 func containsAll(set, ids []string) bool {

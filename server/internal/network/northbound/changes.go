@@ -149,21 +149,31 @@ func (p *projector) applySites() {
 			}
 		}
 	}
+	for network := range w.usage.metal {
+		p.dirty[network] = true
+	}
 	for _, kind := range []string{kindBGP, kindVPN, kindNAT64, kindMirror} {
 		for r := range w.view.Resources(kind, "") {
-			p.dirty[ownerOf(r)] = true
+			if p.dirty[ownerOf(r)] = true; kind == kindNAT64 { // see checkTranslator
+				p.markKind(w.space(r.GetNamespace()), kindFloating)
+			}
 		}
 	}
 }
 
 // markDependents marks the resources whose status summarizes the dirty owners: a NAT64 gateway lists the
-// nodes of its networks, and BGP announces the addresses that work.
+// nodes of its networks and its floating IPs, and BGP announces the addresses that work.
 func (p *projector) markDependents() {
 	if len(p.dirty) == 0 {
 		return
 	}
 	p.markUplinks()
 	for o := range p.dirty {
+		if o.kind == kindFloating {
+			for site := range p.world.space(o.namespace).sites {
+				p.dirty[site] = true
+			}
+		}
 		if o.kind != kindNetwork {
 			continue
 		}

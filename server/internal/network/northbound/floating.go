@@ -88,7 +88,7 @@ func (w *world) portsOf(namespace string, target tenantnet.Target) (ports []*ber
 }
 
 // resolve returns the network and address of a target.
-func (w *world) resolve(s *space, f *floatingIP, text string) (*network, netip.Addr, error) {
+func (w *world) resolve(s *space, f *floatingIP, text string, in family) (*network, netip.Addr, error) {
 	c := s.claims[f.owner]
 	target, err := tenantnet.ParseTarget(text)
 	if err != nil {
@@ -96,7 +96,7 @@ func (w *world) resolve(s *space, f *floatingIP, text string) (*network, netip.A
 	}
 	leads := func(n *network, a netip.Addr) bool {
 		return n != nil && cmp.Or(f.spec.GetNetwork(), n.name) == n.name && n.router != nil && n.router.gateway == c.external &&
-			c.families[0].has(a) && contains(prefixesOf(n.subnets), a)
+			in.has(a) && contains(prefixesOf(n.subnets), a)
 	}
 	if target.Address.IsValid() {
 		if n, ok := first(sortedValues(s.networks), func(n *network) bool { return leads(n, target.Address) }); ok {
@@ -112,7 +112,7 @@ func (w *world) resolve(s *space, f *floatingIP, text string) (*network, netip.A
 			}
 		}
 	}
-	return nil, netip.Addr{}, fmt.Errorf("it has no %s address on a network whose gateway is %q; set the gateway of its network or router", c.families[0].title(), c.external.name())
+	return nil, netip.Addr{}, fmt.Errorf("it has no %s address on a network whose gateway is %q; set the gateway of its network or router", in.title(), c.external.name())
 }
 
 func (w *world) bind(s *space, f *floatingIP) *binding {
@@ -124,7 +124,7 @@ func (w *world) bind(s *space, f *floatingIP) *binding {
 		if text == "" || s.claims[f.owner].external == nil {
 			return netip.Addr{}
 		}
-		n, a, err := w.resolve(s, f, text)
+		n, a, err := w.resolveOrTranslate(s, f, text)
 		if err == nil && cmp.Or(b.router, n.router) != n.router {
 			err = errors.New("it is behind another router than the other targets")
 		}
@@ -199,6 +199,7 @@ func (p *projection) floatingIP(s *space, f *floatingIP) {
 		return
 	}
 	p.checkGateways(b.router)
+	p.checkTranslator(b)
 	lr := p.ref(b.router.owner, tableRouter, "")
 	if c.lender == nil {
 		p.allowPublic(b.router, []netip.Prefix{hostPrefix(public)})

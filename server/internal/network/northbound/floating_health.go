@@ -72,6 +72,10 @@ func (p *projection) noteClosed(s *space, f *floatingIP, targets map[string]stri
 // closedAt returns why an address behind a router accepts no external connection on any of some ports, or "".
 // The zero Ports stands for all.
 func (w *world) closedAt(r *router, a netip.Addr, ports tenantnet.Ports) string {
+	var pool netip.Prefix
+	if inner, ok := r.embedded(a); ok {
+		a, pool = inner, r.translator().prefixes[1]
+	}
 	n := r.networkAt(a)
 	if n == nil {
 		return ""
@@ -83,11 +87,11 @@ func (w *world) closedAt(r *router, a netip.Addr, ports tenantnet.Ports) string 
 	if holder == nil && n.spec.GetPhysical() == nil {
 		return "no running instance has the address " + a.String()
 	}
-	return w.space(n.namespace).closed(holder, familyOf(a), r.prefixes(), ports)
+	return w.space(n.namespace).closed(holder, familyOf(a), r.prefixes(), pool, ports)
 }
 
-// closed is like closedAt for a port, which may be nil.
-func (s *space) closed(p *port, f family, private []netip.Prefix, ports tenantnet.Ports) string {
+// closed is like closedAt for a port, which may be nil. pool, if valid, has the sources after NAT64.
+func (s *space) closed(p *port, f family, private []netip.Prefix, pool netip.Prefix, ports tenantnet.Ports) string {
 	if p == nil || p.attach == nil {
 		return ""
 	}
@@ -95,7 +99,7 @@ func (s *space) closed(p *port, f family, private []netip.Prefix, ports tenantne
 		return "it has no security group; attach one with an ingress rule"
 	}
 	external := func(peer tenantnet.Peer) bool {
-		return peer.Prefix.IsValid() && f.has(peer.Prefix.Addr()) && !covers(private, peer.Prefix)
+		return peer.Prefix.IsValid() && f.has(peer.Prefix.Addr()) && !covers(private, peer.Prefix) && (!pool.IsValid() || pool.Overlaps(peer.Prefix))
 	}
 	admits := func(rule tenantnet.Ports) bool {
 		return ports.First == 0 || f.protocol(rule) == f.protocol(ports) && (rule.First == 0 || rule.Overlaps(ports))
@@ -110,6 +114,9 @@ func (s *space) closed(p *port, f family, private []netip.Prefix, ports tenantne
 		names = append(names, strconv.Quote(name))
 	}
 	missing := "external " + f.title() + " addresses"
+	if pool.IsValid() {
+		missing = "the NAT64 pool " + pool.String()
+	}
 	if ports.First != 0 {
 		missing = ports.String() + " from " + missing
 	}

@@ -19,20 +19,21 @@ func (w *world) bindService(s *space, f *floatingIP, b *binding, given *berthv1.
 	if err != nil || c.external == nil {
 		return
 	}
-	if n == nil || n.router == nil || n.router.gateway != c.external || cmp.Or(b.router, n.router) != n.router || len(c.families[0].prefixes(prefixesOf(n.subnets))) == 0 {
+	in, nat64 := backendFamily(c.families[0], n)
+	if n == nil || n.router == nil || n.router.gateway != c.external || cmp.Or(b.router, n.router) != n.router || len(in.prefixes(prefixesOf(n.subnets))) == 0 {
 		b.targets[given.GetTarget()] = fmt.Sprintf("network %q has no %s subnet with the gateway %q", f.spec.GetNetwork(), c.families[0].title(), c.external.name())
 		b.problems = append(b.problems, b.targets[given.GetTarget()]+"; set the gateway of the network or its router")
 		return
 	}
 	on := func(all []netip.AddrPort) []netip.AddrPort {
 		for i, to := range all {
-			all[i] = netip.AddrPortFrom(to.Addr(), cmp.Or(uint16(given.GetTo()), to.Port(), ports.First))
+			all[i] = netip.AddrPortFrom(embed(nat64, to.Addr()), cmp.Or(uint16(given.GetTo()), to.Port(), ports.First))
 		}
 		return all
 	}
-	fw := forward{ports: ports, target: given.GetTarget(), to: on(w.backends(n, service, c.families[0], false))}
+	fw := forward{ports: ports, target: given.GetTarget(), to: on(w.backends(n, service, in, false))}
 	if ports.Protocol == "tcp" {
-		fw.draining = on(w.backends(n, service, c.families[0], true))
+		fw.draining = on(w.backends(n, service, in, true))
 	}
 	b.router, b.forwards = n.router, append(b.forwards, fw)
 	b.targets[given.GetTarget()] = fmt.Sprintf("ready instances: %d", len(fw.to))

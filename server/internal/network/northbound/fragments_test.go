@@ -52,3 +52,18 @@ func TestFragmentsToClosedPortAreNotDelivered(t *testing.T) {
 		}
 	}
 }
+
+// The kernel datapath passes both; see TestKernelDatapathGuest.
+func TestUserspaceDropsSmallFragments(t *testing.T) {
+	f := newLab(t)
+	f.set("a", "shop", overlay("", "10.1.0.0/24"))
+	f.run("a", "server", "n1", on("shop"), "10.1.0.3/24")
+	var probes []probe
+	for i, c := range []struct{ mtu, want string }{{"404", "server"}, {"300", ""}} {
+		client := f.run("a", "mtu"+c.mtu, "n2", on("shop"), fmt.Sprintf("10.1.0.%d/24", i+4))
+		f.check(client.netns.IP("route add 10.1.0.3 dev eth0 mtu lock " + c.mtu))
+		probes = append(probes, probe{from: client.netns, to: "10.1.0.3", port: "82/udp", want: "server"},
+			probe{from: client.netns, to: "10.1.0.3", port: "82/udp", size: 1000, want: c.want})
+	}
+	f.expect(probes...)
+}

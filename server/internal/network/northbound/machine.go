@@ -57,3 +57,13 @@ func (t *tracer) unfiltered(n *network, remote netip.Addr) string {
 	}
 	return ""
 }
+
+// silenceStandbys keeps all nodes but the gateway from answering IPv6 hosts for a network's router, as OVN would.
+// The physical switch could otherwise learn the router's MAC address at a node that drops its packets.
+// Package flows recognizes this ACL by its priority.
+func (p *projection) silenceStandbys(n *network, sw ref) {
+	if r := n.router; len(ipv6.prefixes(prefixesOf(n.subnets))) > 0 && len(p.active(p.space(r.namespace).claims[r.owner])) > 0 {
+		standby := `!is_chassis_resident("cr-` + r.externalPortName() + `")`
+		p.acl(sw, egress, priorityGuard, drop, egress.ofPort(n.routerLinkName()), "nd_na", standby).Options = afterLoadBalancing
+	}
+}

@@ -54,6 +54,12 @@ func (p *projection) addSwitch(name string, physical *berthv1.PhysicalNetwork) r
 	if physical.GetTrunk() {
 		m.OtherConfig = map[string]string{"vlan-passthru": "true"}
 	}
+	p.addLocalnet(name, physical, sw)
+	return sw
+}
+
+// addLocalnet bridges the switch with a name to a physical network.
+func (p *projection) addLocalnet(name string, physical *berthv1.PhysicalNetwork, sw ref) {
 	// OVN leaves the old tag on a port whose request is removed, so another VLAN is another port.
 	vlan := int(physical.GetVlan())
 	port := &switchPort{
@@ -64,7 +70,6 @@ func (p *projection) addSwitch(name string, physical *berthv1.PhysicalNetwork) r
 		port.VLAN = &vlan
 	}
 	p.add(port.Name, port, sw)
-	return sw
 }
 
 func (p *projection) network(n *network) {
@@ -82,11 +87,16 @@ func (p *projection) network(n *network) {
 	status := &berthv1.TenantNetworkStatus{Mtu: tenantnet.MTU(n.spec, p.ovn), FormerSubnets: texts(formerOf(n.subnets))}
 	if n.router != nil {
 		p.routerInterface(n, sw)
+		p.trustErrors(sw, ingress, n.routerLinkName(), n.served())
 		if n.router.owner == n.owner {
 			status.ExternalAddresses = p.router(n.router)
 		}
 	}
 	p.details, p.nodes = status, slices.Collect(maps.Keys(p.usage.nodes[n.owner]))
+	if n.spec.GetPhysical() != nil {
+		p.detour(n)
+		p.machineDNS(n, status)
+	}
 }
 
 // defaultRules adds the ACLs that apply to every port, and those for ports without security groups.
@@ -194,6 +204,7 @@ func (p *projection) routerInterface(n *network, sw ref) {
 	// Only one node may answer for the router on a physical network.
 	if physical := n.spec.GetPhysical(); physical != nil && n.router.gateway != nil {
 		port.Options["reside-on-redirect-chassis"] = "true"
+		p.silenceStandbys(n, sw)
 	} else if physical != nil {
 		p.gatewayChassis(n.router, added, physical.GetName())
 	}
@@ -208,7 +219,7 @@ func (w *world) mtuOptions(n *network) map[string]string {
 	}
 	larger := func(other *network) bool { return tenantnet.MTU(other.spec, w.ovn) > mtu }
 	if slices.ContainsFunc(neighbors, larger) || len(n.router.sites) > 0 && tenantnet.MTU(nil, w.ovn) > mtu {
-		return map[string]string{"gateway_mtu": strconv.Itoa(int(mtu))}
+		return map[string]string{"gateway_mtu": gatewayMTU(mtu, n.spec.GetPhysical())}
 	}
 	return map[string]string{}
 }

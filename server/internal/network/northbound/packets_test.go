@@ -57,9 +57,14 @@ type probe struct {
 	want     string
 	comment  string
 	size     int // of a datagram
+	// flow, if set, sends on an open socket.
+	flow func() string
 }
 
 func (p probe) try() string {
+	if p.flow != nil {
+		return p.flow()
+	}
 	number, protocol, _ := strings.Cut(p.port, "/")
 	var c net.Conn
 	deadline := time.Now().Add(700 * time.Millisecond)

@@ -112,7 +112,7 @@ func (p *projection) peerings(r *router) map[string]string {
 }
 
 // linkEnd returns the name and IPv4 address of r's port to a peer. All links use the same two
-// addresses, since every route names its port.
+// addresses, since every route names its port. See passErrors for the exception.
 func linkEnd(r, peer *router) (string, netip.Addr) {
 	host := byte(1)
 	if r.String() > peer.String() {
@@ -125,7 +125,9 @@ func (p *projection) peerLink(r, peer *router) {
 	name, address := linkEnd(r, peer)
 	farName, farAddress := linkEnd(peer, r)
 	lr := p.ref(r.owner, tableRouter, "")
-	p.add(name, &routerPort{Name: name, MAC: p.mac(name).String(), Networks: []string{hostPrefix(address).String()}, Peer: &farName}, lr)
+	port := &routerPort{Name: name, MAC: p.mac(name).String(), Networks: []string{hostPrefix(address).String()}, Peer: &farName}
+	p.add(name, port, lr)
+	farAddress = cmp.Or(p.passErrors(r, peer, port), farAddress)
 	mac := p.mac(farName)
 	via := map[family]netip.Addr{
 		ipv4: farAddress,

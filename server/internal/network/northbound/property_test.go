@@ -196,7 +196,7 @@ func (m *modelWorld) probes(f *fixture, r *rand.Rand) []probe {
 					continue
 				}
 				p := probe{from: from.netns, to: address, port: pick(r, servedPorts...)}
-				p.size = []int{1, 1400, 1450, 4000}[(len(open)+len(closed))%4]
+				p.size = payload(packetSizes[(len(open)+len(closed))%len(packetSizes)], address)
 				p.want = m.answer(from, address, p.port)
 				allowed, text := f.trace(to.namespace, from.address(false), address, p.port)
 				if from.net != nil {
@@ -247,10 +247,11 @@ func TestReachabilityMatchesModel(t *testing.T) {
 			m.hosts = append(m.hosts, h)
 		}
 	}
-	flows := map[string]func() string{}
+	flows := &modelFlows{r: rand.New(rand.NewPCG(seed, 1)), open: map[string]probe{}}
 	for range suite.Size(2, 12) {
 		m.shuffleRouters(f, r)
 		m.shuffleRules(f, r)
+		flows.shuffle(f, m)
 		targets := map[string]*modelHost{"a": pick(r, m.hosts[:6]...), "b": pick(r, m.hosts[6:]...)}
 		for namespace, h := range targets {
 			f.set(namespace, "ip", &berthv1.FloatingIP{ExternalNetwork: "public", Target: h.instance()})
@@ -259,19 +260,6 @@ func TestReachabilityMatchesModel(t *testing.T) {
 		for namespace, h := range targets {
 			h.floating = f.floatingAddress(namespace, "ip")
 		}
-		f.expect(m.probes(f, r)...)
-		m.checkFlows(f, flows, targets)
-	}
-}
-
-// checkFlows checks the UDP flows from outside to the floating IPs. They stay open from round to round.
-func (m *modelWorld) checkFlows(f *fixture, flows map[string]func() string, targets map[string]*modelHost) {
-	for _, h := range targets {
-		if flows[h.floating] == nil && h.floating != "" {
-			flows[h.floating] = f.flow(probe{from: m.outside.netns, to: h.floating, port: "82/udp"})
-		}
-		if want := m.answer(m.outside, h.floating, "82/udp"); want != "" && h.floating != "" {
-			f.eventually(flows[h.floating], want)
-		}
+		f.expect(append(m.probes(f, r), flows.probes(f, m)...)...)
 	}
 }

@@ -3,7 +3,6 @@ package northbound
 import (
 	"net/netip"
 	"slices"
-	"strconv"
 
 	"google.golang.org/protobuf/proto"
 
@@ -65,7 +64,7 @@ func (p *projection) uplink(r *router, addresses []netip.Addr) {
 	}
 	lr, sw := p.ref(r.owner, tableRouter, ""), p.ref(ownerOf(r.gateway.resource), tableSwitch, "")
 	// The MAC follows the address, so ARP caches stay valid when another router gets the address.
-	port := &routerPort{Name: r.externalPortName(), MAC: p.mac(addresses[0].String()).String(), Options: map[string]string{"gateway_mtu": strconv.Itoa(int(mtu))}}
+	port := &routerPort{Name: r.externalPortName(), MAC: p.mac(addresses[0].String()).String(), Options: map[string]string{"gateway_mtu": gatewayMTU(mtu, r.gateway.spec.GetPhysical())}}
 	port.Networks = texts(p.joinBlocks(r))
 	var public []netip.Prefix
 	for _, a := range addresses {
@@ -93,6 +92,7 @@ func (p *projection) uplink(r *router, addresses []netip.Addr) {
 	p.allowPublic(r, public)
 	// Security groups trust private source addresses.
 	p.acl(sw, ingress, priorityGuard, drop, ingress.ofPort(r.uplinkName()), anyIn("src", p.private(r)))
+	p.acl(sw, ingress, priorityGuard, drop, ingress.ofPort(r.uplinkName()), anyIn("src", internalPrefixes())) // see trustErrors
 }
 
 // physicalNetworks returns the networks that the gateways of a router's uplink must be connected to.

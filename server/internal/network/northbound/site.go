@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strconv"
 
 	"github.com/berthd/berth/internal/distro"
 	"github.com/berthd/berth/internal/resource"
@@ -57,7 +58,7 @@ func (r *router) sitePrefixes() (all []netip.Prefix) {
 // siteState returns the properties of a node that the choice of an appliance's node depends on.
 func siteState(node *berthv1.Node) string {
 	var kinds []string
-	for _, kind := range []string{kindBGP, kindVPN, kindNAT64} {
+	for _, kind := range []string{kindBGP, kindVPN, kindNAT64, kindNetwork} {
 		if runs(node, kind) {
 			kinds = append(kinds, kind)
 		}
@@ -75,9 +76,9 @@ func runs(node *berthv1.Node, kind string) bool {
 	return node.GetAttributes()[tenantnet.AttrSite+kind] == "true"
 }
 
-// host returns the node of the owner's appliance, or nil. A move interrupts traffic, so the current
+// bestHost returns the node of the owner's appliance, or nil. A move interrupts traffic, so the current
 // node stays unless another is in a better state.
-func (p *projection) host(current string, physical ...string) *berthv1.Node {
+func (p *projection) bestHost(current string, physical ...string) *berthv1.Node {
 	const usable, draining, unreachable, broken = 0, 1, 2, 3
 	tier := func(node *berthv1.Node) int {
 		switch {
@@ -102,13 +103,22 @@ func (p *projection) host(current string, physical ...string) *berthv1.Node {
 		}
 	}
 	if bestTier == broken {
-		need := "runs OVN"
-		if len(physical) > 0 {
-			need = "has a working link to physical network " + physical[0]
-		}
-		p.notReady("no node that %s can run the %s; on one, %s", need, p.owner.kind, distro.RemoteRemedy(siteDaemons[p.owner.kind]))
+		return nil
 	}
 	return best
+}
+
+// host is like bestHost, but if no node is usable, it makes the owner unready and returns the current one.
+func (p *projection) host(current string, physical ...string) *berthv1.Node {
+	if best := p.bestHost(current, physical...); best != nil {
+		return best
+	}
+	need := "runs OVN"
+	if len(physical) > 0 {
+		need = "has a working link to physical network " + physical[0]
+	}
+	p.notReady("no node that %s can run the %s; on one, %s", need, p.owner.kind, distro.RemoteRemedy(siteDaemons[p.owner.kind]))
+	return p.view.Node(current)
 }
 
 // reportOf returns a node's report on a resource, or nil. It may describe an earlier spec.
@@ -175,6 +185,9 @@ func (p *projection) linkSite(s *site) (sw ref, port string) {
 			p.add(to.String(), &staticRoute{Prefix: to.String(), Nexthop: appliance.Addr().String(), OutputPort: &m.Name}, lr)
 		}
 	}
+	if mtu := tenantnet.MTU(nil, p.ovn); slices.ContainsFunc(s.router.networks, func(n *network) bool { return tenantnet.MTU(n.spec, p.ovn) > mtu }) {
+		m.Options = map[string]string{"gateway_mtu": strconv.Itoa(int(mtu))}
+	}
 	p.add(m.Name, m, lr)
 	p.addRouterLink(m.Name+".link", m.Name, sw)
 	if r := s.router; len(p.active(cmp.Or(p.space(r.namespace).claims[r.owner], &claim{}))) > 0 { // security groups trust these sources
@@ -195,39 +208,27 @@ func (p *projection) linkAppliance(node *berthv1.Node, sw ref, behindRouter []ne
 		}
 	}
 	p.appliancePort(a, p.applianceName()+".inside", sw, tenantnet.MTU(nil, p.ovn), own...)
+	p.trustErrors(sw, egress, p.applianceName()+".inside", nil)
 	p.nodes = append(p.nodes, node.GetId())
 	return a
 }
 
-func (p *projection) nat64(s *site) {
-	status := &berthv1.NAT64Status{}
-	if p.details = status; s == nil {
-		return
-	}
-	sw, _ := p.linkSite(s)
-	r, spec := s.router, resource.NAT64.Spec(s.resource)
-	// The pool is translated even with snat = false, because a tenant chooses it.
-	if own, ok := first(p.active(p.space(r.namespace).claims[r.owner]), ipv4.has); ok {
-		for _, pool := range ipv4.prefixes(s.prefixes) {
-			p.add("", &nat{Type: "snat", ExternalIP: own.String(), LogicalIP: pool.String()}, p.ref(r.owner, tableRouter, ""))
+// limitRoutes gives an appliance's routes the MTUs of the networks that are narrower than its link. The router's own
+// ICMP errors come from a link-local address, which neither a tunnel nor a translator passes.
+func (p *projection) limitRoutes(s *site, a *berthv1.Appliance) {
+	for _, n := range s.router.networks {
+		mtu := tenantnet.MTU(n.spec, p.ovn)
+		for _, subnet := range n.subnets {
+			if mtu < tenantnet.MTU(nil, p.ovn) && s.reaches(subnet.Gateway) {
+				router, _ := linkEnds(familyOf(subnet.Gateway))
+				route := &berthv1.SiteRoute{To: subnet.Prefix.String(), Via: router.Addr().String(), Mtu: mtu}
+				a.Routes = append(slices.DeleteFunc(a.Routes, func(r *berthv1.SiteRoute) bool { return r.GetTo() == route.GetTo() }), route)
+			}
 		}
 	}
-	for _, n := range r.networks {
-		status.Networks = append(status.Networks, n.name)
-		for id := range p.usage.nodes[n.owner] { // they serve DNS64
-			p.nodes = append(p.nodes, id)
-		}
-	}
-	if len(ipv6.prefixes(r.prefixes())) == 0 {
-		p.notReady("router %q has no network with an IPv6 subnet", r.name)
-	}
-	for _, m := range spec.GetMappings() {
-		if !slices.ContainsFunc(parseAddresses(m.GetIpv6()), func(a netip.Addr) bool { return contains(r.inside(), a) }) {
-			p.notReady("the mapped address %s is not behind router %q", m.GetIpv6(), r.name)
-		}
-	}
-	if node := p.host(detailsOf(s.resource, &berthv1.NAT64Status{}).GetAppliance().GetNodeId()); node != nil {
-		status.Node, status.Appliance = node.GetName(), p.linkAppliance(node, sw, []netip.Prefix{ipv4.all(), ipv6.all()})
-		p.checkReport(node, s.resource)
-	}
+}
+
+// reaches reports whether a site may send to an address on a network of its router.
+func (s *site) reaches(a netip.Addr) bool {
+	return s.kind != kindVPN || contains(prefixesOf(s.tunnelled()), a)
 }

@@ -115,3 +115,15 @@ func TestFloatingIPNeedsResponsiveGateway(t *testing.T) {
 		f.wantStatus(kindFloating, "a", "ip", "ready")
 	}
 }
+
+func TestFlowOlderThanItsVirtualIP(t *testing.T) {
+	f := newLab(t)
+	f.set("a", "shop", overlay("", "10.1.0.0/24"))
+	client, server := f.run("a", "client", "n1", on("shop"), "10.1.0.3/24"), f.run("a", "server", "n2", on("shop"), "10.1.0.4/24")
+	f.register(server, "echo", 82, true)
+	f.set("a", "echo", &berthv1.VirtualIP{Network: "shop", Ports: []string{"53/udp"}})
+	flow := f.flow(probe{from: client.netns, to: "10.1.0.254", port: "54/udp"})
+	f.expect(probe{from: client.netns, to: "10.1.0.254", port: "53/udp", want: "server"}, probe{flow: flow})
+	f.set("a", "echo", &berthv1.VirtualIP{Network: "shop", Ports: []string{"53/udp", "54/udp"}})
+	f.eventually(flow, "server")
+}

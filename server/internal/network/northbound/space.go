@@ -113,7 +113,7 @@ func (s *space) add(w *world, r *berthv1.Resource) {
 	case kindVPN:
 		s.addVPN(w, r)
 	case kindNAT64:
-		s.addSite(r, resource.NAT64.Spec(r).GetRouter())
+		s.addNAT64(r)
 	case kindFloating:
 		s.addFloating(w, r)
 	}

@@ -59,7 +59,8 @@ func (t *tracer) run(from, to endpoint) bool {
 		return t.step(n.owner, t.src, false, "no running instance has the source address")
 	}
 	v := t.virtualAt(n, t.dst)
-	if v != nil && !t.balance(v) || n.egressStage() != nil && !t.translateOwn(n) {
+	translate := func() bool { return (v == nil || t.balance(v)) && t.translateOwn(n) }
+	if n.egressStage() != nil && !translate() {
 		return false
 	}
 	if from.port != nil && !t.portStep(n, from.port, egress, t.src) {
@@ -68,7 +69,7 @@ func (t *tracer) run(from, to endpoint) bool {
 	if to.network != nil && !slices.Contains(t.reachable(n), to.network) {
 		return t.step(n.owner, netip.Addr{}, false, "no router or peering connects it to network %q", to.network.name)
 	}
-	if n.egressStage() == nil && !t.translateOwn(n) {
+	if n.egressStage() == nil && !translate() {
 		return false
 	}
 	if v != nil && t.dst == t.src {
@@ -115,7 +116,7 @@ func (t *tracer) fromOutside(to endpoint) bool {
 		}
 		for _, site := range n.router.sites {
 			if contains(site.prefixes, t.src) {
-				return t.crossSite(site, t.dst) && t.route(n.router)
+				return t.crossSite(site, t.dst) && t.routeFromSite(site)
 			}
 		}
 		if n.router.gateway != nil && !n.router.snat() {
@@ -139,7 +140,7 @@ func (t *tracer) deliver(n *network, a netip.Addr) bool {
 	case len(ports) > 0:
 		return t.portStep(n, ports[0], ingress, a)
 	case t.view.VirtualIPAt(n.namespace, n.name, a) != nil:
-		return t.step(n.owner, a, false, "a virtual IP is reachable only from the overlay networks of its namespace")
+		return t.step(n.owner, a, false, "a virtual IP is reachable only from the networks and sites of its namespace")
 	case n.isDNS(a):
 		return t.step(n.owner, a, true, "sent to the network's DNS server")
 	case n.isGateway(a) && n.router != nil:
@@ -202,7 +203,9 @@ func (t *tracer) route(r *router) bool {
 // crossSite adds the step through a VPN or a NAT64 gateway. local is the address on the router's side.
 func (t *tracer) crossSite(s *site, local netip.Addr) bool {
 	var none netip.Addr
-	switch {
+	switch dst, embedded := s.router.embedded(t.dst); {
+	case embedded && s.router.networkAt(dst) != nil:
+		return t.crossTranslator(s, dst)
 	case s.kind == kindNAT64:
 		return t.step(s.owner, none, true, "translated; the connection in the other address family is not traced")
 	case !contains(prefixesOf(s.tunnelled()), local):

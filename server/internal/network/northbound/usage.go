@@ -7,6 +7,8 @@ type usage struct {
 	ports map[owner]*port
 	// nodes counts the ports of each network by node.
 	nodes map[owner]map[string]int
+	// metal does the same for bare-metal machines.
+	metal map[owner]map[string]int
 	// sets counts a set's members on a network under the zero address, and their virtual IPs.
 	sets map[membersOf]map[netip.Addr]int
 	// machines counts the addresses of a set's bare-metal machines.
@@ -21,7 +23,7 @@ type membersOf struct {
 
 func newUsage() *usage {
 	return &usage{
-		ports: map[owner]*port{}, nodes: map[owner]map[string]int{},
+		ports: map[owner]*port{}, nodes: map[owner]map[string]int{}, metal: map[owner]map[string]int{},
 		sets: map[membersOf]map[netip.Addr]int{}, machines: map[membersOf]map[netip.Addr]int{},
 	}
 }
@@ -43,8 +45,12 @@ func (u *usage) count(p *port, delta int, changed func(owner)) {
 		return
 	}
 	network := owner{kindNetwork, p.GetNamespace(), p.network()}
+	holders := u.nodes
+	if p.machine {
+		holders = u.metal
+	}
 	for _, holder := range p.GetHolders() {
-		if !p.machine && count(u.nodes, network, holder.GetNodeId(), delta) {
+		if count(holders, network, holder.GetNodeId(), delta) {
 			changed(network)
 		}
 	}

@@ -15,7 +15,8 @@ import (
 
 // A virtual IP is a load balancer on the switches of its clients, so a packet is translated on the node
 // that sends it. On its own network, the address resolves to the router's MAC address, and the router
-// passes the translated packet back to the switch.
+// passes the translated packet back to the switch. The link to a VPN or a NAT64 gateway is such a switch too.
+// For physical networks, see virtual_physical.go.
 
 // virtualIP is the stable address of the service with its name.
 type virtualIP struct {
@@ -83,9 +84,21 @@ func (w *world) targets(v *virtualIP, f family, port uint16) []netip.AddrPort {
 	return all
 }
 
-// clients returns the networks from which a virtual IP is reachable.
-func (w *world) clients(v *virtualIP) []*network {
-	return slices.DeleteFunc(w.reachable(v.network), func(n *network) bool { return n.spec.GetPhysical() != nil })
+// translators returns the switches and routers that translate for the clients of a virtual IP.
+func (p *projection) translators(v *virtualIP) (all []ref) {
+	for _, n := range p.reachable(v.network) {
+		if n.spec.GetPhysical() == nil {
+			all = append(all, p.ref(n.owner, tableSwitch, ""))
+		} else {
+			all = append(all, p.divert(v, n))
+		}
+	}
+	for _, s := range v.network.router.sites {
+		if slices.ContainsFunc(v.addresses, s.reaches) {
+			all = append(all, p.ref(s.owner, tableSwitch, ""))
+		}
+	}
+	return all
 }
 
 // chooseAddresses returns the addresses for a virtual IP's status. The older virtual IPs that still wait
@@ -112,11 +125,7 @@ func (p *projection) virtualIP(v *virtualIP) {
 	} else if !slices.Equal(addresses, v.addresses) {
 		p.notReady("assigning an address")
 	}
-	var parents []ref
-	for _, n := range p.clients(v) {
-		parents = append(parents, p.ref(n.owner, tableSwitch, ""))
-	}
-	balancers := p.balancers("berth-virtual."+v.namespace+"."+v.name, map[string]string{"reject": "true"}, parents...)
+	balancers := p.balancers("berth-virtual."+v.namespace+"."+v.name, map[string]string{"reject": "true"}, p.translators(v)...)
 	for _, a := range v.addresses {
 		for _, port := range v.ports {
 			balancers(port.Protocol, netip.AddrPortFrom(a, port.First), p.targets(v, familyOf(a), port.First))
@@ -168,7 +177,7 @@ func (p *projection) serviceRules(s *space, n *network, pg ref, name string) {
 // virtualAt returns the virtual IP that has an address for the clients on a network, or nil.
 func (w *world) virtualAt(from *network, a netip.Addr) *virtualIP {
 	for _, n := range w.reachable(from) {
-		if v, ok := first(n.virtual, func(v *virtualIP) bool { return slices.Contains(v.addresses, a) }); ok && from.spec.GetPhysical() == nil {
+		if v, ok := first(n.virtual, func(v *virtualIP) bool { return slices.Contains(v.addresses, a) }); ok {
 			return v
 		}
 	}
@@ -189,6 +198,16 @@ func (t *tracer) balance(v *virtualIP) bool {
 	to = cmp.Or(to, all[0])
 	t.dst, t.ports.First, t.ports.Last = to.Addr(), to.Port(), to.Port()
 	return t.step(v.owner, virtual, true, "port %d forwarded to %s (ready instances: %d)", port, to, len(all))
+}
+
+// routeFromSite follows a packet that a VPN or a NAT64 gateway passes to its router.
+func (t *tracer) routeFromSite(s *site) bool {
+	if n := s.router.networkAt(t.dst); n != nil {
+		if v := t.virtualAt(n, t.dst); v != nil && !t.balance(v) {
+			return false
+		}
+	}
+	return t.route(s.router)
 }
 
 func joinBackends(all []netip.AddrPort) string { return strings.Join(texts(all), ",") }

@@ -10,6 +10,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
+// resolverLevel is the feature level from which agents serve Appliance.resolvers.
+const resolverLevel = 4
+
 func (s *space) addVPN(w *world, r *berthv1.Resource) {
 	spec, c := resource.VPN.Spec(r), s.claims[ownerOf(r)]
 	remote, _ := tenantnet.ParseAddress(spec.GetRemoteAddress())
@@ -65,12 +68,32 @@ func (p *projection) vpn(space *space) {
 	for _, subnet := range subnets { // strongSwan's userspace ESP needs an own address in each local subnet
 		a.Loopback = append(a.Loopback, subnet.Gateway.String())
 	}
+	p.limitRoutes(s, a)
+	if node.AgentFeatureLevel() >= resolverLevel {
+		status.DnsServers = s.addResolvers(a)
+	}
 	p.tunnelEnd(a, c.external, active[0], parseAddresses(spec.GetRemoteAddress()))
 	report := p.checkReport(node, s.resource)
 	status.Node, status.Appliance, status.Ike, status.Esp, status.Datapath = node.GetName(), a, report.GetIke(), report.GetEsp(), report.GetDatapath()
 	if report.GetUp() {
 		status.Tunnel = "up"
 	}
+}
+
+// addResolvers makes a tunnel's appliance answer at the DNS addresses of its networks, and returns the current ones.
+func (s *site) addResolvers(a *berthv1.Appliance) (servers []string) {
+	for _, n := range s.router.networks {
+		served := slices.DeleteFunc(n.served(), func(subnet tenantnet.Subnet) bool { return !s.reaches(subnet.DNS) })
+		for _, subnet := range n.subnets {
+			if s.reaches(subnet.DNS) {
+				servers = append(servers, subnet.DNS.String())
+			}
+		}
+		if len(served) > 0 {
+			a.Resolvers = append(a.Resolvers, tenantnet.Resolver(n.name, served))
+		}
+	}
+	return servers
 }
 
 // guardTunnel lets a remote site send only from its own subnets, and only to the local ones.
