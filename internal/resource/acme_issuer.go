@@ -16,13 +16,15 @@ var ACMEIssuer = &Kind[*berthv1.ACMEIssuer]{
 	Info: Info{
 		Name: "acme_issuer", Description: "A certificate authority that issues certificates for load balancers by ACME.",
 		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write", SharedWith: "namespaces",
-		Trusts: []string{"namespaces"},
+		Trusts: []string{"namespaces", "domains.namespaces", "domains.credentials/"},
 	},
-	Example:  &berthv1.ACMEIssuer{Directory: "https://acme.example.com/directory", Email: "ops@example.com"},
-	Validate: validateIssuer,
+	Example:   &berthv1.ACMEIssuer{Directory: "https://acme.example.com/directory", Email: "ops@example.com"},
+	Validate:  validateIssuer,
+	Variables: domainCredentials,
 	Columns: []Column[*berthv1.ACMEIssuer]{
 		{"directory", (*berthv1.ACMEIssuer).GetDirectory},
 		{"namespaces", func(i *berthv1.ACMEIssuer) string { return cmp.Or(join(i.GetNamespaces()), "all") }},
+		{"dns", formatDomains},
 	},
 }
 
@@ -45,6 +47,9 @@ func validateIssuer(i *berthv1.ACMEIssuer) error {
 	case i.GetCa() != "" && (block == nil || block.Type != "CERTIFICATE"):
 		return invalid("ca", "ca is not a certificate in PEM form").WithRemedy(`set the file's content: ca = file("ca.pem")`)
 	}
+	if err := validateDomains(i); err != nil {
+		return err
+	}
 	return checkList("namespaces", i.GetNamespaces(), 1000, "use exact names", func(name string) error {
 		if !tenantnet.IsNamespace(name) {
 			return fmt.Errorf("invalid namespace %.80q", name)
@@ -61,6 +66,9 @@ func admitIssuer(a Admission, i *berthv1.ACMEIssuer) error {
 	for r := range a.others("", a.Ref) {
 		if !issuesTo(i, r.GetNamespace()) {
 			return conflict("namespaces", "%s uses the issuer", a.describe(r)).WithRemedy("change or delete it first")
+		}
+		if host := unissuableWildcard(i, r.GetNamespace(), LoadBalancer.Spec(r)); host != "" {
+			return conflict("domains", "%s needs DNS-01 for %s", a.describe(r), host).WithRemedy("change or delete it first")
 		}
 	}
 	return nil

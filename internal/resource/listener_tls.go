@@ -60,10 +60,17 @@ func validateCertificates(lb *berthv1.LoadBalancer) error {
 	return nil
 }
 
-// admitTLS refuses an issuer that the namespace may not use.
+// admitTLS refuses an issuer that the namespace may not use, or that cannot validate a wildcard.
 func admitTLS(a Admission, lb *berthv1.LoadBalancer) error {
 	name := IssuerOf(lb)
-	if name == "" || issuesTo(ACMEIssuer.Spec(a.Resource(ACMEIssuer.Ref("", name))), a.Ref.GetNamespace()) {
+	if name == "" {
+		return nil
+	}
+	if issuer := ACMEIssuer.Spec(a.Resource(ACMEIssuer.Ref("", name))); issuesTo(issuer, a.Ref.GetNamespace()) {
+		if host := unissuableWildcard(issuer, a.Ref.GetNamespace(), lb); host != "" && issuer != nil {
+			return invalid("listeners", "the wildcard %q needs DNS-01, and acme_issuer %q does not grant all of its names to namespace %q", host, name, a.Ref.GetNamespace()).
+				WithRemedy("ask an operator for a dns block in the issuer, list the hosts, or provide the certificate in secrets")
+		}
 		return nil
 	}
 	return problem.New(problem.Denied, "listeners", "namespace %q may not use acme_issuer %q", a.Ref.GetNamespace(), name).

@@ -232,7 +232,7 @@ func validateRoutes(at string, l *berthv1.Listener) error {
 
 func validateListenerTLS(at string, l *berthv1.Listener) error {
 	tls, hosts := l.GetTls(), RoutedHosts(l)
-	switch wildcard := slices.IndexFunc(hosts, isWildcard); {
+	switch {
 	case tls == nil:
 		return nil
 	case protocolOf(l) == "tls":
@@ -243,8 +243,6 @@ func validateListenerTLS(at string, l *berthv1.Listener) error {
 		return invalid(at+".issuer", "issuer has no effect without acme").WithRemedy("set acme = true")
 	case tls.GetAcme() && len(hosts) == 0:
 		return invalid(at+".acme", "ACME needs a route with a host")
-	case tls.GetAcme() && wildcard >= 0:
-		return invalid(at+".acme", "HTTP-01 challenges cannot validate the wildcard %.80q", hosts[wildcard]).WithRemedy("list the hosts, or provide the certificate in secrets")
 	}
 	return cmp.Or(checkOptionalName(at+".issuer", tls.GetIssuer()), checkList(at+".secrets", tls.GetSecrets(), maxSecrets, `use a variable's name, such as "tls/shop"`, checkVariableName))
 }

@@ -64,7 +64,7 @@ func TestRouteValidation(t *testing.T) {
 		{tls, web + `, "balance": "hash", "hash": "path"`, "only the source"},
 		{tls + `"tls": {},`, web, "without decrypting"},
 		{`"tls": {"acme": true},`, web, "needs a route with a host"},
-		{`"tls": {"acme": true},`, web + `, "host": "*.a.example"`, "wildcard"},
+		{`"tls": {"acme": true},`, web + `, "host": "*.a.example"`, ""},
 		{`"tls": {"secrets": ["@lb/www/key"]},`, web, "invalid variable name"},
 		{`"max_client_connections": 2001,`, web, "exceeds max_connections"},
 		{"", web + `, "path": "/api"}, {` + web + `, "path": "/apiary"}, {` + web, ""},

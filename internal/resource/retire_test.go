@@ -45,6 +45,8 @@ func TestRetire(t *testing.T) {
 func TestRetiredSpecsStayValid(t *testing.T) {
 	// additions complete the examples in which a field of Trusts needs other fields.
 	additions := map[string]string{
+		"acme_issuer domains.credentials/":     `{"domains": [{"name": "example.com", "namespaces": ["b"], "hook": "https://example.com"}]}`,
+		"acme_issuer domains.namespaces":       `{"domains": [{"name": "example.com", "namespaces": ["b"], "hook": "https://example.com"}]}`,
 		"bgp subnets.namespace":                `{"subnets": [{"within": "203.0.113.0/24"}]}`,
 		"ovn external.credentials/":            `{"external": {"northbound": ["ssl:db:6641"]}}`,
 		"remediation rules.steps.credentials/": `{"rules": [{"conditions": ["x"], "steps": [{"action": "webhook", "url": "https://example.com"}]}]}`,

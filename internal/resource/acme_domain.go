@@ -1,0 +1,133 @@
+package resource
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const (
+	maxACMEDomains = 200
+	maxDNSServers  = 16
+)
+
+var dnsServer = newPattern(`^` + hostPattern + `:[0-9]{1,5}$`)
+
+// InDomain reports whether a name is a domain or is below it.
+func InDomain(name, domain string) bool { return strings.HasSuffix("."+name, "."+domain) }
+
+// DNSAddress returns a DNS server as "HOST:PORT".
+func DNSAddress(server string) string {
+	if _, _, err := net.SplitHostPort(server); err == nil {
+		return server
+	}
+	return net.JoinHostPort(strings.Trim(server, "[]"), "53")
+}
+
+// ChallengeDomain returns the dns block through which a namespace may validate a host, or nil.
+func ChallengeDomain(i *berthv1.ACMEIssuer, namespace, host string) (longest *berthv1.ACMEDomain) {
+	for _, d := range i.GetDomains() {
+		// The wildcard's certificate would be valid for the other block's own name.
+		if _, parent, _ := strings.Cut(d.GetName(), "."); host == "*."+parent && !slices.Contains(d.GetNamespaces(), namespace) {
+			return nil
+		}
+		if InDomain(host, d.GetName()) && len(d.GetName()) > len(longest.GetName()) {
+			longest = d
+		}
+	}
+	if !slices.Contains(longest.GetNamespaces(), namespace) {
+		return nil
+	}
+	return longest
+}
+
+// unissuableWildcard returns a wildcard of a load balancer that an issuer cannot validate, or "".
+func unissuableWildcard(i *berthv1.ACMEIssuer, namespace string, lb *berthv1.LoadBalancer) string {
+	for _, l := range lb.GetListeners() {
+		for _, host := range RoutedHosts(l) {
+			if l.GetTls().GetAcme() && isWildcard(host) && ChallengeDomain(i, namespace, host) == nil {
+				return host
+			}
+		}
+	}
+	return ""
+}
+
+func domainCredentials(i *berthv1.ACMEIssuer) (all []Variable) {
+	for _, d := range i.GetDomains() {
+		all = append(all, variableAt(d.GetCredentials()))
+	}
+	return all
+}
+
+func formatDomains(i *berthv1.ACMEIssuer) string {
+	var names []string
+	for _, d := range i.GetDomains() {
+		names = append(names, d.GetName())
+	}
+	return abridge(names)
+}
+
+func validateDomains(i *berthv1.ACMEIssuer) error {
+	if err := checkLength("domains", len(i.GetDomains()), maxACMEDomains); err != nil {
+		return err
+	}
+	for n, d := range i.GetDomains() {
+		at := fmt.Sprintf("domains[%.253s].", d.GetName())
+		if slices.ContainsFunc(i.GetDomains()[:n], func(earlier *berthv1.ACMEDomain) bool { return earlier.GetName() == d.GetName() }) {
+			return invalid(at+"name", "two dns blocks are named %.80q", d.GetName())
+		}
+		if err := cmp.Or(validateDomain(at, d), validateDNSProvider(at, d)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func validateDomain(at string, d *berthv1.ACMEDomain) error {
+	const remedy = `use a domain such as "example.com", which includes its wildcards`
+	if err := checkHost(d.GetName(), false); err != nil {
+		return invalid(at+"name", "%w", err).WithRemedy(remedy)
+	}
+	// Zones for challenges often have a label such as _acme.
+	if to := d.GetDelegatedTo(); to != "" && checkHost(strings.ReplaceAll(to, "_", "x"), false) != nil {
+		return invalid(at+"delegated_to", "invalid domain %.80q", to).WithRemedy("use lower case, without a final dot")
+	}
+	if len(d.GetNamespaces()) == 0 {
+		return invalid(at+"namespaces", "no namespace may use the domain").WithRemedy("list the namespaces that own its names")
+	}
+	return cmp.Or(matchAll(at+"namespaces", trustedNamespace, "default", d.GetNamespaces()...),
+		checkDNSServers(at+"resolvers", d.GetResolvers()...), checkDNSServers(at+"nameservers", d.GetNameservers()...),
+		checkPeriod(at+"propagation_timeout", d.GetPropagationTimeout(), time.Second, time.Hour))
+}
+
+func validateDNSProvider(at string, d *berthv1.ACMEDomain) error {
+	switch {
+	case (d.GetRfc2136() == "") == (d.GetHook() == ""):
+		return invalid(at+"rfc2136", "a dns block needs either rfc2136 or hook")
+	case d.GetHook() != "" && !metricsURL.MatchString(d.GetHook()): // the error must not repeat a password
+		return invalid(at+"hook", "the hook is not an HTTP or HTTPS URL without credentials or a query").WithRemedy(`use a URL such as "https://dns.example.com/acme"`)
+	case (d.GetRfc2136() != "" || d.GetCredentials() != "") && !objectRef.MatchString(d.GetCredentials()):
+		return invalid(at+"credentials", "credentials does not name a variable").WithRemedy(`store the key with berth var put, and name it as in "ops/tsig"`)
+	case d.GetRfc2136() != "":
+		return checkDNSServers(at+"rfc2136", d.GetRfc2136())
+	}
+	return nil
+}
+
+func checkDNSServers(field string, servers ...string) error {
+	return checkList(field, servers, maxDNSServers, `use "HOST" or "HOST:PORT"`, func(server string) error {
+		address := DNSAddress(server)
+		_, port, _ := net.SplitHostPort(address)
+		if parsed, err := netip.ParseAddrPort("0.0.0.0:" + port); err != nil || parsed.Port() == 0 || !dnsServer.MatchString(address) {
+			return fmt.Errorf("invalid DNS server %.80q", server)
+		}
+		return nil
+	})
+}
