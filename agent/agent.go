@@ -271,7 +271,7 @@ func (a *Agent) compose(reports *session.Reports) error {
 	if err != nil {
 		return err
 	}
-	streams := access.New(m, copies, a.log).WithDevices(a.devices).WithVolumes(a.volumes, a.republish).WithPools(a.pools).WithNetworks(a.network).WithBalancers(a.balancers)
+	streams := access.New(m, copies, a.log).WithDevices(a.devices).WithVolumes(a.volumes, a.republish).WithPools(a.pools).WithNetworks(a.network).WithDrains(a.balancers.Withdraw)
 	streams.WithPrefetcher(m).WithHostActions(a.hostActions()).WithDiagnostics(a.cfg.DataDir, a.cfg.RecentLog)
 	if a.conductor != nil {
 		streams.WithConductor(a.conductor)
@@ -283,7 +283,7 @@ func (a *Agent) compose(reports *session.Reports) error {
 		Servers: a.cfg.Servers, TLS: a.cfg.TLS, Certificate: a.cfg.Certificate, Dialer: a.cfg.Dialer, Log: a.log,
 		Node: a.node.Load, Assignments: m, Memory: a.store, Reports: reports, Revision: revision,
 		Discovery: a.catalog, Resources: a.resources, Streams: streams, Usage: a.telemetry,
-		Contact: a.noteContact, Clock: a.checkClock,
+		Contact: a.noteContact, Clock: a.checkClock, Routed: m.SetRouted,
 	})
 	a.mu.Lock()
 	defer a.mu.Unlock()

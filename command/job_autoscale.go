@@ -81,7 +81,7 @@ func formatScalingInput(in *berthv1.ScalingInput) string {
 	switch in.GetMetric() {
 	case berthv1.MetricRequests:
 		unit, per = "/s", " per instance"
-	case berthv1.MetricPrometheus:
+	case berthv1.MetricConcurrency, berthv1.MetricPrometheus:
 		unit, per = "", " per instance"
 	}
 	parts := []string{in.GetMetric() + " unknown", "target " + number(in.GetTarget()) + unit + per}

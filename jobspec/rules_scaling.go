@@ -69,6 +69,7 @@ func (c *checker) autoscaling(job *berthv1.Job, g *berthv1.Group, path string) {
 	}{
 		{"stabilization", s.GetStabilization(), 0, 24 * time.Hour, g.Autoscaled(), "a target or a schedule"},
 		{"warmup", s.GetWarmup(), 0, time.Hour, slices.ContainsFunc(s.GetTargets(), measuresInstances), "a cpu, memory or gpu target"},
+		{"drain_timeout", s.GetDrainTimeout(), time.Second, time.Hour, len(g.GetServices()) > 0, "a service"},
 		{"idle_after", s.GetIdleAfter(), time.Second, maxScalingPeriod, hasTargets && lowest == 0, "a target and min = 0"},
 		{"stop_after", s.GetStopAfter(), 0, maxScalingPeriod, hasTargets && lowest == 0, "a target and min = 0"},
 	} {
@@ -93,8 +94,9 @@ func measuresInstances(t *berthv1.ScalingTarget) bool {
 
 func (c *checker) scalingTarget(g *berthv1.Group, t *berthv1.ScalingTarget, path string) {
 	metric := t.GetMetric()
+	traffic := metric == berthv1.MetricRequests || metric == berthv1.MetricConcurrency
 	switch usage := measuresInstances(t); {
-	case !usage && metric != berthv1.MetricRequests && metric != berthv1.MetricPrometheus:
+	case !usage && !traffic && metric != berthv1.MetricPrometheus:
 		return // the schema check reports it
 	case usage && (t.GetPercent() == 0 || t.GetPerInstance() != 0):
 		c.add(path, "set only percent, such as percent = 70", "a %s target is a percentage of the request", metric)
@@ -108,8 +110,8 @@ func (c *checker) scalingTarget(g *berthv1.Group, t *berthv1.ScalingTarget, path
 		c.add(path+".percent", "", "percent must be below 100, because a GPU's utilisation never exceeds that")
 	case metric == berthv1.MetricGPU && !slices.ContainsFunc(g.GetTasks(), hasMeasuredGPU):
 		c.add(path, "use a prometheus target", `a gpu target needs a device "gpu" that is neither a MIG instance nor passed through`)
-	case metric == berthv1.MetricRequests && len(g.GetServices()) == 0:
-		c.add(path, "add a service block, and route a load balancer to it", "a requests target needs a service")
+	case traffic && len(g.GetServices()) == 0:
+		c.add(path, "add a service block, and call it through a load balancer or the mesh", "a %s target needs a service", metric)
 	}
 	switch {
 	case metric != berthv1.MetricPrometheus:

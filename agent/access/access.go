@@ -40,7 +40,7 @@ type Server struct {
 	log     *slog.Logger
 
 	conductor Conductor
-	balancers Balancers
+	withdraw  func(context.Context, *berthv1.DrainAllocRequest) error
 	host      HostActions
 
 	dataDir   string

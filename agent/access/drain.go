@@ -13,13 +13,21 @@ type Balancers interface {
 
 // WithBalancers lets the server drain instances, and returns it.
 func (s *Server) WithBalancers(b Balancers) *Server {
-	s.balancers = b
+	if b == nil {
+		return s
+	}
+	return s.WithDrains(func(ctx context.Context, q *berthv1.DrainAllocRequest) error { return b.Withdraw(ctx, q.GetAllocId()) })
+}
+
+// WithDrains is like WithBalancers, for a function that receives the whole order.
+func (s *Server) WithDrains(withdraw func(context.Context, *berthv1.DrainAllocRequest) error) *Server {
+	s.withdraw = withdraw
 	return s
 }
 
 func (s *Server) drain(ctx context.Context, q *berthv1.DrainAllocRequest) error {
-	if s.balancers == nil {
+	if s.withdraw == nil {
 		return nil
 	}
-	return s.balancers.Withdraw(ctx, q.GetAllocId())
+	return s.withdraw(ctx, q)
 }

@@ -38,6 +38,7 @@ type monitor struct {
 	stopAt          time.Time
 	checks          map[checkKey]*runningCheck
 	restored        map[checkKey]health.State // states stored by the previous agent process
+	routed          routing
 	instances       []*berthv1.ServiceInstance
 	hasServices     bool // the allocation has or had services
 	healthTracker   healthTracker
@@ -64,6 +65,7 @@ func (a *alloc) startTimers() {
 	a.monitor.active = true
 	a.monitor.alarm = alarm{wg: &a.m.ticks, fire: func() { _ = a.guard(a.tick) }}
 	a.syncChecks()
+	a.syncRouted()
 	a.scheduleTick()
 }
 
@@ -125,7 +127,7 @@ func (a *alloc) wantedChecks() map[checkKey]*runningCheck {
 	s := a.specLocked("")
 	wanted := map[checkKey]*runningCheck{}
 	for _, service := range a.group.GetServices() {
-		for _, c := range checksOf(a.group, service) {
+		for _, c := range a.monitor.routed.checksOf(a.group, service) {
 			if run := runID(a.states, targets(a.group, c)); run != "" {
 				c := a.withImageCheck(c)
 				wanted[checkKey{service.GetName(), c.GetName()}] = &runningCheck{service: service, spec: c, run: run, target: s.target(service, c)}
@@ -201,7 +203,7 @@ func (a *alloc) onCheckResult(key checkKey, rc *runningCheck, s health.State) {
 
 // snapshot returns the inputs of readiness and health. It is called with mu held.
 func (a *alloc) snapshot() groupSnapshot {
-	c := groupSnapshot{stopping: a.stopReason, restarting: a.restartingTask(), group: a.members(), checks: make(map[checkKey]health.State, len(a.monitor.checks))}
+	c := groupSnapshot{stopping: a.stopReason, restarting: a.restartingTask(), group: a.members(), routed: a.monitor.routed, checks: make(map[checkKey]health.State, len(a.monitor.checks))}
 	for key, rc := range a.monitor.checks {
 		c.checks[key] = rc.state
 	}
@@ -369,7 +371,7 @@ func (a *alloc) restoreHealth(u *berthv1.AllocStatusUpdate) {
 		mon.healthTracker = healthTracker{version: a.cur.GetJobVersion(), verdict: a.cur.GetHealth(), at: a.cur.GetHealthTime().AsTime()}
 	}
 	mon.hasServices = u.GetHasServices()
-	a.assumePortsOpen(u)
+	a.restorePortChecks(u)
 	for _, i := range u.GetServices() {
 		for _, c := range i.GetChecks() {
 			// Restore only passing checks. A failing check must fail again before it has any

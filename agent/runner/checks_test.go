@@ -133,6 +133,47 @@ func TestScaledServiceWithoutCheckWaitsForItsPort(t *testing.T) {
 	})
 }
 
+func TestRoutedServiceWithoutCheckWaitsForItsPort(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNode(t)
+		n.fail("(port)", "connection refused")
+		n.start()
+		defer func() { n.end() }()
+		job := webJob()
+		job.Groups[0].Services[0].Checks = nil
+		alloc := webAlloc(job, "a1")
+		route := func(namespace string) {
+			n.m.SetRouted(&berthv1.RoutedServices{Hashes: []uint64{berthv1.ServiceHash(namespace, "web")}})
+		}
+		want := func(after time.Duration, ready bool) {
+			t.Helper()
+			time.Sleep(after)
+			synctest.Wait()
+			if i := web(t, n.status("a1")); i.GetReady() != ready {
+				t.Fatalf("got %v, want ready = %t", i, ready)
+			}
+		}
+		route(alloc.GetNamespace())
+		n.assign(complete(1, job, alloc))
+		want(0, false)
+		want(3*time.Second, false)
+		n.restart() // no server has sent the list yet
+		want(3*time.Second, false)
+		route("other")
+		want(3*time.Second, true)
+		route(alloc.GetNamespace())
+		want(3*time.Second, false)
+		route("other")
+		want(3*time.Second, true)
+
+		n.pass("(port)") // a new route does not interrupt a working instance
+		route(alloc.GetNamespace())
+		for range 300 {
+			want(10*time.Millisecond, true)
+		}
+	})
+}
+
 func TestGroupShutdownDelay(t *testing.T) {
 	for _, crash := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

@@ -104,7 +104,7 @@ func healthyRunID(g *berthv1.Group, s *healthStrategy, c groupSnapshot, states m
 	var all strings.Builder
 	all.WriteString(run)
 	for _, service := range g.GetServices() {
-		for _, check := range checksOf(g, service) {
+		for _, check := range c.routed.checksOf(g, service) {
 			st := c.checks[checkKey{service.GetName(), check.GetName()}]
 			if !isReadiness(check) || check.GetOn() == berthv1.CheckRouting {
 				continue

@@ -91,6 +91,7 @@ type Manager struct {
 	ticks     sync.WaitGroup // the allocations' alarms; Run waits for them
 
 	diskPressure atomic.Bool
+	routed       atomic.Pointer[berthv1.RoutedServices] // nil until a server has sent them
 
 	mu             sync.Mutex
 	ctx            context.Context // Run's context; nil before Run

@@ -163,6 +163,7 @@ type groupSnapshot struct {
 	stopping   string // reason for stopping, or empty
 	restarting string // a task that load balancers have released for a restart, or empty
 	group      []member
+	routed     routing
 	checks     map[checkKey]health.State
 }
 
@@ -178,7 +179,7 @@ func instances(g *berthv1.Group, offered []*berthv1.ServiceInstance, c groupSnap
 			Service: o.GetService(), Address: o.GetAddress(), Port: o.GetPort(), Tags: o.GetTags(), Meta: o.GetMeta(),
 			Canary: o.GetCanary(), Network: o.GetNetwork(), Addresses: o.GetAddresses(),
 		}
-		checks := checksOf(g, def)
+		checks := c.routed.checksOf(g, def)
 		for _, check := range checks {
 			s := c.checks[checkKey{def.GetName(), check.GetName()}]
 			st := &berthv1.CheckState{Service: def.GetName(), Check: check.GetName(), Status: s.Status, Output: s.Output, On: check.GetOn()}

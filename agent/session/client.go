@@ -107,6 +107,8 @@ type Config struct {
 	Discovery   Discovery // may be nil
 	Resources   Resources // may be nil
 	Usage       Usage     // may be nil
+	// Routed, if set, receives the services that load balancers connect to.
+	Routed func(*berthv1.RoutedServices)
 	// Contact is called with the time of the last server contact, or the zero time while
 	// connected.
 	Contact func(lost time.Time)

@@ -30,3 +30,9 @@ func (c *Client) DrainAlloc(ctx context.Context, allocID string, onResponse func
 	}
 	return problem.From(err)
 }
+
+func (c *Client) setRouted(list *berthv1.RoutedServices) {
+	if c.cfg.Routed != nil {
+		c.cfg.Routed(list)
+	}
+}

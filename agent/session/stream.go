@@ -138,6 +138,8 @@ func (s *session) handle(ctx context.Context, m *berthv1.ServerMessage) error {
 		if d := s.c.cfg.Discovery; d != nil {
 			d.Know(body.Known)
 		}
+	case *berthv1.ServerMessage_Routed:
+		s.c.setRouted(body.Routed)
 	case *berthv1.ServerMessage_Redirect:
 		return fmt.Errorf("%w: %s", errRedirect, body.Redirect.GetReason())
 	}
@@ -158,7 +160,9 @@ func (s *session) handleWelcome(w *berthv1.Welcome) error {
 			s.c.log.Warn("cannot store the cluster ID", "error", err)
 		}
 	}
-	s.welcomed.Store(true)
+	if !s.welcomed.Swap(true) && !w.GetDrainAllocs() { // a cluster without load balancers sends no list
+		s.c.setRouted(&berthv1.RoutedServices{})
+	}
 	s.c.updateServers(w.GetServers())
 	s.c.drainAllocs.Store(w.GetDrainAllocs())
 	if u := s.c.cfg.Usage; u != nil {

@@ -154,6 +154,7 @@ type Dispatcher struct {
 	admitting sync.Map
 	// balancing is set while the cluster has a load balancer, a virtual IP or an exported service.
 	balancing atomic.Bool
+	routed    routedServices
 	// drainSlots maps the ID of a replica's node to a semaphore of size maxDrainOrders.
 	drainSlots sync.Map
 	prefetches prefetches

@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -25,6 +26,8 @@ const (
 	// settleDelay is the time that OVN, an announcement, sidecars or gateways get to stop sending to an unready instance.
 	// None confirms: a dead node would never do so. settleTimeout includes the agent's report.
 	settleDelay, settleTimeout = 2 * time.Second, 5 * time.Second
+	// meshDrain is the default time for the calls to an autoscaled instance to finish.
+	meshDrain = 30 * time.Second
 	// meshCallers stands for the sidecars in a drainPlan's resources.
 	meshCallers = "callers in the mesh"
 )
@@ -41,11 +44,13 @@ var frontends = sync.OnceValue(func() map[string]*resource.Frontend {
 })
 
 func changesBalancers(c *state.Change) bool {
-	if c.Table != state.TableResources || c.Kind != state.Created && c.Kind != state.Deleted {
+	if c.Table != state.TableResources {
 		return false
 	}
 	kind, _, _ := strings.Cut(c.Key(), "/")
-	return frontends()[kind] != nil
+	before, _ := c.Before().(*berthv1.Resource)
+	after, _ := c.Item().(*berthv1.Resource)
+	return frontends()[kind] != nil && (c.Kind == state.Created || c.Kind == state.Deleted || before.GetSpecRevision() != after.GetSpecRevision())
 }
 
 func (d *Dispatcher) updateBalancing() {
@@ -57,6 +62,7 @@ func (d *Dispatcher) updateBalancing() {
 		}
 	}
 	d.balancing.Store(found)
+	d.updateRouted(view)
 }
 
 // drainPlan is what an allocation waits for before it stops.
@@ -66,6 +72,8 @@ type drainPlan struct {
 	timeout   time.Duration
 	// settle is set if an address leads to the allocation itself.
 	settle bool
+	// minTimeout is the group's own timeout for load balancers, and inbound the one for its sidecar. Both may be 0.
+	minTimeout, inbound time.Duration
 }
 
 func planDrain(view *state.View, row *state.AllocRow) (p drainPlan) {
@@ -102,7 +110,19 @@ func planDrain(view *state.View, row *state.AllocRow) (p drainPlan) {
 	}
 	slices.Sort(p.nodes)
 	p.nodes = slices.Compact(p.nodes)
+	p.extendFor(view.JobVersion(namespace, row.Job(), row.JobVersion()).GroupNamed(row.Group()))
 	return p
+}
+
+// extendFor applies a group's scaling block.
+func (p *drainPlan) extendFor(g *berthv1.Group) {
+	if p.minTimeout = g.GetScaling().MinDrain(); len(p.nodes) > 0 {
+		p.timeout = max(p.timeout, p.minTimeout)
+	}
+	if slices.Contains(p.resources, meshCallers) && (g.Autoscaled() || p.minTimeout > 0) {
+		p.inbound = cmp.Or(p.minTimeout, meshDrain)
+		p.timeout = max(p.timeout, settleTimeout+p.inbound)
+	}
 }
 
 // settleFor adds a sender that does not confirm.
@@ -130,10 +150,13 @@ func (d *Dispatcher) DrainAlloc(req *berthv1.DrainAllocRequest, to grpc.ServerSt
 	ctx, cancel := context.WithTimeout(to.Context(), plan.timeout)
 	defer cancel()
 	var wg sync.WaitGroup
+	order := func(timeout time.Duration, inbound bool) *berthv1.DrainAllocRequest {
+		return &berthv1.DrainAllocRequest{NodeId: req.GetNodeId(), AllocId: req.GetAllocId(), MinTimeout: durationpb.New(timeout), Inbound: inbound}
+	}
 	unconfirmed := make([]string, len(plan.nodes))
 	for i, id := range plan.nodes {
 		wg.Go(func() {
-			if !d.drainOn(ctx, id, req) {
+			if !d.drainOn(ctx, id, order(plan.minTimeout, false)) {
 				unconfirmed[i] = view.Node(id).GetName()
 			}
 		})
@@ -141,6 +164,9 @@ func (d *Dispatcher) DrainAlloc(req *berthv1.DrainAllocRequest, to grpc.ServerSt
 	if plan.settle {
 		d.awaitUnready(ctx, req.GetAllocId())
 		delay.Sleep(ctx, settleDelay)
+	}
+	if plan.inbound > 0 {
+		d.drainOn(ctx, req.GetNodeId(), order(plan.inbound, true))
 	}
 	wg.Wait()
 	return to.Send(&berthv1.DrainAllocResponse{Done: true, UnconfirmedNodes: slices.DeleteFunc(unconfirmed, func(name string) bool { return name == "" })})

@@ -46,6 +46,7 @@ type session struct {
 	// Only the sender uses these. synced is set once the complete assignments were sent.
 	synced                         bool
 	sentRevision, completeRevision uint64
+	sentRouted                     *berthv1.RoutedServices
 	sentJobs                       []*berthv1.Job
 	resourcesOutdated              bool   // the complete resources are due
 	resourceRevision               uint64 // revision of the last complete resources

@@ -122,8 +122,6 @@ type renderer struct {
 	// slotName is the slot that is being rendered, and slotValues the number of its variables.
 	slotName   string
 	slotValues int
-	// http2 reports whether a slot, even a free one, speaks HTTP/2.
-	http2 bool
 	// checks reports whether a slot has a check of fixed addresses.
 	checks bool
 }
@@ -139,7 +137,7 @@ func Render(in *Input) (*Config, error) {
 	for _, l := range listeners {
 		r.listener(l)
 	}
-	r.grpcErrorTable()
+	r.statusTable()
 	r.preloadSection()
 	if in.Sidecar && len(in.Inbound)+len(listeners) == 0 { // HAProxy needs a listener
 		r.section("frontend unused")
@@ -190,6 +188,7 @@ func (r *renderer) global(listeners []*berthv1.Listener) {
 	r.line("log unix@%s format raw local0 debug", WakeSocket)
 	r.line("lua-load-per-thread %s", r.file(".lua", holdScript))
 	r.line("lua-load-per-thread %s", r.file(".lua", webSocketScript))
+	r.line("lua-load-per-thread %s", r.file(".lua", trailerScript))
 	r.line("tune.lua.session-timeout 0")
 	r.line("httpclient.ssl.verify none") // the client is unused, and loading the system's CAs slows every reload
 	r.line("ssl-default-bind-options ssl-min-ver TLSv1.2")

@@ -54,7 +54,7 @@ func (r *renderer) slot(l *berthv1.Listener, name string, s Slot, label string) 
 	backends := []Backend{b}
 	if b.isHTTP2() {
 		second := b
-		second.Name, second.http1, r.http2 = b.http1Name(), true, true
+		second.Name, second.http1 = b.http1Name(), true
 		backends = []Backend{second, b} // second gets its servers before those of b release held requests
 		r.setVariable(b.probeVariable(), r.probeSettings(b))
 	}
@@ -103,10 +103,10 @@ func (r *renderer) forward(l *berthv1.Listener, b Backend) {
 	r.line("option redispatch 1")
 	if b.HTTP {
 		r.forwardHTTP(l, route)
+		r.countStatuses(b.isHTTP2())
 	}
 	if b.isHTTP2() {
 		r.declineUpgrades()
-		r.countGRPCErrors()
 	}
 	if b.isHTTP2() {
 		r.pinWebSocket()

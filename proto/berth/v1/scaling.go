@@ -3,15 +3,17 @@ package berthv1
 import (
 	"cmp"
 	"slices"
+	"time"
 )
 
 // The metrics of scaling targets.
 const (
-	MetricCPU        = "cpu"
-	MetricMemory     = "memory"
-	MetricGPU        = "gpu"
-	MetricRequests   = "requests"
-	MetricPrometheus = "prometheus"
+	MetricCPU         = "cpu"
+	MetricMemory      = "memory"
+	MetricGPU         = "gpu"
+	MetricRequests    = "requests"
+	MetricConcurrency = "concurrency"
+	MetricPrometheus  = "prometheus"
 )
 
 // Autoscaled reports whether the autoscaler owns the group's count.
@@ -25,6 +27,19 @@ func (s *Scaling) Target(metric string) *ScalingTarget {
 		return s.GetTargets()[i]
 	}
 	return nil
+}
+
+// FollowsTraffic reports whether a target measures the requests to the group's services.
+func (s *Scaling) FollowsTraffic() bool {
+	return s.Target(MetricRequests) != nil || s.Target(MetricConcurrency) != nil
+}
+
+// MinDrain returns drain_timeout or its default, which is 0 without a concurrency target.
+func (s *Scaling) MinDrain() time.Duration {
+	if s.GetDrainTimeout() == nil && s.Target(MetricConcurrency) != nil {
+		return 5 * time.Minute
+	}
+	return s.GetDrainTimeout().AsDuration()
 }
 
 // SourceName returns the name of the metrics_source that a prometheus target queries.

@@ -227,22 +227,23 @@ func (m *Manager) start(t *hook.Task, name string, running bool) (*replica, erro
 // Drain takes an allocation's instances out of the node's replicas. It returns when they have no request
 // left, or the drain timeout of their routes has passed.
 func (m *Manager) Drain(ctx context.Context, allocID string) error {
-	return m.drain(ctx, allocID, false)
+	return m.drain(ctx, drain{allocID: allocID})
 }
 
 // Withdraw is like Drain, and also waits until discovery shows the instances as not ready. An instance
 // that restarts in place afterwards therefore returns as soon as it is ready.
-func (m *Manager) Withdraw(ctx context.Context, allocID string) error {
-	return m.drain(ctx, allocID, true)
+func (m *Manager) Withdraw(ctx context.Context, order *berthv1.DrainAllocRequest) error {
+	return m.drain(ctx, drain{allocID: order.GetAllocId(), confirm: !order.GetInbound(), inbound: order.GetInbound(), minTimeout: order.GetMinTimeout().AsDuration()})
 }
 
-func (m *Manager) drain(ctx context.Context, allocID string, confirm bool) error {
+func (m *Manager) drain(ctx context.Context, d drain) error {
 	m.mu.Lock()
-	replicas := slices.DeleteFunc(slices.Collect(maps.Values(m.replicas)), (*replica).isSidecar) // they follow discovery
+	replicas := slices.DeleteFunc(slices.Collect(maps.Values(m.replicas)), d.skips)
 	m.mu.Unlock()
 	drains := make([]*drain, len(replicas))
 	for i, r := range replicas {
-		drains[i] = &drain{allocID: allocID, confirm: confirm, done: make(chan struct{})}
+		d.done = make(chan struct{})
+		drains[i] = new(d)
 		select {
 		case r.drainRequests <- drains[i]:
 		case <-r.done:

@@ -21,13 +21,21 @@ const drainMemory = 30 * time.Second
 type drain struct {
 	allocID string
 	confirm bool // wait until offered is empty
-	done    chan struct{}
+	// inbound selects the calls that the allocation's own sidecar has accepted.
+	inbound    bool
+	minTimeout time.Duration
+	done       chan struct{}
 
-	deadline time.Time
-	finished bool
+	began, deadline time.Time
+	finished        bool
 	// offered holds the instances as discovery offered them when the drain began, by service. Once one
 	// changes, discovery has caught up, and decides again.
 	offered map[string]offer
+}
+
+// skips reports whether a replica has no part in the drain. The callers' sidecars follow discovery.
+func (d *drain) skips(r *replica) bool {
+	return r.isSidecar() != d.inbound || d.inbound && r.id != d.allocID
 }
 
 type offer struct{ ready, passing, standby bool }
@@ -42,7 +50,7 @@ func offerOf(instances []*berthv1.ServiceInstance, allocID string) offer {
 }
 
 func (r *replica) startDrain(d *drain) {
-	d.offered = map[string]offer{}
+	d.offered, d.began = map[string]offer{}, time.Now()
 	r.drains = append(r.drains, d)
 	if r.accepted == nil {
 		return
@@ -52,7 +60,7 @@ func (r *replica) startDrain(d *drain) {
 			d.offered[service] = o
 		}
 	}
-	var timeout time.Duration
+	timeout := d.minTimeout
 	for _, w := range r.workers() {
 		for key := range w.stats {
 			if strings.HasPrefix(key.Server, haproxy.ServerPrefix(d.allocID)) {
@@ -107,7 +115,7 @@ func (r *replica) checkDrains(ctx context.Context) {
 	down := errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED)
 	for _, d := range r.drains {
 		confirmed := !d.confirm || len(d.offered) == 0
-		if !d.finished && (down || err == nil && confirmed && !r.uses(d.allocID) || time.Now().After(d.deadline)) {
+		if !d.finished && (down || err == nil && confirmed && !r.uses(d.allocID) && (!d.inbound || !r.hasInbound()) || time.Now().After(d.deadline)) {
 			d.finished = true
 			close(d.done)
 		}
@@ -125,4 +133,21 @@ func (r *replica) uses(allocID string) bool {
 		}
 	}
 	return false
+}
+
+// hasInbound reports whether a sidecar's own services had calls in progress at the last sample.
+func (r *replica) hasInbound() bool {
+	for _, w := range r.workers() {
+		for frontend := range w.inbound {
+			if w.stats[haproxy.Key{Proxy: frontend + "_service", Server: haproxy.BackendRow}].Active > 0 {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// drainPoll returns the time until the next sample of a drain. It grows while long streams finish.
+func (r *replica) drainPoll() time.Duration {
+	return min(pollInterval+time.Since(r.drains[len(r.drains)-1].began)/20, time.Second)
 }

@@ -172,7 +172,7 @@ func (r *replica) update(ctx context.Context, config *haproxy.Config) error {
 		}
 	}
 	r.countDenied(ctx, r.newest) // a stopping worker empties its tables
-	r.countGRPCErrors(ctx, r.newest)
+	r.countStatuses(ctx, r.newest)
 	pin, err := r.client.Reload(ctx)
 	if err != nil {
 		return err

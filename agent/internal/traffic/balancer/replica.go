@@ -214,7 +214,7 @@ func (r *replica) loop(ctx context.Context) {
 			}
 		}
 		if poll == nil && r.draining() {
-			poll = time.After(pollInterval)
+			poll = time.After(r.drainPoll())
 		}
 	}
 }

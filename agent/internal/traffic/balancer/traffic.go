@@ -30,8 +30,8 @@ type traffic struct {
 
 type serviceTraffic struct {
 	// arrived counts a held request when it is held. Its release subtracts it, and its route adds it again.
-	arrived      int64
-	active, held uint64
+	arrived               int64
+	active, held, refused uint64
 	// carried reports whether arrived started the period below zero.
 	carried bool
 	// needsInstance reports whether a request was held or went to a standby instance.
@@ -144,21 +144,25 @@ func apportion(n uint64, candidates ...map[string]uint64) map[string]uint64 {
 	return nil
 }
 
-// countGRPCErrors adds the gRPC calls that have failed since a worker's last sample. Their HTTP status is 200.
-func (r *replica) countGRPCErrors(ctx context.Context, w *worker) {
-	counts, err := r.client.GRPCErrors(ctx, w.pid, slices.Collect(maps.Values(w.backends)))
+// countStatuses adds the refusals and the failed gRPC calls since a worker's last sample.
+func (r *replica) countStatuses(ctx context.Context, w *worker) {
+	counts, err := r.client.Statuses(ctx, w.pid, slices.Collect(maps.Values(w.backends)))
 	if err != nil { // the next sample includes them
 		return
 	}
-	for name, n := range counts {
-		if before := w.grpcErrors[name]; before <= n {
+	for key, n := range counts {
+		if before := w.statuses[key]; before <= n {
 			n -= before
 		}
-		if server, ok := w.servers[name]; ok && n > 0 && !w.adopted {
+		switch server, ok := w.servers[key.Server]; {
+		case !ok || n == 0 || w.adopted:
+		case key.Refused:
+			r.service(server.Service).refused += n
+		default:
 			r.service(server.Service).instance(server.AllocID).Errors += n
 		}
 	}
-	w.grpcErrors = counts
+	w.statuses = counts
 }
 
 func (r *replica) countServer(server haproxy.Server, http bool, before, now haproxy.Stat) {
@@ -197,11 +201,16 @@ func (r *replica) countServer(server haproxy.Server, http bool, before, now hapr
 func (r *replica) measure() {
 	for _, s := range r.services {
 		s.active, s.held = 0, 0
+		for _, i := range s.instances {
+			i.Active = 0
+		}
 	}
 	for _, w := range r.workers() {
 		for key, stat := range w.stats {
-			if server, ok := w.servers[key.Server]; ok {
-				r.service(server.Service).active += stat.Active + stat.Queued
+			if server, ok := w.servers[key.Server]; ok && stat.Active+stat.Queued > 0 {
+				s := r.service(server.Service)
+				s.active += stat.Active + stat.Queued
+				s.instance(server.AllocID).Active += uint32(stat.Active + stat.Queued)
 			}
 		}
 		for _, b := range w.backends {
@@ -238,7 +247,7 @@ func (r *replica) report() {
 		s := r.service(name)
 		t := &berthv1.ServiceTraffic{
 			ReplicaId: r.id, Period: durationpb.New(now.Sub(r.since)),
-			Requests: uint64(max(0, s.arrived)), Active: uint32(s.active), Held: uint32(s.held),
+			Requests: uint64(max(0, s.arrived)), Active: uint32(s.active), Held: uint32(s.held), Refused: s.refused,
 		}
 		if t.Namespace, t.Service = r.splitService(name); !r.isSidecar() {
 			t.LoadBalancer = r.name
@@ -256,7 +265,7 @@ func (r *replica) report() {
 		if s.carried = s.arrived < 0 && !s.carried; !s.carried {
 			s.arrived = 0
 		}
-		s.needsInstance = false
+		s.needsInstance, s.refused = false, 0
 		clear(s.instances)
 	}
 	r.reportMesh(report)

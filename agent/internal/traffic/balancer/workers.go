@@ -16,11 +16,10 @@ type worker struct {
 	// pin keeps an old worker from exiting before its final sample.
 	pin io.Closer
 	// adopted reports whether a previous agent has counted the worker's traffic so far.
-	adopted bool
-	stats   map[haproxy.Key]haproxy.Stat // the last sample
-	denied  map[haproxy.Denial]uint64    // at the last sample
-	// grpcErrors holds the counters of the last sample, by server name.
-	grpcErrors map[string]uint64
+	adopted  bool
+	stats    map[haproxy.Key]haproxy.Stat // the last sample
+	denied   map[haproxy.Denial]uint64    // at the last sample
+	statuses map[haproxy.Status]uint64    // at the last sample
 	// synced is the configuration that the worker is known to have, or nil.
 	synced *haproxy.Config
 
@@ -122,7 +121,7 @@ func (r *replica) sample(ctx context.Context) error {
 	var failed error
 	finished := map[*worker]bool{}
 	for _, w := range r.workers() {
-		r.countGRPCErrors(ctx, w) // first, so that the requests include the failed calls
+		r.countStatuses(ctx, w) // first, so that the requests include the failed calls
 		stats, err := r.client.Stats(ctx, w.pid)
 		if err != nil {
 			processes, listErr := r.client.Processes(ctx)

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/state"
 )
@@ -58,6 +59,18 @@ func runsSidecar(view *state.View, node string, row *state.AllocRow, t *berthv1.
 		slices.ContainsFunc(jobOf(view, row).GroupNamed(row.Group()).GetMesh().GetUpstreams(), func(u *berthv1.MeshUpstream) bool {
 			return cmp.Or(u.GetNamespace(), row.Namespace()) == t.GetNamespace()
 		})
+}
+
+// excludes reports whether a service's policy denies all calls from another namespace. Such calls must not scale
+// the service, or influence its canaries.
+func excludes(view *state.View, service Service, from string) bool {
+	if from == service.Namespace {
+		return false
+	}
+	policy := resource.ServicePolicy.Spec(view.Resource(resource.ServicePolicy.Ref(service.Namespace, service.Name)))
+	return policy != nil && !resource.Permissive(policy) && !slices.ContainsFunc(policy.GetRules(), func(r *berthv1.ServiceRule) bool {
+		return r.GetNamespace() == from || r.GetNamespace() == resource.AnyNamespace
+	})
 }
 
 func (s *Store) recordCalls(view *state.View, row *state.AllocRow, t *berthv1.ServiceTraffic, now time.Time) {

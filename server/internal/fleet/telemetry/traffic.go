@@ -11,10 +11,12 @@ import (
 )
 
 const (
-	// rateWindow is the time over which the request rate is averaged.
+	// rateWindow is the time over which the request rate and the concurrency are averaged.
 	rateWindow = 15 * time.Second
 	// trafficTimeout is how long a replica's report is current.
 	trafficTimeout = 20 * time.Second
+	// silenceRetention is how long a replica is remembered after its last report.
+	silenceRetention = 10 * time.Minute
 	// maxIntervals limits the reports that are kept per replica and service.
 	maxIntervals = 32
 	// maxServices limits the services with traffic data.
@@ -33,39 +35,9 @@ type service struct {
 	instances   map[string]*counter
 }
 
-// replica holds one replica's recent reports on a service.
-type replica struct {
-	intervals []interval // oldest first; never empty
-	held      uint32
-}
-
-type interval struct {
-	end      time.Time
-	length   time.Duration
-	requests uint64
-}
-
-func (r *replica) current(now time.Time) bool {
-	return now.Sub(r.intervals[len(r.intervals)-1].end) <= trafficTimeout
-}
-
-// rate returns requests per second. Time without reports counts as at least a second, so that one
-// urgent report does not look like a flood.
-func (r *replica) rate() float64 {
-	var requests uint64
-	var length time.Duration
-	for _, in := range slices.Backward(r.intervals) {
-		if r.intervals[len(r.intervals)-1].end.Sub(in.end) >= rateWindow {
-			break
-		}
-		requests, length = requests+in.requests, length+in.length
-	}
-	return float64(requests) / max(length, time.Second).Seconds()
-}
-
 // prune deletes expired data, and reports whether none is left.
 func (v *service) prune(now time.Time) bool {
-	maps.DeleteFunc(v.replicas, func(_ state.AllocID, r *replica) bool { return !r.current(now) })
+	maps.DeleteFunc(v.replicas, func(_ state.AllocID, r *replica) bool { return r.age(now) > silenceRetention })
 	maps.DeleteFunc(v.instances, func(_ string, c *counter) bool { return now.Sub(c.last) > instanceRetention })
 	return now.Sub(v.history.last) > Retention
 }
@@ -85,6 +57,9 @@ func (s *Store) recordTraffic(view *state.View, r *berthv1.UsageReport, now time
 			continue
 		}
 		s.recordCalls(view, &row, t, now)
+		if excludes(view, key, row.Namespace()) {
+			continue
+		}
 		if v == nil {
 			v = &service{replicas: map[state.AllocID]*replica{}, instances: map[string]*counter{}}
 			s.services[key] = v
@@ -104,19 +79,26 @@ func (v *service) record(view *state.View, id state.AllocID, t *berthv1.ServiceT
 	period := max(t.GetPeriod().AsDuration(), time.Millisecond)
 	r := v.replicas[id]
 	if r == nil {
-		r = &replica{}
+		r = &replica{active: map[string]uint32{}}
 		v.replicas[id] = r
 	}
 	if len(r.intervals) == maxIntervals {
 		r.intervals = slices.Delete(r.intervals, 0, 1)
 	}
-	r.intervals, r.held = append(r.intervals, interval{now, period, t.GetRequests()}), t.GetHeld()
+	r.intervals, r.held = append(r.intervals, interval{now, period, t.GetRequests(), t.GetRefused(), t.GetActive()}), t.GetHeld()
+	clear(r.active)
 	period = min(period, maxPeriod)
 	var total Counts
 	for _, in := range t.GetInstances() {
 		counts := Counts{in.GetRequests(), in.GetErrors(), max(0, in.GetLatency().AsDuration())}
 		total = total.Plus(counts)
-		if row := view.AllocRow(in.GetAllocId()); counts == (Counts{}) || !row.Exists() || row.Namespace() != t.GetNamespace() {
+		if row := view.AllocRow(in.GetAllocId()); !row.Exists() || row.Namespace() != t.GetNamespace() {
+			continue
+		}
+		if in.GetActive() > 0 {
+			r.active[in.GetAllocId()] = in.GetActive()
+		}
+		if counts == (Counts{}) {
 			continue
 		}
 		c := v.instances[in.GetAllocId()]
@@ -131,37 +113,6 @@ func (v *service) record(view *state.View, id state.AllocID, t *berthv1.ServiceT
 		sumReporters: 1, sumRequests: float32(t.GetRequests()) / seconds, sumFinished: float32(total.Requests) / seconds,
 		sumErrors: float32(total.Errors) / seconds, sumLatency: float32(total.Latency.Seconds()) / seconds,
 	}})
-}
-
-// Load is the current traffic to a service through all load balancers and sidecars.
-type Load struct {
-	// Replicas lists the replicas with a current report. The other fields omit all other replicas.
-	Replicas []state.AllocID
-	// Rate is in requests per second.
-	Rate float64
-	// Held is the number of requests that wait for an instance.
-	Held uint32
-	// LastRequest is when a request was last reported as new or in progress; zero if never.
-	LastRequest time.Time
-}
-
-// Load returns the current traffic to a service.
-func (s *Store) Load(key Service, now time.Time) Load {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	v := s.services[key]
-	if v == nil {
-		return Load{}
-	}
-	load := Load{LastRequest: v.lastRequest}
-	for id, r := range v.replicas {
-		if r.current(now) {
-			load.Replicas = append(load.Replicas, id)
-			load.Rate += r.rate()
-			load.Held += r.held
-		}
-	}
-	return load
 }
 
 // Traffic is the sum of a service's finished requests.

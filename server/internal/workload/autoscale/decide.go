@@ -233,7 +233,7 @@ func followActivity(o observation, m memory, d decision) decision {
 	quiet := o.now.Sub(m.quietSince)
 	active := !m.lastActive.IsZero() && o.now.Sub(m.lastActive) < idleAfter(s)
 	busy := slices.ContainsFunc(o.measurements, func(in measurement) bool {
-		return in.GetMissing() != "" || in.GetMetric() != berthv1.MetricRequests && instances(in.GetNeeded()) > 1
+		return in.GetMissing() != "" || in.GetMetric() != berthv1.MetricRequests && in.GetMetric() != berthv1.MetricConcurrency && instances(in.GetNeeded()) > 1
 	})
 	switch {
 	case !o.activity.observable:

@@ -18,7 +18,7 @@ func (a *Autoscaler) observe(view *state.View, job *berthv1.Job, g *berthv1.Grou
 	o.noneReady = o.bounds.Min == 0 && g.GetCount() > 0 && noneReady(view, job, g)
 	s := g.GetScaling()
 	var requests traffic
-	if s.Target(berthv1.MetricRequests) != nil || o.bounds.Min == 0 {
+	if s.FollowsTraffic() || o.bounds.Min == 0 {
 		requests = a.traffic(view, job, g, now)
 	}
 	o.activity = activity{observable: requests.routed, known: !requests.routed || requests.missing == "", last: requests.lastRequest}
@@ -28,6 +28,8 @@ func (a *Autoscaler) observe(view *state.View, job *berthv1.Job, g *berthv1.Grou
 		switch target.GetMetric() {
 		case berthv1.MetricRequests:
 			m = measureTotal(g, target, requests.rate, requests.missing)
+		case berthv1.MetricConcurrency:
+			m = measureTotal(g, target, requests.concurrency, requests.missing)
 		case berthv1.MetricPrometheus:
 			a.mu.Lock()
 			result := t.query

@@ -39,7 +39,7 @@ func (c *routeCache) routes(lb *berthv1.Resource, service string) bool {
 		if c.services == nil || len(c.services) >= maxCachedRoutes {
 			c.services = map[routeKey][]string{}
 		}
-		services = resource.RoutedServices(resource.LoadBalancer.Spec(lb))
+		services = resource.RoutedServices(resource.TCPPart(resource.LoadBalancer.Spec(lb)))
 		c.services[key] = services
 	}
 	return slices.Contains(services, service)
@@ -48,10 +48,10 @@ func (c *routeCache) routes(lb *berthv1.Resource, service string) bool {
 // traffic is the load on a group's services.
 type traffic struct {
 	routed bool
-	// rate is in requests per second; nil if no replica reports.
-	rate        *float64
-	missing     string
-	lastRequest time.Time
+	// rate is in requests per second. Both numbers are nil if they are unknown.
+	rate, concurrency *float64
+	missing           string
+	lastRequest       time.Time
 }
 
 func serviceNames(g *berthv1.Group) (names []string) {
@@ -74,21 +74,37 @@ func (a *Autoscaler) traffic(view *state.View, job *berthv1.Job, g *berthv1.Grou
 				}
 			}
 		}
-		if !routed {
+		// Without a target for it, the mesh alone does not let a group scale to zero: it may have other clients.
+		meshOnly := !routed && g.GetScaling().FollowsTraffic() && (len(load.Replicas) > 0 || slices.Contains(job.MeshServices(g), name))
+		if !routed && !meshOnly {
 			continue
 		}
+		if t.missing == "" && hasSilentSidecar(view, load) {
+			t.missing = fmt.Sprintf("a sidecar that called service %s does not report", name)
+		}
 		t.routed, t.lastRequest = true, later(t.lastRequest, load.LastRequest)
-		if len(load.Replicas) > 0 {
+		if len(load.Replicas) > 0 || meshOnly {
 			if t.rate == nil {
-				t.rate = new(0.0)
+				t.rate, t.concurrency = new(0.0), new(0.0)
 			}
-			*t.rate += load.Rate * a.shareOf(view, job, g, key, now)
+			finished := a.finished(key, now)
+			*t.rate += load.Rate * shareOf(view, job, g, finished, load.Active)
+			*t.concurrency += load.Concurrency * shareOf(view, job, g, load.Active, finished)
 		}
 	}
 	if !t.routed {
-		t.missing = "no load balancer routes to the group's services"
+		t.missing = "no load balancer routes to the group's services, and they are not in the mesh"
 	}
 	return t
+}
+
+// hasSilentSidecar reports whether a caller that may still be running has stopped reporting its calls.
+func hasSilentSidecar(view *state.View, load telemetry.Load) bool {
+	return slices.ContainsFunc(load.Silent, func(id state.AllocID) bool {
+		row := view.AllocRow(id.String())
+		return row.Exists() && row.Wanted() && !row.Terminal() &&
+			len(view.JobVersion(row.Namespace(), row.Job(), row.JobVersion()).GroupNamed(row.Group()).GetMesh().GetUpstreams()) > 0
+	})
 }
 
 // hasSilentReplica reports whether a replica that may be serving requests is not among the reporting ones.
@@ -104,15 +120,28 @@ func hasSilentReplica(view *state.View, lb *berthv1.Resource, reporting []state.
 	return false
 }
 
-// shareOf returns the fraction of a service's recent requests that the group served. Several groups
-// can register the same service.
-func (a *Autoscaler) shareOf(view *state.View, job *berthv1.Job, g *berthv1.Group, service telemetry.Service, now time.Time) float64 {
+// finished returns a service's recently finished requests by instance.
+func (a *Autoscaler) finished(service telemetry.Service, now time.Time) map[string]uint64 {
 	recent, _ := a.cfg.Telemetry.TrafficSince(service, now.Add(-shareWindow), now)
-	var others uint64
+	requests := make(map[string]uint64, len(recent.Instances))
 	for id, counts := range recent.Instances {
+		requests[id] = counts.Requests
+	}
+	return requests
+}
+
+// shareOf returns the group's fraction of the requests by instance, or of fallback if there are none. Several groups
+// can register the same service.
+func shareOf(view *state.View, job *berthv1.Job, g *berthv1.Group, requests, fallback map[string]uint64) float64 {
+	if len(requests) == 0 {
+		requests = fallback
+	}
+	var others, total uint64
+	for id, n := range requests {
+		total += n
 		if row := view.AllocRow(id); row.Exists() && (row.Job() != job.GetName() || row.Group() != g.GetName()) {
-			others += counts.Requests
+			others += n
 		}
 	}
-	return 1 - float64(others)/float64(max(recent.Total.Requests, 1))
+	return 1 - float64(others)/float64(max(total, 1))
 }

@@ -6,7 +6,7 @@ import { byIndex, Table } from "../../components/Table";
 import { count, duration, instant, mib, num, time } from "../../format";
 
 function formatInput({ metric, value, target, needed, starting, missing }: Api<"ScalingInput">) {
-  const unit = { requests: "/s", prometheus: "" }[metric] ?? "%";
+  const unit = { requests: "/s", concurrency: "", prometheus: "" }[metric] ?? "%";
   const measured =
     (value as number | undefined) === undefined
       ? "unknown"
