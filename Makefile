@@ -379,6 +379,7 @@ containers:
 haproxy:
 	@hack/unpack $(UNPACKED) haproxy haproxy
 	@hack/unpack $(UNPACKED) pebble pebble
+	@hack/unpack $(UNPACKED) knotd knot
 	@hack/need wrk wrk
 	@hack/need /usr/sbin/dnsmasq dnsmasq-base
 	@hack/need dig bind9-dnsutils

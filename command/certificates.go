@@ -61,6 +61,8 @@ func (a *app) printCertificates(balancers []*berthv1.Resource) error {
 			listener, source := r.GetName()+"/"+c.GetListener(), c.GetSource()
 			if source == "secret" {
 				source += " " + c.GetName()
+			} else if c.GetChallenge() != "" {
+				source += " " + c.GetChallenge()
 			}
 			t.Add(listener, r.GetNamespace(), source, cmp.Or(ui.OneLine(strings.Join(c.GetHosts(), ",")), "-"), date(c.GetExpireTime()), date(c.GetRenewTime()))
 			if c.GetProblem() != "" {

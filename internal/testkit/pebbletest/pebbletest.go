@@ -34,26 +34,31 @@ type CA struct {
 // challenges, which is an IPv4 address and port, and issues certificates with the given lifetime.
 func Start(t testing.TB, challenges netip.AddrPort, lifetime time.Duration) *CA {
 	t.Helper()
-	for _, program := range []string{"pebble", "pebble-challtestsrv"} {
-		if _, err := exec.LookPath(program); err != nil {
-			t.Skipf("needs %s (make components)", program)
-		}
+	addresses := freeAddresses(t, 2)
+	run(t, t.TempDir(), "pebble-challtestsrv", "-dns01", addresses[0], "-management", addresses[1], "-defaultIPv4", challenges.Addr().String(), "-defaultIPv6", "",
+		"-http01", "", "-https01", "", "-tlsalpn01", "")
+	for _, address := range addresses {
+		awaitListener(t, address)
 	}
-	dir, addresses := t.TempDir(), freeAddresses(t, 4)
-	api, management, dns, dnsManagement := addresses[0], addresses[1], addresses[2], addresses[3]
+	return StartWithDNS(t, addresses[0], challenges.Port(), lifetime)
+}
+
+// StartWithDNS is like Start, for a CA that resolves names through a running DNS server.
+func StartWithDNS(t testing.TB, dns string, httpPort uint16, lifetime time.Duration) *CA {
+	t.Helper()
+	dir, addresses := t.TempDir(), freeAddresses(t, 2)
+	api, management := addresses[0], addresses[1]
 	cert, key := selfSigned(t)
 	config, err := json.Marshal(map[string]any{"pebble": map[string]any{
 		"listenAddress": api, "managementListenAddress": management, "certificate": "cert.pem", "privateKey": "key.pem",
-		"httpPort": challenges.Port(), "tlsPort": challenges.Port(), "certificateValidityPeriod": int(lifetime.Seconds()),
+		"httpPort": httpPort, "tlsPort": httpPort, "certificateValidityPeriod": int(lifetime.Seconds()),
 	}})
 	must(t, err)
 	for name, data := range map[string][]byte{"cert.pem": cert, "key.pem": key, "pebble.json": config} {
 		must(t, os.WriteFile(filepath.Join(dir, name), data, 0o600))
 	}
-	run(t, dir, "pebble-challtestsrv", "-dns01", dns, "-management", dnsManagement, "-defaultIPv4", challenges.Addr().String(), "-defaultIPv6", "",
-		"-http01", "", "-https01", "", "-tlsalpn01", "")
 	run(t, dir, "pebble", "-config", "pebble.json", "-dnsserver", dns)
-	for _, address := range []string{dns, api, management} {
+	for _, address := range addresses {
 		awaitListener(t, address)
 	}
 	roots := x509.NewCertPool()
@@ -107,6 +112,9 @@ func selfSigned(t testing.TB) (certPEM, keyPEM []byte) {
 }
 
 func run(t testing.TB, dir, program string, args ...string) {
+	if _, err := exec.LookPath(program); err != nil {
+		t.Skipf("needs %s (make components)", program)
+	}
 	cmd := exec.Command(program, args...)
 	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = dir, append(os.Environ(), "PEBBLE_VA_NOSLEEP=1"), t.Output(), t.Output()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/berthd/berth/internal/pki/certs"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/traffic/dns01"
 )
 
 // maxResponse limits a response of the CA in bytes.
@@ -77,21 +78,28 @@ func retryBadNonce(n int, _ *http.Request, resp *http.Response) time.Duration {
 }
 
 // order obtains a certificate for a host and returns its items. After an error, retryAfter is the
-// delay that the CA asked for.
-func order(ctx context.Context, issuer *berthv1.ACMEIssuer, account crypto.Signer, host string) (items map[string]string, retryAfter time.Duration, err error) {
+// delay that the CA asked for. domain selects DNS-01, unless it is nil.
+func (m *Manager) order(ctx context.Context, issuer *berthv1.ACMEIssuer, domain *berthv1.ACMEDomain, account crypto.Signer, host string) (items map[string]string, retryAfter time.Duration, err error) {
 	transport, err := newTransport(issuer)
 	if err != nil {
 		return nil, 0, err
 	}
 	defer transport.CloseIdleConnections()
-	ctx, cancel := context.WithTimeout(ctx, orderTimeout)
+	timeout := orderTimeout
+	if domain != nil { // the order may wait for another one that uses the same name
+		timeout = 2 * (timeout + dns01.PropagationTimeout(domain))
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	client := &acme.Client{
 		Key: account, DirectoryURL: issuer.GetDirectory(), UserAgent: "berth",
 		HTTPClient: &http.Client{Transport: transport}, RetryBackoff: retryBadNonce,
 	}
 	if err = register(ctx, client, issuer.GetEmail()); err == nil {
-		items, err = obtain(ctx, client, host)
+		items, err = m.obtain(ctx, client, domain, host)
+	}
+	if err != nil && ctx.Err() != nil {
+		err = fmt.Errorf("the CA did not complete the order within %s", timeout)
 	}
 	return items, transport.retryAfter, err
 }
@@ -116,13 +124,13 @@ func register(ctx context.Context, client *acme.Client, email string) error {
 	return err
 }
 
-func obtain(ctx context.Context, client *acme.Client, host string) (map[string]string, error) {
+func (m *Manager) obtain(ctx context.Context, client *acme.Client, domain *berthv1.ACMEDomain, host string) (map[string]string, error) {
 	o, err := client.AuthorizeOrder(ctx, acme.DomainIDs(host))
 	if err != nil {
 		return nil, err
 	}
 	for _, address := range o.AuthzURLs {
-		if err := authorize(ctx, client, address); err != nil {
+		if err := m.authorize(ctx, client, domain, host, address); err != nil {
 			return nil, err
 		}
 	}
@@ -157,24 +165,38 @@ func obtain(ctx context.Context, client *acme.Client, host string) (map[string]s
 	return p.items()
 }
 
-// authorize completes an authorization. The replicas answer its challenge without being told of it.
-func authorize(ctx context.Context, client *acme.Client, address string) error {
+// authorize completes an authorization. The replicas answer an HTTP-01 challenge without being notified.
+func (m *Manager) authorize(ctx context.Context, client *acme.Client, domain *berthv1.ACMEDomain, host, address string) error {
 	a, err := client.GetAuthorization(ctx, address)
 	if err != nil || a.Status == acme.StatusValid {
 		return err
 	}
-	i := slices.IndexFunc(a.Challenges, func(c *acme.Challenge) bool { return c.Type == "http-01" })
+	kind, advice := "http-01", "the host must resolve to the load balancer, and the CA must reach its port 80"
+	if domain != nil {
+		kind, advice = challengeDNS, "the issuer's dns block must update the zone that the CA sees"
+	}
+	i := slices.IndexFunc(a.Challenges, func(c *acme.Challenge) bool { return c.Type == kind })
 	if i < 0 {
-		return errors.New("the CA does not offer the HTTP-01 challenge")
+		return fmt.Errorf("the CA does not offer the %s challenge", strings.ToUpper(kind))
 	}
-	if a.Challenges[i].Status == acme.StatusPending {
-		if _, err := client.Accept(ctx, a.Challenges[i]); err != nil {
-			return err
+	validate := func() error {
+		if a.Challenges[i].Status == acme.StatusPending {
+			if _, err := client.Accept(ctx, a.Challenges[i]); err != nil {
+				return err
+			}
 		}
+		_, err := client.WaitAuthorization(ctx, address)
+		if failed, ok := errors.AsType[*acme.AuthorizationError](err); ok {
+			return fmt.Errorf("the challenge failed; %s (%w)", advice, errors.Join(failed.Errors...))
+		}
+		return err
 	}
-	_, err = client.WaitAuthorization(ctx, address)
-	if failed, ok := errors.AsType[*acme.AuthorizationError](err); ok {
-		return fmt.Errorf("the challenge failed; the host must resolve to the load balancer, and the CA must reach its port 80 (%w)", errors.Join(failed.Errors...))
+	if domain == nil {
+		return validate()
 	}
-	return err
+	value, err := client.DNS01ChallengeRecord(a.Challenges[i].Token)
+	if err != nil {
+		return err
+	}
+	return m.withRecord(ctx, domain, host, value, validate)
 }

@@ -45,6 +45,7 @@ type Manager struct {
 	lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)
 	caMu   sync.Mutex // guards ca
 	ca     *authority // parsed form of the stored CA
+	names  sync.Map   // see lockName
 }
 
 // New returns a Manager.
@@ -68,9 +69,12 @@ func parseName(variable string) (balancer, source, name string) {
 }
 
 // variablesOf returns a load balancer's generated variables in their stored form.
-func variablesOf(view *state.View, r *berthv1.Resource) (all []*berthv1.Variable) {
-	prefix := prefixOf(r.GetName())
-	for v := range view.Variables(r.GetNamespace(), prefix) {
+func variablesOf(view *state.View, r *berthv1.Resource) []*berthv1.Variable {
+	return variablesWithPrefix(view, r.GetNamespace(), prefixOf(r.GetName()))
+}
+
+func variablesWithPrefix(view *state.View, namespace, prefix string) (all []*berthv1.Variable) {
+	for v := range view.Variables(namespace, prefix) {
 		if !strings.HasPrefix(v.GetName(), prefix) {
 			break
 		}
@@ -113,17 +117,25 @@ func (m *Manager) Cleanup(ctx context.Context, r *berthv1.Resource) error {
 	return nil
 }
 
-// Source adds the load balancers whose secrets or ACME certificates change.
+// Source adds the load balancers whose secrets, issuers or ACME certificates change.
 func (m *Manager) Source() controller.Source[controller.Key] {
 	store := m.leader.Store
 	return controllers.Feed[controller.Key]{
-		Store: store, Tables: []state.Table{state.TableVariables},
+		Store: store, Tables: []state.Table{state.TableVariables, state.TableResources},
 		All: func(view *state.View, add func(controller.Key)) {
 			for r := range view.Resources(resource.LoadBalancer.Name, "") {
 				add(controller.Key{Namespace: r.GetNamespace(), Name: r.GetName()})
 			}
 		},
 		Changed: func(c *state.Change, add func(controller.Key)) {
+			if c.Table == state.TableResources {
+				if r, _ := c.Item().(*berthv1.Resource); r.GetKind() == resource.ACMEIssuer.Name {
+					for user := range store.View().ResourceUsers(r.Ref()) {
+						add(controller.Key{Namespace: user.GetNamespace(), Name: user.GetName()})
+					}
+				}
+				return
+			}
 			if balancer, source, _ := parseName(c.Key()); source == sourceACME {
 				add(controller.Key{Namespace: c.Namespace, Name: balancer})
 			} else if source == "" {

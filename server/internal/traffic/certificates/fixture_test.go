@@ -43,7 +43,7 @@ func newFixture(t *testing.T) *fixture {
 	f := &fixture{t: t, store: state.New(), resign: func() {}}
 	f.fsm = fsm.New(f.store, func(err error) { t.Error(err) })
 	f.must(f.commit(&berthv1.LogEntry{Fact: &berthv1.LogEntry_ClusterCreated{ClusterCreated: &berthv1.ClusterCreated{ClusterId: "c"}}}))
-	f.must(f.commit(&berthv1.LogEntry{Fact: &berthv1.LogEntry_FeatureLevelRaised{FeatureLevelRaised: &berthv1.FeatureLevelRaised{Level: 3}}}))
+	f.must(f.commit(&berthv1.LogEntry{Fact: &berthv1.LogEntry_FeatureLevelRaised{FeatureLevelRaised: &berthv1.FeatureLevelRaised{Level: 4}}}))
 	f.elect()
 	t.Cleanup(func() { f.resign() })
 	return f

@@ -2,11 +2,11 @@ package certificates
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/berthd/berth/internal/controller"
@@ -20,12 +20,13 @@ import (
 
 // The items that hold the state of a host's orders.
 const (
-	itemDirectory = "directory" // that issued the certificate
-	itemAttempts  = "attempts"  // since the last success
-	itemIssuer    = "issuer"    // spec revision of the issuer of those attempts
-	itemRetry     = "retry"     // earliest time of the next attempt
-	itemProblem   = "problem"   // error of the last attempt
-	itemElsewhere = "elsewhere" // set during a long backoff if the host did not resolve to its load balancer
+	itemDirectory   = "directory"   // that issued the certificate
+	itemAttempts    = "attempts"    // since the last success
+	itemIssuer      = "issuer"      // spec revision of the issuer of those attempts
+	itemCredentials = "credentials" // revision of the dns block's variable in the last attempt
+	itemRetry       = "retry"       // earliest time of the next attempt
+	itemProblem     = "problem"     // error of the last attempt
+	itemElsewhere   = "elsewhere"   // set during a long backoff if the host did not resolve to its load balancer
 )
 
 const (
@@ -54,18 +55,18 @@ func (m *Manager) RunACME(ctx context.Context) {
 		}
 	}
 	feed := controllers.Feed[controller.Key]{
-		Store: store, Tables: []state.Table{state.TableResources},
+		Store: store, Tables: []state.Table{state.TableResources, state.TableVariables},
 		All: func(view *state.View, add func(controller.Key)) {
 			for r := range view.Resources(resource.LoadBalancer.Name, "") {
 				addHosts(r, add)
 			}
 		},
 		Changed: func(c *state.Change, add func(controller.Key)) {
-			switch r, _ := c.Item().(*berthv1.Resource); r.GetKind() {
-			case resource.LoadBalancer.Name:
+			if r, _ := c.Item().(*berthv1.Resource); r.GetKind() == resource.LoadBalancer.Name {
 				addHosts(r, add)
-			case resource.ACMEIssuer.Name:
-				for user := range store.View().ResourceUsers(r.Ref()) {
+			}
+			for _, issuer := range changedIssuers(store, c) {
+				for user := range store.View().ResourceUsers(issuer.Ref()) {
 					addHosts(user, add)
 				}
 			}
@@ -75,17 +76,44 @@ func (m *Manager) RunACME(ctx context.Context) {
 		Name: "acme", Log: m.leader.Log, Workers: orderWorkers, Resync: orderResync,
 		Sources: []controller.Source[controller.Key]{feed.Run}, Reconcile: m.reconcileHost,
 	}
+	var wg sync.WaitGroup
+	wg.Go(func() { m.sweepRecords(ctx) })
 	c.Run(ctx)
+	wg.Wait()
 }
 
-// issuerFor returns the issuer of a host, or nil unless a replica can answer the host's challenge.
+// changedIssuers returns the issuers whose spec or credentials a change affects.
+func changedIssuers(store *state.Store, c *state.Change) (all []*berthv1.Resource) {
+	if r, _ := c.Item().(*berthv1.Resource); r.GetKind() == resource.ACMEIssuer.Name {
+		return append(all, r)
+	}
+	if c.Table != state.TableVariables || berthv1.IsGeneratedVariable(c.Key()) {
+		return nil
+	}
+	for r := range store.View().Resources(resource.ACMEIssuer.Name, "") {
+		if slices.Contains(resource.VariablesOf(r), resource.Variable{Namespace: c.Namespace, Name: c.Key()}) {
+			all = append(all, r)
+		}
+	}
+	return all
+}
+
+// domainFor returns the dns block for the host of a variable, or nil for HTTP-01.
+func domainFor(issuer *berthv1.Resource, v *berthv1.Variable) *berthv1.ACMEDomain {
+	_, _, host := parseName(v.GetName())
+	return resource.ChallengeDomain(resource.ACMEIssuer.Spec(issuer), v.GetNamespace(), host)
+}
+
+// issuerFor returns the issuer of a host, or nil unless the host's challenge can be answered.
 func issuerFor(view *state.View, key controller.Key) *berthv1.Resource {
 	balancer, _, host := parseName(key.Name)
 	r := view.Resource(resource.LoadBalancer.Ref(key.Namespace, balancer))
 	status := resource.LoadBalancerStatus(r)
+	serving := status.GetReadyReplicas() > 0 && len(status.GetAddresses()) > 0
 	if r == nil || r.GetDeleteTime() != nil || r.GetStatus().GetObservedGeneration() != r.GetGeneration() ||
-		status.GetReadyReplicas() == 0 || len(status.GetAddresses()) == 0 ||
-		!slices.ContainsFunc(status.GetCertificates(), func(c *berthv1.CertificateStatus) bool { return c.GetSource() == sourceACME && c.GetName() == host }) {
+		!slices.ContainsFunc(status.GetCertificates(), func(c *berthv1.CertificateStatus) bool {
+			return c.GetSource() == sourceACME && c.GetName() == host && (serving || c.GetChallenge() == challengeDNS)
+		}) {
 		return nil
 	}
 	return view.Resource(resource.ACMEIssuer.Ref("", resource.IssuerOf(resource.LoadBalancer.Spec(r))))
@@ -111,7 +139,8 @@ func (m *Manager) reconcileHost(ctx context.Context, key controller.Key) (time.D
 		return 0, err
 	}
 	due, attempts := nextOrder(v.GetItems(), issuer)
-	if v.GetItems()[itemElsewhere] != "" && attempts > 0 && m.resolvesHere(ctx, key) {
+	newCredentials := v.GetItems()[itemCredentials] != credentialsRevision(m.leader.Store.View(), domainFor(issuer, v))
+	if attempts > 0 && (newCredentials || v.GetItems()[itemElsewhere] != "" && m.resolvesHere(ctx, key)) {
 		due, attempts = time.Time{}, 0
 	}
 	if wait := time.Until(due); wait > 0 {
@@ -148,6 +177,8 @@ func (m *Manager) attempt(ctx context.Context, v *berthv1.Variable, issuer *bert
 	items := map[string]string{}
 	maps.Copy(items, v.GetItems())
 	delete(items, itemElsewhere)
+	domain := domainFor(issuer, v)
+	items[itemCredentials] = credentialsRevision(m.leader.Store.View(), domain)
 	items[itemAttempts], items[itemIssuer], items[itemRetry] = strconv.Itoa(attempts+1), fmt.Sprint(issuer.GetSpecRevision()), after(pause)
 	revision, err := m.write(ctx, v.GetNamespace(), v.GetName(), maps.Clone(items), v.GetModifyRevision())
 	if err != nil {
@@ -155,17 +186,14 @@ func (m *Manager) attempt(ctx context.Context, v *berthv1.Variable, issuer *bert
 	}
 	_, _, host := parseName(v.GetName())
 	spec := resource.ACMEIssuer.Spec(issuer)
-	issued, retryAfter, err := order(ctx, spec, account, host)
+	issued, retryAfter, err := m.order(ctx, spec, domain, account, host)
 	if ctx.Err() != nil {
 		return ctx.Err()
-	}
-	if errors.Is(err, context.DeadlineExceeded) {
-		err = fmt.Errorf("the CA did not complete the order within %s", orderTimeout)
 	}
 	if err != nil {
 		m.leader.Log.Warn("cannot obtain a certificate", "namespace", v.GetNamespace(), "host", host, "error", err)
 		items[itemProblem], items[itemRetry] = oneLine(err.Error()), after(max(pause, min(retryAfter, maxRetryAfter)))
-		if pause > time.Hour && retryAfter <= 0 && !m.resolvesHere(ctx, controller.Key{Namespace: v.GetNamespace(), Name: v.GetName()}) {
+		if domain == nil && pause > time.Hour && retryAfter <= 0 && !m.resolvesHere(ctx, controller.Key{Namespace: v.GetNamespace(), Name: v.GetName()}) {
 			items[itemElsewhere] = "true"
 		}
 	} else {

@@ -30,6 +30,7 @@ type pass struct {
 	*Manager
 	r      *berthv1.Resource
 	status *berthv1.LoadBalancerStatus
+	issuer *berthv1.ACMEIssuer // nil without ACME
 	now    time.Time
 	next   time.Time       // when the result changes without a change of the state
 	used   map[string]bool // by variable
@@ -40,6 +41,7 @@ type pass struct {
 // problem of a certificate. The caller must call Sync again after at most again, if that is positive.
 func (m *Manager) Sync(ctx context.Context, r *berthv1.Resource, spec *berthv1.LoadBalancer, status *berthv1.LoadBalancerStatus) (again time.Duration, reason string, err error) {
 	p := &pass{Manager: m, r: r, status: status, now: time.Now(), used: map[string]bool{}}
+	p.issuer = resource.ACMEIssuer.Spec(m.leader.Store.View().Resource(resource.ACMEIssuer.Ref("", resource.IssuerOf(spec))))
 	var all []*berthv1.CertificateStatus
 	for _, l := range spec.GetListeners() {
 		if l.GetTls() == nil {
@@ -122,7 +124,7 @@ func (p *pass) listener(ctx context.Context, l *berthv1.Listener) ([]*berthv1.Ce
 			c.Problem, list = fmt.Sprintf("%v; provide it in secrets", err), append(list, c)
 			continue
 		}
-		if l.GetTls().GetAcme() {
+		if l.GetTls().GetAcme() && !p.awaitsWildcard(list, host) {
 			if err := p.ordered(ctx, c); err != nil {
 				return nil, err
 			}
@@ -140,6 +142,12 @@ func (p *pass) listener(ctx context.Context, l *berthv1.Listener) ([]*berthv1.Ce
 		return append(list, c), err
 	}
 	return slices.Insert(list, 0, c), err // clients that use an address send no server name
+}
+
+// awaitsWildcard reports whether a new host needs no order, because a wildcard in list will cover it.
+func (p *pass) awaitsWildcard(list []*berthv1.CertificateStatus, host string) bool {
+	return slices.ContainsFunc(list, func(c *berthv1.CertificateStatus) bool { return covers(c.GetHosts(), host) }) &&
+		p.leader.Store.View().Variable(p.r.GetNamespace(), variableName(p.r.GetName(), sourceACME, host)) == nil
 }
 
 func served(c *berthv1.CertificateStatus) bool { return c.GetVariable() != "" }
@@ -220,6 +228,9 @@ func (p *pass) ordered(ctx context.Context, c *berthv1.CertificateStatus) error 
 	items := stored.GetItems()
 	leaf := leafOf(items)
 	c.Source = sourceACME
+	if resource.ChallengeDomain(p.issuer, p.r.GetNamespace(), c.GetName()) != nil {
+		c.Challenge = challengeDNS
+	}
 	p.describe(c, variable, leaf)
 	switch retry := retryTime(items); {
 	case items[itemProblem] != "":
@@ -227,6 +238,8 @@ func (p *pass) ordered(ctx context.Context, c *berthv1.CertificateStatus) error 
 		c.Problem = fmt.Sprintf("cannot obtain a certificate for %s by ACME: %s; next attempt at %s", c.GetName(), items[itemProblem], retry.Format(time.RFC3339))
 	case leaf == nil:
 		c.Problem = fmt.Sprintf("waiting for the ACME certificate of %s", c.GetName())
+	case p.now.After(leaf.NotAfter) && c.GetChallenge() == challengeDNS:
+		c.Problem = fmt.Sprintf("the certificate of %s has expired, and is being renewed", c.GetName())
 	case p.now.After(leaf.NotAfter):
 		c.Problem = fmt.Sprintf("the certificate of %s has expired; its renewal needs a ready replica", c.GetName())
 	default:
