@@ -15,7 +15,7 @@ import (
 // bundle holds the certificates that a CA has delivered. It may include old roots that OpenSSL refuses to load.
 type bundle struct {
 	certs []*x509.Certificate
-	// invalid describes the first certificate that could not be parsed.
+	// invalid describes a certificate that could not be parsed.
 	invalid error
 }
 
@@ -32,6 +32,8 @@ func (b *bundle) add(der []byte) {
 	list := []asn1.RawValue{{FullBytes: der}}
 	if _, err := asn1.Unmarshal(der, &pkcs7); err == nil {
 		list = pkcs7.SignedData.Certificates
+	} else if trust, err := asn1.Unmarshal(der, new(asn1.RawValue)); err == nil { // follows a TRUSTED CERTIFICATE
+		list[0].FullBytes = der[:len(der)-len(trust)]
 	}
 	for _, raw := range list {
 		c, err := x509.ParseCertificate(raw.FullBytes)

@@ -24,9 +24,21 @@ type pair struct {
 // pemBlock is more lenient than package pem. It accepts a byte order mark, indentation, joined
 // lines and escaped newlines, which editors, heredocs and CI variables produce.
 var (
-	pemBlock = regexp.MustCompile(`(?s)-----BEGIN ([A-Z0-9 ]{1,40})-----(.*?)-----END [A-Z0-9 ]+-----`)
-	pemSpace = regexp.MustCompile(`\s|\\[rn]`)
+	pemBlock = regexp.MustCompile(`(?s)-----BEGIN ([A-Z0-9# ]{1,40})-----(.*?)-----END [A-Z0-9# ]+-----`)
+	pemSpace = regexp.MustCompile(`[\s\p{Z}\p{Cf}]|\\[rn]`)
 )
+
+// asPEM converts an item that holds a whole file in base64. A variable cannot store DER or UTF-16 otherwise.
+func asPEM(item, kind string) string {
+	data, err := base64.StdEncoding.DecodeString(pemSpace.ReplaceAllString(item, ""))
+	if err != nil || len(data) == 0 {
+		return item
+	}
+	if text := strings.ReplaceAll(string(data), "\x00", ""); strings.Contains(text, "-----BEGIN ") {
+		return text
+	}
+	return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: data}))
+}
 
 // parsePair parses the items of a secret, either of which may hold both parts. Its errors never
 // contain the key.
@@ -37,22 +49,25 @@ func parsePair(certText, keyText string) (*pair, error) {
 // parsePairFor is like parsePair, for a server's or a client's certificate.
 func parsePairFor(role x509.ExtKeyUsage, certText, keyText string) (*pair, error) {
 	p, b := &pair{}, &bundle{}
-	text := certText + "\n" + keyText
+	text := asPEM(certText, "CERTIFICATE") + "\n" + asPEM(keyText, "PRIVATE KEY")
 	blocks := pemBlock.FindAllStringSubmatch(text, -1)
 	if len(blocks) != strings.Count(text, "-----BEGIN ") {
 		return nil, errors.New("a PEM block is truncated; store the whole file")
 	}
+	request := false
 	for _, block := range blocks {
 		kind := block[1]
 		der, err := base64.StdEncoding.DecodeString(pemSpace.ReplaceAllString(block[2], ""))
 		switch {
 		case kind == "ENCRYPTED PRIVATE KEY" || strings.Contains(block[2], "Proc-Type:"):
 			return nil, errors.New("the key is encrypted; remove the passphrase with openssl pkey")
-		case kind == "CERTIFICATE REQUEST":
-			return nil, errors.New("it holds a certificate request; store the certificate that the CA returned")
-		case err != nil:
+		case strings.HasSuffix(kind, "CERTIFICATE REQUEST"):
+			request = true
+		case err != nil && strings.HasSuffix(kind, "PRIVATE KEY"):
 			return nil, fmt.Errorf("the PEM block %q is damaged", kind)
-		case kind == "CERTIFICATE" || kind == "PKCS7":
+		case err != nil: // the chain may be complete without it
+			b.invalid = fmt.Errorf("the PEM block %q is damaged", kind)
+		case strings.HasSuffix(kind, "CERTIFICATE") || kind == "PKCS7" || kind == "PKCS #7 SIGNED DATA":
 			b.add(der)
 		case strings.HasSuffix(kind, "PRIVATE KEY"):
 			if p.key = parseKey(der); p.key == nil {
@@ -63,6 +78,8 @@ func parsePairFor(role x509.ExtKeyUsage, certText, keyText string) (*pair, error
 	switch {
 	case len(b.certs) == 0 && b.invalid != nil:
 		return nil, b.invalid
+	case len(b.certs) == 0 && request:
+		return nil, errors.New("it holds a certificate request; store the certificate that the CA returned")
 	case len(b.certs) == 0:
 		return nil, errors.New(`the item "cert" has no certificate in PEM form; set it with cert=@FILE`)
 	case p.key == nil:

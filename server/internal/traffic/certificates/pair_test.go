@@ -6,6 +6,7 @@ import (
 	"crypto/rsa"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/base64"
 	"errors"
 	"os"
 	"os/exec"
@@ -45,6 +46,7 @@ func TestParsePair(t *testing.T) {
 	oldRoot := newCert(t, "old root", shortKey, nil)
 	crossSigned := newCert(t, "root", root.key, newCert(t, "legacy", rsaKey, nil), func(c *x509.Certificate) { c.SignatureAlgorithm = x509.SHA1WithRSA })
 	weakIssuer := newCert(t, "weak", shortKey, root)
+	toBase64 := base64.StdEncoding.EncodeToString
 	newlines := func(with, text string) string { return strings.ReplaceAll(text, "\n", with) }
 	for name, c := range map[string]struct{ cert, key, want, problem string }{
 		"plain":                 {cert: chain, key: key, want: chain},
@@ -63,6 +65,13 @@ func TestParsePair(t *testing.T) {
 		"unparsable extra":      {cert: chain + encode("CERTIFICATE", sec1), key: key, want: chain},
 		"two issuers":           {cert: cert + oldIssuer.certPEM() + issuer.certPEM(), key: key, want: cert + issuer.certPEM() + oldIssuer.certPEM()},
 		"PKCS 7":                {cert: toPKCS7(t, chain), key: key, want: chain},
+		"other PKCS 7 label":    {cert: strings.ReplaceAll(toPKCS7(t, chain), " PKCS7", " PKCS #7 SIGNED DATA"), key: key, want: chain},
+		"trust settings":        {cert: cert + issuer.certPEM() + encode("TRUSTED CERTIFICATE", []byte(string(root.Raw)+"\x30\x00")), key: key, want: chain},
+		"damaged extra":         {cert: chain + strings.Replace(oldRoot.certPEM(), "\n", "\n!", 1), key: key, want: chain},
+		"with its request":      {cert: chain, key: key + encode("NEW CERTIFICATE REQUEST", sec1), want: chain},
+		"from a web page":       {cert: newlines("\u00a0\u200b\n", chain), key: key, want: chain},
+		"DER in base64":         {cert: toBase64(leaf.Raw), key: toBase64(sec1), want: cert},
+		"PEM in base64":         {cert: toBase64([]byte(chain)), key: toBase64([]byte(key)), want: chain},
 		"unparsable issuer":     {cert: cert + encode("CERTIFICATE", sec1), key: key, problem: "certificate 2 is invalid"},
 		"weak issuer":           {cert: newCert(t, "a", leaf.key, weakIssuer).certPEM() + weakIssuer.certPEM(), key: key, problem: "1024 bits"},
 		"other key":             {cert: cert, key: root.keyPEM(), problem: "does not match"},
