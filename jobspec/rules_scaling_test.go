@@ -33,6 +33,8 @@ func TestScalingRules(t *testing.T) {
 		{scaling: `target "gpu" { percent = 100 }`, problem: "below 100"},
 		{scaling: `target "requests" { per_instance = 1 }`, problem: "needs a service"},
 		{scaling: `target "requests" { per_instance = -1 }`, problem: "per_instance"},
+		{scaling: `target "concurrency" { per_instance = 4 }`, problem: "a concurrency target needs a service"},
+		{scaling: "target \"concurrency\" { per_instance = 4 }\ndrain_timeout = \"2h\"", group: `service "s" {}`, problem: "drain_timeout must be from"},
 		{scaling: `target "requests" { percent = 1 }`, problem: "has no percent"},
 		{scaling: `target "prometheus" { per_instance = 1 }`, problem: "needs a query"},
 		{scaling: "target \"prometheus\" {\nper_instance = 1\nquery = \"q\"\nsource = \"http://x\"\n}", problem: "invalid source"},

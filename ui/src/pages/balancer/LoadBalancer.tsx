@@ -22,6 +22,7 @@ interface Status {
 interface Certificate {
   listener: string;
   source?: string;
+  challenge?: string;
   name?: string;
   hosts?: string[];
   expire_time?: string;
@@ -111,6 +112,11 @@ function Replicas({ namespace, job, announced }: { namespace: string; job: strin
   );
 }
 
+function formatSource({ source, name, challenge }: Certificate) {
+  if (source === "acme") return challenge ? `ACME (${challenge.toUpperCase()})` : "ACME";
+  return source === "secret" ? `secret ${name}` : "cluster CA";
+}
+
 function Certificates({ certificates }: { certificates: Certificate[] }) {
   return (
     <Card title="Certificates">
@@ -121,7 +127,7 @@ function Certificates({ certificates }: { certificates: Certificate[] }) {
         columns={{
           Listener: (c) => c.listener,
           Hosts: (c) => c.hosts?.join(", "),
-          Source: (c) => (c.source === "secret" ? `secret ${c.name}` : c.source === "acme" ? "ACME" : "cluster CA"),
+          Source: formatSource,
           Expires: (c) => time(c.expire_time),
           Renewal: (c) => time(c.renew_time),
           Status: (c) => (
