@@ -42,7 +42,7 @@ func (r *renderer) answerChallenges() {
 		r.value(thumbprint), challengePath, len(challengePath))
 }
 
-// acmeHosts returns the hosts of the listeners that use ACME, except those that a secret covers.
+// acmeHosts returns the hosts of the listeners that use ACME, except those that a secret or DNS-01 covers.
 func (in *Input) acmeHosts() (hosts []string) {
 	for _, l := range in.Spec.GetListeners() {
 		if !l.GetTls().GetAcme() {
@@ -51,7 +51,7 @@ func (in *Input) acmeHosts() (hosts []string) {
 		for _, host := range resource.RoutedHosts(l) {
 			_, parent, _ := strings.Cut(host, ".")
 			if !slices.ContainsFunc(in.Status.GetCertificates(), func(c *berthv1.CertificateStatus) bool {
-				return c.GetListener() == l.GetName() && c.GetSource() == "secret" && c.GetVariable() != "" &&
+				return c.GetListener() == l.GetName() && (c.GetSource() == "secret" && c.GetVariable() != "" || c.GetChallenge() != "") &&
 					(slices.Contains(c.GetHosts(), host) || slices.Contains(c.GetHosts(), "*."+parent))
 			}) {
 				hosts = append(hosts, host)
