@@ -95,7 +95,7 @@ func TestRefusalsAreReported(t *testing.T) {
 // awaitsRequest checks that an order lasts exactly as long as a request to an app.
 func (l *lab) awaitsRequest(a *app, url string, order *berthv1.DrainAllocRequest) {
 	response := l.later(url + "/wait")
-	<-a.waiting
+	l.eventually("the request has arrived", func() bool { return len(a.waiting) > 0 })
 	l.serve("api")
 	order.AllocId, order.MinTimeout = a.GetAllocId(), durationpb.New(time.Hour)
 	withdraw := func(limit time.Duration) error {

@@ -61,14 +61,14 @@ func runsSidecar(view *state.View, node string, row *state.AllocRow, t *berthv1.
 		})
 }
 
-// excludes reports whether a service's policy denies all calls from another namespace. Such calls must not scale
+// excludes reports whether no policy of a service allows calls from another namespace. Such calls must not scale
 // the service, or influence its canaries.
 func excludes(view *state.View, service Service, from string) bool {
 	if from == service.Namespace {
 		return false
 	}
 	policy := resource.ServicePolicy.Spec(view.Resource(resource.ServicePolicy.Ref(service.Namespace, service.Name)))
-	return policy != nil && !resource.Permissive(policy) && !slices.ContainsFunc(policy.GetRules(), func(r *berthv1.ServiceRule) bool {
+	return !resource.Permissive(policy) && !slices.ContainsFunc(policy.GetRules(), func(r *berthv1.ServiceRule) bool {
 		return r.GetNamespace() == from || r.GetNamespace() == resource.AnyNamespace
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/berthd/berth/internal/controller"
@@ -46,6 +47,8 @@ type Manager struct {
 	caMu   sync.Mutex // guards ca
 	ca     *authority // parsed form of the stored CA
 	names  sync.Map   // see lockName
+
+	dnsOrders atomic.Int32 // in flight
 }
 
 // New returns a Manager.

@@ -153,6 +153,12 @@ func (m *Manager) reconcileHost(ctx context.Context, key controller.Key) (time.D
 		_, err := m.write(ctx, key.Namespace, key.Name, items, v.GetModifyRevision())
 		return wait, err
 	}
+	if domainFor(issuer, v) != nil { // slow nameservers must not occupy all workers
+		defer m.dnsOrders.Add(-1)
+		if m.dnsOrders.Add(1) > orderWorkers/2 {
+			return settleTime, nil
+		}
+	}
 	if delay.Sleep(ctx, settleTime) != nil {
 		return 0, ctx.Err()
 	}

@@ -21,7 +21,7 @@ func (a *Autoscaler) observe(view *state.View, job *berthv1.Job, g *berthv1.Grou
 	if s.FollowsTraffic() || o.bounds.Min == 0 {
 		requests = a.traffic(view, job, g, now)
 	}
-	o.activity = activity{observable: requests.routed, known: !requests.routed || requests.missing == "", last: requests.lastRequest}
+	o.activity = activity{observable: requests.routed && !requests.peered, known: !requests.routed || requests.missing == "", last: requests.lastRequest}
 	running := sync.OnceValue(func() []instance { return a.runningInstances(view, job, g, now) })
 	for _, target := range s.GetTargets() {
 		var m measurement

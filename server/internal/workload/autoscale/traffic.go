@@ -39,7 +39,7 @@ func (c *routeCache) routes(lb *berthv1.Resource, service string) bool {
 		if c.services == nil || len(c.services) >= maxCachedRoutes {
 			c.services = map[routeKey][]string{}
 		}
-		services = resource.RoutedServices(resource.TCPPart(resource.LoadBalancer.Spec(lb)))
+		services = resource.RoutedServices(resource.LoadBalancer.Spec(lb))
 		c.services[key] = services
 	}
 	return slices.Contains(services, service)
@@ -48,6 +48,8 @@ func (c *routeCache) routes(lb *berthv1.Resource, service string) bool {
 // traffic is the load on a group's services.
 type traffic struct {
 	routed bool
+	// peered is set if other clusters may call a service without a load balancer. Their calls wake nothing.
+	peered bool
 	// rate is in requests per second. Both numbers are nil if they are unknown.
 	rate, concurrency *float64
 	missing           string
@@ -79,6 +81,7 @@ func (a *Autoscaler) traffic(view *state.View, job *berthv1.Job, g *berthv1.Grou
 		if !routed && !meshOnly {
 			continue
 		}
+		t.peered = t.peered || meshOnly && view.Resource(resource.ExportedService.Ref(key.Namespace, name)) != nil
 		if t.missing == "" && hasSilentSidecar(view, load) {
 			t.missing = fmt.Sprintf("a sidecar that called service %s does not report", name)
 		}

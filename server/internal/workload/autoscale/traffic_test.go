@@ -83,5 +83,12 @@ func TestMeshOnlyService(t *testing.T) {
 		w.want(3, 0, "a sidecar that called service web does not report")
 		w.repeat(6*time.Minute, friend, &berthv1.ServiceTraffic{Active: 2})
 		w.want(1, 0, "")
+
+		w.update(func(tx *state.Tx) { // without a policy no other namespace counts, and an exported service stays up
+			tx.DeleteResource(tx.Resource(resource.ServicePolicy.Ref("default", "web")))
+			tx.PutResource(&berthv1.Resource{Kind: resource.ExportedService.Name, Namespace: "default", Name: "web"})
+		})
+		w.repeat(20*time.Minute, stranger, &berthv1.ServiceTraffic{Requests: 100, Active: 100})
+		w.want(1, 0, "keeps 1 instance")
 	})
 }
