@@ -18,6 +18,10 @@ import (
 
 const translatorDevice = "nat64"
 
+// unsplitMTU is the largest IPv4 fragment that fits 1280 bytes in IPv6. tayga splits a larger one, and the
+// userspace datapath would drop the small rest.
+const unsplitMTU = 1252
+
 // translator runs tayga, which maps each IPv6 client to an address of the pool. The router's SNAT does
 // the rest.
 type translator struct{}
@@ -48,10 +52,13 @@ func (translator) check(ctx context.Context, a *appliance, r *berthv1.Resource, 
 	if err := a.ns.Do(func() (err error) { attached, err = ensureTun(a.layout.GetPorts()[0].GetMtu()); return err }); err != nil {
 		return fmt.Errorf("creating a TUN device: %w", err)
 	}
-	config := taygaConfig(spec, prefix, pool)
+	config, toPool := taygaConfig(spec, prefix, pool), nextHop{device: translatorDevice}
+	if a.cfg.Chassis.Userspace() {
+		toPool.mtu = unsplitMTU
+	}
 	if err := errors.Join(
 		os.WriteFile(a.file("tayga.conf"), []byte(config), 0o600),
-		a.setRoutes(engineRoutes, map[netip.Prefix]nextHop{prefix: {device: translatorDevice}, pool: {device: translatorDevice}}),
+		a.setRoutes(engineRoutes, map[netip.Prefix]nextHop{prefix: {device: translatorDevice}, pool: toPool}),
 	); err != nil {
 		return err
 	}
