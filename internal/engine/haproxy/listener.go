@@ -149,7 +149,7 @@ func (r *renderer) selectRoute(l *berthv1.Listener, host, routes string) {
 	name, path := frontendName(l), ""
 	if isHTTP(l) {
 		path = "%[path]"
-		r.line("http-request allow if { var(%s) -m bool } { nbsrv(%s) gt 0 }", directVariable(l), slotName(name, 0))
+		r.line("http-request allow if { var(%s) -m bool } { nbsrv(%s) gt 0 } !{ stopping }", directVariable(l), slotName(name, 0))
 		r.line("use_backend %s unless { var(txn.route) -m found }", slotName(name, 0))
 	}
 	r.line(`%s set-var-fmt(txn.route) %%[%s]\n%s\n`, rule(l), host, path)

@@ -226,6 +226,10 @@ func (r *renderer) headerLimits() {
 	if size := int(r.in.Spec.GetMaxHeaderKib()) << 10; size > 0 {
 		r.config.bufferSize = size + headers*descriptorSize + bufferReserve
 	}
+	if slices.ContainsFunc(r.in.Spec.GetListeners(), verifiesClients) { // a request's body may fill the rest
+		r.config.bufferSize += certificateReserve
+		r.line("tune.maxrewrite %d", bufferReserve+certificateReserve)
+	}
 	r.line("tune.bufsize %d", r.config.bufferSize)
 }
 

@@ -107,8 +107,6 @@ func (r *renderer) forward(l *berthv1.Listener, b Backend) {
 	}
 	if b.isHTTP2() {
 		r.declineUpgrades()
-	}
-	if b.isHTTP2() {
 		r.pinWebSocket()
 	}
 	if b.HTTP && route.GetStickyCookie() != "" {

@@ -32,12 +32,13 @@ func (c Client) Sync(ctx context.Context, from, to *Config) (disabled int, err e
 	s.files(ctx, to.certificateLists, s.certificateList)
 	s.files(ctx, to.keyPairs, s.keyPair)
 	s.enableServers(ctx, stats)
+	s.disableServers(ctx, s.reusedPools(), stats)
 	s.files(ctx, to.addressSets, s.addressSet)
 	if s.files(ctx, to.maps, s.patternMap) && s.err == nil {
 		stats, s.err = c.Stats(ctx, 0) // the queues of retired slots no longer grow
 	}
 	s.variables(ctx, true)
-	disabled = s.disableServers(ctx, stats)
+	disabled = s.disableServers(ctx, to.pools, stats)
 	return disabled, s.err
 }
 
@@ -159,9 +160,16 @@ func (s *syncer) enableServers(ctx context.Context, stats map[Key]Stat) {
 	}
 }
 
-func (s *syncer) disableServers(ctx context.Context, stats map[Key]Stat) (disabled int) {
+// reusedPools returns the pools that may still have the servers of a removed route.
+func (s *syncer) reusedPools() []pool {
+	return slices.DeleteFunc(slices.Clone(s.to.pools), func(p pool) bool {
+		return p.retired || !slices.ContainsFunc(s.from.pools, func(old pool) bool { return old.retired && old.backend == p.backend })
+	})
+}
+
+func (s *syncer) disableServers(ctx context.Context, pools []pool, stats map[Key]Stat) (disabled int) {
 	managed, wanted := map[string]bool{}, map[Key]bool{}
-	for _, p := range s.to.pools {
+	for _, p := range pools {
 		row := Key{p.backend, BackendRow}
 		managed[p.backend], wanted[row] = !p.retired || len(p.servers) > 0 || stats[row].Queued == 0, true
 		for _, server := range p.servers {

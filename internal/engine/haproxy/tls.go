@@ -14,6 +14,8 @@ const (
 	defaultServerName = "default.invalid"
 	// clientHeader starts the names of the headers that describe a client's certificate.
 	clientHeader = "x-forwarded-tls-client-"
+	// certificateReserve is the space for those headers.
+	certificateReserve = 8 << 10
 )
 
 func verifiesClients(l *berthv1.Listener) bool { return l.GetTls().GetClientCa() != "" }

@@ -58,6 +58,27 @@ func TestWaitingRequestsSurviveTheirRoute(t *testing.T) {
 	}
 }
 
+func TestNewRouteNeverReachesRemovedRoutesServers(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	addresses := []string{addressOf(l.instance("0")), addressOf(l.instance("1")), addressOf(l.instance("2"))}
+	declare := func(n int) { l.routes(`{'path': '/%d', 'backends': [{'addresses': ['%s']}]}`, n, addresses[n%3]) }
+	declare(0)
+	l.start()
+	for n := 1; n < suite.Size(5, 30); n++ {
+		before := l.outcome()
+		declare(n)
+		l.eventually("the route is loaded", func() bool {
+			for instance := range l.spread(20, fmt.Sprint("/", n)) {
+				if instance != "" && instance != fmt.Sprint(n%3) {
+					t.Fatalf("route %d reached instance %s", n, instance)
+				}
+			}
+			return l.outcome() != before
+		})
+	}
+}
+
 func TestLargeConditionsAndCertificates(t *testing.T) {
 	t.Parallel()
 	l, ca := newLab(t), newTestCA(t)

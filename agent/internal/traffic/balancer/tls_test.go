@@ -1,6 +1,7 @@
 package balancer
 
 import (
+	"bufio"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/base64"
@@ -9,6 +10,7 @@ import (
 	"io"
 	"log"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -101,7 +103,7 @@ func TestClientCertificates(t *testing.T) {
 			return l.do(c, "GET", "https://"+l.at(8443+listener)+path, header+"Subject", "forged", "X_Forwarded_Tls_Client_Cert", "forged")
 		}
 	}
-	alice := ca.issue("/alice", time.Hour)
+	alice := ca.issue("/alice", time.Hour, slices.Repeat([]string{"large"}, 150)...)
 	isAlice := func(a answer) {
 		t.Helper()
 		block, _ := pem.Decode([]byte(alice.GetChain()))
@@ -122,6 +124,15 @@ func TestClientCertificates(t *testing.T) {
 			t.Errorf("listener %d without a certificate: %+v", listener, got)
 		}
 	}
+	// An upload that fills HAProxy's buffer leaves space for the certificate.
+	config := trusting("a.test", roots[0])
+	config.GetClientCertificate, config.DynamicRecordSizingDisabled = ca.clientTLS(alice, "").GetClientCertificate, true
+	conn := tls.Client(l.dial(8443), config)
+	fmt.Fprintf(conn, "POST / HTTP/1.1\r\nHost: a.test\r\nContent-Length: 40000\r\n\r\n%40000s", "")
+	if status, err := bufio.NewReader(conn).ReadString('\n'); !strings.Contains(status, " 200 ") {
+		t.Errorf("upload: %q, %v", status, err)
+	}
+
 	held := make(chan answer, 1)
 	go func() { held <- client(0, alice)("/late") }()
 	l.eventually("the request is held", func() bool { return l.traffic("late").held == 1 })

@@ -14,7 +14,7 @@ func AdmitRoute(view *state.View, r *berthv1.Resource, _ []*berthv1.ResourceRef)
 	for node := range view.Nodes("") {
 		if node.AgentFeatureLevel() < needed.Level && node.GetAttributes()[haproxy.Attribute] == "true" {
 			return problem.New(problem.Unsupported, needed.Feature, "the agent of node %s is too old for this field", node.GetName()).
-				WithRemedy("upgrade the agents of all nodes that have HAProxy")
+				WithRemedy("upgrade the agents of all nodes that have HAProxy, or remove the node if it is gone")
 		}
 	}
 	return nil
