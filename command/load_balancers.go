@@ -1,7 +1,6 @@
 package command
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,7 +9,6 @@ import (
 	"time"
 
 	"github.com/berthd/berth/client"
-	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
@@ -39,6 +37,7 @@ func (a *app) showLoadBalancer(ctx context.Context, r *berthv1.Resource, state s
 	field("Addresses", strings.Join(status.GetAddresses(), ", "))
 	field("Pool", status.GetAnnounced().GetPool())
 	field("Network", status.GetNetwork())
+	field("Clients", describeClients(spec)...)
 	field("Replicas", fmt.Sprintf("%d of %d ready", status.GetReadyReplicas(), status.GetReplicas()))
 	if status.GetJob() != "" {
 		field("Logs", fmt.Sprintf("berth job logs -n %s %s", r.GetNamespace(), status.GetJob()))
@@ -120,15 +119,15 @@ func routeTable(ctx context.Context, c *client.Client, namespace string, spec *b
 			port += "/udp"
 		}
 		for _, r := range l.GetRoutes() {
-			match := cmp.Or(r.GetHost(), "*") + r.GetPath()
-			for _, name := range cli.SortedKeys(r.GetHeaders()) {
-				match += " " + name + "=" + r.GetHeaders()[name]
-			}
+			match := describeMatch(r)
 			if r.GetRedirect() != nil {
 				t.Add(l.GetName(), port, match, fmt.Sprint("redirect ", r.GetRedirect().GetStatus()), "", "-", "")
 			}
 			for _, b := range resource.RouteBackends(r) {
 				name, ready, standby := describeBackend(b, instances[b.GetService()])
+				if r.GetBackendTls() != nil {
+					name += " over TLS"
+				}
 				weight := ""
 				if len(r.GetBackends()) > 1 {
 					weight = fmt.Sprint(b.GetWeight())
