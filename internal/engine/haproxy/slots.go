@@ -16,8 +16,8 @@ import (
 // configuration without its servers and variables. A route causes a reload only if no such slot is free.
 
 const (
-	// minSpares is the number of free slots of each shape after a reload. A load balancer has plainSpares for
-	// routes with default settings.
+	// minSpares is the number of free slots of each shape after a reload. A load balancer has twice as many,
+	// and plainSpares for routes with default settings.
 	minSpares, plainSpares, maxSpares = 2, 8, 32
 	// maxSpareShapes limits the shapes of a listener that have free slots.
 	maxSpareShapes = 12
@@ -155,11 +155,12 @@ func (r *renderer) assignSlots(l *berthv1.Listener) (next Layout, slotOf []int) 
 }
 
 // spares returns free slots for the common shapes, the current ones and the previous ones. Their number grows with
-// the use of a shape, so that reloads become rarer.
+// the use of a shape, and a shape keeps the slots that it had, so that reloads die out.
 func (r *renderer) spares(l *berthv1.Listener, routes, previous []shaped) (spares []Slot) {
 	var common []shaped
-	wanted := map[string]int{}
+	wanted, kept, least := map[string]int{}, map[string]int{}, minSpares
 	if !r.in.Sidecar {
+		least *= 2
 		common = append(common, r.shapeOf(l, Slot{Route: resource.DefaultRoute("")}))
 		wanted[common[0].shape] = plainSpares
 		if isHTTP(l) && l.GetTls() == nil {
@@ -168,9 +169,10 @@ func (r *renderer) spares(l *berthv1.Listener, routes, previous []shaped) (spare
 	}
 	for _, s := range routes {
 		wanted[s.shape]++
+		kept[s.shape]--
 	}
 	for _, s := range previous {
-		if s.State == retired {
+		if kept[s.shape]++; s.State == retired {
 			wanted[s.shape] += 2
 		}
 	}
@@ -178,7 +180,7 @@ func (r *renderer) spares(l *berthv1.Listener, routes, previous []shaped) (spare
 	for _, s := range slices.Concat(common, routes, previous) {
 		if !done[s.shape] && len(done) < maxSpareShapes {
 			done[s.shape] = true
-			spares = append(spares, slices.Repeat([]Slot{{Route: s.Route}}, min(max(wanted[s.shape], minSpares), maxSpares))...)
+			spares = append(spares, slices.Repeat([]Slot{{Route: s.Route}}, min(max(wanted[s.shape], kept[s.shape], least), maxSpares))...)
 		}
 	}
 	return spares

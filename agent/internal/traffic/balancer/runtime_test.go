@@ -260,8 +260,10 @@ func TestManyChangesUnderWebSockets(t *testing.T) {
 			open()
 			open()
 		}
-		if n%(changes/5) == 0 {
+		if n%10 == 0 { // well within idle_timeout, even on a busy host
 			ping()
+		}
+		if n%(changes/5) == 0 {
 			memory = append(memory, kib)
 		}
 	}
