@@ -270,7 +270,8 @@ clean_logs() {
 	on "${1:-h1}" <<-'END'
 		same "$(systemctl is-system-running --wait; systemctl --failed --no-legend)" running
 		journalctl -b -q -u 'berth-*' -p warning | lacks .
-		journalctl -b -q -u 'berth-*' | lacks '\b(WARN|ERROR)\b'
+		# The clocks of the guests drift apart by minutes, which h2 rightly reports.
+		journalctl -b -q -u 'berth-*' | grep -Ev ' h2 .* (servers_ahead=|type=clock-skew )' | lacks '\b(WARN|ERROR)\b'
 	END
 }
 
