@@ -49,6 +49,9 @@ func TestKubernetesBehaviour(t *testing.T) {
 		"nor a Service with source ranges": {
 			web + manifest("Service", "web", "spec: {type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8], selector: {app: web}, ports: [{port: 80}]}"), `#lb\|`, declared,
 		},
+		"a port may have TCP and UDP": {
+			web + manifest("Service", "web", "spec: {type: LoadBalancer, selector: {app: web}, ports: [{port: 53}, {port: 53, protocol: UDP}]}"), `(?s)protocol = "tcp".*protocol = "udp"`, `#lb\|`,
+		},
 		"an exact path stays exact": {ingress("", "Exact"), `path += "/a"\s+path_type = "exact"`, `#lb\|`},
 		"a regular expression is kept": {
 			strings.Replace(ingress("nginx.ingress.kubernetes.io/use-regex: 'true'", "ImplementationSpecific"), "/a,", "/a+,", 1), `"\(\?i:/a\+\)\.\*"\s+path_type = "regex"`, "use-regex",

@@ -67,7 +67,7 @@ func (c *kubeNamespace) declareBalancer(lb *kubeBalancer, first *object) {
 }
 
 // expose declares a load balancer for a Service of type LoadBalancer or NodePort.
-func (c *kubeNamespace) expose(b *translate.Block, s *kubeService, kind *translate.Node) {
+func (c *kubeNamespace) expose(s *kubeService, kind *translate.Node) {
 	lb := &kubeBalancer{notes: &translate.Block{}}
 	c.restrictions(lb, s.object)
 	if ranges := s.spec.Peek("loadBalancerSourceRanges"); len(ranges.Items()) > 0 {
@@ -79,10 +79,12 @@ func (c *kubeNamespace) expose(b *translate.Block, s *kubeService, kind *transla
 		if kind.Text() == "NodePort" {
 			port = cmp.Or(c.integer(p.at.Get("nodePort"), 0), port)
 		}
-		if p.protocol != "tcp" {
-			c.Note(b, p.at, "a load balancer cannot forward UDP; add a floating_ip with a forward block")
-		} else if !slices.ContainsFunc(lb.Routes, func(r translate.Route) bool { return r.Port == port }) {
-			lb.Routes = append(lb.Routes, translate.Route{Port: port, Security: translate.PlainTCP, Service: c.serviceFor(s, p)})
+		security := translate.PlainTCP
+		if p.protocol == "udp" {
+			security = translate.PlainUDP
+		}
+		if !slices.ContainsFunc(lb.Routes, func(r translate.Route) bool { return r.Port == port && r.Security == security }) {
+			lb.Routes = append(lb.Routes, translate.Route{Port: port, Security: security, Service: c.serviceFor(s, p)})
 		}
 	}
 	if kind.Text() == "NodePort" {

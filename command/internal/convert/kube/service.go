@@ -70,7 +70,7 @@ func (c *kubeNamespace) declareServices() {
 			}
 		}
 		if kind := o.spec.Get("type"); kind.Text() == "LoadBalancer" || kind.Text() == "NodePort" {
-			c.expose(b, s, kind)
+			c.expose(s, kind)
 		}
 		c.finish(b, o)
 	}

@@ -20,6 +20,7 @@ const (
 	OwnCertificate
 	AcmeCertificate
 	PlainTCP
+	PlainUDP
 )
 
 // NoTimeout is the longest wait for a response. Traefik, Fabio and Caddy have no limit by default.
@@ -91,7 +92,7 @@ func (lb *Balancer) Block(name, namespace string) *Block {
 	b := Namespaced("load_balancer", DNSLabel(ValidName(name, MaxParentName)), namespace)
 	var listener *Block
 	for i, r := range lb.Routes {
-		if i == 0 || r.Port != lb.Routes[i-1].Port {
+		if i == 0 || r.Port != lb.Routes[i-1].Port || (r.Security == PlainUDP) != (lb.Routes[i-1].Security == PlainUDP) {
 			listener = r.addListener(b)
 		} else if r.Security != lb.Routes[i-1].Security {
 			return nil
@@ -109,6 +110,9 @@ func (r Route) addListener(lb *Block) *Block {
 	case plainHTTP:
 	case PlainTCP:
 		b.SetText("protocol", "tcp")
+	case PlainUDP:
+		b.Label = "udp" + port
+		b.SetText("protocol", "udp")
 	case OwnCertificate:
 		b.Add("tls", "")
 	case AcmeCertificate:
