@@ -19,6 +19,7 @@ import (
 
 	"github.com/berthd/berth/agent/inventory"
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/engine/haproxy"
 	"github.com/berthd/berth/internal/startup"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -71,6 +72,9 @@ func (a *Agent) fingerprint(ctx context.Context) (responded bool) {
 	maps.Copy(n.Attributes, a.network.Attributes())
 	if n.Attributes["driver.exec"] == "true" { // replicas are exec tasks
 		maps.Copy(n.Attributes, a.balancers.Attributes(ctx))
+	}
+	if n.Attributes[haproxy.Attribute] == "true" { // replicas with newer settings have a constraint on it
+		n.Attributes[haproxy.Attribute+".feature_level"] = fmt.Sprint(berthv1.FeatureLevel())
 	}
 	a.nodeMu.Lock()
 	defer a.nodeMu.Unlock()

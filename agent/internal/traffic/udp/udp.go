@@ -102,9 +102,11 @@ func (h *Hook) Refresh(_ context.Context, t *hook.Task, _ drivers.Driver) (hook.
 // Withdraw returns when no relay sends to an allocation or waits for its replies. The relays follow
 // discovery, in which the instances of a stopping allocation are not ready.
 func (h *Hook) Withdraw(ctx context.Context, allocID string) error {
+	var wg sync.WaitGroup
 	for _, r := range h.replicas.Range {
-		r.(*replica).awaitUnused(ctx, allocID)
+		wg.Go(func() { r.(*replica).awaitUnused(ctx, allocID) })
 	}
+	wg.Wait()
 	return ctx.Err()
 }
 

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/berthd/berth/agent/discovery"
@@ -219,10 +220,18 @@ func TestFlowsAreBoundedAndExpire(t *testing.T) {
 		}
 		l.echo(1)
 		l.serve(1)
+		netnstest.Shell(t, "echo 40000 60000 >/proc/sys/net/ipv4/ip_local_port_range")
+		probe, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM, 0)
+		l.must(err)
+		defer unix.Close(probe)
+		confined := unix.SetsockoptInt(probe, unix.SOL_IP, unix.IP_LOCAL_PORT_RANGE, 0) == nil // from Linux 6.3
 		busy := l.dial(front4)
 		want := l.ask(busy, 1)
 		for range 100 {
-			if l.ask(l.dial(front4), 1); l.ask(busy, 1) != want {
+			if flow := l.ask(l.dial(front4), 1); confined && flow < "1 45000" {
+				t.Fatalf("flow %q has a port in the first quarter of the range", flow)
+			}
+			if l.ask(busy, 1) != want {
 				t.Fatal("the busy flow was evicted")
 			}
 		}

@@ -1,20 +1,37 @@
 package balancer
 
 import (
+	"fmt"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/engine/haproxy"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// checkAgents returns an error if an agent that runs or may run a replica would ignore a field of the spec.
-func (b *balancer) checkAgents() (err error) {
+// requirement returns the feature level that the replicas' agents need.
+func (b *balancer) requirement() berthv1.Requirement {
 	spec := proto.CloneOf(b.spec)
 	spec.VirtualAddresses = nil // agents do not read it
-	needed := berthv1.RequirementOf(spec)
+	return berthv1.RequirementOf(spec)
+}
+
+// constraints keep the replicas apart, and off older agents that become usable after checkAgents has
+// passed. Changing them restarts no replica.
+func (b *balancer) constraints() []*berthv1.Constraint {
+	all := []*berthv1.Constraint{{Operator: "distinct_hosts"}}
+	if level := b.requirement().Level; level > resource.LoadBalancer.Since {
+		all = append(all, &berthv1.Constraint{Attribute: haproxy.Attribute + ".feature_level", Operator: ">=", Value: fmt.Sprint(level)})
+	}
+	return all
+}
+
+// checkAgents returns an error if an agent that runs or may run a replica would ignore a field of the spec.
+func (b *balancer) checkAgents() (err error) {
+	needed := b.requirement()
 	if needed.Level <= resource.LoadBalancer.Since {
 		return nil
 	}

@@ -154,7 +154,9 @@ func (cfg Config) addAffected(c *state.Change, add func(controller.Key)) {
 			addAll(item.GetNamespace(), unready)
 		}
 	case *berthv1.ServiceInstance:
-		if item.GetNetwork() != "" { // its security groups may refuse the replicas
+		before, _ := c.Before().(*berthv1.ServiceInstance)
+		changed := c.Kind == state.Deleted || before.GetNetwork() != item.GetNetwork() || before.GetJobVersion() != item.GetJobVersion()
+		if changed && item.GetNetwork() != "" { // its security groups may refuse the replicas
 			addAll(item.GetNamespace(), func(r *berthv1.Resource) bool {
 				return slices.Contains(resource.RoutedServices(resource.LoadBalancer.Spec(r)), item.GetService())
 			})

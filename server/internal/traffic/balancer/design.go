@@ -146,14 +146,14 @@ func inOwnTerms(refusal *problem.Error) error {
 	return problem.New(problem.Denied, field, "%s", refusal.Reason).WithRemedy("%s, or ask an operator to change the namespace's limits", remedy)
 }
 
-// build returns the job of the replicas. It must not depend on routes, backends or certificates.
+// build returns the job of the replicas. Changes of routes, backends and certificates must not replace them.
 func (b *balancer) build(p placement) *berthv1.Job {
 	name, health := tenantnet.LoadBalancerName(b.r.GetName()), &berthv1.Port{Name: haproxy.HealthPort, Protocol: "tcp"}
 	g := &berthv1.Group{
 		Name: group, Count: new(b.count(p)), DiskMib: 100, Tasks: []*berthv1.Task{haproxy.ReplicaTask(b.spec)},
 		Network:     &berthv1.Network{Ports: []*berthv1.Port{health}},
 		Services:    []*berthv1.Service{{Name: name, Checks: []*berthv1.Check{haproxy.ReplicaCheck()}}},
-		Constraints: []*berthv1.Constraint{{Operator: "distinct_hosts"}},
+		Constraints: b.constraints(),
 		Disruption:  &berthv1.Disruption{MaxUnavailable: "1"},
 		Update:      &berthv1.UpdateStrategy{MinHealthyTime: durationpb.New(handoverDelay)},
 		Reschedule:  &berthv1.ReschedulePolicy{MaxDelay: durationpb.New(time.Minute)},

@@ -22,12 +22,18 @@ func (b *balancer) securityProblem(replicas []replica, trace Tracer) string {
 		return ""
 	}
 	var note string
+	refusals := map[string]string{} // routes often share a backend
 	for _, l := range b.spec.GetListeners() {
 		for _, route := range l.GetRoutes() {
 			for _, backend := range resource.RouteBackends(route) {
 				refusal, accepted := "", false
 				for _, to := range b.samples(backend) {
-					why := b.refusal(replicas[i], to, transport(l), trace)
+					key := to.String() + transport(l)
+					why, known := refusals[key]
+					if !known {
+						why = b.refusal(replicas[i], to, transport(l), trace)
+						refusals[key] = why
+					}
 					refusal, accepted = cmp.Or(refusal, why), accepted || why == ""
 				}
 				if refusal != "" && !accepted {

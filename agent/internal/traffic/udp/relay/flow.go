@@ -54,7 +54,7 @@ func (l *listener) flowOf(key flowKey) *flow {
 		s.eject()
 		return nil
 	} else if err != nil { // out of ports or descriptors
-		l.evict(l.recent.Len() / 2)
+		l.evict(l.recent.Len() - 1)
 		return nil
 	}
 	f := &flow{flowKey: key, server: s, back: back, used: now}

@@ -7,6 +7,7 @@ import (
 	"iter"
 	"net"
 	"net/netip"
+	"os"
 	"sync"
 	"syscall"
 	"time"
@@ -44,12 +45,22 @@ func listen(address netip.AddrPort) (*net.UDPConn, error) {
 	return conn, nil
 }
 
+// firstPort returns the lowest port for flows, or 0. The first quarter of the ephemeral range is left to
+// the node's other programs, however many relays it runs.
+var firstPort = sync.OnceValue(func() int {
+	var low, high int
+	text, _ := os.ReadFile("/proc/sys/net/ipv4/ip_local_port_range")
+	_, _ = fmt.Sscan(string(text), &low, &high)
+	return low + (high-low)/4
+})
+
 // dial returns a socket that also reports an unreachable host, and not only a closed port.
 func dial(address netip.AddrPort) (*net.UDPConn, error) {
 	dialer := net.Dialer{Control: func(network, address string, c syscall.RawConn) error {
 		return errors.Join(setOptions(network, address, c), c.Control(func(fd uintptr) {
 			_ = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_RECVERR, 1)
-			_ = unix.SetsockoptInt(int(fd), unix.SOL_IPV6, unix.IPV6_RECVERR, 1) // fails for IPv4
+			_ = unix.SetsockoptInt(int(fd), unix.SOL_IPV6, unix.IPV6_RECVERR, 1)                // fails for IPv4
+			_ = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_LOCAL_PORT_RANGE, firstPort()) // fails before Linux 6.3
 		}))
 	}}
 	return dialer.DialUDP(context.Background(), "udp", netip.AddrPort{}, address)
