@@ -32,6 +32,7 @@ import (
 	"github.com/berthd/berth/agent/internal/storage/manager"
 	"github.com/berthd/berth/agent/internal/traffic/announce"
 	"github.com/berthd/berth/agent/internal/traffic/balancer"
+	"github.com/berthd/berth/agent/internal/traffic/udp"
 	"github.com/berthd/berth/agent/internal/workload/besteffort"
 	"github.com/berthd/berth/agent/inventory"
 	"github.com/berthd/berth/agent/runner"
@@ -55,6 +56,7 @@ type Agent struct {
 	resources *resources.Cache
 	telemetry *telemetry.Reporter
 	balancers *balancer.Manager
+	relays    *udp.Hook
 	governor  *besteffort.Governor
 	volumes   *volume.Manager
 	chassis   *chassis.Chassis
@@ -131,7 +133,8 @@ func New(cfg Config) (*Agent, error) {
 		st.Close()
 		return nil, err
 	}
-	a.balancers = balancer.New(balancer.Config{Resources: a.resources, Catalog: a.catalog, Node: a.node.Load, Submit: a.telemetry.Submit, Log: a.log})
+	a.relays = &udp.Hook{Resources: a.resources, Catalog: a.catalog, Node: a.node.Load, Submit: a.telemetry.Submit}
+	a.balancers = balancer.New(balancer.Config{Resources: a.resources, Catalog: a.catalog, Node: a.node.Load, Submit: a.relays.SubmitWithFlows, Log: a.log})
 	a.pools = a.newPools()
 	volumes.UsePools(a.pools)
 	a.hostPorts.permanent = cfg.ServerPorts
@@ -271,7 +274,7 @@ func (a *Agent) compose(reports *session.Reports) error {
 	if err != nil {
 		return err
 	}
-	streams := access.New(m, copies, a.log).WithDevices(a.devices).WithVolumes(a.volumes, a.republish).WithPools(a.pools).WithNetworks(a.network).WithDrains(a.balancers.Withdraw)
+	streams := access.New(m, copies, a.log).WithDevices(a.devices).WithVolumes(a.volumes, a.republish).WithPools(a.pools).WithNetworks(a.network).WithDrains(a.withdraw)
 	streams.WithPrefetcher(m).WithHostActions(a.hostActions()).WithDiagnostics(a.cfg.DataDir, a.cfg.RecentLog)
 	if a.conductor != nil {
 		streams.WithConductor(a.conductor)
