@@ -13,9 +13,10 @@ import (
 	"github.com/berthd/berth/internal/tenantnet"
 )
 
-// exemptPriority is that of the filter that exempts the copies of any mirror. Without it, two instances that
-// mirror to each other would copy one packet forever. The mirrors' own filters follow it.
-const exemptPriority = 0xbe00
+// exemptPriority has, by hook, the priority of the filter that exempts the copies of any mirror. Without it, two
+// instances that mirror to each other would copy one packet forever. The mirrors' own filters follow it. The
+// hooks share no priority, because the kernel would list such u32 filters under both.
+var exemptPriority = map[uint32]uint16{netlink.HANDLE_MIN_INGRESS: 0xbe00, netlink.HANDLE_MIN_EGRESS: 0xbf00}
 
 // filterMu serializes the mirrors of a device, each of which takes the next free priority.
 var filterMu sync.Mutex
@@ -39,24 +40,24 @@ func setCopying(device string, hook uint32, tunnel int, on bool) error {
 		return &netlink.U32{FilterAttrs: netlink.FilterAttrs{LinkIndex: link.Attrs().Index, Parent: hook, Priority: priority, Protocol: unix.ETH_P_ALL}}
 	}
 	var kept []uint16
-	present := false
+	exempt, present := exemptPriority[hook], false
 	for _, f := range filters {
-		if to, ok := copiesTo(f); ok && (to == 0 || to == tunnel && !on) {
+		if to, ok := copiesTo(f, exempt); ok && (to == 0 || to == tunnel && !on) {
 			err = errors.Join(err, netlink.FilterDel(at(f.Attrs().Priority)))
 		} else {
 			kept, present = append(kept, f.Attrs().Priority), present || to == tunnel
 		}
 	}
-	if !on && slices.Equal(kept, []uint16{exemptPriority}) {
-		return errors.Join(err, netlink.FilterDel(at(exemptPriority)))
+	if !on && slices.Equal(kept, []uint16{exempt}) {
+		return errors.Join(err, netlink.FilterDel(at(exempt)))
 	}
-	if err == nil && on && !slices.Contains(kept, exemptPriority) {
-		err = addExemption(at(exemptPriority))
+	if err == nil && on && !slices.Contains(kept, exempt) {
+		err = addExemption(at(exempt))
 	}
 	if err != nil || !on || present {
 		return err
 	}
-	filter := at(exemptPriority + 1)
+	filter := at(exempt + 1)
 	for slices.Contains(kept, filter.Priority) {
 		filter.Priority++
 	}
@@ -68,8 +69,8 @@ func setCopying(device string, hook uint32, tunnel int, on bool) error {
 }
 
 // copiesTo returns the index of the tunnel of a mirror's filter, which is 0 after the tunnel's removal.
-func copiesTo(f netlink.Filter) (int, bool) {
-	if u32, ok := f.(*netlink.U32); ok && u32.Priority > exemptPriority && len(u32.Actions) == 1 {
+func copiesTo(f netlink.Filter, exempt uint16) (int, bool) {
+	if u32, ok := f.(*netlink.U32); ok && u32.Priority > exempt && len(u32.Actions) == 1 {
 		if action, ok := u32.Actions[0].(*netlink.MirredAction); ok {
 			return action.Ifindex, true
 		}
