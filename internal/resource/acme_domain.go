@@ -3,7 +3,6 @@ package resource
 import (
 	"cmp"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -24,10 +23,13 @@ func InDomain(name, domain string) bool { return strings.HasSuffix("."+name, "."
 
 // DNSAddress returns a DNS server as "HOST:PORT".
 func DNSAddress(server string) string {
-	if _, _, err := net.SplitHostPort(server); err == nil {
+	if ip, err := netip.ParseAddr(strings.Trim(server, "[]")); err == nil {
+		return netip.AddrPortFrom(ip, 53).String()
+	}
+	if strings.Contains(server, ":") {
 		return server
 	}
-	return net.JoinHostPort(strings.Trim(server, "[]"), "53")
+	return server + ":53"
 }
 
 // ChallengeDomain returns the dns block through which a namespace may validate a host, or nil.
@@ -124,7 +126,7 @@ func validateDNSProvider(at string, d *berthv1.ACMEDomain) error {
 func checkDNSServers(field string, servers ...string) error {
 	return checkList(field, servers, maxDNSServers, `use "HOST" or "HOST:PORT"`, func(server string) error {
 		address := DNSAddress(server)
-		_, port, _ := net.SplitHostPort(address)
+		port := address[strings.LastIndexByte(address, ':')+1:]
 		if parsed, err := netip.ParseAddrPort("0.0.0.0:" + port); err != nil || parsed.Port() == 0 || !dnsServer.MatchString(address) {
 			return fmt.Errorf("invalid DNS server %.80q", server)
 		}
