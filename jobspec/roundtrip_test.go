@@ -448,6 +448,11 @@ func (g generator) autoscaling(job *berthv1.Job, group *berthv1.Group) {
 			*d = durationpb.New(time.Minute)
 		}
 	}
+	if len(group.Services) == 0 {
+		s.DrainTimeout = nil
+	} else if s.DrainTimeout != nil {
+		s.DrainTimeout = durationpb.New(time.Minute)
+	}
 }
 
 func (g generator) services(group *berthv1.Group) {

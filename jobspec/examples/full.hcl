@@ -180,6 +180,7 @@ job "example" {
       warmup        = "30s" # a new instance's use does not raise the count
       idle_after    = "5m"  # while min is 0: time without requests until standby
       stop_after    = "1h"  # further time until the standby instances stop
+      drain_timeout = "5m"  # time that a stopping instance has to finish its requests
 
       target "cpu" { percent = 70 }           # of the request; also "memory" and "gpu"
       target "requests" { per_instance = 50 } # per second, through load balancers
