@@ -1434,7 +1434,7 @@ type AddressPool struct {
 	Interface string `protobuf:"bytes,2,opt,name=interface,proto3" json:"interface,omitempty"`
 	// Namespaces that may use the pool. Default: all.
 	Namespaces []string `protobuf:"bytes,3,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
-	// Number of addresses that one namespace may hold.
+	// Number of addresses that one namespace may hold. The pair of a dual-stack load balancer counts once.
 	Quota         uint32 `protobuf:"varint,4,opt,name=quota,proto3" json:"quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
