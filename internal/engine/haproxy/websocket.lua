@@ -78,15 +78,16 @@ local function known_servers(servers)
   return known
 end
 
--- Returns the first server that answers, with growing timeouts. It gives up once all fail without a timeout.
-local function await_server(servers, deadline)
+-- Returns the first server that answers, with growing timeouts. It gives up once all fail without a timeout, or the
+-- list is outdated.
+local function await_server(servers, deadline, outdated)
   local timeout = TOTAL_TIMEOUT
   repeat
     local start = now()
     timeout = 2 * timeout
     for _, server in ipairs(servers) do
       local left = deadline - now()
-      if left > 0 and probe(server, math.min(timeout, left)) then
+      if left > 0 and not outdated() and probe(server, math.min(timeout, left)) then
         return server
       end
     end
@@ -125,9 +126,8 @@ end
 
 -- Sets txn.websocket to "h1" or "h2", or to "unknown" for a standby instance that does not answer. If the servers
 -- may differ, it also sets txn.websocket_server.
-core.register_action("websocket", { "http-req" }, function(txn)
-  local backend = txn:get_var("txn.route")
-  local proxy_protocol, cookie, timeout_ms, list = (txn:get_var("proc.probe_" .. backend) or ""):match("^(.-):(.-):(%d+)(%+.*)")
+local function select_version(txn, backend, settings, outdated)
+  local proxy_protocol, cookie, timeout_ms, list = settings:match("^(.-):(.-):(%d+)(%+.*)")
   if not list then
     return
   end
@@ -138,7 +138,7 @@ core.register_action("websocket", { "http-req" }, function(txn)
     txn:set_var("txn.websocket", "unknown")
     return
   end
-  local chosen = known[1] or await_server(servers, deadline)
+  local chosen = known[1] or await_server(servers, deadline, outdated)
   if not chosen then
     return
   end
@@ -150,4 +150,17 @@ core.register_action("websocket", { "http-req" }, function(txn)
     end
   end
   txn:set_var("txn.websocket", chosen.result.version)
+end
+
+-- During a slow probe, the backend may get other servers or even another route. "unknown" then routes the request again.
+core.register_action("websocket", { "http-req" }, function(txn)
+  local backend, start = txn:get_var("txn.route"), now()
+  local settings = txn:get_var("proc.probe_" .. backend)
+  local function outdated()
+    return now() - start >= PROBE_TIMEOUT and txn:get_var("proc.probe_" .. backend) ~= settings
+  end
+  select_version(txn, backend, settings or "", outdated)
+  if outdated() then
+    txn:set_var("txn.websocket", "unknown")
+  end
 end)

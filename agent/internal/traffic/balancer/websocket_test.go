@@ -232,3 +232,34 @@ func TestWebSocketsAvoidFailedInstanceOfTheOtherKind(t *testing.T) {
 		dual.server.Close()
 	}
 }
+
+func TestWaitingWebSocketReachesReplacement(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	listener, hung := l.listen("hung")
+	l.serve("web", hung)
+	l.routes(`{'service': 'web', 'backend_protocol': 'http2'}`)
+	l.start()
+	result := make(chan error, 1)
+	go func() { _, err := pingWebSocket(t, l.at(8080), nil); result <- err }()
+	var probe net.Conn
+	for range 2 { // the second follows the timeout of the first
+		conn, err := listener.Accept()
+		check(t, err)
+		probe = conn
+		t.Cleanup(func() { conn.Close() })
+	}
+	l.serve("web", l.instance("new"))
+	l.eventually("the instance is replaced", func() bool {
+		stats, _ := l.runtime().Stats(t.Context(), 0)
+		for key, stat := range stats {
+			if strings.HasPrefix(key.Server, "hung-") && stat.Enabled {
+				return false
+			}
+		}
+		return len(stats) > 0
+	})
+	listener.Close()
+	probe.Close()
+	check(t, <-result)
+}
