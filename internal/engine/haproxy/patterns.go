@@ -10,6 +10,7 @@ import (
 	"unicode"
 
 	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -20,7 +21,22 @@ const (
 	anyLine = `[^\n]*`
 	// needsHeaders is the result of a route map for a key that must be looked up again with the request's headers.
 	needsHeaders = "headers"
+	// maxEntry limits a line of a map. HAProxy splits longer ones, whatever its buffer size.
+	maxEntry = defaultBufferSize - bufferReserve
 )
+
+// CheckConditions returns an error if replicas could not load the conditions of some valid routes. field names the routes.
+func CheckConditions(field string, routes []*berthv1.Route) error {
+	for i, route := range routes {
+		for _, entry := range new(renderer).routeEntries(route, slotName("http65535", 9999)) {
+			if len(entry) > maxEntry {
+				return problem.New(problem.Invalid, fmt.Sprintf("%s[%d]", field, i), "the route's conditions need %d bytes; the limit is %d", len(entry), maxEntry).
+					WithRemedy("shorten its headers or its regular expression")
+			}
+		}
+	}
+	return nil
+}
 
 // routeEntries returns the map entries of a route. The key is the host, the path and optionally the headers.
 func (r *renderer) routeEntries(route *berthv1.Route, slot string) []string {

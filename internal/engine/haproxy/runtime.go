@@ -88,10 +88,9 @@ func (r *renderer) mutableFile(list *[]string, name string, lines ...string) str
 // patternMap adds a map of "PATTERN RESULT" entries, and returns the converter that searches it. The last entry
 // matches everything, so that a search never runs into a version that is being committed.
 func (r *renderer) patternMap(name string, entries []string, otherwise string) string {
-	const limit = defaultBufferSize - bufferReserve // HAProxy splits longer lines, whatever its buffer size
 	for _, entry := range entries {
-		if len(entry) > limit {
-			r.fail(fmt.Errorf("the conditions of a route of %s need %d bytes; the limit is %d", name, len(entry), limit))
+		if len(entry) > maxEntry {
+			r.fail(fmt.Errorf("the conditions of a route of %s need %d bytes; the limit is %d", name, len(entry), maxEntry))
 		}
 	}
 	return fmt.Sprintf("map_reg(%s,%s)", r.mutableFile(&r.config.maps, FilePrefix+name+".map", append(entries, "^ "+otherwise)...), otherwise)

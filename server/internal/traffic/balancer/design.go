@@ -37,6 +37,9 @@ type placement struct{ network, pool string }
 func Admit(view *state.View, r *berthv1.Resource, planned []*berthv1.ResourceRef) error {
 	spec := resource.LoadBalancer.Spec(r)
 	for _, l := range spec.GetListeners() {
+		if err := haproxy.CheckConditions("listeners["+l.GetName()+"].routes", l.GetRoutes()); err != nil {
+			return err
+		}
 		for _, host := range resource.RoutedHosts(l) {
 			// The list changes with Berth's version, so the FSM cannot use it.
 			domain, wildcard := strings.CutPrefix(host, "*.")

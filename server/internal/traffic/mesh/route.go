@@ -8,9 +8,14 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// AdmitRoute refuses a service_route with a field that the agent of some caller's sidecar could ignore.
+// AdmitRoute refuses a service_route that the callers' sidecars could not load, or with a field that the agent of one
+// could ignore.
 func AdmitRoute(view *state.View, r *berthv1.Resource, _ []*berthv1.ResourceRef) error {
-	needed := berthv1.RequirementOf(resource.ServiceRoute.Spec(r))
+	spec := resource.ServiceRoute.Spec(r)
+	if err := haproxy.CheckConditions("routes", spec.GetRoutes()); err != nil {
+		return err
+	}
+	needed := berthv1.RequirementOf(spec)
 	for node := range view.Nodes("") {
 		if node.AgentFeatureLevel() < needed.Level && node.GetAttributes()[haproxy.Attribute] == "true" {
 			return problem.New(problem.Unsupported, needed.Feature, "the agent of node %s is too old for this field", node.GetName()).
