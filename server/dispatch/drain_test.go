@@ -48,3 +48,27 @@ func TestExportedInstanceWaitsForGateways(t *testing.T) {
 		expect(true)
 	})
 }
+
+func TestScalingExtendsDrain(t *testing.T) {
+	scaled := func(metric string) *berthv1.Group {
+		return &berthv1.Group{Scaling: &berthv1.Scaling{Targets: []*berthv1.ScalingTarget{{Metric: metric}}}}
+	}
+	balanced, meshed := drainPlan{nodes: []string{"n1"}, timeout: time.Minute}, drainPlan{}
+	meshed.settleFor(meshCallers)
+	for i, c := range []struct {
+		plan             drainPlan
+		group            *berthv1.Group
+		timeout, inbound time.Duration
+	}{
+		{balanced, scaled(berthv1.MetricRequests), time.Minute, 0},
+		{balanced, scaled(berthv1.MetricConcurrency), 5 * time.Minute, 0},
+		{meshed, &berthv1.Group{}, settleTimeout, 0},
+		{meshed, scaled(berthv1.MetricRequests), settleTimeout + meshDrain, meshDrain},
+		{meshed, scaled(berthv1.MetricConcurrency), settleTimeout + 5*time.Minute, 5 * time.Minute},
+		{drainPlan{}, scaled(berthv1.MetricConcurrency), 0, 0},
+	} {
+		if c.plan.extendFor(c.group); c.plan.timeout != c.timeout || c.plan.inbound != c.inbound {
+			t.Errorf("case %d: got %+v", i, c.plan)
+		}
+	}
+}

@@ -93,13 +93,13 @@ func (s *session) send(ctx context.Context, stream grpc.BidiStreamingServer[bert
 // that arrive meanwhile.
 func (s *session) sendDue(ctx context.Context, stream grpc.ServerStream) error {
 	out, assignments := s.takeDue(ctx)
-	if err := s.sendRouted(stream); err != nil {
-		return err
-	}
 	for _, m := range out {
 		if err := stream.SendMsg(m); err != nil {
 			return err
 		}
+	}
+	if err := s.sendRouted(stream); err != nil { // the first welcome may clear the agent's list
+		return err
 	}
 	if assignments != nil {
 		if err := stream.SendMsg(assignments); err != nil {
