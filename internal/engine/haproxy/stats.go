@@ -51,7 +51,9 @@ func (c Client) Stats(ctx context.Context, pid int) (map[Key]Stat, error) {
 	return parseStats(answer)
 }
 
-// parseStats reads CSV. No field of a rendered configuration needs quoting.
+var quoted = regexp.MustCompile(`"[^"]*"`)
+
+// parseStats reads CSV. The result of a check is quoted if it has a comma, as a server's reason phrase may.
 func parseStats(text string) (map[Key]Stat, error) {
 	header, rows, _ := strings.Cut(text, "\n")
 	if !strings.HasPrefix(header, "# pxname,svname,") {
@@ -62,6 +64,9 @@ func parseStats(text string) (map[Key]Stat, error) {
 		columns[name] = i
 	}
 	for row := range strings.Lines(rows) {
+		if strings.Contains(row, `"`) {
+			row = quoted.ReplaceAllString(row, "")
+		}
 		fields := strings.Split(row, ",")
 		if len(fields) <= strings.Count(header, ",") {
 			return nil, fmt.Errorf("truncated answer to show stat: %.80q", row)
