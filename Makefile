@@ -174,13 +174,15 @@ PURE ?= server/api/internal server/fsm server/rows agent/disk agent/inventory ag
 # -race enables checkptr, which would abort the tests that corrupt bbolt pages instead of
 # letting bbolt return an error.
 CHECKPTR = -gcflags=go.etcd.io/bbolt/...=-d=checkptr=0
-STAGES ?= lint check-generate compat layering unit race plugin-example provider e2e
+ALL_STAGES := lint check-generate compat layering unit race plugin-example provider e2e
+STAGES ?= $(ALL_STAGES)
 # The lint stage runs go vet. Many tests mostly wait, so more packages run than there are CPUs.
-TESTFLAGS ?= -p $(shell echo $$(($$(nproc) + 2))) -vet=off -timeout $(if $(BERTH_TEST_FULL),4h,40m)
+# Go's test cache would repeat a random seed, and a skip after the missing program is installed.
+TESTFLAGS ?= -p $(shell echo $$(($$(nproc) + 2))) -vet=off -timeout $(if $(BERTH_TEST_FULL),4h,40m) $(if $(BERTH_TEST_FULL)$(STRICT),-count=1)
 # As root in CI, a failed installation or an unexpected skip fails the run. STRICT=1 does that anywhere.
 STRICT ?= $(and $(CI),$(filter 0,$(shell id -u)))
 TESTSUM = $(BUILD)/testsum $(if $(STRICT),-strict) -o $(BUILD)/results/$(AREA:%=%-)$@.json \
-	$(if $(AREA),-area $(AREA) $(if $(BERTH_TEST_RESUME),-resume $(BERTH_TEST_RESUME)/$(AREA)-$@))
+	$(if $(AREA),-area $(AREA) $(if $(BERTH_TEST_RESUME),-resume $(BERTH_TEST_RESUME)/$(REVISION)/$(AREA)-$@))
 PACKAGES = $(GO) list ./... | grep -vE '^$(MODULE)/(e2e|e2e/chaos|internal/layering)$$'
 # SLOW packages start first, so that the unit stage does not end with one of them running alone.
 SLOW := drivers/qemu drivers/container e2e/virtual server/consensus command server/api server/plan server/fsm plugins
@@ -228,16 +230,17 @@ needs_console := utilities qemu containers ovn lab storage haproxy browser
 needs_combinations := utilities qemu containers ovn lab storage haproxy
 NEEDS = $(if $(AREA),$(needs_$(AREA)),qemu components releases)
 
-# Results are kept by commit, and by a hash of the uncommitted changes.
+# Results are kept by commit, and by a hash of the uncommitted changes when their stage starts.
 CHANGES = { git diff --binary HEAD; git ls-files -oz --exclude-standard | xargs -0r sha256sum; }
 REVISION ?= $(shell git rev-parse --short=12 HEAD)$(if $(shell git status --porcelain),-$(shell $(CHANGES) | sha256sum | cut -c1-8))
 
 .PHONY: test-full
 test-full: ## Run or resume the full suite, with guests, labs and long simulations (AREA=storage selects areas)
 	@$(foreach a,$(AREA),$(if $(filter $(a),$(AREAS)),,$(error unknown area "$(a)"; the areas are: $(AREAS))))
+	@$(foreach s,$(filter-out $(ALL_STAGES),$(STAGES)),$(error unknown stage "$(s)"; the stages are: $(ALL_STAGES)))
 	@rm -rf $(BUILD)/results
-	@export BERTH_TEST_FULL=1 BERTH_TEST_RESUME=$(BUILD)/full/$(REVISION) PATH="$$PATH:$(abspath $(TOOLS))"; \
-		echo "Tests that pass are recorded in $$BERTH_TEST_RESUME, and do not run again."; \
+	@export BERTH_TEST_FULL=1 BERTH_TEST_RESUME=$(BUILD)/full PATH="$$PATH:$(abspath $(TOOLS))"; \
+		echo "Tests that pass are recorded in $$BERTH_TEST_RESUME/$(REVISION), and do not run again."; \
 		hack/stages $(addprefix area-,$(filter $(or $(AREA),%),$(AREAS)))
 
 .PHONY: $(AREAS:%=area-%)
@@ -306,9 +309,10 @@ mpi:
 java:
 	@hack/need javac default-jdk-headless
 
+# -count=1: Go's test cache does not track the files that go list reads.
 .PHONY: layering
 layering: testsum
-	$(TESTSUM) -- ./internal/layering
+	$(TESTSUM) -- -count=1 ./internal/layering
 
 .PHONY: unit
 unit: testsum needs

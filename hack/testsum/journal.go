@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -27,7 +28,8 @@ func (j journal) passed(pkg string) ([]string, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	return strings.Fields(string(data)), err
+	// A full disk can truncate the last line to the name of another test.
+	return strings.Fields(string(data[:bytes.LastIndexByte(data, '\n')+1])), err
 }
 
 func (j journal) record(pkg, test string) error {

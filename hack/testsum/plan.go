@@ -105,6 +105,12 @@ func (p *progress) label(id testID) string {
 	return fmt.Sprintf("[%d/%d] ", p.earlier+p.done, p.earlier+len(p.pending))
 }
 
+// hasRecordedParts reports whether id is a package or a set of scripts, whose tests are recorded one by one.
+func (p *progress) hasRecordedParts(id testID) bool {
+	_, scripts := scriptSets[id.test]
+	return p != nil && (id.test == "" || id.pkg == e2ePackage && scripts)
+}
+
 // passed records a test or package, unless a part of it was skipped unexpectedly. Subtests are
 // recorded only if the plan lists them, as others may depend on each other.
 func (p *progress) passed(id testID, skipped []skip) error {

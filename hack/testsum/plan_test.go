@@ -69,15 +69,30 @@ func TestScripts(t *testing.T) {
 }
 
 func TestFailureOutsideTestsRepeatsThePackage(t *testing.T) {
-	j := journal(t.TempDir())
-	r := newReader(io.Discard)
-	r.progress = &progress{plan: &plan{}, journal: j}
-	must(t, r.handle(event{Action: "pass", Package: "p", Test: "TestLeaks"}))
-	if passed, _ := j.passed("p"); len(passed) != 1 {
-		t.Fatalf("recorded %q, want the test", passed)
+	const passes, fails = "TestScripts/passes", "TestScripts/fails"
+	for name, tc := range map[string]struct{ failures, want []string }{
+		"the package":         {[]string{""}, nil},
+		"the scripts' parent": {[]string{"TestScripts", ""}, nil},
+		"another script":      {[]string{fails, "TestScripts", ""}, []string{passes}},
+		"another test":        {[]string{"TestOther", ""}, []string{passes}},
+	} {
+		j := journal(t.TempDir())
+		r := newReader(io.Discard)
+		r.progress = &progress{plan: &plan{pending: map[testID]bool{{e2ePackage, passes}: true}}, journal: j}
+		must(t, r.handle(event{Action: "pass", Package: e2ePackage, Test: passes}))
+		for _, test := range tc.failures {
+			must(t, r.handle(event{Action: "fail", Package: e2ePackage, Test: test}))
+		}
+		if passed, _ := j.passed(e2ePackage); !slices.Equal(passed, tc.want) {
+			t.Errorf("after a failure of %s: recorded %q, want %q", name, passed, tc.want)
+		}
 	}
-	must(t, r.handle(event{Action: "fail", Package: "p"}))
-	if passed, _ := j.passed("p"); len(passed) != 0 {
-		t.Errorf("recorded %q, want nothing", passed)
+}
+
+func TestJournalIgnoresATruncatedLine(t *testing.T) {
+	j := journal(t.TempDir())
+	must(t, os.WriteFile(j.file("p"), []byte("TestBackup\nTestVolume"), 0o644))
+	if passed, err := j.passed("p"); err != nil || !slices.Equal(passed, []string{"TestBackup"}) {
+		t.Errorf("recorded %q (%v), want only the complete line", passed, err)
 	}
 }

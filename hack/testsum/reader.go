@@ -84,14 +84,14 @@ type reader struct {
 	out    io.Writer
 	// output holds the output of each running test.
 	output map[testID][]string
-	// failing has the packages in which a test has failed.
-	failing map[string]bool
+	// failing has the packages in which a test has failed, and the tests in which a subtest has.
+	failing map[testID]bool
 	// progress is nil unless an area runs.
 	progress *progress
 }
 
 func newReader(out io.Writer) *reader {
-	return &reader{out: out, output: map[testID][]string{}, failing: map[string]bool{}}
+	return &reader{out: out, output: map[testID][]string{}, failing: map[testID]bool{}}
 }
 
 func (r *reader) read(in io.Reader) error {
@@ -131,8 +131,8 @@ func (r *reader) handle(e event) error {
 		if e.Action == "pass" {
 			return r.progress.passed(key, r.counts.Skipped)
 		}
-		if e.Action == "fail" && r.progress != nil && !r.failing[e.Package] {
-			// The package has failed outside its tests, so any of them may be the cause.
+		if e.Action == "fail" && r.progress.hasRecordedParts(key) && !r.failing[key] {
+			// The failure is outside the recorded tests, so any of them may be the cause.
 			return r.progress.journal.reset(e.Package)
 		}
 	}
@@ -176,7 +176,10 @@ func (r *reader) printResult(key testID, e event) {
 }
 
 func (r *reader) fail(key testID) {
-	r.failing[key.pkg] = true
+	r.failing[testID{key.pkg, ""}] = true
+	if parent, _, ok := strings.Cut(key.test, "/"); ok {
+		r.failing[testID{key.pkg, parent}] = true
+	}
 	r.print(key)
 	r.recordFailure(key)
 }
