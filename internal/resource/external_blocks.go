@@ -23,9 +23,6 @@ func blocksOf(n *berthv1.ExternalNetwork) []string {
 }
 
 func checkBlocks(n *berthv1.ExternalNetwork) error {
-	if err := cmp.Or(checkLength("subnets", len(n.GetSubnets()), maxBlocks), checkLength("routed", len(n.GetRouted()), maxBlocks)); err != nil {
-		return err
-	}
 	all := prefixes(blocksOf(n))
 	for i, p := range all {
 		if k := slices.IndexFunc(all[:i], p.Overlaps); k >= 0 {

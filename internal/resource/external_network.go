@@ -34,10 +34,12 @@ var ExternalNetwork = &Kind[*berthv1.ExternalNetwork]{
 }
 
 func validateExternalNetwork(n *berthv1.ExternalNetwork) error {
-	if err := cmp.Or(
-		checkSizes("subnets", n.GetSubnets(), 30, 126), checkSubnets(n.GetSubnets(), n.GetRouterAddresses(), maxBlocks), checkBlocks(n),
-		checkRanges(tenantnet.Blocks(n), n.GetRanges()), checkPhysical(n.GetPhysical()), checkNamespaces(n.GetNamespaces()),
-	); err != nil {
+	// The later checks take quadratic time, so the lengths come first.
+	if err := cmp.Or(checkSizes("subnets", n.GetSubnets(), 30, 126), checkSubnets(n.GetSubnets(), n.GetRouterAddresses(), maxBlocks),
+		checkLength("routed", len(n.GetRouted()), maxBlocks)); err != nil {
+		return err
+	}
+	if err := cmp.Or(checkBlocks(n), checkRanges(tenantnet.Blocks(n), n.GetRanges()), checkPhysical(n.GetPhysical()), checkNamespaces(n.GetNamespaces())); err != nil {
 		return err
 	}
 	if n.GetPhysical().GetTrunk() {

@@ -53,9 +53,12 @@ func validateNetwork(n *berthv1.TenantNetwork) error {
 	if both := prefixes(n.GetSubnets()); len(both) == 2 && both[0].Addr().Is4() == both[1].Addr().Is4() {
 		return invalid("subnets", "a network has at most one IPv4 and one IPv6 subnet").WithRemedy("to add addresses, widen the subnet")
 	}
+	// The later checks take quadratic time, so the lengths come first.
+	if err := cmp.Or(checkSizes("subnets", n.GetSubnets(), 29, 124), checkSubnets(n.GetSubnets(), n.GetRouterAddresses(), 2)); err != nil {
+		return err
+	}
 	if err := cmp.Or(
-		checkSizes("subnets", n.GetSubnets(), 29, 124), checkSubnets(n.GetSubnets(), n.GetRouterAddresses(), 2), checkRanges(tenantnet.Subnets(n), n.GetRanges()),
-		checkPhysical(n.GetPhysical()), checkOptionalName("gateway", n.GetGateway()),
+		checkRanges(tenantnet.Subnets(n), n.GetRanges()), checkPhysical(n.GetPhysical()), checkOptionalName("gateway", n.GetGateway()),
 		checkList("dns_servers", n.GetDnsServers(), 3, "use IP addresses without ports", checkUnicast),
 		checkGatewayAddresses(n.GetGateway(), n.GetExternalAddresses()),
 	); err != nil {

@@ -1,6 +1,7 @@
 package resource
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -67,6 +68,24 @@ func TestNetworkKindsRefuse(t *testing.T) {
 		}
 		if _, err := kind.Check(spec); err == nil || !strings.Contains(err.Error(), test[2]) {
 			t.Errorf("%s {%s}: got %v, want %q", test[0], test[1], err, test[2])
+		}
+	}
+}
+
+// With lists that fill a request, comparing each router with each subnet would take minutes.
+func TestLongListsAreRefusedBeforeTheyAreCompared(t *testing.T) {
+	subnets, routers := slices.Repeat([]string{"10.0.0.0/24"}, 2000), slices.Repeat([]string{"invalid"}, 2000)
+	for name, validate := range map[string]func() error{
+		"network": func() error {
+			return validateNetwork(&berthv1.TenantNetwork{Subnets: subnets, RouterAddresses: routers})
+		},
+		"external_network": func() error {
+			return validateExternalNetwork(&berthv1.ExternalNetwork{Subnets: subnets, RouterAddresses: routers})
+		},
+	} {
+		var err error
+		if allocs := testing.AllocsPerRun(1, func() { err = validate() }); err == nil || allocs > 100_000 {
+			t.Errorf("%s: %v after %.0f allocations", name, err, allocs)
 		}
 	}
 }
