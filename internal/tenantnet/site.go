@@ -26,14 +26,15 @@ func MachineDNSPort(namespace, network string) string {
 	return DNSPort(namespace, network) + ".machines"
 }
 
-// ServesMachines reports whether Berth's DNS server may answer on a physical network. Next to existing
-// routers, another host may have its address, so dns_servers must name it.
-func ServesMachines(n *berthv1.TenantNetwork) bool {
+// ServesMachines reports whether Berth's DNS server may answer on a physical network. routed is set if Berth's
+// router is on it. On an existing network, another host may have the server's address, so dns_servers must name it.
+func ServesMachines(n *berthv1.TenantNetwork, routed bool) bool {
+	existing := len(n.GetRouterAddresses()) > 0 || len(n.GetRanges()) > 0 && !routed
 	own := func(text string) bool {
 		a, _ := netip.ParseAddr(text)
 		return slices.ContainsFunc(Subnets(n), func(s Subnet) bool { return s.DNS == a })
 	}
-	return n.GetPhysical() != nil && (len(n.GetDnsServers())+len(n.GetRouterAddresses()) == 0 || slices.ContainsFunc(n.GetDnsServers(), own))
+	return n.GetPhysical() != nil && (len(n.GetDnsServers()) == 0 && !existing || slices.ContainsFunc(n.GetDnsServers(), own))
 }
 
 // Resolver describes the DNS server of a network's subnets to an appliance.

@@ -82,7 +82,7 @@ func (c *change) attachment() (grant *berthv1.AttachmentGrant, vlan uint32, err 
 		return nil, 0, problem.New(problem.Invalid, "", "cannot join network %q: %s", grant.GetNetwork(), why).
 			WithRemedy("correct the job, or set -physical-network and -switch with berth machine enroll -update")
 	}
-	grant.DnsServers, grant.Mac, grant.Mtu = nameservers(c.view, network), c.m.GetSpec().GetBootMac(), tenantnet.MTU(network, nil)
+	grant.DnsServers, grant.Mac, grant.Mtu = nameservers(c.view, a.GetNamespace(), grant), c.m.GetSpec().GetBootMac(), tenantnet.MTU(network, nil)
 	return grant, physical.GetVlan(), nil
 }
 
@@ -134,14 +134,20 @@ func addressesOf(installed *berthv1.MachineInstallation, seen []string) (address
 	return addresses
 }
 
-// nameservers returns the name servers of a network's machines. Berth's own needs a node on the physical network.
-func nameservers(view *state.View, network *berthv1.TenantNetwork) (servers []string) {
-	if len(network.GetDnsServers()) > 0 || !tenantnet.ServesMachines(network) {
+// nameservers returns the name servers of a machine. Berth's own needs a node on the physical network, and its
+// addresses are in the grant's subnets, which may predate a widening.
+func nameservers(view *state.View, namespace string, grant *berthv1.AttachmentGrant) (servers []string) {
+	network := networkOf(view, namespace, grant.GetNetwork())
+	routed := network.GetGateway() != ""
+	for user := range view.ResourceUsers(resource.Network.Ref(namespace, grant.GetNetwork())) {
+		routed = routed || user.GetKind() == resource.Router.Name
+	}
+	if len(network.GetDnsServers()) > 0 || !tenantnet.ServesMachines(network, routed) {
 		return network.GetDnsServers()
 	}
 	for node := range view.Nodes("") {
 		if has := node.GetAttributes(); has[tenantnet.AttrPhysical+network.GetPhysical().GetName()] != "" && has[tenantnet.AttrSite+"network"] != "" {
-			for _, s := range tenantnet.Subnets(network) {
+			for _, s := range tenantnet.Subnets(&berthv1.TenantNetwork{Subnets: grant.GetAddresses()}) {
 				servers = append(servers, s.DNS.String())
 			}
 			break
@@ -158,7 +164,8 @@ func nameserverWarnings(view *state.View, job *berthv1.Job) (warnings []string) 
 			continue
 		}
 		config, _ := g.MetalTask().MetalConfig() // validation reports an invalid config
-		if len(config.GetNetwork().GetNameservers())+len(nameservers(view, networkOf(view, job.GetNamespace(), attach.GetNetwork()))) == 0 {
+		grant := &berthv1.AttachmentGrant{Network: attach.GetNetwork(), Addresses: networkOf(view, job.GetNamespace(), attach.GetNetwork()).GetSubnets()}
+		if len(config.GetNetwork().GetNameservers())+len(nameservers(view, job.GetNamespace(), grant)) == 0 {
 			warnings = append(warnings, fmt.Sprintf("the machines of group %s get no name server; set dns_servers in network %s, or config.network.nameservers",
 				g.GetName(), attach.GetNetwork()))
 		}

@@ -115,3 +115,29 @@ func TestAttachmentLifecycle(t *testing.T) {
 		f.equal(f.machine("m1").GetLastOperation().GetVlan(), "100")
 	})
 }
+
+func TestNameservers(t *testing.T) {
+	inBubble(t, func(f *fixture) {
+		network := &berthv1.TenantNetwork{Subnets: []string{"10.2.0.0/23"}, Physical: &berthv1.PhysicalNetwork{Name: "dc"}}
+		want := func(servers string, change func(*state.Tx)) {
+			t.Helper()
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			f.index++
+			f.store.Update(f.index, time.Now(), func(tx *state.Tx) {
+				change(tx)
+				tx.PutResource(&berthv1.Resource{Kind: "network", Namespace: "default", Name: "rack", Spec: resource.Encode(network)})
+			})
+			beforeWidening := &berthv1.AttachmentGrant{Network: "rack", Addresses: []string{"10.2.1.3/24"}}
+			f.equal(nameservers(f.store.View(), "default", beforeWidening), servers)
+		}
+		want("[]", func(*state.Tx) {})
+		want("[10.2.1.2]", func(tx *state.Tx) {
+			tx.PutNode(&berthv1.Node{Id: "n1", Name: "n1", Attributes: map[string]string{"ovn.physical.dc": "up", "sites.network": "true"}})
+		})
+		want("[]", func(*state.Tx) { network.Ranges = []string{"10.2.1.3-10.2.1.9"} })
+		want("[10.2.1.2]", func(tx *state.Tx) {
+			tx.PutResource(&berthv1.Resource{Kind: "router", Namespace: "default", Name: "r", References: []*berthv1.ResourceRef{resource.Network.Ref("default", "rack")}})
+		})
+	})
+}

@@ -14,7 +14,7 @@ import (
 //
 // The network carries traffic without it, so a fault is reported only in the details.
 func (p *projection) machineDNS(n *network, status *berthv1.TenantNetworkStatus) {
-	if p.usage.metal[n.owner] == nil || !tenantnet.ServesMachines(n.spec) {
+	if p.usage.metal[n.owner] == nil || !tenantnet.ServesMachines(n.spec, n.router != nil) {
 		return
 	}
 	r, physical := p.space(n.namespace).resources[n.owner], n.spec.GetPhysical()

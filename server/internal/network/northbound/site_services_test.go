@@ -24,13 +24,6 @@ func (f *fixture) runMachine(groups ...string) *workload {
 	return f.run("a", "metal", "m1", on("rack", groups...), "10.3.0.9/24")
 }
 
-func (f *fixture) wantTraced(from, to, port string, allowed bool, want string) {
-	f.Helper()
-	if got, text := f.trace("a", from, to, port); got != allowed || !strings.Contains(text, want) {
-		f.Errorf("the trace from %s to %s lacks %q, or has the wrong result:\n%s", from, to, want, text)
-	}
-}
-
 func TestMachineReachesVirtualIP(t *testing.T) {
 	f := newLab(t)
 	f.set("", "public", publicNetwork(100))
@@ -66,7 +59,7 @@ func TestMachineReachesVirtualIP(t *testing.T) {
 			)
 		}
 	}
-	f.wantTraced("metal.g[0]", "web", "80/tcp", true, "forwarded to 10.1.0.4:80")
+	f.wantPath("metal.g[0]", "web", "80/tcp", true, "forwarded to 10.1.0.4:80")
 
 	t.Log("an instance that is no longer ready keeps its connections")
 	l, err := backends[1].netns.Listen("tcp", ":83")
@@ -117,6 +110,11 @@ func TestMachineDNSPlacement(t *testing.T) {
 	want("[n1] <served by node n1>")
 	f.changeNode("n1", func(n *berthv1.Node) { n.Status = berthv1.Node_down })
 	want("[n2]")
+	spec.Ranges = []string{"10.3.0.5-10.3.0.9"} // the other addresses belong to existing hosts
+	f.set("a", "rack", spec)
+	want("[] <>")
+	f.set("a", "r", &berthv1.Router{Networks: []string{"rack"}})
+	want("[n2]")
 	spec.RouterAddresses = []string{"10.3.0.254"}
 	f.set("a", "rack", spec)
 	want("[] <>")
@@ -147,8 +145,8 @@ func TestFloatingIPThroughNAT64(t *testing.T) {
 	f.eventually(func() string {
 		return fmt.Sprint(detailsOf(f.get(kindNAT64, "a", "t"), &berthv1.NAT64Status{}).GetFloatingIps())
 	}, "[ip]")
-	f.wantTraced("2001:db8:1::1", "ip", "80/tcp", true, "translated to IPv4")
-	f.wantTraced("2001:db8:1::1", "ip", "81/tcp", false, "no ingress rule")
+	f.wantPath("2001:db8:1::1", "ip", "80/tcp", true, "translated to IPv4")
+	f.wantPath("2001:db8:1::1", "ip", "81/tcp", false, "no ingress rule")
 	f.report("n1", f.get(kindNAT64, "a", "t"), &berthv1.SiteReport{Problem: "tayga is starting"})
 	f.wantStatus(kindFloating, "a", "ip", "is not translating")
 }
