@@ -114,6 +114,13 @@ func TestTenantNetworks(t *testing.T) {
 			h.want(h.get(from, address+":80"), source)
 		}
 
+		// The second change reverts the widening.
+		for _, step := range [][3]string{{"10.2.0.0/23", "fd02::/63", "4"}, {"10.2.0.0/24", "fd02::/64", "0"}} {
+			h.check(h.hook.tenant.widen(controller.Key{Namespace: "default", Name: "n2"}, tenantnet.Subnets(&berthv1.TenantNetwork{Subnets: step[:2]}),
+				tenantnet.Subnets(&berthv1.TenantNetwork{Subnets: grant(2, 10).GetAddresses()})))
+			h.want(h.in(both, "ip route show table all | grep -cE '^(10.2.0.0/23|fd02::/63) dev eth1' || true"), step[2])
+		}
+
 		zone := &berthv1.DNSZone{Domain: "corp.example", Networks: []string{"n2"}, Records: []*berthv1.DNSRecord{{Name: "db", Type: "A", Values: []string{"10.2.0.99"}}}}
 		h.check(h.hook.tenant.resolvers.zones.save(controller.Key{Namespace: "default", Name: "corp"}, zone))
 		h.want(h.resolve(both, "db db.other.berth. db.corp.example www.example"), "192.0.2.10 none 10.2.0.99 192.0.2.1")

@@ -20,8 +20,12 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// widenInterval is how often the routes are restored while a network has former subnets.
-const widenInterval = 10 * time.Second
+const (
+	// widenInterval is how often the routes are restored while a network has former subnets.
+	widenInterval = 10 * time.Second
+	// widenedRoutes marks the routes to widened subnets. iproute2 lists no program with this number.
+	widenedRoutes netlink.RouteProtocol = 171
+)
 
 // RunWidening extends running allocations and DNS ports to widened subnets until ctx is cancelled.
 func (h *Hook) RunWidening(ctx context.Context, cache *resources.Cache, log *slog.Logger) {
@@ -58,12 +62,9 @@ func (n *tenantNetworks) widen(network controller.Key, subnets, former []tenantn
 				continue
 			}
 			dns = p.DNSNamespace
-			for _, s := range subnets {
-				if e.Namespace != "" && slices.ContainsFunc(p.Addresses, s.Widens) {
-					errs = errors.Join(errs, e.Namespace.Do(func() error {
-						return addOnLink(p.interfaceName(), s.Prefix, unix.RT_TABLE_MAIN, firstRouteTable+p.Index)
-					}))
-				}
+			wider := slices.DeleteFunc(slices.Clone(subnets), func(s tenantnet.Subnet) bool { return !slices.ContainsFunc(p.Addresses, s.Widens) })
+			if e.Namespace != "" {
+				errs = errors.Join(errs, e.Namespace.Do(func() error { return setOnLink(p.interfaceName(), wider, unix.RT_TABLE_MAIN, firstRouteTable+p.Index) }))
 			}
 		}
 	}
@@ -75,14 +76,28 @@ func (n *tenantNetworks) widen(network controller.Key, subnets, former []tenantn
 	return errs
 }
 
-// addOnLink routes a subnet to an interface of the calling thread's namespace.
-func addOnLink(name string, subnet netip.Prefix, tables ...int) error {
+// setOnLink routes subnets to an interface of the calling thread's namespace. It removes the routes of earlier
+// calls, because a widening can be reverted.
+func setOnLink(name string, subnets []tenantnet.Subnet, tables ...int) error {
 	link, err := netlink.LinkByName(name)
-	for i := 0; err == nil && i < len(tables); i++ {
-		// The metric keeps it from replacing the route of an address.
-		err = netlink.RouteReplace(&netlink.Route{LinkIndex: link.Attrs().Index, Dst: ipNet(subnet), Scope: netlink.SCOPE_LINK, Table: tables[i], Priority: 1024})
+	if err != nil {
+		return err
 	}
-	return err
+	// The metric keeps a route from replacing that of an address.
+	route := netlink.Route{LinkIndex: link.Attrs().Index, Protocol: widenedRoutes, Scope: netlink.SCOPE_LINK, Priority: 1024}
+	existing, errs := netlink.RouteListFiltered(netlink.FAMILY_ALL, &route, netlink.RT_FILTER_OIF|netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE) // in any table
+	for _, old := range existing {
+		if !slices.ContainsFunc(subnets, func(s tenantnet.Subnet) bool { return s.Prefix.String() == old.Dst.String() }) {
+			errs = errors.Join(errs, netlink.RouteDel(&old))
+		}
+	}
+	for _, s := range subnets {
+		for _, table := range tables {
+			route.Dst, route.Table = ipNet(s.Prefix), table
+			errs = errors.Join(errs, netlink.RouteReplace(&route))
+		}
+	}
+	return errs
 }
 
 // widenDNS gives the DNS port in the calling thread's namespace its address in each subnet. It removes those of
@@ -93,7 +108,8 @@ func widenDNS(subnets, former []tenantnet.Subnet) error {
 	if err != nil {
 		return err
 	}
-	addresses, errs := netlink.AddrList(link, netlink.FAMILY_ALL)
+	addresses, err := netlink.AddrList(link, netlink.FAMILY_ALL)
+	errs := errors.Join(err, setOnLink(name, subnets, unix.RT_TABLE_MAIN))
 	for _, address := range addresses {
 		p, _ := netip.ParsePrefix(address.IPNet.String())
 		at := slices.IndexFunc(subnets, func(s tenantnet.Subnet) bool { return s.Prefix.Contains(p.Addr()) })
@@ -108,7 +124,7 @@ func widenDNS(subnets, former []tenantnet.Subnet) error {
 				errs = errors.Join(errs, netlink.AddrReplace(link, &netlink.Addr{IPNet: ipNet(s.Interface(s.DNS)), Flags: unix.IFA_F_NODAD}))
 			}
 		}
-		if errs = errors.Join(errs, addOnLink(name, subnets[at].Prefix, unix.RT_TABLE_MAIN)); !needed {
+		if !needed {
 			errs = errors.Join(errs, netlink.AddrDel(link, &address))
 		}
 	}
