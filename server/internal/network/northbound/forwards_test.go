@@ -108,3 +108,17 @@ func TestForwardsReportWhyTheyCarryNothing(t *testing.T) {
 	f.node("n1", "down", nil)
 	f.wantStatus(kindFloating, "a", "ports", "no node has a working link")
 }
+
+// Without a rule for SNAT, a router drops the packets for its own address, except for those of load balancers.
+func TestRoutersAddressWithoutSNAT(t *testing.T) {
+	f := newLab(t)
+	f.set("", "public", publicNetwork(0))
+	out := f.outside(0, "outside", "203.0.113.1/24")
+	f.set("a", "shop", overlay("", "10.1.0.0/24"))
+	f.set("a", "r", &berthv1.Router{Networks: []string{"shop"}, Gateway: "public", Snat: new(bool)})
+	f.set("a", "open", allowing(nil))
+	f.run("a", "web", "n2", on("shop", "open"), "10.1.0.3/24")
+	f.set("a", "web", onRouter(&berthv1.PortForward{Port: "8080/tcp", Target: "web.g[0]", To: 80}, &berthv1.PortForward{Port: "82/udp", Target: "web.g[0]"}))
+	f.expect(probe{from: out, to: "203.0.113.10", port: "8080/tcp", want: "web 203.0.113.1."},
+		probe{from: out, to: "203.0.113.10", port: "82/udp", size: 4000, want: "web 203.0.113.1."})
+}
