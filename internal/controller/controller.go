@@ -17,6 +17,7 @@ import (
 
 	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/panics"
+	"github.com/berthd/berth/internal/startup"
 )
 
 const (
@@ -108,13 +109,14 @@ func (c *Controller[K]) process(ctx context.Context, it *item[K], m metrics) (ag
 	panicked := panics.Catch(c.Log, cmp.Or(c.Panics, panics.Controller), func() { again, err = c.Reconcile(ctx, it.key) }, attrs...)
 	m.duration.Observe(time.Since(start).Seconds())
 	if err = cmp.Or(panicked, err); err == nil || ctx.Err() != nil {
-		it.backoff, it.logged = nil, ""
+		it.backoff = nil
+		it.logged.Store("")
 		return again
 	}
 	m.errors.Inc()
-	if err.Error() != it.logged {
-		it.logged = err.Error()
-		c.Log.Warn("reconciliation failed; retrying", append(attrs, "error", err)...)
+	if text := err.Error(); it.logged.Swap(text) != text {
+		persists := startup.While(func() bool { return it.logged.Load() == text })
+		c.Log.Warn("reconciliation failed; retrying", append(attrs, "error", err, "while", persists)...)
 	}
 	if it.backoff == nil {
 		it.backoff = delay.Doubling(firstBackoff, cmp.Or(c.MaxBackoff, defaultMaxBackoff))

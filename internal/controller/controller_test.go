@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/berthd/berth/internal/startup"
 )
 
 var discard = slog.New(slog.DiscardHandler)
@@ -121,6 +123,28 @@ func TestBackoffAndRequeue(t *testing.T) {
 		}
 		if n := metric(t, errorsTotal) - errorsBefore; n != 4 {
 			t.Errorf("%v errors were counted, want 4", n)
+		}
+	})
+}
+
+func TestOnlyLastingFailuresAreWarningsAtBoot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		began := time.Now()
+		c := &Controller[Key]{Log: slog.New(startup.NewHandler(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn})))}
+		c.Reconcile = func(_ context.Context, key Key) (time.Duration, error) {
+			if key.Name == "late" && time.Since(began) > 10*time.Second {
+				return 0, nil
+			}
+			return 0, errors.New("no interface")
+		}
+		c.Add(Key{Name: "late"})
+		c.Add(Key{Name: "broken"})
+		stop := start(t, c)
+		time.Sleep(2 * startup.Grace)
+		stop()
+		if got := log.String(); strings.Count(got, "WARN") != 1 || !strings.Contains(got, "name=broken") {
+			t.Errorf("want one warning, for the key that still fails:\n%s", got)
 		}
 	})
 }

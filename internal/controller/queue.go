@@ -2,6 +2,7 @@ package controller
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -16,9 +17,9 @@ type item[K comparable] struct {
 	running bool
 	timer   *time.Timer
 
-	// Only the worker that runs the key uses these.
+	// Only the worker that runs the key changes these.
 	backoff *delay.Backoff // nil unless the last run failed
-	logged  string         // the last error that was logged
+	logged  atomic.Value   // the text of the last run's error
 }
 
 // queue is a FIFO queue that holds each key at most once. Keys can be added before it is opened.
