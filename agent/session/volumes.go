@@ -7,14 +7,19 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// OpenPool returns the settings and credentials of a storage pool. It waits for the first session, because
-// a restarted agent opens its pools before it has one.
-func (c *Client) OpenPool(ctx context.Context, q *berthv1.OpenPoolRequest) (*berthv1.PoolAccess, error) {
+// awaitService is like service, but waits for the first session. A starting agent opens its pools and
+// volumes before it has one.
+func (c *Client) awaitService(ctx context.Context) (berthv1.AgentServiceClient, error) {
 	select {
 	case <-c.established:
 	case <-ctx.Done():
 	}
-	rpc, err := c.service()
+	return c.service()
+}
+
+// OpenPool returns the settings and credentials of a storage pool.
+func (c *Client) OpenPool(ctx context.Context, q *berthv1.OpenPoolRequest) (*berthv1.PoolAccess, error) {
+	rpc, err := c.awaitService(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -27,7 +32,7 @@ func (c *Client) OpenPool(ctx context.Context, q *berthv1.OpenPoolRequest) (*ber
 
 // OpenVolume records the node as a writer of a volume, and returns access to it.
 func (c *Client) OpenVolume(ctx context.Context, q *berthv1.OpenVolumeRequest) (*berthv1.VolumeAccess, error) {
-	rpc, err := c.service()
+	rpc, err := c.awaitService(ctx)
 	if err != nil {
 		return nil, err
 	}
