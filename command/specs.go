@@ -88,6 +88,8 @@ func (a *app) loadJob(name string, f *specFlags) (*berthv1.Job, error) {
 	}
 	if job.GetNamespace() == "" {
 		job.Namespace = cmp.Or(a.Flags.CurrentNamespace(a.Getenv), "default")
+	} else if flag := a.Flags.Namespace; flag != "" && flag != job.GetNamespace() {
+		a.Note("Warning: -namespace %s is ignored, because the spec sets the namespace %q.", flag, job.GetNamespace())
 	}
 	a.SpecNamespace = job.GetNamespace()
 	return job, nil
