@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -133,10 +134,8 @@ func (s *step) retry(ctx context.Context, write func() error) error {
 		if !held || !s.waits || time.Now().After(deadline) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(releasePollInterval):
+		if err := delay.Sleep(ctx, releasePollInterval); err != nil {
+			return err
 		}
 	}
 }

@@ -23,7 +23,6 @@ const (
 	reasonLeaseDecides  = "its node is down; a successor takes over its disks when their lease expires or is released"
 	reasonReplaced      = "replaced while its node was disconnected"
 	reasonKeptOld       = lineage.ReasonKeptOld
-	reasonNotAllowed    = "its node does not fit version %d"
 	statusScheduled     = "waiting for the next scheduled run"
 	statusPaused        = "its schedule is paused"
 	statusParameterized = "waiting to be dispatched"
