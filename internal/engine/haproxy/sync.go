@@ -5,28 +5,36 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 )
 
-// MaxDisabled is the number of disabled servers above which a reload should free their memory.
-const MaxDisabled = 256
+const (
+	// Above maxDisabled servers or maxCommits certificates, a reload should free their memory. HAProxy 2.6 loses about
+	// 20 KiB for each replaced certificate of a listener.
+	maxDisabled, maxCommits = 256, 512
+	// commitsVariable counts the certificates that a worker has loaded at runtime.
+	commitsVariable = "proc.commits"
+)
 
 // syncer is one call of Sync. It runs no command after the first error.
 type syncer struct {
 	client   Client
 	from, to *Config
-	err      error
+	// commits is the value of commitsVariable, if this call has changed it.
+	commits int
+	err     error
 }
 
 // Sync makes the newest worker match a configuration with the same ID. from is the configuration that the worker
-// has, or nil if that is unknown, as it is after an error. Sync returns the number of disabled servers. Servers are
-// never deleted: HAProxy 2.6 may still refer to a deleted one.
-func (c Client) Sync(ctx context.Context, from, to *Config) (disabled int, err error) {
+// has, or nil if that is unknown, as it is after an error. Sync reports whether the worker holds enough unused
+// memory to need a reload. Servers are never deleted: HAProxy 2.6 may still refer to a deleted one.
+func (c Client) Sync(ctx context.Context, from, to *Config) (reload bool, err error) {
 	if from == nil {
 		from = &Config{}
 	}
 	stats, err := c.Stats(ctx, 0)
-	s := &syncer{c, from, to, err}
+	s := &syncer{client: c, from: from, to: to, err: err}
 	// Everything that a route needs exists before a map selects it, and is removed afterwards.
 	s.variables(ctx, false)
 	s.files(ctx, to.certificateLists, s.certificateList)
@@ -38,8 +46,8 @@ func (c Client) Sync(ctx context.Context, from, to *Config) (disabled int, err e
 		stats, s.err = c.Stats(ctx, 0) // the queues of retired slots no longer grow
 	}
 	s.variables(ctx, true)
-	disabled = s.disableServers(ctx, to.pools, stats)
-	return disabled, s.err
+	disabled := s.disableServers(ctx, to.pools, stats)
+	return disabled > maxDisabled || s.commits > maxCommits, s.err
 }
 
 func (s *syncer) ask(ctx context.Context, command string) (answer string) {
@@ -120,6 +128,8 @@ func without(all, others []string) []string {
 func (s *syncer) keyPair(ctx context.Context, name string) {
 	s.run(ctx, "Transaction ", "set ssl cert %s <<\n%s\n", name, strings.Join(s.lines(name), "\n"))
 	s.run(ctx, "Success!", "commit ssl cert %s", name)
+	count := s.run(ctx, "value=<", "experimental-mode on; set var %s var(%[1]s,0),add(1); get var %[1]s", commitsVariable)
+	s.commits, _ = strconv.Atoi(strings.TrimSuffix(count, ">"))
 }
 
 // certificateList adds certificates before it removes any, so that a host always has one.

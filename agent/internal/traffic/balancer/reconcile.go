@@ -161,11 +161,11 @@ func (r *replica) update(ctx context.Context, config *haproxy.Config) error {
 	}
 	if info.ConfigID == config.ID {
 		r.newest.learn(config)
-		disabled, err := r.client.Sync(ctx, r.newest.synced, config)
+		reload, err := r.client.Sync(ctx, r.newest.synced, config)
 		if r.newest.synced = nil; err == nil {
 			r.newest.synced = config
 		}
-		if err == nil && disabled <= haproxy.MaxDisabled || ctx.Err() != nil {
+		if err == nil && !reload || ctx.Err() != nil {
 			return err
 		} else if err != nil {
 			r.log.Warn("cannot change the running HAProxy; reloading instead", "error", err)

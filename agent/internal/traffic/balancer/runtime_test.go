@@ -3,8 +3,10 @@ package balancer
 import (
 	"crypto/tls"
 	"fmt"
+	"io"
 	"maps"
 	"math/rand/v2"
+	"net"
 	"net/http"
 	"os"
 	"slices"
@@ -95,6 +97,29 @@ func TestLargeConditionsAndCertificates(t *testing.T) {
 			t.Errorf("status %d (%v), want %d", got.status, got.err, want)
 		}
 	}
+}
+
+func TestReloadFreesReplacedCertificates(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	renew := func() { l.certify("https", "a.test") }
+	renew()
+	l.declare(`{'listeners': [{'name': 'https', 'port': 8443, 'tls': {}, 'routes': [{'service': 'web'}]}]}`)
+	l.start()
+	check(t, l.runtime().WithSocket(haproxy.AdminSocket, func(path string) error {
+		conn, err := net.Dial("unix", path)
+		check(t, err)
+		defer conn.Close()
+		fmt.Fprintln(conn, "experimental-mode on; set var proc.commits int(510)")
+		_, err = io.ReadAll(conn)
+		return err
+	}))
+	l.withoutReload(renew)
+	before := l.workers()[0]
+	if l.applying(renew); l.workers()[0] == before {
+		t.Error("the worker keeps the memory of all its certificates")
+	}
+	l.withoutReload(renew)
 }
 
 // churn changes a load balancer and two sidecars. The load balancer and the sidecar "web" call the sidecar "api".

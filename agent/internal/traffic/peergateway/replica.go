@@ -209,13 +209,13 @@ func (r *replica) sync(ctx context.Context, info haproxy.Info, config *haproxy.C
 	if info.PID != r.syncedPID {
 		from = nil
 	}
-	disabled, err := r.client.Sync(ctx, from, config)
+	reload, err := r.client.Sync(ctx, from, config)
 	if err == nil {
 		r.synced, r.syncedPID = config, info.PID
 	} else if ctx.Err() == nil {
 		r.log.Warn("cannot change a gateway's running HAProxy; reloading instead", "error", err)
 	}
-	return err == nil && disabled <= haproxy.MaxDisabled
+	return err == nil && !reload
 }
 
 // load makes HAProxy run the configuration.
