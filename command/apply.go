@@ -154,6 +154,9 @@ func (r *applyRun) plan(ctx context.Context) (*apply.Plan, error) {
 			r.width = max(r.width, len(o.ID.String()))
 		}
 	}
+	if !r.dryRun {
+		cluster.OnWait = r.noteWaiting
+	}
 	plan, err := cluster.Plan(ctx, changes, prunable...)
 	if err == nil && r.set != nil {
 		err = r.set.Check(ctx)

@@ -80,6 +80,19 @@ func (d *Deleter) Wait(ctx context.Context) error {
 	return ctx.Err()
 }
 
+// getAfterCleanup returns a change's object. With OnWait, a deleted resource first gets time to release its name.
+func (c *Cluster) getAfterCleanup(ctx context.Context, change *Change) (*Object, error) {
+	live, err := change.kind.get(ctx, change.ID)
+	if err != nil || live.Status != "deleting" || c.OnWait == nil {
+		return live, err
+	}
+	d := &Deleter{cluster: c, OnWait: c.OnWait, leaving: []*deletion{{Object: live, deadline: time.Now().Add(releaseTimeout)}}}
+	if err := d.Wait(ctx); err != nil {
+		return nil, err
+	}
+	return change.kind.get(ctx, change.ID)
+}
+
 // addLeavingUsers adds the users of a resource that an earlier command has deleted.
 func (d *Deleter) addLeavingUsers(ctx context.Context, o *Object) {
 	r, _ := o.Stored.(*berthv1.Resource)

@@ -88,6 +88,8 @@ type Cluster struct {
 	api *client.Client
 	// Kinds are in the order in which they are written.
 	Kinds []*Kind
+	// OnWait, if set, makes Plan wait for a declared resource that is still being deleted. It is called before the wait.
+	OnWait func(*Object)
 }
 
 // New returns a Cluster. It does no I/O.

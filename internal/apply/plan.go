@@ -51,7 +51,7 @@ func (c *Cluster) Plan(ctx context.Context, changes []*Change, obsolete ...*Obje
 	p := &Plan{Changes: changes, byID: map[ID]*Change{}, declared: map[ID]int{}, installs: map[string]bool{}}
 	for _, change := range changes {
 		p.declared[ID{Kind: change.Kind, Namespace: change.Namespace}]++
-		live, err := change.kind.get(ctx, change.ID)
+		live, err := c.getAfterCleanup(ctx, change)
 		switch {
 		case err == nil:
 			change.Live = live
