@@ -16,7 +16,10 @@ const (
 	PathRegex = "regex"
 )
 
-var regexText = newPattern(`^[ -~]{1,512}$`)
+var (
+	regexText      = newPattern(`^[ -~]{1,512}$`)
+	groupReference = newPattern(`\$[0-9]`)
+)
 
 // MatchesPrefix reports whether a route's path is a prefix.
 func MatchesPrefix(r *berthv1.Route) bool {
@@ -52,6 +55,12 @@ func validateRoutePath(at string, r *berthv1.Route) error {
 	}
 	if _, err := ParsePathRegex(r.GetPath()); err != nil {
 		return invalid(at+"path", "%w", err).WithRemedy(`use RE2 syntax for the whole path, such as "/users/[0-9]+" or ".*[.]png"`)
+	}
+	for _, to := range [][2]string{{"redirect.path", r.GetRedirect().GetPath()}, {"rewrite.path", r.GetRewrite().GetPath()}} {
+		if groupReference.MatchString(to[1]) {
+			return invalid(at+to[0], "path %.80q cannot refer to a group of the regular expression", to[1]).
+				WithRemedy(`to keep the rest of a path, match its prefix without path_type; write a literal "$" as "%%24"`)
+		}
 	}
 	return nil
 }
