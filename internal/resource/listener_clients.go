@@ -2,9 +2,6 @@ package resource
 
 import (
 	"cmp"
-	"crypto/x509"
-	"encoding/pem"
-	"strings"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -23,25 +20,4 @@ func validateClients(at string, l *berthv1.Listener) error {
 		checkList(at+"trusted_proxies", l.GetTrustedProxies(), maxAddresses, `use "192.0.2.7" or "192.0.2.0/24"`, parses(ParseSource)),
 		checkAuthorities(at+"tls.client_ca", l.GetTls().GetClientCa()),
 	)
-}
-
-// checkAuthorities checks CA certificates in PEM form. text may be empty.
-func checkAuthorities(field, text string) error {
-	const maxLength, remedy = 64 << 10, `use only CA certificates in PEM form, as from file("ca.pem")`
-	if len(text) > maxLength {
-		return invalid(field, "the certificates have %d bytes; the limit is %d", len(text), maxLength)
-	}
-	n := 0
-	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
-		if n++; block.Type != "CERTIFICATE" {
-			return invalid(field, "block %d has the type %.40q", n, block.Type).WithRemedy(remedy)
-		}
-		if _, err := x509.ParseCertificate(block.Bytes); err != nil {
-			return invalid(field, "certificate %d is invalid: %w", n, err).WithRemedy(remedy)
-		}
-	}
-	if text != "" && (n == 0 || n != strings.Count(text, "-----BEGIN")) {
-		return invalid(field, "the text is not valid PEM").WithRemedy(remedy)
-	}
-	return nil
 }

@@ -13,6 +13,7 @@ import (
 // The types of the task events that report the checks of fixed addresses.
 const (
 	EventAddressesFailing = "addresses failing"
+	EventRouteFailing     = "route failing"
 	EventAddressesPassing = "addresses passing"
 )
 
@@ -60,33 +61,70 @@ func (b Backend) checkOptions(s Server) (options string) {
 	return options
 }
 
-// Failing describes the fixed addresses that fail their check, or returns "".
-func (c *Config) Failing(stats map[Key]Stat) string {
-	const shown = 8
-	var addresses []string
-	for _, b := range c.Backends {
-		for _, s := range b.Servers {
-			if !b.retired && b.Route.GetCheck() != nil && s.AllocID == "" && stats[Key{b.Name, s.Name}].Down {
-				addresses = append(addresses, s.Address.String())
-			}
-		}
-	}
-	slices.Sort(addresses)
-	if addresses = slices.Compact(addresses); len(addresses) > shown {
-		return fmt.Sprintf("%s and %d more", strings.Join(addresses[:shown], ", "), len(addresses)-shown)
-	}
-	return strings.Join(addresses, ", ")
+// CheckReport describes the fixed addresses that fail their check. It is the zero value if none does.
+type CheckReport struct {
+	// Addresses lists the addresses, with the cause of each failure.
+	Addresses string
+	// WholeRoute reports whether a route has no other server. Addresses then lists only those of such routes.
+	WholeRoute bool
 }
 
-// FailingAddresses returns the last result of Config.Failing that a replica's task has reported.
-func FailingAddresses(state *berthv1.TaskState) string {
-	for _, e := range slices.Backward(state.GetEvents()) {
-		switch e.GetType() {
-		case EventAddressesFailing:
-			return e.GetMessage()
-		case EventAddressesPassing, EventLoaded, EventRejected: // the agent repeats a failure after the last two
-			return ""
+// Failing returns the report for a worker's statistics.
+func (c *Config) Failing(stats map[Key]Stat) CheckReport {
+	const shown = 8
+	var addresses, ofWholeRoutes []string
+	for _, b := range c.Backends {
+		if b.retired || b.Route.GetCheck() == nil {
+			continue
+		}
+		var failing []string
+		for _, s := range b.Servers {
+			if stat := stats[Key{b.Name, s.Name}]; s.AllocID == "" && stat.Down {
+				failing = append(failing, s.Address.String()+checkFailure(stat))
+			}
+		}
+		if addresses = append(addresses, failing...); len(failing) == len(b.Servers) {
+			ofWholeRoutes = append(ofWholeRoutes, failing...)
 		}
 	}
+	if len(ofWholeRoutes) > 0 {
+		addresses = ofWholeRoutes
+	}
+	slices.Sort(addresses)
+	addresses = slices.Compact(addresses)
+	report := CheckReport{Addresses: strings.Join(addresses[:min(len(addresses), shown)], ", "), WholeRoute: len(ofWholeRoutes) > 0}
+	if len(addresses) > shown {
+		report.Addresses += fmt.Sprintf(" and %d more", len(addresses)-shown)
+	}
+	return report
+}
+
+// checkFailure returns the cause of a server's last failed check in parentheses, or "" if that check passed.
+func checkFailure(s Stat) string {
+	switch s.CheckStatus {
+	case "L4CON", "SOCKERR":
+		return " (cannot connect)"
+	case "L4TOUT", "L6TOUT", "L7TOUT":
+		return " (timeout)"
+	case "L6RSP":
+		return " (TLS handshake failed)"
+	case "L7RSP":
+		return " (invalid response)"
+	case "L7STS":
+		return fmt.Sprintf(" (status %d)", s.CheckCode)
+	}
 	return ""
+}
+
+// LastCheckReport returns the last result of Config.Failing that a replica's task has reported.
+func LastCheckReport(state *berthv1.TaskState) CheckReport {
+	for _, e := range slices.Backward(state.GetEvents()) {
+		switch e.GetType() {
+		case EventAddressesFailing, EventRouteFailing:
+			return CheckReport{Addresses: e.GetMessage(), WholeRoute: e.GetType() == EventRouteFailing}
+		case EventAddressesPassing, EventLoaded, EventRejected: // the agent repeats a failure after the last two
+			return CheckReport{}
+		}
+	}
+	return CheckReport{}
 }

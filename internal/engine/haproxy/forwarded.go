@@ -56,6 +56,8 @@ func (r *renderer) admitConnections(l *berthv1.Listener) {
 func (r *renderer) findClient(l *berthv1.Listener) {
 	proxies, conditions := r.trustedProxies(l), []string{isProxied}
 	r.line("http-request set-var(txn.proxy) src if { src -f %s }", proxies)
+	// hdr_ip ignores a port after an IPv4 address, but cannot parse "[2001:db8::7]:443".
+	r.line(`http-request replace-value x-forwarded-for '^\[([0-9A-Fa-f:.]+)\](:[0-9]+)?$' '\1' if %s`, isProxied)
 	for i := 1; i <= maxProxies; i++ {
 		entry := fmt.Sprintf("req.hdr_ip(x-forwarded-for,-%d)", i)
 		r.line("http-request set-src %s if %s", entry, strings.Join(conditions, " "))

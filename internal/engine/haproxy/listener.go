@@ -188,7 +188,7 @@ func (r *renderer) accessLog(l *berthv1.Listener) {
 		fields += `,"duration_ms":%Tt`
 	}
 	r.line("log stdout len 4095 format raw local0")
-	r.line(`log-format '{%s,"route":"%%[var(txn.label,%s)]","instance":"%%s","bytes_in":%%U,"bytes_out":%%B,"termination":"%%ts"}'`, fields, frontendName(l))
+	r.line(`log-format '{%s,"route":"%%[var(txn.label,%s)]","instance":"%%s","bytes_in":%%U,"bytes_out":%%B,"termination":"%%ts","backend_connection":"%%[bc_err_str]"}'`, fields, frontendName(l))
 }
 
 // handOver ends a backend that passes its requests to the newest worker, which also logs them.

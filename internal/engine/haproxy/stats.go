@@ -24,6 +24,9 @@ type Stat struct {
 	Weight  int
 	// Down reports whether a server fails its check or is ejected.
 	Down bool
+	// CheckStatus is the result of a server's last check, such as L4CON, and CheckCode is its HTTP status.
+	CheckStatus string
+	CheckCode   uint64
 	// Active and Queued are the requests or connections in progress, and those that wait for a free server.
 	Active, Queued uint64
 	// Started counts requests or connections. For a server it counts attempts, including Retried ones.
@@ -80,6 +83,8 @@ func parseStats(text string) (map[Key]Stat, error) {
 			Active: number("scur"), Queued: number("qcur"), Started: number("stot"), Retried: number("wretr") + number("wredis"),
 			Responses:    [5]uint64{number("hrsp_1xx"), number("hrsp_2xx"), number("hrsp_3xx"), number("hrsp_4xx"), number("hrsp_5xx")},
 			Down:         strings.HasPrefix(fields[columns["status"]], "DOWN"),
+			CheckStatus:  strings.TrimPrefix(fields[columns["check_status"]], "* "), // marks a check in progress
+			CheckCode:    number("check_code"),
 			Denied:       number("dreq"),
 			Failed:       number("econ") + number("eresp") + number("wredis"),
 			ResponseTime: time.Duration(number("rtime")) * time.Millisecond,

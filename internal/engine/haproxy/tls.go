@@ -1,6 +1,7 @@
 package haproxy
 
 import (
+	"encoding/pem"
 	"fmt"
 	"slices"
 
@@ -30,9 +31,24 @@ func (r *renderer) listenerTLS(l *berthv1.Listener) string {
 		options += " alpn h2,http/1.1"
 	}
 	if verifiesClients(l) {
-		options += " ca-file " + r.file(".ca", []byte(l.GetTls().GetClientCa())) + " verify " + map[bool]string{true: "optional", false: "required"}[l.GetTls().GetClientOptional()]
+		options += " ca-file " + r.authorities(l.GetTls().GetClientCa()) + " verify " + map[bool]string{true: "optional", false: "required"}[l.GetTls().GetClientOptional()]
 	}
 	return options
+}
+
+// anyPurpose is the DER form of OpenSSL's trust settings with anyExtendedKeyUsage.
+const anyPurpose = "\x30\x08\x30\x06\x06\x04\x55\x1d\x25\x00"
+
+// authorities adds a file with CA certificates, and returns its name. Without trust settings, OpenSSL would use an
+// intermediate CA only together with its root.
+func (r *renderer) authorities(text string) string {
+	certificates, err := resource.ParseAuthorities(text)
+	r.fail(err)
+	var file []byte
+	for _, c := range certificates {
+		file = append(file, pem.EncodeToMemory(&pem.Block{Type: "TRUSTED CERTIFICATE", Bytes: slices.Concat(c.Raw, []byte(anyPurpose))})...)
+	}
+	return r.file(".ca", file)
 }
 
 // certificateList adds a listener's certificates, and returns the name of their list.
@@ -40,16 +56,16 @@ func (r *renderer) certificateList(l *berthv1.Listener) string {
 	var entries []string
 	lastFile := map[string]string{} // by host
 	for _, c := range r.in.Status.GetCertificates() {
-		pem := r.in.Certificates[c.GetVariable()]
-		if c.GetListener() != l.GetName() || pem == "" {
+		pair := r.in.Certificates[c.GetVariable()]
+		if c.GetListener() != l.GetName() || pair == "" {
 			continue
 		}
 		if entries == nil {
-			entries = append(entries, r.keyPair(frontendName(l), pem)+" "+defaultServerName)
+			entries = append(entries, r.keyPair(frontendName(l), pair)+" "+defaultServerName)
 		}
 		// HAProxy prefers the certificate that was added first. To keep the order, a certificate gets a new name
 		// whenever an earlier one for the same host does.
-		identity := []string{frontendName(l), c.GetVariable(), pem}
+		identity := []string{frontendName(l), c.GetVariable(), pair}
 		for _, host := range c.GetHosts() {
 			identity = append(identity, lastFile[host])
 		}
@@ -57,7 +73,7 @@ func (r *renderer) certificateList(l *berthv1.Listener) string {
 		for _, host := range c.GetHosts() {
 			lastFile[host] = name
 		}
-		entries, r.config.Files[name] = append(entries, name), []byte(pem)
+		entries, r.config.Files[name] = append(entries, name), []byte(pair)
 	}
 	if entries == nil {
 		r.fail(fmt.Errorf("listener %.80q has no certificate", l.GetName()))
@@ -90,10 +106,10 @@ func (r *renderer) backendTLS(route *berthv1.Route) string {
 	}
 	options := " ssl verify required ca-file @system-ca"
 	if tls.GetCa() != "" {
-		options = " ssl verify required ca-file " + r.file(".ca", []byte(tls.GetCa()))
+		options = " ssl verify required ca-file " + r.authorities(tls.GetCa())
 	}
-	if pem := r.in.ClientCertificate(route); pem != "" {
-		options += " crt " + r.keyPair("client-"+digest(tls.GetSecret()), pem)
+	if pair := r.in.ClientCertificate(route); pair != "" {
+		options += " crt " + r.keyPair("client-"+digest(tls.GetSecret()), pair)
 	}
 	if r.preload(options); isHTTP2(route) {
 		options += " alpn h2,http/1.1 check-alpn h2,http/1.1 ws h1"

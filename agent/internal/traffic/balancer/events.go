@@ -20,7 +20,7 @@ func (r *replica) setOutcome(o outcome) {
 // reportChecks has the task's goroutine report a change in the checks of fixed addresses.
 func (r *replica) reportChecks() {
 	failing := r.config.Failing(r.newest.stats)
-	if old, _ := r.failing.Swap(failing).(string); old != failing {
+	if old, _ := r.failing.Swap(failing).(haproxy.CheckReport); old != failing {
 		r.onOutcome()
 	}
 }
@@ -29,7 +29,7 @@ func (r *replica) reportChecks() {
 // repeated with each new one.
 func (r *replica) emitEvents(t *hook.Task) {
 	o := r.outcome.Load()
-	failing, _ := r.failing.Load().(string)
+	failing, _ := r.failing.Load().(haproxy.CheckReport)
 	if o == nil || o == r.reported && failing == r.reportedFailing {
 		return
 	}
@@ -38,9 +38,12 @@ func (r *replica) emitEvents(t *hook.Task) {
 	} else if o != r.reported {
 		t.Progress(haproxy.EventLoaded, "configuration "+o.configID)
 	}
-	if failing != "" {
-		t.Progress(haproxy.EventAddressesFailing, failing)
-	} else if r.reportedFailing != "" {
+	switch {
+	case failing.WholeRoute:
+		t.Progress(haproxy.EventRouteFailing, failing.Addresses)
+	case failing.Addresses != "":
+		t.Progress(haproxy.EventAddressesFailing, failing.Addresses)
+	case r.reportedFailing.Addresses != "":
 		t.Progress(haproxy.EventAddressesPassing, "no fixed address fails its check")
 	}
 	r.reported, r.reportedFailing = o, failing

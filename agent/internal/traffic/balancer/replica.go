@@ -63,11 +63,11 @@ type replica struct {
 	// staleAt is when the latest identity should long have been replaced. It is nil without one.
 	staleAt atomic.Pointer[time.Time]
 	outcome atomic.Pointer[outcome]
-	// failing holds the latest result of Config.Failing, a string.
+	// failing holds the latest result of Config.Failing, a haproxy.CheckReport.
 	failing atomic.Value
 	// reported and reportedFailing are the last values that became events. Only the task's goroutine uses them.
 	reported        *outcome
-	reportedFailing string
+	reportedFailing haproxy.CheckReport
 
 	changed, woken, stop chan struct{} // capacity 1
 	drainRequests        chan *drain

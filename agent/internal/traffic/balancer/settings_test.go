@@ -65,6 +65,7 @@ func TestTrustedProxies(t *testing.T) {
 	}
 	for _, c := range [][3]string{
 		{proxy, "192.0.2.7", "[192.0.2.7] [https]"}, {proxy, "198.51.100.1, 2001:db8::7, 10.1.1.1", "[2001:db8::7] [https]"},
+		{proxy, "198.51.100.1, [2001:db8::7]:443, 10.1.1.1:80", "[2001:db8::7] [https]"}, {proxy, "[2001:db8::7]", "[2001:db8::7] [https]"},
 		{proxy, "198.51.100.1, 10.1.1.1, unknown", "[127.0.0.2] [https]"}, {direct, "192.0.2.7", "[127.0.0.3] [http]"},
 	} {
 		if got := described(send(c[0], "/", c[1])); got != c[2] {
@@ -144,19 +145,24 @@ func TestFixedAddressesAreChecked(t *testing.T) {
 	l.start()
 	l.withoutReload(func() { l.routes(route, strings.Join(addresses, `', '`)) })
 	state := &berthv1.TaskState{}
-	reported := func() string {
+	reported := func() haproxy.CheckReport {
 		l.m.replica("replica").emitEvents(&hook.Task{Progress: func(kind, message string) {
 			state.Events = append(state.Events, &berthv1.TaskEvent{Type: kind, Message: message})
 		}})
-		return haproxy.FailingAddresses(state)
+		return haproxy.LastCheckReport(state)
 	}
 	for i := range sick {
 		sick[i].Store(true)
-		l.eventually("the address is reported", func() bool { return reported() == addresses[i] })
+		l.eventually("the address is reported", func() bool { return reported() == haproxy.CheckReport{Addresses: addresses[i] + " (status 503)"} })
 		if got := l.spread(6, "/"); got[fmt.Sprint("m", 1-i)] != 6 {
 			t.Errorf("while m%d fails: %v", i, got)
 		}
 		sick[i].Store(false)
-		l.eventually("both addresses answer", func() bool { return reported() == "" && len(l.spread(6, "/")) == 2 })
+		l.eventually("both addresses answer", func() bool { return reported().Addresses == "" && len(l.spread(6, "/")) == 2 })
 	}
+	sick[0].Store(true)
+	sick[1].Store(true)
+	l.eventually("the route is reported", func() bool { return reported().WholeRoute })
+	l.routes(`{'backends': [{'addresses': ['%s']}], 'check': {'interval': '0.1s'}, 'backend_tls': {'server_name': 'db.test', 'ca': %q}}`, addresses[0], newTestCA(t).pem())
+	l.eventually("the handshake is reported", func() bool { return reported().Addresses == addresses[0]+" (TLS handshake failed)" })
 }

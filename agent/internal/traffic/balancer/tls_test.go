@@ -2,14 +2,17 @@ package balancer
 
 import (
 	"bufio"
+	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"crypto/x509/pkix"
 	"encoding/base64"
 	"encoding/pem"
 	"fmt"
 	"io"
 	"log"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -138,6 +141,50 @@ func TestClientCertificates(t *testing.T) {
 	l.eventually("the request is held", func() bool { return l.traffic("late").held == 1 })
 	l.serve("late", l.instance("late"))
 	isAlice(<-held)
+}
+
+// intermediate returns a CA that ca has signed.
+func (ca *testCA) intermediate(name string) *testCA {
+	next := newTestCA(ca.t)
+	template := &x509.Certificate{Subject: pkix.Name{CommonName: name}, NotAfter: ca.cert.NotAfter, IsCA: true, BasicConstraintsValid: true}
+	der, err := x509.CreateCertificate(rand.Reader, template, ca.cert, next.key.Public(), ca.key)
+	check(ca.t, err)
+	next.cert, err = x509.ParseCertificate(der)
+	check(ca.t, err)
+	return next
+}
+
+func TestIntermediateCAWithoutRoot(t *testing.T) {
+	t.Parallel()
+	l, root := newLab(t), newTestCA(t)
+	ca, sibling := root.intermediate("ours"), root.intermediate("theirs")
+	own := ca.issue("/lb", time.Hour)
+	l.setCertificate(resource.BackendCertificates, "client", own.GetChain(), own.GetKey())
+	l.status.Certificates[0].Name = "client"
+	server := l.certify("https", "a.test")
+	l.serve("web", l.secureInstance(ca))
+	l.declare(`{'access_log': true, 'listeners': [{'name': 'https', 'port': 8443, 'tls': {'client_ca': %q}, 'routes': [
+		{'path': '/name', 'service': 'web', 'retries': 0, 'backend_tls': {'server_name': 'other.test', 'ca': %[1]q, 'secret': 'client'}},
+		{'service': 'web', 'backend_tls': {'server_name': 'web.default.berth', 'ca': %[1]q, 'secret': 'client'}}]}]}`,
+		"\ufeff"+strings.ReplaceAll(ca.pem(), "\n", "\r\n  "))
+	l.start()
+	get := func(issuer *testCA, path string) answer {
+		svid, config := issuer.issue("/alice", time.Hour), trusting("a.test", server)
+		svid.Chain += issuer.pem() + root.pem()
+		config.GetClientCertificate = issuer.clientTLS(svid, "").GetClientCertificate
+		return l.do(&http.Client{Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}, "GET", "https://"+l.at(8443)+path)
+	}
+	if got := get(ca, "/"); got.status != http.StatusOK {
+		t.Errorf("a client of the CA: %+v", got)
+	}
+	if got := get(sibling, "/"); got.err == nil {
+		t.Errorf("a client of another CA with the same root: %+v", got)
+	}
+	get(ca, "/name")
+	l.eventually("the access log has the TLS error", func() bool {
+		b, _ := os.ReadFile(l.output)
+		return strings.Contains(string(b), `"backend_connection":"Server presented an SSL certificate different from`)
+	})
 }
 
 func TestCertificatesChangeWithoutReload(t *testing.T) {

@@ -117,7 +117,7 @@ func (cfg Config) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.
 		again, certificateProblem = time.Second, err.Error()
 	}
 	status.Reason = cmp.Or(reasonOf(refused), b.replicaProblem(replicas, cfg.Health), b.announcementProblem(), b.addressProblem(), b.serviceProblem(),
-		b.securityProblem(replicas, cfg.Trace), certificateProblem)
+		b.securityProblem(replicas, cfg.Trace), certificateProblem, checkProblem(replicas))
 	status.Ready, status.Details = status.GetReason() == "", resource.Encode(b.details)
 	if !status.GetReady() {
 		again = min(cmp.Or(again, recheckDelay), recheckDelay)

@@ -11,10 +11,29 @@ func checkNotes(replicas []replica) (notes []string) {
 	const maxNotes = 4
 	for _, r := range replicas {
 		for _, task := range r.GetTasks() {
-			if failing := haproxy.FailingAddresses(task); failing != "" && r.ready && len(notes) < maxNotes {
+			if failing := haproxy.LastCheckReport(task).Addresses; failing != "" && r.ready && len(notes) < maxNotes {
 				notes = append(notes, fmt.Sprintf("the check from %s fails for %s", r.GetNodeName(), failing))
 			}
 		}
 	}
 	return notes
+}
+
+// checkProblem describes the failing addresses if every ready replica has a route without a working one, or returns "".
+func checkProblem(replicas []replica) (text string) {
+	for _, r := range replicas {
+		if !r.ready {
+			continue
+		}
+		text = ""
+		for _, task := range r.GetTasks() {
+			if report := haproxy.LastCheckReport(task); report.WholeRoute {
+				text = "every address of a route fails its check: " + report.Addresses
+			}
+		}
+		if text == "" {
+			return ""
+		}
+	}
+	return text
 }

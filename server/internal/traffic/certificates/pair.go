@@ -3,16 +3,15 @@ package certificates
 import (
 	"crypto"
 	"crypto/x509"
-	"encoding/base64"
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/berthd/berth/internal/pki/certs"
+	"github.com/berthd/berth/internal/resource"
 )
 
 // pair is a private key and its chain, which starts with the key's certificate.
@@ -21,16 +20,9 @@ type pair struct {
 	chain []*x509.Certificate
 }
 
-// pemBlock is more lenient than package pem. It accepts a byte order mark, indentation, joined
-// lines and escaped newlines, which editors, heredocs and CI variables produce.
-var (
-	pemBlock = regexp.MustCompile(`(?s)-----BEGIN ([A-Z0-9# ]{1,40})-----(.*?)-----END [A-Z0-9# ]+-----`)
-	pemSpace = regexp.MustCompile(`[\s\p{Z}\p{Cf}]|\\[rn]`)
-)
-
 // asPEM converts an item that holds a whole file in base64. A variable cannot store DER or UTF-16 otherwise.
 func asPEM(item, kind string) string {
-	data, err := base64.StdEncoding.DecodeString(pemSpace.ReplaceAllString(item, ""))
+	data, err := resource.PEMBlock{Body: item}.Decode()
 	if err != nil || len(data) == 0 {
 		return item
 	}
@@ -50,16 +42,16 @@ func parsePair(certText, keyText string) (*pair, error) {
 func parsePairFor(role x509.ExtKeyUsage, certText, keyText string) (*pair, error) {
 	p, b := &pair{}, &bundle{}
 	text := asPEM(certText, "CERTIFICATE") + "\n" + asPEM(keyText, "PRIVATE KEY")
-	blocks := pemBlock.FindAllStringSubmatch(text, -1)
-	if len(blocks) != strings.Count(text, "-----BEGIN ") {
+	blocks, complete := resource.SplitPEM(text)
+	if !complete {
 		return nil, errors.New("a PEM block is truncated; store the whole file")
 	}
 	request := false
 	for _, block := range blocks {
-		kind := block[1]
-		der, err := base64.StdEncoding.DecodeString(pemSpace.ReplaceAllString(block[2], ""))
+		kind := block.Type
+		der, err := block.Decode()
 		switch {
-		case kind == "ENCRYPTED PRIVATE KEY" || strings.Contains(block[2], "Proc-Type:"):
+		case kind == "ENCRYPTED PRIVATE KEY" || strings.Contains(block.Body, "Proc-Type:"):
 			return nil, errors.New("the key is encrypted; remove the passphrase with openssl pkey")
 		case strings.HasSuffix(kind, "CERTIFICATE REQUEST"):
 			request = true
