@@ -23,6 +23,8 @@ const (
 	minKeyLength, maxKeyLength = 8, 1024
 	// initiateInterval is the time between two attempts after the remote gateway has refused one.
 	initiateInterval = 5 * time.Second
+	// maxAssociations limits the IKE associations that a check reads. A tunnel has one, or two while it rekeys.
+	maxAssociations = 128
 	// outsideDevice is the appliance's port on the external network.
 	outsideDevice = "eth1"
 )
@@ -152,18 +154,34 @@ func (t *tunnel) sync(ctx context.Context, a *appliance, conn map[string]any, ke
 			return nil, err
 		}
 	}
-	for event, err := range session.CallStreaming(ctx, "list-sas", "list-sa", nil) {
-		if err != nil {
-			return nil, err
-		}
-		var sa ikeSA
-		if m, ok := event.Get(connectionName).(*vici.Message); ok && vici.UnmarshalMessage(m, &sa) == nil {
-			all = append(all, sa)
-		}
+	if all, err = listSAs(ctx, session); err != nil {
+		return nil, err
 	}
 	for _, child := range t.due(all, pairs) {
 		if _, err := call("initiate", map[string]any{"child": child, "timeout": -1}); err != nil {
 			return nil, err
+		}
+	}
+	return all, nil
+}
+
+// listSAs returns the connection's security associations. It avoids Session.CallStreaming, which can return at the
+// response while events are still queued. A subscriber has received them all by then.
+func listSAs(ctx context.Context, session *vici.Session) (all []ikeSA, err error) {
+	events := make(chan vici.Event, maxAssociations)
+	session.NotifyEvents(events)
+	defer session.StopEvents(events)
+	defer context.AfterFunc(ctx, func() { _ = session.Close() })() // Subscribe has no context
+	if err := session.Subscribe("list-sa"); err != nil {
+		return nil, err
+	}
+	if _, err := session.Call(ctx, "list-sas", nil); err != nil {
+		return nil, err
+	}
+	for range len(events) {
+		var sa ikeSA
+		if m, ok := (<-events).Message.Get(connectionName).(*vici.Message); ok && vici.UnmarshalMessage(m, &sa) == nil {
+			all = append(all, sa)
 		}
 	}
 	return all, nil
