@@ -81,7 +81,7 @@ func (d Daemon) Start(ctx context.Context) error {
 	args := append([]string{
 		"--detach", "--no-chdir", "--pidfile=" + d.file(".pid"), "--log-file=" + d.LogFile(), "-vsyslog:off", "-vconsole:err",
 	}, d.Args...)
-	if _, err := run(ctx, directories(cmp.Or(d.SwitchDir, d.Dir), d.Dir), d.Program, args...); err != nil {
+	if _, err := run(ctx, nil, directories(cmp.Or(d.SwitchDir, d.Dir), d.Dir), d.Program, args...); err != nil {
 		return fmt.Errorf("cannot start %s: %w", d.Name, err)
 	}
 	return atomicfile.Write(d.file(".args"), []byte(d.identity(d.PID())), 0o600, atomicfile.NoSync)

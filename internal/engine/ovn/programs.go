@@ -11,6 +11,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -78,7 +79,12 @@ func Schema(name string) string {
 
 // Run runs a program and returns its standard output. dir holds the sockets of the daemons.
 func Run(ctx context.Context, dir, program string, args ...string) (string, error) {
-	return run(ctx, directories(dir, dir), program, args...)
+	return run(ctx, nil, directories(dir, dir), program, args...)
+}
+
+// RunWithInput is like Run, and connects stdin to the program's standard input.
+func RunWithInput(ctx context.Context, stdin io.Reader, dir, program string, args ...string) (string, error) {
+	return run(ctx, stdin, directories(dir, dir), program, args...)
 }
 
 // directories returns the environment that keeps a program out of the host's default directories.
@@ -89,7 +95,7 @@ func directories(ovs, ovn string) (env []string) {
 	return env
 }
 
-func run(ctx context.Context, env []string, program string, args ...string) (string, error) {
+func run(ctx context.Context, stdin io.Reader, env []string, program string, args ...string) (string, error) {
 	path := Path(program)
 	if path == "" {
 		return "", problem.New(problem.Unavailable, "", "%s is not installed", program)
@@ -102,7 +108,7 @@ func run(ctx context.Context, env []string, program string, args ...string) (str
 	var stdout, stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, path, args...)
 	cmd.Env = append(slices.DeleteFunc(os.Environ(), isBerthSetting), env...)
-	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = "/", &stdout, &stderr, time.Second
+	cmd.Dir, cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = "/", stdin, &stdout, &stderr, time.Second
 	if err := cmd.Run(); err != nil {
 		lines := strings.Split(strings.TrimSpace(stderr.String()), "\n")
 		return "", fmt.Errorf("%s: %w", cmp.Or(lines[len(lines)-1], program), cmp.Or(ctx.Err(), err))

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -31,6 +32,9 @@ type Follower struct {
 
 	// version identifies the flows that the last complete pass has seen.
 	version string
+	// known are the NAT rules that may have connections. unsaved is set while their file is out of date.
+	known   []translation
+	unsaved bool
 	// leaving are the NAT rules that the last pass has missed.
 	leaving []translation
 	// balanced are the UDP load balancers of the last pass, and bypassing the connections that predate the new ones.
@@ -83,13 +87,14 @@ func (f *Follower) dump(ctx context.Context) (string, error) {
 // flushConnections removes the connections of the rules that two passes have missed. Until the second, the
 // datapath's cache may still apply a rule. The rules are stored, because they also change while no agent runs.
 func (f *Follower) flushConnections(ctx context.Context, current []translation) error {
-	var known []translation
 	file := filepath.Join(f.Dir, "nat.json")
-	if data, err := os.ReadFile(file); err == nil {
-		_ = json.Unmarshal(data, &known) // it is replaced below
+	if !f.unsaved {
+		data, _ := os.ReadFile(file)
+		f.known = nil
+		_ = json.Unmarshal(data, &f.known) // a missing or damaged file is replaced below
 	}
 	var leaving []translation
-	for _, t := range removed(known, current) {
+	for _, t := range removed(f.known, current) {
 		if !slices.Contains(f.leaving, t) {
 			leaving = append(leaving, t)
 		} else if err := f.flush(ctx, t); err != nil {
@@ -97,14 +102,16 @@ func (f *Follower) flushConnections(ctx context.Context, current []translation) 
 		}
 	}
 	f.leaving = leaving
-	if current = append(current, leaving...); slices.Equal(current, known) {
+	if current = append(current, leaving...); !f.unsaved && slices.Equal(current, f.known) {
 		return nil
 	}
 	data, err := json.Marshal(current)
 	if err != nil {
 		return err
 	}
-	return atomicfile.Write(file, data, 0o600, atomicfile.NoSync)
+	err = atomicfile.Write(file, data, 0o600, atomicfile.NoSync)
+	f.known, f.unsaved = current, err != nil
+	return err
 }
 
 // flush removes the connections of a rule. The userspace datapath's cache could create them again, and
@@ -138,12 +145,7 @@ func (f *Follower) installCopies(ctx context.Context, all []flow) error {
 	if len(commands) == 0 {
 		return nil
 	}
-	file := filepath.Join(f.Dir, "fragments.flows")
-	if err := os.WriteFile(file, []byte(strings.Join(commands, "\n")+"\n"), 0o600); err != nil {
-		return err
-	}
-	defer os.Remove(file)
-	_, err := f.ofctl(ctx, "add-flows", "--bundle", file)
+	_, err := f.ofctlWithInput(ctx, strings.NewReader(strings.Join(commands, "\n")+"\n"), "add-flows", "--bundle", "-") // a file would fail on a full disk
 	return err
 }
 
@@ -170,10 +172,14 @@ func (f *Follower) setMinFragments(ctx context.Context, v4, v6 string) error {
 }
 
 func (f *Follower) ofctl(ctx context.Context, command string, args ...string) (string, error) {
+	return f.ofctlWithInput(ctx, nil, command, args...)
+}
+
+func (f *Follower) ofctlWithInput(ctx context.Context, stdin io.Reader, command string, args ...string) (string, error) {
 	version := "OpenFlow15"
 	if command == "set-frags" { // later versions lack the mode nx-match
 		version = "OpenFlow10"
 	}
 	bridge := "unix:" + filepath.Join(f.Switch.Dir, f.Switch.Bridge+".mgmt")
-	return ovn.Run(ctx, f.Switch.Dir, "ovs-ofctl", append([]string{"-O", version, "--no-names", "-vsyslog:off", command, bridge}, args...)...)
+	return ovn.RunWithInput(ctx, stdin, f.Switch.Dir, "ovs-ofctl", append([]string{"-O", version, "--no-names", "-vsyslog:off", command, bridge}, args...)...)
 }

@@ -1,6 +1,8 @@
 package flows
 
 import (
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -20,6 +22,28 @@ func TestTranslations(t *testing.T) {
 	want := []translation{{"ct_nw_dst=203.0.113.5", "ct_nw_src=10.0.0.5"}}
 	if got := translations(parse(dump)); !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestRulesAreKnownWhileTheyCannotBeSaved(t *testing.T) {
+	f, rules := Follower{Dir: filepath.Join(t.TempDir(), "missing")}, translations(parse(dump))
+	for _, current := range [][]translation{rules, nil} {
+		if f.flushConnections(t.Context(), current) == nil {
+			t.Fatal("the rules were saved in a missing directory")
+		}
+	}
+	if !slices.Equal(f.leaving, rules) {
+		t.Errorf("the removed rules are %v, want %v", f.leaving, rules)
+	}
+	if err := os.Mkdir(f.Dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := f.flushConnections(t.Context(), rules); err != nil {
+		t.Fatal(err)
+	}
+	restarted := Follower{Dir: f.Dir}
+	if err := restarted.flushConnections(t.Context(), nil); err != nil || !slices.Equal(restarted.leaving, rules) {
+		t.Errorf("after a restart, the removed rules are %v (%v), want %v", restarted.leaving, err, rules)
 	}
 }
 
