@@ -14,6 +14,7 @@ var TrafficMirror = &Kind[*berthv1.TrafficMirror]{
 	Info: Info{
 		Name: "traffic_mirror", Description: "Copies the packets of workloads to an instance or a collector.",
 		Scope: Namespaced, Since: 3, Read: "read", Write: "network", OperatorField: "collector", Controllers: []string{"traffic_mirror"},
+		Health: mirrorHealth,
 	},
 	Example:  &berthv1.TrafficMirror{Network: "shop", Sources: []string{"shop.web"}, Target: "ids.sensor[0]"},
 	Validate: validateTrafficMirror,
@@ -30,6 +31,14 @@ var TrafficMirror = &Kind[*berthv1.TrafficMirror]{
 		{"direction", (*berthv1.TrafficMirror).GetDirection},
 		{"collector", func(m *berthv1.TrafficMirror) string { return m.GetCollector() + m.GetTarget() }},
 	},
+}
+
+// mirrorHealth warns about a mirror whose target runs but receives nothing.
+func mirrorHealth(r *berthv1.Resource) Health {
+	if status := Details(r, &berthv1.TrafficMirrorStatus{}); status.GetTargetMac() != "" && status.GetSources() == 0 {
+		return Health{Summary: "nothing is copied: no running instance on the network is a source"}
+	}
+	return Health{}
 }
 
 const (

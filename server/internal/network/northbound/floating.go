@@ -111,6 +111,9 @@ func (w *world) resolve(s *space, f *floatingIP, text string, in family) (*netwo
 				return n, a, nil
 			}
 		}
+		if name := f.spec.GetNetwork(); name != "" && !slices.ContainsFunc(ports, func(p *berthv1.NetworkPort) bool { return p.GetGrant().GetNetwork() == name }) {
+			return nil, netip.Addr{}, fmt.Errorf("it is not attached to network %q; change or remove the floating IP's network", name)
+		}
 	}
 	return nil, netip.Addr{}, fmt.Errorf("it has no %s address on a network whose gateway is %q; set the gateway of its network or router", in.title(), c.external.name())
 }
@@ -182,7 +185,9 @@ func (p *projection) floatingIP(s *space, f *floatingIP) {
 	c := s.claims[f.owner]
 	assigned, active := p.addresses(c)
 	b := p.bind(s, f)
-	p.reasons = append(p.reasons, b.problems...)
+	for _, problem := range b.problems { // several forwards can have the same target
+		p.notReady("%s", problem)
+	}
 	status := &berthv1.FloatingIPStatus{Address: cmp.Or(texts(assigned)...), Targets: maps.Clone(b.targets)}
 	p.noteClosed(s, f, status.Targets)
 	if p.details = status; c.lender != nil {

@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/state"
 )
@@ -36,4 +37,9 @@ func TestMirrorTargetStatus(t *testing.T) {
 		})
 		f.wantStatus(kindMirror, "a", "m", c.want)
 	}
+
+	warning := func() string { return "<" + resource.TrafficMirror.Health(f.get(kindMirror, "a", "m")).Summary + ">" }
+	f.eventually(warning, "<>")
+	f.set("a", "m", &berthv1.TrafficMirror{Network: "shop", Sources: []string{"typo"}, Target: "ids.g[0]"})
+	f.eventually(warning, "nothing is copied")
 }

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/berthd/berth/internal/distro"
 	"github.com/berthd/berth/internal/resource"
@@ -112,6 +113,13 @@ func (p *projection) bestHost(current string, physical ...string) *berthv1.Node 
 func (p *projection) host(current string, physical ...string) *berthv1.Node {
 	if best := p.bestHost(current, physical...); best != nil {
 		return best
+	}
+	for node := range p.view.Nodes("") {
+		if runs(node, p.owner.kind) && working(node) { // it lacks only the link
+			p.notReady("no node that can run the %s has a working link to physical network %s; check the agents' configuration and links",
+				p.owner.kind, strings.Join(physical, " and "))
+			return p.view.Node(current)
+		}
 	}
 	need := "runs OVN"
 	if len(physical) > 0 {

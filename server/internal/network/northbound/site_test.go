@@ -129,7 +129,11 @@ func TestVPNPlacement(t *testing.T) {
 
 	f.siteNodes("n1")
 	f.wantStatus(kindVPN, "a", "v", "starting on node n1")
-	f.siteNodes("n2", "n3")
+	f.changeNode("n1", func(n *berthv1.Node) {
+		n.Attributes[tenantnet.AttrPhysical+publicNetwork(0).GetPhysical().GetName()] = "down"
+	})
+	f.wantStatus(kindVPN, "a", "v", "no node that can run the vpn has a working link")
+	f.siteNodes("n1", "n2", "n3")
 	f.report("n1", f.get(kindVPN, "a", "v"), &berthv1.SiteReport{Up: true})
 	f.wantStatus(kindVPN, "a", "v", "ready")
 	f.changeNode("n2", func(n *berthv1.Node) { n.Drain = &berthv1.Drain{} })
