@@ -150,7 +150,6 @@ func (r *renderer) selectRoute(l *berthv1.Listener, host, routes string) {
 	if isHTTP(l) {
 		path = "%[path]"
 		r.line("http-request allow if { var(%s) -m bool } { nbsrv(%s) gt 0 } !{ stopping }", directVariable(l), slotName(name, 0))
-		r.line("use_backend %s unless { var(txn.route) -m found }", slotName(name, 0))
 	}
 	r.line(`%s set-var-fmt(txn.route) %%[%s]\n%s\n`, rule(l), host, path)
 	r.line("%s set-var(txn.route) var(txn.route),%s", rule(l), routes)
@@ -161,6 +160,9 @@ func (r *renderer) selectRoute(l *berthv1.Listener, host, routes string) {
 	http2 := isHTTP(l) && slices.ContainsFunc(r.config.Layouts[name].Slots, func(s Slot) bool { return isHTTP2(s.Route) })
 	if http2 {
 		r.line("http-request lua.websocket if %s", isWebSocket)
+	}
+	if isHTTP(l) {
+		r.line("use_backend %s unless { var(txn.route) -m found }", slotName(name, 0))
 	}
 	slot := Backend{Name: "%[var(txn.route)]"}
 	r.line("use_backend %s_newest if { stopping } { var(%s) -m bool }", name, replacedVariable)

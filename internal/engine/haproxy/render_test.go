@@ -3,6 +3,7 @@ package haproxy
 import (
 	"net/netip"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -179,6 +180,12 @@ func TestHAProxyChecksTheConfiguration(t *testing.T) {
 	}
 	if err := Check(t.Context(), Path(), dir, ConfigFile); err != nil {
 		t.Errorf("%v\n%s", err, config.Text)
+	}
+	// Users would see warnings in a replica's log after each reload.
+	cmd := exec.Command(Path(), "-c", "-f", ConfigFile)
+	cmd.Dir = dir
+	if out, _ := cmd.CombinedOutput(); strings.Contains(string(out), "[WARNING]") {
+		t.Errorf("%s", out)
 	}
 	if err := Check(t.Context(), Path(), dir, "bad.cfg"); err == nil || !strings.Contains(err.Error(), "nonsense") {
 		t.Errorf("invalid configuration: %v", err)

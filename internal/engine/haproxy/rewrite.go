@@ -32,7 +32,6 @@ func (r *renderer) stickyCookie(l *berthv1.Listener, route *berthv1.Route) {
 	if route.GetPathType() == resource.PathRegex || strings.Contains(path, ";") { // not allowed in an attribute
 		path = "/"
 	}
-	r.line("http-request set-var(txn.sticky) req.cook(%s)", name)
 	r.line("use-server %%[var(txn.sticky)] if { var(txn.sticky) -m found }")
 	r.line("http-response add-header set-cookie %s=%%s%s unless { srv_name,strcmp(txn.sticky) eq 0 }", name, r.slotValue("; Path="+path+attributes))
 }

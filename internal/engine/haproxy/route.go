@@ -202,6 +202,9 @@ func (r *renderer) forwardHTTP(l *berthv1.Listener, route *berthv1.Route) {
 	}
 	r.setHeaders("http-request", rewrite.GetRequestHeaders())
 	r.setHeaders("http-response", rewrite.GetResponseHeaders())
+	if name := route.GetStickyCookie(); name != "" { // HAProxy warns of a rule that follows use-server
+		r.line("http-request set-var(txn.sticky) req.cook(%s)", r.name(name))
+	}
 }
 
 // hold renders the backend in which requests wait for a server.
