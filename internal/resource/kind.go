@@ -99,11 +99,11 @@ type Info struct {
 }
 
 // WriteFor returns the capability that writes, replaces or deletes a spec, which may be nil.
-func (i *Info) WriteFor(spec *structpb.Struct) string {
-	if i.OperatorField != "" && spec.GetFields()[i.OperatorField].GetStringValue() != "" {
+func (k *Info) WriteFor(spec *structpb.Struct) string {
+	if k.OperatorField != "" && spec.GetFields()[k.OperatorField].GetStringValue() != "" {
 		return "cluster-write"
 	}
-	return i.Write
+	return k.Write
 }
 
 // Frontend describes a kind that must stop sending to an instance before the instance stops. One
