@@ -3,6 +3,7 @@ package balancer
 import (
 	"github.com/berthd/berth/agent/internal/hook"
 	"github.com/berthd/berth/internal/engine/haproxy"
+	"github.com/berthd/berth/internal/startup"
 )
 
 // setOutcome has the task's goroutine report a changed outcome.
@@ -10,10 +11,11 @@ func (r *replica) setOutcome(o outcome) {
 	if old := r.outcome.Load(); old != nil && *old == o {
 		return
 	}
-	if o.problem != "" {
-		r.log.Warn("HAProxy's configuration is not in use", "reason", o.problem)
-	}
 	r.outcome.Store(&o)
+	if o.problem != "" {
+		persists := startup.While(func() bool { return r.outcome.Load() == &o })
+		r.log.Warn("HAProxy's configuration is not in use", "reason", o.problem, "while", persists)
+	}
 	r.onOutcome()
 }
 
