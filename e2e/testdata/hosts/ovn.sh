@@ -13,6 +13,7 @@ $ip -batch - <<END || fail 'wiring'
 netns add far
 netns add outside
 netns add rack
+netns add remote
 link add eth2 up type veth peer name eth0 netns rack
 link add eth0 up type veth peer name eth0 netns far
 link add eth1 up type veth peer name eth0 netns outside
@@ -21,6 +22,16 @@ END
 for peer in far:192.0.2.2 outside:203.0.113.1 rack:10.3.0.9; do
 	printf 'link set lo up\nlink set eth0 up\naddress add %s/24 dev eth0\n' "${peer#*:}" | $ip -n "${peer%:*}" -batch -
 done
+
+# "outside" is the IPv6 router of "remote", to which it forwards at most 1280 bytes.
+$ip -n outside -batch - <<END || fail 'wiring'
+link add eth1 up type veth peer name eth0 netns remote
+address add 2001:db8::1/64 dev eth0 nodad
+address add 2001:db8:1::1/64 dev eth1 nodad
+route add 2001:db8:1::2 dev eth1 mtu lock 1280
+END
+printf 'link set eth0 up\naddress add 2001:db8:1::2/64 dev eth0 nodad\nroute add default via 2001:db8:1::1\n' | $ip -n remote -batch -
+nsenter -n/run/netns/outside sh -c 'echo 1 >/proc/sys/net/ipv6/conf/all/forwarding'
 
 # eth0 has the host's address, so the agent must refuse to put it on a bridge.
 echo 'agent {
@@ -67,8 +78,8 @@ END
 	cat <<END
 external_network "public" {
   physical { name = "public" }
-  subnets = ["203.0.113.0/24"]
-  ranges  = ["203.0.113.10-203.0.113.19"]
+  subnets = ["203.0.113.0/24", "2001:db8::/64"]
+  ranges  = ["203.0.113.10-203.0.113.19", "2001:db8::10-2001:db8::19"]
 }
 network "private" {
   subnets = ["10.0.0.0/24"]
@@ -88,6 +99,25 @@ security_group "web" {
 virtual_ip "far" {
   network = "private"
   ports   = ["7000/udp", "7001/udp"]
+}
+floating_ip "shared" {
+  external_network   = "public"
+  network            = "private"
+  use_router_address = true
+  forward {
+    port   = "8000-8001/udp"
+    target = "far.g[0]"
+    to     = 7000
+  }
+}
+network "six" {
+  subnets = ["fd06::/64"]
+  gateway = "public"
+}
+floating_ip "six" {
+  external_network = "public"
+  address          = "2001:db8::19"
+  target           = "six.g[0]"
 }
 floating_ip "ports" {
   external_network = "public"
@@ -115,6 +145,7 @@ END
 	job far 10.0.0.12 'nc -ll -p 8081 -e echo secret & exec nc -ll -p 8080 -e head -c 300000 /dev/zero'
 	job host 10.0.0.11 'while :; do echo got $(nc -w 20 10.0.0.12 8080 </dev/null | wc -c) and $(nc -w 2 10.0.0.12 8081 </dev/null | wc -c); sleep 10; done'
 	job office 10.9.0.9 'exec sleep 9999' host office
+	job six fd06::9 'exec sleep 9999' far six
 } >/tmp/all.hcl
 berth apply -f /tmp/all.hcl -wait 10m || fail 'apply'
 
@@ -156,7 +187,7 @@ every_size() { # every_size FROM HOST:PORT
 	check 'all arrived' at "$1" datagram send "$2" 100 1273 1414 1415 1473 4000 20000
 }
 for to in 10.0.0.12:7000 10.0.0.254:7001 203.0.113.18:7001; do every_size job-host $to; done
-for to in 203.0.113.19:7000 203.0.113.18:7000 203.0.113.18:7001; do every_size outside $to; done
+for to in 203.0.113.19:7000 203.0.113.18:7000 203.0.113.18:7001 203.0.113.10:8001; do every_size outside $to; done
 every_size rack 10.0.0.254:7001
 every_size job-far 10.0.0.254:7001
 
@@ -164,6 +195,24 @@ every_size job-far 10.0.0.254:7001
 expect '^0$' sh -c 'ovs-ofctl dump-flows unix:/data/ovn/br-int.mgmt >/tmp/flows && grep -c nw_frag=first /tmp/flows'
 at job-host $ip route add 10.0.0.12 dev eth0 mtu lock 300
 check 'all arrived' at job-host datagram send 10.0.0.12:7000 1000
+
+# The kernel also translates "packet too big" from outside, which the userspace datapath damages.
+check 'all arrived' at remote datagram send '[2001:db8::19]:7000' 100 1300
+check 'mtu 1280' at job-six $ip route get 2001:db8:1::2
+
+# A mirror's target counts its copies as datagrams to a closed port. Each exchange has two packets.
+echo 'traffic_mirror "ids" {
+  network = "private"
+  sources = ["far"]
+  target  = "office.g[0]"
+}' | berth apply -f - -wait 5m || fail 'apply'
+copies() { at job-office awk '/^Udp: [0-9]/ { print $3 }' /proc/net/snmp; }
+mirrored() {
+	before=$(copies)
+	at outside datagram send 203.0.113.19:7000 100 1400 >/dev/null && sleep 1 && echo $(($(copies) - before))
+}
+check '^([4-9]|[0-9]{2,})$' mirrored
+berth delete -yes traffic_mirror ids || fail 'deleting the mirror'
 
 # Open flows follow their targets. The same change connects two routers by a tunnel with the kernel's ESP.
 for to in 203.0.113.19:7000 203.0.113.18:7001; do check ': far' at outside datagram flow $to 100; done
@@ -183,9 +232,9 @@ every_size job-office 10.0.0.254:7000
 check 10.0.0.254 at job-office nslookup -type=A far.default.berth 10.0.0.2
 [ -z "$broken" ] || fail 'some paths are broken'
 
-for name in host far office; do berth job stop -purge -yes $name || fail "stopping $name"; done
-for object in vpn:main vpn:office floating_ip:web floating_ip:ports virtual_ip:far security_group:web router:main router:office \
-	network:private network:rack network:office external_network:public ovn:default; do
+for name in host far office six; do berth job stop -purge -yes $name || fail "stopping $name"; done
+for object in vpn:main vpn:office floating_ip:web floating_ip:ports floating_ip:shared floating_ip:six virtual_ip:far security_group:web \
+	router:main router:office network:six network:private network:rack network:office external_network:public ovn:default; do
 	expect 'not found|no .* named' sh -c "berth delete -yes ${object%:*} ${object#*:}; berth get ${object%:*} ${object#*:}"
 done
 expect '^0$' sh -c "$ip link | grep -cE 'br-int|bx-|ovs-system|genev'"
