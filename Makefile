@@ -405,7 +405,7 @@ utilities:
 
 # The dependencies of make test, other than QEMU.
 .PHONY: components
-components: utilities containers ovn lab sites storage haproxy prometheus browser $(call tool,protoc-gen-openapiv3)
+components: utilities containers ovn lab sites storage haproxy prometheus browser skopeo $(call tool,protoc-gen-openapiv3)
 
 .PHONY: race
 race: testsum needs

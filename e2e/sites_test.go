@@ -9,14 +9,14 @@ import (
 )
 
 // TestSites connects a lab to BIRD and to a hand-configured strongSwan, translates with tayga, and serves a machine.
-// Outside the full suite, bgp and vpn run together, and end once they have carried traffic.
+// Outside the full suite, bgp, vpn and nat64 run together, and end once they have carried traffic.
 func TestSites(t *testing.T) {
 	for name, programs := range map[string][]string{
 		"bgp": {"gobgpd", "bird", "haproxy"}, "vpn": {"charon-systemd", "swanctl"}, "nat64": {"tayga"},
 		"failover": {"tayga"}, "machine": {"qemu-system-x86_64"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if name != "bgp" && name != "vpn" {
+			if name == "failover" || name == "machine" {
 				suite.Full(t)
 			}
 			if !suite.IsFull() {
