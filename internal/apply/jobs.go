@@ -5,11 +5,13 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/tenantnet"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -120,7 +122,7 @@ func (h jobs) plan(ctx context.Context, c *Change, p *Plan) error {
 	// The servers judge the job by objects that this plan has yet to write. They check it again then.
 	if c.Unbuilt || problem.Is(err, problem.NotFound) && slices.ContainsFunc(append(c.references(), namespace), p.creates) ||
 		problem.Is(err, problem.Denied) && (p.changesLimits(c.Namespace) || p.pending(namespace) != nil || p.changesKind(resource.AdmissionWebhook.Name)) ||
-		problem.Is(err, problem.Invalid) && p.changesKind(resource.Sidecar.Name) || p.outdatesCount(c, err) {
+		problem.Is(err, problem.Invalid) && p.changesKind(resource.Sidecar.Name) || p.outdatesCount(c, err) || p.awaitsNetwork(c, err) {
 		c.Diff, c.Warnings, err = jobspec.Diff(live.WithoutInjected(), admitted), jobspec.Warnings(job), h.validate(ctx, job)
 	} else if newLimits && live != nil && len(c.Diff) == 0 {
 		c.Diff = limitedDiff(live, admitted)
@@ -131,7 +133,34 @@ func (h jobs) plan(ctx context.Context, c *Change, p *Plan) error {
 	if c.Retry && len(c.Diff) == 0 && c.Live != nil && c.Live.Status == berthv1.JobFailed {
 		c.Diff = []*berthv1.FieldDiff{{Kind: berthv1.FieldDiff_edited, Path: "status", Old: berthv1.JobFailed, New: "retried"}}
 	}
-	return cmp.Or(err, h.checkVolumes(ctx, c, p))
+	return cmp.Or(err, p.checkFixedAddresses(c), h.checkVolumes(ctx, c, p))
+}
+
+// awaitsNetwork reports whether err refuses a job's attachment to a network that an earlier change writes.
+func (p *Plan) awaitsNetwork(c *Change, err error) bool {
+	return problem.Is(err, problem.Invalid) && slices.ContainsFunc(c.references(), func(id ID) bool {
+		return id.Kind == resource.Network.Name && p.pending(id) != nil && strings.HasSuffix(problem.From(err).Field, ".attachments["+id.Name+"]")
+	})
+}
+
+// checkFixedAddresses checks a job against the subnets that earlier changes write, which the servers do not know yet.
+func (p *Plan) checkFixedAddresses(c *Change) error {
+	for _, g := range c.spec.(*berthv1.Job).GetGroups() {
+		for _, attach := range g.GetNetwork().GetAttachments() {
+			network := p.pending(ID{resource.Network.Name, c.Namespace, attach.GetNetwork()})
+			if network == nil {
+				continue
+			}
+			subnets := tenantnet.Subnets(network.spec.(*berthv1.TenantNetwork))
+			for _, address := range attach.FixedAddresses() {
+				if !slices.ContainsFunc(subnets, func(s tenantnet.Subnet) bool { return s.Prefix.Contains(address) && s.Assignable(address) }) {
+					return problem.New(problem.Invalid, "groups["+g.GetName()+"].network.attachments["+network.Name+"]",
+						"address %s is reserved or not in a subnet of network %q", address, network.Name).WithRemedy("choose another address, or change the network's subnets")
+				}
+			}
+		}
+	}
+	return nil
 }
 
 func (h jobs) validate(ctx context.Context, job *berthv1.Job) error {
