@@ -147,6 +147,8 @@ job "example" {
     #   cpu             = "100m"
     #   memory          = "128MiB"
     #   certificate_ttl = "24h"
+    #   max_header_size = "64KiB"
+    #   max_headers     = 200
     # }
 
     # Warn the tasks before preemption, a drain deadline or max_run_time.
