@@ -139,7 +139,7 @@ func (g generator) fields(kind, name string) string {
 		subnet := []string{"192.0.2", externalSubnets[0], externalSubnets[1]}[index]
 		return fmt.Sprintf(`"physical": {"name": "uplink", "vlan": %d}, "subnets": ["%[2]s.0/24"], "ranges": ["%[2]s.10-%[2]s.99"], "quota": 50`, g.IntN(4), subnet)
 	case "address_pool":
-		return fmt.Sprintf(`"ranges": ["172.16.%[1]d.10-172.16.%[1]d.99", "172.17.%[2]d.0/24"]`, index, g.IntN(3))
+		return fmt.Sprintf(`"ranges": ["172.16.%[1]d.10-172.16.%[1]d.99", "172.17.%[2]d.0/24", "fd16:%[1]d::10-fd16:%[1]d::99"]`, index, g.IntN(3))
 	case "network": // "shop" keeps its subnet, because it has assigned addresses
 		return fmt.Sprintf(`"subnets": ["10.%d.0.0/24"]`, 20+min(index, 1)*(1+g.IntN(2))) + pick(g, "", "", g.gateway(name))
 	case "router":
@@ -196,6 +196,9 @@ func (g generator) spec(kind resource.Definition, name string) proto.Message {
 		case len(values) > 0:
 			m.Set(f, protoreflect.ValueOfString(pick(g, values...)))
 		}
+	}
+	if b, ok := spec.(*berthv1.LoadBalancer); ok && b.GetNetwork() != "" { // only the pools have IPv6
+		b.DualStack = false
 	}
 	return spec
 }
