@@ -137,16 +137,16 @@ func (a *appliance) plug(ctx context.Context) error {
 			return err
 		}
 	}
-	return a.ns.Do(func() error {
-		lo, err := netlink.LinkByName("lo")
-		if err != nil {
-			return err
-		}
-		return errors.Join(netlink.LinkSetUp(lo), addLoopback(lo, a.layout.GetLoopback()))
-	})
+	return a.ns.Do(func() error { return addLoopback(a.layout.GetLoopback()) })
 }
 
-func addLoopback(lo netlink.Link, addresses []string) (errs error) {
+// addLoopback adds addresses to the loopback device of the calling thread's namespace.
+func addLoopback(addresses []string) error {
+	lo, err := netlink.LinkByName("lo")
+	if err != nil {
+		return err
+	}
+	errs := netlink.LinkSetUp(lo)
 	for _, text := range addresses {
 		if address, err := netip.ParseAddr(text); err == nil {
 			errs = errors.Join(errs, netlink.AddrReplace(lo, &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(address, address.BitLen())), Flags: unix.IFA_F_NODAD}))

@@ -52,14 +52,8 @@ func (translator) check(ctx context.Context, a *appliance, r *berthv1.Resource, 
 	if err := a.ns.Do(func() (err error) { attached, err = ensureTun(a.layout.GetPorts()[0].GetMtu()); return err }); err != nil {
 		return fmt.Errorf("creating a TUN device: %w", err)
 	}
-	config, toPool := taygaConfig(spec, prefix, pool), nextHop{device: translatorDevice}
-	if a.cfg.Chassis.Userspace() {
-		toPool.mtu = unsplitMTU
-	}
-	if err := errors.Join(
-		os.WriteFile(a.file("tayga.conf"), []byte(config), 0o600),
-		a.setRoutes(engineRoutes, map[netip.Prefix]nextHop{prefix: {device: translatorDevice}, pool: toPool}),
-	); err != nil {
+	config := taygaConfig(spec, prefix, pool)
+	if err := errors.Join(os.WriteFile(a.file("tayga.conf"), []byte(config), 0o600), a.routeToTranslator(prefix, pool)); err != nil {
 		return err
 	}
 	started, err := a.ensure(ctx, command{program: "tayga", args: []string{"--nodetach", "-d", "--user", "nobody", "--config", a.file("tayga.conf")}, revision: config})
@@ -69,6 +63,23 @@ func (translator) check(ctx context.Context, a *appliance, r *berthv1.Resource, 
 	s.report.Up = err == nil
 	s.sent, s.received = a.traffic(translatorDevice)
 	return err
+}
+
+// routeToTranslator routes the prefix and the pool to tayga, and limits the MTU on the userspace datapath.
+func (a *appliance) routeToTranslator(prefix, pool netip.Prefix) error {
+	routes := map[netip.Prefix]nextHop{prefix: {device: translatorDevice}, pool: {device: translatorDevice}}
+	if a.cfg.Chassis.Userspace() {
+		routes[pool] = nextHop{device: translatorDevice, mtu: unsplitMTU}
+		// Errors reach outside hosts only from the pool, which has SNAT. tayga does not assign its lowest address.
+		if err := a.ns.Do(func() error { return addLoopback([]string{pool.Addr().String()}) }); err != nil {
+			return err
+		}
+		router := routesOf(a.layout.GetRoutes())[netip.PrefixFrom(netip.IPv4Unspecified(), 0)].via
+		for _, half := range []string{"0.0.0.0/1", "128.0.0.0/1"} { // more specific than the default route
+			routes[netip.MustParsePrefix(half)] = nextHop{via: router, source: pool.Addr()}
+		}
+	}
+	return a.setRoutes(engineRoutes, routes)
 }
 
 // ensureTun creates the translator's device in the calling thread's namespace, and reports whether a

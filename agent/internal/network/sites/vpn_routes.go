@@ -63,6 +63,6 @@ func (a *appliance) holdResolvers() error {
 			}
 			wanted = slices.DeleteFunc(wanted, func(text string) bool { return text == address.IP.String() })
 		}
-		return errors.Join(errs, addLoopback(lo, wanted))
+		return errors.Join(errs, addLoopback(wanted))
 	})
 }
