@@ -91,7 +91,7 @@ network "rack" {
 router "main" {
   networks           = ["private", "rack"]
   gateway            = "public"
-  external_addresses = ["203.0.113.10"]
+  external_addresses = ["203.0.113.15"]
 }
 security_group "web" {
   ingress { ports = ["8080/tcp", "7000-7001/udp"] }
@@ -187,7 +187,7 @@ every_size() { # every_size FROM HOST:PORT
 	check 'all arrived' at "$1" datagram send "$2" 100 1273 1414 1415 1473 4000 20000
 }
 for to in 10.0.0.12:7000 10.0.0.254:7001 203.0.113.18:7001; do every_size job-host $to; done
-for to in 203.0.113.19:7000 203.0.113.18:7000 203.0.113.18:7001 203.0.113.10:8001; do every_size outside $to; done
+for to in 203.0.113.19:7000 203.0.113.18:7000 203.0.113.18:7001 203.0.113.15:8001; do every_size outside $to; done
 every_size rack 10.0.0.254:7001
 every_size job-far 10.0.0.254:7001
 
