@@ -114,6 +114,11 @@ network "six" {
   subnets = ["fd06::/64"]
   gateway = "public"
 }
+virtual_ip "six" {
+  network   = "six"
+  addresses = ["fd06::99"]
+  ports     = ["7000/udp"]
+}
 floating_ip "six" {
   external_network = "public"
   address          = "2001:db8::19"
@@ -190,8 +195,9 @@ for to in 10.0.0.12:7000 10.0.0.254:7001 203.0.113.18:7001; do every_size job-ho
 for to in 203.0.113.19:7000 203.0.113.18:7000 203.0.113.18:7001 203.0.113.15:8001; do every_size outside $to; done
 every_size rack 10.0.0.254:7001
 every_size job-far 10.0.0.254:7001
+every_size job-six '[fd06::99]:7000'
 
-# The kernel needs no copies of flows, and passes the small fragments that the userspace datapath drops.
+# The kernel needs no flows for single fragments, and passes the small fragments that the userspace datapath drops.
 expect '^0$' sh -c 'ovs-ofctl dump-flows unix:/data/ovn/br-int.mgmt >/tmp/flows && grep -c nw_frag=first /tmp/flows'
 at job-host $ip route add 10.0.0.12 dev eth0 mtu lock 300
 check 'all arrived' at job-host datagram send 10.0.0.12:7000 1000
@@ -233,7 +239,7 @@ check 10.0.0.254 at job-office nslookup -type=A far.default.berth 10.0.0.2
 [ -z "$broken" ] || fail 'some paths are broken'
 
 for name in host far office six; do berth job stop -purge -yes $name || fail "stopping $name"; done
-for object in vpn:main vpn:office floating_ip:web floating_ip:ports floating_ip:shared floating_ip:six virtual_ip:far security_group:web \
+for object in vpn:main vpn:office floating_ip:web floating_ip:ports floating_ip:shared floating_ip:six virtual_ip:far virtual_ip:six security_group:web \
 	router:main router:office network:six network:private network:rack network:office external_network:public ovn:default; do
 	expect 'not found|no .* named' sh -c "berth delete -yes ${object%:*} ${object#*:}; berth get ${object%:*} ${object#*:}"
 done

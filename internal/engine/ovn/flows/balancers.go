@@ -2,6 +2,7 @@ package flows
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -51,6 +52,24 @@ func balancerCopies(originals []flow) (copies []string) {
 	slices.Sort(copies)
 	all.actions = fmt.Sprintf("clone(ct(table=%d,zone=%d)),ct(table=%d,zone=%d)", tableReorder, zoneFirstPass, tableByPort, zonePorts)
 	return append(copies, all.String())
+}
+
+// recordsPort matches the actions that store a load balancer's address and port before the lookup.
+var recordsPort = regexp.MustCompile(`^((?:set_field:[^,]+,)*set_field:0x[0-9a-f]+/0xffff00000000->xxreg0,)ct\(table=(\d+),`)
+
+// reassembledCopies is for the kernel datapath. There, fragments miss the flow that stores the address and port, without
+// which OVN cannot detect a backend's connection to itself. The copy stores them once the datagram is whole.
+func reassembledCopies(f flow) []string {
+	found := recordsPort.FindStringSubmatch(f.actions)
+	if found == nil || !f.isUDP() || f.value("tp_dst") == "" {
+		return nil
+	}
+	address := "udp,ct_nw_dst=" + f.value("nw_dst")
+	if f.value("nw_dst") == "" {
+		address = "udp6,ct_ipv6_dst=" + f.value("ipv6_dst")
+	}
+	return []string{fmt.Sprintf("table=%[1]s,priority=65534,metadata=%s,%s=0/0xffff,ct_state=+trk-inv-rpl,%s,ct_nw_proto=17,ct_tp_dst=%s actions=%sresubmit(,%[1]s)",
+		found[2], f.value("metadata"), originalPort, address, f.value("tp_dst"), found[1])}
 }
 
 // sharedAddressCopies returns the copies for a router's address that has both SNAT and forwarded UDP ports.

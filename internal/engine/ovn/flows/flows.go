@@ -138,10 +138,8 @@ func (f *Follower) installCopies(ctx context.Context, all []flow) error {
 		if err := f.setMinFragments(ctx, minFragment, minFragment); err != nil {
 			return err
 		}
-	} else {
-		all = slices.DeleteFunc(slices.Clone(all), func(c flow) bool { return !c.filtersAdvertisements() && c.cookie&ownMask != ownCookie })
 	}
-	commands := copyChanges(all)
+	commands := copyChanges(all, f.Switch.Netdev)
 	if len(commands) == 0 {
 		return nil
 	}

@@ -48,17 +48,29 @@ func TestRulesAreKnownWhileTheyCannotBeSaved(t *testing.T) {
 }
 
 func TestCopiesConverge(t *testing.T) {
-	added := copyChanges(parse(dump))
+	added := copyChanges(parse(dump), true)
 	text := strings.Join(added, "\n")
 	if len(added) != 4+len(reorderFlows()) || !strings.Contains(text, "ct_mark=54 actions=group:2") || !strings.Contains(text, "=conjunction(7,1/2),conjunction(8,1/2)") {
 		t.Errorf("wrong copies:\n%s", text)
 	}
 	copies := strings.ReplaceAll(text, "add ", "")
-	if again := copyChanges(parse(dump + copies)); len(again) > 0 {
+	if again := copyChanges(parse(dump+copies), true); len(again) > 0 {
 		t.Errorf("a second pass has changes: %q", again)
 	}
-	if orphans := copyChanges(parse(copies)); len(orphans) != 3 || !strings.HasPrefix(orphans[0], "delete ") {
+	if orphans := copyChanges(parse(copies), true); len(orphans) != 3 || !strings.HasPrefix(orphans[0], "delete ") {
 		t.Errorf("without the originals: %q", orphans)
+	}
+}
+
+func TestKernelRecordsThePortOfReassembledDatagrams(t *testing.T) {
+	const store = "set_field:0xfd000000000000000000000000000009->xxreg1,set_field:0x3500000000/0xffff00000000->xxreg0,"
+	got := copyChanges(parse(dump+`
+ table=14, priority=120,udp6,reg0=0x4/0x4,metadata=0x2,ipv6_dst=fd00::9,tp_dst=53 actions=`+store+`ct(table=15,nat)
+ table=14, priority=120,tcp6,reg0=0x4/0x4,metadata=0x2,ipv6_dst=fd00::9,tp_dst=53 actions=`+store+`ct(table=15,nat)
+`), false)
+	const want = ",table=15,priority=65534,metadata=0x2,reg2=0/0xffff,ct_state=+trk-inv-rpl,udp6,ct_ipv6_dst=fd00::9,ct_nw_proto=17,ct_tp_dst=53 actions=" + store + "resubmit(,15)"
+	if len(got) != 1 || !strings.HasSuffix(got[0], want) {
+		t.Errorf("got %q, want one command that ends in %q", got, want)
 	}
 }
 

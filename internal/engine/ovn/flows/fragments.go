@@ -73,34 +73,39 @@ func copiesFor(originals []flow) (copies []string) {
 }
 
 // wantedCopies returns the copies for the flows of a bridge, by cookie.
-func wantedCopies(all []flow) map[uint64][]string {
+func wantedCopies(all []flow, userspace bool) map[uint64][]string {
 	all = slices.DeleteFunc(slices.Clone(all), func(f flow) bool { return f.cookie&ownMask == ownCookie })
-	originals := map[string][]flow{} // by the match of their copy
-	for _, f := range all {
-		if c, ok := laterCopy(f); ok {
-			originals[c.key()] = append(originals[c.key()], f)
-		}
-	}
 	wanted := map[uint64][]string{}
 	want := func(copies ...string) {
 		hash := fnv.New64a()
 		_, _ = fmt.Fprint(hash, copies)
 		wanted[ownCookie|hash.Sum64()&^ownMask] = copies
 	}
-	for _, same := range originals {
-		want(copiesFor(same)...)
-	}
-	single := append(sharedAddressCopies(all), trustedErrorCopies(all)...)
+	var single []string
+	originals := map[string][]flow{} // by the match of their copy
 	for _, f := range all {
-		single = append(single, errorCopies(f)...)
 		if f.filtersAdvertisements() {
 			single = append(single, f.without("priority").with(aboveBuiltin).String())
 		}
+		if !userspace {
+			single = append(single, reassembledCopies(f)...)
+			continue
+		}
+		single = append(single, errorCopies(f)...)
+		if c, ok := laterCopy(f); ok {
+			originals[c.key()] = append(originals[c.key()], f)
+		}
+	}
+	for _, same := range originals {
+		want(copiesFor(same)...)
+	}
+	if userspace {
+		single = slices.Concat(single, sharedAddressCopies(all), trustedErrorCopies(all))
 	}
 	for _, c := range single {
 		want(c)
 	}
-	if slices.ContainsFunc(all, flow.balances) {
+	if userspace && slices.ContainsFunc(all, flow.balances) {
 		want(reorderFlows()...)
 	}
 	return wanted
@@ -124,8 +129,8 @@ func merge(alternatives []string) string {
 }
 
 // copyChanges returns the commands for "ovs-ofctl add-flows" that bring a bridge's copies up to date.
-func copyChanges(all []flow) (commands []string) {
-	wanted, installed := wantedCopies(all), map[uint64]int{}
+func copyChanges(all []flow, userspace bool) (commands []string) {
+	wanted, installed := wantedCopies(all, userspace), map[uint64]int{}
 	for _, f := range all {
 		if f.cookie&ownMask == ownCookie {
 			installed[f.cookie]++
