@@ -80,7 +80,7 @@ settled
 show berth get load_balancer four
 
 say 'A removed address is restored'
-host=$(holder $v4)
+host=$(output_of holder $v4)
 cloudlab on "$host" ip address delete $v4/32 dev eth0
 until_true has "$host" $v4
 
@@ -101,7 +101,7 @@ done
 say 'A drain moves the address, and an open connection continues through the previous holder'
 drain() {
 	local host other
-	host=$(holder "$1")
+	host=$(output_of holder "$1")
 	exec 7<>"/dev/tcp/$1/7"
 	echoes 7 before
 	berth node drain -detach -yes "$host"
@@ -123,7 +123,7 @@ for host in h1 h2 h3; do
 done
 
 say 'Without any server, and across a restart of its agent, the holder keeps the address'
-host=$(holder $v4)
+host=$(output_of holder $v4)
 outage() {
 	for h in h1 h2 h3; do SIGNAL=KILL cloudlab stop $h server; done
 	SIGNAL=KILL cloudlab stop "$host" agent
@@ -136,7 +136,7 @@ without_loss outage
 
 say 'A holder that cannot reach the servers releases the address to its successor'
 for address in $v4 $v6; do
-	host=$(holder "$address")
+	host=$(output_of holder "$address")
 	cloudlab on "$host" iptables -I OUTPUT -p tcp --dport 7461 -j DROP
 	until_true lacks "$host" "$address"
 	until_true holder "$address"
@@ -149,7 +149,7 @@ say 'The holder loses power'
 leads() { [ "$(berth operator raft list -t '{{range .peers}}{{if .leader}}{{.name}}{{end}}{{end}}')" = "$1" ]; }
 lead() { leads "$1" || { berth operator raft transfer "$1" && leads "$1"; }; }
 for role in follower leader; do
-	host=$(holder $v4)
+	host=$(output_of holder $v4)
 	leader=$host
 	[ $role = leader ] || leader=h$((${host#h} % 3 + 1))
 	until_true lead "$leader"
@@ -162,7 +162,7 @@ for role in follower leader; do
 done
 
 say 'An agent that was down during the deletion removes the address'
-host=$(holder $v4)
+host=$(output_of holder $v4)
 SIGNAL=KILL cloudlab stop "$host" agent
 both 96MiB | berth delete -yes -f -
 until_true prints 'No objects' berth get load_balancer

@@ -71,7 +71,7 @@ prints 'belongs to load_balancer' berth delete -yes floating_ip berth-lb-www || 
 
 say 'An instance is drained before it restarts, and before it stops'
 under_load berth alloc restart "$site"
-prints 'drained +after' berth alloc status -t '{{range .tasks}}{{range .events}}{{.type}} {{.message}}{{"\n"}}{{end}}{{end}}' "$site" || fail 'no event shows the wait'
+until_true prints 'drained +after' berth alloc status -t '{{range .tasks}}{{range .events}}{{.type}} {{.message}}{{"\n"}}{{end}}{{end}}' "$site"
 until_true prints 'site +2/2' berth get load_balancer www
 under_load berth alloc stop "$site"
 until_true prints 'site +2/2' berth get load_balancer www
