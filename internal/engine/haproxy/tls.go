@@ -109,7 +109,8 @@ func (r *renderer) backendTLS(route *berthv1.Route) string {
 		options = " ssl verify required ca-file " + r.authorities(tls.GetCa())
 	}
 	if pair := r.in.ClientCertificate(route); pair != "" {
-		options += " crt " + r.keyPair("client-"+digest(tls.GetSecret()), pair)
+		// A resumed session would keep the identity of a replaced certificate.
+		options += " no-ssl-reuse crt " + r.keyPair("client-"+digest(tls.GetSecret()), pair)
 	}
 	if r.preload(options); isHTTP2(route) {
 		options += " alpn h2,http/1.1 check-alpn h2,http/1.1 ws h1"
