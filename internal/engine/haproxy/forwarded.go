@@ -15,9 +15,7 @@ const (
 )
 
 // trustsHeaders reports whether a listener takes the client's address from X-Forwarded-For.
-func trustsHeaders(l *berthv1.Listener) bool {
-	return isHTTP(l) && len(l.GetTrustedProxies()) > 0 && !l.GetAcceptProxy()
-}
+func trustsHeaders(l *berthv1.Listener) bool { return isHTTP(l) && len(l.GetTrustedProxies()) > 0 }
 
 func (r *renderer) trustedProxies(l *berthv1.Listener) string {
 	return r.addressSet(frontendName(l)+"-proxies", l.GetTrustedProxies())
@@ -39,7 +37,8 @@ func (r *renderer) admitConnections(l *berthv1.Listener) {
 	}
 	if trustsHeaders(l) {
 		direct = " !{ src -f " + r.trustedProxies(l) + " }"
-	} else if l.GetAcceptProxy() && len(l.GetTrustedProxies()) > 0 {
+	}
+	if l.GetAcceptProxy() && len(l.GetTrustedProxies()) > 0 {
 		r.line("tcp-request connection expect-proxy layer4 if { src -f %s }", r.trustedProxies(l))
 	}
 	if !r.in.Sidecar {

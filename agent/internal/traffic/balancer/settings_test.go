@@ -2,6 +2,7 @@ package balancer
 
 import (
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"strings"
@@ -54,7 +55,7 @@ func TestTrustedProxies(t *testing.T) {
 	const proxy, direct = "127.0.0.2", "127.0.0.3"
 	const spec = `{'listeners': [{'name': 'http', 'port': 8080, 'trusted_proxies': ['127.0.0.2', '10.0.0.0/8'], 'allow_from': [%s], 'routes': [
 			{'path': '/old', 'redirect': {'path': '/new'}}, {'path': '/late', 'service': 'late'}, {'service': 'web'}]},
-		{'name': 'proxy', 'port': 8081, 'accept_proxy': true, 'trusted_proxies': ['127.0.0.2'], 'routes': [{'service': 'web'}]}]}`
+		{'name': 'proxy', 'port': 8081, 'accept_proxy': true, 'trusted_proxies': ['127.0.0.2', '10.0.0.0/8'], 'routes': [{'service': 'web'}]}]}`
 	l.declare(spec, "")
 	l.start()
 	send := func(source, path, chain string) answer {
@@ -90,6 +91,16 @@ func TestTrustedProxies(t *testing.T) {
 		fmt.Fprint(conn, c[1])
 		if _, body, err := newKeepAlive(conn).get(); !strings.Contains(body, c[2]) {
 			t.Errorf("%q from %s: %q, %v", c[1], c[0], body, err)
+		}
+		conn.Close()
+	}
+	// A listed CDN can be in front of the proxy.
+	for source, want := range map[string]string{"10.1.1.1": "198.51.100.1", "192.0.2.7": "192.0.2.7"} {
+		conn, err := dialerFrom(proxy).Dial("tcp", l.at(8081))
+		check(t, err)
+		fmt.Fprintf(conn, "PROXY TCP4 %s 192.0.2.1 1000 80\r\nGET / HTTP/1.0\r\nHost: a\r\nX-Forwarded-For: 198.51.100.1\r\n\r\n", source)
+		if body, err := io.ReadAll(conn); !strings.Contains(string(body), `"X-Forwarded-For":["`+want+`"]`) {
+			t.Errorf("through %s: %q, %v", source, body, err)
 		}
 		conn.Close()
 	}
