@@ -11,7 +11,7 @@ if [ "$(id -u)" -ne 0 ]; then
 fi
 berth=${BERTH_BINARY:-$PWD/.build/berth}
 dir=$(mktemp -d /tmp/berth-demo.XXXXXX)
-servers=127.0.0.1:17461,127.0.0.1:27461,127.0.0.1:37461
+servers=127.0.0.1:10461,127.0.0.1:20461,127.0.0.1:30461
 export BERTH_ADDR=$servers BERTH_AGENT_ADDRESS=127.0.0.1 NO_COLOR=1 BERTH_SETTLE=1s
 export BERTH_LOGIN_FILE=$dir/login.json BERTH_CACERT=$dir/s1.d/cluster-ca.pem BERTH_TOKEN=
 declare -A pids # daemon PIDs by name
@@ -68,10 +68,10 @@ shims() {
   echo "$n"
 }
 
-enroll_server() { # enroll_server N init|join [ARG...]: its ports start with N
+enroll_server() { # enroll_server N init|join [ARG...]: its ports start with N, and are below the ephemeral range
   local n=$1
   "$berth" cluster "$2" -name "s$n" -config-dir "$dir/s$n.d" -data-dir "$dir/s$n" -bind 127.0.0.1 \
-    -http-addr "127.0.0.1:${n}7460" -grpc-addr "127.0.0.1:${n}7461" -raft-addr "127.0.0.1:${n}7462" -gossip-addr "127.0.0.1:${n}7463" "${@:3}"
+    -http-addr "127.0.0.1:${n}0460" -grpc-addr "127.0.0.1:${n}0461" -raft-addr "127.0.0.1:${n}0462" -gossip-addr "127.0.0.1:${n}0463" "${@:3}"
 }
 
 server() { # server N
@@ -82,7 +82,7 @@ server() { # server N
 
 agent() { # agent N: its ports also start with N
   local n=$1
-  printf 'agent {\n  min_port = %s2000\n  max_port = %s2999\n  dns {\n    address = "127.0.0.1:%s7464"\n  }\n  qemu {\n    image_dirs = ["%s"]\n  }\n  container {\n    private = true\n    image_dirs = ["%s"]\n  }\n}\n' "$n" "$n" "$n" "$PWD/.build" "$PWD/.build" >"$dir/a$n.hcl"
+  printf 'agent {\n  min_port = %s1000\n  max_port = %s1999\n  dns {\n    address = "127.0.0.1:%s0464"\n  }\n  qemu {\n    image_dirs = ["%s"]\n  }\n  container {\n    private = true\n    image_dirs = ["%s"]\n  }\n}\n' "$n" "$n" "$n" "$PWD/.build" "$PWD/.build" >"$dir/a$n.hcl"
   "$berth" agent -config "$dir/n$n.d" -config "$dir/a$n.hcl" >>"$dir/n$n.log" 2>&1 &
   pids[n$n]=$!
 }
@@ -150,7 +150,7 @@ until_true three_voters
 until_true nodes_ready
 "$berth" server list
 "$berth" node status
-note "while the demo runs, the web console is at https://127.0.0.1:17460/ui/ (the token is in $BERTH_LOGIN_FILE)"
+note "while the demo runs, the web console is at https://127.0.0.1:10460/ui/ (the token is in $BERTH_LOGIN_FILE)"
 note "a request without a token is refused:"
 if BERTH_TOKEN='' "$berth" job status; then exit 1; fi
 
