@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/vishvananda/netlink"
@@ -138,6 +139,25 @@ func (a *appliance) plug(ctx context.Context) error {
 		}
 	}
 	return a.ns.Do(func() error { return addLoopback(a.layout.GetLoopback()) })
+}
+
+// holdAddresses keeps an engine's addresses on the loopback device, next to the layout's, and removes former ones.
+func (a *appliance) holdAddresses(addresses ...string) error {
+	wanted := slices.Concat(a.layout.GetLoopback(), addresses)
+	return a.ns.Do(func() error {
+		lo, err := netlink.LinkByName("lo")
+		if err != nil {
+			return err
+		}
+		held, errs := netlink.AddrList(lo, netlink.FAMILY_ALL)
+		for _, address := range held {
+			if !address.IP.IsLoopback() && !slices.Contains(wanted, address.IP.String()) {
+				errs = errors.Join(errs, netlink.AddrDel(lo, &address))
+			}
+			wanted = slices.DeleteFunc(wanted, func(text string) bool { return text == address.IP.String() })
+		}
+		return errors.Join(errs, addLoopback(wanted))
+	})
 }
 
 // addLoopback adds addresses to the loopback device of the calling thread's namespace.

@@ -68,18 +68,17 @@ func (translator) check(ctx context.Context, a *appliance, r *berthv1.Resource, 
 // routeToTranslator routes the prefix and the pool to tayga, and limits the MTU on the userspace datapath.
 func (a *appliance) routeToTranslator(prefix, pool netip.Prefix) error {
 	routes := map[netip.Prefix]nextHop{prefix: {device: translatorDevice}, pool: {device: translatorDevice}}
+	var own []string
 	if a.cfg.Chassis.Userspace() {
 		routes[pool] = nextHop{device: translatorDevice, mtu: unsplitMTU}
 		// Errors reach outside hosts only from the pool, which has SNAT. tayga does not assign its lowest address.
-		if err := a.ns.Do(func() error { return addLoopback([]string{pool.Addr().String()}) }); err != nil {
-			return err
-		}
+		own = []string{pool.Addr().String()}
 		router := routesOf(a.layout.GetRoutes())[netip.PrefixFrom(netip.IPv4Unspecified(), 0)].via
 		for _, half := range []string{"0.0.0.0/1", "128.0.0.0/1"} { // more specific than the default route
 			routes[netip.MustParsePrefix(half)] = nextHop{via: router, source: pool.Addr()}
 		}
 	}
-	return a.setRoutes(engineRoutes, routes)
+	return errors.Join(a.holdAddresses(own...), a.setRoutes(engineRoutes, routes))
 }
 
 // ensureTun creates the translator's device in the calling thread's namespace, and reports whether a

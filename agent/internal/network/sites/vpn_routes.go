@@ -1,12 +1,8 @@
 package sites
 
 import (
-	"errors"
 	"net/netip"
-	"slices"
 	"strings"
-
-	"github.com/vishvananda/netlink"
 
 	"github.com/berthd/berth/internal/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -41,28 +37,15 @@ func (a *appliance) sourceFor(remote netip.Prefix) netip.Addr {
 	return netip.Addr{}
 }
 
-// holdResolvers puts the resolvers' addresses on the loopback interface, and removes former ones. Unlike a
-// change of Appliance.loopback, that does not interrupt the tunnel.
+// holdResolvers gives the appliance the resolvers' addresses. Unlike a change of Appliance.loopback, that does not
+// interrupt the tunnel.
 func (a *appliance) holdResolvers() error {
-	wanted := slices.Clone(a.layout.GetLoopback())
+	var wanted []string
 	for _, r := range a.layout.GetResolvers() {
 		for _, text := range r.GetAddresses() {
 			address, _, _ := strings.Cut(text, "/")
 			wanted = append(wanted, address)
 		}
 	}
-	return a.ns.Do(func() error {
-		lo, err := netlink.LinkByName("lo")
-		if err != nil {
-			return err
-		}
-		held, errs := netlink.AddrList(lo, netlink.FAMILY_ALL)
-		for _, address := range held {
-			if !address.IP.IsLoopback() && !slices.Contains(wanted, address.IP.String()) {
-				errs = errors.Join(errs, netlink.AddrDel(lo, &address))
-			}
-			wanted = slices.DeleteFunc(wanted, func(text string) bool { return text == address.IP.String() })
-		}
-		return errors.Join(errs, addLoopback(wanted))
-	})
+	return a.holdAddresses(wanted...)
 }
