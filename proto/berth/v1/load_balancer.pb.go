@@ -228,7 +228,7 @@ type Listener struct {
 	// Addresses and CIDRs of the clients that may connect, at most 64. Default: all.
 	AllowFrom []string `protobuf:"bytes,251,rep,name=allow_from,json=allowFrom,proto3" json:"allow_from,omitempty"`
 	// Addresses and CIDRs of the proxies in front of the listener, at most 64. Their X-Forwarded-For
-	// names the client. With accept_proxy, they must send the PROXY protocol instead, and others cannot.
+	// names the client. With accept_proxy, those that connect must send the PROXY protocol, and others cannot.
 	TrustedProxies []string `protobuf:"bytes,40,rep,name=trusted_proxies,json=trustedProxies,proto3" json:"trusted_proxies,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
