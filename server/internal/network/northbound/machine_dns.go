@@ -17,7 +17,7 @@ func (p *projection) machineDNS(n *network, status *berthv1.TenantNetworkStatus)
 	if p.usage.metal[n.owner] == nil || !tenantnet.ServesMachines(n.spec, n.router != nil) {
 		return
 	}
-	r, physical := p.space(n.namespace).resources[n.owner], n.spec.GetPhysical()
+	r, physical := p.latest(n.owner), n.spec.GetPhysical()
 	node := p.bestHost(detailsOf(r, &berthv1.TenantNetworkStatus{}).GetMachineDnsNodeId(), physical.GetName())
 	if node == nil {
 		status.MachineDns = fmt.Sprintf("unavailable: no node with a current agent has a working link to physical network %s", physical.GetName())

@@ -157,7 +157,7 @@ func (p *projection) nat64(s *site) {
 			p.notReady("the mapped address %s is not behind router %q", m.GetIpv6(), r.name)
 		}
 	}
-	if node := p.host(detailsOf(s.resource, &berthv1.NAT64Status{}).GetAppliance().GetNodeId()); node != nil {
+	if node := p.host(detailsOf(p.latest(s.owner), &berthv1.NAT64Status{}).GetAppliance().GetNodeId()); node != nil {
 		status.Node, status.Appliance = node.GetName(), p.linkAppliance(node, sw, []netip.Prefix{ipv4.all(), ipv6.all()})
 		p.limitRoutes(s, status.GetAppliance())
 		p.checkReport(node, s.resource)

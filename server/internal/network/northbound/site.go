@@ -77,6 +77,12 @@ func runs(node *berthv1.Node, kind string) bool {
 	return node.GetAttributes()[tenantnet.AttrSite+kind] == "true"
 }
 
+// latest returns a resource as the view has it. The copy in its space can be older than the nodes in the view, and
+// may not name its appliance's node yet.
+func (w *world) latest(o owner) *berthv1.Resource {
+	return w.view.Resource(&berthv1.ResourceRef{Kind: o.kind, Namespace: o.namespace, Name: o.name})
+}
+
 // bestHost returns the node of the owner's appliance, or nil. A move interrupts traffic, so the current
 // node stays unless another is in a better state.
 func (p *projection) bestHost(current string, physical ...string) *berthv1.Node {

@@ -60,7 +60,7 @@ func (p *projection) vpn(space *space) {
 	if len(active) == 0 || len(subnets) == 0 {
 		return
 	}
-	node := p.host(detailsOf(s.resource, &berthv1.VPNStatus{}).GetAppliance().GetNodeId(), c.external.spec.GetPhysical().GetName())
+	node := p.host(detailsOf(p.latest(s.owner), &berthv1.VPNStatus{}).GetAppliance().GetNodeId(), c.external.spec.GetPhysical().GetName())
 	if node == nil {
 		return
 	}
