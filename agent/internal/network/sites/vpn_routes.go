@@ -37,7 +37,7 @@ func (a *appliance) sourceFor(remote netip.Prefix) netip.Addr {
 	return netip.Addr{}
 }
 
-// holdResolvers gives the appliance the resolvers' addresses. Unlike a change of Appliance.loopback, that does not
+// holdResolvers adds the resolvers' addresses to the loopback device. Changing Appliance.loopback instead would
 // interrupt the tunnel.
 func (a *appliance) holdResolvers() error {
 	var wanted []string
