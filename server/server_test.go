@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/berthd/berth/internal/freeport"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/consensus"
 	"github.com/berthd/berth/server/state"
@@ -24,18 +25,13 @@ func listen(t *testing.T) net.Listener {
 	return l
 }
 
-// gossipAddress returns a free address for server i. Its port is below the ephemeral range, so that
-// no other listener or connection takes it before the server binds it.
-func gossipAddress(t *testing.T, i int) string {
+func gossipAddress(t *testing.T) string {
 	t.Helper()
-	for port := 9000 + 100*i; port < 9100+100*i; port++ {
-		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
-			_ = l.Close()
-			return l.Addr().String()
-		}
+	addresses, err := freeport.Addresses(1)
+	if err != nil {
+		t.Fatal(err)
 	}
-	t.Fatal("no free port for gossip")
-	return ""
+	return addresses[0]
 }
 
 // Any of three real servers, on loopback and with on-disk stores, accepts a write and replicates
@@ -47,7 +43,7 @@ func TestThreeServersTakeWritesAnywhere(t *testing.T) {
 	var conns []*grpc.ClientConn
 	gossip := ""
 	for i := range 3 {
-		address := gossipAddress(t, i)
+		address := gossipAddress(t)
 		cfg := Config{GRPCListener: listen(t), HTTPListener: listen(t)}
 		cfg.Consensus = consensus.Config{
 			Name: fmt.Sprint("s", i), Cluster: "test", DataDir: t.TempDir(), Listener: listen(t), GossipBind: address,

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"path/filepath"
 	"time"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/freeport"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -59,7 +59,7 @@ func logf(progress io.Writer, format string, args ...any) {
 
 // startHost starts both daemons and waits until the node is ready. It cleans up on failure.
 func startHost(ctx context.Context, dir string) (*host, error) {
-	addresses, err := freeAddresses(4)
+	addresses, err := freeport.Addresses(4)
 	if err != nil {
 		return nil, err
 	}
@@ -91,20 +91,6 @@ func startHost(ctx context.Context, dir string) (*host, error) {
 }
 
 func (h *host) agentDir() string { return filepath.Join(h.dir, "agent") }
-
-// freeAddresses returns n unused loopback addresses.
-func freeAddresses(n int) ([]string, error) {
-	addresses := make([]string, n)
-	for i := range addresses {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			return nil, fmt.Errorf("listening on loopback: %w", err)
-		}
-		defer func() { _ = l.Close() }() // held until return, so that the ports differ
-		addresses[i] = l.Addr().String()
-	}
-	return addresses, nil
-}
 
 // waitReady waits until the node accepts placements.
 func (h *host) waitReady() error {

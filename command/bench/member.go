@@ -36,7 +36,7 @@ func (m Member) Run(ctx context.Context, in io.Reader, out io.Writer) (err error
 	defer func() { err = errors.Join(err, stopProfile()) }()
 	server.TuneGC()
 	plane := Plane{Servers: m.Servers, Nodes: m.Nodes, Log: m.Log}
-	s, _, err := plane.newServer(m.Dir, m.Ports, m.Join)
+	s, err := plane.newServer(m.Dir, m.Ports, m.Join)
 	if err != nil {
 		return err
 	}

@@ -11,14 +11,12 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/berthd/berth/internal/freeport"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server"
 	"github.com/berthd/berth/server/consensus"
 	"github.com/berthd/berth/server/state"
 )
-
-// freePorts requests ephemeral loopback ports for gRPC, HTTP, Raft and gossip.
-var freePorts = []string{"127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"}
 
 // startServer starts a server on loopback with on-disk stores.
 func (r *run) startServer(ctx context.Context, group *errgroup.Group, dir string) error {
@@ -26,7 +24,11 @@ func (r *run) startServer(ctx context.Context, group *errgroup.Group, dir string
 	if len(r.ports) > 0 {
 		join = r.ports[0][gossipPort]
 	}
-	s, addrs, err := r.plane.newServer(dir, freePorts, join)
+	addrs, err := freeport.Addresses(gossipPort + 1)
+	if err != nil {
+		return err
+	}
+	s, err := r.plane.newServer(dir, addrs, join)
 	if err != nil {
 		return err
 	}
@@ -47,20 +49,16 @@ func (r *run) startServer(ctx context.Context, group *errgroup.Group, dir string
 // gossipPort is the index of the gossip address among a server's addresses.
 const gossipPort = 3
 
-// newServer creates a server on ports, ordered as in freePorts, and returns the bound addresses.
+// newServer creates a server on the addresses for gRPC, HTTP, Raft and gossip.
 // join is the gossip address of another server, or empty for the first.
-func (p *Plane) newServer(dir string, ports []string, join string) (*server.Server, []string, error) {
-	listeners := make([]net.Listener, len(ports))
-	addrs := make([]string, len(ports))
+func (p *Plane) newServer(dir string, addrs []string, join string) (*server.Server, error) {
+	listeners := make([]net.Listener, gossipPort)
 	for i := range listeners {
-		l, err := net.Listen("tcp", ports[i])
+		l, err := net.Listen("tcp", addrs[i])
 		if err != nil {
-			return nil, nil, fmt.Errorf("listening on loopback: %w", err)
+			return nil, fmt.Errorf("listening on loopback: %w", err)
 		}
-		listeners[i], addrs[i] = l, l.Addr().String()
-	}
-	if err := listeners[gossipPort].Close(); err != nil {
-		return nil, nil, err
+		listeners[i] = l
 	}
 	logger := slog.New(slog.DiscardHandler) // serious failures are returned as errors
 	if p.Log != nil {
@@ -80,13 +78,13 @@ func (p *Plane) newServer(dir string, ports []string, join string) (*server.Serv
 		cfg.Consensus.Join = []string{join}
 	}
 	if err := secure(&cfg); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	s, err := server.New(cfg)
 	if err != nil {
-		return nil, nil, fmt.Errorf("creating a server: %w", err)
+		return nil, fmt.Errorf("creating a server: %w", err)
 	}
-	return s, addrs, nil
+	return s, nil
 }
 
 // waitLeader waits until there is a leader and all servers have joined the cluster.

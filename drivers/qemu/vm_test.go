@@ -20,6 +20,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu"
 	"github.com/berthd/berth/drivers/qemu/guest"
 	"github.com/berthd/berth/drivers/qemu/qemutest"
+	"github.com/berthd/berth/internal/freeport"
 	"github.com/berthd/berth/internal/testkit/suite"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -380,7 +381,11 @@ func TestDiskSurvivesRestart(t *testing.T) {
 // The group's ports are forwarded to the guest.
 func TestPorts(t *testing.T) {
 	f := setUp(t)
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	addresses, err := freeport.Addresses(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	l, err := net.Listen("tcp", addresses[0])
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/berthd/berth/internal/freeport"
 	"github.com/berthd/berth/problem"
 	"github.com/berthd/berth/server/consensus"
 )
@@ -66,23 +67,13 @@ func startLoopback(t testing.TB, dir string, expect int, join []string, change f
 	return s
 }
 
-// freeGossip finds a port that is free for TCP and UDP.
 func freeGossip(t testing.TB) string {
-	for range 20 {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		addr := l.Addr().String()
-		u, err := net.ListenPacket("udp", addr)
-		_ = l.Close()
-		if err == nil {
-			_ = u.Close()
-			return addr
-		}
+	t.Helper()
+	addresses, err := freeport.Addresses(1)
+	if err != nil {
+		t.Fatal(err)
 	}
-	t.Fatal("no port is free for TCP and UDP")
-	return ""
+	return addresses[0]
 }
 
 func eventually(t testing.TB, operation string, ok func() bool) {

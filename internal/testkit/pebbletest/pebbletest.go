@@ -20,6 +20,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/berthd/berth/internal/freeport"
 )
 
 // CA is a running pebble.
@@ -90,13 +92,9 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func freeAddresses(t testing.TB, n int) (addresses []string) {
-	for range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		must(t, err)
-		defer l.Close()
-		addresses = append(addresses, l.Addr().String())
-	}
+func freeAddresses(t testing.TB, n int) []string {
+	addresses, err := freeport.Addresses(n)
+	must(t, err)
 	return addresses
 }
 
