@@ -208,7 +208,7 @@ needs_core := utilities qemu containers ovn lab opentofu terraform $(call tool,p
 needs_cluster := utilities lab qemu releases
 needs_scheduler := utilities lab mpi
 needs_workload := utilities qemu containers prometheus releases
-needs_container := utilities containers
+needs_container := utilities containers stargz
 needs_vm := utilities qemu debian ovn lab storage releases
 needs_vm-driver := utilities qemu containers
 needs_hosts := utilities qemu containers ovn mmdebstrap deb signing releases
@@ -379,6 +379,11 @@ containers:
 	@hack/unpack $(UNPACKED) docker-registry docker-registry
 	@hack/unpack $(UNPACKED) lxcfs lxcfs
 
+.PHONY: stargz
+stargz:
+	@hack/unpack $(UNPACKED) ctr-remote stargz-snapshotter
+	$(GO) -C hack/stargz build -o $(abspath $(TOOLS))/ .
+
 .PHONY: haproxy
 haproxy:
 	@hack/unpack $(UNPACKED) haproxy haproxy
@@ -482,7 +487,7 @@ lint: $(call tool,golangci-lint) $(NODE_MODULES) ## Lint the Go code, the consol
 	shellcheck $(SCRIPTS)
 	pyflakes3 drivers/cloudinit/testdata internal/pack/catalogue
 	for dir in $(sort $(dir $(wildcard internal/pack/catalogue/*/files/*.py))); do mypy --strict --ignore-missing-imports --cache-dir $(BUILD)/mypy $$dir; done
-	cd terraform && $(abspath $(TOOLS))/golangci-lint run ./...
+	for dir in terraform hack/stargz; do (cd $$dir && $(abspath $(TOOLS))/golangci-lint run ./...); done
 	if [ -e examples/driver-plugin/go.mod ]; then cd examples/driver-plugin && $(abspath $(TOOLS))/golangci-lint run ./...; fi
 
 .PHONY: format

@@ -56,15 +56,14 @@ func newLazyNode(t *testing.T) (n *node, stopSnapshotter func()) {
 		eventually(t, args[0], daemon.System(socket).Listening)
 		return stop
 	}
-	stargz, config, empty := filepath.Join(n.dir, "stargz.sock"), filepath.Join(n.dir, "config.toml"), filepath.Join(n.dir, "empty.toml")
-	check(t, os.WriteFile(empty, nil, 0o600))
+	stargz, config := filepath.Join(n.dir, "stargz.sock"), filepath.Join(n.dir, "config.toml")
 	check(t, os.WriteFile(config, fmt.Appendf(nil, `version = 2
 disabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.internal.v1.opt", "io.containerd.snapshotter.v1.aufs"]
 proxy_plugins.stargz = { type = "snapshot", address = %q }
 `, stargz), 0o600))
 	n.cfg = configFor(n.dir)
 	n.cfg.Images.LazySnapshotter, n.cfg.Images.StallTimeout = "stargz", deadline
-	stopSnapshotter = run(stargz, "containerd-stargz-grpc", "--config", empty, "--root", filepath.Join(n.dir, "stargz"))
+	stopSnapshotter = run(stargz, "stargz", "--root", filepath.Join(n.dir, "stargz"))
 	run(n.cfg.Socket, "containerd", "--config", config, "--root", filepath.Join(n.dir, "root"), "--state", filepath.Join(n.dir, "state"))
 	n.daemon = daemon.System(n.cfg.Socket)
 	t.Cleanup(n.daemon.Close)
@@ -79,7 +78,7 @@ func TestLazyLoading(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}
-	needPrograms(t, "containerd", "runc", "busybox", "containerd-stargz-grpc", "ctr-remote")
+	needPrograms(t, "containerd", "runc", "busybox", "stargz", "ctr-remote")
 	address := rangeRegistry(t)
 	n, stopSnapshotter := newLazyNode(t)
 	d := n.driver(t)
