@@ -155,6 +155,7 @@ func (r *renderer) selectRoute(l *berthv1.Listener, host, routes string) {
 	r.line("%s set-var(txn.route) var(txn.route),%s", rule(l), routes)
 	if isHTTP(l) {
 		r.line(`http-request set-var-fmt(txn.key) %%[%s]\n%s\n\n%%[req.hdrs] if { var(txn.route) -m str %s }`, host, path, needsHeaders)
+		r.markHeaders(l.GetRoutes())
 		r.line("http-request set-var(txn.route) var(txn.key),%s", routes) // has no effect without txn.key
 	}
 	http2 := isHTTP(l) && slices.ContainsFunc(r.config.Layouts[name].Slots, func(s Slot) bool { return isHTTP2(s.Route) })

@@ -23,6 +23,8 @@ const (
 	needsHeaders = "headers"
 	// maxEntry limits a line of a map. HAProxy splits longer ones, whatever its buffer size.
 	maxEntry = defaultBufferSize - bufferReserve
+	// maxHeadersPattern leaves room in an entry for any host, and any path that is not a regular expression.
+	maxHeadersPattern = maxEntry - 2<<10
 )
 
 // CheckConditions returns an error if replicas could not load the conditions of some valid routes. field names the routes.
@@ -31,7 +33,7 @@ func CheckConditions(field string, routes []*berthv1.Route) error {
 		for _, entry := range new(renderer).routeEntries(route, slotName("http65535", 9999)) {
 			if len(entry) > maxEntry {
 				return problem.New(problem.Invalid, fmt.Sprintf("%s[%d]", field, i), "the route's conditions need %d bytes; the limit is %d", len(entry), maxEntry).
-					WithRemedy("shorten its headers or its regular expression")
+					WithRemedy("shorten its regular expression")
 			}
 		}
 	}
@@ -44,11 +46,42 @@ func (r *renderer) routeEntries(route *berthv1.Route, slot string) []string {
 	if len(route.GetHeaders()) == 0 {
 		return []string{pattern + " " + slot}
 	}
-	var headers strings.Builder
+	headers, _ := headersPattern(route)
+	return []string{pattern + `\z ` + needsHeaders, pattern + headers + " " + slot}
+}
+
+// headersPattern returns the pattern for a route's headers. If they are too long for a map, it matches a mark
+// instead: a line that markHeaders adds to the key of a request with those headers. No header has that form.
+func headersPattern(route *berthv1.Route) (pattern, mark string) {
+	var b strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(route.GetHeaders())) {
-		fmt.Fprintf(&headers, `(?=(?s:.*)\n%s\r\n)`, literal(strings.ToLower(name)+": "+route.GetHeaders()[name]))
+		b.WriteString(keyLinePattern(strings.ToLower(name) + ": " + route.GetHeaders()[name]))
 	}
-	return []string{pattern + `\z ` + needsHeaders, pattern + headers.String() + " " + slot}
+	if b.Len() > maxHeadersPattern {
+		mark = "headers_" + digest(b.String())
+		return keyLinePattern(mark), mark
+	}
+	return b.String(), ""
+}
+
+func keyLinePattern(line string) string { return `(?=(?s:.*)\n` + literal(line) + `\r\n)` }
+
+// markHeaders renders the rules that match the headers for which a map has no room. Changing them needs a reload.
+func (r *renderer) markHeaders(routes []*berthv1.Route) {
+	marked := map[string]bool{}
+	for _, route := range routes {
+		_, mark := headersPattern(route)
+		if mark == "" || marked[mark] {
+			continue
+		}
+		marked[mark] = true
+		var acls []string
+		for i, name := range slices.Sorted(maps.Keys(route.GetHeaders())) {
+			acls = append(acls, fmt.Sprint(mark, "_", i))
+			r.line("acl %s req.fhdr(%s) -m bin %s", acls[i], r.name(name), r.pattern(route.GetHeaders()[name]))
+		}
+		r.line(`http-request set-var-fmt(txn.key) %%[var(txn.key)]%s\r\n if { var(txn.key) -m found } %s`, mark, strings.Join(acls, " "))
+	}
 }
 
 // hostPattern ignores case, final dots and a port.

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -45,6 +46,44 @@ func TestMatching(t *testing.T) {
 		got := l.get(c.path, append(c.headers, "Host", c.host)...)
 		if got.Instance != c.want || c.want == "" && got.status != http.StatusNotFound || c.want != "" && got.URI != c.path {
 			t.Errorf("%+v: got %+v", c, got)
+		}
+	}
+}
+
+func TestHeadersThatExceedAMapEntry(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	for _, name := range []string{"first", "long", "rest"} {
+		l.serve(name, l.instance(name))
+	}
+	value := "a" + strings.Repeat(" ", 1022) + "z"
+	// conditions returns n headers of a route and of a request.
+	conditions := func(n int) (route []byte, request []string) {
+		headers := map[string]string{}
+		for i := range n {
+			name := fmt.Sprint("H", i)
+			headers[name], request = value, append(request, name, value)
+		}
+		route, err := json.Marshal(headers)
+		check(t, err)
+		return route, request
+	}
+	longest, _ := conditions(16)
+	long, request := conditions(13)
+	l.routes(`{'path': '/first', 'service': 'first'}, {'host': %q, 'path': %q, 'headers': %s, 'service': 'first'},
+		{'path': '/a', 'headers': %s, 'service': 'long'}, {'path': '/b', 'headers': %[4]s, 'service': 'long'}, {'service': 'rest'}`,
+		strings.Repeat("a.", 126)+"a", "/"+strings.Repeat("$", 511), longest, long)
+	l.start()
+	for i, c := range []struct {
+		path    string
+		headers []string
+		want    string
+	}{
+		{"/a", request, "long"}, {"/b", request, "long"}, {"/first", request, "first"}, {"/c", request, "rest"},
+		{"/a", request[2:], "rest"}, {"/a", slices.Concat(request[2:], []string{"H0", value[:1] + value[2:]}), "rest"},
+	} {
+		if got := l.get(c.path, c.headers...); got.Instance != c.want {
+			t.Errorf("case %d: status %d from %q (%v), want %s", i, got.status, got.Instance, got.err, c.want)
 		}
 	}
 }

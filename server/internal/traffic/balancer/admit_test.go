@@ -13,7 +13,7 @@ import (
 func TestAdmitRefusesConditionsThatReplicasCannotLoad(t *testing.T) {
 	long := "a" + strings.Repeat(" ", 1000) + "z"
 	spec := &berthv1.LoadBalancer{Listeners: []*berthv1.Listener{{Name: "http", Port: 80, Routes: []*berthv1.Route{
-		{Path: "/a", Service: "web"}, {Headers: map[string]string{"A": long, "B": long, "C": long, "D": long}, Service: "web"},
+		{Path: "/a", Service: "web"}, {Path: strings.Repeat(`\pL`, 100), PathType: "regex", Headers: map[string]string{"A": long, "B": long, "C": long}, Service: "web"},
 	}}}}
 	err := Admit(state.New().View(), &berthv1.Resource{Kind: resource.LoadBalancer.Name, Namespace: "default", Name: "www", Spec: resource.Encode(spec)}, nil)
 	if !problem.Is(err, problem.Invalid) || problem.From(err).Field != "listeners[http].routes[1]" {

@@ -22,8 +22,8 @@ func TestAdmitRoute(t *testing.T) {
 		{3, &berthv1.Route{Path: "/a"}, "<nil>"},
 		{3, &berthv1.Route{Path: "/a", PathType: "exact"}, "node n1 is too old"},
 		{4, &berthv1.Route{Path: "/a", PathType: "exact"}, "<nil>"},
-		{4, &berthv1.Route{Headers: map[string]string{"A": long, "B": long, "C": long}}, "<nil>"},
-		{4, &berthv1.Route{Headers: map[string]string{"A": long, "B": long, "C": long, "D": long}}, "conditions need"},
+		{3, &berthv1.Route{Headers: map[string]string{"A": long, "B": long, "C": long, "D": long}}, "<nil>"},
+		{4, &berthv1.Route{Path: strings.Repeat(`\pL`, 100), PathType: "regex", Headers: map[string]string{"A": long, "B": long, "C": long}}, "conditions need"},
 	} {
 		store := state.New()
 		store.Update(1, time.Now(), func(tx *state.Tx) {
