@@ -237,6 +237,14 @@ func TestSessionIsCompleteThenDeltas(t *testing.T) {
 		}
 		w.place("n1", 1, 2)
 		second := c.assignments()
+		if len(second.GetAllocs()) == 1 { // small updates are sent immediately, so a plan can arrive in parts
+			rest := c.assignments()
+			if rest.GetAppliesTo() != second.GetResultsIn() {
+				t.Fatalf("%v does not follow %v", rest, second)
+			}
+			rest.AppliesTo = 0
+			proto.Merge(second, rest)
+		}
 		if second.GetComplete() || second.GetAppliesTo() != first.GetResultsIn() || len(second.GetAllocs()) != 2 || len(second.GetJobs()) != 1 {
 			t.Fatalf("second: %v", second)
 		}
