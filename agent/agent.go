@@ -310,10 +310,12 @@ func (a *Agent) StopWorkloads(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if err := m.StopAll(ctx, "the agent is stopping its workloads"); err != nil {
+	const reason = "the agent is stopping its workloads"
+	if err := m.StopAllExcept(ctx, reason, a.pools.PluginJobs()); err != nil {
 		return err
 	}
-	return errors.Join(a.announcer.Stop(), a.sites.Stop(ctx), a.pools.Stop(ctx))
+	// CSI plugins stop last, because they detach the volumes.
+	return errors.Join(a.announcer.Stop(), a.sites.Stop(ctx), a.pools.Stop(ctx), m.StopAll(ctx, reason))
 }
 
 // detectReboot detects whether the host has rebooted since the agent last ran.

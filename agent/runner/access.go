@@ -177,6 +177,11 @@ func (m *Manager) Signal(ctx context.Context, prefix, name, signal string) error
 // StopAll stops all workloads, and returns when they have exited or ctx is cancelled. No new
 // allocations are accepted afterwards. Run must be running.
 func (m *Manager) StopAll(ctx context.Context, reason string) error {
+	return m.StopAllExcept(ctx, reason, nil)
+}
+
+// StopAllExcept is like StopAll, but leaves the allocations of some jobs, given as NAMESPACE/NAME, running.
+func (m *Manager) StopAllExcept(ctx context.Context, reason string, jobs map[string]bool) error {
 	m.mu.Lock()
 	m.stopping = true
 	all := make([]*alloc, 0, len(m.allocs))
@@ -184,6 +189,11 @@ func (m *Manager) StopAll(ctx context.Context, reason string) error {
 		all = append(all, a)
 	}
 	m.mu.Unlock()
+	all = slices.DeleteFunc(all, func(a *alloc) bool {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		return jobs[a.cur.GetNamespace()+"/"+a.cur.GetJob()]
+	})
 	for _, a := range all {
 		a.stop(reason, false)
 	}
