@@ -107,8 +107,8 @@ func physicalNetworks(view *state.View, namespace string, g *berthv1.Group) (nam
 }
 
 // checkAddresses returns an error if a trial refuses a request.
-func (l *Loop) checkAddresses(trial *ipam.Allocator, r ipam.Request) error {
-	if _, refusal := trial.Grant(l.view, r); refusal != nil {
+func checkAddresses(view *state.View, trial *ipam.Allocator, r ipam.Request) error {
+	if _, refusal := trial.Grant(view, r); refusal != nil {
 		return problem.New(problem.Exhausted, "network", "%s", refusal.Reason).WithRemedy("%s", refusal.Remedy)
 	}
 	return nil

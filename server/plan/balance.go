@@ -24,7 +24,7 @@ func (l *Loop) Balance(ctx context.Context, policy *berthv1.RebalancePolicy, jou
 	b := &scheduler.Balance{Policy: policy, Journal: journal, Closed: map[string]bool{}}
 	var view *state.View
 	var paused bool
-	if err := l.call(ctx, &request{run: func(now time.Time) {
+	if err := l.inbox.call(ctx, &request{run: func(now time.Time) {
 		view, paused, b.Now = l.view, l.paused, now
 		l.addQueue(b)
 	}}); err != nil {
@@ -36,7 +36,7 @@ func (l *Loop) Balance(ctx context.Context, policy *berthv1.RebalancePolicy, jou
 	fleet := fleetOf(view, b.Now)
 	m := &policyMovers{
 		movers:   movers{view: view, occupancy: newOccupancy(func() *state.View { return view }), groups: map[scheduler.GroupKey]*movableGroup{}},
-		measured: l.cfg.Telemetry, policy: policy, binder: binder{view: view, fleet: fleet, now: b.Now, listening: l.silence.Load().since}, unhealthy: map[scheduler.GroupKey]bool{},
+		measured: l.cfg.Telemetry, policy: policy, binder: binder{view: view, fleet: fleet, now: b.Now, listening: l.outages.since()}, unhealthy: map[scheduler.GroupKey]bool{},
 	}
 	b.MoversOn = m.on
 	b.Load = func(n *berthv1.Node) *scheduler.NodeLoad {

@@ -2,11 +2,11 @@ package plan
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/rows"
@@ -19,7 +19,7 @@ const maxPlan = fsm.MaxEntry - 2048
 type entry struct {
 	plan      berthv1.Plan
 	size      int // in bytes, without the rows
-	jobs      map[jobKey]struct{}
+	jobs      map[jobKey]bool
 	rows      *rows.PlacementWriter // nil if nothing is placed
 	completed bool                  // committed, although the view may not show it yet
 	gang      *stagedGang           // set if the entry is one part of a gang
@@ -50,10 +50,11 @@ func (e *entry) bytes() int {
 
 // batch packs a round's proposals into as few entries as possible.
 type batch struct {
-	loop *Loop
-	now  time.Time
-	open *entry
-	full []*entry
+	occupancy *occupancy
+	newID     func() string
+	now       time.Time
+	open      *entry
+	full      []*entry
 }
 
 // entryFor returns an entry with space for n more bytes of a job's plan.
@@ -62,10 +63,10 @@ func (b *batch) entryFor(j *job, n int) *entry {
 		b.flush()
 	}
 	if b.open == nil {
-		b.open = &entry{jobs: map[jobKey]struct{}{}}
+		b.open = &entry{jobs: map[jobKey]bool{}}
 	}
 	b.open.size += n
-	b.open.jobs[j.key] = struct{}{}
+	b.open.jobs[j.key] = true
 	if w := j.work; w != nil {
 		w.multiEntry = w.multiEntry || w.open != nil && w.open != b.open
 		w.open, w.proposed = b.open, true
@@ -83,16 +84,7 @@ func (b *batch) flush() {
 
 // has reports whether an unsent entry contains part of the job's plan.
 func (b *batch) has(j *job) bool {
-	for _, e := range b.full {
-		if _, ok := e.jobs[j.key]; ok {
-			return true
-		}
-	}
-	if b.open == nil {
-		return false
-	}
-	_, ok := b.open.jobs[j.key]
-	return ok
+	return b.open != nil && b.open.jobs[j.key] || slices.ContainsFunc(b.full, func(e *entry) bool { return e.jobs[j.key] })
 }
 
 // embeddedSize returns the encoded size of an embedded message.
@@ -101,7 +93,7 @@ func embeddedSize(m proto.Message) int { return proto.Size(m) + 5 }
 func (b *batch) addChange(j *job, c *berthv1.AllocChange) *entry {
 	e := b.entryFor(j, embeddedSize(c))
 	e.plan.Changes = append(e.plan.Changes, c)
-	b.loop.occupancy.markStopping(c)
+	b.occupancy.markStopping(c)
 	return e
 }
 
@@ -123,19 +115,8 @@ func (b *batch) addStatus(j *job, c *berthv1.JobStatusChange) {
 	e.plan.Jobs = append(e.plan.Jobs, c)
 }
 
-// proposal is a log entry in flight, and its result.
-type proposal struct {
-	entry  *entry
-	result fsm.Result
-	err    error
-	// drops lists the staged gangs that the entry discards. Such an entry has no plan.
-	drops []string
-	// drainedNode is the node whose drain the entry completes. Such an entry has no plan.
-	drainedNode string
-}
-
-// send proposes the batch's entries. Results arrive on Loop.completed. Entries are committed in
-// planning order, so a successor is never committed before its predecessor is marked lost.
+// send proposes the batch's entries. Entries are committed in planning order, so a
+// successor is never committed before its predecessor is marked lost.
 func (l *Loop) send(ctx context.Context, b *batch) {
 	b.flush()
 	for _, e := range b.full {
@@ -144,7 +125,6 @@ func (l *Loop) send(ctx context.Context, b *batch) {
 				j.inFlight++
 			}
 		}
-		l.allocsInFlight += e.placements()
 		if e.rows != nil {
 			e.plan.Rows = e.rows.Bytes()
 		}
@@ -152,51 +132,33 @@ func (l *Loop) send(ctx context.Context, b *batch) {
 		if e.registers != nil {
 			proposeCtx = context.WithoutCancel(ctx) // the submitter must learn the result
 		}
-		outcome := l.cfg.Proposer.Enqueue(proposeCtx, fsm.NewEntry(b.now, e.setCommand))
-		l.inFlight++
-		go func() {
-			p := &proposal{entry: e}
-			p.result, p.err = outcome()
-			if p.err == nil && p.result.Err != nil {
-				p.err = p.result.Err
-			}
-			if r := e.registers; r != nil { // answered here, because the loop may be in a long round
-				r.result = p.result
-				r.answer(p.err)
-			}
-			l.deliver(ctx, p)
-		}()
+		l.pipeline.start(ctx, &proposal{entry: e}, l.cfg.Proposer.Enqueue(proposeCtx, fsm.NewEntry(b.now, e.setCommand)))
 	}
 }
 
 // finishProposal processes a proposal's result. Uncommitted placements are rolled back and their jobs are
 // requeued.
 func (l *Loop) finishProposal(p *proposal) {
-	l.inFlight--
-	l.allocsInFlight -= p.entry.placements()
+	l.pipeline.inFlight--
+	l.pipeline.placements -= p.entry.placements()
 	l.occupancy.clearStopping(p.entry.plan.GetChanges())
 	if r := p.entry.request; r != nil {
 		r.finishEntry(p)
 	}
-	if p.drainedNode != "" && p.err != nil {
-		l.drains.allocEnded(p.drainedNode) // retry
+	if p.retry != nil && p.err != nil {
+		p.retry()
 	}
 	entries, last := []*entry{p.entry}, true
 	if g := p.entry.gang; g != nil {
-		entries, last = g.entries, l.finishPart(g, p)
+		entries, last = g.entries, l.pipeline.finishPart(g, p)
 	}
 	for i := 0; last && i < len(entries); i++ {
 		l.settled = append(l.settled, entries[i].addresses...)
 	}
-	failed := p.err != nil
-	switch {
-	case !last:
-		failed = false
-	case failed && p.drops != nil:
-		l.drop = append(l.drop, p.drops...) // retry
-	case failed:
+	failed := last && p.err != nil
+	if failed {
 		l.onFailed(entries, p.err)
-	default:
+	} else if last {
 		l.onCommitted(entries, p.result.Refused)
 	}
 	for key := range p.entry.jobs {
@@ -213,19 +175,6 @@ func (l *Loop) finishProposal(p *proposal) {
 		}
 		l.resume(j)
 	}
-}
-
-// failureDelay delays the handling of a failed proposal.
-const failureDelay = 100 * time.Millisecond
-
-// deliver passes a result to the loop. Failures are delayed, because the loop replans immediately
-// and the cause, such as a leadership change, may persist. Failures of external schedulers' plans
-// are not delayed, because those schedulers pace their own retries.
-func (l *Loop) deliver(ctx context.Context, p *proposal) {
-	if (p.err != nil || len(p.result.Refused) > 0) && p.entry.request == nil {
-		delay.Sleep(ctx, failureDelay)
-	}
-	l.completed <- p
 }
 
 // requeue re-evaluates a job after part of its plan failed to commit.

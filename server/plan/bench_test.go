@@ -14,6 +14,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/plan/internal/gc"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -96,7 +97,7 @@ func BenchmarkFindGarbage(b *testing.B) {
 		}
 	})
 	for b.Loop() {
-		if g := FindGarbage(s.View(), time.Now(), Keep{}.withDefaults()); len(g.Allocs) > 0 {
+		if g := FindGarbage(s.View(), time.Now(), Keep(gc.Keep{}.WithDefaults())); len(g.Allocs) > 0 {
 			b.Fatalf("collected %v", g.Allocs)
 		}
 	}

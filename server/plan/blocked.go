@@ -14,7 +14,7 @@ import (
 // order returns the current order of the queue. It caches shares, so it is valid only until the
 // fleet changes.
 func (l *Loop) order() (o queue.Order) {
-	if l.fairShareActive() {
+	if l.quotas.fairShare {
 		shares := map[string]float64{}
 		o.Share = func(namespace string) float64 {
 			share, ok := shares[namespace]
@@ -35,9 +35,6 @@ func (l *Loop) order() (o queue.Order) {
 	}
 	return o
 }
-
-// fairShareActive reports whether fair share is enabled and there is more than one namespace.
-func (l *Loop) fairShareActive() bool { return l.quotas.countAll }
 
 func (l *Loop) weightedShare(namespace string, used scheduler.Use) float64 {
 	share, _ := queuepolicy.DominantShare(used, l.fleet.Capacity(), l.view.Namespace(namespace).GetWeight())
@@ -159,7 +156,7 @@ func (l *Loop) feasible(c *queue.Class) bool {
 		c.Feasible, c.FeasibleAt = false, l.epoch
 		if c.Group != nil {
 			w := c.Oldest()
-			l.attribute(suspect{job: l.jobOf(w.Job)}, func() { c.Feasible = l.fleet.CanEverFit(w.Asks) })
+			l.recovery.attribute(suspect{job: l.jobOf(w.Job)}, func() { c.Feasible = l.fleet.CanEverFit(w.Asks) })
 		}
 	}
 	return c.Feasible

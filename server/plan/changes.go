@@ -11,6 +11,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/plan/internal/drain"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -25,8 +26,8 @@ func (l *Loop) trackSpec(j *job, spec *berthv1.Job) {
 	j.priority, j.maxRunTime = spec.GetPriority(), spec.GetMaxRunTime().AsDuration()
 	j.running, j.endless = spec.GetStatus() == berthv1.Job_running, endless(spec)
 	l.quotas.countRunning(j, 1)
-	if !l.failures[j.key].covers(spec) {
-		l.attribute(suspect{job: j}, func() {
+	if !l.recovery.failures[j.key].covers(spec) {
+		l.recovery.attribute(suspect{job: j}, func() {
 			j.bounded, j.standby = slices.ContainsFunc(spec.GetGroups(), bounded), hasStandby(spec)
 			j.placementGroups = scheduler.Companies(spec)
 			l.fleet.Join(spec)
@@ -54,10 +55,10 @@ func (l *Loop) applyChanges(now time.Time) {
 		changes := l.changes[:0]
 		if !l.cfg.Store.EachChange(seen, changeBatch, func(c *state.Change) { changes = append(changes, *c) }) {
 			l.log.Warn("plan loop fell behind the change log; reloading state", "seen", seen, "revision", view.Revision())
-			l.cfg.External.Reset()
-			l.silence.Store(&silence{since: now}) // the state may come from a snapshot, with old status times
-			clear(l.failures)
-			clear(l.failedNodes)
+			l.offers.external.Reset()
+			l.outages.reset(now) // the state may come from a snapshot, with old status times
+			clear(l.recovery.failures)
+			clear(l.recovery.failedNodes)
 			l.load(view)
 			return
 		}
@@ -97,7 +98,7 @@ func (l *Loop) allocsOn(node string) iter.Seq[*berthv1.Alloc] {
 }
 
 func (l *Loop) applyChange(c *state.Change, now time.Time, regrant map[string]bool) {
-	l.noteFreedCapacity(c)
+	l.offers.noteFreedCapacity(c)
 	l.wakeVolumeJobs(c, now)
 	switch c.Table {
 	case state.TableNodes:
@@ -132,7 +133,7 @@ func (l *Loop) applyChange(c *state.Change, now time.Time, regrant map[string]bo
 		}
 	case state.TableVolumes:
 		v, _ := c.Before().(*berthv1.Volume)
-		l.drains.allocEnded(v.GetNodeId())
+		l.drains.Recheck(v.GetNodeId())
 	case state.TableNamespaces:
 		l.quotas.changed[c.Key()] = true
 	case state.TableReservations:
@@ -148,14 +149,14 @@ func (l *Loop) applyChange(c *state.Change, now time.Time, regrant map[string]bo
 }
 
 func (l *Loop) upsertNode(n *berthv1.Node) (regrant bool) {
-	l.outages.Track(l.nodes[n.GetId()], n)
+	l.outages.pacer.Track(l.nodes[n.GetId()], n)
 	l.nodes[n.GetId()] = n
-	l.drains.track(n.GetId(), n)
-	if at, failed := l.failedNodes[n.GetId()]; failed && n.GetModifyRevision() <= at {
+	l.drains.NodeChanged(n.GetId(), n)
+	if at, failed := l.recovery.failedNodes[n.GetId()]; failed && n.GetModifyRevision() <= at {
 		return false
 	}
 	var err error
-	l.attribute(suspect{node: n}, func() { regrant, err = l.fleet.UpsertNode(n) })
+	l.recovery.attribute(suspect{node: n}, func() { regrant, err = l.fleet.UpsertNode(n) })
 	if err != nil {
 		l.log.Warn("invalid node inventory; the node accepts no placements", "node", n.GetName(), "error", err)
 	}
@@ -167,9 +168,9 @@ func (l *Loop) applyNodeChange(before, after *berthv1.Node, now time.Time) (regr
 	id := after.GetId()
 	if after == nil {
 		id = before.GetId()
-		l.outages.Track(l.nodes[id], nil)
+		l.outages.pacer.Track(l.nodes[id], nil)
 		delete(l.nodes, id)
-		l.drains.track(id, nil)
+		l.drains.NodeChanged(id, nil)
 		l.fleet.RemoveNode(id)
 		l.occupancy.removeNode(id)
 	} else {
@@ -182,7 +183,7 @@ func (l *Loop) applyNodeChange(before, after *berthv1.Node, now time.Time) (regr
 		}
 		return regrant
 	}
-	if before == nil || after == nil || before.GetStatus() != after.GetStatus() || drainsChanged(before, after) {
+	if before == nil || after == nil || before.GetStatus() != after.GetStatus() || !proto.Equal(before.GetDrain(), after.GetDrain()) {
 		l.evaluateJobsOn(id, now)
 	}
 	for j := range l.system {
@@ -246,7 +247,7 @@ func (l *Loop) applyAllocChange(before, after *state.AllocRow, now time.Time) {
 		l.wakePlacementGroups(j, now)
 	}
 	l.occupancy.recordAlloc(row, after.Exists() && after.HoldsGrant())
-	l.drains.recheck(j)
+	l.drains.JobChanged(drain.Job(j.key.inQueue()))
 	if before.Exists() && before.HoldsGrant() && !(after.Exists() && after.HoldsGrant() && before.Assignment() == after.Assignment()) {
 		l.markNodeFreed(row.NodeID())
 		l.wakeClaimants(row.NodeID(), now)
@@ -256,7 +257,7 @@ func (l *Loop) applyAllocChange(before, after *state.AllocRow, now time.Time) {
 		delete(l.quotas.permanent, j.key.namespace)
 	}
 	if before.Exists() && !before.Terminal() && !(after.Exists() && !after.Terminal()) {
-		l.drains.allocEnded(row.NodeID())
+		l.drains.Recheck(row.NodeID())
 	}
 	switch {
 	case !before.Exists():
@@ -273,7 +274,7 @@ func (l *Loop) applyAllocChange(before, after *state.AllocRow, now time.Time) {
 		if j.bounded && before.Status() != after.Status() && after.Status() == berthv1.Alloc_running {
 			l.markEvictable(j) // its disruption budget has grown
 		}
-		if l.needsEvaluation(j, before, after) {
+		if j.needsEvaluation(before, after) {
 			l.schedule(j, l.debounceTime(j, now), berthv1.Evaluation_alloc_changed)
 		}
 	}
@@ -300,7 +301,7 @@ func invisibleToFleet(before, after *state.AllocRow) bool {
 
 // needsEvaluation reports whether an allocation change requires an evaluation. The start of an
 // allocation requires one only if other allocations are waiting for it.
-func (l *Loop) needsEvaluation(j *job, before, after *state.AllocRow) bool {
+func (j *job) needsEvaluation(before, after *state.AllocRow) bool {
 	switch {
 	case before.Desired() != after.Desired(), before.Standby() != after.Standby(), after.Standby() && before.Assignment() != after.Assignment():
 		return true
@@ -315,9 +316,9 @@ func (l *Loop) needsEvaluation(j *job, before, after *state.AllocRow) bool {
 }
 
 func (l *Loop) applyJobChange(before, after *berthv1.Job, now time.Time) {
-	l.withdrawDeleted(before, after)
 	if after == nil {
 		if j := l.jobs[jobKey{before.GetNamespace(), before.GetName()}]; j != nil {
+			l.offers.withdraw(j, "the job was deleted")
 			l.leaveQueue(j)
 			l.quotas.countRunning(j, -1)
 			j.running = false
@@ -332,7 +333,7 @@ func (l *Loop) applyJobChange(before, after *berthv1.Job, now time.Time) {
 	}
 	j := l.job(after.GetNamespace(), after.GetName())
 	l.trackSpec(j, after)
-	l.drains.recheck(j)
+	l.drains.JobChanged(drain.Job(j.key.inQueue()))
 	placed := j.registering != nil && proto.Equal(j.registering.GetSubmitTime(), after.GetSubmitTime())
 	if j.registering = nil; placed { // placed by the entry that registered it
 		return

@@ -52,8 +52,6 @@ func Reconcile(in Input) Result {
 // Keep holds the retention periods. Zero values select the defaults.
 type Keep gc.Keep
 
-func (k Keep) withDefaults() Keep { return Keep(gc.Keep(k).WithDefaults()) }
-
 // Garbage lists expired objects.
 type Garbage gc.Garbage
 
@@ -72,3 +70,14 @@ func LargePages(any) {}
 
 // Revert returns a new job version that follows newest and has the spec of the older version to.
 func Revert(newest, to *berthv1.Job) *berthv1.Job { return reconcile.Revert(newest, to) }
+
+// Superseded returns a function that reports whether an allocation belongs to an earlier run of a
+// batch job. Such allocations do not count towards the job's progress.
+func Superseded(view *state.View, job *berthv1.Job) func(*berthv1.Alloc) bool {
+	return reconcile.Superseded(job, func(v uint64) *berthv1.Job { return view.JobVersion(job.GetNamespace(), job.GetName(), v) })
+}
+
+// Retries reports whether a failed allocation will be replaced, now or after a delay.
+func Retries(job *berthv1.Job, a *berthv1.Alloc, now time.Time) bool {
+	return reconcile.Retries(job, a, now)
+}

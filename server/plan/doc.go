@@ -11,7 +11,8 @@
 //   - A panic fails only the job, node or request that caused it.
 //
 // The decisions that need no loop are in internal packages: reconcile (what to stop, update and
-// place), queue (which blocked job goes next) and gc (what has expired).
+// place), queue (which blocked job goes next), drain (when a drain is complete) and gc (what has
+// expired or is purged).
 //
 // Package server runs the Loop, and uses DryRun and CollectGarbage to serve the API.
 package plan

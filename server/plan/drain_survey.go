@@ -8,6 +8,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/plan/internal/drain"
 	"github.com/berthd/berth/server/plan/internal/reconcile"
 	"github.com/berthd/berth/server/state"
 )
@@ -134,4 +135,9 @@ func (s *DrainSurvey) localVolume(a *berthv1.Alloc) string {
 		}
 	}
 	return ""
+}
+
+// AwaitedDisks returns the terminated allocations on a draining node whose disks have yet to move.
+func AwaitedDisks(view *state.View, node *berthv1.Node) []*berthv1.Alloc {
+	return drain.AwaitedDisks(view, node)
 }

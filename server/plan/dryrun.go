@@ -26,8 +26,8 @@ func DryRun(view *state.View, spec *berthv1.Job, now time.Time) ([]*berthv1.Grou
 // DryRun is like the function DryRun, but respects the capacity and quota that are held for other
 // jobs. It is safe for concurrent use while Run runs.
 func (l *Loop) DryRun(ctx context.Context, spec *berthv1.Job) ([]*berthv1.GroupOutcome, error) {
-	return simulate(l.cfg.Store.View(), spec, time.Now(), l.addSilence, func(d *dryRun, sets []*askSet) error {
-		return l.call(ctx, &request{run: func(now time.Time) { l.copyHolds(d, sets, now) }})
+	return simulate(l.cfg.Store.View(), spec, time.Now(), l.outages.addSilence, func(d *dryRun, sets []*askSet) error {
+		return l.inbox.call(ctx, &request{run: func(now time.Time) { l.copyHolds(d, sets, now) }})
 	})
 }
 

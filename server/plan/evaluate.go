@@ -44,17 +44,15 @@ func (w *work) drop() { w.changes, w.asks, w.dropped = nil, nil, true }
 
 // evaluate starts an evaluation by reconciling the job against the view.
 func (l *Loop) evaluate(j *job, now time.Time) *work {
-	spec := l.specOf(j)
+	spec := j.newest()
 	in := input(l.view, l.fleet, j, spec, now)
 	in.Node = func(id string) *berthv1.Node { return l.nodes[id] }
 	in.Told = func(id string) bool { return l.occupancy.stopping[id] }
 	in.Requests = func(allocIDs []string, since time.Time) *berthv1.RequestCounts {
 		return l.cfg.Telemetry.ServedSince(l.view, allocIDs, since)
 	}
-	if r := j.refusedRevert; r != nil && r.specRevision == spec.GetSpecRevision() {
-		in.RevertRefused = r.reason
-	}
-	l.addSilence(&in)
+	in.RevertRefused = j.revert.refusal(spec)
+	l.outages.addSilence(&in)
 	result := l.reconcile(in)
 	l.stats.evaluations.Add(1)
 	w := &work{
@@ -70,7 +68,7 @@ func (l *Loop) evaluate(j *job, now time.Time) *work {
 		l.schedule(j, at, j.trigger)
 	}
 	retried := l.blocked.Get(j.key.inQueue()) != nil
-	w.silent = retried && len(j.evals) == 0 && j.trigger == berthv1.Evaluation_capacity_freed && !l.refreshesExplanation(j, now)
+	w.silent = retried && len(j.evals) == 0 && j.trigger == berthv1.Evaluation_capacity_freed && !l.explanations.refresh(j, now)
 	switch {
 	case len(j.evals) > 0:
 		w.evalID = j.evals[len(j.evals)-1].GetId()
@@ -88,7 +86,7 @@ func (l *Loop) evaluate(j *job, now time.Time) *work {
 		l.blocked.Remove(j.key.inQueue())
 		delete(l.yielded, j)
 	}
-	if len(j.evals) == 0 && l.fairShareActive() {
+	if len(j.evals) == 0 && l.quotas.fairShare {
 		w.rival = j.rival
 	}
 	j.evals, j.rolling, j.retry, j.rival, j.wakeOrder = nil, result.Rolling, false, "", 0

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/time/rate"
 	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -27,10 +28,10 @@ const (
 	refreshBurst = 32
 )
 
-// refreshesExplanation reports whether a retry of a blocked job should recompute its explanation.
+// refresh reports whether a retry of a blocked job should recompute its explanation.
 // A zero j.explained forces a refresh.
-func (l *Loop) refreshesExplanation(j *job, now time.Time) bool {
-	return j.explained.IsZero() || now.Sub(j.explained) >= explainInterval && l.refreshes.AllowN(now, 1)
+func (c *explanationCache) refresh(j *job, now time.Time) bool {
+	return j.explained.IsZero() || now.Sub(j.explained) >= explainInterval && c.refreshes.AllowN(now, 1)
 }
 
 // maxExplained limits the instances for which an explanation searches for victims.
@@ -166,16 +167,16 @@ func (l *Loop) completeExplanation(j *job, rest []*askSet, atomic bool) {
 			func(set *askSet) *berthv1.Explanation { return w.outcomes[set.name()].GetExplanation() }, atomic)
 	})
 	if !atomic {
-		l.cacheExplanation(key, w.outcomes[rest[0].name()].GetExplanation(), w.now)
+		l.explanations.store(key, l.tick, w.outcomes[rest[0].name()].GetExplanation(), w.now)
 	}
 }
 
 // cachedExplanationFor returns a recent explanation for identical asks, or nil.
 func (l *Loop) cachedExplanationFor(j *job, set *askSet) *berthv1.Explanation {
-	if j.work.silent || len(l.explanations) == 0 || l.fleet.Quotas().Limited(j.key.namespace) {
+	if j.work.silent || len(l.explanations.entries) == 0 || l.fleet.Quotas().Limited(j.key.namespace) {
 		return nil
 	}
-	return l.lookupExplanation(explanationKey(j.work.spec, set), j.work.now)
+	return l.explanations.lookup(explanationKey(j.work.spec, set), l.tick, j.work.now)
 }
 
 // explanationKey returns a key that is equal for asks with the same explanation.
@@ -183,7 +184,12 @@ func explanationKey(spec *berthv1.Job, set *askSet) string {
 	return fmt.Sprint(set.remaining, spec.GetMaxRunTime().AsDuration(), preempts(spec, nil), " ", shapeID(set, dependsOnJob(spec, set)))
 }
 
-// cachedExplanation is an entry of Loop.explanations.
+// explanationCache limits the cost of explanations.
+type explanationCache struct {
+	entries   map[string]cachedExplanation
+	refreshes *rate.Limiter // for refreshes without a request
+}
+
 type cachedExplanation struct {
 	at   time.Time
 	tick uint64 // valid until capacity is freed
@@ -193,20 +199,20 @@ type cachedExplanation struct {
 // maxCachedExplanations limits the size of the cache.
 const maxCachedExplanations = 256
 
-// lookupExplanation returns a copy of a valid cached explanation, or nil.
-func (l *Loop) lookupExplanation(key string, now time.Time) *berthv1.Explanation {
-	if cached, ok := l.explanations[key]; ok && cached.tick == l.tick && now.Sub(cached.at) < explanationTTL {
+// lookup returns a copy of a valid cached explanation, or nil.
+func (c *explanationCache) lookup(key string, tick uint64, now time.Time) *berthv1.Explanation {
+	if cached, ok := c.entries[key]; ok && cached.tick == tick && now.Sub(cached.at) < explanationTTL {
 		return proto.Clone(cached.e).(*berthv1.Explanation)
 	}
 	return nil
 }
 
-func (l *Loop) cacheExplanation(key string, e *berthv1.Explanation, now time.Time) {
-	if len(l.explanations) >= maxCachedExplanations {
-		clear(l.explanations)
+func (c *explanationCache) store(key string, tick uint64, e *berthv1.Explanation, now time.Time) {
+	if len(c.entries) >= maxCachedExplanations {
+		clear(c.entries)
 	}
 	if e != nil {
-		l.explanations[key] = cachedExplanation{now, l.tick, e}
+		c.entries[key] = cachedExplanation{now, tick, e}
 	}
 }
 

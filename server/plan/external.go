@@ -124,55 +124,60 @@ func (o *jobOffer) wanted() (out []*berthv1.WantedInstances, more bool) {
 	return out, false
 }
 
-// offerToExternal offers a job's asks to its external scheduler and reports whether there are any.
+// offers keeps the external schedulers informed.
+type offers struct {
+	external External
+	freed    bool // capacity may have been freed since the last call of Stirred
+}
+
+// update offers a job's asks to its external scheduler and reports whether there are any.
 // If so, the job's evaluation stays pending until they are placed.
-func (l *Loop) offerToExternal(j *job, b *batch) bool {
+func (x *offers) update(j *job, b *batch) bool {
 	w := j.work
 	if j.offer != nil && (len(w.external) == 0 || j.offer.evalID != w.evalID) {
 		reason := "the job has no instances to place"
 		if len(w.external) > 0 {
 			reason = "evaluation " + w.evalID + " took over"
 		}
-		l.cfg.External.Withdraw(j.key.namespace, j.key.name, reason)
-		j.offer = nil
+		x.withdraw(j, reason)
 	}
 	if len(w.external) == 0 {
 		return false
 	}
-	l.proposeJobStatus(j, b)
+	b.updateJobStatus(j)
 	switch n := len(w.evals); {
 	case n > 0: // the newest evaluation stays pending
 		j.evals = append(slices.Clone(w.evals[n-1:]), j.evals...)
-		l.supersede(j, b, w.evals[n-1])
+		b.supersede(j, w.evals[n-1])
 		j.blockedEval = nil
 	case j.blockedEval == nil:
 		b.addEvaluation(j, &berthv1.Evaluation{Id: w.evalID, Namespace: j.key.namespace, Job: j.key.name,
 			JobVersion: w.spec.GetVersion(), Trigger: w.trigger})
 	}
 	j.offer = &jobOffer{evalID: w.evalID, spec: w.spec, asks: w.external, groups: w.result.Groups, trigger: w.trigger}
-	l.offer(j)
+	x.publish(j)
 	return true
 }
 
-// offer publishes the remainder of a job's offer.
-func (l *Loop) offer(j *job) {
+// publish announces the remainder of a job's offer.
+func (x *offers) publish(j *job) {
 	o := j.offer
-	e := &berthv1.ClaimedEvaluation{EvaluationId: o.evalID, Job: o.spec, Revision: l.view.Revision()}
+	e := &berthv1.ClaimedEvaluation{EvaluationId: o.evalID, Job: o.spec, Revision: j.view().Revision()}
 	e.Wanted, e.More = o.wanted()
 	for _, g := range o.groups {
 		e.Groups = append(e.Groups, proto.CloneOf(g))
 	}
-	l.cfg.External.Offer(Offer{Scheduler: o.spec.GetScheduler(), Evaluation: e, Left: o.remaining()})
+	x.external.Offer(Offer{Scheduler: o.spec.GetScheduler(), Evaluation: e, Left: o.remaining()})
 }
 
 // noteFreedCapacity records a change that may free capacity for external schedulers.
-func (l *Loop) noteFreedCapacity(c *state.Change) {
+func (x *offers) noteFreedCapacity(c *state.Change) {
 	switch c.Table {
 	case state.TableNodes, state.TableConfig:
-		l.notifyExternal = true
+		x.freed = true
 	case state.TableAllocs:
 		before, after := c.Allocs()
-		l.notifyExternal = l.notifyExternal || before.Exists() && before.HoldsGrant() && !(after.Exists() && after.HoldsGrant())
+		x.freed = x.freed || before.Exists() && before.HoldsGrant() && !(after.Exists() && after.HoldsGrant())
 	}
 }
 
@@ -207,7 +212,7 @@ var ErrNotOffered = fmt.Errorf("the evaluation is no longer offered")
 // is durable. It is safe for concurrent use while Run runs.
 func (l *Loop) Submit(ctx context.Context, namespace, job, evalID string, p *Plan) (*berthv1.SubmitPlanResponse, error) {
 	r := &request{namespace: namespace, job: job, evalID: evalID, plan: p}
-	if err := l.call(ctx, r); err != nil {
+	if err := l.inbox.call(ctx, r); err != nil {
 		return nil, err
 	}
 	return r.outcome.Response, nil
@@ -215,11 +220,11 @@ func (l *Loop) Submit(ctx context.Context, namespace, job, evalID string, p *Pla
 
 // Explain records why an offer is waiting.
 func (l *Loop) Explain(ctx context.Context, namespace, job, evalID string, reason *Reason) error {
-	return l.call(ctx, &request{namespace: namespace, job: job, evalID: evalID, reason: reason})
+	return l.inbox.call(ctx, &request{namespace: namespace, job: job, evalID: evalID, reason: reason})
 }
 
-// explain stores an external scheduler's explanation in the evaluation.
-func (l *Loop) explain(j *job, b *batch, r *request) {
+// addExternalReason stores an external scheduler's explanation in the evaluation.
+func (b *batch) addExternalReason(j *job, r *request, nodes uint32) {
 	o := j.offer
 	eval := &berthv1.Evaluation{Id: o.evalID, Namespace: j.key.namespace, Job: j.key.name, JobVersion: o.spec.GetVersion(),
 		Trigger: o.trigger, Status: berthv1.Evaluation_blocked, StatusReason: r.reason.Text}
@@ -230,8 +235,8 @@ func (l *Loop) explain(j *job, b *batch, r *request) {
 	for _, g := range o.groups {
 		g = proto.CloneOf(g)
 		if unplaced[g.GetGroup()] {
-			g.Explanation = &berthv1.Explanation{Nodes: uint32(l.fleet.Len()), Remedies: r.reason.Remedies,
-				Failed: []*berthv1.FailedCheck{{Check: "scheduler", Detail: r.reason.Text, Nodes: uint32(l.fleet.Len())}}}
+			g.Explanation = &berthv1.Explanation{Nodes: nodes, Remedies: r.reason.Remedies,
+				Failed: []*berthv1.FailedCheck{{Check: "scheduler", Detail: r.reason.Text, Nodes: nodes}}}
 		}
 		eval.Groups = append(eval.Groups, g)
 	}
@@ -276,10 +281,10 @@ func (w *work) deferToExternal(set *askSet) bool {
 	return true
 }
 
-// withdrawDeleted withdraws the offer of a deleted job.
-func (l *Loop) withdrawDeleted(before, after *berthv1.Job) {
-	if j := l.jobs[jobKey{before.GetNamespace(), before.GetName()}]; after == nil && j != nil && j.offer != nil {
-		l.cfg.External.Withdraw(j.key.namespace, j.key.name, "the job was deleted")
+// withdraw cancels a job's offer, if it has one.
+func (x *offers) withdraw(j *job, reason string) {
+	if j.offer != nil {
+		x.external.Withdraw(j.key.namespace, j.key.name, reason)
 		j.offer = nil
 	}
 }

@@ -66,12 +66,12 @@ func (l *Loop) executePlan(j *job, b *batch, r *request, now time.Time) {
 	}
 	if c.finish(); c.out.GetDone() {
 		l.recordResult(j, b, now)
-		l.cfg.External.Withdraw(j.key.namespace, j.key.name, "everything is placed")
+		l.offers.external.Withdraw(j.key.namespace, j.key.name, "everything is placed")
 		j.offer = nil
 	} else {
-		l.proposeJobStatus(j, b)
+		b.updateJobStatus(j)
 		j.evals = append(w.evals, j.evals...)
-		l.offer(j)
+		l.offers.publish(j)
 	}
 	j.work = nil
 	b.flush()
@@ -179,7 +179,7 @@ func (c *planExecutor) try(positions []int) (fitted []tentative) {
 		default:
 			r := addressRequest(c.o.spec, &set.asks[i])
 			r.Index = p.GetIndex()
-			if err := c.l.checkAddresses(addresses, r); err != nil {
+			if err := checkAddresses(c.l.view, addresses, r); err != nil {
 				x = &berthv1.PlanConflict{Reason: berthv1.PlanConflict_refused, Problem: problem.From(err).Proto()}
 			}
 		}

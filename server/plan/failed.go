@@ -9,6 +9,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/plan/internal/reconcile"
+	"github.com/berthd/berth/server/state"
 )
 
 // Each retry of a failed job may cost a reload of the loop's state, so the delay doubles between
@@ -30,27 +31,24 @@ func (f *failure) covers(spec *berthv1.Job) bool {
 }
 
 // failJob sets a job aside after a panic.
-func (l *Loop) failJob(key jobKey, cause error, now time.Time) {
-	f := &failure{reason: problem.From(cause).Reason, revision: l.view.Revision(), delay: minFailureDelay}
-	if last := l.failures[key]; last != nil && l.view.Job(key.namespace, key.name).GetSpecRevision() <= last.revision {
+func (r *recovery) failJob(view *state.View, key jobKey, cause error, now time.Time) {
+	f := &failure{reason: problem.From(cause).Reason, revision: view.Revision(), delay: minFailureDelay}
+	if last := r.failures[key]; last != nil && view.Job(key.namespace, key.name).GetSpecRevision() <= last.revision {
 		f.delay = min(2*last.delay, maxFailureDelay)
 	}
 	f.retryAt = now.Add(f.delay)
-	if l.failures == nil {
-		l.failures = map[jobKey]*failure{}
-	}
-	l.failures[key] = f
-	l.log.Error("a job caused a scheduler panic; its evaluation fails", "namespace", key.namespace, "job", key.name, "error", cause, "retry_in", f.delay)
+	r.failures[key] = f
+	r.log.Error("a job caused a scheduler panic; its evaluation fails", "namespace", key.namespace, "job", key.name, "error", cause, "retry_in", f.delay)
 }
 
 // skipFailed reports whether a job is set aside. If so, it records the failure, and stops the job's
 // allocations if the job is stopped.
 func (l *Loop) skipFailed(ctx context.Context, j *job, b *batch, now time.Time) bool {
-	f := l.failures[j.key]
+	f := l.recovery.failures[j.key]
 	if f == nil || f.retryAt.IsZero() {
 		return false
 	}
-	spec := l.specOf(j)
+	spec := j.newest()
 	requested := slices.ContainsFunc(j.evals, func(e *berthv1.Evaluation) bool { return e.GetCreateRevision() > f.revision })
 	if requested || !f.covers(spec) || !now.Before(f.retryAt) {
 		if f.retryAt = (time.Time{}); spec != nil {
@@ -60,25 +58,25 @@ func (l *Loop) skipFailed(ctx context.Context, j *job, b *batch, now time.Time) 
 	}
 	if spec != nil && !spec.GetStopped() {
 		l.schedule(j, f.retryAt, berthv1.Evaluation_timer)
-		l.recordFailure(j, b, spec, berthv1.Evaluation_failed, f.reason)
+		b.recordFailure(j, spec, berthv1.Evaluation_failed, f.reason)
 		return true
 	}
 	l.stopFailed(ctx, j, b, spec, now)
 	if spec != nil && (len(j.evals) > 0 || j.blockedEval != nil) {
-		l.recordFailure(j, b, spec, berthv1.Evaluation_complete, "stopped without a full evaluation after an "+f.reason)
+		b.recordFailure(j, spec, berthv1.Evaluation_complete, "stopped without a full evaluation after an "+f.reason)
 	}
 	return true
 }
 
 // recordFailure stores the result for a job that is set aside, in place of its open evaluations.
-func (l *Loop) recordFailure(j *job, b *batch, spec *berthv1.Job, status berthv1.Evaluation_Status, reason string) {
+func (b *batch) recordFailure(j *job, spec *berthv1.Job, status berthv1.Evaluation_Status, reason string) {
 	eval := &berthv1.Evaluation{Namespace: j.key.namespace, Job: j.key.name, JobVersion: spec.GetVersion(),
 		Trigger: j.trigger, Status: status, StatusReason: reason}
 	switch n, stored := len(j.evals), j.blockedEval; {
 	case n > 0:
 		eval.Id, eval.Trigger = j.evals[n-1].GetId(), j.evals[n-1].GetTrigger()
 	case stored == nil:
-		eval.Id = l.cfg.NewID()
+		eval.Id = b.newID()
 	case stored.GetStatus() == status && stored.GetStatusReason() == reason:
 		return
 	default:
@@ -86,7 +84,7 @@ func (l *Loop) recordFailure(j *job, b *batch, spec *berthv1.Job, status berthv1
 	}
 	j.work = &work{evals: j.evals}
 	b.addEvaluation(j, eval)
-	l.supersede(j, b, eval)
+	b.supersede(j, eval)
 	j.work, j.evals, j.blockedEval = nil, nil, nil
 	if status == berthv1.Evaluation_failed {
 		j.blockedEval = eval
@@ -107,6 +105,6 @@ func (l *Loop) stopFailed(ctx context.Context, j *job, b *batch, spec *berthv1.J
 			Status: result.Status.Status, Reason: result.Status.Reason, SpecRevision: spec.GetSpecRevision()})
 		j.requeue = true // a purge follows
 	case spec.GetPurge():
-		_ = panics.Catch(l.log, panics.Scheduler, func() { l.purge(ctx, j, now) }) // the job stays, stopped
+		_ = panics.Catch(l.log, panics.Scheduler, func() { l.followUp(ctx, j, spec, &result, now) }) // the job stays, stopped
 	}
 }

@@ -1,10 +1,8 @@
 package plan
 
 import (
-	"context"
 	"time"
 
-	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/rows"
 )
@@ -35,7 +33,7 @@ func (b *batch) endAtomic(started int) {
 	if len(entries) < 2 {
 		return
 	}
-	g := &stagedGang{name: b.loop.cfg.NewID(), entries: entries[:len(entries):len(entries)], remaining: len(entries)}
+	g := &stagedGang{name: b.newID(), entries: entries[:len(entries):len(entries)], remaining: len(entries)}
 	for _, e := range entries {
 		e.gang, e.plan.Gang, e.plan.GangParts = g, g.name, uint32(len(entries))
 	}
@@ -43,7 +41,7 @@ func (b *batch) endAtomic(started int) {
 
 // finishPart records the result of one entry of a gang and reports whether it was the last. If so,
 // it sets p to the result of the whole gang.
-func (l *Loop) finishPart(g *stagedGang, p *proposal) bool {
+func (q *pipeline) finishPart(g *stagedGang, p *proposal) bool {
 	if p.err != nil {
 		g.err = p.err
 	}
@@ -53,7 +51,7 @@ func (l *Loop) finishPart(g *stagedGang, p *proposal) bool {
 	}
 	p.err, p.result.Refused = g.err, g.refused
 	if g.err != nil { // the staged entries can never commit
-		l.drop = append(l.drop, g.name)
+		q.drop = append(q.drop, g.name)
 	}
 	return true
 }
@@ -105,21 +103,4 @@ func (l *Loop) onFailed(entries []*entry, err error) {
 	}
 	l.stats.failed.Add(uint64(n))
 	l.log.Warn("cannot commit plan", "placements", n, "error", err)
-}
-
-// dropGangs discards staged gangs that can never be completed.
-func (l *Loop) dropGangs(ctx context.Context, now time.Time) {
-	if len(l.drop) == 0 {
-		return
-	}
-	names := l.drop
-	l.drop = nil
-	l.inFlight++
-	go func() {
-		p := &proposal{entry: &entry{}, drops: names}
-		p.result, p.err = l.cfg.Proposer.Propose(ctx, fsm.NewEntry(now, func(e *berthv1.LogEntry) {
-			e.Fact = &berthv1.LogEntry_GangsDropped{GangsDropped: &berthv1.GangsDropped{Gangs: names}}
-		}))
-		l.deliver(ctx, p)
-	}()
 }

@@ -81,7 +81,7 @@ func (l *Loop) protectQueue(rank *queuepolicy.Job, now time.Time) {
 			old = l.head.hold
 		}
 		l.stats.holds.Add(1)
-		l.attribute(suspect{job: l.jobOf(w.Job)}, func() {
+		l.recovery.attribute(suspect{job: l.jobOf(w.Job)}, func() {
 			old.Suspend(func() { hold = l.fleet.HoldCapacity(w.Asks, l.expectedExits(now), now) })
 		})
 		if hold == nil {
@@ -143,7 +143,7 @@ func (l *Loop) offerHeld() {
 	for _, node := range l.head.hold.Nodes() {
 		l.markNodeFreed(node)
 	}
-	l.notifyExternal, l.testsLeft = true, true
+	l.offers.freed, l.testsLeft = true, true
 }
 
 // renewHead replans the head job's hold, and keeps the better of the old and new holds.
@@ -152,7 +152,7 @@ func (l *Loop) renewHead(now time.Time) {
 	h.stale, h.planned = false, now
 	l.stats.holds.Add(1)
 	var hold *scheduler.Hold
-	l.attribute(suspect{job: h.job}, func() { hold = l.fleet.RenewHold(h.hold, l.expectedExits(now), now) })
+	l.recovery.attribute(suspect{job: h.job}, func() { hold = l.fleet.RenewHold(h.hold, l.expectedExits(now), now) })
 	switch hold {
 	case h.hold:
 	case nil:

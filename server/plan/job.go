@@ -56,8 +56,8 @@ type job struct {
 	holdsQuota bool
 	claims     []*claim
 
-	refusedRevert *refusedRevert // nil unless admission has refused an automatic revert
-	refusals      refusals
+	revert   autoRevert
+	refusals refusals
 
 	// registering is the spec while the entry that registers and places it is in flight; see register.
 	registering *berthv1.Job
@@ -67,13 +67,19 @@ type job struct {
 
 	spec   *berthv1.Job // the version that groups was compiled from
 	groups map[string]*scheduler.Group
-	// holdsDrain is set while a drain waits for the job's disks to arrive.
-	holdsDrain bool
 }
 
 // busy reports whether the job's last plan is still missing from the view. A busy job must not be
 // evaluated.
 func (j *job) busy() bool { return j.work != nil || j.inFlight > 0 }
+
+// newest returns the job's newest version, from the view or from a registration in flight.
+func (j *job) newest() *berthv1.Job {
+	if stored := j.view().Job(j.key.namespace, j.key.name); stored != nil {
+		return stored
+	}
+	return j.registering
+}
 
 // compile returns a group compiled for placement, from a cache if possible.
 func (j *job) compile(spec *berthv1.Job, group *berthv1.Group) (*scheduler.Group, error) {

@@ -7,22 +7,26 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
-	"github.com/berthd/berth/server/internal/fleet/outage"
+	"github.com/berthd/berth/server/plan/internal/drain"
+	"github.com/berthd/berth/server/plan/internal/queue"
 	"github.com/berthd/berth/server/state"
 )
 
 // load rebuilds the loop's state from a view. Proposals in flight are preserved.
 func (l *Loop) load(view *state.View) {
 	l.view, l.fleet = view, scheduler.NewFleet()
-	l.nodes, l.outages = map[string]*berthv1.Node{}, outage.Pacer{}
-	l.silence.Store(&silence{since: l.silence.Load().since})
+	l.nodes = map[string]*berthv1.Node{}
+	l.outages.reset(l.outages.since())
 	old := l.jobs
 	l.jobs, l.ready, l.unvisited, l.timers = map[jobKey]*job{}, readyQueue{}, nil, nil
 	l.system, l.demand = map[*job]struct{}{}, demand{}
 	l.queueState, l.quotas = newQueueState(), newQuotas()
 	l.addressState = newAddressState(l.cfg.NewID) // the FSM refuses an address that is still in flight
-	clear(l.explanations)
-	l.occupancy, l.drains = newOccupancy(func() *state.View { return l.view }), drains{}
+	clear(l.explanations.entries)
+	l.drains = drain.NewTracker(func(j drain.Job) bool {
+		return l.blocked.Get(queue.Key(j)) != nil && !l.job(j.Namespace, j.Name).busy()
+	})
+	l.occupancy = newOccupancy(l.currentView)
 	l.occupancy.resizing = l.resizing
 	l.configure(view.SchedulerConfig())
 	for n := range view.Nodes("") {

@@ -1,10 +1,10 @@
 package plan
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -14,8 +14,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/internal/fleet/outage"
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
+	"github.com/berthd/berth/server/plan/internal/drain"
 	"github.com/berthd/berth/server/plan/internal/queue"
 	"github.com/berthd/berth/server/plan/internal/reconcile"
 	"github.com/berthd/berth/server/rows"
@@ -76,24 +76,9 @@ type Tuning struct {
 }
 
 func (t Tuning) withDefaults() Tuning {
-	setDefault := func(v *int, d int) {
-		if *v == 0 {
-			*v = d
-		}
-	}
-	setDefault(&t.Flying, 16)
-	setDefault(&t.Slice, 64)
-	setDefault(&t.Round, 1024)
-	setDefault(&t.Aloft, 2048)
-	for _, d := range []struct {
-		v *time.Duration
-		d time.Duration
-	}{{&t.Debounce, 10 * time.Microsecond}, {&t.Collect, time.Minute}} {
-		if *d.v == 0 {
-			*d.v = d.d
-		}
-	}
-	t.Keep = t.Keep.withDefaults()
+	t.Flying, t.Aloft = cmp.Or(t.Flying, 16), cmp.Or(t.Aloft, 2048)
+	t.Slice, t.Round = cmp.Or(t.Slice, 64), cmp.Or(t.Round, 1024)
+	t.Debounce, t.Collect = cmp.Or(t.Debounce, 10*time.Microsecond), cmp.Or(t.Collect, time.Minute)
 	return t
 }
 
@@ -120,43 +105,29 @@ type Loop struct {
 	quotas    quotas
 	// reserveAt is when the next reservation starts or ends.
 	reserveAt time.Time
-	drains    drains
 
 	// reconcile is reconcile.Reconcile, except in tests.
 	reconcile func(reconcile.Input) reconcile.Result
 
-	outages outage.Pacer
-	silence atomic.Pointer[silence]
-
-	recovery
 	queueState
 	addressState
 	// occupancy lists the candidates for preemption.
 	occupancy *occupancy
-	// explanations caches recent explanations.
-	explanations map[string]cachedExplanation
-	// refreshes limits the explanations that are refreshed without a request.
-	refreshes *rate.Limiter
 
 	// pending holds the placements that are not in the view yet.
 	pending map[rows.ID]pendingAlloc
 	// resizing holds the new grants that are not in the view yet, by allocation ID.
-	resizing       map[string]*resize
-	inFlight       int
-	allocsInFlight int // placements in the entries in flight
-	completed      chan *proposal
-	// drop lists the staged gangs to discard.
-	drop []string
+	resizing map[string]*resize
 
-	// requests delivers calls from other goroutines.
-	requests chan *request
-	// deferred holds the requests that have not been served yet.
-	deferred []*request
-	// notifyExternal is set if capacity may have been freed for external schedulers.
-	notifyExternal bool
-	done           chan struct{} // closed when Run returns
-
-	stats counters
+	// These parts own their state, and have no access to the Loop.
+	pipeline     pipeline
+	inbox        inbox
+	offers       offers
+	drains       *drain.Tracker
+	outages      outageMonitor
+	recovery     recovery
+	explanations explanationCache
+	stats        counters
 }
 
 // queueState is the part of a Loop that decides which blocked job gets freed capacity.
@@ -202,20 +173,24 @@ func New(cfg Config) *Loop {
 		cfg.External = noopExternal{}
 	}
 	l := &Loop{
-		cfg: cfg, log: cfg.Logger, pending: map[rows.ID]pendingAlloc{}, resizing: map[string]*resize{}, explanations: map[string]cachedExplanation{},
-		completed: make(chan *proposal, cfg.Tuning.Flying), requests: make(chan *request), done: make(chan struct{}),
-		refreshes: rate.NewLimiter(refreshRate, refreshBurst), reconcile: reconcile.Reconcile,
+		cfg: cfg, log: cfg.Logger, pending: map[rows.ID]pendingAlloc{}, resizing: map[string]*resize{}, reconcile: reconcile.Reconcile,
+		pipeline:     pipeline{proposer: cfg.Proposer, completed: make(chan *proposal, cfg.Tuning.Flying)},
+		inbox:        inbox{requests: make(chan *request), done: make(chan struct{})},
+		offers:       offers{external: cfg.External},
+		outages:      outageMonitor{log: cfg.Logger, listening: cfg.Listening},
+		recovery:     recovery{log: cfg.Logger, failures: map[jobKey]*failure{}, failedNodes: map[string]uint64{}},
+		explanations: explanationCache{entries: map[string]cachedExplanation{}, refreshes: rate.NewLimiter(refreshRate, refreshBurst)},
 	}
-	l.silence.Store(&silence{since: time.Now()})
+	l.outages.reset(time.Now())
 	return l
 }
 
 // Run schedules jobs until ctx is cancelled, then waits for the proposals in flight.
 func (l *Loop) Run(ctx context.Context) error {
-	defer close(l.done)
+	defer close(l.inbox.done)
 	defer func() {
-		for ; l.inFlight > 0; l.inFlight-- {
-			<-l.completed
+		for ; l.pipeline.inFlight > 0; l.pipeline.inFlight-- {
+			<-l.pipeline.completed
 		}
 	}()
 	var collector sync.WaitGroup
@@ -233,7 +208,7 @@ func (l *Loop) Run(ctx context.Context) error {
 func (l *Loop) run(ctx context.Context) {
 	l.load(l.cfg.Store.View())
 	for g := range l.view.StagedGangs() {
-		l.drop = append(l.drop, g.GetGang()) // staged by the previous leader, or before a panic
+		l.pipeline.drop = append(l.pipeline.drop, g.GetGang()) // staged by the previous leader, or before a panic
 	}
 	for ctx.Err() == nil {
 		l.step(ctx)
@@ -249,6 +224,19 @@ func (l *Loop) step(ctx context.Context) {
 	l.round(ctx, time.Now())
 	if !l.hasWork() {
 		l.idle(ctx, watch)
+	}
+}
+
+// checkDrains carries out the drain tracker's decisions.
+func (l *Loop) checkDrains(ctx context.Context, now time.Time) {
+	evaluate, complete := l.drains.Check(l.view, now)
+	for _, j := range evaluate {
+		l.schedule(l.job(j.Namespace, j.Name), now, berthv1.Evaluation_node_changed)
+	}
+	for _, c := range complete {
+		l.pipeline.propose(ctx, nil, func() { l.drains.Recheck(c.GetNodeIds()[0]) }, fsm.NewEntry(now, func(e *berthv1.LogEntry) {
+			e.Fact = &berthv1.LogEntry_NodesChanged{NodesChanged: c}
+		}))
 	}
 }
 
@@ -269,26 +257,23 @@ func (l *Loop) idle(ctx context.Context, watch *state.Watch) {
 	case <-ctx.Done():
 	case <-watch.C:
 	case <-due:
-	case p := <-l.completed:
+	case p := <-l.pipeline.completed:
 		l.finishProposal(p)
-	case r := <-l.requests:
-		l.deferred = append(l.deferred, r)
+	case r := <-l.inbox.requests:
+		l.inbox.deferred = append(l.inbox.deferred, r)
 	}
 }
 
 // catchUp processes completed proposals, state changes and timers.
 func (l *Loop) catchUp(now time.Time) {
-	for more := true; more; {
-		select {
-		case p := <-l.completed:
-			l.finishProposal(p)
-		default:
-			more = false
-		}
+	for len(l.pipeline.completed) > 0 {
+		l.finishProposal(<-l.pipeline.completed)
 	}
 	l.applyChanges(now)
 	l.settleAddresses(now)
-	l.paceOutage(now)
+	for _, node := range l.outages.pace(now) {
+		l.evaluateJobsOn(node, now)
+	}
 	if !l.reserveAt.IsZero() && !now.Before(l.reserveAt) {
 		l.reserve(now)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/network/ipam"
 	"github.com/berthd/berth/server/plan/internal/reconcile"
+	"github.com/berthd/berth/server/state"
 )
 
 const reasonMoved = "it was moved to another node"
@@ -27,7 +28,7 @@ type migrateRequest struct {
 // cannot migrate live is stopped and replaced. Migrate is safe for concurrent use while Run runs.
 func (l *Loop) Migrate(ctx context.Context, a *berthv1.Alloc, nodeID string, restart bool) (*berthv1.CommittedPlacement, error) {
 	r := &request{namespace: a.GetNamespace(), job: a.GetJob(), move: &migrateRequest{a.GetId(), nodeID, restart}}
-	if err := l.call(ctx, r); err != nil {
+	if err := l.inbox.call(ctx, r); err != nil {
 		return nil, err
 	}
 	result := r.outcome.Response.GetPlacements()[0]
@@ -48,7 +49,7 @@ func (l *Loop) migrate(j *job, b *batch, r *request, now time.Time) {
 	}
 	restart := err != nil && r.move.restart
 	if restart {
-		err = l.restartObstacle(a)
+		err = restartObstacle(l.view, l.occupancy, a)
 	}
 	// A successor that needs the same addresses shares their ports until a has exited.
 	addresses := ipam.Request{Job: spec, Group: g, Index: a.GetIndex()}
@@ -56,7 +57,7 @@ func (l *Loop) migrate(j *job, b *batch, r *request, now time.Time) {
 		addresses.Keep = a.GetAssignment()
 	}
 	if err == nil {
-		err = l.checkAddresses(l.addresses.Trial(), addresses)
+		err = checkAddresses(l.view, l.addresses.Trial(), addresses)
 	}
 	var p scheduler.Placement
 	if err == nil {
@@ -94,8 +95,8 @@ func (l *Loop) migrate(j *job, b *batch, r *request, now time.Time) {
 }
 
 // restartObstacle returns why a running allocation must not be restarted on another node, or nil.
-func (l *Loop) restartObstacle(a *berthv1.Alloc) error {
-	m := movers{view: l.view, occupancy: l.occupancy, groups: map[scheduler.GroupKey]*movableGroup{}}
+func restartObstacle(view *state.View, c *occupancy, a *berthv1.Alloc) error {
+	m := movers{view: view, occupancy: c, groups: map[scheduler.GroupKey]*movableGroup{}}
 	if reason := m.mover(a).Stays; reason != "" {
 		return problem.New(problem.Conflict, "alloc_id", "%s stays on %s: %s", a.Name(), a.GetNodeName(), reason)
 	}

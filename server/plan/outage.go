@@ -1,8 +1,11 @@
 package plan
 
 import (
+	"log/slog"
+	"sync/atomic"
 	"time"
 
+	"github.com/berthd/berth/server/internal/fleet/outage"
 	"github.com/berthd/berth/server/plan/internal/reconcile"
 )
 
@@ -16,11 +19,27 @@ type silence struct {
 	silent, total int
 }
 
+// outageMonitor tracks unreachable nodes, and paces the replacements of a mass outage.
+type outageMonitor struct {
+	log       *slog.Logger
+	listening func() time.Time // may be nil
+	pacer     outage.Pacer
+	silence   atomic.Pointer[silence]
+}
+
+// reset discards all nodes and turns. No node counts as silent before since.
+func (m *outageMonitor) reset(since time.Time) {
+	m.pacer = outage.Pacer{}
+	m.silence.Store(&silence{since: since})
+}
+
+func (m *outageMonitor) since() time.Time { return m.silence.Load().since }
+
 // addSilence completes the reconciler's input. It is safe for concurrent use.
-func (l *Loop) addSilence(in *reconcile.Input) {
-	s := l.silence.Load()
-	if in.Listening = s.since; l.cfg.Listening != nil {
-		if since := l.cfg.Listening(); since.After(s.since) {
+func (m *outageMonitor) addSilence(in *reconcile.Input) {
+	s := m.silence.Load()
+	if in.Listening = s.since; m.listening != nil {
+		if since := m.listening(); since.After(s.since) {
 			in.Listening = since
 		}
 	}
@@ -31,29 +50,28 @@ func (l *Loop) addSilence(in *reconcile.Input) {
 	}
 }
 
-// paceOutage updates the turns after nodes have gone down or returned.
-func (l *Loop) paceOutage(now time.Time) {
-	wasActive := l.outages.Active()
-	changed, released := l.outages.Update(now)
+// pace updates the turns after nodes have gone down or returned. It returns the nodes whose jobs
+// must be evaluated.
+func (m *outageMonitor) pace(now time.Time) (released []string) {
+	wasActive := m.pacer.Active()
+	changed, released := m.pacer.Update(now)
 	if !changed {
-		return
+		return nil
 	}
-	for _, node := range released {
-		l.evaluateJobsOn(node, now)
-	}
-	silent, total := l.outages.Size()
-	l.silence.Store(&silence{since: l.silence.Load().since, turns: l.outages.Turns(), silent: silent, total: total})
+	silent, total := m.pacer.Size()
+	m.silence.Store(&silence{since: m.since(), turns: m.pacer.Turns(), silent: silent, total: total})
 	switch {
-	case l.outages.Active() && !wasActive:
-		l.log.Warn("many nodes went silent at once; slowing down the replacement of their allocations", "silent", silent, "nodes", total)
-	case !l.outages.Active() && wasActive:
-		l.log.Info("the mass outage has ended; allocations are replaced at the normal rate")
+	case m.pacer.Active() && !wasActive:
+		m.log.Warn("many nodes went silent at once; slowing down the replacement of their allocations", "silent", silent, "nodes", total)
+	case !m.pacer.Active() && wasActive:
+		m.log.Info("the mass outage has ended; allocations are replaced at the normal rate")
 	}
+	return released
 }
 
 // deferredNodes counts the nodes whose turn has not come. It is safe for concurrent use.
-func (l *Loop) deferredNodes(now time.Time) (n int64) {
-	for _, turn := range l.silence.Load().turns {
+func (m *outageMonitor) deferredNodes(now time.Time) (n int64) {
+	for _, turn := range m.silence.Load().turns {
 		if turn.After(now) {
 			n++
 		}

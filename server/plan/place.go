@@ -164,7 +164,7 @@ func (l *Loop) handleUnplaced(j *job, b *batch, rest []*askSet, gang bool) {
 		switch {
 		case gang:
 		case set.replaces && set.asks[0].Standby:
-			l.stopStandby(j, b, set)
+			b.stopStandby(j, set)
 		case set.moves:
 			l.stopFirst(j, b, set, true)
 		case set.replaces:
@@ -187,7 +187,7 @@ func (l *Loop) propose(j *job, b *batch, ask reconcile.Ask, p scheduler.Placemen
 	l.pending[a.id] = a
 	j.work.placed++
 	if ask.Replaces {
-		l.stopReplaced(j, b, ask)
+		b.stopReplaced(j, ask)
 	}
 	return a.id
 }

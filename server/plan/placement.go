@@ -38,7 +38,7 @@ func (b *batch) place(j *job, ask reconcile.Ask, p scheduler.Placement) pendingA
 	}
 	e := b.entryFor(j, 0)
 	if e.rows == nil {
-		base, _ := rows.ParseID(b.loop.cfg.NewID())
+		base, _ := rows.ParseID(b.newID())
 		e.rows = rows.NewPlacementWriter(base)
 	}
 	w, spec := j.work, j.work.spec

@@ -89,12 +89,12 @@ func (l *Loop) preempt(j *job, b *batch, sets []*askSet, gang, evict bool) map[*
 	}
 	served, ways := map[*askSet]int{}, make([]scheduler.Way, len(found))
 	for i, p := range found {
-		l.evict(j, b, p)
+		b.evict(j, p)
 		served[p.set]++
 		ways[i] = p.Way
 		l.noteOvertaking(access, p.NodeID)
 	}
-	clear(l.explanations)
+	clear(l.explanations.entries)
 	l.claim(j, access.rank, asks, ways)
 	return served
 }
@@ -128,7 +128,7 @@ const (
 
 // evict stops the victims of a preemption, and lists them in the evaluation's outcome together with
 // those that were evicted for the same group earlier.
-func (l *Loop) evict(j *job, b *batch, p preemption) {
+func (b *batch) evict(j *job, p preemption) {
 	w := j.work
 	by, outcome := j.key.namespace+"/"+j.key.name+"/"+p.set.name(), w.outcomes[p.set.name()]
 	w.preempting++

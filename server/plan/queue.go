@@ -32,7 +32,7 @@ func (l *Loop) Queue(ctx context.Context) (*berthv1.Queue, error) {
 	var view *state.View
 	var capacity scheduler.Use
 	borrowed := map[string]scheduler.Use{}
-	err := l.call(ctx, &request{run: func(now time.Time) {
+	err := l.inbox.call(ctx, &request{run: func(now time.Time) {
 		view, capacity = l.view, l.fleet.Capacity()
 		out.Jobs = l.queuedJobs(now)
 		for namespace := range l.quotas.borrowers {
@@ -77,7 +77,7 @@ func shareOf(view *state.View, ns *berthv1.Namespace, capacity scheduler.Use) *b
 
 func (l *Loop) queuedJobs(now time.Time) (jobs []*berthv1.QueuedJob) {
 	l.protectQueue(nil, now) // report the hold that the next placement would create
-	r := reporter{l: l, now: now, behind: map[*queue.Class]bool{}, quotas: map[string]quotaHold{}, unavailable: l.unavailableNodes()}
+	r := reporter{l: l, now: now, behind: map[*queue.Class]bool{}, quotas: map[string]quotaHold{}, unavailable: unavailableNodes(l.view)}
 	for i, queued := range l.blocked.Jobs(l.order(), "") {
 		out := &berthv1.QueuedJob{
 			Position: uint32(i + 1), Namespace: queued.Namespace, Job: queued.Name, Priority: queued.Priority,
@@ -108,9 +108,9 @@ type reporter struct {
 
 // unavailableNodes returns a note that names the nodes that are not ready or not eligible, or "" if
 // there are none.
-func (l *Loop) unavailableNodes() string {
+func unavailableNodes(view *state.View) string {
 	var names []string
-	for _, n := range l.nodes {
+	for n := range view.Nodes("") {
 		if n.GetStatus() != berthv1.Node_ready || n.GetEligibility() != berthv1.Node_eligible {
 			names = append(names, n.GetName())
 		}

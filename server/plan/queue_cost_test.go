@@ -75,8 +75,8 @@ func (c *cluster) runUntilIdle() {
 	for l := c.loop; ; {
 		l.catchUp(time.Now())
 		l.round(c.t.Context(), time.Now())
-		for l.inFlight > 0 {
-			l.finishProposal(<-l.completed)
+		for l.pipeline.inFlight > 0 {
+			l.finishProposal(<-l.pipeline.completed)
 		}
 		if _, due := l.timers.next(); !due && !l.hasWork() && l.view.Revision() == c.store.View().Revision() {
 			return
@@ -108,8 +108,8 @@ func TestExplanationRefreshesAreLimited(t *testing.T) {
 			for range 3 { // the clock must advance for debounced evaluations
 				time.Sleep(time.Microsecond)
 				c.loop.catchUp(time.Now())
-				for c.loop.round(t.Context(), time.Now()); c.loop.inFlight > 0; {
-					c.loop.finishProposal(<-c.loop.completed)
+				for c.loop.round(t.Context(), time.Now()); c.loop.pipeline.inFlight > 0; {
+					c.loop.finishProposal(<-c.loop.pipeline.completed)
 				}
 			}
 		}

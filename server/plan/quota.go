@@ -21,8 +21,8 @@ type quotas struct {
 	borrowers map[string]bool
 	// reclaimAt is the tick of the last change that may let a job reclaim borrowed quota.
 	reclaimAt uint64
-	// countAll is set if the fleet counts the usage of every namespace, for fair share.
-	countAll bool
+	// fairShare is set if fair share is on and has several namespaces. The fleet then counts them all.
+	fairShare bool
 	// running counts the running jobs by namespace and priority.
 	running map[string]map[uint32]int
 	// permanent caches, by namespace, the usage of allocations that are not expected to exit.
@@ -80,8 +80,8 @@ func (l *Loop) updateQuotas(now time.Time, allocsIn func(string) iter.Seq[*berth
 		names = append(names, ns.GetName())
 	}
 	// Counting costs time on every placement, and a single namespace has nothing to share.
-	if all := l.view.SchedulerConfig().GetFairShare() && len(names) > 1; all != q.countAll {
-		q.countAll = all
+	if all := l.view.SchedulerConfig().GetFairShare() && len(names) > 1; all != q.fairShare {
+		q.fairShare = all
 		for _, name := range names {
 			q.changed[name] = true
 		}
@@ -89,7 +89,7 @@ func (l *Loop) updateQuotas(now time.Time, allocsIn func(string) iter.Seq[*berth
 	for _, name := range slices.Sorted(maps.Keys(q.changed)) {
 		ns := l.view.Namespace(name)
 		quota := ns.EffectiveQuota()
-		if quota == nil && ns != nil && q.countAll {
+		if quota == nil && ns != nil && q.fairShare {
 			quota = &berthv1.Quota{}
 		}
 		l.fleet.SetQuota(name, quota, allocsIn(name))

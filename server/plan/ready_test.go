@@ -80,7 +80,7 @@ func TestFirstSlicesBypassInFlightLimit(t *testing.T) {
 	l := New(Config{})
 	l.jobs = map[jobKey]*job{}
 	l.push(&job{key: jobKey{"default", "large"}, work: &work{}})
-	l.allocsInFlight = l.cfg.Tuning.Aloft
+	l.pipeline.placements = l.cfg.Tuning.Aloft
 	if l.hasWork() || l.next(0) != nil {
 		t.Error("a large job continued above the in-flight limit")
 	}
@@ -93,7 +93,7 @@ func TestFirstSlicesBypassInFlightLimit(t *testing.T) {
 	if l.next(l.cfg.Tuning.Round) != nil {
 		t.Error("first slices are unlimited")
 	}
-	l.allocsInFlight = 0
+	l.pipeline.placements = 0
 	if j := l.next(0); j != small {
 		t.Errorf("got %v, want the small job first", j)
 	}

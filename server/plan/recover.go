@@ -2,6 +2,7 @@ package plan
 
 import (
 	"context"
+	"log/slog"
 	"maps"
 	"slices"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/berthd/berth/internal/panics"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/state"
 )
 
 // A panic can leave the fleet and the queue in any state. The loop therefore discards the entries
@@ -17,8 +19,9 @@ import (
 // The cause is set aside so that the panic does not repeat: a job fails its evaluation (failed.go),
 // a node accepts no placements until it changes, and a request gets the error.
 
-// recovery is the part of a Loop that outlives a panic.
+// recovery records the causes of panics, and outlives them.
 type recovery struct {
+	log *slog.Logger
 	// suspect is what the loop is working on.
 	suspect suspect
 	// unsent is the batch of the current round, or nil.
@@ -39,11 +42,11 @@ type suspect struct {
 }
 
 // attribute calls f, and attributes a panic in it to s.
-func (l *Loop) attribute(s suspect, f func()) {
-	outer := l.suspect
-	l.suspect = s
+func (r *recovery) attribute(s suspect, f func()) {
+	outer := r.suspect
+	r.suspect = s
 	f()
-	l.suspect = outer // deliberately not deferred
+	r.suspect = outer // deliberately not deferred
 }
 
 // After a panic without a suspect, the loop pauses for a time that doubles between these bounds.
@@ -51,47 +54,40 @@ const minPanicPause, maxPanicPause = 100 * time.Millisecond, 10 * time.Second
 
 // recoverFrom prepares the loop for loading its state again after a panic.
 func (l *Loop) recoverFrom(ctx context.Context, cause error) {
-	s := l.suspect
-	l.suspect = suspect{}
-	l.awaitProposals()
-	l.abortRequests(s.request, cause)
+	l.pipeline.await()
+	l.inbox.abort(l.recovery.unsent, l.recovery.suspect.request, cause)
 	clear(l.pending)
 	clear(l.resizing)
-	l.jobs, l.drop, l.unsent, l.allocsInFlight = nil, nil, nil, 0
-	l.cfg.External.Reset()
-	maps.DeleteFunc(l.failures, func(key jobKey, _ *failure) bool {
-		return l.view.Job(key.namespace, key.name) == nil && (s.job == nil || key != s.job.key)
+	l.jobs = nil
+	l.offers.external.Reset()
+	l.recovery.setAside(ctx, l.view, cause)
+}
+
+// setAside keeps the suspect of a panic from causing it again.
+func (r *recovery) setAside(ctx context.Context, view *state.View, cause error) {
+	s := r.suspect
+	r.suspect, r.unsent = suspect{}, nil
+	maps.DeleteFunc(r.failures, func(key jobKey, _ *failure) bool {
+		return view.Job(key.namespace, key.name) == nil && (s.job == nil || key != s.job.key)
 	})
 	switch {
 	case s.job != nil:
-		l.failJob(s.job.key, cause, time.Now())
+		r.failJob(view, s.job.key, cause, time.Now())
 	case s.node != nil:
-		l.log.Error("a node caused a scheduler panic; it accepts no placements until it changes", "node", s.node.GetName(), "error", cause)
-		if l.failedNodes == nil {
-			l.failedNodes = map[string]uint64{}
-		}
-		l.failedNodes[s.node.GetId()] = s.node.GetModifyRevision()
+		r.log.Error("a node caused a scheduler panic; it accepts no placements until it changes", "node", s.node.GetName(), "error", cause)
+		r.failedNodes[s.node.GetId()] = s.node.GetModifyRevision()
 	case s.request == nil:
-		l.pauseAfterPanic(ctx)
+		r.pause(ctx)
 	}
 }
 
-// awaitProposals waits for the entries in flight, and answers their requests.
-func (l *Loop) awaitProposals() {
-	for ; l.inFlight > 0; l.inFlight-- {
-		if p := <-l.completed; p.entry.request != nil {
-			p.entry.request.finishEntry(p)
-		}
-	}
-}
-
-// abortRequests answers the request that panicked, and those whose entries were discarded. The
-// others stay deferred. culprit may be nil.
-func (l *Loop) abortRequests(culprit *request, cause error) {
-	requests := l.deferred
-	if l.unsent != nil {
-		l.unsent.flush()
-		for _, e := range l.unsent.full {
+// abort answers the request that panicked, and those whose entries were discarded. The
+// others stay deferred. unsent and culprit may be nil.
+func (in *inbox) abort(unsent *batch, culprit *request, cause error) {
+	requests := in.deferred
+	if unsent != nil {
+		unsent.flush()
+		for _, e := range unsent.full {
 			requests = append(requests, e.request, e.registers)
 		}
 	}
@@ -106,16 +102,16 @@ func (l *Loop) abortRequests(culprit *request, cause error) {
 			r.answer(problem.New(problem.Unavailable, "", "the scheduler discarded the request after an internal error").WithRemedy("try again"))
 		}
 	}
-	l.deferred = slices.DeleteFunc(requests, func(r *request) bool { return r == nil || r.reply == nil })
+	in.deferred = slices.DeleteFunc(requests, func(r *request) bool { return r == nil || r.reply == nil })
 }
 
-// pauseAfterPanic keeps a panic that recurs from using a whole CPU.
-func (l *Loop) pauseAfterPanic(ctx context.Context) {
-	if time.Since(l.lastPanic) > 2*maxPanicPause {
-		l.lastPause = 0
+// pause keeps a panic that recurs from using a whole CPU.
+func (r *recovery) pause(ctx context.Context) {
+	if time.Since(r.lastPanic) > 2*maxPanicPause {
+		r.lastPause = 0
 	}
-	l.lastPause, l.lastPanic = min(max(2*l.lastPause, minPanicPause), maxPanicPause), time.Now()
-	delay.Sleep(ctx, l.lastPause)
+	r.lastPause, r.lastPanic = min(max(2*r.lastPause, minPanicPause), maxPanicPause), time.Now()
+	delay.Sleep(ctx, r.lastPause)
 }
 
 // publishDemand passes the device demand to the fleet. The demand combines all jobs and only ranks

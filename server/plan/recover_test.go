@@ -53,7 +53,7 @@ func withDefect(t *testing.T, test func(c *cluster, d *defect)) {
 				}
 				ctx, cancel := context.WithCancel(t.Context())
 				go func() { _ = c.loop.Run(ctx) }()
-				defer func() { cancel(); <-c.loop.done }()
+				defer func() { cancel(); <-c.loop.inbox.done }()
 				c.node("n1", 4000, 4000)
 				c.settle(time.Second)
 				test(c, d)
@@ -150,7 +150,7 @@ func TestPanicAmongOtherJobs(t *testing.T) {
 func TestPanicFailsOneRequest(t *testing.T) {
 	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
-		err := c.loop.call(c.t.Context(), &request{run: func(time.Time) { panic("a defect") }})
+		err := c.loop.inbox.call(c.t.Context(), &request{run: func(time.Time) { panic("a defect") }})
 		if !problem.Is(err, problem.Internal) {
 			t.Errorf("error: %v", err)
 		}

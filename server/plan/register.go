@@ -40,7 +40,7 @@ var errRegisterSeparately = errors.New("the job must be registered without place
 // use while Run runs.
 func (l *Loop) Register(ctx context.Context, command *berthv1.JobRegistered) (fsm.Result, error) {
 	if isSimpleJob(command) {
-		if result, err := l.registerPlaced(ctx, command); !errors.Is(err, errRegisterSeparately) {
+		if result, err := l.inbox.registerPlaced(ctx, command); !errors.Is(err, errRegisterSeparately) {
 			return result, err
 		}
 	}
@@ -51,14 +51,14 @@ func (l *Loop) Register(ctx context.Context, command *berthv1.JobRegistered) (fs
 
 // registerPlaced asks the loop to register and place a job. After errRegisterSeparately, nothing
 // has been proposed.
-func (l *Loop) registerPlaced(ctx context.Context, command *berthv1.JobRegistered) (fsm.Result, error) {
+func (in *inbox) registerPlaced(ctx context.Context, command *berthv1.JobRegistered) (fsm.Result, error) {
 	reply := make(chan error, 1)
 	r := &request{namespace: command.GetJob().GetNamespace(), job: command.GetJob().GetName(), registers: command, reply: reply}
 	timeout := time.NewTimer(registerTimeout)
 	defer timeout.Stop()
 	select {
-	case l.requests <- r:
-	case <-l.done:
+	case in.requests <- r:
+	case <-in.done:
 		return fsm.Result{}, errRegisterSeparately
 	case <-timeout.C:
 		return fsm.Result{}, errRegisterSeparately
@@ -68,7 +68,7 @@ func (l *Loop) registerPlaced(ctx context.Context, command *berthv1.JobRegistere
 		return r.result, err
 	case <-ctx.Done():
 		return fsm.Result{}, context.Cause(ctx)
-	case <-l.done:
+	case <-in.done:
 	}
 	select {
 	case err := <-reply:
@@ -96,7 +96,7 @@ func isSimpleJob(command *berthv1.JobRegistered) bool {
 func (l *Loop) register(ctx context.Context, b *batch, r *request, now time.Time) {
 	command, spec := r.registers, r.registers.GetJob()
 	reused := l.view.DeletedNamespace(r.namespace) != nil // the placement depends on namespace_id, which the FSM sets
-	if l.jobs[jobKey{r.namespace, r.job}] != nil || l.paused || reused || l.inFlight+len(b.full) > registerMaxInFlight {
+	if l.jobs[jobKey{r.namespace, r.job}] != nil || l.paused || reused || l.pipeline.inFlight+len(b.full) > registerMaxInFlight {
 		r.answer(errRegisterSeparately)
 		return
 	}
@@ -159,12 +159,4 @@ func (l *Loop) dropRegistration(j *job) {
 	spec := j.registering
 	j.registering = nil
 	l.applyJobChange(spec, nil, time.Now())
-}
-
-// specOf returns the newest version of a job, from the view or from a registration in flight.
-func (l *Loop) specOf(j *job) *berthv1.Job {
-	if stored := l.view.Job(j.key.namespace, j.key.name); stored != nil {
-		return stored
-	}
-	return j.registering
 }

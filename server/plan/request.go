@@ -28,12 +28,20 @@ type request struct {
 	entries        int        // number of entries in flight
 }
 
-func (l *Loop) call(ctx context.Context, r *request) error {
+// inbox passes requests from other goroutines to the loop.
+type inbox struct {
+	requests chan *request
+	done     chan struct{} // closed when Run returns
+	deferred []*request    // received but not yet served; only the loop accesses it
+}
+
+// call waits until the loop has answered a request.
+func (in *inbox) call(ctx context.Context, r *request) error {
 	reply := make(chan error, 1)
 	r.reply = reply
 	select {
-	case l.requests <- r:
-	case <-l.done:
+	case in.requests <- r:
+	case <-in.done:
 		return fmt.Errorf("leadership was lost: %w", consensus.ErrNotLeader)
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -41,7 +49,7 @@ func (l *Loop) call(ctx context.Context, r *request) error {
 	select {
 	case err := <-reply:
 		return err
-	case <-l.done:
+	case <-in.done:
 		return problem.New(problem.Unavailable, "", "leadership was lost while the request was in progress").
 			WithRemedy("the request may have been applied; an external scheduler must register and claim again to get the remaining instances")
 	case <-ctx.Done():
@@ -51,28 +59,28 @@ func (l *Loop) call(ctx context.Context, r *request) error {
 
 // serve answers requests. A request waits while its job has work or proposals in flight.
 func (l *Loop) serve(ctx context.Context, b *batch, now time.Time) {
-	if l.notifyExternal {
-		l.notifyExternal = false
-		l.cfg.External.Stirred()
+	if l.offers.freed {
+		l.offers.freed = false
+		l.offers.external.Stirred()
 	}
 	for more := true; more; {
 		select {
-		case r := <-l.requests:
-			l.deferred = append(l.deferred, r)
+		case r := <-l.inbox.requests:
+			l.inbox.deferred = append(l.inbox.deferred, r)
 		default:
 			more = false
 		}
 	}
-	var waiting []*request // l.deferred stays intact, in case a request panics
-	for _, r := range l.deferred {
-		l.attribute(suspect{request: r}, func() {
+	var waiting []*request // l.inbox.deferred stays intact, in case a request panics
+	for _, r := range l.inbox.deferred {
+		l.recovery.attribute(suspect{request: r}, func() {
 			if !l.serveOne(ctx, b, r, now) {
 				waiting = append(waiting, r)
 			}
 		})
 	}
-	clear(l.deferred)
-	l.deferred = append(l.deferred[:0], waiting...)
+	clear(l.inbox.deferred)
+	l.inbox.deferred = append(l.inbox.deferred[:0], waiting...)
 }
 
 // serveOne serves a request, or returns false if it must wait.
@@ -83,7 +91,7 @@ func (l *Loop) serveOne(ctx context.Context, b *batch, r *request, now time.Time
 		r.answer(nil)
 	case r.registers != nil:
 		l.register(ctx, b, r, now)
-	case j != nil && (j.busy() || j.queued || b.has(j)) || l.inFlight+len(b.full) >= l.cfg.Tuning.Flying:
+	case j != nil && (j.busy() || j.queued || b.has(j)) || l.pipeline.inFlight+len(b.full) >= l.cfg.Tuning.Flying:
 		return false
 	case r.move != nil:
 		l.migrate(l.job(r.namespace, r.job), b, r, now)
@@ -92,7 +100,7 @@ func (l *Loop) serveOne(ctx context.Context, b *batch, r *request, now time.Time
 	case j == nil || j.offer == nil || j.offer.evalID != r.evalID:
 		r.answer(ErrNotOffered)
 	case r.reason != nil:
-		l.explain(j, b, r)
+		b.addExternalReason(j, r, uint32(l.fleet.Len()))
 	default:
 		l.executePlan(j, b, r, now)
 	}

@@ -41,7 +41,7 @@ func (l *Loop) resize(j *job, b *batch, set *askSet, limit int) int {
 			continue
 		}
 		addresses := addressRequest(j.work.spec, &ask)
-		if addresses.Keep = current.GetAssignment(); hasAttachments(ask.Group) && l.checkAddresses(l.addresses.Trial(), addresses) != nil {
+		if addresses.Keep = current.GetAssignment(); hasAttachments(ask.Group) && checkAddresses(l.view, l.addresses.Trial(), addresses) != nil {
 			rest = append(rest, ask) // its replacement explains the missing address
 			continue
 		}

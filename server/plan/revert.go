@@ -1,7 +1,6 @@
 package plan
 
 import (
-	"context"
 	"time"
 
 	"github.com/berthd/berth/problem"
@@ -24,41 +23,34 @@ func deploymentChanged(before, after *berthv1.Deployment) bool {
 	return before.GetStatus() != after.GetStatus() || before.GetRevertedTo() != after.GetRevertedTo()
 }
 
-// revertPollInterval is how often a pending admission of a revert is polled.
-const revertPollInterval = 500 * time.Millisecond
-
-// refusedRevert records why the failed version with a spec revision cannot be reverted.
-type refusedRevert struct {
-	specRevision uint64
+// autoRevert reverts a job's failed rollouts, and remembers the last refusal by admission.
+type autoRevert struct {
+	specRevision uint64 // of the failed version that cannot be reverted
 	reason       string
 }
 
-// revert resubmits an older version of a job whose rollout failed. The FSM rejects the entry if
-// the job has changed in the meantime.
-func (l *Loop) revert(ctx context.Context, j *job, failed, to *berthv1.Job, now time.Time) {
+// refusal returns why a version cannot be reverted, or "".
+func (r *autoRevert) refusal(spec *berthv1.Job) string {
+	if r.specRevision != spec.GetSpecRevision() {
+		return ""
+	}
+	return r.reason
+}
+
+// entry returns the log entry that resubmits the older version to, or nil if admit has refused it or
+// has not decided yet. admit may be nil. The FSM rejects the entry if the job has changed since failed.
+func (r *autoRevert) entry(failed, to *berthv1.Job, admit func(*berthv1.Job) (*berthv1.Job, error), newID func() string, now time.Time) *berthv1.LogEntry {
 	reverted := reconcile.Revert(failed, to)
-	if l.cfg.AdmitRevert != nil {
+	if admit != nil {
 		var err error
-		if reverted, err = l.cfg.AdmitRevert(reverted); err != nil {
-			j.refusedRevert = &refusedRevert{failed.GetSpecRevision(), problem.From(err).Reason}
+		if reverted, err = admit(reverted); err != nil {
+			*r = autoRevert{failed.GetSpecRevision(), problem.From(err).Reason}
 		}
 		if reverted == nil {
-			l.schedule(j, now.Add(revertPollInterval), berthv1.Evaluation_job_changed)
-			return
+			return nil
 		}
 	}
 	command := &berthv1.JobRegistered{Job: reverted, Check: true, CheckRevision: failed.GetSpecRevision(), Evaluation: &berthv1.Evaluation{
-		Id: l.cfg.NewID(), Namespace: j.key.namespace, Job: j.key.name, JobVersion: reverted.GetVersion(), Trigger: berthv1.Evaluation_job_changed}}
-	j.inFlight++
-	l.inFlight++
-	go func() {
-		p := &proposal{entry: &entry{jobs: map[jobKey]struct{}{j.key: {}}}}
-		p.result, p.err = l.cfg.Proposer.Propose(ctx, fsm.NewEntry(now, func(e *berthv1.LogEntry) {
-			e.Fact = &berthv1.LogEntry_JobRegistered{JobRegistered: command}
-		}))
-		if p.err == nil {
-			p.err = p.result.Err
-		}
-		l.deliver(ctx, p)
-	}()
+		Id: newID(), Namespace: failed.GetNamespace(), Job: failed.GetName(), JobVersion: reverted.GetVersion(), Trigger: berthv1.Evaluation_job_changed}}
+	return fsm.NewEntry(now, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_JobRegistered{JobRegistered: command} })
 }

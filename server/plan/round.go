@@ -10,6 +10,8 @@ import (
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/workload/sidecar"
+	"github.com/berthd/berth/server/plan/internal/drain"
+	"github.com/berthd/berth/server/plan/internal/gc"
 	"github.com/berthd/berth/server/plan/internal/reconcile"
 	"github.com/berthd/berth/server/state"
 )
@@ -35,7 +37,7 @@ func input(view *state.View, fleet *scheduler.Fleet, j *job, spec *berthv1.Job, 
 			return err == nil && fleet.Allows(compiled, node)
 		},
 		Fences:      func(a *berthv1.Alloc) bool { return volumerules.Fences(view, a) },
-		Occupied:    occupied(view),
+		Occupied:    func(node string) bool { occupied, _ := drain.Occupants(view, node); return occupied },
 		Passing:     func(id string) bool { return passing(view, id) },
 		Serves:      func(id, service string) bool { return serves(view, id, service) },
 		Held:        func(source string) bool { return sidecar.Held(view, source) },
@@ -52,25 +54,27 @@ func input(view *state.View, fleet *scheduler.Fleet, j *job, spec *berthv1.Job, 
 
 // round processes ready jobs up to the limits in Tuning, and proposes the result.
 func (l *Loop) round(ctx context.Context, now time.Time) {
-	b := &batch{loop: l, now: now}
-	l.unsent = b
-	l.dropGangs(ctx, now)
-	for done := 0; done < l.cfg.Tuning.Round && l.inFlight+len(b.full) < l.cfg.Tuning.Flying; {
+	b := &batch{occupancy: l.occupancy, newID: l.cfg.NewID, now: now}
+	l.recovery.unsent = b
+	l.pipeline.dropGangs(ctx, now)
+	for done := 0; done < l.cfg.Tuning.Round && l.pipeline.inFlight+len(b.full) < l.cfg.Tuning.Flying; {
 		j := l.next(done)
 		if j == nil {
 			break
 		}
-		l.attribute(suspect{job: j}, func() { done += 1 + l.process(ctx, j, b, now) })
+		l.recovery.attribute(suspect{job: j}, func() { done += 1 + l.process(ctx, j, b, now) })
 	}
 	l.serve(ctx, b, now)
 	l.send(ctx, b)
-	l.unsent = nil
-	l.updateGauges()
+	l.recovery.unsent = nil
+	l.stats.ready.Store(int64(l.ready.len() + len(l.unvisited)))
+	l.stats.blocked.Store(int64(l.blocked.Len()))
+	l.stats.inFlight.Store(int64(l.pipeline.inFlight))
 }
 
 // hasWork reports whether another round would make progress.
 func (l *Loop) hasWork() bool {
-	if l.inFlight >= l.cfg.Tuning.Flying {
+	if l.pipeline.inFlight >= l.cfg.Tuning.Flying {
 		return false
 	}
 	return l.testsLeft || len(l.ready.fresh) > 0 && l.admitsFresh(0) || (l.ready.len() > 0 || len(l.unvisited) > 0) && l.admitsStarted()
@@ -78,12 +82,14 @@ func (l *Loop) hasWork() bool {
 
 // admitsStarted reports whether jobs past their first slice may continue, which requires that a
 // whole round fits within Tuning.Aloft.
-func (l *Loop) admitsStarted() bool { return l.allocsInFlight+l.cfg.Tuning.Round <= l.cfg.Tuning.Aloft }
+func (l *Loop) admitsStarted() bool {
+	return l.pipeline.placements+l.cfg.Tuning.Round <= l.cfg.Tuning.Aloft
+}
 
 // admitsFresh reports whether jobs may run their first slice after done instances in this round.
 // First slices are small, so they may exceed Tuning.Aloft by one round.
 func (l *Loop) admitsFresh(done int) bool {
-	return l.allocsInFlight+done < l.cfg.Tuning.Aloft+l.cfg.Tuning.Round
+	return l.pipeline.placements+done < l.cfg.Tuning.Aloft+l.cfg.Tuning.Round
 }
 
 // next returns the job to process after done instances in this round, or nil.
@@ -136,7 +142,7 @@ func (l *Loop) process(ctx context.Context, j *job, b *batch, now time.Time) int
 	case w.multiEntry && (j.inFlight > 0 || b.has(j)):
 		return n // resumed when all its entries have completed
 	}
-	if !l.offerToExternal(j, b) {
+	if !l.offers.update(j, b) {
 		l.recordResult(j, b, now)
 	}
 	j.work = nil
@@ -151,14 +157,29 @@ func (l *Loop) process(ctx context.Context, j *job, b *batch, now time.Time) int
 		j.seq = 0
 		j.spec, j.groups = nil, nil // cheap to recompile, and there may be very many jobs
 	}
-	if w.result.Over && w.spec.GetPurge() {
-		l.purge(ctx, j, now)
-	}
-	if to := w.result.Revert; to != nil {
-		l.revert(ctx, j, w.spec, to, now)
-	}
+	l.followUp(ctx, j, w.spec, &w.result, now)
 	l.repeatIfDue(j, b)
 	return n
+}
+
+// A job is evaluated again after these delays while its deletion or the admission of its revert is pending.
+const purgeRetry, revertPollInterval = 200 * time.Millisecond, 500 * time.Millisecond
+
+// followUp proposes the deletion or the revert that a finished evaluation calls for.
+func (l *Loop) followUp(ctx context.Context, j *job, spec *berthv1.Job, result *reconcile.Result, now time.Time) {
+	if result.Over && spec.GetPurge() {
+		if g, ok := gc.Purge(l.view, j.key.namespace, j.key.name, now); ok {
+			l.pipeline.propose(ctx, nil, nil, deletions(g, now)...)
+			l.schedule(j, now.Add(purgeRetry), berthv1.Evaluation_timer)
+		}
+	}
+	if result.Revert != nil {
+		if e := j.revert.entry(spec, result.Revert, l.cfg.AdmitRevert, l.cfg.NewID, now); e != nil {
+			l.pipeline.propose(ctx, j, nil, e)
+		} else {
+			l.schedule(j, now.Add(revertPollInterval), berthv1.Evaluation_job_changed)
+		}
+	}
 }
 
 // repeatIfDue requeues a job that became due during its evaluation. If the job has entries in
@@ -174,7 +195,7 @@ func (l *Loop) repeatIfDue(j *job, b *batch) {
 // blocked evaluation. If the job has neither, it creates a new evaluation.
 func (l *Loop) recordResult(j *job, b *batch, now time.Time) {
 	w := j.work
-	l.proposeJobStatus(j, b)
+	b.updateJobStatus(j)
 	wasBlocked := j.blockedEval
 	shouldRecord := len(w.evals) > 0 || w.proposed || (w.unplaced > 0) != (wasBlocked != nil) || w.unplaced > 0 && !w.silent
 	if !shouldRecord || w.spec == nil || w.evalID == "" {
@@ -201,7 +222,7 @@ func (l *Loop) recordResult(j *job, b *batch, now time.Time) {
 	}
 	fitEvaluation(eval)
 	b.addEvaluation(j, eval)
-	l.supersede(j, b, eval)
+	b.supersede(j, eval)
 	j.blockedEval = nil
 	if w.unplaced > 0 {
 		j.blockedEval = eval
@@ -209,7 +230,7 @@ func (l *Loop) recordResult(j *job, b *batch, now time.Time) {
 }
 
 // supersede marks the job's other pending or blocked evaluations as superseded by answer.
-func (l *Loop) supersede(j *job, b *batch, answer *berthv1.Evaluation) {
+func (b *batch) supersede(j *job, answer *berthv1.Evaluation) {
 	old := j.work.evals
 	if j.blockedEval != nil {
 		old = append([]*berthv1.Evaluation{j.blockedEval}, old...)
@@ -272,10 +293,10 @@ func (l *Loop) addQueuePosition(j *job, groups []*berthv1.GroupOutcome) {
 	}
 }
 
-// proposeJobStatus proposes the job's status if it has changed.
-func (l *Loop) proposeJobStatus(j *job, b *batch) {
+// updateJobStatus adds the job's status if it has changed.
+func (b *batch) updateJobStatus(j *job) {
 	w := j.work
-	stored := l.specOf(j)
+	stored := j.newest()
 	if w.spec == nil || stored == nil || stored.GetVersion() != w.spec.GetVersion() || stored.GetStopped() != w.spec.GetStopped() {
 		return
 	}

@@ -65,10 +65,10 @@ func (l *Loop) applyServiceChange(c *state.Change, now time.Time) {
 
 // stopStandby stops the standby instances whose replacements do not fit, so that they hold up
 // neither a rollout nor a drain. The replacements are placed when there is capacity.
-func (l *Loop) stopStandby(j *job, b *batch, set *askSet) {
+func (b *batch) stopStandby(j *job, set *askSet) {
 	for _, ask := range set.asks {
 		if ask.Previous.GetStandby() {
-			l.stopReplaced(j, b, ask)
+			b.stopReplaced(j, ask)
 		}
 	}
 }

@@ -37,13 +37,6 @@ func (l *Loop) Stats() Stats {
 		Placed: c.placed.Load(), Refused: c.refused.Load(), Failed: c.failed.Load(), Looks: c.evaluations.Load(), Tests: c.tests.Load(),
 		Holds: c.holds.Load(), Ready: c.ready.Load(), Blocked: c.blocked.Load(), Flying: c.inFlight.Load(),
 		GangRestarts: c.gangRestarts.Load(),
-		Deferred:     l.deferredNodes(time.Now()),
+		Deferred:     l.outages.deferredNodes(time.Now()),
 	}
-}
-
-// updateGauges publishes the backlog.
-func (l *Loop) updateGauges() {
-	l.stats.ready.Store(int64(l.ready.len() + len(l.unvisited)))
-	l.stats.blocked.Store(int64(l.blocked.Len()))
-	l.stats.inFlight.Store(int64(l.inFlight))
 }

@@ -32,7 +32,7 @@ func (l *Loop) stopFirst(j *job, b *batch, set *askSet, silent bool) (rest []rec
 			l.fleet.Undo(set.group, placements[0])
 			l.fleet.ChangeAlloc(nil, old)
 		})
-		l.stopReplaced(j, b, ask)
+		b.stopReplaced(j, ask)
 	}
 	for _, revert := range slices.Backward(undo) {
 		revert()
@@ -58,7 +58,7 @@ func (l *Loop) stopAhead(j *job, b *batch, set *askSet) int {
 	if rest[0].Wakes {
 		served = l.preempt(j, b, []*askSet{set}, false, true)
 	} else if rest[0].Standby {
-		l.stopStandby(j, b, set)
+		b.stopStandby(j, set)
 	}
 	l.wait(j, []*askSet{set}, served)
 	return n
@@ -80,9 +80,9 @@ func (l *Loop) placePreferred(j *job, b *batch, set *askSet) (n int) {
 }
 
 // stopReplaced stops the allocation that an ask replaces.
-func (l *Loop) stopReplaced(j *job, b *batch, ask reconcile.Ask) {
+func (b *batch) stopReplaced(j *job, ask reconcile.Ask) {
 	change := &berthv1.AllocChange{AllocId: ask.Previous.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: ask.StopReason(j.work.spec)}
-	if l.view.FeatureLevel() >= 3 {
+	if j.view().FeatureLevel() >= 3 {
 		change.NotMigratedReason = ask.Stays
 	}
 	b.addChange(j, change)
@@ -121,7 +121,7 @@ func (l *Loop) stopPredecessors(j *job, b *batch, sets ...*askSet) bool {
 		l.fleet.ChangeAlloc(nil, a.Previous)
 	}
 	for _, a := range held[:min(len(held), len(placements))] {
-		l.stopReplaced(j, b, a)
+		b.stopReplaced(j, a)
 	}
 	return len(placements) > 0
 }

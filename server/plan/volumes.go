@@ -70,7 +70,7 @@ func bindForSystemJob(view *state.View, g *scheduler.Group, spec *berthv1.Group)
 
 // binder returns a binder that sees the placements in flight.
 func (l *Loop) binder(now time.Time) *binder {
-	b := &binder{view: l.view, fleet: l.fleet, now: now, listening: l.silence.Load().since}
+	b := &binder{view: l.view, fleet: l.fleet, now: now, listening: l.outages.since()}
 	for _, p := range l.pending {
 		if len(p.assignment.GetVolumes()) > 0 {
 			b.pending = append(b.pending, p.alloc())
@@ -132,37 +132,4 @@ func (l *Loop) wakeVolumeJobs(c *state.Change, now time.Time) {
 			l.schedule(j, now, berthv1.Evaluation_node_changed)
 		}
 	}
-}
-
-// awaitsVolumes reports whether a volume is still being copied off a node, or has yet to follow its instance.
-func (l *Loop) awaitsVolumes(node string, overdue bool) bool {
-	for v := range l.view.VolumesOn(node) {
-		if v.GetState().GetMove() != nil || v.GetSpec().GetFollow() && l.wantsVolume(v, overdue) {
-			return true
-		}
-	}
-	return false
-}
-
-// wantsVolume reports whether an instance that used a volume on its node is about to be placed again.
-// After the drain's deadline, an instance that fits on no other node does not count.
-func (l *Loop) wantsVolume(v *berthv1.Volume, overdue bool) bool {
-	for a := range l.view.AllocsByNode(v.GetNodeId()) {
-		spec := l.view.Job(a.GetNamespace(), a.GetJob())
-		g := spec.GroupNamed(a.GetGroup())
-		claims := func(r *berthv1.VolumeRequest) bool {
-			return volumerules.GrantOf(r, a.GetNamespace(), a.GetIndex()).GetName() == v.GetName()
-		}
-		if a.GetNamespace() == v.GetNamespace() && spec.GetType() == berthv1.Job_service && !spec.GetStopped() && spec.GetStatus() != berthv1.Job_dead &&
-			slices.ContainsFunc(g.GetVolumes(), claims) && int(a.GetIndex()) < scheduler.GroupSize(spec, g) {
-			j := l.job(a.GetNamespace(), a.GetJob())
-			if overdue && !j.busy() && l.blocked.Get(j.key.inQueue()) != nil {
-				return false
-			}
-			j.holdsDrain = true
-			l.drains[v.GetNodeId()] = true // neither the deadline nor a failed placement causes another check
-			return true
-		}
-	}
-	return false
 }

@@ -174,7 +174,7 @@ func (m *matcher) fits(order queue.Order, w *queue.Waiter, node string) (fits bo
 	}
 	j := l.jobOf(w.Job)
 	access := holdAccess{job: j, rank: l.rank(j, w.Asks), policy: order.Policy, now: m.now, backfill: true}
-	l.attribute(suspect{job: j}, func() {
+	l.recovery.attribute(suspect{job: j}, func() {
 		suspend(l.openHoldsOn(node, access), func() { fits = m.trial.Could(c.Group, node, priority, c.Replaces) })
 	})
 	return fits
@@ -255,6 +255,16 @@ func (l *Loop) wakePlacementGroups(j *job, now time.Time) {
 	l.wakeWhere(now, j.key.namespace, func(o *job) bool {
 		return o != j && slices.ContainsFunc(o.placementGroups, func(name string) bool { return slices.Contains(j.placementGroups, name) })
 	})
+}
+
+// wakeDependents schedules an evaluation of the pending jobs that depend on a job that has changed.
+func (l *Loop) wakeDependents(changed *berthv1.Job, now time.Time) {
+	namespace := changed.GetNamespace()
+	for name := range l.view.Dependents(namespace, changed.GetName()) {
+		if j := l.jobs[jobKey{namespace, name}]; j != nil && l.view.Job(namespace, name).GetStatus() == berthv1.Job_pending {
+			l.schedule(j, now, berthv1.Evaluation_job_changed)
+		}
+	}
 }
 
 // preemptible reports whether a blocked job may be able to preempt the allocations of j.

@@ -21,7 +21,7 @@ type whyRequest struct {
 // relevant change. Why is safe for concurrent use while Run runs.
 func (l *Loop) Why(ctx context.Context, namespace, job string) (*berthv1.Evaluation, error) {
 	r := &request{namespace: namespace, job: job, why: &whyRequest{}}
-	if err := l.call(ctx, r); err != nil {
+	if err := l.inbox.call(ctx, r); err != nil {
 		return nil, err
 	}
 	return r.why.answer, nil

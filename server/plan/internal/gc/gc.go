@@ -3,6 +3,7 @@
 package gc
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -29,18 +30,10 @@ type Keep struct {
 
 // WithDefaults returns k with the defaults in place of zero values.
 func (k Keep) WithDefaults() Keep {
-	for _, d := range []struct {
-		v *time.Duration
-		d time.Duration
-	}{{&k.Job, 4 * time.Hour}, {&k.Alloc, time.Hour}, {&k.Evaluation, time.Hour}, {&k.Node, 24 * time.Hour}} {
-		if *d.v == 0 {
-			*d.v = d.d
-		}
+	return Keep{
+		Job: cmp.Or(k.Job, 4*time.Hour), Alloc: cmp.Or(k.Alloc, time.Hour), Evaluation: cmp.Or(k.Evaluation, time.Hour),
+		Node: cmp.Or(k.Node, 24*time.Hour), Versions: cmp.Or(k.Versions, 10),
 	}
-	if k.Versions == 0 {
-		k.Versions = 10
-	}
-	return k
 }
 
 // Garbage lists expired objects. Allocations and evaluations must be deleted before their jobs,
@@ -74,6 +67,24 @@ func Find(view *state.View, now time.Time, keep Keep) Garbage {
 		f.collectNode(n)
 	}
 	return f.out
+}
+
+// Purge returns a purged job with its allocations, and reports whether they may be deleted now.
+// Retained disks leave the job to Find. A lost allocation on a registered node delays the deletion
+// until the node reconnects or is removed.
+func Purge(view *state.View, namespace, name string, now time.Time) (Garbage, bool) {
+	spec := view.Job(namespace, name)
+	if until, _ := view.DisksUntil(spec); now.Before(until) {
+		return Garbage{}, false
+	}
+	g := Garbage{Jobs: []*berthv1.JobRef{{Namespace: namespace, Job: name, SpecRevision: spec.GetSpecRevision()}}}
+	for a := range view.AllocsByJob(namespace, name) {
+		if !a.Collectable(view.Node(a.GetNodeId()) != nil) {
+			return Garbage{}, false
+		}
+		g.Allocs = append(g.Allocs, a.GetId())
+	}
+	return g, true
 }
 
 type finder struct {
