@@ -229,7 +229,10 @@ func (a *app) runClone(ctx context.Context, c *client.Client, from *berthv1.Capt
 		return problem.New(problem.NotFound, "-task", "job %q has no task %q", job.GetName(), task)
 	}
 	clone.Namespace = c.Namespace()
-	if err := cmp.Or(checkNoVolumeDisks(clone.GetGroups()[0]), checkNoSharedDisks(ctx, c, clone)); err != nil {
+	if err := checkNoVolumeDisks(clone.GetGroups()[0]); err != nil {
+		return err
+	}
+	if err := checkNoSharedDisks(ctx, c, clone); err != nil {
 		return err
 	}
 	r, err := c.Jobs.RegisterJob(ctx, &berthv1.RegisterJobRequest{Job: clone})

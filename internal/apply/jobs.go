@@ -133,7 +133,10 @@ func (h jobs) plan(ctx context.Context, c *Change, p *Plan) error {
 	if c.Retry && len(c.Diff) == 0 && c.Live != nil && c.Live.Status == berthv1.JobFailed {
 		c.Diff = []*berthv1.FieldDiff{{Kind: berthv1.FieldDiff_edited, Path: "status", Old: berthv1.JobFailed, New: "retried"}}
 	}
-	return cmp.Or(err, p.checkFixedAddresses(c), h.checkVolumes(ctx, c, p))
+	if err := cmp.Or(err, p.checkFixedAddresses(c)); err != nil {
+		return err
+	}
+	return h.checkVolumes(ctx, c, p)
 }
 
 // awaitsNetwork reports whether err refuses a job's attachment to a network that an earlier change writes.

@@ -45,7 +45,10 @@ func (s volumeService) createInPool(ctx context.Context, view *state.View, q *be
 	spec := proto.CloneOf(cmp.Or(q.GetSpec(), &berthv1.VolumeSpec{}))
 	spec.Owner, spec.Mode = cmp.Or(spec.GetOwner(), q.GetOwner()), cmp.Or(spec.GetMode(), q.GetMode())
 	node, err := optionalNode(view, q.GetNode())
-	if err = cmp.Or(err, checkVolumeCount(ctx, view, q.GetNamespace())); err == nil && !q.GetDryRun() {
+	if err != nil {
+		return nil, err
+	}
+	if err = checkVolumeCount(ctx, view, q.GetNamespace()); err == nil && !q.GetDryRun() {
 		err = s.a.LimitShare(ctx, q.GetNamespace())
 	}
 	if err != nil {
@@ -87,7 +90,10 @@ func (s volumeService) UpdateVolume(ctx context.Context, q *berthv1.UpdateVolume
 func (s volumeService) RestoreVolume(ctx context.Context, q *berthv1.VolumeRef) (*berthv1.Volume, error) {
 	view := s.a.Store.View()
 	v, err := volumes.FindDeleted(view, rpc.NamespaceOf(q), q.GetName(), q.GetItem())
-	if err = cmp.Or(err, checkVolumeCount(ctx, view, rpc.NamespaceOf(q))); err != nil {
+	if err != nil {
+		return nil, err
+	}
+	if err := checkVolumeCount(ctx, view, rpc.NamespaceOf(q)); err != nil {
 		return nil, err
 	}
 	return s.describe(s.a.Volumes.Restore(ctx, v, q.GetNewName()))

@@ -115,7 +115,10 @@ func (c *Chassis) configure(ctx context.Context, d *desired) error {
 	if err := l.stale.commit(ctx, d.sw); err != nil {
 		return err
 	}
-	if err := cmp.Or(t.commit(ctx, d.sw), underlayErr, checkBridge(ctx, d.sw)); err != nil {
+	if err := cmp.Or(t.commit(ctx, d.sw), underlayErr); err != nil {
+		return err
+	}
+	if err := checkBridge(ctx, d.sw); err != nil {
 		return err
 	}
 	c.pinSystemID(d, want[systemIDKey], saved[systemIDKey], have[systemIDKey])
