@@ -1,6 +1,7 @@
 // Command orlint reports calls of cmp.Or that use errors as control flow. Go evaluates every argument, so
 // cmp.Or(err, commit()) commits even after an error. Only the first argument may have side effects; a
-// later one may call only a function whose name marks it as a check or a constructor of errors.
+// later one may call only a function whose name marks it as a check or a constructor of errors. A check
+// that takes a context may do I/O, so it is reported too.
 package main
 
 import (
@@ -18,6 +19,8 @@ import (
 
 // pureName matches the first word of a name, so that checkName is pure and checkpoint is not.
 var pureName = regexp.MustCompile(`^(?i:check|validate|match|admit|keeps|authorize|require|err|errorf?|new|from|join|within|notFound|cause|or)([A-Z]|$)|^With[A-Z]`)
+
+var errorType = types.Universe.Lookup("error").Type().Underlying().(*types.Interface)
 
 func main() {
 	mode := packages.NeedSyntax | packages.NeedTypes | packages.NeedTypesInfo
@@ -40,7 +43,6 @@ func main() {
 
 // eagerArguments returns the later arguments of cmp.Or that yield an error and may have side effects.
 func eagerArguments(file *ast.File, info *types.Info) (found []ast.Expr) {
-	errorType := types.Universe.Lookup("error").Type().Underlying().(*types.Interface)
 	for node := range ast.Preorder(file) {
 		call, ok := node.(*ast.CallExpr)
 		if !ok || len(call.Args) < 2 {
@@ -58,19 +60,40 @@ func eagerArguments(file *ast.File, info *types.Info) (found []ast.Expr) {
 	return found
 }
 
+// isPure reports whether evaluating e involves no channel receive and only pure calls, at any depth.
+// A function that is passed to a check counts as a part of that check.
 func isPure(e ast.Expr, info *types.Info) bool {
-	switch e := ast.Unparen(e).(type) {
-	case *ast.UnaryExpr:
-		return e.Op != token.ARROW
-	case *ast.CallExpr:
-		if info.Types[e.Fun].IsType() {
-			return isPure(e.Args[0], info)
+	pure := true
+	ast.Inspect(e, func(node ast.Node) bool {
+		switch node := node.(type) {
+		case *ast.FuncLit:
+			return false
+		case *ast.UnaryExpr:
+			pure = pure && node.Op != token.ARROW
+		case *ast.CallExpr:
+			pure = pure && isPureCall(node, info)
 		}
-		callee := typeutil.Callee(info, e)
-		if f, ok := callee.(*types.Func); ok && (f.FullName() == "cmp.Or" || f.FullName() == "errors.Join") {
-			return !slices.ContainsFunc(e.Args, func(arg ast.Expr) bool { return !isPure(arg, info) })
-		}
-		return callee != nil && pureName.MatchString(callee.Name())
+		return pure
+	})
+	return pure
+}
+
+// isPureCall ignores the calls within the arguments. A call that yields no error, such as a getter, is pure.
+func isPureCall(call *ast.CallExpr, info *types.Info) bool {
+	if info.Types[call.Fun].IsType() || !yieldsError(info.TypeOf(call)) {
+		return true
 	}
-	return true
+	callee := typeutil.Callee(info, call)
+	if callee == nil || !pureName.MatchString(callee.Name()) {
+		return false
+	}
+	isContext := func(arg ast.Expr) bool { return info.TypeOf(arg).String() == "context.Context" }
+	return callee.Name() == "Cause" || !slices.ContainsFunc(call.Args, isContext)
+}
+
+func yieldsError(t types.Type) bool {
+	if results, ok := t.(*types.Tuple); ok && results.Len() > 0 {
+		t = results.At(results.Len() - 1).Type()
+	}
+	return types.Implements(t, errorType)
 }
