@@ -8,18 +8,26 @@
 # shellcheck source=e2e/testdata/combinations/workloads.sh
 . "$(dirname "$0")/workloads.sh"
 
-# The combinations that do not work yet. One that passes fails the test: delete its line.
+# The combinations that do not work yet, with the message that each fails with. Any other failure
+# fails the test. So does a combination that passes: delete its line.
 declare -A known_gaps=(
-	[vm token]='a tenant cannot import a VM image'
-	[vm backup]="a VM's backup omits its volumes"
-	[pack network]='packs cannot join a tenant network'
+	[vm token]='token "tenant" needs capability "image-write"' # a tenant cannot import a VM image
+	[vm backup]='the restore has not changed the volume' # a VM's backup omits its volumes
+	[pack network]='"network" is set but not declared by the pack' # packs cannot join a tenant network
 )
+
+# What each workload prints when it starts.
+declare -A start_messages=([exec]='^serving$' [container]='^serving$' [vm]='boot 1 of /dev/vdb' [pack]='Ready to accept connections')
+has_logged_start() {
+	local logs
+	logs=$(berth alloc logs -all "$(alloc_of "$1")") && grep -E -- "${start_messages[$1]}" <<<"$logs"
+}
 
 # With only a token, the tenant supplies the image, reads the logs and restarts the workload.
 check_token() {
-	[ ! -e "$LAB/$1.needed-admin" ] || fail "$(cat "$LAB/$1.needed-admin")"
-	until_true prints . berth alloc logs -all "$(alloc_of "$1")"
+	until_true has_logged_start "$1"
 	restart "$1"
+	[ ! -e "$LAB/$1.needed-admin" ] || fail "$(cat "$LAB/$1.needed-admin")"
 }
 
 # Another workload on the tenant's network reaches it by name, at an address of that network.
@@ -103,14 +111,14 @@ try() {
 	local kind result gap
 	for kind in "${@:2}"; do
 		say "$kind with $1"
-		"check_$1" "$kind" & # not in a condition, where set -e has no effect
+		("check_$1" "$kind" 2>&1 | tee "$LAB/check-output") & # not in a condition, where set -e has no effect
 		gap=${known_gaps[$kind $1]:-}
 		if wait $!; then
 			result=${gap:+FAILED: this works now, so delete it from known_gaps}
-		elif [ -n "$gap" ]; then
+		elif [ -n "$gap" ] && grep -qF -- "$gap" "$LAB/check-output"; then
 			result="known gap: $gap"
 		else
-			result=FAILED
+			result="FAILED${gap:+ without the known message: $gap}"
 		fi
 		printf '%-9s %-9s %s\n' "$kind" "$1" "${result:-ok}" | tee -a "$LAB/results"
 	done
