@@ -160,15 +160,15 @@ compat: $(call tool,buf apidiff) | $(RELEASED) ## Check protos and Go API agains
 
 ##### Test
 
-# RACE are the concurrent packages, which run again under the race detector with fewer rounds (-short).
+# RACE are the concurrent packages outside the CLI, which run again under the race detector with fewer rounds (-short).
 # PURE are those among them that start no goroutines. The full suite runs all the others. make test
 # runs RACE_QUICK: the packages that share the most state between goroutines, except those whose tests
 # boot guests or start the instrumented binary for every task. make race RACE=drivers runs one tree.
-RACE ?= server agent plugins drivers client e2e/virtual
+RACE ?= server agent plugins drivers client e2e/virtual internal/backup internal/controller internal/daemon internal/debs internal/pki
 RACE_QUICK := server/consensus server/api agent/runner agent plugins server server/dispatch server/external \
 	server/internal/security/keyring server/state agent/access agent/artifact agent/dns agent/health agent/session \
 	agent/internal/device agent/internal/device/kubelet agent/internal/hook/volume agent/internal/metal/netboot \
-	drivers/exec/shim drivers/lease drivers/qemu/qmp client
+	drivers/exec/shim drivers/lease drivers/qemu/qmp client internal/controller
 PURE ?= server/api/internal server/fsm server/rows agent/disk agent/inventory agent/template \
 	drivers/cgroup drivers/cloudinit drivers/config drivers/logs drivers/qemu/guest
 # -race enables checkptr, which would abort the tests that corrupt bbolt pages instead of
@@ -234,18 +234,23 @@ NEEDS = $(if $(AREA),$(needs_$(AREA)),qemu components releases)
 CHANGES = { git diff --binary HEAD; git ls-files -oz --exclude-standard | xargs -0r sha256sum; }
 REVISION ?= $(shell git rev-parse --short=12 HEAD)$(if $(shell git status --porcelain),-$(shell $(CHANGES) | sha256sum | cut -c1-8))
 
+# $(call full_stages,AREAS) are the stages that the full suite has for those areas.
+full_stages = unit race e2e $(if $(filter core,$(1)),layering plugin-example provider)
+FULL_AREAS = $(filter $(or $(AREA),%),$(AREAS))
+
 .PHONY: test-full
 test-full: ## Run or resume the full suite, with guests, labs and long simulations (AREA=storage selects areas)
 	@$(foreach a,$(AREA),$(if $(filter $(a),$(AREAS)),,$(error unknown area "$(a)"; the areas are: $(AREAS))))
-	@$(foreach s,$(filter-out $(ALL_STAGES),$(STAGES)),$(error unknown stage "$(s)"; the stages are: $(ALL_STAGES)))
+	@$(if $(filter file,$(origin STAGES)),,$(foreach s,$(filter-out $(call full_stages,$(FULL_AREAS)),$(or $(STAGES),none)), \
+		$(error the selected areas have no stage "$(s)"; their stages are: $(strip $(call full_stages,$(FULL_AREAS))))))
 	@rm -rf $(BUILD)/results
 	@export BERTH_TEST_FULL=1 BERTH_TEST_RESUME=$(BUILD)/full PATH="$$PATH:$(abspath $(TOOLS))"; \
 		echo "Tests that pass are recorded in $$BERTH_TEST_RESUME/$(REVISION), and do not run again."; \
-		hack/stages $(addprefix area-,$(filter $(or $(AREA),%),$(AREAS)))
+		hack/stages $(addprefix area-,$(FULL_AREAS))
 
 .PHONY: $(AREAS:%=area-%)
 $(AREAS:%=area-%): area-%:
-	@$(MAKE) --keep-going AREA=$* testsum $(filter unit race e2e $(if $(filter core,$*),layering plugin-example provider),$(STAGES))
+	@$(MAKE) --keep-going AREA=$* testsum $(filter $(call full_stages,$*),$(STAGES))
 
 # Unless the run is strict, a failed installation only causes the tests that need it to be skipped.
 .PHONY: needs
@@ -414,7 +419,7 @@ components: utilities containers ovn lab sites storage haproxy prometheus browse
 
 .PHONY: race
 race: testsum needs
-	@CGO_ENABLED=1 GORACE='atexit_sleep_ms=0 suppressions=$(CURDIR)/hack/race-suppressions' $(TESTSUM) -- -race -short $(CHECKPTR) $(TESTFLAGS) \
+	@CGO_ENABLED=1 GORACE='atexit_sleep_ms=0 suppressions=$(CURDIR)/hack/race-suppressions' $(TESTSUM) -short -- -race $(CHECKPTR) $(TESTFLAGS) \
 		$(if $(BERTH_TEST_FULL)$(filter-out file,$(origin RACE)),$$($(RACE_PACKAGES)),$(RACE_QUICK:%=./%))
 
 .PHONY: plugin-example
@@ -481,7 +486,8 @@ lint: $(call tool,golangci-lint) $(NODE_MODULES) ## Lint the Go code, the consol
 	@hack/need pyflakes3 pyflakes3
 	@hack/need mypy mypy
 	$(TOOLS)/golangci-lint run ./...
-	$(GO) run ./hack/orlint ./...
+	$(GO) build -o $(BUILD)/ ./hack/orlint
+	for dir in . terraform; do (cd $$dir && $(abspath $(BUILD))/orlint ./...); done
 	CGO_ENABLED=1 $(TOOLS)/golangci-lint run ./cmd/berth-device-nvidia
 	cd ui && npm run --silent check
 	shellcheck $(SCRIPTS)

@@ -19,6 +19,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 )
 
 var (
@@ -26,6 +27,7 @@ var (
 	out    = flag.String("o", "", "write the counts to this `file`")
 	report = flag.Bool("report", false, "print the sum of the files given")
 	strict = flag.Bool("strict", false, "fail if a test is skipped unexpectedly")
+	short  = flag.Bool("short", false, "pass -short to go test, as the race stage does")
 	only   = flag.String("area", "", "run only the tests of this `area`")
 	resume = flag.String("resume", "", "with -area, record passed tests in this `directory`, and omit those recorded")
 )
@@ -49,6 +51,14 @@ func main() {
 // test runs go test and streams the summary. ok is false if anything failed.
 func test(args []string) (ok bool, err error) {
 	flags, packages := splitArgs(args)
+	if *strict || *resume != "" {
+		if err := checkComplete(slices.Concat(strings.Fields(os.Getenv("GOFLAGS")), flags)); err != nil {
+			return false, err
+		}
+	}
+	if *short {
+		flags = append(flags, "-short")
+	}
 	r, runs := newReader(os.Stdout), [][]string{packages}
 	if *only != "" {
 		p, err := planArea(flags, packages)
@@ -66,6 +76,9 @@ func test(args []string) (ok bool, err error) {
 		}
 		ok = ok && passed
 	}
+	if ok { // a failure can abort the remaining tests
+		r.failMissing()
+	}
 	if len(runs) > 0 {
 		fmt.Print(r.counts.summary())
 	}
@@ -75,6 +88,17 @@ func test(args []string) (ok bool, err error) {
 		}
 	}
 	return ok && r.counts.ok(*strict), nil
+}
+
+var weakensTests = regexp.MustCompile(`^--?(test\.)?((short|list)(=|$)|count=0$)`)
+
+// checkComplete rejects the flags with which a package passes without running its tests in full.
+// The journal does not record flags, and the skips that -short causes are expected in every stage.
+func checkComplete(flags []string) error {
+	if i := slices.IndexFunc(flags, weakensTests.MatchString); i >= 0 {
+		return fmt.Errorf("a strict or resumable run cannot use %s: remove it from TESTFLAGS or GOFLAGS", flags[i])
+	}
+	return nil
 }
 
 var selectsTests = regexp.MustCompile(`^--?(test\.)?(run|skip)(=|$)`)

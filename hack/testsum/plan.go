@@ -93,7 +93,8 @@ func (p *plan) addE2E(area, dir string, passed []string) error {
 type progress struct {
 	*plan
 	journal journal
-	done    int
+	// done has the pending tests that have reported a result.
+	done []testID
 }
 
 // label returns the position of a result in the plan, or "" if the plan does not list the test.
@@ -101,8 +102,22 @@ func (p *progress) label(id testID) string {
 	if p == nil || !p.pending[id] {
 		return ""
 	}
-	p.done++
-	return fmt.Sprintf("[%d/%d] ", p.earlier+p.done, p.earlier+len(p.pending))
+	p.done = append(p.done, id)
+	return fmt.Sprintf("[%d/%d] ", p.earlier+len(p.done), p.earlier+len(p.pending))
+}
+
+// missing returns the pending tests that have no result, except the scripts of a skipped test.
+func (p *progress) missing(skipped []skip) (ids []testID) {
+	if p == nil {
+		return nil
+	}
+	for id := range p.pending {
+		isParent := func(s skip) bool { return s.Package == id.pkg && strings.HasPrefix(id.test, s.Test+"/") }
+		if !slices.Contains(p.done, id) && !slices.ContainsFunc(skipped, isParent) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
 }
 
 // hasRecordedParts reports whether id is a package or a set of scripts, whose tests are recorded one by one.

@@ -96,3 +96,30 @@ func TestJournalIgnoresATruncatedLine(t *testing.T) {
 		t.Errorf("recorded %q (%v), want only the complete line", passed, err)
 	}
 }
+
+func TestPlannedTestMustRun(t *testing.T) {
+	pending := map[testID]bool{}
+	for _, name := range []string{"TestScripts/passes", "TestScripts/absent", "TestMetal/bios", "TestSkips"} {
+		pending[testID{e2ePackage, name}] = true
+	}
+	r := newReader(io.Discard)
+	r.progress = &progress{plan: &plan{pending: pending}}
+	for test, action := range map[string]string{"TestScripts/passes": "pass", "TestScripts": "pass", "TestMetal": "skip", "TestSkips": "skip"} {
+		must(t, r.handle(event{Action: action, Package: e2ePackage, Test: test}))
+	}
+	r.failMissing()
+	if got := r.counts.Failures; r.counts.Failed != 1 || len(got) != 1 || got[0].Test != "TestScripts/absent" {
+		t.Errorf("%d failed: %v; want only TestScripts/absent", r.counts.Failed, got)
+	}
+}
+
+func TestCheckComplete(t *testing.T) {
+	for flag, ok := range map[string]bool{
+		"-short": false, "--short=true": false, "-test.short": false, "-list=.": false, "-count=0": false,
+		"-count=1": true, "-race": true, "-shuffle=on": true,
+	} {
+		if err := checkComplete([]string{"-vet=off", flag}); (err == nil) != ok {
+			t.Errorf("%s: got %v, want accepted = %v", flag, err, ok)
+		}
+	}
+}

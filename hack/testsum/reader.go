@@ -184,6 +184,14 @@ func (r *reader) fail(key testID) {
 	r.recordFailure(key)
 }
 
+// failMissing counts the planned tests that did not run as failures.
+func (r *reader) failMissing() {
+	for _, id := range r.progress.missing(r.counts.Skipped) {
+		r.counts.Failed++
+		r.counts.Failures = append(r.counts.Failures, failure{id.pkg, id.test, []string{"    the test was planned, but did not run\n"}})
+	}
+}
+
 // recordFailure keeps a failed test's messages for the summary. A test that failed only because a
 // subtest failed has no messages.
 func (r *reader) recordFailure(key testID) {

@@ -2,8 +2,12 @@ package main
 
 import (
 	"encoding/json"
+	"os"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/berthd/berth/internal/testkit/netnstest"
 )
 
 func TestReader(t *testing.T) {
@@ -102,5 +106,34 @@ func TestReasonOf(t *testing.T) {
 				t.Errorf("the reason is %q, want %q, in:\n%s", got, want, output)
 			}
 		}
+	}
+}
+
+// TestSkipsOfAChild checks that an expected skip in a child of netnstest hides no other result.
+func TestSkipsOfAChild(t *testing.T) {
+	const variable = "TESTSUM_SAMPLE"
+	if os.Getenv(variable) != "" {
+		if netnstest.Enter(t) {
+			t.Run("expected", func(t *testing.T) { t.Parallel(); t.Skip("needs vhost") })
+			t.Run("unexpected", func(t *testing.T) { t.Parallel(); t.Skip("needs haproxy") })
+		}
+		return
+	}
+	t.Setenv(variable, "1")
+	var out strings.Builder
+	r := newReader(&out)
+	if ok, err := goTest(r, ".", []string{"-count=1", "-vet=off", "-run", pattern([]string{t.Name()})}); !ok {
+		t.Fatalf("%v\n%s", err, &out)
+	}
+	var got []string
+	for _, s := range r.counts.Skipped {
+		if strings.Contains(s.Reason, "need root") {
+			t.Skip(s.Reason)
+		}
+		got = append(got, strings.TrimPrefix(s.Test, t.Name())+": "+s.Reason)
+	}
+	slices.Sort(got)
+	if want := []string{"/expected: needs vhost", "/unexpected: needs haproxy"}; !slices.Equal(got, want) || r.counts.Passed != 1 {
+		t.Errorf("%d passed and %q skipped, want 1 and %q", r.counts.Passed, got, want)
 	}
 }

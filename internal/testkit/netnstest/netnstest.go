@@ -72,17 +72,39 @@ func Enter(t *testing.T, env ...string) bool {
 	// Unshareflags also makes all mounts private, so nothing propagates to the real host.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS}
 	raw, err := cmd.CombinedOutput()
-	out := "| " + strings.ReplaceAll(string(raw), "\n", "\n| ")
+	out := quote(string(raw))
 	switch {
 	case err != nil:
 		t.Fatalf("%v\n%s", err, out)
-	case strings.Contains(out, "--- SKIP: "+t.Name()):
-		t.Skip(out)
-	case !strings.Contains(out, "--- PASS: "+t.Name()):
+	case strings.Contains(out, "--- SKIP: "+t.Name()+" ("):
+		t.Skip(outputOf(t.Name(), string(raw)))
+	case !strings.Contains(out, "--- PASS: "+t.Name()+" ("):
 		t.Fatalf("the test did not run:\n%s", out)
 	}
 	t.Log(out)
+	// Repeat each skipped subtest, so that its reason is reported separately.
+	for _, m := range regexp.MustCompile(`--- SKIP: `+regexp.QuoteMeta(t.Name())+`/(\S+) \(`).FindAllStringSubmatch(out, -1) {
+		reason := outputOf(t.Name()+"/"+m[1], string(raw))
+		t.Run(m[1], func(t *testing.T) { t.Skip(reason) })
+	}
 	return false
+}
+
+// quote marks a child's output, so that go test does not parse it.
+func quote(output string) string { return "| " + strings.ReplaceAll(output, "\n", "\n| ") }
+
+// outputOf returns the quoted lines that one test printed, given the output of -test.v.
+func outputOf(test, output string) string {
+	var own strings.Builder
+	var current string
+	for line := range strings.Lines(output) {
+		if fields := strings.Fields(line); strings.HasPrefix(line, "=== ") {
+			current = fields[len(fields)-1]
+		} else if current == test {
+			own.WriteString(line)
+		}
+	}
+	return quote(own.String())
 }
 
 // NeedCNI skips the test unless the CNI plugins and iptables are installed.
