@@ -142,6 +142,7 @@ func TestOnlyLastingFailuresAreWarningsAtBoot(t *testing.T) {
 		c.Add(Key{Name: "broken"})
 		stop := start(t, c)
 		time.Sleep(2 * startup.Grace)
+		synctest.Wait() // a timer has written the warning
 		stop()
 		if got := log.String(); strings.Count(got, "WARN") != 1 || !strings.Contains(got, "name=broken") {
 			t.Errorf("want one warning, for the key that still fails:\n%s", got)
