@@ -45,12 +45,33 @@ func Sleep(ctx context.Context, d time.Duration) error {
 // Poll calls done until it returns true, and reports whether it did before the timeout and before ctx
 // was cancelled. The interval doubles from 1 ms to 50 ms, which suits local conditions.
 func Poll(ctx context.Context, timeout time.Duration, done func() bool) bool {
+	return poll(ctx, Doubling(time.Millisecond, 50*time.Millisecond), timeout, done)
+}
+
+// PollEvery is like Poll, with a fixed interval.
+func PollEvery(ctx context.Context, interval, timeout time.Duration, done func() bool) bool {
+	return poll(ctx, Doubling(interval, interval), timeout, done)
+}
+
+func poll(ctx context.Context, pause *Backoff, timeout time.Duration, done func() bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	for pause := Doubling(time.Millisecond, 50*time.Millisecond); !done(); {
+	for !done() {
 		if Sleep(ctx, pause.NextBackOff()) != nil {
 			return false
 		}
 	}
 	return true
+}
+
+// Until calls done until it returns true or an error. If ctx is cancelled first, Until returns the cause.
+func Until(ctx context.Context, interval time.Duration, done func() (bool, error)) error {
+	for {
+		if ok, err := done(); ok || err != nil {
+			return err
+		}
+		if Sleep(ctx, interval) != nil {
+			return context.Cause(ctx)
+		}
+	}
 }

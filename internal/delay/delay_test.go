@@ -2,6 +2,7 @@ package delay
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -40,6 +41,31 @@ func TestSleepAndPoll(t *testing.T) {
 		}
 		if err := Sleep(ctx, time.Hour); err == nil || time.Since(start) != time.Minute {
 			t.Errorf("a cancelled Sleep() = %v after %v", err, time.Since(start))
+		}
+	})
+}
+
+func TestFixedIntervals(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start, calls := time.Now(), 0
+		third := func() bool { calls++; return calls%3 == 0 }
+		if !PollEvery(t.Context(), time.Second, time.Hour, third) || time.Since(start) != 2*time.Second {
+			t.Errorf("PollEvery made %d calls in %v", calls, time.Since(start))
+		}
+		if err := Until(t.Context(), time.Second, func() (bool, error) { return third(), nil }); err != nil || time.Since(start) != 4*time.Second {
+			t.Errorf("Until() = %v after %v", err, time.Since(start))
+		}
+		if PollEvery(t.Context(), time.Minute, time.Second, third) || time.Since(start) != 5*time.Second {
+			t.Errorf("PollEvery outlasted its timeout: %v", time.Since(start))
+		}
+		failure := errors.New("failure")
+		if err := Until(t.Context(), time.Second, func() (bool, error) { return false, failure }); !errors.Is(err, failure) {
+			t.Errorf("Until() = %v, want the condition's error", err)
+		}
+		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Minute, failure)
+		defer cancel()
+		if err := Until(ctx, time.Second, func() (bool, error) { return false, nil }); !errors.Is(err, failure) {
+			t.Errorf("a cancelled Until() = %v, want the cause", err)
 		}
 	})
 }
