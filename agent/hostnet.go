@@ -55,6 +55,18 @@ func (h *hostPorts) update(now time.Time, used, granted []berthv1.PortRange) (po
 
 // watchNetwork follows the host's network and repairs the firewall until ctx is cancelled.
 func (a *Agent) watchNetwork(ctx context.Context) {
+	a.keepRepaired(ctx, "the firewall", func() error {
+		a.readNetwork(a.runner)
+		repaired, err := a.network.Repair(a.node.Load().GetAddress())
+		if repaired > 0 {
+			a.log.Warn("restored firewall rules that another program had changed", "rules", repaired)
+		}
+		return err
+	})
+}
+
+// keepRepaired calls repair every networkInterval until ctx is cancelled. It logs a repeated error once.
+func (a *Agent) keepRepaired(ctx context.Context, subject string, repair func() error) {
 	ticker, lastError := time.NewTicker(networkInterval), ""
 	defer ticker.Stop()
 	for {
@@ -63,16 +75,11 @@ func (a *Agent) watchNetwork(ctx context.Context) {
 			return
 		case <-ticker.C:
 		}
-		a.readNetwork(a.runner)
-		repaired, err := a.network.Repair(a.node.Load().GetAddress())
-		if repaired > 0 {
-			a.log.Warn("restored firewall rules that another program had changed", "rules", repaired)
-		}
-		if err == nil {
+		if err := repair(); err == nil || ctx.Err() != nil {
 			lastError = ""
 		} else if err.Error() != lastError {
 			lastError = err.Error()
-			a.log.Warn("cannot repair the firewall; retrying", "error", err)
+			a.log.Warn("cannot repair "+subject+"; retrying", "error", err)
 		}
 	}
 }

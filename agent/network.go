@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"sync"
-	"time"
 
 	"github.com/berthd/berth/agent/dns"
 	"github.com/berthd/berth/agent/internal/hook/network"
@@ -48,25 +47,13 @@ func (a *Agent) runTenantNetworks(ctx context.Context) {
 	wg.Go(func() { a.network.RunDNS64(ctx, a.resources, a.log) })
 	wg.Go(func() { a.network.RunWidening(ctx, a.resources, a.log) })
 	wg.Go(func() { a.sites.Run(ctx) })
-	ticker, lastError := time.NewTicker(networkInterval), ""
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-		}
+	a.keepRepaired(ctx, "the ports on tenant networks", func() error {
 		repaired, err := a.network.RepairPorts(ctx)
 		if repaired > 0 {
 			a.log.Warn("restored ports on tenant networks that had been removed", "ports", repaired)
 		}
-		if err == nil || ctx.Err() != nil {
-			lastError = ""
-		} else if err.Error() != lastError {
-			lastError = err.Error()
-			a.log.Warn("cannot repair the ports on tenant networks; retrying", "error", err)
-		}
-	}
+		return err
+	})
 }
 
 func (a *Agent) closeNetwork() {
