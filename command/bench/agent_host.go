@@ -94,30 +94,18 @@ func (h *host) agentDir() string { return filepath.Join(h.dir, "agent") }
 
 // waitReady waits until the node accepts placements.
 func (h *host) waitReady() error {
-	for {
+	return h.cause(delay.Until(h.ctx, 50*time.Millisecond, func() (bool, error) {
 		r, err := h.api.Nodes.ListNodes(h.ctx, &berthv1.ListNodesRequest{})
-		if err != nil && !problem.Is(err, problem.Unavailable) {
-			return h.cause(err)
+		if problem.Is(err, problem.Unavailable) {
+			return false, nil
 		}
-		if n := r.GetNodes(); len(n) == 1 && n[0].GetStatus() == berthv1.Node_ready {
-			return nil
-		}
-		if err := h.sleep(50 * time.Millisecond); err != nil {
-			return err
-		}
-	}
+		return len(r.GetNodes()) == 1 && r.GetNodes()[0].GetStatus() == berthv1.Node_ready, err
+	}))
 }
 
 // pollUntil polls cond until it returns true.
 func (h *host) pollUntil(cond func() (bool, error)) error {
-	for {
-		if ok, err := cond(); err != nil || ok {
-			return h.cause(err)
-		}
-		if err := h.sleep(250 * time.Millisecond); err != nil {
-			return err
-		}
-	}
+	return h.cause(delay.Until(h.ctx, 250*time.Millisecond, cond))
 }
 
 // sleep waits for d or until the benchmark is cancelled.

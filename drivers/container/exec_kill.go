@@ -2,6 +2,7 @@ package container
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"maps"
 	"os"
@@ -10,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/berthd/berth/internal/delay"
 )
 
 const (
@@ -36,9 +39,7 @@ func (c *task) killCommand(leader int, check bool) {
 			break
 		}
 		killAll(leaves)
-		for end := time.Now().Add(reapTimeout); anyExists(leaves) && time.Now().Before(end); {
-			time.Sleep(5 * time.Millisecond)
-		}
+		delay.PollEvery(context.Background(), 5*time.Millisecond, reapTimeout, func() bool { return !anyExists(leaves) })
 	}
 	killAll(c.processesOf(leader, check))
 }

@@ -64,14 +64,10 @@ func (r *record) shutDown(ctx context.Context, alloc string) error {
 		sig = r.StopSignal
 	}
 	timeout := cmp.Or(r.KillTimeout, shutdownTimeout)
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
 	_ = syscall.Kill(r.PID, sig) // it may have exited
-	for r.running(alloc) {
-		if delay.Sleep(ctx, 20*time.Millisecond) != nil {
-			_ = syscall.Kill(r.PID, syscall.SIGKILL)
-			return fmt.Errorf("killed, because it did not exit within its kill_timeout of %s", timeout)
-		}
+	if !delay.PollEvery(ctx, 20*time.Millisecond, timeout, func() bool { return !r.running(alloc) }) {
+		_ = syscall.Kill(r.PID, syscall.SIGKILL)
+		return fmt.Errorf("killed, because it did not exit within its kill_timeout of %s", timeout)
 	}
 	return nil
 }

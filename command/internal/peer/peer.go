@@ -12,6 +12,7 @@ import (
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -121,7 +122,7 @@ func (a app) end() *cobra.Command {
 			if _, err = c.Resources.DeleteResource(ctx, &berthv1.DeleteResourceRequest{Kind: r.GetKind(), Name: r.GetName()}); err != nil {
 				return err
 			}
-			for current := r; current.GetCreateRevision() == r.GetCreateRevision(); time.Sleep(pollInterval) {
+			for current := r; current.GetCreateRevision() == r.GetCreateRevision(); delay.Sleep(ctx, pollInterval) {
 				if current, err = c.Resources.GetResource(ctx, get); err != nil && !problem.Is(err, problem.NotFound) {
 					return err
 				}

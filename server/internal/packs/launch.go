@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -28,7 +29,7 @@ func (s *session) launch(ctx context.Context, parent *berthv1.Job, a *berthv1.Pa
 	name, shown := started.GetJob(), ""
 	s.report("run", "job/"+name, "running "+a.GetName())
 	var status *berthv1.JobStatus
-	err = poll(ctx, func() (_ bool, err error) {
+	err = delay.Until(ctx, pollInterval, func() (_ bool, err error) {
 		status, err = s.api.Jobs.GetJobStatus(ctx, &berthv1.GetJobStatusRequest{Namespace: namespace, Job: name})
 		if h := status.GetHealth(); h.GetState() == berthv1.JobWaiting && h.GetReason() != shown {
 			shown = h.GetReason()

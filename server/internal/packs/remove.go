@@ -15,18 +15,6 @@ import (
 
 const pollInterval = 250 * time.Millisecond
 
-// poll calls done until it returns true or an error.
-func poll(ctx context.Context, done func() (bool, error)) error {
-	for {
-		if finished, err := done(); finished || err != nil {
-			return err
-		}
-		if delay.Sleep(ctx, pollInterval) != nil {
-			return context.Cause(ctx)
-		}
-	}
-}
-
 // stop stops the installation's jobs, and leaves everything else.
 func (s *session) stop(ctx context.Context, q *berthv1.ChangePackRequest) error {
 	if s.record.GetState() == stateUninstalled {
@@ -67,7 +55,7 @@ func (s *session) stopJobs(ctx context.Context, jobs []*apply.Object, timeout ti
 	}
 	deadline := time.Now().Add(timeout)
 	for _, o := range jobs {
-		err := poll(ctx, func() (bool, error) {
+		err := delay.Until(ctx, pollInterval, func() (bool, error) {
 			allocs, err := s.allocs(ctx, o.Namespace, o.Name)
 			running := slices.ContainsFunc(allocs, func(a *berthv1.Alloc) bool { return !a.Terminal() && a.GetStatus() != berthv1.Alloc_unknown })
 			if running && time.Now().After(deadline) {

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/apply"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
@@ -132,7 +133,7 @@ func (d *deployment) awaitRecovery(ctx context.Context, a *berthv1.PackAction) {
 			return t.GetTask() == taskOf(job, a, m) && t.GetPhase() != berthv1.TaskState_started
 		})
 	}
-	_ = poll(ctx, func() (bool, error) { // the hook reports a failure
+	_ = delay.Until(ctx, pollInterval, func() (bool, error) { // the hook reports a failure
 		members, _ := d.selectMembers(ctx, job, a, nil)
 		return !d.isDown(ctx, job) && !slices.ContainsFunc(members, restarting) || time.Now().After(deadline), nil
 	})

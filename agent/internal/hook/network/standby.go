@@ -1,6 +1,7 @@
 package network
 
 import (
+	"context"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
@@ -16,6 +17,7 @@ import (
 	"github.com/berthd/berth/agent/internal/hook"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/daemon"
+	"github.com/berthd/berth/internal/delay"
 )
 
 const (
@@ -150,11 +152,11 @@ func (s *standby) activate() {
 	s.pipe.Close()
 	deadline := time.Now().Add(handoverTimeout)
 	for id, u := range s.endpoints {
-		for id != nodeListener && u.Endpoint.Address.IsValid() && time.Now().Before(deadline) {
-			if info, err := os.Stat(u.Permit); err != nil || info.Size() > 0 {
-				break
-			}
-			time.Sleep(5 * time.Millisecond)
+		if id != nodeListener && u.Endpoint.Address.IsValid() {
+			delay.PollEvery(context.Background(), 5*time.Millisecond, time.Until(deadline), func() bool {
+				info, err := os.Stat(u.Permit)
+				return err != nil || info.Size() > 0
+			})
 		}
 	}
 	s.pipe, s.endpoints = nil, nil
@@ -203,9 +205,7 @@ func revokePermits(dir string) {
 			continue
 		}
 		_ = os.Remove(permit.Name()) // on failure, the resolver reports that its address is in use
-		for start := time.Now(); !tryLock(permit) && time.Since(start) < standbyTimeout; {
-			time.Sleep(5 * time.Millisecond)
-		}
+		delay.PollEvery(context.Background(), 5*time.Millisecond, standbyTimeout, func() bool { return tryLock(permit) })
 		permit.Close()
 	}
 }

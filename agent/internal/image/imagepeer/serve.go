@@ -66,7 +66,7 @@ func (n *Node) handle(ctx context.Context, conn *tls.Conn) error {
 	if !identity.ValidBlobTicket(ticket, n.ticketKey, req.Swarm[:], caller, time.Now()) {
 		return u.refuse(problem.New(problem.Denied, "", "the ticket is invalid or has expired"))
 	}
-	if u.blob = n.lookup(req.Swarm[:]); u.blob == nil {
+	if u.blob = n.lookup(ctx, req.Swarm[:]); u.blob == nil {
 		return u.refuse(problem.New(problem.NotFound, "", "the node does not have the blob"))
 	}
 	return u.run(ctx, int(req.Index))
@@ -74,15 +74,14 @@ func (n *Node) handle(ctx context.Context, conn *tls.Conn) error {
 
 // lookup returns a swarm's blob, or nil. The leader can name this node to a peer before its response
 // has arrived here, so lookup waits for such responses.
-func (n *Node) lookup(swarm []byte) *blob {
-	for deadline := time.Now().Add(trackerTimeout); ; time.Sleep(10 * time.Millisecond) {
+func (n *Node) lookup(ctx context.Context, swarm []byte) (b *blob) {
+	delay.PollEvery(ctx, 10*time.Millisecond, trackerTimeout, func() bool {
 		n.mu.Lock()
-		b, joining := n.blobs[string(swarm)], n.joining
-		n.mu.Unlock()
-		if b != nil || joining == 0 || time.Now().After(deadline) {
-			return b
-		}
-	}
+		defer n.mu.Unlock()
+		b = n.blobs[string(swarm)]
+		return b != nil || n.joining == 0
+	})
+	return b
 }
 
 // upload sends a blob to one peer.

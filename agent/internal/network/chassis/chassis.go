@@ -140,18 +140,12 @@ func (c *Chassis) running() (ovn.Switch, bool) {
 }
 
 // await waits for the switch, which starts with the agent after a reboot.
-func (c *Chassis) await(ctx context.Context) (ovn.Switch, error) {
-	ctx, cancel := context.WithTimeout(ctx, startTimeout)
-	defer cancel()
-	for {
-		if s, ok := c.running(); ok {
-			return s, nil
-		}
-		if delay.Sleep(ctx, checkInterval/5) != nil {
-			return ovn.Switch{}, problem.New(problem.Unavailable, "", "Open vSwitch is not running on this node").
-				WithRemedy("see the node's attribute %s, or run berth doctor on it", tenantnet.AttrProblem)
-		}
+func (c *Chassis) await(ctx context.Context) (s ovn.Switch, _ error) {
+	if !delay.PollEvery(ctx, checkInterval/5, startTimeout, func() (ok bool) { s, ok = c.running(); return ok }) {
+		return ovn.Switch{}, problem.New(problem.Unavailable, "", "Open vSwitch is not running on this node").
+			WithRemedy("see the node's attribute %s, or run berth doctor on it", tenantnet.AttrProblem)
 	}
+	return s, nil
 }
 
 // Plug adds a device to the integration bridge as a logical port. It is idempotent.

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/internal/daemon"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/engine/ovn"
 )
 
@@ -140,7 +141,7 @@ func (a *appliance) query(ctx context.Context, program string, call func() error
 		case pid == 0:
 			return fmt.Errorf("%s keeps exiting; see its log in %s on the node", program, a.cfg.Dir)
 		case time.Since(a.started) < startTimeout && ctx.Err() == nil:
-			time.Sleep(startPoll)
+			delay.Sleep(ctx, startPoll)
 			continue
 		case a.failing.IsZero():
 			a.failing = time.Now()

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"time"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
 	"github.com/moby/locker"
@@ -13,6 +14,7 @@ import (
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/window"
 	"github.com/berthd/berth/internal/csidir"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -151,7 +153,7 @@ func (b *Backend) withAttachment(ctx context.Context, img storage.Image, use sto
 func (b *Backend) Attach(ctx context.Context, img storage.Image, use storage.Use) (device storage.Device, err error) {
 	if use.Snapshot.Name != "" {
 		err = b.withPlugin(ctx, func(p *plugin) error {
-			return awaitReady(ctx, func() (bool, error) {
+			return delay.Until(ctx, time.Second, func() (bool, error) {
 				s, err := b.createSnapshot(ctx, p, img, use.Snapshot.Name)
 				return s.GetReadyToUse(), err
 			})

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"time"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc"
@@ -17,7 +16,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/berthd/berth/agent/internal/storage"
-	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -117,15 +115,3 @@ func codeOf(err error) codes.Code {
 
 // refused reports whether a call has failed, and is known not to be in progress.
 func refused(err error) bool { return codeOf(err) != codes.OK && codeOf(err) != codes.Aborted }
-
-// awaitReady polls until a plugin's asynchronous operation is complete.
-func awaitReady(ctx context.Context, ready func() (bool, error)) error {
-	for {
-		if ok, err := ready(); ok || err != nil {
-			return err
-		}
-		if delay.Sleep(ctx, time.Second) != nil {
-			return context.Cause(ctx)
-		}
-	}
-}

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -80,7 +81,7 @@ func (d *Daemon) Client(ctx context.Context) (*containerd.Client, error) {
 			return nil, d.Unreachable()
 		}
 		conn.Connect()
-		time.Sleep(20 * time.Millisecond)
+		delay.Sleep(ctx, 20*time.Millisecond)
 	}
 	return client, nil
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/engine/ovn"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
@@ -98,7 +99,7 @@ func (s *Service) Leave(ctx context.Context) {
 			_, _ = s.databaseServer(db).Control(ctx, "cluster/leave", db.title) // the leader removes the server anyway
 		}
 		for ctx.Err() == nil && slices.ContainsFunc(databases, func(db database) bool { return s.serves(ctx, db) != nil }) {
-			time.Sleep(pollInterval)
+			delay.Sleep(ctx, pollInterval)
 		}
 	}
 	if err := s.remove(); err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/pki"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -109,6 +110,6 @@ func awaitStored(ctx context.Context, peer berthv1.KeyringPeerServiceClient, ver
 		if deadline, _ := ctx.Deadline(); time.Until(deadline) < peerTimeout/2 {
 			return errors.New("has not saved the new CA; see its log")
 		}
-		time.Sleep(storedPoll)
+		delay.Sleep(ctx, storedPoll)
 	}
 }

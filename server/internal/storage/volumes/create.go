@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/jobspec/cron"
@@ -136,7 +137,7 @@ func (m *Manager) awaitPool(ctx context.Context, name string) {
 		if r == nil || time.Since(r.GetCreateTime().AsTime()) > probeWait || slices.ContainsFunc(slices.Collect(view.Nodes("")), volumerules.Pool{Name: name}.Serves) {
 			return
 		}
-		time.Sleep(poll)
+		delay.Sleep(ctx, poll)
 	}
 }
 
