@@ -10,7 +10,6 @@ import (
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/fleet/remediation"
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 )
@@ -146,9 +145,7 @@ func authorizeSpec(ctx context.Context, kind resource.Definition, ref *berthv1.R
 // mayRead reports whether the caller may see a resource, or a job that uses one.
 func mayRead(p acl.Permissions, ref *berthv1.ResourceRef) bool {
 	needs := acl.Read
-	if ref.GetKind() == remediation.Kind || ref.GetKind() == resource.KindImport {
-		needs = acl.ClusterRead
-	} else if kind := resource.Lookup(ref.GetKind()); kind != nil {
+	if kind := resource.Lookup(ref.GetKind()); kind != nil {
 		needs = acl.Named(kind.About().Read)
 		if kind.About().SharedWith != "" && p.Missing(acl.ClusterWrite) != 0 && !p.Allows(acl.Read, rpc.AnyNamespace) {
 			return false // the spec names other tenants; see asShared
@@ -156,6 +153,8 @@ func mayRead(p acl.Permissions, ref *berthv1.ResourceRef) bool {
 		if kind.About().SpansNamespaces && !p.Allows(acl.Read, rpc.AnyNamespace) {
 			return false
 		}
+	} else if ref.GetKind() != "job" {
+		needs = acl.ClusterRead // a record without a declaration, which only servers write
 	}
 	return p.Holds(needs, ref.GetNamespace())
 }
