@@ -19,6 +19,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/consensus"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/fleet/roster"
 	"github.com/berthd/berth/server/peers"
 )
@@ -248,9 +249,9 @@ func (c *cluster) Restore(ctx context.Context, r io.Reader) error {
 	}
 	// An empty entry moves the revision past every earlier one, which wakes blocking queries. If it
 	// fails, the restore has still succeeded and the next entry has the same effect.
-	_, _ = c.Propose(ctx, fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
+	_ = controllers.Commit(ctx, c.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_NodesChanged{NodesChanged: &berthv1.NodesChanged{}}
-	}))
+	})
 	return nil
 }
 

@@ -14,6 +14,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/consensus"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -52,9 +53,9 @@ func (g *featureGate) raise(ctx context.Context) error {
 		if g.checkServers(berthv1.Requirement{Level: level}) != nil {
 			continue
 		}
-		_, err := g.propose(ctx, fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
+		err := controllers.Commit(ctx, g.propose, func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_FeatureLevelRaised{FeatureLevelRaised: &berthv1.FeatureLevelRaised{Level: level}}
-		}))
+		})
 		if err == nil {
 			g.log.Info("raised the cluster's feature level", "feature_level", level)
 		}

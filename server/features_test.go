@@ -3,6 +3,7 @@ package server
 import (
 	"bytes"
 	"context"
+	"errors"
 	"log/slog"
 	"strings"
 	"testing"
@@ -80,5 +81,14 @@ func TestFeatureGate(t *testing.T) {
 		if err := g.checkEntry(t.Context(), jobOfSize(1)); err != nil || g.store.FeatureLevel() != berthv1.BaseFeatureLevel {
 			t.Errorf("%s: ordinary entry: %v at level %d", c.want, err, g.store.FeatureLevel())
 		}
+	}
+}
+
+func TestFeatureGateReportsRefusal(t *testing.T) {
+	level, refusal := berthv1.FeatureLevel(), errors.New("refused")
+	g := newGate(t, twoPeers{{ID: "s1", State: consensus.Alive, FeatureLevel: level}, {ID: "s2", State: consensus.Alive, FeatureLevel: level}})
+	g.propose = func(context.Context, *berthv1.LogEntry) (fsm.Result, error) { return fsm.Result{Err: refusal}, nil }
+	if err := g.raise(t.Context()); !errors.Is(err, refusal) {
+		t.Errorf("got %v, want the FSM's refusal", err)
 	}
 }

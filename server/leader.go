@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/server/consensus"
 	"github.com/berthd/berth/server/external"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/fleet/tracing"
 	"github.com/berthd/berth/server/plan"
 	"github.com/berthd/berth/server/schedule"
@@ -58,16 +59,14 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 		"ca":                  untilCancelled(s.trust.Lead),
 		"keyring":             untilCancelled(s.keyring.Run),
 	}
-	for name, run := range s.api.LeaderLoops() {
-		loops[name] = untilCancelled(run)
+	if c := s.cfg.TraceCollector; c != nil {
+		loops["traces"] = func(ctx context.Context) error { return tracing.Run(ctx, s.store, c, log) }
 	}
 	for name, run := range loops {
 		wg.Go(func() { controller.Supervise(ctx, log, name, run) })
 	}
-	if c := s.cfg.TraceCollector; c != nil {
-		wg.Go(func() {
-			controller.Supervise(ctx, log, "traces", func(ctx context.Context) error { return tracing.Run(ctx, s.store, c, log) })
-		})
+	for name, run := range s.api.LeaderLoops() {
+		wg.Go(func() { controller.Supervise(ctx, log, name, untilCancelled(run)) })
 	}
 	s.cluster.setLeader(true)
 	defer s.cluster.setLeader(false)
@@ -95,10 +94,9 @@ func (l *leader) createCluster(ctx context.Context) error {
 			Change: &berthv1.ResourceChanged_Set{Set: &berthv1.ResourceSpecSet{Spec: resource.Encode(limits.Example)}},
 		})
 	}
-	_, err := s.cluster.Propose(ctx, fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
+	return controllers.Commit(ctx, s.cluster.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_ClusterCreated{ClusterCreated: created}
-	}))
-	return err
+	})
 }
 
 // Propose implements api.Proposer. New jobs go through the plan loop, which may place them

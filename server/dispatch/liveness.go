@@ -10,7 +10,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -189,23 +189,23 @@ func (d *Dispatcher) sweep(ctx context.Context, listening time.Time) error {
 			silent = append(silent, id)
 		}
 	}
-	if err := d.markDown(ctx, now, silent, "no heartbeat for", ttl); err != nil {
+	if err := d.markDown(ctx, silent, "no heartbeat for", ttl); err != nil {
 		return err
 	}
-	return d.markDown(ctx, now, stopped, "the agent stopped and did not restart within", max(ttl, d.cfg.Timing.Restart))
+	return d.markDown(ctx, stopped, "the agent stopped and did not restart within", max(ttl, d.cfg.Timing.Restart))
 }
 
-func (d *Dispatcher) markDown(ctx context.Context, now time.Time, nodes []string, cause string, limit time.Duration) error {
+func (d *Dispatcher) markDown(ctx context.Context, nodes []string, cause string, limit time.Duration) error {
 	reason := fmt.Sprintf("%s %s", cause, limit)
 	for batch := range slices.Chunk(nodes, sweepBatch) {
 		d.log.Warn("marking nodes as down", "nodes", len(batch), "first", batch[0], "limit", limit, "reason", reason)
 		down := berthv1.Node_down
-		entry := fsm.NewEntry(now, func(e *berthv1.LogEntry) {
+		err := controllers.Commit(ctx, d.cfg.Proposer.Propose, func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_NodesChanged{NodesChanged: &berthv1.NodesChanged{
 				NodeIds: batch, Status: &down, Reason: reason,
 			}}
 		})
-		if _, err := d.propose(ctx, entry); err != nil {
+		if err != nil {
 			return err
 		}
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/controllers"
 )
 
 // registerTimeout bounds how long a registration waits for the leader.
@@ -70,22 +70,12 @@ func (d *Dispatcher) RegisterNode(ctx context.Context, req *berthv1.RegisterNode
 		d.liveness.touch(req.GetServerId(), time.Now(), node.GetId())
 		return &berthv1.RegisterNodeResponse{Revision: d.cfg.Store.Revision()}, nil
 	}
-	entry := fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
+	result, err := controllers.Propose(ctx, d.cfg.Proposer.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_NodeRegistered{NodeRegistered: &berthv1.NodeRegistered{Node: node}}
 	})
-	revision, err := d.propose(ctx, entry)
 	if err != nil {
 		return nil, problem.Wire(err)
 	}
 	d.liveness.touch(req.GetServerId(), time.Now(), node.GetId())
-	return &berthv1.RegisterNodeResponse{Revision: revision}, nil
-}
-
-// propose commits an entry, and returns an error if the FSM rejects it.
-func (d *Dispatcher) propose(ctx context.Context, entry *berthv1.LogEntry) (uint64, error) {
-	result, err := d.cfg.Proposer.Propose(ctx, entry)
-	if err != nil {
-		return 0, err
-	}
-	return result.Revision, result.Err
+	return &berthv1.RegisterNodeResponse{Revision: result.Revision}, nil
 }

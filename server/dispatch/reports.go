@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/rows"
 )
 
@@ -128,14 +129,13 @@ func (d *Dispatcher) proposeReports(ctx context.Context, reported []byte) error 
 
 // ReportAllocs implements berthv1.InternalServiceServer.
 func (d *Dispatcher) ReportAllocs(ctx context.Context, req *berthv1.ReportAllocsRequest) (*berthv1.ReportAllocsResponse, error) {
-	entry := fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
+	result, err := controllers.Propose(ctx, d.cfg.Proposer.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_AllocsReported{AllocsReported: &berthv1.AllocsReported{Rows: req.GetRows()}}
 	})
-	revision, err := d.propose(ctx, entry)
 	if err != nil {
 		return nil, problem.Wire(err)
 	}
-	return &berthv1.ReportAllocsResponse{Revision: revision}, nil
+	return &berthv1.ReportAllocsResponse{Revision: result.Revision}, nil
 }
 
 // onLeader calls an InternalService method on the leader, which may be this server.

@@ -2,11 +2,10 @@ package dispatch
 
 import (
 	"context"
-	"time"
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/controllers"
 )
 
 // AnnounceRestart implements berthv1.AgentServiceServer.
@@ -29,12 +28,12 @@ func (d *Dispatcher) MarkRestarting(ctx context.Context, req *berthv1.AnnounceRe
 	if node := d.cfg.Store.NodesOf(ids)[0]; node.GetStatus() != berthv1.Node_ready || node.IsMachine() {
 		return &berthv1.AnnounceRestartResponse{}, nil
 	}
-	entry := fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
+	err := controllers.Commit(ctx, d.cfg.Proposer.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_NodesChanged{NodesChanged: &berthv1.NodesChanged{
 			NodeIds: ids, Status: berthv1.Node_initializing.Enum(), Reason: "the agent has stopped; waiting for it to restart",
 		}}
 	})
-	if _, err := d.propose(ctx, entry); err != nil {
+	if err != nil {
 		return nil, problem.Wire(err)
 	}
 	return &berthv1.AnnounceRestartResponse{}, nil

@@ -107,19 +107,23 @@ func nextStatus(r *berthv1.Resource, err error) *berthv1.ResourceStatus {
 // cases, the resource is already queued again.
 func (l Leader) change(ctx context.Context, r *berthv1.Resource, c *berthv1.ResourceChanged) error {
 	c.Ref, c.Check, c.CheckRevision = r.Ref(), true, r.GetSpecRevision()
-	result, err := l.Propose(ctx, fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
-		e.Fact = &berthv1.LogEntry_ResourceChanged{ResourceChanged: c}
-	}))
+	result, err := Propose(ctx, l.Propose, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ResourceChanged{ResourceChanged: c} })
 	if problem.Is(result.Err, problem.Conflict) || problem.Is(result.Err, problem.NotFound) {
 		return nil
 	}
-	return cmp.Or(err, result.Err)
+	return err
 }
 
-// Commit proposes the log entry that set fills in. If the FSM refuses the entry, Commit returns its error.
-func Commit(ctx context.Context, propose func(context.Context, *berthv1.LogEntry) (fsm.Result, error), set func(*berthv1.LogEntry)) error {
-	result, err := propose(ctx, fsm.NewEntry(time.Now(), set))
-	return cmp.Or(err, result.Err)
+// Propose commits the log entry that set fills in. If the FSM refuses the entry, Propose returns its error.
+func Propose(ctx context.Context, proposer func(context.Context, *berthv1.LogEntry) (fsm.Result, error), set func(*berthv1.LogEntry)) (fsm.Result, error) {
+	result, err := proposer(ctx, fsm.NewEntry(time.Now(), set))
+	return result, cmp.Or(err, result.Err)
+}
+
+// Commit is Propose without the result.
+func Commit(ctx context.Context, proposer func(context.Context, *berthv1.LogEntry) (fsm.Result, error), set func(*berthv1.LogEntry)) error {
+	_, err := Propose(ctx, proposer, set)
+	return err
 }
 
 // Resources returns a source of the resources of a kind. It ignores changes of their own status, so

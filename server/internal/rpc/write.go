@@ -2,7 +2,6 @@ package rpc
 
 import (
 	"context"
-	"time"
 
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
@@ -11,19 +10,17 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/controllers"
 )
 
-// Propose commits a log entry. If the FSM rejects the entry, propose returns the FSM's error.
+// Propose calls controllers.Propose, and refuses an oversized entry as an invalid request.
 func (b *Backend) Propose(ctx context.Context, set func(*berthv1.LogEntry)) (fsm.Result, error) {
-	entry := fsm.NewEntry(time.Now(), set)
-	if size, limit := proto.Size(entry), fsm.SizeLimit(entry); size > limit {
-		return fsm.Result{}, ErrTooLarge(size, limit)
-	}
-	result, err := b.Proposer(ctx, entry)
-	if err != nil {
-		return result, err
-	}
-	return result, result.Err
+	return controllers.Propose(ctx, func(ctx context.Context, entry *berthv1.LogEntry) (fsm.Result, error) {
+		if size, limit := proto.Size(entry), fsm.SizeLimit(entry); size > limit {
+			return fsm.Result{}, ErrTooLarge(size, limit)
+		}
+		return b.Proposer(ctx, entry)
+	}, set)
 }
 
 // ErrTooLarge returns the error for a change that exceeds the size of a log entry.

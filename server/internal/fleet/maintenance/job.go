@@ -81,7 +81,7 @@ func (r *run) dispatch(ctx context.Context, n *berthv1.NodeMaintenance, parent *
 	job.NodePool, job.Reservation, job.Scheduler = scheduler.AllPools, "", ""
 	job.Constraints = append(job.Constraints, &berthv1.Constraint{Attribute: "node.id", Operator: "=", Value: n.GetNodeId()})
 	job.Tolerations = append(job.Tolerations, &berthv1.Toleration{Operator: "exists"})
-	return r.propose(ctx, func(e *berthv1.LogEntry) {
+	return controllers.Commit(ctx, r.Ops.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_JobRegistered{JobRegistered: &berthv1.JobRegistered{
 			Job: job, Check: true, Evaluation: schedule.NewEvaluation(job, uuid.NewString(), r.now),
 		}}
@@ -99,15 +99,11 @@ func (r *run) stopJobOf(ctx context.Context, n *berthv1.NodeMaintenance) error {
 }
 
 func (r *run) stopJob(ctx context.Context, job *berthv1.Job, purge bool) error {
-	return r.propose(ctx, func(e *berthv1.LogEntry) {
+	return controllers.Commit(ctx, r.Ops.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_JobStopped{JobStopped: &berthv1.JobStopped{
 			Namespace: job.GetNamespace(), Job: job.GetName(), Purge: purge, Evaluation: schedule.NewEvaluation(job, uuid.NewString(), r.now),
 		}}
 	})
-}
-
-func (r *run) propose(ctx context.Context, set func(*berthv1.LogEntry)) error {
-	return controllers.Commit(ctx, r.Ops.Propose, set)
 }
 
 // admitted returns a template as a dispatch would run it, or nil and the reason. Admission precedes the

@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/fleet/nodeops"
 )
 
@@ -308,7 +309,7 @@ func (r *run) abandon(ctx context.Context, n *berthv1.NodeMaintenance) error {
 	}
 	if node := r.view().Node(n.GetNodeId()); n.GetChanged() && n.GetStep() != stepReturn && node.MaintainedBy(r.owner) && node.GetHold().GetCordoned() {
 		// A change that does not name the hold counts as an operator's, which the release keeps.
-		err := r.propose(ctx, func(e *berthv1.LogEntry) {
+		err := controllers.Commit(ctx, r.Ops.Propose, func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_NodesChanged{NodesChanged: &berthv1.NodesChanged{NodeIds: []string{node.GetId()}, Eligibility: berthv1.Node_ineligible.Enum()}}
 		})
 		if err != nil {

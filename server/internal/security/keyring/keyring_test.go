@@ -20,6 +20,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -45,7 +46,7 @@ func newFixture(t rapid.TB, secret string) *fixture {
 	f := &fixture{t: t, store: state.NewSized(16), budget: -1}
 	f.fsm = fsm.New(f.store, func(err error) { t.Error(err) })
 	f.restart(secret)
-	f.must(f.propose(context.Background(), func(e *berthv1.LogEntry) {
+	f.must(controllers.Commit(context.Background(), f.cfg.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_ClusterCreated{ClusterCreated: &berthv1.ClusterCreated{ClusterId: "c1"}}
 	}))
 	return f
@@ -88,7 +89,7 @@ func (f *fixture) apply(_ context.Context, e *berthv1.LogEntry) (fsm.Result, err
 }
 
 func (f *fixture) set(v *berthv1.Variable) error {
-	return f.propose(context.Background(), func(e *berthv1.LogEntry) {
+	return controllers.Commit(context.Background(), f.cfg.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_VariableSet{VariableSet: &berthv1.VariableSet{Variable: v}}
 	})
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -61,7 +62,7 @@ func (k *Keyring) reencryptMachine(ctx context.Context, view *state.View, stored
 	if m.Credential, err = k.SealBMCPassword(view, m, password); err != nil {
 		return err
 	}
-	return ignoreConflict(k.propose(ctx, func(e *berthv1.LogEntry) {
+	return ignoreConflict(controllers.Commit(ctx, k.cfg.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_MachineChanged{MachineChanged: &berthv1.MachineChanged{Machine: m}}
 	}))
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/internal/controller"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
@@ -63,7 +64,7 @@ func (k *Keyring) reencrypt(ctx context.Context) error {
 			if v, err = k.encrypt(ring, v); err != nil {
 				return err
 			}
-			return ignoreConflict(k.propose(ctx, func(e *berthv1.LogEntry) {
+			return ignoreConflict(controllers.Commit(ctx, k.cfg.Propose, func(e *berthv1.LogEntry) {
 				e.Fact = &berthv1.LogEntry_VariableReencrypted{VariableReencrypted: v}
 			}))
 		})

@@ -128,13 +128,9 @@ func (k *Keyring) update(ctx context.Context, edit func(*berthv1.Keyring) error)
 		return err
 	}
 	next.Version++
-	err := k.propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_KeyringSet{KeyringSet: next} })
+	err := controllers.Commit(ctx, k.cfg.Propose, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_KeyringSet{KeyringSet: next} })
 	if id := next.Active().GetId(); err == nil && id != stored.Active().GetId() {
 		k.cfg.Log.Info("activated a new key", "key_id", id, "encrypts_variables", next.Encrypts())
 	}
 	return err
-}
-
-func (k *Keyring) propose(ctx context.Context, set func(*berthv1.LogEntry)) error {
-	return controllers.Commit(ctx, k.cfg.Propose, set)
 }

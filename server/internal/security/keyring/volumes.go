@@ -8,6 +8,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/state"
 )
@@ -57,7 +58,7 @@ func (k *Keyring) reencryptVolume(ctx context.Context, view *state.View, stored 
 	if v.State.SealedKey, err = k.SealVolumeKey(ctx, v, key); err != nil {
 		return err
 	}
-	return ignoreConflict(k.propose(ctx, func(e *berthv1.LogEntry) {
+	return ignoreConflict(controllers.Commit(ctx, k.cfg.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_PoolVolumeChanged{PoolVolumeChanged: &berthv1.PoolVolumeChanged{Volume: v, CheckRevision: stored.GetModifyRevision()}}
 	}))
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/state"
 )
@@ -161,7 +162,7 @@ func (m *Manager) setTargetStatus(ctx context.Context, r *berthv1.Resource, stat
 		return ctx.Err()
 	}
 	change := &berthv1.ResourceChanged{Ref: r.Ref(), Check: true, CheckRevision: r.GetSpecRevision(), Change: &berthv1.ResourceChanged_Status{Status: next}}
-	err := m.propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ResourceChanged{ResourceChanged: change} })
+	err := controllers.Commit(ctx, m.cfg.Propose, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ResourceChanged{ResourceChanged: change} })
 	if err == nil && reason != "" && reason != r.GetStatus().GetReason() {
 		m.cfg.Log.Warn("a backup target is not ready", slog.String("target", r.GetName()), slog.String("reason", reason))
 	}

@@ -73,12 +73,8 @@ func errNotFound(namespace, name string) error {
 	return problem.New(problem.NotFound, "name", "volume %.80q does not exist in namespace %q", name, namespace).WithRemedy("see %s", problem.Command("berth volume list"))
 }
 
-func (m *Manager) propose(ctx context.Context, set func(*berthv1.LogEntry)) error {
-	return controllers.Commit(ctx, m.cfg.Propose, set)
-}
-
 func (m *Manager) commit(ctx context.Context, change *berthv1.PoolVolumeChanged) error {
-	return m.propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_PoolVolumeChanged{PoolVolumeChanged: change} })
+	return controllers.Commit(ctx, m.cfg.Propose, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_PoolVolumeChanged{PoolVolumeChanged: change} })
 }
 
 func changedConcurrently(err error) bool {

@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/internal/controller"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/state"
 )
@@ -206,7 +207,7 @@ func (m *Manager) stop(ctx context.Context, a *berthv1.Alloc, reason string) err
 		return nil
 	}
 	change := &berthv1.AllocChange{AllocId: a.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: reason}
-	return m.propose(ctx, func(e *berthv1.LogEntry) {
+	return controllers.Commit(ctx, m.cfg.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_Plan{Plan: &berthv1.Plan{Changes: []*berthv1.AllocChange{change}}}
 	})
 }

@@ -7,7 +7,6 @@
 package certificates
 
 import (
-	"cmp"
 	"context"
 	"net"
 	"net/netip"
@@ -15,12 +14,10 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/berthd/berth/internal/controller"
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/security/keyring"
 	"github.com/berthd/berth/server/state"
@@ -95,11 +92,11 @@ func (m *Manager) read(namespace, name string) (*berthv1.Variable, error) {
 // write stores a variable if it is at a revision, and returns the new revision.
 func (m *Manager) write(ctx context.Context, namespace, name string, items map[string]string, revision uint64) (written uint64, err error) {
 	err = m.keys.Write(ctx, &berthv1.Variable{Namespace: namespace, Name: name, Items: items}, func(stored *berthv1.Variable) error {
-		result, err := m.leader.Propose(ctx, fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
+		result, err := controllers.Propose(ctx, m.leader.Propose, func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_VariableSet{VariableSet: &berthv1.VariableSet{Variable: stored, Check: true, CheckRevision: revision}}
-		}))
+		})
 		written = result.Revision
-		return cmp.Or(err, result.Err)
+		return err
 	})
 	return written, err
 }

@@ -54,10 +54,10 @@ func newCluster(t testing.TB, region string, options ...func(*Manager)) *cluster
 	for _, option := range options {
 		option(c.Manager)
 	}
-	c.must(c.propose(t.Context(), func(e *berthv1.LogEntry) {
+	c.must(controllers.Commit(t.Context(), c.cfg.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_ClusterCreated{ClusterCreated: &berthv1.ClusterCreated{ClusterId: region + "-" + strings.ToLower(rand.Text())}}
 	}))
-	c.must(c.propose(t.Context(), func(e *berthv1.LogEntry) {
+	c.must(controllers.Commit(t.Context(), c.cfg.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_FeatureLevelRaised{FeatureLevelRaised: &berthv1.FeatureLevelRaised{Level: 3}}
 	}))
 	c.lead()

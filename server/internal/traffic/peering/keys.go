@@ -9,6 +9,7 @@ import (
 
 	"github.com/berthd/berth/internal/pki/certs"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/controllers"
 )
 
 // Each side of a peering has a key, and pins the other's. The keys are independent of every CA, so a link
@@ -41,7 +42,7 @@ func (m *Manager) createKey(ctx context.Context, region string, secret []byte) (
 		"seed": hex.EncodeToString(key.Seed()), "secret": hex.EncodeToString(secret),
 	}}
 	return credentials{key, secret}, m.cfg.Keys.Write(ctx, v, func(stored *berthv1.Variable) error {
-		return m.propose(ctx, func(e *berthv1.LogEntry) {
+		return controllers.Commit(ctx, m.cfg.Propose, func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_VariableSet{VariableSet: &berthv1.VariableSet{Variable: stored}}
 		})
 	})
@@ -65,7 +66,7 @@ func (m *Manager) deleteKey(ctx context.Context, region string) error {
 	if m.cfg.Store.View().Variable(keyNamespace, keyVariable(region)) == nil {
 		return nil
 	}
-	return m.propose(ctx, func(e *berthv1.LogEntry) {
+	return controllers.Commit(ctx, m.cfg.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_VariableDeleted{VariableDeleted: &berthv1.VariableDeleted{Namespace: keyNamespace, Name: keyVariable(region)}}
 	})
 }

@@ -175,11 +175,7 @@ func (t *term) derive(r *record, p *peer) (state, reason string) {
 }
 
 func (m *Manager) change(ctx context.Context, c *berthv1.ResourceChanged) error {
-	return m.propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ResourceChanged{ResourceChanged: c} })
-}
-
-func (m *Manager) propose(ctx context.Context, set func(*berthv1.LogEntry)) error {
-	return controllers.Commit(ctx, m.cfg.Propose, set)
+	return controllers.Commit(ctx, m.cfg.Propose, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ResourceChanged{ResourceChanged: c} })
 }
 
 // signal sends on a channel of capacity 1 without blocking.
