@@ -154,7 +154,6 @@ type API struct {
 	features  *features.Set
 	admission []feature.Step
 
-	onDemandOVN func() error
 	auth        *accessControl
 	usage       usage.Cache
 	health      healthCache
@@ -183,7 +182,7 @@ func New(c Config) (*API, error) {
 		store: c.Store, leadership: c.Leadership, raft: c.Raft, gossip: c.Gossip, proposer: c.Proposer,
 		planner: c.Planner, streams: c.Streams, logger: c.Logger, version: c.Version, broker: c.Desk,
 		registry: c.Metrics, serverTLS: c.ServerTLS, leaderWait: c.LeaderWait, checkLevel: c.CheckFeature,
-		keyring: c.keyring(), exportKeys: c.ExportKeys, onDemandOVN: c.OnDemandOVN,
+		keyring: c.keyring(), exportKeys: c.ExportKeys,
 		telemetry:  cmp.Or(c.Telemetry, telemetry.New()),
 		process:    cmp.Or(c.Process, &Process{}),
 		peers:      peers.New(c.ClientTLS, c.DialOptions),

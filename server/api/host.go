@@ -34,7 +34,7 @@ func (a *API) initFeatures(c Config) {
 	a.features = features.New(host, features.Config{
 		Images:  image.Config{Files: c.Images, Keeper: c.ImageKeeper, Builder: c.ImageBuilder},
 		Traffic: traffic.Config{SPIFFE: authority, Peering: c.Peering},
-		Cluster: a.cluster, Leader: c.Leader,
+		Cluster: a.cluster, Leader: c.Leader, OnDemandOVN: c.OnDemandOVN,
 
 		ClusterBackup: clusterbackup.Config{SaveState: a.raft.Save, Keys: a.serverKeys, Images: c.ImageKeeper},
 	})
@@ -99,7 +99,7 @@ func (core) AsCaller(ctx context.Context) context.Context {
 	return metadata.NewOutgoingContext(ctx, md)
 }
 
-func (c core) WriteResource(ctx context.Context, ref *berthv1.ResourceRef, spec proto.Message, check *uint64) (uint64, error) {
+func (c core) WriteResource(ctx context.Context, ref *berthv1.ResourceRef, spec proto.Message, check *uint64, maxCount *uint32) (uint64, error) {
 	service, kind := resourceService{a: c.a}, resource.Lookup(ref.GetKind())
 	change := &berthv1.ResourceChanged{Ref: ref, Change: &berthv1.ResourceChanged_Delete{Delete: true}}
 	if check != nil {
@@ -110,9 +110,7 @@ func (c core) WriteResource(ctx context.Context, ref *berthv1.ResourceRef, spec 
 		if err != nil {
 			return 0, err
 		}
-		if kind == resource.Pack { // its history bounds the archives
-			set.MaxCount = resource.MaxCount(rpc.LimitsOf(ctx, c.a.store.View(), ref.GetNamespace()), ref.GetKind())
-		}
+		set.MaxCount = maxCount
 		change.Change = &berthv1.ResourceChanged_Set{Set: set}
 	}
 	r, err := service.change(ctx, kind, change)

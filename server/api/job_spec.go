@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/server/internal/feature"
 	"github.com/berthd/berth/server/internal/metal"
 	"github.com/berthd/berth/server/internal/storage/lineage"
+	"github.com/berthd/berth/server/internal/traffic"
 	"github.com/berthd/berth/server/internal/workload/specparse"
 )
 
@@ -45,8 +46,8 @@ func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*be
 	if resp.GetChanges() {
 		resp.Warnings = append(resp.Warnings, lineage.Warnings(view, job)...)
 		resp.Warnings = append(resp.Warnings, metal.Warnings(view, job)...)
-		resp.Warnings = append(resp.Warnings, trafficWarnings(view, job)...)
-		resp.Warnings = append(resp.Warnings, upstreamWarnings(view, job)...)
+		resp.Warnings = append(resp.Warnings, traffic.CanaryWarnings(view, job)...)
+		resp.Warnings = append(resp.Warnings, traffic.UpstreamWarnings(view, job)...)
 		resp.Warnings = append(resp.Warnings, shareWarnings(ctx, view, job.GetNamespace())...)
 		outdated, err := s.a.checkDiskSupport(ctx, view, job)
 		if err != nil {

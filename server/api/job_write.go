@@ -16,6 +16,7 @@ import (
 	"github.com/berthd/berth/server/internal/resourcerules"
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/storage/lineage"
+	"github.com/berthd/berth/server/internal/traffic"
 	"github.com/berthd/berth/server/schedule"
 	"github.com/berthd/berth/server/state"
 )
@@ -111,7 +112,7 @@ func (s jobService) register(ctx context.Context, check bool, checkRevision uint
 			}, err
 		}
 		view := s.a.store.View()
-		warnings := slices.Concat(r.warnings, lineage.Warnings(view, job), metal.Warnings(view, job), trafficWarnings(view, job))
+		warnings := slices.Concat(r.warnings, lineage.Warnings(view, job), metal.Warnings(view, job), traffic.CanaryWarnings(view, job))
 		resp, err := s.proposeJob(ctx, r, check, checkRevision)
 		if err == nil {
 			resp.Warnings = append(resp.Warnings, warnings...)

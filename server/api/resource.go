@@ -152,11 +152,11 @@ func (s resourceService) SetResource(ctx context.Context, q *berthv1.SetResource
 	if q.GetDryRun() {
 		planned = q.GetPlanned()
 	}
-	enable, err := s.ovnOnDemand(set, planned)
+	enable, err := s.a.features.OnDemandOVN.Missing(set, planned)
 	if err != nil {
 		return nil, err
 	} else if enable != nil {
-		planned = append(slices.Clip(planned), enable.GetRef())
+		planned = append(slices.Clip(planned), enable)
 	}
 	if err := s.admitChange(ctx, view, change, planned, q.GetPlanned()); err != nil {
 		return nil, err
@@ -171,7 +171,7 @@ func (s resourceService) SetResource(ctx context.Context, q *berthv1.SetResource
 			Spec: set.GetSpec(), References: set.GetReferences(), Generation: stored.GetGeneration() + 1,
 		})
 	default:
-		if err = s.enableOVN(ctx, enable); err == nil {
+		if err = s.a.features.OnDemandOVN.Enable(ctx, enable); err == nil {
 			resp.Resource, err = s.change(ctx, kind, change)
 		}
 	}

@@ -99,7 +99,7 @@ func (s resourceService) PlanResources(ctx context.Context, q *berthv1.PlanResou
 		}
 	}
 	draft := s.a.store.Draft()
-	if err := s.planOVN(draft, sets, b.refs); err != nil {
+	if err := s.a.features.OnDemandOVN.Plan(draft, sets, b.refs); err != nil {
 		return nil, err
 	}
 	steps, refused, err := resourcerules.Order(ctx, draft, sets, b.deletable(ctx, &draft.View, q.GetObsolete()), s.checker(ctx, b, planned))

@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
+	"github.com/berthd/berth/server/internal/traffic/certificates"
 	"github.com/berthd/berth/server/plan"
 	"github.com/berthd/berth/server/state"
 )
@@ -96,15 +97,5 @@ func certificateDeadlines(view *state.View) (all []upgradecheck.Deadline) {
 			})
 		}
 	}
-	for r := range view.Resources(resource.LoadBalancer.Name, "") {
-		for _, c := range resource.LoadBalancerStatus(r).GetCertificates() {
-			if c.GetExpireTime() != nil {
-				all = append(all, upgradecheck.Deadline{
-					Subject: fmt.Sprintf("a certificate of load balancer %s/%s", r.GetNamespace(), r.GetName()), Time: c.GetExpireTime().AsTime(),
-					Remedy: fmt.Sprintf("see berth describe -n %s load_balancer %s", r.GetNamespace(), r.GetName()),
-				})
-			}
-		}
-	}
-	return all
+	return append(all, certificates.Deadlines(view)...)
 }

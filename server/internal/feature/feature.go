@@ -23,7 +23,8 @@ import (
 type Feature struct {
 	// Register registers the feature's services. Their access rules are in package api.
 	Register func(grpc.ServiceRegistrar)
-	// Loops run on the leader until its term ends, and are restarted after a panic. Their names appear in logs.
+	// Loops run on the leader until its term ends, and are restarted after a panic. Their names appear in logs,
+	// and are unique among all features.
 	Loops map[string]func(context.Context)
 	// Admission refuses or changes jobs before they are stored.
 	Admission []Step
@@ -78,8 +79,9 @@ type Core interface {
 	// Migrate places the successor of a live migration on a node.
 	Migrate(ctx context.Context, a *berthv1.Alloc, nodeID string) error
 	// WriteResource validates and sets a resource without checking permissions, or deletes it if spec is
-	// nil. check is the expected spec revision, or nil. It returns the new spec revision.
-	WriteResource(ctx context.Context, ref *berthv1.ResourceRef, spec proto.Message, check *uint64) (uint64, error)
+	// nil. check is the expected spec revision, and maxCount limits the kind's resources in the namespace.
+	// Both may be nil. It returns the new spec revision.
+	WriteResource(ctx context.Context, ref *berthv1.ResourceRef, spec proto.Message, check *uint64, maxCount *uint32) (uint64, error)
 	// Dial connects to this server's own API.
 	Dial(ctx context.Context, address string) (net.Conn, error)
 	// AsCaller returns ctx with the caller's credentials, for calls through Dial.

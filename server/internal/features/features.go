@@ -32,6 +32,7 @@ type Config struct {
 	Images        image.Config
 	Traffic       traffic.Config
 	Cluster       berthv1.ClusterServiceServer
+	OnDemandOVN   func() error
 	Leader
 }
 
@@ -52,6 +53,7 @@ type Set struct {
 	ClusterBackup *clusterbackup.Service
 	Fleet         *fleet.Service
 	Image         *image.Service
+	OnDemandOVN   network.OnDemand
 	Storage       *storage.Service
 	Workload      *workload.Service
 }
@@ -60,6 +62,7 @@ type Set struct {
 func New(h *feature.Host, c Config) *Set {
 	machines := metal.NewService(h, c.Cluster)
 	s := &Set{Fleet: fleet.New(h, machines.Controller, c.Plan), Image: image.New(h, c.Images), Storage: storage.New(h), Workload: workload.New(h)}
+	s.OnDemandOVN = network.OnDemand{Host: h, Check: c.OnDemandOVN}
 	s.ClusterBackup = clusterbackup.New(h, c.ClusterBackup)
 	s.Backup = backup.New(h, s.Storage.Volumes, s.Image, s.ClusterBackup)
 	c.Traffic.Commit, c.Traffic.Trace = c.Commit, northbound.Trace

@@ -6,6 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/identity"
 	"github.com/berthd/berth/internal/resource"
@@ -25,9 +26,16 @@ type packService struct {
 
 // Feature declares the feature. It completes c with what the host provides.
 func Feature(h *feature.Host, c Config) feature.Feature {
-	c.Store, c.Write, c.Dial = h.Store, h.Core.WriteResource, h.Core.Dial
+	c.Store, c.Dial = h.Store, h.Core.Dial
 	c.Limits = func(ctx context.Context, namespace string) *berthv1.Limits {
 		return rpc.LimitsOf(ctx, h.Store.View(), namespace)
+	}
+	c.Write = func(ctx context.Context, ref *berthv1.ResourceRef, spec proto.Message, check *uint64) (uint64, error) {
+		var maxCount *uint32
+		if ref.GetKind() == resource.Pack.Name { // its history bounds the archives
+			maxCount = resource.MaxCount(c.Limits(ctx, ref.GetNamespace()), ref.GetKind())
+		}
+		return h.Core.WriteResource(ctx, ref, spec, check, maxCount)
 	}
 	m := New(c)
 	return feature.Feature{

@@ -1,9 +1,12 @@
 package certificates
 
 import (
+	"fmt"
+
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -32,4 +35,19 @@ func Collector(view *state.View, mayRead func(namespace string) bool) prometheus
 			}
 		}
 	})
+}
+
+// Deadlines returns the expiry times of the load balancers' certificates.
+func Deadlines(view *state.View) (all []upgradecheck.Deadline) {
+	for r := range view.Resources(resource.LoadBalancer.Name, "") {
+		for _, c := range resource.LoadBalancerStatus(r).GetCertificates() {
+			if c.GetExpireTime() != nil {
+				all = append(all, upgradecheck.Deadline{
+					Subject: fmt.Sprintf("a certificate of load balancer %s/%s", r.GetNamespace(), r.GetName()), Time: c.GetExpireTime().AsTime(),
+					Remedy: fmt.Sprintf("see berth describe -n %s load_balancer %s", r.GetNamespace(), r.GetName()),
+				})
+			}
+		}
+	}
+	return all
 }

@@ -1,4 +1,4 @@
-package api
+package traffic
 
 import (
 	"testing"
@@ -30,7 +30,7 @@ func TestMeshWarnings(t *testing.T) {
 		caller := &berthv1.Job{Namespace: c.namespace, Name: "caller", Groups: []*berthv1.Group{{Name: "g", Mesh: &berthv1.Mesh{Upstreams: []*berthv1.MeshUpstream{c.upstream}}}}}
 		store := state.New()
 		store.Update(1, time.Now(), func(tx *state.Tx) { tx.PutJob(provider); tx.PutJob(caller) })
-		if protocol, traffic := upstreamWarnings(store.View(), caller), trafficWarnings(store.View(), provider); len(protocol) != c.protocol || len(traffic) != c.traffic {
+		if protocol, traffic := UpstreamWarnings(store.View(), caller), CanaryWarnings(store.View(), provider); len(protocol) != c.protocol || len(traffic) != c.traffic {
 			t.Errorf("upstream %v in %s: the warnings are %q and %q", c.upstream, c.namespace, protocol, traffic)
 		}
 	}

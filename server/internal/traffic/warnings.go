@@ -1,4 +1,4 @@
-package api
+package traffic
 
 import (
 	"cmp"
@@ -10,9 +10,9 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// trafficWarnings reports the groups whose canaries would wait for requests that no load balancer
+// CanaryWarnings reports the groups whose canaries would wait for requests that no load balancer
 // or sidecar sends. A new job has no canaries, and may precede its load balancer.
-func trafficWarnings(view *state.View, job *berthv1.Job) (warnings []string) {
+func CanaryWarnings(view *state.View, job *berthv1.Job) (warnings []string) {
 	if view.Job(job.GetNamespace(), job.GetName()) == nil {
 		return nil
 	}
@@ -53,9 +53,9 @@ func serviceNamed(g *berthv1.Group, name string) *berthv1.Service {
 	return nil
 }
 
-// upstreamWarnings reports the upstreams whose protocol cannot carry that of their service. It checks only
+// UpstreamWarnings reports the upstreams whose protocol cannot carry that of their service. It checks only
 // the job's namespace, because the submitter may not be allowed to read others.
-func upstreamWarnings(view *state.View, job *berthv1.Job) (warnings []string) {
+func UpstreamWarnings(view *state.View, job *berthv1.Job) (warnings []string) {
 	for _, g := range job.GetGroups() {
 		for _, u := range g.GetMesh().GetUpstreams() {
 			used := cmp.Or(u.GetProtocol(), "http")
