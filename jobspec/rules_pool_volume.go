@@ -46,7 +46,7 @@ func volumeBlock(g *berthv1.Group, label string) *berthv1.VolumeRequest {
 // diskVolumeDefaults adds the volume blocks that VM disks imply, and makes their new volumes disks.
 func diskVolumeDefaults(g *berthv1.Group) {
 	for _, t := range g.GetTasks() {
-		for _, d := range t.VolumeDisks() {
+		for _, d := range t.VMVolumes() {
 			switch v := volumeBlock(g, d.Volume); {
 			case v.GetPerInstance() != nil:
 				v.PerInstance.Content = "disk"
@@ -64,10 +64,20 @@ func (c *checker) diskVolumes(g *berthv1.Group, claimed map[string]string, at st
 	users := map[string]string{}
 	for i, key := range elementKeysOf(g, "tasks") {
 		t := g.GetTasks()[i]
-		for _, d := range t.VolumeDisks() {
+		for _, d := range t.VMVolumes() {
 			v, field := volumeBlock(g, d.Volume), at+".tasks["+key+"].config.disks["+d.Name+"].volume"
+			isState := d.Name == "" && d.Volume == t.StateVolume()
+			if isState {
+				field = at + ".tasks[" + key + "].config.state_volume"
+			}
 			implied := &berthv1.VolumeRequest{Name: d.Volume}
 			switch other := claimed[implied.Grant("any").Describe()]; {
+			case isState && diskOn(g, d.Volume) != nil:
+				c.add(field, "use a volume of its own", "volume %q is also a disk", syntax.Clip(d.Volume))
+			case isState && v.GetPerInstance().GetSizeMib() > 0 && v.GetPerInstance().GetSizeMib() < berthv1.StateVolumeMiB:
+				c.add(field, "", "volume %q needs at least %d MiB", syntax.Clip(d.Volume), berthv1.StateVolumeMiB)
+			case isState && v.GetAccess() == berthv1.AccessReadOnly:
+				c.add(field, `use "single-writer"`, "volume %q has read-only access", syntax.Clip(d.Volume))
 			case users[d.Volume] != "" && users[d.Volume] != t.GetName():
 				c.add(field, "", "task %q already uses volume %q as a disk", users[d.Volume], syntax.Clip(d.Volume))
 			case v == nil && other != "":

@@ -127,7 +127,7 @@ func (p *Plan) usesAsDisk(id ID) bool {
 				sources[v.GetName()] = v.GetSource()
 			}
 			for _, t := range g.GetTasks() {
-				for _, d := range t.VolumeDisks() {
+				for _, d := range t.VMVolumes() {
 					if cmp.Or(sources[d.Volume], d.Volume) == id.Name {
 						return true
 					}

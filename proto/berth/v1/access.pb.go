@@ -1766,7 +1766,17 @@ type AllocSnapshot struct {
 	Memory      bool                   `protobuf:"varint,4,opt,name=memory,proto3" json:"memory,omitempty"`
 	Consistent  bool                   `protobuf:"varint,5,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	// Approximate size on disk.
-	Bytes         uint64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Bytes uint64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// Set if the snapshot includes volumes: VMSnapshot.id.
+	Id string `protobuf:"bytes,65,opt,name=id,proto3" json:"id,omitempty"`
+	// The volumes in the snapshot.
+	Volumes []*VMSnapshotVolume `protobuf:"bytes,66,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	// The VM's own disks in the snapshot. Empty if it had none, or if its agent has not recorded them.
+	Disks []string `protobuf:"bytes,67,rep,name=disks,proto3" json:"disks,omitempty"`
+	// How the VM would differ from the snapshot after a revert, such as by a disk that was added since.
+	Warnings []string `protobuf:"bytes,68,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// Why the VM cannot be reverted to the snapshot now. Empty: no obstacle is known.
+	Obstacle      string `protobuf:"bytes,69,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1843,6 +1853,41 @@ func (x *AllocSnapshot) GetBytes() uint64 {
 	return 0
 }
 
+func (x *AllocSnapshot) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *AllocSnapshot) GetVolumes() []*VMSnapshotVolume {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
+func (x *AllocSnapshot) GetDisks() []string {
+	if x != nil {
+		return x.Disks
+	}
+	return nil
+}
+
+func (x *AllocSnapshot) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+func (x *AllocSnapshot) GetObstacle() string {
+	if x != nil {
+		return x.Obstacle
+	}
+	return ""
+}
+
 type RevertAllocRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	AllocId string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
@@ -1913,7 +1958,9 @@ func (x *RevertAllocRequest) GetDisksOnly() bool {
 }
 
 type RevertAllocResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As AllocSnapshot.warnings.
+	Warnings      []string `protobuf:"bytes,65,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1946,6 +1993,13 @@ func (x *RevertAllocResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use RevertAllocResponse.ProtoReflect.Descriptor instead.
 func (*RevertAllocResponse) Descriptor() ([]byte, []int) {
 	return file_berth_v1_access_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *RevertAllocResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
 }
 
 type DeleteAllocSnapshotRequest struct {
@@ -2111,7 +2165,7 @@ var File_berth_v1_access_proto protoreflect.FileDescriptor
 
 const file_berth_v1_access_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/access.proto\x12\bberth.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9b\x02\n" +
+	"\x15berth/v1/access.proto\x12\bberth.v1\x1a\x1aberth/v1/vm_snapshot.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9b\x02\n" +
 	"\vLogsRequest\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x12\n" +
 	"\x04task\x18\x02 \x01(\tR\x04task\x12\x16\n" +
@@ -2231,7 +2285,7 @@ const file_berth_v1_access_proto_rawDesc = "" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x12\n" +
 	"\x04task\x18\x02 \x01(\tR\x04task\"S\n" +
 	"\x1aListAllocSnapshotsResponse\x125\n" +
-	"\tsnapshots\x18\x01 \x03(\v2\x17.berth.v1.AllocSnapshotR\tsnapshots\"\xc3\x01\n" +
+	"\tsnapshots\x18\x01 \x03(\v2\x17.berth.v1.AllocSnapshotR\tsnapshots\"\xd7\x02\n" +
 	"\rAllocSnapshot\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x12.\n" +
@@ -2240,14 +2294,20 @@ const file_berth_v1_access_proto_rawDesc = "" +
 	"\n" +
 	"consistent\x18\x05 \x01(\bR\n" +
 	"consistent\x12\x14\n" +
-	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\"v\n" +
+	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\x12\x0e\n" +
+	"\x02id\x18A \x01(\tR\x02id\x124\n" +
+	"\avolumes\x18B \x03(\v2\x1a.berth.v1.VMSnapshotVolumeR\avolumes\x12\x14\n" +
+	"\x05disks\x18C \x03(\tR\x05disks\x12\x1a\n" +
+	"\bwarnings\x18D \x03(\tR\bwarnings\x12\x1a\n" +
+	"\bobstacle\x18E \x01(\tR\bobstacle\"v\n" +
 	"\x12RevertAllocRequest\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x12\n" +
 	"\x04task\x18\x02 \x01(\tR\x04task\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
-	"disks_only\x18\x04 \x01(\bR\tdisksOnly\"\x15\n" +
-	"\x13RevertAllocResponse\"_\n" +
+	"disks_only\x18\x04 \x01(\bR\tdisksOnly\"1\n" +
+	"\x13RevertAllocResponse\x12\x1a\n" +
+	"\bwarnings\x18A \x03(\tR\bwarnings\"_\n" +
 	"\x1aDeleteAllocSnapshotRequest\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x12\n" +
 	"\x04task\x18\x02 \x01(\tR\x04task\x12\x12\n" +
@@ -2307,6 +2367,7 @@ var file_berth_v1_access_proto_goTypes = []any{
 	(*CopyProgress)(nil),                // 32: berth.v1.CopyProgress
 	nil,                                 // 33: berth.v1.ExecStart.EnvEntry
 	(*timestamppb.Timestamp)(nil),       // 34: google.protobuf.Timestamp
+	(*VMSnapshotVolume)(nil),            // 35: berth.v1.VMSnapshotVolume
 }
 var file_berth_v1_access_proto_depIdxs = []int32{
 	34, // 0: berth.v1.LogsRequest.since:type_name -> google.protobuf.Timestamp
@@ -2321,11 +2382,12 @@ var file_berth_v1_access_proto_depIdxs = []int32{
 	19, // 9: berth.v1.AttachFrame.start:type_name -> berth.v1.AttachStart
 	27, // 10: berth.v1.ListAllocSnapshotsResponse.snapshots:type_name -> berth.v1.AllocSnapshot
 	34, // 11: berth.v1.AllocSnapshot.time:type_name -> google.protobuf.Timestamp
-	12, // [12:12] is the sub-list for method output_type
-	12, // [12:12] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	35, // 12: berth.v1.AllocSnapshot.volumes:type_name -> berth.v1.VMSnapshotVolume
+	13, // [13:13] is the sub-list for method output_type
+	13, // [13:13] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_access_proto_init() }
@@ -2333,6 +2395,7 @@ func file_berth_v1_access_proto_init() {
 	if File_berth_v1_access_proto != nil {
 		return
 	}
+	file_berth_v1_vm_snapshot_proto_init()
 	file_berth_v1_access_proto_msgTypes[2].OneofWrappers = []any{
 		(*ExecFrame_Start)(nil),
 		(*ExecFrame_Stdin)(nil),

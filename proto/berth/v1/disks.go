@@ -143,3 +143,23 @@ func (x *Task) VolumeDisks() (all []VolumeDisk) {
 	}
 	return all
 }
+
+// StateVolumeMiB is the size that a VM's state volume needs.
+const StateVolumeMiB = 8
+
+// StateVolume returns the label of the volume block that keeps a VM's UEFI variables and TPM state, or "".
+func (x *Task) StateVolume() string {
+	if _, ok := x.traits().(qemuTraits); !ok {
+		return ""
+	}
+	return text(x.GetConfig(), "state_volume")
+}
+
+// VMVolumes returns VolumeDisks, followed by the state volume as a disk without a name.
+func (x *Task) VMVolumes() []VolumeDisk {
+	all := x.VolumeDisks()
+	if label := x.StateVolume(); label != "" {
+		all = append(all, VolumeDisk{Volume: label})
+	}
+	return all
+}

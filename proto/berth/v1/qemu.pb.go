@@ -93,7 +93,10 @@ type QemuConfig struct {
 	Storage string `protobuf:"bytes,39,opt,name=storage,proto3" json:"storage,omitempty"`
 	// Operating system of the guest. "windows" selects Hyper-V enlightenments, a clock in the host's
 	// local time, and a display that needs no driver. Default: "linux".
-	Os            string `protobuf:"bytes,50,opt,name=os,proto3" json:"os,omitempty"`
+	Os string `protobuf:"bytes,50,opt,name=os,proto3" json:"os,omitempty"`
+	// Volume that keeps the UEFI variables and TPM state, as in QemuDisk.volume. It is a disk of at least
+	// 8 MiB that the guest does not see. Default: they are kept with the VM's own disks.
+	StateVolume   string `protobuf:"bytes,65,opt,name=state_volume,json=stateVolume,proto3" json:"state_volume,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -341,6 +344,13 @@ func (x *QemuConfig) GetStorage() string {
 func (x *QemuConfig) GetOs() string {
 	if x != nil {
 		return x.Os
+	}
+	return ""
+}
+
+func (x *QemuConfig) GetStateVolume() string {
+	if x != nil {
+		return x.StateVolume
 	}
 	return ""
 }
@@ -1188,7 +1198,7 @@ var File_berth_v1_qemu_proto protoreflect.FileDescriptor
 
 const file_berth_v1_qemu_proto_rawDesc = "" +
 	"\n" +
-	"\x13berth/v1/qemu.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\"\x9e\f\n" +
+	"\x13berth/v1/qemu.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\"\xcd\f\n" +
 	"\n" +
 	"QemuConfig\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x1a\n" +
@@ -1232,7 +1242,9 @@ const file_berth_v1_qemu_proto_rawDesc = "" +
 	"\"poweroff\"R\aonPanic\x12=\n" +
 	"\tmigration\x18& \x01(\v2\x17.berth.v1.QemuMigrationB\x06\xea\xe0\x18\x02P\x01R\tmigration\x12\x18\n" +
 	"\astorage\x18' \x01(\tR\astorage\x12(\n" +
-	"\x02os\x182 \x01(\tB\x18\xea\xe0\x18\x102\x05linux2\awindows\xf0\xe0\x18\x03R\x02osB\x0e\n" +
+	"\x02os\x182 \x01(\tB\x18\xea\xe0\x18\x102\x05linux2\awindows\xf0\xe0\x18\x03R\x02os\x12-\n" +
+	"\fstate_volume\x18A \x01(\tB\n" +
+	"\xea\xe0\x18\x02P\x01\xf0\xe0\x18\x04R\vstateVolumeB\x0e\n" +
 	"\f_guest_agentB\x06\n" +
 	"\x04_rng\"\xd8\x01\n" +
 	"\rQemuMigration\x128\n" +

@@ -1339,8 +1339,10 @@ type VolumeOperation struct {
 	NodeId    string `protobuf:"bytes,3,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	Scheduled bool   `protobuf:"varint,4,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
 	// For a new snapshot: its ID, and the space that is reserved for it.
-	SnapshotId    string `protobuf:"bytes,60,opt,name=snapshot_id,json=snapshotId,proto3" json:"snapshot_id,omitempty"`
-	ReservedMib   uint64 `protobuf:"varint,61,opt,name=reserved_mib,json=reservedMib,proto3" json:"reserved_mib,omitempty"`
+	SnapshotId  string `protobuf:"bytes,60,opt,name=snapshot_id,json=snapshotId,proto3" json:"snapshot_id,omitempty"`
+	ReservedMib uint64 `protobuf:"varint,61,opt,name=reserved_mib,json=reservedMib,proto3" json:"reserved_mib,omitempty"`
+	// Set if the operation covers all volumes of a VM.
+	Vm            *VMOperation `protobuf:"bytes,65,opt,name=vm,proto3" json:"vm,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1417,6 +1419,13 @@ func (x *VolumeOperation) GetReservedMib() uint64 {
 	return 0
 }
 
+func (x *VolumeOperation) GetVm() *VMOperation {
+	if x != nil {
+		return x.Vm
+	}
+	return nil
+}
+
 // VolumeCopy is a volume's data in another pool or on another node.
 type VolumeCopy struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -1429,7 +1438,11 @@ type VolumeCopy struct {
 	// The migration's incoming allocation, or the allocation that mirrors.
 	AllocId string `protobuf:"bytes,5,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
 	// Only reads of the API set it.
-	NodeName      string `protobuf:"bytes,6,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
+	NodeName string `protobuf:"bytes,6,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
+	// The snapshots that the copy holds. Only name, which is the name in the pool, and handle are set.
+	Snapshots []*VolumeSnapshot `protobuf:"bytes,65,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
+	// The destination had no data of the volume when the move began to copy snapshots to it.
+	Vacant        bool `protobuf:"varint,66,opt,name=vacant,proto3" json:"vacant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1504,6 +1517,20 @@ func (x *VolumeCopy) GetNodeName() string {
 		return x.NodeName
 	}
 	return ""
+}
+
+func (x *VolumeCopy) GetSnapshots() []*VolumeSnapshot {
+	if x != nil {
+		return x.Snapshots
+	}
+	return nil
+}
+
+func (x *VolumeCopy) GetVacant() bool {
+	if x != nil {
+		return x.Vacant
+	}
+	return false
 }
 
 // VolumeWriter is a node that has opened a volume for writing.
@@ -1629,7 +1656,9 @@ type VolumeSnapshot struct {
 	// The snapshot was found in the pool without a record. It is never deleted automatically.
 	Found bool `protobuf:"varint,8,opt,name=found,proto3" json:"found,omitempty"`
 	// The pool no longer holds the snapshot.
-	Missing       bool `protobuf:"varint,9,opt,name=missing,proto3" json:"missing,omitempty"`
+	Missing bool `protobuf:"varint,9,opt,name=missing,proto3" json:"missing,omitempty"`
+	// Set if the snapshot is part of a VM's snapshot.
+	Vm            *VMSnapshot `protobuf:"bytes,65,opt,name=vm,proto3" json:"vm,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1725,6 +1754,13 @@ func (x *VolumeSnapshot) GetMissing() bool {
 		return x.Missing
 	}
 	return false
+}
+
+func (x *VolumeSnapshot) GetVm() *VMSnapshot {
+	if x != nil {
+		return x.Vm
+	}
+	return nil
 }
 
 // VolumeBackup is a restore point.
@@ -1846,7 +1882,7 @@ var File_berth_v1_storage_proto protoreflect.FileDescriptor
 
 const file_berth_v1_storage_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/storage.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/spec.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xac\x03\n" +
+	"\x16berth/v1/storage.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/spec.proto\x1a\x1aberth/v1/vm_snapshot.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xac\x03\n" +
 	"\vStoragePool\x12)\n" +
 	"\x05local\x18\x01 \x01(\v2\x13.berth.v1.LocalPoolR\x05local\x12#\n" +
 	"\x03rbd\x18\x02 \x01(\v2\x11.berth.v1.RBDPoolR\x03rbd\x128\n" +
@@ -1971,7 +2007,7 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\x0fbackup_due_time\x18\x1b \x01(\v2\x1a.google.protobuf.TimestampR\rbackupDueTime\x1a9\n" +
 	"\vHandleEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xab\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd8\x02\n" +
 	"\x0fVolumeOperation\x128\n" +
 	"\x06action\x18\x01 \x01(\x0e2 .berth.v1.VolumeOperation.ActionR\x06action\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x17\n" +
@@ -1979,14 +2015,15 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\tscheduled\x18\x04 \x01(\bR\tscheduled\x12%\n" +
 	"\vsnapshot_id\x18< \x01(\tB\x04\xf0\xe0\x18\x04R\n" +
 	"snapshotId\x12'\n" +
-	"\freserved_mib\x18= \x01(\x04B\x04\xf0\xe0\x18\x04R\vreservedMib\"C\n" +
+	"\freserved_mib\x18= \x01(\x04B\x04\xf0\xe0\x18\x04R\vreservedMib\x12+\n" +
+	"\x02vm\x18A \x01(\v2\x15.berth.v1.VMOperationB\x04\xf0\xe0\x18\x04R\x02vm\"C\n" +
 	"\x06Action\x12\n" +
 	"\n" +
 	"\x06update\x10\x00\x12\f\n" +
 	"\bsnapshot\x10\x01\x12\x13\n" +
 	"\x0fdelete_snapshot\x10\x02\x12\n" +
 	"\n" +
-	"\x06revert\x10\x03\"\xcd\x02\n" +
+	"\x06revert\x10\x03\"\xa9\x03\n" +
 	"\n" +
 	"VolumeCopy\x123\n" +
 	"\x06method\x18\x01 \x01(\x0e2\x1b.berth.v1.VolumeCopy.MethodR\x06method\x12\x12\n" +
@@ -1994,7 +2031,9 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\anode_id\x18\x03 \x01(\tR\x06nodeId\x128\n" +
 	"\x06handle\x18\x04 \x03(\v2 .berth.v1.VolumeCopy.HandleEntryR\x06handle\x12\x19\n" +
 	"\balloc_id\x18\x05 \x01(\tR\aallocId\x12\x1b\n" +
-	"\tnode_name\x18\x06 \x01(\tR\bnodeName\x1a9\n" +
+	"\tnode_name\x18\x06 \x01(\tR\bnodeName\x12<\n" +
+	"\tsnapshots\x18A \x03(\v2\x18.berth.v1.VolumeSnapshotB\x04\xf0\xe0\x18\x04R\tsnapshots\x12\x1c\n" +
+	"\x06vacant\x18B \x01(\bB\x04\xf0\xe0\x18\x04R\x06vacant\x1a9\n" +
 	"\vHandleEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"0\n" +
@@ -2012,7 +2051,7 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\tread_only\x18\x14 \x01(\bR\breadOnly\x12\x16\n" +
 	"\x06closed\x18\x15 \x01(\bR\x06closed\x12\x1a\n" +
 	"\x05fault\x18< \x01(\tB\x04\xf0\xe0\x18\x04R\x05fault\x12\x1b\n" +
-	"\tnode_name\x18\x16 \x01(\tR\bnodeName\"\xa5\x02\n" +
+	"\tnode_name\x18\x16 \x01(\tR\bnodeName\"\xd1\x02\n" +
 	"\x0eVolumeSnapshot\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12;\n" +
 	"\vcreate_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
@@ -2023,7 +2062,8 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\x02id\x18\x06 \x01(\tB\x04\xf0\xe0\x18\x04R\x02id\x12\x1f\n" +
 	"\bused_mib\x18\a \x01(\x04B\x04\xf0\xe0\x18\x04R\ausedMib\x12\x1a\n" +
 	"\x05found\x18\b \x01(\bB\x04\xf0\xe0\x18\x04R\x05found\x12\x1e\n" +
-	"\amissing\x18\t \x01(\bB\x04\xf0\xe0\x18\x04R\amissing\"\xca\x02\n" +
+	"\amissing\x18\t \x01(\bB\x04\xf0\xe0\x18\x04R\amissing\x12*\n" +
+	"\x02vm\x18A \x01(\v2\x14.berth.v1.VMSnapshotB\x04\xf0\xe0\x18\x04R\x02vm\"\xca\x02\n" +
 	"\fVolumeBackup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\tR\x06volume\x12;\n" +
@@ -2076,6 +2116,8 @@ var file_berth_v1_storage_proto_goTypes = []any{
 	nil,                           // 22: berth.v1.VolumeCopy.HandleEntry
 	(*Constraint)(nil),            // 23: berth.v1.Constraint
 	(*timestamppb.Timestamp)(nil), // 24: google.protobuf.Timestamp
+	(*VMOperation)(nil),           // 25: berth.v1.VMOperation
+	(*VMSnapshot)(nil),            // 26: berth.v1.VMSnapshot
 }
 var file_berth_v1_storage_proto_depIdxs = []int32{
 	3,  // 0: berth.v1.StoragePool.local:type_name -> berth.v1.LocalPool
@@ -2099,17 +2141,20 @@ var file_berth_v1_storage_proto_depIdxs = []int32{
 	24, // 18: berth.v1.VolumeState.snapshot_time:type_name -> google.protobuf.Timestamp
 	24, // 19: berth.v1.VolumeState.backup_due_time:type_name -> google.protobuf.Timestamp
 	0,  // 20: berth.v1.VolumeOperation.action:type_name -> berth.v1.VolumeOperation.Action
-	1,  // 21: berth.v1.VolumeCopy.method:type_name -> berth.v1.VolumeCopy.Method
-	22, // 22: berth.v1.VolumeCopy.handle:type_name -> berth.v1.VolumeCopy.HandleEntry
-	24, // 23: berth.v1.VolumeWriter.fence_time:type_name -> google.protobuf.Timestamp
-	24, // 24: berth.v1.VolumeSnapshot.create_time:type_name -> google.protobuf.Timestamp
-	24, // 25: berth.v1.VolumeBackup.create_time:type_name -> google.protobuf.Timestamp
-	10, // 26: berth.v1.VolumeBackup.settings:type_name -> berth.v1.VolumeSpec
-	27, // [27:27] is the sub-list for method output_type
-	27, // [27:27] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	25, // 21: berth.v1.VolumeOperation.vm:type_name -> berth.v1.VMOperation
+	1,  // 22: berth.v1.VolumeCopy.method:type_name -> berth.v1.VolumeCopy.Method
+	22, // 23: berth.v1.VolumeCopy.handle:type_name -> berth.v1.VolumeCopy.HandleEntry
+	18, // 24: berth.v1.VolumeCopy.snapshots:type_name -> berth.v1.VolumeSnapshot
+	24, // 25: berth.v1.VolumeWriter.fence_time:type_name -> google.protobuf.Timestamp
+	24, // 26: berth.v1.VolumeSnapshot.create_time:type_name -> google.protobuf.Timestamp
+	26, // 27: berth.v1.VolumeSnapshot.vm:type_name -> berth.v1.VMSnapshot
+	24, // 28: berth.v1.VolumeBackup.create_time:type_name -> google.protobuf.Timestamp
+	10, // 29: berth.v1.VolumeBackup.settings:type_name -> berth.v1.VolumeSpec
+	30, // [30:30] is the sub-list for method output_type
+	30, // [30:30] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_storage_proto_init() }
@@ -2119,6 +2164,7 @@ func file_berth_v1_storage_proto_init() {
 	}
 	file_berth_v1_constraint_proto_init()
 	file_berth_v1_spec_proto_init()
+	file_berth_v1_vm_snapshot_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

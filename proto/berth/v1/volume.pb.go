@@ -1460,6 +1460,8 @@ type PoolVolumeChanged struct {
 	// The stored modify_revision must equal this one. 0: the volume must not exist.
 	CheckRevision uint64 `protobuf:"varint,2,opt,name=check_revision,json=checkRevision,proto3" json:"check_revision,omitempty"`
 	Remove        bool   `protobuf:"varint,3,opt,name=remove,proto3" json:"remove,omitempty"`
+	// Changes of other volumes that are applied with this one, or not at all. They remove no volume.
+	Also          []*PoolVolumeChanged `protobuf:"bytes,65,rep,name=also,proto3" json:"also,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1513,6 +1515,13 @@ func (x *PoolVolumeChanged) GetRemove() bool {
 		return x.Remove
 	}
 	return false
+}
+
+func (x *PoolVolumeChanged) GetAlso() []*PoolVolumeChanged {
+	if x != nil {
+		return x.Also
+	}
+	return nil
 }
 
 // ListPoolsRequest selects storage pools.
@@ -1858,11 +1867,12 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\x06target\x18\x03 \x01(\tR\x06target\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\"M\n" +
 	"\x19ListVolumeBackupsResponse\x120\n" +
-	"\abackups\x18\x01 \x03(\v2\x16.berth.v1.VolumeBackupR\abackups\"|\n" +
+	"\abackups\x18\x01 \x03(\v2\x16.berth.v1.VolumeBackupR\abackups\"\xb3\x01\n" +
 	"\x11PoolVolumeChanged\x12(\n" +
 	"\x06volume\x18\x01 \x01(\v2\x10.berth.v1.VolumeR\x06volume\x12%\n" +
 	"\x0echeck_revision\x18\x02 \x01(\x04R\rcheckRevision\x12\x16\n" +
-	"\x06remove\x18\x03 \x01(\bR\x06remove\"&\n" +
+	"\x06remove\x18\x03 \x01(\bR\x06remove\x125\n" +
+	"\x04also\x18A \x03(\v2\x1b.berth.v1.PoolVolumeChangedB\x04\xf0\xe0\x18\x04R\x04also\"&\n" +
 	"\x10ListPoolsRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\">\n" +
 	"\x11ListPoolsResponse\x12)\n" +
@@ -1957,40 +1967,41 @@ var file_berth_v1_volume_proto_depIdxs = []int32{
 	2,  // 14: berth.v1.RenameVolumeResponse.volume:type_name -> berth.v1.Volume
 	25, // 15: berth.v1.ListVolumeBackupsResponse.backups:type_name -> berth.v1.VolumeBackup
 	2,  // 16: berth.v1.PoolVolumeChanged.volume:type_name -> berth.v1.Volume
-	20, // 17: berth.v1.ListPoolsResponse.pools:type_name -> berth.v1.PoolUsage
-	5,  // 18: berth.v1.VolumeService.ListVolumes:input_type -> berth.v1.ListVolumesRequest
-	7,  // 19: berth.v1.VolumeService.GetVolume:input_type -> berth.v1.GetVolumeRequest
-	8,  // 20: berth.v1.VolumeService.CreateVolume:input_type -> berth.v1.CreateVolumeRequest
-	9,  // 21: berth.v1.VolumeService.DeleteVolume:input_type -> berth.v1.DeleteVolumeRequest
-	18, // 22: berth.v1.VolumeService.ListPools:input_type -> berth.v1.ListPoolsRequest
-	12, // 23: berth.v1.VolumeService.UpdateVolume:input_type -> berth.v1.UpdateVolumeRequest
-	13, // 24: berth.v1.VolumeService.RenameVolume:input_type -> berth.v1.RenameVolumeRequest
-	15, // 25: berth.v1.VolumeService.RestoreVolume:input_type -> berth.v1.VolumeRef
-	15, // 26: berth.v1.VolumeService.SnapshotVolume:input_type -> berth.v1.VolumeRef
-	15, // 27: berth.v1.VolumeService.DeleteVolumeSnapshot:input_type -> berth.v1.VolumeRef
-	15, // 28: berth.v1.VolumeService.RevertVolume:input_type -> berth.v1.VolumeRef
-	15, // 29: berth.v1.VolumeService.BackupVolume:input_type -> berth.v1.VolumeRef
-	15, // 30: berth.v1.VolumeService.ListVolumeBackups:input_type -> berth.v1.VolumeRef
-	15, // 31: berth.v1.VolumeService.VerifyVolumeBackup:input_type -> berth.v1.VolumeRef
-	6,  // 32: berth.v1.VolumeService.ListVolumes:output_type -> berth.v1.ListVolumesResponse
-	2,  // 33: berth.v1.VolumeService.GetVolume:output_type -> berth.v1.Volume
-	2,  // 34: berth.v1.VolumeService.CreateVolume:output_type -> berth.v1.Volume
-	10, // 35: berth.v1.VolumeService.DeleteVolume:output_type -> berth.v1.DeleteVolumeResponse
-	19, // 36: berth.v1.VolumeService.ListPools:output_type -> berth.v1.ListPoolsResponse
-	2,  // 37: berth.v1.VolumeService.UpdateVolume:output_type -> berth.v1.Volume
-	14, // 38: berth.v1.VolumeService.RenameVolume:output_type -> berth.v1.RenameVolumeResponse
-	2,  // 39: berth.v1.VolumeService.RestoreVolume:output_type -> berth.v1.Volume
-	26, // 40: berth.v1.VolumeService.SnapshotVolume:output_type -> berth.v1.VolumeSnapshot
-	2,  // 41: berth.v1.VolumeService.DeleteVolumeSnapshot:output_type -> berth.v1.Volume
-	2,  // 42: berth.v1.VolumeService.RevertVolume:output_type -> berth.v1.Volume
-	25, // 43: berth.v1.VolumeService.BackupVolume:output_type -> berth.v1.VolumeBackup
-	16, // 44: berth.v1.VolumeService.ListVolumeBackups:output_type -> berth.v1.ListVolumeBackupsResponse
-	25, // 45: berth.v1.VolumeService.VerifyVolumeBackup:output_type -> berth.v1.VolumeBackup
-	32, // [32:46] is the sub-list for method output_type
-	18, // [18:32] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	17, // 17: berth.v1.PoolVolumeChanged.also:type_name -> berth.v1.PoolVolumeChanged
+	20, // 18: berth.v1.ListPoolsResponse.pools:type_name -> berth.v1.PoolUsage
+	5,  // 19: berth.v1.VolumeService.ListVolumes:input_type -> berth.v1.ListVolumesRequest
+	7,  // 20: berth.v1.VolumeService.GetVolume:input_type -> berth.v1.GetVolumeRequest
+	8,  // 21: berth.v1.VolumeService.CreateVolume:input_type -> berth.v1.CreateVolumeRequest
+	9,  // 22: berth.v1.VolumeService.DeleteVolume:input_type -> berth.v1.DeleteVolumeRequest
+	18, // 23: berth.v1.VolumeService.ListPools:input_type -> berth.v1.ListPoolsRequest
+	12, // 24: berth.v1.VolumeService.UpdateVolume:input_type -> berth.v1.UpdateVolumeRequest
+	13, // 25: berth.v1.VolumeService.RenameVolume:input_type -> berth.v1.RenameVolumeRequest
+	15, // 26: berth.v1.VolumeService.RestoreVolume:input_type -> berth.v1.VolumeRef
+	15, // 27: berth.v1.VolumeService.SnapshotVolume:input_type -> berth.v1.VolumeRef
+	15, // 28: berth.v1.VolumeService.DeleteVolumeSnapshot:input_type -> berth.v1.VolumeRef
+	15, // 29: berth.v1.VolumeService.RevertVolume:input_type -> berth.v1.VolumeRef
+	15, // 30: berth.v1.VolumeService.BackupVolume:input_type -> berth.v1.VolumeRef
+	15, // 31: berth.v1.VolumeService.ListVolumeBackups:input_type -> berth.v1.VolumeRef
+	15, // 32: berth.v1.VolumeService.VerifyVolumeBackup:input_type -> berth.v1.VolumeRef
+	6,  // 33: berth.v1.VolumeService.ListVolumes:output_type -> berth.v1.ListVolumesResponse
+	2,  // 34: berth.v1.VolumeService.GetVolume:output_type -> berth.v1.Volume
+	2,  // 35: berth.v1.VolumeService.CreateVolume:output_type -> berth.v1.Volume
+	10, // 36: berth.v1.VolumeService.DeleteVolume:output_type -> berth.v1.DeleteVolumeResponse
+	19, // 37: berth.v1.VolumeService.ListPools:output_type -> berth.v1.ListPoolsResponse
+	2,  // 38: berth.v1.VolumeService.UpdateVolume:output_type -> berth.v1.Volume
+	14, // 39: berth.v1.VolumeService.RenameVolume:output_type -> berth.v1.RenameVolumeResponse
+	2,  // 40: berth.v1.VolumeService.RestoreVolume:output_type -> berth.v1.Volume
+	26, // 41: berth.v1.VolumeService.SnapshotVolume:output_type -> berth.v1.VolumeSnapshot
+	2,  // 42: berth.v1.VolumeService.DeleteVolumeSnapshot:output_type -> berth.v1.Volume
+	2,  // 43: berth.v1.VolumeService.RevertVolume:output_type -> berth.v1.Volume
+	25, // 44: berth.v1.VolumeService.BackupVolume:output_type -> berth.v1.VolumeBackup
+	16, // 45: berth.v1.VolumeService.ListVolumeBackups:output_type -> berth.v1.ListVolumeBackupsResponse
+	25, // 46: berth.v1.VolumeService.VerifyVolumeBackup:output_type -> berth.v1.VolumeBackup
+	33, // [33:47] is the sub-list for method output_type
+	19, // [19:33] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_volume_proto_init() }

@@ -68,6 +68,13 @@ const (
 	VolumeOrder_receive VolumeOrder_Action = 14
 	// Report the size of data that has no record, if it can become the volume. Change nothing.
 	VolumeOrder_inspect VolumeOrder_Action = 15
+	// Take a snapshot of volumes, and of their VM's own disks, at one instant.
+	VolumeOrder_snapshot_vm VolumeOrder_Action = 65
+	// Revert volumes, and their VM's own disks. The VM restarts.
+	VolumeOrder_revert_vm VolumeOrder_Action = 66
+	// Replace the content of a move's copy with the chunks that follow the order, creating the copy if
+	// necessary. With a name, then take that snapshot. Finally grow the copy to the size in its spec.
+	VolumeOrder_overwrite VolumeOrder_Action = 67
 )
 
 // Enum value maps for VolumeOrder_Action.
@@ -96,6 +103,9 @@ var (
 		13: "send",
 		14: "receive",
 		15: "inspect",
+		65: "snapshot_vm",
+		66: "revert_vm",
+		67: "overwrite",
 	}
 	VolumeOrder_Action_value = map[string]int32{
 		"probe":             0,
@@ -121,6 +131,9 @@ var (
 		"send":              13,
 		"receive":           14,
 		"inspect":           15,
+		"snapshot_vm":       65,
+		"revert_vm":         66,
+		"overwrite":         67,
 	}
 )
 
@@ -288,8 +301,12 @@ type VolumeOrder struct {
 	BackupTarget      *BackupTarget     `protobuf:"bytes,6,opt,name=backup_target,json=backupTarget,proto3" json:"backup_target,omitempty"`
 	BackupCredentials map[string]string `protobuf:"bytes,7,rep,name=backup_credentials,json=backupCredentials,proto3" json:"backup_credentials,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	BackupScope       *BackupScope      `protobuf:"bytes,40,opt,name=backup_scope,json=backupScope,proto3" json:"backup_scope,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// For snapshot_vm and revert_vm, whose name is the snapshot's name for users.
+	Vm *VMOperation `protobuf:"bytes,65,opt,name=vm,proto3" json:"vm,omitempty"`
+	// In the order of vm.snapshot.volumes.
+	Volumes       []*VolumeAccess `protobuf:"bytes,66,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *VolumeOrder) Reset() {
@@ -378,6 +395,20 @@ func (x *VolumeOrder) GetBackupScope() *BackupScope {
 	return nil
 }
 
+func (x *VolumeOrder) GetVm() *VMOperation {
+	if x != nil {
+		return x.Vm
+	}
+	return nil
+}
+
+func (x *VolumeOrder) GetVolumes() []*VolumeAccess {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
 // VolumeResult is the outcome of a VolumeOrder.
 type VolumeResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -397,7 +428,13 @@ type VolumeResult struct {
 	// For fence: the clients that were cut off.
 	Clients []string `protobuf:"bytes,6,rep,name=clients,proto3" json:"clients,omitempty"`
 	// For probe: the VolumeState.id of every volume that the pool holds.
-	VolumeIds     []string `protobuf:"bytes,20,rep,name=volume_ids,json=volumeIds,proto3" json:"volume_ids,omitempty"`
+	VolumeIds []string `protobuf:"bytes,20,rep,name=volume_ids,json=volumeIds,proto3" json:"volume_ids,omitempty"`
+	// For snapshot_vm, in the order of VolumeOrder.volumes.
+	Snapshots []*VolumeSnapshot `protobuf:"bytes,65,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
+	// For snapshot_vm: VMSnapshot.own_disks.
+	OwnDisks bool `protobuf:"varint,66,opt,name=own_disks,json=ownDisks,proto3" json:"own_disks,omitempty"`
+	// For revert_vm: why the order must be repeated.
+	Unfinished    string `protobuf:"bytes,67,opt,name=unfinished,proto3" json:"unfinished,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -507,6 +544,27 @@ func (x *VolumeResult) GetVolumeIds() []string {
 		return x.VolumeIds
 	}
 	return nil
+}
+
+func (x *VolumeResult) GetSnapshots() []*VolumeSnapshot {
+	if x != nil {
+		return x.Snapshots
+	}
+	return nil
+}
+
+func (x *VolumeResult) GetOwnDisks() bool {
+	if x != nil {
+		return x.OwnDisks
+	}
+	return false
+}
+
+func (x *VolumeResult) GetUnfinished() string {
+	if x != nil {
+		return x.Unfinished
+	}
+	return ""
 }
 
 // VolumeSurvey describes what a pool holds for a volume.
@@ -837,7 +895,7 @@ var File_berth_v1_volume_order_proto protoreflect.FileDescriptor
 
 const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\n" +
-	"\x1bberth/v1/volume_order.proto\x12\bberth.v1\x1a\x1cberth/v1/backup_target.proto\x1a\x16berth/v1/storage.proto\x1a\x15berth/v1/volume.proto\"\xd4\x01\n" +
+	"\x1bberth/v1/volume_order.proto\x12\bberth.v1\x1a\x1cberth/v1/backup_target.proto\x1a\x16berth/v1/storage.proto\x1a\x1aberth/v1/vm_snapshot.proto\x1a\x15berth/v1/volume.proto\"\xd4\x01\n" +
 	"\n" +
 	"PoolAccess\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12)\n" +
@@ -849,7 +907,7 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\fVolumeAccess\x12(\n" +
 	"\x06volume\x18\x01 \x01(\v2\x10.berth.v1.VolumeR\x06volume\x12(\n" +
 	"\x04pool\x18\x02 \x01(\v2\x14.berth.v1.PoolAccessR\x04pool\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\"\xd8\x06\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\"\xe0\a\n" +
 	"\vVolumeOrder\x124\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x1c.berth.v1.VolumeOrder.ActionR\x06action\x12.\n" +
 	"\x06access\x18\x02 \x01(\v2\x16.berth.v1.VolumeAccessR\x06access\x12\x12\n" +
@@ -858,10 +916,12 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\x06writer\x18\x05 \x01(\v2\x16.berth.v1.VolumeWriterR\x06writer\x12;\n" +
 	"\rbackup_target\x18\x06 \x01(\v2\x16.berth.v1.BackupTargetR\fbackupTarget\x12[\n" +
 	"\x12backup_credentials\x18\a \x03(\v2,.berth.v1.VolumeOrder.BackupCredentialsEntryR\x11backupCredentials\x128\n" +
-	"\fbackup_scope\x18( \x01(\v2\x15.berth.v1.BackupScopeR\vbackupScope\x1aD\n" +
+	"\fbackup_scope\x18( \x01(\v2\x15.berth.v1.BackupScopeR\vbackupScope\x12%\n" +
+	"\x02vm\x18A \x01(\v2\x15.berth.v1.VMOperationR\x02vm\x120\n" +
+	"\avolumes\x18B \x03(\v2\x16.berth.v1.VolumeAccessR\avolumes\x1aD\n" +
 	"\x16BackupCredentialsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd4\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x83\x03\n" +
 	"\x06Action\x12\t\n" +
 	"\x05probe\x10\x00\x12\n" +
 	"\n" +
@@ -891,7 +951,10 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\radopt_backups\x10+\x12\b\n" +
 	"\x04send\x10\r\x12\v\n" +
 	"\areceive\x10\x0e\x12\v\n" +
-	"\ainspect\x10\x0f\"\x92\x04\n" +
+	"\ainspect\x10\x0f\x12\x0f\n" +
+	"\vsnapshot_vm\x10A\x12\r\n" +
+	"\trevert_vm\x10B\x12\r\n" +
+	"\toverwrite\x10C\"\x87\x05\n" +
 	"\fVolumeResult\x12\x19\n" +
 	"\bsize_mib\x18\x01 \x01(\x04R\asizeMib\x12\x19\n" +
 	"\bused_mib\x18\x02 \x01(\x04R\ausedMib\x12:\n" +
@@ -904,7 +967,12 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\frepositories\x18) \x03(\v2\x1a.berth.v1.BackupRepositoryR\frepositories\x12\x18\n" +
 	"\aclients\x18\x06 \x03(\tR\aclients\x12\x1d\n" +
 	"\n" +
-	"volume_ids\x18\x14 \x03(\tR\tvolumeIds\x1a9\n" +
+	"volume_ids\x18\x14 \x03(\tR\tvolumeIds\x126\n" +
+	"\tsnapshots\x18A \x03(\v2\x18.berth.v1.VolumeSnapshotR\tsnapshots\x12\x1b\n" +
+	"\town_disks\x18B \x01(\bR\bownDisks\x12\x1e\n" +
+	"\n" +
+	"unfinished\x18C \x01(\tR\n" +
+	"unfinished\x1a9\n" +
 	"\vHandleEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb7\x01\n" +
@@ -967,10 +1035,11 @@ var file_berth_v1_volume_order_proto_goTypes = []any{
 	(*VolumeWriter)(nil),        // 16: berth.v1.VolumeWriter
 	(*BackupTarget)(nil),        // 17: berth.v1.BackupTarget
 	(*BackupScope)(nil),         // 18: berth.v1.BackupScope
-	(*VolumeSnapshot)(nil),      // 19: berth.v1.VolumeSnapshot
-	(*VolumeBackup)(nil),        // 20: berth.v1.VolumeBackup
-	(*StoredBackup)(nil),        // 21: berth.v1.StoredBackup
-	(*BackupRepository)(nil),    // 22: berth.v1.BackupRepository
+	(*VMOperation)(nil),         // 19: berth.v1.VMOperation
+	(*VolumeSnapshot)(nil),      // 20: berth.v1.VolumeSnapshot
+	(*VolumeBackup)(nil),        // 21: berth.v1.VolumeBackup
+	(*StoredBackup)(nil),        // 22: berth.v1.StoredBackup
+	(*BackupRepository)(nil),    // 23: berth.v1.BackupRepository
 }
 var file_berth_v1_volume_order_proto_depIdxs = []int32{
 	14, // 0: berth.v1.PoolAccess.spec:type_name -> berth.v1.StoragePool
@@ -984,21 +1053,24 @@ var file_berth_v1_volume_order_proto_depIdxs = []int32{
 	17, // 8: berth.v1.VolumeOrder.backup_target:type_name -> berth.v1.BackupTarget
 	11, // 9: berth.v1.VolumeOrder.backup_credentials:type_name -> berth.v1.VolumeOrder.BackupCredentialsEntry
 	18, // 10: berth.v1.VolumeOrder.backup_scope:type_name -> berth.v1.BackupScope
-	12, // 11: berth.v1.VolumeResult.handle:type_name -> berth.v1.VolumeResult.HandleEntry
-	19, // 12: berth.v1.VolumeResult.snapshot:type_name -> berth.v1.VolumeSnapshot
-	5,  // 13: berth.v1.VolumeResult.survey:type_name -> berth.v1.VolumeSurvey
-	20, // 14: berth.v1.VolumeResult.backups:type_name -> berth.v1.VolumeBackup
-	21, // 15: berth.v1.VolumeResult.stored:type_name -> berth.v1.StoredBackup
-	22, // 16: berth.v1.VolumeResult.repositories:type_name -> berth.v1.BackupRepository
-	19, // 17: berth.v1.VolumeSurvey.snapshots:type_name -> berth.v1.VolumeSnapshot
-	17, // 18: berth.v1.BackupAccess.target:type_name -> berth.v1.BackupTarget
-	18, // 19: berth.v1.BackupAccess.scope:type_name -> berth.v1.BackupScope
-	13, // 20: berth.v1.BackupAccess.credentials:type_name -> berth.v1.BackupAccess.CredentialsEntry
-	21, // [21:21] is the sub-list for method output_type
-	21, // [21:21] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	19, // 11: berth.v1.VolumeOrder.vm:type_name -> berth.v1.VMOperation
+	2,  // 12: berth.v1.VolumeOrder.volumes:type_name -> berth.v1.VolumeAccess
+	12, // 13: berth.v1.VolumeResult.handle:type_name -> berth.v1.VolumeResult.HandleEntry
+	20, // 14: berth.v1.VolumeResult.snapshot:type_name -> berth.v1.VolumeSnapshot
+	5,  // 15: berth.v1.VolumeResult.survey:type_name -> berth.v1.VolumeSurvey
+	21, // 16: berth.v1.VolumeResult.backups:type_name -> berth.v1.VolumeBackup
+	22, // 17: berth.v1.VolumeResult.stored:type_name -> berth.v1.StoredBackup
+	23, // 18: berth.v1.VolumeResult.repositories:type_name -> berth.v1.BackupRepository
+	20, // 19: berth.v1.VolumeResult.snapshots:type_name -> berth.v1.VolumeSnapshot
+	20, // 20: berth.v1.VolumeSurvey.snapshots:type_name -> berth.v1.VolumeSnapshot
+	17, // 21: berth.v1.BackupAccess.target:type_name -> berth.v1.BackupTarget
+	18, // 22: berth.v1.BackupAccess.scope:type_name -> berth.v1.BackupScope
+	13, // 23: berth.v1.BackupAccess.credentials:type_name -> berth.v1.BackupAccess.CredentialsEntry
+	24, // [24:24] is the sub-list for method output_type
+	24, // [24:24] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_volume_order_proto_init() }
@@ -1008,6 +1080,7 @@ func file_berth_v1_volume_order_proto_init() {
 	}
 	file_berth_v1_backup_target_proto_init()
 	file_berth_v1_storage_proto_init()
+	file_berth_v1_vm_snapshot_proto_init()
 	file_berth_v1_volume_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

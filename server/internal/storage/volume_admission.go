@@ -21,7 +21,7 @@ func checkVolumeContents(view *state.View, job *berthv1.Job) error {
 		for _, request := range g.GetVolumes() {
 			name := volumerules.GrantOf(request, job.GetNamespace(), 0).GetName()
 			asDisk := slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool {
-				return slices.ContainsFunc(t.VolumeDisks(), func(d berthv1.VolumeDisk) bool { return d.Volume == request.GetName() })
+				return slices.ContainsFunc(t.VMVolumes(), func(d berthv1.VolumeDisk) bool { return d.Volume == request.GetName() })
 			})
 			for v := range view.VolumesNamed(job.GetNamespace(), name) {
 				field := "groups[" + g.GetName() + "].volumes[" + request.GetName() + "]"

@@ -63,7 +63,7 @@ func (m *Manager) disks(ctx context.Context, t *hook.Task, running bool) (all []
 			continue
 		}
 		label := t.Group.GetVolumes()[i].GetName()
-		if !slices.ContainsFunc(t.Spec.VolumeDisks(), func(d berthv1.VolumeDisk) bool { return d.Volume == label }) {
+		if !slices.ContainsFunc(t.Spec.VMVolumes(), func(d berthv1.VolumeDisk) bool { return d.Volume == label }) {
 			continue
 		}
 		opened, err := m.open(ctx, t, grant, running)

@@ -74,7 +74,7 @@ func (r *reconciler) successor(g *group, a *berthv1.Alloc) Ask {
 func keptVolumes(g, other *berthv1.Group) []*berthv1.VolumeRequest {
 	return slices.DeleteFunc(slices.Clone(g.GetVolumes()), func(v *berthv1.VolumeRequest) bool {
 		isDisk := func(t *berthv1.Task) bool {
-			return slices.ContainsFunc(t.VolumeDisks(), func(d berthv1.VolumeDisk) bool { return d.Volume == v.GetName() })
+			return slices.ContainsFunc(t.VMVolumes(), func(d berthv1.VolumeDisk) bool { return d.Volume == v.GetName() })
 		}
 		return slices.ContainsFunc(g.GetTasks(), isDisk) && !slices.ContainsFunc(other.GetVolumes(), func(o *berthv1.VolumeRequest) bool {
 			return o.GetName() == v.GetName() || o.Grant("").GetName() == v.Grant("").GetName()
