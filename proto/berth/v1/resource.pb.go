@@ -56,9 +56,12 @@ type Resource struct {
 	ByTenant bool `protobuf:"varint,13,opt,name=by_tenant,json=byTenant,proto3" json:"by_tenant,omitempty"`
 	// Resource of the same namespace, as "KIND/NAME", that maintains this one. Users cannot change an
 	// owned resource.
-	Owner          string `protobuf:"bytes,14,opt,name=owner,proto3" json:"owner,omitempty"`
-	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
-	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
+	Owner string `protobuf:"bytes,14,opt,name=owner,proto3" json:"owner,omitempty"`
+	// What the servers looked up and chose when the spec was written, if the kind needs that, in the JSON
+	// form of the kind's message for it.
+	Resolved       *structpb.Struct `protobuf:"bytes,85,opt,name=resolved,proto3" json:"resolved,omitempty"`
+	CreateRevision uint64           `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
+	ModifyRevision uint64           `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	// Revision of the last change of the spec: the value for check-and-set.
 	SpecRevision  uint64 `protobuf:"varint,52,opt,name=spec_revision,json=specRevision,proto3" json:"spec_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -191,6 +194,13 @@ func (x *Resource) GetOwner() string {
 		return x.Owner
 	}
 	return ""
+}
+
+func (x *Resource) GetResolved() *structpb.Struct {
+	if x != nil {
+		return x.Resolved
+	}
+	return nil
 }
 
 func (x *Resource) GetCreateRevision() uint64 {
@@ -562,7 +572,8 @@ type ResourceSpecSet struct {
 	// A new resource is refused if its namespace has this many of the kind.
 	MaxCount *uint32 `protobuf:"varint,4,opt,name=max_count,json=maxCount,proto3,oneof" json:"max_count,omitempty"`
 	// The caller lacks the capability cluster-write.
-	ByTenant      bool `protobuf:"varint,5,opt,name=by_tenant,json=byTenant,proto3" json:"by_tenant,omitempty"`
+	ByTenant      bool             `protobuf:"varint,5,opt,name=by_tenant,json=byTenant,proto3" json:"by_tenant,omitempty"`
+	Resolved      *structpb.Struct `protobuf:"bytes,85,opt,name=resolved,proto3" json:"resolved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -630,6 +641,13 @@ func (x *ResourceSpecSet) GetByTenant() bool {
 		return x.ByTenant
 	}
 	return false
+}
+
+func (x *ResourceSpecSet) GetResolved() *structpb.Struct {
+	if x != nil {
+		return x.Resolved
+	}
+	return nil
 }
 
 // ResourceKind describes a kind.
@@ -1236,8 +1254,10 @@ type SetResourceResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Resource *Resource              `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
 	// The resource before the call. Absent if it is new.
-	Previous      *Resource `protobuf:"bytes,2,opt,name=previous,proto3" json:"previous,omitempty"`
-	Unchanged     bool      `protobuf:"varint,3,opt,name=unchanged,proto3" json:"unchanged,omitempty"`
+	Previous  *Resource `protobuf:"bytes,2,opt,name=previous,proto3" json:"previous,omitempty"`
+	Unchanged bool      `protobuf:"varint,3,opt,name=unchanged,proto3" json:"unchanged,omitempty"`
+	// Human-readable effects of the change, such as a restart.
+	Warnings      []string `protobuf:"bytes,85,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1291,6 +1311,13 @@ func (x *SetResourceResponse) GetUnchanged() bool {
 		return x.Unchanged
 	}
 	return false
+}
+
+func (x *SetResourceResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
 }
 
 // DeleteResourceRequest names a resource.
@@ -1696,7 +1723,7 @@ var File_berth_v1_resource_proto protoreflect.FileDescriptor
 
 const file_berth_v1_resource_proto_rawDesc = "" +
 	"\n" +
-	"\x17berth/v1/resource.proto\x12\bberth.v1\x1a\x16berth/v1/problem.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xfd\x04\n" +
+	"\x17berth/v1/resource.proto\x12\bberth.v1\x1a\x16berth/v1/problem.proto\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb8\x05\n" +
 	"\bResource\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
@@ -1720,7 +1747,8 @@ const file_berth_v1_resource_proto_rawDesc = "" +
 	"\acolumns\x18\v \x03(\tR\acolumns\x12\x17\n" +
 	"\aused_by\x18\f \x03(\tR\x06usedBy\x12\x1b\n" +
 	"\tby_tenant\x18\r \x01(\bR\bbyTenant\x12\x14\n" +
-	"\x05owner\x18\x0e \x01(\tR\x05owner\x12'\n" +
+	"\x05owner\x18\x0e \x01(\tR\x05owner\x129\n" +
+	"\bresolved\x18U \x01(\v2\x17.google.protobuf.StructB\x04\xf0\xe0\x18\x04R\bresolved\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x12#\n" +
 	"\rspec_revision\x184 \x01(\x04R\fspecRevision\"\xbd\x01\n" +
@@ -1745,7 +1773,7 @@ const file_berth_v1_resource_proto_rawDesc = "" +
 	"\x05owner\x18\b \x01(\tR\x05ownerB\b\n" +
 	"\x06change\"G\n" +
 	"\x10ResourcesChanged\x123\n" +
-	"\achanges\x18\x01 \x03(\v2\x19.berth.v1.ResourceChangedR\achanges\"\xe2\x01\n" +
+	"\achanges\x18\x01 \x03(\v2\x19.berth.v1.ResourceChangedR\achanges\"\x9d\x02\n" +
 	"\x0fResourceSpecSet\x12+\n" +
 	"\x04spec\x18\x01 \x01(\v2\x17.google.protobuf.StructR\x04spec\x125\n" +
 	"\n" +
@@ -1755,7 +1783,8 @@ const file_berth_v1_resource_proto_rawDesc = "" +
 	"finalizers\x18\x03 \x03(\tR\n" +
 	"finalizers\x12 \n" +
 	"\tmax_count\x18\x04 \x01(\rH\x00R\bmaxCount\x88\x01\x01\x12\x1b\n" +
-	"\tby_tenant\x18\x05 \x01(\bR\bbyTenantB\f\n" +
+	"\tby_tenant\x18\x05 \x01(\bR\bbyTenant\x129\n" +
+	"\bresolved\x18U \x01(\v2\x17.google.protobuf.StructB\x04\xf0\xe0\x18\x04R\bresolvedB\f\n" +
 	"\n" +
 	"_max_count\"\xf4\x02\n" +
 	"\fResourceKind\x12\x12\n" +
@@ -1813,11 +1842,12 @@ const file_berth_v1_resource_proto_rawDesc = "" +
 	"\x05check\x18\x05 \x01(\bR\x05check\x12%\n" +
 	"\x0echeck_revision\x18\x06 \x01(\x04R\rcheckRevision\x12\x17\n" +
 	"\adry_run\x18\a \x01(\bR\x06dryRun\x12/\n" +
-	"\aplanned\x18\b \x03(\v2\x15.berth.v1.ResourceRefR\aplanned\"\x93\x01\n" +
+	"\aplanned\x18\b \x03(\v2\x15.berth.v1.ResourceRefR\aplanned\"\xaf\x01\n" +
 	"\x13SetResourceResponse\x12.\n" +
 	"\bresource\x18\x01 \x01(\v2\x12.berth.v1.ResourceR\bresource\x12.\n" +
 	"\bprevious\x18\x02 \x01(\v2\x12.berth.v1.ResourceR\bprevious\x12\x1c\n" +
-	"\tunchanged\x18\x03 \x01(\bR\tunchanged\"\x9a\x01\n" +
+	"\tunchanged\x18\x03 \x01(\bR\tunchanged\x12\x1a\n" +
+	"\bwarnings\x18U \x03(\tR\bwarnings\"\x9a\x01\n" +
 	"\x15DeleteResourceRequest\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
@@ -1900,49 +1930,51 @@ var file_berth_v1_resource_proto_depIdxs = []int32{
 	23, // 2: berth.v1.Resource.delete_time:type_name -> google.protobuf.Timestamp
 	1,  // 3: berth.v1.Resource.status:type_name -> berth.v1.ResourceStatus
 	23, // 4: berth.v1.Resource.create_time:type_name -> google.protobuf.Timestamp
-	22, // 5: berth.v1.ResourceStatus.details:type_name -> google.protobuf.Struct
-	2,  // 6: berth.v1.ResourceChanged.ref:type_name -> berth.v1.ResourceRef
-	5,  // 7: berth.v1.ResourceChanged.set:type_name -> berth.v1.ResourceSpecSet
-	1,  // 8: berth.v1.ResourceChanged.status:type_name -> berth.v1.ResourceStatus
-	3,  // 9: berth.v1.ResourcesChanged.changes:type_name -> berth.v1.ResourceChanged
-	22, // 10: berth.v1.ResourceSpecSet.spec:type_name -> google.protobuf.Struct
-	2,  // 11: berth.v1.ResourceSpecSet.references:type_name -> berth.v1.ResourceRef
-	22, // 12: berth.v1.ResourceKind.example:type_name -> google.protobuf.Struct
-	6,  // 13: berth.v1.ListKindsResponse.kinds:type_name -> berth.v1.ResourceKind
-	24, // 14: berth.v1.ListResourcesRequest.wait:type_name -> google.protobuf.Duration
-	0,  // 15: berth.v1.ListResourcesResponse.resources:type_name -> berth.v1.Resource
-	24, // 16: berth.v1.GetResourceRequest.wait:type_name -> google.protobuf.Duration
-	22, // 17: berth.v1.SetResourceRequest.spec:type_name -> google.protobuf.Struct
-	2,  // 18: berth.v1.SetResourceRequest.planned:type_name -> berth.v1.ResourceRef
-	0,  // 19: berth.v1.SetResourceResponse.resource:type_name -> berth.v1.Resource
-	0,  // 20: berth.v1.SetResourceResponse.previous:type_name -> berth.v1.Resource
-	0,  // 21: berth.v1.DeleteResourceResponse.pending:type_name -> berth.v1.Resource
-	12, // 22: berth.v1.PlanResourcesRequest.sets:type_name -> berth.v1.SetResourceRequest
-	2,  // 23: berth.v1.PlanResourcesRequest.obsolete:type_name -> berth.v1.ResourceRef
-	21, // 24: berth.v1.PlanResourcesResponse.problems:type_name -> berth.v1.PlanResourcesResponse.ProblemsEntry
-	18, // 25: berth.v1.PlanResourcesResponse.steps:type_name -> berth.v1.ResourceStep
-	12, // 26: berth.v1.ChangeResourcesRequest.sets:type_name -> berth.v1.SetResourceRequest
-	14, // 27: berth.v1.ChangeResourcesRequest.deletions:type_name -> berth.v1.DeleteResourceRequest
-	25, // 28: berth.v1.PlanResourcesResponse.ProblemsEntry.value:type_name -> berth.v1.Problem
-	7,  // 29: berth.v1.ResourceService.ListKinds:input_type -> berth.v1.ListKindsRequest
-	9,  // 30: berth.v1.ResourceService.ListResources:input_type -> berth.v1.ListResourcesRequest
-	11, // 31: berth.v1.ResourceService.GetResource:input_type -> berth.v1.GetResourceRequest
-	12, // 32: berth.v1.ResourceService.SetResource:input_type -> berth.v1.SetResourceRequest
-	14, // 33: berth.v1.ResourceService.DeleteResource:input_type -> berth.v1.DeleteResourceRequest
-	16, // 34: berth.v1.ResourceService.PlanResources:input_type -> berth.v1.PlanResourcesRequest
-	19, // 35: berth.v1.ResourceService.ChangeResources:input_type -> berth.v1.ChangeResourcesRequest
-	8,  // 36: berth.v1.ResourceService.ListKinds:output_type -> berth.v1.ListKindsResponse
-	10, // 37: berth.v1.ResourceService.ListResources:output_type -> berth.v1.ListResourcesResponse
-	0,  // 38: berth.v1.ResourceService.GetResource:output_type -> berth.v1.Resource
-	13, // 39: berth.v1.ResourceService.SetResource:output_type -> berth.v1.SetResourceResponse
-	15, // 40: berth.v1.ResourceService.DeleteResource:output_type -> berth.v1.DeleteResourceResponse
-	17, // 41: berth.v1.ResourceService.PlanResources:output_type -> berth.v1.PlanResourcesResponse
-	20, // 42: berth.v1.ResourceService.ChangeResources:output_type -> berth.v1.ChangeResourcesResponse
-	36, // [36:43] is the sub-list for method output_type
-	29, // [29:36] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	22, // 5: berth.v1.Resource.resolved:type_name -> google.protobuf.Struct
+	22, // 6: berth.v1.ResourceStatus.details:type_name -> google.protobuf.Struct
+	2,  // 7: berth.v1.ResourceChanged.ref:type_name -> berth.v1.ResourceRef
+	5,  // 8: berth.v1.ResourceChanged.set:type_name -> berth.v1.ResourceSpecSet
+	1,  // 9: berth.v1.ResourceChanged.status:type_name -> berth.v1.ResourceStatus
+	3,  // 10: berth.v1.ResourcesChanged.changes:type_name -> berth.v1.ResourceChanged
+	22, // 11: berth.v1.ResourceSpecSet.spec:type_name -> google.protobuf.Struct
+	2,  // 12: berth.v1.ResourceSpecSet.references:type_name -> berth.v1.ResourceRef
+	22, // 13: berth.v1.ResourceSpecSet.resolved:type_name -> google.protobuf.Struct
+	22, // 14: berth.v1.ResourceKind.example:type_name -> google.protobuf.Struct
+	6,  // 15: berth.v1.ListKindsResponse.kinds:type_name -> berth.v1.ResourceKind
+	24, // 16: berth.v1.ListResourcesRequest.wait:type_name -> google.protobuf.Duration
+	0,  // 17: berth.v1.ListResourcesResponse.resources:type_name -> berth.v1.Resource
+	24, // 18: berth.v1.GetResourceRequest.wait:type_name -> google.protobuf.Duration
+	22, // 19: berth.v1.SetResourceRequest.spec:type_name -> google.protobuf.Struct
+	2,  // 20: berth.v1.SetResourceRequest.planned:type_name -> berth.v1.ResourceRef
+	0,  // 21: berth.v1.SetResourceResponse.resource:type_name -> berth.v1.Resource
+	0,  // 22: berth.v1.SetResourceResponse.previous:type_name -> berth.v1.Resource
+	0,  // 23: berth.v1.DeleteResourceResponse.pending:type_name -> berth.v1.Resource
+	12, // 24: berth.v1.PlanResourcesRequest.sets:type_name -> berth.v1.SetResourceRequest
+	2,  // 25: berth.v1.PlanResourcesRequest.obsolete:type_name -> berth.v1.ResourceRef
+	21, // 26: berth.v1.PlanResourcesResponse.problems:type_name -> berth.v1.PlanResourcesResponse.ProblemsEntry
+	18, // 27: berth.v1.PlanResourcesResponse.steps:type_name -> berth.v1.ResourceStep
+	12, // 28: berth.v1.ChangeResourcesRequest.sets:type_name -> berth.v1.SetResourceRequest
+	14, // 29: berth.v1.ChangeResourcesRequest.deletions:type_name -> berth.v1.DeleteResourceRequest
+	25, // 30: berth.v1.PlanResourcesResponse.ProblemsEntry.value:type_name -> berth.v1.Problem
+	7,  // 31: berth.v1.ResourceService.ListKinds:input_type -> berth.v1.ListKindsRequest
+	9,  // 32: berth.v1.ResourceService.ListResources:input_type -> berth.v1.ListResourcesRequest
+	11, // 33: berth.v1.ResourceService.GetResource:input_type -> berth.v1.GetResourceRequest
+	12, // 34: berth.v1.ResourceService.SetResource:input_type -> berth.v1.SetResourceRequest
+	14, // 35: berth.v1.ResourceService.DeleteResource:input_type -> berth.v1.DeleteResourceRequest
+	16, // 36: berth.v1.ResourceService.PlanResources:input_type -> berth.v1.PlanResourcesRequest
+	19, // 37: berth.v1.ResourceService.ChangeResources:input_type -> berth.v1.ChangeResourcesRequest
+	8,  // 38: berth.v1.ResourceService.ListKinds:output_type -> berth.v1.ListKindsResponse
+	10, // 39: berth.v1.ResourceService.ListResources:output_type -> berth.v1.ListResourcesResponse
+	0,  // 40: berth.v1.ResourceService.GetResource:output_type -> berth.v1.Resource
+	13, // 41: berth.v1.ResourceService.SetResource:output_type -> berth.v1.SetResourceResponse
+	15, // 42: berth.v1.ResourceService.DeleteResource:output_type -> berth.v1.DeleteResourceResponse
+	17, // 43: berth.v1.ResourceService.PlanResources:output_type -> berth.v1.PlanResourcesResponse
+	20, // 44: berth.v1.ResourceService.ChangeResources:output_type -> berth.v1.ChangeResourcesResponse
+	38, // [38:45] is the sub-list for method output_type
+	31, // [31:38] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_resource_proto_init() }
@@ -1951,6 +1983,7 @@ func file_berth_v1_resource_proto_init() {
 		return
 	}
 	file_berth_v1_problem_proto_init()
+	file_berth_v1_spec_proto_init()
 	file_berth_v1_resource_proto_msgTypes[3].OneofWrappers = []any{
 		(*ResourceChanged_Set)(nil),
 		(*ResourceChanged_Status)(nil),

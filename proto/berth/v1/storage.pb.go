@@ -1062,6 +1062,9 @@ type VolumeState struct {
 	// The servers chose the node of this local volume, and no allocation has opened it yet. A placement
 	// may move it to the node of its instance.
 	Floating bool `protobuf:"varint,48,opt,name=floating,proto3" json:"floating,omitempty"`
+	// Name and ID of the vm resource that owns the volume. A deletion clears them.
+	Vm   string `protobuf:"bytes,85,opt,name=vm,proto3" json:"vm,omitempty"`
+	VmId string `protobuf:"bytes,86,opt,name=vm_id,json=vmId,proto3" json:"vm_id,omitempty"`
 	// Oldest first.
 	Snapshots []*VolumeSnapshot `protobuf:"bytes,5,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
 	// Nodes that may have the volume open.
@@ -1215,6 +1218,20 @@ func (x *VolumeState) GetFloating() bool {
 		return x.Floating
 	}
 	return false
+}
+
+func (x *VolumeState) GetVm() string {
+	if x != nil {
+		return x.Vm
+	}
+	return ""
+}
+
+func (x *VolumeState) GetVmId() string {
+	if x != nil {
+		return x.VmId
+	}
+	return ""
 }
 
 func (x *VolumeState) GetSnapshots() []*VolumeSnapshot {
@@ -1966,7 +1983,7 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\n" +
 	"namespaces\x18\x03 \x03(\tR\n" +
 	"namespaces\x12\x1c\n" +
-	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\x82\n" +
+	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\xb3\n" +
 	"\n" +
 	"\vVolumeState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -1982,7 +1999,9 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\bcopy_mib\x18@ \x01(\x04B\x04\xf0\xe0\x18\x04R\acopyMib\x12\x1e\n" +
 	"\amissing\x18A \x01(\bB\x04\xf0\xe0\x18\x04R\amissing\x123\n" +
 	"\x12restore_unresolved\x18K \x01(\bB\x04\xf0\xe0\x18\x04R\x11restoreUnresolved\x12 \n" +
-	"\bfloating\x180 \x01(\bB\x04\xf0\xe0\x18\x04R\bfloating\x126\n" +
+	"\bfloating\x180 \x01(\bB\x04\xf0\xe0\x18\x04R\bfloating\x12\x14\n" +
+	"\x02vm\x18U \x01(\tB\x04\xf0\xe0\x18\x04R\x02vm\x12\x19\n" +
+	"\x05vm_id\x18V \x01(\tB\x04\xf0\xe0\x18\x04R\x04vmId\x126\n" +
 	"\tsnapshots\x18\x05 \x03(\v2\x18.berth.v1.VolumeSnapshotR\tsnapshots\x120\n" +
 	"\awriters\x18\x06 \x03(\v2\x16.berth.v1.VolumeWriterR\awriters\x12\x1d\n" +
 	"\n" +
