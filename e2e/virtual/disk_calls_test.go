@@ -55,6 +55,8 @@ var callRules = map[string]callRule{
 	"AllocService/SignalAlloc":         {harmless: "VMs take no signals"},
 	"AllocService/Exec":                {harmless: "acts inside the guest"},
 	"AllocService/Attach":              {harmless: "acts inside the guest"},
+	"AllocService/Tunnel":              {harmless: "acts inside the guest"},
+	"AllocService/SetGuestLogin":       {harmless: "acts inside the guest"},
 
 	"NodeService/DrainNode":          exercisedBy((*markedVM).drainHost),
 	"NodeService/RemoveNode":         exercisedBy((*markedVM).removeHost),

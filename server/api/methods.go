@@ -32,6 +32,8 @@ var localMethods = map[string]bool{
 	"AllocService/Logs":                true,
 	"AllocService/Exec":                true,
 	"AllocService/Attach":              true,
+	"AllocService/Tunnel":              true,
+	"AllocService/SetGuestLogin":       true,
 	"AllocService/ControlAlloc":        true,
 	"AllocService/ScreenshotAlloc":     true,
 	"AllocService/SnapshotAlloc":       true,

@@ -45,6 +45,8 @@ var permissions = map[string]rule{
 	"AllocService/ReadFile":            insideAlloc(acl.Files, acl.SecretRead),
 	"AllocService/Exec":                insideAlloc(acl.Exec, acl.Sensitive),
 	"AllocService/Attach":              insideAlloc(acl.Console, acl.Sensitive),
+	"AllocService/Tunnel":              insideAlloc(acl.Exec, acl.Sensitive),
+	"AllocService/SetGuestLogin":       insideAlloc(acl.Exec, acl.Sensitive),
 	"AllocService/ScreenshotAlloc":     onAlloc(acl.Console),
 
 	"EvaluationService/ListEvaluations": listing(acl.Read),

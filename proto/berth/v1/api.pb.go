@@ -6318,7 +6318,7 @@ var File_berth_v1_api_proto protoreflect.FileDescriptor
 
 const file_berth_v1_api_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x1dberth/v1/cluster_backup.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x19berth/v1/job_health.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x14berth/v1/queue.proto\x1a\x18berth/v1/rebalance.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc4\x02\n" +
+	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x1dberth/v1/cluster_backup.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x19berth/v1/job_health.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x14berth/v1/queue.proto\x1a\x18berth/v1/rebalance.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x15berth/v1/tunnel.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc4\x02\n" +
 	"\x0fListJobsRequest\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05index\x18e \x01(\x04R\x05index\x12-\n" +
@@ -6834,7 +6834,7 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\n" +
 	"ExplainJob\x12\x1b.berth.v1.ExplainJobRequest\x1a\x14.berth.v1.Evaluation\"\"\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/jobs/{job}/explanation\x12p\n" +
 	"\rGetJobHistory\x12\x1e.berth.v1.GetJobHistoryRequest\x1a\x1f.berth.v1.GetJobHistoryResponse\"\x1e\x82\xd3\xe4\x93\x02\x18\x12\x16/v1/jobs/{job}/history\x12a\n" +
-	"\fGetJobStatus\x12\x1d.berth.v1.GetJobStatusRequest\x1a\x13.berth.v1.JobStatus\"\x1d\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/jobs/{job}/status2\x81\x11\n" +
+	"\fGetJobStatus\x12\x1d.berth.v1.GetJobStatusRequest\x1a\x13.berth.v1.JobStatus\"\x1d\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/jobs/{job}/status2\xb7\x12\n" +
 	"\fAllocService\x12[\n" +
 	"\n" +
 	"ListAllocs\x12\x1b.berth.v1.ListAllocsRequest\x1a\x1c.berth.v1.ListAllocsResponse\"\x12\x82\xd3\xe4\x93\x02\f\x12\n" +
@@ -6847,7 +6847,9 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\vSignalAlloc\x12\x1c.berth.v1.SignalAllocRequest\x1a\x1d.berth.v1.SignalAllocResponse\"'\x82\xd3\xe4\x93\x02!:\x01*\"\x1c/v1/allocs/{alloc_id}/signal\x12W\n" +
 	"\x04Logs\x12\x15.berth.v1.LogsRequest\x1a\x12.berth.v1.LogFrame\"\"\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/allocs/{alloc_id}/logs0\x01\x124\n" +
 	"\x04Exec\x12\x13.berth.v1.ExecFrame\x1a\x13.berth.v1.ExecFrame(\x010\x01\x12:\n" +
-	"\x06Attach\x12\x15.berth.v1.AttachFrame\x1a\x15.berth.v1.AttachFrame(\x010\x01\x12w\n" +
+	"\x06Attach\x12\x15.berth.v1.AttachFrame\x1a\x15.berth.v1.AttachFrame(\x010\x01\x12:\n" +
+	"\x06Tunnel\x12\x15.berth.v1.TunnelFrame\x1a\x15.berth.v1.TunnelFrame(\x010\x01\x12x\n" +
+	"\rSetGuestLogin\x12\x1e.berth.v1.SetGuestLoginRequest\x1a\x1f.berth.v1.SetGuestLoginResponse\"&\x82\xd3\xe4\x93\x02 :\x01*\"\x1b/v1/allocs/{alloc_id}/login\x12w\n" +
 	"\fControlAlloc\x12\x1d.berth.v1.ControlAllocRequest\x1a\x1e.berth.v1.ControlAllocResponse\"(\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/allocs/{alloc_id}/control\x12\x80\x01\n" +
 	"\x0fScreenshotAlloc\x12 .berth.v1.ScreenshotAllocRequest\x1a!.berth.v1.ScreenshotAllocResponse\"(\x82\xd3\xe4\x93\x02\"\x12 /v1/allocs/{alloc_id}/screenshot\x12t\n" +
 	"\rSnapshotAlloc\x12\x1e.berth.v1.SnapshotAllocRequest\x1a\x17.berth.v1.AllocSnapshot\"*\x82\xd3\xe4\x93\x02$:\x01*\"\x1f/v1/allocs/{alloc_id}/snapshots\x12\x88\x01\n" +
@@ -7044,48 +7046,51 @@ var file_berth_v1_api_proto_goTypes = []any{
 	(*LogsRequest)(nil),                  // 119: berth.v1.LogsRequest
 	(*ExecFrame)(nil),                    // 120: berth.v1.ExecFrame
 	(*AttachFrame)(nil),                  // 121: berth.v1.AttachFrame
-	(*ControlAllocRequest)(nil),          // 122: berth.v1.ControlAllocRequest
-	(*ScreenshotAllocRequest)(nil),       // 123: berth.v1.ScreenshotAllocRequest
-	(*SnapshotAllocRequest)(nil),         // 124: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),    // 125: berth.v1.ListAllocSnapshotsRequest
-	(*RevertAllocRequest)(nil),           // 126: berth.v1.RevertAllocRequest
-	(*DeleteAllocSnapshotRequest)(nil),   // 127: berth.v1.DeleteAllocSnapshotRequest
-	(*ListFilesRequest)(nil),             // 128: berth.v1.ListFilesRequest
-	(*StatFileRequest)(nil),              // 129: berth.v1.StatFileRequest
-	(*GetDiskUsageRequest)(nil),          // 130: berth.v1.GetDiskUsageRequest
-	(*ReadFileRequest)(nil),              // 131: berth.v1.ReadFileRequest
-	(*ClearNodeConditionsRequest)(nil),   // 132: berth.v1.ClearNodeConditionsRequest
-	(*ListCrashGroupsRequest)(nil),       // 133: berth.v1.ListCrashGroupsRequest
-	(*GetQueueRequest)(nil),              // 134: berth.v1.GetQueueRequest
-	(*BackUpClusterRequest)(nil),         // 135: berth.v1.BackUpClusterRequest
-	(*ListClusterBackupsRequest)(nil),    // 136: berth.v1.ListClusterBackupsRequest
-	(*ListMissingImageFilesRequest)(nil), // 137: berth.v1.ListMissingImageFilesRequest
-	(*PlanRebalanceRequest)(nil),         // 138: berth.v1.PlanRebalanceRequest
-	(*CheckUpgradeRequest)(nil),          // 139: berth.v1.CheckUpgradeRequest
-	(*GetDiagnosticsRequest)(nil),        // 140: berth.v1.GetDiagnosticsRequest
-	(*RestartAllocResponse)(nil),         // 141: berth.v1.RestartAllocResponse
-	(*SignalAllocResponse)(nil),          // 142: berth.v1.SignalAllocResponse
-	(*LogFrame)(nil),                     // 143: berth.v1.LogFrame
-	(*ControlAllocResponse)(nil),         // 144: berth.v1.ControlAllocResponse
-	(*ScreenshotAllocResponse)(nil),      // 145: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),                // 146: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),   // 147: berth.v1.ListAllocSnapshotsResponse
-	(*RevertAllocResponse)(nil),          // 148: berth.v1.RevertAllocResponse
-	(*DeleteAllocSnapshotResponse)(nil),  // 149: berth.v1.DeleteAllocSnapshotResponse
-	(*ListFilesResponse)(nil),            // 150: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                     // 151: berth.v1.FileInfo
-	(*DiskUsage)(nil),                    // 152: berth.v1.DiskUsage
-	(*FileChunk)(nil),                    // 153: berth.v1.FileChunk
-	(*NodeUsage)(nil),                    // 154: berth.v1.NodeUsage
-	(*ClearNodeConditionsResponse)(nil),  // 155: berth.v1.ClearNodeConditionsResponse
-	(*ListCrashGroupsResponse)(nil),      // 156: berth.v1.ListCrashGroupsResponse
-	(*Queue)(nil),                        // 157: berth.v1.Queue
-	(*ClusterBackup)(nil),                // 158: berth.v1.ClusterBackup
-	(*ListClusterBackupsResponse)(nil),   // 159: berth.v1.ListClusterBackupsResponse
-	(*ImageFiles)(nil),                   // 160: berth.v1.ImageFiles
-	(*RebalancePlan)(nil),                // 161: berth.v1.RebalancePlan
-	(*UpgradeReport)(nil),                // 162: berth.v1.UpgradeReport
-	(*Diagnostics)(nil),                  // 163: berth.v1.Diagnostics
+	(*TunnelFrame)(nil),                  // 122: berth.v1.TunnelFrame
+	(*SetGuestLoginRequest)(nil),         // 123: berth.v1.SetGuestLoginRequest
+	(*ControlAllocRequest)(nil),          // 124: berth.v1.ControlAllocRequest
+	(*ScreenshotAllocRequest)(nil),       // 125: berth.v1.ScreenshotAllocRequest
+	(*SnapshotAllocRequest)(nil),         // 126: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),    // 127: berth.v1.ListAllocSnapshotsRequest
+	(*RevertAllocRequest)(nil),           // 128: berth.v1.RevertAllocRequest
+	(*DeleteAllocSnapshotRequest)(nil),   // 129: berth.v1.DeleteAllocSnapshotRequest
+	(*ListFilesRequest)(nil),             // 130: berth.v1.ListFilesRequest
+	(*StatFileRequest)(nil),              // 131: berth.v1.StatFileRequest
+	(*GetDiskUsageRequest)(nil),          // 132: berth.v1.GetDiskUsageRequest
+	(*ReadFileRequest)(nil),              // 133: berth.v1.ReadFileRequest
+	(*ClearNodeConditionsRequest)(nil),   // 134: berth.v1.ClearNodeConditionsRequest
+	(*ListCrashGroupsRequest)(nil),       // 135: berth.v1.ListCrashGroupsRequest
+	(*GetQueueRequest)(nil),              // 136: berth.v1.GetQueueRequest
+	(*BackUpClusterRequest)(nil),         // 137: berth.v1.BackUpClusterRequest
+	(*ListClusterBackupsRequest)(nil),    // 138: berth.v1.ListClusterBackupsRequest
+	(*ListMissingImageFilesRequest)(nil), // 139: berth.v1.ListMissingImageFilesRequest
+	(*PlanRebalanceRequest)(nil),         // 140: berth.v1.PlanRebalanceRequest
+	(*CheckUpgradeRequest)(nil),          // 141: berth.v1.CheckUpgradeRequest
+	(*GetDiagnosticsRequest)(nil),        // 142: berth.v1.GetDiagnosticsRequest
+	(*RestartAllocResponse)(nil),         // 143: berth.v1.RestartAllocResponse
+	(*SignalAllocResponse)(nil),          // 144: berth.v1.SignalAllocResponse
+	(*LogFrame)(nil),                     // 145: berth.v1.LogFrame
+	(*SetGuestLoginResponse)(nil),        // 146: berth.v1.SetGuestLoginResponse
+	(*ControlAllocResponse)(nil),         // 147: berth.v1.ControlAllocResponse
+	(*ScreenshotAllocResponse)(nil),      // 148: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),                // 149: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),   // 150: berth.v1.ListAllocSnapshotsResponse
+	(*RevertAllocResponse)(nil),          // 151: berth.v1.RevertAllocResponse
+	(*DeleteAllocSnapshotResponse)(nil),  // 152: berth.v1.DeleteAllocSnapshotResponse
+	(*ListFilesResponse)(nil),            // 153: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                     // 154: berth.v1.FileInfo
+	(*DiskUsage)(nil),                    // 155: berth.v1.DiskUsage
+	(*FileChunk)(nil),                    // 156: berth.v1.FileChunk
+	(*NodeUsage)(nil),                    // 157: berth.v1.NodeUsage
+	(*ClearNodeConditionsResponse)(nil),  // 158: berth.v1.ClearNodeConditionsResponse
+	(*ListCrashGroupsResponse)(nil),      // 159: berth.v1.ListCrashGroupsResponse
+	(*Queue)(nil),                        // 160: berth.v1.Queue
+	(*ClusterBackup)(nil),                // 161: berth.v1.ClusterBackup
+	(*ListClusterBackupsResponse)(nil),   // 162: berth.v1.ListClusterBackupsResponse
+	(*ImageFiles)(nil),                   // 163: berth.v1.ImageFiles
+	(*RebalancePlan)(nil),                // 164: berth.v1.RebalancePlan
+	(*UpgradeReport)(nil),                // 165: berth.v1.UpgradeReport
+	(*Diagnostics)(nil),                  // 166: berth.v1.Diagnostics
 }
 var file_berth_v1_api_proto_depIdxs = []int32{
 	89,  // 0: berth.v1.ListJobsRequest.wait:type_name -> google.protobuf.Duration
@@ -7190,130 +7195,134 @@ var file_berth_v1_api_proto_depIdxs = []int32{
 	119, // 99: berth.v1.AllocService.Logs:input_type -> berth.v1.LogsRequest
 	120, // 100: berth.v1.AllocService.Exec:input_type -> berth.v1.ExecFrame
 	121, // 101: berth.v1.AllocService.Attach:input_type -> berth.v1.AttachFrame
-	122, // 102: berth.v1.AllocService.ControlAlloc:input_type -> berth.v1.ControlAllocRequest
-	123, // 103: berth.v1.AllocService.ScreenshotAlloc:input_type -> berth.v1.ScreenshotAllocRequest
-	124, // 104: berth.v1.AllocService.SnapshotAlloc:input_type -> berth.v1.SnapshotAllocRequest
-	125, // 105: berth.v1.AllocService.ListAllocSnapshots:input_type -> berth.v1.ListAllocSnapshotsRequest
-	126, // 106: berth.v1.AllocService.RevertAlloc:input_type -> berth.v1.RevertAllocRequest
-	127, // 107: berth.v1.AllocService.DeleteAllocSnapshot:input_type -> berth.v1.DeleteAllocSnapshotRequest
-	128, // 108: berth.v1.AllocService.ListFiles:input_type -> berth.v1.ListFilesRequest
-	129, // 109: berth.v1.AllocService.StatFile:input_type -> berth.v1.StatFileRequest
-	130, // 110: berth.v1.AllocService.GetDiskUsage:input_type -> berth.v1.GetDiskUsageRequest
-	131, // 111: berth.v1.AllocService.ReadFile:input_type -> berth.v1.ReadFileRequest
-	40,  // 112: berth.v1.NodeService.ListNodes:input_type -> berth.v1.ListNodesRequest
-	42,  // 113: berth.v1.NodeService.GetNode:input_type -> berth.v1.GetNodeRequest
-	42,  // 114: berth.v1.NodeService.GetNodeUsage:input_type -> berth.v1.GetNodeRequest
-	43,  // 115: berth.v1.NodeService.SetNodeEligibility:input_type -> berth.v1.SetNodeEligibilityRequest
-	46,  // 116: berth.v1.NodeService.DrainNode:input_type -> berth.v1.DrainNodeRequest
-	45,  // 117: berth.v1.NodeService.SetNodeTaints:input_type -> berth.v1.SetNodeTaintsRequest
-	132, // 118: berth.v1.NodeService.ClearNodeConditions:input_type -> berth.v1.ClearNodeConditionsRequest
-	133, // 119: berth.v1.NodeService.ListCrashGroups:input_type -> berth.v1.ListCrashGroupsRequest
-	47,  // 120: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
-	49,  // 121: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
-	51,  // 122: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
-	134, // 123: berth.v1.EvaluationService.GetQueue:input_type -> berth.v1.GetQueueRequest
-	52,  // 124: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
-	54,  // 125: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
-	55,  // 126: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
-	57,  // 127: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
-	58,  // 128: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
-	60,  // 129: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
-	63,  // 130: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
-	65,  // 131: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
-	67,  // 132: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
-	68,  // 133: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
-	135, // 134: berth.v1.OperatorService.BackUpCluster:input_type -> berth.v1.BackUpClusterRequest
-	136, // 135: berth.v1.OperatorService.ListClusterBackups:input_type -> berth.v1.ListClusterBackupsRequest
-	137, // 136: berth.v1.OperatorService.ListMissingImageFiles:input_type -> berth.v1.ListMissingImageFilesRequest
-	68,  // 137: berth.v1.OperatorService.RestoreImageFile:input_type -> berth.v1.SnapshotChunk
-	70,  // 138: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
-	71,  // 139: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
-	138, // 140: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
-	139, // 141: berth.v1.OperatorService.CheckUpgrade:input_type -> berth.v1.CheckUpgradeRequest
-	140, // 142: berth.v1.OperatorService.GetDiagnostics:input_type -> berth.v1.GetDiagnosticsRequest
-	72,  // 143: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
-	74,  // 144: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
-	77,  // 145: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
-	79,  // 146: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
-	81,  // 147: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
-	83,  // 148: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
-	85,  // 149: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
-	2,   // 150: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
-	94,  // 151: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
-	7,   // 152: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
-	9,   // 153: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
-	12,  // 154: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
-	94,  // 155: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
-	15,  // 156: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
-	7,   // 157: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
-	7,   // 158: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
-	19,  // 159: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
-	21,  // 160: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
-	23,  // 161: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
-	25,  // 162: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
-	99,  // 163: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
-	28,  // 164: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
-	31,  // 165: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
-	33,  // 166: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
-	102, // 167: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
-	39,  // 168: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
-	38,  // 169: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
-	102, // 170: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
-	141, // 171: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
-	142, // 172: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
-	143, // 173: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
-	120, // 174: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
-	121, // 175: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
-	144, // 176: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
-	145, // 177: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
-	146, // 178: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
-	147, // 179: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
-	148, // 180: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
-	149, // 181: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
-	150, // 182: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
-	151, // 183: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
-	152, // 184: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
-	153, // 185: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
-	41,  // 186: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
-	103, // 187: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
-	154, // 188: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
-	44,  // 189: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
-	103, // 190: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
-	103, // 191: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
-	155, // 192: berth.v1.NodeService.ClearNodeConditions:output_type -> berth.v1.ClearNodeConditionsResponse
-	156, // 193: berth.v1.NodeService.ListCrashGroups:output_type -> berth.v1.ListCrashGroupsResponse
-	48,  // 194: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
-	50,  // 195: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
-	99,  // 196: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
-	157, // 197: berth.v1.EvaluationService.GetQueue:output_type -> berth.v1.Queue
-	53,  // 198: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
-	106, // 199: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
-	56,  // 200: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
-	106, // 201: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
-	59,  // 202: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
-	61,  // 203: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
-	64,  // 204: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
-	66,  // 205: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
-	68,  // 206: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
-	69,  // 207: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
-	158, // 208: berth.v1.OperatorService.BackUpCluster:output_type -> berth.v1.ClusterBackup
-	159, // 209: berth.v1.OperatorService.ListClusterBackups:output_type -> berth.v1.ListClusterBackupsResponse
-	160, // 210: berth.v1.OperatorService.ListMissingImageFiles:output_type -> berth.v1.ImageFiles
-	160, // 211: berth.v1.OperatorService.RestoreImageFile:output_type -> berth.v1.ImageFiles
-	109, // 212: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	109, // 213: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	161, // 214: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
-	162, // 215: berth.v1.OperatorService.CheckUpgrade:output_type -> berth.v1.UpgradeReport
-	163, // 216: berth.v1.OperatorService.GetDiagnostics:output_type -> berth.v1.Diagnostics
-	73,  // 217: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
-	75,  // 218: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
-	78,  // 219: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
-	80,  // 220: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
-	82,  // 221: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
-	84,  // 222: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
-	86,  // 223: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
-	150, // [150:224] is the sub-list for method output_type
-	76,  // [76:150] is the sub-list for method input_type
+	122, // 102: berth.v1.AllocService.Tunnel:input_type -> berth.v1.TunnelFrame
+	123, // 103: berth.v1.AllocService.SetGuestLogin:input_type -> berth.v1.SetGuestLoginRequest
+	124, // 104: berth.v1.AllocService.ControlAlloc:input_type -> berth.v1.ControlAllocRequest
+	125, // 105: berth.v1.AllocService.ScreenshotAlloc:input_type -> berth.v1.ScreenshotAllocRequest
+	126, // 106: berth.v1.AllocService.SnapshotAlloc:input_type -> berth.v1.SnapshotAllocRequest
+	127, // 107: berth.v1.AllocService.ListAllocSnapshots:input_type -> berth.v1.ListAllocSnapshotsRequest
+	128, // 108: berth.v1.AllocService.RevertAlloc:input_type -> berth.v1.RevertAllocRequest
+	129, // 109: berth.v1.AllocService.DeleteAllocSnapshot:input_type -> berth.v1.DeleteAllocSnapshotRequest
+	130, // 110: berth.v1.AllocService.ListFiles:input_type -> berth.v1.ListFilesRequest
+	131, // 111: berth.v1.AllocService.StatFile:input_type -> berth.v1.StatFileRequest
+	132, // 112: berth.v1.AllocService.GetDiskUsage:input_type -> berth.v1.GetDiskUsageRequest
+	133, // 113: berth.v1.AllocService.ReadFile:input_type -> berth.v1.ReadFileRequest
+	40,  // 114: berth.v1.NodeService.ListNodes:input_type -> berth.v1.ListNodesRequest
+	42,  // 115: berth.v1.NodeService.GetNode:input_type -> berth.v1.GetNodeRequest
+	42,  // 116: berth.v1.NodeService.GetNodeUsage:input_type -> berth.v1.GetNodeRequest
+	43,  // 117: berth.v1.NodeService.SetNodeEligibility:input_type -> berth.v1.SetNodeEligibilityRequest
+	46,  // 118: berth.v1.NodeService.DrainNode:input_type -> berth.v1.DrainNodeRequest
+	45,  // 119: berth.v1.NodeService.SetNodeTaints:input_type -> berth.v1.SetNodeTaintsRequest
+	134, // 120: berth.v1.NodeService.ClearNodeConditions:input_type -> berth.v1.ClearNodeConditionsRequest
+	135, // 121: berth.v1.NodeService.ListCrashGroups:input_type -> berth.v1.ListCrashGroupsRequest
+	47,  // 122: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
+	49,  // 123: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
+	51,  // 124: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
+	136, // 125: berth.v1.EvaluationService.GetQueue:input_type -> berth.v1.GetQueueRequest
+	52,  // 126: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
+	54,  // 127: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
+	55,  // 128: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
+	57,  // 129: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
+	58,  // 130: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
+	60,  // 131: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
+	63,  // 132: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
+	65,  // 133: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
+	67,  // 134: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
+	68,  // 135: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
+	137, // 136: berth.v1.OperatorService.BackUpCluster:input_type -> berth.v1.BackUpClusterRequest
+	138, // 137: berth.v1.OperatorService.ListClusterBackups:input_type -> berth.v1.ListClusterBackupsRequest
+	139, // 138: berth.v1.OperatorService.ListMissingImageFiles:input_type -> berth.v1.ListMissingImageFilesRequest
+	68,  // 139: berth.v1.OperatorService.RestoreImageFile:input_type -> berth.v1.SnapshotChunk
+	70,  // 140: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
+	71,  // 141: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
+	140, // 142: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
+	141, // 143: berth.v1.OperatorService.CheckUpgrade:input_type -> berth.v1.CheckUpgradeRequest
+	142, // 144: berth.v1.OperatorService.GetDiagnostics:input_type -> berth.v1.GetDiagnosticsRequest
+	72,  // 145: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
+	74,  // 146: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
+	77,  // 147: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
+	79,  // 148: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
+	81,  // 149: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
+	83,  // 150: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
+	85,  // 151: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
+	2,   // 152: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
+	94,  // 153: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
+	7,   // 154: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
+	9,   // 155: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
+	12,  // 156: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
+	94,  // 157: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
+	15,  // 158: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
+	7,   // 159: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
+	7,   // 160: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
+	19,  // 161: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
+	21,  // 162: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
+	23,  // 163: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
+	25,  // 164: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
+	99,  // 165: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
+	28,  // 166: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
+	31,  // 167: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
+	33,  // 168: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
+	102, // 169: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
+	39,  // 170: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
+	38,  // 171: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
+	102, // 172: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
+	143, // 173: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
+	144, // 174: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
+	145, // 175: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
+	120, // 176: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
+	121, // 177: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
+	122, // 178: berth.v1.AllocService.Tunnel:output_type -> berth.v1.TunnelFrame
+	146, // 179: berth.v1.AllocService.SetGuestLogin:output_type -> berth.v1.SetGuestLoginResponse
+	147, // 180: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
+	148, // 181: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
+	149, // 182: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
+	150, // 183: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
+	151, // 184: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
+	152, // 185: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
+	153, // 186: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
+	154, // 187: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
+	155, // 188: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
+	156, // 189: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
+	41,  // 190: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
+	103, // 191: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
+	157, // 192: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
+	44,  // 193: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
+	103, // 194: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
+	103, // 195: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
+	158, // 196: berth.v1.NodeService.ClearNodeConditions:output_type -> berth.v1.ClearNodeConditionsResponse
+	159, // 197: berth.v1.NodeService.ListCrashGroups:output_type -> berth.v1.ListCrashGroupsResponse
+	48,  // 198: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
+	50,  // 199: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
+	99,  // 200: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
+	160, // 201: berth.v1.EvaluationService.GetQueue:output_type -> berth.v1.Queue
+	53,  // 202: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
+	106, // 203: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
+	56,  // 204: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
+	106, // 205: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
+	59,  // 206: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
+	61,  // 207: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
+	64,  // 208: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
+	66,  // 209: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
+	68,  // 210: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
+	69,  // 211: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
+	161, // 212: berth.v1.OperatorService.BackUpCluster:output_type -> berth.v1.ClusterBackup
+	162, // 213: berth.v1.OperatorService.ListClusterBackups:output_type -> berth.v1.ListClusterBackupsResponse
+	163, // 214: berth.v1.OperatorService.ListMissingImageFiles:output_type -> berth.v1.ImageFiles
+	163, // 215: berth.v1.OperatorService.RestoreImageFile:output_type -> berth.v1.ImageFiles
+	109, // 216: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	109, // 217: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	164, // 218: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
+	165, // 219: berth.v1.OperatorService.CheckUpgrade:output_type -> berth.v1.UpgradeReport
+	166, // 220: berth.v1.OperatorService.GetDiagnostics:output_type -> berth.v1.Diagnostics
+	73,  // 221: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
+	75,  // 222: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
+	78,  // 223: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
+	80,  // 224: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
+	82,  // 225: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
+	84,  // 226: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
+	86,  // 227: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
+	152, // [152:228] is the sub-list for method output_type
+	76,  // [76:152] is the sub-list for method input_type
 	76,  // [76:76] is the sub-list for extension type_name
 	76,  // [76:76] is the sub-list for extension extendee
 	0,   // [0:76] is the sub-list for field type_name
@@ -7344,6 +7353,7 @@ func file_berth_v1_api_proto_init() {
 	file_berth_v1_scaling_proto_init()
 	file_berth_v1_service_proto_init()
 	file_berth_v1_spec_proto_init()
+	file_berth_v1_tunnel_proto_init()
 	file_berth_v1_usage_proto_init()
 	file_berth_v1_variable_proto_init()
 	file_berth_v1_volume_proto_init()

@@ -747,6 +747,8 @@ const (
 	AllocService_Logs_FullMethodName                = "/berth.v1.AllocService/Logs"
 	AllocService_Exec_FullMethodName                = "/berth.v1.AllocService/Exec"
 	AllocService_Attach_FullMethodName              = "/berth.v1.AllocService/Attach"
+	AllocService_Tunnel_FullMethodName              = "/berth.v1.AllocService/Tunnel"
+	AllocService_SetGuestLogin_FullMethodName       = "/berth.v1.AllocService/SetGuestLogin"
 	AllocService_ControlAlloc_FullMethodName        = "/berth.v1.AllocService/ControlAlloc"
 	AllocService_ScreenshotAlloc_FullMethodName     = "/berth.v1.AllocService/ScreenshotAlloc"
 	AllocService_SnapshotAlloc_FullMethodName       = "/berth.v1.AllocService/SnapshotAlloc"
@@ -787,6 +789,10 @@ type AllocServiceClient interface {
 	// Attach connects to a task's console or display. Over HTTP: a WebSocket at
 	// /v1/allocs/{alloc_id}/attach with the same frames as JSON.
 	Attach(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AttachFrame, AttachFrame], error)
+	// Tunnel connects to a TCP port of a task or VM, and of nothing else. It is available only over gRPC.
+	Tunnel(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[TunnelFrame, TunnelFrame], error)
+	// SetGuestLogin sets a user's password or SSH keys in a running VM, through qemu-guest-agent. Berth stores neither.
+	SetGuestLogin(ctx context.Context, in *SetGuestLoginRequest, opts ...grpc.CallOption) (*SetGuestLoginResponse, error)
 	// ControlAlloc performs a power or execution action on a VM, such as pause, resume or reset.
 	ControlAlloc(ctx context.Context, in *ControlAllocRequest, opts ...grpc.CallOption) (*ControlAllocResponse, error)
 	// ScreenshotAlloc returns a screenshot of a VM's display.
@@ -932,6 +938,29 @@ func (c *allocServiceClient) Attach(ctx context.Context, opts ...grpc.CallOption
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type AllocService_AttachClient = grpc.BidiStreamingClient[AttachFrame, AttachFrame]
 
+func (c *allocServiceClient) Tunnel(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[TunnelFrame, TunnelFrame], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &AllocService_ServiceDesc.Streams[3], AllocService_Tunnel_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[TunnelFrame, TunnelFrame]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type AllocService_TunnelClient = grpc.BidiStreamingClient[TunnelFrame, TunnelFrame]
+
+func (c *allocServiceClient) SetGuestLogin(ctx context.Context, in *SetGuestLoginRequest, opts ...grpc.CallOption) (*SetGuestLoginResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SetGuestLoginResponse)
+	err := c.cc.Invoke(ctx, AllocService_SetGuestLogin_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *allocServiceClient) ControlAlloc(ctx context.Context, in *ControlAllocRequest, opts ...grpc.CallOption) (*ControlAllocResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ControlAllocResponse)
@@ -1024,7 +1053,7 @@ func (c *allocServiceClient) GetDiskUsage(ctx context.Context, in *GetDiskUsageR
 
 func (c *allocServiceClient) ReadFile(ctx context.Context, in *ReadFileRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FileChunk], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &AllocService_ServiceDesc.Streams[3], AllocService_ReadFile_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &AllocService_ServiceDesc.Streams[4], AllocService_ReadFile_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1069,6 +1098,10 @@ type AllocServiceServer interface {
 	// Attach connects to a task's console or display. Over HTTP: a WebSocket at
 	// /v1/allocs/{alloc_id}/attach with the same frames as JSON.
 	Attach(grpc.BidiStreamingServer[AttachFrame, AttachFrame]) error
+	// Tunnel connects to a TCP port of a task or VM, and of nothing else. It is available only over gRPC.
+	Tunnel(grpc.BidiStreamingServer[TunnelFrame, TunnelFrame]) error
+	// SetGuestLogin sets a user's password or SSH keys in a running VM, through qemu-guest-agent. Berth stores neither.
+	SetGuestLogin(context.Context, *SetGuestLoginRequest) (*SetGuestLoginResponse, error)
 	// ControlAlloc performs a power or execution action on a VM, such as pause, resume or reset.
 	ControlAlloc(context.Context, *ControlAllocRequest) (*ControlAllocResponse, error)
 	// ScreenshotAlloc returns a screenshot of a VM's display.
@@ -1128,6 +1161,12 @@ func (UnimplementedAllocServiceServer) Exec(grpc.BidiStreamingServer[ExecFrame, 
 }
 func (UnimplementedAllocServiceServer) Attach(grpc.BidiStreamingServer[AttachFrame, AttachFrame]) error {
 	return status.Error(codes.Unimplemented, "method Attach not implemented")
+}
+func (UnimplementedAllocServiceServer) Tunnel(grpc.BidiStreamingServer[TunnelFrame, TunnelFrame]) error {
+	return status.Error(codes.Unimplemented, "method Tunnel not implemented")
+}
+func (UnimplementedAllocServiceServer) SetGuestLogin(context.Context, *SetGuestLoginRequest) (*SetGuestLoginResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetGuestLogin not implemented")
 }
 func (UnimplementedAllocServiceServer) ControlAlloc(context.Context, *ControlAllocRequest) (*ControlAllocResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ControlAlloc not implemented")
@@ -1330,6 +1369,31 @@ func _AllocService_Attach_Handler(srv interface{}, stream grpc.ServerStream) err
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type AllocService_AttachServer = grpc.BidiStreamingServer[AttachFrame, AttachFrame]
+
+func _AllocService_Tunnel_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(AllocServiceServer).Tunnel(&grpc.GenericServerStream[TunnelFrame, TunnelFrame]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type AllocService_TunnelServer = grpc.BidiStreamingServer[TunnelFrame, TunnelFrame]
+
+func _AllocService_SetGuestLogin_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetGuestLoginRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AllocServiceServer).SetGuestLogin(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AllocService_SetGuestLogin_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AllocServiceServer).SetGuestLogin(ctx, req.(*SetGuestLoginRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
 
 func _AllocService_ControlAlloc_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ControlAllocRequest)
@@ -1540,6 +1604,10 @@ var AllocService_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _AllocService_SignalAlloc_Handler,
 		},
 		{
+			MethodName: "SetGuestLogin",
+			Handler:    _AllocService_SetGuestLogin_Handler,
+		},
+		{
 			MethodName: "ControlAlloc",
 			Handler:    _AllocService_ControlAlloc_Handler,
 		},
@@ -1591,6 +1659,12 @@ var AllocService_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Attach",
 			Handler:       _AllocService_Attach_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "Tunnel",
+			Handler:       _AllocService_Tunnel_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
 		},

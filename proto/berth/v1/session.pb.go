@@ -2261,6 +2261,8 @@ type StreamOrder struct {
 	//	*StreamOrder_CapturePackets
 	//	*StreamOrder_Volume
 	//	*StreamOrder_Drain
+	//	*StreamOrder_Tunnel
+	//	*StreamOrder_SetGuestLogin
 	//	*StreamOrder_ClearConditions
 	Order         isStreamOrder_Order `protobuf_oneof:"order"`
 	unknownFields protoimpl.UnknownFields
@@ -2667,6 +2669,24 @@ func (x *StreamOrder) GetDrain() *DrainAllocRequest {
 	return nil
 }
 
+func (x *StreamOrder) GetTunnel() *TunnelStart {
+	if x != nil {
+		if x, ok := x.Order.(*StreamOrder_Tunnel); ok {
+			return x.Tunnel
+		}
+	}
+	return nil
+}
+
+func (x *StreamOrder) GetSetGuestLogin() *SetGuestLoginRequest {
+	if x != nil {
+		if x, ok := x.Order.(*StreamOrder_SetGuestLogin); ok {
+			return x.SetGuestLogin
+		}
+	}
+	return nil
+}
+
 func (x *StreamOrder) GetClearConditions() *ClearNodeConditionsRequest {
 	if x != nil {
 		if x, ok := x.Order.(*StreamOrder_ClearConditions); ok {
@@ -2835,6 +2855,14 @@ type StreamOrder_Drain struct {
 	Drain *DrainAllocRequest `protobuf:"bytes,82,opt,name=drain,proto3,oneof"`
 }
 
+type StreamOrder_Tunnel struct {
+	Tunnel *TunnelStart `protobuf:"bytes,83,opt,name=tunnel,proto3,oneof"`
+}
+
+type StreamOrder_SetGuestLogin struct {
+	SetGuestLogin *SetGuestLoginRequest `protobuf:"bytes,84,opt,name=set_guest_login,json=setGuestLogin,proto3,oneof"`
+}
+
 type StreamOrder_ClearConditions struct {
 	ClearConditions *ClearNodeConditionsRequest `protobuf:"bytes,100,opt,name=clear_conditions,json=clearConditions,proto3,oneof"`
 }
@@ -2914,6 +2942,10 @@ func (*StreamOrder_CapturePackets) isStreamOrder_Order() {}
 func (*StreamOrder_Volume) isStreamOrder_Order() {}
 
 func (*StreamOrder_Drain) isStreamOrder_Order() {}
+
+func (*StreamOrder_Tunnel) isStreamOrder_Order() {}
+
+func (*StreamOrder_SetGuestLogin) isStreamOrder_Order() {}
 
 func (*StreamOrder_ClearConditions) isStreamOrder_Order() {}
 
@@ -3334,6 +3366,7 @@ type StreamFrame struct {
 	//	*StreamFrame_MachineCheck
 	//	*StreamFrame_Prefetch
 	//	*StreamFrame_Volume
+	//	*StreamFrame_Tunnel
 	//	*StreamFrame_Diagnostics
 	//	*StreamFrame_ClearedConditions
 	Body          isStreamFrame_Body `protobuf_oneof:"body"`
@@ -3612,6 +3645,15 @@ func (x *StreamFrame) GetVolume() *VolumeResult {
 	return nil
 }
 
+func (x *StreamFrame) GetTunnel() *TunnelFrame {
+	if x != nil {
+		if x, ok := x.Body.(*StreamFrame_Tunnel); ok {
+			return x.Tunnel
+		}
+	}
+	return nil
+}
+
 func (x *StreamFrame) GetDiagnostics() *Diagnostics {
 	if x != nil {
 		if x, ok := x.Body.(*StreamFrame_Diagnostics); ok {
@@ -3742,6 +3784,10 @@ type StreamFrame_Volume struct {
 	Volume *VolumeResult `protobuf:"bytes,81,opt,name=volume,proto3,oneof"`
 }
 
+type StreamFrame_Tunnel struct {
+	Tunnel *TunnelFrame `protobuf:"bytes,83,opt,name=tunnel,proto3,oneof"`
+}
+
 type StreamFrame_Diagnostics struct {
 	Diagnostics *Diagnostics `protobuf:"bytes,120,opt,name=diagnostics,proto3,oneof"`
 }
@@ -3801,6 +3847,8 @@ func (*StreamFrame_MachineCheck) isStreamFrame_Body() {}
 func (*StreamFrame_Prefetch) isStreamFrame_Body() {}
 
 func (*StreamFrame_Volume) isStreamFrame_Body() {}
+
+func (*StreamFrame_Tunnel) isStreamFrame_Body() {}
 
 func (*StreamFrame_Diagnostics) isStreamFrame_Body() {}
 
@@ -3924,7 +3972,7 @@ var File_berth_v1_session_proto protoreflect.FileDescriptor
 
 const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x14berth/v1/image.proto\x1a\x19berth/v1/image_peer.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x13berth/v1/mesh.proto\x1a\x1aberth/v1/network_api.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x16berth/v1/peering.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x18berth/v1/telemetry.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1bberth/v1/volume_order.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9d\x01\n" +
+	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x14berth/v1/image.proto\x1a\x19berth/v1/image_peer.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x13berth/v1/mesh.proto\x1a\x1aberth/v1/network_api.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x16berth/v1/peering.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x18berth/v1/telemetry.proto\x1a\x15berth/v1/tunnel.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1bberth/v1/volume_order.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9d\x01\n" +
 	"\x11DrainAllocRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x19\n" +
 	"\balloc_id\x18\x02 \x01(\tR\aallocId\x12:\n" +
@@ -4078,7 +4126,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"results_in\x18\x03 \x01(\x04R\tresultsIn\x12!\n" +
 	"\x04jobs\x18\x04 \x03(\v2\r.berth.v1.JobR\x04jobs\x12'\n" +
 	"\x06allocs\x18\x05 \x03(\v2\x0f.berth.v1.AllocR\x06allocs\x12\x18\n" +
-	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xf6\x13\n" +
+	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xf1\x14\n" +
 	"\vStreamOrder\x12\x1b\n" +
 	"\tstream_id\x18\x01 \x01(\tR\bstreamId\x12<\n" +
 	"\rbackup_access\x18\xc8\x01 \x01(\v2\x16.berth.v1.BackupAccessR\fbackupAccess\x12;\n" +
@@ -4127,7 +4175,9 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\bprefetch\x18\xa0\x01 \x01(\v2\x17.berth.v1.PrefetchOrderH\x00R\bprefetch\x12J\n" +
 	"\x0fcapture_packets\x18P \x01(\v2\x1f.berth.v1.CapturePacketsRequestH\x00R\x0ecapturePackets\x12/\n" +
 	"\x06volume\x18Q \x01(\v2\x15.berth.v1.VolumeOrderH\x00R\x06volume\x123\n" +
-	"\x05drain\x18R \x01(\v2\x1b.berth.v1.DrainAllocRequestH\x00R\x05drain\x12Q\n" +
+	"\x05drain\x18R \x01(\v2\x1b.berth.v1.DrainAllocRequestH\x00R\x05drain\x12/\n" +
+	"\x06tunnel\x18S \x01(\v2\x15.berth.v1.TunnelStartH\x00R\x06tunnel\x12H\n" +
+	"\x0fset_guest_login\x18T \x01(\v2\x1e.berth.v1.SetGuestLoginRequestH\x00R\rsetGuestLogin\x12Q\n" +
 	"\x10clear_conditions\x18d \x01(\v2$.berth.v1.ClearNodeConditionsRequestH\x00R\x0fclearConditionsB\a\n" +
 	"\x05order\"D\n" +
 	"\rSendDiskOrder\x12\x19\n" +
@@ -4152,7 +4202,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x04body\"C\n" +
 	"\n" +
 	"HandedOver\x125\n" +
-	"\bdowntime\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdowntime\"\x9d\f\n" +
+	"\bdowntime\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdowntime\"\xce\f\n" +
 	"\vStreamFrame\x12\x1d\n" +
 	"\tstream_id\x18\x01 \x01(\tH\x00R\bstreamId\x12&\n" +
 	"\x03log\x18\x02 \x01(\v2\x12.berth.v1.LogFrameH\x00R\x03log\x12)\n" +
@@ -4184,7 +4234,8 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x0fmachine_sensors\x18G \x01(\v2#.berth.v1.GetMachineSensorsResponseH\x00R\x0emachineSensors\x12:\n" +
 	"\rmachine_check\x18H \x01(\v2\x13.berth.v1.BmcReportH\x00R\fmachineCheck\x129\n" +
 	"\bprefetch\x18\xa0\x01 \x01(\v2\x1a.berth.v1.PrefetchProgressH\x00R\bprefetch\x120\n" +
-	"\x06volume\x18Q \x01(\v2\x16.berth.v1.VolumeResultH\x00R\x06volume\x129\n" +
+	"\x06volume\x18Q \x01(\v2\x16.berth.v1.VolumeResultH\x00R\x06volume\x12/\n" +
+	"\x06tunnel\x18S \x01(\v2\x15.berth.v1.TunnelFrameH\x00R\x06tunnel\x129\n" +
 	"\vdiagnostics\x18x \x01(\v2\x15.berth.v1.DiagnosticsH\x00R\vdiagnostics\x12V\n" +
 	"\x12cleared_conditions\x18d \x01(\v2%.berth.v1.ClearNodeConditionsResponseH\x00R\x11clearedConditionsB\x06\n" +
 	"\x04body\"R\n" +
@@ -4315,43 +4366,46 @@ var file_berth_v1_session_proto_goTypes = []any{
 	(*PrefetchOrder)(nil),               // 87: berth.v1.PrefetchOrder
 	(*CapturePacketsRequest)(nil),       // 88: berth.v1.CapturePacketsRequest
 	(*VolumeOrder)(nil),                 // 89: berth.v1.VolumeOrder
-	(*ClearNodeConditionsRequest)(nil),  // 90: berth.v1.ClearNodeConditionsRequest
-	(*Migration)(nil),                   // 91: berth.v1.Migration
-	(*LogFrame)(nil),                    // 92: berth.v1.LogFrame
-	(*ExecFrame)(nil),                   // 93: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),           // 94: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                    // 95: berth.v1.FileInfo
-	(*FileChunk)(nil),                   // 96: berth.v1.FileChunk
-	(*AttachFrame)(nil),                 // 97: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),     // 98: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),               // 99: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),  // 100: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                   // 101: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),         // 102: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                   // 103: berth.v1.DiskUsage
-	(*AllocStats)(nil),                  // 104: berth.v1.AllocStats
-	(*GetDeviceStatsResponse)(nil),      // 105: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),     // 106: berth.v1.PartitionDeviceResponse
-	(*PowerMachineResponse)(nil),        // 107: berth.v1.PowerMachineResponse
-	(*GetMachineSensorsResponse)(nil),   // 108: berth.v1.GetMachineSensorsResponse
-	(*BmcReport)(nil),                   // 109: berth.v1.BmcReport
-	(*PrefetchProgress)(nil),            // 110: berth.v1.PrefetchProgress
-	(*VolumeResult)(nil),                // 111: berth.v1.VolumeResult
-	(*Diagnostics)(nil),                 // 112: berth.v1.Diagnostics
-	(*ClearNodeConditionsResponse)(nil), // 113: berth.v1.ClearNodeConditionsResponse
-	(*ResolveImageRequest)(nil),         // 114: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),           // 115: berth.v1.FetchImageRequest
-	(*FindPeersRequest)(nil),            // 116: berth.v1.FindPeersRequest
-	(*AnnounceBlobsRequest)(nil),        // 117: berth.v1.AnnounceBlobsRequest
-	(*OpenPoolRequest)(nil),             // 118: berth.v1.OpenPoolRequest
-	(*OpenVolumeRequest)(nil),           // 119: berth.v1.OpenVolumeRequest
-	(*Image)(nil),                       // 120: berth.v1.Image
-	(*ImageChunk)(nil),                  // 121: berth.v1.ImageChunk
-	(*FindPeersResponse)(nil),           // 122: berth.v1.FindPeersResponse
-	(*AnnounceBlobsResponse)(nil),       // 123: berth.v1.AnnounceBlobsResponse
-	(*PoolAccess)(nil),                  // 124: berth.v1.PoolAccess
-	(*VolumeAccess)(nil),                // 125: berth.v1.VolumeAccess
-	(*CloseVolumeResponse)(nil),         // 126: berth.v1.CloseVolumeResponse
+	(*TunnelStart)(nil),                 // 90: berth.v1.TunnelStart
+	(*SetGuestLoginRequest)(nil),        // 91: berth.v1.SetGuestLoginRequest
+	(*ClearNodeConditionsRequest)(nil),  // 92: berth.v1.ClearNodeConditionsRequest
+	(*Migration)(nil),                   // 93: berth.v1.Migration
+	(*LogFrame)(nil),                    // 94: berth.v1.LogFrame
+	(*ExecFrame)(nil),                   // 95: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),           // 96: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                    // 97: berth.v1.FileInfo
+	(*FileChunk)(nil),                   // 98: berth.v1.FileChunk
+	(*AttachFrame)(nil),                 // 99: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),     // 100: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),               // 101: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),  // 102: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                   // 103: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),         // 104: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                   // 105: berth.v1.DiskUsage
+	(*AllocStats)(nil),                  // 106: berth.v1.AllocStats
+	(*GetDeviceStatsResponse)(nil),      // 107: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),     // 108: berth.v1.PartitionDeviceResponse
+	(*PowerMachineResponse)(nil),        // 109: berth.v1.PowerMachineResponse
+	(*GetMachineSensorsResponse)(nil),   // 110: berth.v1.GetMachineSensorsResponse
+	(*BmcReport)(nil),                   // 111: berth.v1.BmcReport
+	(*PrefetchProgress)(nil),            // 112: berth.v1.PrefetchProgress
+	(*VolumeResult)(nil),                // 113: berth.v1.VolumeResult
+	(*TunnelFrame)(nil),                 // 114: berth.v1.TunnelFrame
+	(*Diagnostics)(nil),                 // 115: berth.v1.Diagnostics
+	(*ClearNodeConditionsResponse)(nil), // 116: berth.v1.ClearNodeConditionsResponse
+	(*ResolveImageRequest)(nil),         // 117: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),           // 118: berth.v1.FetchImageRequest
+	(*FindPeersRequest)(nil),            // 119: berth.v1.FindPeersRequest
+	(*AnnounceBlobsRequest)(nil),        // 120: berth.v1.AnnounceBlobsRequest
+	(*OpenPoolRequest)(nil),             // 121: berth.v1.OpenPoolRequest
+	(*OpenVolumeRequest)(nil),           // 122: berth.v1.OpenVolumeRequest
+	(*Image)(nil),                       // 123: berth.v1.Image
+	(*ImageChunk)(nil),                  // 124: berth.v1.ImageChunk
+	(*FindPeersResponse)(nil),           // 125: berth.v1.FindPeersResponse
+	(*AnnounceBlobsResponse)(nil),       // 126: berth.v1.AnnounceBlobsResponse
+	(*PoolAccess)(nil),                  // 127: berth.v1.PoolAccess
+	(*VolumeAccess)(nil),                // 128: berth.v1.VolumeAccess
+	(*CloseVolumeResponse)(nil),         // 129: berth.v1.CloseVolumeResponse
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
 	38,  // 0: berth.v1.DrainAllocRequest.min_timeout:type_name -> google.protobuf.Duration
@@ -4441,70 +4495,73 @@ var file_berth_v1_session_proto_depIdxs = []int32{
 	88,  // 84: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
 	89,  // 85: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
 	0,   // 86: berth.v1.StreamOrder.drain:type_name -> berth.v1.DrainAllocRequest
-	90,  // 87: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
-	91,  // 88: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	34,  // 89: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	38,  // 90: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	92,  // 91: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	93,  // 92: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	94,  // 93: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	95,  // 94: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	96,  // 95: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	52,  // 96: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	36,  // 97: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	97,  // 98: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	98,  // 99: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	99,  // 100: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	100, // 101: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	31,  // 102: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	33,  // 103: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	101, // 104: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	102, // 105: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	103, // 106: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	104, // 107: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
-	105, // 108: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	106, // 109: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	107, // 110: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
-	108, // 111: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
-	109, // 112: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
-	110, // 113: berth.v1.StreamFrame.prefetch:type_name -> berth.v1.PrefetchProgress
-	111, // 114: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
-	112, // 115: berth.v1.StreamFrame.diagnostics:type_name -> berth.v1.Diagnostics
-	113, // 116: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
-	28,  // 117: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	6,   // 118: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	35,  // 119: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	30,  // 120: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	35,  // 121: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	114, // 122: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	115, // 123: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	2,   // 124: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
-	116, // 125: berth.v1.AgentService.FindPeers:input_type -> berth.v1.FindPeersRequest
-	117, // 126: berth.v1.AgentService.AnnounceBlobs:input_type -> berth.v1.AnnounceBlobsRequest
-	4,   // 127: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
-	118, // 128: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
-	119, // 129: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
-	119, // 130: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
-	0,   // 131: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
-	20,  // 132: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	35,  // 133: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	96,  // 134: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	35,  // 135: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	120, // 136: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	121, // 137: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	3,   // 138: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
-	122, // 139: berth.v1.AgentService.FindPeers:output_type -> berth.v1.FindPeersResponse
-	123, // 140: berth.v1.AgentService.AnnounceBlobs:output_type -> berth.v1.AnnounceBlobsResponse
-	5,   // 141: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
-	124, // 142: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
-	125, // 143: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
-	126, // 144: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
-	1,   // 145: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
-	132, // [132:146] is the sub-list for method output_type
-	118, // [118:132] is the sub-list for method input_type
-	118, // [118:118] is the sub-list for extension type_name
-	118, // [118:118] is the sub-list for extension extendee
-	0,   // [0:118] is the sub-list for field type_name
+	90,  // 87: berth.v1.StreamOrder.tunnel:type_name -> berth.v1.TunnelStart
+	91,  // 88: berth.v1.StreamOrder.set_guest_login:type_name -> berth.v1.SetGuestLoginRequest
+	92,  // 89: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
+	93,  // 90: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	34,  // 91: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	38,  // 92: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	94,  // 93: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	95,  // 94: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	96,  // 95: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	97,  // 96: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	98,  // 97: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	52,  // 98: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	36,  // 99: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	99,  // 100: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	100, // 101: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	101, // 102: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	102, // 103: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	31,  // 104: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	33,  // 105: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	103, // 106: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	104, // 107: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	105, // 108: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	106, // 109: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
+	107, // 110: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	108, // 111: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	109, // 112: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
+	110, // 113: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
+	111, // 114: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
+	112, // 115: berth.v1.StreamFrame.prefetch:type_name -> berth.v1.PrefetchProgress
+	113, // 116: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
+	114, // 117: berth.v1.StreamFrame.tunnel:type_name -> berth.v1.TunnelFrame
+	115, // 118: berth.v1.StreamFrame.diagnostics:type_name -> berth.v1.Diagnostics
+	116, // 119: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
+	28,  // 120: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	6,   // 121: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	35,  // 122: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	30,  // 123: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	35,  // 124: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	117, // 125: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	118, // 126: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	2,   // 127: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
+	119, // 128: berth.v1.AgentService.FindPeers:input_type -> berth.v1.FindPeersRequest
+	120, // 129: berth.v1.AgentService.AnnounceBlobs:input_type -> berth.v1.AnnounceBlobsRequest
+	4,   // 130: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
+	121, // 131: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
+	122, // 132: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
+	122, // 133: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
+	0,   // 134: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
+	20,  // 135: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	35,  // 136: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	98,  // 137: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	35,  // 138: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	123, // 139: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	124, // 140: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	3,   // 141: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
+	125, // 142: berth.v1.AgentService.FindPeers:output_type -> berth.v1.FindPeersResponse
+	126, // 143: berth.v1.AgentService.AnnounceBlobs:output_type -> berth.v1.AnnounceBlobsResponse
+	5,   // 144: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
+	127, // 145: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
+	128, // 146: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
+	129, // 147: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
+	1,   // 148: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
+	135, // [135:149] is the sub-list for method output_type
+	121, // [121:135] is the sub-list for method input_type
+	121, // [121:121] is the sub-list for extension type_name
+	121, // [121:121] is the sub-list for extension extendee
+	0,   // [0:121] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
@@ -4533,6 +4590,7 @@ func file_berth_v1_session_proto_init() {
 	file_berth_v1_resource_proto_init()
 	file_berth_v1_service_proto_init()
 	file_berth_v1_telemetry_proto_init()
+	file_berth_v1_tunnel_proto_init()
 	file_berth_v1_usage_proto_init()
 	file_berth_v1_variable_proto_init()
 	file_berth_v1_volume_proto_init()
@@ -4608,6 +4666,8 @@ func file_berth_v1_session_proto_init() {
 		(*StreamOrder_CapturePackets)(nil),
 		(*StreamOrder_Volume)(nil),
 		(*StreamOrder_Drain)(nil),
+		(*StreamOrder_Tunnel)(nil),
+		(*StreamOrder_SetGuestLogin)(nil),
 		(*StreamOrder_ClearConditions)(nil),
 	}
 	file_berth_v1_session_proto_msgTypes[33].OneofWrappers = []any{
@@ -4643,6 +4703,7 @@ func file_berth_v1_session_proto_init() {
 		(*StreamFrame_MachineCheck)(nil),
 		(*StreamFrame_Prefetch)(nil),
 		(*StreamFrame_Volume)(nil),
+		(*StreamFrame_Tunnel)(nil),
 		(*StreamFrame_Diagnostics)(nil),
 		(*StreamFrame_ClearedConditions)(nil),
 	}

@@ -87,11 +87,11 @@ var identifiers = map[protoreflect.Name]bool{
 	"kind": true, "name": true, "id": true, "job": true, "group": true, "task": true, "node": true, "path": true, "machine": true,
 	"action": true, "signal": true, "channel": true, "alloc_id": true, "node_id": true, "server_id": true,
 	"deployment_id": true, "evaluation_id": true, "disk_id": true, "device_id": true, "server": true, "role": true, "mode": true,
-	"repository": true, "digest": true,
+	"repository": true, "digest": true, "user": true,
 }
 
 // switches are the options that change what a privileged call does.
-var switches = map[protoreflect.Name]bool{"finish": true, "force": true, "revoke": true}
+var switches = map[protoreflect.Name]bool{"finish": true, "force": true, "revoke": true, "replace_keys": true}
 
 // Target returns the names and IDs in a request, which may be nil, and in its direct children.
 func Target(req proto.Message) map[string]string {
@@ -110,6 +110,8 @@ func collect(m protoreflect.Message, prefix string, target map[string]string) {
 			collect(value.Message(), string(field.Name())+".", target)
 		case field.Kind() == protoreflect.BoolKind && switches[field.Name()]:
 			target[prefix+string(field.Name())] = "true"
+		case field.Kind() == protoreflect.Uint32Kind && field.Name() == "port":
+			target[prefix+"port"] = value.String()
 		case field.Kind() == protoreflect.StringKind && identifiers[field.Name()]:
 			target[prefix+string(field.Name())] = truncate(value.String())
 		}
