@@ -1,4 +1,4 @@
-// Package access serves user requests on allocations: logs, files, exec, signals and restarts. For
+// Package access serves user requests on allocations: logs, files, exec, tunnels, signals and restarts. For
 // VMs it also serves consoles, displays, power control, snapshots and disk copies. Each request
 // arrives as a StreamOrder over the agent's session, and is served on a stream that the agent
 // opens to the server.
@@ -49,6 +49,7 @@ type Server struct {
 	clearConditions func(types []string) (cleared []string, err error)
 
 	prefetcher Prefetcher
+	tunnels    tunnelCounts
 
 	networks   Networks
 	capturesMu sync.Mutex
@@ -154,6 +155,10 @@ func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sen
 		return s.diagnose(o.Diagnostics, out)
 	case *berthv1.StreamOrder_Drain:
 		return s.drain(ctx, o.Drain)
+	case *berthv1.StreamOrder_Tunnel:
+		return s.tunnel(ctx, o.Tunnel, out, in)
+	case *berthv1.StreamOrder_SetGuestLogin:
+		return s.setGuestLogin(ctx, o.SetGuestLogin)
 	case *berthv1.StreamOrder_Attach:
 		return s.attach(ctx, order, out, in)
 	}

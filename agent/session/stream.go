@@ -343,8 +343,9 @@ func (s *session) handleAck(ack *berthv1.ReportAck) {
 
 // openStream serves a stream concurrently with the session.
 func (s *session) openStream(ctx context.Context, order *berthv1.StreamOrder) {
-	// Drains take no slot, so that users' streams cannot make a stopping instance lose requests.
-	limited, busy := order.GetDrain() == nil, false
+	// Drains take no slot, so that users' streams cannot make a stopping instance lose requests. Tunnels have
+	// their own limits.
+	limited, busy := order.GetDrain() == nil && order.GetTunnel() == nil, false
 	if limited {
 		select {
 		case s.slots <- struct{}{}:

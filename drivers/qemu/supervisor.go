@@ -118,6 +118,7 @@ func (s *supervisor) watchVM(ctx context.Context) *drivers.Exit {
 		case err == nil:
 			s.mon = mon
 			s.t.cancelInterruptedCopy(ctx, mon)
+			s.t.removeForward(ctx, mon)
 			close(s.connected)
 		case ctx.Err() != nil:
 			return nil

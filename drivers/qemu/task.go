@@ -36,6 +36,8 @@ type task struct {
 	sent atomic.Bool
 	// agentLock serializes access to the guest agent, which serves one client at a time.
 	agentLock chan struct{}
+	// forwardLock is held while a temporary forward exists (dialUser).
+	forwardLock chan struct{}
 	// diskLock is held by operations that need stable disks (lockDisks).
 	diskLock chan struct{}
 
@@ -64,7 +66,7 @@ func (d *Driver) track(t *drivers.Task, r *record, process *process) (*task, err
 	vm := &task{
 		id: t.ID, d: d, dir: stateDir(t.Dirs.State), spec: t, latest: t, config: c, group: host.TaskGroup(t.ID, t.BestEffort != nil),
 		watchers: newWatchers(r, r.Ready || c.GetReady() == "" || c.GetReady() == "started"), exited: make(chan struct{}),
-		opLock: make(chan struct{}, 1), agentLock: make(chan struct{}, 1), diskLock: make(chan struct{}, 1),
+		opLock: make(chan struct{}, 1), agentLock: make(chan struct{}, 1), diskLock: make(chan struct{}, 1), forwardLock: make(chan struct{}, 1),
 	}
 	d.tasks[t.ID] = vm
 	if r.Phase != phaseSuspended || vm.dir.exit() != nil {
