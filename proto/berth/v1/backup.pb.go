@@ -339,7 +339,14 @@ type CaptureImagesRequest struct {
 	//
 	//	*CaptureImagesRequest_Alloc
 	//	*CaptureImagesRequest_Backup
-	From          isCaptureImagesRequest_From `protobuf_oneof:"from"`
+	From isCaptureImagesRequest_From `protobuf_oneof:"from"`
+	// Store shared images, whatever the namespace. Needs image-write.
+	Shared bool `protobuf:"varint,75,opt,name=shared,proto3" json:"shared,omitempty"`
+	// Delete a namespace's images after 15 minutes unless a job has used them.
+	ExpireUnused bool `protobuf:"varint,76,opt,name=expire_unused,json=expireUnused,proto3" json:"expire_unused,omitempty"`
+	// The namespace that owns the images. Empty: they are shared if the caller has image-write, and
+	// otherwise belong to "default".
+	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -411,6 +418,27 @@ func (x *CaptureImagesRequest) GetBackup() *BackupRef {
 		}
 	}
 	return nil
+}
+
+func (x *CaptureImagesRequest) GetShared() bool {
+	if x != nil {
+		return x.Shared
+	}
+	return false
+}
+
+func (x *CaptureImagesRequest) GetExpireUnused() bool {
+	if x != nil {
+		return x.ExpireUnused
+	}
+	return false
+}
+
+func (x *CaptureImagesRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
 }
 
 type isCaptureImagesRequest_From interface {
@@ -1346,12 +1374,15 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x12\n" +
 	"\x04data\x18\x03 \x01(\fR\x04data\x12\x12\n" +
-	"\x04size\x18\x04 \x01(\x04R\x04size\"\xb9\x01\n" +
+	"\x04size\x18\x04 \x01(\x04R\x04size\"\x94\x02\n" +
 	"\x14CaptureImagesRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x124\n" +
 	"\x05alloc\x18\x03 \x01(\v2\x1c.berth.v1.ExportAllocRequestH\x00R\x05alloc\x12-\n" +
-	"\x06backup\x18\x04 \x01(\v2\x13.berth.v1.BackupRefH\x00R\x06backupB\x06\n" +
+	"\x06backup\x18\x04 \x01(\v2\x13.berth.v1.BackupRefH\x00R\x06backup\x12\x16\n" +
+	"\x06shared\x18K \x01(\bR\x06shared\x12#\n" +
+	"\rexpire_unused\x18L \x01(\bR\fexpireUnused\x12\x1c\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespaceB\x06\n" +
 	"\x04from\"J\n" +
 	"\rCapturedImage\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12%\n" +

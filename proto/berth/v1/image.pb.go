@@ -25,7 +25,8 @@ const (
 )
 
 // Image is a disk image or kernel stored in the cluster. Several images can share a name: the name
-// alone refers to the latest, and "name@sha256:..." to a specific one.
+// alone refers to the latest, and "name@sha256:..." to a specific one. A name resolves in the
+// namespace first, and then among the shared images.
 type Image struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -53,9 +54,13 @@ type Image struct {
 	// that boots from the image.
 	ExtraDisks []*ImageDisk `protobuf:"bytes,13,rep,name=extra_disks,json=extraDisks,proto3" json:"extra_disks,omitempty"`
 	// No reachable server has the image's file. Set in responses.
-	Missing        bool   `protobuf:"varint,14,opt,name=missing,proto3" json:"missing,omitempty"`
-	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
-	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
+	Missing bool `protobuf:"varint,14,opt,name=missing,proto3" json:"missing,omitempty"`
+	// The namespace that owns the image. Empty: the image is shared by all namespaces. Servers set it.
+	Namespace string `protobuf:"bytes,75,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// When the image is deleted, unless a job has used it by then. Servers set it for the disks of a clone.
+	ExpireTime     *timestamppb.Timestamp `protobuf:"bytes,76,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	CreateRevision uint64                 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
+	ModifyRevision uint64                 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -188,6 +193,20 @@ func (x *Image) GetMissing() bool {
 	return false
 }
 
+func (x *Image) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *Image) GetExpireTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ExpireTime
+	}
+	return nil
+}
+
 func (x *Image) GetCreateRevision() uint64 {
 	if x != nil {
 		return x.CreateRevision
@@ -275,7 +294,12 @@ type ImportImageRequest struct {
 	// In the first message: the content's checksum, as "sha256:..." or "sha512:...".
 	Checksum string `protobuf:"bytes,2,opt,name=checksum,proto3" json:"checksum,omitempty"`
 	// The next bytes, at most 1 MiB.
-	Data          []byte `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`
+	Data []byte `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`
+	// In the first message: store a shared image, whatever the namespace. Needs image-write.
+	Shared bool `protobuf:"varint,75,opt,name=shared,proto3" json:"shared,omitempty"`
+	// In the first message: the namespace that owns the image. Empty: the image is shared if the caller
+	// has image-write, and otherwise belongs to "default".
+	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -331,9 +355,160 @@ func (x *ImportImageRequest) GetData() []byte {
 	return nil
 }
 
+func (x *ImportImageRequest) GetShared() bool {
+	if x != nil {
+		return x.Shared
+	}
+	return false
+}
+
+func (x *ImportImageRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+// DownloadImageProgress is the state of a download.
+type DownloadImageProgress struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Human-readable name of the step, such as "downloading".
+	Step string `protobuf:"bytes,1,opt,name=step,proto3" json:"step,omitempty"`
+	// Bytes received and total bytes. 0: unknown.
+	Done  uint64 `protobuf:"varint,2,opt,name=done,proto3" json:"done,omitempty"`
+	Total uint64 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`
+	// The stored image. Set in the last message.
+	Image         *Image `protobuf:"bytes,4,opt,name=image,proto3" json:"image,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DownloadImageProgress) Reset() {
+	*x = DownloadImageProgress{}
+	mi := &file_berth_v1_image_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DownloadImageProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DownloadImageProgress) ProtoMessage() {}
+
+func (x *DownloadImageProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_image_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DownloadImageProgress.ProtoReflect.Descriptor instead.
+func (*DownloadImageProgress) Descriptor() ([]byte, []int) {
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *DownloadImageProgress) GetStep() string {
+	if x != nil {
+		return x.Step
+	}
+	return ""
+}
+
+func (x *DownloadImageProgress) GetDone() uint64 {
+	if x != nil {
+		return x.Done
+	}
+	return 0
+}
+
+func (x *DownloadImageProgress) GetTotal() uint64 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
+func (x *DownloadImageProgress) GetImage() *Image {
+	if x != nil {
+		return x.Image
+	}
+	return nil
+}
+
+// MoveImageRequest moves all versions of an image, with the additional disks of an OVA.
+type MoveImageRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// True publishes the namespace's image. False moves the shared image into the namespace.
+	Shared bool `protobuf:"varint,2,opt,name=shared,proto3" json:"shared,omitempty"`
+	// Namespace. Empty: "default".
+	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MoveImageRequest) Reset() {
+	*x = MoveImageRequest{}
+	mi := &file_berth_v1_image_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MoveImageRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MoveImageRequest) ProtoMessage() {}
+
+func (x *MoveImageRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_image_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MoveImageRequest.ProtoReflect.Descriptor instead.
+func (*MoveImageRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *MoveImageRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *MoveImageRequest) GetShared() bool {
+	if x != nil {
+		return x.Shared
+	}
+	return false
+}
+
+func (x *MoveImageRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
 // ListImagesRequest selects images.
 type ListImagesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
+	// Namespace. Empty: "default". "*": all.
+	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
 	// Maximum time to block, at most 10m.
@@ -356,7 +531,7 @@ type ListImagesRequest struct {
 
 func (x *ListImagesRequest) Reset() {
 	*x = ListImagesRequest{}
-	mi := &file_berth_v1_image_proto_msgTypes[3]
+	mi := &file_berth_v1_image_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -368,7 +543,7 @@ func (x *ListImagesRequest) String() string {
 func (*ListImagesRequest) ProtoMessage() {}
 
 func (x *ListImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[3]
+	mi := &file_berth_v1_image_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -381,7 +556,14 @@ func (x *ListImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImagesRequest.ProtoReflect.Descriptor instead.
 func (*ListImagesRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ListImagesRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
 }
 
 func (x *ListImagesRequest) GetIndex() uint64 {
@@ -440,7 +622,7 @@ func (x *ListImagesRequest) GetPageToken() string {
 	return ""
 }
 
-// ListImagesResponse is a page of images, sorted by name and then newest first.
+// ListImagesResponse is a page of images, sorted by namespace (shared images first), by name and then newest first.
 type ListImagesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Images        []*Image               `protobuf:"bytes,1,rep,name=images,proto3" json:"images,omitempty"`
@@ -451,7 +633,7 @@ type ListImagesResponse struct {
 
 func (x *ListImagesResponse) Reset() {
 	*x = ListImagesResponse{}
-	mi := &file_berth_v1_image_proto_msgTypes[4]
+	mi := &file_berth_v1_image_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -463,7 +645,7 @@ func (x *ListImagesResponse) String() string {
 func (*ListImagesResponse) ProtoMessage() {}
 
 func (x *ListImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[4]
+	mi := &file_berth_v1_image_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -476,7 +658,7 @@ func (x *ListImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImagesResponse.ProtoReflect.Descriptor instead.
 func (*ListImagesResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListImagesResponse) GetImages() []*Image {
@@ -497,6 +679,10 @@ func (x *ListImagesResponse) GetNextPageToken() string {
 type GetImageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Ignore the namespace's images.
+	Shared bool `protobuf:"varint,75,opt,name=shared,proto3" json:"shared,omitempty"`
+	// Namespace. Empty: "default".
+	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
 	// Maximum time to block, at most 10m.
@@ -511,7 +697,7 @@ type GetImageRequest struct {
 
 func (x *GetImageRequest) Reset() {
 	*x = GetImageRequest{}
-	mi := &file_berth_v1_image_proto_msgTypes[5]
+	mi := &file_berth_v1_image_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -523,7 +709,7 @@ func (x *GetImageRequest) String() string {
 func (*GetImageRequest) ProtoMessage() {}
 
 func (x *GetImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[5]
+	mi := &file_berth_v1_image_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -536,12 +722,26 @@ func (x *GetImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetImageRequest.ProtoReflect.Descriptor instead.
 func (*GetImageRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GetImageRequest) GetName() string {
 	if x != nil {
 		return x.Name
+	}
+	return ""
+}
+
+func (x *GetImageRequest) GetShared() bool {
+	if x != nil {
+		return x.Shared
+	}
+	return false
+}
+
+func (x *GetImageRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
 	}
 	return ""
 }
@@ -579,14 +779,19 @@ type DeleteImageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Delete the image even if jobs reference it. Their new instances will fail to start.
-	Force         bool `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
+	Force bool `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
+	// Ignore the namespace's images.
+	Shared bool `protobuf:"varint,75,opt,name=shared,proto3" json:"shared,omitempty"`
+	// The namespace in which the name resolves. Empty: "default", but a shared image takes precedence if
+	// the caller has image-write.
+	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeleteImageRequest) Reset() {
 	*x = DeleteImageRequest{}
-	mi := &file_berth_v1_image_proto_msgTypes[6]
+	mi := &file_berth_v1_image_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -598,7 +803,7 @@ func (x *DeleteImageRequest) String() string {
 func (*DeleteImageRequest) ProtoMessage() {}
 
 func (x *DeleteImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[6]
+	mi := &file_berth_v1_image_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -611,7 +816,7 @@ func (x *DeleteImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteImageRequest.ProtoReflect.Descriptor instead.
 func (*DeleteImageRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DeleteImageRequest) GetName() string {
@@ -628,6 +833,20 @@ func (x *DeleteImageRequest) GetForce() bool {
 	return false
 }
 
+func (x *DeleteImageRequest) GetShared() bool {
+	if x != nil {
+		return x.Shared
+	}
+	return false
+}
+
+func (x *DeleteImageRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
 // DeleteImageResponse lists the deleted images.
 type DeleteImageResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -638,7 +857,7 @@ type DeleteImageResponse struct {
 
 func (x *DeleteImageResponse) Reset() {
 	*x = DeleteImageResponse{}
-	mi := &file_berth_v1_image_proto_msgTypes[7]
+	mi := &file_berth_v1_image_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -650,7 +869,7 @@ func (x *DeleteImageResponse) String() string {
 func (*DeleteImageResponse) ProtoMessage() {}
 
 func (x *DeleteImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[7]
+	mi := &file_berth_v1_image_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -663,7 +882,7 @@ func (x *DeleteImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteImageResponse.ProtoReflect.Descriptor instead.
 func (*DeleteImageResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DeleteImageResponse) GetDigests() []string {
@@ -675,15 +894,22 @@ func (x *DeleteImageResponse) GetDigests() []string {
 
 // ImageRegistered adds an image to the cluster or updates its metadata.
 type ImageRegistered struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Image         *Image                 `protobuf:"bytes,1,opt,name=image,proto3" json:"image,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Image *Image                 `protobuf:"bytes,1,opt,name=image,proto3" json:"image,omitempty"`
+	// More images of the same namespace, which are added first. All are added or none.
+	Others []*Image `protobuf:"bytes,75,rep,name=others,proto3" json:"others,omitempty"`
+	// ID of the namespace when the upload began.
+	NamespaceId string `protobuf:"bytes,76,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
+	// The caller's limits on the namespace's images: their size with its container images, and their number.
+	MaxMib        *uint64 `protobuf:"varint,77,opt,name=max_mib,json=maxMib,proto3,oneof" json:"max_mib,omitempty"`
+	MaxCount      *uint32 `protobuf:"varint,78,opt,name=max_count,json=maxCount,proto3,oneof" json:"max_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ImageRegistered) Reset() {
 	*x = ImageRegistered{}
-	mi := &file_berth_v1_image_proto_msgTypes[8]
+	mi := &file_berth_v1_image_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -695,7 +921,7 @@ func (x *ImageRegistered) String() string {
 func (*ImageRegistered) ProtoMessage() {}
 
 func (x *ImageRegistered) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[8]
+	mi := &file_berth_v1_image_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -708,7 +934,7 @@ func (x *ImageRegistered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageRegistered.ProtoReflect.Descriptor instead.
 func (*ImageRegistered) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ImageRegistered) GetImage() *Image {
@@ -718,18 +944,48 @@ func (x *ImageRegistered) GetImage() *Image {
 	return nil
 }
 
+func (x *ImageRegistered) GetOthers() []*Image {
+	if x != nil {
+		return x.Others
+	}
+	return nil
+}
+
+func (x *ImageRegistered) GetNamespaceId() string {
+	if x != nil {
+		return x.NamespaceId
+	}
+	return ""
+}
+
+func (x *ImageRegistered) GetMaxMib() uint64 {
+	if x != nil && x.MaxMib != nil {
+		return *x.MaxMib
+	}
+	return 0
+}
+
+func (x *ImageRegistered) GetMaxCount() uint32 {
+	if x != nil && x.MaxCount != nil {
+		return *x.MaxCount
+	}
+	return 0
+}
+
 // ImageDeleted deletes images with one name.
 type ImageDeleted struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Digests       []string               `protobuf:"bytes,2,rep,name=digests,proto3" json:"digests,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Name    string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Digests []string               `protobuf:"bytes,2,rep,name=digests,proto3" json:"digests,omitempty"`
+	// Empty: shared images.
+	Namespace     string `protobuf:"bytes,75,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ImageDeleted) Reset() {
 	*x = ImageDeleted{}
-	mi := &file_berth_v1_image_proto_msgTypes[9]
+	mi := &file_berth_v1_image_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -741,7 +997,7 @@ func (x *ImageDeleted) String() string {
 func (*ImageDeleted) ProtoMessage() {}
 
 func (x *ImageDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[9]
+	mi := &file_berth_v1_image_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -754,7 +1010,7 @@ func (x *ImageDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageDeleted.ProtoReflect.Descriptor instead.
 func (*ImageDeleted) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ImageDeleted) GetName() string {
@@ -771,6 +1027,13 @@ func (x *ImageDeleted) GetDigests() []string {
 	return nil
 }
 
+func (x *ImageDeleted) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
 // FetchImageRequest requests an image's content.
 type FetchImageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -784,7 +1047,7 @@ type FetchImageRequest struct {
 
 func (x *FetchImageRequest) Reset() {
 	*x = FetchImageRequest{}
-	mi := &file_berth_v1_image_proto_msgTypes[10]
+	mi := &file_berth_v1_image_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -796,7 +1059,7 @@ func (x *FetchImageRequest) String() string {
 func (*FetchImageRequest) ProtoMessage() {}
 
 func (x *FetchImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[10]
+	mi := &file_berth_v1_image_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -809,7 +1072,7 @@ func (x *FetchImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchImageRequest.ProtoReflect.Descriptor instead.
 func (*FetchImageRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *FetchImageRequest) GetDigest() string {
@@ -837,7 +1100,7 @@ type ImageChunk struct {
 
 func (x *ImageChunk) Reset() {
 	*x = ImageChunk{}
-	mi := &file_berth_v1_image_proto_msgTypes[11]
+	mi := &file_berth_v1_image_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -849,7 +1112,7 @@ func (x *ImageChunk) String() string {
 func (*ImageChunk) ProtoMessage() {}
 
 func (x *ImageChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[11]
+	mi := &file_berth_v1_image_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -862,7 +1125,7 @@ func (x *ImageChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageChunk.ProtoReflect.Descriptor instead.
 func (*ImageChunk) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ImageChunk) GetData() []byte {
@@ -881,15 +1144,17 @@ func (x *ImageChunk) GetOffset() int64 {
 
 // ResolveImageRequest requests the image that a name currently refers to.
 type ResolveImageRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Namespace of the task that needs the image. Empty: only shared images.
+	Namespace     string `protobuf:"bytes,75,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ResolveImageRequest) Reset() {
 	*x = ResolveImageRequest{}
-	mi := &file_berth_v1_image_proto_msgTypes[12]
+	mi := &file_berth_v1_image_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -901,7 +1166,7 @@ func (x *ResolveImageRequest) String() string {
 func (*ResolveImageRequest) ProtoMessage() {}
 
 func (x *ResolveImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[12]
+	mi := &file_berth_v1_image_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -914,12 +1179,19 @@ func (x *ResolveImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveImageRequest.ProtoReflect.Descriptor instead.
 func (*ResolveImageRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ResolveImageRequest) GetName() string {
 	if x != nil {
 		return x.Name
+	}
+	return ""
+}
+
+func (x *ResolveImageRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
 	}
 	return ""
 }
@@ -933,7 +1205,7 @@ type CopyImageResponse struct {
 
 func (x *CopyImageResponse) Reset() {
 	*x = CopyImageResponse{}
-	mi := &file_berth_v1_image_proto_msgTypes[13]
+	mi := &file_berth_v1_image_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -945,7 +1217,7 @@ func (x *CopyImageResponse) String() string {
 func (*CopyImageResponse) ProtoMessage() {}
 
 func (x *CopyImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[13]
+	mi := &file_berth_v1_image_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -958,14 +1230,14 @@ func (x *CopyImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyImageResponse.ProtoReflect.Descriptor instead.
 func (*CopyImageResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{15}
 }
 
 var File_berth_v1_image_proto protoreflect.FileDescriptor
 
 const file_berth_v1_image_proto_rawDesc = "" +
 	"\n" +
-	"\x14berth/v1/image.proto\x12\bberth.v1\x1a\x19berth/v1/image_peer.proto\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf5\x03\n" +
+	"\x14berth/v1/image.proto\x12\bberth.v1\x1a\x1eberth/v1/image_catalogue.proto\x1a\x19berth/v1/image_peer.proto\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xdc\x04\n" +
 	"\x05Image\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\tR\x06digest\x12\x12\n" +
@@ -983,18 +1255,33 @@ const file_berth_v1_image_proto_rawDesc = "" +
 	"\x04jobs\x18\f \x03(\tR\x04jobs\x12:\n" +
 	"\vextra_disks\x18\r \x03(\v2\x13.berth.v1.ImageDiskB\x04\xf0\xe0\x18\x02R\n" +
 	"extraDisks\x12\x18\n" +
-	"\amissing\x18\x0e \x01(\bR\amissing\x12'\n" +
+	"\amissing\x18\x0e \x01(\bR\amissing\x12\"\n" +
+	"\tnamespace\x18K \x01(\tB\x04\xf0\xe0\x18\x04R\tnamespace\x12A\n" +
+	"\vexpire_time\x18L \x01(\v2\x1a.google.protobuf.TimestampB\x04\xf0\xe0\x18\x04R\n" +
+	"expireTime\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"X\n" +
 	"\tImageDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05image\x18\x02 \x01(\tR\x05image\x12!\n" +
-	"\fvirtual_size\x18\x03 \x01(\x04R\vvirtualSize\"k\n" +
+	"\fvirtual_size\x18\x03 \x01(\x04R\vvirtualSize\"\xa1\x01\n" +
 	"\x12ImportImageRequest\x12%\n" +
 	"\x05image\x18\x01 \x01(\v2\x0f.berth.v1.ImageR\x05image\x12\x1a\n" +
 	"\bchecksum\x18\x02 \x01(\tR\bchecksum\x12\x12\n" +
-	"\x04data\x18\x03 \x01(\fR\x04data\"\xfa\x01\n" +
-	"\x11ListImagesRequest\x12\x14\n" +
+	"\x04data\x18\x03 \x01(\fR\x04data\x12\x16\n" +
+	"\x06shared\x18K \x01(\bR\x06shared\x12\x1c\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\"|\n" +
+	"\x15DownloadImageProgress\x12\x12\n" +
+	"\x04step\x18\x01 \x01(\tR\x04step\x12\x12\n" +
+	"\x04done\x18\x02 \x01(\x04R\x04done\x12\x14\n" +
+	"\x05total\x18\x03 \x01(\x04R\x05total\x12%\n" +
+	"\x05image\x18\x04 \x01(\v2\x0f.berth.v1.ImageR\x05image\"\\\n" +
+	"\x10MoveImageRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06shared\x18\x02 \x01(\bR\x06shared\x12\x1c\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\"\x98\x02\n" +
+	"\x11ListImagesRequest\x12\x1c\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05index\x18e \x01(\x04R\x05index\x12-\n" +
 	"\x04wait\x18f \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12\x14\n" +
 	"\x05stale\x18g \x01(\bR\x05stale\x12\x1e\n" +
@@ -1008,38 +1295,55 @@ const file_berth_v1_image_proto_rawDesc = "" +
 	"page_token\x18r \x01(\tR\tpageToken\"e\n" +
 	"\x12ListImagesResponse\x12'\n" +
 	"\x06images\x18\x01 \x03(\v2\x0f.berth.v1.ImageR\x06images\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xa0\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xd6\x01\n" +
 	"\x0fGetImageRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06shared\x18K \x01(\bR\x06shared\x12\x1c\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05index\x18e \x01(\x04R\x05index\x12-\n" +
 	"\x04wait\x18f \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12\x14\n" +
 	"\x05stale\x18g \x01(\bR\x05stale\x12\x1e\n" +
 	"\n" +
 	"consistent\x18h \x01(\bR\n" +
-	"consistent\">\n" +
+	"consistent\"t\n" +
 	"\x12DeleteImageRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05force\x18\x02 \x01(\bR\x05force\"/\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\x12\x16\n" +
+	"\x06shared\x18K \x01(\bR\x06shared\x12\x1c\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\"/\n" +
 	"\x13DeleteImageResponse\x12\x18\n" +
-	"\adigests\x18\x01 \x03(\tR\adigests\"8\n" +
+	"\adigests\x18\x01 \x03(\tR\adigests\"\xf6\x01\n" +
 	"\x0fImageRegistered\x12%\n" +
-	"\x05image\x18\x01 \x01(\v2\x0f.berth.v1.ImageR\x05image\"<\n" +
+	"\x05image\x18\x01 \x01(\v2\x0f.berth.v1.ImageR\x05image\x12-\n" +
+	"\x06others\x18K \x03(\v2\x0f.berth.v1.ImageB\x04\xf0\xe0\x18\x04R\x06others\x12'\n" +
+	"\fnamespace_id\x18L \x01(\tB\x04\xf0\xe0\x18\x04R\vnamespaceId\x12\"\n" +
+	"\amax_mib\x18M \x01(\x04B\x04\xf0\xe0\x18\x04H\x00R\x06maxMib\x88\x01\x01\x12&\n" +
+	"\tmax_count\x18N \x01(\rB\x04\xf0\xe0\x18\x04H\x01R\bmaxCount\x88\x01\x01B\n" +
+	"\n" +
+	"\b_max_mibB\f\n" +
+	"\n" +
+	"_max_count\"`\n" +
 	"\fImageDeleted\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
-	"\adigests\x18\x02 \x03(\tR\adigests\"C\n" +
+	"\adigests\x18\x02 \x03(\tR\adigests\x12\"\n" +
+	"\tnamespace\x18K \x01(\tB\x04\xf0\xe0\x18\x04R\tnamespace\"C\n" +
 	"\x11FetchImageRequest\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\tR\x06digest\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\"8\n" +
 	"\n" +
 	"ImageChunk\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x16\n" +
-	"\x06offset\x18\x02 \x01(\x03R\x06offset\")\n" +
+	"\x06offset\x18\x02 \x01(\x03R\x06offset\"G\n" +
 	"\x13ResolveImageRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\x13\n" +
-	"\x11CopyImageResponse2\xd3\x03\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
+	"\tnamespace\x18K \x01(\tR\tnamespace\"\x13\n" +
+	"\x11CopyImageResponse2\xa3\x06\n" +
 	"\fImageService\x12>\n" +
 	"\vImportImage\x12\x1c.berth.v1.ImportImageRequest\x1a\x0f.berth.v1.Image(\x01\x12l\n" +
-	"\rPrefetchImage\x12\x1e.berth.v1.PrefetchImageRequest\x1a\x1a.berth.v1.PrefetchProgress\"\x1d\x82\xd3\xe4\x93\x02\x17:\x01*\"\x12/v1/image-prefetch0\x01\x12[\n" +
+	"\rPrefetchImage\x12\x1e.berth.v1.PrefetchImageRequest\x1a\x1a.berth.v1.PrefetchProgress\"\x1d\x82\xd3\xe4\x93\x02\x17:\x01*\"\x12/v1/image-prefetch0\x01\x12p\n" +
+	"\x0fListCloudImages\x12 .berth.v1.ListCloudImagesRequest\x1a!.berth.v1.ListCloudImagesResponse\"\x18\x82\xd3\xe4\x93\x02\x12\x12\x10/v1/cloud-images\x12\x7f\n" +
+	"\rDownloadImage\x12\x1e.berth.v1.DownloadImageRequest\x1a\x1f.berth.v1.DownloadImageProgress\"+\x82\xd3\xe4\x93\x02%:\x01*\" /v1/cloud-images/{name}/download0\x01\x12[\n" +
+	"\tMoveImage\x12\x1a.berth.v1.MoveImageRequest\x1a\x0f.berth.v1.Image\"!\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/images/{name}/move\x12[\n" +
 	"\n" +
 	"ListImages\x12\x1b.berth.v1.ListImagesRequest\x1a\x1c.berth.v1.ListImagesResponse\"\x12\x82\xd3\xe4\x93\x02\f\x12\n" +
 	"/v1/images\x12Q\n" +
@@ -1058,50 +1362,64 @@ func file_berth_v1_image_proto_rawDescGZIP() []byte {
 	return file_berth_v1_image_proto_rawDescData
 }
 
-var file_berth_v1_image_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_berth_v1_image_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_berth_v1_image_proto_goTypes = []any{
-	(*Image)(nil),                 // 0: berth.v1.Image
-	(*ImageDisk)(nil),             // 1: berth.v1.ImageDisk
-	(*ImportImageRequest)(nil),    // 2: berth.v1.ImportImageRequest
-	(*ListImagesRequest)(nil),     // 3: berth.v1.ListImagesRequest
-	(*ListImagesResponse)(nil),    // 4: berth.v1.ListImagesResponse
-	(*GetImageRequest)(nil),       // 5: berth.v1.GetImageRequest
-	(*DeleteImageRequest)(nil),    // 6: berth.v1.DeleteImageRequest
-	(*DeleteImageResponse)(nil),   // 7: berth.v1.DeleteImageResponse
-	(*ImageRegistered)(nil),       // 8: berth.v1.ImageRegistered
-	(*ImageDeleted)(nil),          // 9: berth.v1.ImageDeleted
-	(*FetchImageRequest)(nil),     // 10: berth.v1.FetchImageRequest
-	(*ImageChunk)(nil),            // 11: berth.v1.ImageChunk
-	(*ResolveImageRequest)(nil),   // 12: berth.v1.ResolveImageRequest
-	(*CopyImageResponse)(nil),     // 13: berth.v1.CopyImageResponse
-	(*timestamppb.Timestamp)(nil), // 14: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 15: google.protobuf.Duration
-	(*PrefetchImageRequest)(nil),  // 16: berth.v1.PrefetchImageRequest
-	(*PrefetchProgress)(nil),      // 17: berth.v1.PrefetchProgress
+	(*Image)(nil),                   // 0: berth.v1.Image
+	(*ImageDisk)(nil),               // 1: berth.v1.ImageDisk
+	(*ImportImageRequest)(nil),      // 2: berth.v1.ImportImageRequest
+	(*DownloadImageProgress)(nil),   // 3: berth.v1.DownloadImageProgress
+	(*MoveImageRequest)(nil),        // 4: berth.v1.MoveImageRequest
+	(*ListImagesRequest)(nil),       // 5: berth.v1.ListImagesRequest
+	(*ListImagesResponse)(nil),      // 6: berth.v1.ListImagesResponse
+	(*GetImageRequest)(nil),         // 7: berth.v1.GetImageRequest
+	(*DeleteImageRequest)(nil),      // 8: berth.v1.DeleteImageRequest
+	(*DeleteImageResponse)(nil),     // 9: berth.v1.DeleteImageResponse
+	(*ImageRegistered)(nil),         // 10: berth.v1.ImageRegistered
+	(*ImageDeleted)(nil),            // 11: berth.v1.ImageDeleted
+	(*FetchImageRequest)(nil),       // 12: berth.v1.FetchImageRequest
+	(*ImageChunk)(nil),              // 13: berth.v1.ImageChunk
+	(*ResolveImageRequest)(nil),     // 14: berth.v1.ResolveImageRequest
+	(*CopyImageResponse)(nil),       // 15: berth.v1.CopyImageResponse
+	(*timestamppb.Timestamp)(nil),   // 16: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),     // 17: google.protobuf.Duration
+	(*PrefetchImageRequest)(nil),    // 18: berth.v1.PrefetchImageRequest
+	(*ListCloudImagesRequest)(nil),  // 19: berth.v1.ListCloudImagesRequest
+	(*DownloadImageRequest)(nil),    // 20: berth.v1.DownloadImageRequest
+	(*PrefetchProgress)(nil),        // 21: berth.v1.PrefetchProgress
+	(*ListCloudImagesResponse)(nil), // 22: berth.v1.ListCloudImagesResponse
 }
 var file_berth_v1_image_proto_depIdxs = []int32{
-	14, // 0: berth.v1.Image.import_time:type_name -> google.protobuf.Timestamp
+	16, // 0: berth.v1.Image.import_time:type_name -> google.protobuf.Timestamp
 	1,  // 1: berth.v1.Image.extra_disks:type_name -> berth.v1.ImageDisk
-	0,  // 2: berth.v1.ImportImageRequest.image:type_name -> berth.v1.Image
-	15, // 3: berth.v1.ListImagesRequest.wait:type_name -> google.protobuf.Duration
-	0,  // 4: berth.v1.ListImagesResponse.images:type_name -> berth.v1.Image
-	15, // 5: berth.v1.GetImageRequest.wait:type_name -> google.protobuf.Duration
-	0,  // 6: berth.v1.ImageRegistered.image:type_name -> berth.v1.Image
-	2,  // 7: berth.v1.ImageService.ImportImage:input_type -> berth.v1.ImportImageRequest
-	16, // 8: berth.v1.ImageService.PrefetchImage:input_type -> berth.v1.PrefetchImageRequest
-	3,  // 9: berth.v1.ImageService.ListImages:input_type -> berth.v1.ListImagesRequest
-	5,  // 10: berth.v1.ImageService.GetImage:input_type -> berth.v1.GetImageRequest
-	6,  // 11: berth.v1.ImageService.DeleteImage:input_type -> berth.v1.DeleteImageRequest
-	0,  // 12: berth.v1.ImageService.ImportImage:output_type -> berth.v1.Image
-	17, // 13: berth.v1.ImageService.PrefetchImage:output_type -> berth.v1.PrefetchProgress
-	4,  // 14: berth.v1.ImageService.ListImages:output_type -> berth.v1.ListImagesResponse
-	0,  // 15: berth.v1.ImageService.GetImage:output_type -> berth.v1.Image
-	7,  // 16: berth.v1.ImageService.DeleteImage:output_type -> berth.v1.DeleteImageResponse
-	12, // [12:17] is the sub-list for method output_type
-	7,  // [7:12] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	16, // 2: berth.v1.Image.expire_time:type_name -> google.protobuf.Timestamp
+	0,  // 3: berth.v1.ImportImageRequest.image:type_name -> berth.v1.Image
+	0,  // 4: berth.v1.DownloadImageProgress.image:type_name -> berth.v1.Image
+	17, // 5: berth.v1.ListImagesRequest.wait:type_name -> google.protobuf.Duration
+	0,  // 6: berth.v1.ListImagesResponse.images:type_name -> berth.v1.Image
+	17, // 7: berth.v1.GetImageRequest.wait:type_name -> google.protobuf.Duration
+	0,  // 8: berth.v1.ImageRegistered.image:type_name -> berth.v1.Image
+	0,  // 9: berth.v1.ImageRegistered.others:type_name -> berth.v1.Image
+	2,  // 10: berth.v1.ImageService.ImportImage:input_type -> berth.v1.ImportImageRequest
+	18, // 11: berth.v1.ImageService.PrefetchImage:input_type -> berth.v1.PrefetchImageRequest
+	19, // 12: berth.v1.ImageService.ListCloudImages:input_type -> berth.v1.ListCloudImagesRequest
+	20, // 13: berth.v1.ImageService.DownloadImage:input_type -> berth.v1.DownloadImageRequest
+	4,  // 14: berth.v1.ImageService.MoveImage:input_type -> berth.v1.MoveImageRequest
+	5,  // 15: berth.v1.ImageService.ListImages:input_type -> berth.v1.ListImagesRequest
+	7,  // 16: berth.v1.ImageService.GetImage:input_type -> berth.v1.GetImageRequest
+	8,  // 17: berth.v1.ImageService.DeleteImage:input_type -> berth.v1.DeleteImageRequest
+	0,  // 18: berth.v1.ImageService.ImportImage:output_type -> berth.v1.Image
+	21, // 19: berth.v1.ImageService.PrefetchImage:output_type -> berth.v1.PrefetchProgress
+	22, // 20: berth.v1.ImageService.ListCloudImages:output_type -> berth.v1.ListCloudImagesResponse
+	3,  // 21: berth.v1.ImageService.DownloadImage:output_type -> berth.v1.DownloadImageProgress
+	0,  // 22: berth.v1.ImageService.MoveImage:output_type -> berth.v1.Image
+	6,  // 23: berth.v1.ImageService.ListImages:output_type -> berth.v1.ListImagesResponse
+	0,  // 24: berth.v1.ImageService.GetImage:output_type -> berth.v1.Image
+	9,  // 25: berth.v1.ImageService.DeleteImage:output_type -> berth.v1.DeleteImageResponse
+	18, // [18:26] is the sub-list for method output_type
+	10, // [10:18] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_image_proto_init() }
@@ -1109,15 +1427,17 @@ func file_berth_v1_image_proto_init() {
 	if File_berth_v1_image_proto != nil {
 		return
 	}
+	file_berth_v1_image_catalogue_proto_init()
 	file_berth_v1_image_peer_proto_init()
 	file_berth_v1_spec_proto_init()
+	file_berth_v1_image_proto_msgTypes[10].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_image_proto_rawDesc), len(file_berth_v1_image_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,11 +19,14 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	ImageService_ImportImage_FullMethodName   = "/berth.v1.ImageService/ImportImage"
-	ImageService_PrefetchImage_FullMethodName = "/berth.v1.ImageService/PrefetchImage"
-	ImageService_ListImages_FullMethodName    = "/berth.v1.ImageService/ListImages"
-	ImageService_GetImage_FullMethodName      = "/berth.v1.ImageService/GetImage"
-	ImageService_DeleteImage_FullMethodName   = "/berth.v1.ImageService/DeleteImage"
+	ImageService_ImportImage_FullMethodName     = "/berth.v1.ImageService/ImportImage"
+	ImageService_PrefetchImage_FullMethodName   = "/berth.v1.ImageService/PrefetchImage"
+	ImageService_ListCloudImages_FullMethodName = "/berth.v1.ImageService/ListCloudImages"
+	ImageService_DownloadImage_FullMethodName   = "/berth.v1.ImageService/DownloadImage"
+	ImageService_MoveImage_FullMethodName       = "/berth.v1.ImageService/MoveImage"
+	ImageService_ListImages_FullMethodName      = "/berth.v1.ImageService/ListImages"
+	ImageService_GetImage_FullMethodName        = "/berth.v1.ImageService/GetImage"
+	ImageService_DeleteImage_FullMethodName     = "/berth.v1.ImageService/DeleteImage"
 )
 
 // ImageServiceClient is the client API for ImageService service.
@@ -37,7 +40,14 @@ type ImageServiceClient interface {
 	// PrefetchImage downloads images to nodes, and streams each node's progress. Closing the stream
 	// cancels the downloads that no task needs.
 	PrefetchImage(ctx context.Context, in *PrefetchImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PrefetchProgress], error)
-	// ListImages lists images.
+	// ListCloudImages lists the built-in catalogue of cloud images.
+	ListCloudImages(ctx context.Context, in *ListCloudImagesRequest, opts ...grpc.CallOption) (*ListCloudImagesResponse, error)
+	// DownloadImage stores an image of the catalogue, verified against its publisher's checksum. It streams
+	// the progress, and the image last. Closing the stream cancels the download.
+	DownloadImage(ctx context.Context, in *DownloadImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[DownloadImageProgress], error)
+	// MoveImage publishes a namespace's image, or moves a shared image into a namespace.
+	MoveImage(ctx context.Context, in *MoveImageRequest, opts ...grpc.CallOption) (*Image, error)
+	// ListImages lists the shared images and those of a namespace.
 	ListImages(ctx context.Context, in *ListImagesRequest, opts ...grpc.CallOption) (*ListImagesResponse, error)
 	// GetImage returns an image by name or by "name@sha256:...".
 	GetImage(ctx context.Context, in *GetImageRequest, opts ...grpc.CallOption) (*Image, error)
@@ -85,6 +95,45 @@ func (c *imageServiceClient) PrefetchImage(ctx context.Context, in *PrefetchImag
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type ImageService_PrefetchImageClient = grpc.ServerStreamingClient[PrefetchProgress]
 
+func (c *imageServiceClient) ListCloudImages(ctx context.Context, in *ListCloudImagesRequest, opts ...grpc.CallOption) (*ListCloudImagesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListCloudImagesResponse)
+	err := c.cc.Invoke(ctx, ImageService_ListCloudImages_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *imageServiceClient) DownloadImage(ctx context.Context, in *DownloadImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[DownloadImageProgress], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &ImageService_ServiceDesc.Streams[2], ImageService_DownloadImage_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[DownloadImageRequest, DownloadImageProgress]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type ImageService_DownloadImageClient = grpc.ServerStreamingClient[DownloadImageProgress]
+
+func (c *imageServiceClient) MoveImage(ctx context.Context, in *MoveImageRequest, opts ...grpc.CallOption) (*Image, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Image)
+	err := c.cc.Invoke(ctx, ImageService_MoveImage_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *imageServiceClient) ListImages(ctx context.Context, in *ListImagesRequest, opts ...grpc.CallOption) (*ListImagesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListImagesResponse)
@@ -126,7 +175,14 @@ type ImageServiceServer interface {
 	// PrefetchImage downloads images to nodes, and streams each node's progress. Closing the stream
 	// cancels the downloads that no task needs.
 	PrefetchImage(*PrefetchImageRequest, grpc.ServerStreamingServer[PrefetchProgress]) error
-	// ListImages lists images.
+	// ListCloudImages lists the built-in catalogue of cloud images.
+	ListCloudImages(context.Context, *ListCloudImagesRequest) (*ListCloudImagesResponse, error)
+	// DownloadImage stores an image of the catalogue, verified against its publisher's checksum. It streams
+	// the progress, and the image last. Closing the stream cancels the download.
+	DownloadImage(*DownloadImageRequest, grpc.ServerStreamingServer[DownloadImageProgress]) error
+	// MoveImage publishes a namespace's image, or moves a shared image into a namespace.
+	MoveImage(context.Context, *MoveImageRequest) (*Image, error)
+	// ListImages lists the shared images and those of a namespace.
 	ListImages(context.Context, *ListImagesRequest) (*ListImagesResponse, error)
 	// GetImage returns an image by name or by "name@sha256:...".
 	GetImage(context.Context, *GetImageRequest) (*Image, error)
@@ -147,6 +203,15 @@ func (UnimplementedImageServiceServer) ImportImage(grpc.ClientStreamingServer[Im
 }
 func (UnimplementedImageServiceServer) PrefetchImage(*PrefetchImageRequest, grpc.ServerStreamingServer[PrefetchProgress]) error {
 	return status.Error(codes.Unimplemented, "method PrefetchImage not implemented")
+}
+func (UnimplementedImageServiceServer) ListCloudImages(context.Context, *ListCloudImagesRequest) (*ListCloudImagesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListCloudImages not implemented")
+}
+func (UnimplementedImageServiceServer) DownloadImage(*DownloadImageRequest, grpc.ServerStreamingServer[DownloadImageProgress]) error {
+	return status.Error(codes.Unimplemented, "method DownloadImage not implemented")
+}
+func (UnimplementedImageServiceServer) MoveImage(context.Context, *MoveImageRequest) (*Image, error) {
+	return nil, status.Error(codes.Unimplemented, "method MoveImage not implemented")
 }
 func (UnimplementedImageServiceServer) ListImages(context.Context, *ListImagesRequest) (*ListImagesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListImages not implemented")
@@ -195,6 +260,53 @@ func _ImageService_PrefetchImage_Handler(srv interface{}, stream grpc.ServerStre
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type ImageService_PrefetchImageServer = grpc.ServerStreamingServer[PrefetchProgress]
+
+func _ImageService_ListCloudImages_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListCloudImagesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ImageServiceServer).ListCloudImages(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ImageService_ListCloudImages_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ImageServiceServer).ListCloudImages(ctx, req.(*ListCloudImagesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ImageService_DownloadImage_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(DownloadImageRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(ImageServiceServer).DownloadImage(m, &grpc.GenericServerStream[DownloadImageRequest, DownloadImageProgress]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type ImageService_DownloadImageServer = grpc.ServerStreamingServer[DownloadImageProgress]
+
+func _ImageService_MoveImage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(MoveImageRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ImageServiceServer).MoveImage(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ImageService_MoveImage_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ImageServiceServer).MoveImage(ctx, req.(*MoveImageRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
 
 func _ImageService_ListImages_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListImagesRequest)
@@ -258,6 +370,14 @@ var ImageService_ServiceDesc = grpc.ServiceDesc{
 	HandlerType: (*ImageServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{
+			MethodName: "ListCloudImages",
+			Handler:    _ImageService_ListCloudImages_Handler,
+		},
+		{
+			MethodName: "MoveImage",
+			Handler:    _ImageService_MoveImage_Handler,
+		},
+		{
 			MethodName: "ListImages",
 			Handler:    _ImageService_ListImages_Handler,
 		},
@@ -279,6 +399,11 @@ var ImageService_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "PrefetchImage",
 			Handler:       _ImageService_PrefetchImage_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "DownloadImage",
+			Handler:       _ImageService_DownloadImage_Handler,
 			ServerStreams: true,
 		},
 	},
