@@ -53,6 +53,8 @@ const (
 	FileSnapshot FileKind = "snapshot"
 	// FileState holds the task's identity and firmware state. It is never incremental.
 	FileState FileKind = "state"
+	// FileFirmware is the firmware state again, as the content of a state volume. Only a DiskReader provides it.
+	FileFirmware FileKind = "firmware"
 )
 
 // The formats of a copy.
@@ -75,6 +77,8 @@ type CopyRequest struct {
 	// ReadOnly, Detached, Snapshots and State add the task's read-only disks, detached disks,
 	// snapshots, and identity and firmware state. Snapshots needs State.
 	ReadOnly, Detached, Snapshots, State bool
+	// Volumes adds the disks that are volumes. It excludes Mark. The plugin protocol does not carry it.
+	Volumes bool
 	// Snapshot selects a snapshot to copy; empty means the current contents.
 	Snapshot string
 	// Consistent makes the guest agent freeze the file systems while the copy starts.

@@ -83,7 +83,7 @@ func listBackups(ctx context.Context, backups *backup.Keeper, ref *berthv1.Backu
 	if !ref.GetSelected() {
 		return backups.List(ctx, ref.GetPlace(), ref.GetMachine())
 	}
-	b, err := backups.Select(ctx, ref.GetPlace(), ref.GetMachine(), ref.GetId())
+	b, err := backups.Select(ctx, ref.GetPlace(), ref.GetMachine(), ref.GetId(), ref.GetDefinition())
 	return []*berthv1.Backup{b}, err
 }
 
@@ -137,7 +137,7 @@ func (s *Server) export(ctx context.Context, req *berthv1.ExportAllocRequest, or
 	capture := order.GetCapture() != nil
 	result, err := c.Copy(ctx, task.ID, &drivers.CopyRequest{
 		Dir: dir, Format: req.GetFormat(), Disk: req.GetDisk(), Snapshot: req.GetSnapshot(), Consistent: req.GetConsistent(),
-		ReadOnly: whole || capture, Detached: whole || capture && req.GetDetached(), State: whole,
+		ReadOnly: whole || capture, Detached: whole || capture && req.GetDetached(), State: whole, Volumes: true,
 	}, func(done, total uint64) { progress("copying the disks", done, total) })
 	if err != nil {
 		return err

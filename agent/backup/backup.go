@@ -1,5 +1,6 @@
 // Package backup stores VM backups in the locations that the agent's configuration names: host
-// directories, and HTTP servers that support PUT. It also stores them at backup targets (target.go).
+// directories, and HTTP servers that support PUT. It also stores them at backup targets (target.go and
+// parts.go), which alone include volumes.
 //
 //	<place>/<namespace>/<job.group[0]>/<task>/<id>/manifest.json
 //	                                              /<disk>.qcow2
@@ -16,6 +17,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -43,6 +45,8 @@ type Keeper struct {
 	Places []string
 	// Temp is an existing directory for staging files.
 	Temp string
+	// Cache is a directory for the metadata of backup targets. It may be empty.
+	Cache string
 	// Egress restricts the addresses that URLs may resolve or redirect to.
 	Egress *egress.Policy
 
@@ -53,7 +57,7 @@ type Keeper struct {
 // Tell receives the progress of a step in bytes. done and total are both 0 if it is unknown.
 type Tell func(step string, done, total uint64)
 
-// Make backs up a running task.
+// Make backs up a started task.
 func (k *Keeper) Make(ctx context.Context, o *berthv1.BackupOrder, d drivers.Driver, t *drivers.Task, progress Tell) (*berthv1.Backup, error) {
 	copier, ok := drivers.As[drivers.Copier](d, drivers.CapCopy)
 	if !ok {
@@ -74,39 +78,53 @@ func (k *Keeper) Make(ctx context.Context, o *berthv1.BackupOrder, d drivers.Dri
 	}
 	b := &berthv1.Backup{
 		Id: newID(time.Now(), all), Machine: o.GetMachine(), Consistent: o.GetRequest().GetConsistent(), Driver: d.Info().Name, Job: o.GetJob(),
-		Group: t.Group, Task: t.Name, FormatVersion: manifestVersion, VmId: k.scope.VM, Owner: k.scope.namespace(o.GetMachine()).GetOwner(),
+		Group: t.Group, Task: t.Name, FormatVersion: filesVersion, Resource: o.GetResource(),
+		VmId: k.scope.VM, Owner: k.scope.namespace(o.GetMachine()).GetOwner(),
 	}
 	b.Parent, b.Reason = parentOf(all, o.GetRequest())
-	mark := b.GetId()
-	if k.target != nil {
-		b.Parent, b.Reason, mark = "", "only new data is uploaded", ""
-	}
 	dir, err := s.begin(ctx, b.GetId())
 	if err != nil {
 		return nil, err
 	}
 	defer os.RemoveAll(dir) // no-op if the directory was renamed into place
-	copied, err := copier.Copy(ctx, t.ID, &drivers.CopyRequest{
-		Dir: dir, Consistent: b.GetConsistent(), Mark: mark, Since: b.GetParent(),
-		ReadOnly: true, Detached: true, State: true, Snapshots: !o.GetRequest().GetSkipSnapshots(),
-	}, func(done, total uint64) { progress("copying the disks", done, total) })
+	target, _ := s.(*targetLocation)
+	if reader, ok := d.(drivers.DiskReader); ok && target != nil {
+		w := &partWriter{t: target, b: b, order: o, progress: progress}
+		if own := where(all, isOwn); len(own) > 0 {
+			w.previous = own[len(own)-1]
+		}
+		if err = w.write(ctx, reader, t, dir); err != nil {
+			target.discard(ctx, b.GetId())
+		}
+	} else {
+		err = k.copyFiles(ctx, b, o.GetRequest(), copier, t, dir, progress)
+	}
+	if err == nil {
+		err = s.commit(ctx, b, dir, progress)
+	}
 	if err != nil {
 		return nil, err
 	}
-	b.Time, b.Parent = timestamppb.New(copied.At), copied.Since
-	if copied.Reason != "" {
-		b.Reason = copied.Reason
-	}
-	if err := addFiles(ctx, b, dir, copied.Files, progress); err != nil {
-		return nil, err
-	}
-	if err := s.commit(ctx, b, dir, progress); err != nil {
-		return nil, err
-	}
-	all = append(all, b)
-	b.Removed, err = prune(ctx, s, all, k.scope.mayExpire, int(o.GetRequest().GetKeep()))
-	b.Job = nil // the caller has the job
+	b.Removed, err = s.expire(ctx, append(all, b), k.scope.mayExpire, policyOf(o))
+	b.Job, b.Resource = nil, nil // the caller has them
 	return b, err
+}
+
+// copyFiles has a driver write the files of a backup to dir.
+func (k *Keeper) copyFiles(ctx context.Context, b *berthv1.Backup, req *berthv1.BackupAllocRequest, copier drivers.Copier, t *drivers.Task, dir string, progress Tell) error {
+	mark := b.GetId()
+	if k.target != nil {
+		b.Parent, b.Reason, mark = "", "only new data is uploaded", ""
+	}
+	copied, err := copier.Copy(ctx, t.ID, &drivers.CopyRequest{
+		Dir: dir, Consistent: b.GetConsistent(), Mark: mark, Since: b.GetParent(),
+		ReadOnly: true, Detached: true, State: true, Snapshots: !req.GetSkipSnapshots(),
+	}, func(done, total uint64) { progress("copying the disks", done, total) })
+	if err != nil {
+		return err
+	}
+	b.Time, b.Parent, b.Reason = timestamppb.New(copied.At), copied.Since, cmp.Or(copied.Reason, b.GetReason())
+	return addFiles(ctx, b, dir, copied.Files, progress)
 }
 
 // prepare returns a Keeper whose scope is the VM of an order, and the backups under the VM's name.
@@ -199,7 +217,7 @@ func (k *Keeper) List(ctx context.Context, place, machine string) ([]*berthv1.Ba
 			return nil, err
 		}
 		for _, b := range k.scope.visible(all, m) {
-			b.Job, b.Broken = nil, faultOf(all, b) // only a restore needs the job
+			b.Job, b.Resource, b.Broken = nil, nil, faultOf(all, b) // only a restore needs the job
 			if t, ok := s.(*targetLocation); ok && t.snapshots[b.GetId()].damaged {
 				b.Broken = "its repository is damaged, so it may not be restorable"
 			}

@@ -17,9 +17,6 @@ import (
 // manifestFile is the name of the file that describes a backup and marks it complete.
 const manifestFile = "manifest.json"
 
-// errBusy means that a location cannot delete a backup now. The next backup tries again.
-var errBusy = errors.New("the backup location is busy")
-
 // maxManifest is the maximum size of a manifest in bytes.
 const maxManifest = 4 << 20
 
@@ -100,7 +97,7 @@ func chainOf(all []*berthv1.Backup, id string) ([]*berthv1.Backup, error) {
 			return nil, problem.New(problem.Conflict, "id", "parent backup %s is broken: %s", next, all[i].GetBroken())
 		}
 		chain = append(chain, all[i])
-		if next = all[i].GetParent(); next == "" {
+		if next = all[i].GetParent(); next == "" || hasParts(all[i]) {
 			slices.Reverse(chain)
 			return chain, nil
 		}
@@ -111,7 +108,8 @@ func chainOf(all []*berthv1.Backup, id string) ([]*berthv1.Backup, error) {
 // prune deletes the backups that mayExpire accepts, except the latest keep intact ones, those after
 // them and the ancestors of all that remain. If keep is 0, it deletes nothing. It also deletes
 // nothing if any backup has a newer format, because the parents of that backup are unknown.
-func prune(ctx context.Context, s location, all []*berthv1.Backup, mayExpire func(*berthv1.Backup) bool, keep int) (removed []string, err error) {
+func prune(ctx context.Context, remove func(context.Context, *berthv1.Backup) error, all []*berthv1.Backup, mayExpire func(*berthv1.Backup) bool, keep int,
+) (removed []string, err error) {
 	if keep == 0 || slices.ContainsFunc(all, hasNewerFormat) {
 		return nil, nil
 	}
@@ -123,9 +121,7 @@ func prune(ctx context.Context, s location, all []*berthv1.Backup, mayExpire fun
 			}
 			continue
 		}
-		if err := s.remove(ctx, b); errors.Is(err, errBusy) {
-			break
-		} else if err != nil {
+		if err := remove(ctx, b); err != nil {
 			return removed, fmt.Errorf("the backup succeeded, but deleting the old backup %s failed: %w", b.GetId(), err)
 		}
 		removed = append(removed, b.GetId())

@@ -35,6 +35,14 @@ func noteCheck(ctx context.Context, s location, b *berthv1.Backup, file string, 
 
 // verifyFile reads a file of a backup, and compares it with the manifest.
 func verifyFile(ctx context.Context, s location, b *berthv1.Backup, file string, progress Tell) error {
+	if t, ok := s.(*targetLocation); ok && fileNamed(b, file).GetLink() != "" {
+		progress("reading "+b.GetId()+"/"+file, 0, 0)
+		found, err := t.parts.Find(fileNamed(b, file).GetLink())
+		if err != nil {
+			return err
+		}
+		return found.Verify(ctx)
+	}
 	err := checkFile(b, file, func(size uint64) (uint64, string, error) {
 		r, err := s.open(ctx, b.GetId(), file)
 		if err != nil {

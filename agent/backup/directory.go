@@ -78,6 +78,10 @@ func (d *directory) local(ctx context.Context, b *berthv1.Backup, file, _ string
 	})
 }
 
+func errInProgress() error {
+	return problem.New(problem.Conflict, "", "another backup of the VM is in progress").WithRemedy("wait for it to finish, or cancel it")
+}
+
 // lock takes a lock that is released if the agent dies, and deletes incomplete backups.
 func (d *directory) lock() (func(), error) {
 	if err := os.MkdirAll(d.root, 0o700); err != nil {
@@ -89,7 +93,7 @@ func (d *directory) lock() (func(), error) {
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		f.Close()
-		return nil, problem.New(problem.Conflict, "", "another backup of the VM is in progress").WithRemedy("wait for it to finish, or cancel it")
+		return nil, errInProgress()
 	}
 	entries, _ := os.ReadDir(d.root)
 	for _, e := range entries {
@@ -137,6 +141,10 @@ func (d *directory) amend(_ context.Context, b *berthv1.Backup) error {
 		return err
 	}
 	return atomicfile.Write(d.path(b.GetId(), manifestFile), text, 0o600, atomicfile.SyncDir)
+}
+
+func (d *directory) expire(ctx context.Context, all []*berthv1.Backup, mayExpire func(*berthv1.Backup) bool, policy *berthv1.BackupPolicy) ([]string, error) {
+	return prune(ctx, d.remove, all, mayExpire, int(policy.GetKeep()))
 }
 
 func (d *directory) remove(_ context.Context, b *berthv1.Backup) error {

@@ -258,6 +258,10 @@ func (w *httpLocation) amend(ctx context.Context, b *berthv1.Backup) error {
 	return w.putText(ctx, b.GetId()+"/"+manifestFile, text)
 }
 
+func (w *httpLocation) expire(ctx context.Context, all []*berthv1.Backup, mayExpire func(*berthv1.Backup) bool, policy *berthv1.BackupPolicy) ([]string, error) {
+	return prune(ctx, w.remove, all, mayExpire, int(policy.GetKeep()))
+}
+
 func (w *httpLocation) remove(ctx context.Context, b *berthv1.Backup) error {
 	ids, err := w.ids(ctx)
 	if err != nil {

@@ -76,14 +76,14 @@ func (v *namesake) operator() *Keeper {
 
 func (v *namesake) wantSelected(k *Keeper, id string, want *berthv1.Backup) {
 	v.Helper()
-	if b, err := k.Select(v.Context(), "", testVM, id); err != nil || b.GetId() != want.GetId() {
+	if b, err := k.Select(v.Context(), "", testVM, id, false); err != nil || b.GetId() != want.GetId() {
 		v.Errorf("Select(%q) = %s, %v, want %s", id, b.GetId(), err, want.GetId())
 	}
 }
 
 func (v *namesake) wantRefused(k *Keeper, id string, kind problem.Kind, mention string) {
 	v.Helper()
-	if b, err := k.Select(v.Context(), "", testVM, id); !problem.Is(err, kind) || !strings.Contains(err.Error(), mention) {
+	if b, err := k.Select(v.Context(), "", testVM, id, false); !problem.Is(err, kind) || !strings.Contains(err.Error(), mention) {
 		v.Errorf("Select(%q) = %s, %v, want %s with %q", id, b.GetId(), err, kind, mention)
 	}
 }

@@ -16,9 +16,15 @@ func (k *Keeper) Layers(ctx context.Context, place, machine, id string, progress
 	return k.layers(ctx, place, machine, id, (*berthv1.Backup).GetDisks, progress)
 }
 
-// AllLayers is like Layers, but also returns the backup's extras.
+// AllLayers is like Layers, but returns the files that the driver restores: the extras, and no volumes.
 func (k *Keeper) AllLayers(ctx context.Context, place, machine, id string, progress Tell) (b *berthv1.Backup, disks []drivers.DiskLayers, done func(), err error) {
-	return k.layers(ctx, place, machine, id, (*berthv1.Backup).Files, progress)
+	return k.layers(ctx, place, machine, id, ownFiles, progress)
+}
+
+func ownFiles(b *berthv1.Backup) []*berthv1.BackupDisk {
+	return slices.DeleteFunc(b.Files(), func(f *berthv1.BackupDisk) bool {
+		return f.GetSettings() != nil || f.GetKind() == string(drivers.FileFirmware)
+	})
 }
 
 func (k *Keeper) layers(ctx context.Context, place, machine, id string, selected func(*berthv1.Backup) []*berthv1.BackupDisk, progress Tell,
@@ -35,7 +41,7 @@ func (k *Keeper) layers(ctx context.Context, place, machine, id string, selected
 	done = func() { _ = os.RemoveAll(temp) }
 	b = chain[len(chain)-1]
 	if t, ok := s.(*targetLocation); ok {
-		if err := t.addJob(ctx, b); err != nil {
+		if err := t.addDefinition(ctx, b); err != nil {
 			return nil, nil, done, err
 		}
 	}

@@ -31,8 +31,8 @@ type location interface {
 	commit(ctx context.Context, b *berthv1.Backup, dir string, progress Tell) error
 	// amend replaces the manifest of a complete backup.
 	amend(ctx context.Context, b *berthv1.Backup) error
-	// remove deletes a backup, starting with its manifest.
-	remove(ctx context.Context, b *berthv1.Backup) error
+	// expire deletes the backups that mayExpire accepts and that a policy does not keep, and returns their IDs.
+	expire(ctx context.Context, all []*berthv1.Backup, mayExpire func(*berthv1.Backup) bool, policy *berthv1.BackupPolicy) ([]string, error)
 }
 
 // resolveLocation resolves a backup location. Only configured locations are allowed.

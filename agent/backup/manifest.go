@@ -10,9 +10,13 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// manifestVersion is the manifest format that this build writes and the newest that it reads.
-// Raise it for any change that an older reader cannot safely ignore.
-const manifestVersion = 1
+// The versions of the manifest. Add one for any change that an older reader cannot safely ignore.
+const (
+	// filesVersion has all files next to the manifest. partsVersion has its disks in parts (parts.go).
+	filesVersion, partsVersion = 1, 2
+	// manifestVersion is the newest that this build reads.
+	manifestVersion = partsVersion
+)
 
 func encodeManifest(b *berthv1.Backup) ([]byte, error) {
 	text, err := (protojson.MarshalOptions{Multiline: true, UseProtoNames: true}).Marshal(b)

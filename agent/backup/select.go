@@ -28,21 +28,30 @@ func (k *Keeper) loadFrom(ctx context.Context, s location, machine string) ([]*b
 	}
 	identify(ctx, s, all)
 	k.scope.classify(all, machine)
-	if t, ok := s.(*targetLocation); ok && k.target.GetScope() != nil {
-		t.markAdopted(all)
+	if t, ok := s.(*targetLocation); ok {
+		if k.target.GetScope() != nil {
+			t.markAdopted(all)
+		}
+		for _, b := range all {
+			t.addSources(b)
+		}
 	}
 	return all, ctx.Err()
 }
 
-// Select returns the backup that Verify and Layers would read, without its job.
-func (k *Keeper) Select(ctx context.Context, place, machine, id string) (*berthv1.Backup, error) {
-	_, chain, err := k.chain(ctx, place, machine, id)
+// Select returns the backup that Verify and Layers would read. definition includes its job and resource.
+func (k *Keeper) Select(ctx context.Context, place, machine, id string, definition bool) (*berthv1.Backup, error) {
+	s, chain, err := k.chain(ctx, place, machine, id)
 	if err != nil {
 		return nil, err
 	}
 	b := chain[len(chain)-1]
-	b.Job = nil
-	return b, nil
+	if t, ok := s.(*targetLocation); ok && definition {
+		err = t.addDefinition(ctx, b)
+	} else if !definition {
+		b.Job, b.Resource = nil, nil
+	}
+	return b, err
 }
 
 // chain returns the selected backup, preceded by its ancestors.

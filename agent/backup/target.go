@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 
 	"google.golang.org/protobuf/proto"
 
@@ -14,9 +15,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// At a backup target, each backup is one restic snapshot with a manifest and full copies of the
-// disks. Restic uploads only the data that it lacks. A label holds the manifest without the job, so
-// that one command lists all backups.
+// At a backup target, each backup is one restic snapshot with a manifest and the files that are not parts.
+// A label holds the manifest without the VM's definition, so that one command lists all backups.
 const (
 	labelVM       = restic.LabelVM
 	labelManifest = restic.LabelManifest
@@ -27,7 +27,7 @@ func (k *Keeper) At(target *berthv1.BackupAccess) *Keeper {
 	if target == nil {
 		return k
 	}
-	return &Keeper{Temp: k.Temp, target: target, scope: k.scope}
+	return &Keeper{Temp: k.Temp, Cache: k.Cache, target: target, scope: k.scope}
 }
 
 // targetLocation stores the backups of a VM in its namespace's restic repository.
@@ -36,6 +36,9 @@ type targetLocation struct {
 	vm, temp   string
 	// snapshots is set by ids, and maps backup IDs to restic's snapshots.
 	snapshots map[string]targetBackup
+	parts     *restic.Parts
+	// unreadable is set if ids has skipped a manifest.
+	unreadable bool
 }
 
 type targetBackup struct {
@@ -45,15 +48,18 @@ type targetBackup struct {
 }
 
 func (k *Keeper) targetLocation(namespace, vm string) (*targetLocation, error) {
-	r, err := restic.OpenAccess(k.target, namespace, "")
+	r, err := restic.OpenAccess(k.target, namespace, k.Cache)
 	return &targetLocation{repository: r, vm: vm, temp: k.Temp}, err
 }
 
 func (t *targetLocation) ids(ctx context.Context) (ids []string, err error) {
 	all, err := t.repository.AllSnapshots(ctx, restic.Labels{labelVM: t.vm})
-	t.snapshots = map[string]targetBackup{}
+	t.snapshots, t.parts = map[string]targetBackup{}, t.repository.PartsIn(all)
 	for _, s := range all {
-		if b, err := decodeManifest([]byte(s.Labels[labelManifest])); err == nil && t.snapshots[b.GetId()].snapshot == "" {
+		switch b, err := decodeManifest([]byte(s.Labels[labelManifest])); {
+		case err != nil:
+			t.unreadable = t.unreadable || s.Labels[labelManifest] != ""
+		case t.snapshots[b.GetId()].snapshot == "":
 			t.snapshots[b.GetId()], ids = targetBackup{s.ID, s.Labels[labelManifest], b, s.Foreign, s.Damaged}, append(ids, b.GetId())
 		}
 	}
@@ -68,7 +74,12 @@ func (t *targetLocation) markAdopted(all []*berthv1.Backup) {
 }
 
 func (t *targetLocation) size(_ context.Context, id, file string) (uint64, error) {
-	return fileNamed(t.snapshots[id].backup, file).GetSize(), nil // a snapshot has all of its files or does not exist
+	f := fileNamed(t.snapshots[id].backup, file)
+	if f.GetLink() == "" { // a snapshot has all of its files or does not exist
+		return f.GetSize(), nil
+	}
+	_, err := t.parts.Find(f.GetLink())
+	return f.GetSize(), err
 }
 
 func (t *targetLocation) open(ctx context.Context, id, file string) (io.ReadCloser, error) {
@@ -82,18 +93,30 @@ func (t *targetLocation) open(ctx context.Context, id, file string) (io.ReadClos
 	return r, nil
 }
 
-// addJob completes a backup from its stored manifest.
-func (t *targetLocation) addJob(ctx context.Context, b *berthv1.Backup) error {
+// addSources sets in each part of a backup the value that restores it as a volume.
+func (t *targetLocation) addSources(b *berthv1.Backup) {
+	for _, f := range b.Files() {
+		if found, err := t.parts.Find(f.GetLink()); err == nil && f.GetVolume() != "" {
+			f.Restore = found.GetVolume() + "@" + found.GetId()
+		}
+	}
+}
+
+// addDefinition completes a backup from its stored manifest.
+func (t *targetLocation) addDefinition(ctx context.Context, b *berthv1.Backup) error {
 	var text strings.Builder
 	if err := t.repository.Dump(ctx, t.snapshots[b.GetId()].snapshot, "/"+manifestFile, &text); err != nil {
 		return err
 	}
 	full, err := decodeManifest([]byte(text.String()))
-	b.Job = full.GetJob()
+	b.Job, b.Resource = full.GetJob(), full.GetResource()
 	return err
 }
 
 func (t *targetLocation) local(ctx context.Context, b *berthv1.Backup, file, temp string, progress Tell) (string, error) {
+	if f := fileNamed(b, file); f.GetLink() != "" {
+		return t.unpack(ctx, f, temp, progress)
+	}
 	path := filepath.Join(temp, file)
 	return path, checkFile(b, file, func(size uint64) (uint64, string, error) {
 		f, err := os.Create(path)
@@ -107,8 +130,16 @@ func (t *targetLocation) local(ctx context.Context, b *berthv1.Backup, file, tem
 	})
 }
 
-// lock does nothing, because restic locks the repository.
-func (*targetLocation) lock() (func(), error) { return func() {}, nil }
+// writing holds the names of the VMs that this agent is backing up to a target.
+var writing sync.Map
+
+// lock keeps a backup from taking the parts of another for orphans. Restic locks the repository.
+func (t *targetLocation) lock() (func(), error) {
+	if _, busy := writing.LoadOrStore(t.vm, true); busy {
+		return nil, errInProgress()
+	}
+	return func() { writing.Delete(t.vm) }, nil
+}
 
 func (t *targetLocation) begin(ctx context.Context, _ string) (string, error) {
 	if len(t.snapshots) == 0 {
@@ -132,7 +163,7 @@ func (t *targetLocation) commit(ctx context.Context, b *berthv1.Backup, dir stri
 		return writeError(err)
 	}
 	short := proto.CloneOf(b)
-	short.Job = nil
+	short.Job, short.Resource = nil, nil
 	if text, err = encodeManifest(short); err != nil {
 		return err
 	}
@@ -148,11 +179,3 @@ func (t *targetLocation) commit(ctx context.Context, b *berthv1.Backup, dir stri
 
 // amend does nothing: restic's snapshots are immutable, and damage concerns the whole repository.
 func (*targetLocation) amend(context.Context, *berthv1.Backup) error { return nil }
-
-func (t *targetLocation) remove(ctx context.Context, b *berthv1.Backup) error {
-	done, err := t.repository.Forget(ctx, t.snapshots[b.GetId()].snapshot)
-	if err == nil && !done {
-		return errBusy
-	}
-	return err
-}

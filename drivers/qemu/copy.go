@@ -3,6 +3,7 @@ package qemu
 import (
 	"cmp"
 	"context"
+	"path"
 	"path/filepath"
 	"slices"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/qemu/image"
 	"github.com/berthd/berth/drivers/qemu/internal/snapshot"
+	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qmp"
 	"github.com/berthd/berth/problem"
 )
@@ -123,7 +125,9 @@ func addState(ctx context.Context, result *drivers.Copy, state *vmState, disks [
 		}
 	}
 	for _, d := range disks {
-		state.Formats[d.name] = d.format
+		if d.volume == nil {
+			state.Formats[d.name] = d.format
+		}
 	}
 	result.Files = append(result.Files, drivers.DiskFile{File: vmStateFile, Kind: drivers.FileState})
 	return state.write(filepath.Join(c.req.Dir, vmStateFile))
@@ -156,6 +160,10 @@ func imageFormat(format string) (string, error) {
 func copySnapshot(ctx context.Context, disks []copyDisk, e *snapshot.Entry, format, dir string) (*drivers.Copy, error) {
 	result := &drivers.Copy{At: e.At}
 	for _, d := range disks {
+		if d.volume != nil {
+			return nil, problem.New(problem.Unsupported, "snapshot", "the snapshots of disk %q are in the pool of volume %q, where an export cannot read them", d.name, d.volume.Name).
+				WithRemedy("clone the volume from the snapshot, and export a VM that has the clone")
+		}
 		if has, err := hasSnapshot(ctx, d, e); err != nil {
 			return nil, err
 		} else if !has {
@@ -175,6 +183,16 @@ func (d *Driver) DiskLineage(_ context.Context, id string) (string, error) {
 	t, err := d.task(id)
 	if err != nil {
 		return "", err
+	}
+	r, err := t.started()
+	if err != nil {
+		return "", err
+	}
+	// Without disks of its own, a VM has no identity file that outlives its allocation.
+	if disks, _ := disksOf(r.Config); len(disks) > 0 && len(r.Machine.Disks()) == 0 {
+		if p := r.Machine.Part(machine.DiskID(disks[0].GetName())); p != nil && p.Volume != nil {
+			return path.Base(p.Volume.ID), nil // without the pool, which a move changes
+		}
 	}
 	origin, err := identityOf(t.spec)
 	if err != nil {

@@ -17,6 +17,10 @@ import (
 // when a copy starts, that tracks later writes. In a qcow2 image it survives a clean QEMU exit; a
 // killed QEMU leaves it inconsistent. A disk that was hotplugged, migrated or reverted since then
 // lacks the mark, which makes the next copy a full one.
+//
+// A volume's marks exist only in the memory of the QEMU that is its single writer, on a node that is named
+// after the copy of the volume. They therefore end with a restart, a crash, a migration, a move or a
+// detachment, one of which precedes every write by another process.
 
 // dirtyBitmap is the relevant part of QEMU's description of a mark.
 type dirtyBitmap struct {
@@ -29,11 +33,20 @@ type dirtyBitmap struct {
 
 const (
 	markPrefix = "berth-"
+	// seriesPrefix follows markPrefix in the marks of ReadDisks, whose caller decides which to keep.
+	seriesPrefix = "@"
 	// keptMarks is the number of old marks to keep, for backups to several destinations.
 	keptMarks = 3
 )
 
 func markName(name string) string { return markPrefix + name }
+
+// cutMark returns the rest of a bitmap's name if it is a mark that starts with prefix.
+func cutMark(bitmap, prefix string) (string, bool) {
+	return strings.CutPrefix(bitmap, markName(prefix))
+}
+
+func (m dirtyBitmap) usable() bool { return m.Recording && !m.Inconsistent && !m.Busy }
 
 // fullCopyReason explains why an incremental copy since a mark is impossible, or returns "".
 func fullCopyReason(disks []copyDisk, since string) string {
@@ -60,7 +73,7 @@ func pruneMarks(ctx context.Context, mon *qmp.Monitor, disks []copyDisk, req *dr
 		var usable []string
 		for _, m := range d.marks {
 			switch {
-			case !strings.HasPrefix(m.Name, markPrefix):
+			case !strings.HasPrefix(m.Name, markPrefix) || strings.HasPrefix(m.Name, markName(seriesPrefix)):
 			case m.Inconsistent || m.Name == markName(req.Mark):
 				if err := removeMark(ctx, mon, d.node, m.Name); err != nil {
 					return err
@@ -94,9 +107,9 @@ func dropMarks(ctx context.Context, mon *qmp.Monitor, jobs []query.Job) error {
 	return removeMarks(ctx, mon, func(name string) bool { return drop[name] })
 }
 
-// removeMarks removes the marks that match from all disks.
+// removeMarks removes the marks that match from all disks and volumes.
 func removeMarks(ctx context.Context, mon *qmp.Monitor, match func(name string) bool) error {
-	disks, err := liveDisks(ctx, mon)
+	disks, err := blockNodes(ctx, mon)
 	if err != nil {
 		return err
 	}

@@ -54,6 +54,8 @@ type idleCopier struct {
 	marks  idleMarks
 	// copied holds the stamps of the files that have been copied.
 	copied map[string]string
+	// instant, if not nil, receives a view of each file instead, which is copied when it is opened.
+	instant *drivers.Instant
 }
 
 func (t *task) newIdleCopier(req *drivers.CopyRequest, format string) *idleCopier {
@@ -77,6 +79,16 @@ func (c *idleCopier) fullCopyReason(disks []copyDisk) string {
 // add adds a file to the result. It calls write unless the file is unchanged since the previous copy.
 func (c *idleCopier) add(ctx context.Context, result *drivers.Copy, f drivers.DiskFile, stamp string, write func(to string) error) (err error) {
 	to := filepath.Join(c.req.Dir, f.File)
+	if c.instant != nil {
+		c.instant.Disks = append(c.instant.Disks, &drivers.DiskView{DiskFile: f, Stamp: stamp, Open: func(context.Context) (drivers.DiskData, error) {
+			defer os.Remove(to)
+			if err := write(to); err != nil {
+				return nil, err
+			}
+			return os.Open(to)
+		}})
+		return nil
+	}
 	if result.Since != "" && c.marks[result.Since][f.File] == stamp {
 		if err = image.Create(ctx, to, c.format, int64(f.Size), filepath.Join("..", result.Since, f.File)); err == nil {
 			err = atomicfile.Sync(to)
@@ -91,7 +103,7 @@ func (c *idleCopier) add(ctx context.Context, result *drivers.Copy, f drivers.Di
 // addDisk copies an idle disk: its state in the snapshot e, if e is not nil and includes the disk.
 func (c *idleCopier) addDisk(ctx context.Context, result *drivers.Copy, d copyDisk, e *snapshot.Entry) error {
 	f := drivers.DiskFile{Disk: d.name, File: d.file(c.format), Size: d.size, Kind: d.kind}
-	err := c.add(ctx, result, f, d.stamp, func(to string) error {
+	write := func(to string) error {
 		if e != nil {
 			if has, err := hasSnapshot(ctx, d, e); err != nil {
 				return err
@@ -99,12 +111,18 @@ func (c *idleCopier) addDisk(ctx context.Context, result *drivers.Copy, d copyDi
 				return image.FromSnapshot(ctx, d.path, e.Tag(), int64(d.size), c.format, to)
 			}
 		}
+		if err := checkCopySpace(ctx, c.req.Dir, []copyDisk{d}, ""); err != nil {
+			return err
+		}
 		return image.Flatten(ctx, d.path, d.format, c.format, to)
-	})
-	if stamp, _, _ := stampOf(d.path); err == nil && stamp != d.stamp {
-		return problem.New(problem.Unavailable, "disk", "disk %q was attached or replaced while it was being copied", d.name).WithRemedy("try again")
 	}
-	return err
+	return c.add(ctx, result, f, d.stamp, func(to string) error {
+		err := write(to)
+		if stamp, _, _ := stampOf(d.path); err == nil && stamp != d.stamp {
+			return problem.New(problem.Unavailable, "disk", "disk %q was attached or replaced while it was being copied", d.name).WithRemedy("try again")
+		}
+		return err
+	})
 }
 
 func hasSnapshot(ctx context.Context, d copyDisk, e *snapshot.Entry) (bool, error) {
@@ -141,7 +159,7 @@ func (c *idleCopier) addSnapshots(ctx context.Context, result *drivers.Copy, dis
 				if err := checkCopySpace(ctx, c.req.Dir, []copyDisk{d}, ""); err != nil {
 					return err
 				}
-				return image.FromSnapshot(ctx, d.path, e.Tag(), int64(d.size), "qcow2", to)
+				return image.FromSnapshot(ctx, d.path, e.Tag(), int64(d.size), c.format, to)
 			})
 			if err != nil {
 				return nil, err

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -41,15 +43,7 @@ func (t *task) copyLive(ctx context.Context, mon *qmp.Monitor, disks []copyDisk,
 		err = waitCopyJobs(ctx, mon, progress)
 	}
 	if err != nil {
-		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), qmpTimeout)
-		defer cancel()
-		if e := cancelCopyJobs(cleanupCtx, mon); e != nil && t.checkNotExited() == nil {
-			t.d.log.Error("cannot clean up a disk copy", "task", t.id, "error", e)
-		}
-		if exitErr := t.checkNotExited(); exitErr != nil && ctx.Err() == nil {
-			err = problem.New(problem.Unavailable, "", "the VM exited while its disks were being copied")
-		}
-		return nil, err
+		return nil, t.endCopy(ctx, mon, err)
 	}
 	for _, f := range result.Files {
 		if err := atomicfile.Sync(filepath.Join(req.Dir, f.File)); err != nil {
@@ -57,6 +51,19 @@ func (t *task) copyLive(ctx context.Context, mon *qmp.Monitor, disks []copyDisk,
 		}
 	}
 	return result, nil
+}
+
+// endCopy removes the jobs and nodes of a copy that has the outcome err, and returns that.
+func (t *task) endCopy(ctx context.Context, mon *qmp.Monitor, err error) error {
+	cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), qmpTimeout)
+	defer cancel()
+	if e := cancelCopyJobs(cleanupCtx, mon); e != nil && t.checkNotExited() == nil {
+		t.d.log.Error("cannot clean up a disk copy", "task", t.id, "error", e)
+	}
+	if err != nil && t.checkNotExited() != nil && ctx.Err() == nil {
+		return problem.New(problem.Unavailable, "", "the VM exited while its disks were being copied")
+	}
+	return err
 }
 
 // copyWorkers is the number of 1 MiB requests in flight per disk. QEMU's default of 64 exceeds the
@@ -77,7 +84,7 @@ func (t *task) beginCopy(ctx context.Context, mon *qmp.Monitor, disks []copyDisk
 		if err := image.Create(ctx, path, format, int64(d.size), backing); err != nil {
 			return err
 		}
-		if err := addTarget(ctx, mon, node, format, path); err != nil {
+		if err := addTarget(ctx, mon, node, format, path, nil); err != nil {
 			return err
 		}
 		result.Files = append(result.Files, f)
@@ -95,26 +102,30 @@ func (t *task) beginCopy(ctx context.Context, mon *qmp.Monitor, disks []copyDisk
 		}
 		actions = append(actions, map[string]any{"type": "blockdev-backup", "data": job})
 	}
+	if err := pruneMarks(ctx, mon, disks, req); err != nil {
+		return err
+	}
+	return t.atInstant(ctx, req.Consistent, func() error {
+		result.At = time.Now()
+		return mon.Run(ctx, "transaction", map[string]any{"actions": actions}, nil)
+	})
+}
+
+// atInstant calls start with the operation lock and, if consistent is set, while the guest is frozen.
+func (t *task) atInstant(ctx context.Context, consistent bool, start func() error) error {
 	release, err := t.acquire(ctx)
 	if err != nil {
 		return err
 	}
 	defer release()
-	if err := pruneMarks(ctx, mon, disks, req); err != nil {
-		return err
+	if consistent {
+		return t.whileFrozen(ctx, start)
 	}
-	startJobs := func() error {
-		result.At = time.Now()
-		return mon.Run(ctx, "transaction", map[string]any{"actions": actions}, nil)
-	}
-	if req.Consistent {
-		return t.whileFrozen(ctx, startJobs)
-	}
-	return startJobs()
+	return start()
 }
 
-// addTarget adds a file to QEMU as a block node.
-func addTarget(ctx context.Context, mon *qmp.Monitor, node, format, path string) error {
+// addTarget adds a file to QEMU as a block node. extra overrides its options.
+func addTarget(ctx context.Context, mon *qmp.Monitor, node, format, path string, extra map[string]any) error {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return unavailable("opening a file for a copy", err)
@@ -133,6 +144,7 @@ func addTarget(ctx context.Context, mon *qmp.Monitor, node, format, path string)
 		options["backing"] = nil
 		options["l2-cache-size"] = 512 << 10 // writes are mostly sequential, and the cache counts against the VM's memory
 	}
+	maps.Copy(options, extra)
 	return mon.Run(ctx, "blockdev-add", options, nil)
 }
 
@@ -183,11 +195,21 @@ func dismissCopyJobs(ctx context.Context, mon *qmp.Monitor, jobs []query.Job) er
 			}
 		}
 	}
+	_ = mon.Run(ctx, "object-del", map[string]string{"id": overlayKey}, nil) // most copies have none
 	return nil
 }
 
 // cancelCopyJobs cancels unfinished copies and removes their jobs, nodes and marks.
 func cancelCopyJobs(ctx context.Context, mon *qmp.Monitor) error {
+	nodes, err := query.BlockNodes(ctx, mon)
+	if err != nil {
+		return err
+	}
+	// This comes first, because an overlay without its job would show later writes. An incoming migration
+	// also has an NBD server, but no such node.
+	if slices.ContainsFunc(nodes, func(n query.BlockNode) bool { return strings.HasPrefix(n.Name, copyName) }) {
+		_ = mon.Run(ctx, "nbd-server-stop", nil, nil) // only ReadDisks starts it
+	}
 	cancelled := map[string]bool{}
 	for {
 		jobs, err := query.Jobs(ctx, mon, copyName)

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/drivers/qemu/internal/query"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qmp"
 	"github.com/berthd/berth/problem"
@@ -20,6 +21,9 @@ type copyDisk struct {
 	// node and marks describe a writable disk, which QEMU copies.
 	node  string
 	marks []dirtyBitmap
+	// volume is set for a disk in a pool, which QEMU copies even if it is read-only.
+	volume   *machine.AttachedVolume
+	readOnly bool
 	// stamp is set for an idle disk (copy_idle.go).
 	stamp string
 }
@@ -34,8 +38,35 @@ func (d copyDisk) file(format string) string {
 	return d.name + ".qcow2"
 }
 
-// liveDisks returns the VM's writable disks as QEMU reports them, without their paths.
+// liveDisks returns the VM's own writable disks as QEMU reports them, without their paths.
 func liveDisks(ctx context.Context, mon *qmp.Monitor) ([]copyDisk, error) {
+	nodes, err := blockNodes(ctx, mon)
+	return slices.DeleteFunc(nodes, func(d copyDisk) bool { return d.name == "" || d.readOnly }), err
+}
+
+// liveVolumes returns the VM's disks in pools.
+func liveVolumes(ctx context.Context, mon *qmp.Monitor, m *machine.Machine) (disks []copyDisk, err error) {
+	nodes, err := blockNodes(ctx, mon)
+	if err != nil {
+		return nil, err
+	}
+	for _, v := range m.Volumes() {
+		mirrors, err := query.Jobs(ctx, mon, v.NodePrefix())
+		if err != nil {
+			return nil, err
+		}
+		i := slices.IndexFunc(nodes, func(d copyDisk) bool { return d.node == v.Node() })
+		if i < 0 || slices.ContainsFunc(mirrors, func(j query.Job) bool { return j.Error == "" }) {
+			return nil, problem.New(problem.Conflict, "", "volume %q is being moved or detached", v.Name).WithRemedy("try again when that has finished")
+		}
+		nodes[i].name, nodes[i].volume = v.Disk, v
+		disks = append(disks, nodes[i])
+	}
+	return disks, nil
+}
+
+// blockNodes returns all block nodes. Only those of the VM's own disks have a name.
+func blockNodes(ctx context.Context, mon *qmp.Monitor) ([]copyDisk, error) {
 	var nodes []struct {
 		Name     string        `json:"node-name"`
 		Driver   string        `json:"drv"`
@@ -51,9 +82,11 @@ func liveDisks(ctx context.Context, mon *qmp.Monitor) ([]copyDisk, error) {
 	}
 	var disks []copyDisk
 	for _, n := range nodes {
-		if name, ok := strings.CutPrefix(n.Name, machine.DiskID("")); ok && !n.ReadOnly {
-			disks = append(disks, copyDisk{name: name, node: n.Name, format: n.Driver, size: n.Image.Size, used: n.Image.Used, marks: n.Marks})
+		d := copyDisk{node: n.Name, format: n.Driver, size: n.Image.Size, used: n.Image.Used, marks: n.Marks, readOnly: n.ReadOnly}
+		if name, ok := strings.CutPrefix(n.Name, machine.DiskID("")); ok {
+			d.name = name
 		}
+		disks = append(disks, d)
 	}
 	return disks, nil
 }
@@ -68,10 +101,20 @@ func (t *task) disksToCopy(ctx context.Context, mon *qmp.Monitor, req *drivers.C
 	if err != nil {
 		return nil, err
 	}
+	if req.Volumes {
+		volumes, err := liveVolumes(ctx, mon, r.Machine)
+		if err != nil {
+			return nil, err
+		}
+		all := req.ReadOnly || req.Disk != "" || len(disks) == 0 && !slices.ContainsFunc(volumes, func(d copyDisk) bool { return !d.readOnly })
+		disks = append(disks, slices.DeleteFunc(volumes, func(d copyDisk) bool { return d.readOnly && !all })...)
+	}
 	// Copies name disks, so they omit a file that a disk of the same name on other storage has replaced.
 	add := func(d machine.AttachedDisk, kind drivers.FileKind, wanted bool) error {
 		if i := slices.IndexFunc(disks, func(c copyDisk) bool { return c.name == d.Name }); i >= 0 {
-			disks[i].path = cmp.Or(disks[i].path, d.Path)
+			if disks[i].volume == nil {
+				disks[i].path = cmp.Or(disks[i].path, d.Path)
+			}
 		} else if wanted || req.Disk != "" {
 			idle, err := idleDisk(d, kind)
 			disks = append(disks, idle)
@@ -94,13 +137,16 @@ func (t *task) disksToCopy(ctx context.Context, mon *qmp.Monitor, req *drivers.C
 			return nil, err
 		}
 	}
-	for _, v := range r.Machine.Volumes() {
-		if len(disks) == 0 || req.Disk == v.Disk {
-			return nil, errOnlyVolumes(v)
-		}
+	if len(disks) == 0 && len(r.Machine.Volumes()) > 0 {
+		return nil, errNeedsTarget(r.Machine.Volumes()[0])
 	}
 	slices.SortFunc(disks, func(a, b copyDisk) int { return compareDisks(a.kind, b.kind, a.name, b.name) })
 	return selectDisk(disks, req.Disk)
+}
+
+func errNeedsTarget(v *machine.AttachedVolume) error {
+	return problem.New(problem.Unsupported, "place", "disk %q is volume %q, which only backups at a backup target include", v.Disk, v.Name).
+		WithRemedy("declare a backup_target resource, and use -target")
 }
 
 // compareDisks orders attached disks before detached ones, and each by name with "root" first.

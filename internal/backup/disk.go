@@ -5,15 +5,16 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"io"
 	"math"
 	"os"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // Restic's chunks average 1 MiB, so small writes that are scattered over a disk change most of them. A
@@ -26,7 +27,7 @@ const (
 	blockSize   = 64 << 10
 	// maxExtent is the size of the extents in which a full backup is restored.
 	maxExtent = 256 << 10
-	// maxChain limits the backups that a restore reads.
+	// maxChain limits a chain unless its backups are thinned (retention.go).
 	maxChain = 30
 
 	// labelLink identifies a disk's backup. Unlike a snapshot's ID, it survives restic copy and restic tag.
@@ -51,7 +52,7 @@ func linksOf(all []Snapshot) links {
 // chain is broken.
 func (l links) chain(s Snapshot) []Snapshot {
 	chain := []Snapshot{s}
-	for len(chain) < maxChain {
+	for len(chain) < maxDepth {
 		parent, ok := l[chain[0].Labels[labelParent]]
 		if !ok {
 			break
@@ -61,25 +62,17 @@ func (l links) chain(s Snapshot) []Snapshot {
 	return chain
 }
 
-// extensible reports whether the next backup of a disk may build on the one with this link.
-func (l links) extensible(link string, sizeMiB uint64, keep int) bool {
-	last, ok := l[link]
-	if !ok || last.backup().GetSizeMib() != sizeMiB {
-		return false
-	}
-	// Retention deletes only whole chains, so a longer chain would keep too many backups.
-	chain := l.chain(last)
-	return chain[0].Labels[labelParent] == "" && len(chain) < min(cmp.Or(keep, maxChain), maxChain)
-}
-
 // saveDisk backs up a disk, and adds its link and parent to labels.
-func (r *Repository) saveDisk(ctx context.Context, labels Labels, c Content, earlier []Snapshot, keep int) (id string, added uint64, err error) {
+func (r *Repository) saveDisk(ctx context.Context, labels Labels, c Content, earlier []Snapshot, policy *berthv1.BackupPolicy) (id string, added uint64, err error) {
 	path, file := r.sumsPath(labels[labelID]), diskFile
 	old, _ := os.Open(path) // without it, the backup is full
 	defer old.Close()
 	changed, parent := readTrailer(old, c.SizeMiB<<20)
+	// Backups from other nodes may follow the one that the checksums describe.
+	summed := slices.IndexFunc(earlier, func(s Snapshot) bool { return s.Labels[labelLink] == parent })
+	plan := planDisk(earlier[:summed+1], c.SizeMiB, policy, time.Now())
 	// After that many changes, a chain would take much longer to restore than a full backup.
-	if labels[labelLink] = rand.Text(); changed < c.SizeMiB<<20/2 && linksOf(earlier).extensible(parent, c.SizeMiB, keep) {
+	if labels[labelLink] = plan.Link; changed < c.SizeMiB<<20/2 && parent != "" && plan.Parent == parent {
 		labels[labelParent], file = parent, changesFile
 	}
 	var d *differ
@@ -91,11 +84,7 @@ func (r *Repository) saveDisk(ctx context.Context, labels Labels, c Content, ear
 			if file == diskFile {
 				return nil
 			}
-			err := archive.WriteHeader(&tar.Header{Name: strconv.FormatUint(index, 10), Size: blockSize, Mode: 0o600})
-			if err == nil {
-				_, err = archive.Write(data)
-			}
-			return err
+			return writeBlock(archive, index, data)
 		})
 		if file == diskFile {
 			return c.readDisk(ctx, io.MultiWriter(w, d))

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -45,7 +46,9 @@ type Content struct {
 	// Dir is the root of a filesystem.
 	Dir string
 	// Disk writes a disk's whole content to w. It may be called more than once.
-	Disk    func(ctx context.Context, w io.Writer) error
+	Disk func(ctx context.Context, w io.Writer) error
+	// Tracked is an alternative to Disk, for a disk whose changes a hypervisor tracks. It calls save once.
+	Tracked func(plan Plan, save func(*Disk) error) error
 	SizeMiB uint64
 }
 
@@ -81,16 +84,23 @@ func (r *Repository) SaveVolume(ctx context.Context, v *berthv1.Volume, c Conten
 	b := &berthv1.VolumeBackup{
 		Volume: v.GetName(), VolumeId: labels[labelID], CreateTime: timestamppb.Now(), SizeMib: c.SizeMiB, Content: "filesystem", Settings: settingsOf(v.GetSpec()),
 	}
-	settings, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(b.GetSettings())
-	if err != nil {
-		return nil, fmt.Errorf("encoding the volume's settings: %w", err)
+	if err := labels.describeVolume(v.GetName(), c.SizeMiB, b.GetSettings()); err != nil {
+		return nil, err
 	}
-	labels[labelVolume], labels[labelSize], labels[labelSettings] = v.GetName(), strconv.FormatUint(c.SizeMiB, 10), string(settings)
-	keep, intact := int(v.GetSpec().GetBackup().GetKeep()), slices.DeleteFunc(slices.Clone(earlier), func(s Snapshot) bool { return s.Damaged })
-	if c.Disk != nil {
+	earlier = slices.DeleteFunc(earlier, func(s Snapshot) bool { return s.Labels[labelPartOf] != "" })
+	policy, intact := v.GetSpec().GetBackup(), slices.DeleteFunc(slices.Clone(earlier), func(s Snapshot) bool { return s.Damaged })
+	switch {
+	case c.Tracked != nil:
 		b.Content, labels[labelContent] = contentDisk, contentDisk
-		b.Id, b.UploadedBytes, err = r.saveDisk(ctx, labels, c, intact, keep)
-	} else {
+		plan := planDisk(intact, c.SizeMiB, policy, time.Now())
+		err = c.Tracked(plan, func(d *Disk) (err error) {
+			b.Id, b.UploadedBytes, err = r.saveTracked(ctx, labels, d, plan)
+			return err
+		})
+	case c.Disk != nil:
+		b.Content, labels[labelContent] = contentDisk, contentDisk
+		b.Id, b.UploadedBytes, err = r.saveDisk(ctx, labels, c, intact, policy)
+	default:
 		labels[labelContent] = b.GetContent()
 		b.Id, b.UploadedBytes, err = r.saveFilesystem(ctx, labels, c.Dir, intact)
 	}
@@ -98,24 +108,36 @@ func (r *Repository) SaveVolume(ctx context.Context, v *berthv1.Volume, c Conten
 		return nil, err
 	}
 	b.Id = b.GetId()[:min(len(b.GetId()), idLength)]
-	if _, err := r.Forget(ctx, expired(append(earlier, Snapshot{Labels: labels}), keep)...); err != nil {
+	if _, err := r.Forget(ctx, expired(append(earlier, Snapshot{Time: time.Now(), Labels: labels}), policy)...); err != nil {
 		return nil, fmt.Errorf("backup %s succeeded, but deleting older ones failed: %w", b.GetId(), err)
 	}
 	return b, nil
 }
 
-// expired returns the IDs of the backups that neither are among the newest keep, nor are needed by those.
-func expired(all []Snapshot, keep int) (ids []string) {
-	if keep == 0 || len(all) <= keep {
-		return nil
+func (l Labels) describeVolume(name string, sizeMiB uint64, settings *berthv1.VolumeSpec) error {
+	text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(settings)
+	if err != nil {
+		return fmt.Errorf("encoding the volume's settings: %w", err)
 	}
-	old, index, needed := all[:len(all)-keep], linksOf(all), map[string]bool{}
-	for _, kept := range all[len(old):] {
-		for _, s := range index.chain(kept) {
-			needed[s.ID] = true
+	l[labelVolume], l[labelSize], l[labelSettings] = name, strconv.FormatUint(sizeMiB, 10), string(text)
+	return nil
+}
+
+// expired returns the IDs of the backups that a policy does not keep, and that no kept one needs.
+func expired(all []Snapshot, policy *berthv1.BackupPolicy) (ids []string) {
+	var times []time.Time
+	for _, s := range all {
+		times = append(times, s.Time)
+	}
+	index, needed := linksOf(all), map[string]bool{}
+	for i, kept := range Kept(times, policy) {
+		if kept {
+			for _, s := range index.chain(all[i]) {
+				needed[s.ID] = true
+			}
 		}
 	}
-	for _, s := range old {
+	for _, s := range all {
 		if !needed[s.ID] {
 			ids = append(ids, s.ID)
 		}

@@ -515,7 +515,7 @@ type BackupAllocRequest struct {
 	AllocId string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
 	Task    string                 `protobuf:"bytes,2,opt,name=task,proto3" json:"task,omitempty"`
 	// A backup location from the agent's configuration, or "target:NAME" for a backup_target. Empty:
-	// the target of the group's backup block, or else the first location.
+	// the target of the group's backup block, or else the target "default", or else the first location.
 	Place string `protobuf:"bytes,3,opt,name=place,proto3" json:"place,omitempty"`
 	// Take a full backup even if an incremental one is possible.
 	Full       bool `protobuf:"varint,4,opt,name=full,proto3" json:"full,omitempty"`
@@ -647,7 +647,12 @@ type Backup struct {
 	// The backup is of another VM than that of the request's allocation. Set in responses.
 	OtherVm bool `protobuf:"varint,33,opt,name=other_vm,json=otherVm,proto3" json:"other_vm,omitempty"`
 	// The file that did not match its checksum when it was last read.
-	DamagedFile   string `protobuf:"bytes,34,opt,name=damaged_file,json=damagedFile,proto3" json:"damaged_file,omitempty"`
+	DamagedFile string `protobuf:"bytes,34,opt,name=damaged_file,json=damagedFile,proto3" json:"damaged_file,omitempty"`
+	// The resource that owned the job, if any. It is set wherever job is.
+	Resource *Resource `protobuf:"bytes,70,opt,name=resource,proto3" json:"resource,omitempty"`
+	// Disks that are volumes, and that the backup lacks because it is not at a backup target or because the
+	// agent is below feature level 4. Set by BackupAlloc.
+	OmittedDisks  []string `protobuf:"bytes,71,rep,name=omitted_disks,json=omittedDisks,proto3" json:"omitted_disks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -822,6 +827,20 @@ func (x *Backup) GetDamagedFile() string {
 	return ""
 }
 
+func (x *Backup) GetResource() *Resource {
+	if x != nil {
+		return x.Resource
+	}
+	return nil
+}
+
+func (x *Backup) GetOmittedDisks() []string {
+	if x != nil {
+		return x.OmittedDisks
+	}
+	return nil
+}
+
 // VMBackupScope specifies whose VM backups an order is about.
 type VMBackupScope struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -904,8 +923,22 @@ type BackupDisk struct {
 	VirtualSize uint64 `protobuf:"varint,4,opt,name=virtual_size,json=virtualSize,proto3" json:"virtual_size,omitempty"`
 	// Checksum of the file, in hexadecimal.
 	Sha256 string `protobuf:"bytes,5,opt,name=sha256,proto3" json:"sha256,omitempty"`
-	// In Backup.extras: "detached", "snapshot" or "state".
-	Kind          string `protobuf:"bytes,6,opt,name=kind,proto3" json:"kind,omitempty"`
+	// In Backup.extras: "detached", "snapshot", "state", or "firmware" for the UEFI variables and TPM state
+	// as the content of a state volume.
+	Kind string `protobuf:"bytes,6,opt,name=kind,proto3" json:"kind,omitempty"`
+	// Identifies the disk's own backup at a backup target. If it is set, the file is not stored with the
+	// manifest, size counts the uploaded bytes, and restic verifies the data.
+	Link string `protobuf:"bytes,70,opt,name=link,proto3" json:"link,omitempty"`
+	// Name and ID under which the disk is listed among the backups of volumes. Unless settings is set,
+	// they are derived from the VM's ID.
+	Volume   string `protobuf:"bytes,71,opt,name=volume,proto3" json:"volume,omitempty"`
+	VolumeId string `protobuf:"bytes,72,opt,name=volume_id,json=volumeId,proto3" json:"volume_id,omitempty"`
+	// Settings of the volume. Absent for a disk of the VM's own.
+	Settings *VolumeSpec `protobuf:"bytes,73,opt,name=settings,proto3" json:"settings,omitempty"`
+	// The value of VolumeSpec.restore that selects this disk. Set in responses.
+	Restore string `protobuf:"bytes,74,opt,name=restore,proto3" json:"restore,omitempty"`
+	// Identifies the content of a disk that the guest cannot write to.
+	Stamp         string `protobuf:"bytes,75,opt,name=stamp,proto3" json:"stamp,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -982,6 +1015,48 @@ func (x *BackupDisk) GetKind() string {
 	return ""
 }
 
+func (x *BackupDisk) GetLink() string {
+	if x != nil {
+		return x.Link
+	}
+	return ""
+}
+
+func (x *BackupDisk) GetVolume() string {
+	if x != nil {
+		return x.Volume
+	}
+	return ""
+}
+
+func (x *BackupDisk) GetVolumeId() string {
+	if x != nil {
+		return x.VolumeId
+	}
+	return ""
+}
+
+func (x *BackupDisk) GetSettings() *VolumeSpec {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *BackupDisk) GetRestore() string {
+	if x != nil {
+		return x.Restore
+	}
+	return ""
+}
+
+func (x *BackupDisk) GetStamp() string {
+	if x != nil {
+		return x.Stamp
+	}
+	return ""
+}
+
 // BackupRef selects backups, either by allocation or by node and VM.
 type BackupRef struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -992,13 +1067,16 @@ type BackupRef struct {
 	// "namespace/job.group[0]/task". When listing, empty means all VMs.
 	Machine string `protobuf:"bytes,4,opt,name=machine,proto3" json:"machine,omitempty"`
 	// A backup location from the agent's configuration, or "target:NAME" for a backup_target. Empty:
-	// the target of the group's backup block, or else the first location.
+	// the target of the group's backup block, or else the target "default" if it has the backup, or else
+	// the first location.
 	Place string `protobuf:"bytes,5,opt,name=place,proto3" json:"place,omitempty"`
 	// Empty: the latest. If several VMs have had the name, it is the latest of the allocation's VM, and
 	// an error without an allocation.
 	Id string `protobuf:"bytes,6,opt,name=id,proto3" json:"id,omitempty"`
 	// With ListBackups: return only the backup that a restore would select.
-	Selected      bool `protobuf:"varint,30,opt,name=selected,proto3" json:"selected,omitempty"`
+	Selected bool `protobuf:"varint,30,opt,name=selected,proto3" json:"selected,omitempty"`
+	// With selected: include the job and the resource.
+	Definition    bool `protobuf:"varint,70,opt,name=definition,proto3" json:"definition,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1078,6 +1156,13 @@ func (x *BackupRef) GetId() string {
 func (x *BackupRef) GetSelected() bool {
 	if x != nil {
 		return x.Selected
+	}
+	return false
+}
+
+func (x *BackupRef) GetDefinition() bool {
+	if x != nil {
+		return x.Definition
 	}
 	return false
 }
@@ -1206,10 +1291,15 @@ func (x *RestoreAllocRequest) GetMachine() string {
 
 // BackupOrder instructs an agent to take a backup.
 type BackupOrder struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Request       *BackupAllocRequest    `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"`
-	Machine       string                 `protobuf:"bytes,2,opt,name=machine,proto3" json:"machine,omitempty"`
-	Job           *Job                   `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Request *BackupAllocRequest    `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"`
+	Machine string                 `protobuf:"bytes,2,opt,name=machine,proto3" json:"machine,omitempty"`
+	Job     *Job                   `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`
+	// The VM's disks in pools, with name, volume, volume_id and settings. The state volume has no name.
+	Volumes  []*BackupDisk `protobuf:"bytes,70,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	Resource *Resource     `protobuf:"bytes,72,opt,name=resource,proto3" json:"resource,omitempty"`
+	// The policy that thins the backups. Its keep is replaced by the request's.
+	Policy        *BackupPolicy `protobuf:"bytes,73,opt,name=policy,proto3" json:"policy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1265,6 +1355,173 @@ func (x *BackupOrder) GetJob() *Job {
 	return nil
 }
 
+func (x *BackupOrder) GetVolumes() []*BackupDisk {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
+func (x *BackupOrder) GetResource() *Resource {
+	if x != nil {
+		return x.Resource
+	}
+	return nil
+}
+
+func (x *BackupOrder) GetPolicy() *BackupPolicy {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
+// RestoreBackupVolumesRequest selects disks of a backup, and names the volumes to create in its namespace.
+type RestoreBackupVolumesRequest struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Backup *BackupRef             `protobuf:"bytes,1,opt,name=backup,proto3" json:"backup,omitempty"`
+	// Name of the new volume, by the name of the disk.
+	Volumes map[string]string `protobuf:"bytes,2,rep,name=volumes,proto3" json:"volumes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Name of a new volume for the UEFI variables and TPM state. None is created if it is empty, or if the
+	// backup has neither.
+	StateVolume string `protobuf:"bytes,3,opt,name=state_volume,json=stateVolume,proto3" json:"state_volume,omitempty"`
+	// Default: each disk's original pool if the namespace can use it, or else "local".
+	Pool string `protobuf:"bytes,4,opt,name=pool,proto3" json:"pool,omitempty"`
+	// Name or ID of the node for volumes in local pools. Default: that with the most space.
+	Node string `protobuf:"bytes,5,opt,name=node,proto3" json:"node,omitempty"`
+	// Omit the volumes' snapshot and backup schedules.
+	Unscheduled   bool `protobuf:"varint,6,opt,name=unscheduled,proto3" json:"unscheduled,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreBackupVolumesRequest) Reset() {
+	*x = RestoreBackupVolumesRequest{}
+	mi := &file_berth_v1_backup_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreBackupVolumesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreBackupVolumesRequest) ProtoMessage() {}
+
+func (x *RestoreBackupVolumesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_backup_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreBackupVolumesRequest.ProtoReflect.Descriptor instead.
+func (*RestoreBackupVolumesRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *RestoreBackupVolumesRequest) GetBackup() *BackupRef {
+	if x != nil {
+		return x.Backup
+	}
+	return nil
+}
+
+func (x *RestoreBackupVolumesRequest) GetVolumes() map[string]string {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
+func (x *RestoreBackupVolumesRequest) GetStateVolume() string {
+	if x != nil {
+		return x.StateVolume
+	}
+	return ""
+}
+
+func (x *RestoreBackupVolumesRequest) GetPool() string {
+	if x != nil {
+		return x.Pool
+	}
+	return ""
+}
+
+func (x *RestoreBackupVolumesRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *RestoreBackupVolumesRequest) GetUnscheduled() bool {
+	if x != nil {
+		return x.Unscheduled
+	}
+	return false
+}
+
+// VMBackupStatus describes the latest backups of a VM.
+type VMBackupStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When the newest backup was taken. Absent if none is known.
+	Time *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=time,proto3" json:"time,omitempty"`
+	// Why the last attempt failed, or which disks it omitted. Empty if it was complete.
+	Error         string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VMBackupStatus) Reset() {
+	*x = VMBackupStatus{}
+	mi := &file_berth_v1_backup_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VMBackupStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VMBackupStatus) ProtoMessage() {}
+
+func (x *VMBackupStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_backup_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VMBackupStatus.ProtoReflect.Descriptor instead.
+func (*VMBackupStatus) Descriptor() ([]byte, []int) {
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *VMBackupStatus) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *VMBackupStatus) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 // CaptureOrder instructs an agent to send all disks of a VM or a backup as qcow2.
 type CaptureOrder struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1279,7 +1536,7 @@ type CaptureOrder struct {
 
 func (x *CaptureOrder) Reset() {
 	*x = CaptureOrder{}
-	mi := &file_berth_v1_backup_proto_msgTypes[13]
+	mi := &file_berth_v1_backup_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1291,7 +1548,7 @@ func (x *CaptureOrder) String() string {
 func (*CaptureOrder) ProtoMessage() {}
 
 func (x *CaptureOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[13]
+	mi := &file_berth_v1_backup_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1304,7 +1561,7 @@ func (x *CaptureOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CaptureOrder.ProtoReflect.Descriptor instead.
 func (*CaptureOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CaptureOrder) GetFrom() isCaptureOrder_From {
@@ -1352,7 +1609,7 @@ var File_berth_v1_backup_proto protoreflect.FileDescriptor
 
 const file_berth_v1_backup_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/backup.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x1cberth/v1/backup_target.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/recycle.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc7\x01\n" +
+	"\x15berth/v1/backup.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x1cberth/v1/backup_target.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/storage.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc7\x01\n" +
 	"\x12ExportAllocRequest\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x12\n" +
 	"\x04task\x18\x02 \x01(\tR\x04task\x12\x12\n" +
@@ -1396,7 +1653,7 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"consistent\x18\x05 \x01(\bR\n" +
 	"consistent\x12\x12\n" +
 	"\x04keep\x18\x06 \x01(\rR\x04keep\x12%\n" +
-	"\x0eskip_snapshots\x18\a \x01(\bR\rskipSnapshots\"\xcb\x04\n" +
+	"\x0eskip_snapshots\x18\a \x01(\bR\rskipSnapshots\"\xa0\x05\n" +
 	"\x06Backup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12.\n" +
@@ -1420,7 +1677,9 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\x05vm_id\x18\x1f \x01(\tR\x04vmId\x12\x18\n" +
 	"\aforeign\x18  \x01(\bR\aforeign\x12\x19\n" +
 	"\bother_vm\x18! \x01(\bR\aotherVm\x12!\n" +
-	"\fdamaged_file\x18\" \x01(\tR\vdamagedFile\"\x8a\x02\n" +
+	"\fdamaged_file\x18\" \x01(\tR\vdamagedFile\x12.\n" +
+	"\bresource\x18F \x01(\v2\x12.berth.v1.ResourceR\bresource\x12#\n" +
+	"\romitted_disks\x18G \x03(\tR\fomittedDisks\"\x8a\x02\n" +
 	"\rVMBackupScope\x12G\n" +
 	"\n" +
 	"namespaces\x18\x01 \x03(\v2'.berth.v1.VMBackupScope.NamespacesEntryR\n" +
@@ -1431,7 +1690,7 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\fjob_revision\x18\x04 \x01(\x04R\vjobRevision\x1aT\n" +
 	"\x0fNamespacesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
-	"\x05value\x18\x02 \x01(\v2\x15.berth.v1.BackupScopeR\x05value:\x028\x01\"\x97\x01\n" +
+	"\x05value\x18\x02 \x01(\v2\x15.berth.v1.BackupScopeR\x05value:\x028\x01\"\xc2\x02\n" +
 	"\n" +
 	"BackupDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
@@ -1439,7 +1698,13 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\x04size\x18\x03 \x01(\x04R\x04size\x12!\n" +
 	"\fvirtual_size\x18\x04 \x01(\x04R\vvirtualSize\x12\x16\n" +
 	"\x06sha256\x18\x05 \x01(\tR\x06sha256\x12\x12\n" +
-	"\x04kind\x18\x06 \x01(\tR\x04kind\"\xaa\x01\n" +
+	"\x04kind\x18\x06 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04link\x18F \x01(\tR\x04link\x12\x16\n" +
+	"\x06volume\x18G \x01(\tR\x06volume\x12\x1b\n" +
+	"\tvolume_id\x18H \x01(\tR\bvolumeId\x120\n" +
+	"\bsettings\x18I \x01(\v2\x14.berth.v1.VolumeSpecR\bsettings\x12\x18\n" +
+	"\arestore\x18J \x01(\tR\arestore\x12\x14\n" +
+	"\x05stamp\x18K \x01(\tR\x05stamp\"\xca\x01\n" +
 	"\tBackupRef\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x12\n" +
 	"\x04task\x18\x02 \x01(\tR\x04task\x12\x12\n" +
@@ -1447,7 +1712,10 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\amachine\x18\x04 \x01(\tR\amachine\x12\x14\n" +
 	"\x05place\x18\x05 \x01(\tR\x05place\x12\x0e\n" +
 	"\x02id\x18\x06 \x01(\tR\x02id\x12\x1a\n" +
-	"\bselected\x18\x1e \x01(\bR\bselected\"A\n" +
+	"\bselected\x18\x1e \x01(\bR\bselected\x12\x1e\n" +
+	"\n" +
+	"definition\x18F \x01(\bR\n" +
+	"definition\"A\n" +
 	"\x13ListBackupsResponse\x12*\n" +
 	"\abackups\x18\x01 \x03(\v2\x10.berth.v1.BackupR\abackups\"\x84\x01\n" +
 	"\x13RestoreAllocRequest\x12\x19\n" +
@@ -1455,15 +1723,31 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\x04task\x18\x02 \x01(\tR\x04task\x12\x14\n" +
 	"\x05place\x18\x03 \x01(\tR\x05place\x12\x0e\n" +
 	"\x02id\x18\x04 \x01(\tR\x02id\x12\x18\n" +
-	"\amachine\x18\x05 \x01(\tR\amachine\"\x80\x01\n" +
+	"\amachine\x18\x05 \x01(\tR\amachine\"\x90\x02\n" +
 	"\vBackupOrder\x126\n" +
 	"\arequest\x18\x01 \x01(\v2\x1c.berth.v1.BackupAllocRequestR\arequest\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12\x1f\n" +
-	"\x03job\x18\x03 \x01(\v2\r.berth.v1.JobR\x03job\"{\n" +
+	"\x03job\x18\x03 \x01(\v2\r.berth.v1.JobR\x03job\x12.\n" +
+	"\avolumes\x18F \x03(\v2\x14.berth.v1.BackupDiskR\avolumes\x12.\n" +
+	"\bresource\x18H \x01(\v2\x12.berth.v1.ResourceR\bresource\x12.\n" +
+	"\x06policy\x18I \x01(\v2\x16.berth.v1.BackupPolicyR\x06policy\"\xc1\x02\n" +
+	"\x1bRestoreBackupVolumesRequest\x12+\n" +
+	"\x06backup\x18\x01 \x01(\v2\x13.berth.v1.BackupRefR\x06backup\x12L\n" +
+	"\avolumes\x18\x02 \x03(\v22.berth.v1.RestoreBackupVolumesRequest.VolumesEntryR\avolumes\x12!\n" +
+	"\fstate_volume\x18\x03 \x01(\tR\vstateVolume\x12\x12\n" +
+	"\x04pool\x18\x04 \x01(\tR\x04pool\x12\x12\n" +
+	"\x04node\x18\x05 \x01(\tR\x04node\x12 \n" +
+	"\vunscheduled\x18\x06 \x01(\bR\vunscheduled\x1a:\n" +
+	"\fVolumesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"V\n" +
+	"\x0eVMBackupStatus\x12.\n" +
+	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\"{\n" +
 	"\fCaptureOrder\x124\n" +
 	"\x05alloc\x18\x01 \x01(\v2\x1c.berth.v1.ExportAllocRequestH\x00R\x05alloc\x12-\n" +
 	"\x06backup\x18\x02 \x01(\v2\x13.berth.v1.BackupRefH\x00R\x06backupB\x06\n" +
-	"\x04from2\xc3\b\n" +
+	"\x04from2\xb9\t\n" +
 	"\rBackupService\x12h\n" +
 	"\vExportAlloc\x12\x1c.berth.v1.ExportAllocRequest\x1a\x13.berth.v1.CopyFrame\"$\x82\xd3\xe4\x93\x02\x1e\x12\x1c/v1/allocs/{alloc_id}/export0\x01\x12l\n" +
 	"\rCaptureImages\x12\x1e.berth.v1.CaptureImagesRequest\x1a\x13.berth.v1.CopyFrame\"$\x82\xd3\xe4\x93\x02\x1e:\x01*\"\x19/v1/images/{name}/capture0\x01\x12l\n" +
@@ -1474,7 +1758,8 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\x12VerifyBackupTarget\x12#.berth.v1.VerifyBackupTargetRequest\x1a\x1c.berth.v1.BackupTargetStatus\"$\x82\xd3\xe4\x93\x02\x1e:\x01*\"\x19/v1/stored-backups/verify\x12Y\n" +
 	"\fVerifyBackup\x12\x13.berth.v1.BackupRef\x1a\x13.berth.v1.CopyFrame\"\x1d\x82\xd3\xe4\x93\x02\x17:\x01*\"\x12/v1/backups/verify0\x01\x12n\n" +
 	"\fRestoreAlloc\x12\x1d.berth.v1.RestoreAllocRequest\x1a\x13.berth.v1.CopyFrame\"(\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/allocs/{alloc_id}/restore0\x01\x12W\n" +
-	"\vStageBackup\x12\x13.berth.v1.BackupRef\x1a\x13.berth.v1.CopyFrame\"\x1c\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/backups/stage0\x01B0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\vStageBackup\x12\x13.berth.v1.BackupRef\x1a\x13.berth.v1.CopyFrame\"\x1c\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/backups/stage0\x01\x12t\n" +
+	"\x14RestoreBackupVolumes\x12%.berth.v1.RestoreBackupVolumesRequest\x1a\x13.berth.v1.CopyFrame\"\x1e\x82\xd3\xe4\x93\x02\x18:\x01*\"\x13/v1/backups/volumes0\x01B0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_backup_proto_rawDescOnce sync.Once
@@ -1488,80 +1773,96 @@ func file_berth_v1_backup_proto_rawDescGZIP() []byte {
 	return file_berth_v1_backup_proto_rawDescData
 }
 
-var file_berth_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_berth_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_berth_v1_backup_proto_goTypes = []any{
-	(*ExportAllocRequest)(nil),        // 0: berth.v1.ExportAllocRequest
-	(*CopyFrame)(nil),                 // 1: berth.v1.CopyFrame
-	(*CopyChunk)(nil),                 // 2: berth.v1.CopyChunk
-	(*CaptureImagesRequest)(nil),      // 3: berth.v1.CaptureImagesRequest
-	(*CapturedImage)(nil),             // 4: berth.v1.CapturedImage
-	(*BackupAllocRequest)(nil),        // 5: berth.v1.BackupAllocRequest
-	(*Backup)(nil),                    // 6: berth.v1.Backup
-	(*VMBackupScope)(nil),             // 7: berth.v1.VMBackupScope
-	(*BackupDisk)(nil),                // 8: berth.v1.BackupDisk
-	(*BackupRef)(nil),                 // 9: berth.v1.BackupRef
-	(*ListBackupsResponse)(nil),       // 10: berth.v1.ListBackupsResponse
-	(*RestoreAllocRequest)(nil),       // 11: berth.v1.RestoreAllocRequest
-	(*BackupOrder)(nil),               // 12: berth.v1.BackupOrder
-	(*CaptureOrder)(nil),              // 13: berth.v1.CaptureOrder
-	nil,                               // 14: berth.v1.VMBackupScope.NamespacesEntry
-	(*CopyProgress)(nil),              // 15: berth.v1.CopyProgress
-	(*RetainedDisk)(nil),              // 16: berth.v1.RetainedDisk
-	(*Image)(nil),                     // 17: berth.v1.Image
-	(*timestamppb.Timestamp)(nil),     // 18: google.protobuf.Timestamp
-	(*Job)(nil),                       // 19: berth.v1.Job
-	(*BackupScope)(nil),               // 20: berth.v1.BackupScope
-	(*ListStoredBackupsRequest)(nil),  // 21: berth.v1.ListStoredBackupsRequest
-	(*AdoptBackupsRequest)(nil),       // 22: berth.v1.AdoptBackupsRequest
-	(*VerifyBackupTargetRequest)(nil), // 23: berth.v1.VerifyBackupTargetRequest
-	(*ListStoredBackupsResponse)(nil), // 24: berth.v1.ListStoredBackupsResponse
-	(*BackupTargetStatus)(nil),        // 25: berth.v1.BackupTargetStatus
+	(*ExportAllocRequest)(nil),          // 0: berth.v1.ExportAllocRequest
+	(*CopyFrame)(nil),                   // 1: berth.v1.CopyFrame
+	(*CopyChunk)(nil),                   // 2: berth.v1.CopyChunk
+	(*CaptureImagesRequest)(nil),        // 3: berth.v1.CaptureImagesRequest
+	(*CapturedImage)(nil),               // 4: berth.v1.CapturedImage
+	(*BackupAllocRequest)(nil),          // 5: berth.v1.BackupAllocRequest
+	(*Backup)(nil),                      // 6: berth.v1.Backup
+	(*VMBackupScope)(nil),               // 7: berth.v1.VMBackupScope
+	(*BackupDisk)(nil),                  // 8: berth.v1.BackupDisk
+	(*BackupRef)(nil),                   // 9: berth.v1.BackupRef
+	(*ListBackupsResponse)(nil),         // 10: berth.v1.ListBackupsResponse
+	(*RestoreAllocRequest)(nil),         // 11: berth.v1.RestoreAllocRequest
+	(*BackupOrder)(nil),                 // 12: berth.v1.BackupOrder
+	(*RestoreBackupVolumesRequest)(nil), // 13: berth.v1.RestoreBackupVolumesRequest
+	(*VMBackupStatus)(nil),              // 14: berth.v1.VMBackupStatus
+	(*CaptureOrder)(nil),                // 15: berth.v1.CaptureOrder
+	nil,                                 // 16: berth.v1.VMBackupScope.NamespacesEntry
+	nil,                                 // 17: berth.v1.RestoreBackupVolumesRequest.VolumesEntry
+	(*CopyProgress)(nil),                // 18: berth.v1.CopyProgress
+	(*RetainedDisk)(nil),                // 19: berth.v1.RetainedDisk
+	(*Image)(nil),                       // 20: berth.v1.Image
+	(*timestamppb.Timestamp)(nil),       // 21: google.protobuf.Timestamp
+	(*Job)(nil),                         // 22: berth.v1.Job
+	(*Resource)(nil),                    // 23: berth.v1.Resource
+	(*VolumeSpec)(nil),                  // 24: berth.v1.VolumeSpec
+	(*BackupPolicy)(nil),                // 25: berth.v1.BackupPolicy
+	(*BackupScope)(nil),                 // 26: berth.v1.BackupScope
+	(*ListStoredBackupsRequest)(nil),    // 27: berth.v1.ListStoredBackupsRequest
+	(*AdoptBackupsRequest)(nil),         // 28: berth.v1.AdoptBackupsRequest
+	(*VerifyBackupTargetRequest)(nil),   // 29: berth.v1.VerifyBackupTargetRequest
+	(*ListStoredBackupsResponse)(nil),   // 30: berth.v1.ListStoredBackupsResponse
+	(*BackupTargetStatus)(nil),          // 31: berth.v1.BackupTargetStatus
 }
 var file_berth_v1_backup_proto_depIdxs = []int32{
-	15, // 0: berth.v1.CopyFrame.progress:type_name -> berth.v1.CopyProgress
+	18, // 0: berth.v1.CopyFrame.progress:type_name -> berth.v1.CopyProgress
 	2,  // 1: berth.v1.CopyFrame.chunk:type_name -> berth.v1.CopyChunk
 	4,  // 2: berth.v1.CopyFrame.image:type_name -> berth.v1.CapturedImage
 	6,  // 3: berth.v1.CopyFrame.backup:type_name -> berth.v1.Backup
-	16, // 4: berth.v1.CopyFrame.staged:type_name -> berth.v1.RetainedDisk
+	19, // 4: berth.v1.CopyFrame.staged:type_name -> berth.v1.RetainedDisk
 	0,  // 5: berth.v1.CaptureImagesRequest.alloc:type_name -> berth.v1.ExportAllocRequest
 	9,  // 6: berth.v1.CaptureImagesRequest.backup:type_name -> berth.v1.BackupRef
-	17, // 7: berth.v1.CapturedImage.image:type_name -> berth.v1.Image
-	18, // 8: berth.v1.Backup.time:type_name -> google.protobuf.Timestamp
+	20, // 7: berth.v1.CapturedImage.image:type_name -> berth.v1.Image
+	21, // 8: berth.v1.Backup.time:type_name -> google.protobuf.Timestamp
 	8,  // 9: berth.v1.Backup.disks:type_name -> berth.v1.BackupDisk
-	19, // 10: berth.v1.Backup.job:type_name -> berth.v1.Job
+	22, // 10: berth.v1.Backup.job:type_name -> berth.v1.Job
 	8,  // 11: berth.v1.Backup.extras:type_name -> berth.v1.BackupDisk
-	14, // 12: berth.v1.VMBackupScope.namespaces:type_name -> berth.v1.VMBackupScope.NamespacesEntry
-	6,  // 13: berth.v1.ListBackupsResponse.backups:type_name -> berth.v1.Backup
-	5,  // 14: berth.v1.BackupOrder.request:type_name -> berth.v1.BackupAllocRequest
-	19, // 15: berth.v1.BackupOrder.job:type_name -> berth.v1.Job
-	0,  // 16: berth.v1.CaptureOrder.alloc:type_name -> berth.v1.ExportAllocRequest
-	9,  // 17: berth.v1.CaptureOrder.backup:type_name -> berth.v1.BackupRef
-	20, // 18: berth.v1.VMBackupScope.NamespacesEntry.value:type_name -> berth.v1.BackupScope
-	0,  // 19: berth.v1.BackupService.ExportAlloc:input_type -> berth.v1.ExportAllocRequest
-	3,  // 20: berth.v1.BackupService.CaptureImages:input_type -> berth.v1.CaptureImagesRequest
-	5,  // 21: berth.v1.BackupService.BackupAlloc:input_type -> berth.v1.BackupAllocRequest
-	9,  // 22: berth.v1.BackupService.ListBackups:input_type -> berth.v1.BackupRef
-	21, // 23: berth.v1.BackupService.ListStoredBackups:input_type -> berth.v1.ListStoredBackupsRequest
-	22, // 24: berth.v1.BackupService.AdoptBackups:input_type -> berth.v1.AdoptBackupsRequest
-	23, // 25: berth.v1.BackupService.VerifyBackupTarget:input_type -> berth.v1.VerifyBackupTargetRequest
-	9,  // 26: berth.v1.BackupService.VerifyBackup:input_type -> berth.v1.BackupRef
-	11, // 27: berth.v1.BackupService.RestoreAlloc:input_type -> berth.v1.RestoreAllocRequest
-	9,  // 28: berth.v1.BackupService.StageBackup:input_type -> berth.v1.BackupRef
-	1,  // 29: berth.v1.BackupService.ExportAlloc:output_type -> berth.v1.CopyFrame
-	1,  // 30: berth.v1.BackupService.CaptureImages:output_type -> berth.v1.CopyFrame
-	1,  // 31: berth.v1.BackupService.BackupAlloc:output_type -> berth.v1.CopyFrame
-	10, // 32: berth.v1.BackupService.ListBackups:output_type -> berth.v1.ListBackupsResponse
-	24, // 33: berth.v1.BackupService.ListStoredBackups:output_type -> berth.v1.ListStoredBackupsResponse
-	24, // 34: berth.v1.BackupService.AdoptBackups:output_type -> berth.v1.ListStoredBackupsResponse
-	25, // 35: berth.v1.BackupService.VerifyBackupTarget:output_type -> berth.v1.BackupTargetStatus
-	1,  // 36: berth.v1.BackupService.VerifyBackup:output_type -> berth.v1.CopyFrame
-	1,  // 37: berth.v1.BackupService.RestoreAlloc:output_type -> berth.v1.CopyFrame
-	1,  // 38: berth.v1.BackupService.StageBackup:output_type -> berth.v1.CopyFrame
-	29, // [29:39] is the sub-list for method output_type
-	19, // [19:29] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	23, // 12: berth.v1.Backup.resource:type_name -> berth.v1.Resource
+	16, // 13: berth.v1.VMBackupScope.namespaces:type_name -> berth.v1.VMBackupScope.NamespacesEntry
+	24, // 14: berth.v1.BackupDisk.settings:type_name -> berth.v1.VolumeSpec
+	6,  // 15: berth.v1.ListBackupsResponse.backups:type_name -> berth.v1.Backup
+	5,  // 16: berth.v1.BackupOrder.request:type_name -> berth.v1.BackupAllocRequest
+	22, // 17: berth.v1.BackupOrder.job:type_name -> berth.v1.Job
+	8,  // 18: berth.v1.BackupOrder.volumes:type_name -> berth.v1.BackupDisk
+	23, // 19: berth.v1.BackupOrder.resource:type_name -> berth.v1.Resource
+	25, // 20: berth.v1.BackupOrder.policy:type_name -> berth.v1.BackupPolicy
+	9,  // 21: berth.v1.RestoreBackupVolumesRequest.backup:type_name -> berth.v1.BackupRef
+	17, // 22: berth.v1.RestoreBackupVolumesRequest.volumes:type_name -> berth.v1.RestoreBackupVolumesRequest.VolumesEntry
+	21, // 23: berth.v1.VMBackupStatus.time:type_name -> google.protobuf.Timestamp
+	0,  // 24: berth.v1.CaptureOrder.alloc:type_name -> berth.v1.ExportAllocRequest
+	9,  // 25: berth.v1.CaptureOrder.backup:type_name -> berth.v1.BackupRef
+	26, // 26: berth.v1.VMBackupScope.NamespacesEntry.value:type_name -> berth.v1.BackupScope
+	0,  // 27: berth.v1.BackupService.ExportAlloc:input_type -> berth.v1.ExportAllocRequest
+	3,  // 28: berth.v1.BackupService.CaptureImages:input_type -> berth.v1.CaptureImagesRequest
+	5,  // 29: berth.v1.BackupService.BackupAlloc:input_type -> berth.v1.BackupAllocRequest
+	9,  // 30: berth.v1.BackupService.ListBackups:input_type -> berth.v1.BackupRef
+	27, // 31: berth.v1.BackupService.ListStoredBackups:input_type -> berth.v1.ListStoredBackupsRequest
+	28, // 32: berth.v1.BackupService.AdoptBackups:input_type -> berth.v1.AdoptBackupsRequest
+	29, // 33: berth.v1.BackupService.VerifyBackupTarget:input_type -> berth.v1.VerifyBackupTargetRequest
+	9,  // 34: berth.v1.BackupService.VerifyBackup:input_type -> berth.v1.BackupRef
+	11, // 35: berth.v1.BackupService.RestoreAlloc:input_type -> berth.v1.RestoreAllocRequest
+	9,  // 36: berth.v1.BackupService.StageBackup:input_type -> berth.v1.BackupRef
+	13, // 37: berth.v1.BackupService.RestoreBackupVolumes:input_type -> berth.v1.RestoreBackupVolumesRequest
+	1,  // 38: berth.v1.BackupService.ExportAlloc:output_type -> berth.v1.CopyFrame
+	1,  // 39: berth.v1.BackupService.CaptureImages:output_type -> berth.v1.CopyFrame
+	1,  // 40: berth.v1.BackupService.BackupAlloc:output_type -> berth.v1.CopyFrame
+	10, // 41: berth.v1.BackupService.ListBackups:output_type -> berth.v1.ListBackupsResponse
+	30, // 42: berth.v1.BackupService.ListStoredBackups:output_type -> berth.v1.ListStoredBackupsResponse
+	30, // 43: berth.v1.BackupService.AdoptBackups:output_type -> berth.v1.ListStoredBackupsResponse
+	31, // 44: berth.v1.BackupService.VerifyBackupTarget:output_type -> berth.v1.BackupTargetStatus
+	1,  // 45: berth.v1.BackupService.VerifyBackup:output_type -> berth.v1.CopyFrame
+	1,  // 46: berth.v1.BackupService.RestoreAlloc:output_type -> berth.v1.CopyFrame
+	1,  // 47: berth.v1.BackupService.StageBackup:output_type -> berth.v1.CopyFrame
+	1,  // 48: berth.v1.BackupService.RestoreBackupVolumes:output_type -> berth.v1.CopyFrame
+	38, // [38:49] is the sub-list for method output_type
+	27, // [27:38] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_backup_proto_init() }
@@ -1574,6 +1875,8 @@ func file_berth_v1_backup_proto_init() {
 	file_berth_v1_image_proto_init()
 	file_berth_v1_job_proto_init()
 	file_berth_v1_recycle_proto_init()
+	file_berth_v1_resource_proto_init()
+	file_berth_v1_storage_proto_init()
 	file_berth_v1_backup_proto_msgTypes[1].OneofWrappers = []any{
 		(*CopyFrame_Progress)(nil),
 		(*CopyFrame_Chunk)(nil),
@@ -1585,7 +1888,7 @@ func file_berth_v1_backup_proto_init() {
 		(*CaptureImagesRequest_Alloc)(nil),
 		(*CaptureImagesRequest_Backup)(nil),
 	}
-	file_berth_v1_backup_proto_msgTypes[13].OneofWrappers = []any{
+	file_berth_v1_backup_proto_msgTypes[15].OneofWrappers = []any{
 		(*CaptureOrder_Alloc)(nil),
 		(*CaptureOrder_Backup)(nil),
 	}
@@ -1595,7 +1898,7 @@ func file_berth_v1_backup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_backup_proto_rawDesc), len(file_berth_v1_backup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

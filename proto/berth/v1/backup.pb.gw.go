@@ -338,6 +338,29 @@ func request_BackupService_StageBackup_0(ctx context.Context, marshaler runtime.
 	return stream, metadata, nil
 }
 
+func request_BackupService_RestoreBackupVolumes_0(ctx context.Context, marshaler runtime.Marshaler, client BackupServiceClient, req *http.Request, pathParams map[string]string) (BackupService_RestoreBackupVolumesClient, runtime.ServerMetadata, error) {
+	var (
+		protoReq RestoreBackupVolumesRequest
+		metadata runtime.ServerMetadata
+	)
+	if err := marshaler.NewDecoder(req.Body).Decode(&protoReq); err != nil && !errors.Is(err, io.EOF) {
+		return nil, metadata, status.Errorf(codes.InvalidArgument, "%v", err)
+	}
+	if req.Body != nil {
+		_, _ = io.Copy(io.Discard, req.Body)
+	}
+	stream, err := client.RestoreBackupVolumes(ctx, &protoReq)
+	if err != nil {
+		return nil, metadata, err
+	}
+	header, err := stream.Header()
+	if err != nil {
+		return nil, metadata, err
+	}
+	metadata.HeaderMD = header
+	return stream, metadata, nil
+}
+
 // RegisterBackupServiceHandlerServer registers the http handlers for service BackupService to "mux".
 // UnaryRPC     :call BackupServiceServer directly.
 // StreamingRPC :currently unsupported pending https://github.com/grpc/grpc-go/issues/906.
@@ -460,6 +483,13 @@ func RegisterBackupServiceHandlerServer(ctx context.Context, mux *runtime.ServeM
 	})
 
 	mux.Handle(http.MethodPost, pattern_BackupService_StageBackup_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
+		err := status.Error(codes.Unimplemented, "streaming calls are not yet supported in the in-process transport")
+		_, outboundMarshaler := runtime.MarshalerForRequest(mux, req)
+		runtime.HTTPError(ctx, mux, outboundMarshaler, w, req, err)
+		return
+	})
+
+	mux.Handle(http.MethodPost, pattern_BackupService_RestoreBackupVolumes_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		err := status.Error(codes.Unimplemented, "streaming calls are not yet supported in the in-process transport")
 		_, outboundMarshaler := runtime.MarshalerForRequest(mux, req)
 		runtime.HTTPError(ctx, mux, outboundMarshaler, w, req, err)
@@ -675,31 +705,50 @@ func RegisterBackupServiceHandlerClient(ctx context.Context, mux *runtime.ServeM
 		}
 		forward_BackupService_StageBackup_0(annotatedContext, mux, outboundMarshaler, w, req, func() (proto.Message, error) { return resp.Recv() }, mux.GetForwardResponseOptions()...)
 	})
+	mux.Handle(http.MethodPost, pattern_BackupService_RestoreBackupVolumes_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
+		ctx, cancel := context.WithCancel(req.Context())
+		defer cancel()
+		inboundMarshaler, outboundMarshaler := runtime.MarshalerForRequest(mux, req)
+		annotatedContext, err := runtime.AnnotateContext(ctx, mux, req, "/berth.v1.BackupService/RestoreBackupVolumes", runtime.WithHTTPPathPattern("/v1/backups/volumes"))
+		if err != nil {
+			runtime.HTTPError(ctx, mux, outboundMarshaler, w, req, err)
+			return
+		}
+		resp, md, err := request_BackupService_RestoreBackupVolumes_0(annotatedContext, inboundMarshaler, client, req, pathParams)
+		annotatedContext = runtime.NewServerMetadataContext(annotatedContext, md)
+		if err != nil {
+			runtime.HTTPError(annotatedContext, mux, outboundMarshaler, w, req, err)
+			return
+		}
+		forward_BackupService_RestoreBackupVolumes_0(annotatedContext, mux, outboundMarshaler, w, req, func() (proto.Message, error) { return resp.Recv() }, mux.GetForwardResponseOptions()...)
+	})
 	return nil
 }
 
 var (
-	pattern_BackupService_ExportAlloc_0        = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 2, 3}, []string{"v1", "allocs", "alloc_id", "export"}, ""))
-	pattern_BackupService_CaptureImages_0      = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 2, 3}, []string{"v1", "images", "name", "capture"}, ""))
-	pattern_BackupService_BackupAlloc_0        = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 2, 3}, []string{"v1", "allocs", "alloc_id", "backups"}, ""))
-	pattern_BackupService_ListBackups_0        = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "backups"}, ""))
-	pattern_BackupService_ListStoredBackups_0  = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "stored-backups"}, ""))
-	pattern_BackupService_AdoptBackups_0       = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "stored-backups", "adopt"}, ""))
-	pattern_BackupService_VerifyBackupTarget_0 = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "stored-backups", "verify"}, ""))
-	pattern_BackupService_VerifyBackup_0       = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "backups", "verify"}, ""))
-	pattern_BackupService_RestoreAlloc_0       = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 2, 3}, []string{"v1", "allocs", "alloc_id", "restore"}, ""))
-	pattern_BackupService_StageBackup_0        = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "backups", "stage"}, ""))
+	pattern_BackupService_ExportAlloc_0          = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 2, 3}, []string{"v1", "allocs", "alloc_id", "export"}, ""))
+	pattern_BackupService_CaptureImages_0        = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 2, 3}, []string{"v1", "images", "name", "capture"}, ""))
+	pattern_BackupService_BackupAlloc_0          = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 2, 3}, []string{"v1", "allocs", "alloc_id", "backups"}, ""))
+	pattern_BackupService_ListBackups_0          = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "backups"}, ""))
+	pattern_BackupService_ListStoredBackups_0    = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "stored-backups"}, ""))
+	pattern_BackupService_AdoptBackups_0         = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "stored-backups", "adopt"}, ""))
+	pattern_BackupService_VerifyBackupTarget_0   = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "stored-backups", "verify"}, ""))
+	pattern_BackupService_VerifyBackup_0         = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "backups", "verify"}, ""))
+	pattern_BackupService_RestoreAlloc_0         = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 2, 3}, []string{"v1", "allocs", "alloc_id", "restore"}, ""))
+	pattern_BackupService_StageBackup_0          = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "backups", "stage"}, ""))
+	pattern_BackupService_RestoreBackupVolumes_0 = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "backups", "volumes"}, ""))
 )
 
 var (
-	forward_BackupService_ExportAlloc_0        = runtime.ForwardResponseStream
-	forward_BackupService_CaptureImages_0      = runtime.ForwardResponseStream
-	forward_BackupService_BackupAlloc_0        = runtime.ForwardResponseStream
-	forward_BackupService_ListBackups_0        = runtime.ForwardResponseMessage
-	forward_BackupService_ListStoredBackups_0  = runtime.ForwardResponseMessage
-	forward_BackupService_AdoptBackups_0       = runtime.ForwardResponseMessage
-	forward_BackupService_VerifyBackupTarget_0 = runtime.ForwardResponseMessage
-	forward_BackupService_VerifyBackup_0       = runtime.ForwardResponseStream
-	forward_BackupService_RestoreAlloc_0       = runtime.ForwardResponseStream
-	forward_BackupService_StageBackup_0        = runtime.ForwardResponseStream
+	forward_BackupService_ExportAlloc_0          = runtime.ForwardResponseStream
+	forward_BackupService_CaptureImages_0        = runtime.ForwardResponseStream
+	forward_BackupService_BackupAlloc_0          = runtime.ForwardResponseStream
+	forward_BackupService_ListBackups_0          = runtime.ForwardResponseMessage
+	forward_BackupService_ListStoredBackups_0    = runtime.ForwardResponseMessage
+	forward_BackupService_AdoptBackups_0         = runtime.ForwardResponseMessage
+	forward_BackupService_VerifyBackupTarget_0   = runtime.ForwardResponseMessage
+	forward_BackupService_VerifyBackup_0         = runtime.ForwardResponseStream
+	forward_BackupService_RestoreAlloc_0         = runtime.ForwardResponseStream
+	forward_BackupService_StageBackup_0          = runtime.ForwardResponseStream
+	forward_BackupService_RestoreBackupVolumes_0 = runtime.ForwardResponseStream
 )

@@ -21,16 +21,17 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	BackupService_ExportAlloc_FullMethodName        = "/berth.v1.BackupService/ExportAlloc"
-	BackupService_CaptureImages_FullMethodName      = "/berth.v1.BackupService/CaptureImages"
-	BackupService_BackupAlloc_FullMethodName        = "/berth.v1.BackupService/BackupAlloc"
-	BackupService_ListBackups_FullMethodName        = "/berth.v1.BackupService/ListBackups"
-	BackupService_ListStoredBackups_FullMethodName  = "/berth.v1.BackupService/ListStoredBackups"
-	BackupService_AdoptBackups_FullMethodName       = "/berth.v1.BackupService/AdoptBackups"
-	BackupService_VerifyBackupTarget_FullMethodName = "/berth.v1.BackupService/VerifyBackupTarget"
-	BackupService_VerifyBackup_FullMethodName       = "/berth.v1.BackupService/VerifyBackup"
-	BackupService_RestoreAlloc_FullMethodName       = "/berth.v1.BackupService/RestoreAlloc"
-	BackupService_StageBackup_FullMethodName        = "/berth.v1.BackupService/StageBackup"
+	BackupService_ExportAlloc_FullMethodName          = "/berth.v1.BackupService/ExportAlloc"
+	BackupService_CaptureImages_FullMethodName        = "/berth.v1.BackupService/CaptureImages"
+	BackupService_BackupAlloc_FullMethodName          = "/berth.v1.BackupService/BackupAlloc"
+	BackupService_ListBackups_FullMethodName          = "/berth.v1.BackupService/ListBackups"
+	BackupService_ListStoredBackups_FullMethodName    = "/berth.v1.BackupService/ListStoredBackups"
+	BackupService_AdoptBackups_FullMethodName         = "/berth.v1.BackupService/AdoptBackups"
+	BackupService_VerifyBackupTarget_FullMethodName   = "/berth.v1.BackupService/VerifyBackupTarget"
+	BackupService_VerifyBackup_FullMethodName         = "/berth.v1.BackupService/VerifyBackup"
+	BackupService_RestoreAlloc_FullMethodName         = "/berth.v1.BackupService/RestoreAlloc"
+	BackupService_StageBackup_FullMethodName          = "/berth.v1.BackupService/StageBackup"
+	BackupService_RestoreBackupVolumes_FullMethodName = "/berth.v1.BackupService/RestoreBackupVolumes"
 )
 
 // BackupServiceClient is the client API for BackupService service.
@@ -63,6 +64,10 @@ type BackupServiceClient interface {
 	// StageBackup unpacks a backup into the node's recycle bin. To start the VM from it with its
 	// original identity, pass the entry's ID to RegisterJob as restore_disk_id.
 	StageBackup(ctx context.Context, in *BackupRef, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyFrame], error)
+	// RestoreBackupVolumes creates volumes from disks of a VM's backup at a backup target. If one fails,
+	// none remains. Repeating an interrupted call completes it. The last frame has the backup with the
+	// VM's definition.
+	RestoreBackupVolumes(ctx context.Context, in *RestoreBackupVolumesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyFrame], error)
 }
 
 type backupServiceClient struct {
@@ -227,6 +232,25 @@ func (c *backupServiceClient) StageBackup(ctx context.Context, in *BackupRef, op
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type BackupService_StageBackupClient = grpc.ServerStreamingClient[CopyFrame]
 
+func (c *backupServiceClient) RestoreBackupVolumes(ctx context.Context, in *RestoreBackupVolumesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyFrame], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &BackupService_ServiceDesc.Streams[6], BackupService_RestoreBackupVolumes_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[RestoreBackupVolumesRequest, CopyFrame]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type BackupService_RestoreBackupVolumesClient = grpc.ServerStreamingClient[CopyFrame]
+
 // BackupServiceServer is the server API for BackupService service.
 // All implementations must embed UnimplementedBackupServiceServer
 // for forward compatibility.
@@ -257,6 +281,10 @@ type BackupServiceServer interface {
 	// StageBackup unpacks a backup into the node's recycle bin. To start the VM from it with its
 	// original identity, pass the entry's ID to RegisterJob as restore_disk_id.
 	StageBackup(*BackupRef, grpc.ServerStreamingServer[CopyFrame]) error
+	// RestoreBackupVolumes creates volumes from disks of a VM's backup at a backup target. If one fails,
+	// none remains. Repeating an interrupted call completes it. The last frame has the backup with the
+	// VM's definition.
+	RestoreBackupVolumes(*RestoreBackupVolumesRequest, grpc.ServerStreamingServer[CopyFrame]) error
 	mustEmbedUnimplementedBackupServiceServer()
 }
 
@@ -296,6 +324,9 @@ func (UnimplementedBackupServiceServer) RestoreAlloc(*RestoreAllocRequest, grpc.
 }
 func (UnimplementedBackupServiceServer) StageBackup(*BackupRef, grpc.ServerStreamingServer[CopyFrame]) error {
 	return status.Error(codes.Unimplemented, "method StageBackup not implemented")
+}
+func (UnimplementedBackupServiceServer) RestoreBackupVolumes(*RestoreBackupVolumesRequest, grpc.ServerStreamingServer[CopyFrame]) error {
+	return status.Error(codes.Unimplemented, "method RestoreBackupVolumes not implemented")
 }
 func (UnimplementedBackupServiceServer) mustEmbedUnimplementedBackupServiceServer() {}
 func (UnimplementedBackupServiceServer) testEmbeddedByValue()                       {}
@@ -456,6 +487,17 @@ func _BackupService_StageBackup_Handler(srv interface{}, stream grpc.ServerStrea
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type BackupService_StageBackupServer = grpc.ServerStreamingServer[CopyFrame]
 
+func _BackupService_RestoreBackupVolumes_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(RestoreBackupVolumesRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(BackupServiceServer).RestoreBackupVolumes(m, &grpc.GenericServerStream[RestoreBackupVolumesRequest, CopyFrame]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type BackupService_RestoreBackupVolumesServer = grpc.ServerStreamingServer[CopyFrame]
+
 // BackupService_ServiceDesc is the grpc.ServiceDesc for BackupService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -509,6 +551,11 @@ var BackupService_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "StageBackup",
 			Handler:       _BackupService_StageBackup_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "RestoreBackupVolumes",
+			Handler:       _BackupService_RestoreBackupVolumes_Handler,
 			ServerStreams: true,
 		},
 	},

@@ -901,8 +901,14 @@ type BackupPolicy struct {
 	Target string `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
 	// Cron expression, in UTC. Empty: only on demand.
 	Schedule string `protobuf:"bytes,2,opt,name=schedule,proto3" json:"schedule,omitempty"`
-	// Number of backups to keep.
-	Keep          uint32 `protobuf:"varint,3,opt,name=keep,proto3" json:"keep,omitempty"`
+	// Number of the newest backups to keep.
+	Keep uint32 `protobuf:"varint,3,opt,name=keep,proto3" json:"keep,omitempty"`
+	// Also keep the first backup of each of this many hours.
+	Hourly uint32 `protobuf:"varint,70,opt,name=hourly,proto3" json:"hourly,omitempty"`
+	// Also keep the first backup of each of this many days, in UTC.
+	Daily uint32 `protobuf:"varint,71,opt,name=daily,proto3" json:"daily,omitempty"`
+	// Also keep the first backup of each of this many weeks, which start on Monday.
+	Weekly        uint32 `protobuf:"varint,72,opt,name=weekly,proto3" json:"weekly,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -954,6 +960,27 @@ func (x *BackupPolicy) GetSchedule() string {
 func (x *BackupPolicy) GetKeep() uint32 {
 	if x != nil {
 		return x.Keep
+	}
+	return 0
+}
+
+func (x *BackupPolicy) GetHourly() uint32 {
+	if x != nil {
+		return x.Hourly
+	}
+	return 0
+}
+
+func (x *BackupPolicy) GetDaily() uint32 {
+	if x != nil {
+		return x.Daily
+	}
+	return 0
+}
+
+func (x *BackupPolicy) GetWeekly() uint32 {
+	if x != nil {
+		return x.Weekly
 	}
 	return 0
 }
@@ -1972,11 +1999,14 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\x04mode\x18\x0f \x01(\tR\x04mode\"V\n" +
 	"\x0eSnapshotPolicy\x12\"\n" +
 	"\bschedule\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\bschedule\x12 \n" +
-	"\x04keep\x18\x02 \x01(\rB\f\xea\xe0\x18\b:\x017@\x01H\xc8\x01R\x04keep\"u\n" +
+	"\x04keep\x18\x02 \x01(\rB\f\xea\xe0\x18\b:\x017@\x01H\xc8\x01R\x04keep\"\xe2\x01\n" +
 	"\fBackupPolicy\x12'\n" +
 	"\x06target\x18\x01 \x01(\tB\x0f\xea\xe0\x18\v:\t\"default\"R\x06target\x12\x1a\n" +
 	"\bschedule\x18\x02 \x01(\tR\bschedule\x12 \n" +
-	"\x04keep\x18\x03 \x01(\rB\f\xea\xe0\x18\b:\x017@\x01H\x90NR\x04keep\"\x9a\x01\n" +
+	"\x04keep\x18\x03 \x01(\rB\f\xea\xe0\x18\b:\x017@\x01H\x90NR\x04keep\x12#\n" +
+	"\x06hourly\x18F \x01(\rB\v\xea\xe0\x18\x03H\xe8\a\xf0\xe0\x18\x04R\x06hourly\x12!\n" +
+	"\x05daily\x18G \x01(\rB\v\xea\xe0\x18\x03H\xe8\a\xf0\xe0\x18\x04R\x05daily\x12#\n" +
+	"\x06weekly\x18H \x01(\rB\v\xea\xe0\x18\x03H\xe8\a\xf0\xe0\x18\x04R\x06weekly\"\x9a\x01\n" +
 	"\fBackupTarget\x12\"\n" +
 	"\blocation\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\blocation\x12(\n" +
 	"\vcredentials\x18\x02 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\vcredentials\x12\x1e\n" +

@@ -2,7 +2,9 @@ package manager
 
 import (
 	"context"
+	"errors"
 	"io"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
@@ -10,6 +12,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/extents"
+	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/backup"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -58,7 +61,7 @@ func (m *Manager) serveTarget(ctx context.Context, order *berthv1.VolumeOrder) (
 	}
 }
 
-// backUp backs up a temporary snapshot.
+// backUp backs up a disk through the VM that writes to it, or else a temporary snapshot.
 func (m *Manager) backUp(ctx context.Context, v *volume, order *berthv1.VolumeOrder) (*berthv1.VolumeResult, error) {
 	r, err := m.repository(order)
 	if err == nil && v.isDisk() {
@@ -66,6 +69,9 @@ func (m *Manager) backUp(ctx context.Context, v *volume, order *berthv1.VolumeOr
 	}
 	if err != nil {
 		return nil, err
+	}
+	if b, err := m.backUpThroughVM(ctx, r, v); !errors.Is(err, errNotTracked) {
+		return &berthv1.VolumeResult{Backups: []*berthv1.VolumeBackup{b}}, err
 	}
 	saved := make(chan *berthv1.VolumeBackup, 1) // the function may outlive ReadSnapshot
 	err = m.ReadSnapshot(ctx, v.access, "", func(path string) error {
@@ -85,6 +91,62 @@ func (m *Manager) backUp(ctx context.Context, v *volume, order *berthv1.VolumeOr
 		return nil, err
 	}
 	return &berthv1.VolumeResult{Backups: []*berthv1.VolumeBackup{<-saved}}, nil
+}
+
+// errNotTracked means that no VM can provide a volume's content now.
+var errNotTracked = errors.New("no VM tracks the changes to the volume")
+
+// backUpThroughVM reads only the blocks that have changed, if the VM knows them.
+func (m *Manager) backUpThroughVM(ctx context.Context, r *backup.Repository, v *volume) (*berthv1.VolumeBackup, error) {
+	a, err := m.load(v.key)
+	if err != nil || a == nil || !a.Ready || a.Lost != "" {
+		return nil, errNotTracked
+	}
+	vms, err := m.vms(a)
+	if err != nil || len(vms) == 0 {
+		return nil, errNotTracked
+	}
+	return r.SaveVolume(ctx, v.access.GetVolume(), backup.Content{SizeMiB: uint64(v.bytes() >> 20), Tracked: func(plan backup.Plan, save func(*backup.Disk) error) error {
+		for _, vm := range vms {
+			for _, frozen := range []bool{true, false} { // the guest may have no agent
+				if err := m.readThrough(ctx, vm, frozen, "volume-"+r.Series(), plan, save); !errors.Is(err, errNotTracked) {
+					return err
+				}
+			}
+		}
+		return errNotTracked
+	}})
+}
+
+func (m *Manager) readThrough(ctx context.Context, vm userVM, frozen bool, series string, plan backup.Plan, save func(*backup.Disk) error) error {
+	reader, ok := vm.VolumeUser.(drivers.DiskReader)
+	dir, err := os.MkdirTemp(filepath.Join(m.cfg.DataDir, "copies"), "read-") // the agent empties it when it starts
+	if err != nil {
+		return errNotTracked
+	}
+	defer os.RemoveAll(dir)
+	req := &drivers.ReadRequest{Dir: dir, Volume: vm.disk.Name, Consistent: frozen, Series: series, Track: func(*drivers.DiskView) drivers.Marks {
+		return drivers.Marks{New: plan.Link, Since: plan.Parent, Keep: plan.Keep}
+	}}
+	begun := false
+	if ok {
+		err = reader.ReadDisks(ctx, vm.ID, req, func(instant *drivers.Instant) error {
+			view := instant.Disks[0]
+			if begun = view.VolumeID == vm.disk.ID && view.Size == vm.disk.SizeMiB<<20; !begun { // it is moving or growing
+				return errNotTracked
+			}
+			data, err := view.Open(ctx)
+			if err != nil {
+				return err
+			}
+			defer data.Close()
+			return save(&backup.Disk{Data: data, Size: int64(view.Size), Changes: view.Changes, ChangedBytes: view.ChangedBytes})
+		})
+	}
+	if !begun {
+		return errNotTracked
+	}
+	return err
 }
 
 // restore creates a volume from a backup. The caller holds its lock.

@@ -1,0 +1,289 @@
+package qemu
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/drivers/qemu/image"
+	"github.com/berthd/berth/drivers/qemu/internal/nbd"
+	"github.com/berthd/berth/drivers/qemu/internal/query"
+	"github.com/berthd/berth/drivers/qemu/qmp"
+	"github.com/berthd/berth/drivers/qemu/sock"
+	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/problem"
+)
+
+// ReadDisks uses image fleecing. Before the guest overwrites a block, a backup job copies it to an overlay
+// of the disk, so the overlay keeps showing one instant. QEMU serves the overlays over NBD. The guest never
+// waits for the reader, and is unaffected if the agent dies.
+
+const (
+	// changesBitmap is a frozen copy of a mark, on an overlay.
+	changesBitmap = "changes"
+	// overlayKey is the secret that encrypts the overlays of encrypted volumes.
+	overlayKey = copyName + "key"
+	nbdSocket  = "nbd.sock"
+)
+
+// diskRead is one call of ReadDisks.
+type diskRead struct {
+	t   *task
+	mon *qmp.Monitor
+	req *drivers.ReadRequest
+	// actions is the transaction that defines the instant. exports are added after it.
+	actions []any
+	exports []map[string]any
+	// key is the value of overlayKey, once it exists.
+	key string
+}
+
+// ReadDisks implements drivers.DiskReader.
+func (d *Driver) ReadDisks(ctx context.Context, id string, req *drivers.ReadRequest, read func(*drivers.Instant) error) error {
+	t, err := d.task(id)
+	if err != nil {
+		return err
+	}
+	release, err := t.lockDisks()
+	if err != nil {
+		return err
+	}
+	defer release()
+	mon, err := t.monitor(ctx)
+	if err != nil {
+		return err
+	}
+	if err := cancelCopyJobs(ctx, mon); err != nil { // left by a crashed agent
+		return asProblem(ctx, err)
+	}
+	r := &diskRead{t: t, mon: mon, req: req}
+	instant, err := r.begin(ctx)
+	if err = asProblem(ctx, err); err == nil {
+		err = r.whileSpace(ctx, func() error { return read(instant) })
+	}
+	if err == nil {
+		err = r.checkJobs(ctx)
+	}
+	return t.endCopy(ctx, mon, err)
+}
+
+func (r *diskRead) begin(ctx context.Context) (*drivers.Instant, error) {
+	whole, instant := r.req.Volume == "", &drivers.Instant{}
+	selection := &drivers.CopyRequest{Dir: r.req.Dir, ReadOnly: whole, Detached: whole, Volumes: true, Snapshots: r.req.Snapshots}
+	disks, err := r.t.disksToCopy(ctx, r.mon, selection)
+	if err != nil {
+		return nil, err
+	}
+	disks = slices.DeleteFunc(disks, func(d copyDisk) bool { return !whole && (d.volume == nil || d.volume.Name != r.req.Volume) })
+	if len(disks) == 0 {
+		return nil, problem.New(problem.NotFound, "volume", "the VM has no disk on volume %q", r.req.Volume)
+	}
+	idle, files := &idleCopier{t: r.t, req: selection, format: "raw", instant: instant}, &drivers.Copy{}
+	for _, d := range disks {
+		if d.isIdle() {
+			err = idle.addDisk(ctx, files, d, nil)
+		} else {
+			err = r.addOverlay(ctx, d, instant)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	state := &vmState{}
+	err = r.t.atInstant(ctx, r.req.Consistent, func() (err error) {
+		if instant.At = time.Now(); whole {
+			state, err = currentVMState(r.t.spec)
+		}
+		if err != nil || len(r.actions) == 0 {
+			return err
+		}
+		return r.mon.Run(ctx, "transaction", map[string]any{"actions": r.actions}, nil)
+	})
+	if err == nil && whole {
+		err = addState(ctx, files, state, disks, idle)
+	}
+	if instant.Files = files.Files; err != nil {
+		return nil, err
+	}
+	return instant, r.serve(ctx)
+}
+
+// createKey gives QEMU a random key, unless it has one. The key is only in memory.
+func (r *diskRead) createKey(ctx context.Context) error {
+	if r.key != "" {
+		return nil
+	}
+	r.key = rand.Text()
+	return r.mon.Run(ctx, "object-add", map[string]string{"qom-type": "secret", "id": overlayKey, "data": r.key}, nil)
+}
+
+// addOverlay prepares the view of a disk that QEMU has open.
+func (r *diskRead) addOverlay(ctx context.Context, d copyDisk, instant *drivers.Instant) error {
+	node, bitmap := fmt.Sprintf("%s%d", copyName, len(r.exports)), ""
+	view := &drivers.DiskView{DiskFile: drivers.DiskFile{Disk: d.name, File: d.file(drivers.FormatRaw), Size: d.size}}
+	if d.volume != nil {
+		view.VolumeID = d.volume.ID
+	}
+	if err := r.createOverlay(ctx, d, node); err != nil {
+		return err
+	}
+	export := map[string]any{"type": "nbd", "id": node, "node-name": node}
+	if d.volume != nil && d.volume.ReadOnly {
+		view.Reason = fmt.Sprintf("disk %s is a read-only volume, which another allocation may have changed", d.name)
+	} else if since, err := r.mark(ctx, d, view); err != nil {
+		return err
+	} else if since != "" {
+		bitmap, export["bitmaps"] = changesBitmap, []string{changesBitmap}
+		r.act("block-dirty-bitmap-add", map[string]any{"node": node, "name": bitmap, "disabled": true})
+		r.act("block-dirty-bitmap-merge", map[string]any{"node": node, "target": bitmap, "bitmaps": []any{map[string]string{"node": d.node, "name": since}}})
+		view.Changes = func(emit func(offset, length int64) error) error {
+			c, err := r.connect(ctx, node, bitmap)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			return c.Dirty(emit)
+		}
+	}
+	r.act("blockdev-backup", map[string]any{"job-id": node, "device": d.node, "target": node, "sync": "none", "auto-dismiss": false})
+	view.Open = func(ctx context.Context) (drivers.DiskData, error) { return r.connect(ctx, node, "") }
+	r.exports, instant.Disks = append(r.exports, export), append(instant.Disks, view)
+	return nil
+}
+
+func (r *diskRead) act(command string, args map[string]any) {
+	r.actions = append(r.actions, map[string]any{"type": command, "data": args})
+}
+
+// mark applies the request's marks to a disk. It returns the bitmap with the requested changes, or "".
+func (r *diskRead) mark(ctx context.Context, d copyDisk, view *drivers.DiskView) (since string, err error) {
+	marks, prefix := r.req.Track(view), seriesPrefix+r.req.Series+"."
+	for _, m := range d.marks {
+		switch name, ours := cutMark(m.Name, prefix); {
+		case !ours:
+		case name == marks.Since && m.usable():
+			since, view.ChangedBytes = m.Name, m.Bytes
+		case !slices.Contains(marks.Keep, name) || m.Inconsistent:
+			if err := removeMark(ctx, r.mon, d.node, m.Name); err != nil {
+				return "", err
+			}
+		}
+	}
+	if since == "" {
+		view.Reason = fmt.Sprintf("the changes to disk %s are unknown: it was restarted, moved, reverted or restored", d.name)
+	}
+	r.act("block-dirty-bitmap-add", map[string]any{"node": d.node, "name": markName(prefix + marks.New), "persistent": d.volume == nil && d.format == "qcow2"})
+	return since, nil
+}
+
+// createOverlay adds an empty overlay of a disk to QEMU. Its file has no name afterwards.
+func (r *diskRead) createOverlay(ctx context.Context, d copyDisk, node string) error {
+	path, key, options := filepath.Join(r.req.Dir, node), "", map[string]any{"backing": d.node, "detect-zeroes": "off"}
+	if d.format == "luks" {
+		if err := r.createKey(ctx); err != nil {
+			return err
+		}
+		key, options["encrypt"] = r.key, map[string]string{"format": "luks", "key-secret": overlayKey}
+	}
+	defer os.Remove(path)
+	if err := image.CreateOverlay(ctx, path, int64(d.size), key); err != nil {
+		return err
+	}
+	return addTarget(ctx, r.mon, node, "qcow2", path, options)
+}
+
+type nbdConn struct {
+	*nbd.Client
+	close func() error
+}
+
+func (c nbdConn) Close() error { return c.close() }
+
+func (r *diskRead) connect(ctx context.Context, export, bitmap string) (nbdConn, error) {
+	conn, err := sock.Dial(ctx, r.req.Dir, nbdSocket)
+	if err != nil {
+		return nbdConn{}, unavailable("reading a disk", err)
+	}
+	stop := context.AfterFunc(ctx, func() { conn.Close() })
+	c := nbdConn{close: func() error { stop(); return conn.Close() }}
+	if c.Client, err = nbd.Connect(conn, export, bitmap); err != nil {
+		return nbdConn{}, unavailable("reading a disk", errors.Join(err, c.close()))
+	}
+	return c, nil
+}
+
+// serve exports the overlays on a socket in the request's directory, which only the agent can enter.
+func (r *diskRead) serve(ctx context.Context) error {
+	if len(r.exports) == 0 {
+		return nil
+	}
+	f, err := listenIn(r.req.Dir, nbdSocket)
+	if err != nil {
+		return unavailable("creating a socket for the disks", err)
+	}
+	defer f.Close()
+	if err := r.mon.RunWithFile(ctx, "getfd", map[string]string{"fdname": nbdSocket}, f, nil); err != nil {
+		return err
+	}
+	err = r.mon.Run(ctx, "nbd-server-start", map[string]any{"addr": map[string]any{"type": "fd", "data": map[string]string{"str": nbdSocket}}}, nil)
+	for i := 0; i < len(r.exports) && err == nil; i++ {
+		err = r.mon.Run(ctx, "block-export-add", r.exports[i], nil)
+	}
+	return err
+}
+
+// listenIn returns a listening socket in a directory whose path may be too long for a socket address.
+func listenIn(dir, name string) (*os.File, error) {
+	d, err := os.Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	defer d.Close()
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Net: "unix", Name: fmt.Sprintf("/proc/self/fd/%d/%s", d.Fd(), name)})
+	if err != nil {
+		return nil, err
+	}
+	defer l.Close()
+	l.SetUnlinkOnClose(false)
+	return l.File()
+}
+
+// whileSpace calls read, and ends the views before their overlays fill the file system. A failed write to
+// an overlay would pause the guest.
+func (r *diskRead) whileSpace(ctx context.Context, read func() error) error {
+	watching, stop := context.WithCancel(ctx)
+	full := make(chan error, 1)
+	go func() {
+		defer close(full)
+		for delay.Sleep(watching, 100*time.Millisecond) == nil {
+			if free, err := freeBytes(r.req.Dir); err == nil && free < reservedBytes {
+				_ = cancelCopyJobs(ctx, r.mon) // endCopy tries again
+				full <- problem.New(problem.Exhausted, "", "the node has less than %d MiB free for the blocks that the guest overwrites during a backup", reservedBytes>>20).
+					WithRemedy("free some space in the agent's data directory")
+				return
+			}
+		}
+	}()
+	err := read()
+	stop()
+	if fullErr := <-full; fullErr != nil {
+		return fullErr
+	}
+	return err
+}
+
+// checkJobs fails unless every overlay has shown the same instant throughout.
+func (r *diskRead) checkJobs(ctx context.Context) error {
+	jobs, err := query.Jobs(ctx, r.mon, copyName)
+	if err == nil && (len(jobs) != len(r.exports) || slices.ContainsFunc(jobs, func(j query.Job) bool { return j.Concluded() || j.Error != "" })) {
+		return problem.New(problem.Unavailable, "", "QEMU stopped preserving the disks while they were being read").WithRemedy("try again")
+	}
+	return asProblem(ctx, err)
+}
