@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
@@ -76,10 +77,11 @@ func registerCopyFlags(cmd *cobra.Command, req *berthv1.ExportAllocRequest) {
 
 func (a *app) allocExport() *cobra.Command {
 	var image string
+	var shared bool
 	req := &berthv1.ExportAllocRequest{}
 	cmd := a.Leaf("export ALLOC [FILE]", "Export a VM's disk to a file or to a cluster image",
 		"Takes a point-in-time copy while the VM keeps running. The format is set by -format or by the extension of FILE (.qcow2, .raw, .img or .ova). If FILE is -, the export is written to standard output. "+
-			"An OVA contains all disks, the UEFI variables and the TPM state, for use with other hypervisors. With -image, the disks become cluster images that jobs can reference.",
+			"An OVA contains all disks, the UEFI variables and the TPM state, for use with other hypervisors. With -image, the disks become cluster images that jobs can reference. "+imageOwnerHelp,
 		func(ctx context.Context, args []string) error {
 			c, err := a.API()
 			if err != nil {
@@ -92,10 +94,12 @@ func (a *app) allocExport() *cobra.Command {
 			switch {
 			case image != "" && (len(args) > 1 || req.GetFormat() != "" || req.GetDisk() != ""):
 				return problem.New(problem.Invalid, "-image", "the flag exports all disks to the cluster, not to a file").WithRemedy("omit FILE, -format and -disk")
+			case image == "" && shared:
+				return problem.New(problem.Invalid, "-shared", "the flag applies only with -image")
 			case image != "":
 				req.Detached = true
 				a.warnOmittedSnapshots(ctx, c, req)
-				return a.capture(ctx, c, &berthv1.CaptureImagesRequest{Name: image, From: &berthv1.CaptureImagesRequest_Alloc{Alloc: req}})
+				return a.capture(ctx, c, &berthv1.CaptureImagesRequest{Name: image, Shared: shared, From: &berthv1.CaptureImagesRequest_Alloc{Alloc: req}})
 			case len(args) < 2:
 				return problem.New(problem.Invalid, "FILE", "missing argument").WithRemedy("specify a file, or an image name with -image")
 			}
@@ -109,6 +113,7 @@ func (a *app) allocExport() *cobra.Command {
 	cmd.Flags().StringVar(&req.Disk, "disk", "", "`name` of the disk; optional if the VM has one writable disk")
 	cmd.Flags().StringVar(&req.Format, "format", "", "file `format`: qcow2, raw or ova (default: from the file extension)")
 	cmd.Flags().StringVar(&image, "image", "", "create a cluster image with this `name`; additional disks become <name>-<disk>")
+	cmd.Flags().BoolVar(&shared, "shared", false, "with -image, share the images with all namespaces")
 	cmd.ValidArgsFunction = a.CompleteAllocs
 	return cmd
 }
@@ -162,7 +167,10 @@ func (a *app) capture(ctx context.Context, c *client.Client, req *berthv1.Captur
 		return err
 	}
 	for _, i := range f.images {
-		a.Printf("Created image %s@%s from disk %s.\n", i.GetImage().GetName(), i.GetImage().GetDigest(), i.GetDisk())
+		a.Printf("Created image %s from disk %s.\n", i.GetImage().Ref(), i.GetDisk())
+	}
+	if len(f.images) > 0 {
+		a.Printf("The copy is %s.\n", imageOwner(f.images[0].GetImage()))
 	}
 	return nil
 }
@@ -172,7 +180,7 @@ func (a *app) allocClone() *cobra.Command {
 	var o cli.Output
 	req := &berthv1.ExportAllocRequest{}
 	cmd := a.Leaf("clone ALLOC JOB", "Start a new VM from a copy of another VM's disks",
-		"Saves a point-in-time copy of the VM's disks as cluster images named clone-JOB. Then creates JOB, with one instance of the VM's group that boots from those images. "+
+		"Saves a point-in-time copy of the VM's disks as images of the namespace, named clone-JOB. Then creates JOB, with one instance of the VM's group that boots from those images. "+
 			"The clone gets new MAC addresses and host ports, and a new cloud-init instance-id and hostname.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.API()
@@ -218,8 +226,13 @@ func (a *app) runClone(ctx context.Context, c *client.Client, from *berthv1.Capt
 	if err := checkCloneName(ctx, c, name); err != nil {
 		return err
 	}
-	from.Name = "clone-" + strings.ToLower(name)
-	f := a.newCopyTracker(o)
+	from.Name, from.Namespace, from.ExpireUnused = "clone-"+strings.ToLower(name), c.Namespace(), true
+	f, registered := a.newCopyTracker(o), false
+	defer func() {
+		if !registered {
+			discardImages(ctx, c, f.images)
+		}
+	}()
 	if err := f.follow(c.Backups.CaptureImages(ctx, from)); err != nil {
 		return err
 	}
@@ -239,9 +252,25 @@ func (a *app) runClone(ctx context.Context, c *client.Client, from *berthv1.Capt
 	if err != nil {
 		return err
 	}
+	registered = true
+	if len(f.images) > 0 && f.images[0].GetImage().GetNamespace() == "" {
+		r.Warnings = append(r.Warnings, "every namespace can read the image "+from.GetName()+", because the servers are below feature level 4")
+	}
 	if o.Structured() {
 		return a.Show(o, r, nil)
 	}
 	a.Warn(r.GetWarnings())
 	return a.follow(ctx, clone, r, w)
+}
+
+// discardImages deletes the images that a failed clone has added, even after an interrupt. The servers
+// refuse to delete an image in use, and expire the others if this fails.
+func discardImages(ctx context.Context, c *client.Client, captured []*berthv1.CapturedImage) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+	defer cancel()
+	for _, disk := range captured {
+		if i := disk.GetImage(); i.GetCreateRevision() == i.GetModifyRevision() {
+			_, _ = c.Images.DeleteImage(ctx, &berthv1.DeleteImageRequest{Name: i.Ref(), Namespace: i.GetNamespace(), Shared: i.GetNamespace() == ""})
+		}
+	}
 }

@@ -45,7 +45,7 @@ func (b *fakeBackups) CaptureImages(r *berthv1.CaptureImagesRequest, s berthv1.B
 		return err
 	}
 	return s.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Image{Image: &berthv1.CapturedImage{
-		Disk: "root", Image: &berthv1.Image{Name: r.GetName(), Digest: "sha256:12"},
+		Disk: "root", Image: &berthv1.Image{Namespace: r.GetNamespace(), Name: r.GetName(), Digest: "sha256:12"},
 	}}})
 }
 

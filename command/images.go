@@ -19,20 +19,21 @@ import (
 func (a *app) imageCommands() *cobra.Command {
 	return a.Group("image", "Manage VM and container images stored in the cluster",
 		"A job references a VM image by name (image = \"debian-12\"), and a container image as \"images.berth/NAMESPACE/NAME:TAG\". Nodes download both from the servers. The name is resolved to a digest at submission, so all instances of a job version use the same content.",
-		a.imageImport(), a.imageBuild(), a.imageList(), a.imageInspect(), a.imageDelete(), a.imagePrefetch(), a.imageSearch(), a.imageCheck())
+		a.imageImport(), a.imageCatalogue(), a.imageDownload(), a.imagePublish(), a.imageUnpublish(),
+		a.imageBuild(), a.imageList(), a.imageInspect(), a.imageDelete(), a.imagePrefetch(), a.imageSearch(), a.imageCheck())
 }
 
 func (a *app) imageImport() *cobra.Command {
 	var o cli.Output
 	var checksum string
-	var plainHTTP bool
+	var plainHTTP, shared bool
 	image := &berthv1.Image{}
 	cmd := a.Leaf("import NAME FILE", "Import an image",
 		"For a container image, NAME is REPOSITORY:TAG in the current namespace. FILE is an OCI or Docker archive, or docker://REGISTRY/NAME:TAG, which this command downloads with your Docker credentials. "+
 			"Signatures and attestations are copied too.\n\n"+
 			"For a VM, FILE is a disk image (qcow2, raw, VMDK, VDI, VHDX, ISO or OVA, detected from its content) or, with -format file, a kernel or initrd. If FILE is -, it is read from standard input. "+
 			"The additional disks of an OVA become the images NAME-disk2, NAME-disk3 and so on, and are attached to VMs that boot from NAME. "+
-			"Truncated images and images with a backing file are rejected. Importing a new image under an existing name does not affect jobs that were already submitted.", nil)
+			"Truncated images and images with a backing file are rejected. Importing a new image under an existing name does not affect jobs that were already submitted. "+imageOwnerHelp, nil)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		c, err := a.API()
 		if err != nil {
@@ -50,17 +51,18 @@ func (a *app) imageImport() *cobra.Command {
 		if !o.Structured() {
 			src = &progressReader{ReadCloser: src, progress: a.NewProgress(), size: size}
 		}
-		imported, err := c.ImportImage(cmd.Context(), image, checksum, src)
+		upload := c.ImportImage
+		if shared {
+			upload = c.ImportSharedImage
+		}
+		imported, err := upload(cmd.Context(), image, checksum, src)
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, imported, func() error {
-			a.Printf("%s@%s\n", imported.GetName(), imported.GetDigest())
-			a.Printf("%s\n", strings.Join(describeImage(imported), ", "))
-			return nil
-		})
+		return a.showStoredImage(&o, imported)
 	}
 	cmd.Flags().StringVar(&checksum, "checksum", "", "expected `digest` of the file, as sha256:HEX or sha512:HEX, or of a container image's manifest")
+	cmd.Flags().BoolVar(&shared, "shared", false, "share a VM image with all namespaces")
 	cmd.Flags().BoolVar(&plainHTTP, "plain-http", false, "allow a registry without TLS")
 	cmd.Flags().StringVar(&image.Arch, "arch", "", "`architecture`: amd64 or arm64 (default: detected from the partitions, else amd64; all of a container image)")
 	cmd.Flags().StringVar(&image.Os, "os", "", "operating system `name`, such as linux (default: detected from the image)")
@@ -69,6 +71,23 @@ func (a *app) imageImport() *cobra.Command {
 	cmd.ValidArgsFunction = cli.CompleteAnyFile
 	o.Register(cmd)
 	return cmd
+}
+
+const imageOwnerHelp = "A VM image is private to the selected namespace. It is shared with -shared, or if no namespace is selected and the token has the image-write capability."
+
+// imageOwner describes who can use an image.
+func imageOwner(i *berthv1.Image) string {
+	if i.GetNamespace() == "" {
+		return "shared with all namespaces"
+	}
+	return "private to namespace " + i.GetNamespace()
+}
+
+func (a *app) showStoredImage(o *cli.Output, i *berthv1.Image) error {
+	return a.Show(o, i, func() error {
+		a.Printf("%s\n%s\n%s\n", i.Ref(), strings.Join(describeImage(i), ", "), imageOwner(i))
+		return nil
+	})
 }
 
 // progressReader displays how many MiB have been read.
@@ -127,7 +146,7 @@ func (a *app) imageList() *cobra.Command {
 	var o cli.Output
 	var prefix string
 	var containers, all bool
-	cmd := a.Leaf("list", "List images", "Lists the VM images and the container images of the namespace, and then the digests that jobs use. -json and -t show the VM images, or the list that -containers or -jobs selects.", func(ctx context.Context, _ []string) error {
+	cmd := a.Leaf("list", "List images", "Lists the shared VM images, the VM and container images of the namespace, and then the digests that jobs use. -json and -t show the VM images, or the list that -containers or -jobs selects.", func(ctx context.Context, _ []string) error {
 		c, err := a.API()
 		if err != nil {
 			return err
@@ -144,13 +163,13 @@ func (a *app) imageList() *cobra.Command {
 		}
 		return cli.ShowList(a.App, &o, list, func() error {
 			t := ui.NewTable(ui.Column{Title: "IMAGE", Shrink: 12}, ui.Column{Title: "DIGEST"}, ui.Column{Title: "FORMAT", Drop: 3}, ui.Column{Title: "DISK", Drop: 2},
-				ui.Column{Title: "ARCH"}, ui.Column{Title: "OS", Drop: 4}, ui.Column{Title: "IMPORTED", Drop: 1}, ui.Column{Title: "FILE", Drop: 1})
+				ui.Column{Title: "ARCH"}, ui.Column{Title: "OS", Drop: 4}, ui.Column{Title: "IMPORTED", Drop: 1}, ui.Column{Title: "OWNER", Drop: 1}, ui.Column{Title: "FILE", Drop: 1})
 			for _, i := range list {
 				name := i.GetName()
 				if !i.GetNewest() {
 					name += " (older)"
 				}
-				t.Add(name, shortDigest(i.GetDigest()), i.GetFormat(), ui.Bytes(i.GetVirtualSize()), i.GetArch(), i.GetOs(), ui.Ago(i.GetImportTime(), time.Now()), missingCell(i.GetMissing()))
+				t.Add(name, shortDigest(i.GetDigest()), i.GetFormat(), ui.Bytes(i.GetVirtualSize()), i.GetArch(), i.GetOs(), ui.Ago(i.GetImportTime(), time.Now()), cmp.Or(i.GetNamespace(), "(shared)"), missingCell(i.GetMissing()))
 			}
 			return a.appendContainerImages(ctx, c, t, len(list) > 0, prefix)
 		})
@@ -184,6 +203,7 @@ func shortDigest(digest string) string {
 
 func (a *app) imageInspect() *cobra.Command {
 	var o cli.Output
+	var shared bool
 	cmd := a.Leaf("inspect NAME", "Show an image and the jobs that use it", `NAME is an image name such as "debian-12". To select an older version, add its digest: "debian-12@sha256:...". A container image is "shop:7" or "images.berth/NAMESPACE/shop@sha256:...".`,
 		func(ctx context.Context, args []string) error {
 			c, err := a.API()
@@ -193,13 +213,13 @@ func (a *app) imageInspect() *cobra.Command {
 			if isContainerName(args[0]) {
 				return a.inspectContainerImage(ctx, c, &o, args[0])
 			}
-			i, err := c.Images.GetImage(ctx, &berthv1.GetImageRequest{Name: args[0]})
+			i, err := c.Images.GetImage(ctx, &berthv1.GetImageRequest{Name: args[0], Shared: shared})
 			if err != nil {
 				return suggestContainer(ctx, c, args[0], err)
 			}
 			return a.Show(&o, i, func() error {
 				a.Printf("%s@%s\n", a.Paint(ui.Bold, i.GetName()), i.GetDigest())
-				a.Printf("%s\nimported %s\n", strings.Join(describeImage(i), ", "), ui.Ago(i.GetImportTime(), time.Now()))
+				a.Printf("%s\nimported %s\n%s\n", strings.Join(describeImage(i), ", "), ui.Ago(i.GetImportTime(), time.Now()), imageOwner(i))
 				a.printIfMissing(i.GetMissing())
 				if i.GetDescription() != "" {
 					a.Printf("%s\n", ui.OneLine(i.GetDescription()))
@@ -210,12 +230,13 @@ func (a *app) imageInspect() *cobra.Command {
 				return nil
 			})
 		})
+	cmd.Flags().BoolVar(&shared, "shared", false, "show the shared VM image, even if the namespace has one with this name")
 	o.Register(cmd)
 	return cmd
 }
 
 func (a *app) imageDelete() *cobra.Command {
-	var force bool
+	var force, shared bool
 	cmd := a.Leaf("delete NAME", "Delete an image", `A name such as "debian-12" deletes all versions. A name with a digest, "debian-12@sha256:...", deletes one version. Images that jobs reference are deleted only with -force. Running VMs are not affected.
 
 For a container image, "shop:7" deletes the tag, and the image if it has no other tag. "images.berth/NAMESPACE/shop@sha256:..." deletes one image with its tags, and "images.berth/NAMESPACE/shop" all of them. An image that a version in a job's history needs cannot be deleted.`,
@@ -227,7 +248,7 @@ For a container image, "shop:7" deletes the tag, and the image if it has no othe
 			if isContainerName(args[0]) {
 				return a.deleteContainerImage(ctx, c, args[0], force)
 			}
-			r, err := c.Images.DeleteImage(ctx, &berthv1.DeleteImageRequest{Name: args[0], Force: force})
+			r, err := c.Images.DeleteImage(ctx, &berthv1.DeleteImageRequest{Name: args[0], Force: force, Shared: shared})
 			if err != nil {
 				return suggestContainer(ctx, c, args[0], err)
 			}
@@ -237,6 +258,7 @@ For a container image, "shop:7" deletes the tag, and the image if it has no othe
 			}
 			return nil
 		})
+	cmd.Flags().BoolVar(&shared, "shared", false, "delete the shared VM image, even if the namespace has one with this name")
 	cmd.Flags().BoolVar(&force, "force", false, "delete a VM image even if jobs reference it; their new instances will fail to start")
 	return cmd
 }

@@ -18,11 +18,16 @@ func (c *Client) Images() *Images { return &Images{client: c} }
 
 // Resolve returns the digest that a name currently refers to.
 func (i *Images) Resolve(ctx context.Context, name string) (string, error) {
+	return i.ResolveIn(ctx, "", name)
+}
+
+// ResolveIn is like Resolve among the images that a namespace may use.
+func (i *Images) ResolveIn(ctx context.Context, namespace, name string) (string, error) {
 	rpc, err := i.client.service()
 	if err != nil {
 		return "", err
 	}
-	image, err := rpc.ResolveImage(ctx, &berthv1.ResolveImageRequest{Name: name})
+	image, err := rpc.ResolveImage(ctx, &berthv1.ResolveImageRequest{Namespace: namespace, Name: name})
 	if err != nil {
 		return "", problem.From(err)
 	}

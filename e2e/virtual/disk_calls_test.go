@@ -97,6 +97,8 @@ var callRules = map[string]callRule{
 
 	"DeploymentService/ChangeDeployment": {harmless: "a promotion recycles disks, as the job version announced; see loosen"},
 	"ImageService/ImportImage":           {harmless: "job versions pin their images"},
+	"ImageService/DownloadImage":         {harmless: "job versions pin their images"},
+	"ImageService/MoveImage":             {harmless: "existing disks do not need their images"},
 	"ImageService/PrefetchImage":         {harmless: "only fills the image caches"},
 	"ImageService/DeleteImage":           {harmless: "existing disks do not need their images"},
 

@@ -146,6 +146,9 @@ func (f *eventFilter) wants(c state.Change) bool {
 	if !slices.Contains(f.tables, c.Table) {
 		return false
 	}
+	if isPrivateImage(c) {
+		return f.job == "" && (f.namespace == rpc.AnyNamespace || c.Namespace == f.namespace)
+	}
 	if c.Table.Scope() == state.ScopeCluster || c.Table == state.TableResources && c.Namespace == "" {
 		return f.job == ""
 	}

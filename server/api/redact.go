@@ -26,6 +26,8 @@ func visible(p acl.Permissions, item proto.Message) bool {
 		return item.GetType() == berthv1.VolumeHost || p.Allows(acl.Read, item.GetNamespace())
 	case *berthv1.Resource:
 		return mayRead(p, item.Ref()) || sharedWith(p, item)
+	case *berthv1.Image:
+		return item.GetNamespace() == "" || p.Allows(acl.Read, item.GetNamespace())
 	case *berthv1.Preemption:
 		return true // anonymized instead, so that a plan still shows its cost
 	case rpc.Namespaced:
@@ -46,11 +48,13 @@ func visibleChange(p acl.Permissions, c state.Change) bool {
 		return mayRead(p, &berthv1.ResourceRef{Kind: kind, Namespace: c.Namespace})
 	case c.Table == state.TableVariables:
 		return p.Allows(acl.SecretRead, c.Namespace) && !berthv1.IsGeneratedVariable(c.Key())
-	case c.Table.Scope() == state.ScopeCluster:
+	case c.Table.Scope() == state.ScopeCluster && !isPrivateImage(c):
 		return p.Missing(acl.ClusterRead) == 0
 	}
 	return p.Allows(acl.Read, c.Namespace)
 }
+
+func isPrivateImage(c state.Change) bool { return c.Table == state.TableImages && c.Namespace != "" }
 
 // mentioned returns text if the caller can read every namespace that it mentions. Otherwise it
 // returns the anonymous text, and clears the namespaces of m.
@@ -132,6 +136,10 @@ func (c *call) redactText(m proto.Message) {
 		if !p.Allows(acl.Read, m.GetNamespace()) {
 			m.Namespace, m.Job, m.Group, m.Index = rpc.Hidden, rpc.Hidden, rpc.Hidden, 0
 		}
+	case *berthv1.MachineInstallation: // its machine may have no owner any more
+		if view := c.api.store.View(); m.GetImage() != "" && !seesImage(p, view, m.GetImage()) {
+			m.Image = rpc.Hidden
+		}
 	case *berthv1.Resource:
 		redactStatus(m)
 	case *berthv1.Image:
@@ -145,6 +153,17 @@ func (c *call) redactText(m proto.Message) {
 		m.AwaitedAllocs = slices.DeleteFunc(m.AwaitedAllocs, func(id string) bool { return !visible(p, view.Alloc(id)) })
 		m.InstanceDisks = slices.DeleteFunc(m.InstanceDisks, func(d *berthv1.RetainedDisk) bool { return !visible(p, view.Alloc(d.GetId())) })
 	}
+}
+
+// seesImage reports whether the caller may see an image with the reference "name@sha256:...".
+func seesImage(p acl.Permissions, view *state.View, ref string) bool {
+	name, digest, _ := strings.Cut(ref, "@")
+	for i := range view.Images(name) {
+		if i.GetName() == name && i.GetDigest() == digest && visible(p, i) {
+			return true
+		}
+	}
+	return false
 }
 
 // redactStatus removes the details and the reason from a private status.

@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
+	"github.com/berthd/berth/server/internal/image"
 	"github.com/berthd/berth/server/internal/traffic/certificates"
 	"github.com/berthd/berth/server/plan"
 	"github.com/berthd/berth/server/state"
@@ -41,7 +42,7 @@ func (s operatorService) CheckUpgrade(ctx context.Context, q *berthv1.CheckUpgra
 		MaxBackupAge:           cmp.Or(q.GetMaxBackupAge().AsDuration(), defaultMaxBackupAge),
 		MinCertificateLifetime: cmp.Or(q.GetMinCertificateLifetime().AsDuration(), defaultMinCertificateLifetime),
 		Servers:                s.diagnoseServers(ctx), Certificates: certificateDeadlines(view), Backups: s.a.features.Backup.Deadlines(view),
-		LostImages: s.a.features.Image.Keeper.LostImages(ctx, view),
+		LostImages: s.a.features.Image.Keeper.LostImages(ctx, view), SharedClones: image.SharedClones(view),
 	}
 	if r, status := resource.ClusterBackupOf(view); r != nil {
 		in.ClusterBackup, in.ClusterBackupFault = status.GetLastBackup(), r.GetStatus().GetReason()

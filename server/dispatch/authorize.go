@@ -102,7 +102,7 @@ func (d *Dispatcher) tasksOn(view *state.View, nodeID string) iter.Seq2[string, 
 // checkImage returns an error unless a task on the calling node references the image by this name
 // or digest. Persistent disks can be based on an image that the job no longer references, so a
 // node with such disks may fetch any image by digest. A conductor may also fetch any image by
-// digest while it deploys a machine.
+// digest while it deploys a machine. None of this extends to the images of other namespaces.
 func (d *Dispatcher) checkImage(ctx context.Context, image string, byDigest bool) error {
 	id, certified := callingNode(ctx)
 	if !certified {
@@ -116,16 +116,20 @@ func (d *Dispatcher) checkImage(ctx context.Context, image string, byDigest bool
 				return nil
 			}
 		}
-		if !view.HasImageContent(image) { // the exceptions below are for VM images, which no namespace owns
+		if !view.HasImageContent(image) { // the exceptions below are for VM images
 			return denied
 		}
 	}
 	for m := range view.Machines("") {
-		if byDigest && m.GetConductor().GetNodeId() == id && m.GetOperation().GetKind() == berthv1.MachineOperation_deploy {
+		if byDigest && m.GetConductor().GetNodeId() == id && m.GetOperation().GetKind() == berthv1.MachineOperation_deploy &&
+			!view.IsForeignImage(m.GetOwner().GetNamespace(), image) {
 			return nil
 		}
 	}
-	for _, task := range d.tasksOn(view, id) {
+	for namespace, task := range d.tasksOn(view, id) {
+		if byDigest && view.IsForeignImage(namespace, image) {
+			continue
+		}
 		if byDigest && task.HasPersistentDisks() {
 			return nil
 		}

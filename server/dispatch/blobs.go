@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/tenancy"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/image/prefetch"
@@ -52,7 +53,8 @@ func (d *Dispatcher) FindPeers(ctx context.Context, req *berthv1.FindPeersReques
 // same repository and with the same credentials.
 func (d *Dispatcher) swarmOf(req *berthv1.FindPeersRequest) []byte {
 	image, login := req.GetImage(), req.GetAuthVariable()
-	for namespace, task := range d.tasksOn(d.cfg.Store.View(), req.GetEndpoint().GetNodeId()) {
+	view := d.cfg.Store.View()
+	for namespace, task := range d.tasksOn(view, req.GetEndpoint().GetNodeId()) {
 		if namespace != req.GetNamespace() || !slices.Contains(prefetch.Images(task), image) ||
 			task.GetConfig().GetFields()["auth_variable"].GetStringValue() != login {
 			continue
@@ -63,7 +65,13 @@ func (d *Dispatcher) swarmOf(req *berthv1.FindPeersRequest) []byte {
 				name = name[:tag]
 			}
 			return swarm.Key(namespace, name, login, req.GetDigest())
-		case digest == req.GetDigest() && !strings.Contains(image, "/"): // all namespaces share the cluster's VM images
+		case digest == req.GetDigest() && !strings.Contains(image, "/"): // a VM image in the cluster's store
+			if view.IsForeignImage(namespace, digest) {
+				return nil
+			}
+			if view.IsForeignImage("", digest) || view.FeatureLevel() >= tenancy.Level && !view.HasImageContent(digest) { // private, or deleted
+				return swarm.Key(tenancy.Scope(namespace, view.Namespace(namespace).GetId()), "", "", digest)
+			}
 			return swarm.Key("", "", "", digest)
 		}
 		return swarm.Key(namespace, image, login, req.GetDigest())

@@ -32,7 +32,7 @@ func (d *Dispatcher) ResolveImage(ctx context.Context, req *berthv1.ResolveImage
 	if err := d.checkImage(ctx, req.GetName(), false); err != nil {
 		return nil, problem.Wire(err)
 	}
-	if i := d.cfg.Store.View().Image(req.GetName()); i != nil {
+	if i := d.cfg.Store.View().ResolveImage(req.GetNamespace(), req.GetName()); i != nil && (i.GetNamespace() == "" || d.checkImage(ctx, i.GetDigest(), true) == nil) {
 		return i, nil
 	}
 	return nil, problem.Wire(problem.New(problem.NotFound, "image", "image %q not found", req.GetName()))

@@ -69,6 +69,7 @@ func (a *applier) registerJob(cmd *berthv1.JobRegistered) error {
 		return err
 	}
 	a.putVersion(job, stored)
+	a.keepImages(job)
 	a.recordScaling(job, cmd.GetScaling())
 	a.cancelDeployments(job.GetNamespace(), job.GetName(), supersededBy(job.GetVersion()))
 	a.putEvaluation(cmd.GetEvaluation())

@@ -149,8 +149,12 @@ func (a *applier) checkStoreImages(job *berthv1.Job) error {
 	return nil
 }
 
-// checkNoImages refuses to delete a namespace that has container images.
+// checkNoImages refuses to delete a namespace that has images.
 func (a *applier) checkNoImages(namespace string) error {
+	for i := range a.ImagesIn(namespace) {
+		return problem.New(problem.Conflict, "namespace "+namespace, "the namespace still has VM images, including %q", i.GetName()).
+			WithRemedy("run berth image delete -namespace %s %s", namespace, i.GetName())
+	}
 	for i := range a.ContainerImages(namespace, "") {
 		return problem.New(problem.Conflict, "namespace "+namespace, "the namespace still has container images, including %q", i.GetRepository()).
 			WithRemedy("run berth image delete %s", berthv1.StoreImage{Namespace: namespace, Repository: i.GetRepository()})

@@ -2,6 +2,7 @@ package images
 
 import (
 	"context"
+	"path"
 	"slices"
 	"time"
 
@@ -84,7 +85,7 @@ func (k *Keeper) LostImages(ctx context.Context, view *state.View) (names []stri
 	}
 	for i := range view.Images("") {
 		if lost[i.GetDigest()] {
-			names = append(names, i.GetName())
+			names = append(names, path.Join(i.GetNamespace(), i.GetName()))
 		}
 	}
 	for i := range view.ContainerImages("", "") {

@@ -114,6 +114,9 @@ func (s *Store) Keep(now time.Time, wanted func(digest string) bool) error {
 
 // Incoming is an image that is being written.
 type Incoming struct {
+	// Reserve, if set, is called with the size of each write. Its error fails the write.
+	Reserve func(bytes int64) error
+
 	store     *Store
 	file      *os.File
 	size      int64
@@ -152,6 +155,11 @@ func (in *Incoming) checkFreeSpace() error {
 
 // Write appends to the image.
 func (in *Incoming) Write(p []byte) (int, error) {
+	if in.Reserve != nil {
+		if err := in.Reserve(int64(len(p))); err != nil {
+			return 0, err
+		}
+	}
 	if in.size-in.checkedAt >= 64<<20 {
 		if err := in.checkFreeSpace(); err != nil {
 			return 0, err

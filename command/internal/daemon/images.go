@@ -11,11 +11,16 @@ type clusterImages struct{ d *daemon }
 
 // Resolve implements image.Cluster.
 func (c clusterImages) Resolve(ctx context.Context, name string) (string, error) {
+	return c.ResolveIn(ctx, "", name)
+}
+
+// ResolveIn implements image.NamespacedCluster.
+func (c clusterImages) ResolveIn(ctx context.Context, namespace, name string) (string, error) {
 	images, err := c.d.images()
 	if err != nil {
 		return "", err
 	}
-	return images.Resolve(ctx, name)
+	return images.ResolveIn(ctx, namespace, name)
 }
 
 // Fetch implements image.Cluster.

@@ -43,6 +43,7 @@ func (s *Store) fetch(ctx context.Context, rs *resolvedSource, report Progress) 
 		return nil, nil, problem.New(problem.Invalid, "image", "the virtual size %s exceeds this host's limit of %s", formatSize(info.VirtualSize), formatSize(s.cfg.MaxVirtualBytes))
 	}
 	base = &Base{Source: string(info.Format), VirtualSize: info.VirtualSize, Digest: d.digest(), Hints: info.Hints}
+	_, base.Restricted = rs.origin.(*clusterOrigin)
 	if path != d.file.Name() {
 		base.Source = string(diskimage.OVA)
 	}

@@ -69,6 +69,9 @@ type Source struct {
 	Format string
 	// Peers shares the download with other nodes if its digest is known. It may be nil.
 	Peers drivers.BlobFetcher
+	// Namespace and NamespaceID are those of the task. Namespace is empty only if the servers have
+	// resolved and authorized Ref.
+	Namespace, NamespaceID string
 }
 
 // Base is a read-only image in the store.
@@ -84,6 +87,8 @@ type Base struct {
 	Digest string `json:"digest"`
 	// Hints is metadata found in the image.
 	Hints diskimage.Hints `json:"hints"`
+	// Restricted is set if the image came from the cluster's store, where it may be private.
+	Restricted bool `json:"restricted,omitempty"`
 }
 
 // DiskSpec specifies a disk to create.

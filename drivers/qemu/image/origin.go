@@ -59,13 +59,14 @@ func (s *Store) origin(src Source) (origin, error) {
 	case s.cfg.Cluster == nil:
 		return nil, problem.New(problem.Unsupported, "image", "cannot resolve image name %q: this agent has no access to an image store", ref)
 	}
-	return &clusterOrigin{cluster: s.cfg.Cluster, name: ref}, nil
+	return &clusterOrigin{cluster: s.cfg.Cluster, namespace: src.Namespace, name: ref}, nil
 }
 
 // clusterOrigin is an image in the cluster's store.
 type clusterOrigin struct {
-	cluster Cluster
-	name    string
+	cluster   Cluster
+	namespace string
+	name      string
 }
 
 func (o *clusterOrigin) String() string { return o.name }
@@ -73,6 +74,14 @@ func (o *clusterOrigin) String() string { return o.name }
 func (o *clusterOrigin) version(ctx context.Context) (string, error) {
 	if _, digest, ok := strings.Cut(o.name, "@"); ok {
 		return digest, nil
+	}
+	return o.resolve(ctx)
+}
+
+// resolve asks the servers for the digest. It fails if the namespace may not use the image.
+func (o *clusterOrigin) resolve(ctx context.Context) (string, error) {
+	if cluster, ok := o.cluster.(NamespacedCluster); ok {
+		return cluster.ResolveIn(ctx, o.namespace, o.name)
 	}
 	return o.cluster.Resolve(ctx, o.name)
 }

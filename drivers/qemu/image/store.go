@@ -24,7 +24,7 @@ import (
 //
 //	bases/<sha256>.<raw|qcow2|file>       a complete, read-only base
 //	bases/<sha256>.<raw|qcow2|file>.json  its metadata; the mtime is the time of last use
-//	refs/<hash of a source>.json          a source's content at its last fetch
+//	refs/<hash of a source>.json          a source's content at its last fetch, or a namespace's access to a base
 //	temp/                                 incomplete files; emptied by New
 type Store struct {
 	cfg    Config
@@ -92,11 +92,8 @@ func (s *Store) Ensure(ctx context.Context, src Source, progress Progress) (base
 		return nil, nil, err
 	}
 	rs, err := s.resolve(ctx, src, o, progress)
-	if err == nil && rs.digest != "" {
-		base, release, err = s.find(rs.digest, src.Format)
-	}
-	if err == nil && base == nil {
-		base, release, err = s.fetchShared(ctx, rs, progress)
+	if err == nil {
+		base, release, err = s.obtain(ctx, rs, progress)
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("image %s: %w", o, err)

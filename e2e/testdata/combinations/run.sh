@@ -11,7 +11,6 @@
 # The combinations that do not work yet, with the message that each fails with. Any other failure
 # fails the test. So does a combination that passes: delete its line.
 declare -A known_gaps=(
-	[vm token]='token "tenant" needs capability "image-write"' # a tenant cannot import a VM image
 	[vm backup]='the restore has not changed the volume' # a VM's backup omits its volumes
 	[pack network]='"network" is set but not declared by the pack' # packs cannot join a tenant network
 )

@@ -978,7 +978,9 @@ type ImageDeleted struct {
 	Name    string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Digests []string               `protobuf:"bytes,2,rep,name=digests,proto3" json:"digests,omitempty"`
 	// Empty: shared images.
-	Namespace     string `protobuf:"bytes,75,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Namespace string `protobuf:"bytes,75,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// Skip the images that no longer have an expire_time.
+	Expired       bool `protobuf:"varint,76,opt,name=expired,proto3" json:"expired,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1032,6 +1034,13 @@ func (x *ImageDeleted) GetNamespace() string {
 		return x.Namespace
 	}
 	return ""
+}
+
+func (x *ImageDeleted) GetExpired() bool {
+	if x != nil {
+		return x.Expired
+	}
+	return false
 }
 
 // FetchImageRequest requests an image's content.
@@ -1322,11 +1331,12 @@ const file_berth_v1_image_proto_rawDesc = "" +
 	"\n" +
 	"\b_max_mibB\f\n" +
 	"\n" +
-	"_max_count\"`\n" +
+	"_max_count\"\x80\x01\n" +
 	"\fImageDeleted\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\adigests\x18\x02 \x03(\tR\adigests\x12\"\n" +
-	"\tnamespace\x18K \x01(\tB\x04\xf0\xe0\x18\x04R\tnamespace\"C\n" +
+	"\tnamespace\x18K \x01(\tB\x04\xf0\xe0\x18\x04R\tnamespace\x12\x1e\n" +
+	"\aexpired\x18L \x01(\bB\x04\xf0\xe0\x18\x04R\aexpired\"C\n" +
 	"\x11FetchImageRequest\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\tR\x06digest\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\"8\n" +

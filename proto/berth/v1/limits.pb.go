@@ -61,7 +61,7 @@ type Limits struct {
 	Domains []string `protobuf:"bytes,15,rep,name=domains,proto3" json:"domains,omitempty"`
 	// Whether groups may run as best-effort work.
 	BestEffort *bool `protobuf:"varint,140,opt,name=best_effort,json=bestEffort,proto3,oneof" json:"best_effort,omitempty"`
-	// Total size of the container images in the cluster's image store. A layer counts once.
+	// Total size of the namespace's container and VM images. A layer counts once.
 	MaxImageStorageMib *uint64 `protobuf:"varint,170,opt,name=max_image_storage_mib,json=maxImageStorageMib,proto3,oneof" json:"max_image_storage_mib,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache

@@ -47,7 +47,7 @@ func resolveImages(view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
 		arch := ""
 		for _, t := range g.GetTasks() {
 			at := "job.groups[" + g.GetName() + "].tasks[" + t.GetName() + "]."
-			if boot := view.Image(t.BootImage()); boot != nil {
+			if boot := view.ResolveImage(job.GetNamespace(), t.BootImage()); boot != nil {
 				t.ApplyImageDefaults(boot)
 			}
 			for _, ref := range clusterImages(t) {
@@ -64,7 +64,7 @@ func resolveImages(view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
 					}
 					arch = i.GetArch()
 				}
-				ref.Value.Kind = &structpb.Value_StringValue{StringValue: i.GetName() + "@" + i.GetDigest()}
+				ref.Value.Kind = &structpb.Value_StringValue{StringValue: i.Ref()}
 			}
 		}
 		constrainArch(job, g, arch)
@@ -75,7 +75,7 @@ func resolveImages(view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
 // findJobImage is like findImage. If the image was deleted but the stored job has persistent disks
 // created from it, the job keeps the pinned digest, because those disks no longer need the image.
 func findJobImage(view *state.View, job *berthv1.Job, group, name string) (*berthv1.Image, error) {
-	image, err := findImage(view, name)
+	image, err := findImage(view, job.GetNamespace(), name)
 	stored := view.Job(job.GetNamespace(), job.GetName())
 	if job.GetRestore() != nil && strings.Contains(name, "@") { // the job comes from a backup, and may be new to the cluster
 		stored = job
@@ -120,10 +120,10 @@ func constrainArch(job *berthv1.Job, g *berthv1.Group, arch string) {
 
 // jobsOf returns the active jobs that use an image, as "namespace/name".
 func jobsOf(view *state.View, image *berthv1.Image) []string {
-	ref := image.GetName() + "@" + image.GetDigest()
+	ref := image.Ref()
 	var jobs []string
 	for job := range view.JobsFrom("", "") {
-		if slices.Contains(imageNames(job), ref) && !job.GetStopped() {
+		if slices.Contains(imageNames(job), ref) && !job.GetStopped() && view.ResolveImage(job.GetNamespace(), ref).GetNamespace() == image.GetNamespace() {
 			jobs = append(jobs, state.JobKey(job.GetNamespace(), job.GetName()))
 		}
 	}

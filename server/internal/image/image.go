@@ -4,6 +4,7 @@ package image
 
 import (
 	"context"
+	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
@@ -12,6 +13,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/images"
 	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/image/catalogue"
 	"github.com/berthd/berth/server/internal/image/imagepolicy"
 	"github.com/berthd/berth/server/internal/image/registry"
 	"github.com/berthd/berth/server/state"
@@ -23,6 +25,8 @@ type Config struct {
 	Files   *images.Store
 	Keeper  *images.Keeper
 	Builder *debimage.Builder
+	// Catalogue lists the images that can be downloaded. The default is the built-in list.
+	Catalogue []*berthv1.CloudImage
 }
 
 // Service is the image feature.
@@ -33,11 +37,16 @@ type Service struct {
 	imagePolicies *imagepolicy.Checker
 	revertChecks  revertChecks
 	prefetches    *prometheus.CounterVec
+	uploads       inFlight
+	downloads     sync.Map // by "namespace/name": a channel that is closed when the download ends
 }
 
 // New returns the feature, and starts nothing.
 func New(h *feature.Host, c Config) *Service {
-	a := &Service{Host: h, Config: c, prefetches: newPrefetchCounter(h.Registry)}
+	a := &Service{Host: h, Config: c, prefetches: newPrefetchCounter(h.Registry), uploads: inFlight{bytes: map[string]int64{}}}
+	if a.Catalogue == nil {
+		a.Catalogue = catalogue.Builtin()
+	}
 	a.containers = &registry.Registry{Store: h.Store, Files: c.Keeper, Builder: c.Builder, Propose: h.Propose}
 	a.imagePolicies = imagepolicy.New(imagepolicy.Config{Open: a.containers.Open, Decrypt: h.Keyring.Decrypt, Log: h.Log})
 	return a
@@ -57,6 +66,7 @@ func (a *Service) Feature() feature.Feature {
 		Loops: map[string]func(context.Context){
 			"image-policies":  func(ctx context.Context) { a.imagePolicies.Controller(a.Leader()).Run(ctx) },
 			"image-retention": func(ctx context.Context) { a.containers.Retention(a.Log).Run(ctx) },
+			"image-expiry":    a.runExpiry,
 			"prefetch":        a.RunPrefetches,
 		},
 		Admission: []feature.Step{

@@ -9,45 +9,20 @@ import (
 	"github.com/berthd/berth/server/images"
 )
 
-// importOVA stores each disk of an OVA as an image: NAME, NAME-disk2 and so on. All disks are
-// checked before any is registered. The image NAME refers to the other images, so it is registered
-// last.
-func (s imageService) importOVA(ctx context.Context, boot *berthv1.Image, ova *images.Incoming) (*berthv1.Image, error) {
-	var files []*images.Incoming
-	defer func() {
-		for _, f := range files {
-			f.Abort()
-		}
-	}()
+// unpackOVA extracts the disks of an OVA and fills in boot, the image of the first. It returns the
+// images of the others, NAME-disk2 and so on.
+func (u *Upload) unpackOVA(ctx context.Context, boot *berthv1.Image, ova *images.Incoming) ([]*berthv1.Image, error) {
+	u.release() // the archive is not kept, so only its content counts against the quota
 	disks, err := diskimage.Unpack(ova, ova.Size(), func() (*images.Incoming, error) {
-		f, err := s.a.Files.Begin()
-		if err != nil {
-			return nil, err
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
 		}
-		files = append(files, f)
-		return f, ctx.Err()
+		return u.Begin()
 	})
 	if err != nil {
 		return nil, err
 	}
-	extras, err := describeOVA(boot, disks)
-	if err != nil {
-		return nil, err
-	}
-	for _, d := range disks {
-		if d.Blank {
-			continue
-		}
-		if err := d.File.Commit(); err != nil {
-			return nil, err
-		}
-	}
-	for _, image := range extras {
-		if _, err := s.a.Register(ctx, image); err != nil {
-			return nil, err
-		}
-	}
-	return s.a.Register(ctx, boot)
+	return describeOVA(boot, disks)
 }
 
 // describeOVA fills in the boot image and returns the images of the other disks.

@@ -102,9 +102,9 @@ func (s imageService) jobToPrefetch(ctx context.Context, view *state.View, q *be
 }
 
 func jobOfImage(view *state.View, namespace string, q *berthv1.PrefetchImageRequest) (*berthv1.Job, error) {
-	driver := q.GetDriver()
+	driver, stored := q.GetDriver(), view.ResolveImage(namespace, q.GetImage())
 	if driver == "" {
-		if driver = "container"; strings.Contains(q.GetImage(), "://") || view.Image(q.GetImage()) != nil {
+		if driver = "container"; strings.Contains(q.GetImage(), "://") || stored != nil {
 			driver = "qemu"
 		}
 	}
@@ -127,11 +127,11 @@ func jobOfImage(view *state.View, namespace string, q *berthv1.PrefetchImageRequ
 			config.Fields[key] = structpb.NewStringValue(value)
 		}
 	}
-	if driver == "qemu" && view.Image(q.GetImage()).GetFormat() == "file" {
+	if driver == "qemu" && stored.GetFormat() == "file" {
 		config.Fields["kernel"] = config.GetFields()["image"]
 		delete(config.Fields, "image")
 	}
-	if driver == "qemu" && view.Image(q.GetImage()).GetFormat() == "raw" {
+	if driver == "qemu" && stored.GetFormat() == "raw" {
 		config.Fields["image_format"] = structpb.NewStringValue("raw") // nodes detect only a bootable raw image
 	}
 	job, err := resolveImages(view, &berthv1.Job{Namespace: namespace, Groups: []*berthv1.Group{{

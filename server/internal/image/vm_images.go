@@ -1,6 +1,7 @@
 package image
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,7 +19,9 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/images"
+	"github.com/berthd/berth/server/internal/image/catalogue"
 	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -37,9 +40,6 @@ var imageName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,126}$`)
 // ImportImage runs on the leader. The image is validated and stored on disk before it is added to
 // the state. The other servers then copy it.
 func (s imageService) ImportImage(stream grpc.ClientStreamingServer[berthv1.ImportImageRequest, berthv1.Image]) error {
-	if s.a.Files == nil {
-		return problem.New(problem.Unsupported, "", "this server has no image store")
-	}
 	first, err := stream.Recv()
 	if errors.Is(err, io.EOF) {
 		err = problem.New(problem.Invalid, "image", "no image was sent")
@@ -51,11 +51,15 @@ func (s imageService) ImportImage(stream grpc.ClientStreamingServer[berthv1.Impo
 	if err := CheckImage(image); err != nil {
 		return err
 	}
-	in, err := s.a.Files.Begin()
+	u, err := s.a.NewUpload(stream.Context(), cmp.Or(first.GetNamespace(), image.GetNamespace()), first.GetShared())
 	if err != nil {
 		return err
 	}
-	defer in.Abort()
+	defer u.Close()
+	in, err := u.Begin()
+	if err != nil {
+		return err
+	}
 	for chunk := first; ; {
 		if _, err := in.Write(chunk.GetData()); err != nil {
 			return err
@@ -69,7 +73,7 @@ func (s imageService) ImportImage(stream grpc.ClientStreamingServer[berthv1.Impo
 	if err := in.Check(first.GetChecksum()); err != nil {
 		return err
 	}
-	stored, err := s.importFile(stream.Context(), image, in)
+	stored, err := u.importFile(stream.Context(), image, in)
 	if err != nil {
 		return err
 	}
@@ -77,32 +81,23 @@ func (s imageService) ImportImage(stream grpc.ClientStreamingServer[berthv1.Impo
 }
 
 // importFile checks, stores and registers a complete upload.
-func (s imageService) importFile(ctx context.Context, image *berthv1.Image, in *images.Incoming) (*berthv1.Image, error) {
+func (u *Upload) importFile(ctx context.Context, image *berthv1.Image, in *images.Incoming) (*berthv1.Image, error) {
 	image.ExtraDisks = nil // output only
+	var all []*berthv1.Image
+	var err error
 	if diskimage.NeedsUnpacking(in, in.Size(), diskimage.Format(image.GetFormat())) {
-		return s.importOVA(ctx, image, in)
+		all, err = u.unpackOVA(ctx, image, in)
+	} else {
+		err = Describe(image, in)
 	}
-	if err := Describe(image, in); err != nil {
-		return nil, err
-	}
-	if err := in.Commit(); err != nil {
-		return nil, err
-	}
-	return s.a.Register(ctx, image)
-}
-
-// Register adds an image whose content is on this server's disk to the state.
-func (a *Service) Register(ctx context.Context, image *berthv1.Image) (*berthv1.Image, error) {
-	_, err := a.Propose(ctx, func(e *berthv1.LogEntry) {
-		e.Fact = &berthv1.LogEntry_ImageRegistered{ImageRegistered: &berthv1.ImageRegistered{Image: image}}
-	})
 	if err != nil {
 		return nil, err
 	}
-	if err := (imageService{a: a}).retire(ctx, image.GetName()); err != nil {
+	stored, err := u.Register(ctx, append(all, image)...)
+	if err != nil {
 		return nil, err
 	}
-	return findImage(a.Store.View(), image.GetName()+"@"+image.GetDigest())
+	return stored[len(stored)-1], nil
 }
 
 // CheckImage validates the metadata of an image.
@@ -155,11 +150,11 @@ func describeAs(image *berthv1.Image, in *images.Incoming, info *diskimage.Info)
 }
 
 // retire deletes the oldest versions of an image, except those that jobs use.
-func (s imageService) retire(ctx context.Context, name string) error {
-	view := s.a.Store.View()
+func (a *Service) retire(ctx context.Context, namespace, name string) error {
+	view := a.Store.View()
 	kept := 0
 	var old []string
-	for i := range view.ImagesNamed(name) {
+	for i := range view.ImageVersions(namespace, name) {
 		if kept++; kept > retainedVersions && len(jobsOf(view, i)) == 0 {
 			old = append(old, i.GetDigest())
 		}
@@ -167,13 +162,11 @@ func (s imageService) retire(ctx context.Context, name string) error {
 	if len(old) == 0 {
 		return nil
 	}
-	return s.deleteDigests(ctx, name, old)
+	return a.deleteImages(ctx, &berthv1.ImageDeleted{Namespace: namespace, Name: name, Digests: old})
 }
 
-func (s imageService) deleteDigests(ctx context.Context, name string, digests []string) error {
-	_, err := s.a.Propose(ctx, func(e *berthv1.LogEntry) {
-		e.Fact = &berthv1.LogEntry_ImageDeleted{ImageDeleted: &berthv1.ImageDeleted{Name: name, Digests: digests}}
-	})
+func (a *Service) deleteImages(ctx context.Context, cmd *berthv1.ImageDeleted) error {
+	_, err := a.Propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ImageDeleted{ImageDeleted: cmd} })
 	return err
 }
 
@@ -183,38 +176,59 @@ func (s imageService) ListImages(ctx context.Context, q *berthv1.ListImagesReque
 		return nil, err
 	}
 	return rpc.Read(ctx, s.a.Backend, q, []state.Topic{{Table: state.TableImages}}, func(view *state.View) (*berthv1.ListImagesResponse, error) {
-		page, next, err := p.Page(ctx, pageOfImages(view, p), imageKey)
+		page, next, err := p.Page(ctx, pageOfImages(view, rpc.NamespaceOf(q), p), imageKey) // omits the images that the caller may not see
 		s.a.Keeper.Mark(ctx, page...)
 		return &berthv1.ListImagesResponse{Images: page, NextPageToken: next}, err
 	})
 }
 
-// imageKey returns an image's sort key.
+// imageKey returns an image's position in a list: "name@revision", and "/namespace" unless it is shared.
 func imageKey(i *berthv1.Image) string {
-	return fmt.Sprintf("%s@%d", i.GetName(), i.GetModifyRevision())
+	return strings.TrimSuffix(fmt.Sprintf("%s@%d/%s", i.GetName(), i.GetModifyRevision(), i.GetNamespace()), "/")
 }
 
 // pageOfImages returns a page's candidates, with the latest versions marked.
-func pageOfImages(view *state.View, p *rpc.Pager[*berthv1.Image]) iter.Seq[*berthv1.Image] {
-	name, revision, _ := strings.Cut(p.From, "@")
+func pageOfImages(view *state.View, namespace string, p *rpc.Pager[*berthv1.Image]) iter.Seq[*berthv1.Image] {
+	version, owner, _ := strings.Cut(p.From, "/")
+	name, revision, _ := strings.Cut(version, "@")
 	from, _ := strconv.ParseUint(revision, 10, 64)
 	return func(yield func(*berthv1.Image) bool) {
-		for i := range rpc.WithPrefix(view.Images(max(name, p.Prefix)), p.Prefix, (*berthv1.Image).GetName, true) {
-			if i.GetName() == name && i.GetModifyRevision() > from {
-				continue // on the previous page
-			}
-			c := proto.CloneOf(i)
-			c.Newest = view.Image(i.GetName()) == i
-			if !yield(c) {
+		for i := range view.ImagesFrom(owner, name) {
+			switch ns := i.GetNamespace(); {
+			case ns != "" && ns != namespace && namespace != rpc.AnyNamespace, !strings.HasPrefix(i.GetName(), p.Prefix):
+			case ns == owner && i.GetName() == name && i.GetModifyRevision() > from: // on the previous page
+			case !yield(withNewest(view, i)):
 				return
 			}
 		}
 	}
 }
 
+// withNewest returns a copy of a stored image in which Newest is set.
+func withNewest(view *state.View, i *berthv1.Image) *berthv1.Image {
+	c := proto.CloneOf(i)
+	c.Newest = view.ImageIn(i.GetNamespace(), i.GetName()) == i
+	return c
+}
+
+// imageRequest is a request that names an image.
+type imageRequest interface {
+	GetNamespace() string
+	GetShared() bool
+}
+
+// searchedNamespace returns the namespace in which a request's name resolves first, or "" if the request
+// concerns only shared images or the caller cannot read the namespace.
+func searchedNamespace(ctx context.Context, q imageRequest) string {
+	if q.GetShared() || !rpc.PermissionsOf(ctx).Allows(acl.Read, rpc.NamespaceOf(q)) {
+		return ""
+	}
+	return rpc.NamespaceOf(q)
+}
+
 func (s imageService) GetImage(ctx context.Context, q *berthv1.GetImageRequest) (*berthv1.Image, error) {
 	return rpc.Read(ctx, s.a.Backend, q, []state.Topic{{Table: state.TableImages}}, func(view *state.View) (*berthv1.Image, error) {
-		i, err := findImage(view, q.GetName())
+		i, err := findImage(view, searchedNamespace(ctx, q), q.GetName())
 		if err != nil {
 			return nil, err
 		}
@@ -224,34 +238,46 @@ func (s imageService) GetImage(ctx context.Context, q *berthv1.GetImageRequest) 
 	})
 }
 
-// findImage returns a copy of an image, which the caller may modify.
-func findImage(view *state.View, ref string) (*berthv1.Image, error) {
-	i := view.Image(ref)
+// findImage resolves a reference in a namespace. It returns a copy, which the caller may modify.
+func findImage(view *state.View, namespace, ref string) (*berthv1.Image, error) {
+	i := view.ResolveImage(namespace, ref)
 	if i == nil {
-		return nil, problem.New(problem.NotFound, "image", "image %q not found", ref).
-			WithRemedy("list the images with berth image list, or add one with berth image import")
+		return nil, errNoImage(ref)
 	}
-	c := proto.CloneOf(i)
-	c.Newest = view.Image(i.GetName()) == i
-	return c, nil
+	return withNewest(view, i), nil
+}
+
+func errNoImage(ref string) error {
+	p := problem.New(problem.NotFound, "image", "image %q not found", ref)
+	if catalogue.Find(catalogue.Builtin(), ref) != nil {
+		return p.WithRemedy("download it with %s %s, or add your own with berth image import", problem.Command("berth image download"), ref)
+	}
+	return p.WithRemedy("list the images with berth image list, or add one with berth image import")
 }
 
 func (s imageService) DeleteImage(ctx context.Context, q *berthv1.DeleteImageRequest) (*berthv1.DeleteImageResponse, error) {
-	view := s.a.Store.View()
-	name, digest, pinned := strings.Cut(q.GetName(), "@")
-	if _, err := findImage(view, q.GetName()); err != nil {
+	view, namespace := s.a.Store.View(), searchedNamespace(ctx, q)
+	if q.GetNamespace() == "" && mayPublish(ctx) && view.Image(q.GetName()) != nil {
+		namespace = "" // the image that the same caller would have imported
+	}
+	found, err := findImage(view, namespace, q.GetName())
+	if err != nil {
 		return nil, err
 	}
-	resp := &berthv1.DeleteImageResponse{}
-	for i := range view.ImagesNamed(name) {
+	if err := authorizeWrite(ctx, found.GetNamespace()); err != nil {
+		return nil, err
+	}
+	_, digest, pinned := strings.Cut(q.GetName(), "@")
+	cmd := &berthv1.ImageDeleted{Namespace: found.GetNamespace(), Name: found.GetName()}
+	for i := range view.ImageVersions(found.GetNamespace(), found.GetName()) {
 		if pinned && i.GetDigest() != digest {
 			continue
 		}
 		if jobs := jobsOf(view, i); len(jobs) > 0 && !q.GetForce() {
-			return nil, problem.New(problem.Conflict, "name", "image %s@%s is in use by %s", name, i.GetDigest(), strings.Join(rpc.HideNames(rpc.PermissionsOf(ctx), jobs...), ", ")).
+			return nil, problem.New(problem.Conflict, "name", "image %s is in use by %s", i.Ref(), strings.Join(rpc.HideNames(rpc.PermissionsOf(ctx), jobs...), ", ")).
 				WithRemedy("stop the jobs that use it, or use -force, after which their new instances cannot start")
 		}
-		resp.Digests = append(resp.Digests, i.GetDigest())
+		cmd.Digests = append(cmd.Digests, i.GetDigest())
 	}
-	return resp, s.deleteDigests(ctx, name, resp.GetDigests())
+	return &berthv1.DeleteImageResponse{Digests: cmd.GetDigests()}, s.a.deleteImages(ctx, cmd)
 }

@@ -132,7 +132,7 @@ func installWarning(view *state.View, m *berthv1.Machine, task *berthv1.Task) st
 	if config.GetImage() == "" {
 		return "boots an installer, which may wipe any disk: " + diskList(m.GetInventory().GetDisks())
 	}
-	actions, err := planDisks(m, config, view.Image(config.GetImage()))
+	actions, err := planDisks(m, config, view.ResolveImage(m.GetOwner().GetNamespace(), config.GetImage()))
 	if err != nil {
 		return "cannot be reinstalled: " + problem.From(err).Reason
 	}

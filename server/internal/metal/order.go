@@ -62,7 +62,7 @@ func (r *resolver) fail(remedy, format string, args ...any) {
 }
 
 func (r *resolver) image(ref string) *berthv1.Image {
-	image := r.view.Image(ref)
+	image := r.view.ResolveImage(r.m.GetOwner().GetNamespace(), ref)
 	if ref != "" && image == nil {
 		r.fail("import it with berth image import, and submit the job again", "image %s does not exist", ref)
 	}

@@ -1,7 +1,7 @@
 import { api, useQuery } from "../api/client";
 import { Action } from "../components/Action";
 import { Badge, Page, Tabs } from "../components/layout";
-import { listOptions, Pager, Search, useList } from "../components/lists";
+import { listOptions, NamespaceFilter, Pager, Search, useList, useNamespace } from "../components/lists";
 import { Load } from "../components/Load";
 import { Table } from "../components/Table";
 import { bytes, instant, num, time } from "../format";
@@ -18,23 +18,20 @@ export function Images({ tab }: { tab?: string }) {
 }
 
 function VMImages() {
-  const images = useQuery(
-    "get",
-    "/v1/images",
-    { params: { query: useList(["name", "digest", "description"]) } },
-    listOptions,
-  );
+  const query = { ...useList(["name", "digest", "description"]), namespace: useNamespace() };
+  const images = useQuery("get", "/v1/images", { params: { query } }, listOptions);
   return (
     <>
       <div className="row">
         <Search label="Search images" />
+        <NamespaceFilter />
       </div>
       <Load query={images}>
         {(page) => (
           <div className="card stack">
             <Table
               rows={page.images}
-              id={(i) => i.name + i.digest}
+              id={(i) => `${i.namespace}/${i.name}@${i.digest}`}
               empty="No images match. Upload one, or use berth image import."
               columns={{
                 Name: (i) => (
@@ -42,6 +39,7 @@ function VMImages() {
                     {i.name} {!i.newest && <Badge status="older" />} {i.missing && <Badge status="missing" />}
                   </>
                 ),
+                Namespace: (i) => i.namespace || "(shared)",
                 Digest: (i) => <code title={i.digest}>{i.digest.slice(7, 19)}</code>,
                 Format: (i) => i.format,
                 Arch: (i) => i.arch,
@@ -53,8 +51,15 @@ function VMImages() {
                     label="Delete"
                     tone="danger"
                     title={`Delete image ${i.name}?`}
-                    need={["image-write"]}
-                    run={() => api.DELETE("/v1/images/{name}", { params: { path: { name: `${i.name}@${i.digest}` } } })}
+                    need={i.namespace ? ["image-push", i.namespace] : ["image-write"]}
+                    run={() =>
+                      api.DELETE("/v1/images/{name}", {
+                        params: {
+                          path: { name: `${i.name}@${i.digest}` },
+                          query: { namespace: i.namespace, shared: !i.namespace },
+                        },
+                      })
+                    }
                   >
                     <p>
                       The version imported on {time(i.import_time)} ({bytes(i.size)}) is permanently deleted from every

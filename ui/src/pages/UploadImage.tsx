@@ -1,7 +1,9 @@
 import { useEffect, useRef, useState, type RefObject } from "react";
 import { errorOf, token } from "../api/client";
+import { useCan } from "../auth/session";
 import { Action, Choice, Field, type Form } from "../components/Action";
 import { Meter } from "../components/layout";
+import { useNamespace } from "../components/lists";
 import { bytes } from "../format";
 
 /** put uploads a file with XMLHttpRequest, because fetch reports no progress. An abort is not an error. */
@@ -22,10 +24,11 @@ function put(request: XMLHttpRequest, url: string, file: File, onProgress: (sent
 export function UploadImage() {
   const [input, request] = [useRef<HTMLInputElement>(null), useRef<XMLHttpRequest>(null)];
   const [progress, setProgress] = useState<{ sent: number; size: number }>();
+  const [mayShare, selected] = [useCan()("image-write"), useNamespace()];
   const upload = async (form: Form) => {
     const file = input.current!.files![0]!;
     const query = new URLSearchParams(
-      ["arch", "format", "checksum", "description"].map((name) => [name, form(name).trim()]),
+      ["namespace", "arch", "format", "checksum", "description"].map((name) => [name, form(name).trim()]),
     );
     const url = `/v1/images/${encodeURIComponent(form("name"))}?${query}`;
     request.current = new XMLHttpRequest();
@@ -34,7 +37,13 @@ export function UploadImage() {
     );
   };
   return (
-    <Action label="Upload" tone="primary" title="Upload an image" need={["image-write"]} run={upload}>
+    <Action
+      label="Upload"
+      tone="primary"
+      title="Upload an image"
+      need={mayShare ? ["image-write"] : ["image-push", selected]}
+      run={upload}
+    >
       <AbortOnClose request={request} />
       <Field label="File (a disk image, ISO, OVA or kernel)" type="file" required ref={input} />
       <Field
@@ -44,6 +53,12 @@ export function UploadImage() {
         placeholder="debian-12"
         pattern="[a-z0-9][a-z0-9._\-]*"
         title="Lower-case letters, digits, dots, hyphens and underscores"
+      />
+      <Field
+        label="Namespace"
+        name="namespace"
+        defaultValue={selected === "*" ? "" : selected}
+        placeholder={mayShare ? "Empty: shared with all namespaces" : "default"}
       />
       <Choice label="Architecture" name="arch" options={{ "": "Detect, or amd64", amd64: "amd64", arm64: "arm64" }} />
       <Choice

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -8,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strconv"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -52,9 +54,10 @@ func (g *Gateway) importImage(w http.ResponseWriter, r *http.Request) {
 func imageMetadata(r *http.Request) (*berthv1.ImportImageRequest, error) {
 	image := &berthv1.Image{Name: r.PathValue("name")}
 	first := &berthv1.ImportImageRequest{Image: image}
+	var shared string
 	fields := map[string]*string{
 		"arch": &image.Arch, "checksum": &first.Checksum, "description": &image.Description,
-		"firmware": &image.Firmware, "format": &image.Format, "os": &image.Os,
+		"firmware": &image.Firmware, "format": &image.Format, "os": &image.Os, "namespace": &first.Namespace, "shared": &shared,
 	}
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
@@ -69,6 +72,9 @@ func imageMetadata(r *http.Request) (*berthv1.ImportImageRequest, error) {
 			return nil, problem.New(problem.Invalid, name, "the parameter is repeated")
 		}
 		*fields[name] = query.Get(name)
+	}
+	if first.Shared, err = strconv.ParseBool(cmp.Or(shared, "false")); err != nil {
+		return nil, problem.New(problem.Invalid, "shared", "must be true or false, got %.80q", shared)
 	}
 	if _, err := proto.Marshal(first); err != nil {
 		return nil, problem.New(problem.Invalid, "query", "the name and the parameters must be valid UTF-8")

@@ -202,6 +202,10 @@ func (c *checker) images() string {
 	if len(c.LostImages) > 0 {
 		c.add(warning, "import or push them again, or run berth operator snapshot restore -images-only", "the files of images are missing: %s", names(c.LostImages))
 	}
+	for _, name := range c.SharedClones {
+		c.add(warning, "at feature level 4, move it to its owner with berth image unpublish -namespace NAMESPACE "+name+", or delete it",
+			"every namespace can read image %s, which is a disk of a cloned VM", name)
+	}
 	return "the servers have the files of all images"
 }
 

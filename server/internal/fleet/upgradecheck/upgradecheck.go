@@ -54,6 +54,8 @@ type Input struct {
 	ClusterBackupFault string
 	// LostImages names the images that have a file which no reachable server stores.
 	LostImages []string
+	// SharedClones names the shared images that hold the disks of cloned VMs.
+	SharedClones []string
 }
 
 // Server is a server with its diagnostics, or the reason why there are none.

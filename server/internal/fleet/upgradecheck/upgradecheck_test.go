@@ -48,6 +48,7 @@ func TestCheck(t *testing.T) {
 		}},
 		{"warning backups the cluster backup is not ready: no space", 3, func(in *Input) { in.ClusterBackupFault = "no space" }},
 		{"warning images the files of images are missing: debian, shop/web", 3, func(in *Input) { in.LostImages = []string{"shop/web", "debian", "debian"} }},
+		{"warning images every namespace can read image clone-twin", 3, func(in *Input) { in.SharedClones = []string{"clone-twin"} }},
 		{"warning versions the servers run different versions: v3 (s1, s3); v4 (s2)", 3, func(in *Input) { in.Servers[1].Version = "v4" }},
 		{"warning versions agents run other versions than the servers: v2 (n1)", 3, func(in *Input) { in.Nodes[0].Version = "v2" }},
 		{"warning versions agents are below", 3, func(in *Input) { in.Nodes[0].FeatureLevel = 0 }},

@@ -13,8 +13,9 @@ import (
 // maxBlobs bounds the blobs of a namespace, because each is a record in the state.
 const maxBlobs = 100_000
 
-// Usage returns the size of a namespace's distinct manifests and blobs, and the number of manifests.
+// Usage returns the size of a namespace's distinct manifests, blobs and VM images, and the number of manifests.
 func Usage(view *state.View, namespace string) (bytes uint64, manifests int) {
+	bytes = view.ImageBytes(namespace)
 	for _, size := range view.ContainerContents(namespace) {
 		bytes += size
 	}
@@ -44,6 +45,7 @@ func checkUsage(view *state.View, namespace string, limits *berthv1.Limits, dige
 	if maxBytes(limits) < 0 {
 		return nil
 	}
+	size += view.ImageBytes(namespace)
 	for stored, n := range view.ContainerContents(namespace) {
 		if size += n; stored == digest {
 			return nil
@@ -61,7 +63,7 @@ func errLimit(namespace string, limits *berthv1.Limits) error {
 }
 
 var (
-	bytesMetric     = prometheus.NewDesc("berth_registry_bytes", "Size of a namespace's container images. A layer counts once.", []string{"namespace"}, nil)
+	bytesMetric     = prometheus.NewDesc("berth_registry_bytes", "Size of a namespace's container and VM images. A layer counts once.", []string{"namespace"}, nil)
 	manifestsMetric = prometheus.NewDesc("berth_registry_manifests", "Manifests in a namespace's repositories.", []string{"namespace"}, nil)
 	uploadsMetric   = prometheus.NewDesc("berth_registry_uploads", "Unfinished uploads of a namespace.", []string{"namespace"}, nil)
 )

@@ -29,15 +29,13 @@ func (s backupService) CaptureImages(q *berthv1.CaptureImagesRequest, stream cop
 	if err != nil {
 		return err
 	}
-	if s.a.images.Files == nil {
-		return problem.New(problem.Unsupported, "", "this server has no image store")
+	upload, err := s.a.images.NewUpload(ctx, q.GetNamespace(), q.GetShared())
+	if err != nil {
+		return err
 	}
+	defer upload.Close()
+	upload.ExpireUnused = q.GetExpireUnused()
 	var disks []*capturedDisk
-	defer func() {
-		for _, d := range disks {
-			d.in.Abort()
-		}
-	}()
 	err = s.request(ctx, node, order, func(f *berthv1.StreamFrame) error {
 		if b := f.GetCopy().GetBackup(); b != nil {
 			arch = cmp.Or(guestArch(b.GetJob(), b.GetGroup(), b.GetTask()), arch)
@@ -47,7 +45,7 @@ func (s backupService) CaptureImages(q *berthv1.CaptureImagesRequest, stream cop
 			return forwardFrames(stream)(f)
 		}
 		if len(disks) == 0 || disks[len(disks)-1].disk != c.GetDisk() {
-			in, err := s.a.images.Files.Begin()
+			in, err := upload.Begin()
 			if err != nil {
 				return err
 			}
@@ -72,27 +70,25 @@ func (s backupService) CaptureImages(q *berthv1.CaptureImagesRequest, stream cop
 	if err != nil {
 		return err
 	}
-	return s.registerCaptured(stream, disks, arch)
+	return registerCaptured(stream, upload, disks, arch)
 }
 
 // registerCaptured registers completely received disks as images.
-func (s backupService) registerCaptured(stream copyFrames, disks []*capturedDisk, arch string) error {
+func registerCaptured(stream copyFrames, upload *image.Upload, disks []*capturedDisk, arch string) error {
+	var all []*berthv1.Image
 	for _, d := range disks {
 		if err := image.Describe(d.image, d.in); err != nil {
 			return err
 		}
 		d.image.Arch = cmp.Or(arch, d.image.GetArch()) // a blank disk has no detectable architecture
-		if err := d.in.Commit(); err != nil {
-			return err
-		}
+		all = append(all, d.image)
 	}
-	for _, d := range disks {
-		registered, err := s.a.images.Register(stream.Context(), d.image)
-		if err != nil {
-			return err
-		}
-		err = stream.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Image{Image: &berthv1.CapturedImage{Disk: d.disk, Image: registered}}})
-		if err != nil {
+	stored, err := upload.Register(stream.Context(), all...)
+	if err != nil {
+		return err
+	}
+	for i, d := range disks {
+		if err := stream.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Image{Image: &berthv1.CapturedImage{Disk: d.disk, Image: stored[i]}}}); err != nil {
 			return err
 		}
 	}

@@ -45,7 +45,7 @@ func Provisioned(s State) map[Place]uint64 {
 
 // NamespaceMiB returns what counts against a namespace's storage quota.
 func NamespaceMiB(s State, namespace string) uint64 {
-	sum := RetainedMiB(s, namespace)
+	sum := RetainedMiB(s, namespace) + (s.ImageBytes(namespace)+1<<20-1)>>20
 	for v := range s.Volumes(namespace) {
 		if !lost(s, v) {
 			sum += Footprint(v)

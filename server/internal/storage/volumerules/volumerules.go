@@ -39,6 +39,7 @@ type State interface {
 	Resource(ref *berthv1.ResourceRef) *berthv1.Resource
 	Volumes(namespace string) iter.Seq[*berthv1.Volume]
 	VolumesNamed(namespace, name string) iter.Seq[*berthv1.Volume]
+	ImageBytes(namespace string) uint64
 }
 
 // Find returns the volume in a pool that has this name, or nil.

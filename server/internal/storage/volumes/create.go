@@ -107,7 +107,7 @@ func (m *Manager) complete(namespace string, spec *berthv1.VolumeSpec, node *ber
 		}
 		node = cmp.Or(node, view.Node(source.GetNodeId()))
 	case spec.GetImage() != "":
-		image, err := findImage(view, spec.GetImage())
+		image, err := findImage(view, namespace, spec.GetImage())
 		if err != nil {
 			return nil, err
 		}

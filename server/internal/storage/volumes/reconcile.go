@@ -137,7 +137,7 @@ func (m *Manager) create(ctx context.Context, view *state.View, v *berthv1.Volum
 	wanted := copyOf(v, nil)
 	wanted.State.SizeMib = spec.GetSizeMib()
 	if spec.GetImage() != "" {
-		image, err := findImage(view, spec.GetImage())
+		image, err := findImage(view, v.GetNamespace(), spec.GetImage())
 		if err != nil {
 			return refused(err)
 		}
@@ -166,8 +166,8 @@ func (m *Manager) create(ctx context.Context, view *state.View, v *berthv1.Volum
 	})
 }
 
-func findImage(view *state.View, name string) (*berthv1.Image, error) {
-	if image := view.Image(name); image != nil {
+func findImage(view *state.View, namespace, name string) (*berthv1.Image, error) {
+	if image := view.ResolveImage(namespace, name); image != nil {
 		return image, nil
 	}
 	return nil, problem.New(problem.NotFound, "image", "image %.80q not found", name).WithRemedy("list the images with berth image list")
@@ -179,7 +179,7 @@ func UsesImage(view *state.View, nodeID, ref string) bool {
 		if v.GetStatus() != berthv1.Volume_creating || v.GetSpec().GetImage() == "" {
 			continue
 		}
-		image, pool := view.Image(v.GetSpec().GetImage()), volumerules.Pool{Name: v.GetState().GetPool()}
+		image, pool := view.ResolveImage(v.GetNamespace(), v.GetSpec().GetImage()), volumerules.Pool{Name: v.GetState().GetPool()}
 		name, digest, _ := strings.Cut(ref, "@")
 		if image != nil && cmp.Or(v.GetNodeId(), nodeID) == nodeID && pool.Serves(view.Node(nodeID)) &&
 			(ref == image.GetDigest() || name == image.GetName() && cmp.Or(digest, image.GetDigest()) == image.GetDigest()) {

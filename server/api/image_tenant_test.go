@@ -1,0 +1,116 @@
+package api
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/state"
+)
+
+// imageTenants returns a cluster with the namespaces red, whose storage quota is 2 MiB, and blue, and the
+// tokens of their developers and of an operator.
+func imageTenants(t *testing.T) (c *securedCluster, red, blue, operator string) {
+	c = newSecuredCluster(t, withImages(t))
+	c.update(func(tx *state.Tx) {
+		tx.SetFeatureLevel(berthv1.FeatureLevel())
+		tx.PutNamespace(&berthv1.Namespace{Name: "red", Id: "1", Quota: &berthv1.Quota{StorageMib: 2}})
+		tx.PutNamespace(&berthv1.Namespace{Name: "blue", Id: "2"})
+	})
+	return c, c.token("developer:red"), c.token("developer:blue"), c.token("operator")
+}
+
+func digestOfText(text string) string { return fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(text))) }
+
+func TestImagesBelongToNamespaces(t *testing.T) {
+	c, red, blue, operator := imageTenants(t)
+	private, shared := digestOfText("private"), digestOfText("shared")
+	c.rest(red, "PUT", "/v1/images/k?format=file&namespace=red", "private").contains(t, 200, private)
+	c.rest(red, "PUT", "/v1/images/k?format=file&namespace=blue", "x").contains(t, 403, "image-push")
+	c.rest(red, "PUT", "/v1/images/k?format=file&namespace=red&shared=true", "x").contains(t, 403, "image-write")
+	for _, path := range []string{"k?namespace=red", "k?namespace=blue", "k@" + private + "?namespace=blue"} {
+		c.rest(blue, "GET", "/v1/images/"+path, "").contains(t, 404, "not found")
+	}
+	c.rest(blue, "DELETE", "/v1/images/k?namespace=red", "").contains(t, 403, "image-push")
+
+	c.rest(operator, "PUT", "/v1/images/k?format=file", "shared").contains(t, 200, shared)
+	c.rest(red, "GET", "/v1/images/k?namespace=red", "").contains(t, 200, private)
+	c.rest(blue, "GET", "/v1/images/k?namespace=blue", "").contains(t, 200, shared)
+	c.rest(blue, "DELETE", "/v1/images/k?namespace=blue", "").contains(t, 403, "image-write")
+	for _, namespace := range []string{"red", "blue", "*"} {
+		if list := c.rest(blue, "GET", "/v1/images?namespace="+namespace, ""); !strings.Contains(list.body, shared) || strings.Contains(list.body, private) {
+			t.Errorf("blue lists in namespace %s: %s", namespace, list.body)
+		}
+	}
+	c.rest(operator, "DELETE", "/v1/namespaces/red", "").contains(t, 409, "still has VM images")
+
+	c.rest(operator, "POST", "/v1/images/k/move", `{"namespace":"red","shared":true}`).contains(t, 200, private)
+	c.rest(blue, "GET", "/v1/images/k?namespace=blue", "").contains(t, 200, private)
+	if used := c.leader.store.View().ImageBytes("red"); used != 0 {
+		t.Errorf("red still uses %d bytes", used)
+	}
+}
+
+func TestImageUploadsCountAgainstTheQuota(t *testing.T) {
+	c, red, _, _ := imageTenants(t)
+	put := func(name, fill string, kib int) response {
+		return c.rest(red, "PUT", "/v1/images/"+name+"?format=file&namespace=red", strings.Repeat(fill, kib<<10))
+	}
+	put("a", "a", 1536).want(t, 200)
+	if got := put("b", "b", 1024); got.status == 200 || !strings.Contains(got.body, "storage quota") {
+		t.Errorf("an upload over the quota has status %d: %s", got.status, got.body)
+	}
+	put("c", "c", 512).want(t, 200) // the refused upload counts no longer
+	c.rest(red, "DELETE", "/v1/images/a?namespace=red", "").want(t, 200)
+	put("b", "b", 1024).want(t, 200)
+}
+
+func TestEventsOfPrivateImages(t *testing.T) {
+	blue := acl.Compile([]string{"developer:blue"}, nil)
+	for namespace, want := range map[string]bool{"": true, "blue": true, "red": false} {
+		if got := visibleChange(blue, state.Change{Table: state.TableImages, Namespace: namespace}); got != want {
+			t.Errorf("an image of namespace %q is visible: %t, want %t", namespace, got, want)
+		}
+	}
+}
+
+func TestTenantDownloadsACloudImage(t *testing.T) {
+	disk := strings.Repeat("\x00", 510) + "\x55\xaa" + strings.Repeat("\x00", 64<<10-512) // a boot sector
+	var downloads atomic.Int32
+	publisher := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/SUMS" {
+			_, _ = fmt.Fprintf(w, "%x *good.img\n%x *bad.img\n", sha256.Sum256([]byte(disk)), sha256.Sum256(nil))
+			return
+		}
+		downloads.Add(1)
+		_, _ = w.Write([]byte(disk))
+	}))
+	defer publisher.Close()
+	c, red, blue, _ := imageTenants(t)
+	images := c.leader.api.features.Image
+	images.Catalogue = nil
+	for _, name := range []string{"good", "bad", "unlisted"} {
+		images.Catalogue = append(images.Catalogue, &berthv1.CloudImage{Name: name, Arch: "amd64", Url: publisher.URL + "/" + name + ".img", ChecksumUrl: publisher.URL + "/SUMS"})
+	}
+	download := func(name string) response {
+		return c.rest(red, "POST", "/v1/cloud-images/"+name+"/download", `{"namespace":"red"}`)
+	}
+	for range 2 {
+		download("good").contains(t, 200, digestOfText(disk))
+	}
+	if n := downloads.Load(); n != 1 {
+		t.Errorf("the image was downloaded %d times", n)
+	}
+	c.rest(blue, "GET", "/v1/images/good?namespace=blue", "").contains(t, 404, "not found")
+	for name, want := range map[string]string{"bad": "checksum mismatch", "unlisted": "has no checksum", "other": "not in the catalogue"} {
+		if got := download(name); !strings.Contains(got.body, want) || c.leader.store.View().ResolveImage("red", name) != nil {
+			t.Errorf("%s: %s", name, got.body)
+		}
+	}
+}
