@@ -114,6 +114,8 @@ type Task struct {
 	SharedCPUs string
 	// Standby is set, only for a driver with CapStandby, while the task is on standby.
 	Standby *Standby
+	// Stopped is set, only for a driver with CapStopped, for a VM that must not boot. Grant is empty.
+	Stopped bool
 	// BestEffort is set, only for a driver with CapBestEffort, for best-effort work.
 	BestEffort *BestEffort
 	// Dirs are the task's directories on the host. The agent creates them.

@@ -109,7 +109,7 @@ type Observer interface {
 
 // Condition is the driver's view of a running task.
 type Condition struct {
-	// State is "running", "paused", "suspended", "panicked" or "failing". A failing VM cannot use
+	// State is "running", "paused", "suspended", "stopped", "panicked" or "failing". A failing VM cannot use
 	// its disks, for example because the host's disk is full.
 	State string
 	// Ready reports whether the task meets the readiness condition in its config.

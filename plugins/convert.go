@@ -26,7 +26,7 @@ func taskToWire(t *drivers.Task) *berthv1.DriverTask {
 		Network: networkToWire(t.Network), Mounts: convertAll(t.Mounts, mountToWire), Gids: t.GIDs,
 		DeviceNodes: convertAll(t.DeviceNodes, deviceNodeToWire), OciHooks: convertAll(t.OCIHooks, ociHookToWire),
 		OwnedFiles: convertAll(t.OwnedFiles, ownedFileToWire), ImageDigest: t.ImageDigest, Volumes: convertAll(t.Volumes, volumeToWire),
-		Standby: standbyToWire(t.Standby), BestEffort: bestEffortToWire(t.BestEffort),
+		Standby: standbyToWire(t.Standby), Stopped: t.Stopped, BestEffort: bestEffortToWire(t.BestEffort),
 	}
 }
 
@@ -35,7 +35,7 @@ func taskFromWire(t *berthv1.DriverTask) *drivers.Task {
 	return &drivers.Task{
 		ID: t.GetId(), AllocID: t.GetAllocId(), Name: t.GetName(), Job: t.GetJob(), Group: t.GetGroup(), Namespace: t.GetNamespace(),
 		NamespaceID: t.GetNamespaceId(), Config: t.GetConfig(), Env: t.GetEnv(), User: t.GetUser(), Resources: t.GetResources(), Grant: t.GetGrant(),
-		SharedCPUs: t.GetSharedCpus(), Standby: standbyFromWire(t.GetStandby()), BestEffort: bestEffortFromWire(t.GetBestEffort()),
+		SharedCPUs: t.GetSharedCpus(), Standby: standbyFromWire(t.GetStandby()), Stopped: t.GetStopped(), BestEffort: bestEffortFromWire(t.GetBestEffort()),
 		Dirs: drivers.Dirs{
 			Alloc: d.GetAlloc(), Shared: d.GetShared(), Task: d.GetTask(),
 			Secrets: d.GetSecrets(), Logs: d.GetLogs(), State: d.GetState(),

@@ -81,6 +81,8 @@ type Options struct {
 	Physical []string
 	// VMCPURatio divides the shared CPU that VMs reserve. Values up to 1 have no effect.
 	VMCPURatio float64
+	// Stopped places the group as a stopped VM, without CPU, memory or devices.
+	Stopped bool
 }
 
 // CompileWith is like Compile, with options.
@@ -103,7 +105,12 @@ func CompileWith(job *berthv1.Job, group *berthv1.Group, o Options) (*Group, err
 	if g.strategy, err = compileStrategy(job.GetStrategy()); err != nil {
 		return nil, fmt.Errorf("group %q: %w", group.GetName(), err)
 	}
-	if g.req, err = fit.Compile(job.GetNamespace(), group, o.VMCPURatio); err != nil {
+	if o.Stopped {
+		g.req, err = fit.CompileStopped(job.GetNamespace(), group)
+	} else {
+		g.req, err = fit.Compile(job.GetNamespace(), group, o.VMCPURatio)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("group %q: %w", group.GetName(), err)
 	}
 	g.shape = index.ShapeOf(g.req)
@@ -134,6 +141,9 @@ func (g *Group) compileChecks(job *berthv1.Job, group *berthv1.Group) error {
 	g.checks.machine = berthv1.MachineNeedOf(job, group)
 	g.checks.features = tenancy.GroupRequirement(job, group)
 	g.checks.standby, g.checks.bestEffort = group.GetScaling().GetStandby() > 0, group.GetBestEffort()
+	if g.options.Stopped {
+		g.checks.stoppable, g.checks.bestEffort = stoppableDrivers(group), false
+	}
 	g.checks.vmThreads = overcommittedThreads(group, g.options.VMCPURatio)
 	if mode := group.NetworkMode(); mode != berthv1.NetworkHost {
 		g.checks.network = mode

@@ -9,7 +9,7 @@ import (
 // Resize replaces an allocation's grant, on the same node, with the CPU, memory, cores and devices
 // that its group now requests. Each task stays in its cells and keeps as many of its cores and
 // devices as it can. Ports and disk are unchanged. The node does not have to be eligible for new
-// placements. The reduced grant of a standby instance is replaced by a full one.
+// placements. The grant of a standby instance or a stopped VM is replaced by a full one.
 //
 // On success, the fleet has the new grant, and ChangeAlloc can revert the change. On failure, the
 // error is a *Misfit and the fleet is unchanged.
@@ -51,7 +51,14 @@ func (f *Fleet) resized(g *Group, a *berthv1.Alloc) (*berthv1.Assignment, error)
 		}
 	}
 	f.release(slot, old)
-	to, err := fit.Resize(g.req, n.usage, n.node, activeGrant(old, n.usage))
+	to := activeGrant(old, n.usage)
+	var err error
+	if old.GetStopped() && !g.req.Stopped {
+		to, err = f.scratch.fit.Restart(g.req, n.usage, n.node, old)
+	}
+	if err == nil {
+		to, err = fit.Resize(g.req, n.usage, n.node, to)
+	}
 	if err != nil {
 		err = misfitOf(err)
 	} else {

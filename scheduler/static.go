@@ -36,6 +36,7 @@ type staticChecks struct {
 	machine       *berthv1.MachineNeed // nil unless the group needs a bare-metal machine
 	standby       bool                 // the drivers must support standby instances
 	maintenance   string               // owner of a maintenance's job, which may use the nodes that it holds
+	stoppable     []string             // the drivers that must support stopped VMs
 	bestEffort    bool
 	vmThreads     int // the CPU threads that the largest overcommitted VM needs, or 0
 	key           string
@@ -70,6 +71,9 @@ func (s *staticChecks) computeKey() {
 	b.WriteString(s.maintenance)
 	if s.standby {
 		b.WriteString(" standby")
+	}
+	if len(s.stoppable) > 0 {
+		fmt.Fprintf(&b, " stopped=%q", s.stoppable)
 	}
 	if s.bestEffort {
 		b.WriteString(" best-effort")
@@ -239,7 +243,11 @@ func tenantFailure(attributes map[string]string, physical []string) string {
 
 // driverRefuses returns why a node's driver cannot run the group's tasks, or "".
 func (s *staticChecks) driverRefuses(n *berthv1.Node, name string) string {
-	if why := driverFailure(n, name); why != "" || !s.standby {
+	why := driverFailure(n, name)
+	if why == "" && slices.Contains(s.stoppable, name) {
+		why = stopFailure(n, name)
+	}
+	if why != "" || !s.standby {
 		return why
 	}
 	return standbyFailure(n, name)

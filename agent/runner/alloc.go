@@ -134,8 +134,11 @@ func wantsStop(a *berthv1.Alloc) bool {
 
 // update applies a newer version of the allocation and its job in place.
 func (a *alloc) update(p assignedAlloc) {
-	before := a.spec("").group
-	changed := a.setAssignment(p)
+	old := a.spec("")
+	before, changed := old.group, a.setAssignment(p)
+	if old.alloc.GetPower().GetSequence() != p.alloc.GetPower().GetSequence() {
+		a.interruptForPower()
+	}
 	if wantsStop(p.alloc) {
 		// A lost allocation has already been replaced, so skip the shutdown delay.
 		a.stop(stopReason(p.alloc), p.alloc.GetStatus() != berthv1.Alloc_lost)
@@ -163,6 +166,9 @@ func (a *alloc) setAssignment(p assignedAlloc) (changed bool) {
 		}
 		a.beginResize(g)
 		a.job, a.group = p.job, g
+	}
+	if old.Dormant() != a.cur.Dormant() {
+		a.sendDirectives()
 	}
 	if old.Reduced() && !a.cur.Reduced() {
 		a.resetLiveness()
@@ -196,7 +202,7 @@ func (a *alloc) members() []member {
 	for i, t := range a.tasks {
 		def := findTask(a.group, t.name)
 		group[i] = member{role: roleOf(def), leader: def.GetLeader(), ordered: def.GetLifecycle().GetOrdered(), mesh: def.IsMeshSidecar(), state: a.states[t.name]}
-		group[i].downSinceBoot = t.downSinceBoot.Load()
+		group[i].downSinceBoot, group[i].resting = t.downSinceBoot.Load(), a.cur.Dormant() && !def.CanStop()
 	}
 	if a.cur.GetIncoming() && len(group) > 0 {
 		m := &group[a.migratingTask()]

@@ -72,6 +72,9 @@ func (a *alloc) sendDirectives() {
 	}
 	for i, d := range directives(a.members(), reason) {
 		t := a.tasks[i]
+		if a.cur.Dormant() {
+			d = a.dormantDirective(i, d)
+		}
 		t.applyDirective(d, findTask(a.group, t.name).GetShutdownDelay().AsDuration())
 	}
 }

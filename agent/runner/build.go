@@ -35,6 +35,8 @@ type spec struct {
 	dirs  drivers.Dirs
 	// sharedCPUs is the CPU list for tasks without exclusive cores; "" means all CPUs.
 	sharedCPUs string
+	// stopped is set for the run of a stopped VM.
+	stopped bool
 	// standby is set while the task is on standby.
 	standby    *drivers.Standby
 	bestEffort *drivers.BestEffort
@@ -53,7 +55,7 @@ func (s *spec) heldGrant() *berthv1.TaskGrant { return s.grantIn(s.alloc.GetAssi
 
 func (s *spec) grantIn(grants []*berthv1.TaskGrant) *berthv1.TaskGrant {
 	for _, g := range grants {
-		if g.GetTask() == s.task.GetName() {
+		if g.GetTask() == s.task.GetName() && !s.stopped {
 			return g
 		}
 	}
@@ -96,6 +98,7 @@ func (s *spec) build() (*drivers.Task, error) {
 		Cells:       s.node.GetHardware().GetCells(),
 		SharedCPUs:  s.sharedCPUs,
 		Standby:     s.standby,
+		Stopped:     s.stopped,
 		BestEffort:  s.bestEffort,
 		Dirs:        s.dirs,
 		Logs:        logPolicy(s.task.GetLogs()),

@@ -238,6 +238,10 @@ func (a *alloc) evaluate(now time.Time) (healthTracker, time.Time) {
 	}
 	s := strategyFor(a.job, a.group)
 	e := healthInput{version: a.cur.GetJobVersion(), now: now, ended: a.status == berthv1.Alloc_complete || a.status == berthv1.Alloc_failed}
+	if a.cur.Dormant() && a.status == berthv1.Alloc_running { // a stopped VM has nothing to prove
+		e.run = berthv1.ConditionStopped
+		return a.monitor.healthTracker.evaluate(s, e)
+	}
 	if s != nil && a.monitor.healthTracker.verdict == berthv1.Alloc_undecided || a.monitor.healthTracker.version != e.version {
 		e.run = healthyRunID(a.group, s, a.snapshot(), a.states)
 	}

@@ -18,6 +18,7 @@ func (t *task) recordEnd(exit *drivers.Exit) {
 	if exit.Lost && t.alloc.restartsWithGang() {
 		kind, t.rec.GiveUp = berthv1.EventLost, cmp.Or(t.rec.GiveUp, reasonGangRestarts)
 	}
+	t.noteGuestShutdown(exit)
 	t.recordExit(exit, kind)
 }
 

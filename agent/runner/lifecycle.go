@@ -56,6 +56,8 @@ type member struct {
 	mesh bool
 	// incoming is set while the task is being migrated to this node.
 	incoming bool
+	// resting is set if the task is held because the group's VMs are stopped.
+	resting bool
 	// downSinceBoot is set if the task's latest start was before the host shut down.
 	downSinceBoot bool
 	state         *berthv1.TaskState
@@ -79,6 +81,8 @@ func (m member) prepared() bool {
 type directive struct {
 	// hold delays the task's start.
 	hold bool
+	// rest ends the run of a held task, because the group's VMs are stopped.
+	rest bool
 	// stop is the reason to stop the task, or empty.
 	stop string
 }
@@ -190,6 +194,7 @@ func allocStatus(group []member) (berthv1.Alloc_Status, string) {
 			failedPoststop = m.state
 		case m.failed() && failed == nil:
 			failed = m.state
+		case m.resting:
 		case m.state.GetPhase() == berthv1.TaskState_waiting && m.state.GetRestarts() > 0:
 			waiting = m.state
 		case m.role == rolePrestart && !m.dead() && (prestart == "" || !m.ordered):
@@ -208,7 +213,7 @@ func allocStatus(group []member) (berthv1.Alloc_Status, string) {
 		return berthv1.Alloc_complete, ""
 	}
 	status, reason := berthv1.Alloc_pending, ""
-	if len(group) > 0 && all(group, func(m member) bool { return m.role != roleMain || m.up() }) {
+	if len(group) > 0 && all(group, func(m member) bool { return m.role != roleMain || m.up() || m.resting }) {
 		status = berthv1.Alloc_running
 	}
 	switch {

@@ -170,10 +170,10 @@ func sanitize(s string) string {
 	return s
 }
 
-// isPaused reports whether a VM was paused or suspended, by a user or because the host cannot serve
+// isPaused reports whether a VM was stopped, paused or suspended, by a user or because the host cannot serve
 // its disks. Its checks do not run: a restart would lose the writes that QEMU still holds.
 func isPaused(st *berthv1.TaskState) bool {
-	return st.GetCondition() == "paused" || st.GetCondition() == "suspended" || st.GetCondition() == "failing"
+	return st.GetCondition() == berthv1.ConditionStopped || st.GetCondition() == "paused" || st.GetCondition() == "suspended" || st.GetCondition() == "failing"
 }
 
 // formatCondition describes a running task's abnormal condition, or returns "".

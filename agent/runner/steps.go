@@ -46,6 +46,7 @@ func (t *task) specAfter(hooks []hook.Hook) *spec {
 	s.peers = t.m.peersOf(s.alloc.GetNamespace(), s.task)
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	s.stopped = t.rec.Stopped
 	s.setCPUs(t.sharedCPUs, t.rec.Phase != store.Running || t.standby.warming)
 	if s.alloc.GetAssignment().GetBestEffort() != nil {
 		s.bestEffort = &drivers.BestEffort{CPUMaxMilli: t.throttleMilli}
@@ -63,6 +64,7 @@ func (t *task) prepare(ctx context.Context, wakes uint64) error {
 		return nil
 	}
 	t.rec.State.Phase = berthv1.TaskState_preparing
+	t.choosePower()
 	config := configDigest(t.alloc.taskSpec(t.name))
 	t.resetCrashesIf(t.rec.Config != config)
 	t.rec.Config = config
@@ -179,7 +181,11 @@ func (t *task) start(ctx context.Context, wakes uint64) error {
 		st.StartTime = timestamppb.Now()
 	}
 	t.recordImage(handle)
-	t.event("started", formatPID(handle))
+	if t.rec.Stopped { // the driver's condition adds the event; an update releases the volumes that are gone
+		t.updateAndWake(func() { t.outdated = true })
+	} else {
+		t.event("started", formatPID(handle))
+	}
 	t.recordArrival()
 	t.markApplied(s)
 	t.recordLiveUpdate(built, nil)
@@ -304,6 +310,8 @@ func (t *task) doStop(ctx context.Context) error {
 	}
 	dt, _ := t.build()
 	t.prepareStop(ctx, d, dt)
+	stopCtx, release := t.stopContext(ctx, dt)
+	defer release()
 	if t.rec.Restart == "" && t.rec.Unhealthy == "" && t.failures == 0 {
 		t.mu.Lock()
 		reason := t.stopReason
@@ -311,9 +319,9 @@ func (t *task) doStop(ctx context.Context) error {
 		t.event("killing", formatKill(dt, reason))
 		t.publish(false)
 	}
-	err = d.Stop(ctx, dt.ID, dt.KillSignal, dt.KillTimeout)
+	err = d.Stop(stopCtx, dt.ID, dt.KillSignal, dt.KillTimeout)
 	if err != nil && !problem.Is(err, problem.NotFound) {
-		if !wasCancelled(ctx, err) {
+		if !wasCancelled(stopCtx, err) {
 			t.retry(ctx, "stop", err)
 		}
 		return nil
@@ -376,6 +384,10 @@ func (t *task) applyDecision(decision restartDecision, now time.Time) {
 		t.recordRestart(decision.counts)
 		t.rec.Phase, t.rec.NotBefore, t.rec.Exit, t.rec.Restart, t.rec.Unhealthy = store.Waiting, decision.at, nil, "", ""
 		st.Phase = berthv1.TaskState_waiting
+		if isPowerChange(decision.reason) {
+			t.event("power", decision.reason)
+			return
+		}
 		st.Restarts++
 		text := "now"
 		if d := decision.at.Sub(now); d > 0 {

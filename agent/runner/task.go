@@ -99,6 +99,7 @@ func (t *task) advance(ctx context.Context) bool {
 	wakes := t.applyPendingRequests()
 	if t.panics == 0 {
 		t.reconfigure(ctx)
+		t.followPower()
 	}
 	if t.unsaved {
 		t.unsaved = t.save("retry") != nil

@@ -17,6 +17,7 @@ type mailbox struct {
 
 	// The group's directive.
 	hold       bool // the task may not start yet
+	rest       bool // the task must exit, and is held
 	stop       bool
 	stopReason string
 	stopAt     time.Time // end of the shutdown_delay
@@ -63,13 +64,13 @@ func (b *mailbox) updateAndWake(change func()) {
 // applyDirective applies the group's directive. A stop is irreversible, and takes effect after delay.
 func (b *mailbox) applyDirective(d directive, delay time.Duration) {
 	b.mu.Lock()
-	same := b.hold == d.hold && (b.stop || d.stop == "")
+	same := b.hold == d.hold && b.rest == d.rest && (b.stop || d.stop == "")
 	b.mu.Unlock()
 	if same {
 		return
 	}
 	b.updateAndWake(func() {
-		b.hold = d.hold
+		b.hold, b.rest = d.hold, d.rest
 		if d.stop != "" && !b.stop {
 			b.stop, b.stopReason, b.stopAt = true, d.stop, time.Now()
 			if delay > 0 {

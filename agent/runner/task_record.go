@@ -24,6 +24,7 @@ func (t *task) firstRecord() *store.Task {
 	rec := &store.Task{Phase: store.Waiting, State: &berthv1.TaskState{Task: t.name}}
 	if h := t.m.cfg.Layout.readHandle(t.key); h != nil {
 		rec.Phase, rec.Handle = store.Running, h
+		rec.Stopped, rec.PowerSequence = t.alloc.cur.Stopped() && findTask(t.alloc.group, t.name).CanStop(), t.alloc.cur.GetPower().GetSequence()
 		rec.State.Phase = berthv1.TaskState_started
 		rec.State.StartTime = timestamppb.New(h.StartedAt)
 		return rec
@@ -85,8 +86,10 @@ func (t *task) commit(point string) error {
 // recordExit records that the task has exited or could not be started.
 func (t *task) recordExit(exit *drivers.Exit, kind string) {
 	t.rec.Phase, t.rec.Exit, t.rec.HostShutdown = store.Exited, exit, time.Time{}
-	e := t.event(kind, formatExit(exit))
-	e.ExitCode, e.Signal, e.OomKilled = int32(exit.Code), uint32(exit.Signal), exit.OOMKilled
+	if !t.rec.Stopped || kind != berthv1.EventExited { // a stopped VM has no process that could exit
+		e := t.event(kind, formatExit(exit))
+		e.ExitCode, e.Signal, e.OomKilled = int32(exit.Code), uint32(exit.Signal), exit.OOMKilled
+	}
 	t.attached, t.stopped, t.drained, t.rec.DrainUntil = false, false, false, time.Time{}
 	t.unwatchCondition()
 	t.rec.State.Condition, t.rec.State.Guest, t.rec.State.Stays = "", nil, nil

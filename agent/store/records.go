@@ -86,6 +86,13 @@ type Task struct {
 	HostShutdown time.Time `json:"host_shutdown,omitzero"`
 	// Arrived is set once an incoming live migration has handed the task over.
 	Arrived bool `json:"arrived,omitempty"`
+	// Stopped is set if the current run is that of a stopped VM, prepared for StoppedVersion of the job.
+	Stopped        bool   `json:"stopped,omitempty"`
+	StoppedVersion uint64 `json:"stopped_version,omitempty"`
+	// PowerSequence is the Power.sequence at which the current run was prepared.
+	PowerSequence uint64 `json:"power_sequence,omitempty"`
+	// GuestShutdown is one more than the Power.sequence at which the guest powered off, or 0.
+	GuestShutdown uint64 `json:"guest_shutdown,omitempty"`
 	// Setup holds the results of the allocation hooks, by hook name.
 	Setup map[string]hook.Result `json:"setup,omitempty"`
 	// State is the state that is reported to the servers.

@@ -42,7 +42,7 @@ func (h *Host) Running() int {
 	defer h.mu.Unlock()
 	n := 0
 	for _, t := range h.tasks {
-		if t.exit == nil && !t.sent {
+		if t.runs() {
 			n++
 		}
 	}
@@ -54,7 +54,7 @@ func (h *Host) Runs(id string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	t := h.tasks[id]
-	return t != nil && t.exit == nil && !t.sent
+	return t != nil && t.runs()
 }
 
 // Grants returns the latest grant of each running task.
@@ -126,6 +126,16 @@ func (h *Host) startLocked(id string, c *berthv1.MockConfig) *task {
 	}
 	return t
 }
+
+// addStopped adds a stopped VM, which has no process.
+func (h *Host) addStopped(id string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	t := h.startLocked(id, nil)
+	t.pid, t.state = 0, berthv1.ConditionStopped
+}
+
+func (t *task) runs() bool { return t.exit == nil && !t.sent && t.state != berthv1.ConditionStopped }
 
 // exitAfter makes the task exit after d.
 func (t *task) exitAfter(d time.Duration, exit drivers.Exit) {

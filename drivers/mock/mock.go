@@ -70,6 +70,7 @@ func (d *Driver) Info() drivers.Info {
 		drivers.CapSignal, drivers.CapExec, drivers.CapStats, drivers.CapUpdate, drivers.CapStandby, drivers.CapBestEffort,
 		drivers.CapConsole, drivers.CapVNC, drivers.CapPause, drivers.CapReset, drivers.CapPowerdown, drivers.CapNMI,
 		drivers.CapSuspend, drivers.CapFreeze, drivers.CapScreenshot, drivers.CapSnapshot, drivers.CapObserve, drivers.CapCopy,
+		drivers.CapStopped,
 	}}
 	if d.host.network != nil {
 		info.Capabilities = append(info.Capabilities, drivers.CapMigrate)
@@ -126,6 +127,10 @@ func (d *Driver) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	c, err := decode(t)
 	if err != nil {
 		return nil, err
+	}
+	if t.Stopped {
+		d.host.addStopped(t.ID)
+		return d.find(t.ID), nil
 	}
 	if err := delay.Sleep(ctx, c.GetStartDelay().AsDuration()); err != nil {
 		return nil, err

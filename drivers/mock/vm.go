@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/attach"
 	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // maxScrollback limits the retained console output, in bytes.
@@ -44,7 +45,9 @@ func (m *vm) conditionLocked(event string) drivers.Condition {
 
 // setStateLocked changes the state and notifies observers. event may be empty.
 func (m *vm) setStateLocked(state, event string) {
-	m.state = state
+	if m.state != berthv1.ConditionStopped { // a revert or a restore does not start a stopped VM
+		m.state = state
+	}
 	m.conditions = append(m.conditions, m.conditionLocked(event))
 	close(m.changed)
 	m.changed = make(chan struct{})
@@ -110,6 +113,9 @@ func (d *Driver) Control(_ context.Context, id string, action drivers.Action) er
 func (t *task) controlLocked(action drivers.Action) error {
 	conflict := func() error {
 		return problem.New(problem.Conflict, "action", "cannot %s a VM that is %s", action, t.state)
+	}
+	if t.state == berthv1.ConditionStopped {
+		return conflict()
 	}
 	switch action {
 	case drivers.ActionPause:

@@ -19,6 +19,9 @@ func (d *Driver) Control(ctx context.Context, id string, action drivers.Action) 
 	if err := t.checkNotExited(); err != nil {
 		return err
 	}
+	if t.stopped() {
+		return errStopped()
+	}
 	switch action {
 	case drivers.ActionFreeze, drivers.ActionThaw:
 		if _, err := t.checkRunning(); err != nil {

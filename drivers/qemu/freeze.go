@@ -41,6 +41,9 @@ func (t *task) freeze(ctx context.Context, action drivers.Action) error {
 // connection throughout. It creates frozenFile first, so that the supervisor thaws the file
 // systems if the connection or this process fails.
 func (t *task) whileFrozen(ctx context.Context, do func() error) error {
+	if t.stopped() {
+		return do()
+	}
 	if _, err := t.checkRunning(); err != nil {
 		return err
 	}

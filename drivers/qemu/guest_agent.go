@@ -26,6 +26,9 @@ const (
 // withAgent calls do with a connection to the guest agent. It returns Unavailable if no agent
 // responds.
 func (t *task) withAgent(ctx context.Context, do func(context.Context, *qga.Agent) error) error {
+	if t.stopped() {
+		return errStopped()
+	}
 	if t.config.GuestAgent != nil && !t.config.GetGuestAgent() {
 		return problem.New(problem.Unsupported, "config.guest_agent", "the VM has no guest agent channel").
 			WithRemedy("set guest_agent = true")

@@ -15,6 +15,9 @@ import (
 
 // input collects the arguments of machine.Build for a task.
 func (d *Driver) input(ctx context.Context, t *drivers.Task, c *berthv1.QemuConfig, p *prepared) (*machine.Input, error) {
+	if t.Stopped {
+		t, c = withoutGuest(t, c)
+	}
 	identity, err := identityOf(t)
 	if err != nil {
 		return nil, err

@@ -15,6 +15,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qga"
 	"github.com/berthd/berth/internal/delay"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // watchers holds a VM's condition and notifies observers of changes.
@@ -42,6 +43,8 @@ func newWatchers(r *record, ready bool) *watchers {
 	w.current.Ready = ready
 	w.current.State = stateRunning
 	switch {
+	case r.Phase == phaseStopped:
+		w.current.State, w.current.Stays = berthv1.ConditionStopped, errStopped()
 	case r.Phase == phaseSuspended:
 		w.current.State, w.current.Stays = stateSuspended, errSuspended()
 	case r.Paused:

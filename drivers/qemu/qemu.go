@@ -111,7 +111,7 @@ func (d *Driver) Info() drivers.Info {
 		drivers.CapExec, drivers.CapStats, drivers.CapUpdate, drivers.CapStandby, drivers.CapBestEffort, drivers.CapNetwork,
 		drivers.CapConsole, drivers.CapVNC, drivers.CapPause, drivers.CapReset, drivers.CapPowerdown, drivers.CapNMI,
 		drivers.CapSuspend, drivers.CapFreeze, drivers.CapScreenshot, drivers.CapSnapshot, drivers.CapObserve, drivers.CapMigrate, drivers.CapCopy,
-		drivers.CapVolumes,
+		drivers.CapVolumes, drivers.CapStopped,
 	}}
 }
 
@@ -149,6 +149,9 @@ func (d *Driver) Recover(ctx context.Context, t *drivers.Task, h *drivers.Handle
 // left a stale QEMU, and may not have recorded that the VM is suspended.
 func (d *Driver) reattach(ctx context.Context, t *drivers.Task, r *record) error {
 	vm, err := d.track(t, r, nil)
+	if err == nil && vm.stopped() {
+		return vm.recoverStopped(ctx)
+	}
 	if err == nil {
 		err = vm.resumeAfterSend(ctx)
 	}

@@ -67,6 +67,9 @@ func (d *Driver) start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 		return nil, err
 	}
 	r := &record{Version: handleVersion, Phase: phaseStarting, Boot: bootID(), Started: time.Now(), Machine: m, Config: c}
+	if t.Stopped {
+		return d.startStopped(t, r)
+	}
 	process, err := d.launch(ctx, t, c, r, nil)
 	if err != nil {
 		return nil, err
@@ -122,6 +125,9 @@ func (d *Driver) launch(ctx context.Context, t *drivers.Task, c *berthv1.QemuCon
 	}
 	if err := placeThreads(ctx, mon, r.PID, r.Machine, t.Standby); err != nil {
 		return nil, err
+	}
+	if r.Phase == phaseStopped {
+		return process, nil // the record stays without a pid
 	}
 	if r.Phase == phaseStarting {
 		r.Phase = phaseRunning

@@ -52,6 +52,8 @@ const (
 	phaseSending = "sending"
 	// phaseReceiving: the VM is arriving or has arrived; no vCPU has run here (migrate_in.go).
 	phaseReceiving = "receiving"
+	// phaseStopped: the VM is off; a QEMU runs only while its disks are open (stopped.go).
+	phaseStopped = "stopped"
 )
 
 // record is the persistent state of a started task.

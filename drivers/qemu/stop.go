@@ -29,6 +29,9 @@ func (d *Driver) Stop(ctx context.Context, id, signal string, timeout time.Durat
 	if t.checkNotExited() != nil {
 		return nil
 	}
+	if t.stopped() {
+		return t.endStopped(ctx, timeout)
+	}
 	if timeout > 0 {
 		if exited, err := t.shutDown(ctx, timeout); exited || err != nil {
 			return err

@@ -40,6 +40,8 @@ type task struct {
 	forwardLock chan struct{}
 	// diskLock is held by operations that need stable disks (lockDisks).
 	diskLock chan struct{}
+	// guestless is nil unless the VM is stopped.
+	guestless *guestless
 
 	mu         sync.Mutex
 	supervisor *supervisor // nil if the VM is suspended, has exited or was released by Close
@@ -69,7 +71,10 @@ func (d *Driver) track(t *drivers.Task, r *record, process *process) (*task, err
 		opLock: make(chan struct{}, 1), agentLock: make(chan struct{}, 1), diskLock: make(chan struct{}, 1), forwardLock: make(chan struct{}, 1),
 	}
 	d.tasks[t.ID] = vm
-	if r.Phase != phaseSuspended || vm.dir.exit() != nil {
+	if r.Phase == phaseStopped {
+		vm.guestless = &guestless{lock: make(chan struct{}, 1)}
+	}
+	if r.Phase != phaseSuspended && !vm.stopped() || vm.dir.exit() != nil {
 		vm.supervise(process)
 	}
 	return vm, nil
@@ -129,13 +134,20 @@ func acquireSlot(ctx context.Context, slot chan struct{}) (release func(), err e
 	}
 }
 
-// monitor returns the VM's QMP connection, or a Conflict error if the VM is suspended.
+// monitor returns the VM's QMP connection, or a Conflict error if the VM is suspended, or is
+// stopped and its disks are not open.
 func (t *task) monitor(ctx context.Context) (*qmp.Monitor, error) {
 	t.mu.Lock()
 	s := t.supervisor
 	t.mu.Unlock()
 	if err := t.checkNotExited(); err != nil {
 		return nil, err
+	}
+	if t.stopped() {
+		if mon := t.guestless.mon.Load(); mon != nil {
+			return mon, nil
+		}
+		return nil, errStopped()
 	}
 	if s == nil {
 		return nil, problem.New(problem.Conflict, "", "the VM is suspended").WithRemedy("resume it first")

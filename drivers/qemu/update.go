@@ -60,6 +60,9 @@ func (d *Driver) Update(ctx context.Context, t *drivers.Task) error {
 	defer vm.recheck()
 	defer release()
 	vm.latest = t
+	if vm.stopped() {
+		return nil // the agent restarts the task to apply a new config
+	}
 	r, err := vm.dir.record()
 	if err != nil || r == nil || r.Machine == nil {
 		return err

@@ -121,7 +121,7 @@ func (d *Driver) Quiesce(ctx context.Context, id string, pause bool, do func() e
 	if err != nil {
 		return err
 	}
-	if r.Phase == phaseSuspended || t.checkNotExited() != nil {
+	if r.Phase == phaseSuspended || t.stopped() || t.checkNotExited() != nil {
 		return do()
 	}
 	mon, err := t.monitor(ctx)
@@ -172,13 +172,16 @@ func (d *Driver) withVolume(ctx context.Context, id string, v *drivers.Volume, d
 	defer t.recheck()
 	defer release()
 	u := &updater{t: t}
-	if u.mon, err = t.monitor(ctx); err != nil {
+	mon, done, err := t.openDisks(ctx)
+	if err != nil {
 		return err
 	}
+	defer done()
+	u.mon = mon
 	if u.r, err = t.started(); err != nil {
 		return err
 	}
-	if u.r.Phase != phaseRunning {
+	if u.r.Phase != phaseRunning && !t.stopped() {
 		return problem.New(problem.Conflict, "", "the VM is being migrated or suspended")
 	}
 	if err := t.resolveHotplug(ctx, u.mon, u.r); err != nil {

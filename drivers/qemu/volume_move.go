@@ -21,14 +21,22 @@ import (
 
 // MirrorVolume implements drivers.VolumeUser.
 func (d *Driver) MirrorVolume(ctx context.Context, id string, to drivers.Volume) error {
-	var mon *qmp.Monitor
+	t, err := d.task(id)
+	if err != nil {
+		return err
+	}
+	mon, done, err := t.openDisks(ctx)
+	if err != nil {
+		return err
+	}
+	defer done()
 	var job string
-	err := d.withVolume(ctx, id, &to, func(u *updater, backend *machine.Part) error {
+	err = d.withVolume(ctx, id, &to, func(u *updater, backend *machine.Part) error {
 		current := u.r.Machine.Part(backend.ID).Volume
 		if current.ID == backend.Volume.ID {
 			return nil
 		}
-		mon, job = u.mon, backend.Volume.Node()
+		job = backend.Volume.Node()
 		return startMirror(ctx, mon, current, backend)
 	})
 	if err != nil || job == "" {
@@ -77,6 +85,15 @@ func awaitMirror(ctx context.Context, mon *qmp.Monitor, job string, states ...st
 
 // SwitchVolume implements drivers.VolumeUser.
 func (d *Driver) SwitchVolume(ctx context.Context, id string, to drivers.Volume) error {
+	t, err := d.task(id)
+	if err != nil {
+		return err
+	}
+	_, done, err := t.openDisks(ctx) // the mirror of a stopped VM ends with its QEMU
+	if err != nil {
+		return err
+	}
+	defer done()
 	if err := d.MirrorVolume(ctx, id, to); err != nil {
 		return err
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/berthd/berth/server/internal/rpc"
 )
 
-// MigrateAlloc starts a live migration. The plan loop places the successor.
+// MigrateAlloc starts a live migration, or moves a stopped VM. The plan loop places the successor.
 func (s allocService) MigrateAlloc(ctx context.Context, q *berthv1.MigrateAllocRequest) (*berthv1.MigrateAllocResponse, error) {
 	view := s.a.store.View()
 	a, err := rpc.Allocs.Find(view, q.GetAllocId())
@@ -25,6 +25,9 @@ func (s allocService) MigrateAlloc(ctx context.Context, q *berthv1.MigrateAllocR
 	p, err := s.a.planner.Migrate(ctx, a, node, q.GetAnew())
 	if err != nil {
 		return nil, err
+	}
+	if p.GetAllocId() == "" {
+		return s.awaitSuccessor(ctx, a)
 	}
 	return &berthv1.MigrateAllocResponse{AllocId: p.GetAllocId(), NodeId: p.GetNodeId(), NodeName: p.GetNodeName()}, nil
 }

@@ -52,6 +52,10 @@ func groupsOf(view *state.View, job *berthv1.Job) []*berthv1.GroupSummary {
 		if row.Standby() && !row.Terminal() {
 			continue // counted with the job's health
 		}
+		if sum := byName[row.Group()]; sum != nil && row.Status() == berthv1.Alloc_running && row.Dormant() && row.Assignment().GetStopped() {
+			sum.Stopped++
+			continue
+		}
 		if sum := byName[row.Group()]; sum != nil && row.Status() == berthv1.Alloc_running {
 			sum.Running++ // the common case needs no decoding
 			continue

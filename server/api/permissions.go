@@ -33,6 +33,7 @@ var permissions = map[string]rule{
 	"AllocService/Logs":                onAlloc(acl.Logs),
 	"AllocService/StopAlloc":           onAlloc(acl.Lifecycle),
 	"AllocService/MigrateAlloc":        onAlloc(acl.Lifecycle),
+	"AllocService/PowerAlloc":          onAlloc(acl.Lifecycle),
 	"AllocService/SetAllocHealth":      onAlloc(acl.Lifecycle),
 	"AllocService/RestartAlloc":        onAlloc(acl.Lifecycle),
 	"AllocService/SignalAlloc":         onAlloc(acl.Lifecycle),

@@ -32,6 +32,7 @@ func (a *applier) applyReport(u *berthv1.AllocStatusUpdate) {
 		n.Status, n.StatusReason, n.StatusTime = u.GetStatus(), u.GetStatusReason(), u.GetStatusTime()
 		n.Tasks = u.GetTasks()
 		applyHealth(n, u)
+		a.applyGuestShutdown(n)
 	})
 	if after.GetIncoming() && after.Ran() && !before.Ran() { // the migration has just completed
 		a.setSuccessor(after.GetPreviousAlloc(), after.GetId)
@@ -274,6 +275,7 @@ func (a *applier) changeAlloc(c *berthv1.AllocChange) {
 		if c.Standby != nil && n.Wanted() && (c.GetStandby() || n.GetAssignment().GetStandby() == nil) {
 			n.Standby, n.AssignRevision = c.GetStandby(), a.Revision()
 		}
+		a.setPower(n, c.GetPower())
 		if c.GetReinstate() && n.Wanted() {
 			n.NextAlloc = ""
 		}

@@ -15,6 +15,9 @@ func (a *applier) resize(stored *berthv1.Alloc, c *berthv1.AllocChange) error {
 	if !stored.Wanted() || stored.Terminal() {
 		return problem.New(problem.Conflict, "alloc "+stored.GetId(), "the allocation has terminated or is stopping")
 	}
+	if c.GetAssignment().GetStopped() && !stored.Stopped() && !stored.Halted() {
+		return problem.New(problem.Conflict, "alloc "+stored.GetId(), "the VM may still be running")
+	}
 	job, err := a.placeableJob(stored.GetNamespace(), stored.GetJob(), c.GetJobVersion())
 	if err != nil {
 		return err

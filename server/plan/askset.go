@@ -57,11 +57,12 @@ func groupAsks(asks []reconcile.Ask, compile func(*reconcile.Ask) (*scheduler.Gr
 		job            *berthv1.Job
 		provisional    bool
 		standby, wakes bool
+		off            bool
 	}
 	var out []*askSet
 	index := map[setKey]*askSet{}
 	for _, a := range asks {
-		k := setKey{a.Group.GetName(), a.Penalised, a.Node != "", a.Replaces, a.Moves, a.StopsFirst, a.Resizes, a.Preferred, a.Canary, a.Incoming, a.Job, a.Provisional, a.Standby, a.Wakes}
+		k := setKey{a.Group.GetName(), a.Penalised, a.Node != "", a.Replaces, a.Moves, a.StopsFirst, a.Resizes, a.Preferred, a.Canary, a.Incoming, a.Job, a.Provisional, a.Standby, a.Wakes, a.Power.GetOff()}
 		if a.Group.GetGang() || a.Attempt > 0 {
 			k = setKey{group: a.Group.GetName(), job: a.Job}
 		}

@@ -303,7 +303,7 @@ func invisibleToFleet(before, after *state.AllocRow) bool {
 // allocation requires one only if other allocations are waiting for it.
 func (j *job) needsEvaluation(before, after *state.AllocRow) bool {
 	switch {
-	case before.Desired() != after.Desired(), before.Standby() != after.Standby(), after.Standby() && before.Assignment() != after.Assignment():
+	case powerChanged(before, after), before.Desired() != after.Desired(), before.Standby() != after.Standby(), after.Standby() && before.Assignment() != after.Assignment():
 		return true
 	case before.Health() != after.Health(), before.JobVersion() != after.JobVersion(), before.Canary() != after.Canary():
 		return j.rolling || before.Status() != after.Status()

@@ -159,7 +159,11 @@ func (l *Loop) proposeChanges(j *job, b *batch, slice int) int {
 		w.deployment = nil
 	}
 	for _, a := range w.result.Reductions {
-		l.reduce(j, b, a.GetId())
+		if a.Halted() {
+			l.releaseStopped(j, b, a.GetId())
+		} else {
+			l.reduce(j, b, a.GetId())
+		}
 	}
 	w.result.Reductions = nil
 	n := min(len(w.changes), slice)

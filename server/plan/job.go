@@ -108,6 +108,9 @@ func (j *job) compileAs(spec *berthv1.Job, group *berthv1.Group, ranked bool) (*
 // compiler returns a function that compiles an ask's group, of the current or an older version.
 func compiler(j *job, spec *berthv1.Job) func(*reconcile.Ask) (*scheduler.Group, error) {
 	return func(a *reconcile.Ask) (*scheduler.Group, error) {
+		if a.Power.GetOff() {
+			return compileStopped(j.view(), cmp.Or(a.Job, spec), a.Group)
+		}
 		if a.Job != nil {
 			return compileGroup(j.view(), a.Job, a.Group, a.Attempt > 0)
 		}

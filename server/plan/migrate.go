@@ -25,7 +25,8 @@ type migrateRequest struct {
 
 // Migrate places the successor for a live migration on the given node, or on the best node if
 // nodeID is empty, and returns when the placement is durable. With restart, an allocation that
-// cannot migrate live is stopped and replaced. Migrate is safe for concurrent use while Run runs.
+// cannot migrate live is stopped and replaced. For a stopped VM, the result names only the node, and
+// the successor is placed later. Migrate is safe for concurrent use while Run runs.
 func (l *Loop) Migrate(ctx context.Context, a *berthv1.Alloc, nodeID string, restart bool) (*berthv1.CommittedPlacement, error) {
 	r := &request{namespace: a.GetNamespace(), job: a.GetJob(), move: &migrateRequest{a.GetId(), nodeID, restart}}
 	if err := l.inbox.call(ctx, r); err != nil {
@@ -41,6 +42,10 @@ func (l *Loop) Migrate(ctx context.Context, a *berthv1.Alloc, nodeID string, res
 // migrate serves a Migrate request.
 func (l *Loop) migrate(j *job, b *batch, r *request, now time.Time) {
 	spec, a := l.view.Job(r.namespace, r.job), l.view.Alloc(r.move.alloc)
+	if a.PowerState() == berthv1.PowerStopped {
+		l.moveStopped(j, b, r, spec, a)
+		return
+	}
 	g := spec.GroupNamed(a.GetGroup())
 	version := func(v uint64) *berthv1.Job { return l.view.JobVersion(r.namespace, r.job, v) }
 	err := reconcile.MigrationObstacle(spec, version, g, a, l.nodes[a.GetNodeId()])
@@ -74,7 +79,7 @@ func (l *Loop) migrate(j *job, b *batch, r *request, now time.Time) {
 	first := len(b.full)
 	w := &work{spec: spec, evalID: l.cfg.NewID(), evals: j.evals, now: now}
 	j.work = w
-	placed := l.propose(j, b, reconcile.Ask{Group: g, Index: a.GetIndex(), Count: 1, Previous: a, Incoming: !restart}, p)
+	placed := l.propose(j, b, reconcile.Ask{Group: g, Index: a.GetIndex(), Count: 1, Previous: a, Incoming: !restart, Power: a.GetPower()}, p)
 	if restart {
 		b.addChange(j, &berthv1.AllocChange{AllocId: a.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: reasonMoved})
 	}
@@ -114,12 +119,16 @@ func (l *Loop) placeMove(j *job, spec *berthv1.Job, g *berthv1.Group, a *berthv1
 	if l.paused {
 		return none, problem.New(problem.Conflict, "", "the scheduler is paused").WithRemedy("run berth operator scheduler resume")
 	}
-	compiled, err := j.compile(spec, g)
+	move := &reconcile.Ask{Group: g, Index: a.GetIndex(), Previous: a, Incoming: true}
+	if a.Stopped() { // a preferred node keeps the binder from tying the VM to the node of its volumes
+		move.Incoming, move.Replaces, move.Power, move.Preferred = false, true, a.GetPower(), cmp.Or(node, a.GetNodeId())
+	}
+	compiled, err := compiler(j, spec)(move)
 	if err != nil {
 		return none, err
 	}
 	if usesPools(l.view, spec.GetNamespace(), g) {
-		compiled = l.binder(time.Now()).bind(compiled, &reconcile.Ask{Group: g, Index: a.GetIndex(), Previous: a, Incoming: true}, nil)
+		compiled = l.binder(time.Now()).bind(compiled, move, nil)
 	}
 	ask := &scheduler.Ask{Group: compiled, Count: 1, Excluded: []string{a.GetNodeId()}, Leaving: []string{a.GetNodeId()}}
 	if node != "" {
@@ -133,6 +142,9 @@ func (l *Loop) placeMove(j *job, spec *berthv1.Job, g *berthv1.Group, a *berthv1
 	}
 	placements, unplaced := l.place(j, false, ask)
 	if len(placements) > 0 {
+		if a.Stopped() { // only a trial
+			l.fleet.Undo(compiled, placements[0])
+		}
 		return placements[0], nil
 	}
 	return none, noCapacityError(a, unplaced[0].Explanation)
@@ -148,7 +160,11 @@ func noCapacityError(a *berthv1.Alloc, x *berthv1.Explanation) error {
 	if len(reasons) == 0 {
 		reasons = []string{"there is no other node"}
 	}
-	p := problem.New(problem.Exhausted, "node_id", "%s fits on no other node and keeps running where it is (%s)", a.Name(), strings.Join(reasons, "; "))
+	stays := "keeps running"
+	if a.Stopped() {
+		stays = "stays"
+	}
+	p := problem.New(problem.Exhausted, "node_id", "%s fits on no other node and %s where it is (%s)", a.Name(), stays, strings.Join(reasons, "; "))
 	if len(x.GetRemedies()) > 0 {
 		p = p.WithRemedy("%s", x.GetRemedies()[0])
 	}

@@ -128,7 +128,7 @@ func (c *occupancy) holder(a *berthv1.Alloc) scheduler.Holder {
 	}
 	h.Endless, h.Deadline = endless(job) && !h.Ending, reconcile.Deadline(job, a)
 	h.Bounded = bounded(g) && !h.Standby
-	h.Fixed = h.Bounded && scheduler.MaxUnavailable(g, 1<<20) == 0
+	h.Fixed = a.Stopped() || h.Bounded && scheduler.MaxUnavailable(g, 1<<20) == 0
 	return h
 }
 

@@ -50,7 +50,7 @@ func (m *movers) mover(a *berthv1.Alloc) scheduler.Mover {
 	mover := scheduler.Mover{Alloc: a, Group: info.group, Stays: info.pinnedReason}
 	switch {
 	case mover.Stays != "":
-	case !a.Wanted() || a.GetStatus() != berthv1.Alloc_running:
+	case !a.Wanted() || a.GetStatus() != berthv1.Alloc_running || a.Dormant():
 		mover.Stays = "an allocation on the node is not running"
 	case a.GetJobVersion() != m.view.Job(a.GetNamespace(), a.GetJob()).GetVersion():
 		mover.Stays = "a job on the node is being rolled out"

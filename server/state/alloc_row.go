@@ -34,12 +34,14 @@ type hotRow struct {
 	flags                          uint8 // frequently read flags of the cold fields
 }
 
-// Row flags: health in the lowest bits, then the canary, evicted and standby bits.
+// Row flags: health in the lowest bits, then one bit for each of the others.
 const (
 	flagHealth  = 0x03
 	flagCanary  = 0x04
 	flagEvicted = 0x08
 	flagStandby = 0x10
+	flagPower   = 0x20
+	flagOff     = 0x40
 )
 
 func flagsOf(a *berthv1.Alloc) uint8 {
@@ -52,6 +54,12 @@ func flagsOf(a *berthv1.Alloc) uint8 {
 	}
 	if a.GetStandby() {
 		flags |= flagStandby
+	}
+	if a.GetPower() != nil {
+		flags |= flagPower
+	}
+	if a.PoweredOff() {
+		flags |= flagOff
 	}
 	return flags
 }
@@ -144,6 +152,17 @@ func (r *AllocRow) Canary() bool { return r.hot.flags&flagCanary != 0 }
 
 // Standby reports whether the allocation is kept out of service.
 func (r *AllocRow) Standby() bool { return r.hot.flags&flagStandby != 0 }
+
+// HasPower reports whether the allocation has a power state.
+func (r *AllocRow) HasPower() bool { return r.hot.flags&flagPower != 0 }
+
+// PoweredOff reports whether the instance's desired power state is off.
+func (r *AllocRow) PoweredOff() bool { return r.hot.flags&flagOff != 0 }
+
+// Dormant reports whether the allocation is powered off, or has yet to regain its resources.
+func (r *AllocRow) Dormant() bool {
+	return r.HasPower() && (r.PoweredOff() || r.Assignment().GetStopped())
+}
 
 // Evicted reports whether the allocation was preempted by another job.
 func (r *AllocRow) Evicted() bool { return r.hot.flags&flagEvicted != 0 }
@@ -243,7 +262,7 @@ func encodeCold(a *berthv1.Alloc, nodeName string) string {
 	if name == "" && a.GetDesiredReason() == "" && a.GetPreemptedBy() == "" && a.GetStatusReason() == "" && len(a.GetTasks()) == 0 &&
 		a.GetPreviousAlloc() == "" && a.GetNextAlloc() == "" && len(a.GetReschedules()) == 0 && a.GetRescheduleAfter() == nil &&
 		!a.GetCanary() && a.GetHealth() == berthv1.Alloc_undecided && a.GetHealthTime() == nil && !a.GetMoved() && !a.GetIncoming() &&
-		a.GetAttempt() == 0 && a.GetStopCause() == berthv1.Alloc_no_cause && a.GetNotMigratedReason() == "" && !a.GetStandby() {
+		a.GetAttempt() == 0 && a.GetStopCause() == berthv1.Alloc_no_cause && a.GetNotMigratedReason() == "" && !a.GetStandby() && a.GetPower() == nil {
 		return ""
 	}
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(&berthv1.Alloc{
@@ -251,7 +270,7 @@ func encodeCold(a *berthv1.Alloc, nodeName string) string {
 		StatusReason: a.GetStatusReason(), Tasks: a.GetTasks(), PreviousAlloc: a.GetPreviousAlloc(), NextAlloc: a.GetNextAlloc(),
 		Reschedules: a.GetReschedules(), RescheduleAfter: a.GetRescheduleAfter(),
 		Canary: a.GetCanary(), Health: a.GetHealth(), HealthTime: a.GetHealthTime(), Moved: a.GetMoved(), Incoming: a.GetIncoming(),
-		Attempt: a.GetAttempt(), StopCause: a.GetStopCause(), NotMigratedReason: a.GetNotMigratedReason(), Standby: a.GetStandby(),
+		Attempt: a.GetAttempt(), StopCause: a.GetStopCause(), NotMigratedReason: a.GetNotMigratedReason(), Standby: a.GetStandby(), Power: a.GetPower(),
 	})
 	if err != nil {
 		// Only invalid UTF-8 fails, and everything stored was decoded from a valid entry.

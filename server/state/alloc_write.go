@@ -53,7 +53,7 @@ func (c *Cohort) Place(id AllocID, on *OnNode, index uint32, grant int, extra *b
 	node := on.resolve(t)
 	cold, flags := "", uint8(0)
 	if extra != nil || node.name != on.Name {
-		a := &berthv1.Alloc{PreviousAlloc: extra.GetPreviousAlloc(), Reschedules: extra.GetReschedules(), Canary: extra.GetCanary(), Incoming: extra.GetIncoming(), Attempt: extra.GetAttempt(), Standby: extra.GetStandby(), NodeName: on.Name}
+		a := &berthv1.Alloc{PreviousAlloc: extra.GetPreviousAlloc(), Reschedules: extra.GetReschedules(), Canary: extra.GetCanary(), Incoming: extra.GetIncoming(), Attempt: extra.GetAttempt(), Standby: extra.GetStandby(), Power: extra.GetPower(), NodeName: on.Name}
 		cold, flags = encodeCold(a, node.name), flagsOf(a)
 	}
 	if !c.registered {

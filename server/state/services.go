@@ -131,6 +131,8 @@ func (tx *Tx) readinessOf(i *berthv1.ServiceInstance, row *AllocRow) readiness {
 	switch {
 	case !row.Wanted():
 		r.reason = "it is being stopped"
+	case row.PoweredOff():
+		r.reason = "the VM is stopped"
 	case row.Status() == berthv1.Alloc_unknown:
 		r.reason = "its node has lost touch"
 	case r.canary:

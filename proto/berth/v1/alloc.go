@@ -63,7 +63,7 @@ func (a *Alloc) ShallowCopy() *Alloc {
 		PreviousAlloc: a.GetPreviousAlloc(), NextAlloc: a.GetNextAlloc(),
 		Reschedules: a.GetReschedules(), RescheduleAfter: a.GetRescheduleAfter(),
 		Canary: a.GetCanary(), Health: a.GetHealth(), HealthTime: a.GetHealthTime(), Moved: a.GetMoved(), Incoming: a.GetIncoming(),
-		Attempt: a.GetAttempt(), StopCause: a.GetStopCause(), NotMigratedReason: a.GetNotMigratedReason(), Standby: a.GetStandby(),
+		Attempt: a.GetAttempt(), StopCause: a.GetStopCause(), NotMigratedReason: a.GetNotMigratedReason(), Standby: a.GetStandby(), Power: a.GetPower(),
 		CreateTime: a.GetCreateTime(), ModifyTime: a.GetModifyTime(),
 		CreateRevision: a.GetCreateRevision(), ModifyRevision: a.GetModifyRevision(), AssignRevision: a.GetAssignRevision(),
 	}

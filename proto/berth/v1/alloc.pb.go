@@ -355,7 +355,9 @@ type Alloc struct {
 	// Human-readable reason why a drain restarts the VM elsewhere instead of migrating it live.
 	NotMigratedReason string `protobuf:"bytes,46,opt,name=not_migrated_reason,json=notMigratedReason,proto3" json:"not_migrated_reason,omitempty"`
 	// The allocation runs out of service. Its grant is reduced once it is warm (assignment.standby).
-	Standby       bool `protobuf:"varint,47,opt,name=standby,proto3" json:"standby,omitempty"`
+	Standby bool `protobuf:"varint,47,opt,name=standby,proto3" json:"standby,omitempty"`
+	// Desired power state of a VM. Absent: it has never been stopped or rebooted.
+	Power         *Power `protobuf:"bytes,60,opt,name=power,proto3" json:"power,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -635,6 +637,13 @@ func (x *Alloc) GetStandby() bool {
 	return false
 }
 
+func (x *Alloc) GetPower() *Power {
+	if x != nil {
+		return x.Power
+	}
+	return nil
+}
+
 // TaskState is the state of a task, as reported by its agent.
 type TaskState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -649,7 +658,7 @@ type TaskState struct {
 	Events []*TaskEvent `protobuf:"bytes,7,rep,name=events,proto3" json:"events,omitempty"`
 	// Process ID on the host, if the task has one.
 	Pid uint32 `protobuf:"varint,8,opt,name=pid,proto3" json:"pid,omitempty"`
-	// Condition of a running VM: "paused", "suspended" or "panicked". Empty: running normally.
+	// Condition of a VM: "paused", "suspended", "panicked" or "stopped". Empty: running normally.
 	Condition string `protobuf:"bytes,9,opt,name=condition,proto3" json:"condition,omitempty"`
 	// Information reported by the VM's guest agent.
 	Guest *Guest `protobuf:"bytes,10,opt,name=guest,proto3" json:"guest,omitempty"`
@@ -674,7 +683,9 @@ type TaskState struct {
 	// Always set for a VM, and for other tasks only while a change fails. draining is unused.
 	LiveUpdate *TaskUpdate `protobuf:"bytes,36,opt,name=live_update,json=liveUpdate,proto3" json:"live_update,omitempty"`
 	// Set while the task runs with the reduced grant of a standby instance.
-	Standby       *TaskStandby `protobuf:"bytes,37,opt,name=standby,proto3" json:"standby,omitempty"`
+	Standby *TaskStandby `protobuf:"bytes,37,opt,name=standby,proto3" json:"standby,omitempty"`
+	// Progress toward the allocation's power state.
+	Power         *TaskPower `protobuf:"bytes,60,opt,name=power,proto3" json:"power,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -845,6 +856,13 @@ func (x *TaskState) GetLiveUpdate() *TaskUpdate {
 func (x *TaskState) GetStandby() *TaskStandby {
 	if x != nil {
 		return x.Standby
+	}
+	return nil
+}
+
+func (x *TaskState) GetPower() *TaskPower {
+	if x != nil {
+		return x.Power
 	}
 	return nil
 }
@@ -1409,7 +1427,7 @@ var File_berth_v1_alloc_proto protoreflect.FileDescriptor
 
 const file_berth_v1_alloc_proto_rawDesc = "" +
 	"\n" +
-	"\x14berth/v1/alloc.proto\x12\bberth.v1\x1a\x16berth/v1/problem.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x89\r\n" +
+	"\x14berth/v1/alloc.proto\x12\bberth.v1\x1a\x14berth/v1/power.proto\x1a\x16berth/v1/problem.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb6\r\n" +
 	"\x05Alloc\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x10\n" +
@@ -1455,7 +1473,8 @@ const file_berth_v1_alloc_proto_rawDesc = "" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x12'\n" +
 	"\x0fassign_revision\x184 \x01(\x04R\x0eassignRevision\x124\n" +
 	"\x13not_migrated_reason\x18. \x01(\tB\x04\xf0\xe0\x18\x03R\x11notMigratedReason\x12\x1e\n" +
-	"\astandby\x18/ \x01(\bB\x04\xf0\xe0\x18\x03R\astandby\"'\n" +
+	"\astandby\x18/ \x01(\bB\x04\xf0\xe0\x18\x03R\astandby\x12+\n" +
+	"\x05power\x18< \x01(\v2\x0f.berth.v1.PowerB\x04\xf0\xe0\x18\x04R\x05power\"'\n" +
 	"\aDesired\x12\a\n" +
 	"\x03run\x10\x00\x12\b\n" +
 	"\x04stop\x10\x01\x12\t\n" +
@@ -1476,7 +1495,7 @@ const file_berth_v1_alloc_proto_rawDesc = "" +
 	"\bno_cause\x10\x00\x12\x0f\n" +
 	"\vgang_failed\x10\x01\x12\x14\n" +
 	"\x10gang_interrupted\x10\x02\x12\x12\n" +
-	"\x0edrain_deadline\x10\x03\"\xde\x06\n" +
+	"\x0edrain_deadline\x10\x03\"\x8f\a\n" +
 	"\tTaskState\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\tR\x04task\x12/\n" +
 	"\x05phase\x18\x02 \x01(\x0e2\x19.berth.v1.TaskState.PhaseR\x05phase\x12\x16\n" +
@@ -1501,7 +1520,8 @@ const file_berth_v1_alloc_proto_rawDesc = "" +
 	"\acrashes\x18# \x01(\v2\x15.berth.v1.TaskCrashesR\acrashes\x125\n" +
 	"\vlive_update\x18$ \x01(\v2\x14.berth.v1.TaskUpdateR\n" +
 	"liveUpdate\x12/\n" +
-	"\astandby\x18% \x01(\v2\x15.berth.v1.TaskStandbyR\astandby\":\n" +
+	"\astandby\x18% \x01(\v2\x15.berth.v1.TaskStandbyR\astandby\x12/\n" +
+	"\x05power\x18< \x01(\v2\x13.berth.v1.TaskPowerB\x04\xf0\xe0\x18\x04R\x05power\":\n" +
 	"\x05Phase\x12\v\n" +
 	"\awaiting\x10\x00\x12\r\n" +
 	"\tpreparing\x10\x01\x12\v\n" +
@@ -1589,9 +1609,11 @@ var file_berth_v1_alloc_proto_goTypes = []any{
 	(*AllocStatusUpdate)(nil),     // 13: berth.v1.AllocStatusUpdate
 	(*Assignment)(nil),            // 14: berth.v1.Assignment
 	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
-	(*Problem)(nil),               // 16: berth.v1.Problem
-	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
-	(*ServiceInstance)(nil),       // 18: berth.v1.ServiceInstance
+	(*Power)(nil),                 // 16: berth.v1.Power
+	(*Problem)(nil),               // 17: berth.v1.Problem
+	(*TaskPower)(nil),             // 18: berth.v1.TaskPower
+	(*durationpb.Duration)(nil),   // 19: google.protobuf.Duration
+	(*ServiceInstance)(nil),       // 20: berth.v1.ServiceInstance
 }
 var file_berth_v1_alloc_proto_depIdxs = []int32{
 	14, // 0: berth.v1.Alloc.assignment:type_name -> berth.v1.Assignment
@@ -1606,33 +1628,35 @@ var file_berth_v1_alloc_proto_depIdxs = []int32{
 	3,  // 9: berth.v1.Alloc.stop_cause:type_name -> berth.v1.Alloc.StopCause
 	15, // 10: berth.v1.Alloc.create_time:type_name -> google.protobuf.Timestamp
 	15, // 11: berth.v1.Alloc.modify_time:type_name -> google.protobuf.Timestamp
-	4,  // 12: berth.v1.TaskState.phase:type_name -> berth.v1.TaskState.Phase
-	15, // 13: berth.v1.TaskState.start_time:type_name -> google.protobuf.Timestamp
-	15, // 14: berth.v1.TaskState.finish_time:type_name -> google.protobuf.Timestamp
-	12, // 15: berth.v1.TaskState.events:type_name -> berth.v1.TaskEvent
-	11, // 16: berth.v1.TaskState.guest:type_name -> berth.v1.Guest
-	10, // 17: berth.v1.TaskState.migration:type_name -> berth.v1.Migration
-	16, // 18: berth.v1.TaskState.stays:type_name -> berth.v1.Problem
-	9,  // 19: berth.v1.TaskState.update:type_name -> berth.v1.TaskUpdate
-	8,  // 20: berth.v1.TaskState.crashes:type_name -> berth.v1.TaskCrashes
-	9,  // 21: berth.v1.TaskState.live_update:type_name -> berth.v1.TaskUpdate
-	7,  // 22: berth.v1.TaskState.standby:type_name -> berth.v1.TaskStandby
-	12, // 23: berth.v1.TaskCrashes.last:type_name -> berth.v1.TaskEvent
-	15, // 24: berth.v1.Migration.start_time:type_name -> google.protobuf.Timestamp
-	15, // 25: berth.v1.Migration.finish_time:type_name -> google.protobuf.Timestamp
-	17, // 26: berth.v1.Migration.downtime:type_name -> google.protobuf.Duration
-	15, // 27: berth.v1.TaskEvent.time:type_name -> google.protobuf.Timestamp
-	1,  // 28: berth.v1.AllocStatusUpdate.status:type_name -> berth.v1.Alloc.Status
-	15, // 29: berth.v1.AllocStatusUpdate.status_time:type_name -> google.protobuf.Timestamp
-	6,  // 30: berth.v1.AllocStatusUpdate.tasks:type_name -> berth.v1.TaskState
-	2,  // 31: berth.v1.AllocStatusUpdate.health:type_name -> berth.v1.Alloc.Health
-	15, // 32: berth.v1.AllocStatusUpdate.health_time:type_name -> google.protobuf.Timestamp
-	18, // 33: berth.v1.AllocStatusUpdate.services:type_name -> berth.v1.ServiceInstance
-	34, // [34:34] is the sub-list for method output_type
-	34, // [34:34] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	16, // 12: berth.v1.Alloc.power:type_name -> berth.v1.Power
+	4,  // 13: berth.v1.TaskState.phase:type_name -> berth.v1.TaskState.Phase
+	15, // 14: berth.v1.TaskState.start_time:type_name -> google.protobuf.Timestamp
+	15, // 15: berth.v1.TaskState.finish_time:type_name -> google.protobuf.Timestamp
+	12, // 16: berth.v1.TaskState.events:type_name -> berth.v1.TaskEvent
+	11, // 17: berth.v1.TaskState.guest:type_name -> berth.v1.Guest
+	10, // 18: berth.v1.TaskState.migration:type_name -> berth.v1.Migration
+	17, // 19: berth.v1.TaskState.stays:type_name -> berth.v1.Problem
+	9,  // 20: berth.v1.TaskState.update:type_name -> berth.v1.TaskUpdate
+	8,  // 21: berth.v1.TaskState.crashes:type_name -> berth.v1.TaskCrashes
+	9,  // 22: berth.v1.TaskState.live_update:type_name -> berth.v1.TaskUpdate
+	7,  // 23: berth.v1.TaskState.standby:type_name -> berth.v1.TaskStandby
+	18, // 24: berth.v1.TaskState.power:type_name -> berth.v1.TaskPower
+	12, // 25: berth.v1.TaskCrashes.last:type_name -> berth.v1.TaskEvent
+	15, // 26: berth.v1.Migration.start_time:type_name -> google.protobuf.Timestamp
+	15, // 27: berth.v1.Migration.finish_time:type_name -> google.protobuf.Timestamp
+	19, // 28: berth.v1.Migration.downtime:type_name -> google.protobuf.Duration
+	15, // 29: berth.v1.TaskEvent.time:type_name -> google.protobuf.Timestamp
+	1,  // 30: berth.v1.AllocStatusUpdate.status:type_name -> berth.v1.Alloc.Status
+	15, // 31: berth.v1.AllocStatusUpdate.status_time:type_name -> google.protobuf.Timestamp
+	6,  // 32: berth.v1.AllocStatusUpdate.tasks:type_name -> berth.v1.TaskState
+	2,  // 33: berth.v1.AllocStatusUpdate.health:type_name -> berth.v1.Alloc.Health
+	15, // 34: berth.v1.AllocStatusUpdate.health_time:type_name -> google.protobuf.Timestamp
+	20, // 35: berth.v1.AllocStatusUpdate.services:type_name -> berth.v1.ServiceInstance
+	36, // [36:36] is the sub-list for method output_type
+	36, // [36:36] is the sub-list for method input_type
+	36, // [36:36] is the sub-list for extension type_name
+	36, // [36:36] is the sub-list for extension extendee
+	0,  // [0:36] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_alloc_proto_init() }
@@ -1640,6 +1664,7 @@ func file_berth_v1_alloc_proto_init() {
 	if File_berth_v1_alloc_proto != nil {
 		return
 	}
+	file_berth_v1_power_proto_init()
 	file_berth_v1_problem_proto_init()
 	file_berth_v1_resources_proto_init()
 	file_berth_v1_service_proto_init()

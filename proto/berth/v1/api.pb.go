@@ -511,6 +511,8 @@ type GroupSummary struct {
 	// Desired standby instances, and those that are warm. The other counts exclude them.
 	WantedStandby uint32 `protobuf:"varint,16,opt,name=wanted_standby,json=wantedStandby,proto3" json:"wanted_standby,omitempty"`
 	Standby       uint32 `protobuf:"varint,17,opt,name=standby,proto3" json:"standby,omitempty"`
+	// Stopped VMs. running and pending exclude them.
+	Stopped       uint32 `protobuf:"varint,60,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -625,6 +627,13 @@ func (x *GroupSummary) GetWantedStandby() uint32 {
 func (x *GroupSummary) GetStandby() uint32 {
 	if x != nil {
 		return x.Standby
+	}
+	return 0
+}
+
+func (x *GroupSummary) GetStopped() uint32 {
+	if x != nil {
+		return x.Stopped
 	}
 	return 0
 }
@@ -6318,7 +6327,7 @@ var File_berth_v1_api_proto protoreflect.FileDescriptor
 
 const file_berth_v1_api_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x1dberth/v1/cluster_backup.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x19berth/v1/job_health.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x14berth/v1/queue.proto\x1a\x18berth/v1/rebalance.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x15berth/v1/tunnel.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc4\x02\n" +
+	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x1dberth/v1/cluster_backup.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x19berth/v1/job_health.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x14berth/v1/power.proto\x1a\x16berth/v1/problem.proto\x1a\x14berth/v1/queue.proto\x1a\x18berth/v1/rebalance.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x15berth/v1/tunnel.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc4\x02\n" +
 	"\x0fListJobsRequest\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05index\x18e \x01(\x04R\x05index\x12-\n" +
@@ -6363,7 +6372,7 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x06health\x18\x19 \x01(\v2\x13.berth.v1.JobHealthR\x06health\x12\x14\n" +
 	"\x05owner\x18\x1a \x01(\tR\x05owner\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
-	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"\xc1\x02\n" +
+	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"\xdb\x02\n" +
 	"\fGroupSummary\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x16\n" +
 	"\x06wanted\x18\x02 \x01(\rR\x06wanted\x12\x18\n" +
@@ -6376,7 +6385,8 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x06queued\x18\t \x01(\rR\x06queued\x12\x14\n" +
 	"\x05ready\x18\x0f \x01(\rR\x05ready\x12%\n" +
 	"\x0ewanted_standby\x18\x10 \x01(\rR\rwantedStandby\x12\x18\n" +
-	"\astandby\x18\x11 \x01(\rR\astandby\"\xd4\x01\n" +
+	"\astandby\x18\x11 \x01(\rR\astandby\x12\x18\n" +
+	"\astopped\x18< \x01(\rR\astopped\"\xd4\x01\n" +
 	"\rGetJobRequest\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1c\n" +
@@ -6834,14 +6844,16 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\n" +
 	"ExplainJob\x12\x1b.berth.v1.ExplainJobRequest\x1a\x14.berth.v1.Evaluation\"\"\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/jobs/{job}/explanation\x12p\n" +
 	"\rGetJobHistory\x12\x1e.berth.v1.GetJobHistoryRequest\x1a\x1f.berth.v1.GetJobHistoryResponse\"\x1e\x82\xd3\xe4\x93\x02\x18\x12\x16/v1/jobs/{job}/history\x12a\n" +
-	"\fGetJobStatus\x12\x1d.berth.v1.GetJobStatusRequest\x1a\x13.berth.v1.JobStatus\"\x1d\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/jobs/{job}/status2\xb7\x12\n" +
+	"\fGetJobStatus\x12\x1d.berth.v1.GetJobStatusRequest\x1a\x13.berth.v1.JobStatus\"\x1d\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/jobs/{job}/status2\x9b\x13\n" +
 	"\fAllocService\x12[\n" +
 	"\n" +
 	"ListAllocs\x12\x1b.berth.v1.ListAllocsRequest\x1a\x1c.berth.v1.ListAllocsResponse\"\x12\x82\xd3\xe4\x93\x02\f\x12\n" +
 	"/v1/allocs\x12U\n" +
 	"\bGetAlloc\x12\x19.berth.v1.GetAllocRequest\x1a\x0f.berth.v1.Alloc\"\x1d\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/allocs/{alloc_id}\x12k\n" +
 	"\tStopAlloc\x12\x1a.berth.v1.StopAllocRequest\x1a\x1b.berth.v1.StopAllocResponse\"%\x82\xd3\xe4\x93\x02\x1f:\x01*\"\x1a/v1/allocs/{alloc_id}/stop\x12w\n" +
-	"\fMigrateAlloc\x12\x1d.berth.v1.MigrateAllocRequest\x1a\x1e.berth.v1.MigrateAllocResponse\"(\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/allocs/{alloc_id}/migrate\x12k\n" +
+	"\fMigrateAlloc\x12\x1d.berth.v1.MigrateAllocRequest\x1a\x1e.berth.v1.MigrateAllocResponse\"(\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/allocs/{alloc_id}/migrate\x12b\n" +
+	"\n" +
+	"PowerAlloc\x12\x1b.berth.v1.PowerAllocRequest\x1a\x0f.berth.v1.Alloc\"&\x82\xd3\xe4\x93\x02 :\x01*\"\x1b/v1/allocs/{alloc_id}/power\x12k\n" +
 	"\x0eSetAllocHealth\x12\x1f.berth.v1.SetAllocHealthRequest\x1a\x0f.berth.v1.Alloc\"'\x82\xd3\xe4\x93\x02!:\x01*\"\x1c/v1/allocs/{alloc_id}/health\x12w\n" +
 	"\fRestartAlloc\x12\x1d.berth.v1.RestartAllocRequest\x1a\x1e.berth.v1.RestartAllocResponse\"(\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/allocs/{alloc_id}/restart\x12s\n" +
 	"\vSignalAlloc\x12\x1c.berth.v1.SignalAllocRequest\x1a\x1d.berth.v1.SignalAllocResponse\"'\x82\xd3\xe4\x93\x02!:\x01*\"\x1c/v1/allocs/{alloc_id}/signal\x12W\n" +
@@ -7041,56 +7053,57 @@ var file_berth_v1_api_proto_goTypes = []any{
 	(*Volume)(nil),                       // 114: berth.v1.Volume
 	(*Machine)(nil),                      // 115: berth.v1.Machine
 	(*Resource)(nil),                     // 116: berth.v1.Resource
-	(*RestartAllocRequest)(nil),          // 117: berth.v1.RestartAllocRequest
-	(*SignalAllocRequest)(nil),           // 118: berth.v1.SignalAllocRequest
-	(*LogsRequest)(nil),                  // 119: berth.v1.LogsRequest
-	(*ExecFrame)(nil),                    // 120: berth.v1.ExecFrame
-	(*AttachFrame)(nil),                  // 121: berth.v1.AttachFrame
-	(*TunnelFrame)(nil),                  // 122: berth.v1.TunnelFrame
-	(*SetGuestLoginRequest)(nil),         // 123: berth.v1.SetGuestLoginRequest
-	(*ControlAllocRequest)(nil),          // 124: berth.v1.ControlAllocRequest
-	(*ScreenshotAllocRequest)(nil),       // 125: berth.v1.ScreenshotAllocRequest
-	(*SnapshotAllocRequest)(nil),         // 126: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),    // 127: berth.v1.ListAllocSnapshotsRequest
-	(*RevertAllocRequest)(nil),           // 128: berth.v1.RevertAllocRequest
-	(*DeleteAllocSnapshotRequest)(nil),   // 129: berth.v1.DeleteAllocSnapshotRequest
-	(*ListFilesRequest)(nil),             // 130: berth.v1.ListFilesRequest
-	(*StatFileRequest)(nil),              // 131: berth.v1.StatFileRequest
-	(*GetDiskUsageRequest)(nil),          // 132: berth.v1.GetDiskUsageRequest
-	(*ReadFileRequest)(nil),              // 133: berth.v1.ReadFileRequest
-	(*ClearNodeConditionsRequest)(nil),   // 134: berth.v1.ClearNodeConditionsRequest
-	(*ListCrashGroupsRequest)(nil),       // 135: berth.v1.ListCrashGroupsRequest
-	(*GetQueueRequest)(nil),              // 136: berth.v1.GetQueueRequest
-	(*BackUpClusterRequest)(nil),         // 137: berth.v1.BackUpClusterRequest
-	(*ListClusterBackupsRequest)(nil),    // 138: berth.v1.ListClusterBackupsRequest
-	(*ListMissingImageFilesRequest)(nil), // 139: berth.v1.ListMissingImageFilesRequest
-	(*PlanRebalanceRequest)(nil),         // 140: berth.v1.PlanRebalanceRequest
-	(*CheckUpgradeRequest)(nil),          // 141: berth.v1.CheckUpgradeRequest
-	(*GetDiagnosticsRequest)(nil),        // 142: berth.v1.GetDiagnosticsRequest
-	(*RestartAllocResponse)(nil),         // 143: berth.v1.RestartAllocResponse
-	(*SignalAllocResponse)(nil),          // 144: berth.v1.SignalAllocResponse
-	(*LogFrame)(nil),                     // 145: berth.v1.LogFrame
-	(*SetGuestLoginResponse)(nil),        // 146: berth.v1.SetGuestLoginResponse
-	(*ControlAllocResponse)(nil),         // 147: berth.v1.ControlAllocResponse
-	(*ScreenshotAllocResponse)(nil),      // 148: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),                // 149: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),   // 150: berth.v1.ListAllocSnapshotsResponse
-	(*RevertAllocResponse)(nil),          // 151: berth.v1.RevertAllocResponse
-	(*DeleteAllocSnapshotResponse)(nil),  // 152: berth.v1.DeleteAllocSnapshotResponse
-	(*ListFilesResponse)(nil),            // 153: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                     // 154: berth.v1.FileInfo
-	(*DiskUsage)(nil),                    // 155: berth.v1.DiskUsage
-	(*FileChunk)(nil),                    // 156: berth.v1.FileChunk
-	(*NodeUsage)(nil),                    // 157: berth.v1.NodeUsage
-	(*ClearNodeConditionsResponse)(nil),  // 158: berth.v1.ClearNodeConditionsResponse
-	(*ListCrashGroupsResponse)(nil),      // 159: berth.v1.ListCrashGroupsResponse
-	(*Queue)(nil),                        // 160: berth.v1.Queue
-	(*ClusterBackup)(nil),                // 161: berth.v1.ClusterBackup
-	(*ListClusterBackupsResponse)(nil),   // 162: berth.v1.ListClusterBackupsResponse
-	(*ImageFiles)(nil),                   // 163: berth.v1.ImageFiles
-	(*RebalancePlan)(nil),                // 164: berth.v1.RebalancePlan
-	(*UpgradeReport)(nil),                // 165: berth.v1.UpgradeReport
-	(*Diagnostics)(nil),                  // 166: berth.v1.Diagnostics
+	(*PowerAllocRequest)(nil),            // 117: berth.v1.PowerAllocRequest
+	(*RestartAllocRequest)(nil),          // 118: berth.v1.RestartAllocRequest
+	(*SignalAllocRequest)(nil),           // 119: berth.v1.SignalAllocRequest
+	(*LogsRequest)(nil),                  // 120: berth.v1.LogsRequest
+	(*ExecFrame)(nil),                    // 121: berth.v1.ExecFrame
+	(*AttachFrame)(nil),                  // 122: berth.v1.AttachFrame
+	(*TunnelFrame)(nil),                  // 123: berth.v1.TunnelFrame
+	(*SetGuestLoginRequest)(nil),         // 124: berth.v1.SetGuestLoginRequest
+	(*ControlAllocRequest)(nil),          // 125: berth.v1.ControlAllocRequest
+	(*ScreenshotAllocRequest)(nil),       // 126: berth.v1.ScreenshotAllocRequest
+	(*SnapshotAllocRequest)(nil),         // 127: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),    // 128: berth.v1.ListAllocSnapshotsRequest
+	(*RevertAllocRequest)(nil),           // 129: berth.v1.RevertAllocRequest
+	(*DeleteAllocSnapshotRequest)(nil),   // 130: berth.v1.DeleteAllocSnapshotRequest
+	(*ListFilesRequest)(nil),             // 131: berth.v1.ListFilesRequest
+	(*StatFileRequest)(nil),              // 132: berth.v1.StatFileRequest
+	(*GetDiskUsageRequest)(nil),          // 133: berth.v1.GetDiskUsageRequest
+	(*ReadFileRequest)(nil),              // 134: berth.v1.ReadFileRequest
+	(*ClearNodeConditionsRequest)(nil),   // 135: berth.v1.ClearNodeConditionsRequest
+	(*ListCrashGroupsRequest)(nil),       // 136: berth.v1.ListCrashGroupsRequest
+	(*GetQueueRequest)(nil),              // 137: berth.v1.GetQueueRequest
+	(*BackUpClusterRequest)(nil),         // 138: berth.v1.BackUpClusterRequest
+	(*ListClusterBackupsRequest)(nil),    // 139: berth.v1.ListClusterBackupsRequest
+	(*ListMissingImageFilesRequest)(nil), // 140: berth.v1.ListMissingImageFilesRequest
+	(*PlanRebalanceRequest)(nil),         // 141: berth.v1.PlanRebalanceRequest
+	(*CheckUpgradeRequest)(nil),          // 142: berth.v1.CheckUpgradeRequest
+	(*GetDiagnosticsRequest)(nil),        // 143: berth.v1.GetDiagnosticsRequest
+	(*RestartAllocResponse)(nil),         // 144: berth.v1.RestartAllocResponse
+	(*SignalAllocResponse)(nil),          // 145: berth.v1.SignalAllocResponse
+	(*LogFrame)(nil),                     // 146: berth.v1.LogFrame
+	(*SetGuestLoginResponse)(nil),        // 147: berth.v1.SetGuestLoginResponse
+	(*ControlAllocResponse)(nil),         // 148: berth.v1.ControlAllocResponse
+	(*ScreenshotAllocResponse)(nil),      // 149: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),                // 150: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),   // 151: berth.v1.ListAllocSnapshotsResponse
+	(*RevertAllocResponse)(nil),          // 152: berth.v1.RevertAllocResponse
+	(*DeleteAllocSnapshotResponse)(nil),  // 153: berth.v1.DeleteAllocSnapshotResponse
+	(*ListFilesResponse)(nil),            // 154: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                     // 155: berth.v1.FileInfo
+	(*DiskUsage)(nil),                    // 156: berth.v1.DiskUsage
+	(*FileChunk)(nil),                    // 157: berth.v1.FileChunk
+	(*NodeUsage)(nil),                    // 158: berth.v1.NodeUsage
+	(*ClearNodeConditionsResponse)(nil),  // 159: berth.v1.ClearNodeConditionsResponse
+	(*ListCrashGroupsResponse)(nil),      // 160: berth.v1.ListCrashGroupsResponse
+	(*Queue)(nil),                        // 161: berth.v1.Queue
+	(*ClusterBackup)(nil),                // 162: berth.v1.ClusterBackup
+	(*ListClusterBackupsResponse)(nil),   // 163: berth.v1.ListClusterBackupsResponse
+	(*ImageFiles)(nil),                   // 164: berth.v1.ImageFiles
+	(*RebalancePlan)(nil),                // 165: berth.v1.RebalancePlan
+	(*UpgradeReport)(nil),                // 166: berth.v1.UpgradeReport
+	(*Diagnostics)(nil),                  // 167: berth.v1.Diagnostics
 }
 var file_berth_v1_api_proto_depIdxs = []int32{
 	89,  // 0: berth.v1.ListJobsRequest.wait:type_name -> google.protobuf.Duration
@@ -7189,140 +7202,142 @@ var file_berth_v1_api_proto_depIdxs = []int32{
 	34,  // 93: berth.v1.AllocService.GetAlloc:input_type -> berth.v1.GetAllocRequest
 	36,  // 94: berth.v1.AllocService.StopAlloc:input_type -> berth.v1.StopAllocRequest
 	37,  // 95: berth.v1.AllocService.MigrateAlloc:input_type -> berth.v1.MigrateAllocRequest
-	35,  // 96: berth.v1.AllocService.SetAllocHealth:input_type -> berth.v1.SetAllocHealthRequest
-	117, // 97: berth.v1.AllocService.RestartAlloc:input_type -> berth.v1.RestartAllocRequest
-	118, // 98: berth.v1.AllocService.SignalAlloc:input_type -> berth.v1.SignalAllocRequest
-	119, // 99: berth.v1.AllocService.Logs:input_type -> berth.v1.LogsRequest
-	120, // 100: berth.v1.AllocService.Exec:input_type -> berth.v1.ExecFrame
-	121, // 101: berth.v1.AllocService.Attach:input_type -> berth.v1.AttachFrame
-	122, // 102: berth.v1.AllocService.Tunnel:input_type -> berth.v1.TunnelFrame
-	123, // 103: berth.v1.AllocService.SetGuestLogin:input_type -> berth.v1.SetGuestLoginRequest
-	124, // 104: berth.v1.AllocService.ControlAlloc:input_type -> berth.v1.ControlAllocRequest
-	125, // 105: berth.v1.AllocService.ScreenshotAlloc:input_type -> berth.v1.ScreenshotAllocRequest
-	126, // 106: berth.v1.AllocService.SnapshotAlloc:input_type -> berth.v1.SnapshotAllocRequest
-	127, // 107: berth.v1.AllocService.ListAllocSnapshots:input_type -> berth.v1.ListAllocSnapshotsRequest
-	128, // 108: berth.v1.AllocService.RevertAlloc:input_type -> berth.v1.RevertAllocRequest
-	129, // 109: berth.v1.AllocService.DeleteAllocSnapshot:input_type -> berth.v1.DeleteAllocSnapshotRequest
-	130, // 110: berth.v1.AllocService.ListFiles:input_type -> berth.v1.ListFilesRequest
-	131, // 111: berth.v1.AllocService.StatFile:input_type -> berth.v1.StatFileRequest
-	132, // 112: berth.v1.AllocService.GetDiskUsage:input_type -> berth.v1.GetDiskUsageRequest
-	133, // 113: berth.v1.AllocService.ReadFile:input_type -> berth.v1.ReadFileRequest
-	40,  // 114: berth.v1.NodeService.ListNodes:input_type -> berth.v1.ListNodesRequest
-	42,  // 115: berth.v1.NodeService.GetNode:input_type -> berth.v1.GetNodeRequest
-	42,  // 116: berth.v1.NodeService.GetNodeUsage:input_type -> berth.v1.GetNodeRequest
-	43,  // 117: berth.v1.NodeService.SetNodeEligibility:input_type -> berth.v1.SetNodeEligibilityRequest
-	46,  // 118: berth.v1.NodeService.DrainNode:input_type -> berth.v1.DrainNodeRequest
-	45,  // 119: berth.v1.NodeService.SetNodeTaints:input_type -> berth.v1.SetNodeTaintsRequest
-	134, // 120: berth.v1.NodeService.ClearNodeConditions:input_type -> berth.v1.ClearNodeConditionsRequest
-	135, // 121: berth.v1.NodeService.ListCrashGroups:input_type -> berth.v1.ListCrashGroupsRequest
-	47,  // 122: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
-	49,  // 123: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
-	51,  // 124: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
-	136, // 125: berth.v1.EvaluationService.GetQueue:input_type -> berth.v1.GetQueueRequest
-	52,  // 126: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
-	54,  // 127: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
-	55,  // 128: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
-	57,  // 129: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
-	58,  // 130: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
-	60,  // 131: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
-	63,  // 132: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
-	65,  // 133: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
-	67,  // 134: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
-	68,  // 135: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
-	137, // 136: berth.v1.OperatorService.BackUpCluster:input_type -> berth.v1.BackUpClusterRequest
-	138, // 137: berth.v1.OperatorService.ListClusterBackups:input_type -> berth.v1.ListClusterBackupsRequest
-	139, // 138: berth.v1.OperatorService.ListMissingImageFiles:input_type -> berth.v1.ListMissingImageFilesRequest
-	68,  // 139: berth.v1.OperatorService.RestoreImageFile:input_type -> berth.v1.SnapshotChunk
-	70,  // 140: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
-	71,  // 141: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
-	140, // 142: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
-	141, // 143: berth.v1.OperatorService.CheckUpgrade:input_type -> berth.v1.CheckUpgradeRequest
-	142, // 144: berth.v1.OperatorService.GetDiagnostics:input_type -> berth.v1.GetDiagnosticsRequest
-	72,  // 145: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
-	74,  // 146: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
-	77,  // 147: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
-	79,  // 148: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
-	81,  // 149: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
-	83,  // 150: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
-	85,  // 151: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
-	2,   // 152: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
-	94,  // 153: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
-	7,   // 154: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
-	9,   // 155: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
-	12,  // 156: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
-	94,  // 157: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
-	15,  // 158: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
-	7,   // 159: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
-	7,   // 160: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
-	19,  // 161: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
-	21,  // 162: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
-	23,  // 163: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
-	25,  // 164: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
-	99,  // 165: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
-	28,  // 166: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
-	31,  // 167: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
-	33,  // 168: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
-	102, // 169: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
-	39,  // 170: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
-	38,  // 171: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
-	102, // 172: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
-	143, // 173: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
-	144, // 174: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
-	145, // 175: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
-	120, // 176: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
-	121, // 177: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
-	122, // 178: berth.v1.AllocService.Tunnel:output_type -> berth.v1.TunnelFrame
-	146, // 179: berth.v1.AllocService.SetGuestLogin:output_type -> berth.v1.SetGuestLoginResponse
-	147, // 180: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
-	148, // 181: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
-	149, // 182: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
-	150, // 183: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
-	151, // 184: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
-	152, // 185: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
-	153, // 186: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
-	154, // 187: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
-	155, // 188: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
-	156, // 189: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
-	41,  // 190: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
-	103, // 191: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
-	157, // 192: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
-	44,  // 193: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
-	103, // 194: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
-	103, // 195: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
-	158, // 196: berth.v1.NodeService.ClearNodeConditions:output_type -> berth.v1.ClearNodeConditionsResponse
-	159, // 197: berth.v1.NodeService.ListCrashGroups:output_type -> berth.v1.ListCrashGroupsResponse
-	48,  // 198: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
-	50,  // 199: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
-	99,  // 200: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
-	160, // 201: berth.v1.EvaluationService.GetQueue:output_type -> berth.v1.Queue
-	53,  // 202: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
-	106, // 203: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
-	56,  // 204: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
-	106, // 205: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
-	59,  // 206: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
-	61,  // 207: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
-	64,  // 208: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
-	66,  // 209: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
-	68,  // 210: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
-	69,  // 211: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
-	161, // 212: berth.v1.OperatorService.BackUpCluster:output_type -> berth.v1.ClusterBackup
-	162, // 213: berth.v1.OperatorService.ListClusterBackups:output_type -> berth.v1.ListClusterBackupsResponse
-	163, // 214: berth.v1.OperatorService.ListMissingImageFiles:output_type -> berth.v1.ImageFiles
-	163, // 215: berth.v1.OperatorService.RestoreImageFile:output_type -> berth.v1.ImageFiles
-	109, // 216: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	109, // 217: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	164, // 218: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
-	165, // 219: berth.v1.OperatorService.CheckUpgrade:output_type -> berth.v1.UpgradeReport
-	166, // 220: berth.v1.OperatorService.GetDiagnostics:output_type -> berth.v1.Diagnostics
-	73,  // 221: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
-	75,  // 222: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
-	78,  // 223: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
-	80,  // 224: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
-	82,  // 225: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
-	84,  // 226: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
-	86,  // 227: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
-	152, // [152:228] is the sub-list for method output_type
-	76,  // [76:152] is the sub-list for method input_type
+	117, // 96: berth.v1.AllocService.PowerAlloc:input_type -> berth.v1.PowerAllocRequest
+	35,  // 97: berth.v1.AllocService.SetAllocHealth:input_type -> berth.v1.SetAllocHealthRequest
+	118, // 98: berth.v1.AllocService.RestartAlloc:input_type -> berth.v1.RestartAllocRequest
+	119, // 99: berth.v1.AllocService.SignalAlloc:input_type -> berth.v1.SignalAllocRequest
+	120, // 100: berth.v1.AllocService.Logs:input_type -> berth.v1.LogsRequest
+	121, // 101: berth.v1.AllocService.Exec:input_type -> berth.v1.ExecFrame
+	122, // 102: berth.v1.AllocService.Attach:input_type -> berth.v1.AttachFrame
+	123, // 103: berth.v1.AllocService.Tunnel:input_type -> berth.v1.TunnelFrame
+	124, // 104: berth.v1.AllocService.SetGuestLogin:input_type -> berth.v1.SetGuestLoginRequest
+	125, // 105: berth.v1.AllocService.ControlAlloc:input_type -> berth.v1.ControlAllocRequest
+	126, // 106: berth.v1.AllocService.ScreenshotAlloc:input_type -> berth.v1.ScreenshotAllocRequest
+	127, // 107: berth.v1.AllocService.SnapshotAlloc:input_type -> berth.v1.SnapshotAllocRequest
+	128, // 108: berth.v1.AllocService.ListAllocSnapshots:input_type -> berth.v1.ListAllocSnapshotsRequest
+	129, // 109: berth.v1.AllocService.RevertAlloc:input_type -> berth.v1.RevertAllocRequest
+	130, // 110: berth.v1.AllocService.DeleteAllocSnapshot:input_type -> berth.v1.DeleteAllocSnapshotRequest
+	131, // 111: berth.v1.AllocService.ListFiles:input_type -> berth.v1.ListFilesRequest
+	132, // 112: berth.v1.AllocService.StatFile:input_type -> berth.v1.StatFileRequest
+	133, // 113: berth.v1.AllocService.GetDiskUsage:input_type -> berth.v1.GetDiskUsageRequest
+	134, // 114: berth.v1.AllocService.ReadFile:input_type -> berth.v1.ReadFileRequest
+	40,  // 115: berth.v1.NodeService.ListNodes:input_type -> berth.v1.ListNodesRequest
+	42,  // 116: berth.v1.NodeService.GetNode:input_type -> berth.v1.GetNodeRequest
+	42,  // 117: berth.v1.NodeService.GetNodeUsage:input_type -> berth.v1.GetNodeRequest
+	43,  // 118: berth.v1.NodeService.SetNodeEligibility:input_type -> berth.v1.SetNodeEligibilityRequest
+	46,  // 119: berth.v1.NodeService.DrainNode:input_type -> berth.v1.DrainNodeRequest
+	45,  // 120: berth.v1.NodeService.SetNodeTaints:input_type -> berth.v1.SetNodeTaintsRequest
+	135, // 121: berth.v1.NodeService.ClearNodeConditions:input_type -> berth.v1.ClearNodeConditionsRequest
+	136, // 122: berth.v1.NodeService.ListCrashGroups:input_type -> berth.v1.ListCrashGroupsRequest
+	47,  // 123: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
+	49,  // 124: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
+	51,  // 125: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
+	137, // 126: berth.v1.EvaluationService.GetQueue:input_type -> berth.v1.GetQueueRequest
+	52,  // 127: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
+	54,  // 128: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
+	55,  // 129: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
+	57,  // 130: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
+	58,  // 131: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
+	60,  // 132: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
+	63,  // 133: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
+	65,  // 134: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
+	67,  // 135: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
+	68,  // 136: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
+	138, // 137: berth.v1.OperatorService.BackUpCluster:input_type -> berth.v1.BackUpClusterRequest
+	139, // 138: berth.v1.OperatorService.ListClusterBackups:input_type -> berth.v1.ListClusterBackupsRequest
+	140, // 139: berth.v1.OperatorService.ListMissingImageFiles:input_type -> berth.v1.ListMissingImageFilesRequest
+	68,  // 140: berth.v1.OperatorService.RestoreImageFile:input_type -> berth.v1.SnapshotChunk
+	70,  // 141: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
+	71,  // 142: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
+	141, // 143: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
+	142, // 144: berth.v1.OperatorService.CheckUpgrade:input_type -> berth.v1.CheckUpgradeRequest
+	143, // 145: berth.v1.OperatorService.GetDiagnostics:input_type -> berth.v1.GetDiagnosticsRequest
+	72,  // 146: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
+	74,  // 147: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
+	77,  // 148: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
+	79,  // 149: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
+	81,  // 150: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
+	83,  // 151: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
+	85,  // 152: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
+	2,   // 153: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
+	94,  // 154: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
+	7,   // 155: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
+	9,   // 156: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
+	12,  // 157: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
+	94,  // 158: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
+	15,  // 159: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
+	7,   // 160: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
+	7,   // 161: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
+	19,  // 162: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
+	21,  // 163: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
+	23,  // 164: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
+	25,  // 165: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
+	99,  // 166: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
+	28,  // 167: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
+	31,  // 168: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
+	33,  // 169: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
+	102, // 170: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
+	39,  // 171: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
+	38,  // 172: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
+	102, // 173: berth.v1.AllocService.PowerAlloc:output_type -> berth.v1.Alloc
+	102, // 174: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
+	144, // 175: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
+	145, // 176: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
+	146, // 177: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
+	121, // 178: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
+	122, // 179: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
+	123, // 180: berth.v1.AllocService.Tunnel:output_type -> berth.v1.TunnelFrame
+	147, // 181: berth.v1.AllocService.SetGuestLogin:output_type -> berth.v1.SetGuestLoginResponse
+	148, // 182: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
+	149, // 183: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
+	150, // 184: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
+	151, // 185: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
+	152, // 186: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
+	153, // 187: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
+	154, // 188: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
+	155, // 189: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
+	156, // 190: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
+	157, // 191: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
+	41,  // 192: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
+	103, // 193: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
+	158, // 194: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
+	44,  // 195: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
+	103, // 196: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
+	103, // 197: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
+	159, // 198: berth.v1.NodeService.ClearNodeConditions:output_type -> berth.v1.ClearNodeConditionsResponse
+	160, // 199: berth.v1.NodeService.ListCrashGroups:output_type -> berth.v1.ListCrashGroupsResponse
+	48,  // 200: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
+	50,  // 201: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
+	99,  // 202: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
+	161, // 203: berth.v1.EvaluationService.GetQueue:output_type -> berth.v1.Queue
+	53,  // 204: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
+	106, // 205: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
+	56,  // 206: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
+	106, // 207: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
+	59,  // 208: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
+	61,  // 209: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
+	64,  // 210: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
+	66,  // 211: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
+	68,  // 212: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
+	69,  // 213: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
+	162, // 214: berth.v1.OperatorService.BackUpCluster:output_type -> berth.v1.ClusterBackup
+	163, // 215: berth.v1.OperatorService.ListClusterBackups:output_type -> berth.v1.ListClusterBackupsResponse
+	164, // 216: berth.v1.OperatorService.ListMissingImageFiles:output_type -> berth.v1.ImageFiles
+	164, // 217: berth.v1.OperatorService.RestoreImageFile:output_type -> berth.v1.ImageFiles
+	109, // 218: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	109, // 219: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	165, // 220: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
+	166, // 221: berth.v1.OperatorService.CheckUpgrade:output_type -> berth.v1.UpgradeReport
+	167, // 222: berth.v1.OperatorService.GetDiagnostics:output_type -> berth.v1.Diagnostics
+	73,  // 223: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
+	75,  // 224: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
+	78,  // 225: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
+	80,  // 226: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
+	82,  // 227: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
+	84,  // 228: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
+	86,  // 229: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
+	153, // [153:230] is the sub-list for method output_type
+	76,  // [76:153] is the sub-list for method input_type
 	76,  // [76:76] is the sub-list for extension type_name
 	76,  // [76:76] is the sub-list for extension extendee
 	0,   // [0:76] is the sub-list for field type_name
@@ -7346,6 +7361,7 @@ func file_berth_v1_api_proto_init() {
 	file_berth_v1_machine_proto_init()
 	file_berth_v1_namespace_proto_init()
 	file_berth_v1_node_proto_init()
+	file_berth_v1_power_proto_init()
 	file_berth_v1_problem_proto_init()
 	file_berth_v1_queue_proto_init()
 	file_berth_v1_rebalance_proto_init()

@@ -741,6 +741,7 @@ const (
 	AllocService_GetAlloc_FullMethodName            = "/berth.v1.AllocService/GetAlloc"
 	AllocService_StopAlloc_FullMethodName           = "/berth.v1.AllocService/StopAlloc"
 	AllocService_MigrateAlloc_FullMethodName        = "/berth.v1.AllocService/MigrateAlloc"
+	AllocService_PowerAlloc_FullMethodName          = "/berth.v1.AllocService/PowerAlloc"
 	AllocService_SetAllocHealth_FullMethodName      = "/berth.v1.AllocService/SetAllocHealth"
 	AllocService_RestartAlloc_FullMethodName        = "/berth.v1.AllocService/RestartAlloc"
 	AllocService_SignalAlloc_FullMethodName         = "/berth.v1.AllocService/SignalAlloc"
@@ -775,7 +776,11 @@ type AllocServiceClient interface {
 	StopAlloc(ctx context.Context, in *StopAllocRequest, opts ...grpc.CallOption) (*StopAllocResponse, error)
 	// MigrateAlloc live-migrates an allocation. A successor is placed on another node and takes over
 	// the running tasks. The call fails if no node has capacity or the tasks cannot be migrated.
+	// A stopped VM is moved with its disks, and stays stopped.
 	MigrateAlloc(ctx context.Context, in *MigrateAllocRequest, opts ...grpc.CallOption) (*MigrateAllocResponse, error)
+	// PowerAlloc stops, starts or reboots a VM, and returns once the order is stored. A stopped VM keeps
+	// its allocation, disks and addresses, and holds no CPU, memory or devices.
+	PowerAlloc(ctx context.Context, in *PowerAllocRequest, opts ...grpc.CallOption) (*Alloc, error)
 	// SetAllocHealth sets the health of an allocation with health = "manual".
 	SetAllocHealth(ctx context.Context, in *SetAllocHealthRequest, opts ...grpc.CallOption) (*Alloc, error)
 	// RestartAlloc restarts tasks in place.
@@ -857,6 +862,16 @@ func (c *allocServiceClient) MigrateAlloc(ctx context.Context, in *MigrateAllocR
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(MigrateAllocResponse)
 	err := c.cc.Invoke(ctx, AllocService_MigrateAlloc_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *allocServiceClient) PowerAlloc(ctx context.Context, in *PowerAllocRequest, opts ...grpc.CallOption) (*Alloc, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Alloc)
+	err := c.cc.Invoke(ctx, AllocService_PowerAlloc_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1084,7 +1099,11 @@ type AllocServiceServer interface {
 	StopAlloc(context.Context, *StopAllocRequest) (*StopAllocResponse, error)
 	// MigrateAlloc live-migrates an allocation. A successor is placed on another node and takes over
 	// the running tasks. The call fails if no node has capacity or the tasks cannot be migrated.
+	// A stopped VM is moved with its disks, and stays stopped.
 	MigrateAlloc(context.Context, *MigrateAllocRequest) (*MigrateAllocResponse, error)
+	// PowerAlloc stops, starts or reboots a VM, and returns once the order is stored. A stopped VM keeps
+	// its allocation, disks and addresses, and holds no CPU, memory or devices.
+	PowerAlloc(context.Context, *PowerAllocRequest) (*Alloc, error)
 	// SetAllocHealth sets the health of an allocation with health = "manual".
 	SetAllocHealth(context.Context, *SetAllocHealthRequest) (*Alloc, error)
 	// RestartAlloc restarts tasks in place.
@@ -1143,6 +1162,9 @@ func (UnimplementedAllocServiceServer) StopAlloc(context.Context, *StopAllocRequ
 }
 func (UnimplementedAllocServiceServer) MigrateAlloc(context.Context, *MigrateAllocRequest) (*MigrateAllocResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method MigrateAlloc not implemented")
+}
+func (UnimplementedAllocServiceServer) PowerAlloc(context.Context, *PowerAllocRequest) (*Alloc, error) {
+	return nil, status.Error(codes.Unimplemented, "method PowerAlloc not implemented")
 }
 func (UnimplementedAllocServiceServer) SetAllocHealth(context.Context, *SetAllocHealthRequest) (*Alloc, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetAllocHealth not implemented")
@@ -1287,6 +1309,24 @@ func _AllocService_MigrateAlloc_Handler(srv interface{}, ctx context.Context, de
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AllocServiceServer).MigrateAlloc(ctx, req.(*MigrateAllocRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AllocService_PowerAlloc_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PowerAllocRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AllocServiceServer).PowerAlloc(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AllocService_PowerAlloc_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AllocServiceServer).PowerAlloc(ctx, req.(*PowerAllocRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1590,6 +1630,10 @@ var AllocService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "MigrateAlloc",
 			Handler:    _AllocService_MigrateAlloc_Handler,
+		},
+		{
+			MethodName: "PowerAlloc",
+			Handler:    _AllocService_PowerAlloc_Handler,
 		},
 		{
 			MethodName: "SetAllocHealth",

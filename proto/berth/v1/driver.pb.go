@@ -710,6 +710,7 @@ type DriverTask struct {
 	BestEffort      *DriverBestEffort    `protobuf:"bytes,140,opt,name=best_effort,json=bestEffort,proto3" json:"best_effort,omitempty"`
 	// As Job.namespace_id.
 	NamespaceId   string `protobuf:"bytes,300,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
+	Stopped       bool   `protobuf:"varint,60,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -959,6 +960,13 @@ func (x *DriverTask) GetNamespaceId() string {
 		return x.NamespaceId
 	}
 	return ""
+}
+
+func (x *DriverTask) GetStopped() bool {
+	if x != nil {
+		return x.Stopped
+	}
+	return false
 }
 
 // DriverBestEffort is drivers.BestEffort.
@@ -4061,7 +4069,7 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\"\n" +
 	"\fcapabilities\x18\x03 \x03(\tR\fcapabilities\"\x14\n" +
-	"\x12ProbeDriverRequest\"\xa6\n" +
+	"\x12ProbeDriverRequest\"\xc0\n" +
 	"\n" +
 	"\n" +
 	"DriverTask\x12\x0e\n" +
@@ -4100,7 +4108,8 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"\astandby\x18\x1d \x01(\v2\x17.berth.v1.DriverStandbyR\astandby\x12<\n" +
 	"\vbest_effort\x18\x8c\x01 \x01(\v2\x1a.berth.v1.DriverBestEffortR\n" +
 	"bestEffort\x12\"\n" +
-	"\fnamespace_id\x18\xac\x02 \x01(\tR\vnamespaceId\x1a6\n" +
+	"\fnamespace_id\x18\xac\x02 \x01(\tR\vnamespaceId\x12\x18\n" +
+	"\astopped\x18< \x01(\bR\astopped\x1a6\n" +
 	"\bEnvEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"6\n" +

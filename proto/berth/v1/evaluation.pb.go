@@ -1259,7 +1259,9 @@ type AllocChange struct {
 	// With desired: sets the allocation's not_migrated_reason.
 	NotMigratedReason string `protobuf:"bytes,25,opt,name=not_migrated_reason,json=notMigratedReason,proto3" json:"not_migrated_reason,omitempty"`
 	// Takes the allocation out of service, or returns it to service.
-	Standby       *bool `protobuf:"varint,26,opt,name=standby,proto3,oneof" json:"standby,omitempty"`
+	Standby *bool `protobuf:"varint,26,opt,name=standby,proto3,oneof" json:"standby,omitempty"`
+	// Replaces the power state, unless the stored sequence number is the same or higher.
+	Power         *Power `protobuf:"bytes,60,opt,name=power,proto3" json:"power,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1406,6 +1408,13 @@ func (x *AllocChange) GetStandby() bool {
 	return false
 }
 
+func (x *AllocChange) GetPower() *Power {
+	if x != nil {
+		return x.Power
+	}
+	return nil
+}
+
 // Mention accompanies a text that names objects, which can belong to other tenants. A caller who
 // cannot read them gets the anonymous text and no namespaces. It is stored from feature level 3.
 type Mention struct {
@@ -1466,7 +1475,7 @@ var File_berth_v1_evaluation_proto protoreflect.FileDescriptor
 
 const file_berth_v1_evaluation_proto_rawDesc = "" +
 	"\n" +
-	"\x19berth/v1/evaluation.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x19berth/v1/deployment.proto\x1a\x12berth/v1/job.proto\x1a\x18berth/v1/resources.proto\x1a\x13berth/v1/spec.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb8\x05\n" +
+	"\x19berth/v1/evaluation.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x19berth/v1/deployment.proto\x1a\x12berth/v1/job.proto\x1a\x14berth/v1/power.proto\x1a\x18berth/v1/resources.proto\x1a\x13berth/v1/spec.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb8\x05\n" +
 	"\n" +
 	"Evaluation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
@@ -1583,7 +1592,7 @@ const file_berth_v1_evaluation_proto_rawDesc = "" +
 	"\x03job\x18\x02 \x01(\tR\x03job\x12,\n" +
 	"\x06status\x18\x03 \x01(\x0e2\x14.berth.v1.Job.StatusR\x06status\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12#\n" +
-	"\rspec_revision\x18\x05 \x01(\x04R\fspecRevision\"\xd3\x05\n" +
+	"\rspec_revision\x18\x05 \x01(\x04R\fspecRevision\"\x80\x06\n" +
 	"\vAllocChange\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x126\n" +
 	"\adesired\x18\x02 \x01(\x0e2\x17.berth.v1.Alloc.DesiredH\x00R\adesired\x88\x01\x01\x12%\n" +
@@ -1606,7 +1615,8 @@ const file_berth_v1_evaluation_proto_rawDesc = "" +
 	"\n" +
 	"stop_cause\x18\x18 \x01(\x0e2\x19.berth.v1.Alloc.StopCauseB\x04\xf0\xe0\x18\x03R\tstopCause\x124\n" +
 	"\x13not_migrated_reason\x18\x19 \x01(\tB\x04\xf0\xe0\x18\x03R\x11notMigratedReason\x12#\n" +
-	"\astandby\x18\x1a \x01(\bB\x04\xf0\xe0\x18\x03H\x02R\astandby\x88\x01\x01B\n" +
+	"\astandby\x18\x1a \x01(\bB\x04\xf0\xe0\x18\x03H\x02R\astandby\x88\x01\x01\x12+\n" +
+	"\x05power\x18< \x01(\v2\x0f.berth.v1.PowerB\x04\xf0\xe0\x18\x04R\x05powerB\n" +
 	"\n" +
 	"\b_desiredB\t\n" +
 	"\a_statusB\n" +
@@ -1658,6 +1668,7 @@ var file_berth_v1_evaluation_proto_goTypes = []any{
 	(Alloc_Status)(0),             // 22: berth.v1.Alloc.Status
 	(*Assignment)(nil),            // 23: berth.v1.Assignment
 	(Alloc_StopCause)(0),          // 24: berth.v1.Alloc.StopCause
+	(*Power)(nil),                 // 25: berth.v1.Power
 }
 var file_berth_v1_evaluation_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Evaluation.trigger:type_name -> berth.v1.Evaluation.Trigger
@@ -1688,11 +1699,12 @@ var file_berth_v1_evaluation_proto_depIdxs = []int32{
 	16, // 25: berth.v1.AllocChange.reschedule_after:type_name -> google.protobuf.Timestamp
 	23, // 26: berth.v1.AllocChange.assignment:type_name -> berth.v1.Assignment
 	24, // 27: berth.v1.AllocChange.stop_cause:type_name -> berth.v1.Alloc.StopCause
-	28, // [28:28] is the sub-list for method output_type
-	28, // [28:28] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	25, // 28: berth.v1.AllocChange.power:type_name -> berth.v1.Power
+	29, // [29:29] is the sub-list for method output_type
+	29, // [29:29] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_evaluation_proto_init() }
@@ -1703,6 +1715,7 @@ func file_berth_v1_evaluation_proto_init() {
 	file_berth_v1_alloc_proto_init()
 	file_berth_v1_deployment_proto_init()
 	file_berth_v1_job_proto_init()
+	file_berth_v1_power_proto_init()
 	file_berth_v1_resources_proto_init()
 	file_berth_v1_spec_proto_init()
 	file_berth_v1_evaluation_proto_msgTypes[12].OneofWrappers = []any{}

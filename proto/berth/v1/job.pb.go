@@ -1704,7 +1704,9 @@ type Group struct {
 	// priority, and is evicted and requeued when the node needs them.
 	BestEffort bool `protobuf:"varint,140,opt,name=best_effort,json=bestEffort,proto3" json:"best_effort,omitempty"`
 	// Join the service mesh. The group needs a network namespace; the default mode is then "bridge".
-	Mesh          *Mesh `protobuf:"bytes,250,opt,name=mesh,proto3" json:"mesh,omitempty"`
+	Mesh *Mesh `protobuf:"bytes,250,opt,name=mesh,proto3" json:"mesh,omitempty"`
+	// When the group's VMs are stopped without a request.
+	Power         *PowerPolicy `protobuf:"bytes,61,opt,name=power,proto3" json:"power,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1966,6 +1968,13 @@ func (x *Group) GetBestEffort() bool {
 func (x *Group) GetMesh() *Mesh {
 	if x != nil {
 		return x.Mesh
+	}
+	return nil
+}
+
+func (x *Group) GetPower() *PowerPolicy {
+	if x != nil {
+		return x.Power
 	}
 	return nil
 }
@@ -3680,7 +3689,7 @@ var File_berth_v1_job_proto protoreflect.FileDescriptor
 
 const file_berth_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/mesh.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x85\x14\n" +
+	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/mesh.proto\x1a\x14berth/v1/power.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x85\x14\n" +
 	"\x03Job\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12-\n" +
 	"\tnamespace\x18\x02 \x01(\tB\x0f\xea\xe0\x18\v:\t\"default\"R\tnamespace\x127\n" +
@@ -3876,7 +3885,7 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\tvariables\x18\x04 \x03(\v2\".berth.v1.JobSource.VariablesEntryR\tvariables\x1a<\n" +
 	"\x0eVariablesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa9\x0e\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xdc\x0e\n" +
 	"\x05Group\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12&\n" +
 	"\x05count\x18\x02 \x01(\rB\v\xea\xe0\x18\a:\x011H\xc0\x84=H\x00R\x05count\x88\x01\x01\x12\x12\n" +
@@ -3936,7 +3945,8 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\fmax_parallel\x18I \x01(\rB\f\xea\xe0\x18\x04H\xc0\x84=\xf0\xe0\x18\x03R\vmaxParallel\x12&\n" +
 	"\vbest_effort\x18\x8c\x01 \x01(\bB\x04\xf0\xe0\x18\x03R\n" +
 	"bestEffort\x12)\n" +
-	"\x04mesh\x18\xfa\x01 \x01(\v2\x0e.berth.v1.MeshB\x04\xf0\xe0\x18\x03R\x04mesh\x1a7\n" +
+	"\x04mesh\x18\xfa\x01 \x01(\v2\x0e.berth.v1.MeshB\x04\xf0\xe0\x18\x03R\x04mesh\x121\n" +
+	"\x05power\x18= \x01(\v2\x15.berth.v1.PowerPolicyB\x04\xf0\xe0\x18\x04R\x05power\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\b\n" +
@@ -4204,9 +4214,10 @@ var file_berth_v1_job_proto_goTypes = []any{
 	(*Service)(nil),               // 53: berth.v1.Service
 	(*BackupPolicy)(nil),          // 54: berth.v1.BackupPolicy
 	(*Mesh)(nil),                  // 55: berth.v1.Mesh
-	(*VolumeSpec)(nil),            // 56: berth.v1.VolumeSpec
-	(*structpb.Struct)(nil),       // 57: google.protobuf.Struct
-	(*Resources)(nil),             // 58: berth.v1.Resources
+	(*PowerPolicy)(nil),           // 56: berth.v1.PowerPolicy
+	(*VolumeSpec)(nil),            // 57: berth.v1.VolumeSpec
+	(*structpb.Struct)(nil),       // 58: google.protobuf.Struct
+	(*Resources)(nil),             // 59: berth.v1.Resources
 }
 var file_berth_v1_job_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Job.type:type_name -> berth.v1.Job.Type
@@ -4270,45 +4281,46 @@ var file_berth_v1_job_proto_depIdxs = []int32{
 	5,  // 58: berth.v1.Group.checkpoint:type_name -> berth.v1.Checkpoint
 	54, // 59: berth.v1.Group.backup:type_name -> berth.v1.BackupPolicy
 	55, // 60: berth.v1.Group.mesh:type_name -> berth.v1.Mesh
-	56, // 61: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
-	57, // 62: berth.v1.Task.config:type_name -> google.protobuf.Struct
-	37, // 63: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
-	58, // 64: berth.v1.Task.resources:type_name -> berth.v1.Resources
-	42, // 65: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
-	46, // 66: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
-	26, // 67: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
-	33, // 68: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
-	38, // 69: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
-	23, // 70: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
-	46, // 71: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
-	24, // 72: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
-	25, // 73: berth.v1.Task.templates:type_name -> berth.v1.Template
-	18, // 74: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
-	22, // 75: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
-	21, // 76: berth.v1.Task.injected:type_name -> berth.v1.Injection
-	46, // 77: berth.v1.Injection.min_healthy_time:type_name -> google.protobuf.Duration
-	46, // 78: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
-	39, // 79: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
-	40, // 80: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
-	46, // 81: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
-	46, // 82: berth.v1.Template.splay:type_name -> google.protobuf.Duration
-	46, // 83: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
-	46, // 84: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
-	46, // 85: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
-	46, // 86: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
-	46, // 87: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
-	46, // 88: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
-	46, // 89: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
-	46, // 90: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
-	32, // 91: berth.v1.Network.ports:type_name -> berth.v1.Port
-	31, // 92: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
-	41, // 93: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
-	30, // 94: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
-	95, // [95:95] is the sub-list for method output_type
-	95, // [95:95] is the sub-list for method input_type
-	95, // [95:95] is the sub-list for extension type_name
-	95, // [95:95] is the sub-list for extension extendee
-	0,  // [0:95] is the sub-list for field type_name
+	56, // 61: berth.v1.Group.power:type_name -> berth.v1.PowerPolicy
+	57, // 62: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
+	58, // 63: berth.v1.Task.config:type_name -> google.protobuf.Struct
+	37, // 64: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
+	59, // 65: berth.v1.Task.resources:type_name -> berth.v1.Resources
+	42, // 66: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
+	46, // 67: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
+	26, // 68: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
+	33, // 69: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
+	38, // 70: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
+	23, // 71: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
+	46, // 72: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
+	24, // 73: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
+	25, // 74: berth.v1.Task.templates:type_name -> berth.v1.Template
+	18, // 75: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
+	22, // 76: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
+	21, // 77: berth.v1.Task.injected:type_name -> berth.v1.Injection
+	46, // 78: berth.v1.Injection.min_healthy_time:type_name -> google.protobuf.Duration
+	46, // 79: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
+	39, // 80: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
+	40, // 81: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
+	46, // 82: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
+	46, // 83: berth.v1.Template.splay:type_name -> google.protobuf.Duration
+	46, // 84: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
+	46, // 85: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
+	46, // 86: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
+	46, // 87: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
+	46, // 88: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
+	46, // 89: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
+	46, // 90: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
+	46, // 91: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
+	32, // 92: berth.v1.Network.ports:type_name -> berth.v1.Port
+	31, // 93: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
+	41, // 94: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
+	30, // 95: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
+	96, // [96:96] is the sub-list for method output_type
+	96, // [96:96] is the sub-list for method input_type
+	96, // [96:96] is the sub-list for extension type_name
+	96, // [96:96] is the sub-list for extension extendee
+	0,  // [0:96] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_job_proto_init() }
@@ -4318,6 +4330,7 @@ func file_berth_v1_job_proto_init() {
 	}
 	file_berth_v1_constraint_proto_init()
 	file_berth_v1_mesh_proto_init()
+	file_berth_v1_power_proto_init()
 	file_berth_v1_resources_proto_init()
 	file_berth_v1_scaling_proto_init()
 	file_berth_v1_service_proto_init()

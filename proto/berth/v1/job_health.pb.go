@@ -32,7 +32,7 @@ type JobHealth struct {
 	// "waiting": instances cannot be placed now.
 	// "failed": nothing runs, and nothing will be retried.
 	// "complete": a batch job has succeeded.
-	// "stopped": the job was stopped.
+	// "stopped": the job was stopped, or all of its VMs are.
 	State string `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
 	// Instances whose tasks are running without crash-looping, and whose readiness checks pass.
 	// Completed instances of a batch job also count.
@@ -49,8 +49,10 @@ type JobHealth struct {
 	// Warm standby instances, and the desired number. ready and desired exclude them.
 	Standby        uint32 `protobuf:"varint,8,opt,name=standby,proto3" json:"standby,omitempty"`
 	DesiredStandby uint32 `protobuf:"varint,9,opt,name=desired_standby,json=desiredStandby,proto3" json:"desired_standby,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Stopped VMs. ready and desired exclude them.
+	Stopped       uint32 `protobuf:"varint,60,opt,name=stopped,proto3" json:"stopped,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JobHealth) Reset() {
@@ -146,6 +148,13 @@ func (x *JobHealth) GetDesiredStandby() uint32 {
 	return 0
 }
 
+func (x *JobHealth) GetStopped() uint32 {
+	if x != nil {
+		return x.Stopped
+	}
+	return 0
+}
+
 // UnhealthyJob is a job that is crash-looping, failed or degraded.
 type UnhealthyJob struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -211,7 +220,7 @@ var File_berth_v1_job_health_proto protoreflect.FileDescriptor
 
 const file_berth_v1_job_health_proto_rawDesc = "" +
 	"\n" +
-	"\x19berth/v1/job_health.proto\x12\bberth.v1\x1a\x19berth/v1/evaluation.proto\"\x95\x02\n" +
+	"\x19berth/v1/job_health.proto\x12\bberth.v1\x1a\x19berth/v1/evaluation.proto\"\xaf\x02\n" +
 	"\tJobHealth\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x14\n" +
 	"\x05ready\x18\x02 \x01(\rR\x05ready\x12\x18\n" +
@@ -221,7 +230,8 @@ const file_berth_v1_job_health_proto_rawDesc = "" +
 	"\x04task\x18\x06 \x01(\tR\x04task\x128\n" +
 	"\x0ereason_mention\x18\a \x01(\v2\x11.berth.v1.MentionR\rreasonMention\x12\x18\n" +
 	"\astandby\x18\b \x01(\rR\astandby\x12'\n" +
-	"\x0fdesired_standby\x18\t \x01(\rR\x0edesiredStandby\"k\n" +
+	"\x0fdesired_standby\x18\t \x01(\rR\x0edesiredStandby\x12\x18\n" +
+	"\astopped\x18< \x01(\rR\astopped\"k\n" +
 	"\fUnhealthyJob\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\tR\x03job\x12+\n" +

@@ -460,7 +460,9 @@ type Assignment struct {
 	// Set if tasks holds the reduced amounts of a standby instance.
 	Standby *StandbyGrant `protobuf:"bytes,10,opt,name=standby,proto3" json:"standby,omitempty"`
 	// Set for best-effort work, whose tasks are granted no part of a cell.
-	BestEffort    *BestEffortGrant `protobuf:"bytes,140,opt,name=best_effort,json=bestEffort,proto3" json:"best_effort,omitempty"`
+	BestEffort *BestEffortGrant `protobuf:"bytes,140,opt,name=best_effort,json=bestEffort,proto3" json:"best_effort,omitempty"`
+	// The grant is that of a stopped VM: its tasks have no CPU, memory or devices.
+	Stopped       bool `protobuf:"varint,60,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -549,6 +551,13 @@ func (x *Assignment) GetBestEffort() *BestEffortGrant {
 		return x.BestEffort
 	}
 	return nil
+}
+
+func (x *Assignment) GetStopped() bool {
+	if x != nil {
+		return x.Stopped
+	}
+	return false
 }
 
 // BestEffortGrant is an allocation's part of Node.best_effort.
@@ -1195,7 +1204,7 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\x06policy\x18\x01 \x01(\tB3\xea\xe0\x18/2\x04none2\vbest-effort2\n" +
 	"restricted2\x06single:\x06\"none\"R\x06policy\x12O\n" +
 	"\x05align\x18\x02 \x03(\tB9\xea\xe0\x1852\x03cpu2\x06memory2\thugepages2\x03gpu2\x03nic:\x11[\"cpu\", \"memory\"]R\x05align\x12\x1c\n" +
-	"\x05cells\x18\x03 \x01(\rB\x06\xea\xe0\x18\x02H@R\x05cells\"\x8b\x03\n" +
+	"\x05cells\x18\x03 \x01(\rB\x06\xea\xe0\x18\x02H@R\x05cells\"\xab\x03\n" +
 	"\n" +
 	"Assignment\x12)\n" +
 	"\x05tasks\x18\x01 \x03(\v2\x13.berth.v1.TaskGrantR\x05tasks\x12)\n" +
@@ -1208,7 +1217,8 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\astandby\x18\n" +
 	" \x01(\v2\x16.berth.v1.StandbyGrantB\x04\xf0\xe0\x18\x03R\astandby\x12A\n" +
 	"\vbest_effort\x18\x8c\x01 \x01(\v2\x19.berth.v1.BestEffortGrantB\x04\xf0\xe0\x18\x03R\n" +
-	"bestEffort\"M\n" +
+	"bestEffort\x12\x1e\n" +
+	"\astopped\x18< \x01(\bB\x04\xf0\xe0\x18\x04R\astopped\"M\n" +
 	"\x0fBestEffortGrant\x12\x1b\n" +
 	"\tcpu_milli\x18\x01 \x01(\rR\bcpuMilli\x12\x1d\n" +
 	"\n" +

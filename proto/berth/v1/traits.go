@@ -24,6 +24,7 @@ type driverTraits interface {
 	restartsInPlace() bool
 	usesVFIO() bool
 	hasVirtualCPUs() bool
+	canStop() bool
 }
 
 // knownDrivers lists the built-in drivers. Any other driver has defaultTraits.

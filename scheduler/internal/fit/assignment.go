@@ -17,7 +17,7 @@ type Builder struct {
 func (s *Builder) Build(c *Choice, m *topology.Machine, address string) *berthv1.Assignment {
 	if c.Cell < 0 {
 		return &berthv1.Assignment{Tasks: s.exact(c), Ports: s.ports(c, address), DiskMib: s.Request.DiskMiB, WholeNode: s.Request.WholeNode, Volumes: s.Request.Volumes,
-			BestEffort: s.Request.bestEffortGrant()}
+			BestEffort: s.Request.bestEffortGrant(), Stopped: s.Request.Stopped}
 	}
 	if len(s.Request.Ports) > 0 {
 		return &berthv1.Assignment{Tasks: s.inCell(m.Cells[c.Cell].ID), Ports: s.ports(c, address), DiskMib: s.Request.DiskMiB, WholeNode: s.Request.WholeNode, Volumes: s.Request.Volumes}

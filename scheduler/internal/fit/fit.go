@@ -55,7 +55,7 @@ func (x *Fitter) Fit(u *topology.Usage, req *Request) (*Choice, bool) {
 		return nil, false
 	}
 	x.choice.Cell = -1
-	if req.BestEffort.Any() {
+	if req.BestEffort.Any() || req.Stopped {
 		return x.grantBestEffort(u, req)
 	}
 	spans := false // no single cell suffices

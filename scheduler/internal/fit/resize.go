@@ -75,6 +75,9 @@ type taskCell struct {
 // recorded before new cores are picked, so that no task takes the cores of another task.
 func (r *resizer) assignment(old *berthv1.Assignment) (*berthv1.Assignment, error) {
 	to := proto.CloneOf(old)
+	if r.req.Stopped {
+		return to, nil
+	}
 	parts := make([][]taskCell, len(r.req.Tasks))
 	for i := range r.req.Tasks {
 		t := &r.req.Tasks[i]

@@ -25,7 +25,7 @@ func (req *Request) Verify(m *topology.Machine, n *berthv1.Node, proposed *berth
 	case len(proposed.GetTasks()) != len(req.Tasks):
 		return nil, invalid("assignment.tasks", "%d tasks have a grant, but the group has %d", len(proposed.GetTasks()), len(req.Tasks))
 	}
-	out := &berthv1.Assignment{Ports: ports, DiskMib: proposed.GetDiskMib(), WholeNode: proposed.GetWholeNode(), Volumes: req.Volumes, BestEffort: req.bestEffortGrant()}
+	out := &berthv1.Assignment{Ports: ports, DiskMib: proposed.GetDiskMib(), WholeNode: proposed.GetWholeNode(), Volumes: req.Volumes, BestEffort: req.bestEffortGrant(), Stopped: req.Stopped}
 	c := verifier{req: req, m: m, cells: map[int]*Need{}, taken: map[string]bool{}}
 	for i := range req.Tasks {
 		t := &req.Tasks[i]

@@ -99,7 +99,7 @@ func (s *Sampler) read(ctx context.Context, alloc *berthv1.Alloc) reading {
 	defer cancel()
 	stats, _ := s.Allocs.Stats(ctx, alloc.GetId()) // fails only if the allocation was just deleted
 	now := time.Now()
-	return reading{at: now, started: now, tasks: stats.GetTasks(), standby: alloc.GetStandby()}
+	return reading{at: now, started: now, tasks: stats.GetTasks(), standby: alloc.GetStandby() || alloc.Dormant()}
 }
 
 func (s *Sampler) sampleHost(ctx context.Context, elapsed time.Duration) *berthv1.NodeSample {

@@ -52,7 +52,7 @@ func (a *Autoscaler) observe(view *state.View, job *berthv1.Job, g *berthv1.Grou
 // would hide a broken version, and a slow starter would never get to answer.
 func noneReady(view *state.View, job *berthv1.Job, g *berthv1.Group) (placed bool) {
 	for row := range view.AllocRowsByJob(job.GetNamespace(), job.GetName()) {
-		if row.Group() != g.GetName() || !row.Wanted() || row.Terminal() || row.Standby() {
+		if row.Group() != g.GetName() || !row.Wanted() || row.Terminal() || row.Standby() || row.Dormant() {
 			continue
 		}
 		ready := row.Status() != berthv1.Alloc_pending

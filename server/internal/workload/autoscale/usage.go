@@ -24,7 +24,7 @@ type instance struct {
 // runningInstances returns the instances that can carry load. Pending and unplaced ones carry none.
 func (a *Autoscaler) runningInstances(view *state.View, job *berthv1.Job, g *berthv1.Group, now time.Time) (all []instance) {
 	for row := range view.AllocRowsByJob(job.GetNamespace(), job.GetName()) {
-		if row.Group() != g.GetName() || !row.Wanted() || row.Terminal() || row.Status() == berthv1.Alloc_pending || row.Standby() {
+		if row.Group() != g.GetName() || !row.Wanted() || row.Terminal() || row.Status() == berthv1.Alloc_pending || row.Standby() || row.Dormant() {
 			continue
 		}
 		var in instance

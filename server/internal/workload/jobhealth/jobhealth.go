@@ -42,7 +42,7 @@ func Derive(in Input) (health *berthv1.JobHealth, expires time.Time) {
 		return ofParent(in.View, job), time.Time{}
 	}
 	t := tallyOf(in)
-	health = &berthv1.JobHealth{Ready: t.ready, Desired: t.desired, Standby: t.standby, DesiredStandby: t.desiredStandby}
+	health = &berthv1.JobHealth{Ready: t.ready, Desired: t.desired, Standby: t.standby, DesiredStandby: t.desiredStandby, Stopped: t.stopped}
 	t.decide(health)
 	if len(health.GetReason()) > maxReason {
 		health.Reason = strings.ToValidUTF8(health.GetReason()[:maxReason], "") + "..."
@@ -109,6 +109,8 @@ func (t *tally) decideWithoutFaults(h *berthv1.JobHealth) {
 		h.State, h.Reason = berthv1.JobStarting, cmp.Or(t.awaitedGroup(), "instances are being scheduled")
 	case t.perNode() && t.desired == 0:
 		h.State, h.Reason = berthv1.JobWaiting, "no node is eligible"
+	case t.stopped > 0 && t.desired == 0:
+		h.State, h.Reason = berthv1.JobHealthStopped, "every VM is stopped"
 	case t.completed > 0 && t.completed == t.desired && !t.toCompletion() && evaluated:
 		h.State = berthv1.JobComplete
 	default:

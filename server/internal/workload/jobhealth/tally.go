@@ -2,6 +2,7 @@ package jobhealth
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -12,6 +13,7 @@ import (
 type tally struct {
 	Input
 	ready, desired          uint32
+	stopped                 uint32 // stopped VMs, which are not desired
 	standby, desiredStandby uint32 // warm and desired standby instances
 	exhausted               uint32 // instances that failed and are not retried
 	completed               uint32 // instances that exited successfully and are not replaced
@@ -123,8 +125,16 @@ func (f finding) replaces(other finding) bool {
 
 // count adds a group's instances to the totals.
 func (t *tally) count(g groupTally) {
-	var active uint32
+	var active, stopped, starting uint32
 	for _, f := range g.instances {
+		if a := f.alloc; a.Dormant() && a.GetStatus() == berthv1.Alloc_running && (f.level < faulty || isAtRest(a)) {
+			if a.PoweredOff() {
+				stopped++
+			} else {
+				starting++ // it waits for resources, like an instance that is not placed
+			}
+			continue
+		}
 		if f.ready {
 			g.Ready++
 		}
@@ -142,15 +152,22 @@ func (t *tally) count(g groupTally) {
 	}
 	found := uint32(len(g.instances))
 	desired := max(g.GetWanted(), found) // a system job's count omits the instances that have exited
-	missing := desired - found
+	missing := desired - found + starting
 	if g.GetWantedStandby() > 0 { // a woken instance may stand in for another
 		desired, g.Ready = g.GetWanted(), min(g.GetReady(), g.GetWanted())
 	}
+	desired, t.stopped = desired-min(desired, stopped), t.stopped+stopped
 	t.standby, t.desiredStandby = t.standby+g.GetStandby(), t.desiredStandby+g.GetWantedStandby()
 	if limit := t.Job.GroupNamed(g.GetGroup()).GetMaxParallel(); limit > 0 {
 		missing = min(missing, limit-min(limit, active))
 	}
 	t.ready, t.desired, t.missing = t.ready+g.GetReady(), t.desired+desired, t.missing+missing
+}
+
+// isAtRest reports whether a dormant allocation's tasks are shutting down or off, and not failing to
+// prepare the disks.
+func isAtRest(a *berthv1.Alloc) bool {
+	return !a.Stopped() || slices.ContainsFunc(a.GetTasks(), func(t *berthv1.TaskState) bool { return t.GetCondition() == berthv1.ConditionStopped })
 }
 
 // consider keeps the worst finding. Ties are broken by name, so that the reason is stable.

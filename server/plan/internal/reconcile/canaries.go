@@ -28,7 +28,7 @@ func (r *reconciler) canariesFor(g *group) int {
 	hasOld := false
 	for _, a := range g.live {
 		switch {
-		case a.GetCanary():
+		case a.GetCanary(), a.Dormant():
 		case r.updatesWithoutDisruption(g, a):
 			return 0
 		default:

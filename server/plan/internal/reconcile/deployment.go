@@ -140,7 +140,7 @@ func (r *reconciler) countHealth(g *group) {
 		}
 		placed++
 		switch {
-		case a.GetHealth() == berthv1.Alloc_unhealthy || r.missedDeadline(g, a):
+		case !a.Stopped() && (a.GetHealth() == berthv1.Alloc_unhealthy || r.missedDeadline(g, a)):
 			unhealthy++
 			ro.unhealthy = a
 		case isHealthy(a):
@@ -172,9 +172,9 @@ func (r *reconciler) countHealth(g *group) {
 	r.updateProgressDeadline(g, progress, ro.complete || r.held(g) || r.betweenPeriods() || ready && !state.GetPromoted() && !ro.analyzing)
 }
 
-// isHealthy reports whether an instance is running and healthy.
+// isHealthy reports whether an instance is running and healthy, or is a stopped VM with its disks.
 func isHealthy(a *berthv1.Alloc) bool {
-	return a.GetHealth() == berthv1.Alloc_healthy && a.GetStatus() == berthv1.Alloc_running
+	return (a.GetHealth() == berthv1.Alloc_healthy || a.Stopped()) && a.GetStatus() == berthv1.Alloc_running
 }
 
 // undecidedSince returns when an instance's health became undecided: at its placement, or at an update

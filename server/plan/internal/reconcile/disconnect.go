@@ -48,6 +48,8 @@ func (r *reconciler) waitFor(g *group, a *berthv1.Alloc) nodeWait {
 	}
 	wait := r.defaultWait(node)
 	switch {
+	case r.waitsForDisks(a):
+		wait.lostAt = down.Add(indefinitely)
 	case g.spec.GetStateful() != nil:
 	case g.keepsDisks():
 		wait.lostAt = latest(wait.lostAt, down.Add(berthv1.DefaultHostGrace))

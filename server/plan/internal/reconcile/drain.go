@@ -137,7 +137,7 @@ func (r *reconciler) disruptable(g *group, live []*berthv1.Alloc, count int) int
 	}
 	up := 0
 	for _, a := range live {
-		if r.inService(g, a) {
+		if a.Dormant() || r.inService(g, a) {
 			up++
 		}
 	}
@@ -214,6 +214,8 @@ func (a *Ask) StopReason(spec *berthv1.Job) string {
 	switch {
 	case a.Stays != "":
 		return reasonDrained + "; " + a.Stays
+	case a.Wakes && a.Previous.Stopped():
+		return reasonCannotStart
 	case a.Wakes:
 		return reasonCannotWake
 	case a.Moves:

@@ -41,6 +41,8 @@ type group struct {
 	wait *groupWait
 	// held caches the result of reconciler.held.
 	held *bool
+	// power maps each index to its instance's latest power state. It is nil if no instance has one.
+	power map[uint32]*berthv1.Power
 	// standby is the number of standby instances, and standbyAsked the number of asks for them.
 	standby, standbyAsked int
 }
@@ -54,6 +56,7 @@ func (r *reconciler) classify(a *berthv1.Alloc) {
 	}
 	a = r.enforcePeriod(g, r.enforceDeadline(g, a))
 	g.canary = g.canary || a.GetCanary()
+	g.notePower(a)
 	if g.keepsDisks() {
 		g.heads[a.GetIndex()] = lineage.Later(g.heads[a.GetIndex()], a)
 		g.ran[a.GetIndex()] = g.ran[a.GetIndex()] || a.Ran()

@@ -75,7 +75,8 @@ type Result struct {
 	Changes []*berthv1.AllocChange
 	// Asks are the instances to be placed.
 	Asks []Ask
-	// Reductions are the allocations that get the reduced grant of a standby instance.
+	// Reductions are the allocations that get the reduced grant of a standby instance, or that of a
+	// stopped VM if they have halted.
 	Reductions []*berthv1.Alloc
 	// Deployment is the updated deployment of the newest version, or nil if it is unchanged.
 	Deployment *berthv1.Deployment
@@ -126,7 +127,9 @@ type Ask struct {
 	Canary bool
 	// Standby is set if the instance starts out of service. It then preempts nothing.
 	Standby bool
-	// Wakes is set, with Resizes, if Previous is a standby instance that returns to service.
+	// Power is the instance's power state, or nil. If it is off, the instance is placed as a stopped VM.
+	Power *berthv1.Power
+	// Wakes is set if Previous is a standby instance or a stopped VM that returns to service.
 	Wakes bool
 	// Moves is set if Previous is replaced because its node is draining.
 	Moves bool

@@ -18,7 +18,8 @@ func (r *reconciler) reconcileInstances(g *group) {
 	live, unreported := r.resolveReconnected(g)
 	live = r.stopExcess(g, live, unreported, &indexes)
 	r.reinstate(g, live)
-	live = r.drain(g, live, count)
+	live, dormant := r.extractDormant(g, live)
+	live = r.drain(g, live, max(0, count-dormant))
 	r.handleDisconnected(g, &indexes)
 	r.handleExited(g, &indexes)
 	live = r.assignRoles(g, live, count)
@@ -34,7 +35,7 @@ func (r *reconciler) reconcileInstances(g *group) {
 	if g.standby > 0 {
 		r.updateWithStandby(g, live, count)
 	} else {
-		r.updateAll(g, live, count) // last, because missing instances count against its budget
+		r.updateAll(g, live, count-dormant) // last, because missing instances count against its budget
 	}
 }
 

@@ -176,6 +176,8 @@ func MigrationObstacle(job *berthv1.Job, version func(uint64) *berthv1.Job, g *b
 		return problem.New(problem.Unsupported, "alloc_id", "%s belongs to a %s job, which has one instance on every node", a.Name(), t)
 	case a.GetJobVersion() != job.GetVersion():
 		return obstacle(problem.Conflict, "it runs version %d of the job and is being replaced by version %d", a.GetJobVersion(), job.GetVersion())
+	case a.Dormant():
+		return problem.New(problem.Conflict, "alloc_id", "%s is being stopped or started", a.Name()).WithRemedy("wait until it is stopped or running")
 	case a.GetStandby():
 		return obstacle(problem.Unsupported, "it is on standby")
 	case g.GetGang() || job.GetGang():

@@ -46,8 +46,8 @@ func (r *reconciler) askForNew(g *group, index uint32) {
 		r.ask(g, ask)
 		return
 	}
-	if n := len(r.result.Asks); n > 0 && g.heads[index] == nil {
-		if last := &r.result.Asks[n-1]; last.Group == g.placementVersion() && !last.Canary && last.Standby == g.isStandby(index) && last.Previous == nil && last.Node == "" && last.Index+uint32(last.Count) == index {
+	if n := len(r.result.Asks); n > 0 && g.heads[index] == nil && g.powerOf(index) == nil {
+		if last := &r.result.Asks[n-1]; last.Group == g.placementVersion() && !last.Canary && last.Standby == g.isStandby(index) && last.Power == nil && last.Previous == nil && last.Node == "" && last.Index+uint32(last.Count) == index {
 			last.Count++
 			g.countAsk(last)
 			r.waiting++
@@ -79,7 +79,8 @@ func (r *reconciler) ask(g *group, ask Ask) {
 	if g.base != nil && !ask.Canary {
 		ask.Group, ask.Job = g.placementVersion(), g.base
 	}
-	ask.Standby = g.isStandby(ask.Index) && !ask.Canary && !ask.Incoming
+	r.inheritPower(g, &ask)
+	ask.Standby = g.isStandby(ask.Index) && !ask.Canary && !ask.Incoming && !ask.Power.GetOff() && !ask.Wakes
 	r.result.Asks = append(r.result.Asks, ask)
 	g.countAsk(&ask)
 	if !ask.Replaces && !ask.Incoming {

@@ -22,7 +22,8 @@ type ordinal struct {
 	exited  *berthv1.Alloc // the newest allocation, if it exited on its own
 	last    *berthv1.Alloc // the newest allocation without a successor
 	holder  *berthv1.Alloc // another allocation that may still be running
-	ready   bool           // current is available
+	ready   bool           // current is available, or dormant
+	dormant bool           // current is not powered on, and has been reconciled
 }
 
 // reconcileStateful reconciles a stateful group.
@@ -50,7 +51,8 @@ func (r *reconciler) ordinals(g *group, count int) []ordinal {
 		default:
 			r.live++
 			list[a.GetIndex()].current = a
-			list[a.GetIndex()].ready = r.available(g, a)
+			list[a.GetIndex()].dormant = r.reconcilePower(g, a)
+			list[a.GetIndex()].ready = list[a.GetIndex()].dormant || r.available(g, a)
 		}
 	}
 	r.stopLast(g, excess, reasonCount)
@@ -166,6 +168,7 @@ func (r *reconciler) replace(g *group, list []ordinal) {
 		switch {
 		case o.current == nil:
 			settled = false
+		case o.dormant:
 		case r.draining(o.current) && r.drainDue(o.current):
 			r.live--
 			r.stop(g, o.current, reasonDrainDue)

@@ -101,7 +101,7 @@ func (r *reconciler) step(g *group, version uint64) step {
 //   - The priority, pool, architectures, constraints, affinities, spreads and tolerations. They
 //     select the node, which must pass the new ones.
 //   - The group's count, max_parallel, gang settings, scaling bounds and disruption budget, and its
-//     update, checkpoint, reschedule, restart and disconnect policies.
+//     update, checkpoint, reschedule, restart, power and disconnect policies.
 //   - The security groups, allowed addresses, limits and DSCP values of attachments, which OVN applies.
 //   - Services and checks, which the agent adopts while the tasks run.
 //   - A task's restart policy, kill signal and kill timeout, which the agent reads when it needs
@@ -159,7 +159,7 @@ func runtimeFields(g *berthv1.Group) *berthv1.Group {
 	}
 	c.Count, c.Gang, c.Constraints, c.Affinities, c.Spreads = nil, false, nil, nil, nil
 	c.Restart, c.Reschedule, c.OnDisconnect, c.Disruption, c.Tolerations = nil, nil, fence, nil, nil
-	c.Backup, c.StandbyCount = nil, nil
+	c.Backup, c.StandbyCount, c.Power = nil, nil, nil
 	c.Ephemeral, c.GangRestart, c.Checkpoint, c.MaxParallel = false, false, nil, 0
 	c.Update, c.Scaling, c.Stateful, c.Services = nil, nil, nil, nil
 	for _, a := range c.GetNetwork().GetAttachments() {
