@@ -118,16 +118,21 @@ var permissions = map[string]rule{
 	"BackupService/VerifyBackup":  onBackup(acl.Storage).or(acl.Backup),
 	"BackupService/StageBackup":   onBackup(acl.Storage),
 	"BackupService/RestoreAlloc":  onBackup(acl.Storage),
-	"BackupService/CaptureImages": onBackup(acl.Storage | acl.ImageWrite),
+	"BackupService/CaptureImages": onBackup(acl.Storage), // the handler authorizes the destination
 
 	"BackupService/ListStoredBackups":  listing(acl.Read).or(acl.Backup),
 	"BackupService/AdoptBackups":       onAllData(),
 	"BackupService/VerifyBackupTarget": everywhere(acl.ClusterWrite).or(acl.Backup),
 
-	"ImageService/ListImages":  inCluster(acl.ClusterRead),
-	"ImageService/GetImage":    inCluster(acl.ClusterRead),
-	"ImageService/ImportImage": inCluster(acl.ImageWrite),
-	"ImageService/DeleteImage": inCluster(acl.ImageWrite),
+	// The handlers omit the images of namespaces that the caller cannot read. They require image-write
+	// to change a shared image, and image-push to change one of a namespace.
+	"ImageService/ListImages":      inCluster(acl.ClusterRead),
+	"ImageService/GetImage":        inCluster(acl.ClusterRead),
+	"ImageService/ListCloudImages": authenticated(),
+	"ImageService/ImportImage":     inNamespace(acl.ImagePush).or(acl.ImageWrite),
+	"ImageService/DownloadImage":   inNamespace(acl.ImagePush).or(acl.ImageWrite),
+	"ImageService/DeleteImage":     inNamespace(acl.ImagePush).or(acl.ImageWrite),
+	"ImageService/MoveImage":       inCluster(acl.ImageWrite),
 
 	"ImageService/PrefetchImage":  prefetching(),
 	"AgentService/FindPeers":      peerOnly(identity.Node),
