@@ -91,6 +91,7 @@ type Client struct {
 	Schedulers   berthv1.SchedulerServiceClient
 	Status       berthv1.StatusServiceClient
 	Usage        berthv1.UsageServiceClient
+	VMs          berthv1.VMServiceClient
 
 	conn      *grpc.ClientConn
 	namespace string
@@ -155,6 +156,7 @@ func withServices(conn *grpc.ClientConn, cfg Config) *Client {
 		Backups:      berthv1.NewBackupServiceClient(conn),
 		Reservations: berthv1.NewReservationServiceClient(conn),
 		Usage:        berthv1.NewUsageServiceClient(conn),
+		VMs:          berthv1.NewVMServiceClient(conn),
 		Resources:    berthv1.NewResourceServiceClient(conn),
 		Deployments:  berthv1.NewDeploymentServiceClient(conn),
 		Services:     berthv1.NewServiceServiceClient(conn),

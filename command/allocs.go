@@ -18,7 +18,7 @@ import (
 func (a *app) allocCommands() *cobra.Command {
 	cmd := a.Group("alloc", "Inspect and control allocations", "",
 		cli.ListOf(a.allocStatus(), "List allocations"), a.allocStatus(), a.allocLogs(), a.allocExec(), a.allocStop(), a.allocStartEmpty(), a.allocMigrate(), a.allocRestart(), a.allocSignal(), a.allocFS(),
-		a.allocConsole(), a.allocScreenshot(), a.allocSnapshots(), a.allocExport(), a.allocClone(), a.allocBackups())
+		a.allocConsole(), a.allocSetLogin(), a.allocScreenshot(), a.allocSnapshots(), a.allocExport(), a.allocClone(), a.allocBackups())
 	cmd.AddCommand(a.allocControls()...)
 	return cmd
 }

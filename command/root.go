@@ -25,7 +25,7 @@ type section struct {
 func (a *app) sections() []section {
 	list := func(commands ...*cobra.Command) []*cobra.Command { return commands }
 	return []section{
-		{"Common commands", list(a.jobRun(), a.statusCommand(), a.psCommand(), a.topCommand(), a.jobLogs(), a.jobExec(), a.jobRestart(), a.jobStop(), a.explainCommand())},
+		{"Common commands", list(a.jobRun(), a.statusCommand(), a.psCommand(), a.topCommand(), a.jobLogs(), a.jobExec(), a.sshCommand(), a.portForwardCommand(), a.jobRestart(), a.jobStop(), a.explainCommand())},
 		{"Declared configuration", list(a.applyCommand(), a.getCommand(), a.describeCommand(), a.deleteCommand(), packs.Commands(a.App))},
 		{"Workloads", list(a.jobCommands(), a.allocCommands(), a.deploymentCommands(), a.sidecarCommands(), a.serviceCommands(), a.meshCommands(), network.Commands(a.App))},
 		{"Data", list(a.varCommands(), a.certificateCommands(), a.volumeCommands(), a.backupCommands(), a.imageCommands(), a.recycleCommands())},

@@ -146,7 +146,7 @@ func insideAlloc(needs, inherited acl.Capability) rule {
 		}
 		job := rpc.JobOfAlloc(c.api.store.View(), alloc)
 		group := job.GroupNamed(alloc.GetGroup())
-		if group == nil || job.GetOwner() != "" { // an owned job receives secrets that its spec does not show
+		if group == nil || job.GetOwner() != "" && !job.OwnedByVM() { // other owned jobs receive secrets that their specs do not show
 			return c.require(inherited, alloc.GetNamespace(), "")
 		}
 		return c.AuthorizeGroup(alloc.GetNamespace(), group, inherited)
