@@ -94,11 +94,12 @@ dev: build ## Run a server and an agent in one process on loopback; tasks need r
 demo: build ## Run jobs, a container and a VM on a local cluster, and recover from failures
 	@hack/need curl curl
 	@hack/need pgrep procps
+	@hack/need ssh openssh-client
 	@for need in 'qemu-system-x86_64 qemu-system-x86' 'qemu-img qemu-utils'; do hack/need $$need || echo 'the demo shows no virtual machine'; done
 	@hack/need containerd containerd runc
 	$(GO) build -o $(BUILD)/hello ./examples/hello
 	$(GO) run ./hack/image -o $(BUILD)/hello.tar -file /hello=$(BUILD)/hello
-	$(GO) run ./hack/guest $(BUILD)/tiny.img || rm -f $(BUILD)/tiny.img
+	$(GO) run ./hack/guest -ssh $(BUILD)/tiny.img || rm -f $(BUILD)/tiny.img
 	BERTH_BINARY=$(abspath $(BUILD)/berth) ./e2e/demo/demo.sh
 
 # The guest takes its host name from the config drive and shows a login prompt.
@@ -411,7 +412,7 @@ browser:
 utilities:
 	@status=0; for need in 'gcc gcc libc6-dev' 'busybox busybox-static' 'ip iproute2' 'lstopo-no-graphics hwloc-nox' 'python3 python3' \
 		'curl curl' 'openssl openssl' 'bzip2 bzip2' 'xz xz-utils' 'zstd zstd' 'sfdisk fdisk' 'mke2fs e2fsprogs' 'mtype mtools' \
-		'minisign minisign' 'mkfs.xfs xfsprogs' 'restic restic' 'tcpdump tcpdump'; do hack/need $$need || status=1; done; exit $$status
+		'minisign minisign' 'mkfs.xfs xfsprogs' 'restic restic' 'tcpdump tcpdump' 'ssh openssh-client'; do hack/need $$need || status=1; done; exit $$status
 
 # The dependencies of make test, other than QEMU.
 .PHONY: components

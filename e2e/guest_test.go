@@ -43,6 +43,7 @@ func isFile(path string) bool {
 //
 //	guest kernel                          sets KERNEL and INITRD
 //	guest disk amd64 x.raw 'poweroff -f'  a disk whose guest runs the commands; iso creates a CD
+//	guest ssh x.raw                       the same with a network, an SSH server and the guest agent
 //	guest debian                          sets DEBIAN to a disk; only in the full suite
 //	guest sector x.raw text               a disk that prints text and powers off; stays keeps running
 func cmdGuest(ts *testscript.TestScript, _ bool, args []string) {
@@ -70,6 +71,12 @@ func cmdGuest(ts *testscript.TestScript, _ bool, args []string) {
 		ts.Setenv("DEBIAN", guest.DebianFor(c.t))
 	case "disk":
 		ts.Check(build(args[1]).Disk(ctx, ts.MkAbs(args[2]), args[3:]...))
+	case "ssh":
+		g, err := build(runtime.GOARCH).WithSSH(ctx)
+		if err != nil {
+			c.t.Skipf("cannot build a guest: %v", err)
+		}
+		ts.Check(g.Disk(ctx, ts.MkAbs(args[1]), append(guest.SSHCommands(), args[2:]...)...))
 	case "iso":
 		ts.Check(build(args[1]).ISO(ctx, ts.MkAbs(args[2]), args[3:]...))
 	case "sector", "stays":

@@ -16,7 +16,7 @@ show_container() {
 # The VM parts are left out where the guest image could not be built.
 tiny=$PWD/.build/tiny.img
 marker="kept-$RANDOM"
-run_vm() { "$berth" job run -wait "${limit}s" -var image="$tiny" "$@" examples/vm.hcl; }
+run_vm() { "$berth" job run -wait "${limit}s" -var image="$tiny" -var ssh_key="$(cat "$dir/key.pub")" "$@" examples/vm.hcl; }
 
 # guest_prints COMMAND TEXT types a command on the VM's console and looks for TEXT in the output.
 guest_prints() {
@@ -37,11 +37,14 @@ check_marker() {
 start_vm() {
   [ -e "$tiny" ] || return 0
   say "a VM boots in the background"
+  ssh-keygen -q -t ed25519 -N '' -f "$dir/key"
   run_vm -detach
 }
 
 show_vm_updates() {
   [ -e "$tiny" ] || return 0
+  say "ssh reaches the VM through the API"
+  XDG_STATE_HOME=$dir "$berth" ssh -wait "${limit}s" -i "$dir/key" -o IdentitiesOnly=yes -o BatchMode=yes vm -- 'echo "   $(id -un) on $(uname -sr)"' </dev/null
   say "the VM keeps its data through an update and a stop"
   until_true guest_prints "echo $marker | dd of=/dev/vdb conv=sync,fsync" '1+0 records out'
   note "the guest wrote $marker to its data disk"

@@ -1,5 +1,6 @@
 // Command guest writes a disk image with a tiny Linux that prints a greeting on its console and
-// runs shell commands: guest FILE [COMMAND...]. With -debian, it builds the Debian image for make
+// runs shell commands: guest FILE [COMMAND...]. With -ssh, the guest first configures its network and
+// starts an SSH server and the guest agent. With -debian, it builds the Debian image for make
 // test-guests, which takes minutes, and prints its path. See package drivers/qemu/guest.
 package main
 
@@ -14,13 +15,17 @@ import (
 )
 
 func main() {
-	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "usage: guest FILE [COMMAND...]  or  guest -debian")
+	args, ssh := os.Args[1:], len(os.Args) > 1 && os.Args[1] == "-ssh"
+	if ssh {
+		args = args[1:]
+	}
+	if len(args) == 0 {
+		fmt.Fprintln(os.Stderr, "usage: guest [-ssh] FILE [COMMAND...]  or  guest -debian")
 		os.Exit(64)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	if os.Args[1] == "-debian" {
+	if args[0] == "-debian" {
 		path, err := guest.BuildDebian(ctx)
 		if err != nil {
 			fmt.Fprintln(os.Stderr, "guest:", err)
@@ -29,14 +34,18 @@ func main() {
 		fmt.Println(path)
 		return
 	}
-	if err := write(ctx, os.Args[1], os.Args[2:]); err != nil {
+	if err := write(ctx, args[0], ssh, args[1:]); err != nil {
 		fmt.Fprintln(os.Stderr, "guest:", err)
 		os.Exit(1)
 	}
 }
 
-func write(ctx context.Context, path string, commands []string) error {
+func write(ctx context.Context, path string, ssh bool, commands []string) error {
 	g, err := guest.Build(ctx, runtime.GOARCH)
+	if err == nil && ssh {
+		g, err = g.WithSSH(ctx)
+		commands = append(guest.SSHCommands(), commands...)
+	}
 	if err != nil {
 		return err
 	}

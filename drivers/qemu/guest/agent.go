@@ -22,38 +22,45 @@ var agentPackages = []string{
 // the test if the guest cannot be built.
 func (g *Guest) WithAgent(t testing.TB) *Guest {
 	t.Helper()
-	extended := *g
-	extended.dir = filepath.Join(g.dir, "agent")
-	extended.Initrd = filepath.Join(extended.dir, "initrd")
-	if err := buildOnce(extended.dir, func(part string) error { return g.addAgent(t.Context(), filepath.Join(part, "initrd")) }); err != nil {
+	extended, err := g.extend(t.Context(), "agent", agentPackages, addAgent)
+	if err != nil {
 		t.Skipf("no guest with an agent: %v", err)
 	}
-	return &extended
+	return extended
 }
 
-// addAgent writes the guest's initramfs followed by a second archive. The kernel unpacks both.
-func (g *Guest) addAgent(ctx context.Context, path string) error {
-	packages := filepath.Join(filepath.Dir(g.dir), g.Arch+"-agent-packages")
-	if err := buildOnce(packages, func(part string) error { return debs.Unpack(ctx, g.Arch, part, agentPackages...) }); err != nil {
-		return err
-	}
-	initrd, err := os.ReadFile(g.Initrd)
-	if err != nil {
-		return err
-	}
-	out := bytes.NewBuffer(initrd)
-	a := &archive{w: out}
-	a.dir("lib")
-	a.dir("lib64")
-	found := map[string]bool{}
-	if err := a.program("bin/qemu-ga", filepath.Join(packages, "usr", "sbin", "qemu-ga"), packages, found); err != nil {
-		return err
-	}
-	a.end()
-	if a.err != nil {
-		return a.err
-	}
-	return os.WriteFile(path, out.Bytes(), 0o644)
+// addFunc adds files from the unpacked packages to an archive. found holds the libraries that the archive has.
+type addFunc func(a *archive, packages string, found map[string]bool) error
+
+func addAgent(a *archive, packages string, found map[string]bool) error {
+	return a.program("bin/qemu-ga", filepath.Join(packages, "usr", "sbin", "qemu-ga"), packages, found)
+}
+
+// extend returns the guest with a second archive after its initramfs. The kernel unpacks both. name is the cache key.
+func (g *Guest) extend(ctx context.Context, name string, debian []string, add addFunc) (*Guest, error) {
+	extended, dir := *g, filepath.Join(g.dir, name)
+	extended.Initrd = filepath.Join(dir, "initrd")
+	return &extended, buildOnce(dir, func(part string) error {
+		packages := filepath.Join(filepath.Dir(g.dir), g.Arch+"-"+name+"-packages")
+		if err := buildOnce(packages, func(part string) error { return debs.Unpack(ctx, g.Arch, part, debian...) }); err != nil {
+			return err
+		}
+		initrd, err := os.ReadFile(g.Initrd)
+		if err != nil {
+			return err
+		}
+		out := bytes.NewBuffer(initrd)
+		a := &archive{w: out}
+		a.dir("lib")
+		a.dir("lib64")
+		if err := add(a, packages, map[string]bool{}); err != nil {
+			return err
+		}
+		if a.end(); a.err != nil {
+			return a.err
+		}
+		return os.WriteFile(filepath.Join(part, "initrd"), out.Bytes(), 0o644)
+	})
 }
 
 // program adds a program or library, and the libraries that it is linked with, from packages.
