@@ -7,8 +7,8 @@ import (
 	"github.com/berthd/berth/internal/testkit/suite"
 )
 
-// TestTenantImages checks that a tenant can import and clone, and that its disks stay private.
-func TestTenantImages(t *testing.T) {
+// TestImageTenants checks that a tenant can import and clone, and that its disks stay private.
+func TestImageTenants(t *testing.T) {
 	suite.Full(t)
 	if runtime.GOARCH != "amd64" {
 		t.Skip("needs amd64")
