@@ -39,7 +39,7 @@ func (a *Agent) vmsOf(alloc string) (all []manager.VM) {
 	for _, name := range info.Tasks {
 		d, task, _ := a.runner.Running(alloc, name) // no driver unless it has started
 		if user, ok := drivers.As[drivers.VolumeUser](d, drivers.CapVolumes); ok {
-			all = append(all, manager.VM{VolumeUser: user, ID: task.ID})
+			all = append(all, manager.VM{VolumeUser: user, ID: task.ID, Task: name})
 		}
 	}
 	return all

@@ -21,3 +21,33 @@ type VolumeUser interface {
 	// incomplete mirror first. If the VM already uses the copy, SwitchVolume cancels any mirror.
 	SwitchVolume(ctx context.Context, id string, to Volume) error
 }
+
+// VolumeSnapshotter is an optional extension of a VolumeUser that is a Snapshotter, for snapshots that include
+// volumes. The plugin protocol does not carry it.
+type VolumeSnapshotter interface {
+	// SnapshotWith takes a snapshot of the VM's own disks at the instant at which it calls with.Take, and reports
+	// whether there were any. It replaces a snapshot that has with.ID.
+	SnapshotWith(ctx context.Context, id string, req *SnapshotRequest, with *SnapshotVolumes) (ownDisks bool, err error)
+	// RevertWith powers the VM off, calls replace, and boots the VM unless it was stopped. With ownDisks, it also
+	// reverts those to the named snapshot, even if it is interrupted after it has called replace.
+	RevertWith(ctx context.Context, id, name string, ownDisks bool, replace func() error) error
+	// SnapshotParts describes the results of Snapshots, by name.
+	SnapshotParts(ctx context.Context, id string) (map[string]SnapshotPart, error)
+}
+
+// SnapshotVolumes is the part of a snapshot that the pools take.
+type SnapshotVolumes struct {
+	ID string
+	// Copies are empty files for the volumes of the same Name. A running VM fills them before it pauses.
+	Copies []Volume
+	// Take snapshots the volumes while the VM does no I/O. copied reports whether Copies equal their volumes.
+	Take func(copied bool) error
+}
+
+// SnapshotPart is the part of a snapshot that is on a VM's own disks.
+type SnapshotPart struct {
+	// ID is SnapshotVolumes.ID, or empty if the snapshot has no volumes.
+	ID string
+	// Disks is empty if an earlier release took the snapshot.
+	Disks []string
+}

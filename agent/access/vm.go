@@ -104,8 +104,16 @@ func (s *Server) snapshots(ctx context.Context, order *berthv1.StreamOrder) (*be
 		return nil, err
 	}
 	resp := &berthv1.ListAllocSnapshotsResponse{}
+	var parts map[string]drivers.SnapshotPart
+	if d, ok := p.(drivers.VolumeSnapshotter); ok {
+		if parts, err = d.SnapshotParts(ctx, task.ID); err != nil {
+			return nil, err
+		}
+	}
 	for _, snapshot := range list {
-		resp.Snapshots = append(resp.Snapshots, snapshotToProto(snapshot))
+		entry := snapshotToProto(snapshot)
+		entry.Id, entry.Disks = parts[snapshot.Name].ID, parts[snapshot.Name].Disks
+		resp.Snapshots = append(resp.Snapshots, entry)
 	}
 	return &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Snapshots{Snapshots: resp}}, nil
 }

@@ -142,11 +142,13 @@ func (p *preparer) run(ctx context.Context) (_ *prepared, err error) {
 		err = p.createFiles(ctx)
 	} else {
 		err = withLease(ctx, p.t, p.progress, func(ctx context.Context) error {
-			// An interrupted restore can change the identity and the disks' sizes.
-			if err := restoreFromIndex(ctx, p.t); err != nil {
-				return err
-			}
-			return p.createFiles(ctx)
+			return withState(ctx, p.t, func() error {
+				// An interrupted restore can change the identity and the disks' sizes.
+				if err := restoreFromIndex(ctx, p.t); err != nil {
+					return err
+				}
+				return p.createFiles(ctx)
+			})
 		})
 		p.d.releaseLease(p.t)
 	}

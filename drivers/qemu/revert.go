@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/qemu/image"
@@ -17,48 +18,62 @@ import (
 
 // Revert implements drivers.Snapshotter.
 func (d *Driver) Revert(ctx context.Context, id string, name string) error {
-	return d.revert(ctx, id, name, true)
+	return d.revert(ctx, id, &revertRequest{name: name, ownDisks: true, memory: true})
 }
 
 // RevertDisks implements drivers.DiskReverter.
 func (d *Driver) RevertDisks(ctx context.Context, id string, name string) error {
-	return d.revert(ctx, id, name, false)
+	return d.revert(ctx, id, &revertRequest{name: name, ownDisks: true})
 }
 
-// revert checks everything that it can before it changes the VM. memory selects whether to load the
-// snapshot's memory, if it has any.
-func (d *Driver) revert(ctx context.Context, id, name string, memory bool) error {
-	t, mon, done, err := d.lockForSnapshot(ctx, id)
+type revertRequest struct {
+	name string
+	// ownDisks is set if the VM's own disks are in the snapshot. memory loads its memory, if it has any.
+	ownDisks, memory bool
+	// replaceVolumes, unless nil, reverts the volumes while the VM has no process.
+	replaceVolumes func() error
+}
+
+// revert checks everything that it can before it changes the VM.
+func (d *Driver) revert(ctx context.Context, id string, req *revertRequest) error {
+	t, done, err := d.lockTask(ctx, id)
 	if err != nil {
 		return err
 	}
 	defer done()
-	index, e, err := t.committedSnapshot(name)
+	mon, closeDisks, err := t.openDisks(ctx)
 	if err != nil {
 		return err
 	}
+	closeDisks = sync.OnceFunc(closeDisks)
+	defer closeDisks()
 	r, err := t.started()
 	if err != nil {
 		return err
 	}
-	disks, err := snapshotDisks(r.Machine)
+	index, err := t.snapshots()
 	if err != nil {
 		return err
 	}
-	if err := snapshot.CheckComplete(ctx, mon, disks, qcow2Disks(r.Machine, true), e); err != nil {
-		return asProblem(ctx, err)
-	}
-	if memory = memory && e.Memory; memory {
-		if err := checkSameHardware(r.Machine, e); err != nil {
+	name, e := req.name, &snapshot.Entry{}
+	var disks []snapshot.Disk
+	if req.ownDisks {
+		if index, e, err = t.committedSnapshot(name); err != nil {
 			return err
 		}
+		if disks, err = t.revertedBy(ctx, mon, r.Machine, e, req); err != nil {
+			return err
+		}
+		index.Revert, index.RevertDisks = e.Name, snapshot.Names(disks) // saved only by a restart
 	}
 	if err := dropAllMarks(ctx, mon); err != nil {
 		return asProblem(ctx, err)
 	}
-	index.Revert, index.RevertDisks = e.Name, snapshot.Names(disks) // saved only by a restart
-	restart := func() error { return t.restartFrom(ctx, index, "restarted from snapshot "+e.Name) }
-	if !memory {
+	restart := func() error { return t.restartWith(ctx, index, "restarted from snapshot "+name, req.replaceVolumes) }
+	if t.stopped() {
+		closeDisks()
+		return t.revertStopped(ctx, index, req)
+	} else if !req.memory || !e.Memory {
 		return restart()
 	}
 	if _, err := t.update(func(r *record) { r.Paused, r.Why = false, "" }); err != nil {
@@ -73,6 +88,55 @@ func (d *Driver) revert(ctx context.Context, id, name string, memory bool) error
 	}
 	t.watchers.setState(stateRunning, "reverted to snapshot "+name)
 	return asProblem(ctx, growLive(ctx, mon, r.Machine))
+}
+
+// revertedBy returns the VM's own disks that a revert changes. A disk that was added since keeps its data, unless
+// the guest would resume with a memory that does not know it.
+func (t *task) revertedBy(ctx context.Context, mon *qmp.Monitor, m *machine.Machine, e *snapshot.Entry, req *revertRequest) ([]snapshot.Disk, error) {
+	if e.ID != "" && req.replaceVolumes == nil {
+		return nil, problem.New(problem.Conflict, "name", "snapshot %q includes volumes, which this request would not revert", e.Name).WithRemedy("upgrade the servers")
+	}
+	disks, err := snapshotDisks(m)
+	if err != nil {
+		return nil, err
+	}
+	resumes := req.memory && e.Memory && !t.stopped()
+	if kept := slices.DeleteFunc(slices.Clone(disks), func(d snapshot.Disk) bool { return !e.MayInclude(d.Name) }); !resumes && len(kept) > 0 {
+		disks = kept
+	}
+	if err := snapshot.CheckComplete(ctx, mon, disks, qcow2Disks(m, true), e); err != nil {
+		return nil, asProblem(ctx, err)
+	}
+	if resumes {
+		err = checkSameHardware(m, e)
+	}
+	return disks, err
+}
+
+// revertStopped reverts a stopped VM, whose disks are not open.
+func (t *task) revertStopped(ctx context.Context, index *snapshot.Index, req *revertRequest) error {
+	err := t.saveSnapshotIndex(index)
+	if err == nil {
+		err = t.revertVolumes(req.replaceVolumes)
+	}
+	if err == nil {
+		err = t.redefineStopped(ctx)
+	}
+	if err == nil {
+		t.watchers.emit("reverted to snapshot " + req.name)
+	}
+	return err
+}
+
+// revertVolumes calls replace, which may be nil, and lets the state volume prevail afterwards.
+func (t *task) revertVolumes(replace func() error) error {
+	if replace == nil {
+		return nil
+	}
+	if err := distrustState(t.latest); err != nil {
+		return err
+	}
+	return replace()
 }
 
 // checkSameHardware refuses to load a snapshot's memory into a VM whose hardware has changed.
@@ -113,6 +177,11 @@ func growLive(ctx context.Context, mon *qmp.Monitor, m *machine.Machine) error {
 // restartFrom boots the VM from the disks that index selects. Once the index is saved, any later
 // start restores those disks first. The caller holds the operation lock.
 func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, event string) error {
+	return t.restartWith(ctx, index, event, nil)
+}
+
+// restartWith is like restartFrom, and calls replaceVolumes, unless it is nil, while the VM has no process.
+func (t *task) restartWith(ctx context.Context, index *snapshot.Index, event string, replaceVolumes func() error) error {
 	r, err := t.started()
 	if err != nil {
 		return err
@@ -121,7 +190,12 @@ func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, event str
 		return err
 	}
 	if err = t.releaseQEMU(ctx); err == nil {
-		err = withLease(ctx, t.latest, nil, func(ctx context.Context) error { return t.replaceDisks(ctx, r) })
+		err = t.revertVolumes(replaceVolumes)
+	}
+	if err == nil {
+		err = withLease(ctx, t.latest, nil, func(ctx context.Context) error {
+			return withState(ctx, t.latest, func() error { return t.replaceDisks(ctx, r) })
+		})
 	}
 	if err != nil {
 		t.supervise(nil) // the supervisor detects that QEMU has exited
@@ -205,6 +279,9 @@ func restoreFromIndex(ctx context.Context, spec *drivers.Task) error {
 			return err
 		}
 		if err := snapshot.RevertOffline(ctx, disks, e.Tag()); err != nil {
+			return err
+		}
+		if err := unpackState(spec, e.State); err != nil {
 			return err
 		}
 	}

@@ -31,44 +31,64 @@ func (d *Driver) Snapshot(ctx context.Context, id string, req *drivers.SnapshotR
 	if err := t.pruneSnapshots(ctx, mon); err != nil {
 		return nil, err
 	}
-	return t.takeSnapshot(ctx, mon, req)
+	return t.takeSnapshot(ctx, mon, req, nil)
 }
 
-// lockForSnapshot takes the disk lock and the operation lock of a running task, until done is
-// called.
-func (d *Driver) lockForSnapshot(ctx context.Context, id string) (t *task, mon *qmp.Monitor, done func(), err error) {
+// lockTask takes the disk lock and the operation lock of a task, until done is called.
+func (d *Driver) lockTask(ctx context.Context, id string) (t *task, done func(), err error) {
 	if t, err = d.task(id); err != nil {
-		return nil, nil, nil, err
+		return nil, nil, err
 	}
 	unlock, err := t.lockDisks()
 	if err != nil {
-		return nil, nil, nil, err
+		return nil, nil, err
 	}
 	release, err := t.acquire(ctx)
 	if err != nil {
 		unlock()
-		return nil, nil, nil, err
+		return nil, nil, err
 	}
 	done = func() {
 		release()
 		t.recheck()
 		unlock()
 	}
-	if mon, err = t.monitor(ctx); err != nil {
-		done()
-		return nil, nil, nil, err
+	// A running VM finishes an interrupted revert when it restarts.
+	if index, _ := t.snapshots(); t.stopped() && index.Revert != "" { // the caller reports an unreadable index
+		if err := t.redefineStopped(ctx); err != nil {
+			done()
+			return nil, nil, err
+		}
 	}
-	return t, mon, done, nil
+	return t, done, nil
 }
 
-// takeSnapshot creates and commits a snapshot. The caller holds the operation lock.
-func (t *task) takeSnapshot(ctx context.Context, mon *qmp.Monitor, req *drivers.SnapshotRequest) (*drivers.Snapshot, error) {
+// lockForSnapshot is like lockTask, and also opens the disks.
+func (d *Driver) lockForSnapshot(ctx context.Context, id string) (t *task, mon *qmp.Monitor, done func(), err error) {
+	t, unlock, err := d.lockTask(ctx, id)
+	if err != nil {
+		return nil, nil, nil, err
+	}
+	mon, closeDisks, err := t.openDisks(ctx)
+	if err != nil {
+		unlock()
+		return nil, nil, nil, err
+	}
+	return t, mon, func() { closeDisks(); unlock() }, nil
+}
+
+func errSnapshotExists(name string) error {
+	return problem.New(problem.Conflict, "name", "snapshot %q already exists", name).WithRemedy("delete it, or use another name")
+}
+
+// takeSnapshot creates and commits a snapshot. with may be nil. The caller holds the operation lock.
+func (t *task) takeSnapshot(ctx context.Context, mon *qmp.Monitor, req *drivers.SnapshotRequest, with *drivers.SnapshotVolumes) (*drivers.Snapshot, error) {
 	index, err := t.snapshots()
 	if err != nil {
 		return nil, err
 	}
 	if index.Find(req.Name) != nil {
-		return nil, problem.New(problem.Conflict, "name", "snapshot %q already exists", req.Name).WithRemedy("delete it, or use another name")
+		return nil, errSnapshotExists(req.Name)
 	}
 	r, err := t.started()
 	if err != nil {
@@ -81,11 +101,17 @@ func (t *task) takeSnapshot(ctx context.Context, mon *qmp.Monitor, req *drivers.
 	e := &snapshot.Entry{Snapshot: drivers.Snapshot{
 		Name: req.Name, Description: req.Description, At: time.Now(), Memory: req.Memory, Consistent: req.Consistent,
 	}, Type: r.Machine.Type, Disks: snapshot.Names(disks)}
+	if with != nil {
+		e.ID = with.ID
+	}
 	if req.Memory {
+		if t.stopped() {
+			return nil, problem.New(problem.Conflict, "memory", "a stopped VM has no memory to save").WithRemedy("take the snapshot without memory")
+		}
 		// The saved page cache would not match a volume that has changed since.
 		if i := slices.IndexFunc(r.Machine.Volumes(), func(v *machine.AttachedVolume) bool { return !v.ReadOnly }); i >= 0 {
 			return nil, problem.New(problem.Unsupported, "memory", "a snapshot with memory cannot include volume %q", r.Machine.Volumes()[i].Name).
-				WithRemedy("take a snapshot without memory, and one of the volume")
+				WithRemedy("take the snapshot without memory")
 		}
 		if err := checkStateSavable(r); err != nil {
 			return nil, err
@@ -96,7 +122,7 @@ func (t *task) takeSnapshot(ctx context.Context, mon *qmp.Monitor, req *drivers.
 	if err := t.saveSnapshotIndex(index); err != nil {
 		return nil, err
 	}
-	if err := t.saveSnapshot(ctx, mon, disks, e); err != nil {
+	if err := t.saveSnapshot(ctx, mon, disks, e, with); err != nil {
 		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), qmpTimeout)
 		defer cancel()
 		return nil, errors.Join(asProblem(ctx, err), t.pruneSnapshots(cleanupCtx, mon))
@@ -114,20 +140,24 @@ func (t *task) takeSnapshot(ctx context.Context, mon *qmp.Monitor, req *drivers.
 }
 
 // saveSnapshot makes QEMU snapshot all disks atomically.
-func (t *task) saveSnapshot(ctx context.Context, mon *qmp.Monitor, disks []snapshot.Disk, e *snapshot.Entry) error {
+func (t *task) saveSnapshot(ctx context.Context, mon *qmp.Monitor, disks []snapshot.Disk, e *snapshot.Entry, with *drivers.SnapshotVolumes) (err error) {
 	// A disk that was detached when a snapshot of this name was deleted still has its tag.
 	if err := snapshot.Delete(ctx, mon, disks, e.Tag()); err != nil {
 		return err
 	}
 	if e.Memory {
 		// Unflushed data is part of the saved memory, so no freeze is needed.
-		return snapshot.SaveVM(ctx, mon, disks, e.Tag())
+		if err = snapshot.SaveVM(ctx, mon, disks, e.Tag()); err == nil {
+			e.State, err = packState(t.spec)
+		}
+		return err
 	}
-	save := func() error { return snapshot.SaveDisks(ctx, mon, disks, e.Tag()) }
-	if e.Consistent {
-		return t.whileFrozen(ctx, save)
-	}
-	return save()
+	return t.atOneInstant(ctx, mon, e.Consistent, with, func() (err error) {
+		if err = snapshot.SaveDisks(ctx, mon, disks, e.Tag()); err == nil {
+			e.State, err = packState(t.spec)
+		}
+		return err
+	})
 }
 
 // Snapshots implements drivers.Snapshotter.
@@ -177,7 +207,8 @@ func snapshotDisks(m *machine.Machine) ([]snapshot.Disk, error) {
 	}
 	disks := qcow2Disks(m, false)
 	if volumes := m.Volumes(); len(disks) == 0 && len(volumes) > 0 {
-		return nil, errOnlyVolumes(volumes[0])
+		return nil, problem.New(problem.Unsupported, "disk", "the VM has no disk of its own, and the request does not include volume %q", volumes[0].Name).
+			WithRemedy("a snapshot needs a writable disk, and with volumes also feature level 4")
 	}
 	if len(disks) == 0 {
 		return nil, problem.New(problem.Unsupported, "config.disk", "the VM has no disk that can hold a snapshot").

@@ -68,6 +68,12 @@ func (t *task) recoverInterrupted(ctx context.Context, mon *qmp.Monitor) {
 	if err := t.recoverHotplug(ctx, mon); err != nil && ctx.Err() == nil {
 		t.d.log.Error("cannot resolve an interrupted hotplug", "task", t.id, "error", err)
 	}
+	if release, ok := t.tryAcquire(); ok { // otherwise the mirrors may be those of a new snapshot
+		if err := t.closeSnapshotCopies(ctx, mon); err != nil && ctx.Err() == nil {
+			t.d.log.Error("cannot end the copies of an interrupted snapshot", "task", t.id, "error", err)
+		}
+		release()
+	}
 	index, err := t.snapshots()
 	if err != nil || !index.HasUncommitted() {
 		return
@@ -79,5 +85,15 @@ func (t *task) recoverInterrupted(ctx context.Context, mon *qmp.Monitor) {
 	defer release()
 	if err := t.pruneSnapshots(ctx, mon); err != nil && ctx.Err() == nil {
 		t.d.log.Error("cannot roll back an interrupted snapshot", "task", t.id, "error", err)
+	}
+}
+
+// tryAcquire takes the operation lock if it is free.
+func (t *task) tryAcquire() (release func(), ok bool) {
+	select {
+	case t.opLock <- struct{}{}:
+		return func() { <-t.opLock }, true
+	default:
+		return nil, false
 	}
 }

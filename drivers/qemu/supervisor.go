@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/berthd/berth/drivers"
@@ -30,6 +31,10 @@ type supervisor struct {
 	resumed    time.Time     // the last attempt to resume after a full disk; used only by run
 	// volumeError is the last reported I/O error of a volume; used only by run.
 	volumeError string
+
+	// stateful is the latest version of the task that has a state volume. hasState is closed when it is first set.
+	stateful atomic.Pointer[drivers.Task]
+	hasState chan struct{}
 }
 
 // supervise starts the supervisor. The task must not have one.
@@ -37,7 +42,7 @@ func (t *task) supervise(p *process) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &supervisor{
 		t: t, console: newConsole(t.dir, t.spec), process: p, cancel: cancel, done: make(chan struct{}),
-		connected: make(chan struct{}), checkCh: make(chan struct{}, 1),
+		connected: make(chan struct{}), checkCh: make(chan struct{}, 1), hasState: make(chan struct{}),
 	}
 	t.mu.Lock()
 	t.supervisor = s
@@ -77,6 +82,7 @@ func (s *supervisor) run(ctx context.Context) {
 	var helpers sync.WaitGroup
 	helpers.Go(func() { s.console.run(ctx) })
 	helpers.Go(func() { s.pollGuest(ctx) })
+	helpers.Go(func() { s.watchState(ctx) })
 	exit := s.watchVM(ctx)
 	if exit != nil {
 		if s.mon != nil && exit.Signal == 0 {
@@ -96,6 +102,7 @@ func (s *supervisor) run(ctx context.Context) {
 		s.mon.Close()
 	}
 	if exit != nil {
+		s.saveFinalState()
 		s.t.setExit(exit)
 	}
 	s.t.mu.Lock()
@@ -186,12 +193,12 @@ func (s *supervisor) checkStatus(ctx context.Context) (*drivers.Exit, error) {
 		return nil, nil
 	}
 	status, err := s.mon.Status(ctx)
-	select {
-	case s.t.opLock <- struct{}{}:
-	default:
+	release, ok := s.t.tryAcquire()
+	if !ok {
 		return nil, err // an operation is in progress, and triggers another check when it finishes
 	}
-	defer func() { <-s.t.opLock }()
+	defer release()
+	s.noteState()
 	if exit := s.checkPostCopy(ctx); exit != nil || err != nil {
 		return exit, err
 	}

@@ -25,6 +25,9 @@ func (d *Driver) MirrorVolume(ctx context.Context, id string, to drivers.Volume)
 	if err != nil {
 		return err
 	}
+	if isState, err := t.moveState(ctx, to, false); isState {
+		return err
+	}
 	mon, done, err := t.openDisks(ctx)
 	if err != nil {
 		return err
@@ -87,6 +90,9 @@ func awaitMirror(ctx context.Context, mon *qmp.Monitor, job string, states ...st
 func (d *Driver) SwitchVolume(ctx context.Context, id string, to drivers.Volume) error {
 	t, err := d.task(id)
 	if err != nil {
+		return err
+	}
+	if isState, err := t.moveState(ctx, to, true); isState {
 		return err
 	}
 	_, done, err := t.openDisks(ctx) // the mirror of a stopped VM ends with its QEMU

@@ -41,43 +41,29 @@ func (s allocService) SnapshotAlloc(ctx context.Context, q *berthv1.SnapshotAllo
 	if len(q.GetDescription()) > maxDescription {
 		return nil, problem.New(problem.Invalid, "description", "the description is longer than %d bytes", maxDescription)
 	}
-	q = proto.CloneOf(q)
-	frame, err := s.a.backend.RequestAlloc(ctx, &q.AllocId, &q.Task, rpc.OneTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Snapshot{Snapshot: q}})
-	if err != nil {
-		return nil, err
-	}
-	return rpc.CheckResponse(frame.GetSnapshot())
+	return s.a.features.Storage.SnapshotVM(ctx, q)
 }
 
 func (s allocService) ListAllocSnapshots(ctx context.Context, q *berthv1.ListAllocSnapshotsRequest) (*berthv1.ListAllocSnapshotsResponse, error) {
-	q = proto.CloneOf(q)
-	frame, err := s.a.backend.RequestAlloc(ctx, &q.AllocId, &q.Task, rpc.OneTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_ListSnapshots{ListSnapshots: q}})
-	if err != nil {
-		return nil, err
-	}
-	return rpc.CheckResponse(frame.GetSnapshots())
+	return s.a.features.Storage.VMSnapshots(ctx, q)
 }
 
 func (s allocService) RevertAlloc(ctx context.Context, q *berthv1.RevertAllocRequest) (*berthv1.RevertAllocResponse, error) {
 	if err := rpc.CheckSnapshotName(q.GetName()); err != nil {
 		return nil, err
 	}
-	// request reports an unknown allocation, after waiting for this server to catch up.
+	// RevertVM reports an unknown allocation.
 	if err := storage.CheckUnprotectedDisks(s.a.store.View(), q.GetAllocId(), "revert"); problem.Is(err, problem.Denied) {
 		return nil, err
 	}
-	q = proto.CloneOf(q)
-	_, err := s.a.backend.RequestAlloc(ctx, &q.AllocId, &q.Task, rpc.OneTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Revert{Revert: q}})
-	return &berthv1.RevertAllocResponse{}, err
+	return s.a.features.Storage.RevertVM(ctx, q)
 }
 
 func (s allocService) DeleteAllocSnapshot(ctx context.Context, q *berthv1.DeleteAllocSnapshotRequest) (*berthv1.DeleteAllocSnapshotResponse, error) {
 	if err := rpc.CheckSnapshotName(q.GetName()); err != nil {
 		return nil, err
 	}
-	q = proto.CloneOf(q)
-	_, err := s.a.backend.RequestAlloc(ctx, &q.AllocId, &q.Task, rpc.OneTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_DeleteSnapshot{DeleteSnapshot: q}})
-	return &berthv1.DeleteAllocSnapshotResponse{}, err
+	return &berthv1.DeleteAllocSnapshotResponse{}, s.a.features.Storage.DeleteVMSnapshot(ctx, q)
 }
 
 // maxDescription limits a snapshot's description, in bytes.

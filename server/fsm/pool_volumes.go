@@ -18,6 +18,26 @@ import (
 // the claim fails its revision check.
 
 func (a *applier) changePoolVolume(cmd *berthv1.PoolVolumeChanged) error {
+	var checked []*berthv1.Volume
+	for _, change := range append([]*berthv1.PoolVolumeChanged{cmd}, cmd.GetAlso()...) {
+		if err := a.checkPoolVolume(change, checked); err != nil {
+			return err
+		}
+		checked = append(checked, change.GetVolume())
+	}
+	for i, next := range checked {
+		stored := volumerules.Stored(a, next)
+		if i == 0 && cmd.GetRemove() {
+			next = nil
+		}
+		a.replacePoolVolume(stored, next)
+	}
+	a.deductVolumes()
+	return nil
+}
+
+// checkPoolVolume checks a change that follows the replacement of other records in the same entry.
+func (a *applier) checkPoolVolume(cmd *berthv1.PoolVolumeChanged, earlier []*berthv1.Volume) error {
 	next := cmd.GetVolume()
 	if next.GetSpec() == nil || next.GetState().GetId() == "" {
 		return problem.New(problem.Invalid, "volume", "the volume has no spec or no ID")
@@ -27,13 +47,9 @@ func (a *applier) changePoolVolume(cmd *berthv1.PoolVolumeChanged) error {
 		return problem.New(problem.Conflict, "check_revision", "volume %q was changed concurrently", next.GetName()).WithRemedy("try again")
 	}
 	if cmd.GetRemove() {
-		next = nil
-	} else if err := cmp.Or(volumerules.CheckChange(a, stored, next), volumerules.CheckWriters(a, stored, next), checkVolumeKey(a.Keyring(), next)); err != nil {
-		return err
+		return nil
 	}
-	a.replacePoolVolume(stored, next)
-	a.deductVolumes()
-	return nil
+	return cmp.Or(volumerules.CheckChange(volumerules.After(a, earlier), stored, next), volumerules.CheckWriters(a, stored, next), checkVolumeKey(a.Keyring(), next))
 }
 
 // replacePoolVolume replaces a record, whose key may change. Either version may be nil.

@@ -138,6 +138,17 @@ type Snapshotter interface {
 	Revert(ctx context.Context, img Image, s Snapshot) error
 }
 
+// Copier is a Snapshotter whose snapshots are copies of a file, so that nothing may write during Snapshot.
+type Copier interface {
+	// BeginCopy returns a file of the image's size that has only its first headerBytes, for the caller to fill.
+	// It returns "" if Snapshot is quick, or takes less space. DeleteSnapshot discards the file.
+	BeginCopy(ctx context.Context, img Image, headerBytes int64) (path string, err error)
+	// CommitCopy turns that file into a snapshot.
+	CommitCopy(ctx context.Context, img Image, name string) error
+	// CheckRevert returns an error if the snapshot is missing, or if the pool has no space for Revert.
+	CheckRevert(ctx context.Context, img Image, s Snapshot) error
+}
+
 // Surveyor is a Snapshotter that can list and measure its snapshots.
 type Surveyor interface {
 	// Survey is like Stat, and also describes the image's snapshots.

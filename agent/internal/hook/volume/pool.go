@@ -19,7 +19,7 @@ func poolClaim(t *hook.Task, grant *berthv1.VolumeGrant, running bool) manager.C
 	c := manager.Claim{Alloc: t.ID, Name: grant.GetName(), Access: grant.GetAccess(), Incoming: t.Assigned.GetIncoming(), Fail: t.Fail}
 	if i := slices.Index(claimsOf(t), grant); i >= 0 && i < len(t.Group.GetVolumes()) {
 		c.Label = t.Group.GetVolumes()[i].GetName()
-		c.Fill = !running && hasImage(t, c.Label)
+		c.Fill, c.State = !running && hasImage(t, c.Label), c.Label == t.Spec.StateVolume()
 	}
 	return c
 }

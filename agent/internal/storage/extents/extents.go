@@ -15,6 +15,7 @@ import (
 	"os"
 	"os/exec"
 	"strconv"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -37,6 +38,8 @@ func init() {
 	from, fromErr := strconv.ParseInt(os.Args[4], 10, 64)
 	if err = errors.Join(err, fromErr); err == nil && os.Args[1] == "read" {
 		err = read(os.Args[2], from, size, os.Stdout)
+	} else if err == nil && strings.HasPrefix(os.Args[1], "replace") {
+		err = replace(os.Args[2], size, os.Args[1] == "replace-thick", os.Stdin)
 	} else if err == nil {
 		err = write(os.Args[2], size, os.Args[1] == "overwrite", os.Stdin)
 	}
@@ -83,9 +86,14 @@ func ReadRange(ctx context.Context, path string, from, size int64, emit func(off
 // Write writes the chunks from next, whose offsets must ascend, until it returns io.EOF. It then syncs.
 // With overwrite, it also zeroes the rest of the first size bytes.
 func Write(ctx context.Context, path string, size int64, overwrite bool, next func() (offset int64, data []byte, err error)) error {
+	return feed(ctx, map[bool]string{false: "write", true: "overwrite"}[overwrite], path, size, next)
+}
+
+// feed passes the chunks from next to a child.
+func feed(ctx context.Context, mode, path string, size int64, next func() (offset int64, data []byte, err error)) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	cmd := child(ctx, map[bool]string{false: "write", true: "overwrite"}[overwrite], path, 0, size)
+	cmd := child(ctx, mode, path, 0, size)
 	r, w := io.Pipe()
 	cmd.Stdin = r
 	done := make(chan error, 1)

@@ -72,14 +72,19 @@ func (b *Backend) Snapshot(ctx context.Context, img storage.Image, name string) 
 	if err != nil {
 		return "", err
 	}
-	scratch, path := filepath.Join(dir, scratchFile), snapshotPath(dir, name)
-	if err := b.duplicate(ctx, img, storage.Snapshot{}, scratch, storage.Image{}); err != nil {
+	if err := b.duplicate(ctx, img, storage.Snapshot{}, filepath.Join(dir, scratchFile), storage.Image{}); err != nil {
 		return "", err
 	}
+	return "", commitScratch(dir, name)
+}
+
+// commitScratch turns the scratch file in a volume's directory into a snapshot.
+func commitScratch(dir, name string) error {
+	path := snapshotPath(dir, name)
 	if err := atomicfile.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return "", err
+		return err
 	}
-	return "", persist.Move(scratch, path)
+	return persist.Move(filepath.Join(dir, scratchFile), path)
 }
 
 // DeleteSnapshot implements storage.Snapshotter.

@@ -19,12 +19,22 @@ const maxClientBytes = 128
 // startsClients reports whether each start of a task creates a client that must be recorded.
 func (a *attachment) startsClients() bool {
 	_, lists := a.volume.backend.(storage.ClientLister)
-	return lists && a.Use.VM && !a.Use.ReadOnly
+	return lists && a.Use.VM && !a.Use.ReadOnly && !a.holdsState()
+}
+
+// holdsState reports whether the volume is a VM's state volume, which has no lasting client.
+func (a *attachment) holdsState() bool {
+	for _, c := range a.Users {
+		if c.State {
+			return true
+		}
+	}
+	return false
 }
 
 // beginSearch notes the clients that exist before this node opens the image.
 func (a *attachment) beginSearch(ctx context.Context) (err error) {
-	if lister, ok := a.volume.backend.(storage.ClientLister); ok && !a.Use.ReadOnly {
+	if lister, ok := a.volume.backend.(storage.ClientLister); ok && !a.Use.ReadOnly && !a.holdsState() {
 		a.Foreign, err = lister.Clients(ctx, a.volume.image)
 		a.Searching = true
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -38,6 +39,9 @@ func (m *Manager) Close(ctx context.Context, alloc string, keep ...string) error
 		cancel()
 	}
 	if failures == nil && len(keep) == 0 {
+		if last := m.revertOf(alloc); strings.HasPrefix(last.read(), reverted) {
+			_ = last.clear() // the allocation's ID is never used again
+		}
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		delete(m.fail, alloc)

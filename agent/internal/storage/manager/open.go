@@ -34,6 +34,8 @@ type Claim struct {
 	Label string
 	// Fill is set if the VM writes an image to the disk if that is blank.
 	Fill bool
+	// State is set for the state volume of a VM, which only short commands open.
+	State bool
 	// Mirror marks the second copy of a disk that is moving to another pool.
 	Mirror bool
 	// Fail stops the allocation when the volume is lost.
@@ -55,6 +57,9 @@ func (m *Manager) Open(ctx context.Context, c Claim) (Opened, error) {
 	defer cancel()
 	if m.isMoving(c) {
 		return Opened{}, problem.New(problem.Unavailable, "", "the volume is moving to another pool")
+	}
+	if strings.HasPrefix(m.revertOf(c.Alloc).read(), reverting) {
+		return Opened{}, problem.New(problem.Unavailable, "", "the VM is being reverted to a snapshot")
 	}
 	var v *volume
 	if a := m.find(c); a != nil && a.Ready && a.Lost == "" && !a.startsClients() {

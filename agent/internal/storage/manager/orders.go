@@ -2,7 +2,6 @@ package manager
 
 import (
 	"context"
-	"os"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -43,6 +42,9 @@ func (m *Manager) serve(ctx context.Context, order *berthv1.VolumeOrder, stream 
 	if order.GetBackupTarget() != nil && (order.GetAccess().GetPool() == nil || order.GetAction() == berthv1.VolumeOrder_verify_backup) {
 		return m.serveTarget(ctx, order)
 	}
+	if order.GetVm() != nil {
+		return m.serveVM(ctx, order)
+	}
 	v, err := m.resolve(order.GetAccess())
 	if err != nil {
 		return nil, err
@@ -74,6 +76,8 @@ func (m *Manager) serve(ctx context.Context, order *berthv1.VolumeOrder, stream 
 		return m.send(ctx, v, order.GetName(), stream)
 	case berthv1.VolumeOrder_receive:
 		return m.receive(ctx, v, stream)
+	case berthv1.VolumeOrder_overwrite:
+		return m.overwrite(ctx, v, order.GetName(), stream)
 	}
 	return nil, errUnsupported(order)
 }
@@ -160,10 +164,7 @@ func (m *Manager) snapshotOrder(ctx context.Context, v *volume, order *berthv1.V
 	case order.GetAction() == berthv1.VolumeOrder_delete_snapshot:
 		return nil, backend.DeleteSnapshot(ctx, v.image, s)
 	case order.GetAction() == berthv1.VolumeOrder_revert:
-		if err := m.needDetached(ctx, v); err != nil {
-			return nil, err
-		}
-		return nil, backend.Revert(ctx, v.image, s)
+		return nil, m.revert(ctx, v, backend, s)
 	}
 	if s, err = m.takeSnapshot(ctx, v, backend, s.Name); err != nil {
 		return nil, err
@@ -193,8 +194,7 @@ func (m *Manager) quiesced(ctx context.Context, v *volume, do func(context.Conte
 		return do(ctx)
 	}
 	if v.isDisk() {
-		info, err := os.Stat(a.Device.Path)
-		copied := err == nil && info.Mode().IsRegular() // rather than snapshotted atomically
+		_, copied := v.backend.(storage.Copier) // rather than snapshotted atomically
 		return m.quiesceVMs(ctx, a, copied, func() error { return do(ctx) })
 	}
 	return a.stack().Frozen(ctx, do)

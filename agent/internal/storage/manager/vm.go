@@ -16,7 +16,8 @@ import (
 // VM is a started task that can use disks.
 type VM struct {
 	drivers.VolumeUser
-	ID string
+	// ID is the driver's, and Task is the name in the group.
+	ID, Task string
 }
 
 // userVM is a VM of an allocation that has claimed a disk.
@@ -46,7 +47,7 @@ func (m *Manager) vms(a *attachment) (all []userVM, err error) {
 // running, because the agent has not recovered it yet.
 func retryUnknownVM(err error) error {
 	if problem.Is(err, problem.NotFound) && problem.From(err).Field == "task" {
-		return problem.New(problem.Unavailable, "", "the VM is starting or stopping")
+		return errNotRunning
 	}
 	return err
 }

@@ -38,6 +38,10 @@ type Entry struct {
 	// Earlier releases recorded neither.
 	Disks  []string          `json:"disks,omitempty"`
 	Layout map[string]string `json:"layout,omitempty"`
+	// ID is set if the snapshot also includes volumes.
+	ID string `json:"id,omitempty"`
+	// State holds the UEFI variables and TPM state. Earlier releases did not record them.
+	State []byte `json:"state,omitempty"`
 	// Restored is when a restore from a backup began to create the snapshot again.
 	Restored time.Time `json:"restored,omitzero"`
 	// Committed is false while the snapshot is being created or deleted. Uncommitted snapshots are

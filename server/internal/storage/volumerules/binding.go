@@ -157,10 +157,10 @@ func (b *Binding) follow(c *Claimant) error {
 			return b.inUse(claim)
 		}
 	}
-	if err := Immovable(v); err != nil {
+	if err := Immovable(b.s, v); err != nil {
 		return err
 	}
-	b.NodeID, b.NeedsMiB = "", b.spec.GetSizeMib()
+	b.NodeID, b.NeedsMiB = "", b.spec.GetSizeMib()+snapshotsMiB(v)
 	return nil
 }
 
@@ -241,6 +241,8 @@ func (b *Binding) Refuses(nodeID string) string {
 	case b.copy == nil, b.staysOn(nodeID):
 	case nodeID == b.Volume.GetNodeId():
 		return "volume " + b.Grant.GetName() + " is leaving the node"
+	case len(b.Volume.GetState().GetSnapshots()) > 0 && b.s.Node(nodeID).AgentFeatureLevel() < VMSnapshotLevel:
+		return "the node's agent is too old to receive the snapshots of volume " + b.Grant.GetName()
 	case HasLeftover(b.Volume, Place{b.Grant.GetPool(), nodeID}):
 		return "an old copy of volume " + b.Grant.GetName() + " is being destroyed on the node"
 	}

@@ -119,12 +119,20 @@ func Busy(v *berthv1.Volume) *problem.Error {
 }
 
 // Immovable returns why a volume cannot start to move now, or nil.
-func Immovable(v *berthv1.Volume) *problem.Error {
-	if n := len(v.GetState().GetSnapshots()); n > 0 {
+func Immovable(s State, v *berthv1.Volume) *problem.Error {
+	if n := len(v.GetState().GetSnapshots()); n > 0 && s.FeatureLevel() < VMSnapshotLevel {
 		return problem.New(problem.Conflict, "name", "volume %s cannot move, because it would lose its snapshots (%d)", v.GetName(), n).
 			WithRemedy("delete them with %s %s SNAPSHOT", problem.Command("berth volume snapshot delete"), v.GetName())
 	}
 	return Busy(v)
+}
+
+// Uncopied returns the snapshots that a volume's move has yet to copy, oldest first.
+func Uncopied(v *berthv1.Volume) []*berthv1.VolumeSnapshot {
+	move := v.GetState().GetMove()
+	return slices.DeleteFunc(slices.Clone(v.GetState().GetSnapshots()), func(s *berthv1.VolumeSnapshot) bool {
+		return move == nil || s.GetMissing() || slices.ContainsFunc(move.GetSnapshots(), func(c *berthv1.VolumeSnapshot) bool { return c.GetName() == StoredName(s) })
+	})
 }
 
 // HasLeftover reports whether an earlier move has left a copy in a place.
@@ -156,7 +164,7 @@ func CheckChange(s State, stored, next *berthv1.Volume) error {
 	}
 	place, mib := PlaceOf(next), growth
 	if move := next.GetState().GetMove(); move != nil && stored.GetState().GetMove() == nil {
-		place, mib = PlaceOfCopy(move), Size(next)
+		place, mib = PlaceOfCopy(move), Size(next)+snapshotsMiB(next)
 	}
 	if mib == 0 {
 		return nil
@@ -237,11 +245,18 @@ func Key(v *berthv1.Volume) *berthv1.Ciphertext {
 	return c
 }
 
-// Public returns a volume without its key. It does not modify v.
+// Public returns a volume without its key and without the definitions of VMs. It does not modify v.
 func Public(v *berthv1.Volume) *berthv1.Volume {
-	if v.GetState().GetSealedKey() != nil {
-		v = proto.CloneOf(v)
-		v.State.SealedKey = nil
+	if v.GetState().GetSealedKey() == nil && v.GetState().GetOperation().GetVm() == nil && len(VMSnapshotsOn(v)) == 0 {
+		return v
+	}
+	v = proto.CloneOf(v)
+	v.State.SealedKey = nil
+	if s := v.GetState().GetOperation().GetVm().GetSnapshot(); s != nil {
+		s.Definition = nil
+	}
+	for _, s := range VMSnapshotsOn(v) {
+		s.Vm.Definition = nil
 	}
 	return v
 }

@@ -129,7 +129,7 @@ func TestImmovable(t *testing.T) {
 		"is creating":        volume("v", 1, func(v *berthv1.Volume) { v.Status = berthv1.Volume_creating }),
 	} {
 		var err error
-		if p := Immovable(v); p != nil {
+		if p := Immovable(world(level(3)), v); p != nil {
 			err = p
 		}
 		wantError(t, want, err, want)

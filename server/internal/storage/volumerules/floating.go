@@ -12,7 +12,7 @@ const FloatingLevel = 4
 // floats reports whether the placement may take a volume that is bound to its node to another one.
 func (b *Binding) floats(c *Claimant) bool {
 	v := b.Volume
-	return v.GetState().GetFloating() && v.GetNodeId() != "" && b.copy == nil && !c.Gang && Immovable(v) == nil &&
+	return v.GetState().GetFloating() && v.GetNodeId() != "" && b.copy == nil && !c.Gang && Busy(v) == nil && len(v.GetState().GetSnapshots()) == 0 &&
 		(Pool{Name: v.GetState().GetPool()}).Serves(b.s.Node(v.GetNodeId())) && len(b.claims(c)) == 0
 }
 

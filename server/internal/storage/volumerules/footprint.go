@@ -14,7 +14,10 @@ const AccountingLevel = 4
 // Footprint returns the most space that a volume, which may be nil, can take in its own place: its size,
 // its snapshots, and the copies in progress.
 func Footprint(v *berthv1.Volume) uint64 {
-	sum := Size(v) + v.GetState().GetOperation().GetReservedMib() + v.GetState().GetCopyMib()
+	return Size(v) + snapshotsMiB(v) + v.GetState().GetOperation().GetReservedMib() + v.GetState().GetCopyMib()
+}
+
+func snapshotsMiB(v *berthv1.Volume) (sum uint64) {
 	for _, s := range v.GetState().GetSnapshots() {
 		sum += s.GetUsedMib()
 	}
@@ -37,7 +40,10 @@ func Provisioned(s State) map[Place]uint64 {
 		mib := Footprint(v)
 		for place := range Places(v) {
 			sums[place] += mib
-			mib = Size(v) // the copies of a move have no snapshots
+			mib = Size(v)
+		}
+		if move := v.GetState().GetMove(); move != nil {
+			sums[PlaceOfCopy(move)] += snapshotsMiB(v)
 		}
 	}
 	return sums

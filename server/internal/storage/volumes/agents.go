@@ -139,6 +139,8 @@ func obstacle(view *state.View, v *berthv1.Volume, c volumerules.Claim) string {
 		return "is being created"
 	case x.GetMove() != nil && !incoming:
 		return "is being moved"
+	case len(volumerules.Uncopied(v)) > 0:
+		return "is copying its snapshots to this node"
 	case v.GetNodeId() != "" && v.GetNodeId() != a.GetNodeId() && !incoming:
 		return "is on node " + v.GetNodeName()
 	case op != nil:

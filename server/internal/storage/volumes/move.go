@@ -21,7 +21,7 @@ func copyOf(v *berthv1.Volume, c *berthv1.VolumeCopy) *berthv1.Volume {
 	if c != nil {
 		v.NodeId, v.NodeName, v.Spec.Pool, v.State.Pool, v.State.Handle = c.GetNodeId(), "", c.GetPool(), c.GetPool(), c.GetHandle()
 		v.Spec.Image, v.Spec.Clone, v.Spec.Restore, v.Spec.SizeMib = "", "", "", v.GetState().GetSizeMib()
-		v.State.Writers, v.State.Snapshots, v.State.Move, v.State.Leftovers = nil, nil, nil, nil
+		v.State.Writers, v.State.Snapshots, v.State.Move, v.State.Leftovers = nil, proto.CloneOf(c).GetSnapshots(), nil, nil
 	}
 	return v
 }
@@ -30,7 +30,9 @@ func copyOf(v *berthv1.Volume, c *berthv1.VolumeCopy) *berthv1.Volume {
 func commitMove(view *state.View, v *berthv1.Volume, handle map[string]string) {
 	x := v.GetState()
 	move := x.GetMove()
-	x.Leftovers = append(x.Leftovers, &berthv1.VolumeCopy{Method: move.GetMethod(), Pool: x.GetPool(), NodeId: v.GetNodeId(), Handle: x.GetHandle(), AllocId: move.GetAllocId()})
+	x.Leftovers = append(x.Leftovers, &berthv1.VolumeCopy{
+		Method: move.GetMethod(), Pool: x.GetPool(), NodeId: v.GetNodeId(), Handle: x.GetHandle(), AllocId: move.GetAllocId(), Snapshots: switchSnapshots(x),
+	})
 	v.NodeId, v.NodeName, v.StatusReason = move.GetNodeId(), view.Node(move.GetNodeId()).GetName(), ""
 	x.Pool, x.Handle, x.Move = move.GetPool(), handle, nil
 }
@@ -57,12 +59,15 @@ func (m *Manager) endMove(ctx context.Context, v *berthv1.Volume, end func(*stat
 // be used where it is.
 func (m *Manager) move(ctx context.Context, view *state.View, v *berthv1.Volume) (err error) {
 	move := v.GetState().GetMove()
-	switch move.GetMethod() {
-	case berthv1.VolumeCopy_offline:
+	incoming := view.Alloc(move.GetAllocId())
+	switch uncopied, migrates := volumerules.Uncopied(v), move.GetMethod() == berthv1.VolumeCopy_migration; {
+	case len(uncopied) > 0 && (!migrates || incoming != nil && incoming.Wanted() && !incoming.Terminal()):
+		err = m.copySnapshot(ctx, view, v, uncopied[0])
+	case move.GetMethod() == berthv1.VolumeCopy_offline:
 		err = m.copyOffline(ctx, view, v)
-	case berthv1.VolumeCopy_migration:
+	case migrates:
 		err = m.awaitMigration(ctx, view, v)
-	case berthv1.VolumeCopy_mirror:
+	case move.GetMethod() == berthv1.VolumeCopy_mirror:
 		err = m.mirror(ctx, view, v)
 	}
 	restarting := func(id string) bool {
@@ -84,32 +89,41 @@ func (m *Manager) copyOffline(ctx context.Context, view *state.View, v *berthv1.
 	if slices.ContainsFunc(v.GetState().GetWriters(), func(w *berthv1.VolumeWriter) bool { return w.GetFenceTime() == nil }) {
 		return nil // an exited allocation has yet to be removed from the writers
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	to, err := m.openFor(ctx, view, copyOf(v, v.GetState().GetMove()), berthv1.VolumeOrder_receive)
-	if err != nil {
-		return err
+	action := berthv1.VolumeOrder_receive
+	if v.GetState().GetMove().GetVacant() { // the snapshots have created the copy
+		action = berthv1.VolumeOrder_overwrite
 	}
-	from, err := m.openFor(ctx, view, v, berthv1.VolumeOrder_send)
-	if err != nil {
-		return err
-	}
-	var sendErr error // set if the receiver has stopped reading, in which case its answer has the cause
-	_, err = receive(ctx, from, func(frame *berthv1.StreamFrame) error { sendErr = to.Send(frame); return sendErr })
-	if err != nil && sendErr == nil {
-		return err
-	}
-	if sendErr == nil {
-		_ = to.Send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Done{Done: true}}) // the receiver may have finished at the last chunk
-	}
-	result, err := receive(ctx, to, func(*berthv1.StreamFrame) error { return nil })
+	result, err := m.relay(ctx, view, v, copyOf(v, v.GetState().GetMove()), action, "")
 	if err != nil {
 		return err
 	}
 	return m.endMove(ctx, v, func(view *state.View, next *berthv1.Volume) { commitMove(view, next, result.GetHandle()) })
 }
 
-func (m *Manager) openFor(ctx context.Context, view *state.View, v *berthv1.Volume, action berthv1.VolumeOrder_Action) (Stream, error) {
+// relay sends a snapshot of v, or its content if the name is empty, to the order that fills a copy.
+func (m *Manager) relay(ctx context.Context, view *state.View, v, target *berthv1.Volume, action berthv1.VolumeOrder_Action, snapshot string) (*berthv1.VolumeResult, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	to, err := m.openFor(ctx, view, target, action, snapshot)
+	if err != nil {
+		return nil, err
+	}
+	from, err := m.openFor(ctx, view, v, berthv1.VolumeOrder_send, snapshot)
+	if err != nil {
+		return nil, err
+	}
+	var sendErr error // set if the receiver has stopped reading, in which case its answer has the cause
+	_, err = receive(ctx, from, func(frame *berthv1.StreamFrame) error { sendErr = to.Send(frame); return sendErr })
+	if err != nil && sendErr == nil {
+		return nil, err
+	}
+	if sendErr == nil {
+		_ = to.Send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Done{Done: true}}) // the receiver may have finished at the last chunk
+	}
+	return receive(ctx, to, func(*berthv1.StreamFrame) error { return nil })
+}
+
+func (m *Manager) openFor(ctx context.Context, view *state.View, v *berthv1.Volume, action berthv1.VolumeOrder_Action, name string) (Stream, error) {
 	node, err := nodeFor(view, v)
 	if err != nil {
 		return nil, err
@@ -118,7 +132,7 @@ func (m *Manager) openFor(ctx context.Context, view *state.View, v *berthv1.Volu
 	if err != nil {
 		return nil, refused(err)
 	}
-	return m.open(ctx, node, &berthv1.VolumeOrder{Action: action, Access: access})
+	return m.open(ctx, node, &berthv1.VolumeOrder{Action: action, Access: access, Name: name})
 }
 
 // awaitMigration ends a move once it is certain which side of a live migration has the VM.
@@ -193,7 +207,7 @@ func (m *Manager) destroyLeftovers(ctx context.Context, view *state.View, v *ber
 		if err == nil && c.GetMethod() == berthv1.VolumeCopy_offline {
 			spare, err = m.missing(ctx, view, v)
 		}
-		if err == nil && !spare {
+		if err == nil && !spare && !c.GetVacant() { // otherwise a cancelled move has created all of the copy
 			spare, err = m.holdsSnapshots(ctx, view, v, c)
 		}
 		if err == nil && !spare {

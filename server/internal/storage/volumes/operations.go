@@ -35,9 +35,8 @@ func (m *Manager) Operate(ctx context.Context, v *berthv1.Volume, action berthv1
 	if action == berthv1.VolumeOperation_snapshot {
 		name = cmp.Or(name, time.Now().UTC().Format(snapshotTime))
 	}
-	if !berthv1.ValidVolumeName(name) {
-		return nil, "", problem.New(problem.Invalid, "item", "invalid snapshot name %.80q", name).
-			WithRemedy(`use at most 63 letters, digits, "-", "_" and ".", with a letter or digit at both ends`)
+	if err := checkSnapshotName("item", name); err != nil {
+		return nil, "", err
 	}
 	idle := func(v *berthv1.Volume) bool { return v.GetState().GetOperation() == nil }
 	if _, err := m.await(ctx, v, stepCount, idle); err != nil {
@@ -50,6 +49,14 @@ func (m *Manager) Operate(ctx context.Context, v *berthv1.Volume, action berthv1
 	}
 	v, err := m.await(ctx, v, stepOperation, func(v *berthv1.Volume) bool { return v.GetState().GetOperation().GetName() != name })
 	return v, name, err
+}
+
+func checkSnapshotName(field, name string) error {
+	if berthv1.ValidVolumeName(name) {
+		return nil
+	}
+	return problem.New(problem.Invalid, field, "invalid snapshot name %.80q", name).
+		WithRemedy(`use at most 63 letters, digits, "-", "_" and ".", with a letter or digit at both ends`)
 }
 
 // begin records an operation and its node.
@@ -77,11 +84,19 @@ func errSnapshotExists(v *berthv1.Volume, name string) error {
 	return problem.New(problem.Exists, "item", "volume %s already has a snapshot %q", v.GetName(), name).WithRemedy("choose another name")
 }
 
-func checkOperation(view *state.View, v *berthv1.Volume, op *berthv1.VolumeOperation) error {
+// checkIdle returns an error unless an operation can begin on a volume.
+func checkIdle(v *berthv1.Volume) error {
 	if volumerules.Deleted(v) {
 		return errNotFound(v.GetNamespace(), volumerules.Name(v))
 	}
 	if err := volumerules.Busy(v); err != nil {
+		return err
+	}
+	return nil
+}
+
+func checkOperation(view *state.View, v *berthv1.Volume, op *berthv1.VolumeOperation) error {
+	if err := checkIdle(v); err != nil {
 		return err
 	}
 	exists := volumerules.SnapshotOf(v, op.GetName()) != nil
@@ -94,8 +109,18 @@ func checkOperation(view *state.View, v *berthv1.Volume, op *berthv1.VolumeOpera
 		if err := volumerules.CheckSnapshot(v, op.GetName()); err != nil {
 			return err
 		}
+		if op.GetVm() != nil { // the order stops the VM
+			return checkNotCloned(view, v)
+		}
 		return checkUnused(view, v, false)
 	case action == berthv1.VolumeOperation_delete_snapshot:
+		of := volumerules.SnapshotOf(v, op.GetName()).GetVm()
+		for _, c := range volumerules.Claims(view, v) {
+			if of != nil && c.Alloc.GetJob() == of.GetJob() {
+				return problem.New(problem.Conflict, "item", "snapshot %q of volume %s is part of a snapshot of %s", op.GetName(), v.GetName(), c.Alloc.Name()).
+					WithRemedy("delete all of it with %s %s %s", problem.Command("berth alloc snapshot delete"), c.Alloc.GetId(), op.GetName())
+			}
+		}
 		return checkNotCloned(view, v)
 	case exists:
 		return errSnapshotExists(v, op.GetName())
@@ -108,7 +133,9 @@ func checkOperation(view *state.View, v *berthv1.Volume, op *berthv1.VolumeOpera
 // perform sends the order for a volume's operation, and records the result.
 func (m *Manager) perform(ctx context.Context, view *state.View, v *berthv1.Volume) (time.Duration, error) {
 	op, s := v.GetState().GetOperation(), stepOperation
-	if op.GetAction() == berthv1.VolumeOperation_update {
+	if op.GetVm() != nil {
+		return m.performVM(ctx, view, v)
+	} else if op.GetAction() == berthv1.VolumeOperation_update {
 		s = stepUpdate
 	}
 	if volumerules.Silent(view.Node(op.GetNodeId())) {
@@ -166,19 +193,32 @@ func (m *Manager) finish(ctx context.Context, v *berthv1.Volume, s step, result 
 			volumerules.SetSpec(applied, next.GetSpec()) // the settings may have changed again
 			x.SizeMib, x.Outdated = v.GetSpec().GetSizeMib(), applied.GetState().GetOutdated()
 		case action == berthv1.VolumeOperation_snapshot:
-			taken := &berthv1.VolumeSnapshot{
-				Name: op.GetName(), Id: op.GetSnapshotId(), CreateTime: timestamppb.Now(), SizeMib: x.GetSizeMib(), Scheduled: op.GetScheduled(), Handle: result.GetSnapshot().GetHandle(),
-			}
-			if x.Snapshots = append(x.Snapshots, taken); taken.GetId() != "" {
-				taken.UsedMib = cmp.Or(result.GetSnapshot().GetUsedMib(), op.GetReservedMib())
-			}
+			recordSnapshot(next, op, result.GetSnapshot())
 		case action == berthv1.VolumeOperation_delete_snapshot:
 			x.Snapshots = slices.DeleteFunc(x.Snapshots, func(s *berthv1.VolumeSnapshot) bool { return s.GetName() == op.GetName() })
-		default: // a revert, after which the volume grows back to its size
-			x.SizeMib = volumerules.SnapshotOf(next, op.GetName()).GetSizeMib()
-			x.Outdated = x.GetOutdated() || x.GetSizeMib() < next.GetSpec().GetSizeMib()
+		default:
+			recordRevert(next, op.GetName())
 		}
 	})
+}
+
+// recordSnapshot adds the snapshot that an operation has taken.
+func recordSnapshot(v *berthv1.Volume, op *berthv1.VolumeOperation, result *berthv1.VolumeSnapshot) *berthv1.VolumeSnapshot {
+	x := v.GetState()
+	taken := &berthv1.VolumeSnapshot{
+		Name: op.GetName(), Id: op.GetSnapshotId(), CreateTime: timestamppb.Now(), SizeMib: x.GetSizeMib(), Scheduled: op.GetScheduled(), Handle: result.GetHandle(),
+	}
+	if x.Snapshots = append(x.Snapshots, taken); taken.GetId() != "" {
+		taken.UsedMib = cmp.Or(result.GetUsedMib(), op.GetReservedMib())
+	}
+	return taken
+}
+
+// recordRevert gives a volume the size of a snapshot, from which it grows back.
+func recordRevert(v *berthv1.Volume, name string) {
+	x := v.GetState()
+	x.SizeMib = volumerules.SnapshotOf(v, name).GetSizeMib()
+	x.Outdated = x.GetOutdated() || x.GetSizeMib() < v.GetSpec().GetSizeMib()
 }
 
 // nextRun returns the first time of a schedule after last, or the zero time.

@@ -167,8 +167,8 @@ func (m *Manager) poolAccess(view *state.View, name string) (*berthv1.PoolAccess
 
 // access returns what a node needs to use a volume.
 func (m *Manager) access(view *state.View, v *berthv1.Volume) (_ *berthv1.VolumeAccess, err error) {
-	access := &berthv1.VolumeAccess{Volume: copyOf(v, nil)}
-	access.Volume.Name, access.Volume.State.SealedKey = volumerules.Name(v), nil
+	access := &berthv1.VolumeAccess{Volume: copyOf(volumerules.Public(v), nil)}
+	access.Volume.Name = volumerules.Name(v)
 	for _, s := range access.GetVolume().GetState().GetSnapshots() {
 		s.Name = volumerules.StoredName(s) // agents know a snapshot only by its name in the pool
 	}

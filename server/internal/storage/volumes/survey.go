@@ -156,8 +156,8 @@ func noSpaceFor(what string, v *berthv1.Volume, err error) error {
 		WithRemedy("delete snapshots or volumes and empty the recycle bin, or ask an operator for more space")
 }
 
-// holdsSnapshots reports whether the copy that a move has left behind has snapshots. The record did not
-// list them, or the volume would not have moved. Such a copy is spared, and is reported as unknown data.
+// holdsSnapshots reports whether the copy that a move has left behind has snapshots that the record did
+// not list, and that have therefore not moved. Such a copy is spared, and is reported as unknown data.
 func (m *Manager) holdsSnapshots(ctx context.Context, view *state.View, v *berthv1.Volume, c *berthv1.VolumeCopy) (bool, error) {
 	if v.GetStatus() == berthv1.Volume_deleting || c.GetNodeId() != "" && view.Node(c.GetNodeId()) == nil {
 		return false, nil
@@ -166,5 +166,7 @@ func (m *Manager) holdsSnapshots(ctx context.Context, view *state.View, v *berth
 	if hadNoEffect(err) && problem.Is(err, problem.NotFound) {
 		return false, nil
 	}
-	return len(result.GetSurvey().GetSnapshots()) > 0, err
+	return slices.ContainsFunc(result.GetSurvey().GetSnapshots(), func(s *berthv1.VolumeSnapshot) bool {
+		return !slices.ContainsFunc(c.GetSnapshots(), func(moved *berthv1.VolumeSnapshot) bool { return moved.GetName() == s.GetName() })
+	}), err
 }

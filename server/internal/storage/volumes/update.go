@@ -35,7 +35,7 @@ func (m *Manager) Update(ctx context.Context, v *berthv1.Volume, c Change) (_ *b
 		m.awaitPool(ctx, c.Spec.GetPool())
 	}
 	if c.Node != nil || cmp.Or(c.Spec.GetPool(), v.GetState().GetPool()) != v.GetState().GetPool() {
-		m.stat(ctx, v, probeTimeout) // snapshots without a record also prevent a move
+		m.stat(ctx, v, probeTimeout) // snapshots without a record move too
 	}
 	var migrating *berthv1.Alloc
 	var from, to volumerules.Place
@@ -136,8 +136,12 @@ func planMove(view *state.View, v *berthv1.Volume, node *berthv1.Node) (to volum
 	if err != nil {
 		return to, nil, err
 	}
-	if err := volumerules.Immovable(v); err != nil {
+	if err := volumerules.Immovable(view, v); err != nil {
 		return to, nil, err
+	}
+	if n := len(v.GetState().GetSnapshots()); n > 0 && pool.Spec.GetLun() != nil {
+		return to, nil, problem.New(problem.Unsupported, "pool", "storage pool %s has no snapshots, and volume %s has %d", pool.Name, v.GetName(), n).
+			WithRemedy("delete them, or choose another pool")
 	}
 	if node == nil && pool.Local() {
 		node = cmp.Or(view.Node(vm.GetNodeId()), view.Node(from.NodeID))

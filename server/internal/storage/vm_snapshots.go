@@ -1,0 +1,195 @@
+package storage
+
+import (
+	"context"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+)
+
+// A VM's snapshot is on its own disks, which its agent lists, on its volumes, whose records list it, or on both.
+// These methods run on the leader.
+
+// findVM returns a task as a VM. Its Task is nil if its job version is no longer stored.
+func (a *Service) findVM(ctx context.Context, allocID, task string) (vm *volumerules.VM, name string, err error) {
+	alloc, job, _, err := a.LocateTask(ctx, allocID, &task)
+	if err != nil {
+		return nil, "", err
+	}
+	return volumerules.VMOf(a.Store.View(), alloc, job.GroupNamed(alloc.GetGroup()), task), task, nil
+}
+
+// includesVolumes reports whether the cluster and a VM's agent support snapshots with volumes.
+func (a *Service) includesVolumes(vm *volumerules.VM) bool {
+	view := a.Store.View()
+	return min(view.FeatureLevel(), view.Node(vm.Alloc.GetNodeId()).AgentFeatureLevel()) >= volumerules.VMSnapshotLevel
+}
+
+// checkOperable refuses an operation on the volumes of a VM that its node cannot perform.
+func (a *Service) checkOperable(vm *volumerules.VM) error {
+	switch node := a.Store.View().Node(vm.Alloc.GetNodeId()); {
+	case !vm.Alloc.Wanted() || vm.Alloc.Terminal():
+		return problem.New(problem.Conflict, "alloc_id", "allocation %s has been stopped", vm.Alloc.Name()).WithRemedy("use the VM's current allocation")
+	case volumerules.Silent(node):
+		return problem.New(problem.Unavailable, "alloc_id", "the VM's node %s is not responding", vm.Alloc.GetNodeName()).WithRemedy("try again when the node is ready")
+	case !a.includesVolumes(vm):
+		return problem.New(problem.Unsupported, "alloc_id", "a snapshot of a VM's volumes needs feature level %d on the servers and on node %s", volumerules.VMSnapshotLevel, node.GetName()).
+			WithRemedy("upgrade them")
+	}
+	return nil
+}
+
+func (a *Service) request(ctx context.Context, allocID, task *string, order *berthv1.StreamOrder) (*berthv1.StreamFrame, error) {
+	return a.RequestAlloc(ctx, allocID, task, rpc.OneTask, order)
+}
+
+// ownSnapshots returns the snapshots on a VM's own disks. A VM that has only volumes needs no agent.
+func (a *Service) ownSnapshots(ctx context.Context, vm *volumerules.VM, task string) ([]*berthv1.AllocSnapshot, error) {
+	if len(vm.Volumes) > 0 && len(vm.OwnDisks()) == 0 {
+		return nil, nil
+	}
+	q := &berthv1.ListAllocSnapshotsRequest{AllocId: vm.Alloc.GetId(), Task: task}
+	frame, err := a.request(ctx, &q.AllocId, &q.Task, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_ListSnapshots{ListSnapshots: q}})
+	if err != nil {
+		return nil, err
+	}
+	list, err := rpc.CheckResponse(frame.GetSnapshots())
+	return list.GetSnapshots(), err
+}
+
+// named returns the element with a name, or nil.
+func named[T interface{ GetName() string }](all []T, name string) (found T) {
+	if i := slices.IndexFunc(all, func(s T) bool { return s.GetName() == name }); i >= 0 {
+		return all[i]
+	}
+	return found
+}
+
+// VMSnapshots serves AllocService.ListAllocSnapshots.
+func (a *Service) VMSnapshots(ctx context.Context, q *berthv1.ListAllocSnapshotsRequest) (*berthv1.ListAllocSnapshotsResponse, error) {
+	vm, task, err := a.findVM(ctx, q.GetAllocId(), q.GetTask())
+	if err != nil {
+		return nil, err
+	}
+	own, err := a.ownSnapshots(ctx, vm, task)
+	if err != nil {
+		return nil, err
+	}
+	r, parts := &berthv1.ListAllocSnapshotsResponse{}, vm.Snapshots()
+	for _, s := range own {
+		if named(parts, s.GetName()) == nil {
+			r.Snapshots = append(r.Snapshots, vm.Describe(nil, s))
+		}
+	}
+	for _, part := range parts {
+		r.Snapshots = append(r.Snapshots, vm.Describe(part, named(own, part.GetName())))
+	}
+	slices.SortStableFunc(r.Snapshots, func(a, b *berthv1.AllocSnapshot) int { return a.GetTime().AsTime().Compare(b.GetTime().AsTime()) })
+	return r, nil
+}
+
+// SnapshotVM serves AllocService.SnapshotAlloc.
+func (a *Service) SnapshotVM(ctx context.Context, q *berthv1.SnapshotAllocRequest) (*berthv1.AllocSnapshot, error) {
+	vm, task, err := a.findVM(ctx, q.GetAllocId(), q.GetTask())
+	if err != nil {
+		return nil, err
+	}
+	if len(vm.Volumes) == 0 || !a.includesVolumes(vm) && len(vm.OwnDisks()) > 0 { // the warnings name the omitted volumes
+		q = proto.CloneOf(q)
+		frame, err := a.request(ctx, &q.AllocId, &q.Task, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Snapshot{Snapshot: q}})
+		if err != nil {
+			return nil, err
+		}
+		own, err := rpc.CheckResponse(frame.GetSnapshot())
+		if err != nil {
+			return nil, err
+		}
+		return vm.Describe(nil, own), nil
+	}
+	if q.GetMemory() {
+		return nil, problem.New(problem.Unsupported, "memory", "a snapshot with memory cannot include volume %q", vm.Volumes[0].GetName()).
+			WithRemedy("take the snapshot without memory")
+	}
+	if err := a.checkOperable(vm); err != nil {
+		return nil, err
+	}
+	if err := a.LimitShare(ctx, vm.Alloc.GetNamespace()); err != nil {
+		return nil, err
+	}
+	if _, err := a.Volumes.SnapshotVM(ctx, vm, q); err != nil {
+		return nil, err
+	}
+	vm = volumerules.VMOf(a.Store.View(), vm.Alloc, vm.Group, task)
+	part := named(vm.Snapshots(), q.GetName())
+	if part == nil {
+		return nil, errNoVMSnapshot(q.GetName())
+	}
+	own, _ := a.ownSnapshots(ctx, vm, task) // the snapshot exists even if the agent has stopped responding
+	return vm.Describe(part, named(own, q.GetName())), nil
+}
+
+func errNoVMSnapshot(name string) error {
+	return problem.New(problem.NotFound, "name", "the VM has no snapshot %q", name)
+}
+
+// RevertVM serves AllocService.RevertAlloc.
+func (a *Service) RevertVM(ctx context.Context, q *berthv1.RevertAllocRequest) (*berthv1.RevertAllocResponse, error) {
+	vm, task, err := a.findVM(ctx, q.GetAllocId(), q.GetTask())
+	if err != nil {
+		return nil, err
+	}
+	part := named(vm.Snapshots(), q.GetName())
+	var snapshot *berthv1.AllocSnapshot
+	if len(vm.OwnDisks())+len(vm.Volumes) > 0 { // otherwise it is no VM that the servers understand
+		all, err := a.ownSnapshots(ctx, vm, task)
+		if err != nil {
+			return nil, err
+		}
+		own := named(all, q.GetName())
+		if part == nil && own == nil {
+			return nil, errNoVMSnapshot(q.GetName())
+		}
+		snapshot = vm.Describe(part, own)
+	}
+	switch {
+	case snapshot.GetObstacle() != "":
+		err = problem.New(problem.Conflict, "name", "cannot revert to snapshot %q: %s", q.GetName(), snapshot.GetObstacle()).WithRemedy("use another snapshot, or restore a backup")
+	case part == nil:
+		q = proto.CloneOf(q)
+		_, err = a.request(ctx, &q.AllocId, &q.Task, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Revert{Revert: q}})
+	default:
+		if err = a.checkOperable(vm); err == nil {
+			err = a.Volumes.RevertVM(ctx, vm, q.GetName(), part.GetVm())
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &berthv1.RevertAllocResponse{Warnings: snapshot.GetWarnings()}, nil
+}
+
+// DeleteVMSnapshot serves AllocService.DeleteAllocSnapshot. If it is interrupted, the rest of the snapshot
+// is listed with an obstacle, and can be deleted again.
+func (a *Service) DeleteVMSnapshot(ctx context.Context, q *berthv1.DeleteAllocSnapshotRequest) error {
+	vm, _, err := a.findVM(ctx, q.GetAllocId(), q.GetTask())
+	if err != nil {
+		return err
+	}
+	part := named(vm.Snapshots(), q.GetName())
+	if part != nil {
+		if err := a.Volumes.DeleteVMSnapshot(ctx, vm.Alloc.GetNamespace(), q.GetName(), part.GetVm()); err != nil || !part.GetVm().GetOwnDisks() {
+			return err
+		}
+	}
+	q = proto.CloneOf(q)
+	_, err = a.request(ctx, &q.AllocId, &q.Task, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_DeleteSnapshot{DeleteSnapshot: q}})
+	if part != nil && problem.Is(err, problem.NotFound) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,203 @@
+package volumerules
+
+import (
+	"cmp"
+	"fmt"
+	"iter"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// VMSnapshotLevel is the feature level from which a VM's snapshots include its volumes, and from which
+// volumes move with their snapshots.
+const VMSnapshotLevel = 4
+
+// VM is a task of an allocation, with the volumes that it can write.
+type VM struct {
+	Alloc *berthv1.Alloc
+	Group *berthv1.Group
+	Task  *berthv1.Task
+	// Parts describes Volumes, in the same order.
+	Volumes []*berthv1.Volume
+	Parts   []*berthv1.VMSnapshotVolume
+}
+
+// VMOf returns a task of an allocation as a VM. group is that of the allocation's job version, or nil.
+func VMOf(s State, a *berthv1.Alloc, group *berthv1.Group, task string) *VM {
+	vm := &VM{Alloc: a, Group: group, Task: taskNamed(group, task)}
+	for _, d := range vm.Task.VMVolumes() {
+		for _, request := range group.GetVolumes() {
+			grant := GrantOf(request, a.GetNamespace(), a.GetIndex())
+			if request.GetName() != d.Volume || grant.GetAccess() == berthv1.AccessReadOnly {
+				continue
+			}
+			if v := Find(s, a.GetNamespace(), grant.GetName()); v != nil && vm.volume(v.GetState().GetId()) == nil {
+				vm.Volumes = append(vm.Volumes, v)
+				vm.Parts = append(vm.Parts, &berthv1.VMSnapshotVolume{Disk: d.Name, VolumeId: v.GetState().GetId(), Volume: v.GetName()})
+			}
+		}
+	}
+	return vm
+}
+
+func taskNamed(group *berthv1.Group, name string) *berthv1.Task {
+	for _, t := range group.GetTasks() {
+		if t.GetName() == name {
+			return t
+		}
+	}
+	return nil
+}
+
+func (vm *VM) volume(id string) *berthv1.Volume {
+	for _, v := range vm.Volumes {
+		if v.GetState().GetId() == id {
+			return v
+		}
+	}
+	return nil
+}
+
+// OwnDisks returns the names of the VM's disks that are not volumes.
+func (vm *VM) OwnDisks() (names []string) {
+	for _, d := range vm.Group.PersistentDisks() {
+		if d.Task == vm.Task.GetName() {
+			names = append(names, d.Name)
+		}
+	}
+	return names
+}
+
+// VolumeOfPart returns the current record of a volume in a VM's snapshot, or nil.
+func VolumeOfPart(s State, namespace string, part *berthv1.VMSnapshotVolume) *berthv1.Volume {
+	return Stored(s, &berthv1.Volume{Namespace: namespace, Name: part.GetVolume(), State: &berthv1.VolumeState{Id: part.GetVolumeId()}})
+}
+
+// VMSnapshotsOn returns the snapshots of a volume that are parts of a VM's snapshot.
+func VMSnapshotsOn(v *berthv1.Volume) []*berthv1.VolumeSnapshot {
+	return slices.DeleteFunc(slices.Clone(v.GetState().GetSnapshots()), func(s *berthv1.VolumeSnapshot) bool { return s.GetVm() == nil })
+}
+
+// Snapshots returns one part of each of the VM's snapshots, oldest first. It is the part with the definition,
+// if the VM has that volume. A data disk that comes from another job does not bring that job's snapshots.
+func (vm *VM) Snapshots() (all []*berthv1.VolumeSnapshot) {
+	for _, v := range vm.Volumes {
+		for _, s := range VMSnapshotsOn(v) {
+			parts := s.GetVm().GetVolumes()
+			first := len(parts) > 0 && parts[0].GetVolumeId() == v.GetState().GetId()
+			switch i := slices.IndexFunc(all, func(other *berthv1.VolumeSnapshot) bool { return other.GetVm().GetId() == s.GetVm().GetId() }); {
+			case i >= 0 && first:
+				all[i] = s
+			case i < 0 && (first || s.GetVm().GetJob() == vm.Alloc.GetJob()):
+				all = append(all, s)
+			}
+		}
+	}
+	slices.SortStableFunc(all, func(a, b *berthv1.VolumeSnapshot) int {
+		return a.GetVm().GetTime().AsTime().Compare(b.GetVm().GetTime().AsTime())
+	})
+	return all
+}
+
+// Shared returns the VM's volumes that a snapshot includes.
+func (vm *VM) Shared(s *berthv1.VMSnapshot) []*berthv1.VMSnapshotVolume {
+	return slices.DeleteFunc(slices.Clone(vm.Parts), func(p *berthv1.VMSnapshotVolume) bool { return !includes(s, p) })
+}
+
+func includes(s *berthv1.VMSnapshot, part *berthv1.VMSnapshotVolume) bool {
+	return slices.ContainsFunc(s.GetVolumes(), func(p *berthv1.VMSnapshotVolume) bool { return p.GetVolumeId() == part.GetVolumeId() })
+}
+
+func formatPart(p *berthv1.VMSnapshotVolume) string {
+	if p.GetDisk() == "" {
+		return "state volume " + p.GetVolume()
+	}
+	return fmt.Sprintf("disk %s (volume %s)", p.GetDisk(), p.GetVolume())
+}
+
+// Describe combines the two halves of a snapshot, and compares it with the VM. part is one of Snapshots, and
+// own is the snapshot of that name on the VM's own disks. Either may be nil.
+func (vm *VM) Describe(part *berthv1.VolumeSnapshot, own *berthv1.AllocSnapshot) *berthv1.AllocSnapshot {
+	s, out := part.GetVm(), proto.CloneOf(own)
+	if part != nil {
+		out = &berthv1.AllocSnapshot{
+			Name: part.GetName(), Description: s.GetDescription(), Time: s.GetTime(), Consistent: s.GetConsistent(), Id: s.GetId(), Volumes: s.GetVolumes(),
+		}
+	}
+	switch {
+	case part == nil && own.GetId() != "":
+		out.Obstacle = "the VM has none of the snapshot's volumes, or they no longer hold it"
+	case part != nil && own.GetId() == s.GetId():
+		out.Disks, out.Bytes = own.GetDisks(), own.GetBytes()
+	case s.GetOwnDisks():
+		out.Obstacle = "the VM's own disks no longer hold the snapshot"
+	}
+	warn := func(format string, args ...any) { out.Warnings = append(out.Warnings, fmt.Sprintf(format, args...)) }
+	for i, p := range vm.Parts {
+		held := SnapshotOf(vm.Volumes[i], out.GetName())
+		switch {
+		case !includes(s, p) && p.GetDisk() == "" && own != nil: // the own disks' part has the state
+		case !includes(s, p):
+			warn("%s is not in the snapshot, and keeps its data", formatPart(p))
+		case held.GetVm().GetId() != s.GetId() || held.GetMissing():
+			out.Obstacle = cmp.Or(out.GetObstacle(), formatPart(p)+" no longer holds the snapshot")
+		default:
+			out.Bytes += held.GetUsedMib() << 20
+		}
+	}
+	for _, p := range s.GetVolumes() {
+		if vm.volume(p.GetVolumeId()) == nil {
+			warn("%s is no longer a writable disk of the VM, and is not reverted", formatPart(p))
+		}
+	}
+	if current := vm.OwnDisks(); len(out.GetDisks()) > 0 || part != nil && !s.GetOwnDisks() {
+		for _, name := range current {
+			if !slices.Contains(out.GetDisks(), name) {
+				warn("disk %s is not in the snapshot, and keeps its data", name)
+			}
+		}
+		for _, name := range out.GetDisks() {
+			if !slices.Contains(current, name) {
+				warn("disk %s is no longer a disk of the VM, and is not reverted", name)
+			}
+		}
+	}
+	if then := taskNamed(Definition(s), s.GetTask()); then != nil &&
+		(!proto.Equal(then.GetConfig(), vm.Task.GetConfig()) || !proto.Equal(then.GetResources(), vm.Task.GetResources())) {
+		warn("the VM keeps its current settings, which have changed since version %d of job %s", s.GetJobVersion(), s.GetJob())
+	}
+	return out
+}
+
+// Definition returns a VM's group at the time of a snapshot, or nil if this part of the snapshot lacks it.
+func Definition(s *berthv1.VMSnapshot) *berthv1.Group {
+	g := &berthv1.Group{}
+	if len(s.GetDefinition()) == 0 || proto.Unmarshal(s.GetDefinition(), g) != nil {
+		return nil
+	}
+	return g
+}
+
+// After returns the state once the records of some volumes have been replaced, for checks of space.
+func After(s State, next []*berthv1.Volume) State { return overlay{s, next} }
+
+type overlay struct {
+	State
+	next []*berthv1.Volume
+}
+
+func (o overlay) Volumes(namespace string) iter.Seq[*berthv1.Volume] {
+	return func(yield func(*berthv1.Volume) bool) {
+		for v := range o.State.Volumes(namespace) {
+			if i := slices.IndexFunc(o.next, func(n *berthv1.Volume) bool { return n.GetState().GetId() == v.GetState().GetId() }); i >= 0 {
+				v = o.next[i]
+			}
+			if !yield(v) {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,291 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/state"
+)
+
+// A VM's snapshot is one snapshot on each of its volumes (docs/adr/0058). One log entry starts an operation
+// on all of them, one order performs it, and one log entry ends it.
+
+// maxVMSnapshots is lower than maxSnapshots, because each holds the VM's definition.
+const maxVMSnapshots = 32
+
+// updateAll is like update for several volumes, which change in one log entry.
+func (m *Manager) updateAll(ctx context.Context, namespace string, parts []*berthv1.VMSnapshotVolume, edit func(*state.View, []*berthv1.Volume) error) error {
+	for {
+		view := m.cfg.Store.View()
+		var next []*berthv1.Volume
+		var changes []*berthv1.PoolVolumeChanged
+		for _, part := range parts {
+			v := proto.CloneOf(volumerules.VolumeOfPart(view, namespace, part))
+			if v == nil {
+				return errNotFound(namespace, part.GetVolume())
+			}
+			next, changes = append(next, v), append(changes, &berthv1.PoolVolumeChanged{Volume: v, CheckRevision: v.GetModifyRevision()})
+		}
+		if err := edit(view, next); err != nil {
+			return err
+		}
+		changes[0].Also = changes[1:]
+		if err := m.commit(ctx, changes[0]); !changedConcurrently(err) {
+			return err
+		}
+	}
+}
+
+// SnapshotVM takes a snapshot of a VM that has volumes.
+func (m *Manager) SnapshotVM(ctx context.Context, vm *volumerules.VM, q *berthv1.SnapshotAllocRequest) (*berthv1.VMSnapshot, error) {
+	name := q.GetName()
+	if err := checkSnapshotName("name", name); err != nil {
+		return nil, err
+	}
+	definition, err := proto.MarshalOptions{Deterministic: true}.Marshal(vm.Group)
+	if err != nil {
+		return nil, err
+	}
+	s := &berthv1.VMSnapshot{
+		Id: newSnapshotID(name), Description: q.GetDescription(), Consistent: q.GetConsistent(), Volumes: vm.Parts,
+		Job: vm.Alloc.GetJob(), JobVersion: vm.Alloc.GetJobVersion(), Task: vm.Task.GetName(), Definition: definition,
+	}
+	reserved := make([]uint64, len(vm.Volumes))
+	for i, v := range vm.Volumes {
+		m.awaitIdle(ctx, v)
+		survey, err := m.surveyVolume(ctx, v)
+		if err != nil {
+			return nil, problem.From(err)
+		}
+		if reserved[i] = survey.GetSnapshotMib(); reserved[i] == 0 {
+			return nil, problem.New(problem.Unsupported, "alloc_id", "volume %s is in storage pool %s, which has no snapshots", v.GetName(), v.GetState().GetPool()).
+				WithRemedy("move the volume to another pool, or create a backup")
+		}
+	}
+	first, err := m.operateVM(ctx, vm, s, func(_ *state.View, i int, v *berthv1.Volume) (*berthv1.VolumeOperation, error) {
+		if len(volumerules.VMSnapshotsOn(v)) >= maxVMSnapshots {
+			return nil, problem.New(problem.Exhausted, "name", "the VM has reached the limit of %d snapshots", maxVMSnapshots).WithRemedy("delete a snapshot")
+		}
+		return &berthv1.VolumeOperation{Action: berthv1.VolumeOperation_snapshot, Name: name, SnapshotId: s.GetId(), ReservedMib: reserved[i]}, nil
+	})
+	if taken := volumerules.SnapshotOf(first, name).GetVm(); err == nil && taken.GetId() == s.GetId() {
+		return taken, nil
+	}
+	return nil, cmp.Or(noSpaceForVM(err), error(problem.New(problem.Conflict, "name", "snapshot %q was not taken, or was deleted meanwhile", name).WithRemedy("try again")))
+}
+
+func noSpaceForVM(err error) error {
+	if !problem.Is(err, problem.Exhausted) || problem.From(err).Field != "size" {
+		return err
+	}
+	return problem.New(problem.Exhausted, "name", "no space for a snapshot of the VM: %s", problem.From(err).Reason).
+		WithRemedy("delete snapshots or volumes and empty the recycle bin, or ask an operator for more space")
+}
+
+// RevertVM reverts the disks that a VM has in common with a snapshot, and restarts the VM.
+func (m *Manager) RevertVM(ctx context.Context, vm *volumerules.VM, name string, s *berthv1.VMSnapshot) error {
+	s = &berthv1.VMSnapshot{Id: s.GetId(), Task: vm.Task.GetName(), OwnDisks: s.GetOwnDisks(), Volumes: vm.Shared(s)}
+	_, err := m.operateVM(ctx, vm, s, func(view *state.View, _ int, v *berthv1.Volume) (*berthv1.VolumeOperation, error) {
+		if volumerules.SnapshotOf(v, name).GetVm().GetId() != s.GetId() {
+			return nil, volumerules.NoSnapshot(v, name)
+		}
+		for _, c := range volumerules.Claims(view, v) {
+			if c.Alloc.GetId() != vm.Alloc.GetId() {
+				return nil, problem.New(problem.Conflict, "name", "volume %s is also in use by %s", v.GetName(), c.Alloc.Name()).WithRemedy("stop it, or wait for the migration to finish")
+			}
+		}
+		return &berthv1.VolumeOperation{Action: berthv1.VolumeOperation_revert, Name: name}, nil
+	})
+	return err
+}
+
+// awaitIdle waits until a volume has no operation. The caller's own check reports one that remains.
+func (m *Manager) awaitIdle(ctx context.Context, v *berthv1.Volume) {
+	_, _ = m.await(ctx, v, stepCount, func(v *berthv1.Volume) bool { return v.GetState().GetOperation() == nil })
+}
+
+// operateVM starts an operation on the volumes of s, and returns the first of them when it has ended.
+func (m *Manager) operateVM(ctx context.Context, vm *volumerules.VM, s *berthv1.VMSnapshot,
+	opFor func(*state.View, int, *berthv1.Volume) (*berthv1.VolumeOperation, error),
+) (first *berthv1.Volume, err error) {
+	for _, v := range vm.Volumes {
+		m.awaitIdle(ctx, v)
+	}
+	id := rand.Text()
+	err = m.updateAll(ctx, vm.Alloc.GetNamespace(), s.GetVolumes(), func(view *state.View, all []*berthv1.Volume) error {
+		for i, v := range all {
+			op, err := opFor(view, i, v)
+			if err != nil {
+				return err
+			}
+			op.NodeId, op.Vm = vm.Alloc.GetNodeId(), &berthv1.VMOperation{Id: id, AllocId: vm.Alloc.GetId(), Snapshot: partOf(s, i)}
+			if err := checkOperation(view, v, op); err != nil {
+				return err
+			}
+			if w := volumerules.WriterOf(v, vm.Alloc.GetId()); w == nil || w.GetFenceTime() != nil {
+				return problem.New(problem.Conflict, "alloc_id", "the VM does not have volume %s open", v.GetName()).WithRemedy("wait until the VM has started")
+			}
+			v.State.Operation = op
+		}
+		first = all[0]
+		return m.note(first, stepOperation, nil)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return m.await(ctx, first, stepOperation, func(v *berthv1.Volume) bool { return v.GetState().GetOperation().GetVm().GetId() != id })
+}
+
+// partOf returns a snapshot as its i-th volume stores it.
+func partOf(s *berthv1.VMSnapshot, i int) *berthv1.VMSnapshot {
+	if s = proto.CloneOf(s); i > 0 {
+		s.Definition = nil
+	}
+	return s
+}
+
+// DeleteVMSnapshot deletes a snapshot from its volumes, including those that the VM no longer has.
+func (m *Manager) DeleteVMSnapshot(ctx context.Context, namespace, name string, s *berthv1.VMSnapshot) error {
+	has := func(v *berthv1.Volume) bool { return volumerules.SnapshotOf(v, name).GetVm().GetId() == s.GetId() }
+	var parts []*berthv1.VMSnapshotVolume
+	for _, part := range s.GetVolumes() {
+		view := m.cfg.Store.View()
+		// A part that is out of reach stays with its volume, from which it can be deleted later.
+		if v := volumerules.VolumeOfPart(view, namespace, part); has(v) && !volumerules.Deleted(v) && (v.GetNodeId() == "" || !volumerules.Silent(view.Node(v.GetNodeId()))) {
+			m.awaitIdle(ctx, v)
+			parts = append(parts, part)
+		}
+	}
+	if len(parts) == 0 {
+		return problem.New(problem.Conflict, "name", "no volume of snapshot %q can be reached", name).WithRemedy("try again when the VM's node is ready")
+	}
+	var begun []*berthv1.Volume
+	err := m.updateAll(ctx, namespace, parts, func(view *state.View, all []*berthv1.Volume) (err error) {
+		for _, v := range all {
+			op := &berthv1.VolumeOperation{Action: berthv1.VolumeOperation_delete_snapshot, Name: name}
+			if !has(v) {
+				return volumerules.NoSnapshot(v, name)
+			}
+			if op.NodeId, err = nodeFor(view, v); err != nil {
+				return err
+			}
+			if err := cmp.Or(checkIdle(v), checkNotCloned(view, v)); err != nil {
+				return err
+			}
+			v.State.Operation = op
+			_ = m.note(v, stepOperation, nil)
+		}
+		begun = all
+		return nil
+	})
+	for _, v := range begun {
+		if err == nil {
+			_, err = m.await(ctx, v, stepOperation, func(v *berthv1.Volume) bool { return v.GetState().GetOperation().GetName() != name })
+		}
+	}
+	return err
+}
+
+// performVM sends the order for the operation of a VM, and records the result.
+func (m *Manager) performVM(ctx context.Context, view *state.View, v *berthv1.Volume) (time.Duration, error) {
+	op := v.GetState().GetOperation()
+	parts, reverts := op.GetVm().GetSnapshot().GetVolumes(), op.GetAction() == berthv1.VolumeOperation_revert
+	if len(parts) == 0 || parts[0].GetVolumeId() != v.GetState().GetId() {
+		return 0, nil
+	}
+	if wait := m.backoff(v, stepOperation); wait > 0 {
+		return wait, nil
+	}
+	if volumerules.Silent(view.Node(op.GetNodeId())) {
+		return m.reassignVM(ctx, view, v)
+	}
+	order := &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_snapshot_vm, Name: op.GetName(), Vm: proto.CloneOf(op.GetVm())}
+	if order.Vm.Snapshot.Definition = nil; reverts {
+		order.Action = berthv1.VolumeOrder_revert_vm
+	}
+	for _, part := range parts {
+		member := volumerules.VolumeOfPart(view, v.GetNamespace(), part)
+		if member == nil {
+			return 0, errNotFound(v.GetNamespace(), part.GetVolume()) // a busy volume cannot be deleted
+		}
+		access, err := m.access(view, member)
+		if err != nil && reverts { // an earlier order may have begun the revert
+			return m.failed(ctx, v, stepOperation, err)
+		} else if err != nil {
+			return 0, m.finishVM(ctx, v, nil, refused(err))
+		}
+		order.Volumes = append(order.Volumes, access)
+	}
+	result, err := m.send(ctx, op.GetNodeId(), order)
+	switch {
+	case err != nil && !hadNoEffect(err):
+		return 0, err
+	case result.GetUnfinished() != "":
+		return m.failed(ctx, v, stepOperation, errors.New("the revert of its VM is retried: "+result.GetUnfinished()))
+	case err == nil && !reverts && len(result.GetSnapshots()) != len(parts):
+		err = refused(problem.New(problem.Internal, "", "the agent reported %d snapshots for %d volumes", len(result.GetSnapshots()), len(parts)))
+	}
+	return 0, m.finishVM(ctx, v, result, err)
+}
+
+// reassignVM is like reassign for the operation of a VM.
+func (m *Manager) reassignVM(ctx context.Context, view *state.View, v *berthv1.Volume) (time.Duration, error) {
+	op := v.GetState().GetOperation()
+	node, parts := view.Node(op.GetNodeId()), op.GetVm().GetSnapshot().GetVolumes()
+	local := slices.ContainsFunc(parts, func(p *berthv1.VMSnapshotVolume) bool {
+		return volumerules.VolumeOfPart(view, v.GetNamespace(), p).GetNodeId() != ""
+	})
+	switch {
+	case op.GetAction() != berthv1.VolumeOperation_revert || node == nil && local:
+		return 0, m.finishVM(ctx, v, nil, refused(problem.New(problem.Conflict, "node", "the VM's node stopped responding during the %s", op.GetAction()).
+			WithRemedy("try again when the node is ready")))
+	case node != nil:
+		return m.reassign(ctx, view, v, stepOperation)
+	}
+	return 0, m.updateAll(ctx, v.GetNamespace(), parts, func(view *state.View, all []*berthv1.Volume) error {
+		next, err := nodeIn(view, volumerules.PlaceOf(v), op.GetVm().GetId(), func(n *berthv1.Node) bool {
+			return n.AgentFeatureLevel() >= volumerules.VMSnapshotLevel &&
+				!slices.ContainsFunc(all, func(v *berthv1.Volume) bool { return !(volumerules.Pool{Name: v.GetState().GetPool()}).Serves(n) })
+		})
+		for _, member := range all {
+			if x := member.GetState().GetOperation(); x.GetVm().GetId() == op.GetVm().GetId() {
+				x.NodeId, x.Vm.AllocId = next, ""
+			}
+		}
+		return err
+	})
+}
+
+// finishVM records the outcome of the operation of a VM, whose first volume is v.
+func (m *Manager) finishVM(ctx context.Context, v *berthv1.Volume, result *berthv1.VolumeResult, failure error) error {
+	op := v.GetState().GetOperation().GetVm()
+	s := proto.CloneOf(op.GetSnapshot())
+	s.Time, s.OwnDisks = timestamppb.Now(), result.GetOwnDisks()
+	_ = m.note(v, stepOperation, failure)
+	return m.updateAll(ctx, v.GetNamespace(), s.GetVolumes(), func(_ *state.View, all []*berthv1.Volume) error {
+		for i, next := range all {
+			own := next.GetState().GetOperation()
+			if own.GetVm().GetId() != op.GetId() {
+				continue
+			}
+			switch next.State.Operation, next.StatusReason = nil, ""; {
+			case failure != nil:
+			case own.GetAction() == berthv1.VolumeOperation_revert:
+				recordRevert(next, own.GetName())
+			default:
+				recordSnapshot(next, own, result.GetSnapshots()[i]).Vm = partOf(s, i)
+			}
+		}
+		return nil
+	})
+}
