@@ -2,6 +2,7 @@ package command
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"time"
 
@@ -16,25 +17,27 @@ import (
 
 func (a *app) allocBackups() *cobra.Command {
 	return a.Group("backup", "Manage backups of a VM's disks",
-		"Backups are stored in directories or on web servers. Each node lists these destinations in its agent.backups setting. The first backup is full and later ones are incremental. "+
-			"If the VM no longer exists, use -node to choose a node that can reach the destination, and -machine to select the VM.",
+		"Backups go to a backup_target resource. Without one, they go to a directory or web server in the node's agent.backups setting, and omit the VM's volumes. "+
+			"If the VM no longer exists, select it with -machine and, outside a target, use -node to choose a node that can reach the destination.",
 		a.allocBackupCreate(&cli.Output{}), a.allocBackupList(&cli.Output{}), a.allocBackupVerify(&cli.Output{}), a.allocBackupRestore(&cli.Output{}))
 }
 
 func (a *app) allocBackupCreate(o *cli.Output) *cobra.Command {
 	req := &berthv1.BackupAllocRequest{}
-	cmd := a.Leaf("create ALLOC", "Back up the disks of a running VM",
-		"All disks, including read-only and detached ones, are captured at the same instant. The backup also has the VM's snapshots, identity, UEFI variables and TPM state. The backup is incremental if the changes since the previous one are known, and full otherwise.",
+	cmd := a.Leaf("create ALLOC", "Back up a VM",
+		"All disks, including volumes, read-only and detached disks, are captured at the same instant. The backup also has the VM's definition, the snapshots of its own disks, its identity, UEFI variables and TPM state. The backup is incremental if the changes since the previous one are known, and full otherwise.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.API()
 			if err != nil {
 				return err
 			}
 			req.AllocId = args[0]
-			a.warnOmittedVolumes(ctx, c, args[0], "backup")
 			f := a.newCopyTracker(o)
 			if err := f.follow(c.Backups.BackupAlloc(ctx, req)); err != nil {
 				return err
+			}
+			for _, disk := range f.backup.GetOmittedDisks() {
+				a.Warn([]string{fmt.Sprintf("the backup does not include disk %q, which is a volume; that needs a backup target and an agent at feature level 4", disk)})
 			}
 			return a.Show(o, f.backup, func() error {
 				kind := "incremental from " + f.backup.GetParent()
@@ -49,7 +52,7 @@ func (a *app) allocBackupCreate(o *cli.Output) *cobra.Command {
 			})
 		})
 	registerTask(cmd, &req.Task, "the only task")
-	cmd.Flags().StringVar(&req.Place, "place", "", "backup destination: a `directory or URL` listed in the node's agent.backups (default: the first listed)")
+	cmd.Flags().StringVar(&req.Place, "place", "", "backup destination: a `directory or URL` listed in the node's agent.backups (default: a backup target, or else the first listed)")
 	registerTarget(cmd, &req.Place)
 	cmd.Flags().BoolVar(&req.Full, "full", false, "make a full backup even if an incremental one is possible")
 	cmd.Flags().BoolVar(&req.Consistent, "consistent", false, "freeze the guest's file systems through the guest agent during the capture")
@@ -70,7 +73,7 @@ func backupBytes(b *berthv1.Backup) (bytes uint64) {
 // registerRef adds the flags that select a set of backups.
 func registerRef(cmd *cobra.Command, ref *berthv1.BackupRef) {
 	registerTask(cmd, &ref.Task, "the only task")
-	cmd.Flags().StringVar(&ref.Place, "place", "", "backup destination: a `directory or URL` listed in the node's agent.backups (default: the first listed)")
+	cmd.Flags().StringVar(&ref.Place, "place", "", "backup destination: a `directory or URL` listed in the node's agent.backups (default: a backup target, or else the first listed)")
 	registerTarget(cmd, &ref.Place)
 	cmd.Flags().StringVar(&ref.Node, "node", "", "`node` that can reach the destination (default: the allocation's node)")
 	cmd.Flags().StringVar(&ref.Machine, "machine", "", "VM that was backed up, as `namespace/job.group[0]/task` (default: the allocation's VM)")
@@ -84,8 +87,8 @@ func registerBackupID(cmd *cobra.Command, ref *berthv1.BackupRef) {
 func (a *app) prepareBackupRef(ref *berthv1.BackupRef, args []string) (*client.Client, error) {
 	if len(args) > 0 {
 		ref.AllocId = args[0]
-	} else if ref.GetNode() == "" {
-		return nil, problem.New(problem.Invalid, "ALLOC", "missing argument").WithRemedy("specify an allocation, or a node with -node")
+	} else if ref.GetNode() == "" && ref.GetMachine() == "" {
+		return nil, problem.New(problem.Invalid, "ALLOC", "missing argument").WithRemedy("specify an allocation, a VM with -machine, or a node with -node")
 	}
 	return a.API()
 }
@@ -172,14 +175,18 @@ func (a *app) allocBackupRestore(o *cli.Output) *cobra.Command {
 	var job string
 	var yes bool
 	ref := &berthv1.BackupRef{}
-	cmd := a.Leaf("restore [ALLOC]", "Restore a VM's disks from a backup, or start a new VM from a backup",
+	var cmd *cobra.Command
+	cmd = a.Leaf("restore [ALLOC]", "Restore a VM's disks from a backup, or start a new VM from a backup",
 		"Without -job, the VM restarts with the disks, snapshots, UEFI variables and TPM state from the backup. Its previous persistent disks on the node, which contain its previous snapshots, are moved to the recycle bin. "+
-			"Disks on shared storage and ephemeral disks are overwritten permanently.\n"+
+			"Volumes, disks on shared storage and ephemeral disks are overwritten permanently.\n"+
 			"With -job and the name of the backup's job, a stopped or lost VM starts from the backup with its original identity. With another name, a clone starts, as with berth alloc clone.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.prepareBackupRef(ref, args)
 			if err != nil {
 				return err
+			}
+			if cmd.Flags().Changed("disk") { // only berth backup restore has the flag
+				return a.restoreBackupDisk(ctx, c, cmd, ref, cmd.Flag("disk").Value.String(), o)
 			}
 			if job != "" {
 				return a.restoreAsJob(ctx, c, ref, job, o, &w)
@@ -188,7 +195,6 @@ func (a *app) allocBackupRestore(o *cli.Output) *cobra.Command {
 				return problem.New(problem.Invalid, "ALLOC", "an in-place restore runs on the VM's own node").WithRemedy("specify an allocation without -node, or a new job with -job")
 			}
 			a.warnAllocDisks(ctx, c, ref.GetAllocId(), ref.GetTask(), "replaces")
-			a.warnOmittedVolumes(ctx, c, ref.GetAllocId(), "backup")
 			a.Warn(restoreWarnings(ctx, c, ref))
 			if err := a.Confirm(yes, "Replace the disks of %s and its snapshots with the backup?", args[0]); err != nil {
 				return err

@@ -13,7 +13,7 @@ import (
 func restoreWarnings(ctx context.Context, c *client.Client, ref *berthv1.BackupRef) []string {
 	alloc, job, err := allocAndJob(ctx, c, ref.GetAllocId())
 	if err != nil {
-		return []string{"a restore permanently overwrites ephemeral disks and disks on shared storage"}
+		return []string{"a restore permanently overwrites volumes, ephemeral disks and disks on shared storage"}
 	}
 	const effect = "a restore overwrites it and keeps no copy in the recycle bin"
 	var warnings []string
@@ -27,6 +27,17 @@ func restoreWarnings(ctx context.Context, c *client.Client, ref *berthv1.BackupR
 			warnings = append(warnings, fmt.Sprintf("disk %q is on shared storage %q: %s", d.Name, d.Storage, effect))
 		case !job.KeepsDisks(alloc.GetGroup()):
 			warnings = append(warnings, fmt.Sprintf("disk %q is ephemeral: %s", d.Name, effect))
+		}
+	}
+	for _, t := range job.GroupNamed(alloc.GetGroup()).GetTasks() {
+		for _, d := range t.VolumeDisks() {
+			switch {
+			case ref.GetTask() != "" && t.GetName() != ref.GetTask(), isReadOnlyClaim(job.GroupNamed(alloc.GetGroup()), d.Volume):
+			case backup.GetDriver() != "" && backup.VolumeDisk(d.Name) == nil:
+				warnings = append(warnings, fmt.Sprintf("disk %q is not in the backup, and keeps its content", d.Name))
+			default:
+				warnings = append(warnings, fmt.Sprintf("disk %q is volume %s: %s", d.Name, d.Volume, effect))
+			}
 		}
 	}
 	return warnings

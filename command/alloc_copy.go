@@ -88,9 +88,6 @@ func (a *app) allocExport() *cobra.Command {
 				return err
 			}
 			req.AllocId = args[0]
-			if req.GetDisk() == "" {
-				a.warnOmittedVolumes(ctx, c, args[0], "export")
-			}
 			switch {
 			case image != "" && (len(args) > 1 || req.GetFormat() != "" || req.GetDisk() != ""):
 				return problem.New(problem.Invalid, "-image", "the flag exports all disks to the cluster, not to a file").WithRemedy("omit FILE, -format and -disk")

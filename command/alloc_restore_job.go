@@ -15,7 +15,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// findBackup returns the backup that ref selects, without its job.
+// findBackup returns the backup that ref selects.
 func findBackup(ctx context.Context, c *client.Client, ref *berthv1.BackupRef) (*berthv1.Backup, error) {
 	if ref.GetAllocId() == "" && ref.GetMachine() == "" {
 		return nil, problem.New(problem.Invalid, "-machine", "no VM is selected").WithRemedy("choose one from berth backup list -node %s", ref.GetNode())
@@ -37,12 +37,20 @@ func findBackup(ctx context.Context, c *client.Client, ref *berthv1.BackupRef) (
 // restoreAsJob starts a job from a backup: as the same VM under the job's original name, and
 // otherwise as a clone.
 func (a *app) restoreAsJob(ctx context.Context, c *client.Client, ref *berthv1.BackupRef, name string, o *cli.Output, w *watchFlags) error {
+	ref.Definition = true
 	b, err := findBackup(ctx, c, ref)
 	if err != nil {
 		return err
 	}
-	ref.Id = b.GetId()
+	ref.Id, ref.Definition = b.GetId(), false
+	if owner := b.GetJob().GetOwner(); owner != "" {
+		return problem.New(problem.Unsupported, "-job", "the VM belongs to the resource %s, so it cannot start as a job", owner).
+			WithRemedy("restore it in place, or restore its disks as volumes with -disk")
+	}
 	clone := func() error {
+		if err := checkNoVolumeDisks(b.GetJob().GroupNamed(b.GetGroup())); err != nil {
+			return problem.From(err).WithRemedy("restore each disk with berth backup restore -disk NAME -to VOLUME, and run a job that uses those volumes")
+		}
 		from := &berthv1.CaptureImagesRequest{From: &berthv1.CaptureImagesRequest_Backup{Backup: ref}, Description: "disks of a backup"}
 		return a.runClone(ctx, c, from, name, func(b *berthv1.Backup) (*berthv1.Job, string, string) { return b.GetJob(), b.GetGroup(), b.GetTask() }, o, w)
 	}
@@ -53,16 +61,23 @@ func (a *app) restoreAsJob(ctx context.Context, c *client.Client, ref *berthv1.B
 	if err != nil {
 		return err
 	}
-	f := a.newCopyTracker(o)
-	if err := f.follow(c.Backups.StageBackup(ctx, ref)); problem.Is(err, problem.Unsupported) {
-		a.Warn([]string{"the VM is restored as a clone, with a new identity: " + problem.From(err).Reason})
-		return clone()
-	} else if err != nil {
+	if err := a.restoreLostVolumes(ctx, c, ref, b, o); err != nil {
 		return err
+	}
+	f := a.newCopyTracker(o)
+	if f.backup = b; b.GetJob() == nil || len(b.GetJob().GroupNamed(b.GetGroup()).DiskNames(b.GetTask())) > 0 { // an older agent omits the job
+		if err := f.follow(c.Backups.StageBackup(ctx, ref)); problem.Is(err, problem.Unsupported) {
+			a.Warn([]string{"the VM is restored as a clone, with a new identity: " + problem.From(err).Reason})
+			return clone()
+		} else if err != nil {
+			return err
+		}
 	}
 	job := f.backup.GetJob()
 	if stored != nil && !stored.GetPurge() {
 		job = stored
+	} else {
+		dropVolumeImages(job.GroupNamed(b.GetGroup()).TaskNamed(b.GetTask()))
 	}
 	a.Warn(jobRestoreWarnings(f.backup, job, stored))
 	r, err := c.Jobs.RegisterJob(ctx, &berthv1.RegisterJobRequest{
@@ -75,7 +90,7 @@ func (a *app) restoreAsJob(ctx context.Context, c *client.Client, ref *berthv1.B
 		return a.Show(o, r, nil)
 	}
 	a.Warn(r.GetWarnings())
-	a.Printf("Restoring %s from backup %s.\n", f.staged.Instance(), b.GetId())
+	a.Printf("Restoring %s from backup %s.\n", b.Instance().Instance(), b.GetId())
 	return a.follow(ctx, job, r, w)
 }
 
@@ -91,7 +106,7 @@ func stoppedJobOf(ctx context.Context, c *client.Client, b *berthv1.Backup) (*be
 	case !job.GetStopped():
 		return nil, problem.New(problem.Conflict, "JOB", "job %q already exists", job.GetName()).
 			WithRemedy("restore its VM in place without -job, stop it first, or choose another name for a clone")
-	case !job.GetPurge() && (len(g.DiskNames(b.GetTask())) == 0 || g.TaskNamed(b.GetTask()).SharedStorage() != ""):
+	case !job.GetPurge() && (len(g.DiskNames(b.GetTask()))+len(g.TaskNamed(b.GetTask()).VolumeDisks()) == 0 || g.TaskNamed(b.GetTask()).SharedStorage() != ""):
 		return nil, problem.New(problem.Conflict, "JOB", "the stopped job %q has no task %q in group %q with disks on its node", job.GetName(), b.GetTask(), b.GetGroup()).
 			WithRemedy("run the job and restore in place, purge the job first, or choose another name for a clone")
 	}

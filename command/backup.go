@@ -26,14 +26,14 @@ func (a *app) backupCommands() *cobra.Command {
 	q := &berthv1.CreateVolumeRequest{Spec: &berthv1.VolumeSpec{}}
 	var restore *cobra.Command
 	var size string
-	create := a.backupCommand(a.allocBackupCreate, "create SOURCE", "Back up a volume or a running VM",
-		"A VM's backup has its own disks, but not its volumes. The backup block of the volume, or of the VM's group, sets the default target and the number of backups to keep.", a.backUpVolume, nil)
+	create := a.backupCommand(a.allocBackupCreate, "create SOURCE", "Back up a volume or a VM",
+		"A VM's backup has all of its disks at one instant, including its volumes. The backup block of the volume, or of the VM's group, sets the default target and the number of backups to keep.", a.backUpVolume, nil)
 	list := a.backupCommand(a.allocBackupList, "list [SOURCE]", "List the backups of a volume or a VM, or all backups at the targets",
 		"The volume or VM does not have to exist. Without SOURCE, the list covers the selected namespace, or else all that you may read.", a.listVolumeBackups, a.listStoredBackups)
 	verify := a.backupCommand(a.allocBackupVerify, "verify [SOURCE]", "Read a backup or a whole target completely and check it",
 		"Without SOURCE, all data at the target is checked.", a.verifyVolumeBackup, a.verifyBackupTarget)
 	restore = a.backupCommand(a.allocBackupRestore, "restore [SOURCE]", "Restore a volume or a VM from a backup",
-		"A volume is restored as a new volume with the original's size, encryption and settings. If several volumes have had the name, -id must select the backup. With -id, SOURCE may be omitted for a volume. A VM restarts with the backup's disks, or is cloned with -job.",
+		"A volume is restored as a new volume with the original's size, encryption and settings. If several volumes have had the name, -id must select the backup. With -id, SOURCE may be omitted for a volume. A VM restarts with the backup's disks, or is cloned with -job. With -disk, one of its disks becomes a new volume instead.",
 		func(ctx context.Context, c *client.Client, ref *berthv1.VolumeRef, o *cli.Output) (err error) {
 			if q.Spec.SizeMib, err = parseMiB("-size", size); err != nil {
 				return err
@@ -45,6 +45,7 @@ func (a *app) backupCommands() *cobra.Command {
 	restore.Flags().StringVar(&q.Spec.Pool, "pool", "", "`pool` of the new volume (default: the original pool, or else local)")
 	restore.Flags().BoolVar(&q.Spec.Encrypted, "encrypted", false, "encrypt the new volume (default: as the original)")
 	restore.Flags().StringVar(&size, "size", "", "`size` of the new volume (default: the original size)")
+	restore.Flags().String("disk", "", "restore only the VM's disk with this `name`, as the volume that -to names")
 	return a.Group("backup", "Manage backups of volumes and VMs",
 		"SOURCE is volume/NAME, or the allocation of a VM. Backups at a backup_target resource are incremental and encrypted.", create, list, verify, restore, a.backupAdopt())
 }
@@ -73,6 +74,9 @@ func (a *app) backupCommand(forVM func(*cli.Output) *cobra.Command, use, short, 
 		isVolume, misplaced := len(args) > 0 && strings.HasPrefix(args[0], volumePrefix), ""
 		cmd.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) {
 			shared := slices.Contains(sharedBackupFlags, f.Name) && (f.Name != "node" || cmd.Name() == "restore") || output.Flags().Lookup(f.Name) != nil
+			if changed("disk") && (f.Name == "to" || f.Name == "pool") {
+				shared = true
+			}
 			if f.Changed && !shared && slices.Contains(volumeBackupFlags, f.Name) != isVolume {
 				misplaced = f.Name
 			}

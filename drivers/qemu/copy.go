@@ -30,10 +30,11 @@ func (d *Driver) Copy(ctx context.Context, id string, req *drivers.CopyRequest, 
 		return nil, err
 	}
 	defer release()
-	mon, err := t.monitor(ctx)
+	mon, closeDisks, err := t.openDisks(ctx)
 	if err != nil {
 		return nil, err
 	}
+	defer closeDisks()
 	if progress == nil {
 		progress = func(uint64, uint64) {}
 	}

@@ -56,10 +56,14 @@ func (d *Driver) ReadDisks(ctx context.Context, id string, req *drivers.ReadRequ
 		return err
 	}
 	defer release()
-	mon, err := t.monitor(ctx)
+	if t.stopped() && req.Volume != "" { // its pool serves it better, because no mark would last
+		return errStopped()
+	}
+	mon, closeDisks, err := t.openDisks(ctx)
 	if err != nil {
 		return err
 	}
+	defer closeDisks()
 	if err := cancelCopyJobs(ctx, mon); err != nil { // left by a crashed agent
 		return asProblem(ctx, err)
 	}

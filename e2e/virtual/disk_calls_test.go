@@ -78,8 +78,9 @@ var callRules = map[string]callRule{
 	"BackupService/VerifyBackup":  {harmless: "changes nothing"},
 	"BackupService/CaptureImages": {harmless: "only reads disks"},
 
-	"BackupService/AdoptBackups":       {harmless: "changes no backup"},
-	"BackupService/VerifyBackupTarget": {harmless: "changes no backup"},
+	"BackupService/RestoreBackupVolumes": {harmless: "only creates volumes"},
+	"BackupService/AdoptBackups":         {harmless: "changes no backup"},
+	"BackupService/VerifyBackupTarget":   {harmless: "changes no backup"},
 
 	"RecycleService/StartEmpty":          exercisedBy((*markedVM).loseHost),
 	"RecycleService/RestoreRetainedDisk": exercisedBy((*markedVM).renameGroup),

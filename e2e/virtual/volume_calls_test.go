@@ -67,7 +67,7 @@ var volumeRules = map[string]volumeRule{
 	"BackupService/AdoptBackups":       modelledBy(volumeOperation{"adopt backups", (*volumeModel).adopt}),
 	"BackupService/VerifyBackupTarget": modelledBy(volumeOperation{"verify the target", (*volumeModel).verifyTarget}),
 	"BackupService/BackupAlloc":        vmDisks, "BackupService/RestoreAlloc": vmDisks, "BackupService/StageBackup": vmDisks,
-	"BackupService/VerifyBackup": vmDisks, "BackupService/CaptureImages": vmDisks,
+	"BackupService/VerifyBackup": vmDisks, "BackupService/CaptureImages": vmDisks, "BackupService/RestoreBackupVolumes": vmDisks,
 
 	"NamespaceService/DeleteNamespace": modelledBy(opReplaceTenant),
 	"NamespaceService/SetNamespace":    {harmless: "exercised with DeleteNamespace"},

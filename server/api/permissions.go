@@ -120,9 +120,10 @@ var permissions = map[string]rule{
 	"BackupService/RestoreAlloc":  onBackup(acl.Storage),
 	"BackupService/CaptureImages": onBackup(acl.Storage), // the handler authorizes the destination
 
-	"BackupService/ListStoredBackups":  listing(acl.Read).or(acl.Backup),
-	"BackupService/AdoptBackups":       onAllData(),
-	"BackupService/VerifyBackupTarget": everywhere(acl.ClusterWrite).or(acl.Backup),
+	"BackupService/RestoreBackupVolumes": onBackup(acl.Storage),
+	"BackupService/ListStoredBackups":    listing(acl.Read).or(acl.Backup),
+	"BackupService/AdoptBackups":         onAllData(),
+	"BackupService/VerifyBackupTarget":   everywhere(acl.ClusterWrite).or(acl.Backup),
 
 	// The handlers omit the images of namespaces that the caller cannot read. They require image-write
 	// to change a shared image, and image-push to change one of a namespace.

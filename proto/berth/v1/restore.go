@@ -22,6 +22,16 @@ func (x *Backup) Instance() *RetainedDisk {
 	return &RetainedDisk{Namespace: namespace, Job: rest[:at], Group: x.GetGroup(), Index: uint32(index)}
 }
 
+// VolumeDisk returns the entry of a disk that was a volume, or nil. The state volume has the name "".
+func (x *Backup) VolumeDisk(name string) *BackupDisk {
+	for _, f := range x.Files() {
+		if f.GetName() == name && f.GetSettings() != nil {
+			return f
+		}
+	}
+	return nil
+}
+
 // Files returns all files of a backup: its disks, followed by its extras.
 func (x *Backup) Files() []*BackupDisk { return slices.Concat(x.GetDisks(), x.GetExtras()) }
 

@@ -28,6 +28,7 @@ type Service struct {
 	images    *image.Service
 	cluster   *clusterbackup.Service
 	vmBackups vmBackups
+	latest    latestBackups
 }
 
 // New returns the feature, and starts nothing.

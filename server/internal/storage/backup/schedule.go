@@ -26,15 +26,10 @@ const (
 	backupRetry   = 5 * time.Minute
 	backupTimeout = 24 * time.Hour
 	backupWorkers = 8
+	// stoppedInterval spaces the backups of a stopped VM, which read its volumes completely. It is less than a
+	// day, so that a daily schedule is unaffected.
+	stoppedInterval = 12 * time.Hour
 )
-
-// placeOf returns the place of a VM's backups: the requested one, or else its group's target.
-func placeOf(place string, group *berthv1.Group) string {
-	if policy := group.GetBackup(); place == "" && policy != nil {
-		return berthv1.TargetPlacePrefix + cmp.Or(policy.GetTarget(), "default")
-	}
-	return place
-}
 
 // withTarget adds the access to a backup target to an order whose place names one.
 func (s backupService) withTarget(order *berthv1.StreamOrder) error {
@@ -63,6 +58,16 @@ type vmBackup struct {
 	// place and alloc are those of the last listing. A new allocation may run another VM.
 	place, alloc       string
 	newest, due, retry time.Time
+	// stopped is set if the newest backup is of the stopped VM, which has not run since.
+	stopped bool
+}
+
+// next returns when the next backup is due.
+func (b vmBackup) next(schedule *cron.Schedule, alloc *berthv1.Alloc) time.Time {
+	if b.stopped {
+		return schedule.Next(b.newest.Add(stoppedInterval))
+	}
+	return schedule.Next(cmp.Or(b.newest, alloc.GetCreateTime().AsTime()))
 }
 
 func hasBackupSchedule(job *berthv1.Job) bool {
@@ -77,6 +82,9 @@ func hasBackupSchedule(job *berthv1.Job) bool {
 // RunBackups creates the scheduled backups of VMs until ctx is cancelled. The leader runs it in each term.
 func (a *Service) RunBackups(ctx context.Context) {
 	defer a.vmBackups.byJob.Clear()
+	var listings sync.WaitGroup
+	defer listings.Wait()
+	listings.Go(func() { a.runListings(ctx) })
 	add := func(job *berthv1.Job, add func(controller.Key)) {
 		if hasBackupSchedule(job) {
 			add(controller.Key{Namespace: job.GetNamespace(), Name: job.GetName()})
@@ -119,7 +127,7 @@ func (s backupService) reconcileJob(ctx context.Context, key controller.Key) (ag
 			continue
 		}
 		for _, t := range g.GetTasks() {
-			if name := backupVMName(alloc, t.GetName()); t.HasPersistentDisks() {
+			if name := backupVMName(alloc, t.GetName()); t.HasPersistentDisks() || len(t.VolumeDisks()) > 0 {
 				b, failure := s.reconcileVM(ctx, known[name], alloc, t.GetName(), placeOf("", g), schedule)
 				if failure != nil {
 					b.retry, err = time.Now().Add(backupRetry), errors.Join(err, problem.New(problem.KindOf(failure), "", "backing up %s: %w", name, failure))
@@ -137,6 +145,7 @@ func (s backupService) reconcileJob(ctx context.Context, key controller.Key) (ag
 func (s backupService) reconcileVM(ctx context.Context, b vmBackup, alloc *berthv1.Alloc, task, place string, schedule *cron.Schedule) (vmBackup, error) {
 	ctx, cancel := context.WithTimeout(ctx, backupTimeout)
 	defer cancel()
+	b.stopped = b.stopped && alloc.Stopped()
 	canRun := alloc.GetStatus() == berthv1.Alloc_running && !time.Now().Before(b.retry)
 	var err error
 	if (b.place != place || b.alloc != alloc.GetId()) && canRun {
@@ -150,7 +159,7 @@ func (s backupService) reconcileVM(ctx context.Context, b vmBackup, alloc *berth
 			}
 		}
 	}
-	if b.due = schedule.Next(cmp.Or(b.newest, alloc.GetCreateTime().AsTime())); err != nil || !canRun || b.due.IsZero() || time.Now().Before(b.due) {
+	if b.due = b.next(schedule, alloc); err != nil || !canRun || b.due.IsZero() || time.Now().Before(b.due) {
 		return b, err
 	}
 	began := time.Now()
@@ -158,7 +167,8 @@ func (s backupService) reconcileVM(ctx context.Context, b vmBackup, alloc *berth
 		return s.backUp(ctx, &berthv1.BackupAllocRequest{AllocId: alloc.GetId(), Task: task, Consistent: frozen}, func(*berthv1.StreamFrame) error { return nil })
 	})
 	if err == nil {
-		b.newest, b.due = began, schedule.Next(began)
+		b.newest, b.stopped = began, alloc.Stopped()
+		b.due = b.next(schedule, alloc)
 	}
 	return b, err
 }

@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 
@@ -13,6 +14,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/storage"
+	"github.com/berthd/berth/server/internal/storage/volumes"
 )
 
 // backupService copies VM disks. Agents create the copies, and the server streams them through
@@ -74,15 +76,33 @@ func (s backupService) backUp(ctx context.Context, q *berthv1.BackupAllocRequest
 		return problem.New(problem.Invalid, "keep", "%d exceeds the maximum of %d", q.GetKeep(), maxKeep)
 	}
 	q = proto.CloneOf(q)
-	alloc, job, _, err := s.a.LocateTask(ctx, q.GetAllocId(), &q.Task)
+	alloc, job, node, err := s.a.LocateTask(ctx, q.GetAllocId(), &q.Task)
 	if err != nil {
 		return err
 	}
-	group := s.groupOf(alloc)
+	view, group := s.a.Store.View(), s.groupOf(alloc)
+	o := &berthv1.BackupOrder{Request: q, Machine: backupVMName(alloc, q.GetTask()), Job: job, Resource: ownerOf(view, job)}
 	if q.Place = placeOf(q.GetPlace(), group); q.GetPlace() == placeOf("", group) {
-		q.Keep = cmp.Or(q.GetKeep(), group.GetBackup().GetKeep())
+		q.Keep, o.Policy = cmp.Or(q.GetKeep(), group.GetBackup().GetKeep()), group.GetBackup()
 	}
-	o := &berthv1.BackupOrder{Request: q, Machine: backupVMName(alloc, q.GetTask()), Job: job}
+	q.Place = cmp.Or(q.GetPlace(), s.defaultPlace(o.GetMachine(), node))
+	if o.Volumes, err = volumesOf(view, alloc, job.GroupNamed(alloc.GetGroup()), q.GetTask()); err != nil {
+		return err
+	}
+	var created *berthv1.Backup
+	err = s.orderBackup(ctx, alloc, o, func(f *berthv1.StreamFrame) error {
+		if b := f.GetCopy().GetBackup(); b != nil {
+			created, b.OmittedDisks = b, omittedDisks(b, o.GetVolumes())
+		}
+		return onFrame(f)
+	})
+	if !errors.Is(ctx.Err(), context.Canceled) {
+		s.a.latest.noteBackup(o.GetMachine(), created, err)
+	}
+	return err
+}
+
+func (s backupService) orderBackup(ctx context.Context, alloc *berthv1.Alloc, o *berthv1.BackupOrder, onFrame func(*berthv1.StreamFrame) error) error {
 	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Backup{Backup: o}}
 	if err := s.withTarget(order); err != nil {
 		return err
@@ -94,7 +114,7 @@ func (s backupService) backUp(ctx context.Context, q *berthv1.BackupAllocRequest
 	if err := s.a.volumes.CreateRepository(ctx, alloc.GetNodeId(), alloc.GetNamespace(), access); err != nil {
 		return err
 	}
-	return s.noteOutcome(ctx, access, alloc.GetNamespace(), s.a.FollowAlloc(ctx, &q.AllocId, &q.Task, rpc.OneTask, order, onFrame))
+	return s.noteOutcome(ctx, access, alloc.GetNamespace(), s.a.FollowAlloc(ctx, &o.Request.AllocId, &o.Request.Task, rpc.OneTask, order, onFrame))
 }
 
 // groupOf returns an allocation's group in the current version of its job, or nil.
@@ -107,28 +127,32 @@ func backupVMName(alloc *berthv1.Alloc, task string) string {
 	return alloc.GetNamespace() + "/" + alloc.Name() + "/" + task
 }
 
-// resolveRef returns the node to ask for backups, and fills in the VM's name.
-func (s backupService) resolveRef(ctx context.Context, q *berthv1.BackupRef) (*berthv1.BackupRef, *berthv1.Node, error) {
+// resolveRef returns the node to ask for backups, and fills in the VM's name and the place.
+func (s backupService) resolveRef(ctx context.Context, q *berthv1.BackupRef) (_ *berthv1.BackupRef, node *berthv1.Node, err error) {
 	q = proto.CloneOf(q)
-	if q.GetAllocId() == "" {
-		if q.GetNode() == "" {
-			return nil, nil, problem.New(problem.Invalid, "alloc_id", "specify an allocation or a node")
+	if q.GetAllocId() != "" {
+		var alloc *berthv1.Alloc
+		if alloc, _, node, err = s.a.LocateTask(ctx, q.GetAllocId(), &q.Task); err != nil {
+			return nil, nil, err
 		}
-		node, err := rpc.FindNode(s.a.Store.View(), q.GetNode())
-		return q, node, err
+		q.AllocId, q.Machine, q.Place = alloc.GetId(), cmp.Or(q.GetMachine(), backupVMName(alloc, q.GetTask())), placeOf(q.GetPlace(), s.groupOf(alloc))
 	}
-	alloc, _, node, err := s.a.LocateTask(ctx, q.GetAllocId(), &q.Task)
+	switch target, atTarget := strings.CutPrefix(cmp.Or(q.GetPlace(), berthv1.TargetPlacePrefix+defaultTarget), berthv1.TargetPlacePrefix); {
+	case q.GetNode() != "":
+		node, err = rpc.FindNode(s.a.Store.View(), q.GetNode())
+	case node != nil:
+	case q.GetAllocId() != "" && (q.GetPlace() == "" || !atTarget):
+		err = problem.New(problem.NotFound, "alloc_id", "the allocation's node was removed").WithRemedy("specify another node that can access the backups")
+	case q.GetMachine() == "" || !atTarget:
+		err = problem.New(problem.Invalid, "alloc_id", "specify an allocation or a node")
+	default:
+		q.Place = berthv1.TargetPlacePrefix + target
+		node, err = volumes.TargetNode(s.a.Store.View(), target)
+	}
 	if err != nil {
 		return nil, nil, err
 	}
-	q.Machine, q.Place = cmp.Or(q.GetMachine(), backupVMName(alloc, q.GetTask())), placeOf(q.GetPlace(), s.groupOf(alloc))
-	if q.AllocId = alloc.GetId(); q.GetNode() != "" {
-		node, err = rpc.FindNode(s.a.Store.View(), q.GetNode())
-	}
-	if err == nil && node == nil {
-		err = problem.New(problem.NotFound, "alloc_id", "the allocation's node was removed").WithRemedy("specify another node that can access the backups")
-	}
-	return q, node, err
+	return q, node, s.findPlace(ctx, q, node)
 }
 
 func (s backupService) request(ctx context.Context, node *berthv1.Node, order *berthv1.StreamOrder, onFrame func(*berthv1.StreamFrame) error) error {
@@ -146,8 +170,12 @@ func (s backupService) ListBackups(ctx context.Context, q *berthv1.BackupRef) (*
 	if err != nil {
 		return nil, err
 	}
+	return s.list(ctx, q, node)
+}
+
+func (s backupService) list(ctx context.Context, q *berthv1.BackupRef, node *berthv1.Node) (*berthv1.ListBackupsResponse, error) {
 	var found *berthv1.ListBackupsResponse
-	err = s.request(ctx, node, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_ListBackups{ListBackups: q}}, func(f *berthv1.StreamFrame) error {
+	err := s.request(ctx, node, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_ListBackups{ListBackups: q}}, func(f *berthv1.StreamFrame) error {
 		found = f.GetBackups()
 		return nil
 	})
@@ -177,7 +205,11 @@ func (s backupService) RestoreAlloc(q *berthv1.RestoreAllocRequest, stream copyF
 	if err := storage.CheckUnprotectedDisks(s.a.Store.View(), alloc.GetId(), "replace"); err != nil {
 		return err
 	}
-	q.Machine, q.Place = cmp.Or(q.GetMachine(), backupVMName(alloc, q.GetTask())), placeOf(q.GetPlace(), s.groupOf(alloc))
+	ref, _, err := s.resolveRef(stream.Context(), &berthv1.BackupRef{AllocId: alloc.GetId(), Task: q.GetTask(), Machine: q.GetMachine(), Place: q.GetPlace(), Id: q.GetId()})
+	if err != nil {
+		return err
+	}
+	q.Machine, q.Place = ref.GetMachine(), ref.GetPlace()
 	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Restore{Restore: q}}
 	if err := s.withTarget(order); err != nil {
 		return err

@@ -1,0 +1,90 @@
+package command
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// restoreBackupDisk creates a volume from one disk of a VM's backup. cmd has the flags -to and -pool.
+func (a *app) restoreBackupDisk(ctx context.Context, c *client.Client, cmd *cobra.Command, ref *berthv1.BackupRef, disk string, o *cli.Output) error {
+	name := cmd.Flag("to").Value.String()
+	if name == "" || cmd.Flags().Changed("job") {
+		return cli.UsageError(cmd, "-disk needs -to, and excludes -job")
+	}
+	f := a.newCopyTracker(o)
+	err := f.follow(c.Backups.RestoreBackupVolumes(ctx, &berthv1.RestoreBackupVolumesRequest{
+		Backup: ref, Volumes: map[string]string{disk: name}, Pool: cmd.Flag("pool").Value.String(), Node: ref.GetNode(), Unscheduled: true,
+	}))
+	if err != nil {
+		return err
+	}
+	return a.Show(o, f.backup, func() error {
+		a.Printf("Restored disk %s of backup %s as volume %s. To read its files, add it to a VM's config:\n", disk, f.backup.GetId(), name)
+		a.Printf("  disk \"recovery\" {\n    volume    = %q\n    read_only = true\n  }\n", name)
+		return nil
+	})
+}
+
+// restoreLostVolumes creates the volumes in a backup under their original names. It leaves out a read-only
+// volume that still exists, because other jobs may share it.
+func (a *app) restoreLostVolumes(ctx context.Context, c *client.Client, ref *berthv1.BackupRef, b *berthv1.Backup, o *cli.Output) error {
+	q, g := &berthv1.RestoreBackupVolumesRequest{Backup: ref, Volumes: map[string]string{}}, b.GetJob().GroupNamed(b.GetGroup())
+	for _, d := range g.TaskNamed(b.GetTask()).VMVolumes() {
+		f := b.VolumeDisk(d.Name)
+		if f == nil {
+			a.Warn([]string{"volume " + d.Volume + " is not in the backup, and must exist for the VM to start"})
+			continue
+		}
+		if isReadOnlyClaim(g, d.Volume) {
+			if _, err := c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: f.GetVolume()}); !problem.Is(err, problem.NotFound) {
+				continue
+			}
+		}
+		if d.Name == "" {
+			q.StateVolume = f.GetVolume()
+		} else {
+			q.Volumes[d.Name] = f.GetVolume()
+		}
+	}
+	if len(q.GetVolumes()) == 0 && q.GetStateVolume() == "" {
+		return nil
+	}
+	err := a.newCopyTracker(o).follow(c.Backups.RestoreBackupVolumes(ctx, q))
+	if problem.Is(err, problem.Exists) {
+		return problem.From(err).WithRemedy("run the job and restore in place, or rename or delete that volume")
+	}
+	return err
+}
+
+func isReadOnlyClaim(g *berthv1.Group, label string) bool {
+	for _, v := range g.GetVolumes() {
+		if v.GetName() == label {
+			return v.GetAccess() == berthv1.AccessReadOnly
+		}
+	}
+	return false
+}
+
+// dropVolumeImages removes the images of a task's disks in pools. Restored volumes do not need them, and a
+// new cluster may not have them.
+func dropVolumeImages(t *berthv1.Task) {
+	config := t.GetConfig().GetFields()
+	disks := cmp.Or(config["disks"], config["disk"]) // a list, or one block
+	for _, disk := range append(slices.Clone(disks.GetListValue().GetValues()), disks) {
+		if fields := disk.GetStructValue().GetFields(); fields["volume"].GetStringValue() != "" {
+			for _, key := range []string{"image", "checksum"} {
+				if delete(fields, key); fields["name"].GetStringValue() == "root" {
+					delete(config, key)
+				}
+			}
+		}
+	}
+}
