@@ -34,7 +34,7 @@ type Guest struct {
 }
 
 // Dial connects to a port of the guest. It uses only an address that the node resolves to the guest's MAC address,
-// while the bridge forwards that MAC address to the guest's tap.
+// and only while the bridge has not learned that MAC address on another port.
 func (g Guest) Dial(ctx context.Context, port uint16) (net.Conn, error) {
 	tap, err := netlink.LinkByName(g.Tap)
 	if err != nil {
