@@ -20,9 +20,9 @@ func (a *app) allocMigrate() *cobra.Command {
 	var o cli.Output
 	var detach bool
 	req := &berthv1.MigrateAllocRequest{}
-	cmd := a.Leaf("migrate ALLOC", "Live-migrate a VM to another node",
+	cmd := a.Leaf("migrate ALLOC", "Move a VM to another node, live if it is running",
 		"The replacement allocation is placed first; if no node has capacity, the VM is not moved. After any failure before the switchover, the VM keeps running "+
-			"on its current node. To cancel the migration, stop the replacement allocation. Ctrl-C only stops watching.",
+			"on its current node. To cancel the migration, stop the replacement allocation. A stopped VM moves with its disks and stays stopped. Ctrl-C only stops watching.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.API()
 			if err != nil {
@@ -73,6 +73,14 @@ func (a *app) watchMigration(ctx context.Context, c *client.Client, id string, v
 			p.Update([]ui.Stage{{Label: m.GetPhase(), Done: percent(m), Total: 100, Detail: ui.Bytes(m.GetSentBytes()) + " of " + ui.Bytes(m.GetTotalBytes())}})
 		}
 		switch {
+		case current.Ran() && current.Stopped():
+			if verbose {
+				a.Printf("Done: the VM has moved, and is still stopped. For details, run: berth alloc status %s\n", ui.ShortID(id))
+			}
+			return current, nil
+		case current.Stopped() && (current.Terminal() || !current.Wanted()):
+			return nil, problem.New(problem.Conflict, "", "the stopped VM could not be set up on its new node: %s", cmp.Or(ui.OneLine(cli.AllocReason(current)), "no reason given")).
+				WithRemedy("for details, run: berth alloc status %s", ui.ShortID(id))
 		case current.Ran():
 			if verbose {
 				a.Printf("Done: %s. For details, run: berth alloc status %s\n", formatMigration(m), ui.ShortID(id))

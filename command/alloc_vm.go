@@ -27,7 +27,7 @@ var vmActions = []struct{ action, short, done string }{
 }
 
 func (a *app) allocControls() []*cobra.Command {
-	commands := make([]*cobra.Command, 0, len(vmActions))
+	commands := a.allocPower()
 	for _, m := range vmActions {
 		cmd := a.Leaf(m.action+" ALLOC [TASK]", m.short, "TASK is optional if the group has one task.",
 			func(ctx context.Context, args []string) error {

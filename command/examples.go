@@ -40,6 +40,7 @@ var examples = map[string][]string{
 	"alloc list":            {`berth alloc list -filter 'job == "web" and status == "running"'`},
 	"alloc logs":            {"berth alloc logs -f -tail 20 8f3a", "berth alloc logs -stderr 8f3a proxy"},
 	"alloc migrate":         {"berth alloc migrate -node n2 8f3a"},
+	"alloc poweroff":        {"berth alloc poweroff -grace 10m 8f3a", "berth alloc poweroff -force 8f3a"},
 	"alloc snapshot create": {"berth alloc snapshot create -memory 8f3a before-upgrade"},
 	"backup create":         {"berth backup create volume/pgdata", "berth backup create -target offsite 8f3a"},
 	"backup adopt":          {"berth backup adopt -n shop 4f1c09aa/9b2e77d0", "berth backup adopt -n '*' 4f1c09aa"},

@@ -185,6 +185,9 @@ func (a *app) printGroups(s *berthv1.JobStatus) error {
 		if s.GetHealth() != nil {
 			ready = fmt.Sprint(g.GetReady())
 		}
+		if n := g.GetStopped(); n > 0 {
+			ready += fmt.Sprintf(" +%d stopped", n)
+		}
 		if n := g.GetWantedStandby(); n > 0 {
 			ready += fmt.Sprintf(" +%d/%d standby", g.GetStandby(), n)
 		}

@@ -54,6 +54,9 @@ func (a *app) showAny(ctx context.Context, o *cli.Output, name string, long bool
 // formatReady returns the ready and desired counts. It returns "" if the server is too old to
 // report them, or if the job runs no instances of its own.
 func formatReady(h *berthv1.JobHealth) string {
+	if n := h.GetStopped(); n > 0 {
+		return fmt.Sprintf("%s +%d stopped", formatReadyCount(h.GetReady(), h.GetDesired(), h.GetStandby()), n)
+	}
 	if h.GetDesired()+h.GetDesiredStandby() == 0 {
 		return ""
 	}

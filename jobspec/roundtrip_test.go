@@ -244,6 +244,9 @@ func (g generator) job() *berthv1.Job {
 			}
 		}
 		validAttachments(group)
+		if job.PowerObstacle(group) != "" {
+			group.Power = nil
+		}
 		validMesh(group)
 		if group.NetworkMode() == berthv1.NetworkHost {
 			for _, s := range group.Services {

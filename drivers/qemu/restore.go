@@ -33,7 +33,7 @@ func (d *Driver) RestoreDisks(ctx context.Context, id string, layers []drivers.D
 		return err
 	}
 	defer unlock()
-	if _, err := t.monitor(ctx); err != nil { // the saved memory of a suspended VM would not match the new disks
+	if _, err := t.monitor(ctx); err != nil && !t.stopped() { // the saved memory of a suspended VM would not match the new disks
 		return err
 	}
 	dropRestored(t.spec) // left by a crashed agent

@@ -189,6 +189,9 @@ func (t *task) restartWith(ctx context.Context, index *snapshot.Index, event str
 	if err := t.saveSnapshotIndex(index); err != nil {
 		return err
 	}
+	if t.stopped() {
+		return t.replaceStoppedDisks(ctx, r, event)
+	}
 	if err = t.releaseQEMU(ctx); err == nil {
 		err = t.revertVolumes(replaceVolumes)
 	}

@@ -2,6 +2,7 @@ package qemu
 
 import (
 	"context"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -82,6 +83,23 @@ func (t *task) redefineStopped(ctx context.Context) error {
 	return err
 }
 
+// replaceStoppedDisks is the part of restartFrom for a stopped VM, which stays stopped. It closes the
+// disks even if the caller has opened them.
+func (t *task) replaceStoppedDisks(ctx context.Context, r *record, event string) error {
+	unlock, err := acquireSlot(ctx, t.guestless.lock)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	t.quitGuestless()
+	defer t.d.releaseLease(t.spec)
+	if err := withLease(ctx, t.latest, nil, func(ctx context.Context) error { return t.replaceDisks(ctx, r) }); err != nil {
+		return err
+	}
+	t.watchers.emit(strings.Replace(event, "restarted", "restored", 1))
+	return t.dir.write(recordFile, r)
+}
+
 // openDisks returns the monitor of a QEMU that has the VM's disks open. For a stopped VM it
 // launches one, which concurrent callers share and monitor returns too. The VM cannot start until
 // done is called.
@@ -99,7 +117,7 @@ func (t *task) openDisks(ctx context.Context) (mon *qmp.Monitor, done func(), er
 	if err := t.checkNotExited(); err != nil {
 		return nil, nil, err
 	}
-	if g.users == 0 {
+	if g.mon.Load() == nil {
 		if err := t.launchGuestless(ctx); err != nil {
 			t.quitGuestless()
 			return nil, nil, err

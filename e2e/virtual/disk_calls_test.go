@@ -47,6 +47,7 @@ var callRules = map[string]callRule{
 	"AllocService/StopAlloc":           exercisedBy((*markedVM).reschedule),
 	"AllocService/MigrateAlloc":        exercisedBy((*markedVM).migrateVM),
 	"AllocService/RestartAlloc":        exercisedBy((*markedVM).restartVM),
+	"AllocService/PowerAlloc":          exercisedBy((*markedVM).powerCycle),
 	"AllocService/ControlAlloc":        exercisedBy((*markedVM).control),
 	"AllocService/RevertAlloc":         exercisedBy((*markedVM).snapshots),
 	"AllocService/SnapshotAlloc":       {harmless: "exercised with RevertAlloc"},

@@ -40,6 +40,9 @@ func AllocStatusText(alloc *berthv1.Alloc) string {
 	if alloc.TimedOut() && alloc.Terminal() {
 		return "timed out"
 	}
+	if state := alloc.PowerState(); state != "" && alloc.GetStatus() == berthv1.Alloc_running {
+		return state
+	}
 	return alloc.GetStatus().String()
 }
 
@@ -67,6 +70,9 @@ func FirstNonNil[T any](a, b *T) *T {
 func AllocReason(alloc *berthv1.Alloc) string {
 	if alloc.GetDesired() != berthv1.Alloc_run && alloc.GetDesiredReason() != "" {
 		return alloc.GetDesiredReason()
+	}
+	if alloc.PowerState() == berthv1.PowerStopped && alloc.GetPower().GetByGuest() {
+		return "the guest powered off"
 	}
 	if at := RescheduleTime(alloc); at != nil {
 		return "replaced " + ui.Ago(at, time.Now()) + "; " + alloc.GetStatusReason()

@@ -32,7 +32,7 @@ type JobHealth struct {
 	// "waiting": instances cannot be placed now.
 	// "failed": nothing runs, and nothing will be retried.
 	// "complete": a batch job has succeeded.
-	// "stopped": the job was stopped, or all of its VMs are.
+	// "stopped": the job was stopped.
 	State string `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
 	// Instances whose tasks are running without crash-looping, and whose readiness checks pass.
 	// Completed instances of a batch job also count.

@@ -1,6 +1,10 @@
 package volumerules
 
-import berthv1 "github.com/berthd/berth/proto/berth/v1"
+import (
+	"slices"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
 
 // A local volume is usually created before the job that uses it, so the servers choose its node without
 // knowing what that job needs. The volume floats until an allocation opens it: a placement on another
@@ -12,8 +16,12 @@ const FloatingLevel = 4
 // floats reports whether the placement may take a volume that is bound to its node to another one.
 func (b *Binding) floats(c *Claimant) bool {
 	v := b.Volume
-	return v.GetState().GetFloating() && v.GetNodeId() != "" && b.copy == nil && !c.Gang && Busy(v) == nil && len(v.GetState().GetSnapshots()) == 0 &&
-		(Pool{Name: v.GetState().GetPool()}).Serves(b.s.Node(v.GetNodeId())) && len(b.claims(c)) == 0
+	floating, claims := v.GetState().GetFloating(), b.claims(c)
+	if b.s.Alloc(c.Alloc.GetPreviousAlloc()).Stopped() && !Silent(b.s.Node(v.GetNodeId())) { // the volumes of a stopped VM move with it
+		floating, claims = true, slices.DeleteFunc(claims, func(x Claim) bool { return x.Alloc.GetId() == c.Ignored })
+	}
+	return floating && v.GetNodeId() != "" && b.copy == nil && !c.Gang && Busy(v) == nil && len(v.GetState().GetSnapshots()) == 0 &&
+		(Pool{Name: v.GetState().GetPool()}).Serves(b.s.Node(v.GetNodeId())) && len(claims) == 0
 }
 
 // Float lets the instance run on any node with space for the volume, if the volume is floating.

@@ -110,7 +110,7 @@ func (t *tally) decideWithoutFaults(h *berthv1.JobHealth) {
 	case t.perNode() && t.desired == 0:
 		h.State, h.Reason = berthv1.JobWaiting, "no node is eligible"
 	case t.stopped > 0 && t.desired == 0:
-		h.State, h.Reason = berthv1.JobHealthStopped, "every VM is stopped"
+		h.State, h.Reason = berthv1.JobHealthy, "every VM is stopped"
 	case t.completed > 0 && t.completed == t.desired && !t.toCompletion() && evaluated:
 		h.State = berthv1.JobComplete
 	default:
