@@ -21,6 +21,7 @@ var capabilityTests = map[string]func(*testing.T, *harness){
 	"stats":                      testStats,
 	"update":                     testUpdate,
 	"standby":                    testStandby,
+	"stopped":                    testStopped,
 	"exec output and exit code":  testExecOutput,
 	"exec input ends":            testExecInput,
 	"exec environment":           testExecEnv,
@@ -109,6 +110,32 @@ func testStandby(t *testing.T, h *harness) {
 		t.Fatalf("Update from standby: %v", err)
 	}
 	h.checkRunning(task)
+}
+
+// A stopped task has no process, survives an agent crash, and boots after a restart.
+func testStopped(t *testing.T, h *harness) {
+	capability[drivers.Observer](h, drivers.CapStopped)
+	task := h.task(h.f.Forever)
+	task.Stopped = true
+	handle := h.start(task)
+	if handle.PID != 0 {
+		t.Errorf("a stopped task has pid %d", handle.PID)
+	}
+	h.crash()
+	if err := h.d.Recover(h.ctx(), task, handle); err != nil {
+		t.Fatalf("Recover: %v", err)
+	}
+	h.awaitState(h.observe(task), "stopped")
+	if err := h.d.Stop(h.ctx(), task.ID, "SIGTERM", h.timeout()); err != nil {
+		t.Fatalf("Stop: %v", err)
+	}
+	h.wait(task)
+	if err := h.d.Remove(h.ctx(), task, handle); err != nil {
+		t.Fatalf("Remove: %v", err)
+	}
+	task.Stopped = false
+	h.start(task)
+	h.awaitState(h.observe(task), "running")
 }
 
 // exec runs a command in a started task, with the given input.

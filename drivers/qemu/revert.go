@@ -190,7 +190,7 @@ func (t *task) restartWith(ctx context.Context, index *snapshot.Index, event str
 		return err
 	}
 	if t.stopped() {
-		return t.replaceStoppedDisks(ctx, r, event)
+		return t.redefineStopped(ctx)
 	}
 	if err = t.releaseQEMU(ctx); err == nil {
 		err = t.revertVolumes(replaceVolumes)

@@ -83,9 +83,6 @@ func errSnapshotExists(name string) error {
 
 // takeSnapshot creates and commits a snapshot. with may be nil. The caller holds the operation lock.
 func (t *task) takeSnapshot(ctx context.Context, mon *qmp.Monitor, req *drivers.SnapshotRequest, with *drivers.SnapshotVolumes) (*drivers.Snapshot, error) {
-	if req.Memory && t.stopped() {
-		return nil, problem.New(problem.Conflict, "memory", "the VM is stopped, so it has no memory to save").WithRemedy("take the snapshot without memory")
-	}
 	index, err := t.snapshots()
 	if err != nil {
 		return nil, err

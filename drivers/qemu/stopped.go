@@ -2,7 +2,6 @@ package qemu
 
 import (
 	"context"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -81,23 +80,6 @@ func (t *task) redefineStopped(ctx context.Context) error {
 		_, err = t.update(func(r *record) { r.Machine = m })
 	}
 	return err
-}
-
-// replaceStoppedDisks is the part of restartFrom for a stopped VM, which stays stopped. It closes the
-// disks even if the caller has opened them.
-func (t *task) replaceStoppedDisks(ctx context.Context, r *record, event string) error {
-	unlock, err := acquireSlot(ctx, t.guestless.lock)
-	if err != nil {
-		return err
-	}
-	defer unlock()
-	t.quitGuestless()
-	defer t.d.releaseLease(t.spec)
-	if err := withLease(ctx, t.latest, nil, func(ctx context.Context) error { return t.replaceDisks(ctx, r) }); err != nil {
-		return err
-	}
-	t.watchers.emit(strings.Replace(event, "restarted", "restored", 1))
-	return t.dir.write(recordFile, r)
 }
 
 // openDisks returns the monitor of a QEMU that has the VM's disks open. For a stopped VM it

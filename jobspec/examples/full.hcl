@@ -168,6 +168,12 @@ job "example" {
 
     whole_node = false # nothing else runs on its nodes
 
+    # For a group with a VM: when it is stopped without berth alloc poweroff.
+    # power {
+    #   initial           = "stopped" # running | stopped
+    #   on_guest_shutdown = "stop"    # restart | stop
+    # }
+
     # Disruption budget for preemption, drains and rebalancing.
     disruption {
       max_unavailable = "50%" # or a number

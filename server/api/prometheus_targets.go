@@ -76,14 +76,15 @@ func agentTargets(view *state.View, _ url.Values, _ acl.Permissions) (all []targ
 	return all
 }
 
-// serviceTargets omits standby instances, which do not answer.
+// serviceTargets omits standby instances and stopped VMs, which do not answer.
 func serviceTargets(view *state.View, query url.Values, allowed acl.Permissions) (all []target) {
 	selects := func(parameter, value string) bool {
 		return !query.Has(parameter) || slices.Contains(query[parameter], value) || query.Get(parameter) == rpc.AnyNamespace
 	}
 	for i := range view.Services("", "") {
 		lacksTag := slices.ContainsFunc(query["tag"], func(tag string) bool { return !slices.Contains(i.GetTags(), tag) })
-		if i.GetPort() == 0 || i.GetAddress() == "" || i.GetStandby() || lacksTag ||
+		row := view.AllocRow(i.GetAllocId())
+		if i.GetPort() == 0 || i.GetAddress() == "" || i.GetStandby() || row.Dormant() || lacksTag ||
 			!selects("namespace", i.GetNamespace()) || !selects("service", i.GetService()) || !allowed.Allows(acl.Read, i.GetNamespace()) {
 			continue
 		}
