@@ -2,6 +2,7 @@ package command
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"strings"
 	"time"
@@ -95,18 +96,18 @@ func (a *app) allocSnapshotCreate() *cobra.Command {
 	var o cli.Output
 	req := &berthv1.SnapshotAllocRequest{}
 	cmd := a.Leaf("create ALLOC NAME", "Create a snapshot of a VM",
-		"The VM keeps running. Without -consistent, the snapshot is crash-consistent.",
+		"The snapshot has all writable disks and volumes, the UEFI variables and the TPM state, at one instant. The VM keeps running. Without -consistent, the snapshot is crash-consistent.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.API()
 			if err != nil {
 				return err
 			}
 			req.AllocId, req.Name = args[0], args[1]
-			a.warnOmittedVolumes(ctx, c, args[0], "snapshot")
 			snapshot, err := c.Allocs.SnapshotAlloc(ctx, req)
 			if err != nil {
 				return err
 			}
+			a.Warn(snapshot.GetWarnings())
 			return a.Show(&o, snapshot, func() error {
 				a.Printf("Created snapshot %s of %s. Revert with: berth alloc snapshot revert %s %s\n", snapshot.GetName(), args[0], args[0], snapshot.GetName())
 				return nil
@@ -150,11 +151,17 @@ func (a *app) printSnapshots(snapshots []*berthv1.AllocSnapshot) error {
 	t := ui.NewTable(ui.Column{Title: "SNAPSHOT"}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "CONTENT", Drop: 2}, ui.Column{Title: "DESCRIPTION", Shrink: 8, Drop: 1})
 	for _, s := range snapshots {
 		content := "disks"
+		if n := len(s.GetVolumes()); n > 0 {
+			content += fmt.Sprintf(" (volumes: %d)", n)
+		}
 		if s.GetMemory() {
 			content += ", memory"
 		}
 		if s.GetConsistent() {
 			content += ", consistent"
+		}
+		if s.GetObstacle() != "" {
+			a.Warn([]string{"cannot revert to snapshot " + s.GetName() + ": " + s.GetObstacle()})
 		}
 		t.Add(s.GetName(), ui.Ago(s.GetTime(), time.Now()), ui.Bytes(s.GetBytes()), content, ui.OneLine(s.GetDescription()))
 	}
@@ -166,14 +173,14 @@ func (a *app) allocSnapshotRevert() *cobra.Command {
 	var yes, disksOnly bool
 	cmd := a.Leaf("revert ALLOC NAME", "Revert a VM to a snapshot",
 		"Discards all data written since the snapshot. The VM resumes if the snapshot includes memory, and reboots otherwise. "+
+			"A stopped VM stays off. The VM keeps its settings, and disks that were added since keep their data. "+
 			"Memory cannot be loaded after the VM's devices, vCPUs or memory size have changed; use -disks-only then.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.API()
 			if err != nil {
 				return err
 			}
-			a.warnAllocDisks(ctx, c, args[0], task, "reverts")
-			a.warnOmittedVolumes(ctx, c, args[0], "snapshot")
+			a.warnRevert(ctx, c, args[0], task, args[1])
 			if err := a.Confirm(yes, "Discard all data that %s has written since snapshot %s?", args[0], args[1]); err != nil {
 				return err
 			}

@@ -33,6 +33,25 @@ func (a *app) warnAllocDisks(ctx context.Context, c *client.Client, id, task, ve
 	}
 }
 
+// warnRevert names the disks that a revert to a snapshot changes, and those that it does not.
+func (a *app) warnRevert(ctx context.Context, c *client.Client, id, task, name string) {
+	r, _ := c.Allocs.ListAllocSnapshots(ctx, &berthv1.ListAllocSnapshotsRequest{AllocId: id, Task: task})
+	var s *berthv1.AllocSnapshot
+	if i := slices.IndexFunc(r.GetSnapshots(), func(s *berthv1.AllocSnapshot) bool { return s.GetName() == name }); i >= 0 {
+		s = r.GetSnapshots()[i]
+	}
+	if len(s.GetVolumes()) == 0 {
+		a.warnAllocDisks(ctx, c, id, task, "reverts")
+	} else {
+		names := slices.Clone(s.GetDisks())
+		for _, v := range s.GetVolumes() {
+			names = append(names, "volume "+v.GetVolume())
+		}
+		a.Warn([]string{"this reverts " + strings.Join(names, ", ")})
+	}
+	a.Warn(s.GetWarnings())
+}
+
 // warnJobDisks names the VM disks that a job keeps.
 func (a *app) warnJobDisks(job *berthv1.Job, verb string) {
 	for _, g := range job.GetGroups() {

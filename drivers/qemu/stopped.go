@@ -67,11 +67,11 @@ func (d *Driver) startStopped(t *drivers.Task, r *record) (*drivers.Handle, erro
 // redefineStopped updates a stopped VM's record after its disks' files were replaced. The caller
 // holds the disk lock, and the disks are not open.
 func (t *task) redefineStopped(ctx context.Context) error {
-	p, err := t.d.newPreparer(t.spec, t.config, nil).run(ctx)
+	p, err := t.d.newPreparer(t.latest, t.config, nil).run(ctx)
 	if err != nil {
 		return err
 	}
-	in, err := t.d.input(ctx, t.spec, t.config, p)
+	in, err := t.d.input(ctx, t.latest, t.config, p)
 	if err != nil {
 		return err
 	}

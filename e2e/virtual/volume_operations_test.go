@@ -134,14 +134,14 @@ func (m *volumeModel) grow(t *tenant) {
 func (m *volumeModel) move(t *tenant) {
 	v, node := m.anyVolume(t), ""
 	m.stop(v)
-	for _, s := range m.record(v).GetState().GetSnapshots() {
-		m.deleteSnapshot(v, s.GetName())
-	}
 	if v.pool = m.anyPool(); v.pool != sharedPool {
 		node = pick(m, m.agents).name
 	}
 	m.update(v, node, func(spec *berthv1.VolumeSpec) { spec.Pool = v.pool })
 	m.start(v)
+	for _, name := range slices.Sorted(maps.Keys(v.snapshots)) { // they have moved too
+		m.revert(v, name)
+	}
 }
 
 // runWithTwoDisks starts a VM with two new local volumes, whose nodes the servers choose.
