@@ -100,13 +100,3 @@ func (a *app) warnOmittedSnapshots(ctx context.Context, c *client.Client, req *b
 		a.Warn([]string{"the export omits the VM's snapshots (" + strings.Join(names, ", ") + "); export each with -snapshot, or create a backup"})
 	}
 }
-
-// warnOmittedVolumes names the volumes that a snapshot or copy of a VM does not include.
-func (a *app) warnOmittedVolumes(ctx context.Context, c *client.Client, id, operation string) {
-	alloc, job, _ := allocAndJob(ctx, c, id) // the operation itself reports a missing allocation
-	for _, t := range job.GroupNamed(alloc.GetGroup()).GetTasks() {
-		for _, d := range t.VolumeDisks() {
-			a.Warn([]string{fmt.Sprintf("the %s does not include disk %q, which is volume %s; see berth volume snapshot and berth backup", operation, d.Name, d.Volume)})
-		}
-	}
-}
