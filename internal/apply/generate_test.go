@@ -206,7 +206,7 @@ func (g generator) spec(kind resource.Definition, name string) proto.Message {
 // generatedKinds returns the kinds that files declare. Sets are what the test applies with.
 func generatedKinds() []resource.Definition {
 	return slices.DeleteFunc(slices.Clone(resource.Kinds()), func(k resource.Definition) bool {
-		return k.About().ManagedBy != "" || k == resource.ApplySet
+		return k.About().ManagedBy != "" || k == resource.ApplySet || k == resource.VM // a VM needs a node and an image
 	})
 }
 

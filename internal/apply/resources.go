@@ -108,7 +108,7 @@ func (h resources) plan(ctx context.Context, c *Change, p *Plan) error {
 		c.refused = err
 	}
 	if c.Writes() {
-		c.Warnings = h.warn(ctx, c)
+		c.Warnings = append(h.warn(ctx, c), r.GetWarnings()...)
 	}
 	return nil
 }

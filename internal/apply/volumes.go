@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/berthd/berth/client"
@@ -43,7 +44,8 @@ func (h volumes) get(ctx context.Context, id ID) (*Object, error) {
 func (h volumes) list(ctx context.Context, namespace string) ([]*Object, error) {
 	return collect(VolumeObject, func(token string) ([]*berthv1.Volume, string, error) {
 		r, err := h.Volumes.ListVolumes(ctx, &berthv1.ListVolumesRequest{Namespace: namespace, PageToken: token})
-		return r.GetVolumes(), r.GetNextPageToken(), err
+		owned := func(v *berthv1.Volume) bool { return v.GetState().GetVm() != "" }
+		return slices.DeleteFunc(r.GetVolumes(), owned), r.GetNextPageToken(), err
 	})
 }
 

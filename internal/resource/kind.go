@@ -47,6 +47,8 @@ type Info struct {
 	// OperatorField names a field of the spec. To write, replace or delete a spec that sets it, a caller
 	// needs cluster-write instead of Write.
 	OperatorField string
+	// ProtectedField names a boolean field of the spec. A resource that sets it cannot be deleted.
+	ProtectedField string
 	// Controllers name the controllers that act on the kind. Each holds a finalizer. Without any,
 	// a resource is ready as soon as it is written.
 	Controllers []string

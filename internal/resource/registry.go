@@ -49,9 +49,12 @@ func init() {
 		ServicePolicy,
 		ServiceRoute,
 		Sidecar,
+		SSHKey,
 		StoragePool,
 		TrafficMirror,
 		VirtualIP,
+		VM,
+		VMSize,
 		VPN,
 	)
 }

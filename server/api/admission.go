@@ -18,8 +18,7 @@ import (
 func coreAdmission() []feature.Step {
 	return []feature.Step{
 		{Phase: feature.Prepare, On: feature.OpSubmit, Run: feature.Refusing(checkNamespace)},
-		{Phase: feature.Prepare, On: feature.OpSubmit | feature.OpRevert, Run: func(_ context.Context, s *feature.Submission) error { return resourcerules.CheckUnowned(s.Stored()) }},
-		{Phase: feature.Prepare, On: feature.OpSubmit | feature.OpRevert, Run: func(ctx context.Context, s *feature.Submission) error { return authorizeJob(ctx, s.Job) }},
+		{Phase: feature.Prepare, On: feature.OpSubmit | feature.OpRevert, Run: authorizeSubmission},
 		{Phase: feature.Prepare, On: feature.OpSubmit, Run: applyClusterDefaults},
 		{Phase: feature.Validate, On: feature.OpSubmit | feature.OpRevert, Run: feature.Refusing(checkResourceRefs)},
 		{Phase: feature.Validate, On: feature.OpSubmit, Run: func(ctx context.Context, s *feature.Submission) error { return checkClaim(ctx, s.View, s.Job) }},
@@ -54,6 +53,18 @@ func (a *API) runAdmission(ctx context.Context, s *feature.Submission) error {
 		}
 	}
 	return nil
+}
+
+// authorizeSubmission refuses a user's version of an owned job, and a job that needs capabilities which the
+// caller lacks. The kind of an owner declares the capabilities for its jobs.
+func authorizeSubmission(ctx context.Context, s *feature.Submission) error {
+	if s.Owner != "" {
+		return nil
+	}
+	if err := resourcerules.CheckUnowned(s.Stored()); err != nil {
+		return err
+	}
+	return authorizeJob(ctx, s.Job)
 }
 
 // applyClusterDefaults applies the defaults that depend on the limits and on the stored job.

@@ -16,6 +16,7 @@ import (
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/spiffe"
 	"github.com/berthd/berth/server/internal/storage/clusterbackup"
+	"github.com/berthd/berth/server/internal/storage/lineage"
 	"github.com/berthd/berth/server/internal/traffic"
 	"github.com/berthd/berth/server/state"
 )
@@ -63,6 +64,41 @@ func (c core) Admit(ctx context.Context, s *feature.Submission) error { return c
 func (c core) UpdateJob(ctx context.Context, job, stored *berthv1.Job, updatedBy string) error {
 	_, err := jobService{a: c.a}.proposeJob(ctx, registration{job: job, stored: stored, updatedBy: updatedBy}, true, stored.GetSpecRevision())
 	return err
+}
+
+func (c core) SubmitJob(ctx context.Context, sent, stored *berthv1.Job, dryRun bool) (*berthv1.Job, []string, error) {
+	job, err := c.a.acceptJob(sent)
+	if err != nil {
+		return nil, nil, err
+	}
+	if !dryRun {
+		resp, err := jobService{a: c.a}.RegisterJob(ctx, &berthv1.RegisterJobRequest{Job: sent, Check: true, CheckRevision: stored.GetSpecRevision()})
+		return job, resp.GetWarnings(), err
+	}
+	s := &feature.Submission{Op: feature.OpSubmit, DryRun: true, View: c.a.store.View(), Job: job, Sent: sent}
+	if err := c.a.admit(ctx, s); err != nil || sameSpec(s.Job, stored) {
+		return nil, nil, err
+	}
+	if err := c.a.checkProtectedVersion(ctx, s.Job, stored); err != nil {
+		return nil, nil, err
+	}
+	return s.Job, append(s.Warnings, lineage.Warnings(s.View, s.Job)...), nil
+}
+
+func (c core) PlanJob(ctx context.Context, job *berthv1.Job) ([]*berthv1.GroupOutcome, error) {
+	job, stored := proto.CloneOf(job), c.a.store.View().Job(job.GetNamespace(), job.GetName())
+	job.Version = stored.GetVersion() + 1
+	job.InheritCounts(stored)
+	return c.a.planner.DryRun(ctx, job)
+}
+
+func (c core) PowerAlloc(ctx context.Context, q *berthv1.PowerAllocRequest) error {
+	_, err := allocService{a: c.a}.PowerAlloc(ctx, q)
+	return err
+}
+
+func (c core) SetResource(ctx context.Context, q *berthv1.SetResourceRequest) (*berthv1.SetResourceResponse, error) {
+	return resourceService{a: c.a}.SetResource(ctx, q)
 }
 
 func (c core) Autoscale(ctx context.Context, job *berthv1.Job, event *berthv1.ScalingEvent) error {

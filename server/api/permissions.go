@@ -88,6 +88,11 @@ var permissions = map[string]rule{
 	"VolumeService/ListVolumeBackups":    inNamespace(acl.Read),
 	"VolumeService/VerifyVolumeBackup":   inNamespace(acl.Storage),
 
+	"VMService/ListVMs":     listing(acl.Read),
+	"VMService/GetVM":       inNamespace(acl.Read),
+	"VMService/EditVM":      inNamespace(acl.Submit),
+	"VMService/ListVMSizes": inCluster(acl.ClusterRead),
+
 	"NetworkService/ListAttachments": listing(acl.Read),
 	"NetworkService/TraceConnection": inNamespace(acl.Read),
 	"NetworkService/CapturePackets":  insideAlloc(acl.Exec, acl.Sensitive),

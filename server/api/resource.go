@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/feature"
 	"github.com/berthd/berth/server/internal/resourcerules"
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
@@ -137,9 +138,31 @@ func (s resourceService) admitChange(ctx context.Context, view *state.View, chan
 	if set == nil || admit == nil || stored != nil && proto.Equal(stored.GetSpec(), set.GetSpec()) {
 		return nil
 	}
-	return admit(view, &berthv1.Resource{
-		Kind: ref.GetKind(), Namespace: ref.GetNamespace(), Name: ref.GetName(), Spec: set.GetSpec(), Status: stored.GetStatus(), ByTenant: set.GetByTenant(),
-	}, planned)
+	return admit(view, resourceAfter(change, stored), planned)
+}
+
+// resourceAfter returns the parts of a resource that admission reads, after a new spec. stored may be nil.
+func resourceAfter(change *berthv1.ResourceChanged, stored *berthv1.Resource) *berthv1.Resource {
+	ref, set := change.GetRef(), change.GetSet()
+	return &berthv1.Resource{Kind: ref.GetKind(), Namespace: ref.GetNamespace(), Name: ref.GetName(), Spec: set.GetSpec(), Status: stored.GetStatus(), ByTenant: set.GetByTenant()}
+}
+
+// resolve adds the resolved values to an admitted change, if its kind has any. They derive from the stored
+// resource, so the change then requires that to be unchanged.
+func (s resourceService) resolve(ctx context.Context, view *state.View, change *berthv1.ResourceChanged, planned []*berthv1.ResourceRef, dryRun bool) (*feature.Write, error) {
+	set, stored, resolve := change.GetSet(), view.Resource(change.GetRef()), s.a.features.Kind(change.GetRef().GetKind()).Resolve
+	w := &feature.Write{View: view, Stored: stored, Next: resourceAfter(change, stored), DryRun: dryRun}
+	if set == nil || resolve == nil {
+		return w, nil
+	}
+	change.Check, change.CheckRevision, set.Resolved = true, stored.GetSpecRevision(), stored.GetResolved()
+	if stored != nil && proto.Equal(stored.GetSpec(), set.GetSpec()) {
+		return w, nil
+	}
+	w.Planned = slices.DeleteFunc(slices.Clone(planned), func(ref *berthv1.ResourceRef) bool { return view.Resource(ref) != nil })
+	err := resolve(ctx, w)
+	set.Resolved = w.Next.GetResolved()
+	return w, err
 }
 
 func (s resourceService) SetResource(ctx context.Context, q *berthv1.SetResourceRequest) (*berthv1.SetResourceResponse, error) {
@@ -161,8 +184,14 @@ func (s resourceService) SetResource(ctx context.Context, q *berthv1.SetResource
 	if err := s.admitChange(ctx, view, change, planned, q.GetPlanned()); err != nil {
 		return nil, err
 	}
+	w, err := s.resolve(ctx, view, change, planned, q.GetDryRun())
+	if err != nil {
+		return nil, err
+	}
 	stored := withColumns(kind, view.Resource(ref))
-	resp := &berthv1.SetResourceResponse{Resource: stored, Previous: stored, Unchanged: stored != nil && proto.Equal(stored.GetSpec(), set.GetSpec())}
+	resp := &berthv1.SetResourceResponse{
+		Resource: stored, Previous: stored, Unchanged: stored != nil && proto.Equal(stored.GetSpec(), set.GetSpec()), Warnings: w.Warnings, Restarts: w.Restarts,
+	}
 	switch {
 	case resp.GetUnchanged():
 	case q.GetDryRun():

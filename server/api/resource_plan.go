@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"maps"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -50,16 +49,22 @@ func (b *batch) add(i int, c *berthv1.ResourceChanged) error {
 func (s resourceService) checker(ctx context.Context, b *batch, planned []*berthv1.ResourceRef) resourcerules.Checker {
 	amongPlanned, amongSets := among(planned), among(b.refs)
 	return func(view *state.View, c *berthv1.ResourceChanged) error {
-		kind, namespace := resource.Lookup(c.GetRef().GetKind()), c.GetRef().GetNamespace()
-		if kind == nil { // a job
+		if resource.Lookup(c.GetRef().GetKind()) == nil { // a job
 			return nil
 		}
-		used := append(slices.Clip(c.GetSet().GetReferences()), &berthv1.ResourceRef{Kind: "namespace", Name: namespace})
-		for _, ref := range kind.About().Implicit {
-			used = append(used, resource.Lookup(ref.Kind).About().Ref(namespace, ref.Name))
-		}
+		used := usedBy(c)
 		return s.admitChange(ctx, view, c, amongPlanned(used), amongSets(used))
 	}
+}
+
+// usedBy returns the resources and the namespace that a change of a resource uses.
+func usedBy(c *berthv1.ResourceChanged) []*berthv1.ResourceRef {
+	namespace := c.GetRef().GetNamespace()
+	used := append(slices.Clip(c.GetSet().GetReferences()), &berthv1.ResourceRef{Kind: "namespace", Name: namespace})
+	for _, ref := range resource.Lookup(c.GetRef().GetKind()).About().Implicit {
+		used = append(used, resource.Lookup(ref.Kind).About().Ref(namespace, ref.Name))
+	}
+	return used
 }
 
 // among returns a function that selects the references that are also in all.
@@ -106,8 +111,15 @@ func (s resourceService) PlanResources(ctx context.Context, q *berthv1.PlanResou
 	if err != nil {
 		return nil, err
 	}
-	for _, i := range slices.Sorted(maps.Keys(refused)) {
-		resp.Problems[b.index[sets[i]]] = problem.From(refused[i]).Proto()
+	view, amongAll := s.a.store.View(), among(slices.Concat(planned, b.refs))
+	for i, change := range sets {
+		err := refused[i]
+		if err == nil {
+			_, err = s.resolve(ctx, view, change, amongAll(usedBy(change)), true)
+		}
+		if err != nil {
+			resp.Problems[b.index[change]] = problem.From(err).Proto()
+		}
 	}
 	if len(resp.GetProblems()) > 0 {
 		return resp, nil
@@ -182,10 +194,16 @@ func (s resourceService) ChangeResources(ctx context.Context, q *berthv1.ChangeR
 	if err != nil {
 		return nil, err
 	}
-	if err := s.checkAtomic(changes); err != nil {
+	view := s.a.store.View()
+	for _, err := range resourcerules.CheckTogether(s.a.store.Draft(), changes, s.checker(ctx, b, nil)) {
 		return nil, err
 	}
-	for _, err := range resourcerules.CheckTogether(s.a.store.Draft(), changes, s.checker(ctx, b, nil)) {
+	for _, change := range changes {
+		if _, err := s.resolve(ctx, view, change, nil, false); err != nil {
+			return nil, err
+		}
+	}
+	if err := s.checkAtomic(changes); err != nil {
 		return nil, err
 	}
 	_, err = s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) {

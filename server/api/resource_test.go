@@ -35,6 +35,9 @@ func (c *securedCluster) addReferences(t *testing.T, kind resource.Definition) {
 	noError(t, resource.Decode(kind.Describe().GetExample(), spec))
 	refs, err := kind.Check(spec)
 	noError(t, err)
+	if kind == resource.VM {
+		c.addVMHost()
+	}
 	for _, r := range refs {
 		target := resource.Lookup(r.Kind)
 		ref := target.About().Ref("rival", r.Name)

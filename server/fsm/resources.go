@@ -56,6 +56,7 @@ func (a *applier) writeResource(cmd *berthv1.ResourceChanged) {
 	case *berthv1.ResourceChanged_Set:
 		next.Spec, next.References, next.Finalizers = change.Set.GetSpec(), change.Set.GetReferences(), change.Set.GetFinalizers()
 		next.Generation, next.SpecRevision, next.ByTenant = next.GetGeneration()+1, a.Revision(), change.Set.GetByTenant()
+		next.Resolved = change.Set.GetResolved()
 		a.acceptSpec(next)
 	case *berthv1.ResourceChanged_Status:
 		next.Status = change.Status

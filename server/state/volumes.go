@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"iter"
 	"slices"
+	"strings"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -42,6 +43,13 @@ func (t *tables) Volumes(namespace string) iter.Seq[*berthv1.Volume] {
 func (t *tables) VolumesNamed(namespace, name string) iter.Seq[*berthv1.Volume] {
 	return from(volumesByName.in(t), &berthv1.Volume{Namespace: namespace, Name: name}, func(v *berthv1.Volume) bool {
 		return v.GetNamespace() == namespace && v.GetName() == name
+	})
+}
+
+// VolumesWithPrefix iterates over the named volumes of a namespace whose names have a prefix.
+func (t *tables) VolumesWithPrefix(namespace, prefix string) iter.Seq[*berthv1.Volume] {
+	return from(volumesByName.in(t), &berthv1.Volume{Namespace: namespace, Name: prefix}, func(v *berthv1.Volume) bool {
+		return v.GetNamespace() == namespace && strings.HasPrefix(v.GetName(), prefix)
 	})
 }
 

@@ -65,7 +65,7 @@ func (r *redactor) message(m protoreflect.Message, spec bool) {
 		}
 	case *berthv1.Resource:
 		clean := r.resourceSpec(x)
-		x.Spec = nil
+		x.Spec, x.Resolved = nil, nil // the resolved values repeat parts of the spec
 		defer func() { x.Spec = clean }()
 	default:
 		redactForeignText(x)

@@ -1257,7 +1257,9 @@ type SetResourceResponse struct {
 	Previous  *Resource `protobuf:"bytes,2,opt,name=previous,proto3" json:"previous,omitempty"`
 	Unchanged bool      `protobuf:"varint,3,opt,name=unchanged,proto3" json:"unchanged,omitempty"`
 	// Human-readable effects of the change, such as a restart.
-	Warnings      []string `protobuf:"bytes,85,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Warnings []string `protobuf:"bytes,85,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// The change restarts a running workload.
+	Restarts      bool `protobuf:"varint,86,opt,name=restarts,proto3" json:"restarts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1318,6 +1320,13 @@ func (x *SetResourceResponse) GetWarnings() []string {
 		return x.Warnings
 	}
 	return nil
+}
+
+func (x *SetResourceResponse) GetRestarts() bool {
+	if x != nil {
+		return x.Restarts
+	}
+	return false
 }
 
 // DeleteResourceRequest names a resource.
@@ -1842,12 +1851,13 @@ const file_berth_v1_resource_proto_rawDesc = "" +
 	"\x05check\x18\x05 \x01(\bR\x05check\x12%\n" +
 	"\x0echeck_revision\x18\x06 \x01(\x04R\rcheckRevision\x12\x17\n" +
 	"\adry_run\x18\a \x01(\bR\x06dryRun\x12/\n" +
-	"\aplanned\x18\b \x03(\v2\x15.berth.v1.ResourceRefR\aplanned\"\xaf\x01\n" +
+	"\aplanned\x18\b \x03(\v2\x15.berth.v1.ResourceRefR\aplanned\"\xcb\x01\n" +
 	"\x13SetResourceResponse\x12.\n" +
 	"\bresource\x18\x01 \x01(\v2\x12.berth.v1.ResourceR\bresource\x12.\n" +
 	"\bprevious\x18\x02 \x01(\v2\x12.berth.v1.ResourceR\bprevious\x12\x1c\n" +
 	"\tunchanged\x18\x03 \x01(\bR\tunchanged\x12\x1a\n" +
-	"\bwarnings\x18U \x03(\tR\bwarnings\"\x9a\x01\n" +
+	"\bwarnings\x18U \x03(\tR\bwarnings\x12\x1a\n" +
+	"\brestarts\x18V \x01(\bR\brestarts\"\x9a\x01\n" +
 	"\x15DeleteResourceRequest\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +

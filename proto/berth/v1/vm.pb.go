@@ -865,7 +865,9 @@ type VMStatus struct {
 	PublicAddress string   `protobuf:"bytes,3,opt,name=public_address,json=publicAddress,proto3" json:"public_address,omitempty"`
 	Host          string   `protobuf:"bytes,4,opt,name=host,proto3" json:"host,omitempty"`
 	// Why the public address receives no connections.
-	Note          string `protobuf:"bytes,5,opt,name=note,proto3" json:"note,omitempty"`
+	Note string `protobuf:"bytes,5,opt,name=note,proto3" json:"note,omitempty"`
+	// The part of the spec that the controller has yet to apply, or why it cannot.
+	Pending       string `protobuf:"bytes,6,opt,name=pending,proto3" json:"pending,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -931,6 +933,13 @@ func (x *VMStatus) GetHost() string {
 func (x *VMStatus) GetNote() string {
 	if x != nil {
 		return x.Note
+	}
+	return ""
+}
+
+func (x *VMStatus) GetPending() string {
+	if x != nil {
+		return x.Pending
 	}
 	return ""
 }
@@ -1034,13 +1043,14 @@ const file_berth_v1_vm_proto_rawDesc = "" +
 	"\vVMOwnedDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x06volume\x18\x02 \x01(\v2\x14.berth.v1.VolumeSpecR\x06volume\x12\x18\n" +
-	"\aimplied\x18\x03 \x01(\bR\aimplied\"\x8d\x01\n" +
+	"\aimplied\x18\x03 \x01(\bR\aimplied\"\xa7\x01\n" +
 	"\bVMStatus\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x1c\n" +
 	"\taddresses\x18\x02 \x03(\tR\taddresses\x12%\n" +
 	"\x0epublic_address\x18\x03 \x01(\tR\rpublicAddress\x12\x12\n" +
 	"\x04host\x18\x04 \x01(\tR\x04host\x12\x12\n" +
-	"\x04note\x18\x05 \x01(\tR\x04noteB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\x04note\x18\x05 \x01(\tR\x04note\x12\x18\n" +
+	"\apending\x18\x06 \x01(\tR\apendingB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_vm_proto_rawDescOnce sync.Once

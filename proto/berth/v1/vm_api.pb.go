@@ -67,7 +67,9 @@ type VMInfo struct {
 	Backup *BackupPolicy `protobuf:"bytes,21,opt,name=backup,proto3" json:"backup,omitempty"`
 	// Time of the newest backup that the leader knows of.
 	BackupTime *timestamppb.Timestamp `protobuf:"bytes,22,opt,name=backup_time,json=backupTime,proto3" json:"backup_time,omitempty"`
-	Protected  bool                   `protobuf:"varint,23,opt,name=protected,proto3" json:"protected,omitempty"`
+	// Why the last backup failed.
+	BackupError string `protobuf:"bytes,28,opt,name=backup_error,json=backupError,proto3" json:"backup_error,omitempty"`
+	Protected   bool   `protobuf:"varint,23,opt,name=protected,proto3" json:"protected,omitempty"`
 	// As VM.power. If it is set, change it with EditVM instead of stopping or starting the allocation.
 	Power string `protobuf:"bytes,24,opt,name=power,proto3" json:"power,omitempty"`
 	// The stored definition is not fully applied yet.
@@ -268,6 +270,13 @@ func (x *VMInfo) GetBackupTime() *timestamppb.Timestamp {
 		return x.BackupTime
 	}
 	return nil
+}
+
+func (x *VMInfo) GetBackupError() string {
+	if x != nil {
+		return x.BackupError
+	}
+	return ""
 }
 
 func (x *VMInfo) GetProtected() bool {
@@ -1190,7 +1199,7 @@ var File_berth_v1_vm_api_proto protoreflect.FileDescriptor
 
 const file_berth_v1_vm_api_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/vm_api.proto\x12\bberth.v1\x1a\x16berth/v1/storage.proto\x1a\x11berth/v1/vm.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xae\a\n" +
+	"\x15berth/v1/vm_api.proto\x12\bberth.v1\x1a\x16berth/v1/storage.proto\x1a\x11berth/v1/vm.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd1\a\n" +
 	"\x06VMInfo\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -1216,7 +1225,8 @@ const file_berth_v1_vm_api_proto_rawDesc = "" +
 	"\x04user\x18\x14 \x01(\tR\x04user\x12.\n" +
 	"\x06backup\x18\x15 \x01(\v2\x16.berth.v1.BackupPolicyR\x06backup\x12;\n" +
 	"\vbackup_time\x18\x16 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"backupTime\x12\x1c\n" +
+	"backupTime\x12!\n" +
+	"\fbackup_error\x18\x1c \x01(\tR\vbackupError\x12\x1c\n" +
 	"\tprotected\x18\x17 \x01(\bR\tprotected\x12\x14\n" +
 	"\x05power\x18\x18 \x01(\tR\x05power\x12\x1a\n" +
 	"\bupdating\x18\x19 \x01(\bR\bupdating\x12;\n" +

@@ -33,6 +33,8 @@ type Submission struct {
 	Job *berthv1.Job
 	// Sent is the job as the client wrote it. It is set for OpSubmit.
 	Sent *berthv1.Job
+	// Owner is the resource that builds the job, as in Job.owner. It is empty for a user's job.
+	Owner string
 	// Source is the source whose injected tasks are updated. It is set for OpInject.
 	Source string
 	// Renew lists the sources whose tasks in the stored version admission has refused.

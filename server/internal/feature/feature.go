@@ -5,7 +5,9 @@ package feature
 
 import (
 	"context"
+	"fmt"
 	"net"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
@@ -44,6 +46,32 @@ type KindRules struct {
 	Authorize func(ctx context.Context, ref *berthv1.ResourceRef, set *berthv1.ResourceSpecSet) error
 	// Admit checks a changed resource. planned lists the resources that it uses and that count as existing.
 	Admit func(view *state.View, r *berthv1.Resource, planned []*berthv1.ResourceRef) error
+	// Resolve checks a changed resource whose references exist or are planned, and sets its resolved values.
+	// It runs once for each write, and may use the network.
+	Resolve func(ctx context.Context, w *Write) error
+}
+
+// Write is a new or changed resource on its way through KindRules.Resolve.
+type Write struct {
+	View *state.View
+	// Stored is nil for a new resource.
+	Stored, Next *berthv1.Resource
+	// Planned lists the resources that Next uses and that do not exist yet.
+	Planned []*berthv1.ResourceRef
+	DryRun  bool
+	// Warnings and Restarts are as in SetResourceResponse.
+	Warnings []string
+	Restarts bool
+}
+
+// Warn adds a warning.
+func (w *Write) Warn(format string, args ...any) {
+	w.Warnings = append(w.Warnings, fmt.Sprintf(format, args...))
+}
+
+// IsPlanned reports whether a resource is among the planned ones.
+func (w *Write) IsPlanned(ref *berthv1.ResourceRef) bool {
+	return slices.ContainsFunc(w.Planned, func(p *berthv1.ResourceRef) bool { return p.Key() == ref.Key() })
 }
 
 // Host is what a server offers to its features.
@@ -70,6 +98,15 @@ type Core interface {
 	AuthorizeTasks(ctx context.Context, namespaces []string, group *berthv1.Group) error
 	// UpdateJob stores an admitted version of a job, unless the stored one has changed.
 	UpdateJob(ctx context.Context, job, stored *berthv1.Job, updatedBy string) error
+	// SubmitJob admits a job as the caller's next version of a stored one, and stores it unless dryRun is set. It
+	// returns the admitted job, or nil if nothing changes.
+	SubmitJob(ctx context.Context, sent, stored *berthv1.Job, dryRun bool) (_ *berthv1.Job, warnings []string, _ error)
+	// PlanJob returns the outcomes of storing an admitted job.
+	PlanJob(ctx context.Context, job *berthv1.Job) ([]*berthv1.GroupOutcome, error)
+	// PowerAlloc stops, starts or reboots a VM.
+	PowerAlloc(ctx context.Context, q *berthv1.PowerAllocRequest) error
+	// SetResource sets a resource for a caller who is known to have the kind's write capability.
+	SetResource(ctx context.Context, q *berthv1.SetResourceRequest) (*berthv1.SetResourceResponse, error)
 	// Autoscale admits and commits the count in an event.
 	Autoscale(ctx context.Context, job *berthv1.Job, event *berthv1.ScalingEvent) error
 	// JobHealth returns a job's health, which callers must not modify.

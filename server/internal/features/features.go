@@ -22,7 +22,9 @@ import (
 	"github.com/berthd/berth/server/internal/storage"
 	"github.com/berthd/berth/server/internal/storage/backup"
 	"github.com/berthd/berth/server/internal/storage/clusterbackup"
+	"github.com/berthd/berth/server/internal/storage/volumes"
 	"github.com/berthd/berth/server/internal/traffic"
+	"github.com/berthd/berth/server/internal/vm"
 	"github.com/berthd/berth/server/internal/workload"
 )
 
@@ -66,6 +68,10 @@ func New(h *feature.Host, c Config) *Set {
 	s.ClusterBackup = clusterbackup.New(h, c.ClusterBackup)
 	s.Backup = backup.New(h, s.Storage.Volumes, s.Image, s.ClusterBackup)
 	c.Traffic.Commit, c.Traffic.Trace = c.Commit, northbound.Trace
+	checkBackupTarget := func(namespace, name string) error {
+		_, _, err := s.Storage.Volumes.Target(h.Store.View(), namespace, name)
+		return err
+	}
 	s.All = []feature.Feature{
 		s.Workload.Feature(),
 		network.Feature(h, c.OVN),
@@ -76,12 +82,18 @@ func New(h *feature.Host, c Config) *Set {
 		s.ClusterBackup.Feature(),
 		s.Fleet.Feature(),
 		machines.Feature(),
-		packs.Feature(h, packs.Config{
-			CheckSource: s.Image.CheckPackSource,
-			CheckBackupTarget: func(namespace, name string) error {
-				_, _, err := s.Storage.Volumes.Target(h.Store.View(), namespace, name)
+		packs.Feature(h, packs.Config{CheckSource: s.Image.CheckPackSource, CheckBackupTarget: checkBackupTarget}),
+		vm.Feature(h, vm.Config{
+			ChangeVolume: func(ctx context.Context, v *berthv1.Volume, spec *berthv1.VolumeSpec, dryRun bool) error {
+				_, err := s.Storage.Volumes.Update(ctx, v, volumes.Change{Spec: spec, Previous: v.GetSpec(), DryRun: dryRun, Migrate: h.Core.Migrate})
 				return err
 			},
+			RecycleVolume: func(ctx context.Context, v *berthv1.Volume, force bool) error {
+				_, err := s.Storage.Volumes.Delete(ctx, v, false, force)
+				return err
+			},
+			CheckBackupTarget: checkBackupTarget,
+			LastBackup:        s.Backup.Newest,
 		}),
 	}
 	return s

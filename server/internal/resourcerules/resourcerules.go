@@ -47,6 +47,10 @@ func Check(s State, change *berthv1.ResourceChanged, planned []*berthv1.Resource
 	case change.GetSet() != nil:
 		return checkSet(s, ref, stored, change.GetSet(), planned)
 	case change.GetDelete():
+		if kind := resource.Lookup(ref.GetKind()); kind != nil && stored.GetSpec().GetFields()[kind.About().ProtectedField].GetBoolValue() {
+			return problem.New(problem.Denied, "name", "%s %q is protected: it cannot be deleted", ref.GetKind(), ref.GetName()).
+				WithRemedy("remove %s = true first", kind.About().ProtectedField)
+		}
 		for range Users(s, ref) { // only the API can tell whether the caller may see the user's name
 			return problem.New(problem.Conflict, "name", "%s %q is in use", ref.GetKind(), ref.GetName())
 		}

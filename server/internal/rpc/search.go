@@ -33,6 +33,8 @@ func (s search) matches(item proto.Message) bool {
 		id, names = item.GetId(), []string{fmt.Sprintf("%s.%s[%d]", item.GetJob(), item.GetGroup(), item.GetIndex()), item.GetNodeName()}
 	case *berthv1.JobSummary:
 		names = []string{item.GetName()}
+	case *berthv1.VMInfo:
+		names = append([]string{item.GetName(), item.GetHost(), item.GetOwner(), item.GetPublicAddress()}, item.GetAddresses()...)
 	case *berthv1.NodeSummary:
 		id, names = item.GetId(), []string{item.GetName(), item.GetPool()}
 	}

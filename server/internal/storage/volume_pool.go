@@ -3,6 +3,7 @@ package storage
 import (
 	"cmp"
 	"context"
+	"iter"
 
 	"google.golang.org/protobuf/proto"
 
@@ -69,7 +70,17 @@ func (s volumeService) createInPool(ctx context.Context, view *state.View, q *be
 }
 
 func checkVolumeCount(ctx context.Context, view *state.View, namespace string) error {
-	return rpc.CheckCount(ctx, view, "volume", namespace, volumerules.Live(view, namespace))
+	return rpc.CheckCount(ctx, view, "volume", namespace, countedVolumes(view, namespace))
+}
+
+// countedVolumes iterates over the volumes that count towards max_count. A VM counts instead of its volumes.
+func countedVolumes(view *state.View, namespace string) iter.Seq[*berthv1.Volume] {
+	return rpc.FilterSeq(volumerules.Live(view, namespace), func(v *berthv1.Volume) bool { return v.GetState().GetVm() == "" })
+}
+
+// errVMDisk refuses a change of a volume that its VM determines.
+func errVMDisk(v *berthv1.Volume) error {
+	return problem.New(problem.Conflict, "name", "volume %q is a disk of vm %q", v.GetName(), v.GetState().GetVm()).WithRemedy("change or remove the disk in the VM")
 }
 
 func (s volumeService) UpdateVolume(ctx context.Context, q *berthv1.UpdateVolumeRequest) (*berthv1.Volume, error) {
@@ -81,6 +92,10 @@ func (s volumeService) UpdateVolume(ctx context.Context, q *berthv1.UpdateVolume
 	}
 	if err != nil {
 		return nil, err
+	}
+	if old, next := v.GetSpec(), q.GetSpec(); v.GetState().GetVm() != "" &&
+		(cmp.Or(next.GetPool(), old.GetPool()) != old.GetPool() || cmp.Or(next.GetSizeMib(), old.GetSizeMib()) != old.GetSizeMib()) {
+		return nil, errVMDisk(v)
 	}
 	return s.describe(s.a.Volumes.Update(ctx, v, volumes.Change{
 		Spec: q.GetSpec(), Previous: q.GetPrevious(), Node: node, DryRun: q.GetDryRun(), Migrate: s.a.Core.Migrate,

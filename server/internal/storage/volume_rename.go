@@ -26,6 +26,8 @@ func (s volumeService) RenameVolume(ctx context.Context, q *berthv1.RenameVolume
 			WithRemedy("change host_volumes in the configuration of node %s", v.GetNodeName())
 	case v.GetState().GetDeleteTime() != nil:
 		return nil, problem.New(problem.NotFound, "name", "volume %.80q is in the recycle bin", q.GetName()).WithRemedy("restore it under the new name")
+	case v.GetState().GetVm() != "":
+		return nil, errVMDisk(v)
 	case q.GetNewName() == v.GetName():
 		return nil, problem.New(problem.Invalid, "new_name", "volume %q already has that name", v.GetName())
 	}

@@ -92,6 +92,8 @@ func (s volumeService) DeleteVolume(ctx context.Context, q *berthv1.DeleteVolume
 	switch {
 	case err != nil:
 		return nil, err
+	case v.GetState().GetVm() != "":
+		return nil, errVMDisk(v)
 	case v.GetSpec() != nil:
 		kept, err := s.a.Volumes.Delete(ctx, v, q.GetPurge(), q.GetForce())
 		return &berthv1.DeleteVolumeResponse{DataKept: kept}, err

@@ -11,6 +11,9 @@ import (
 
 // injectTasks is the admission step that adds the tasks of sidecars.
 func injectTasks(_ context.Context, s *feature.Submission) error {
+	if s.Owner != "" {
+		return nil
+	}
 	sources := sidecar.Sources(s.View)
 	for i := range sources {
 		sources[i].Renew = sources[i].Renew || slices.Contains(s.Renew, sources[i].Name)

@@ -241,6 +241,7 @@ func moveToBin(v *berthv1.Volume, purge bool) {
 	if !volumerules.Deleted(v) {
 		v.Name, v.StatusReason, v.State.DeleteTime = volumerules.BinName(v), "", timestamppb.Now()
 		v.State.ExpireTime = timestamppb.New(time.Now().Add(berthv1.DefaultDiskRetention))
+		v.State.Vm, v.State.VmId = "", ""
 	}
 	if purge || v.GetStatus() == berthv1.Volume_creating {
 		v.Status = berthv1.Volume_deleting

@@ -9,6 +9,7 @@ import (
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/resourcerules"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -23,22 +24,40 @@ func Resource(view *state.View, r *berthv1.Resource, kind resource.Definition, n
 // SetResource creates or changes a resource that r owns. The spec must have its defaults. The FSM admits it
 // like a change by r's writer.
 func SetResource(ctx context.Context, l controllers.Leader, r *berthv1.Resource, kind resource.Definition, name string, spec proto.Message) error {
-	view, info := l.Store.View(), kind.About()
+	c, err := changeOf(l.Store.View(), r, kind, name, spec)
+	if c == nil {
+		return err
+	}
+	return change(ctx, l, c)
+}
+
+// CheckResource returns an error if the FSM would refuse SetResource.
+func CheckResource(view *state.View, r *berthv1.Resource, kind resource.Definition, name string, spec proto.Message) error {
+	c, err := changeOf(view, r, kind, name, spec)
+	if c == nil {
+		return err
+	}
+	return resourcerules.Check(view, c, nil)
+}
+
+// changeOf returns the log entry for SetResource, or nil if the resource has the spec.
+func changeOf(view *state.View, r *berthv1.Resource, kind resource.Definition, name string, spec proto.Message) (*berthv1.ResourceChanged, error) {
+	info := kind.About()
 	set := &berthv1.ResourceSpecSet{
 		Spec: resource.Encode(spec), Finalizers: info.Controllers, ByTenant: r.GetByTenant(),
 		MaxCount: resource.MaxCount(resource.LimitsFor(view.Resource, r.GetNamespace(), r.GetByTenant()), info.Name),
 	}
 	if stored := Resource(view, r, kind, name); stored != nil && proto.Equal(stored.GetSpec(), set.GetSpec()) {
-		return nil
+		return nil, nil
 	}
 	refs, err := kind.Check(spec)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, ref := range refs {
 		set.References = append(set.References, resource.Lookup(ref.Kind).About().Ref(r.GetNamespace(), ref.Name))
 	}
-	return change(ctx, l, &berthv1.ResourceChanged{Ref: info.Ref(r.GetNamespace(), name), Owner: r.AsOwner(), Change: &berthv1.ResourceChanged_Set{Set: set}})
+	return &berthv1.ResourceChanged{Ref: info.Ref(r.GetNamespace(), name), Owner: r.AsOwner(), Change: &berthv1.ResourceChanged_Set{Set: set}}, nil
 }
 
 // DeleteResource deletes a resource that r owns. It returns controllers.Waiting until that is gone.

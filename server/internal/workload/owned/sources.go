@@ -18,7 +18,7 @@ const jobPrefix = "berth-"
 func Source(store *state.Store, kind string) controller.Source[controller.Key] {
 	return controllers.FeedOf(store, kind, []state.Table{state.TableJobs, state.TableAllocs, state.TableEvaluations, state.TableDeployments},
 		func(c *state.Change, add func(controller.Key)) {
-			name := jobOf(c)
+			name := JobOf(c)
 			if !strings.HasPrefix(name, jobPrefix) {
 				return
 			}
@@ -30,8 +30,8 @@ func Source(store *state.Store, kind string) controller.Source[controller.Key] {
 		})
 }
 
-// jobOf returns the name of the job that a change concerns.
-func jobOf(c *state.Change) string {
+// JobOf returns the name of the job that a change concerns.
+func JobOf(c *state.Change) string {
 	if c.Table == state.TableAllocs {
 		before, after := c.Allocs()
 		if after.Exists() {

@@ -1,0 +1,153 @@
+package resource
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Limits of one VM.
+const (
+	maxVMDisks    = 16
+	maxVMNetworks = 8
+	maxVMKeys     = 16
+	maxUserData   = 16 << 10
+)
+
+const (
+	// RootDisk is the disk that every VM has.
+	RootDisk = "root"
+	// DefaultVMNetwork is the network of a VM that names none, if it exists.
+	DefaultVMNetwork = "default"
+)
+
+var (
+	// vmName leaves room for a disk's name in the name of a volume.
+	vmName   = newPattern(`^[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?$`)
+	diskName = newPattern(`^[a-z0-9]([a-z0-9_-]{0,18}[a-z0-9])?$`)
+	userName = newPattern(`^([A-Za-z_][A-Za-z0-9._-]{0,31})?$`)
+)
+
+// VM is the kind "vm".
+var VM = &Kind[*berthv1.VM]{
+	Info: Info{
+		Name: "vm", Description: "A virtual machine with its disks and addresses.",
+		Scope: Namespaced, Since: 4, Read: "read", Write: "submit", Controllers: []string{"vm"},
+		Persistent: true, Settles: true, ProtectedField: "protected",
+		Order: AfterJobs, Implicit: []Ref{{"network", DefaultVMNetwork}}, // it may attach volumes
+		ValidateName: func(name string) error {
+			if vmName.MatchString(name) {
+				return nil
+			}
+			return invalid("name", "invalid vm name %.80q", name).WithRemedy("use at most 40 lower-case letters, digits and hyphens, with a letter or digit at both ends")
+		},
+		Health: func(r *berthv1.Resource) Health {
+			s := Details(r, &berthv1.VMStatus{})
+			summary := strings.Join(slices.Concat([]string{s.GetState()}, s.GetAddresses(), strings.Fields(s.GetPublicAddress())), " ")
+			if s.GetNote() != "" {
+				summary += "; " + s.GetNote()
+			}
+			return Health{Failed: s.GetState() == berthv1.VMFailed, Summary: summary}
+		},
+	},
+	Example:  &berthv1.VM{Image: "debian-13", Size: "medium", SshKeys: []string{"alice"}, Disks: []*berthv1.VMDisk{{Name: "data", SizeMib: 100 << 10}}},
+	Validate: validateVM,
+	Needs: func(vm *berthv1.VM) []Need {
+		if vm.GetPublicIp() {
+			return []Need{{"network", "public_ip"}}
+		}
+		return nil
+	},
+	Refs:    vmRefs,
+	Columns: []Column[*berthv1.VM]{{"image", func(vm *berthv1.VM) string { return cmp.Or(vm.GetImage(), vm.GetIso()) }}},
+	Details: []Detail{{"state", "state"}, {"addresses", "addresses"}, {"public", "public_address"}, {"host", "host"}},
+}
+
+// VMResolved returns what the servers chose for a VM. It is empty if r is nil.
+func VMResolved(r *berthv1.Resource) *berthv1.VMResolved {
+	resolved := &berthv1.VMResolved{}
+	if r.GetResolved() != nil {
+		_ = decode(r.GetResolved(), resolved, true) // a server encoded it
+	}
+	return resolved
+}
+
+func vmRefs(vm *berthv1.VM) []Ref {
+	refs := append(refsTo("ssh_key", vm.GetSshKeys()...), refsTo("external_network", vm.GetExternalNetwork())...)
+	if BuiltinVMSizes[vm.GetSize()] == nil {
+		refs = append(refs, refsTo("vm_size", vm.GetSize())...)
+	}
+	if vm.GetBackup() != nil {
+		refs = append(refs, Ref{"backup_target", cmp.Or(vm.GetBackup().GetTarget(), "default")})
+	}
+	for _, n := range vm.GetNetworks() {
+		for _, ref := range append(refsTo("network", n.GetName()), refsTo("security_group", n.GetSecurityGroups()...)...) {
+			if !slices.Contains(refs, ref) {
+				refs = append(refs, ref)
+			}
+		}
+	}
+	return refs
+}
+
+// validateVM leaves the settings that pass unchanged into the VM's job to the validation of jobs.
+func validateVM(vm *berthv1.VM) error {
+	var disks, networks []string
+	for _, d := range vm.GetDisks() {
+		if err := CheckVMDisk(d); err != nil {
+			return err
+		}
+		disks = append(disks, d.GetName())
+	}
+	for _, n := range vm.GetNetworks() {
+		if err := checkOnePerFamily(fmt.Sprintf("networks[%.64s].addresses", n.GetName()), n.GetAddresses()); err != nil {
+			return err
+		}
+		networks = append(networks, n.GetName())
+	}
+	_, addressErr := tenantnet.ParseAddress(vm.GetPublicAddress())
+	switch root := vm.Disk(RootDisk); {
+	case vm.GetImage() != "" && root.GetClone()+root.GetVolume() != "":
+		return invalid("image", "the root disk has only one of image, clone and volume")
+	case vm.GetMemoryMib() != 0 && vm.GetMemoryMib() < minVMMemoryMiB:
+		return invalid("memory", "a VM needs at least %d MiB of memory", minVMMemoryMiB).WithRemedy(`give a unit, such as "4GiB"`)
+	case !vm.GetPublicIp() && vm.GetPublicAddress()+vm.GetExternalNetwork() != "":
+		return invalid("public_ip", "public_address and external_network have no effect without a public IP").WithRemedy("set public_ip = true")
+	case vm.GetPublicAddress() != "" && addressErr != nil:
+		return invalid("public_address", "%w", addressErr)
+	case !userName.MatchString(vm.GetUser()):
+		return invalid("user", "invalid user name %.80q", vm.GetUser())
+	case len(vm.GetUserData()) > maxUserData:
+		return invalid("user_data", "user_data has %d bytes; the limit is %d KiB", len(vm.GetUserData()), maxUserData>>10).WithRemedy("let it download the rest")
+	}
+	return cmp.Or(
+		checkList("disks", disks, maxVMDisks, "", func(string) error { return nil }), checkNames("networks", maxVMNetworks, networks...),
+		checkNames("ssh_keys", maxVMKeys, vm.GetSshKeys()...), checkOptionalName("size", vm.GetSize()), checkOptionalName("external_network", vm.GetExternalNetwork()),
+	)
+}
+
+// CheckVMDisk validates a disk block on its own.
+func CheckVMDisk(d *berthv1.VMDisk) error {
+	at := fmt.Sprintf("disks[%.64s].", d.GetName())
+	switch {
+	case !diskName.MatchString(d.GetName()):
+		return invalid(at+"name", "invalid disk name %.80q", d.GetName()).
+			WithRemedy(`use at most 20 lower-case letters, digits, "-" and "_", with a letter or digit at both ends`)
+	case d.GetVolume() == "" && d.GetReadOnly():
+		return invalid(at+"read_only", "only an existing volume can be read-only")
+	case d.GetVolume() == "":
+	case !berthv1.ValidVolumeName(d.GetVolume()):
+		return invalid(at+"volume", "invalid volume name %.80q", d.GetVolume())
+	case d.GetSizeMib() != 0 || d.GetEncrypted() || d.GetPool()+d.GetClone() != "":
+		return invalid(at+"volume", "an existing volume has its own size, pool, encryption and content").WithRemedy("remove those settings, or volume")
+	}
+	if p := CheckVolumeSpec(&berthv1.VolumeSpec{Pool: d.GetPool(), SizeMib: d.GetSizeMib(), Clone: d.GetClone()}); p != nil {
+		return problem.New(p.Kind, at+p.Field, "%s", p.Reason).WithRemedy("%s", p.Remedy)
+	}
+	return nil
+}

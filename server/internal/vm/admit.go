@@ -1,0 +1,298 @@
+package vm
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/jobspec"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/internal/workload/owned"
+	"github.com/berthd/berth/server/state"
+)
+
+// admit resolves a new or changed VM, and refuses it unless the controller can build it.
+func (s *service) admit(ctx context.Context, w *feature.Write) error {
+	d, err := resolve(w, identity.FromContext(ctx).Name)
+	if err != nil {
+		return err
+	}
+	if err := d.checkName(w.View); err != nil {
+		return err
+	}
+	job, err := owned.Admit(w.View, d.r, d.job())
+	if err != nil {
+		return inSpec(err)
+	}
+	if w.View.Namespace(d.r.GetNamespace()) == nil { // it is planned
+		return nil
+	}
+	if !w.DryRun {
+		if err := s.LimitShare(ctx, d.r.GetNamespace()); err != nil {
+			return err
+		}
+		w.View = s.Store.View()
+	}
+	if err := cmp.Or(checkAttached(w, d), checkQuota(w, d)); err != nil {
+		return err
+	}
+	if err := s.checkVolumes(ctx, w, d); err != nil {
+		return err
+	}
+	if len(w.Planned) == 0 {
+		if err := s.checkDependencies(ctx, w, d, job); err != nil {
+			return err
+		}
+	}
+	switch a := d.alloc(w.View); {
+	case a == nil || a.PoweredOff():
+	case d.spec.GetPower() == berthv1.VMStopped:
+		w.Warn("the VM stops")
+	default:
+		var warnings []string
+		w.Restarts, warnings, err = s.effects(ctx, w.View, job, groupName)
+		w.Warnings = append(w.Warnings, warnings...)
+	}
+	return err
+}
+
+// checkName refuses a VM whose name another job has.
+func (d definition) checkName(view *state.View) error {
+	switch job := view.Job(d.r.GetNamespace(), d.r.GetName()); {
+	case job == nil || d.storedJob(view) != nil:
+		return nil
+	case job.GetPurge():
+		return problem.New(problem.Conflict, "name", "an earlier VM or job named %q has not stopped yet", job.GetName()).
+			WithRemedy("wait for it, remove its host if that is lost, or choose another name")
+	}
+	return problem.New(problem.Conflict, "name", "a job is named %q", d.r.GetName()).WithRemedy("choose another name, or purge the job")
+}
+
+// checkDependencies runs the checks that need every resource that the VM refers to.
+func (s *service) checkDependencies(ctx context.Context, w *feature.Write, d definition, job *berthv1.Job) error {
+	if policy := d.spec.GetBackup(); policy != nil && policy.GetTarget() != load(w.Stored).spec.GetBackup().GetTarget() {
+		if err := s.CheckBackupTarget(d.r.GetNamespace(), policy.GetTarget()); err != nil {
+			return atField("backup.target", err)
+		}
+	}
+	if spec := d.floatingIP(); spec != nil {
+		if err := owned.CheckResource(w.View, d.r, resource.FloatingIP, floatingName(d.r), spec); err != nil {
+			return atField("public_ip", err)
+		}
+	}
+	// The job passes the same admission as one that the caller submits.
+	submission := &feature.Submission{Op: feature.OpSubmit, Owner: d.r.AsOwner(), DryRun: w.DryRun, View: w.View, Job: job, Sent: d.job()}
+	err := s.Core.Admit(ctx, submission)
+	w.Warnings = append(w.Warnings, submission.Warnings...)
+	return inSpec(err)
+}
+
+func atField(field string, err error) error {
+	p := problem.From(err)
+	return problem.New(p.Kind, field, "%s", p.Reason).WithRemedy("%s", p.Remedy)
+}
+
+// inSpec moves an error, which may be nil, from a field of the VM's job to that of its spec.
+func inSpec(err error) error {
+	if err == nil {
+		return nil
+	}
+	p := problem.From(feature.FirstCause(err))
+	for _, names := range [][2]string{
+		{"disks", "disks"}, {"volumes", "disks"}, {"cdroms", "iso"}, {"network", "networks"}, {"backup", "backup"}, {"firmware", "firmware"},
+		{"constraints", "constraints"}, {"tolerations", "tolerations"}, {"node_pool", "node_pool"}, {"devices", "gpus"}, {"cloud_init", "user_data"},
+	} {
+		if strings.Contains("."+p.Field, "."+names[0]) {
+			return atField(names[1], p)
+		}
+	}
+	return atField("", p)
+}
+
+// checkAttached checks the existing volumes that the change attaches.
+func checkAttached(w *feature.Write, d definition) error {
+	old := load(w.Stored).spec
+	host, _ := d.hostOf(w.View)
+	for _, disk := range d.spec.GetDisks() {
+		if disk.GetVolume() == "" || proto.Equal(disk, old.Disk(disk.GetName())) {
+			continue
+		}
+		err := checkAttachable(w.View, d.r.GetNamespace(), d.r.GetName(), host, disk)
+		if w.DryRun && problem.Is(err, problem.NotFound) {
+			w.Warn("volume %s must be created before the VM", disk.GetVolume())
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkAttachable returns an error unless the VM of a job can use a disk's volume. host may be nil.
+func checkAttachable(view *state.View, namespace, job string, host *berthv1.Node, disk *berthv1.VMDisk) error {
+	v, field := volumerules.Find(view, namespace, disk.GetVolume()), "disks["+disk.GetName()+"].volume"
+	switch {
+	case v == nil:
+		return problem.New(problem.NotFound, field, "volume %q does not exist in a pool", disk.GetVolume()).WithRemedy("see %s", problem.Command("berth volume list"))
+	case v.GetState().GetVm() != "":
+		return errOwned(field, v)
+	case host != nil && v.GetNodeId() != "" && v.GetNodeId() != host.GetId() && !v.GetState().GetFloating():
+		return problem.New(problem.Conflict, field, "volume %s is on host %s, and the VM is on %s", v.GetName(), v.GetNodeName(), host.GetName()).WithRemedy("move the volume first")
+	}
+	for _, c := range volumerules.Claims(view, v) {
+		if c.Alloc.GetJob() != job && c.Alloc.Wanted() && (!disk.GetReadOnly() || c.Access != berthv1.AccessReadOnly) {
+			return problem.New(problem.Conflict, field, "volume %s is in use by %s", v.GetName(), c.Alloc.GetJob()).WithRemedy("detach it there, or use it read-only in both")
+		}
+	}
+	return nil
+}
+
+func errOwned(field string, v *berthv1.Volume) error {
+	return problem.New(problem.Conflict, field, "volume %s is a disk of vm %q", v.GetName(), v.GetState().GetVm()).WithRemedy("use a clone of it")
+}
+
+// checkVolumes refuses disks that their pools or the quota cannot hold.
+func (s *service) checkVolumes(ctx context.Context, w *feature.Write, d definition) error {
+	all := &withVolumes{View: w.View}
+	for r := range w.View.Resources(resource.VM.Name, d.r.GetNamespace()) {
+		if r.GetName() != d.r.GetName() && r.GetDeleteTime() == nil && r.GetStatus().GetObservedGeneration() != r.GetGeneration() {
+			_, _ = load(r).planVolumes(all) // the controller has yet to create them, and reports their errors
+		}
+	}
+	_, err := d.planVolumes(all)
+	for _, disk := range d.resolved.GetDisks() {
+		v := d.volume(w.View, disk.GetName())
+		if pool := disk.GetVolume().GetPool(); err == nil && v != nil && v.GetSpec().GetPool() != pool {
+			err = aboutDisk(disk.GetName(), s.ChangeVolume(ctx, v, changedSpec(v, disk), true))
+			w.Warn("volume %s moves to storage pool %s", v.GetName(), pool)
+		}
+	}
+	if w.DryRun && problem.Is(err, problem.NotFound) { // the same files may declare the pool
+		w.Warn("%s; create it before the VM", problem.From(err).Reason)
+		return nil
+	}
+	return err
+}
+
+// use returns the quota that the VM needs. off is set if it is stopped.
+func (d definition) use(view *state.View, off bool) (u scheduler.Use) {
+	if job, err := owned.Admit(view, d.r, d.job()); err == nil {
+		if g, err := scheduler.Compile(job, job.GetGroups()[0]); err == nil {
+			u = g.LeastUse()
+		}
+	}
+	if off {
+		u.CPUMilli, u.MemoryMiB, u.DevicesMilli = 0, 0, nil
+	}
+	return u
+}
+
+// checkQuota refuses a VM whose growth exceeds the namespace's quota. VMs that are not placed yet count as used.
+func checkQuota(w *feature.Write, d definition) error {
+	view, name := w.View, d.r.GetNamespace()
+	quota := view.Namespace(name).EffectiveQuota()
+	if quota == nil || view.Namespace(name).GetBorrow() { // only the scheduler knows what can be borrowed
+		return nil
+	}
+	var ledger scheduler.Ledger
+	ledger.Open(name, quota, func(yield func(string, *berthv1.Assignment) bool) {})
+	placed := map[string]bool{}
+	for job := range view.Jobs(name, "") {
+		for row := range view.AllocRowsByJob(name, job.GetName()) {
+			if row.HoldsGrant() && view.Node(row.NodeID()) != nil {
+				ledger.Hold(name, row.NodeID(), row.Assignment())
+				placed[job.GetName()] = true
+			}
+		}
+	}
+	for r := range view.Resources(resource.VM.Name, name) {
+		if !placed[r.GetName()] && r.GetDeleteTime() == nil {
+			other := load(r)
+			ledger.HoldUse(name, "", new(other.use(view, other.spec.GetPower() == berthv1.VMStopped)))
+		}
+	}
+	old, a := load(w.Stored), d.alloc(view)
+	wasOff := a != nil && a.PoweredOff() || a == nil && old.spec.GetPower() == berthv1.VMStopped
+	more := d.use(view, d.spec.GetPower() == berthv1.VMStopped || wasOff && a != nil && d.spec.GetPower() == "")
+	if w.Stored != nil {
+		held := old.use(view, wasOff)
+		less := func(n, by uint64) uint64 { return n - min(n, by) }
+		more.CPUMilli, more.MemoryMiB, more.DiskMiB, more.Allocs = less(more.CPUMilli, held.CPUMilli), less(more.MemoryMiB, held.MemoryMiB), 0, 0
+		for kind, n := range more.DevicesMilli {
+			more.DevicesMilli[kind] = less(n, held.DevicesMilli[kind])
+		}
+	}
+	if reason := ledger.OverUse(name, &more); reason != "" {
+		return problem.New(problem.Exhausted, "size", "%s", reason).WithRemedy("choose a smaller size, stop other VMs or jobs, or ask an operator to raise the quota")
+	}
+	return nil
+}
+
+// effects reports whether a version of a job restarts the running VMs of a group, and describes how.
+func (s *service) effects(ctx context.Context, view *state.View, job *berthv1.Job, group string) (restarts bool, warnings []string, _ error) {
+	job, complete := withoutNewVolumes(view, job, group)
+	outcomes, err := s.Core.PlanJob(ctx, job)
+	at := slices.IndexFunc(outcomes, func(o *berthv1.GroupOutcome) bool { return o.GetGroup() == group && o.GetTotals().GetReplaced() > 0 })
+	if at < 0 {
+		return false, nil, err
+	}
+	g, old, why := job.GroupNamed(group), view.Job(job.GetNamespace(), job.GetName()).GroupNamed(group), "its host cannot apply the change while it runs"
+	for _, t := range g.GetTasks() {
+		if before := old.TaskNamed(t.GetName()); before != nil && isVM(t) {
+			_, obstacle := jobspec.Live(before, t, false)
+			why = cmp.Or(obstacle, why)
+		}
+	}
+	if warnings = []string{"the VM restarts: " + why}; outcomes[at].GetExplanation() != nil && complete {
+		warnings = append(warnings, "no host can run the changed VM now")
+	}
+	return true, warnings, err
+}
+
+// withoutNewVolumes replaces the disks whose volumes do not exist yet with disks that the scheduler can place.
+// complete is set if there are none.
+func withoutNewVolumes(view *state.View, job *berthv1.Job, group string) (_ *berthv1.Job, complete bool) {
+	job = proto.CloneOf(job)
+	g, missing := job.GroupNamed(group), map[string]bool{}
+	g.Volumes = slices.DeleteFunc(g.Volumes, func(r *berthv1.VolumeRequest) bool {
+		if job.OwnedByVM() && !volumerules.InPool(view, r, job.GetNamespace()) {
+			missing[r.GetName()] = true
+		}
+		return missing[r.GetName()]
+	})
+	for _, t := range g.GetTasks() {
+		for _, disk := range blocks(t.GetConfig(), "disks") {
+			if missing[text(disk, "volume")] {
+				delete(disk.Fields, "volume")
+			}
+		}
+	}
+	return job, len(missing) == 0
+}
+
+// checkForeignJob is the admission step that keeps other jobs from taking a VM's name or volumes.
+func checkForeignJob(_ context.Context, s *feature.Submission) error {
+	namespace, name := s.Job.GetNamespace(), s.Job.GetName()
+	if s.Owner != "" {
+		return nil
+	}
+	if s.Stored() == nil && s.View.Resource(resource.VM.Ref(namespace, name)) != nil {
+		return problem.New(problem.Conflict, "job.name", "a VM is named %q", name).WithRemedy("choose another name")
+	}
+	for _, g := range s.Job.GetGroups() {
+		for _, r := range g.GetVolumes() {
+			if v := volumerules.Find(s.View, namespace, r.Grant(namespace).GetName()); v.GetState().GetVm() != "" && r.GetType() != berthv1.VolumeHost && r.GetPerInstance() == nil {
+				return errOwned("job.groups["+g.GetName()+"].volumes["+r.GetName()+"]", v)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,170 @@
+package vm
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/workload/owned"
+	"github.com/berthd/berth/server/state"
+)
+
+const (
+	// retryDelay follows a step that failed, because its cause may end without an event for this VM.
+	retryDelay = 5 * time.Second
+	// recheckDelay covers other causes of unreadiness that change without an event.
+	recheckDelay = 30 * time.Second
+)
+
+// controller returns the controller for one term.
+func (s *service) controller() *controller.Controller[controller.Key] {
+	c := controllers.ForKind[*berthv1.VM]{Kind: resource.VM, Name: resource.VM.Name, Apply: s.apply, Cleanup: s.cleanup}.Controller(s.Leader())
+	tables := []state.Table{state.TableJobs, state.TableAllocs, state.TableEvaluations, state.TableVolumes, state.TableResources}
+	c.Sources = append(c.Sources, controllers.FeedOf(s.Store, resource.VM.Name, tables, addAffected))
+	return c
+}
+
+// addAffected adds the VM whose job, volume or floating IP has changed. It also adds the names of other jobs,
+// because reconciling a missing resource costs no more than a lookup here.
+func addAffected(c *state.Change, add func(controller.Key)) {
+	var name string
+	switch c.Table {
+	case state.TableVolumes:
+		v, _ := cmp.Or(c.Before(), c.Item()).(*berthv1.Volume)
+		name = v.GetState().GetVm()
+	case state.TableResources:
+		r, _ := cmp.Or(c.Item(), c.Before()).(*berthv1.Resource)
+		if owner, ok := strings.CutPrefix(r.GetOwner(), resource.VM.Name+"/"); ok {
+			name = owner
+		}
+	default:
+		name = owned.JobOf(c)
+	}
+	if name != "" {
+		add(controller.Key{Namespace: c.Namespace, Name: name})
+	}
+}
+
+func (s *service) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.VM, status *berthv1.ResourceStatus) (again time.Duration, _ error) {
+	d, details := definition{r, spec, resource.VMResolved(r)}, &berthv1.VMStatus{}
+	// A step that fails does not delay the others. The VM keeps running as it is.
+	for _, step := range []func(context.Context, definition) error{s.stop, s.syncJob, s.start, s.changeVolumes, s.syncAddress, s.recycleVolumes} {
+		err := step(ctx, d)
+		if err == nil {
+			continue
+		}
+		if !errors.As(err, new(controllers.Waiting)) {
+			again = retryDelay
+		}
+		details.Pending = cmp.Or(details.GetPending(), reasonOf(err))
+	}
+	view := s.Store.View()
+	// The status that is stored describes an earlier attempt.
+	current := proto.CloneOf(r)
+	current.Status = &berthv1.ResourceStatus{ObservedGeneration: r.GetGeneration(), Details: resource.Encode(details)}
+	info := s.reader(view).ofResource(current)
+	details.State, details.Addresses, details.PublicAddress, details.Host = info.GetState(), info.GetAddresses(), info.GetPublicAddress(), info.GetHost()
+	if floating := owned.Resource(view, r, resource.FloatingIP, floatingName(r)); floating != nil && info.GetState() == berthv1.VMRunning {
+		details.Note = resource.FloatingIP.Health(floating).Summary
+	}
+	settled := []string{berthv1.VMRunning, berthv1.VMStopped, berthv1.VMPaused, berthv1.VMSuspended, berthv1.VMMigrating}
+	status.Ready, status.Details = slices.Contains(settled, info.GetState()) && !info.GetUpdating(), resource.Encode(details)
+	if !status.GetReady() {
+		status.Reason, again = cmp.Or(info.GetReason(), info.GetState()), cmp.Or(again, recheckDelay)
+	}
+	return again, nil
+}
+
+func reasonOf(err error) string {
+	if waiting := controllers.Waiting(""); errors.As(err, &waiting) {
+		return string(waiting)
+	}
+	p := problem.From(feature.FirstCause(err))
+	if p.Remedy == "" {
+		return p.Reason
+	}
+	return p.Reason + "; " + p.Remedy
+}
+
+// syncJob writes the job once the volumes that it claims have their content.
+func (s *service) syncJob(ctx context.Context, d definition) error {
+	view := s.Store.View()
+	if err := d.checkName(view); err != nil {
+		return err
+	}
+	job, err := owned.Admit(view, d.r, d.job())
+	if err == nil {
+		err = s.createVolumes(ctx, d)
+	}
+	if err != nil {
+		return err
+	}
+	return owned.Sync(ctx, s.Leader(), d.r, job)
+}
+
+// stop precedes a new version of the job, and start follows it, so that the VM does not boot twice.
+func (s *service) stop(ctx context.Context, d definition) error {
+	return s.power(ctx, d, berthv1.VMStopped, berthv1.PowerStop)
+}
+
+func (s *service) start(ctx context.Context, d definition) error {
+	return s.power(ctx, d, berthv1.VMRunning, berthv1.PowerStart)
+}
+
+func (s *service) power(ctx context.Context, d definition, wanted, action string) error {
+	if d.spec.GetPower() != wanted {
+		return nil
+	}
+	a := d.alloc(s.Store.View())
+	if a == nil || !a.Wanted() || a.PoweredOff() == (wanted == berthv1.VMStopped) {
+		return nil
+	}
+	return s.Core.PowerAlloc(ctx, &berthv1.PowerAllocRequest{AllocId: a.GetId(), Action: action})
+}
+
+func (s *service) syncAddress(ctx context.Context, d definition) error {
+	spec, name := d.floatingIP(), floatingName(d.r)
+	if spec == nil {
+		return owned.DeleteResource(ctx, s.Leader(), d.r, resource.FloatingIP, name)
+	}
+	if err := owned.SetResource(ctx, s.Leader(), d.r, resource.FloatingIP, name, spec); err != nil {
+		return err
+	}
+	if floating := owned.Resource(s.Store.View(), d.r, resource.FloatingIP, name); resource.Details(floating, &berthv1.FloatingIPStatus{}).GetAddress() == "" {
+		return controllers.Waiting(strings.TrimSuffix("waiting for the public address: "+floating.GetStatus().GetReason(), ": "))
+	}
+	return nil
+}
+
+// cleanup purges the job, releases the public address, and moves the volumes to the recycle bin.
+func (s *service) cleanup(ctx context.Context, r *berthv1.Resource, _ *berthv1.VM) error {
+	d := load(r)
+	job := d.storedJob(s.Store.View())
+	if job.GetProtected() { // the spec gave up the protection just before the deletion
+		job = proto.CloneOf(job)
+		job.Protected = false
+		if err := owned.Sync(ctx, s.Leader(), r, job); err != nil {
+			return err
+		}
+	}
+	if job != nil {
+		if err := owned.Delete(ctx, s.Leader(), r, job.GetName()); err != nil {
+			return err
+		}
+	}
+	if err := owned.DeleteResource(ctx, s.Leader(), r, resource.FloatingIP, floatingName(r)); err != nil {
+		return err
+	}
+	return s.recycleVolumes(ctx, d)
+}

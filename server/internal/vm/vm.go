@@ -1,0 +1,57 @@
+// Package vm is the server's feature for VMs by name: the kind vm, and VMService (docs/adr/0062).
+//
+// A write of a vm resource resolves its sizes, keys and images once, and checks the job and the volumes
+// that follow from the result. The leader's controller then creates the volumes, the job and the floating
+// IP. It never replaces a volume. VMService also presents the VMs that jobs declare.
+package vm
+
+import (
+	"context"
+
+	"google.golang.org/grpc"
+
+	"github.com/berthd/berth/internal/resource"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/feature"
+)
+
+// Config holds what the feature needs from the storage and backup features.
+type Config struct {
+	// ChangeVolume replaces a volume's settings, and returns when they are applied or ctx is cancelled.
+	ChangeVolume func(ctx context.Context, v *berthv1.Volume, spec *berthv1.VolumeSpec, dryRun bool) error
+	// RecycleVolume moves an unused volume to the recycle bin. force ignores allocations on silent nodes.
+	RecycleVolume func(ctx context.Context, v *berthv1.Volume, force bool) error
+	// CheckBackupTarget returns an error unless a namespace can use a target.
+	CheckBackupTarget func(namespace, name string) error
+	// LastBackup returns the state of the backups of an allocation's VM, or nil if it is unknown.
+	LastBackup func(a *berthv1.Alloc, task string) *berthv1.VMBackupStatus
+}
+
+type service struct {
+	berthv1.UnimplementedVMServiceServer
+	*feature.Host
+	Config
+}
+
+// Feature declares the feature.
+func Feature(h *feature.Host, c Config) feature.Feature {
+	s := &service{Host: h, Config: c}
+	return feature.Feature{
+		Register:  func(r grpc.ServiceRegistrar) { berthv1.RegisterVMServiceServer(r, s) },
+		Loops:     map[string]func(context.Context){"vms": func(ctx context.Context) { s.controller().Run(ctx) }},
+		Kinds:     map[string]feature.KindRules{resource.VM.Name: {Resolve: s.admit}},
+		Admission: []feature.Step{{Phase: feature.Validate, On: feature.OpSubmit | feature.OpRevert, Run: checkForeignJob}},
+	}
+}
+
+// definition is a vm resource with its spec and its resolved values.
+type definition struct {
+	r        *berthv1.Resource
+	spec     *berthv1.VM
+	resolved *berthv1.VMResolved
+}
+
+// load decodes a resource, which may be nil.
+func load(r *berthv1.Resource) definition {
+	return definition{r, resource.VM.Spec(r), resource.VMResolved(r)}
+}

@@ -1,0 +1,218 @@
+package vm
+
+import (
+	"cmp"
+	"context"
+	"iter"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/state"
+)
+
+// changeWait is how long the controller waits for a change of a volume. A longer one, such as a move,
+// continues without it.
+const changeWait = 5 * time.Second
+
+// withVolumes is a state with new volumes and larger versions of stored ones, for checking quotas and pools.
+type withVolumes struct {
+	*state.View
+	changed []*berthv1.Volume
+}
+
+func (s *withVolumes) Volumes(namespace string) iter.Seq[*berthv1.Volume] {
+	return func(yield func(*berthv1.Volume) bool) {
+		replaced := map[string]bool{}
+		for _, v := range s.changed {
+			if replaced[v.GetState().GetId()] = true; cmp.Or(namespace, v.GetNamespace()) == v.GetNamespace() && !yield(v) {
+				return
+			}
+		}
+		for v := range s.View.Volumes(namespace) {
+			if !replaced[v.GetState().GetId()] && !yield(v) {
+				return
+			}
+		}
+	}
+}
+
+// volume returns the volume that the VM owns for a disk, or nil.
+func (d definition) volume(view *state.View, disk string) *berthv1.Volume {
+	if v := volumerules.Find(view, d.r.GetNamespace(), d.volumeName(disk)); v != nil && v.GetState().GetVmId() == d.resolved.GetId() {
+		return v
+	}
+	return nil
+}
+
+// ownedVolumes returns the volumes that the VM owns, including those of removed disks.
+func (d definition) ownedVolumes(view *state.View) []*berthv1.Volume {
+	return slices.DeleteFunc(slices.Collect(view.VolumesWithPrefix(d.r.GetNamespace(), d.volumeName(""))), func(v *berthv1.Volume) bool {
+		return v.GetState().GetVmId() == "" || v.GetState().GetVmId() != d.resolved.GetId()
+	})
+}
+
+// claims reports whether a job, which may be nil, claims a volume.
+func claims(job *berthv1.Job, volume string) bool {
+	return slices.ContainsFunc(job.GroupNamed(groupName).GetVolumes(), func(r *berthv1.VolumeRequest) bool { return r.Grant("").GetName() == volume })
+}
+
+// changedSpec returns the settings that a volume needs for a disk, or nil if it has them.
+func changedSpec(v *berthv1.Volume, disk *berthv1.VMOwnedDisk) *berthv1.VolumeSpec {
+	spec := proto.CloneOf(v.GetSpec())
+	if spec.Pool, spec.SizeMib = disk.GetVolume().GetPool(), max(spec.GetSizeMib(), disk.GetVolume().GetSizeMib()); proto.Equal(spec, v.GetSpec()) {
+		return nil
+	}
+	return spec
+}
+
+// planVolumes adds the VM's missing and grown volumes to s, and returns the missing ones. It fails unless all fit.
+func (d definition) planVolumes(s *withVolumes) (missing []*berthv1.Volume, _ error) {
+	host, pinned := d.hostOf(s.View)
+	for _, disk := range d.resolved.GetDisks() {
+		stored, name, spec := d.volume(s.View, disk.GetName()), d.volumeName(disk.GetName()), disk.GetVolume()
+		next := proto.CloneOf(stored)
+		switch {
+		case stored != nil && spec.GetSizeMib() <= stored.GetSpec().GetSizeMib():
+			continue
+		case stored != nil:
+			next.Spec.SizeMib = spec.GetSizeMib()
+		case claims(d.storedJob(s.View), name):
+			return nil, problem.New(problem.Conflict, "disks", "volume %s of disk %s no longer exists", name, disk.GetName()).
+				WithRemedy("remove the disk, or attach a restored volume in its place")
+		default:
+			pool, err := volumerules.UsablePool(s, d.r.GetNamespace(), spec.GetPool())
+			var node *berthv1.Node
+			if err == nil && pool.Local() {
+				host = cmp.Or(host, d.chooseHost(s, pool))
+				if node = host; !pool.Serves(node) {
+					err = problem.New(problem.Conflict, "pool", "storage pool %s is not available on %s", pool.Name, cmp.Or(node.GetName(), "any ready node")).
+						WithRemedy("see berth volume pools")
+				}
+			}
+			if err != nil {
+				return nil, aboutDisk(disk.GetName(), err)
+			}
+			next = volumerules.New(d.r.GetNamespace(), name, uuid.NewString(), spec, node)
+			next.State.Vm, next.State.VmId, next.State.Floating = d.r.GetName(), d.resolved.GetId(), node != nil && !pinned
+			missing = append(missing, next)
+		}
+		if err := volumerules.CheckChange(s, stored, next); err != nil {
+			if problem.Is(err, problem.Exists) {
+				err = problem.From(err).WithRemedy("rename that volume, attach it with volume = %q, or choose another name", name)
+			}
+			return nil, aboutDisk(disk.GetName(), err)
+		}
+		s.changed = append(s.changed, next)
+	}
+	return missing, nil
+}
+
+// hostOf returns the node on which the VM's new local volumes must be, or nil. pinned is set if the VM is placed.
+func (d definition) hostOf(view *state.View) (node *berthv1.Node, pinned bool) {
+	if a := d.alloc(view); a != nil {
+		return view.Node(a.GetNodeId()), true
+	}
+	for _, disk := range d.qemuDisks() {
+		source, _, _ := volumerules.CloneSource(view, d.r.GetNamespace(), d.resolved.Disk(disk.GetName()).GetVolume())
+		if v := cmp.Or(volumerules.Find(view, d.r.GetNamespace(), disk.GetVolume()), source); v.GetNodeId() != "" {
+			return view.Node(v.GetNodeId()), false
+		}
+	}
+	return nil, false
+}
+
+// chooseHost returns the node with the most space among those that are likely to run the VM, or nil. If the
+// scheduler chooses another node, the volumes float there.
+func (d definition) chooseHost(s *withVolumes, pool volumerules.Pool) (best *berthv1.Node) {
+	space, most, bestSuits := volumerules.SpaceOf(s, pool), uint64(0), false
+	for n := range s.Nodes("") {
+		if !pool.Serves(n) || n.GetEligibility() != berthv1.Node_eligible {
+			continue
+		}
+		suits := slices.ContainsFunc(n.GetDrivers(), func(info *berthv1.DriverInfo) bool { return info.GetName() == driver }) &&
+			slices.Contains([]string{"all", n.GetPool()}, cmp.Or(d.spec.GetNodePool(), "default")) &&
+			slices.Contains([]string{"", n.GetArch()}, d.resolved.GetArch())
+		if free := space.Free(n.GetId()); best == nil || suits && !bestSuits || suits == bestSuits && free > most {
+			best, most, bestSuits = n, free, suits
+		}
+	}
+	return best
+}
+
+// createVolumes creates the missing volumes. It returns controllers.Waiting until they have their content.
+func (s *service) createVolumes(ctx context.Context, d definition) error {
+	view := s.Store.View()
+	if slices.ContainsFunc(d.resolved.GetDisks(), func(disk *berthv1.VMOwnedDisk) bool { return d.volume(view, disk.GetName()) == nil }) {
+		missing, err := d.planVolumes(&withVolumes{View: view})
+		for i := 0; err == nil && i < len(missing); i++ {
+			err = controllers.Commit(ctx, s.Proposer, func(e *berthv1.LogEntry) {
+				e.Fact = &berthv1.LogEntry_PoolVolumeChanged{PoolVolumeChanged: &berthv1.PoolVolumeChanged{Volume: missing[i]}}
+			})
+		}
+		if err != nil {
+			return err
+		}
+		view = s.Store.View()
+	}
+	for _, disk := range d.resolved.GetDisks() {
+		if v := d.volume(view, disk.GetName()); v == nil || v.GetStatus() == berthv1.Volume_creating {
+			return waitingFor("creating", d.volumeName(disk.GetName()), v)
+		}
+	}
+	return nil
+}
+
+func waitingFor(activity, name string, v *berthv1.Volume) error {
+	text := activity + " volume " + name
+	if v.GetStatusReason() != "" {
+		text += ": " + v.GetStatusReason()
+	}
+	return controllers.Waiting(text)
+}
+
+// changeVolumes grows and moves the volumes. It returns controllers.Waiting until that has finished.
+func (s *service) changeVolumes(ctx context.Context, d definition) (first error) {
+	for _, disk := range d.resolved.GetDisks() {
+		v := d.volume(s.Store.View(), disk.GetName())
+		if v == nil || v.GetStatus() == berthv1.Volume_creating {
+			continue
+		}
+		if spec := changedSpec(v, disk); spec != nil {
+			brief, cancel := context.WithTimeout(ctx, changeWait)
+			err := s.ChangeVolume(brief, v, spec, false)
+			if cancel(); !problem.Is(err, problem.Timeout) {
+				first = cmp.Or(first, aboutDisk(disk.GetName(), err))
+			}
+			v = d.volume(s.Store.View(), disk.GetName())
+		}
+		if x := v.GetState(); x.GetPool() != v.GetSpec().GetPool() {
+			first = cmp.Or(first, waitingFor("moving", v.GetName(), v))
+		} else if x.GetSizeMib() < v.GetSpec().GetSizeMib() {
+			first = cmp.Or(first, waitingFor("growing", v.GetName(), v))
+		}
+	}
+	return first
+}
+
+// recycleVolumes moves the owned volumes that the VM's job no longer claims to the recycle bin: those of
+// removed disks, or all if the VM is being deleted.
+func (s *service) recycleVolumes(ctx context.Context, d definition) (first error) {
+	view, deleting := s.Store.View(), d.r.GetDeleteTime() != nil
+	for _, v := range d.ownedVolumes(view) {
+		needed := slices.ContainsFunc(d.resolved.GetDisks(), func(disk *berthv1.VMOwnedDisk) bool { return d.volumeName(disk.GetName()) == v.GetName() })
+		if !deleting && (needed || claims(d.storedJob(view), v.GetName())) {
+			continue
+		}
+		if err := s.RecycleVolume(ctx, v, deleting); err != nil && first == nil {
+			first = problem.New(problem.KindOf(err), "disks", "waiting to move volume %s to the recycle bin: %s", v.GetName(), problem.From(err).Reason)
+		}
+	}
+	return first
+}
