@@ -33,8 +33,7 @@ func (a *app) restoreBackupDisk(ctx context.Context, c *client.Client, cmd *cobr
 	})
 }
 
-// restoreLostVolumes creates the volumes in a backup under their original names. It leaves out a read-only
-// volume that still exists, because other jobs may share it.
+// restoreLostVolumes creates the volumes in a backup under their original names, except those that exist.
 func (a *app) restoreLostVolumes(ctx context.Context, c *client.Client, ref *berthv1.BackupRef, b *berthv1.Backup, o *cli.Output) error {
 	q, g := &berthv1.RestoreBackupVolumesRequest{Backup: ref, Volumes: map[string]string{}}, b.GetJob().GroupNamed(b.GetGroup())
 	for _, d := range g.TaskNamed(b.GetTask()).VMVolumes() {
@@ -43,10 +42,13 @@ func (a *app) restoreLostVolumes(ctx context.Context, c *client.Client, ref *ber
 			a.Warn([]string{"volume " + d.Volume + " is not in the backup, and must exist for the VM to start"})
 			continue
 		}
-		if isReadOnlyClaim(g, d.Volume) {
-			if _, err := c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: f.GetVolume()}); !problem.Is(err, problem.NotFound) {
-				continue
-			}
+		switch v, err := c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: f.GetVolume()}); {
+		case problem.Is(err, problem.NotFound):
+		case err != nil:
+			return err
+		case v.GetSpec().GetRestore() != f.GetRestore() || len(v.GetState().GetClaimNodes()) > 0: // it is not from an interrupted restore
+			a.Warn([]string{"volume " + f.GetVolume() + " exists, and keeps its content; to replace that too, restore the VM in place once it has started"})
+			continue
 		}
 		if d.Name == "" {
 			q.StateVolume = f.GetVolume()
@@ -57,11 +59,7 @@ func (a *app) restoreLostVolumes(ctx context.Context, c *client.Client, ref *ber
 	if len(q.GetVolumes()) == 0 && q.GetStateVolume() == "" {
 		return nil
 	}
-	err := a.newCopyTracker(o).follow(c.Backups.RestoreBackupVolumes(ctx, q))
-	if problem.Is(err, problem.Exists) {
-		return problem.From(err).WithRemedy("run the job and restore in place, or rename or delete that volume")
-	}
-	return err
+	return a.newCopyTracker(o).follow(c.Backups.RestoreBackupVolumes(ctx, q))
 }
 
 func isReadOnlyClaim(g *berthv1.Group, label string) bool {

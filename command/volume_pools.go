@@ -169,7 +169,8 @@ func (a *app) printPoolVolume(v *berthv1.Volume) {
 	policy, due := spec.GetBackup(), x.GetBackupDueTime()
 	line("Backup", when(x.GetLastBackup() != nil, "newest %s", ui.Ago(x.GetLastBackup().GetCreateTime(), time.Now())), when(policy != nil && x.GetLastBackup() == nil, "none yet"),
 		when(due != nil && time.Since(due.AsTime()) > lateBackup, "LATE (due %s)", ui.Ago(due, time.Now())), when(policy.GetSchedule() != "", "%q", policy.GetSchedule()),
-		when(policy != nil, "keep %d at %s", policy.GetKeep(), policy.GetTarget()), when(x.GetBackupError() != "", "failed: %s", x.GetBackupError()))
+		when(policy != nil, "keep %d at %s", policy.GetKeep(), policy.GetTarget()), when(policy.GetHourly() > 0, "%d hourly", policy.GetHourly()),
+		when(policy.GetDaily() > 0, "%d daily", policy.GetDaily()), when(policy.GetWeekly() > 0, "%d weekly", policy.GetWeekly()), when(x.GetBackupError() != "", "failed: %s", x.GetBackupError()))
 	for _, w := range x.GetWriters() {
 		line("Fenced", when(w.GetFenceTime() != nil, "allocation %s on node %s, %s", ui.ShortID(w.GetAllocId()), cmp.Or(w.GetNodeName(), ui.ShortID(w.GetNodeId())),
 			ui.Ago(w.GetFenceTime(), time.Now())))

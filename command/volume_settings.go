@@ -79,6 +79,7 @@ func (f *volumeFlags) apply(cmd *cobra.Command, spec *berthv1.VolumeSpec) (err e
 	if given("backup-schedule") || given("backup-keep") || given("backup-target") {
 		old := spec.GetBackup()
 		spec.Backup = &berthv1.BackupPolicy{Target: cmp.Or(f.target, old.GetTarget()), Schedule: old.GetSchedule(), Keep: cmp.Or(f.backupKeep, old.GetKeep())}
+		spec.Backup.Hourly, spec.Backup.Daily, spec.Backup.Weekly = old.GetHourly(), old.GetDaily(), old.GetWeekly()
 		if given("backup-schedule") {
 			spec.Backup.Schedule = f.backupSchedule
 		}

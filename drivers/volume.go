@@ -31,6 +31,8 @@ type VolumeSnapshotter interface {
 	// RevertWith powers the VM off, calls replace, and boots the VM unless it was stopped. With ownDisks, it also
 	// reverts those to the named snapshot, even if it is interrupted after it has called replace.
 	RevertWith(ctx context.Context, id, name string, ownDisks bool, replace func() error) error
+	// RestoreWith is like RevertWith, but replaces the VM's own disks and state as Copier.RestoreDisks does.
+	RestoreWith(ctx context.Context, id string, disks []DiskLayers, replace func() error) error
 	// SnapshotParts describes the results of Snapshots, by name.
 	SnapshotParts(ctx context.Context, id string) (map[string]SnapshotPart, error)
 }

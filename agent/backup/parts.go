@@ -203,3 +203,21 @@ func (t *targetLocation) unpack(ctx context.Context, f *berthv1.BackupDisk, dir 
 	}
 	return path, image.Flatten(ctx, raw, "raw", "qcow2", path)
 }
+
+// Volumes returns the parts of a backup at a target that were volumes, by disk. That of the state volume has
+// the name "".
+func (k *Keeper) Volumes(ctx context.Context, machine, id string) (map[string]*restic.Found, error) {
+	s, chain, err := k.chain(ctx, "", machine, id)
+	if err != nil {
+		return nil, err
+	}
+	parts := map[string]*restic.Found{}
+	for _, f := range chain[len(chain)-1].Files() {
+		if t, ok := s.(*targetLocation); ok && f.GetSettings() != nil {
+			if parts[f.GetName()], err = t.parts.Find(f.GetLink()); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return parts, nil
+}

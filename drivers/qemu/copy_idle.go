@@ -144,7 +144,7 @@ func (c *idleCopier) addSnapshots(ctx context.Context, result *drivers.Copy, dis
 		return nil, err
 	}
 	for _, e := range index.List {
-		entry := &snapshot.Entry{Snapshot: e.Snapshot, Committed: true}
+		entry := &snapshot.Entry{Snapshot: e.Snapshot, ID: e.ID, State: e.State, Committed: true}
 		entry.Memory, entry.Bytes = false, 0
 		for _, d := range disks {
 			if has, err := hasSnapshot(ctx, d, e); err != nil {

@@ -1,8 +1,11 @@
 package qemu
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"net"
@@ -100,9 +103,10 @@ func (r *diskRead) begin(ctx context.Context) (*drivers.Instant, error) {
 			return nil, err
 		}
 	}
-	state := &vmState{}
+	state, hasStateVolume := &vmState{}, false
 	err = r.t.atInstant(ctx, r.req.Consistent, func() (err error) {
 		if instant.At = time.Now(); whole {
+			hasStateVolume = stateVolumeOf(r.t.latest) != nil
 			state, err = currentVMState(r.t.spec)
 		}
 		if err != nil || len(r.actions) == 0 {
@@ -113,11 +117,35 @@ func (r *diskRead) begin(ctx context.Context) (*drivers.Instant, error) {
 	if err == nil && whole {
 		err = addState(ctx, files, state, disks, idle)
 	}
+	if err == nil && (len(state.Files) > 0 || hasStateVolume) {
+		err = addFirmware(instant, state.Files)
+	}
 	if instant.Files = files.Files; err != nil {
 		return nil, err
 	}
 	return instant, r.serve(ctx)
 }
+
+// addFirmware adds the content of a state volume that holds files.
+func addFirmware(instant *drivers.Instant, files stateFiles) error {
+	payload, err := packFiles(files)
+	if err != nil {
+		return err
+	}
+	sum := sha256.Sum256(payload)
+	view := &drivers.DiskView{DiskFile: drivers.DiskFile{File: "firmware-state", Size: 2 * slotBytes, Kind: drivers.FileFirmware}, Stamp: hex.EncodeToString(sum[:])}
+	view.Open = func(context.Context) (drivers.DiskData, error) {
+		content := make([]byte, view.Size)
+		copy(content[slotBytes:], (&slot{generation: 1, writer: writerID(sum[:]), payload: payload}).encode())
+		return memoryDisk{bytes.NewReader(content)}, nil
+	}
+	instant.Disks = append(instant.Disks, view)
+	return nil
+}
+
+type memoryDisk struct{ *bytes.Reader }
+
+func (memoryDisk) Close() error { return nil }
 
 // createKey gives QEMU a random key, unless it has one. The key is only in memory.
 func (r *diskRead) createKey(ctx context.Context) error {

@@ -21,9 +21,14 @@ import (
 // records the restore.
 const restoredSuffix = ".restored"
 
-// RestoreDisks implements drivers.Copier. Once the index records the restore, any later start
-// installs the new disks first (applyPendingRestore).
+// RestoreDisks implements drivers.Copier.
 func (d *Driver) RestoreDisks(ctx context.Context, id string, layers []drivers.DiskLayers) error {
+	return d.RestoreWith(ctx, id, layers, nil)
+}
+
+// RestoreWith implements drivers.VolumeSnapshotter. Once the index records the restore, any later start
+// installs the new disks first (applyPendingRestore).
+func (d *Driver) RestoreWith(ctx context.Context, id string, layers []drivers.DiskLayers, replaceVolumes func() error) error {
 	t, err := d.task(id)
 	if err != nil {
 		return err
@@ -36,7 +41,9 @@ func (d *Driver) RestoreDisks(ctx context.Context, id string, layers []drivers.D
 	if _, err := t.monitor(ctx); err != nil && !t.stopped() { // the saved memory of a suspended VM would not match the new disks
 		return err
 	}
-	dropRestored(t.spec) // left by a crashed agent
+	if err := t.abandonRestore(); err != nil {
+		return err
+	}
 	staged, err := t.stageRestore(ctx, layers)
 	var release func()
 	if err == nil {
@@ -51,7 +58,24 @@ func (d *Driver) RestoreDisks(ctx context.Context, id string, layers []drivers.D
 		dropRestored(t.spec)
 		return asProblem(ctx, err)
 	}
-	return t.restartFrom(ctx, &snapshot.Index{Restore: true}, "restarted from a backup at "+time.Now().Format(time.TimeOnly))
+	if t.stopped() {
+		return t.revertStopped(ctx, &snapshot.Index{Restore: true}, "restored from a backup", replaceVolumes)
+	}
+	return t.restartFrom(ctx, &snapshot.Index{Restore: true}, "restarted from a backup at "+time.Now().Format(time.TimeOnly), replaceVolumes)
+}
+
+// abandonRestore removes what an interrupted restore has staged. The index must first stop referring to it,
+// or a later start would install files that are only partly written.
+func (t *task) abandonRestore() error {
+	index, err := t.snapshots()
+	if err == nil && index.Restore {
+		index.Restore = false
+		err = t.saveSnapshotIndex(index)
+	}
+	if err == nil {
+		dropRestored(t.spec)
+	}
+	return err
 }
 
 // stageRestore writes the replacement of each file next to it. It returns the disks that were
@@ -86,7 +110,8 @@ func (t *task) stageRestore(ctx context.Context, layers []drivers.DiskLayers) ([
 // restored even if the VM no longer has it, in the given format.
 func (t *task) restoreTarget(m *machine.Machine, disk drivers.DiskLayers, format string) (machine.AttachedDisk, error) {
 	if p := m.Part(machine.DiskID(disk.Disk)); p != nil && p.Volume != nil && disk.Kind != drivers.FileDetached {
-		return machine.AttachedDisk{}, errOnlyVolumes(p.Volume)
+		return machine.AttachedDisk{}, problem.New(problem.Conflict, "disk", "disk %q is volume %q, but was a disk of the VM's own in the backup", disk.Disk, p.Volume.Name).
+			WithRemedy("restore that disk as a new volume with -disk")
 	}
 	candidates := m.Disks()
 	if disk.Kind == drivers.FileDetached {

@@ -69,10 +69,10 @@ func (d *Driver) revert(ctx context.Context, id string, req *revertRequest) erro
 	if err := dropAllMarks(ctx, mon); err != nil {
 		return asProblem(ctx, err)
 	}
-	restart := func() error { return t.restartWith(ctx, index, "restarted from snapshot "+name, req.replaceVolumes) }
+	restart := func() error { return t.restartFrom(ctx, index, "restarted from snapshot "+name, req.replaceVolumes) }
 	if t.stopped() {
 		closeDisks()
-		return t.revertStopped(ctx, index, req)
+		return t.revertStopped(ctx, index, "reverted to snapshot "+name, req.replaceVolumes)
 	} else if !req.memory || !e.Memory {
 		return restart()
 	}
@@ -113,17 +113,17 @@ func (t *task) revertedBy(ctx context.Context, mon *qmp.Monitor, m *machine.Mach
 	return disks, err
 }
 
-// revertStopped reverts a stopped VM, whose disks are not open.
-func (t *task) revertStopped(ctx context.Context, index *snapshot.Index, req *revertRequest) error {
+// revertStopped is like restartFrom for a stopped VM, whose disks are not open.
+func (t *task) revertStopped(ctx context.Context, index *snapshot.Index, event string, replaceVolumes func() error) error {
 	err := t.saveSnapshotIndex(index)
 	if err == nil {
-		err = t.revertVolumes(req.replaceVolumes)
+		err = t.revertVolumes(replaceVolumes)
 	}
 	if err == nil {
 		err = t.redefineStopped(ctx)
 	}
 	if err == nil {
-		t.watchers.emit("reverted to snapshot " + req.name)
+		t.watchers.emit(event)
 	}
 	return err
 }
@@ -175,13 +175,9 @@ func growLive(ctx context.Context, mon *qmp.Monitor, m *machine.Machine) error {
 }
 
 // restartFrom boots the VM from the disks that index selects. Once the index is saved, any later
-// start restores those disks first. The caller holds the operation lock.
-func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, event string) error {
-	return t.restartWith(ctx, index, event, nil)
-}
-
-// restartWith is like restartFrom, and calls replaceVolumes, unless it is nil, while the VM has no process.
-func (t *task) restartWith(ctx context.Context, index *snapshot.Index, event string, replaceVolumes func() error) error {
+// start restores those disks first. It calls replaceVolumes, unless that is nil, while the VM has no process.
+// The caller holds the operation lock.
+func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, event string, replaceVolumes func() error) error {
 	r, err := t.started()
 	if err != nil {
 		return err

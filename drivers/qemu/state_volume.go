@@ -97,9 +97,13 @@ func packState(t *drivers.Task) ([]byte, error) {
 	if err != nil || len(files) == 0 {
 		return nil, err
 	}
+	return packFiles(files)
+}
+
+func packFiles(files stateFiles) ([]byte, error) {
 	var buf bytes.Buffer
 	z := gzip.NewWriter(&buf)
-	err = errors.Join(json.NewEncoder(z).Encode(&vmState{Files: files}), z.Close())
+	err := errors.Join(json.NewEncoder(z).Encode(&vmState{Files: files}), z.Close())
 	return buf.Bytes(), err
 }
 

@@ -99,12 +99,6 @@ func bootsFromVolume(t *drivers.Task) bool {
 	return len(disks) > 0 && disks[0].GetVolume() != ""
 }
 
-// errOnlyVolumes explains why a disk in a pool is not part of a snapshot or copy of its VM.
-func errOnlyVolumes(v *machine.AttachedVolume) error {
-	return problem.New(problem.Unsupported, "disk", "disk %q is volume %q, which snapshots, backups and copies of a VM do not include", v.Disk, v.Name).
-		WithRemedy("snapshot, back up or clone the volume instead")
-}
-
 // Quiesce implements drivers.VolumeUser.
 func (d *Driver) Quiesce(ctx context.Context, id string, pause bool, do func() error) error {
 	t, err := d.task(id)

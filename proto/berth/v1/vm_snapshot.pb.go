@@ -217,7 +217,9 @@ type VMOperation struct {
 	Id      string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	AllocId string `protobuf:"bytes,2,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
 	// Its volumes are those that take part. The first one's controller sends the order.
-	Snapshot      *VMSnapshot `protobuf:"bytes,3,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	Snapshot *VMSnapshot `protobuf:"bytes,3,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	// Set if a revert restores a backup. Only the task and the volumes of snapshot are then set.
+	Restore       *VMRestore `protobuf:"bytes,70,opt,name=restore,proto3" json:"restore,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -273,6 +275,75 @@ func (x *VMOperation) GetSnapshot() *VMSnapshot {
 	return nil
 }
 
+func (x *VMOperation) GetRestore() *VMRestore {
+	if x != nil {
+		return x.Restore
+	}
+	return nil
+}
+
+// VMRestore selects a backup of a VM at a backup target.
+type VMRestore struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Target string                 `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
+	// As in Backup.
+	Machine       string `protobuf:"bytes,2,opt,name=machine,proto3" json:"machine,omitempty"`
+	Id            string `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VMRestore) Reset() {
+	*x = VMRestore{}
+	mi := &file_berth_v1_vm_snapshot_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VMRestore) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VMRestore) ProtoMessage() {}
+
+func (x *VMRestore) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_vm_snapshot_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VMRestore.ProtoReflect.Descriptor instead.
+func (*VMRestore) Descriptor() ([]byte, []int) {
+	return file_berth_v1_vm_snapshot_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *VMRestore) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *VMRestore) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
+func (x *VMRestore) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
 var File_berth_v1_vm_snapshot_proto protoreflect.FileDescriptor
 
 const file_berth_v1_vm_snapshot_proto_rawDesc = "" +
@@ -299,11 +370,16 @@ const file_berth_v1_vm_snapshot_proto_rawDesc = "" +
 	"\x10VMSnapshotVolume\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x1b\n" +
 	"\tvolume_id\x18\x02 \x01(\tR\bvolumeId\x12\x16\n" +
-	"\x06volume\x18\x03 \x01(\tR\x06volume\"j\n" +
+	"\x06volume\x18\x03 \x01(\tR\x06volume\"\x99\x01\n" +
 	"\vVMOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\balloc_id\x18\x02 \x01(\tR\aallocId\x120\n" +
-	"\bsnapshot\x18\x03 \x01(\v2\x14.berth.v1.VMSnapshotR\bsnapshotB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\bsnapshot\x18\x03 \x01(\v2\x14.berth.v1.VMSnapshotR\bsnapshot\x12-\n" +
+	"\arestore\x18F \x01(\v2\x13.berth.v1.VMRestoreR\arestore\"M\n" +
+	"\tVMRestore\x12\x16\n" +
+	"\x06target\x18\x01 \x01(\tR\x06target\x12\x18\n" +
+	"\amachine\x18\x02 \x01(\tR\amachine\x12\x0e\n" +
+	"\x02id\x18\x03 \x01(\tR\x02idB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_vm_snapshot_proto_rawDescOnce sync.Once
@@ -317,22 +393,24 @@ func file_berth_v1_vm_snapshot_proto_rawDescGZIP() []byte {
 	return file_berth_v1_vm_snapshot_proto_rawDescData
 }
 
-var file_berth_v1_vm_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_berth_v1_vm_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_berth_v1_vm_snapshot_proto_goTypes = []any{
 	(*VMSnapshot)(nil),            // 0: berth.v1.VMSnapshot
 	(*VMSnapshotVolume)(nil),      // 1: berth.v1.VMSnapshotVolume
 	(*VMOperation)(nil),           // 2: berth.v1.VMOperation
-	(*timestamppb.Timestamp)(nil), // 3: google.protobuf.Timestamp
+	(*VMRestore)(nil),             // 3: berth.v1.VMRestore
+	(*timestamppb.Timestamp)(nil), // 4: google.protobuf.Timestamp
 }
 var file_berth_v1_vm_snapshot_proto_depIdxs = []int32{
-	3, // 0: berth.v1.VMSnapshot.time:type_name -> google.protobuf.Timestamp
+	4, // 0: berth.v1.VMSnapshot.time:type_name -> google.protobuf.Timestamp
 	1, // 1: berth.v1.VMSnapshot.volumes:type_name -> berth.v1.VMSnapshotVolume
 	0, // 2: berth.v1.VMOperation.snapshot:type_name -> berth.v1.VMSnapshot
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	3, // 3: berth.v1.VMOperation.restore:type_name -> berth.v1.VMRestore
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_vm_snapshot_proto_init() }
@@ -346,7 +424,7 @@ func file_berth_v1_vm_snapshot_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_vm_snapshot_proto_rawDesc), len(file_berth_v1_vm_snapshot_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -120,7 +120,7 @@ func (m *Manager) backUpThroughVM(ctx context.Context, r *backup.Repository, v *
 
 func (m *Manager) readThrough(ctx context.Context, vm userVM, frozen bool, series string, plan backup.Plan, save func(*backup.Disk) error) error {
 	reader, ok := vm.VolumeUser.(drivers.DiskReader)
-	dir, err := os.MkdirTemp(filepath.Join(m.cfg.DataDir, "copies"), "read-") // the agent empties it when it starts
+	dir, err := os.MkdirTemp(m.tempDir(), "read-")
 	if err != nil {
 		return errNotTracked
 	}

@@ -59,7 +59,7 @@ func (m *Manager) Open(ctx context.Context, c Claim) (Opened, error) {
 		return Opened{}, problem.New(problem.Unavailable, "", "the volume is moving to another pool")
 	}
 	if strings.HasPrefix(m.revertOf(c.Alloc).read(), reverting) {
-		return Opened{}, problem.New(problem.Unavailable, "", "the VM is being reverted to a snapshot")
+		return Opened{}, problem.New(problem.Unavailable, "", "the VM is being reverted to a snapshot or restored from a backup")
 	}
 	var v *volume
 	if a := m.find(c); a != nil && a.Ready && a.Lost == "" && !a.startsClients() {

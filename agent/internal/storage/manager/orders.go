@@ -39,11 +39,11 @@ func (m *Manager) serve(ctx context.Context, order *berthv1.VolumeOrder, stream 
 	if order.GetAction() == berthv1.VolumeOrder_probe {
 		return m.probeOrder(query, order.GetAccess().GetPool())
 	}
-	if order.GetBackupTarget() != nil && (order.GetAccess().GetPool() == nil || order.GetAction() == berthv1.VolumeOrder_verify_backup) {
-		return m.serveTarget(ctx, order)
-	}
 	if order.GetVm() != nil {
 		return m.serveVM(ctx, order)
+	}
+	if order.GetBackupTarget() != nil && (order.GetAccess().GetPool() == nil || order.GetAction() == berthv1.VolumeOrder_verify_backup) {
+		return m.serveTarget(ctx, order)
 	}
 	v, err := m.resolve(order.GetAccess())
 	if err != nil {

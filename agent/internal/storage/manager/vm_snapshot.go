@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/backup"
 	"github.com/berthd/berth/internal/panics"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -20,6 +21,8 @@ type member struct {
 	*volume
 	snapshotter storage.Snapshotter
 	snapshot    storage.Snapshot
+	// part replaces snapshot in a restore, once it has been found.
+	part *backup.Found
 	// attached is the attachment that the VM uses, or nil.
 	attached *attachment
 }
@@ -27,7 +30,7 @@ type member struct {
 // serveVM performs a snapshot_vm or revert_vm order with the locks of all its volumes.
 func (m *Manager) serveVM(ctx context.Context, order *berthv1.VolumeOrder) (*berthv1.VolumeResult, error) {
 	op := order.GetVm()
-	if alloc := op.GetAllocId(); alloc != "" && !validID.MatchString(alloc) || len(order.GetVolumes()) == 0 || op.GetSnapshot().GetId() == "" {
+	if alloc := op.GetAllocId(); alloc != "" && !validID.MatchString(alloc) || len(order.GetVolumes()) == 0 || op.GetSnapshot().GetId() == "" && op.GetRestore() == nil {
 		return nil, problem.New(problem.Invalid, "vm", "the order has an invalid allocation, no volumes or no snapshot")
 	}
 	var members []*member
@@ -38,13 +41,15 @@ func (m *Manager) serveVM(ctx context.Context, order *berthv1.VolumeOrder) (*ber
 			return nil, err
 		}
 		x := &member{volume: v}
+		if members, keys = append(members, x), append(keys, v.key); op.GetRestore() != nil {
+			continue
+		}
 		if x.snapshotter, err = capability[storage.Snapshotter](v, "snapshots"); err != nil {
 			return nil, err
 		}
 		if x.snapshot, err = v.snapshot(op.GetSnapshot().GetId()); err != nil {
 			return nil, err
 		}
-		members, keys = append(members, x), append(keys, v.key)
 	}
 	run := func() (*berthv1.VolumeResult, error) {
 		for _, x := range members {
@@ -194,6 +199,11 @@ func (m *Manager) revertVM(ctx context.Context, order *berthv1.VolumeOrder, memb
 		if err := progress.write(reverting + op.GetId()); err != nil {
 			return err
 		}
+		if op.GetRestore() != nil && members[0].part == nil { // the order is repeated
+			if err := m.findParts(ctx, order, members); err != nil {
+				return err
+			}
+		}
 		for _, x := range members {
 			if err := m.revertMember(ctx, x, op.GetAllocId()); err != nil {
 				return err
@@ -213,12 +223,16 @@ func (m *Manager) revertVM(ctx context.Context, order *berthv1.VolumeOrder, memb
 	} else if err != nil {
 		return err
 	}
-	for _, x := range members {
-		if err := m.checkRevert(ctx, x); err != nil {
-			return problem.New(problem.Conflict, "", "cannot revert volume %s: %w", x.image.Label, err)
+	if op.GetRestore() != nil {
+		err = retryUnknownVM(m.restoreVM(ctx, order, members, d, id, replace))
+	} else {
+		for _, x := range members {
+			if err := m.checkRevert(ctx, x); err != nil {
+				return problem.New(problem.Conflict, "", "cannot revert volume %s: %w", x.image.Label, err)
+			}
 		}
+		err = retryUnknownVM(d.RevertWith(ctx, id, order.GetName(), op.GetSnapshot().GetOwnDisks(), replace))
 	}
-	err = retryUnknownVM(d.RevertWith(ctx, id, order.GetName(), op.GetSnapshot().GetOwnDisks(), replace))
 	if err != nil && progress.read() == reverted+op.GetId() {
 		m.log.Warn("a reverted VM did not start; its restart policy applies", "alloc", op.GetAllocId(), "error", err)
 		return nil
@@ -226,11 +240,19 @@ func (m *Manager) revertVM(ctx context.Context, order *berthv1.VolumeOrder, memb
 	return err
 }
 
-// checkRevert finds the reasons for which a revert would fail after the VM has been powered off.
-func (m *Manager) checkRevert(ctx context.Context, x *member) error {
+// checkUnread refuses a volume that cannot be detached.
+func (m *Manager) checkUnread(x *member) error {
 	all, _ := m.attachments(x.key) // the revert reports an unreadable record
 	if slices.ContainsFunc(all, func(a *attachment) bool { return a.volume.key == x.key && a.Lock != x.key }) {
-		return errors.New("a backup or a copy is reading it")
+		return problem.New(problem.Conflict, "", "a backup or a copy is reading volume %s", x.image.Label)
+	}
+	return nil
+}
+
+// checkRevert finds the reasons for which a revert would fail after the VM has been powered off.
+func (m *Manager) checkRevert(ctx context.Context, x *member) error {
+	if err := m.checkUnread(x); err != nil {
+		return err
 	}
 	if copier, ok := x.backend.(storage.Copier); ok {
 		return copier.CheckRevert(ctx, x.image, x.snapshot)
@@ -250,8 +272,10 @@ func (m *Manager) revertMember(ctx context.Context, x *member, alloc string) err
 			return err
 		}
 	}
-	err := m.revert(ctx, x.volume, x.snapshotter, x.snapshot)
-	if problem.Is(err, problem.Unsupported) {
+	var err error
+	if x.part != nil {
+		err = m.overwriteFrom(ctx, x.volume, x.part)
+	} else if err = m.revert(ctx, x.volume, x.snapshotter, x.snapshot); problem.Is(err, problem.Unsupported) {
 		err = m.revertByCopy(ctx, x.volume, x.snapshot)
 	}
 	if err != nil || x.attached == nil {

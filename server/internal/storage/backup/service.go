@@ -14,6 +14,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/storage"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/storage/volumes"
 )
 
@@ -67,6 +68,7 @@ func checkCopySource(q *berthv1.ExportAllocRequest) error {
 // maxKeep is the maximum number of backups that a request may ask to keep.
 const maxKeep = 1000
 
+// BackupAlloc runs on the leader, which remembers the outcome.
 func (s backupService) BackupAlloc(q *berthv1.BackupAllocRequest, stream copyFrames) error {
 	return s.backUp(stream.Context(), q, forwardFrames(stream))
 }
@@ -196,9 +198,10 @@ func (s backupService) VerifyBackup(q *berthv1.BackupRef, stream copyFrames) err
 	return s.noteOutcome(stream.Context(), order.GetBackupAccess(), namespace, err)
 }
 
+// RestoreAlloc runs on the leader, which records the restore of volumes.
 func (s backupService) RestoreAlloc(q *berthv1.RestoreAllocRequest, stream copyFrames) error {
 	q = proto.CloneOf(q)
-	alloc, _, _, err := s.a.LocateTask(stream.Context(), q.GetAllocId(), &q.Task)
+	alloc, job, node, err := s.a.LocateTask(stream.Context(), q.GetAllocId(), &q.Task)
 	if err != nil {
 		return err
 	}
@@ -209,7 +212,11 @@ func (s backupService) RestoreAlloc(q *berthv1.RestoreAllocRequest, stream copyF
 	if err != nil {
 		return err
 	}
-	q.Machine, q.Place = ref.GetMachine(), ref.GetPlace()
+	vm := volumerules.VMOf(s.a.Store.View(), alloc, job.GroupNamed(alloc.GetGroup()), q.GetTask())
+	if done, err := s.restoreWithVolumes(vm, ref, node, stream); done || err != nil {
+		return err
+	}
+	q.Machine, q.Place, q.Id = ref.GetMachine(), ref.GetPlace(), ref.GetId()
 	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Restore{Restore: q}}
 	if err := s.withTarget(order); err != nil {
 		return err

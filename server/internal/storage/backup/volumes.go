@@ -77,6 +77,50 @@ func (s backupService) selected(ctx context.Context, ref *berthv1.BackupRef, nod
 	return listed.GetBackups()[0], nil
 }
 
+// restoreWithVolumes restores a VM in place, and reports true, if the backup has any of its volumes. Otherwise
+// the VM's node restores it alone, and ref may now have the backup's ID.
+func (s backupService) restoreWithVolumes(vm *volumerules.VM, ref *berthv1.BackupRef, node *berthv1.Node, stream copyFrames) (bool, error) {
+	target, atTarget := strings.CutPrefix(ref.GetPlace(), berthv1.TargetPlacePrefix)
+	if !atTarget || node.AgentFeatureLevel() < volumerules.VMSnapshotLevel {
+		return false, nil
+	}
+	b, err := s.selected(stream.Context(), ref, node)
+	if err != nil {
+		return false, err
+	}
+	ref.Id = b.GetId()
+	parts, err := restoredVolumes(vm, b)
+	if err != nil || len(parts) == 0 {
+		return false, err
+	}
+	if err := s.a.CheckFeatures(&berthv1.VolumeOperation{Vm: &berthv1.VMOperation{}}); err != nil {
+		return false, err
+	}
+	progress := &berthv1.CopyProgress{Step: "verifying the backup, and then writing the disks"}
+	if err := stream.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Progress{Progress: progress}}); err != nil {
+		return false, err
+	}
+	if err := s.a.volumes.RestoreVM(stream.Context(), vm, parts, &berthv1.VMRestore{Target: target, Machine: ref.GetMachine(), Id: b.GetId()}); err != nil {
+		return false, err
+	}
+	return true, stream.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Backup{Backup: b}})
+}
+
+// restoredVolumes returns the VM's writable volumes that a backup has, by the names of their disks.
+func restoredVolumes(vm *volumerules.VM, b *berthv1.Backup) ([]*berthv1.VMSnapshotVolume, error) {
+	for _, name := range vm.OwnDisks() {
+		if f := b.VolumeDisk(name); f != nil {
+			return nil, problem.New(problem.Conflict, "id", "disk %q is a disk of the VM's own, but was volume %q in the backup", name, f.GetVolume()).
+				WithRemedy("make it a volume again, or restore that disk as a new volume with -disk")
+		}
+	}
+	parts := slices.DeleteFunc(slices.Clone(vm.Parts), func(p *berthv1.VMSnapshotVolume) bool { return b.VolumeDisk(p.GetDisk()) == nil })
+	if len(parts) == 0 && !slices.ContainsFunc(b.GetDisks(), func(f *berthv1.BackupDisk) bool { return f.GetSettings() == nil }) {
+		return nil, problem.New(problem.Conflict, "id", "backup %s has none of the VM's writable disks", b.GetId()).WithRemedy("restore its disks as new volumes with -disk")
+	}
+	return parts, nil
+}
+
 // sources returns the value of VolumeSpec.restore for each volume that a request names.
 func sources(b *berthv1.Backup, q *berthv1.RestoreBackupVolumesRequest) (map[string]string, error) {
 	byVolume, disks := map[string]string{}, q.GetVolumes()

@@ -103,6 +103,8 @@ func checkOperation(view *state.View, v *berthv1.Volume, op *berthv1.VolumeOpera
 	switch action := op.GetAction(); {
 	case action == berthv1.VolumeOperation_update:
 		return nil
+	case op.GetVm().GetRestore() != nil:
+		return checkNotCloned(view, v)
 	case action != berthv1.VolumeOperation_snapshot && !exists:
 		return volumerules.NoSnapshot(v, op.GetName())
 	case action == berthv1.VolumeOperation_revert:

@@ -2,9 +2,11 @@ package volumes
 
 import (
 	"context"
+	"strings"
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -22,5 +24,27 @@ func (m *Manager) AwaitCreated(ctx context.Context, v *berthv1.Volume) error {
 	if err == nil && created.GetStatus() != berthv1.Volume_ready {
 		return problem.New(problem.Conflict, "name", "volume %q is not ready", v.GetName()).WithRemedy("see %s %s", problem.Command("berth volume status"), v.GetName())
 	}
+	return err
+}
+
+// RestoreVM replaces the content of a VM's volumes and its own disks with a backup, and restarts the VM. It
+// is a revert, so the leader completes it after any crash. parts are the volumes that the backup has.
+func (m *Manager) RestoreVM(ctx context.Context, vm *volumerules.VM, parts []*berthv1.VMSnapshotVolume, source *berthv1.VMRestore) error {
+	s := &berthv1.VMSnapshot{Task: vm.Task.GetName(), Volumes: parts}
+	_, err := m.operateVM(ctx, vm, s, func(view *state.View, _ int, v *berthv1.Volume) (*berthv1.VolumeOperation, error) {
+		return &berthv1.VolumeOperation{Action: berthv1.VolumeOperation_revert, Vm: &berthv1.VMOperation{Restore: source}}, checkSoleUser(view, v, vm)
+	})
+	return err
+}
+
+// addRestoreAccess adds the backup target to the order of a restore.
+func (m *Manager) addRestoreAccess(view *state.View, order *berthv1.VolumeOrder) error {
+	source := order.GetVm().GetRestore()
+	if source == nil {
+		return nil
+	}
+	namespace, _, _ := strings.Cut(source.GetMachine(), "/")
+	access, err := m.BackupAccess(view, namespace, source.GetTarget())
+	withAccess(order, access)
 	return err
 }

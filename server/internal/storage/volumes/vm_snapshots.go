@@ -99,14 +99,18 @@ func (m *Manager) RevertVM(ctx context.Context, vm *volumerules.VM, name string,
 		if volumerules.SnapshotOf(v, name).GetVm().GetId() != s.GetId() {
 			return nil, volumerules.NoSnapshot(v, name)
 		}
-		for _, c := range volumerules.Claims(view, v) {
-			if c.Alloc.GetId() != vm.Alloc.GetId() {
-				return nil, problem.New(problem.Conflict, "name", "volume %s is also in use by %s", v.GetName(), c.Alloc.Name()).WithRemedy("stop it, or wait for the migration to finish")
-			}
-		}
-		return &berthv1.VolumeOperation{Action: berthv1.VolumeOperation_revert, Name: name}, nil
+		return &berthv1.VolumeOperation{Action: berthv1.VolumeOperation_revert, Name: name}, checkSoleUser(view, v, vm)
 	})
 	return err
+}
+
+func checkSoleUser(view *state.View, v *berthv1.Volume, vm *volumerules.VM) error {
+	for _, c := range volumerules.Claims(view, v) {
+		if c.Alloc.GetId() != vm.Alloc.GetId() {
+			return problem.New(problem.Conflict, "name", "volume %s is also in use by %s", v.GetName(), c.Alloc.Name()).WithRemedy("stop it, or wait for the migration to finish")
+		}
+	}
+	return nil
 }
 
 // awaitIdle waits until a volume has no operation. The caller's own check reports one that remains.
@@ -128,7 +132,7 @@ func (m *Manager) operateVM(ctx context.Context, vm *volumerules.VM, s *berthv1.
 			if err != nil {
 				return err
 			}
-			op.NodeId, op.Vm = vm.Alloc.GetNodeId(), &berthv1.VMOperation{Id: id, AllocId: vm.Alloc.GetId(), Snapshot: partOf(s, i)}
+			op.NodeId, op.Vm = vm.Alloc.GetNodeId(), &berthv1.VMOperation{Id: id, AllocId: vm.Alloc.GetId(), Snapshot: partOf(s, i), Restore: op.GetVm().GetRestore()}
 			if err := checkOperation(view, v, op); err != nil {
 				return err
 			}
@@ -213,6 +217,9 @@ func (m *Manager) performVM(ctx context.Context, view *state.View, v *berthv1.Vo
 	if order.Vm.Snapshot.Definition = nil; reverts {
 		order.Action = berthv1.VolumeOrder_revert_vm
 	}
+	if err := m.addRestoreAccess(view, order); err != nil { // an earlier order may have begun the restore
+		return m.failed(ctx, v, stepOperation, err)
+	}
 	for _, part := range parts {
 		member := volumerules.VolumeOfPart(view, v.GetNamespace(), part)
 		if member == nil {
@@ -280,6 +287,8 @@ func (m *Manager) finishVM(ctx context.Context, v *berthv1.Volume, result *berth
 			}
 			switch next.State.Operation, next.StatusReason = nil, ""; {
 			case failure != nil:
+			case op.GetRestore() != nil:
+				next.State.Blank, next.State.BlankInDoubt = false, false
 			case own.GetAction() == berthv1.VolumeOperation_revert:
 				recordRevert(next, own.GetName())
 			default:

@@ -1,0 +1,91 @@
+package manager
+
+import (
+	"cmp"
+	"context"
+	"path/filepath"
+
+	vmbackup "github.com/berthd/berth/agent/backup"
+	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/agent/internal/storage/extents"
+	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/backup"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// The restore of a VM with volumes is a revert whose source is a backup. It reads all of the backup before it
+// powers the VM off. From then on it only goes forward, and the VM cannot start until it has finished.
+
+// tempDir is the agent's directory for copies, which it empties when it starts.
+func (m *Manager) tempDir() string { return filepath.Join(m.cfg.DataDir, "copies") }
+
+func (m *Manager) vmBackups(order *berthv1.VolumeOrder) *vmbackup.Keeper {
+	return (&vmbackup.Keeper{Temp: m.tempDir(), Cache: m.backupCache()}).At(backupAccess(order))
+}
+
+// findParts sets the part of the backup that each member gets.
+func (m *Manager) findParts(ctx context.Context, order *berthv1.VolumeOrder, members []*member) error {
+	source, volumes := order.GetVm().GetRestore(), order.GetVm().GetSnapshot().GetVolumes()
+	parts, err := m.vmBackups(order).Volumes(ctx, source.GetMachine(), source.GetId())
+	if err != nil {
+		return err
+	}
+	for i, x := range members {
+		if i >= len(volumes) || parts[volumes[i].GetDisk()] == nil {
+			return problem.New(problem.NotFound, "id", "backup %s has no data for volume %s", source.GetId(), x.image.Label)
+		}
+		if x.part = parts[volumes[i].GetDisk()]; x.part.GetSizeMib() > uint64(x.bytes()>>20) {
+			return problem.New(problem.Conflict, "id", "volume %s is smaller than its %d MiB in the backup", x.image.Label, x.part.GetSizeMib()).WithRemedy("grow the volume")
+		}
+	}
+	return nil
+}
+
+// restoreVM verifies a backup, and has the driver replace the VM's own files. The driver calls replace.
+func (m *Manager) restoreVM(ctx context.Context, order *berthv1.VolumeOrder, members []*member, d drivers.VolumeSnapshotter, id string, replace func() error) error {
+	source := order.GetVm().GetRestore()
+	err := m.findParts(ctx, order, members)
+	for i := 0; i < len(members) && err == nil; i++ {
+		if err = cmp.Or(members[i].needKey(), m.checkUnread(members[i])); err == nil {
+			err = members[i].part.Verify(ctx)
+		}
+	}
+	var layers []drivers.DiskLayers
+	if err == nil {
+		var done func()
+		_, layers, done, err = m.vmBackups(order).AllLayers(ctx, "", source.GetMachine(), source.GetId(), func(string, uint64, uint64) {})
+		defer done()
+	}
+	if err == nil {
+		err = d.RestoreWith(ctx, id, layers, replace)
+	}
+	// The leader would repeat the order. It still does if a volume has been changed.
+	if problem.Is(err, problem.Unavailable) || problem.Is(err, problem.Internal) {
+		failed := *problem.From(err)
+		failed.Kind = problem.Conflict
+		return &failed
+	}
+	return err
+}
+
+// overwriteFrom gives a detached volume the content of a disk's backup. It is not atomic, so the caller must
+// repeat it until it succeeds.
+func (m *Manager) overwriteFrom(ctx context.Context, v *volume, part *backup.Found) error {
+	if err := cmp.Or(v.needKey(), m.needDetached(ctx, v)); err != nil {
+		return err
+	}
+	return m.withAttachment(ctx, v, v.key, storage.Use{Exclusive: true}, func(a *attachment) error {
+		path, err := a.stack().Open(ctx)
+		if err != nil {
+			return err
+		}
+		return part.RestoreDisk(ctx, func(ctx context.Context, path string, size int64, full bool, next func() (int64, []byte, error)) error {
+			if !full {
+				return extents.Write(ctx, path, size, false, next)
+			}
+			// A volume that has grown gets zeros at its end. Holes in an encrypted one would not read as zeros.
+			return extents.Replace(ctx, path, v.bytes(), v.image.Thick || v.spec.GetEncrypted(), next)
+		}, path, false)
+	})
+}
