@@ -6,7 +6,7 @@
 #   berth get vm
 
 variable "image" { default = "debian-13" }
-variable "ssh_key" {}
+variable "ssh_key" { type = string }
 
 ssh_key "me" {
   public_key = var.ssh_key

@@ -79,7 +79,7 @@ func (s *service) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.
 		details.Note = resource.FloatingIP.Health(floating).Summary
 	}
 	settled := []string{berthv1.VMRunning, berthv1.VMStopped, berthv1.VMPaused, berthv1.VMSuspended, berthv1.VMMigrating}
-	status.Ready, status.Details = slices.Contains(settled, info.GetState()) && !info.GetUpdating(), resource.Encode(details)
+	status.Ready, status.Details = slices.Contains(settled, info.GetState()) && !info.GetUpdating() && info.GetReason() == "", resource.Encode(details)
 	if !status.GetReady() {
 		status.Reason, again = cmp.Or(info.GetReason(), info.GetState()), cmp.Or(again, recheckDelay)
 	}

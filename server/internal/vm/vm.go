@@ -7,6 +7,7 @@ package vm
 
 import (
 	"context"
+	"sync"
 
 	"google.golang.org/grpc"
 
@@ -31,6 +32,8 @@ type service struct {
 	berthv1.UnimplementedVMServiceServer
 	*feature.Host
 	Config
+	// moves holds the recent attempts to move volumes.
+	moves sync.Map
 }
 
 // Feature declares the feature.

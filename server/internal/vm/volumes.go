@@ -17,9 +17,26 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// changeWait is how long the controller waits for a change of a volume. A longer one, such as a move,
-// continues without it.
-const changeWait = 5 * time.Second
+const (
+	// changeWait is how long the controller waits for a change of a volume. A longer one, such as a move,
+	// continues without it.
+	changeWait = 5 * time.Second
+	// moveInterval spaces out the attempts to move a volume. A failed move restores the volume's old settings,
+	// which would otherwise start the next attempt immediately.
+	moveInterval = 5 * time.Minute
+)
+
+// move identifies the attempts to move a volume to a pool.
+type move struct{ volumeID, pool string }
+
+// mayMove reports whether another attempt is due, and records it.
+func (s *service) mayMove(m move) bool {
+	_, recent := s.moves.LoadOrStore(m, true)
+	if !recent {
+		time.AfterFunc(moveInterval, func() { s.moves.Delete(m) })
+	}
+	return !recent
+}
 
 // withVolumes is a state with new volumes and larger versions of stored ones, for checking quotas and pools.
 type withVolumes struct {
@@ -87,18 +104,11 @@ func (d definition) planVolumes(s *withVolumes) (missing []*berthv1.Volume, _ er
 			return nil, problem.New(problem.Conflict, "disks", "volume %s of disk %s no longer exists", name, disk.GetName()).
 				WithRemedy("remove the disk, or attach a restored volume in its place")
 		default:
-			pool, err := volumerules.UsablePool(s, d.r.GetNamespace(), spec.GetPool())
-			var node *berthv1.Node
-			if err == nil && pool.Local() {
-				host = cmp.Or(host, d.chooseHost(s, pool))
-				if node = host; !pool.Serves(node) {
-					err = problem.New(problem.Conflict, "pool", "storage pool %s is not available on %s", pool.Name, cmp.Or(node.GetName(), "any ready node")).
-						WithRemedy("see berth volume pools")
-				}
-			}
+			node, err := d.nodeFor(s, spec, host)
 			if err != nil {
 				return nil, aboutDisk(disk.GetName(), err)
 			}
+			host = cmp.Or(node, host)
 			next = volumerules.New(d.r.GetNamespace(), name, uuid.NewString(), spec, node)
 			next.State.Vm, next.State.VmId, next.State.Floating = d.r.GetName(), d.resolved.GetId(), node != nil && !pinned
 			missing = append(missing, next)
@@ -112,6 +122,25 @@ func (d definition) planVolumes(s *withVolumes) (missing []*berthv1.Volume, _ er
 		s.changed = append(s.changed, next)
 	}
 	return missing, nil
+}
+
+// nodeFor returns the node of a new volume, which is nil in a shared pool. host is that of the VM's other disks, or nil.
+func (d definition) nodeFor(s *withVolumes, spec *berthv1.VolumeSpec, host *berthv1.Node) (*berthv1.Node, error) {
+	pool, err := volumerules.UsablePool(s, d.r.GetNamespace(), spec.GetPool())
+	if err != nil || !pool.Local() {
+		return nil, err
+	}
+	if host == nil {
+		host = d.chooseHost(s, pool)
+	}
+	switch source, _, _ := volumerules.CloneSource(s, d.r.GetNamespace(), spec); {
+	case !pool.Serves(host):
+		return nil, problem.New(problem.Conflict, "pool", "storage pool %s is not available on %s", pool.Name, cmp.Or(host.GetName(), "any ready node")).WithRemedy("see berth volume pools")
+	case source != nil && source.GetNodeId() != host.GetId():
+		return nil, problem.New(problem.Conflict, "clone", "volume %s is on host %s, and the VM is on %s", source.GetName(), source.GetNodeName(), host.GetName()).
+			WithRemedy("clone the volume, move the clone, and attach it with volume")
+	}
+	return host, nil
 }
 
 // hostOf returns the node on which the VM's new local volumes must be, or nil. pinned is set if the VM is placed.
@@ -184,7 +213,8 @@ func (s *service) changeVolumes(ctx context.Context, d definition) (first error)
 		if v == nil || v.GetStatus() == berthv1.Volume_creating {
 			continue
 		}
-		if spec := changedSpec(v, disk); spec != nil {
+		spec := changedSpec(v, disk)
+		if spec != nil && (spec.GetPool() == v.GetSpec().GetPool() || s.mayMove(move{v.GetState().GetId(), spec.GetPool()})) {
 			brief, cancel := context.WithTimeout(ctx, changeWait)
 			err := s.ChangeVolume(brief, v, spec, false)
 			if cancel(); !problem.Is(err, problem.Timeout) {
@@ -192,7 +222,7 @@ func (s *service) changeVolumes(ctx context.Context, d definition) (first error)
 			}
 			v = d.volume(s.Store.View(), disk.GetName())
 		}
-		if x := v.GetState(); x.GetPool() != v.GetSpec().GetPool() {
+		if x := v.GetState(); x.GetPool() != disk.GetVolume().GetPool() {
 			first = cmp.Or(first, waitingFor("moving", v.GetName(), v))
 		} else if x.GetSizeMib() < v.GetSpec().GetSizeMib() {
 			first = cmp.Or(first, waitingFor("growing", v.GetName(), v))
