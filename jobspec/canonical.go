@@ -32,6 +32,9 @@ var optionalBlocks = map[protoreflect.FullName]bool{
 	"berth.v1.OVN.external":           true, // Berth runs OVN
 	"berth.v1.Task.identity":          true, // no identity token
 	"berth.v1.Group.mesh":             true, // no sidecar
+	"berth.v1.Group.power":            true, // VMs start, and restart after a poweroff
+
+	"berth.v1.VM.backup": true, // no scheduled backups
 
 	"berth.v1.BGP.physical": true, // the neighbors are on the external network
 
