@@ -24,6 +24,8 @@ import (
 // copy, so that cancelCopyJobs can find those left by a crashed agent.
 const copyName = "berth-copy."
 
+func copyJob(mark string, i int) string { return fmt.Sprintf("%s%s.%d", copyName, mark, i) }
+
 // copyLive copies the disks' current contents, or their changes since a mark.
 func (t *task) copyLive(ctx context.Context, mon *qmp.Monitor, disks []copyDisk, req *drivers.CopyRequest, progress func(done, total uint64)) (*drivers.Copy, error) {
 	format, err := imageFormat(req.Format)
@@ -40,7 +42,7 @@ func (t *task) copyLive(ctx context.Context, mon *qmp.Monitor, disks []copyDisk,
 		return nil, err
 	}
 	if err = t.beginCopy(ctx, mon, disks, req, format, result); err == nil {
-		err = waitCopyJobs(ctx, mon, progress)
+		err = waitCopyJobs(ctx, mon, req.Dir, progress)
 	}
 	if err != nil {
 		return nil, t.endCopy(ctx, mon, err)
@@ -94,7 +96,7 @@ func (t *task) beginCopy(ctx context.Context, mon *qmp.Monitor, disks []copyDisk
 			}})
 		}
 		job := map[string]any{
-			"job-id": fmt.Sprintf("%s%s.%d", copyName, req.Mark, i), "device": d.node, "target": node, "sync": "full", "auto-dismiss": false,
+			"job-id": copyJob(req.Mark, i), "device": d.node, "target": node, "sync": "full", "auto-dismiss": false,
 			"x-perf": map[string]int{"max-workers": copyWorkers},
 		}
 		if result.Since != "" {
@@ -148,8 +150,9 @@ func addTarget(ctx context.Context, mon *qmp.Monitor, node, format, path string,
 	return mon.Run(ctx, "blockdev-add", options, nil)
 }
 
-// waitCopyJobs waits for all jobs to finish and releases their resources.
-func waitCopyJobs(ctx context.Context, mon *qmp.Monitor, progress func(done, total uint64)) error {
+// waitCopyJobs waits for all jobs to finish and releases their resources. It fails before they fill dir, because
+// some pools cannot tell beforehand how much data a volume has.
+func waitCopyJobs(ctx context.Context, mon *qmp.Monitor, dir string, progress func(done, total uint64)) error {
 	for {
 		jobs, err := query.Jobs(ctx, mon, copyName)
 		if err != nil {
@@ -170,6 +173,9 @@ func waitCopyJobs(ctx context.Context, mon *qmp.Monitor, progress func(done, tot
 		progress(done, total)
 		if !running {
 			return dismissCopyJobs(ctx, mon, jobs)
+		}
+		if free, err := freeBytes(dir); err == nil && free < reservedBytes/2 {
+			return problem.New(problem.Exhausted, "", "no space for the copy: less than %d MiB remain", reservedBytes>>21).WithRemedy("free some space, or use another destination")
 		}
 		if delay.Sleep(ctx, 50*time.Millisecond) != nil {
 			return ctx.Err()

@@ -184,7 +184,7 @@ func (r *diskRead) addOverlay(ctx context.Context, d copyDisk, instant *drivers.
 			return c.Dirty(emit)
 		}
 	}
-	r.act("blockdev-backup", map[string]any{"job-id": node, "device": d.node, "target": node, "sync": "none", "auto-dismiss": false})
+	r.act("blockdev-backup", map[string]any{"job-id": copyJob("", len(r.exports)), "device": d.node, "target": node, "sync": "none", "auto-dismiss": false})
 	view.Open = func(ctx context.Context) (drivers.DiskData, error) { return r.connect(ctx, node, "") }
 	r.exports, instant.Disks = append(r.exports, export), append(instant.Disks, view)
 	return nil

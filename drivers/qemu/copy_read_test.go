@@ -100,7 +100,7 @@ func (f *fixture) targetVM(mib uint64) *targetVM {
 	if _, err := exec.LookPath("restic"); err != nil {
 		f.Skip("needs restic")
 	}
-	v := &targetVM{fixture: f, vm: f.task(f.haltedVM(volumeDisk("data"))), volume: f.fileVolume("data", mib)}
+	v := &targetVM{fixture: f, vm: f.task(f.haltedVM(volumeDisk("root"))), volume: f.fileVolume("root", mib)}
 	file, err := os.OpenFile(v.volume.ID, os.O_WRONLY, 0)
 	f.must(err)
 	_, err = io.CopyN(file, rand.Reader, int64(mib<<20))
@@ -116,9 +116,9 @@ func (f *fixture) targetVM(mib uint64) *targetVM {
 func (v *targetVM) backUp() (_ *berthv1.Backup, read uint64) {
 	b, err := v.keeper.Make(v.Context(), &berthv1.BackupOrder{
 		Request: &berthv1.BackupAllocRequest{}, Machine: targetVMName,
-		Volumes: []*berthv1.BackupDisk{{Name: "data", Volume: "data", VolumeId: "data", Settings: &berthv1.VolumeSpec{}}},
+		Volumes: []*berthv1.BackupDisk{{Name: "root", Volume: "root", VolumeId: "root", Settings: &berthv1.VolumeSpec{}}},
 	}, v.d, v.vm, func(step string, done, _ uint64) {
-		if step == "uploading data" {
+		if step == "uploading root" {
 			read = done
 		}
 	})
@@ -132,7 +132,7 @@ func (v *targetVM) change() {
 	for offset := uint64(50 * len(block)); offset < v.volume.SizeMiB<<20; offset += uint64(100 * len(block)) {
 		_, _ = rand.Read(block)
 		v.must(os.WriteFile(source, block, 0o600))
-		line, failure := fmt.Sprintf(`qemu-io -d /machine/peripheral/disk-data/virtio-backend "write -q -s %s %d 64k"`, source, offset), ""
+		line, failure := fmt.Sprintf(`qemu-io -d /machine/peripheral/disk-root/virtio-backend "write -q -s %s %d 64k"`, source, offset), ""
 		if v.monitor(v.vm, "human-monitor-command", map[string]string{"command-line": line}, &failure); strings.TrimSpace(failure) != "" {
 			v.Fatal(failure)
 		}

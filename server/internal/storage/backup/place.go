@@ -36,22 +36,27 @@ func (s backupService) defaultPlace(vm string, node *berthv1.Node) string {
 	return berthv1.TargetPlacePrefix + defaultTarget
 }
 
-// findPlace sets the place of a reference without one to the default target, if that has the backup. The
-// VM's earlier backups may be at the node's own location.
+// findPlace sets the place of a reference without one to the default target, unless that lacks the backup and
+// the node has a location of its own, where the VM's earlier backups may be.
 func (s backupService) findPlace(ctx context.Context, ref *berthv1.BackupRef, node *berthv1.Node) error {
-	if ref.GetPlace() != "" {
+	place := s.defaultPlace(ref.GetMachine(), node)
+	if ref.GetPlace() != "" || place == "" {
 		return nil
 	}
 	q := proto.CloneOf(ref)
-	if q.Place, q.Selected = s.defaultPlace(ref.GetMachine(), node), false; q.GetPlace() == "" {
-		return nil
-	}
+	q.Place, q.Selected = place, false
 	listed, err := s.list(ctx, q, node)
-	if slices.ContainsFunc(listed.GetBackups(), func(b *berthv1.Backup) bool { return ref.GetId() == "" || ref.GetId() == b.GetId() }) {
-		ref.Place = q.GetPlace()
-	}
 	if problem.Is(err, problem.Unsupported) { // the node has no restic
 		return nil
+	} else if err != nil {
+		return err
 	}
-	return err
+	found := slices.ContainsFunc(listed.GetBackups(), func(b *berthv1.Backup) bool { return ref.GetId() == "" || ref.GetId() == b.GetId() })
+	if q.Place = ""; !found {
+		_, err = s.list(ctx, q, node) // the request itself reports other errors
+	}
+	if found || problem.Is(err, problem.Unsupported) {
+		ref.Place = place
+	}
+	return nil
 }
