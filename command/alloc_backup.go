@@ -207,6 +207,10 @@ func (a *app) allocBackupRestore(o *cli.Output) *cobra.Command {
 				return err
 			}
 			return a.Show(o, f.backup, func() error {
+				if alloc, _, _ := allocAndJob(ctx, c, args[0]); alloc.Stopped() {
+					a.Printf("Restored the disks of %s from backup %s. The VM stays stopped.\n", args[0], f.backup.GetId())
+					return nil
+				}
 				a.Printf("Restarted %s with the disks of backup %s.\n", args[0], f.backup.GetId())
 				return nil
 			})

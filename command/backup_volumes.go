@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -60,6 +61,22 @@ func (a *app) restoreLostVolumes(ctx context.Context, c *client.Client, ref *ber
 		return nil
 	}
 	return a.newCopyTracker(o).follow(c.Backups.RestoreBackupVolumes(ctx, q))
+}
+
+// formatBackupScope describes what the backups of a group's VMs include, and names the volumes that they do not.
+func formatBackupScope(g *berthv1.Group) string {
+	var mounted []string
+	for _, v := range g.GetVolumes() {
+		if !slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool {
+			return slices.ContainsFunc(t.VMVolumes(), func(d berthv1.VolumeDisk) bool { return d.Volume == v.GetName() })
+		}) {
+			mounted = append(mounted, v.GetName())
+		}
+	}
+	if len(mounted) == 0 {
+		return "all disks of its VMs"
+	}
+	return "all disks of its VMs, but not the mounted volumes (" + strings.Join(mounted, ", ") + ")"
 }
 
 func isReadOnlyClaim(g *berthv1.Group, label string) bool {

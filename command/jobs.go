@@ -163,6 +163,11 @@ func (a *app) printJob(s *berthv1.JobStatus) {
 	if j.GetProtected() {
 		a.Printf("protected: submit a version without protection before stopping it\n")
 	}
+	for _, g := range j.GetGroups() {
+		if policy := g.GetBackup(); policy.GetSchedule() != "" {
+			a.Printf("backups of group %s: %q to target %s, with %s\n", g.GetName(), policy.GetSchedule(), cmp.Or(policy.GetTarget(), "default"), formatBackupScope(g))
+		}
+	}
 	if j.GetParent() != "" {
 		a.Printf("launched by %s", j.GetParent())
 		if at := j.GetScheduledTime(); at != nil {
