@@ -44,7 +44,7 @@ func (a *app) allocBackupCreate(o *cli.Output) *cobra.Command {
 				if f.backup.GetParent() == "" {
 					kind = "full: " + ui.OneLine(f.backup.GetReason())
 				}
-				a.Printf("Created backup %s of %s (%s; %s).\n", f.backup.GetId(), f.backup.GetMachine(), ui.Bytes(backupBytes(f.backup)), kind)
+				a.Printf("Created backup %s of %s (%s; %s).\n", f.backup.GetId(), a.named(f.backup.GetMachine()), ui.Bytes(backupBytes(f.backup)), kind)
 				if old := f.backup.GetRemoved(); len(old) > 0 {
 					a.Printf("Removed: %s.\n", strings.Join(old, ", "))
 				}
@@ -116,7 +116,11 @@ func (a *app) allocBackupList(o *cli.Output) *cobra.Command {
 
 func (a *app) printBackups(backups []*berthv1.Backup) error {
 	if len(backups) == 0 {
-		a.Printf("No backups found. Create one with: berth backup create ALLOC\n")
+		create := "berth backup create ALLOC"
+		if a.vm != nil {
+			create = a.vmHint("backup create", a.vm)
+		}
+		a.Printf("No backups found. Create one with: %s\n", create)
 		return nil
 	}
 	t := ui.NewTable(ui.Column{Title: "BACKUP"}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "KIND"}, ui.Column{Title: "VM", Drop: 1},
@@ -129,7 +133,7 @@ func (a *app) printBackups(backups []*berthv1.Backup) error {
 		case b.GetParent() != "":
 			kind = "incremental"
 		}
-		t.Add(b.GetId(), ui.Ago(b.GetTime(), time.Now()), ui.Bytes(backupBytes(b)), kind, b.GetMachine(), ui.ShortID(b.GetVmId()), backupNote(b))
+		t.Add(b.GetId(), ui.Ago(b.GetTime(), time.Now()), ui.Bytes(backupBytes(b)), kind, a.named(b.GetMachine()), ui.ShortID(b.GetVmId()), backupNote(b))
 	}
 	return a.Table(t)
 }
@@ -159,7 +163,7 @@ func (a *app) allocBackupVerify(o *cli.Output) *cobra.Command {
 				return err
 			}
 			return a.Show(o, f.backup, func() error {
-				a.printVerified(f.backup.GetId(), "VM "+f.backup.GetMachine(), f.backup.GetVmId(), f.backup.GetTime())
+				a.printVerified(f.backup.GetId(), "VM "+a.named(f.backup.GetMachine()), f.backup.GetVmId(), f.backup.GetTime())
 				return nil
 			})
 		})
@@ -196,7 +200,7 @@ func (a *app) allocBackupRestore(o *cli.Output) *cobra.Command {
 			}
 			a.warnAllocDisks(ctx, c, ref.GetAllocId(), ref.GetTask(), "replaces")
 			a.Warn(restoreWarnings(ctx, c, ref))
-			if err := a.Confirm(yes, "Replace the disks of %s and its snapshots with the backup?", args[0]); err != nil {
+			if err := a.Confirm(yes, "Replace the disks of %s and its snapshots with the backup?", a.named(args[0])); err != nil {
 				return err
 			}
 			f := a.newCopyTracker(o)
@@ -211,7 +215,11 @@ func (a *app) allocBackupRestore(o *cli.Output) *cobra.Command {
 					a.Printf("Restored the disks of %s from backup %s. The VM stays stopped.\n", args[0], f.backup.GetId())
 					return nil
 				}
-				a.Printf("Restarted %s with the disks of backup %s.\n", args[0], f.backup.GetId())
+				verb := "Restarted"
+				if a.vm.GetState() == berthv1.VMStopped {
+					verb = "Restored"
+				}
+				a.Printf("%s %s with the disks of backup %s.\n", verb, a.named(args[0]), f.backup.GetId())
 				return nil
 			})
 		})

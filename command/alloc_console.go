@@ -55,7 +55,7 @@ func (a *app) allocConsole() *cobra.Command {
 
 // console connects a serial console to the standard streams.
 func (a *app) console(ctx context.Context, c *client.Client, start *berthv1.AttachStart, linger time.Duration) error {
-	return a.AttachConsole(ctx, start.GetAllocId(), "VM", linger, func(ctx context.Context, in io.Reader) error { return c.Attach(ctx, start, in, a.Out) })
+	return a.AttachConsole(ctx, a.named(start.GetAllocId()), "VM", linger, func(ctx context.Context, in io.Reader) error { return c.Attach(ctx, start, in, a.Out) })
 }
 
 // vnc forwards each connection on a local port to the VM's display until ctx is cancelled.
@@ -68,7 +68,7 @@ func (a *app) vnc(ctx context.Context, c *client.Client, start *berthv1.AttachSt
 	defer stop()
 	defer l.Close()
 	host, port, _ := net.SplitHostPort(l.Addr().String())
-	a.Printf("Forwarding the display of %s to %s (vncviewer %s::%s). Press Ctrl-C to stop.\n", start.GetAllocId(), l.Addr(), host, port)
+	a.Printf("Forwarding the display of %s to %s (vncviewer %s::%s). Press Ctrl-C to stop.\n", a.named(start.GetAllocId()), l.Addr(), host, port)
 	var viewers sync.WaitGroup
 	defer viewers.Wait()
 	refused := make(chan error, 1)

@@ -145,7 +145,7 @@ func (a *app) exportTo(ctx context.Context, c *client.Client, req *berthv1.Expor
 	if err != nil {
 		return problem.New(problem.Invalid, "FILE", "%w", err)
 	}
-	a.Printf("Exported %s to %s (%s, %s).\n", req.GetAllocId(), path, req.GetFormat(), ui.Bytes(uint64(info.Size())))
+	a.Printf("Exported %s to %s (%s, %s).\n", a.named(req.GetAllocId()), path, req.GetFormat(), ui.Bytes(uint64(info.Size())))
 	return nil
 }
 

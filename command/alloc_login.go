@@ -28,11 +28,12 @@ func (f *loginFlags) register(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&f.replaceKeys, "replace-keys", false, "remove the user's other authorized keys")
 }
 
+const setLoginHelp = "The VM must run qemu-guest-agent, and USER must exist in it. Berth does not store the password."
+
 func (a *app) allocSetLogin() *cobra.Command {
 	var f loginFlags
 	var task string
-	cmd := a.Leaf("set-login ALLOC USER", "Set a user's password or SSH keys in a VM",
-		"The VM must run qemu-guest-agent, and USER must exist in it. Berth does not store the password.",
+	cmd := a.Leaf("set-login ALLOC USER", "Set a user's password or SSH keys in a VM", setLoginHelp,
 		func(ctx context.Context, args []string) error {
 			return a.setLogin(ctx, &f, &berthv1.SetGuestLoginRequest{AllocId: args[0], Task: task, User: args[1]})
 		})

@@ -33,8 +33,11 @@ func (a *app) allocMigrate() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if !o.Structured() {
-				a.Printf("Migrating %s to %s as %s.\n", args[0], cli.NodeLabel(r.GetNodeName(), r.GetNodeId()), ui.ShortID(r.GetAllocId()))
+			if to := cli.NodeLabel(r.GetNodeName(), r.GetNodeId()); !o.Structured() {
+				if a.vm == nil {
+					to += " as " + ui.ShortID(r.GetAllocId())
+				}
+				a.Printf("Migrating %s to %s.\n", a.named(args[0]), to)
 			}
 			if detach {
 				return a.Show(&o, r, func() error { return nil })
@@ -56,12 +59,12 @@ func (a *app) allocMigrate() *cobra.Command {
 // if verbose is set.
 func (a *app) watchMigration(ctx context.Context, c *client.Client, id string, verbose bool) (*berthv1.Alloc, error) {
 	const pollInterval = 10 * time.Second
-	p := a.NewProgress()
+	p, status := a.NewProgress(), a.hint("status", ui.ShortID(id))
 	var current *berthv1.Alloc
 	for {
 		next, err := c.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: id, Index: current.GetModifyRevision(), Wait: durationpb.New(pollInterval)})
 		if ctx.Err() != nil {
-			a.Note("Stopped watching; the migration continues. For details, run: berth alloc status %s", ui.ShortID(id))
+			a.Note("Stopped watching; the migration continues. For details, run: %s", status)
 			return nil, &cli.ExitStatus{Code: cli.ExitInterrupted}
 		}
 		if err != nil {
@@ -75,20 +78,20 @@ func (a *app) watchMigration(ctx context.Context, c *client.Client, id string, v
 		switch {
 		case current.Ran() && current.Stopped():
 			if verbose {
-				a.Printf("Done: the VM has moved, and is still stopped. For details, run: berth alloc status %s\n", ui.ShortID(id))
+				a.Printf("Done: the VM has moved, and is still stopped. For details, run: %s\n", status)
 			}
 			return current, nil
 		case current.Stopped() && (current.Terminal() || !current.Wanted()):
 			return nil, problem.New(problem.Conflict, "", "the stopped VM could not be set up on its new node: %s", cmp.Or(ui.OneLine(cli.AllocReason(current)), "no reason given")).
-				WithRemedy("for details, run: berth alloc status %s", ui.ShortID(id))
+				WithRemedy("for details, run: %s", status)
 		case current.Ran():
 			if verbose {
-				a.Printf("Done: %s. For details, run: berth alloc status %s\n", formatMigration(m), ui.ShortID(id))
+				a.Printf("Done: %s. For details, run: %s\n", formatMigration(m), status)
 			}
 			return current, nil
 		case current.Terminal() || !current.Wanted():
 			return nil, problem.New(problem.Conflict, "", "the migration failed and the VM keeps running on its current node: %s", cmp.Or(ui.OneLine(cli.AllocReason(current)), "no reason given")).
-				WithRemedy("for details, run: berth alloc status %s", ui.ShortID(id))
+				WithRemedy("for details, run: %s", status)
 		}
 	}
 }

@@ -53,8 +53,15 @@ func (a *app) allocPower() []*cobra.Command {
 			if err != nil {
 				return err
 			}
+			if a.vm != nil && o.Structured() {
+				return a.showVM(ctx, c, &o, a.vm.GetName())
+			}
 			return a.Show(&o, alloc, func() error {
-				a.Printf("%s %s (%s on %s).\n", verb, alloc.Name(), ui.ShortID(alloc.GetId()), cli.NodeLabel(alloc.GetNodeName(), alloc.GetNodeId()))
+				at := "on " + cli.NodeLabel(alloc.GetNodeName(), alloc.GetNodeId())
+				if a.vm == nil {
+					at = ui.ShortID(alloc.GetId()) + " " + at
+				}
+				a.Printf("%s %s (%s).\n", verb, a.named(alloc.Name()), at)
 				return nil
 			})
 		})
@@ -76,7 +83,7 @@ func (a *app) watchPower(ctx context.Context, c *client.Client, ordered *berthv1
 	const pollInterval = 2 * time.Second
 	for current := ordered; ; {
 		req := &berthv1.GetAllocRequest{AllocId: current.GetId(), Index: current.GetModifyRevision(), Wait: durationpb.New(pollInterval)}
-		state, hint := current.PowerState(), "for details, run: berth alloc status "+ui.ShortID(current.GetId())
+		state, hint := current.PowerState(), "for details, run: "+a.hint("status", ui.ShortID(current.GetId()))
 		switch {
 		case current.GetNextAlloc() != "":
 			req = &berthv1.GetAllocRequest{AllocId: current.GetNextAlloc()}
@@ -94,7 +101,7 @@ func (a *app) watchPower(ctx context.Context, c *client.Client, ordered *berthv1
 		}
 		next, err := c.Allocs.GetAlloc(ctx, req)
 		if ctx.Err() != nil {
-			a.Note("Stopped watching; the order stays in effect. For details, run: berth alloc status %s", ui.ShortID(current.GetId()))
+			a.Note("Stopped watching; the order stays in effect. For details, run: %s", a.hint("status", ui.ShortID(current.GetId())))
 			return nil, &cli.ExitStatus{Code: cli.ExitInterrupted}
 		}
 		if err != nil {
@@ -107,20 +114,30 @@ func (a *app) watchPower(ctx context.Context, c *client.Client, ordered *berthv1
 // startObstacle returns an error if the scheduler has found no capacity or quota to start a VM since
 // it was ordered to. It prints the scheduler's explanation.
 func (a *app) startObstacle(ctx context.Context, c *client.Client, ordered *berthv1.Alloc) error {
-	s, err := c.Jobs.GetJobStatus(ctx, &berthv1.GetJobStatusRequest{Namespace: ordered.GetNamespace(), Job: ordered.GetJob()})
-	if err != nil {
-		return err
-	}
-	e := s.GetEvaluation()
-	if e.GetStatus() != berthv1.Evaluation_blocked || e.GetModifyRevision() <= ordered.GetModifyRevision() {
+	if !a.explainBlocked(ctx, c, ordered.GetNamespace(), ordered.GetJob(), ordered.GetGroup(), ordered.GetModifyRevision(), false) {
 		return nil
 	}
-	for _, g := range e.GetGroups() {
-		if g.GetGroup() == ordered.GetGroup() && g.GetExplanation() != nil && len(g.GetPreemptions()) == 0 {
-			a.PrintExplanation(g.GetExplanation())
-			return problem.New(problem.Exhausted, "", "%s cannot start now; it starts when capacity and quota are available", ordered.Name()).
-				WithRemedy("to cancel the start, run: berth alloc poweroff %s", ui.ShortID(ordered.GetId()))
-		}
+	return problem.New(problem.Exhausted, "", "%s cannot start now; it starts when capacity and quota are available", ordered.Name()).
+		WithRemedy("to cancel the start, run: %s", a.hint("poweroff", ui.ShortID(ordered.GetId())))
+}
+
+// explainBlocked reports whether the scheduler has failed to place a group after a revision, and prints its explanation
+// unless quiet is set. A group that only waits for other allocations to exit is not blocked.
+func (a *app) explainBlocked(ctx context.Context, c *client.Client, namespace, job, group string, after uint64, quiet bool) bool {
+	s, _ := c.Jobs.GetJobStatus(ctx, &berthv1.GetJobStatusRequest{Namespace: namespace, Job: job}) // callers ask again
+	e := s.GetEvaluation()
+	if e.GetStatus() != berthv1.Evaluation_blocked || e.GetModifyRevision() <= after {
+		return false
 	}
-	return nil
+	for _, g := range e.GetGroups() {
+		x := g.GetExplanation()
+		if g.GetGroup() != group || x == nil || len(g.GetPreemptions()) > 0 || len(x.GetFailed()) > 0 && x.GetFailed()[0].GetCheck() == "predecessor" {
+			continue
+		}
+		if !quiet {
+			a.PrintExplanation(x)
+		}
+		return true
+	}
+	return false
 }

@@ -109,7 +109,7 @@ func (a *app) allocSnapshotCreate() *cobra.Command {
 			}
 			a.Warn(snapshot.GetWarnings())
 			return a.Show(&o, snapshot, func() error {
-				a.Printf("Created snapshot %s of %s. Revert with: berth alloc snapshot revert %s %s\n", snapshot.GetName(), args[0], args[0], snapshot.GetName())
+				a.Printf("Created snapshot %s of %s. Revert with: %s %s\n", snapshot.GetName(), a.named(args[0]), a.hint("snapshot revert", args[0]), snapshot.GetName())
 				return nil
 			})
 		})
@@ -145,7 +145,7 @@ func (a *app) allocSnapshotList() *cobra.Command {
 
 func (a *app) printSnapshots(snapshots []*berthv1.AllocSnapshot) error {
 	if len(snapshots) == 0 {
-		a.Printf("No snapshots found. Create one with: berth alloc snapshot create ALLOC NAME\n")
+		a.Printf("No snapshots found. Create one with: %s NAME\n", a.hint("snapshot create", "ALLOC"))
 		return nil
 	}
 	t := ui.NewTable(ui.Column{Title: "SNAPSHOT"}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "CONTENT", Drop: 2}, ui.Column{Title: "DESCRIPTION", Shrink: 8, Drop: 1})
@@ -181,13 +181,13 @@ func (a *app) allocSnapshotRevert() *cobra.Command {
 				return err
 			}
 			a.warnRevert(ctx, c, args[0], task, args[1])
-			if err := a.Confirm(yes, "Discard all data that %s has written since snapshot %s?", args[0], args[1]); err != nil {
+			if err := a.Confirm(yes, "Discard all data that %s has written since snapshot %s?", a.named(args[0]), args[1]); err != nil {
 				return err
 			}
 			if _, err := c.Allocs.RevertAlloc(ctx, &berthv1.RevertAllocRequest{AllocId: args[0], Task: task, Name: args[1], DisksOnly: disksOnly}); err != nil {
 				return err
 			}
-			a.Printf("Reverted %s to snapshot %s.\n", args[0], args[1])
+			a.Printf("Reverted %s to snapshot %s.\n", a.named(args[0]), args[1])
 			return nil
 		})
 	cmd.Flags().BoolVar(&disksOnly, "disks-only", false, "boot from the snapshot's disks even if the snapshot includes memory")

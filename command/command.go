@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/grpclog"
 
 	"github.com/berthd/berth/command/internal/cli"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // Streams holds the standard streams and the environment of a process.
@@ -60,6 +61,8 @@ func Main(ctx context.Context, args []string, streams Streams) int {
 type app struct {
 	*cli.App
 	args []string
+	// vm is the VM that a `berth vm` command acts on, or nil.
+	vm *berthv1.VMInfo
 }
 
 func newApp(streams Streams) *app {

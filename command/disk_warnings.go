@@ -29,7 +29,7 @@ func allocAndJob(ctx context.Context, c *client.Client, id string) (*berthv1.All
 func (a *app) warnAllocDisks(ctx context.Context, c *client.Client, id, task, verb string) {
 	alloc, job, err := allocAndJob(ctx, c, id)
 	if names := job.GroupNamed(alloc.GetGroup()).DiskNames(task); err == nil && len(names) > 0 {
-		a.Warn([]string{fmt.Sprintf("this %s the disks of %s: %s", verb, alloc.Name(), strings.Join(names, ", "))})
+		a.Warn([]string{fmt.Sprintf("this %s the disks of %s: %s", verb, a.named(alloc.Name()), strings.Join(names, ", "))})
 	}
 }
 

@@ -44,7 +44,7 @@ func TestExamples(t *testing.T) {
 // value of the listed type.
 func TestFilterExamples(t *testing.T) {
 	items := map[string]proto.Message{
-		"alloc": &berthv1.Alloc{}, "deployment": &berthv1.Deployment{}, "node": &berthv1.Node{}, "service": &berthv1.ServiceSummary{},
+		"alloc": &berthv1.Alloc{}, "deployment": &berthv1.Deployment{}, "node": &berthv1.Node{}, "service": &berthv1.ServiceSummary{}, "vm": &berthv1.VMInfo{},
 	}
 	example := regexp.MustCompile(`'(\w+) == "(\w+)"'`)
 	a, _, _ := testApp()

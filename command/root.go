@@ -27,7 +27,7 @@ func (a *app) sections() []section {
 	return []section{
 		{"Common commands", list(a.jobRun(), a.statusCommand(), a.psCommand(), a.topCommand(), a.jobLogs(), a.jobExec(), a.sshCommand(), a.portForwardCommand(), a.jobRestart(), a.jobStop(), a.explainCommand())},
 		{"Declared configuration", list(a.applyCommand(), a.getCommand(), a.describeCommand(), a.deleteCommand(), packs.Commands(a.App))},
-		{"Workloads", list(a.jobCommands(), a.allocCommands(), a.deploymentCommands(), a.sidecarCommands(), a.serviceCommands(), a.meshCommands(), network.Commands(a.App))},
+		{"Workloads", list(a.vmCommands(), a.jobCommands(), a.allocCommands(), a.deploymentCommands(), a.sidecarCommands(), a.serviceCommands(), a.meshCommands(), network.Commands(a.App))},
 		{"Data", list(a.varCommands(), a.certificateCommands(), a.volumeCommands(), a.backupCommands(), a.imageCommands(), a.recycleCommands())},
 		{"Capacity and scheduling", list(node.Commands(a.App), node.IncidentCommands(a.App), machine.Commands(a.App), a.namespaceCommands(), a.reservationCommands(), a.queueCommand(), a.evalCommands(), a.schedulerCommands())},
 		{"Access control", list(access.LoginCommand(a.App), access.LogoutCommand(a.App), access.WhoamiCommand(a.App), access.ContextCommands(a.App), access.TokenCommands(a.App), access.PolicyCommands(a.App))},

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -137,9 +138,9 @@ func destinationOfVM(vm *berthv1.VMInfo) destination {
 	}
 	switch vm.GetState() {
 	case "stopping", "stopped":
-		e.down = problem.New(problem.Conflict, vm.GetName(), "%s", state).WithRemedy("start it first")
+		e.down = problem.New(problem.Conflict, vm.GetName(), "%s", state).WithRemedy("start it with: %s %s", problem.Command("berth vm start"), cli.ShellQuote(vm.GetName()))
 	case "paused", "suspended":
-		e.down = problem.New(problem.Conflict, vm.GetName(), "%s", state).WithRemedy("resume it first")
+		e.down = problem.New(problem.Conflict, vm.GetName(), "%s", state).WithRemedy("resume it with: %s %s", problem.Command("berth vm start"), cli.ShellQuote(vm.GetName()))
 	case "failed", "deleting":
 		e.down = problem.New(problem.Conflict, vm.GetName(), "%s", state)
 	default:

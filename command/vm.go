@@ -1,0 +1,180 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func (a *app) vmCommands() *cobra.Command {
+	cmd := a.Group("vm", "Manage VMs",
+		"Start with `berth vm create NAME -image debian-13`, and log in with `berth ssh NAME`. The commands also apply to the VMs that jobs declare.",
+		a.vmCreate(), a.vmList(), a.vmStatus(), a.forVM(a.allocConsole()), a.vmSetLogin(),
+		a.vmResize(), a.vmDisks(), a.vmNICs(), a.vmISO(), a.vmSnapshots(), a.vmBackups(), a.vmMigrate(), a.forVM(a.allocExport()),
+		a.vmDelete(), a.vmKeys(), a.vmSizes())
+	cmd.AddCommand(a.vmPower()...)
+	return cmd
+}
+
+// vmAction is the body of a command whose first argument names a VM. args has the other arguments.
+type vmAction func(ctx context.Context, c *client.Client, vm *berthv1.VMInfo, args []string) error
+
+// vmLeaf is like Leaf for a command whose first argument names a VM.
+func (a *app) vmLeaf(use, short, long string, do vmAction) *cobra.Command {
+	cmd := a.Leaf(use, short, long, func(ctx context.Context, args []string) error { return a.withVM(ctx, args, do) })
+	cmd.ValidArgsFunction = a.completeVMs
+	return cmd
+}
+
+func (a *app) withVM(ctx context.Context, args []string, do vmAction) error {
+	c, err := a.API()
+	if err != nil {
+		return err
+	}
+	if a.vm, err = getVM(ctx, c, args[0]); err != nil {
+		return err
+	}
+	return inVMTerms(a.vm, do(ctx, c, a.vm, args[1:]))
+}
+
+func getVM(ctx context.Context, c *client.Client, name string) (*berthv1.VMInfo, error) {
+	vm, err := c.VMs.GetVM(ctx, &berthv1.GetVMRequest{Name: name})
+	if p := problem.From(err); err != nil && p.Field == "name" { // the reason names the VM
+		p.Field = ""
+		return nil, p
+	}
+	return vm, err
+}
+
+func (a *app) completeVMs(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
+	return a.Complete(func(ctx context.Context, c *client.Client, prefix string) (names []string, _ error) {
+		r, err := c.VMs.ListVMs(ctx, &berthv1.ListVMsRequest{Prefix: prefix, PageSize: cli.CompleteCount, Stale: true})
+		for _, vm := range r.GetVms() {
+			names = append(names, vm.GetName()+"\t"+vm.GetState())
+		}
+		return names, err
+	})(cmd, args, typed)
+}
+
+// forVM turns a command for an allocation into one for a VM's name, without the flags in hidden. The command
+// keeps its implementation, whose messages use named and hint.
+func (a *app) forVM(cmd *cobra.Command, hidden ...string) *cobra.Command {
+	run, takesTask := cmd.RunE, strings.HasSuffix(cmd.Use, " [TASK]")
+	cmd.Use = strings.NewReplacer("[ALLOC]", "VM", "ALLOC", "VM", " [TASK]", "").Replace(cmd.Use)
+	cmd.Example = strings.NewReplacer("berth alloc", "berth vm", "8f3a", "db").Replace(cmd.Example)
+	cmd.ValidArgsFunction = a.completeVMs
+	for _, name := range append(hidden, "task") {
+		_ = cmd.Flags().MarkHidden(name) // some commands have no -task
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		return a.withVM(cmd.Context(), args, func(_ context.Context, _ *client.Client, vm *berthv1.VMInfo, rest []string) error {
+			if err := a.checkPlaced(vm); err != nil {
+				return err
+			}
+			if takesTask {
+				rest = append(rest, vm.GetTask())
+			} else if task := cmd.Flag("task"); task != nil {
+				_ = task.Value.Set(vm.GetTask()) // any string is valid
+			}
+			return run(cmd, append([]string{vm.GetAllocId()}, rest...))
+		})
+	}
+	return cmd
+}
+
+// printsVM adds -json to a command of forVM that has no result of its own. It prints the VM.
+func (a *app) printsVM(cmd *cobra.Command) *cobra.Command {
+	var o cli.Output
+	run := cmd.RunE
+	o.Register(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if !o.Structured() {
+			return run(cmd, args)
+		}
+		out := a.Out
+		a.Out = io.Discard
+		err := run(cmd, args)
+		if a.Out = out; err != nil {
+			return err
+		}
+		return a.showVM(cmd.Context(), a.Client, &o, args[0])
+	}
+	return cmd
+}
+
+// showVM prints the current state of a VM in a structured format.
+func (a *app) showVM(ctx context.Context, c *client.Client, o *cli.Output, name string) error {
+	vm, err := getVM(ctx, c, name)
+	if err != nil {
+		return err
+	}
+	return a.Show(o, vm, nil)
+}
+
+// checkPlaced returns an error for a VM without an allocation.
+func (a *app) checkPlaced(vm *berthv1.VMInfo) error {
+	if vm.GetAllocId() != "" {
+		return nil
+	}
+	p := problem.New(problem.Conflict, "", "VM %s is on no host (%s)", vm.GetName(), stateAndReason(vm))
+	if vm.GetKind() == "job" && vm.GetState() == berthv1.VMStopped {
+		return p.WithRemedy("start its job with: %s %s", problem.Command("berth job start"), vm.GetJob())
+	}
+	return p.WithRemedy("for details, run: %s", a.vmHint("status", vm))
+}
+
+func stateAndReason(vm *berthv1.VMInfo) string {
+	return strings.TrimSuffix(vm.GetState()+": "+ui.OneLine(vm.GetReason()), ": ")
+}
+
+// named returns the name that the user knows an allocation by: that of the command's VM, or else text.
+func (a *app) named(text string) string {
+	if a.vm != nil {
+		return a.vm.GetName()
+	}
+	return text
+}
+
+// hint returns the command line that applies a verb of `berth alloc` to an allocation, or to the command's VM.
+func (a *app) hint(verb, id string) string {
+	if a.vm == nil {
+		return "berth alloc " + verb + " " + id
+	}
+	return a.vmHint(strings.Replace(verb, "poweroff", "stop", 1), a.vm)
+}
+
+// vmHint returns the command line that applies a verb of `berth vm` to a VM.
+func (a *app) vmHint(verb string, vm *berthv1.VMInfo) string {
+	return a.Qualify(vm.GetNamespace(), problem.Command("berth vm "+verb)) + " " + cli.ShellQuote(vm.GetName())
+}
+
+// inVMTerms rewrites the names and suggested commands in an error of an allocation operation for a VM's user.
+func inVMTerms(vm *berthv1.VMInfo, err error) error {
+	if err == nil || vm.GetAllocId() == "" || errors.As(err, new(*cli.ExitStatus)) || errors.Is(err, context.Canceled) {
+		return err
+	}
+	p, name := *problem.From(err), vm.GetName()
+	commands := []string{
+		"berth alloc stop -reschedule", "berth vm stop, migrate and start", "berth alloc snapshot delete " + vm.GetAllocId(), "berth vm snapshot delete " + name,
+		"berth alloc snapshot", "berth vm snapshot", "berth alloc console", "berth vm console",
+	}
+	p.Remedy = strings.NewReplacer(commands...).Replace(p.Remedy)
+	p.Reason = strings.NewReplacer(
+		"allocation "+vm.GetAllocId(), "VM "+name, "allocation "+ui.ShortID(vm.GetAllocId()), "VM "+name, fmt.Sprintf("task %q", vm.GetTask()), "VM "+name,
+		fmt.Sprintf("%s.%s[%d]", vm.GetJob(), vm.GetGroup(), vm.GetIndex()), name,
+	).Replace(p.Reason)
+	if p.Field == "alloc_id" || p.Field == "task" || p.Field == vm.GetTask() || p.Field == vm.GetAllocId() {
+		p.Field = name
+	}
+	return &p
+}

@@ -1,0 +1,97 @@
+package command
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func (a *app) vmBackups() *cobra.Command {
+	return a.Group("backup", "Manage backups of a VM", "Backups go to a backup_target resource, which an operator declares. They are incremental and encrypted.",
+		a.forVM(a.allocBackupCreate(&cli.Output{})), a.vmBackupList(), a.forVM(a.allocBackupVerify(&cli.Output{}), "node", "machine"),
+		a.vmBackupRestore(), a.vmBackupAttach(), a.vmBackupSchedule())
+}
+
+func (a *app) vmBackupList() *cobra.Command {
+	cmd := a.forVM(a.allocBackupList(&cli.Output{}), "node", "machine")
+	cmd.Short, cmd.Long = "List the backups of a VM", cmd.Long+" For those of a deleted VM, use berth backup list."
+	return cmd
+}
+
+func (a *app) vmBackupRestore() *cobra.Command {
+	cmd := a.forVM(a.allocBackupRestore(&cli.Output{}), "node", "machine", "job", "detach", "wait", "settle", "ready-timeout")
+	cmd.Short = "Restore a VM from a backup"
+	cmd.Long = "Overwrites the VM's disks, UEFI variables and TPM state, and restarts it. A stopped VM stays off."
+	return cmd
+}
+
+func (a *app) vmBackupAttach() *cobra.Command {
+	const disk = "recovery"
+	var f vmEditFlags
+	ref := &berthv1.BackupRef{}
+	cmd := a.vmLeaf("attach VM DISK", "Attach a disk of a VM's backup read-only, to recover files",
+		"Restores DISK as a new volume, and attaches that to the VM as the disk \""+disk+"\". Afterwards, remove the disk and delete the volume.",
+		func(ctx context.Context, c *client.Client, vm *berthv1.VMInfo, args []string) error {
+			if err := a.checkPlaced(vm); err != nil {
+				return err
+			}
+			if slices.ContainsFunc(vm.GetDisks(), func(d *berthv1.VMDiskInfo) bool { return d.GetName() == disk }) {
+				return problem.New(problem.Exists, "", "the VM already has a disk %q", disk).WithRemedy("remove it with: %s %s", a.vmHint("disk remove", vm), disk)
+			}
+			ref.AllocId, ref.Task = vm.GetAllocId(), vm.GetTask()
+			b, err := findBackup(ctx, c, ref)
+			if err != nil {
+				return err
+			}
+			volume := strings.ToLower(disk + "-" + args[0] + "-" + b.GetId())
+			ref.Id = b.GetId()
+			err = a.newCopyTracker(&f.Output).follow(c.Backups.RestoreBackupVolumes(ctx, &berthv1.RestoreBackupVolumesRequest{
+				Backup: ref, Volumes: map[string]string{args[0]: volume}, Node: vm.GetNodeId(), Unscheduled: true,
+			}))
+			if err != nil {
+				return err
+			}
+			a.Note("Restored disk %s of backup %s as volume %s. When you have the files, run:\n  %s %s\n  %s %s",
+				args[0], b.GetId(), volume, a.vmHint("disk remove", vm), disk, a.Qualify(vm.GetNamespace(), "berth volume delete"), volume)
+			return a.editVM(ctx, c, vm, &berthv1.EditVMRequest{AddDisks: []*berthv1.VMDisk{{Name: disk, Volume: volume, ReadOnly: true}}}, &f)
+		})
+	registerBackupID(cmd, ref)
+	registerTarget(cmd, &ref.Place)
+	f.register(cmd)
+	return cmd
+}
+
+func (a *app) vmBackupSchedule() *cobra.Command {
+	var cmd *cobra.Command
+	given := &berthv1.BackupPolicy{}
+	cmd = a.vmEdit("schedule VM CRON|off", "Set when a VM is backed up, and how many backups are kept", "CRON is a cron expression in UTC. Settings without a flag keep their values.",
+		func(q *berthv1.EditVMRequest, vm *berthv1.VMInfo, args []string) error {
+			b := cmp.Or(proto.CloneOf(vm.GetBackup()), &berthv1.BackupPolicy{})
+			if b.Schedule, b.Target = args[0], cmp.Or(given.GetTarget(), b.GetTarget()); args[0] == "off" {
+				b.Schedule = ""
+			}
+			for name, field := range map[string]*uint32{"keep": &b.Keep, "hourly": &b.Hourly, "daily": &b.Daily, "weekly": &b.Weekly} {
+				if cmd.Flags().Changed(name) {
+					*field, _ = cmd.Flags().GetUint32(name)
+				}
+			}
+			q.Backup = b
+			return nil
+		})
+	cmd.Example = "  berth vm backup schedule db '0 2 * * *'\n  berth vm backup schedule db '*/5 * * * *' -keep 12 -hourly 24 -daily 14"
+	cmd.Flags().StringVar(&given.Target, "target", "", "backup_target `resource` (default: \"default\")")
+	cmd.Flags().Uint32("keep", 0, "`number` of the newest backups to keep (default: 7)")
+	for name, period := range map[string]string{"hourly": "hours", "daily": "days", "weekly": "weeks"} {
+		cmd.Flags().Uint32(name, 0, "also keep the first backup of each of this `number` of "+period)
+	}
+	return cmd
+}
