@@ -91,6 +91,8 @@ var permissions = map[string]rule{
 	"VMService/ListVMs":     listing(acl.Read),
 	"VMService/GetVM":       inNamespace(acl.Read),
 	"VMService/EditVM":      inNamespace(acl.Submit),
+	"VMService/CloneVM":     inNamespace(acl.Submit | acl.Storage),
+	"VMService/RestoreVM":   inNamespace(acl.Submit | acl.Storage),
 	"VMService/ListVMSizes": inCluster(acl.ClusterRead),
 
 	"NetworkService/ListAttachments": listing(acl.Read),

@@ -40,7 +40,9 @@ type ExportAllocRequest struct {
 	// Freeze the file systems through the guest agent while the copy starts.
 	Consistent bool `protobuf:"varint,6,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	// With CaptureImages: also capture the disks that were removed from the job but are still kept.
-	Detached      bool `protobuf:"varint,7,opt,name=detached,proto3" json:"detached,omitempty"`
+	Detached bool `protobuf:"varint,7,opt,name=detached,proto3" json:"detached,omitempty"`
+	// With CaptureImages: omit the disks that are volumes.
+	SkipVolumes   bool `protobuf:"varint,90,opt,name=skip_volumes,json=skipVolumes,proto3" json:"skip_volumes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -124,6 +126,13 @@ func (x *ExportAllocRequest) GetDetached() bool {
 	return false
 }
 
+func (x *ExportAllocRequest) GetSkipVolumes() bool {
+	if x != nil {
+		return x.SkipVolumes
+	}
+	return false
+}
+
 // CopyFrame is one message of a copy in progress.
 type CopyFrame struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -134,6 +143,7 @@ type CopyFrame struct {
 	//	*CopyFrame_Image
 	//	*CopyFrame_Backup
 	//	*CopyFrame_Staged
+	//	*CopyFrame_Created
 	Body          isCopyFrame_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -221,6 +231,15 @@ func (x *CopyFrame) GetStaged() *RetainedDisk {
 	return nil
 }
 
+func (x *CopyFrame) GetCreated() *CreatedVM {
+	if x != nil {
+		if x, ok := x.Body.(*CopyFrame_Created); ok {
+			return x.Created
+		}
+	}
+	return nil
+}
+
 type isCopyFrame_Body interface {
 	isCopyFrame_Body()
 }
@@ -249,6 +268,11 @@ type CopyFrame_Staged struct {
 	Staged *RetainedDisk `protobuf:"bytes,5,opt,name=staged,proto3,oneof"`
 }
 
+type CopyFrame_Created struct {
+	// The VM that CloneVM or RestoreVM created.
+	Created *CreatedVM `protobuf:"bytes,90,opt,name=created,proto3,oneof"`
+}
+
 func (*CopyFrame_Progress) isCopyFrame_Body() {}
 
 func (*CopyFrame_Chunk) isCopyFrame_Body() {}
@@ -258,6 +282,71 @@ func (*CopyFrame_Image) isCopyFrame_Body() {}
 func (*CopyFrame_Backup) isCopyFrame_Body() {}
 
 func (*CopyFrame_Staged) isCopyFrame_Body() {}
+
+func (*CopyFrame_Created) isCopyFrame_Body() {}
+
+// CreatedVM is a VM that is stored, and may not have started yet.
+type CreatedVM struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in VMInfo.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	// Human-readable differences from the source.
+	Warnings      []string `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreatedVM) Reset() {
+	*x = CreatedVM{}
+	mi := &file_berth_v1_backup_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreatedVM) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreatedVM) ProtoMessage() {}
+
+func (x *CreatedVM) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_backup_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreatedVM.ProtoReflect.Descriptor instead.
+func (*CreatedVM) Descriptor() ([]byte, []int) {
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *CreatedVM) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CreatedVM) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *CreatedVM) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
 
 // CopyChunk is a part of a file. Gaps between chunks are zeros. A file's first chunk carries its
 // size, and its last chunk is empty and positioned at the end.
@@ -274,7 +363,7 @@ type CopyChunk struct {
 
 func (x *CopyChunk) Reset() {
 	*x = CopyChunk{}
-	mi := &file_berth_v1_backup_proto_msgTypes[2]
+	mi := &file_berth_v1_backup_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -286,7 +375,7 @@ func (x *CopyChunk) String() string {
 func (*CopyChunk) ProtoMessage() {}
 
 func (x *CopyChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[2]
+	mi := &file_berth_v1_backup_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -299,7 +388,7 @@ func (x *CopyChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyChunk.ProtoReflect.Descriptor instead.
 func (*CopyChunk) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{2}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *CopyChunk) GetDisk() string {
@@ -344,6 +433,8 @@ type CaptureImagesRequest struct {
 	Shared bool `protobuf:"varint,75,opt,name=shared,proto3" json:"shared,omitempty"`
 	// Delete a namespace's images after 15 minutes unless a job has used them.
 	ExpireUnused bool `protobuf:"varint,76,opt,name=expire_unused,json=expireUnused,proto3" json:"expire_unused,omitempty"`
+	// Make the first image a template: it also has the VM's other disks, its size and its firmware.
+	Template bool `protobuf:"varint,90,opt,name=template,proto3" json:"template,omitempty"`
 	// The namespace that owns the images. Empty: they are shared if the caller has image-write, and
 	// otherwise belong to "default".
 	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -353,7 +444,7 @@ type CaptureImagesRequest struct {
 
 func (x *CaptureImagesRequest) Reset() {
 	*x = CaptureImagesRequest{}
-	mi := &file_berth_v1_backup_proto_msgTypes[3]
+	mi := &file_berth_v1_backup_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -365,7 +456,7 @@ func (x *CaptureImagesRequest) String() string {
 func (*CaptureImagesRequest) ProtoMessage() {}
 
 func (x *CaptureImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[3]
+	mi := &file_berth_v1_backup_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -378,7 +469,7 @@ func (x *CaptureImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CaptureImagesRequest.ProtoReflect.Descriptor instead.
 func (*CaptureImagesRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *CaptureImagesRequest) GetName() string {
@@ -434,6 +525,13 @@ func (x *CaptureImagesRequest) GetExpireUnused() bool {
 	return false
 }
 
+func (x *CaptureImagesRequest) GetTemplate() bool {
+	if x != nil {
+		return x.Template
+	}
+	return false
+}
+
 func (x *CaptureImagesRequest) GetNamespace() string {
 	if x != nil {
 		return x.Namespace
@@ -468,7 +566,7 @@ type CapturedImage struct {
 
 func (x *CapturedImage) Reset() {
 	*x = CapturedImage{}
-	mi := &file_berth_v1_backup_proto_msgTypes[4]
+	mi := &file_berth_v1_backup_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -480,7 +578,7 @@ func (x *CapturedImage) String() string {
 func (*CapturedImage) ProtoMessage() {}
 
 func (x *CapturedImage) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[4]
+	mi := &file_berth_v1_backup_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -493,7 +591,7 @@ func (x *CapturedImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CapturedImage.ProtoReflect.Descriptor instead.
 func (*CapturedImage) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *CapturedImage) GetDisk() string {
@@ -530,7 +628,7 @@ type BackupAllocRequest struct {
 
 func (x *BackupAllocRequest) Reset() {
 	*x = BackupAllocRequest{}
-	mi := &file_berth_v1_backup_proto_msgTypes[5]
+	mi := &file_berth_v1_backup_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -542,7 +640,7 @@ func (x *BackupAllocRequest) String() string {
 func (*BackupAllocRequest) ProtoMessage() {}
 
 func (x *BackupAllocRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[5]
+	mi := &file_berth_v1_backup_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -555,7 +653,7 @@ func (x *BackupAllocRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupAllocRequest.ProtoReflect.Descriptor instead.
 func (*BackupAllocRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *BackupAllocRequest) GetAllocId() string {
@@ -659,7 +757,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_berth_v1_backup_proto_msgTypes[6]
+	mi := &file_berth_v1_backup_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -671,7 +769,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[6]
+	mi := &file_berth_v1_backup_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -684,7 +782,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Backup) GetId() string {
@@ -857,7 +955,7 @@ type VMBackupScope struct {
 
 func (x *VMBackupScope) Reset() {
 	*x = VMBackupScope{}
-	mi := &file_berth_v1_backup_proto_msgTypes[7]
+	mi := &file_berth_v1_backup_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -869,7 +967,7 @@ func (x *VMBackupScope) String() string {
 func (*VMBackupScope) ProtoMessage() {}
 
 func (x *VMBackupScope) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[7]
+	mi := &file_berth_v1_backup_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -882,7 +980,7 @@ func (x *VMBackupScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMBackupScope.ProtoReflect.Descriptor instead.
 func (*VMBackupScope) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *VMBackupScope) GetNamespaces() map[string]*BackupScope {
@@ -945,7 +1043,7 @@ type BackupDisk struct {
 
 func (x *BackupDisk) Reset() {
 	*x = BackupDisk{}
-	mi := &file_berth_v1_backup_proto_msgTypes[8]
+	mi := &file_berth_v1_backup_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -957,7 +1055,7 @@ func (x *BackupDisk) String() string {
 func (*BackupDisk) ProtoMessage() {}
 
 func (x *BackupDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[8]
+	mi := &file_berth_v1_backup_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -970,7 +1068,7 @@ func (x *BackupDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupDisk.ProtoReflect.Descriptor instead.
 func (*BackupDisk) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *BackupDisk) GetName() string {
@@ -1083,7 +1181,7 @@ type BackupRef struct {
 
 func (x *BackupRef) Reset() {
 	*x = BackupRef{}
-	mi := &file_berth_v1_backup_proto_msgTypes[9]
+	mi := &file_berth_v1_backup_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1095,7 +1193,7 @@ func (x *BackupRef) String() string {
 func (*BackupRef) ProtoMessage() {}
 
 func (x *BackupRef) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[9]
+	mi := &file_berth_v1_backup_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1108,7 +1206,7 @@ func (x *BackupRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRef.ProtoReflect.Descriptor instead.
 func (*BackupRef) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *BackupRef) GetAllocId() string {
@@ -1176,7 +1274,7 @@ type ListBackupsResponse struct {
 
 func (x *ListBackupsResponse) Reset() {
 	*x = ListBackupsResponse{}
-	mi := &file_berth_v1_backup_proto_msgTypes[10]
+	mi := &file_berth_v1_backup_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1188,7 +1286,7 @@ func (x *ListBackupsResponse) String() string {
 func (*ListBackupsResponse) ProtoMessage() {}
 
 func (x *ListBackupsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[10]
+	mi := &file_berth_v1_backup_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1201,7 +1299,7 @@ func (x *ListBackupsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBackupsResponse.ProtoReflect.Descriptor instead.
 func (*ListBackupsResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListBackupsResponse) GetBackups() []*Backup {
@@ -1226,7 +1324,7 @@ type RestoreAllocRequest struct {
 
 func (x *RestoreAllocRequest) Reset() {
 	*x = RestoreAllocRequest{}
-	mi := &file_berth_v1_backup_proto_msgTypes[11]
+	mi := &file_berth_v1_backup_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1238,7 +1336,7 @@ func (x *RestoreAllocRequest) String() string {
 func (*RestoreAllocRequest) ProtoMessage() {}
 
 func (x *RestoreAllocRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[11]
+	mi := &file_berth_v1_backup_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1251,7 +1349,7 @@ func (x *RestoreAllocRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreAllocRequest.ProtoReflect.Descriptor instead.
 func (*RestoreAllocRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RestoreAllocRequest) GetAllocId() string {
@@ -1306,7 +1404,7 @@ type BackupOrder struct {
 
 func (x *BackupOrder) Reset() {
 	*x = BackupOrder{}
-	mi := &file_berth_v1_backup_proto_msgTypes[12]
+	mi := &file_berth_v1_backup_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1318,7 +1416,7 @@ func (x *BackupOrder) String() string {
 func (*BackupOrder) ProtoMessage() {}
 
 func (x *BackupOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[12]
+	mi := &file_berth_v1_backup_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1331,7 +1429,7 @@ func (x *BackupOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupOrder.ProtoReflect.Descriptor instead.
 func (*BackupOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *BackupOrder) GetRequest() *BackupAllocRequest {
@@ -1397,7 +1495,7 @@ type RestoreBackupVolumesRequest struct {
 
 func (x *RestoreBackupVolumesRequest) Reset() {
 	*x = RestoreBackupVolumesRequest{}
-	mi := &file_berth_v1_backup_proto_msgTypes[13]
+	mi := &file_berth_v1_backup_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1409,7 +1507,7 @@ func (x *RestoreBackupVolumesRequest) String() string {
 func (*RestoreBackupVolumesRequest) ProtoMessage() {}
 
 func (x *RestoreBackupVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[13]
+	mi := &file_berth_v1_backup_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1422,7 +1520,7 @@ func (x *RestoreBackupVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreBackupVolumesRequest.ProtoReflect.Descriptor instead.
 func (*RestoreBackupVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RestoreBackupVolumesRequest) GetBackup() *BackupRef {
@@ -1480,7 +1578,7 @@ type VMBackupStatus struct {
 
 func (x *VMBackupStatus) Reset() {
 	*x = VMBackupStatus{}
-	mi := &file_berth_v1_backup_proto_msgTypes[14]
+	mi := &file_berth_v1_backup_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1492,7 +1590,7 @@ func (x *VMBackupStatus) String() string {
 func (*VMBackupStatus) ProtoMessage() {}
 
 func (x *VMBackupStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[14]
+	mi := &file_berth_v1_backup_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1505,7 +1603,7 @@ func (x *VMBackupStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMBackupStatus.ProtoReflect.Descriptor instead.
 func (*VMBackupStatus) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *VMBackupStatus) GetTime() *timestamppb.Timestamp {
@@ -1536,7 +1634,7 @@ type CaptureOrder struct {
 
 func (x *CaptureOrder) Reset() {
 	*x = CaptureOrder{}
-	mi := &file_berth_v1_backup_proto_msgTypes[15]
+	mi := &file_berth_v1_backup_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1548,7 +1646,7 @@ func (x *CaptureOrder) String() string {
 func (*CaptureOrder) ProtoMessage() {}
 
 func (x *CaptureOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[15]
+	mi := &file_berth_v1_backup_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1561,7 +1659,7 @@ func (x *CaptureOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CaptureOrder.ProtoReflect.Descriptor instead.
 func (*CaptureOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *CaptureOrder) GetFrom() isCaptureOrder_From {
@@ -1609,7 +1707,7 @@ var File_berth_v1_backup_proto protoreflect.FileDescriptor
 
 const file_berth_v1_backup_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/backup.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x1cberth/v1/backup_target.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/storage.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc7\x01\n" +
+	"\x15berth/v1/backup.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x1cberth/v1/backup_target.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/storage.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xea\x01\n" +
 	"\x12ExportAllocRequest\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x12\n" +
 	"\x04task\x18\x02 \x01(\tR\x04task\x12\x12\n" +
@@ -1619,26 +1717,33 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\n" +
 	"consistent\x18\x06 \x01(\bR\n" +
 	"consistent\x12\x1a\n" +
-	"\bdetached\x18\a \x01(\bR\bdetached\"\x85\x02\n" +
+	"\bdetached\x18\a \x01(\bR\bdetached\x12!\n" +
+	"\fskip_volumes\x18Z \x01(\bR\vskipVolumes\"\xb6\x02\n" +
 	"\tCopyFrame\x124\n" +
 	"\bprogress\x18\x01 \x01(\v2\x16.berth.v1.CopyProgressH\x00R\bprogress\x12+\n" +
 	"\x05chunk\x18\x02 \x01(\v2\x13.berth.v1.CopyChunkH\x00R\x05chunk\x12/\n" +
 	"\x05image\x18\x03 \x01(\v2\x17.berth.v1.CapturedImageH\x00R\x05image\x12*\n" +
 	"\x06backup\x18\x04 \x01(\v2\x10.berth.v1.BackupH\x00R\x06backup\x120\n" +
-	"\x06staged\x18\x05 \x01(\v2\x16.berth.v1.RetainedDiskH\x00R\x06stagedB\x06\n" +
-	"\x04body\"_\n" +
+	"\x06staged\x18\x05 \x01(\v2\x16.berth.v1.RetainedDiskH\x00R\x06staged\x12/\n" +
+	"\acreated\x18Z \x01(\v2\x13.berth.v1.CreatedVMH\x00R\acreatedB\x06\n" +
+	"\x04body\"O\n" +
+	"\tCreatedVM\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x1a\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"_\n" +
 	"\tCopyChunk\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x12\n" +
 	"\x04data\x18\x03 \x01(\fR\x04data\x12\x12\n" +
-	"\x04size\x18\x04 \x01(\x04R\x04size\"\x94\x02\n" +
+	"\x04size\x18\x04 \x01(\x04R\x04size\"\xb0\x02\n" +
 	"\x14CaptureImagesRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x124\n" +
 	"\x05alloc\x18\x03 \x01(\v2\x1c.berth.v1.ExportAllocRequestH\x00R\x05alloc\x12-\n" +
 	"\x06backup\x18\x04 \x01(\v2\x13.berth.v1.BackupRefH\x00R\x06backup\x12\x16\n" +
 	"\x06shared\x18K \x01(\bR\x06shared\x12#\n" +
-	"\rexpire_unused\x18L \x01(\bR\fexpireUnused\x12\x1c\n" +
+	"\rexpire_unused\x18L \x01(\bR\fexpireUnused\x12\x1a\n" +
+	"\btemplate\x18Z \x01(\bR\btemplate\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespaceB\x06\n" +
 	"\x04from\"J\n" +
 	"\rCapturedImage\x12\x12\n" +
@@ -1773,96 +1878,98 @@ func file_berth_v1_backup_proto_rawDescGZIP() []byte {
 	return file_berth_v1_backup_proto_rawDescData
 }
 
-var file_berth_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_berth_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_berth_v1_backup_proto_goTypes = []any{
 	(*ExportAllocRequest)(nil),          // 0: berth.v1.ExportAllocRequest
 	(*CopyFrame)(nil),                   // 1: berth.v1.CopyFrame
-	(*CopyChunk)(nil),                   // 2: berth.v1.CopyChunk
-	(*CaptureImagesRequest)(nil),        // 3: berth.v1.CaptureImagesRequest
-	(*CapturedImage)(nil),               // 4: berth.v1.CapturedImage
-	(*BackupAllocRequest)(nil),          // 5: berth.v1.BackupAllocRequest
-	(*Backup)(nil),                      // 6: berth.v1.Backup
-	(*VMBackupScope)(nil),               // 7: berth.v1.VMBackupScope
-	(*BackupDisk)(nil),                  // 8: berth.v1.BackupDisk
-	(*BackupRef)(nil),                   // 9: berth.v1.BackupRef
-	(*ListBackupsResponse)(nil),         // 10: berth.v1.ListBackupsResponse
-	(*RestoreAllocRequest)(nil),         // 11: berth.v1.RestoreAllocRequest
-	(*BackupOrder)(nil),                 // 12: berth.v1.BackupOrder
-	(*RestoreBackupVolumesRequest)(nil), // 13: berth.v1.RestoreBackupVolumesRequest
-	(*VMBackupStatus)(nil),              // 14: berth.v1.VMBackupStatus
-	(*CaptureOrder)(nil),                // 15: berth.v1.CaptureOrder
-	nil,                                 // 16: berth.v1.VMBackupScope.NamespacesEntry
-	nil,                                 // 17: berth.v1.RestoreBackupVolumesRequest.VolumesEntry
-	(*CopyProgress)(nil),                // 18: berth.v1.CopyProgress
-	(*RetainedDisk)(nil),                // 19: berth.v1.RetainedDisk
-	(*Image)(nil),                       // 20: berth.v1.Image
-	(*timestamppb.Timestamp)(nil),       // 21: google.protobuf.Timestamp
-	(*Job)(nil),                         // 22: berth.v1.Job
-	(*Resource)(nil),                    // 23: berth.v1.Resource
-	(*VolumeSpec)(nil),                  // 24: berth.v1.VolumeSpec
-	(*BackupPolicy)(nil),                // 25: berth.v1.BackupPolicy
-	(*BackupScope)(nil),                 // 26: berth.v1.BackupScope
-	(*ListStoredBackupsRequest)(nil),    // 27: berth.v1.ListStoredBackupsRequest
-	(*AdoptBackupsRequest)(nil),         // 28: berth.v1.AdoptBackupsRequest
-	(*VerifyBackupTargetRequest)(nil),   // 29: berth.v1.VerifyBackupTargetRequest
-	(*ListStoredBackupsResponse)(nil),   // 30: berth.v1.ListStoredBackupsResponse
-	(*BackupTargetStatus)(nil),          // 31: berth.v1.BackupTargetStatus
+	(*CreatedVM)(nil),                   // 2: berth.v1.CreatedVM
+	(*CopyChunk)(nil),                   // 3: berth.v1.CopyChunk
+	(*CaptureImagesRequest)(nil),        // 4: berth.v1.CaptureImagesRequest
+	(*CapturedImage)(nil),               // 5: berth.v1.CapturedImage
+	(*BackupAllocRequest)(nil),          // 6: berth.v1.BackupAllocRequest
+	(*Backup)(nil),                      // 7: berth.v1.Backup
+	(*VMBackupScope)(nil),               // 8: berth.v1.VMBackupScope
+	(*BackupDisk)(nil),                  // 9: berth.v1.BackupDisk
+	(*BackupRef)(nil),                   // 10: berth.v1.BackupRef
+	(*ListBackupsResponse)(nil),         // 11: berth.v1.ListBackupsResponse
+	(*RestoreAllocRequest)(nil),         // 12: berth.v1.RestoreAllocRequest
+	(*BackupOrder)(nil),                 // 13: berth.v1.BackupOrder
+	(*RestoreBackupVolumesRequest)(nil), // 14: berth.v1.RestoreBackupVolumesRequest
+	(*VMBackupStatus)(nil),              // 15: berth.v1.VMBackupStatus
+	(*CaptureOrder)(nil),                // 16: berth.v1.CaptureOrder
+	nil,                                 // 17: berth.v1.VMBackupScope.NamespacesEntry
+	nil,                                 // 18: berth.v1.RestoreBackupVolumesRequest.VolumesEntry
+	(*CopyProgress)(nil),                // 19: berth.v1.CopyProgress
+	(*RetainedDisk)(nil),                // 20: berth.v1.RetainedDisk
+	(*Image)(nil),                       // 21: berth.v1.Image
+	(*timestamppb.Timestamp)(nil),       // 22: google.protobuf.Timestamp
+	(*Job)(nil),                         // 23: berth.v1.Job
+	(*Resource)(nil),                    // 24: berth.v1.Resource
+	(*VolumeSpec)(nil),                  // 25: berth.v1.VolumeSpec
+	(*BackupPolicy)(nil),                // 26: berth.v1.BackupPolicy
+	(*BackupScope)(nil),                 // 27: berth.v1.BackupScope
+	(*ListStoredBackupsRequest)(nil),    // 28: berth.v1.ListStoredBackupsRequest
+	(*AdoptBackupsRequest)(nil),         // 29: berth.v1.AdoptBackupsRequest
+	(*VerifyBackupTargetRequest)(nil),   // 30: berth.v1.VerifyBackupTargetRequest
+	(*ListStoredBackupsResponse)(nil),   // 31: berth.v1.ListStoredBackupsResponse
+	(*BackupTargetStatus)(nil),          // 32: berth.v1.BackupTargetStatus
 }
 var file_berth_v1_backup_proto_depIdxs = []int32{
-	18, // 0: berth.v1.CopyFrame.progress:type_name -> berth.v1.CopyProgress
-	2,  // 1: berth.v1.CopyFrame.chunk:type_name -> berth.v1.CopyChunk
-	4,  // 2: berth.v1.CopyFrame.image:type_name -> berth.v1.CapturedImage
-	6,  // 3: berth.v1.CopyFrame.backup:type_name -> berth.v1.Backup
-	19, // 4: berth.v1.CopyFrame.staged:type_name -> berth.v1.RetainedDisk
-	0,  // 5: berth.v1.CaptureImagesRequest.alloc:type_name -> berth.v1.ExportAllocRequest
-	9,  // 6: berth.v1.CaptureImagesRequest.backup:type_name -> berth.v1.BackupRef
-	20, // 7: berth.v1.CapturedImage.image:type_name -> berth.v1.Image
-	21, // 8: berth.v1.Backup.time:type_name -> google.protobuf.Timestamp
-	8,  // 9: berth.v1.Backup.disks:type_name -> berth.v1.BackupDisk
-	22, // 10: berth.v1.Backup.job:type_name -> berth.v1.Job
-	8,  // 11: berth.v1.Backup.extras:type_name -> berth.v1.BackupDisk
-	23, // 12: berth.v1.Backup.resource:type_name -> berth.v1.Resource
-	16, // 13: berth.v1.VMBackupScope.namespaces:type_name -> berth.v1.VMBackupScope.NamespacesEntry
-	24, // 14: berth.v1.BackupDisk.settings:type_name -> berth.v1.VolumeSpec
-	6,  // 15: berth.v1.ListBackupsResponse.backups:type_name -> berth.v1.Backup
-	5,  // 16: berth.v1.BackupOrder.request:type_name -> berth.v1.BackupAllocRequest
-	22, // 17: berth.v1.BackupOrder.job:type_name -> berth.v1.Job
-	8,  // 18: berth.v1.BackupOrder.volumes:type_name -> berth.v1.BackupDisk
-	23, // 19: berth.v1.BackupOrder.resource:type_name -> berth.v1.Resource
-	25, // 20: berth.v1.BackupOrder.policy:type_name -> berth.v1.BackupPolicy
-	9,  // 21: berth.v1.RestoreBackupVolumesRequest.backup:type_name -> berth.v1.BackupRef
-	17, // 22: berth.v1.RestoreBackupVolumesRequest.volumes:type_name -> berth.v1.RestoreBackupVolumesRequest.VolumesEntry
-	21, // 23: berth.v1.VMBackupStatus.time:type_name -> google.protobuf.Timestamp
-	0,  // 24: berth.v1.CaptureOrder.alloc:type_name -> berth.v1.ExportAllocRequest
-	9,  // 25: berth.v1.CaptureOrder.backup:type_name -> berth.v1.BackupRef
-	26, // 26: berth.v1.VMBackupScope.NamespacesEntry.value:type_name -> berth.v1.BackupScope
-	0,  // 27: berth.v1.BackupService.ExportAlloc:input_type -> berth.v1.ExportAllocRequest
-	3,  // 28: berth.v1.BackupService.CaptureImages:input_type -> berth.v1.CaptureImagesRequest
-	5,  // 29: berth.v1.BackupService.BackupAlloc:input_type -> berth.v1.BackupAllocRequest
-	9,  // 30: berth.v1.BackupService.ListBackups:input_type -> berth.v1.BackupRef
-	27, // 31: berth.v1.BackupService.ListStoredBackups:input_type -> berth.v1.ListStoredBackupsRequest
-	28, // 32: berth.v1.BackupService.AdoptBackups:input_type -> berth.v1.AdoptBackupsRequest
-	29, // 33: berth.v1.BackupService.VerifyBackupTarget:input_type -> berth.v1.VerifyBackupTargetRequest
-	9,  // 34: berth.v1.BackupService.VerifyBackup:input_type -> berth.v1.BackupRef
-	11, // 35: berth.v1.BackupService.RestoreAlloc:input_type -> berth.v1.RestoreAllocRequest
-	9,  // 36: berth.v1.BackupService.StageBackup:input_type -> berth.v1.BackupRef
-	13, // 37: berth.v1.BackupService.RestoreBackupVolumes:input_type -> berth.v1.RestoreBackupVolumesRequest
-	1,  // 38: berth.v1.BackupService.ExportAlloc:output_type -> berth.v1.CopyFrame
-	1,  // 39: berth.v1.BackupService.CaptureImages:output_type -> berth.v1.CopyFrame
-	1,  // 40: berth.v1.BackupService.BackupAlloc:output_type -> berth.v1.CopyFrame
-	10, // 41: berth.v1.BackupService.ListBackups:output_type -> berth.v1.ListBackupsResponse
-	30, // 42: berth.v1.BackupService.ListStoredBackups:output_type -> berth.v1.ListStoredBackupsResponse
-	30, // 43: berth.v1.BackupService.AdoptBackups:output_type -> berth.v1.ListStoredBackupsResponse
-	31, // 44: berth.v1.BackupService.VerifyBackupTarget:output_type -> berth.v1.BackupTargetStatus
-	1,  // 45: berth.v1.BackupService.VerifyBackup:output_type -> berth.v1.CopyFrame
-	1,  // 46: berth.v1.BackupService.RestoreAlloc:output_type -> berth.v1.CopyFrame
-	1,  // 47: berth.v1.BackupService.StageBackup:output_type -> berth.v1.CopyFrame
-	1,  // 48: berth.v1.BackupService.RestoreBackupVolumes:output_type -> berth.v1.CopyFrame
-	38, // [38:49] is the sub-list for method output_type
-	27, // [27:38] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	19, // 0: berth.v1.CopyFrame.progress:type_name -> berth.v1.CopyProgress
+	3,  // 1: berth.v1.CopyFrame.chunk:type_name -> berth.v1.CopyChunk
+	5,  // 2: berth.v1.CopyFrame.image:type_name -> berth.v1.CapturedImage
+	7,  // 3: berth.v1.CopyFrame.backup:type_name -> berth.v1.Backup
+	20, // 4: berth.v1.CopyFrame.staged:type_name -> berth.v1.RetainedDisk
+	2,  // 5: berth.v1.CopyFrame.created:type_name -> berth.v1.CreatedVM
+	0,  // 6: berth.v1.CaptureImagesRequest.alloc:type_name -> berth.v1.ExportAllocRequest
+	10, // 7: berth.v1.CaptureImagesRequest.backup:type_name -> berth.v1.BackupRef
+	21, // 8: berth.v1.CapturedImage.image:type_name -> berth.v1.Image
+	22, // 9: berth.v1.Backup.time:type_name -> google.protobuf.Timestamp
+	9,  // 10: berth.v1.Backup.disks:type_name -> berth.v1.BackupDisk
+	23, // 11: berth.v1.Backup.job:type_name -> berth.v1.Job
+	9,  // 12: berth.v1.Backup.extras:type_name -> berth.v1.BackupDisk
+	24, // 13: berth.v1.Backup.resource:type_name -> berth.v1.Resource
+	17, // 14: berth.v1.VMBackupScope.namespaces:type_name -> berth.v1.VMBackupScope.NamespacesEntry
+	25, // 15: berth.v1.BackupDisk.settings:type_name -> berth.v1.VolumeSpec
+	7,  // 16: berth.v1.ListBackupsResponse.backups:type_name -> berth.v1.Backup
+	6,  // 17: berth.v1.BackupOrder.request:type_name -> berth.v1.BackupAllocRequest
+	23, // 18: berth.v1.BackupOrder.job:type_name -> berth.v1.Job
+	9,  // 19: berth.v1.BackupOrder.volumes:type_name -> berth.v1.BackupDisk
+	24, // 20: berth.v1.BackupOrder.resource:type_name -> berth.v1.Resource
+	26, // 21: berth.v1.BackupOrder.policy:type_name -> berth.v1.BackupPolicy
+	10, // 22: berth.v1.RestoreBackupVolumesRequest.backup:type_name -> berth.v1.BackupRef
+	18, // 23: berth.v1.RestoreBackupVolumesRequest.volumes:type_name -> berth.v1.RestoreBackupVolumesRequest.VolumesEntry
+	22, // 24: berth.v1.VMBackupStatus.time:type_name -> google.protobuf.Timestamp
+	0,  // 25: berth.v1.CaptureOrder.alloc:type_name -> berth.v1.ExportAllocRequest
+	10, // 26: berth.v1.CaptureOrder.backup:type_name -> berth.v1.BackupRef
+	27, // 27: berth.v1.VMBackupScope.NamespacesEntry.value:type_name -> berth.v1.BackupScope
+	0,  // 28: berth.v1.BackupService.ExportAlloc:input_type -> berth.v1.ExportAllocRequest
+	4,  // 29: berth.v1.BackupService.CaptureImages:input_type -> berth.v1.CaptureImagesRequest
+	6,  // 30: berth.v1.BackupService.BackupAlloc:input_type -> berth.v1.BackupAllocRequest
+	10, // 31: berth.v1.BackupService.ListBackups:input_type -> berth.v1.BackupRef
+	28, // 32: berth.v1.BackupService.ListStoredBackups:input_type -> berth.v1.ListStoredBackupsRequest
+	29, // 33: berth.v1.BackupService.AdoptBackups:input_type -> berth.v1.AdoptBackupsRequest
+	30, // 34: berth.v1.BackupService.VerifyBackupTarget:input_type -> berth.v1.VerifyBackupTargetRequest
+	10, // 35: berth.v1.BackupService.VerifyBackup:input_type -> berth.v1.BackupRef
+	12, // 36: berth.v1.BackupService.RestoreAlloc:input_type -> berth.v1.RestoreAllocRequest
+	10, // 37: berth.v1.BackupService.StageBackup:input_type -> berth.v1.BackupRef
+	14, // 38: berth.v1.BackupService.RestoreBackupVolumes:input_type -> berth.v1.RestoreBackupVolumesRequest
+	1,  // 39: berth.v1.BackupService.ExportAlloc:output_type -> berth.v1.CopyFrame
+	1,  // 40: berth.v1.BackupService.CaptureImages:output_type -> berth.v1.CopyFrame
+	1,  // 41: berth.v1.BackupService.BackupAlloc:output_type -> berth.v1.CopyFrame
+	11, // 42: berth.v1.BackupService.ListBackups:output_type -> berth.v1.ListBackupsResponse
+	31, // 43: berth.v1.BackupService.ListStoredBackups:output_type -> berth.v1.ListStoredBackupsResponse
+	31, // 44: berth.v1.BackupService.AdoptBackups:output_type -> berth.v1.ListStoredBackupsResponse
+	32, // 45: berth.v1.BackupService.VerifyBackupTarget:output_type -> berth.v1.BackupTargetStatus
+	1,  // 46: berth.v1.BackupService.VerifyBackup:output_type -> berth.v1.CopyFrame
+	1,  // 47: berth.v1.BackupService.RestoreAlloc:output_type -> berth.v1.CopyFrame
+	1,  // 48: berth.v1.BackupService.StageBackup:output_type -> berth.v1.CopyFrame
+	1,  // 49: berth.v1.BackupService.RestoreBackupVolumes:output_type -> berth.v1.CopyFrame
+	39, // [39:50] is the sub-list for method output_type
+	28, // [28:39] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_backup_proto_init() }
@@ -1883,12 +1990,13 @@ func file_berth_v1_backup_proto_init() {
 		(*CopyFrame_Image)(nil),
 		(*CopyFrame_Backup)(nil),
 		(*CopyFrame_Staged)(nil),
+		(*CopyFrame_Created)(nil),
 	}
-	file_berth_v1_backup_proto_msgTypes[3].OneofWrappers = []any{
+	file_berth_v1_backup_proto_msgTypes[4].OneofWrappers = []any{
 		(*CaptureImagesRequest_Alloc)(nil),
 		(*CaptureImagesRequest_Backup)(nil),
 	}
-	file_berth_v1_backup_proto_msgTypes[15].OneofWrappers = []any{
+	file_berth_v1_backup_proto_msgTypes[16].OneofWrappers = []any{
 		(*CaptureOrder_Alloc)(nil),
 		(*CaptureOrder_Backup)(nil),
 	}
@@ -1898,7 +2006,7 @@ func file_berth_v1_backup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_backup_proto_rawDesc), len(file_berth_v1_backup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -50,7 +50,7 @@ type Image struct {
 	Newest bool `protobuf:"varint,11,opt,name=newest,proto3" json:"newest,omitempty"`
 	// Jobs that use the image, as "namespace/job". Set by GetImage.
 	Jobs []string `protobuf:"bytes,12,rep,name=jobs,proto3" json:"jobs,omitempty"`
-	// The other disks of the OVA that the image was imported from. They are attached to every VM
+	// The other disks of a template, or of the OVA that the image was imported from. They are attached to every VM
 	// that boots from the image.
 	ExtraDisks []*ImageDisk `protobuf:"bytes,13,rep,name=extra_disks,json=extraDisks,proto3" json:"extra_disks,omitempty"`
 	// No reachable server has the image's file. Set in responses.
@@ -58,9 +58,11 @@ type Image struct {
 	// The namespace that owns the image. Empty: the image is shared by all namespaces. Servers set it.
 	Namespace string `protobuf:"bytes,75,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// When the image is deleted, unless a job has used it by then. Servers set it for the disks of a clone.
-	ExpireTime     *timestamppb.Timestamp `protobuf:"bytes,76,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
-	CreateRevision uint64                 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
-	ModifyRevision uint64                 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
+	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,76,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	// Set if the image is a template that was captured from a VM.
+	Template       *ImageTemplate `protobuf:"bytes,90,opt,name=template,proto3" json:"template,omitempty"`
+	CreateRevision uint64         `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
+	ModifyRevision uint64         `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -207,6 +209,13 @@ func (x *Image) GetExpireTime() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *Image) GetTemplate() *ImageTemplate {
+	if x != nil {
+		return x.Template
+	}
+	return nil
+}
+
 func (x *Image) GetCreateRevision() uint64 {
 	if x != nil {
 		return x.CreateRevision
@@ -219,6 +228,94 @@ func (x *Image) GetModifyRevision() uint64 {
 		return x.ModifyRevision
 	}
 	return 0
+}
+
+// ImageTemplate holds the defaults for the VMs of the kind vm that are created from an image.
+type ImageTemplate struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in VMSize.
+	Cpus             uint32 `protobuf:"varint,1,opt,name=cpus,proto3" json:"cpus,omitempty"`
+	ReservedCpuMilli uint32 `protobuf:"varint,2,opt,name=reserved_cpu_milli,json=reservedCpuMilli,proto3" json:"reserved_cpu_milli,omitempty"`
+	MemoryMib        uint64 `protobuf:"varint,3,opt,name=memory_mib,json=memoryMib,proto3" json:"memory_mib,omitempty"`
+	// As in VM.
+	Firmware string `protobuf:"bytes,4,opt,name=firmware,proto3" json:"firmware,omitempty"`
+	Tpm      bool   `protobuf:"varint,5,opt,name=tpm,proto3" json:"tpm,omitempty"`
+	// Bus of the root disk.
+	Bus           string `protobuf:"bytes,6,opt,name=bus,proto3" json:"bus,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImageTemplate) Reset() {
+	*x = ImageTemplate{}
+	mi := &file_berth_v1_image_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImageTemplate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImageTemplate) ProtoMessage() {}
+
+func (x *ImageTemplate) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_image_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImageTemplate.ProtoReflect.Descriptor instead.
+func (*ImageTemplate) Descriptor() ([]byte, []int) {
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ImageTemplate) GetCpus() uint32 {
+	if x != nil {
+		return x.Cpus
+	}
+	return 0
+}
+
+func (x *ImageTemplate) GetReservedCpuMilli() uint32 {
+	if x != nil {
+		return x.ReservedCpuMilli
+	}
+	return 0
+}
+
+func (x *ImageTemplate) GetMemoryMib() uint64 {
+	if x != nil {
+		return x.MemoryMib
+	}
+	return 0
+}
+
+func (x *ImageTemplate) GetFirmware() string {
+	if x != nil {
+		return x.Firmware
+	}
+	return ""
+}
+
+func (x *ImageTemplate) GetTpm() bool {
+	if x != nil {
+		return x.Tpm
+	}
+	return false
+}
+
+func (x *ImageTemplate) GetBus() string {
+	if x != nil {
+		return x.Bus
+	}
+	return ""
 }
 
 // ImageDisk is an additional disk of an imported OVA.
@@ -236,7 +333,7 @@ type ImageDisk struct {
 
 func (x *ImageDisk) Reset() {
 	*x = ImageDisk{}
-	mi := &file_berth_v1_image_proto_msgTypes[1]
+	mi := &file_berth_v1_image_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -248,7 +345,7 @@ func (x *ImageDisk) String() string {
 func (*ImageDisk) ProtoMessage() {}
 
 func (x *ImageDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[1]
+	mi := &file_berth_v1_image_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -261,7 +358,7 @@ func (x *ImageDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageDisk.ProtoReflect.Descriptor instead.
 func (*ImageDisk) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{1}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ImageDisk) GetName() string {
@@ -306,7 +403,7 @@ type ImportImageRequest struct {
 
 func (x *ImportImageRequest) Reset() {
 	*x = ImportImageRequest{}
-	mi := &file_berth_v1_image_proto_msgTypes[2]
+	mi := &file_berth_v1_image_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -318,7 +415,7 @@ func (x *ImportImageRequest) String() string {
 func (*ImportImageRequest) ProtoMessage() {}
 
 func (x *ImportImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[2]
+	mi := &file_berth_v1_image_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -331,7 +428,7 @@ func (x *ImportImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportImageRequest.ProtoReflect.Descriptor instead.
 func (*ImportImageRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{2}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ImportImageRequest) GetImage() *Image {
@@ -385,7 +482,7 @@ type DownloadImageProgress struct {
 
 func (x *DownloadImageProgress) Reset() {
 	*x = DownloadImageProgress{}
-	mi := &file_berth_v1_image_proto_msgTypes[3]
+	mi := &file_berth_v1_image_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -397,7 +494,7 @@ func (x *DownloadImageProgress) String() string {
 func (*DownloadImageProgress) ProtoMessage() {}
 
 func (x *DownloadImageProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[3]
+	mi := &file_berth_v1_image_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -410,7 +507,7 @@ func (x *DownloadImageProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DownloadImageProgress.ProtoReflect.Descriptor instead.
 func (*DownloadImageProgress) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *DownloadImageProgress) GetStep() string {
@@ -455,7 +552,7 @@ type MoveImageRequest struct {
 
 func (x *MoveImageRequest) Reset() {
 	*x = MoveImageRequest{}
-	mi := &file_berth_v1_image_proto_msgTypes[4]
+	mi := &file_berth_v1_image_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -467,7 +564,7 @@ func (x *MoveImageRequest) String() string {
 func (*MoveImageRequest) ProtoMessage() {}
 
 func (x *MoveImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[4]
+	mi := &file_berth_v1_image_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -480,7 +577,7 @@ func (x *MoveImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveImageRequest.ProtoReflect.Descriptor instead.
 func (*MoveImageRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *MoveImageRequest) GetName() string {
@@ -531,7 +628,7 @@ type ListImagesRequest struct {
 
 func (x *ListImagesRequest) Reset() {
 	*x = ListImagesRequest{}
-	mi := &file_berth_v1_image_proto_msgTypes[5]
+	mi := &file_berth_v1_image_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -543,7 +640,7 @@ func (x *ListImagesRequest) String() string {
 func (*ListImagesRequest) ProtoMessage() {}
 
 func (x *ListImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[5]
+	mi := &file_berth_v1_image_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -556,7 +653,7 @@ func (x *ListImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImagesRequest.ProtoReflect.Descriptor instead.
 func (*ListImagesRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListImagesRequest) GetNamespace() string {
@@ -633,7 +730,7 @@ type ListImagesResponse struct {
 
 func (x *ListImagesResponse) Reset() {
 	*x = ListImagesResponse{}
-	mi := &file_berth_v1_image_proto_msgTypes[6]
+	mi := &file_berth_v1_image_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -645,7 +742,7 @@ func (x *ListImagesResponse) String() string {
 func (*ListImagesResponse) ProtoMessage() {}
 
 func (x *ListImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[6]
+	mi := &file_berth_v1_image_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -658,7 +755,7 @@ func (x *ListImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImagesResponse.ProtoReflect.Descriptor instead.
 func (*ListImagesResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListImagesResponse) GetImages() []*Image {
@@ -697,7 +794,7 @@ type GetImageRequest struct {
 
 func (x *GetImageRequest) Reset() {
 	*x = GetImageRequest{}
-	mi := &file_berth_v1_image_proto_msgTypes[7]
+	mi := &file_berth_v1_image_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -709,7 +806,7 @@ func (x *GetImageRequest) String() string {
 func (*GetImageRequest) ProtoMessage() {}
 
 func (x *GetImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[7]
+	mi := &file_berth_v1_image_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -722,7 +819,7 @@ func (x *GetImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetImageRequest.ProtoReflect.Descriptor instead.
 func (*GetImageRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *GetImageRequest) GetName() string {
@@ -791,7 +888,7 @@ type DeleteImageRequest struct {
 
 func (x *DeleteImageRequest) Reset() {
 	*x = DeleteImageRequest{}
-	mi := &file_berth_v1_image_proto_msgTypes[8]
+	mi := &file_berth_v1_image_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -803,7 +900,7 @@ func (x *DeleteImageRequest) String() string {
 func (*DeleteImageRequest) ProtoMessage() {}
 
 func (x *DeleteImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[8]
+	mi := &file_berth_v1_image_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -816,7 +913,7 @@ func (x *DeleteImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteImageRequest.ProtoReflect.Descriptor instead.
 func (*DeleteImageRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DeleteImageRequest) GetName() string {
@@ -857,7 +954,7 @@ type DeleteImageResponse struct {
 
 func (x *DeleteImageResponse) Reset() {
 	*x = DeleteImageResponse{}
-	mi := &file_berth_v1_image_proto_msgTypes[9]
+	mi := &file_berth_v1_image_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -869,7 +966,7 @@ func (x *DeleteImageResponse) String() string {
 func (*DeleteImageResponse) ProtoMessage() {}
 
 func (x *DeleteImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[9]
+	mi := &file_berth_v1_image_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -882,7 +979,7 @@ func (x *DeleteImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteImageResponse.ProtoReflect.Descriptor instead.
 func (*DeleteImageResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *DeleteImageResponse) GetDigests() []string {
@@ -909,7 +1006,7 @@ type ImageRegistered struct {
 
 func (x *ImageRegistered) Reset() {
 	*x = ImageRegistered{}
-	mi := &file_berth_v1_image_proto_msgTypes[10]
+	mi := &file_berth_v1_image_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -921,7 +1018,7 @@ func (x *ImageRegistered) String() string {
 func (*ImageRegistered) ProtoMessage() {}
 
 func (x *ImageRegistered) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[10]
+	mi := &file_berth_v1_image_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -934,7 +1031,7 @@ func (x *ImageRegistered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageRegistered.ProtoReflect.Descriptor instead.
 func (*ImageRegistered) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ImageRegistered) GetImage() *Image {
@@ -987,7 +1084,7 @@ type ImageDeleted struct {
 
 func (x *ImageDeleted) Reset() {
 	*x = ImageDeleted{}
-	mi := &file_berth_v1_image_proto_msgTypes[11]
+	mi := &file_berth_v1_image_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -999,7 +1096,7 @@ func (x *ImageDeleted) String() string {
 func (*ImageDeleted) ProtoMessage() {}
 
 func (x *ImageDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[11]
+	mi := &file_berth_v1_image_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1012,7 +1109,7 @@ func (x *ImageDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageDeleted.ProtoReflect.Descriptor instead.
 func (*ImageDeleted) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ImageDeleted) GetName() string {
@@ -1056,7 +1153,7 @@ type FetchImageRequest struct {
 
 func (x *FetchImageRequest) Reset() {
 	*x = FetchImageRequest{}
-	mi := &file_berth_v1_image_proto_msgTypes[12]
+	mi := &file_berth_v1_image_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1068,7 +1165,7 @@ func (x *FetchImageRequest) String() string {
 func (*FetchImageRequest) ProtoMessage() {}
 
 func (x *FetchImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[12]
+	mi := &file_berth_v1_image_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1081,7 +1178,7 @@ func (x *FetchImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchImageRequest.ProtoReflect.Descriptor instead.
 func (*FetchImageRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *FetchImageRequest) GetDigest() string {
@@ -1109,7 +1206,7 @@ type ImageChunk struct {
 
 func (x *ImageChunk) Reset() {
 	*x = ImageChunk{}
-	mi := &file_berth_v1_image_proto_msgTypes[13]
+	mi := &file_berth_v1_image_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1121,7 +1218,7 @@ func (x *ImageChunk) String() string {
 func (*ImageChunk) ProtoMessage() {}
 
 func (x *ImageChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[13]
+	mi := &file_berth_v1_image_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1134,7 +1231,7 @@ func (x *ImageChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageChunk.ProtoReflect.Descriptor instead.
 func (*ImageChunk) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ImageChunk) GetData() []byte {
@@ -1163,7 +1260,7 @@ type ResolveImageRequest struct {
 
 func (x *ResolveImageRequest) Reset() {
 	*x = ResolveImageRequest{}
-	mi := &file_berth_v1_image_proto_msgTypes[14]
+	mi := &file_berth_v1_image_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1175,7 +1272,7 @@ func (x *ResolveImageRequest) String() string {
 func (*ResolveImageRequest) ProtoMessage() {}
 
 func (x *ResolveImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[14]
+	mi := &file_berth_v1_image_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1188,7 +1285,7 @@ func (x *ResolveImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveImageRequest.ProtoReflect.Descriptor instead.
 func (*ResolveImageRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ResolveImageRequest) GetName() string {
@@ -1214,7 +1311,7 @@ type CopyImageResponse struct {
 
 func (x *CopyImageResponse) Reset() {
 	*x = CopyImageResponse{}
-	mi := &file_berth_v1_image_proto_msgTypes[15]
+	mi := &file_berth_v1_image_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1226,7 +1323,7 @@ func (x *CopyImageResponse) String() string {
 func (*CopyImageResponse) ProtoMessage() {}
 
 func (x *CopyImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[15]
+	mi := &file_berth_v1_image_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1239,14 +1336,14 @@ func (x *CopyImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyImageResponse.ProtoReflect.Descriptor instead.
 func (*CopyImageResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{16}
 }
 
 var File_berth_v1_image_proto protoreflect.FileDescriptor
 
 const file_berth_v1_image_proto_rawDesc = "" +
 	"\n" +
-	"\x14berth/v1/image.proto\x12\bberth.v1\x1a\x1eberth/v1/image_catalogue.proto\x1a\x19berth/v1/image_peer.proto\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xdc\x04\n" +
+	"\x14berth/v1/image.proto\x12\bberth.v1\x1a\x1eberth/v1/image_catalogue.proto\x1a\x19berth/v1/image_peer.proto\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x97\x05\n" +
 	"\x05Image\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\tR\x06digest\x12\x12\n" +
@@ -1267,9 +1364,18 @@ const file_berth_v1_image_proto_rawDesc = "" +
 	"\amissing\x18\x0e \x01(\bR\amissing\x12\"\n" +
 	"\tnamespace\x18K \x01(\tB\x04\xf0\xe0\x18\x04R\tnamespace\x12A\n" +
 	"\vexpire_time\x18L \x01(\v2\x1a.google.protobuf.TimestampB\x04\xf0\xe0\x18\x04R\n" +
-	"expireTime\x12'\n" +
+	"expireTime\x129\n" +
+	"\btemplate\x18Z \x01(\v2\x17.berth.v1.ImageTemplateB\x04\xf0\xe0\x18\x04R\btemplate\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
-	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"X\n" +
+	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"\xb0\x01\n" +
+	"\rImageTemplate\x12\x12\n" +
+	"\x04cpus\x18\x01 \x01(\rR\x04cpus\x12,\n" +
+	"\x12reserved_cpu_milli\x18\x02 \x01(\rR\x10reservedCpuMilli\x12\x1d\n" +
+	"\n" +
+	"memory_mib\x18\x03 \x01(\x04R\tmemoryMib\x12\x1a\n" +
+	"\bfirmware\x18\x04 \x01(\tR\bfirmware\x12\x10\n" +
+	"\x03tpm\x18\x05 \x01(\bR\x03tpm\x12\x10\n" +
+	"\x03bus\x18\x06 \x01(\tR\x03bus\"X\n" +
 	"\tImageDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05image\x18\x02 \x01(\tR\x05image\x12!\n" +
@@ -1372,64 +1478,66 @@ func file_berth_v1_image_proto_rawDescGZIP() []byte {
 	return file_berth_v1_image_proto_rawDescData
 }
 
-var file_berth_v1_image_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_berth_v1_image_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_berth_v1_image_proto_goTypes = []any{
 	(*Image)(nil),                   // 0: berth.v1.Image
-	(*ImageDisk)(nil),               // 1: berth.v1.ImageDisk
-	(*ImportImageRequest)(nil),      // 2: berth.v1.ImportImageRequest
-	(*DownloadImageProgress)(nil),   // 3: berth.v1.DownloadImageProgress
-	(*MoveImageRequest)(nil),        // 4: berth.v1.MoveImageRequest
-	(*ListImagesRequest)(nil),       // 5: berth.v1.ListImagesRequest
-	(*ListImagesResponse)(nil),      // 6: berth.v1.ListImagesResponse
-	(*GetImageRequest)(nil),         // 7: berth.v1.GetImageRequest
-	(*DeleteImageRequest)(nil),      // 8: berth.v1.DeleteImageRequest
-	(*DeleteImageResponse)(nil),     // 9: berth.v1.DeleteImageResponse
-	(*ImageRegistered)(nil),         // 10: berth.v1.ImageRegistered
-	(*ImageDeleted)(nil),            // 11: berth.v1.ImageDeleted
-	(*FetchImageRequest)(nil),       // 12: berth.v1.FetchImageRequest
-	(*ImageChunk)(nil),              // 13: berth.v1.ImageChunk
-	(*ResolveImageRequest)(nil),     // 14: berth.v1.ResolveImageRequest
-	(*CopyImageResponse)(nil),       // 15: berth.v1.CopyImageResponse
-	(*timestamppb.Timestamp)(nil),   // 16: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),     // 17: google.protobuf.Duration
-	(*PrefetchImageRequest)(nil),    // 18: berth.v1.PrefetchImageRequest
-	(*ListCloudImagesRequest)(nil),  // 19: berth.v1.ListCloudImagesRequest
-	(*DownloadImageRequest)(nil),    // 20: berth.v1.DownloadImageRequest
-	(*PrefetchProgress)(nil),        // 21: berth.v1.PrefetchProgress
-	(*ListCloudImagesResponse)(nil), // 22: berth.v1.ListCloudImagesResponse
+	(*ImageTemplate)(nil),           // 1: berth.v1.ImageTemplate
+	(*ImageDisk)(nil),               // 2: berth.v1.ImageDisk
+	(*ImportImageRequest)(nil),      // 3: berth.v1.ImportImageRequest
+	(*DownloadImageProgress)(nil),   // 4: berth.v1.DownloadImageProgress
+	(*MoveImageRequest)(nil),        // 5: berth.v1.MoveImageRequest
+	(*ListImagesRequest)(nil),       // 6: berth.v1.ListImagesRequest
+	(*ListImagesResponse)(nil),      // 7: berth.v1.ListImagesResponse
+	(*GetImageRequest)(nil),         // 8: berth.v1.GetImageRequest
+	(*DeleteImageRequest)(nil),      // 9: berth.v1.DeleteImageRequest
+	(*DeleteImageResponse)(nil),     // 10: berth.v1.DeleteImageResponse
+	(*ImageRegistered)(nil),         // 11: berth.v1.ImageRegistered
+	(*ImageDeleted)(nil),            // 12: berth.v1.ImageDeleted
+	(*FetchImageRequest)(nil),       // 13: berth.v1.FetchImageRequest
+	(*ImageChunk)(nil),              // 14: berth.v1.ImageChunk
+	(*ResolveImageRequest)(nil),     // 15: berth.v1.ResolveImageRequest
+	(*CopyImageResponse)(nil),       // 16: berth.v1.CopyImageResponse
+	(*timestamppb.Timestamp)(nil),   // 17: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),     // 18: google.protobuf.Duration
+	(*PrefetchImageRequest)(nil),    // 19: berth.v1.PrefetchImageRequest
+	(*ListCloudImagesRequest)(nil),  // 20: berth.v1.ListCloudImagesRequest
+	(*DownloadImageRequest)(nil),    // 21: berth.v1.DownloadImageRequest
+	(*PrefetchProgress)(nil),        // 22: berth.v1.PrefetchProgress
+	(*ListCloudImagesResponse)(nil), // 23: berth.v1.ListCloudImagesResponse
 }
 var file_berth_v1_image_proto_depIdxs = []int32{
-	16, // 0: berth.v1.Image.import_time:type_name -> google.protobuf.Timestamp
-	1,  // 1: berth.v1.Image.extra_disks:type_name -> berth.v1.ImageDisk
-	16, // 2: berth.v1.Image.expire_time:type_name -> google.protobuf.Timestamp
-	0,  // 3: berth.v1.ImportImageRequest.image:type_name -> berth.v1.Image
-	0,  // 4: berth.v1.DownloadImageProgress.image:type_name -> berth.v1.Image
-	17, // 5: berth.v1.ListImagesRequest.wait:type_name -> google.protobuf.Duration
-	0,  // 6: berth.v1.ListImagesResponse.images:type_name -> berth.v1.Image
-	17, // 7: berth.v1.GetImageRequest.wait:type_name -> google.protobuf.Duration
-	0,  // 8: berth.v1.ImageRegistered.image:type_name -> berth.v1.Image
-	0,  // 9: berth.v1.ImageRegistered.others:type_name -> berth.v1.Image
-	2,  // 10: berth.v1.ImageService.ImportImage:input_type -> berth.v1.ImportImageRequest
-	18, // 11: berth.v1.ImageService.PrefetchImage:input_type -> berth.v1.PrefetchImageRequest
-	19, // 12: berth.v1.ImageService.ListCloudImages:input_type -> berth.v1.ListCloudImagesRequest
-	20, // 13: berth.v1.ImageService.DownloadImage:input_type -> berth.v1.DownloadImageRequest
-	4,  // 14: berth.v1.ImageService.MoveImage:input_type -> berth.v1.MoveImageRequest
-	5,  // 15: berth.v1.ImageService.ListImages:input_type -> berth.v1.ListImagesRequest
-	7,  // 16: berth.v1.ImageService.GetImage:input_type -> berth.v1.GetImageRequest
-	8,  // 17: berth.v1.ImageService.DeleteImage:input_type -> berth.v1.DeleteImageRequest
-	0,  // 18: berth.v1.ImageService.ImportImage:output_type -> berth.v1.Image
-	21, // 19: berth.v1.ImageService.PrefetchImage:output_type -> berth.v1.PrefetchProgress
-	22, // 20: berth.v1.ImageService.ListCloudImages:output_type -> berth.v1.ListCloudImagesResponse
-	3,  // 21: berth.v1.ImageService.DownloadImage:output_type -> berth.v1.DownloadImageProgress
-	0,  // 22: berth.v1.ImageService.MoveImage:output_type -> berth.v1.Image
-	6,  // 23: berth.v1.ImageService.ListImages:output_type -> berth.v1.ListImagesResponse
-	0,  // 24: berth.v1.ImageService.GetImage:output_type -> berth.v1.Image
-	9,  // 25: berth.v1.ImageService.DeleteImage:output_type -> berth.v1.DeleteImageResponse
-	18, // [18:26] is the sub-list for method output_type
-	10, // [10:18] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	17, // 0: berth.v1.Image.import_time:type_name -> google.protobuf.Timestamp
+	2,  // 1: berth.v1.Image.extra_disks:type_name -> berth.v1.ImageDisk
+	17, // 2: berth.v1.Image.expire_time:type_name -> google.protobuf.Timestamp
+	1,  // 3: berth.v1.Image.template:type_name -> berth.v1.ImageTemplate
+	0,  // 4: berth.v1.ImportImageRequest.image:type_name -> berth.v1.Image
+	0,  // 5: berth.v1.DownloadImageProgress.image:type_name -> berth.v1.Image
+	18, // 6: berth.v1.ListImagesRequest.wait:type_name -> google.protobuf.Duration
+	0,  // 7: berth.v1.ListImagesResponse.images:type_name -> berth.v1.Image
+	18, // 8: berth.v1.GetImageRequest.wait:type_name -> google.protobuf.Duration
+	0,  // 9: berth.v1.ImageRegistered.image:type_name -> berth.v1.Image
+	0,  // 10: berth.v1.ImageRegistered.others:type_name -> berth.v1.Image
+	3,  // 11: berth.v1.ImageService.ImportImage:input_type -> berth.v1.ImportImageRequest
+	19, // 12: berth.v1.ImageService.PrefetchImage:input_type -> berth.v1.PrefetchImageRequest
+	20, // 13: berth.v1.ImageService.ListCloudImages:input_type -> berth.v1.ListCloudImagesRequest
+	21, // 14: berth.v1.ImageService.DownloadImage:input_type -> berth.v1.DownloadImageRequest
+	5,  // 15: berth.v1.ImageService.MoveImage:input_type -> berth.v1.MoveImageRequest
+	6,  // 16: berth.v1.ImageService.ListImages:input_type -> berth.v1.ListImagesRequest
+	8,  // 17: berth.v1.ImageService.GetImage:input_type -> berth.v1.GetImageRequest
+	9,  // 18: berth.v1.ImageService.DeleteImage:input_type -> berth.v1.DeleteImageRequest
+	0,  // 19: berth.v1.ImageService.ImportImage:output_type -> berth.v1.Image
+	22, // 20: berth.v1.ImageService.PrefetchImage:output_type -> berth.v1.PrefetchProgress
+	23, // 21: berth.v1.ImageService.ListCloudImages:output_type -> berth.v1.ListCloudImagesResponse
+	4,  // 22: berth.v1.ImageService.DownloadImage:output_type -> berth.v1.DownloadImageProgress
+	0,  // 23: berth.v1.ImageService.MoveImage:output_type -> berth.v1.Image
+	7,  // 24: berth.v1.ImageService.ListImages:output_type -> berth.v1.ListImagesResponse
+	0,  // 25: berth.v1.ImageService.GetImage:output_type -> berth.v1.Image
+	10, // 26: berth.v1.ImageService.DeleteImage:output_type -> berth.v1.DeleteImageResponse
+	19, // [19:27] is the sub-list for method output_type
+	11, // [11:19] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_image_proto_init() }
@@ -1440,14 +1548,14 @@ func file_berth_v1_image_proto_init() {
 	file_berth_v1_image_catalogue_proto_init()
 	file_berth_v1_image_peer_proto_init()
 	file_berth_v1_spec_proto_init()
-	file_berth_v1_image_proto_msgTypes[10].OneofWrappers = []any{}
+	file_berth_v1_image_proto_msgTypes[11].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_image_proto_rawDesc), len(file_berth_v1_image_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   16,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1092,6 +1092,8 @@ type VolumeState struct {
 	// Name and ID of the vm resource that owns the volume. A deletion clears them.
 	Vm   string `protobuf:"bytes,85,opt,name=vm,proto3" json:"vm,omitempty"`
 	VmId string `protobuf:"bytes,86,opt,name=vm_id,json=vmId,proto3" json:"vm_id,omitempty"`
+	// The deleted vm Resource, encoded, on the first of its volumes. The API omits it.
+	DeletedVm []byte `protobuf:"bytes,90,opt,name=deleted_vm,json=deletedVm,proto3" json:"deleted_vm,omitempty"`
 	// Oldest first.
 	Snapshots []*VolumeSnapshot `protobuf:"bytes,5,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
 	// Nodes that may have the volume open.
@@ -1259,6 +1261,13 @@ func (x *VolumeState) GetVmId() string {
 		return x.VmId
 	}
 	return ""
+}
+
+func (x *VolumeState) GetDeletedVm() []byte {
+	if x != nil {
+		return x.DeletedVm
+	}
+	return nil
 }
 
 func (x *VolumeState) GetSnapshots() []*VolumeSnapshot {
@@ -2013,7 +2022,7 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\n" +
 	"namespaces\x18\x03 \x03(\tR\n" +
 	"namespaces\x12\x1c\n" +
-	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\xb3\n" +
+	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\xd8\n" +
 	"\n" +
 	"\vVolumeState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -2031,7 +2040,9 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\x12restore_unresolved\x18K \x01(\bB\x04\xf0\xe0\x18\x04R\x11restoreUnresolved\x12 \n" +
 	"\bfloating\x180 \x01(\bB\x04\xf0\xe0\x18\x04R\bfloating\x12\x14\n" +
 	"\x02vm\x18U \x01(\tB\x04\xf0\xe0\x18\x04R\x02vm\x12\x19\n" +
-	"\x05vm_id\x18V \x01(\tB\x04\xf0\xe0\x18\x04R\x04vmId\x126\n" +
+	"\x05vm_id\x18V \x01(\tB\x04\xf0\xe0\x18\x04R\x04vmId\x12#\n" +
+	"\n" +
+	"deleted_vm\x18Z \x01(\fB\x04\xf0\xe0\x18\x04R\tdeletedVm\x126\n" +
 	"\tsnapshots\x18\x05 \x03(\v2\x18.berth.v1.VolumeSnapshotR\tsnapshots\x120\n" +
 	"\awriters\x18\x06 \x03(\v2\x16.berth.v1.VolumeWriterR\awriters\x12\x1d\n" +
 	"\n" +

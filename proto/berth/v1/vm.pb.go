@@ -329,9 +329,13 @@ type VMDisk struct {
 	Encrypted bool `protobuf:"varint,4,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
 	// Initial content: a volume of the namespace, as "VOLUME" or "VOLUME@SNAPSHOT". It cannot change.
 	Clone string `protobuf:"bytes,5,opt,name=clone,proto3" json:"clone,omitempty"`
+	// Initial content: a backup of a volume or of a VM's disk, as "VOLUME@BACKUP". It cannot change.
+	Restore string `protobuf:"bytes,90,opt,name=restore,proto3" json:"restore,omitempty"`
+	// Backup target of restore. Default: that of the volume, or "default".
+	BackupTarget string `protobuf:"bytes,91,opt,name=backup_target,json=backupTarget,proto3" json:"backup_target,omitempty"`
 	// Existing volume to attach. The VM does not own it, so it excludes the settings above.
 	Volume string `protobuf:"bytes,10,opt,name=volume,proto3" json:"volume,omitempty"`
-	// Attach the existing volume read-only, so that several VMs can use it.
+	// Attach the existing volume or the backup read-only. Several VMs can share a read-only volume.
 	ReadOnly bool `protobuf:"varint,11,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	// Default: "virtio".
 	Bus           string `protobuf:"bytes,12,opt,name=bus,proto3" json:"bus,omitempty"`
@@ -400,6 +404,20 @@ func (x *VMDisk) GetEncrypted() bool {
 func (x *VMDisk) GetClone() string {
 	if x != nil {
 		return x.Clone
+	}
+	return ""
+}
+
+func (x *VMDisk) GetRestore() string {
+	if x != nil {
+		return x.Restore
+	}
+	return ""
+}
+
+func (x *VMDisk) GetBackupTarget() string {
+	if x != nil {
+		return x.BackupTarget
 	}
 	return ""
 }
@@ -660,9 +678,14 @@ type VMResolved struct {
 	// The external network of the floating IP.
 	ExternalNetwork string `protobuf:"bytes,13,opt,name=external_network,json=externalNetwork,proto3" json:"external_network,omitempty"`
 	// The disks that the VM owns.
-	Disks         []*VMOwnedDisk `protobuf:"bytes,14,rep,name=disks,proto3" json:"disks,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Disks []*VMOwnedDisk `protobuf:"bytes,14,rep,name=disks,proto3" json:"disks,omitempty"`
+	// The defaults that a template implied.
+	Tpm bool   `protobuf:"varint,90,opt,name=tpm,proto3" json:"tpm,omitempty"`
+	Bus string `protobuf:"bytes,91,opt,name=bus,proto3" json:"bus,omitempty"`
+	// The VM did not start when it was created.
+	CreatedStopped bool `protobuf:"varint,92,opt,name=created_stopped,json=createdStopped,proto3" json:"created_stopped,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *VMResolved) Reset() {
@@ -793,6 +816,27 @@ func (x *VMResolved) GetDisks() []*VMOwnedDisk {
 	return nil
 }
 
+func (x *VMResolved) GetTpm() bool {
+	if x != nil {
+		return x.Tpm
+	}
+	return false
+}
+
+func (x *VMResolved) GetBus() string {
+	if x != nil {
+		return x.Bus
+	}
+	return ""
+}
+
+func (x *VMResolved) GetCreatedStopped() bool {
+	if x != nil {
+		return x.CreatedStopped
+	}
+	return false
+}
+
 // VMOwnedDisk is the volume that a VM needs for a disk.
 type VMOwnedDisk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -800,7 +844,9 @@ type VMOwnedDisk struct {
 	// Settings of the volume, including its initial content.
 	Volume *VolumeSpec `protobuf:"bytes,2,opt,name=volume,proto3" json:"volume,omitempty"`
 	// The disk is one of the image's, and exists without a disk block.
-	Implied       bool `protobuf:"varint,3,opt,name=implied,proto3" json:"implied,omitempty"`
+	Implied bool `protobuf:"varint,3,opt,name=implied,proto3" json:"implied,omitempty"`
+	// ID of the volume in the recycle bin that the disk of a restored VM takes.
+	RecycledId    string `protobuf:"bytes,90,opt,name=recycled_id,json=recycledId,proto3" json:"recycled_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -854,6 +900,13 @@ func (x *VMOwnedDisk) GetImplied() bool {
 		return x.Implied
 	}
 	return false
+}
+
+func (x *VMOwnedDisk) GetRecycledId() string {
+	if x != nil {
+		return x.RecycledId
+	}
+	return ""
 }
 
 // VMStatus is the state of a VM. VMService has more detail.
@@ -991,14 +1044,16 @@ const file_berth_v1_vm_proto_rawDesc = "" +
 	"tolerationR\vtolerations\x12.\n" +
 	"\x06backup\x18< \x01(\v2\x16.berth.v1.BackupPolicyR\x06backup\x12\x1c\n" +
 	"\tprotected\x18= \x01(\bR\tprotected\x12,\n" +
-	"\x05power\x18> \x01(\tB\x16\xea\xe0\x18\x122\arunning2\astoppedR\x05power\"\xfe\x01\n" +
+	"\x05power\x18> \x01(\tB\x16\xea\xe0\x18\x122\arunning2\astoppedR\x05power\"\xbd\x02\n" +
 	"\x06VMDisk\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12'\n" +
 	"\bsize_mib\x18\x02 \x01(\x04B\f\xea\xe0\x18\b\n" +
 	"\x04size\x10\x01R\asizeMib\x12\x12\n" +
 	"\x04pool\x18\x03 \x01(\tR\x04pool\x12\x1c\n" +
 	"\tencrypted\x18\x04 \x01(\bR\tencrypted\x12\x14\n" +
-	"\x05clone\x18\x05 \x01(\tR\x05clone\x12\x16\n" +
+	"\x05clone\x18\x05 \x01(\tR\x05clone\x12\x18\n" +
+	"\arestore\x18Z \x01(\tR\arestore\x12#\n" +
+	"\rbackup_target\x18[ \x01(\tR\fbackupTarget\x12\x16\n" +
 	"\x06volume\x18\n" +
 	" \x01(\tR\x06volume\x12\x1b\n" +
 	"\tread_only\x18\v \x01(\bR\breadOnly\x120\n" +
@@ -1020,7 +1075,7 @@ const file_berth_v1_vm_proto_rawDesc = "" +
 	"\vdescription\x18\x06 \x01(\tR\vdescription\"/\n" +
 	"\x06SSHKey\x12%\n" +
 	"\n" +
-	"public_key\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\tpublicKey\"\xc1\x03\n" +
+	"public_key\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\tpublicKey\"\x8e\x04\n" +
 	"\n" +
 	"VMResolved\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -1039,11 +1094,16 @@ const file_berth_v1_vm_proto_rawDesc = "" +
 	"driver_iso\x18\v \x01(\tR\tdriverIso\x12'\n" +
 	"\x0fdefault_network\x18\f \x01(\tR\x0edefaultNetwork\x12)\n" +
 	"\x10external_network\x18\r \x01(\tR\x0fexternalNetwork\x12+\n" +
-	"\x05disks\x18\x0e \x03(\v2\x15.berth.v1.VMOwnedDiskR\x05disks\"i\n" +
+	"\x05disks\x18\x0e \x03(\v2\x15.berth.v1.VMOwnedDiskR\x05disks\x12\x10\n" +
+	"\x03tpm\x18Z \x01(\bR\x03tpm\x12\x10\n" +
+	"\x03bus\x18[ \x01(\tR\x03bus\x12'\n" +
+	"\x0fcreated_stopped\x18\\ \x01(\bR\x0ecreatedStopped\"\x8a\x01\n" +
 	"\vVMOwnedDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x06volume\x18\x02 \x01(\v2\x14.berth.v1.VolumeSpecR\x06volume\x12\x18\n" +
-	"\aimplied\x18\x03 \x01(\bR\aimplied\"\xa7\x01\n" +
+	"\aimplied\x18\x03 \x01(\bR\aimplied\x12\x1f\n" +
+	"\vrecycled_id\x18Z \x01(\tR\n" +
+	"recycledId\"\xa7\x01\n" +
 	"\bVMStatus\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x1c\n" +
 	"\taddresses\x18\x02 \x03(\tR\taddresses\x12%\n" +

@@ -1052,6 +1052,180 @@ func (x *EditVMResponse) GetWarnings() []string {
 	return nil
 }
 
+// CloneVMRequest names a VM and its clone.
+type CloneVMRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As VMInfo.name.
+	Name    string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	NewName string `protobuf:"bytes,2,opt,name=new_name,json=newName,proto3" json:"new_name,omitempty"`
+	// Clone the VM as it was at this snapshot. Empty: as it is now.
+	Snapshot string `protobuf:"bytes,3,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	// Freeze the guest's file systems through the guest agent while the copy starts.
+	Consistent bool `protobuf:"varint,4,opt,name=consistent,proto3" json:"consistent,omitempty"`
+	// Create the clone stopped.
+	Stopped bool `protobuf:"varint,5,opt,name=stopped,proto3" json:"stopped,omitempty"`
+	// Namespace; empty means "default".
+	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CloneVMRequest) Reset() {
+	*x = CloneVMRequest{}
+	mi := &file_berth_v1_vm_api_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CloneVMRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CloneVMRequest) ProtoMessage() {}
+
+func (x *CloneVMRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_vm_api_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CloneVMRequest.ProtoReflect.Descriptor instead.
+func (*CloneVMRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_vm_api_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *CloneVMRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CloneVMRequest) GetNewName() string {
+	if x != nil {
+		return x.NewName
+	}
+	return ""
+}
+
+func (x *CloneVMRequest) GetSnapshot() string {
+	if x != nil {
+		return x.Snapshot
+	}
+	return ""
+}
+
+func (x *CloneVMRequest) GetConsistent() bool {
+	if x != nil {
+		return x.Consistent
+	}
+	return false
+}
+
+func (x *CloneVMRequest) GetStopped() bool {
+	if x != nil {
+		return x.Stopped
+	}
+	return false
+}
+
+func (x *CloneVMRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+// RestoreVMRequest names a new VM and its source.
+type RestoreVMRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A free name. A VM of the kind vm gets its identity and addresses back under its original name. Any other
+	// VM is a copy, as from CloneVM.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// A backup of the same namespace. Absent: the VM that was last deleted under the name, from the recycle bin.
+	Backup *BackupRef `protobuf:"bytes,2,opt,name=backup,proto3" json:"backup,omitempty"`
+	// Storage pool for the disks of a backup. Default: each disk's original pool if the namespace can use it,
+	// or else "local".
+	Pool string `protobuf:"bytes,3,opt,name=pool,proto3" json:"pool,omitempty"`
+	// Create the VM stopped.
+	Stopped bool `protobuf:"varint,4,opt,name=stopped,proto3" json:"stopped,omitempty"`
+	// Namespace; empty means "default".
+	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreVMRequest) Reset() {
+	*x = RestoreVMRequest{}
+	mi := &file_berth_v1_vm_api_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreVMRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreVMRequest) ProtoMessage() {}
+
+func (x *RestoreVMRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_vm_api_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreVMRequest.ProtoReflect.Descriptor instead.
+func (*RestoreVMRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_vm_api_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *RestoreVMRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RestoreVMRequest) GetBackup() *BackupRef {
+	if x != nil {
+		return x.Backup
+	}
+	return nil
+}
+
+func (x *RestoreVMRequest) GetPool() string {
+	if x != nil {
+		return x.Pool
+	}
+	return ""
+}
+
+func (x *RestoreVMRequest) GetStopped() bool {
+	if x != nil {
+		return x.Stopped
+	}
+	return false
+}
+
+func (x *RestoreVMRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
 // ListVMSizesRequest is empty.
 type ListVMSizesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1061,7 +1235,7 @@ type ListVMSizesRequest struct {
 
 func (x *ListVMSizesRequest) Reset() {
 	*x = ListVMSizesRequest{}
-	mi := &file_berth_v1_vm_api_proto_msgTypes[8]
+	mi := &file_berth_v1_vm_api_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1073,7 +1247,7 @@ func (x *ListVMSizesRequest) String() string {
 func (*ListVMSizesRequest) ProtoMessage() {}
 
 func (x *ListVMSizesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_vm_api_proto_msgTypes[8]
+	mi := &file_berth_v1_vm_api_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1086,7 +1260,7 @@ func (x *ListVMSizesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVMSizesRequest.ProtoReflect.Descriptor instead.
 func (*ListVMSizesRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_vm_api_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_vm_api_proto_rawDescGZIP(), []int{10}
 }
 
 // ListVMSizesResponse lists sizes, smallest first.
@@ -1099,7 +1273,7 @@ type ListVMSizesResponse struct {
 
 func (x *ListVMSizesResponse) Reset() {
 	*x = ListVMSizesResponse{}
-	mi := &file_berth_v1_vm_api_proto_msgTypes[9]
+	mi := &file_berth_v1_vm_api_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1111,7 +1285,7 @@ func (x *ListVMSizesResponse) String() string {
 func (*ListVMSizesResponse) ProtoMessage() {}
 
 func (x *ListVMSizesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_vm_api_proto_msgTypes[9]
+	mi := &file_berth_v1_vm_api_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1124,7 +1298,7 @@ func (x *ListVMSizesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVMSizesResponse.ProtoReflect.Descriptor instead.
 func (*ListVMSizesResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_vm_api_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_vm_api_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListVMSizesResponse) GetSizes() []*NamedVMSize {
@@ -1146,7 +1320,7 @@ type NamedVMSize struct {
 
 func (x *NamedVMSize) Reset() {
 	*x = NamedVMSize{}
-	mi := &file_berth_v1_vm_api_proto_msgTypes[10]
+	mi := &file_berth_v1_vm_api_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1158,7 +1332,7 @@ func (x *NamedVMSize) String() string {
 func (*NamedVMSize) ProtoMessage() {}
 
 func (x *NamedVMSize) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_vm_api_proto_msgTypes[10]
+	mi := &file_berth_v1_vm_api_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1171,7 +1345,7 @@ func (x *NamedVMSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedVMSize.ProtoReflect.Descriptor instead.
 func (*NamedVMSize) Descriptor() ([]byte, []int) {
-	return file_berth_v1_vm_api_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_vm_api_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *NamedVMSize) GetName() string {
@@ -1199,7 +1373,7 @@ var File_berth_v1_vm_api_proto protoreflect.FileDescriptor
 
 const file_berth_v1_vm_api_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/vm_api.proto\x12\bberth.v1\x1a\x16berth/v1/storage.proto\x1a\x11berth/v1/vm.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd1\a\n" +
+	"\x15berth/v1/vm_api.proto\x12\bberth.v1\x1a\x15berth/v1/backup.proto\x1a\x16berth/v1/storage.proto\x1a\x11berth/v1/vm.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd1\a\n" +
 	"\x06VMInfo\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -1314,18 +1488,35 @@ const file_berth_v1_vm_api_proto_rawDesc = "" +
 	"\x0eEditVMResponse\x12\x1c\n" +
 	"\tunchanged\x18\x01 \x01(\bR\tunchanged\x12\x1a\n" +
 	"\brestarts\x18\x02 \x01(\bR\brestarts\x12\x1a\n" +
-	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"\x14\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"\xb3\x01\n" +
+	"\x0eCloneVMRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
+	"\bnew_name\x18\x02 \x01(\tR\anewName\x12\x1a\n" +
+	"\bsnapshot\x18\x03 \x01(\tR\bsnapshot\x12\x1e\n" +
+	"\n" +
+	"consistent\x18\x04 \x01(\bR\n" +
+	"consistent\x12\x18\n" +
+	"\astopped\x18\x05 \x01(\bR\astopped\x12\x1c\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\"\x9f\x01\n" +
+	"\x10RestoreVMRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12+\n" +
+	"\x06backup\x18\x02 \x01(\v2\x13.berth.v1.BackupRefR\x06backup\x12\x12\n" +
+	"\x04pool\x18\x03 \x01(\tR\x04pool\x12\x18\n" +
+	"\astopped\x18\x04 \x01(\bR\astopped\x12\x1c\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\"\x14\n" +
 	"\x12ListVMSizesRequest\"B\n" +
 	"\x13ListVMSizesResponse\x12+\n" +
 	"\x05sizes\x18\x01 \x03(\v2\x15.berth.v1.NamedVMSizeR\x05sizes\"a\n" +
 	"\vNamedVMSize\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12$\n" +
 	"\x04size\x18\x02 \x01(\v2\x10.berth.v1.VMSizeR\x04size\x12\x18\n" +
-	"\abuiltin\x18\x03 \x01(\bR\abuiltin2\xe6\x02\n" +
+	"\abuiltin\x18\x03 \x01(\bR\abuiltin2\xa6\x04\n" +
 	"\tVMService\x12O\n" +
 	"\aListVMs\x12\x18.berth.v1.ListVMsRequest\x1a\x19.berth.v1.ListVMsResponse\"\x0f\x82\xd3\xe4\x93\x02\t\x12\a/v1/vms\x12I\n" +
 	"\x05GetVM\x12\x16.berth.v1.GetVMRequest\x1a\x10.berth.v1.VMInfo\"\x16\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/vms/{name}\x12[\n" +
-	"\x06EditVM\x12\x17.berth.v1.EditVMRequest\x1a\x18.berth.v1.EditVMResponse\"\x1e\x82\xd3\xe4\x93\x02\x18:\x01*\"\x13/v1/vms/{name}/edit\x12`\n" +
+	"\x06EditVM\x12\x17.berth.v1.EditVMRequest\x1a\x18.berth.v1.EditVMResponse\"\x1e\x82\xd3\xe4\x93\x02\x18:\x01*\"\x13/v1/vms/{name}/edit\x12[\n" +
+	"\aCloneVM\x12\x18.berth.v1.CloneVMRequest\x1a\x13.berth.v1.CopyFrame\"\x1f\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/vms/{name}/clone0\x01\x12a\n" +
+	"\tRestoreVM\x12\x1a.berth.v1.RestoreVMRequest\x1a\x13.berth.v1.CopyFrame\"!\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/vms/{name}/restore0\x01\x12`\n" +
 	"\vListVMSizes\x12\x1c.berth.v1.ListVMSizesRequest\x1a\x1d.berth.v1.ListVMSizesResponse\"\x14\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/vm-sizesB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
@@ -1340,7 +1531,7 @@ func file_berth_v1_vm_api_proto_rawDescGZIP() []byte {
 	return file_berth_v1_vm_api_proto_rawDescData
 }
 
-var file_berth_v1_vm_api_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_berth_v1_vm_api_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_berth_v1_vm_api_proto_goTypes = []any{
 	(*VMInfo)(nil),                // 0: berth.v1.VMInfo
 	(*VMDiskInfo)(nil),            // 1: berth.v1.VMDiskInfo
@@ -1350,46 +1541,55 @@ var file_berth_v1_vm_api_proto_goTypes = []any{
 	(*GetVMRequest)(nil),          // 5: berth.v1.GetVMRequest
 	(*EditVMRequest)(nil),         // 6: berth.v1.EditVMRequest
 	(*EditVMResponse)(nil),        // 7: berth.v1.EditVMResponse
-	(*ListVMSizesRequest)(nil),    // 8: berth.v1.ListVMSizesRequest
-	(*ListVMSizesResponse)(nil),   // 9: berth.v1.ListVMSizesResponse
-	(*NamedVMSize)(nil),           // 10: berth.v1.NamedVMSize
-	nil,                           // 11: berth.v1.EditVMRequest.GrowDisksEntry
-	(*BackupPolicy)(nil),          // 12: berth.v1.BackupPolicy
-	(*timestamppb.Timestamp)(nil), // 13: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 14: google.protobuf.Duration
-	(*VMDisk)(nil),                // 15: berth.v1.VMDisk
-	(*VMNetwork)(nil),             // 16: berth.v1.VMNetwork
-	(*VMSize)(nil),                // 17: berth.v1.VMSize
+	(*CloneVMRequest)(nil),        // 8: berth.v1.CloneVMRequest
+	(*RestoreVMRequest)(nil),      // 9: berth.v1.RestoreVMRequest
+	(*ListVMSizesRequest)(nil),    // 10: berth.v1.ListVMSizesRequest
+	(*ListVMSizesResponse)(nil),   // 11: berth.v1.ListVMSizesResponse
+	(*NamedVMSize)(nil),           // 12: berth.v1.NamedVMSize
+	nil,                           // 13: berth.v1.EditVMRequest.GrowDisksEntry
+	(*BackupPolicy)(nil),          // 14: berth.v1.BackupPolicy
+	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 16: google.protobuf.Duration
+	(*VMDisk)(nil),                // 17: berth.v1.VMDisk
+	(*VMNetwork)(nil),             // 18: berth.v1.VMNetwork
+	(*BackupRef)(nil),             // 19: berth.v1.BackupRef
+	(*VMSize)(nil),                // 20: berth.v1.VMSize
+	(*CopyFrame)(nil),             // 21: berth.v1.CopyFrame
 }
 var file_berth_v1_vm_api_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.VMInfo.disks:type_name -> berth.v1.VMDiskInfo
 	2,  // 1: berth.v1.VMInfo.networks:type_name -> berth.v1.VMNetworkInfo
-	12, // 2: berth.v1.VMInfo.backup:type_name -> berth.v1.BackupPolicy
-	13, // 3: berth.v1.VMInfo.backup_time:type_name -> google.protobuf.Timestamp
-	13, // 4: berth.v1.VMInfo.create_time:type_name -> google.protobuf.Timestamp
-	13, // 5: berth.v1.VMInfo.start_time:type_name -> google.protobuf.Timestamp
-	14, // 6: berth.v1.ListVMsRequest.wait:type_name -> google.protobuf.Duration
+	14, // 2: berth.v1.VMInfo.backup:type_name -> berth.v1.BackupPolicy
+	15, // 3: berth.v1.VMInfo.backup_time:type_name -> google.protobuf.Timestamp
+	15, // 4: berth.v1.VMInfo.create_time:type_name -> google.protobuf.Timestamp
+	15, // 5: berth.v1.VMInfo.start_time:type_name -> google.protobuf.Timestamp
+	16, // 6: berth.v1.ListVMsRequest.wait:type_name -> google.protobuf.Duration
 	0,  // 7: berth.v1.ListVMsResponse.vms:type_name -> berth.v1.VMInfo
-	14, // 8: berth.v1.GetVMRequest.wait:type_name -> google.protobuf.Duration
-	15, // 9: berth.v1.EditVMRequest.add_disks:type_name -> berth.v1.VMDisk
-	11, // 10: berth.v1.EditVMRequest.grow_disks:type_name -> berth.v1.EditVMRequest.GrowDisksEntry
-	16, // 11: berth.v1.EditVMRequest.set_networks:type_name -> berth.v1.VMNetwork
-	12, // 12: berth.v1.EditVMRequest.backup:type_name -> berth.v1.BackupPolicy
-	10, // 13: berth.v1.ListVMSizesResponse.sizes:type_name -> berth.v1.NamedVMSize
-	17, // 14: berth.v1.NamedVMSize.size:type_name -> berth.v1.VMSize
-	3,  // 15: berth.v1.VMService.ListVMs:input_type -> berth.v1.ListVMsRequest
-	5,  // 16: berth.v1.VMService.GetVM:input_type -> berth.v1.GetVMRequest
-	6,  // 17: berth.v1.VMService.EditVM:input_type -> berth.v1.EditVMRequest
-	8,  // 18: berth.v1.VMService.ListVMSizes:input_type -> berth.v1.ListVMSizesRequest
-	4,  // 19: berth.v1.VMService.ListVMs:output_type -> berth.v1.ListVMsResponse
-	0,  // 20: berth.v1.VMService.GetVM:output_type -> berth.v1.VMInfo
-	7,  // 21: berth.v1.VMService.EditVM:output_type -> berth.v1.EditVMResponse
-	9,  // 22: berth.v1.VMService.ListVMSizes:output_type -> berth.v1.ListVMSizesResponse
-	19, // [19:23] is the sub-list for method output_type
-	15, // [15:19] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	16, // 8: berth.v1.GetVMRequest.wait:type_name -> google.protobuf.Duration
+	17, // 9: berth.v1.EditVMRequest.add_disks:type_name -> berth.v1.VMDisk
+	13, // 10: berth.v1.EditVMRequest.grow_disks:type_name -> berth.v1.EditVMRequest.GrowDisksEntry
+	18, // 11: berth.v1.EditVMRequest.set_networks:type_name -> berth.v1.VMNetwork
+	14, // 12: berth.v1.EditVMRequest.backup:type_name -> berth.v1.BackupPolicy
+	19, // 13: berth.v1.RestoreVMRequest.backup:type_name -> berth.v1.BackupRef
+	12, // 14: berth.v1.ListVMSizesResponse.sizes:type_name -> berth.v1.NamedVMSize
+	20, // 15: berth.v1.NamedVMSize.size:type_name -> berth.v1.VMSize
+	3,  // 16: berth.v1.VMService.ListVMs:input_type -> berth.v1.ListVMsRequest
+	5,  // 17: berth.v1.VMService.GetVM:input_type -> berth.v1.GetVMRequest
+	6,  // 18: berth.v1.VMService.EditVM:input_type -> berth.v1.EditVMRequest
+	8,  // 19: berth.v1.VMService.CloneVM:input_type -> berth.v1.CloneVMRequest
+	9,  // 20: berth.v1.VMService.RestoreVM:input_type -> berth.v1.RestoreVMRequest
+	10, // 21: berth.v1.VMService.ListVMSizes:input_type -> berth.v1.ListVMSizesRequest
+	4,  // 22: berth.v1.VMService.ListVMs:output_type -> berth.v1.ListVMsResponse
+	0,  // 23: berth.v1.VMService.GetVM:output_type -> berth.v1.VMInfo
+	7,  // 24: berth.v1.VMService.EditVM:output_type -> berth.v1.EditVMResponse
+	21, // 25: berth.v1.VMService.CloneVM:output_type -> berth.v1.CopyFrame
+	21, // 26: berth.v1.VMService.RestoreVM:output_type -> berth.v1.CopyFrame
+	11, // 27: berth.v1.VMService.ListVMSizes:output_type -> berth.v1.ListVMSizesResponse
+	22, // [22:28] is the sub-list for method output_type
+	16, // [16:22] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_vm_api_proto_init() }
@@ -1397,6 +1597,7 @@ func file_berth_v1_vm_api_proto_init() {
 	if File_berth_v1_vm_api_proto != nil {
 		return
 	}
+	file_berth_v1_backup_proto_init()
 	file_berth_v1_storage_proto_init()
 	file_berth_v1_vm_proto_init()
 	file_berth_v1_vm_api_proto_msgTypes[6].OneofWrappers = []any{}
@@ -1406,7 +1607,7 @@ func file_berth_v1_vm_api_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_vm_api_proto_rawDesc), len(file_berth_v1_vm_api_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -24,6 +24,8 @@ const (
 	VMService_ListVMs_FullMethodName     = "/berth.v1.VMService/ListVMs"
 	VMService_GetVM_FullMethodName       = "/berth.v1.VMService/GetVM"
 	VMService_EditVM_FullMethodName      = "/berth.v1.VMService/EditVM"
+	VMService_CloneVM_FullMethodName     = "/berth.v1.VMService/CloneVM"
+	VMService_RestoreVM_FullMethodName   = "/berth.v1.VMService/RestoreVM"
 	VMService_ListVMSizes_FullMethodName = "/berth.v1.VMService/ListVMSizes"
 )
 
@@ -40,6 +42,12 @@ type VMServiceClient interface {
 	GetVM(ctx context.Context, in *GetVMRequest, opts ...grpc.CallOption) (*VMInfo, error)
 	// EditVM changes a VM's resource or job. It returns when the change is stored.
 	EditVM(ctx context.Context, in *EditVMRequest, opts ...grpc.CallOption) (*EditVMResponse, error)
+	// CloneVM creates a VM from all disks of another, with its settings and a new identity. The clone of a job's VM
+	// is a job. The last frame has "created".
+	CloneVM(ctx context.Context, in *CloneVMRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyFrame], error)
+	// RestoreVM creates a VM from a backup or from the recycle bin. The last frame has "created". To restore an
+	// existing VM in place, use BackupService.RestoreAlloc.
+	RestoreVM(ctx context.Context, in *RestoreVMRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyFrame], error)
 	// ListVMSizes lists the built-in sizes and the resources of the kind vm_size.
 	ListVMSizes(ctx context.Context, in *ListVMSizesRequest, opts ...grpc.CallOption) (*ListVMSizesResponse, error)
 }
@@ -82,6 +90,44 @@ func (c *vMServiceClient) EditVM(ctx context.Context, in *EditVMRequest, opts ..
 	return out, nil
 }
 
+func (c *vMServiceClient) CloneVM(ctx context.Context, in *CloneVMRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyFrame], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &VMService_ServiceDesc.Streams[0], VMService_CloneVM_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[CloneVMRequest, CopyFrame]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type VMService_CloneVMClient = grpc.ServerStreamingClient[CopyFrame]
+
+func (c *vMServiceClient) RestoreVM(ctx context.Context, in *RestoreVMRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyFrame], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &VMService_ServiceDesc.Streams[1], VMService_RestoreVM_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[RestoreVMRequest, CopyFrame]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type VMService_RestoreVMClient = grpc.ServerStreamingClient[CopyFrame]
+
 func (c *vMServiceClient) ListVMSizes(ctx context.Context, in *ListVMSizesRequest, opts ...grpc.CallOption) (*ListVMSizesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListVMSizesResponse)
@@ -105,6 +151,12 @@ type VMServiceServer interface {
 	GetVM(context.Context, *GetVMRequest) (*VMInfo, error)
 	// EditVM changes a VM's resource or job. It returns when the change is stored.
 	EditVM(context.Context, *EditVMRequest) (*EditVMResponse, error)
+	// CloneVM creates a VM from all disks of another, with its settings and a new identity. The clone of a job's VM
+	// is a job. The last frame has "created".
+	CloneVM(*CloneVMRequest, grpc.ServerStreamingServer[CopyFrame]) error
+	// RestoreVM creates a VM from a backup or from the recycle bin. The last frame has "created". To restore an
+	// existing VM in place, use BackupService.RestoreAlloc.
+	RestoreVM(*RestoreVMRequest, grpc.ServerStreamingServer[CopyFrame]) error
 	// ListVMSizes lists the built-in sizes and the resources of the kind vm_size.
 	ListVMSizes(context.Context, *ListVMSizesRequest) (*ListVMSizesResponse, error)
 	mustEmbedUnimplementedVMServiceServer()
@@ -125,6 +177,12 @@ func (UnimplementedVMServiceServer) GetVM(context.Context, *GetVMRequest) (*VMIn
 }
 func (UnimplementedVMServiceServer) EditVM(context.Context, *EditVMRequest) (*EditVMResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method EditVM not implemented")
+}
+func (UnimplementedVMServiceServer) CloneVM(*CloneVMRequest, grpc.ServerStreamingServer[CopyFrame]) error {
+	return status.Error(codes.Unimplemented, "method CloneVM not implemented")
+}
+func (UnimplementedVMServiceServer) RestoreVM(*RestoreVMRequest, grpc.ServerStreamingServer[CopyFrame]) error {
+	return status.Error(codes.Unimplemented, "method RestoreVM not implemented")
 }
 func (UnimplementedVMServiceServer) ListVMSizes(context.Context, *ListVMSizesRequest) (*ListVMSizesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListVMSizes not implemented")
@@ -204,6 +262,28 @@ func _VMService_EditVM_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _VMService_CloneVM_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(CloneVMRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(VMServiceServer).CloneVM(m, &grpc.GenericServerStream[CloneVMRequest, CopyFrame]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type VMService_CloneVMServer = grpc.ServerStreamingServer[CopyFrame]
+
+func _VMService_RestoreVM_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(RestoreVMRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(VMServiceServer).RestoreVM(m, &grpc.GenericServerStream[RestoreVMRequest, CopyFrame]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type VMService_RestoreVMServer = grpc.ServerStreamingServer[CopyFrame]
+
 func _VMService_ListVMSizes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListVMSizesRequest)
 	if err := dec(in); err != nil {
@@ -246,6 +326,17 @@ var VMService_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _VMService_ListVMSizes_Handler,
 		},
 	},
-	Streams:  []grpc.StreamDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "CloneVM",
+			Handler:       _VMService_CloneVM_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "RestoreVM",
+			Handler:       _VMService_RestoreVM_Handler,
+			ServerStreams: true,
+		},
+	},
 	Metadata: "berth/v1/vm_api.proto",
 }

@@ -41,7 +41,11 @@ type VMSnapshot struct {
 	JobVersion uint64 `protobuf:"varint,8,opt,name=job_version,json=jobVersion,proto3" json:"job_version,omitempty"`
 	Task       string `protobuf:"bytes,9,opt,name=task,proto3" json:"task,omitempty"`
 	// The VM's Group, encoded. Only the first volume has it, and the API omits it.
-	Definition    []byte `protobuf:"bytes,10,opt,name=definition,proto3" json:"definition,omitempty"`
+	Definition []byte `protobuf:"bytes,10,opt,name=definition,proto3" json:"definition,omitempty"`
+	// The vm Resource without its cloud-init data, encoded, if the VM is of that kind. It is stored like definition.
+	Resource []byte `protobuf:"bytes,90,opt,name=resource,proto3" json:"resource,omitempty"`
+	// The snapshot was taken for a clone. The leader deletes it when no clone needs it.
+	Temporary     bool `protobuf:"varint,91,opt,name=temporary,proto3" json:"temporary,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -144,6 +148,20 @@ func (x *VMSnapshot) GetDefinition() []byte {
 		return x.Definition
 	}
 	return nil
+}
+
+func (x *VMSnapshot) GetResource() []byte {
+	if x != nil {
+		return x.Resource
+	}
+	return nil
+}
+
+func (x *VMSnapshot) GetTemporary() bool {
+	if x != nil {
+		return x.Temporary
+	}
+	return false
 }
 
 // VMSnapshotVolume is a volume in a VMSnapshot.
@@ -348,7 +366,7 @@ var File_berth_v1_vm_snapshot_proto protoreflect.FileDescriptor
 
 const file_berth_v1_vm_snapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x1aberth/v1/vm_snapshot.proto\x12\bberth.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc8\x02\n" +
+	"\x1aberth/v1/vm_snapshot.proto\x12\bberth.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\x82\x03\n" +
 	"\n" +
 	"VMSnapshot\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
@@ -366,7 +384,9 @@ const file_berth_v1_vm_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"definition\x18\n" +
 	" \x01(\fR\n" +
-	"definition\"[\n" +
+	"definition\x12\x1a\n" +
+	"\bresource\x18Z \x01(\fR\bresource\x12\x1c\n" +
+	"\ttemporary\x18[ \x01(\bR\ttemporary\"[\n" +
 	"\x10VMSnapshotVolume\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x1b\n" +
 	"\tvolume_id\x18\x02 \x01(\tR\bvolumeId\x12\x16\n" +
