@@ -31,10 +31,5 @@ func vmWarnings(t *berthv1.Task) (warnings []string) {
 	if signal := t.GetKillSignal(); signal != "" && signal != defaults.GetKillSignal() {
 		warnings = append(warnings, `kill_signal has no effect on a VM, which is stopped with the ACPI power button: set kill_timeout = "0s" to power it off immediately`)
 	}
-	c, _ := configOf(t).(*berthv1.QemuConfig)
-	hasState := c.GetTpm() || c.GetFirmware() == "uefi" || c.GetFirmware() == "secure-boot"
-	if hasState && c.GetStateVolume() == "" && len(t.VolumeDisks()) > 0 && !(&berthv1.Group{Tasks: []*berthv1.Task{t}}).HasPersistentDisks() {
-		warnings = append(warnings, "the VM's disks are volumes, but its UEFI variables and TPM state stay on its node: set state_volume to keep them in a pool")
-	}
 	return warnings
 }

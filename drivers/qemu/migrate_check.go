@@ -7,6 +7,7 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // checkMigratable returns the VM's record, or the reason why the VM cannot migrate now.
@@ -49,8 +50,8 @@ func (t *task) checkFilesMigratable(r *record) error {
 		return err
 	}
 	if len(index.List) > 0 && (storageNameOf(t.spec) == "" || len(localDisks(t.spec, r.Machine)) > 0) {
-		return problem.New(problem.Conflict, "", "the VM has snapshots, which cannot migrate with its disks").
-			WithRemedy("delete them first with berth alloc snapshot delete, or restart the VM on another node, which keeps them: berth alloc stop -reschedule")
+		return problem.New(problem.Conflict, berthv1.SnapshotsField, "the VM has snapshots, which cannot migrate with its disks").
+			WithRemedy("delete them first with berth alloc snapshot delete, or restart the VM on another node, which keeps them if its disks are persistent: berth alloc migrate")
 	}
 	if other := otherData(t.spec); other != "" {
 		return problem.New(problem.Conflict, "", "the instance also has %s, which a live migration cannot copy", other).

@@ -82,6 +82,8 @@ func (t *task) atOneInstant(ctx context.Context, mon *qmp.Monitor, consistent bo
 					if err == nil { // without force, this ends a ready mirror with a complete copy
 						err = mon.Run(ctx, "block-job-cancel", map[string]string{"device": job}, nil)
 					}
+				}
+				for _, job := range jobs {
 					if err == nil {
 						err = awaitMirror(ctx, mon, job, "concluded")
 					}

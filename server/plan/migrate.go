@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/network/ipam"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/plan/internal/reconcile"
 	"github.com/berthd/berth/server/state"
 )
@@ -25,7 +27,7 @@ type migrateRequest struct {
 
 // Migrate places the successor for a live migration on the given node, or on the best node if
 // nodeID is empty, and returns when the placement is durable. With restart, an allocation that
-// cannot migrate live is stopped and replaced. For a stopped VM, the result names only the node, and
+// cannot migrate live is stopped and replaced. After moveCold, the result names only the node, and
 // the successor is placed later. Migrate is safe for concurrent use while Run runs.
 func (l *Loop) Migrate(ctx context.Context, a *berthv1.Alloc, nodeID string, restart bool) (*berthv1.CommittedPlacement, error) {
 	r := &request{namespace: a.GetNamespace(), job: a.GetJob(), move: &migrateRequest{a.GetId(), nodeID, restart}}
@@ -43,7 +45,7 @@ func (l *Loop) Migrate(ctx context.Context, a *berthv1.Alloc, nodeID string, res
 func (l *Loop) migrate(j *job, b *batch, r *request, now time.Time) {
 	spec, a := l.view.Job(r.namespace, r.job), l.view.Alloc(r.move.alloc)
 	if a.PowerState() == berthv1.PowerStopped {
-		l.moveStopped(j, b, r, spec, a)
+		l.moveCold(j, b, r, spec, a)
 		return
 	}
 	g := spec.GroupNamed(a.GetGroup())
@@ -51,6 +53,15 @@ func (l *Loop) migrate(j *job, b *batch, r *request, now time.Time) {
 	err := reconcile.MigrationObstacle(spec, version, g, a, l.nodes[a.GetNodeId()])
 	if driverErr := reconcile.DriverObstacle(a); err == nil && driverErr != nil {
 		err = driverErr
+		if onlySnapshotsStay(spec, a) && l.view.FeatureLevel() >= volumerules.VMSnapshotLevel {
+			if !r.move.restart {
+				err = problem.New(problem.Conflict, "anew", "%s cannot migrate live: the VM has snapshots on its own disks", a.Name()).
+					WithRemedy("allow a restart, which moves them too, or delete them with berth alloc snapshot delete")
+			} else if len(g.GetVolumes()) > 0 || g.GetStateful() != nil { // the restart below would refuse it
+				l.moveCold(j, b, r, spec, a)
+				return
+			}
+		}
 	}
 	restart := err != nil && r.move.restart
 	if restart {
@@ -66,7 +77,7 @@ func (l *Loop) migrate(j *job, b *batch, r *request, now time.Time) {
 	}
 	var p scheduler.Placement
 	if err == nil {
-		p, err = l.placeMove(j, spec, g, a, r.move.node)
+		p, err = l.placeMove(j, spec, g, a, r.move.node, false)
 	}
 	if err != nil {
 		r.answer(err)
@@ -99,6 +110,12 @@ func (l *Loop) migrate(j *job, b *batch, r *request, now time.Time) {
 	}
 }
 
+// onlySnapshotsStay reports whether snapshots keep a VM from migrating live, and a restart would move them.
+func onlySnapshotsStay(spec *berthv1.Job, a *berthv1.Alloc) bool {
+	return spec.KeepsDisks(a.GetGroup()) &&
+		slices.ContainsFunc(a.GetTasks(), func(t *berthv1.TaskState) bool { return t.GetStays().GetField() == berthv1.SnapshotsField })
+}
+
 // restartObstacle returns why a running allocation must not be restarted on another node, or nil.
 func restartObstacle(view *state.View, c *occupancy, a *berthv1.Alloc) error {
 	m := movers{view: view, occupancy: c, groups: map[scheduler.GroupKey]*movableGroup{}}
@@ -108,8 +125,8 @@ func restartObstacle(view *state.View, c *occupancy, a *berthv1.Alloc) error {
 	return nil
 }
 
-// placeMove places a migration's successor, or returns why it fits nowhere.
-func (l *Loop) placeMove(j *job, spec *berthv1.Job, g *berthv1.Group, a *berthv1.Alloc, node string) (none scheduler.Placement, err error) {
+// placeMove places a migration's successor, or returns why it fits nowhere. A trial reserves nothing.
+func (l *Loop) placeMove(j *job, spec *berthv1.Job, g *berthv1.Group, a *berthv1.Alloc, node string, trial bool) (none scheduler.Placement, err error) {
 	for other := range l.view.AllocsByJob(a.GetNamespace(), a.GetJob()) {
 		if other.Awaits() && other.GetPreviousAlloc() == a.GetId() {
 			return none, problem.New(problem.Conflict, "alloc_id", "%s is already migrating to %s as allocation %s", a.Name(), other.GetNodeName(), other.GetId()).
@@ -142,7 +159,7 @@ func (l *Loop) placeMove(j *job, spec *berthv1.Job, g *berthv1.Group, a *berthv1
 	}
 	placements, unplaced := l.place(j, false, ask)
 	if len(placements) > 0 {
-		if a.Stopped() { // only a trial
+		if trial {
 			l.fleet.Undo(compiled, placements[0])
 		}
 		return placements[0], nil

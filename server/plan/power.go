@@ -1,6 +1,8 @@
 package plan
 
 import (
+	"cmp"
+
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/problem"
@@ -34,22 +36,26 @@ func powerChanged(before, after *state.AllocRow) bool {
 	return from.GetPower().GetSequence() != to.GetPower().GetSequence() || from.Halted() != to.Halted() || from.Stopped() != to.Stopped()
 }
 
-// moveStopped serves a Migrate request for a stopped VM. It ends the allocation if another node can
-// take the VM, and records that node. The next evaluation places the successor there.
-func (l *Loop) moveStopped(j *job, b *batch, r *request, spec *berthv1.Job, a *berthv1.Alloc) {
+// moveCold serves a Migrate request for a VM that is stopped or must restart. It ends the allocation if
+// another node can take the VM, and records that node. The next evaluation places the successor there.
+func (l *Loop) moveCold(j *job, b *batch, r *request, spec *berthv1.Job, a *berthv1.Alloc) {
 	g := spec.GroupNamed(a.GetGroup())
 	if g == nil || spec.GetStopped() || l.nodes[a.GetNodeId()].GetStatus() != berthv1.Node_ready {
 		r.answer(problem.New(problem.Conflict, "alloc_id", "%s cannot move: it is being removed, or its node %s is not ready", a.Name(), a.GetNodeName()))
 		return
 	}
+	if !a.Stopped() && l.occupancy.budget(scheduler.GroupKey{Namespace: a.GetNamespace(), Job: a.GetJob(), Group: a.GetGroup()}) < 1 {
+		r.answer(problem.New(problem.Conflict, "alloc_id", "%s stays on %s: a disruption budget protects it", a.Name(), a.GetNodeName()))
+		return
+	}
 	l.fleet.ChangeAlloc(a, nil)
-	p, err := l.placeMove(j, spec, g, a, r.move.node)
+	p, err := l.placeMove(j, spec, g, a, r.move.node, true)
 	l.fleet.ChangeAlloc(nil, a)
 	if err != nil {
 		r.answer(err)
 		return
 	}
-	power := proto.CloneOf(a.GetPower())
+	power := cmp.Or(proto.CloneOf(a.GetPower()), &berthv1.Power{})
 	power.Sequence, power.MoveTo = power.GetSequence()+1, p.NodeID
 	b.flush()
 	first := len(b.full)

@@ -40,12 +40,15 @@ type VMSnapshot struct {
 	Job        string `protobuf:"bytes,7,opt,name=job,proto3" json:"job,omitempty"`
 	JobVersion uint64 `protobuf:"varint,8,opt,name=job_version,json=jobVersion,proto3" json:"job_version,omitempty"`
 	Task       string `protobuf:"bytes,9,opt,name=task,proto3" json:"task,omitempty"`
-	// The VM's Group, encoded. Only the first volume has it, and the API omits it.
+	// The VM's Group, encoded. Only the first volume has it, and the API omits it. It is also empty if it
+	// equals that of the volume's previous snapshot.
 	Definition []byte `protobuf:"bytes,10,opt,name=definition,proto3" json:"definition,omitempty"`
 	// The vm Resource without its cloud-init data, encoded, if the VM is of that kind. It is stored like definition.
 	Resource []byte `protobuf:"bytes,90,opt,name=resource,proto3" json:"resource,omitempty"`
 	// The snapshot was taken for a clone. The leader deletes it when no clone needs it.
-	Temporary     bool `protobuf:"varint,91,opt,name=temporary,proto3" json:"temporary,omitempty"`
+	Temporary bool `protobuf:"varint,91,opt,name=temporary,proto3" json:"temporary,omitempty"`
+	// The hardware of a VM of the kind vm, as an encoded VM. Only the first volume has it.
+	Settings      []byte `protobuf:"bytes,65,opt,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -164,6 +167,13 @@ func (x *VMSnapshot) GetTemporary() bool {
 	return false
 }
 
+func (x *VMSnapshot) GetSettings() []byte {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
 // VMSnapshotVolume is a volume in a VMSnapshot.
 type VMSnapshotVolume struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -234,8 +244,12 @@ type VMOperation struct {
 	// Distinguishes a repeated order from a new one.
 	Id      string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	AllocId string `protobuf:"bytes,2,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
-	// Its volumes are those that take part. The first one's controller sends the order.
+	// Its volumes are those that take part. Only the first one has it, and that one's controller sends the order.
 	Snapshot *VMSnapshot `protobuf:"bytes,3,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	// The spec that a revert gives a VM of the kind vm, encoded and without its user data. Empty: no change.
+	Spec []byte `protobuf:"bytes,4,opt,name=spec,proto3" json:"spec,omitempty"`
+	// The spec_revision that spec replaces.
+	SpecRevision uint64 `protobuf:"varint,5,opt,name=spec_revision,json=specRevision,proto3" json:"spec_revision,omitempty"`
 	// Set if a revert restores a backup. Only the task and the volumes of snapshot are then set.
 	Restore       *VMRestore `protobuf:"bytes,70,opt,name=restore,proto3" json:"restore,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -291,6 +305,20 @@ func (x *VMOperation) GetSnapshot() *VMSnapshot {
 		return x.Snapshot
 	}
 	return nil
+}
+
+func (x *VMOperation) GetSpec() []byte {
+	if x != nil {
+		return x.Spec
+	}
+	return nil
+}
+
+func (x *VMOperation) GetSpecRevision() uint64 {
+	if x != nil {
+		return x.SpecRevision
+	}
+	return 0
 }
 
 func (x *VMOperation) GetRestore() *VMRestore {
@@ -366,7 +394,7 @@ var File_berth_v1_vm_snapshot_proto protoreflect.FileDescriptor
 
 const file_berth_v1_vm_snapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x1aberth/v1/vm_snapshot.proto\x12\bberth.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\x82\x03\n" +
+	"\x1aberth/v1/vm_snapshot.proto\x12\bberth.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9e\x03\n" +
 	"\n" +
 	"VMSnapshot\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
@@ -386,15 +414,18 @@ const file_berth_v1_vm_snapshot_proto_rawDesc = "" +
 	" \x01(\fR\n" +
 	"definition\x12\x1a\n" +
 	"\bresource\x18Z \x01(\fR\bresource\x12\x1c\n" +
-	"\ttemporary\x18[ \x01(\bR\ttemporary\"[\n" +
+	"\ttemporary\x18[ \x01(\bR\ttemporary\x12\x1a\n" +
+	"\bsettings\x18A \x01(\fR\bsettings\"[\n" +
 	"\x10VMSnapshotVolume\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x1b\n" +
 	"\tvolume_id\x18\x02 \x01(\tR\bvolumeId\x12\x16\n" +
-	"\x06volume\x18\x03 \x01(\tR\x06volume\"\x99\x01\n" +
+	"\x06volume\x18\x03 \x01(\tR\x06volume\"\xd2\x01\n" +
 	"\vVMOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\balloc_id\x18\x02 \x01(\tR\aallocId\x120\n" +
-	"\bsnapshot\x18\x03 \x01(\v2\x14.berth.v1.VMSnapshotR\bsnapshot\x12-\n" +
+	"\bsnapshot\x18\x03 \x01(\v2\x14.berth.v1.VMSnapshotR\bsnapshot\x12\x12\n" +
+	"\x04spec\x18\x04 \x01(\fR\x04spec\x12#\n" +
+	"\rspec_revision\x18\x05 \x01(\x04R\fspecRevision\x12-\n" +
 	"\arestore\x18F \x01(\v2\x13.berth.v1.VMRestoreR\arestore\"M\n" +
 	"\tVMRestore\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x18\n" +

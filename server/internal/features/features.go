@@ -64,6 +64,8 @@ type Set struct {
 func New(h *feature.Host, c Config) *Set {
 	machines := metal.NewService(h, c.Cluster)
 	s := &Set{Fleet: fleet.New(h, machines.Controller, c.Plan), Image: image.New(h, c.Images), Storage: storage.New(h), Workload: workload.New(h)}
+	settings := vm.Settings{Host: h}
+	s.Storage.Settings, s.Storage.Volumes.Redefine = settings, settings.Redefine
 	s.OnDemandOVN = network.OnDemand{Host: h, Check: c.OnDemandOVN}
 	s.ClusterBackup = clusterbackup.New(h, c.ClusterBackup)
 	s.Backup = backup.New(h, s.Storage.Volumes, s.Image, s.ClusterBackup)

@@ -17,7 +17,9 @@ import (
 // Service is the storage feature.
 type Service struct {
 	*feature.Host
-	Volumes     *volumes.Manager
+	Volumes *volumes.Manager
+	// Settings must be set before the service is used.
+	Settings    VMSettings
 	volumeLocks volumeLocks
 }
 
@@ -40,6 +42,7 @@ func (a *Service) Feature() feature.Feature {
 		},
 		Loops: map[string]func(context.Context){"volumes": a.RunVolumes},
 		Admission: []feature.Step{
+			{Phase: feature.Inject, On: feature.OpSubmit, Run: addStateVolumes},
 			{Phase: feature.Validate, On: feature.OpSubmit, Run: feature.Refusing(checkVolumeContents)},
 			{Phase: feature.Limit, On: feature.OpAny, Run: checkInstanceVolumes},
 			{Phase: feature.Limit, On: feature.OpSubmit | feature.OpRevert | feature.OpLaunch | feature.OpScale, Run: checkRetainedDisks},

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -10,10 +11,21 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/state"
 )
 
 // A VM's snapshot is on its own disks, which its agent lists, on its volumes, whose records list it, or on both.
 // These methods run on the leader.
+
+// VMSettings saves and restores the settings of VMs of the kind vm. Its methods do nothing for other VMs.
+type VMSettings interface {
+	// Save returns VMSnapshot.settings.
+	Save(view *state.View, vm *volumerules.VM) ([]byte, error)
+	// Revert returns the VM as it would be with the settings of a snapshot, which may be nil.
+	Revert(view *state.View, vm *volumerules.VM, s *berthv1.VolumeSnapshot) *volumerules.VM
+	// Admit returns an error unless the caller could give a result of Revert its settings.
+	Admit(ctx context.Context, vm *volumerules.VM) error
+}
 
 // findVM returns a task as a VM. Its Task is nil if its job version is no longer stored.
 func (a *Service) findVM(ctx context.Context, allocID, task string) (vm *volumerules.VM, name string, err error) {
@@ -87,7 +99,7 @@ func (a *Service) VMSnapshots(ctx context.Context, q *berthv1.ListAllocSnapshots
 		}
 	}
 	for _, part := range parts {
-		r.Snapshots = append(r.Snapshots, vm.Describe(part, named(own, part.GetName())))
+		r.Snapshots = append(r.Snapshots, a.Settings.Revert(a.Store.View(), vm, part).Describe(part, named(own, part.GetName())))
 	}
 	slices.SortStableFunc(r.Snapshots, func(a, b *berthv1.AllocSnapshot) int { return a.GetTime().AsTime().Compare(b.GetTime().AsTime()) })
 	return r, nil
@@ -121,7 +133,11 @@ func (a *Service) SnapshotVM(ctx context.Context, q *berthv1.SnapshotAllocReques
 	if err := a.LimitShare(ctx, vm.Alloc.GetNamespace()); err != nil {
 		return nil, err
 	}
-	if _, err := a.Volumes.SnapshotVM(ctx, vm, q); err != nil {
+	settings, err := a.Settings.Save(a.Store.View(), vm)
+	if err == nil {
+		err = a.Volumes.SnapshotVM(ctx, vm, q, settings)
+	}
+	if err != nil {
 		return nil, err
 	}
 	vm = volumerules.VMOf(a.Store.View(), vm.Alloc, vm.Group, task)
@@ -144,6 +160,9 @@ func (a *Service) RevertVM(ctx context.Context, q *berthv1.RevertAllocRequest) (
 		return nil, err
 	}
 	part := named(vm.Snapshots(), q.GetName())
+	if !q.GetDisksOnly() {
+		vm = a.Settings.Revert(a.Store.View(), vm, part)
+	}
 	var snapshot *berthv1.AllocSnapshot
 	if len(vm.OwnDisks())+len(vm.Volumes) > 0 { // otherwise it is no VM that the servers understand
 		all, err := a.ownSnapshots(ctx, vm, task)
@@ -163,14 +182,25 @@ func (a *Service) RevertVM(ctx context.Context, q *berthv1.RevertAllocRequest) (
 		q = proto.CloneOf(q)
 		_, err = a.request(ctx, &q.AllocId, &q.Task, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Revert{Revert: q}})
 	default:
-		if err = a.checkOperable(vm); err == nil {
-			err = a.Volumes.RevertVM(ctx, vm, q.GetName(), part.GetVm())
-		}
+		err = a.revertVolumes(ctx, vm, part)
 	}
 	if err != nil {
 		return nil, err
 	}
 	return &berthv1.RevertAllocResponse{Warnings: snapshot.GetWarnings()}, nil
+}
+
+func (a *Service) revertVolumes(ctx context.Context, vm *volumerules.VM, part *berthv1.VolumeSnapshot) error {
+	if err := cmp.Or(a.checkOperable(vm), a.Settings.Admit(ctx, vm)); err != nil {
+		return err
+	}
+	if err := a.Volumes.RevertVM(ctx, vm, part.GetName(), part.GetVm()); err != nil || vm.Reverted == nil || vm.Reverted.Spec == nil {
+		return err
+	}
+	if r := a.Settings.Revert(a.Store.View(), vm, part).Reverted; r != nil && r.Spec != nil {
+		return problem.New(problem.Conflict, "name", "the VM's disks were reverted, but not its settings, because the VM or a resource that it uses changed meanwhile").WithRemedy("revert it again")
+	}
+	return nil
 }
 
 // DeleteVMSnapshot serves AllocService.DeleteAllocSnapshot. If it is interrupted, the rest of the snapshot

@@ -219,7 +219,7 @@ func (m *Manager) revertVM(ctx context.Context, order *berthv1.VolumeOrder, memb
 	}
 	d, id, err := m.vmOf(op)
 	if errors.Is(err, errNotRunning) && !slices.ContainsFunc(members, func(x *member) bool { return x.attached != nil }) {
-		return problem.New(problem.Conflict, "", "the VM has exited").WithRemedy("revert it when it has started again")
+		return problem.New(problem.Conflict, "alloc_id", "the VM has exited").WithRemedy("revert it when it has started again")
 	} else if err != nil {
 		return err
 	}
@@ -282,6 +282,9 @@ func (m *Manager) revertMember(ctx context.Context, x *member, alloc string) err
 		return err
 	}
 	defer m.wakeMonitor()
-	_, err = m.join(ctx, x.volume, x.attached.Users[alloc])
+	a, err := m.join(ctx, x.volume, x.attached.Users[alloc])
+	if err == nil {
+		_, err = a.opened(x.attached.Users[alloc]) // writes the key file that the VM opens
+	}
 	return err
 }

@@ -16,18 +16,19 @@ const FloatingLevel = 4
 // floats reports whether the placement may take a volume that is bound to its node to another one.
 func (b *Binding) floats(c *Claimant) bool {
 	v := b.Volume
-	floating, claims := v.GetState().GetFloating(), b.claims(c)
-	if b.s.Alloc(c.Alloc.GetPreviousAlloc()).Stopped() && !Silent(b.s.Node(v.GetNodeId())) { // the volumes of a stopped VM move with it
+	floating, claims := v.GetState().GetFloating() && len(v.GetState().GetSnapshots()) == 0, b.claims(c)
+	previous := b.s.Alloc(c.Alloc.GetPreviousAlloc())
+	if (previous.Stopped() || previous.GetPower().GetMoveTo() != "") && !Silent(b.s.Node(v.GetNodeId())) { // a cold move takes the volumes along
 		floating, claims = true, slices.DeleteFunc(claims, func(x Claim) bool { return x.Alloc.GetId() == c.Ignored })
 	}
-	return floating && v.GetNodeId() != "" && b.copy == nil && !c.Gang && Busy(v) == nil && len(v.GetState().GetSnapshots()) == 0 &&
+	return floating && v.GetNodeId() != "" && b.copy == nil && !c.Gang && Immovable(b.s, v) == nil &&
 		(Pool{Name: v.GetState().GetPool()}).Serves(b.s.Node(v.GetNodeId())) && len(claims) == 0
 }
 
 // Float lets the instance run on any node with space for the volume, if the volume is floating.
 func (b *Binding) Float() {
 	if b.Floating {
-		b.NodeID, b.NeedsMiB, b.copy = "", b.spec.GetSizeMib(), &berthv1.VolumeCopy{Method: berthv1.VolumeCopy_offline}
+		b.NodeID, b.NeedsMiB, b.copy = "", b.spec.GetSizeMib()+snapshotsMiB(b.Volume), &berthv1.VolumeCopy{Method: berthv1.VolumeCopy_offline}
 	}
 }
 

@@ -1,6 +1,7 @@
 package volumerules
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"iter"
@@ -23,6 +24,25 @@ type VM struct {
 	// Parts describes Volumes, in the same order.
 	Volumes []*berthv1.Volume
 	Parts   []*berthv1.VMSnapshotVolume
+	// Reverted is set if Volumes are those that the VM has after a revert of its settings.
+	Reverted *Reverted
+}
+
+// Reverted describes the settings that a revert gives a VM of the kind vm.
+type Reverted struct {
+	// Spec replaces the spec that has Revision. It is nil if nothing changes.
+	Spec     *berthv1.VM
+	Revision uint64
+	// Returning has the IDs of the volumes that are attached again. The VM takes those in the recycle bin back.
+	Returning []string
+	// VMID is VolumeState.vm_id.
+	VMID     string
+	Warnings []string
+}
+
+// Returns reports whether a revert attaches a volume again.
+func (vm *VM) Returns(v *berthv1.Volume) bool {
+	return vm.Reverted != nil && slices.Contains(vm.Reverted.Returning, v.GetState().GetId())
 }
 
 // VMOf returns a task of an allocation as a VM. group is that of the allocation's job version, or nil.
@@ -81,13 +101,54 @@ func VMSnapshotsOn(v *berthv1.Volume) []*berthv1.VolumeSnapshot {
 	return slices.DeleteFunc(slices.Clone(v.GetState().GetSnapshots()), func(s *berthv1.VolumeSnapshot) bool { return s.GetVm() == nil })
 }
 
+// IsFirstPart reports whether a snapshot of a volume is the first part of a VM's snapshot.
+func IsFirstPart(v *berthv1.Volume, s *berthv1.VolumeSnapshot) bool {
+	parts := s.GetVm().GetVolumes()
+	return len(parts) > 0 && parts[0].GetVolumeId() == v.GetState().GetId()
+}
+
+// withDefinitions is like VMSnapshotsOn, but restores the definitions that PackDefinitions has omitted.
+func withDefinitions(v *berthv1.Volume) []*berthv1.VolumeSnapshot {
+	all := VMSnapshotsOn(v)
+	var last []byte
+	for i, s := range all {
+		if len(s.GetVm().GetDefinition()) > 0 {
+			last = s.GetVm().GetDefinition()
+		} else if IsFirstPart(v, s) {
+			all[i] = proto.CloneOf(s)
+			all[i].Vm.Definition = last
+		}
+	}
+	return all
+}
+
+// PackDefinitions omits each definition that equals the one before it, because a record must fit in a log entry.
+func PackDefinitions(v *berthv1.Volume) {
+	var last []byte
+	for _, s := range VMSnapshotsOn(v) {
+		if definition := s.GetVm().GetDefinition(); bytes.Equal(definition, last) {
+			s.Vm.Definition = nil
+		} else if len(definition) > 0 {
+			last = definition
+		}
+	}
+}
+
+// RemoveSnapshot removes a snapshot from a record. Later snapshots keep their definitions.
+func RemoveSnapshot(v *berthv1.Volume, name string) {
+	for _, s := range withDefinitions(v) {
+		SnapshotOf(v, s.GetName()).Vm.Definition = s.GetVm().GetDefinition()
+	}
+	v.State.Snapshots = slices.DeleteFunc(v.State.Snapshots, func(s *berthv1.VolumeSnapshot) bool { return s.GetName() == name })
+	PackDefinitions(v)
+}
+
 // Snapshots returns one part of each of the VM's snapshots, oldest first. It is the part with the definition,
 // if the VM has that volume. A data disk that comes from another job does not bring that job's snapshots.
 func (vm *VM) Snapshots() (all []*berthv1.VolumeSnapshot) {
 	for _, v := range vm.Volumes {
-		for _, s := range VMSnapshotsOn(v) {
-			parts := s.GetVm().GetVolumes()
-			first := len(parts) > 0 && parts[0].GetVolumeId() == v.GetState().GetId()
+		for _, s := range withDefinitions(v) {
+			first := IsFirstPart(v, s)
 			switch i := slices.IndexFunc(all, func(other *berthv1.VolumeSnapshot) bool { return other.GetVm().GetId() == s.GetVm().GetId() }); {
 			case i >= 0 && first:
 				all[i] = s
@@ -165,7 +226,9 @@ func (vm *VM) Describe(part *berthv1.VolumeSnapshot, own *berthv1.AllocSnapshot)
 			}
 		}
 	}
-	if then := taskNamed(Definition(s), s.GetTask()); then != nil &&
+	if vm.Reverted != nil {
+		out.Warnings = append(out.Warnings, vm.Reverted.Warnings...)
+	} else if then := taskNamed(Definition(s), s.GetTask()); then != nil &&
 		(!proto.Equal(then.GetConfig(), vm.Task.GetConfig()) || !proto.Equal(then.GetResources(), vm.Task.GetResources())) {
 		warn("the VM keeps its current settings, which have changed since version %d of job %s", s.GetJobVersion(), s.GetJob())
 	}

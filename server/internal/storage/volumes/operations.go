@@ -197,7 +197,7 @@ func (m *Manager) finish(ctx context.Context, v *berthv1.Volume, s step, result 
 		case action == berthv1.VolumeOperation_snapshot:
 			recordSnapshot(next, op, result.GetSnapshot())
 		case action == berthv1.VolumeOperation_delete_snapshot:
-			x.Snapshots = slices.DeleteFunc(x.Snapshots, func(s *berthv1.VolumeSnapshot) bool { return s.GetName() == op.GetName() })
+			volumerules.RemoveSnapshot(next, op.GetName())
 		default:
 			recordRevert(next, op.GetName())
 		}

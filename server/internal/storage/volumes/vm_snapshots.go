@@ -13,6 +13,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/state"
 )
@@ -20,8 +21,12 @@ import (
 // A VM's snapshot is one snapshot on each of its volumes (docs/adr/0058). One log entry starts an operation
 // on all of them, one order performs it, and one log entry ends it.
 
-// maxVMSnapshots is lower than maxSnapshots, because each holds the VM's definition.
-const maxVMSnapshots = 32
+const (
+	// maxVMSnapshots is lower than maxSnapshots, because each holds the VM's definition.
+	maxVMSnapshots = 32
+	// maxVMRecords limits the bytes of a VM's volume records, which must fit in one log entry with a later operation.
+	maxVMRecords = fsm.MaxEntry * 3 / 4
+)
 
 // updateAll is like update for several volumes, which change in one log entry.
 func (m *Manager) updateAll(ctx context.Context, namespace string, parts []*berthv1.VMSnapshotVolume, edit func(*state.View, []*berthv1.Volume) error) error {
@@ -46,29 +51,36 @@ func (m *Manager) updateAll(ctx context.Context, namespace string, parts []*bert
 	}
 }
 
-// SnapshotVM takes a snapshot of a VM that has volumes.
-func (m *Manager) SnapshotVM(ctx context.Context, vm *volumerules.VM, q *berthv1.SnapshotAllocRequest) (*berthv1.VMSnapshot, error) {
+// SnapshotVM takes a snapshot of a VM that has volumes. settings is VMSnapshot.settings.
+func (m *Manager) SnapshotVM(ctx context.Context, vm *volumerules.VM, q *berthv1.SnapshotAllocRequest, settings []byte) error {
 	name := q.GetName()
 	if err := checkSnapshotName("name", name); err != nil {
-		return nil, err
+		return err
 	}
 	definition, err := proto.MarshalOptions{Deterministic: true}.Marshal(vm.Group)
 	if err != nil {
-		return nil, err
+		return err
+	}
+	if len(definition) > maxVMRecords/2 { // a job can be larger than a volume's record
+		definition = []byte{0} // does not decode, and equals no earlier definition that does
 	}
 	s := &berthv1.VMSnapshot{
 		Id: newSnapshotID(name), Description: q.GetDescription(), Consistent: q.GetConsistent(), Volumes: vm.Parts,
-		Job: vm.Alloc.GetJob(), JobVersion: vm.Alloc.GetJobVersion(), Task: vm.Task.GetName(), Definition: definition,
+		Job: vm.Alloc.GetJob(), JobVersion: vm.Alloc.GetJobVersion(), Task: vm.Task.GetName(), Definition: definition, Settings: settings,
 	}
-	reserved := make([]uint64, len(vm.Volumes))
+	reserved, size := make([]uint64, len(vm.Volumes)), 0
 	for i, v := range vm.Volumes {
+		if size += proto.Size(v) + proto.Size(partOf(s, i)); size > maxVMRecords {
+			return problem.New(problem.Exhausted, "name", "the records of the VM's snapshots have reached the limit of %d KiB", maxVMRecords>>10).
+				WithRemedy("delete a snapshot of the VM or of its volumes")
+		}
 		m.awaitIdle(ctx, v)
 		survey, err := m.surveyVolume(ctx, v)
 		if err != nil {
-			return nil, problem.From(err)
+			return problem.From(err)
 		}
 		if reserved[i] = survey.GetSnapshotMib(); reserved[i] == 0 {
-			return nil, problem.New(problem.Unsupported, "alloc_id", "volume %s is in storage pool %s, which has no snapshots", v.GetName(), v.GetState().GetPool()).
+			return problem.New(problem.Unsupported, "alloc_id", "volume %s is in storage pool %s, which has no snapshots", v.GetName(), v.GetState().GetPool()).
 				WithRemedy("move the volume to another pool, or create a backup")
 		}
 	}
@@ -78,10 +90,10 @@ func (m *Manager) SnapshotVM(ctx context.Context, vm *volumerules.VM, q *berthv1
 		}
 		return &berthv1.VolumeOperation{Action: berthv1.VolumeOperation_snapshot, Name: name, SnapshotId: s.GetId(), ReservedMib: reserved[i]}, nil
 	})
-	if taken := volumerules.SnapshotOf(first, name).GetVm(); err == nil && taken.GetId() == s.GetId() {
-		return taken, nil
+	if err == nil && volumerules.SnapshotOf(first, name).GetVm().GetId() == s.GetId() {
+		return nil
 	}
-	return nil, cmp.Or(noSpaceForVM(err), error(problem.New(problem.Conflict, "name", "snapshot %q was not taken, or was deleted meanwhile", name).WithRemedy("try again")))
+	return cmp.Or(noSpaceForVM(err), error(problem.New(problem.Conflict, "name", "snapshot %q was not taken, or was deleted meanwhile", name).WithRemedy("try again")))
 }
 
 func noSpaceForVM(err error) error {
@@ -94,12 +106,21 @@ func noSpaceForVM(err error) error {
 
 // RevertVM reverts the disks that a VM has in common with a snapshot, and restarts the VM.
 func (m *Manager) RevertVM(ctx context.Context, vm *volumerules.VM, name string, s *berthv1.VMSnapshot) error {
-	s = &berthv1.VMSnapshot{Id: s.GetId(), Task: vm.Task.GetName(), OwnDisks: s.GetOwnDisks(), Volumes: vm.Shared(s)}
-	_, err := m.operateVM(ctx, vm, s, func(view *state.View, _ int, v *berthv1.Volume) (*berthv1.VolumeOperation, error) {
-		if volumerules.SnapshotOf(v, name).GetVm().GetId() != s.GetId() {
+	s = &berthv1.VMSnapshot{Id: s.GetId(), Job: vm.Alloc.GetJob(), Task: vm.Task.GetName(), OwnDisks: s.GetOwnDisks(), Volumes: vm.Shared(s)}
+	_, err := m.operateVM(ctx, vm, s, func(view *state.View, i int, v *berthv1.Volume) (_ *berthv1.VolumeOperation, err error) {
+		if volumerules.SnapshotOf(v, name).GetVm().GetId() != s.GetId() || v.GetStatus() == berthv1.Volume_deleting {
 			return nil, volumerules.NoSnapshot(v, name)
 		}
-		return &berthv1.VolumeOperation{Action: berthv1.VolumeOperation_revert, Name: name}, checkSoleUser(view, v, vm)
+		if x := v.GetState(); vm.Returns(v) && volumerules.Deleted(v) { // if the revert is refused, the VM's controller deletes it again
+			v.Name, x.DeleteTime, x.ExpireTime, x.Vm, x.VmId = volumerules.Name(v), nil, nil, vm.Alloc.GetJob(), vm.Reverted.VMID
+		}
+		op := &berthv1.VMOperation{}
+		if r := vm.Reverted; i == 0 && r != nil && r.Spec != nil {
+			spec := proto.CloneOf(r.Spec)
+			spec.UserData, op.SpecRevision = "", r.Revision
+			op.Spec, err = proto.Marshal(spec)
+		}
+		return &berthv1.VolumeOperation{Action: berthv1.VolumeOperation_revert, Name: name, Vm: op}, cmp.Or(err, checkSoleUser(view, v, vm))
 	})
 	return err
 }
@@ -132,11 +153,15 @@ func (m *Manager) operateVM(ctx context.Context, vm *volumerules.VM, s *berthv1.
 			if err != nil {
 				return err
 			}
-			op.NodeId, op.Vm = vm.Alloc.GetNodeId(), &berthv1.VMOperation{Id: id, AllocId: vm.Alloc.GetId(), Snapshot: partOf(s, i), Restore: op.GetVm().GetRestore()}
+			op.NodeId, op.Vm = vm.Alloc.GetNodeId(), cmp.Or(op.GetVm(), &berthv1.VMOperation{})
+			if op.Vm.Id, op.Vm.AllocId = id, vm.Alloc.GetId(); i == 0 {
+				op.Vm.Snapshot = s
+			}
 			if err := checkOperation(view, v, op); err != nil {
 				return err
 			}
-			if w := volumerules.WriterOf(v, vm.Alloc.GetId()); w == nil || w.GetFenceTime() != nil {
+			unused := vm.Returns(v) && len(v.GetState().GetWriters()) == 0
+			if w := volumerules.WriterOf(v, vm.Alloc.GetId()); !unused && (w == nil || w.GetFenceTime() != nil) {
 				return problem.New(problem.Conflict, "alloc_id", "the VM does not have volume %s open", v.GetName()).WithRemedy("wait until the VM has started")
 			}
 			v.State.Operation = op
@@ -153,7 +178,7 @@ func (m *Manager) operateVM(ctx context.Context, vm *volumerules.VM, s *berthv1.
 // partOf returns a snapshot as its i-th volume stores it.
 func partOf(s *berthv1.VMSnapshot, i int) *berthv1.VMSnapshot {
 	if s = proto.CloneOf(s); i > 0 {
-		s.Definition = nil
+		s.Definition, s.Settings, s.Description = nil, nil, ""
 	}
 	return s
 }
@@ -239,11 +264,20 @@ func (m *Manager) performVM(ctx context.Context, view *state.View, v *berthv1.Vo
 		return 0, err
 	case result.GetUnfinished() != "":
 		return m.failed(ctx, v, stepOperation, errors.New("the revert of its VM is retried: "+result.GetUnfinished()))
+	case err != nil && reverts && problem.From(err).Field == "alloc_id" && mayRestart(view.Alloc(op.GetVm().GetAllocId())):
+		// The node has rebooted. An earlier order may have had the VM's own disks reverted at their next start.
+		return m.failed(ctx, v, stepOperation, errors.New("the revert continues when its VM has started"))
+	case err == nil && len(op.GetVm().GetSpec()) > 0: // before the operation ends, so that the next leader repeats it
+		if err := m.Redefine(ctx, v.GetNamespace(), op.GetVm()); err != nil {
+			return 0, err
+		}
 	case err == nil && !reverts && len(result.GetSnapshots()) != len(parts):
 		err = refused(problem.New(problem.Internal, "", "the agent reported %d snapshots for %d volumes", len(result.GetSnapshots()), len(parts)))
 	}
 	return 0, m.finishVM(ctx, v, result, err)
 }
+
+func mayRestart(a *berthv1.Alloc) bool { return a != nil && a.Wanted() && !a.Terminal() }
 
 // reassignVM is like reassign for the operation of a VM.
 func (m *Manager) reassignVM(ctx context.Context, view *state.View, v *berthv1.Volume) (time.Duration, error) {
@@ -293,6 +327,7 @@ func (m *Manager) finishVM(ctx context.Context, v *berthv1.Volume, result *berth
 				recordRevert(next, own.GetName())
 			default:
 				recordSnapshot(next, own, result.GetSnapshots()[i]).Vm = partOf(s, i)
+				volumerules.PackDefinitions(next)
 			}
 		}
 		return nil

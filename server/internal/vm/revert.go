@@ -1,0 +1,288 @@
+package vm
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/state"
+)
+
+// Settings saves a VM's hardware in its snapshots, and restores it in a revert (docs/adr/0058). It implements
+// storage.VMSettings.
+type Settings struct{ *feature.Host }
+
+// definitionOf returns the resource that declares a VM, if there is one.
+func definitionOf(view *state.View, vm *volumerules.VM) (_ definition, ok bool) {
+	d := load(view.Resource(resource.VM.Ref(vm.Alloc.GetNamespace(), vm.Alloc.GetJob())))
+	return d, d.r != nil && d.r.GetDeleteTime() == nil && taskName(d.resolved.GetId()) == vm.Task.GetName()
+}
+
+// hardware returns the settings that a snapshot saves, with the size's values and the implied disks and network.
+func (d definition) hardware() *berthv1.VM {
+	spec, size := d.spec, d.resources()
+	h := &berthv1.VM{
+		Size: d.resolved.GetSizeName(), Cpus: size.GetCpus(), MemoryMib: size.GetMemoryMib(), Gpus: size.GetGpus(), GpuModel: size.GetGpuModel(),
+		MaxCpus: spec.GetMaxCpus(), MaxMemoryMib: spec.GetMaxMemoryMib(), Os: spec.GetOs(), Firmware: spec.GetFirmware(), Tpm: spec.GetTpm(), Boot: spec.GetBoot(),
+		Networks: d.networks(),
+	}
+	for _, disk := range d.qemuDisks() {
+		block := spec.Disk(disk.GetName())
+		h.Disks = append(h.Disks, &berthv1.VMDisk{Name: disk.GetName(), Volume: block.GetVolume(), ReadOnly: block.GetReadOnly(), Bus: block.GetBus()})
+	}
+	return h
+}
+
+// Save implements storage.VMSettings.
+func (Settings) Save(view *state.View, vm *volumerules.VM) ([]byte, error) {
+	if d, ok := definitionOf(view, vm); ok {
+		return proto.Marshal(d.hardware())
+	}
+	return nil, nil
+}
+
+// reverter builds the spec and the volumes that a VM has after a revert.
+type reverter struct {
+	definition
+	view       *state.View
+	snapshot   *berthv1.VolumeSnapshot
+	then, next *berthv1.VM
+	after      *volumerules.VM
+}
+
+// Revert implements storage.VMSettings.
+func (Settings) Revert(view *state.View, vm *volumerules.VM, s *berthv1.VolumeSnapshot) *volumerules.VM {
+	d, ok := definitionOf(view, vm)
+	then := &berthv1.VM{}
+	if saved := s.GetVm().GetSettings(); !ok || s.GetVm().GetTask() != vm.Task.GetName() || len(saved) == 0 || proto.Unmarshal(saved, then) != nil {
+		return vm
+	}
+	after := &volumerules.VM{Alloc: vm.Alloc, Group: vm.Group, Task: vm.Task, Reverted: &volumerules.Reverted{Revision: d.r.GetSpecRevision(), VMID: d.resolved.GetId()}}
+	x := reverter{d, view, s, then, proto.CloneOf(d.spec), after}
+	x.next.MaxCpus, x.next.MaxMemoryMib = then.GetMaxCpus(), then.GetMaxMemoryMib()
+	x.next.Os, x.next.Firmware, x.next.Tpm, x.next.Boot = then.GetOs(), then.GetFirmware(), then.GetTpm(), then.GetBoot()
+	x.revertSize()
+	x.revertNetworks()
+	x.revertDisks(vm)
+	var changed []string
+	for fields, i := then.ProtoReflect().Descriptor().Fields(), 0; i < fields.Len(); i++ {
+		if f := fields.Get(i); !x.next.ProtoReflect().Get(f).Equal(d.spec.ProtoReflect().Get(f)) {
+			changed = append(changed, strings.TrimSuffix(f.TextName(), "_mib"))
+		}
+	}
+	if len(changed) > 0 {
+		after.Reverted.Spec = x.next
+		x.warn("these settings return to the snapshot's: %s", strings.Join(changed, ", "))
+	}
+	return after
+}
+
+func (x reverter) warn(format string, args ...any) {
+	x.after.Reverted.Warnings = append(x.after.Reverted.Warnings, fmt.Sprintf(format, args...))
+}
+
+// revertSize names the snapshot's size, and overrides the values in which that size now differs.
+func (x reverter) revertSize() {
+	then, next, now := x.then, x.next, x.resources()
+	if now.GetCpus() == then.GetCpus() && now.GetMemoryMib() == then.GetMemoryMib() && now.GetGpus() == then.GetGpus() && now.GetGpuModel() == then.GetGpuModel() {
+		return
+	}
+	base := x.resolved.GetSize()
+	if named := sizeNamed(x.view, then.GetSize()); named != nil && then.GetSize() != x.resolved.GetSizeName() {
+		next.Size, base = then.GetSize(), named
+	}
+	next.Cpus, next.MemoryMib = unless(then.GetCpus(), base.GetCpus()), unless(then.GetMemoryMib(), base.GetMemoryMib())
+	next.Gpus, next.GpuModel = unless(then.GetGpus(), base.GetGpus()), unless(then.GetGpuModel(), base.GetGpuModel())
+}
+
+// unless returns value, or zero if it equals the default.
+func unless[T comparable](value, byDefault T) (zero T) {
+	if value == byDefault {
+		return zero
+	}
+	return value
+}
+
+// revertNetworks keeps the security groups of the remaining networks, so that a revert reopens no port.
+func (x reverter) revertNetworks() {
+	now, then := x.networks(), x.then.GetNetworks()
+	for _, n := range then {
+		if i := slices.IndexFunc(now, func(other *berthv1.VMNetwork) bool { return other.GetName() == n.GetName() }); i >= 0 {
+			n.SecurityGroups = now[i].GetSecurityGroups()
+		}
+	}
+	switch {
+	case slices.EqualFunc(now, then, func(a, b *berthv1.VMNetwork) bool { return proto.Equal(a, b) }):
+	case len(then) == 0 && x.spec.GetPublicIp():
+		x.warn("the VM keeps its networks, which its public IP needs")
+	default:
+		x.next.Networks = then
+	}
+}
+
+// revertDisks removes the disks that were added since the snapshot, and brings back those that were removed.
+func (x reverter) revertDisks(vm *volumerules.VM) {
+	now := x.hardware()
+	x.next.Disks = slices.DeleteFunc(x.next.Disks, func(d *berthv1.VMDisk) bool {
+		removed := x.then.Disk(d.GetName()) == nil
+		if removed {
+			x.warnRemoved(d)
+		}
+		return removed
+	})
+	replaced := map[string]bool{}
+	var returning volumerules.VM
+	for _, then := range x.then.GetDisks() {
+		name, current := then.GetName(), now.Disk(then.GetName())
+		part, v := x.partOf(name)
+		block := cmp.Or(x.next.Disk(name), &berthv1.VMDisk{Name: name})
+		switch {
+		case current != nil && part == nil && current.GetVolume() == then.GetVolume():
+		case current != nil && v != nil && v.GetName() == cmp.Or(current.GetVolume(), x.volumeName(name)):
+		default:
+			if block = x.returning(then, part, v); block == nil {
+				x.warn("disk %s cannot return, because its volume is gone, in use or on another host, or its name is taken", name)
+				continue
+			}
+			if replaced[name] = true; current != nil {
+				x.warnRemoved(current)
+			}
+			if x.warn("disk %s is attached again", name); part != nil {
+				returning.Volumes, returning.Parts = append(returning.Volumes, v), append(returning.Parts, part)
+				x.after.Reverted.Returning = append(x.after.Reverted.Returning, part.GetVolumeId())
+			}
+		}
+		block.Bus = then.GetBus()
+		if i := slices.IndexFunc(x.next.Disks, func(d *berthv1.VMDisk) bool { return d.GetName() == name }); i >= 0 {
+			x.next.Disks[i] = block
+		} else if replaced[name] || block.GetBus() != "" {
+			x.next.Disks = append(x.next.Disks, block)
+		}
+	}
+	for i, p := range vm.Parts {
+		if name := p.GetDisk(); name == "" || x.then.Disk(name) != nil && !replaced[name] {
+			x.after.Volumes, x.after.Parts = append(x.after.Volumes, vm.Volumes[i]), append(x.after.Parts, p)
+		}
+	}
+	x.after.Volumes, x.after.Parts = append(x.after.Volumes, returning.Volumes...), append(x.after.Parts, returning.Parts...)
+}
+
+func (x reverter) warnRemoved(d *berthv1.VMDisk) {
+	if d.GetVolume() != "" {
+		x.warn("disk %s is detached; volume %s keeps its data", d.GetName(), d.GetVolume())
+	} else {
+		x.warn("disk %s goes to the recycle bin, as volume %s", d.GetName(), x.volumeName(d.GetName()))
+	}
+}
+
+// partOf returns a disk's part of the snapshot, which a read-only disk lacks, and its volume if that still exists.
+func (x reverter) partOf(disk string) (*berthv1.VMSnapshotVolume, *berthv1.Volume) {
+	for _, p := range x.snapshot.GetVm().GetVolumes() {
+		if p.GetDisk() == disk {
+			return p, volumerules.VolumeOfPart(x.view, x.r.GetNamespace(), p)
+		}
+	}
+	return nil, nil
+}
+
+// returning returns the block that attaches a disk of the snapshot again, or nil if that is impossible.
+func (x reverter) returning(then *berthv1.VMDisk, part *berthv1.VMSnapshotVolume, v *berthv1.Volume) *berthv1.VMDisk {
+	namespace, own := x.r.GetNamespace(), x.volumeName(then.GetName())
+	block := proto.CloneOf(then)
+	if part != nil {
+		held := volumerules.SnapshotOf(v, x.snapshot.GetName())
+		if held.GetVm().GetId() != x.snapshot.GetVm().GetId() || held.GetMissing() || v.GetStatus() != berthv1.Volume_ready ||
+			len(v.GetState().GetWriters()) > 0 || cmp.Or(v.GetNodeId(), x.after.Alloc.GetNodeId()) != x.after.Alloc.GetNodeId() {
+			return nil
+		}
+		inBin := volumerules.Deleted(v) && then.GetVolume() == "" && volumerules.Find(x.view, namespace, own) == nil
+		if volumerules.Name(v) == own && (inBin || v.GetState().GetVmId() == x.resolved.GetId()) {
+			block.Volume, block.SizeMib, block.Pool, block.Encrypted = "", v.GetSpec().GetSizeMib(), v.GetSpec().GetPool(), v.GetSpec().GetEncrypted()
+			return block
+		}
+		if block.Volume = v.GetName(); volumerules.Deleted(v) {
+			return nil
+		}
+	}
+	if checkAttachable(x.view, namespace, x.r.GetName(), x.view.Node(x.after.Alloc.GetNodeId()), block) != nil {
+		return nil
+	}
+	return block
+}
+
+// Admit implements storage.VMSettings.
+func (s Settings) Admit(ctx context.Context, vm *volumerules.VM) (err error) {
+	if vm.Reverted == nil || vm.Reverted.Spec == nil {
+		return nil
+	}
+	if namespace := vm.Alloc.GetNamespace(); rpc.PermissionsOf(ctx).Allows(acl.Submit, namespace) {
+		_, err = s.Core.SetResource(ctx, &berthv1.SetResourceRequest{
+			Kind: resource.VM.Name, Namespace: namespace, Name: vm.Alloc.GetJob(), Spec: resource.Encode(vm.Reverted.Spec), DryRun: true,
+		})
+	} else {
+		err = problem.New(problem.Denied, "", "the token lacks the capability submit")
+	}
+	if err == nil {
+		return nil
+	}
+	p := problem.From(feature.FirstCause(err))
+	return problem.New(p.Kind, "disks_only", "cannot restore the snapshot's settings: %s", p.Reason).WithRemedy("fix that, or keep the current settings with -disks-only")
+}
+
+// Redefine writes the spec of a revert, unless the VM has changed since the revert began. It returns an error
+// only if the write must be repeated.
+func (s Settings) Redefine(ctx context.Context, namespace string, op *berthv1.VMOperation) error {
+	view, ref := s.Store.View(), resource.VM.Ref(namespace, op.GetSnapshot().GetJob())
+	stored := view.Resource(ref)
+	if stored.GetSpecRevision() != op.GetSpecRevision() {
+		return nil
+	}
+	set, err := revertedSpec(view, stored, op.GetSpec())
+	if err == nil {
+		var result fsm.Result
+		if result, err = s.Proposer(ctx, fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
+			e.Fact = &berthv1.LogEntry_ResourceChanged{ResourceChanged: &berthv1.ResourceChanged{
+				Ref: ref, Check: true, CheckRevision: op.GetSpecRevision(), Change: &berthv1.ResourceChanged_Set{Set: set},
+			}}
+		})); err != nil && problem.KindOf(err) != problem.Invalid {
+			return err
+		}
+		err = cmp.Or(err, result.Err)
+	}
+	if err != nil {
+		s.Log.Warn("a reverted VM keeps its settings", "namespace", namespace, "vm", ref.GetName(), "error", err)
+	}
+	return nil
+}
+
+// revertedSpec resolves VMOperation.spec, which Admit has checked.
+func revertedSpec(view *state.View, stored *berthv1.Resource, encoded []byte) (*berthv1.ResourceSpecSet, error) {
+	spec, next := &berthv1.VM{}, proto.CloneOf(stored)
+	if err := proto.Unmarshal(encoded, spec); err != nil {
+		return nil, err
+	}
+	spec.UserData = resource.VM.Spec(stored).GetUserData()
+	next.Spec = resource.Encode(spec)
+	if _, err := resolve(&feature.Write{View: view, Stored: stored, Next: next}, ""); err != nil {
+		return nil, err
+	}
+	set := &berthv1.ResourceSpecSet{Spec: next.GetSpec(), Resolved: next.GetResolved(), Finalizers: resource.VM.Controllers, ByTenant: stored.GetByTenant()}
+	refs, err := resource.VM.Check(spec)
+	for _, r := range refs {
+		set.References = append(set.References, resource.Lookup(r.Kind).About().Ref(stored.GetNamespace(), r.Name))
+	}
+	return set, err
+}
