@@ -39,6 +39,9 @@ import { NewResource } from "./pages/resource/ResourceEditor";
 import { Kinds, Resources } from "./pages/resource/Resources";
 import { Service, Services } from "./pages/service/Services";
 import { Variables } from "./pages/Variables";
+import { NewVm } from "./pages/vm/NewVm";
+import { Vm } from "./pages/vm/Vm";
+import { Vms } from "./pages/vm/Vms";
 import { Backups } from "./pages/volume/Backups";
 import { Volume } from "./pages/volume/Volume";
 import { Volumes } from "./pages/volume/Volumes";
@@ -56,6 +59,7 @@ const menu: Record<string, [path: string, name: string, capability?: string][]> 
     ["/events", "Events"],
   ],
   Workloads: [
+    ["/vms", "VMs"],
     ["/jobs", "Jobs"],
     ["/packs", "Packs"],
     ["/allocs", "Allocations"],
@@ -185,7 +189,17 @@ function Content() {
         <Route path="/incidents/:id">{({ id }) => <Incident key={id} id={Number(id)} />}</Route>
         <Route path="/machines" component={Machines} />
         <Route path="/machines/:name/:tab?">{({ name, tab }) => <Machine key={name} name={name} tab={tab} />}</Route>
+        <Route path="/vms" component={Vms} />
+        <Route path="/vms/new" component={NewVm} />
+        <Route path="/vms/:namespace/:name/:tab?">
+          {({ namespace, name, tab }) => (
+            <Vm key={`${namespace}/${name}`} namespace={namespace} name={decodeURIComponent(name)} tab={tab} />
+          )}
+        </Route>
         <Route path="/jobs" component={Jobs} />
+        <Route path="/new/vm">
+          <Redirect to="/vms/new" replace />
+        </Route>
         <Route path="/new/:kind?">{({ kind }) => <NewJob key={kind} kind={kind} />}</Route>
         <Route path="/jobs/:namespace/:job/:tab?">
           {({ namespace, job, tab }) => (

@@ -40,6 +40,13 @@ export function duration(d: string | undefined): string {
   return s < 60 ? `${count(s)} s` : s < 3600 ? `${Math.round(s / 60)} min` : `${count(s / 3600)} h`;
 }
 
+/** age formats the time since t. */
+export function age(t: string): string {
+  const minutes = Math.max(0, Math.floor((Date.now() - instant(t)) / 60_000));
+  const hours = Math.floor(minutes / 60);
+  return `${hours < 1 ? `${minutes} min` : hours < 48 ? `${hours} h` : `${Math.floor(hours / 24)} days`} ago`;
+}
+
 export const hostPort = (host: string, port: number | string) => `${host.includes(":") ? `[${host}]` : host}:${port}`;
 
 export const shortId = (id: string) => id.slice(0, 8);

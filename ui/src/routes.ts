@@ -3,6 +3,7 @@ import { useSearchParams } from "wouter";
 const segment = encodeURIComponent;
 
 export const jobUrl = (namespace: string, job: string) => `/jobs/${segment(namespace)}/${segment(job)}`;
+export const vmUrl = (namespace: string, name: string) => `/vms/${segment(namespace)}/${segment(name)}`;
 export const allocUrl = (id: string) => `/allocs/${segment(id)}`;
 export const nodeUrl = (id: string) => `/nodes/${segment(id)}`;
 export const machineUrl = (name: string) => `/machines/${segment(name)}`;
@@ -15,7 +16,7 @@ export const resourceUrl = (r: { kind: string; namespace: string; name: string }
 /** ownerUrl links to the resource "KIND/NAME" that owns a job. */
 export function ownerUrl(namespace: string, owner: string) {
   const [kind = "", name = ""] = owner.split("/");
-  return resourceUrl({ kind, namespace, name });
+  return kind === "vm" ? vmUrl(namespace, name) : resourceUrl({ kind, namespace, name });
 }
 export const incidentUrl = (id: number | string) => `/incidents/${segment(id)}`;
 /** holderUrl links to the incident or the cluster-scoped resource "KIND/NAME" that holds a node. */

@@ -14,6 +14,25 @@ export async function* text(response: Response): AsyncGenerator<string> {
   for (let part = await reader.read(); !part.done; part = await reader.read()) yield part.value;
 }
 
+/** post calls a streaming RPC, and yields its messages. It throws if the stream ends with an error. */
+export async function* post<T>(path: string, body: object): AsyncGenerator<T> {
+  const headers = { "Content-Type": "application/json" };
+  const response = await send(new Request(path, { method: "POST", headers, body: JSON.stringify(body) }));
+  let rest = "";
+  for await (const part of text(response)) {
+    const lines = (rest + part).split("\n");
+    rest = lines.pop() ?? "";
+    for (const line of lines.filter(Boolean)) yield messageOf<T>(line);
+  }
+  if (rest) yield messageOf<T>(rest);
+}
+
+function messageOf<T>(line: string): T {
+  const message = JSON.parse(line) as T & { error?: Api<"Problem"> };
+  if (message.error) throw new ApiError(message.error);
+  return message;
+}
+
 /** download saves content as a file. The generic type keeps the browser from rendering it in this origin. */
 export function download(name: string, content: BlobPart) {
   const href = URL.createObjectURL(new Blob([content], { type: "application/octet-stream" }));

@@ -2,7 +2,7 @@ import { useMutation } from "@tanstack/react-query";
 import { useEffect, useId, useRef, useState, type ComponentProps, type ReactNode } from "react";
 import { queries } from "../api/client";
 import { useCan, type Need } from "../auth/session";
-import { ErrorBox } from "./Load";
+import { ErrorBox, Warnings } from "./Load";
 
 /** Form returns the value of a field. A checkbox is "on" or empty. `all` returns every value with a name. */
 export type Form = ((name: string) => string) & { all: (name: string) => string[] };
@@ -16,10 +16,18 @@ export const formOf = (element?: HTMLFormElement): Form => {
 /** listOf splits a field's value at commas and spaces. */
 export const listOf = (value: string) => value.split(/[\s,]+/).filter(Boolean);
 
-interface Props {
+/** Caution is the result of a run that changed nothing, because the user has yet to accept its warnings. */
+export class Caution {
+  constructor(readonly warnings: string[]) {}
+}
+
+export interface ActionProps {
   label: string;
   need: Need;
-  run: (form: Form) => Promise<unknown>;
+  /** run receives the warnings of its previous Caution, which the user has accepted. */
+  run: (form: Form, accepted: string[]) => Promise<unknown>;
+  /** obstacle disables the action, and explains why. */
+  obstacle?: string | false;
   /** title and children make the action ask first. Destructive actions name what is lost in children. */
   title?: string;
   children?: ReactNode;
@@ -27,41 +35,43 @@ interface Props {
 }
 
 /** Action is a button that changes the cluster. It is disabled without the needed capability. */
-export function Action({ label, need, run, title, children, tone }: Props) {
+export function Action({ label, need, run, obstacle, title, children, tone }: ActionProps) {
   const allowed = useCan()(...need);
   const [open, setOpen] = useState(false);
   const action = useMutation({
-    mutationFn: run,
-    onSettled: (_, error) => {
-      setOpen(Boolean(error));
+    mutationFn: (input: Parameters<typeof run>) => run(...input),
+    onSettled: (outcome, error) => {
+      setOpen(Boolean(error) || outcome instanceof Caution);
       void queries.invalidateQueries();
     },
   });
+  const warnings = action.data instanceof Caution ? action.data.warnings : [];
   const start = () => {
     action.reset();
     if (title) setOpen(true);
-    else action.mutate(formOf());
+    else action.mutate([formOf(), []]);
   };
   return (
     <>
       <button
         className={tone}
-        disabled={!allowed || (action.isPending && !open)}
-        title={allowed ? undefined : `Requires the ${need[0]} capability`}
+        disabled={!allowed || Boolean(obstacle) || (action.isPending && !open)}
+        title={allowed ? obstacle || undefined : `Requires the ${need[0]} capability`}
         onClick={start}
       >
         {label}
       </button>
       {open && (
-        <Dialog title={title ?? label} onClose={() => setOpen(false)} onSubmit={action.mutate}>
+        <Dialog title={title ?? label} onClose={() => setOpen(false)} onSubmit={(form) => action.mutate([form, warnings])}>
           {children}
+<Warnings warnings={warnings} />
           <ErrorBox error={action.error} />
           <div className="row end">
             <button type="button" onClick={() => setOpen(false)}>
               Cancel
             </button>
             <button className={tone === "danger" ? "danger solid" : "primary"} disabled={action.isPending}>
-              {label === "Edit" ? "Save" : label}
+              {warnings.length > 0 ? "Confirm" : label === "Edit" ? "Save" : label}
             </button>
           </div>
         </Dialog>
@@ -110,11 +120,13 @@ export function Field({ label, ...input }: { label: string } & ComponentProps<"i
   );
 }
 
-export function Choice({ label, name, options }: { label: string; name: string; options: Record<string, string> }) {
+type ChoiceProps = { label: string; options: Record<string, string> } & ComponentProps<"select">;
+
+export function Choice({ label, options, ...select }: ChoiceProps) {
   return (
     <label>
       {label}
-      <select name={name}>
+      <select aria-label={label} {...select}>
         {Object.entries(options).map(([value, text]) => (
           <option key={value} value={value}>
             {text}
@@ -122,5 +134,32 @@ export function Choice({ label, name, options }: { label: string; name: string; 
         ))}
       </select>
     </label>
+  );
+}
+
+/** optionsOf returns the options of a Choice whose texts are its values. */
+export const optionsOf = (values: string[]) => Object.fromEntries(values.map((value) => [value, value]));
+
+interface ChecksProps {
+  legend: string;
+  name: string;
+  values: string[];
+  checked?: string[];
+  empty: ReactNode;
+}
+
+/** Checks is a group of checkboxes. It also lists checked values that are not offered, so that an edit keeps them. */
+export function Checks({ legend, name, values, checked = [], empty }: ChecksProps) {
+  const all = [...new Set([...values, ...checked])];
+  return (
+    <fieldset>
+      <legend>{legend}</legend>
+      {all.length === 0 && <small>{empty}</small>}
+      <div className="choices">
+        {all.map((value) => (
+          <Field key={value} label={value} name={name} value={value} type="checkbox" defaultChecked={checked.includes(value)} />
+        ))}
+      </div>
+    </fieldset>
   );
 }

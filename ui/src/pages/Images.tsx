@@ -1,18 +1,21 @@
 import { api, useQuery } from "../api/client";
+import type { Api } from "../api/types";
 import { Action } from "../components/Action";
 import { Badge, Page, Tabs } from "../components/layout";
 import { listOptions, NamespaceFilter, Pager, Search, useList, useNamespace } from "../components/lists";
 import { Load } from "../components/Load";
+import { NamespaceField } from "../components/namespace";
 import { Table } from "../components/Table";
 import { bytes, instant, num, time } from "../format";
+import { CloudImages } from "./CloudImages";
 import { ContainerImages, ImageUses } from "./ContainerImages";
 import { UploadImage } from "./UploadImage";
 
 export function Images({ tab }: { tab?: string }) {
   return (
     <Page title="Images" actions={!tab && <UploadImage />}>
-      <Tabs base="/images" names={["VMs", "Containers", "Running"]} current={tab} />
-      {tab === "containers" ? <ContainerImages /> : tab === "running" ? <ImageUses /> : <VMImages />}
+      <Tabs base="/images" names={["VMs", "Catalogue", "Containers", "Running"]} current={tab} />
+      {tab === "catalogue" ? <CloudImages /> : tab === "containers" ? <ContainerImages /> : tab === "running" ? <ImageUses /> : <VMImages />}
     </Page>
   );
 }
@@ -32,7 +35,7 @@ function VMImages() {
             <Table
               rows={page.images}
               id={(i) => `${i.namespace}/${i.name}@${i.digest}`}
-              empty="No images match. Upload one, or use berth image import."
+              empty="No images match. Upload one, or download one from the catalogue."
               columns={{
                 Name: (i) => (
                   <>
@@ -47,6 +50,8 @@ function VMImages() {
                 Imported: (i) => time(i.import_time),
                 Description: (i) => i.description,
                 Actions: (i) => (
+<div className="row">
+{i.newest && <Publish image={i} />}
                   <Action
                     label="Delete"
                     tone="danger"
@@ -66,6 +71,7 @@ function VMImages() {
                       server. This fails while a job uses it.
                     </p>
                   </Action>
+</div>
                 ),
               }}
               sortBy={{ Name: (i) => i.name, Size: (i) => num(i.size), Imported: (i) => instant(i.import_time) }}
@@ -75,5 +81,26 @@ function VMImages() {
         )}
       </Load>
     </>
+  );
+}
+
+/** Publish shares a namespace's image, or moves a shared image into a namespace. */
+function Publish({ image: { name, namespace } }: { image: Api<"Image"> }) {
+  const move = (body: { namespace: string; shared: boolean }) =>
+    api.POST("/v1/images/{name}/move", { params: { path: { name } }, body });
+  return namespace ? (
+    <Action label="Publish" title={`Publish image ${name}?`} need={["image-write"]} run={() => move({ namespace, shared: true })}>
+      <p>The image leaves namespace {namespace}. Every namespace can then boot it and read its content.</p>
+    </Action>
+  ) : (
+    <Action
+      label="Unpublish"
+      title={`Unpublish image ${name}?`}
+      need={["image-write"]}
+      run={(form) => move({ namespace: form("namespace"), shared: false })}
+    >
+      <p>The image moves into one namespace, and counts against its quota. Other namespaces lose access to it.</p>
+      <NamespaceField capability="image-write" />
+    </Action>
   );
 }

@@ -1,9 +1,10 @@
 import { useEffect, useRef, useState, type RefObject } from "react";
 import { errorOf, token } from "../api/client";
-import { useCan } from "../auth/session";
-import { Action, Choice, Field, type Form } from "../components/Action";
+import { useCan, type Need } from "../auth/session";
+import { Action, Choice, Field, optionsOf, type Form } from "../components/Action";
 import { Meter } from "../components/layout";
 import { useNamespace } from "../components/lists";
+import { useNamespaceChoice } from "../components/namespace";
 import { bytes } from "../format";
 
 /** put uploads a file with XMLHttpRequest, because fetch reports no progress. An abort is not an error. */
@@ -21,10 +22,22 @@ function put(request: XMLHttpRequest, url: string, file: File, onProgress: (sent
   });
 }
 
+/** useImageNeed returns the capability that storing an image needs. */
+export const useImageNeed = (): Need => (useCan()("image-write") ? ["image-write"] : ["image-push", "*"]);
+
+/** ImageOwner is the field "namespace" of a new image. It is empty for a shared image. */
+export function ImageOwner() {
+  const [mayShare, listed] = [useCan()("image-write"), useNamespace()];
+  const { usable, namespace } = useNamespaceChoice(mayShare ? "image-write" : "image-push");
+  const initial = mayShare && listed !== namespace ? "" : namespace;
+  const options = { ...(mayShare && { "": "Shared with all namespaces" }), ...optionsOf(usable) };
+  return <Choice key={initial} label="Namespace" name="namespace" required={!mayShare} options={options} defaultValue={initial} />;
+}
+
 export function UploadImage() {
   const [input, request] = [useRef<HTMLInputElement>(null), useRef<XMLHttpRequest>(null)];
   const [progress, setProgress] = useState<{ sent: number; size: number }>();
-  const [mayShare, selected] = [useCan()("image-write"), useNamespace()];
+  const need = useImageNeed();
   const upload = async (form: Form) => {
     const file = input.current!.files![0]!;
     const query = new URLSearchParams(
@@ -41,7 +54,7 @@ export function UploadImage() {
       label="Upload"
       tone="primary"
       title="Upload an image"
-      need={mayShare ? ["image-write"] : ["image-push", selected]}
+      need={need}
       run={upload}
     >
       <AbortOnClose request={request} />
@@ -54,12 +67,7 @@ export function UploadImage() {
         pattern="[a-z0-9][a-z0-9._\-]*"
         title="Lower-case letters, digits, dots, hyphens and underscores"
       />
-      <Field
-        label="Namespace"
-        name="namespace"
-        defaultValue={selected === "*" ? "" : selected}
-        placeholder={mayShare ? "Empty: shared with all namespaces" : "default"}
-      />
+      <ImageOwner />
       <Choice label="Architecture" name="arch" options={{ "": "Detect, or amd64", amd64: "amd64", arm64: "arm64" }} />
       <Choice
         label="Format"

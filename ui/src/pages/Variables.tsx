@@ -5,6 +5,7 @@ import { Action, Field, type Form } from "../components/Action";
 import { Page } from "../components/layout";
 import { listOptions, NamespaceFilter, Pager, Search, useList, useNamespace } from "../components/lists";
 import { Load } from "../components/Load";
+import { NamespaceField } from "../components/namespace";
 import { Table } from "../components/Table";
 import { instant, time } from "../format";
 
@@ -43,7 +44,7 @@ export function Variables() {
       <Items
         variable={{
           name: "",
-          namespace: namespace === "*" ? "default" : namespace,
+          namespace: "",
           items: { "": "" },
           modify_revision: "0",
         }}
@@ -107,7 +108,7 @@ function Items({ variable }: { variable: Pick<Variable, "name" | "namespace" | "
   return (
     <>
       <Field label="Name" name="name" required readOnly={exists} defaultValue={opened.name} placeholder="app/db" />
-      <Field label="Namespace" name="namespace" required readOnly={exists} defaultValue={opened.namespace} />
+      {exists ? <Field label="Namespace" name="namespace" readOnly value={opened.namespace} /> : <NamespaceField capability="secret-write" />}
       <input type="hidden" name="revision" value={opened.modify_revision} />
       <input type="hidden" name="rows" value={rows.length} />
       {rows.map(([key, value], i) => (

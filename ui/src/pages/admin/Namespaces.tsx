@@ -21,22 +21,23 @@ const amounts = [
   { key: "disk_mib", label: "Disk (MiB)", scale: 1, format: (n?: string) => `${mib(n)} disk` },
   { key: "storage_mib", label: "Volumes (MiB)", scale: 1, format: (n?: string) => `${mib(n)} of volumes` },
   { key: "allocs", label: "Allocations", scale: 1, format: (n?: string) => `${count(n)} allocations` },
+  { key: "best_effort_cpu_milli", label: "Best-effort CPU", scale: 1000, format: (n?: string) => `${milli(n)} best-effort CPU` },
+  { key: "best_effort_memory_mib", label: "Best-effort MiB", scale: 1, format: (n?: string) => `${mib(n)} best-effort memory` },
 ] as const;
 
 const devicesOf = (quota?: Api<"Quota">) =>
   Object.entries(quota?.devices_milli ?? {}).map(([kind, amount]) => `${kind}=${num(amount) / 1000}`);
 
-function quotaOf(form: Form) {
-  const limits = amounts
-    .filter(({ key }) => Number(form(key)) > 0)
-    .map(({ key, scale }) => [key, String(Math.round(Number(form(key)) * scale))] as const);
+function quotaOf(form: Form, stored?: Api<"Quota">) {
+  const shown = amounts.map(({ key, scale }) => [key, String(Math.round(Number(form(key)) * scale))] as const);
+  const limits = { ...stored, ...Object.fromEntries(shown) };
   const devices = listOf(form("devices")).map((item) => {
     const [, kind, amount] = /^(.+)=(\d+(?:\.\d{1,3})?)$/.exec(item) ?? [];
     if (!kind) throw new Error(`The device quota ${item} is not of the form KIND=COUNT, such as gpu=4.`);
     return [kind, String(Math.round(Number(amount) * 1000))] as const;
   });
-  if (limits.length + devices.length === 0) return undefined;
-  return { ...Object.fromEntries(limits), devices_milli: Object.fromEntries(devices) };
+  if (devices.length === 0 && !Object.values(limits).some((amount) => Number(amount) > 0)) return undefined;
+  return { ...limits, devices_milli: Object.fromEntries(devices) };
 }
 
 /** save keeps the fields that the form does not show. The API has no check-and-set for namespaces. */
@@ -46,7 +47,7 @@ async function save(form: Form, stored?: Namespace) {
   const body = {
     ...stored,
     description: form("description"),
-    quota: quotaOf(form),
+    quota: quotaOf(form, stored?.quota),
     allowed_drivers: listOf(form("drivers")),
     weight: Number(form("weight")),
     borrow: Boolean(form("borrow")),
@@ -161,7 +162,7 @@ function Fields({ namespace: n }: { namespace?: Namespace }) {
             type="number"
             min={0}
             step={1 / scale}
-            placeholder="No limit"
+            placeholder={key.startsWith("best_effort") ? "As for other work" : "No limit"}
             defaultValue={num(n?.quota?.[key]) / scale || ""}
           />
         ))}

@@ -9,7 +9,7 @@ import { Empty, Load } from "../../components/Load";
 import { Reconnect } from "../../components/Reconnect";
 import { byIndex, Table } from "../../components/Table";
 import { allocName, shortId, time } from "../../format";
-import { allocUrl, jobUrl, nodeUrl, useParam } from "../../routes";
+import { allocUrl, jobUrl, nodeUrl, ownerUrl, useParam } from "../../routes";
 import { AllocServices, NotReady } from "../service/Instances";
 import { AllocStatus, isActive } from "./Allocs";
 import { Files } from "./Files";
@@ -51,14 +51,23 @@ function Details({ alloc, tab }: { alloc: Api<"Alloc">; tab?: string }) {
     { params },
     { staleTime: Infinity, meta: { polled: true }, placeholderData: (last) => last },
   );
-  const specs = job.data?.groups.find((g) => g.name === alloc.group)?.tasks;
-  const names = alloc.assignment?.tasks.map((t) => t.task) ?? [];
+  const group = job.data?.groups.find((g) => g.name === alloc.group);
+  const specs = group?.tasks;
+  const stoppable = job.data?.type === "service" && !job.data.gang && !group?.gang;
+  const granted = alloc.assignment?.tasks.map((t) => t.task) ?? [];
+  const names = granted.length > 0 ? granted : (specs?.map((t) => t.name) ?? []);
   const [task, setTask] = useParam("task", names[0]);
   const driver = specs?.find((t) => t.name === task)?.driver ?? "exec";
   const link = (id: string) => id && <Link href={allocUrl(id)}>{shortId(id)}</Link>;
   const actions = isActive(alloc) && (
     <>
-      {driver === "qemu" && <Power alloc={alloc} task={task} />}
+      {job.data?.owner.startsWith("vm/") ? (
+        <Link className="button" href={ownerUrl(alloc.namespace, job.data.owner)}>
+          Manage the VM
+        </Link>
+      ) : (
+        driver === "qemu" && <Power alloc={alloc} task={task} stoppable={stoppable} />
+      )}
       <Lifecycle alloc={alloc} />
     </>
   );
@@ -103,7 +112,8 @@ function Details({ alloc, tab }: { alloc: Api<"Alloc">; tab?: string }) {
   );
 }
 
-function Section({ tab, ...props }: TaskProps & { tab: string }) {
+/** Section shows one tab of a task. */
+export function Section({ tab, ...props }: TaskProps & { tab: string }) {
   const { alloc, task } = props;
   const [can, capability] = [useCan(), capabilities[tab]];
   if (capability && !can(capability, alloc.namespace))
@@ -112,6 +122,7 @@ function Section({ tab, ...props }: TaskProps & { tab: string }) {
         This requires the {capability} capability in namespace {alloc.namespace}.
       </Empty>
     );
+  if (alloc.assignment?.stopped && ["screen", "serial", "usage"].includes(tab)) return <Empty>The VM is stopped.</Empty>;
   const path = `/v1/allocs/${alloc.id}`;
   switch (tab) {
     case "logs":
@@ -201,6 +212,7 @@ function Lifecycle({ alloc }: { alloc: Api<"Alloc"> }) {
     <>
       <Action
         label="Restart"
+        obstacle={alloc.power?.off && "The VM is stopped"}
         tone="danger"
         title={`Restart ${name}?`}
         need={need}

@@ -5,10 +5,25 @@ import { Badge, Page } from "../../components/layout";
 import { Filter, listOptions, NamespaceFilter, Pager, Search, useList, useNamespace } from "../../components/lists";
 import { Load } from "../../components/Load";
 import { byId, Table } from "../../components/Table";
-import { allocName, instant, shortId, time } from "../../format";
+import { allocName, instant, num, shortId, time } from "../../format";
 import { allocUrl, nodeUrl } from "../../routes";
 
 export const isActive = (a: Api<"Alloc">) => a.status === "pending" || a.status === "running" || a.status === "unknown";
+
+/** powerState returns "stopping", "stopped", "starting", "rebooting" or "", like Alloc.PowerState in Go. */
+export function powerState(a: Api<"Alloc">): string {
+  const { power, tasks } = a;
+  if (!power || !isActive(a) || a.desired !== "run") return "";
+  const released = a.assignment?.stopped;
+  const live = tasks.filter((t) => t.phase !== "dead");
+  if (power.off) {
+    const halted = tasks.length > 0 && live.every((t) => t.power?.off && t.power.sequence === power.sequence);
+    if (released && halted) return "stopped";
+    return released && !tasks.some((t) => t.start_time) ? "" : "stopping";
+  }
+  if (released || live.some((t) => t.power?.off)) return "starting";
+  return a.status === "running" && live.some((t) => num(t.power?.sequence) < num(power.reboot_sequence)) ? "rebooting" : "";
+}
 
 export function AllocStatus({ alloc }: { alloc: Api<"Alloc"> }) {
   const ended = alloc.desired_reason === "exceeded max_run_time" ? "timed out" : "stopped";
@@ -18,7 +33,7 @@ export function AllocStatus({ alloc }: { alloc: Api<"Alloc"> }) {
     alloc.status === "running" && alloc.tasks.some((t) => t.phase === "waiting" && t.crashes?.last) && "restarting";
   return (
     <span className="row tight">
-      <Badge status={stopped || condition || restarting || alloc.status} />
+      <Badge status={stopped || powerState(alloc) || condition || restarting || alloc.status} />
       {alloc.standby && isActive(alloc) && <Badge status="standby" />}
       {alloc.canary && <Badge status="canary" />}
       {alloc.health === "unhealthy" && <Badge status="unhealthy" />}
@@ -71,7 +86,7 @@ export function AllocList(scope: { namespace: string; job?: string }) {
             }}
             sortBy={{
               Instance: allocName,
-              Status: (a) => a.status,
+              Status: (a) => powerState(a) || a.status,
               Node: (a) => a.node_name,
               Created: (a) => instant(a.create_time),
             }}

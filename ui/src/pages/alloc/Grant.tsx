@@ -26,16 +26,17 @@ function describePort(p: Api<"PortGrant">, nodeAddress?: string): string {
 
 /** Grant lists the exact resources of an allocation. */
 export function Grant({ assignment, nodeAddress }: { assignment?: Api<"Assignment">; nodeAddress?: string }) {
-  const { tasks = [], ports = [], volumes = [], whole_node, best_effort } = assignment ?? {};
+  const { tasks = [], ports = [], volumes = [], whole_node, best_effort, stopped } = assignment ?? {};
   return (
     <div>
+      {stopped && <p>No CPU, memory or devices while the VM is stopped</p>}
       {whole_node && <p>The whole node</p>}
       {best_effort && (
         <p>
           Best effort: {milli(best_effort.cpu_milli)} CPU, {mib(best_effort.memory_mib)}
         </p>
       )}
-      {tasks.map((task) => (
+      {!stopped && tasks.map((task) => (
         <p key={task.task}>
           {tasks.length > 1 && <b>{task.task} </b>}
           {describe(task)}

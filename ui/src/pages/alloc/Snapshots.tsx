@@ -1,12 +1,30 @@
+import type { ReactNode } from "react";
 import { api, polled, useQuery } from "../../api/client";
+import type { Api } from "../../api/types";
 import { Action, Field } from "../../components/Action";
 import { Card } from "../../components/layout";
-import { Load } from "../../components/Load";
+import { Load, Warnings } from "../../components/Load";
 import { Table } from "../../components/Table";
 import { allocName, bytes, time } from "../../format";
 import type { TaskProps } from "./task";
 
-export function Snapshots({ alloc, task }: TaskProps) {
+interface Props extends TaskProps {
+  /** name is what the dialogs call the VM. */
+  name?: string;
+  /** actions returns further buttons for a snapshot. */
+  actions?: (snapshot: Api<"AllocSnapshot">) => ReactNode;
+}
+
+/** contentsOf names what a snapshot covers. */
+function contentsOf({ disks, volumes, memory }: Api<"AllocSnapshot">): string {
+  const parts = [
+    ...disks.map((disk) => `disk ${disk}`),
+    ...volumes.map((v) => (v.disk ? `volume ${v.volume}` : "UEFI and TPM state")),
+  ];
+  return (parts.join(", ") || "disks") + (memory ? " and memory" : "");
+}
+
+export function Snapshots({ alloc, task, name: vm = allocName(alloc), actions }: Props) {
   const [path, need] = [{ alloc_id: alloc.id }, ["storage", alloc.namespace] as const];
   const list = useQuery(
     "get",
@@ -14,22 +32,26 @@ export function Snapshots({ alloc, task }: TaskProps) {
     { params: { path, query: { task } } },
     polled(10_000),
   );
+  const volumes = alloc.assignment?.volumes.map((v) => v.name) ?? [];
+  const running = !alloc.assignment?.stopped;
   const create = (
     <Action
       label="Take snapshot"
       tone="primary"
-      title={`Snapshot of ${allocName(alloc)}`}
+      title={`Snapshot of ${vm}`}
       need={need}
       run={(form) =>
         api.POST("/v1/allocs/{alloc_id}/snapshots", {
           params: { path },
-          body: { task, name: form("name"), description: form("description"), memory: Boolean(form("memory")) },
+          body: { task, name: form("name"), description: form("description"), memory: Boolean(form("memory")), consistent: Boolean(form("consistent")) },
         })
       }
     >
       <Field label="Name" name="name" required />
       <Field label="Description" name="description" />
-      <Field label="Include memory" name="memory" type="checkbox" />
+      {running && volumes.length === 0 && <Field label="Include memory" name="memory" type="checkbox" />}
+      {running && <Field label="Freeze the file systems (needs the guest agent)" name="consistent" type="checkbox" />}
+      <small>The snapshot has all writable disks of the VM at one instant, including those that are volumes.</small>
     </Action>
   );
   return (
@@ -43,26 +65,29 @@ export function Snapshots({ alloc, task }: TaskProps) {
             columns={{
               Name: (s) => s.name,
               Taken: (s) => time(s.time),
-              Contents: (s) => (s.memory ? "disks and memory" : "disks"),
+              Contents: contentsOf,
               Size: (s) => bytes(s.bytes),
-              Description: (s) => s.description,
-              Actions: ({ name, ...s }) => (
+              Description: (s) => (<>{s.description}{s.obstacle && <p className="muted">Cannot revert: {s.obstacle}</p>}</>),
+              Actions: (s) => (
                 <div className="row">
+                  {actions?.(s)}
                   <Action
                     label="Revert"
                     tone="danger"
-                    title={`Revert to ${name}?`}
+                    title={`Revert to ${s.name}?`}
+ obstacle={s.obstacle}
                     need={need}
                     run={(form) =>
                       api.POST("/v1/allocs/{alloc_id}/snapshots/{name}/revert", {
-                        params: { path: { ...path, name } },
+                        params: { path: { ...path, name: s.name } },
                         body: { task, disks_only: Boolean(form("disks_only")) },
                       })
                     }
                   >
                     <p>
-                      Everything that {allocName(alloc)} has written since {time(s.time)} is lost.
+                      This reverts {contentsOf(s)}. Everything that {vm} has written there since {time(s.time)} is lost.
                     </p>
+                    <Warnings warnings={s.warnings} />
                     {s.memory && (
                       <Field
                         label="Boot from the snapshot's disks, without its memory"
@@ -74,11 +99,11 @@ export function Snapshots({ alloc, task }: TaskProps) {
                   <Action
                     label="Delete"
                     tone="danger"
-                    title={`Delete snapshot ${name}?`}
+                    title={`Delete snapshot ${s.name}?`}
                     need={need}
                     run={() =>
                       api.DELETE("/v1/allocs/{alloc_id}/snapshots/{name}", {
-                        params: { path: { ...path, name }, query: { task } },
+                        params: { path: { ...path, name: s.name }, query: { task } },
                       })
                     }
                   >

@@ -1,41 +1,97 @@
 import { useLocation } from "wouter";
 import { api, result } from "../../api/client";
 import type { Api } from "../../api/types";
-import { Action, Field } from "../../components/Action";
+import type { Need } from "../../auth/session";
+import { Action, Field, type Form } from "../../components/Action";
 import { Meter } from "../../components/layout";
 import { allocName, bytes } from "../../format";
 import { allocUrl } from "../../routes";
 import type { TaskProps } from "./task";
 
-export function Power({ alloc, task }: TaskProps) {
-  const [, navigate] = useLocation();
-  const [params, name, need] = [
-    { path: { alloc_id: alloc.id } },
-    allocName(alloc),
-    ["lifecycle", alloc.namespace] as const,
-  ];
-  const control = (action: string) => () =>
-    api.POST("/v1/allocs/{alloc_id}/control", { params, body: { task, action } });
-  const migrate = async (node_id: string) => {
-    const successor = await result(api.POST("/v1/allocs/{alloc_id}/migrate", { params, body: { node_id } }));
-    navigate(allocUrl(successor.alloc_id));
-  };
-  const paused = ["paused", "suspended"].includes(alloc.tasks.find((t) => t.task === task)?.condition ?? "");
+export type PowerAction = "start" | "stop" | "reboot";
+
+export const powerAlloc = (alloc_id: string, action: PowerAction, force = false) =>
+  api.POST("/v1/allocs/{alloc_id}/power", { params: { path: { alloc_id } }, body: { action, force } });
+
+interface PowerProps {
+  /** name is what the dialogs call the VMs. */
+  name: string;
+  need: Need;
+  actions: PowerAction[];
+  obstacle?: string | false;
+  run: (action: PowerAction, force: boolean) => Promise<unknown>;
+}
+
+export function PowerActions({ name, actions, run, ...common }: PowerProps) {
+  const force = <Field label="Cut the power immediately. Unsaved data is lost" name="force" type="checkbox" />;
+  const forced = (action: PowerAction) => (form: Form) => run(action, Boolean(form("force")));
   return (
     <>
-      <Action label={paused ? "Resume" : "Pause"} need={need} run={control(paused ? "resume" : "pause")} />
-      <Action label="Migrate" title={`Live-migrate ${name}`} need={need} run={(form) => migrate(form("node"))}>
-        <Field label="Destination node" name="node" placeholder="The best fit" />
-      </Action>
-      <Action label="Shut down" tone="danger" title={`Shut down ${name}?`} need={need} run={control("powerdown")}>
-        <p>
-          This presses the VM's power button, and its services stop. The job's restart policy decides whether it starts
-          again.
-        </p>
-      </Action>
-      <Action label="Reset" tone="danger" title={`Reset ${name}?`} need={need} run={control("reset")}>
-        <p>The VM reboots without shutting down. Its memory and any data that it has not written to disk are lost.</p>
-      </Action>
+      {actions.includes("start") && <Action {...common} label="Start" run={() => run("start", false)} />}
+      {actions.includes("stop") && (
+        <Action {...common} label="Stop" tone="danger" title={`Stop ${name}?`} run={forced("stop")}>
+          <p>A stopped VM keeps its disks and addresses, and releases its CPU and memory. It stays off until you start it.</p>
+          {force}
+        </Action>
+      )}
+      {actions.includes("reboot") && (
+        <Action {...common} label="Reboot" tone="danger" title={`Reboot ${name}?`} run={forced("reboot")}>
+          <p>The guest shuts down and starts again. Its memory and open connections are lost.</p>
+          {force}
+        </Action>
+      )}
+    </>
+  );
+}
+
+const control = ({ alloc, task }: TaskProps, action: string) => () =>
+  api.POST("/v1/allocs/{alloc_id}/control", { params: { path: { alloc_id: alloc.id } }, body: { task, action } });
+
+export function Pause(props: TaskProps) {
+  const { alloc, task } = props;
+  if (alloc.power?.off) return null;
+  const paused = ["paused", "suspended"].includes(alloc.tasks.find((t) => t.task === task)?.condition ?? "");
+  return <Action label={paused ? "Resume" : "Pause"} need={["lifecycle", alloc.namespace]} run={control(props, paused ? "resume" : "pause")} />;
+}
+
+export function Migrate({ alloc, name, onStart }: { alloc: Api<"Alloc">; name: string; onStart?: (successor: string) => void }) {
+  const migrate = async (form: Form) => {
+    const params = { path: { alloc_id: alloc.id } };
+    const successor = await result(api.POST("/v1/allocs/{alloc_id}/migrate", { params, body: { node_id: form("node") } }));
+    onStart?.(successor.alloc_id);
+  };
+  const title = alloc.power?.off ? `Move the stopped VM ${name}` : `Live-migrate ${name}`;
+  return (
+    <Action label="Migrate" title={title} need={["lifecycle", alloc.namespace]} run={migrate}>
+      <Field label="Destination node" name="node" placeholder="The best fit" />
+    </Action>
+  );
+}
+
+/** Power has the VM actions of an allocation's page. Only the VMs of service jobs without gangs are stoppable. */
+export function Power({ stoppable, ...props }: TaskProps & { stoppable: boolean }) {
+  const [, navigate] = useLocation();
+  const { alloc } = props;
+  const [name, need, off] = [allocName(alloc), ["lifecycle", alloc.namespace] as const, alloc.power?.off];
+  return (
+    <>
+      <Pause {...props} />
+      <Migrate alloc={alloc} name={name} onStart={(id) => id && navigate(allocUrl(id))} />
+      {stoppable ? (
+        <PowerActions name={name} need={need} actions={off ? ["start"] : ["stop", "reboot"]} run={(action, force) => powerAlloc(alloc.id, action, force)} />
+      ) : (
+        <Action label="Shut down" tone="danger" title={`Shut down ${name}?`} need={need} run={control(props, "powerdown")}>
+          <p>
+            This presses the VM's power button, and its services stop. The job's restart policy decides whether it starts
+            again.
+          </p>
+        </Action>
+      )}
+      {!off && (
+        <Action label="Reset" tone="danger" title={`Reset ${name}?`} need={need} run={control(props, "reset")}>
+          <p>The VM reboots without shutting down. Its memory and any data that it has not written to disk are lost.</p>
+        </Action>
+      )}
     </>
   );
 }

@@ -22,9 +22,11 @@ export const stateOf = (job: { health?: Health; status: string; stopped: boolean
 export const isFailing = (health?: Health) => toneOf(health?.state ?? "") === "bad" || health?.state === "degraded";
 
 export function Ready({ health }: { health?: Health }) {
-  if (!health?.desired && !health?.standby) return null;
+  if (!health?.desired && !health?.standby && !health?.stopped) return null;
+  if (!health.desired && health.stopped) return <small>{health.stopped} stopped</small>;
+  const stopped = health.stopped > 0 ? `, ${health.stopped} stopped` : "";
   const standby = health.standby > 0 ? `, ${health.standby} on standby` : "";
-  const label = `${health.ready} of ${health.desired} ${health.state === "complete" ? "done" : "ready"}${standby}`;
+  const label = `${health.ready} of ${health.desired} ${health.state === "complete" ? "done" : "ready"}${standby}${stopped}`;
   return <Meter used={health.ready} total={health.desired} label={label} />;
 }
 

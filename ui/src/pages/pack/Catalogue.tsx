@@ -1,10 +1,10 @@
-import { useState } from "react";
 import { Link, useLocation } from "wouter";
 import { useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
 import { Field, type Form } from "../../components/Action";
 import { Card, Page } from "../../components/layout";
 import { Empty, Load } from "../../components/Load";
+import { NamespaceChoice, useNamespaceChoice } from "../../components/namespace";
 import { byName, Table } from "../../components/Table";
 import { packUrl } from "../../routes";
 import { Progress, useOperation } from "./operation";
@@ -57,9 +57,8 @@ export const Readme = ({ info }: { info: Api<"PackInfo"> }) =>
 function Install({ info }: { info: Api<"PackInfo"> }) {
   const operation = useOperation();
   const [, navigate] = useLocation();
-  const namespaces = useQuery("get", "/v1/namespaces").data?.namespaces.map((n) => n.name) ?? [];
-  const [chosen, choose] = useState("");
-  const namespace = chosen || (namespaces.includes("default") ? "default" : (namespaces[0] ?? "default"));
+  const choice = useNamespaceChoice("submit");
+  const { namespace } = choice;
   const install = async (inputs: Inputs, form: Form) => {
     const [name, page] = [form("name"), location.pathname];
     const done = await operation.run(name, "change", {
@@ -75,14 +74,7 @@ function Install({ info }: { info: Api<"PackInfo"> }) {
       <p>{info.manifest?.description}</p>
       <Values info={info} namespace={namespace} busy={operation.running} onSubmit={(...args) => void install(...args)}>
         <Field label="Name" name="name" required />
-        <label>
-          Namespace
-          <select value={namespace} onChange={(e) => choose(e.target.value)}>
-            {namespaces.map((name) => (
-              <option key={name}>{name}</option>
-            ))}
-          </select>
-        </label>
+        <NamespaceChoice choice={choice} />
       </Values>
       <Progress operation={operation} />
       <Readme info={info} />

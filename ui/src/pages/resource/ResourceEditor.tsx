@@ -10,7 +10,8 @@ import { DraftNotice, useDraft } from "../../components/draft";
 import { Card, Page } from "../../components/layout";
 import { Editor } from "../../components/lazy";
 import { Empty, ErrorBox, Loading } from "../../components/Load";
-import { resourceUrl, useParam } from "../../routes";
+import { NamespaceChoice, useNamespaceChoice } from "../../components/namespace";
+import { resourceUrl } from "../../routes";
 import { FieldReference } from "./FieldReference";
 import { needOf, toJson, type Kind } from "./kind";
 
@@ -42,8 +43,8 @@ export function ResourceEditor({ kind, stored }: { kind: Kind; stored?: Api<"Res
     toJson((stored ?? { spec: kind.example }).spec),
   );
   const [name, setName] = useState(stored?.name ?? kind.fixed_name);
-  const [listed] = useParam("namespace", "default");
-  const [namespace, setNamespace] = useState(stored?.namespace ?? listed);
+  const choice = useNamespaceChoice(kind.write_capability);
+  const namespace = stored?.namespace ?? choice.namespace;
   const revision = stored?.spec_revision ?? "0";
   const put = (dry_run: boolean) => {
     const scope = kind.scope === "namespace" && { namespace };
@@ -74,15 +75,13 @@ export function ResourceEditor({ kind, stored }: { kind: Kind; stored?: Api<"Res
               readOnly={Boolean(kind.fixed_name)}
               onChange={(e) => setName(e.target.value)}
             />
-            {kind.scope === "namespace" && (
-              <Field label="Namespace" value={namespace} onChange={(e) => setNamespace(e.target.value)} />
-            )}
+            {kind.scope === "namespace" && <NamespaceChoice choice={choice} />}
           </div>
         )}
         <div className="row">
           <button
             className={reviewed ? "" : "primary"}
-            disabled={!allowed || !name || review.isPending}
+            disabled={!allowed || !name || (kind.scope === "namespace" && !namespace) || review.isPending}
             onClick={() => review.mutate(inputs)}
           >
             Review

@@ -43,7 +43,7 @@ export function Resources({ kind }: { kind: Kind }) {
   const list = useQuery("get", "/v1/resources/{kind}", { params }, listOptions);
   const creatable = !kind.managed_by && !(kind.fixed_name && list.data?.resources.length);
   const create = useCan()(...needOf(kind.write_capability, namespace)) && creatable && (
-    <Link className="button primary" href={`${kindUrl(kind.name)}/new${location.search}`}>
+    <Link className="button primary" href={`${kind.name === "vm" ? "/vms" : kindUrl(kind.name)}/new${location.search}`}>
       Create
     </Link>
   );

@@ -5,6 +5,7 @@ import { Action, Choice, Field } from "../../components/Action";
 import { Badge, Page } from "../../components/layout";
 import { listOptions, NamespaceFilter, Pager, Search, useList, useNamespace } from "../../components/lists";
 import { Load } from "../../components/Load";
+import { NamespaceField } from "../../components/namespace";
 import { Table } from "../../components/Table";
 import { mib } from "../../format";
 import { nodeUrl, volumeUrl } from "../../routes";
@@ -38,7 +39,7 @@ export function Volumes() {
       }}
     >
       <Field label="Name" name="name" required />
-      <Field label="Namespace" name="namespace" required defaultValue={namespace === "*" ? "default" : namespace} />
+      <NamespaceField capability="storage" />
       <Field label="Size in MiB" name="size" type="number" min={1} placeholder="Empty: a directory without a limit" />
       <Field label="Pool" name="pool" placeholder="local" />
       <Choice label="Content" name="content" options={{ filesystem: "Filesystem for tasks", disk: "Disk for VMs" }} />

@@ -1,0 +1,30 @@
+import { useState } from "react";
+import { useQuery } from "../api/client";
+import { clusterCapabilities, useCan } from "../auth/session";
+import { Choice, optionsOf } from "./Action";
+import { useNamespace } from "./lists";
+
+/**
+ * useNamespaceChoice holds the namespace of a form, which is one in which the user has a capability. It prefers the
+ * namespace of the page's filter, and then "default". It is empty while loading, and if no namespace is usable.
+ */
+export function useNamespaceChoice(capability: string) {
+  const [can, listed] = [useCan(), useNamespace()];
+  const [chosen, choose] = useState("");
+  const query = useQuery("get", "/v1/namespaces", { params: { query: { page_size: 10_000 } } });
+  const allowed = (name: string) => (clusterCapabilities.includes(capability) ? can(capability) : can(capability, name));
+  const usable = query.data?.namespaces.map((n) => n.name).filter(allowed) ?? [];
+  const namespace = [chosen, listed, "default"].find((name) => usable.includes(name)) ?? usable[0] ?? "";
+  return { namespace, usable, choose, query };
+}
+
+export type Namespaces = ReturnType<typeof useNamespaceChoice>;
+
+export const NamespaceChoice = ({ choice: { namespace, usable, choose } }: { choice: Namespaces }) => (
+  <Choice label="Namespace" name="namespace" required options={optionsOf(usable)} value={namespace} onChange={(e) => choose(e.target.value)} />
+);
+
+/** NamespaceField is the field "namespace" of a form whose other fields do not depend on it. */
+export const NamespaceField = ({ capability }: { capability: string }) => (
+  <NamespaceChoice choice={useNamespaceChoice(capability)} />
+);

@@ -1,0 +1,198 @@
+import { useState } from "react";
+import { polled, useQuery } from "../../api/client";
+import type { Api } from "../../api/types";
+import { useCan } from "../../auth/session";
+import { Action, Choice, Field, optionsOf, type Form } from "../../components/Action";
+import { Badge, Card, Facts } from "../../components/layout";
+import { Empty, Load, Warnings } from "../../components/Load";
+import { useProgress } from "../../components/progress";
+import { byId, byName, Table } from "../../components/Table";
+import { bytes, sum, time } from "../../format";
+import { EditAction, NameField, useNames } from "./fields";
+import { backupPath, edit, unplaced, type VmProps } from "./model";
+
+type BackupProps = VmProps & { backup: Api<"Backup"> };
+
+export function VmBackups({ vm }: VmProps) {
+  const allowed = useCan()("storage", vm.namespace);
+  return (
+    <>
+      <Schedule vm={vm} />
+      {!allowed ? (
+        <Empty>Listing backups requires the storage capability in namespace {vm.namespace}.</Empty>
+      ) : vm.alloc_id ? (
+        <List vm={vm} />
+      ) : (
+        <Empty>{unplaced(vm)}. Its backups are on the Backups page.</Empty>
+      )}
+    </>
+  );
+}
+
+const retention = { keep: "Newest", hourly: "Hourly", daily: "Daily", weekly: "Weekly" } as const;
+const periods = Object.keys(retention) as (keyof typeof retention)[];
+
+function Schedule({ vm }: VmProps) {
+  const policy = vm.backup;
+  const change = (form: Form) => ({
+    backup: { ...policy, target: form("target"), schedule: form("schedule").trim(), ...Object.fromEntries(periods.map((key) => [key, Number(form(key))])) },
+  });
+  const actions = (
+    <>
+      <EditAction vm={vm} label="Edit" title={`Backup settings of ${vm.name}`} change={change}>
+        <ScheduleFields vm={vm} />
+      </EditAction>
+      {policy && (
+        <EditAction vm={vm} label="Remove" tone="danger" title={`Remove the backup settings of ${vm.name}?`} change={() => ({ backup: {} })}>
+          <p>Scheduled backups stop. Existing backups remain.</p>
+        </EditAction>
+      )}
+    </>
+  );
+  return (
+    <Card title="Schedule" actions={actions}>
+      <Facts
+        facts={{
+          "Schedule (UTC)": policy?.schedule || "on demand",
+          Target: policy?.target,
+          Keeps: policy && periods.flatMap((key) => (policy[key] ? `${policy[key]} ${retention[key].toLowerCase()}` : [])).join(", "),
+        }}
+      />
+      {vm.backup_error && <p className="notice bad">The last backup: {vm.backup_error}</p>}
+    </Card>
+  );
+}
+
+function ScheduleFields({ vm: { backup: policy } }: VmProps) {
+  const names = [...(policy ? [policy.target] : []), ...useNames("backup_target", "")];
+  const initial = policy?.target ?? names.find((name) => name === "default");
+  return (
+    <>
+      <Choice key={initial} label="Target" name="target" required options={optionsOf(names)} defaultValue={initial} />
+      {names.length === 0 && <small>The cluster has no backup target. An operator creates one.</small>}
+      <Field label="Schedule (cron, in UTC)" name="schedule" placeholder="Only on demand" defaultValue={policy ? policy.schedule : "0 2 * * *"} />
+      <fieldset className="tiles">
+        <legend>Backups to keep</legend>
+        {periods.map((key) => (
+          <Field key={key} label={retention[key]} name={key} type="number" required min={key === "keep" ? 1 : 0} defaultValue={policy?.[key] ?? (key === "keep" ? 7 : 0)} />
+        ))}
+      </fieldset>
+    </>
+  );
+}
+
+function List({ vm }: VmProps) {
+  // Each listing reads the backup target.
+  const list = useQuery("get", "/v1/backups", { params: { query: { alloc_id: vm.alloc_id, task: vm.task } } }, polled(300_000));
+  const { stream, meter } = useProgress();
+  const [omitted, setOmitted] = useState<string[]>([]);
+  const create = async (form: Form) => {
+    const body = { task: vm.task, full: Boolean(form("full")), consistent: Boolean(form("consistent")) };
+    const last = await stream<Api<"CopyFrame">>(backupPath(vm), body);
+    setOmitted(last?.backup?.omitted_disks ?? []);
+  };
+  const action = (
+    <Action label="Back up" tone="primary" title={`Back up ${vm.name}`} need={["storage", vm.namespace]} run={create}>
+      <Field label="Read all blocks, not only the changed ones" name="full" type="checkbox" />
+      {vm.state === "running" && <Field label="Freeze the file systems (needs the guest agent)" name="consistent" type="checkbox" />}
+      {meter}
+    </Action>
+  );
+  return (
+    <Card title="Backups" actions={action}>
+      <Warnings warnings={omitted.map((disk) => `The new backup omits disk ${disk}. Volumes need a backup target and an upgraded agent.`)} />
+      <Load query={list}>
+        {({ backups }) => (
+          <Table
+            rows={backups.toReversed()}
+            id={byId}
+            empty="The VM has no backups."
+            columns={{
+              ID: byId,
+              Taken: (b) => time(b.time),
+              Disks: (b) => b.disks.map(byName).join(", "),
+              Stored: (b) => bytes(sum(b.disks, (d) => d.size)),
+              Notes: (b) =>
+                b.broken ? (
+                  <>
+                    <Badge status="failed" /> {b.broken}
+                  </>
+                ) : (
+                  [b.parent ? "incremental" : "full", b.consistent && "frozen", b.other_vm && "of an earlier VM with this name"].filter(Boolean).join(", ")
+                ),
+              Actions: (b) => (
+                <div className="row">
+                  <Restore vm={vm} backup={b} />
+                  {b.disks.some((d) => d.restore) && <AttachDisk vm={vm} backup={b} />}
+                  <Verify vm={vm} backup={b} />
+                </div>
+              ),
+            }}
+          />
+        )}
+      </Load>
+    </Card>
+  );
+}
+
+const refOf = ({ vm, backup }: BackupProps) => ({ alloc_id: vm.alloc_id, task: vm.task, id: backup.id });
+
+function Restore({ vm, backup }: BackupProps) {
+  const { stream, meter } = useProgress();
+  return (
+    <Action
+      label="Restore"
+      tone="danger"
+      title={`Restore ${vm.name} from backup ${backup.id}?`}
+      need={["storage", vm.namespace]}
+      obstacle={backup.broken}
+      run={() => stream(`/v1/allocs/${vm.alloc_id}/restore`, { task: vm.task, id: backup.id })}
+    >
+      <p>
+        This overwrites {backup.disks.map(byName).join(", ")}. Everything that the VM has written there since {time(backup.time)} is lost. A running VM restarts.
+      </p>
+      {backup.other_vm && <Warnings warnings={["The backup is of an earlier VM with the same name."]} />}
+      {meter}
+    </Action>
+  );
+}
+
+/** AttachDisk restores one disk as a volume, and attaches it read-only. */
+function AttachDisk(props: BackupProps) {
+  const { vm, backup } = props;
+  const { stream, meter } = useProgress();
+  const run = async (form: Form) => {
+    const volume = form("volume");
+    // Repeating the restore is harmless, so a failed attachment can be retried.
+    await stream("/v1/backups/volumes", { backup: refOf(props), volumes: { [form("disk")]: volume }, unscheduled: true });
+    await edit(vm, { add_disks: [{ name: form("name"), volume, read_only: true }] });
+  };
+  return (
+    <Action label="Recover files" title={`Attach a disk of backup ${backup.id}`} need={["storage", vm.namespace]} obstacle={backup.broken} run={run}>
+      <p>
+        The disk is restored as a new volume, and attached read-only. Mount it in the guest with <code>-o ro,noload</code> for ext4 or <code>-o ro,norecovery,nouuid</code> for XFS. Detach and delete the volume afterwards.
+      </p>
+      <Choice label="Disk" name="disk" options={optionsOf(backup.disks.filter((d) => d.restore).map(byName))} />
+      <NameField label="Name of the new volume" name="volume" defaultValue={`${vm.job}-recovery`} />
+      <NameField label="Name of the new disk" defaultValue="recovery" />
+      {meter}
+    </Action>
+  );
+}
+
+function Verify(props: BackupProps) {
+  const { stream, meter } = useProgress();
+  const [intact, setIntact] = useState(false);
+  const run = async () => {
+    setIntact(false);
+    await stream("/v1/backups/verify", refOf(props));
+    setIntact(true);
+  };
+  return (
+    <>
+      <Action label="Verify" need={["storage", props.vm.namespace]} run={run} />
+      {meter}
+      {intact && <Badge status="ok" />}
+    </>
+  );
+}

@@ -1,0 +1,221 @@
+import { useMutation } from "@tanstack/react-query";
+import { useState, type ReactNode } from "react";
+import { Link, useLocation } from "wouter";
+import { api } from "../../api/client";
+import { useCan } from "../../auth/session";
+import { Checks, Choice, Field, formOf, optionsOf, type Form } from "../../components/Action";
+import { Card, Page } from "../../components/layout";
+import { Empty, ErrorBox, Load } from "../../components/Load";
+import { NamespaceChoice, useNamespaceChoice, type Namespaces } from "../../components/namespace";
+import { useProgress } from "../../components/progress";
+import { vmUrl } from "../../routes";
+import { downloadPath, useCloudImages } from "../CloudImages";
+import { DiskFields, diskFrom, GibField, NameField, NetworkFields, networkFrom, PoolField, SizeFields, sizeFrom, useImages, useNames } from "./fields";
+import { createResource, fromGib } from "./model";
+
+export function NewVm() {
+  const choice = useNamespaceChoice("submit");
+  return (
+    <Page title="Create a VM">
+      <Load query={choice.query}>
+        {() => (choice.namespace ? <VmForm choice={choice} /> : <Empty>Creating a VM requires the submit capability in a namespace.</Empty>)}
+      </Load>
+    </Page>
+  );
+}
+
+/** withoutDefaults omits empty values, so that the stored spec has only what the user chose. */
+const withoutDefaults = (spec: object) =>
+  JSON.parse(JSON.stringify(spec, (_, value: unknown) => (Array.isArray(value) && value.length === 0 ? undefined : value || undefined))) as object;
+
+function specOf(form: Form, keys: string[]) {
+  const root = { size_mib: fromGib(form("root.size")), pool: form("root.pool"), encrypted: Boolean(form("root.encrypted")) };
+  const texts = ["image", "iso", "driver_iso", "os", "firmware", "user", "user_data"];
+  const flags = ["public_ip", "tpm", "protected"];
+  return withoutDefaults({
+    ...Object.fromEntries(texts.map((name) => [name, form(name)])),
+    ...Object.fromEntries(flags.map((name) => [name, Boolean(form(name))])),
+    ...sizeFrom(form),
+    disks: [...(Object.values(root).some(Boolean) ? [{ name: "root", ...root }] : []), ...form.all("disk").map((at) => diskFrom(form, at))],
+    networks: form.all("network").map((at) => networkFrom(form, at)),
+    ssh_keys: keys,
+  });
+}
+
+function VmForm({ choice }: { choice: Namespaces }) {
+  const [, navigate] = useLocation();
+  const { namespace } = choice;
+  const { stream, meter } = useProgress();
+  const stored = useImages(namespace).disks;
+  const create = useMutation({
+    mutationFn: async (form: Form) => {
+      const [name, image, key] = [form("name"), form("image"), form("key").trim()];
+      const keyName = form("key_name") || name;
+      if (image && !stored.includes(image)) await stream(downloadPath(image), { namespace });
+      if (key) await createResource("ssh_key", namespace, keyName, { public_key: key });
+      try {
+        await createResource("vm", namespace, name, specOf(form, [...form.all("keys"), ...(key ? [keyName] : [])]));
+      } catch (error) {
+        const params = { path: { kind: "ssh_key", name: keyName }, query: { namespace } };
+        if (key) await api.DELETE("/v1/resources/{kind}/{name}", { params }).catch(() => undefined); // report the first error
+        throw error;
+      }
+      return vmUrl(namespace, name);
+    },
+  });
+  return (
+    <form
+      className="stack narrow"
+      onSubmit={(event) => {
+        event.preventDefault();
+        create.mutate(formOf(event.currentTarget), { onSuccess: (url) => navigate(url) });
+      }}
+    >
+      <Card title="Basics">
+        <div className="tiles">
+          <NameField autoFocus />
+          <NamespaceChoice choice={choice} />
+        </div>
+        <Source key={namespace} namespace={namespace} />
+        <SizeFields />
+      </Card>
+      <Card title="Disks">
+        <div className="tiles">
+          <GibField label="Root disk size (GiB)" name="root.size" placeholder="Default for the image" />
+          <PoolField label="Root disk pool" name="root.pool" fallback="Default" />
+        </div>
+        <Field label="Encrypt the root disk" name="root.encrypted" type="checkbox" />
+        <Rows name="disk" noun="Data disk" initial={0}>
+          {(at) => <DiskFields at={at} />}
+        </Rows>
+      </Card>
+      <Networks key={`networks/${namespace}`} namespace={namespace} />
+      <Login key={`login/${namespace}`} namespace={namespace} />
+      <details className="card">
+        <summary>More settings</summary>
+        <div className="stack">
+          <div className="tiles">
+            <Choice label="Operating system" name="os" options={{ "": "That of the image, or Linux", linux: "Linux", windows: "Windows" }} />
+            <Choice label="Firmware" name="firmware" options={{ "": "Default", bios: "BIOS", uefi: "UEFI", "secure-boot": "UEFI with Secure Boot" }} />
+          </div>
+          <Field label="Add a TPM" name="tpm" type="checkbox" />
+          <Field label="Protect from deletion" name="protected" type="checkbox" />
+          <label>
+            User data for cloud-init
+            <textarea name="user_data" rows={4} spellCheck={false} />
+          </label>
+        </div>
+      </details>
+      <ErrorBox error={create.error} />
+      {meter}
+      <div className="row">
+        <button className="primary" disabled={create.isPending}>
+          Create
+        </button>
+      </div>
+    </form>
+  );
+}
+
+function Source({ namespace }: { namespace: string }) {
+  const [source, setSource] = useState("image");
+  const { disks, isos } = useImages(namespace);
+  const mayDownload = useCan()("image-push", namespace);
+  const catalogue = useCloudImages().data?.images.filter((i) => mayDownload && !disks.includes(i.name)) ?? [];
+  const images = {
+    "": "Choose an image",
+    ...optionsOf(disks),
+    ...Object.fromEntries(catalogue.map((i) => [i.name, `${i.name} (download: ${i.description})`])),
+  };
+  return (
+    <>
+      <div className="tiles">
+        <Choice label="Start from" options={{ image: "A disk image", iso: "An installer ISO" }} value={source} onChange={(e) => setSource(e.target.value)} />
+        {source === "image" && <Choice label="Image" name="image" required options={images} />}
+        {source === "iso" && (
+          <>
+            <Choice label="ISO" name="iso" required options={{ "": "Choose an ISO", ...optionsOf(isos) }} />
+            <Choice label="Driver ISO" name="driver_iso" options={{ "": "None", ...optionsOf(isos) }} />
+          </>
+        )}
+      </div>
+      <small>
+        Upload your own on the <Link href={`/images?${new URLSearchParams({ namespace })}`}>Images</Link> page.
+      </small>
+    </>
+  );
+}
+
+interface RowsProps {
+  /** name is that of the fields that hold the rows' prefixes. */
+  name: string;
+  noun: string;
+  initial: number;
+  children: (prefix: string) => ReactNode;
+}
+
+/** Rows repeats a group of fields. */
+function Rows({ name, noun, initial, children }: RowsProps) {
+  const [ids, setIds] = useState(Array.from({ length: initial }, (_, i) => i));
+  return (
+    <>
+      {ids.map((id, i) => (
+        <fieldset key={id} className="stack">
+          <legend>
+            {noun} {i + 1}
+          </legend>
+          <input type="hidden" name={name} value={`${name}${id}.`} />
+          {children(`${name}${id}.`)}
+          {ids.length > initial && (
+            <div className="row">
+              <button type="button" onClick={() => setIds(ids.filter((other) => other !== id))}>
+                Remove
+              </button>
+            </div>
+          )}
+        </fieldset>
+      ))}
+      <div className="row">
+        <button type="button" onClick={() => setIds([...ids, (ids.at(-1) ?? 0) + 1])}>
+          Add a {noun.toLowerCase()}
+        </button>
+      </div>
+    </>
+  );
+}
+
+function Networks({ namespace }: { namespace: string }) {
+  const networks = useNames("network", namespace).toSorted((a, b) => Number(b === "default") - Number(a === "default"));
+  const mayExpose = useCan()("network", namespace);
+  // A VM without connections joins the network "default", so the form shows that one.
+  const initial = networks[0] === "default" ? 1 : 0;
+  return (
+    <Card title="Networks">
+      {networks.length === 0 ? (
+        <p>The namespace has no networks, so the VM uses NAT behind its host's address. Reach it with <code>berth ssh</code>.</p>
+      ) : (
+        <>
+          <small>The first connection provides the default route.{initial === 0 && " Without one, the VM uses NAT behind its host's address."}</small>
+          <Rows key={initial} name="network" noun="Connection" initial={initial}>
+            {(at) => <NetworkFields namespace={namespace} networks={networks} at={at} />}
+          </Rows>
+          <Field label="Give the VM a public address" name="public_ip" type="checkbox" disabled={!mayExpose} />
+        </>
+      )}
+    </Card>
+  );
+}
+
+function Login({ namespace }: { namespace: string }) {
+  return (
+    <Card title="Login">
+      <Checks legend="Saved SSH keys" name="keys" values={useNames("ssh_key", namespace)} empty="The namespace has no saved keys." />
+      <Field label="New public key" name="key" placeholder="The content of ~/.ssh/id_ed25519.pub" spellCheck={false} />
+      <div className="tiles">
+        <Field label="Save the new key as" name="key_name" placeholder="The VM's name" />
+        <Field label="User" name="user" placeholder="The image's own user" />
+      </div>
+      <small>cloud-init applies these at the first boot.</small>
+    </Card>
+  );
+}

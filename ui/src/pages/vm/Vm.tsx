@@ -1,0 +1,99 @@
+import { Link, useLocation } from "wouter";
+import { useQuery } from "../../api/client";
+import type { Api } from "../../api/types";
+import { Action } from "../../components/Action";
+import { JobHistory } from "../../components/History";
+import { Facts, Page, Tabs, toneOf } from "../../components/layout";
+import { Empty, Load } from "../../components/Load";
+import { shortId, time } from "../../format";
+import { allocUrl, jobUrl, vmUrl } from "../../routes";
+import { Section } from "../alloc/Alloc";
+import { Snapshots } from "../alloc/Snapshots";
+import { Migrate, Migration, Pause, PowerActions } from "../alloc/Vm";
+import { VmBackups } from "./Backups";
+import { Export } from "./Export";
+import { deleteVm, setPower, undeletable, unplaced, type VmProps } from "./model";
+import { Settings } from "./Settings";
+import { BackupAge, Host, VmState } from "./status";
+
+const tabs = ["Summary", "Screen", "Serial", "Usage", "Snapshots", "Backups", "Events"];
+
+export function Vm({ namespace, name, tab }: { namespace: string; name: string; tab?: string }) {
+  const vm = useQuery("get", "/v1/vms/{name}", { params: { path: { name }, query: { namespace } } }, { refetchInterval: 30_000 });
+  return <Load query={vm}>{(data) => <Details vm={data} tab={tab} />}</Load>;
+}
+
+function Details({ vm, tab }: VmProps & { tab?: string }) {
+  const params = { path: { alloc_id: vm.alloc_id } };
+  const query = useQuery("get", "/v1/allocs/{alloc_id}", { params }, { enabled: Boolean(vm.alloc_id) });
+  const migration = query.data?.tasks.find((t) => t.task === vm.task)?.migration;
+  return (
+    <Page title={vm.name} status={<VmState vm={vm} />} actions={vm.state !== "deleting" && <Actions vm={vm} alloc={query.data} />}>
+      {vm.reason && <p className={`notice ${toneOf(vm.state) === "bad" ? "bad" : "warn"}`}>{vm.reason}</p>}
+      {vm.state === "migrating" && migration && <Migration migration={migration} />}
+      <Facts
+        facts={{
+          Namespace: vm.namespace,
+          Addresses: vm.addresses.join(", "),
+          "Public address": vm.public_address,
+          Host: vm.host && <Host vm={vm} />,
+          Image: vm.image,
+          Owner: vm.owner,
+          Created: time(vm.create_time),
+          Started: time(vm.start_time),
+          Backup: <BackupAge vm={vm} />,
+          Job: vm.kind === "job" && <Link href={jobUrl(vm.namespace, vm.job)}>{vm.job}</Link>,
+          Allocation: vm.alloc_id && <Link href={allocUrl(vm.alloc_id)}>{shortId(vm.alloc_id)}</Link>,
+        }}
+      />
+      <Tabs base={vmUrl(vm.namespace, vm.name)} names={tabs} current={tab} />
+      {!tab ? (
+        <Settings vm={vm} />
+      ) : tab === "backups" ? (
+        <VmBackups vm={vm} />
+      ) : vm.alloc_id ? (
+        <Load query={query}>{(alloc) => <AllocTab vm={vm} alloc={alloc} tab={tab} />}</Load>
+      ) : (
+        <Empty>{unplaced(vm)}.</Empty>
+      )}
+    </Page>
+  );
+}
+
+function AllocTab({ vm, alloc, tab }: VmProps & { alloc: Api<"Alloc">; tab: string }) {
+  const props = { alloc, task: vm.task };
+  if (tab === "snapshots") return <Snapshots {...props} name={vm.name} />;
+  if (["screen", "serial"].includes(tab) && !vm.start_time) return <Empty>The VM is {vm.state}.</Empty>;
+  return (
+    <>
+      {/* The key reconnects a session after a reboot or a migration. */}
+      <Section key={`${tab}/${alloc.id}/${vm.start_time}`} {...props} tab={tab} />
+      {tab === "usage" && vm.name === vm.job && <JobHistory namespace={vm.namespace} job={vm.job} />}
+    </>
+  );
+}
+
+function Actions({ vm, alloc }: VmProps & { alloc?: Api<"Alloc"> }) {
+  const [, navigate] = useLocation();
+  const { name, namespace } = vm;
+  const off = alloc?.power?.off || vm.state === "stopped";
+  return (
+    <>
+      <PowerActions
+        name={name}
+        need={["lifecycle", namespace]}
+        obstacle={!vm.power && unplaced(vm)}
+        actions={vm.state === "stopping" ? ["start", "stop"] : off ? ["start"] : ["stop", "reboot"]}
+        run={(action, force) => setPower(vm, action, force)}
+      />
+      {alloc && <Pause alloc={alloc} task={vm.task} />}
+      {alloc && <Migrate alloc={alloc} name={name} />}
+      <Export vm={vm} />
+      <Action label="Delete" tone="danger" title={`Delete VM ${name}?`} need={["submit", namespace]} obstacle={undeletable(vm)} run={() => deleteVm(vm).then(() => navigate("/vms"))}>
+        <p>
+          {vm.kind === "job" ? `Job ${vm.job} is purged with all of its tasks.` : "The VM stops, and its addresses are released."} Its own disks move to the recycle bin, and are destroyed when their retention expires. Attached volumes and backups remain.
+        </p>
+      </Action>
+    </>
+  );
+}

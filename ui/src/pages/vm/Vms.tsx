@@ -1,0 +1,135 @@
+import { useState } from "react";
+import { Link } from "wouter";
+import { api, ApiError, useQuery } from "../../api/client";
+import type { Api } from "../../api/types";
+import { useCan, type Need } from "../../auth/session";
+import { Action } from "../../components/Action";
+import { Page } from "../../components/layout";
+import { Filter, listOptions, NamespaceFilter, Pager, Search, useList, useNamespace } from "../../components/lists";
+import { Load } from "../../components/Load";
+import { useProgress } from "../../components/progress";
+import { byName, Table } from "../../components/Table";
+import { instant, num, plural } from "../../format";
+import { vmUrl } from "../../routes";
+import { PowerActions } from "../alloc/Vm";
+import { NameField } from "./fields";
+import { allocOf, backupPath, deleteVm, setPower, sizeOf, states, type VmInfo } from "./model";
+import { BackupAge, Host, VmState } from "./status";
+
+/** The creation time keeps a selection from passing to a later VM of the same name. */
+const keyOf = (vm: VmInfo) => `${vm.namespace}/${vm.name}/${vm.kind === "vm" ? vm.create_time : ""}`;
+
+export function Vms() {
+  const namespace = useNamespace();
+  const query = { ...useList("search", "state"), namespace };
+  // A backup causes no event.
+  const list = useQuery("get", "/v1/vms", { params: { query } }, { ...listOptions, refetchInterval: 30_000 });
+  const [keys, setKeys] = useState<string[]>([]);
+  const select = (vms: VmInfo[], on: boolean) => {
+    const changed = vms.map(keyOf);
+    setKeys((keys) => [...keys.filter((key) => !changed.includes(key)), ...(on ? changed : [])]);
+  };
+  const vms = list.data?.vms ?? [];
+  const selected = vms.filter((vm) => keys.includes(keyOf(vm)));
+  const create = useCan()("submit", namespace) && (
+    <Link className="button primary" href={`/vms/new${namespace === "*" ? "" : `?${new URLSearchParams({ namespace })}`}`}>
+      Create VM
+    </Link>
+  );
+  return (
+    <Page title="VMs" actions={create}>
+      <div className="row">
+        <Search label="Search by name, address or host" />
+        <NamespaceFilter />
+        <Filter param="state" options={states} />
+      </div>
+      <Load query={list}>
+        {(page) => (
+          <div className="card stack">
+            <div className="row" role="toolbar" aria-label="Selected VMs">
+              <label className="check">
+                Select all
+                <input type="checkbox" checked={vms.length > 0 && selected.length === vms.length} onChange={(e) => select(vms, e.target.checked)} />
+              </label>
+              <BulkActions vms={selected} onDone={(vm) => select([vm], false)} />
+            </div>
+            <Table
+              rows={vms}
+              id={keyOf}
+              empty="No VMs match."
+              columns={{
+                "": (vm) => (
+                  <input type="checkbox" aria-label={`Select ${vm.name}`} checked={keys.includes(keyOf(vm))} onChange={(e) => select([vm], e.target.checked)} />
+                ),
+                Name: (vm) => <Link href={vmUrl(vm.namespace, vm.name)}>{vm.name}</Link>,
+                Namespace: (vm) => vm.namespace,
+                State: (vm) => (
+                  <>
+                    <VmState vm={vm} /> <small>{vm.reason}</small>
+                  </>
+                ),
+                Addresses: (vm) => [vm.public_address && `${vm.public_address} (public)`, ...vm.addresses].filter(Boolean).join(", "),
+                Size: sizeOf,
+                Host: (vm) => <Host vm={vm} />,
+                Owner: (vm) => vm.owner,
+                Backup: (vm) => <BackupAge vm={vm} />,
+              }}
+              sortBy={{ Name: byName, State: (vm) => vm.state, Size: (vm) => num(vm.memory_mib), Host: (vm) => vm.host, Backup: (vm) => instant(vm.backup_time) }}
+            />
+            <Pager next={page.next_page_token} />
+          </div>
+        )}
+      </Load>
+    </Page>
+  );
+}
+
+/** concurrency leaves some of the browser's six connections per host to the page. */
+const concurrency = 3;
+
+/** BulkActions apply to each of `vms`. A VM whose action fails stays selected, so that a retry covers only those. */
+function BulkActions({ vms, onDone }: { vms: VmInfo[]; onDone: (vm: VmInfo) => void }) {
+  const can = useCan();
+  const { track, meter } = useProgress();
+  const backups = useProgress();
+  const each = (operation: (vm: VmInfo) => Promise<unknown>) =>
+    track(`working on ${plural(vms.length, "VM")}`, async () => {
+      const queue = [...vms];
+      const causes: Api<"Problem">[] = [];
+      const work = async () => {
+        for (let vm = queue.shift(); vm; vm = queue.shift()) {
+          try {
+            await operation(vm);
+            onDone(vm);
+          } catch (error) {
+            const problem = error instanceof ApiError ? error.problem : { reason: (error as Error).message, causes: [] };
+            causes.push({ ...problem, field: vm.name, causes: [] } as unknown as Api<"Problem">);
+          }
+        }
+      };
+      await Promise.all(Array.from({ length: concurrency }, work));
+      if (causes[0]) throw new ApiError({ ...causes[0], causes });
+    });
+  const need = (capability: string): Need => [capability, vms.find((vm) => !can(capability, vm.namespace))?.namespace ?? "*"];
+  const obstacle = vms.length === 0 && "Select VMs first";
+  const name = vms.length <= 5 ? vms.map(byName).join(", ") : plural(vms.length, "VM");
+  const jobs = vms.filter((vm) => vm.kind === "job" && vm.name === vm.job).map(byName);
+  const snapshot = (vm: VmInfo, name: string) =>
+    api.POST("/v1/allocs/{alloc_id}/snapshots", { params: { path: { alloc_id: allocOf(vm) } }, body: { task: vm.task, name } });
+  return (
+    <>
+      <PowerActions name={name} need={need("lifecycle")} obstacle={obstacle} actions={["start", "stop", "reboot"]} run={(action, force) => each((vm) => setPower(vm, action, force))} />
+      <Action label="Take snapshot" title={`Snapshot of ${name}`} need={need("storage")} obstacle={obstacle} run={(form) => each((vm) => snapshot(vm, form("name")))}>
+        <NameField />
+      </Action>
+      <Action label="Back up" need={need("storage")} obstacle={obstacle} run={() => each((vm) => backups.stream(backupPath(vm), { task: vm.task }))} />
+      <Action label="Delete" tone="danger" title={`Delete ${name}?`} need={need("submit")} obstacle={obstacle} run={() => each(deleteVm)}>
+        <p>
+          This deletes {vms.map((vm) => `${vm.namespace}/${vm.name}`).join(", ")}. Their own disks move to the recycle bin, and are destroyed when their retention expires.
+        </p>
+        {jobs.length > 0 && <p>These jobs are purged with all of their tasks: {jobs.join(", ")}.</p>}
+      </Action>
+      {meter}
+    </>
+  );
+}

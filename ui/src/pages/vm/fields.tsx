@@ -1,0 +1,138 @@
+// Fields that the creation form shares with the dialogs of a VM's page.
+import { useState } from "react";
+import { useQuery } from "../../api/client";
+import { useCan } from "../../auth/session";
+import { Action, Caution, Checks, Choice, Field, listOf, optionsOf, type ActionProps, type Form } from "../../components/Action";
+import { num } from "../../format";
+import { describeSize, edit, fromGib, type Edit, type VmInfo, type VmProps } from "./model";
+
+const page_size = 10_000;
+
+/** useResources returns the resources of a kind that are not being deleted. */
+export function useResources(kind: string, namespace: string) {
+  const { data } = useQuery("get", "/v1/resources/{kind}", { params: { path: { kind }, query: { namespace, page_size } } });
+  return data?.resources.filter((r) => !r.delete_time) ?? [];
+}
+
+export const useNames = (kind: string, namespace: string) => useResources(kind, namespace).map((r) => r.name);
+
+/** useImages returns the names of the disk images and of the ISOs that a namespace can use. */
+export function useImages(namespace: string) {
+  const { data } = useQuery("get", "/v1/images", { params: { query: { namespace, page_size } } });
+  const newest = data?.images.filter((i) => i.newest && !i.expire_time) ?? [];
+  const own = new Set(newest.filter((i) => i.namespace).map((i) => i.name));
+  const visible = newest.filter((i) => i.namespace || !own.has(i.name));
+  return {
+    disks: visible.filter((i) => i.format !== "iso" && i.format !== "file").map((i) => i.name),
+    isos: visible.filter((i) => i.format === "iso").map((i) => i.name),
+  };
+}
+
+export const NameField = (props: { label?: string; name?: string; defaultValue?: string; autoFocus?: boolean }) => (
+  <Field label="Name" name="name" required {...props} />
+);
+
+export const GibField = (props: { label: string; name: string; placeholder?: string; required?: boolean; min?: number; defaultValue?: number }) => (
+  <Field type="number" min={0} step="any" {...props} />
+);
+
+/** custom cannot be the name of a size. */
+const custom = "(custom)";
+
+/** SizeFields offers the named sizes and a custom one. Without a VM, it also offers the server's default. */
+export function SizeFields({ vm }: { vm?: VmInfo }) {
+  const sizes = useQuery("get", "/v1/vm-sizes").data?.sizes ?? [];
+  const [size, setSize] = useState(vm ? vm.size || custom : "");
+  const options = {
+    ...(vm ? vm.size && { [vm.size]: vm.size } : { "": "Default: small, or medium for Windows" }),
+    ...Object.fromEntries(sizes.map((s) => [s.name, `${s.name} (${describeSize(s.size!)})`])),
+    [custom]: "Custom",
+  };
+  return (
+    <div className="tiles">
+      <Choice label="Size" name="size" options={options} value={size} onChange={(e) => setSize(e.target.value)} />
+      {size === custom && (
+        <>
+          <Field label="vCPUs" name="cpus" type="number" min={1} max={1024} required defaultValue={vm?.cpus ?? 1} />
+          <Field label="Memory (MiB)" name="memory" type="number" min={1} required defaultValue={vm?.memory_mib ?? 1024} />
+        </>
+      )}
+    </div>
+  );
+}
+
+/** sizeFrom returns the values of SizeFields that differ from the VM's. */
+export function sizeFrom(form: Form, vm?: VmInfo) {
+  if (form("size") !== custom) return { size: form("size") === (vm?.size ?? "") ? undefined : form("size") };
+  const [cpus, memory] = [Number(form("cpus")), Number(form("memory"))];
+  return { cpus: cpus === vm?.cpus ? undefined : cpus, memory_mib: memory === num(vm?.memory_mib) ? undefined : String(memory) };
+}
+
+export function PoolField({ label = "Pool", name, fallback }: { label?: string; name: string; fallback: string }) {
+  const { data } = useQuery("get", "/v1/storage-pools", {}, { enabled: useCan()("cluster-read") });
+  return <Choice label={label} name={name} options={{ "": fallback, ...optionsOf(data?.pools.map((p) => p.name) ?? []) }} />;
+}
+
+/** DiskFields describes a new data disk. The names of its fields start with `at`. */
+export const DiskFields = ({ at = "" }: { at?: string }) => (
+  <>
+    <div className="tiles">
+      <NameField label="Disk name" name={`${at}name`} />
+      <GibField label="Disk size (GiB)" name={`${at}size`} required />
+      <PoolField name={`${at}pool`} fallback="That of the root disk" />
+    </div>
+    <Field label="Encrypt the disk" name={`${at}encrypted`} type="checkbox" />
+  </>
+);
+
+export const diskFrom = (form: Form, at = "") => ({
+  name: form(`${at}name`),
+  size_mib: fromGib(form(`${at}size`)),
+  pool: form(`${at}pool`),
+  encrypted: Boolean(form(`${at}encrypted`)),
+});
+
+export function SecurityGroups({ namespace, at = "", checked }: { namespace: string; at?: string; checked?: string[] }) {
+  return (
+    <>
+      <Checks legend="Security groups" name={`${at}groups`} values={useNames("security_group", namespace)} checked={checked} empty="The namespace has no security groups." />
+      <small>Without security groups, the VM accepts connections only from the same network.</small>
+    </>
+  );
+}
+
+/** NetworkFields describes a connection to one of `networks`, by default the first. The names of its fields start with `at`. */
+export const NetworkFields = ({ namespace, networks, at = "" }: { namespace: string; networks: string[]; at?: string }) => (
+  <>
+    <div className="tiles">
+      <Choice label="Network" name={`${at}network`} required options={optionsOf(networks)} />
+      <Field label="Fixed addresses" name={`${at}addresses`} placeholder="Free ones" />
+    </div>
+    <SecurityGroups namespace={namespace} at={at} />
+  </>
+);
+
+export const networkFrom = (form: Form, at = "") => ({
+  name: form(`${at}network`),
+  addresses: listOf(form(`${at}addresses`)),
+  security_groups: form.all(`${at}groups`),
+});
+
+type EditProps = VmProps & Omit<ActionProps, "run" | "need"> & { need?: ActionProps["need"]; change: (form: Form) => Edit | Promise<Edit> };
+
+/** EditAction changes a VM's definition. If a dry run predicts a restart or a loss, the user must confirm it. */
+export function EditAction({ vm, change, need = ["submit", vm.namespace], ...action }: EditProps) {
+  const run = async (form: Form, accepted: string[]) => {
+    const request = await change(form);
+    const plan = await edit(vm, { ...request, dry_run: true });
+    const warnings = [
+      ...(plan.restarts ? ["This change restarts the VM."] : []),
+      ...(vm.name !== vm.job ? [`This changes job ${vm.job}, and can affect every VM of its group ${vm.group}.`] : []),
+      ...plan.warnings,
+    ];
+    if (plan.unchanged) return;
+    if (warnings.some((warning) => !accepted.includes(warning))) return new Caution(warnings);
+    return edit(vm, { ...request, allow_restart: plan.restarts });
+  };
+  return <Action {...action} need={need} run={run} />;
+}

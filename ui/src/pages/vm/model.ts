@@ -1,0 +1,67 @@
+// Operations on a VM by name, for the list and for the VM's page.
+import { api, result } from "../../api/client";
+import type { components } from "../../api/schema";
+import type { Api } from "../../api/types";
+import { mib, plural } from "../../format";
+import { powerAlloc, type PowerAction } from "../alloc/Vm";
+
+export type VmInfo = Api<"VMInfo">;
+export type Edit = Omit<components["schemas"]["berth.v1.EditVMRequest"], "name" | "namespace">;
+
+export interface VmProps {
+  vm: VmInfo;
+}
+
+export const states = "running stopped creating waiting starting paused suspended migrating stopping failed deleting unknown".split(" ");
+
+export const describeSize = (size: { cpus: number; memory_mib: string; gpus: number }) =>
+  [plural(size.cpus, "vCPU"), mib(size.memory_mib), size.gpus > 0 && plural(size.gpus, "GPU")].filter(Boolean).join(", ");
+
+export const sizeOf = (vm: VmInfo) => (vm.size ? `${vm.size} (${describeSize(vm)})` : describeSize(vm));
+
+/** fromGib converts a field's value to MiB. An empty field has no value. */
+export const fromGib = (value: string) => (value ? String(Math.ceil(Number(value) * 1024)) : undefined);
+
+/** unplaced returns why the operations of an allocation are unavailable, or false. */
+export const unplaced = (vm: VmInfo) => !vm.alloc_id && `The VM has no host: ${vm.reason || `it is ${vm.state}`}`;
+
+/** allocOf returns the ID of a VM's allocation, and throws if it has none. */
+export function allocOf(vm: VmInfo): string {
+  const obstacle = unplaced(vm);
+  if (obstacle) throw new Error(`${obstacle}.`);
+  return vm.alloc_id;
+}
+
+export const edit = ({ name, namespace }: VmInfo, change: Edit) =>
+  result(api.POST("/v1/vms/{name}/edit", { params: { path: { name } }, body: { ...change, namespace } }));
+
+/** setPower also changes a declared power state, because the controller would otherwise restore it. */
+export async function setPower(vm: VmInfo, action: PowerAction, force: boolean) {
+  if (vm.power && action !== "reboot") {
+    await edit(vm, { power: action === "start" ? "running" : "stopped", allow_restart: true });
+    if (!force || !vm.alloc_id) return;
+  }
+  await powerAlloc(allocOf(vm), action, force);
+}
+
+/** undeletable returns why a VM cannot be deleted, or false. */
+export const undeletable = (vm: VmInfo) =>
+  vm.protected ? "The VM is protected" : vm.name !== vm.job && `The VM is one of several in job ${vm.job}. Scale or edit the job`;
+
+/** deleteVm deletes a VM's resource, or purges a job that has no other VM. */
+export async function deleteVm(vm: VmInfo) {
+  const { name, namespace, job } = vm;
+  const obstacle = undeletable(vm);
+  if (obstacle) throw new Error(`${obstacle}.`);
+  if (vm.kind === "vm") await api.DELETE("/v1/resources/{kind}/{name}", { params: { path: { kind: "vm", name }, query: { namespace } } });
+  else await api.DELETE("/v1/jobs/{job}", { params: { path: { job }, query: { namespace, purge: true } } });
+}
+
+export const backupPath = (vm: VmInfo) => `/v1/allocs/${allocOf(vm)}/backups`;
+
+/** createResource creates a resource, and fails if its name is in use. */
+export const createResource = (kind: string, namespace: string, name: string, spec: object) =>
+  api.PUT("/v1/resources/{kind}/{name}", {
+    params: { path: { kind, name } },
+    body: { namespace, spec: spec as Record<string, never>, check: true, check_revision: "0" },
+  });
