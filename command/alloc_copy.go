@@ -77,7 +77,7 @@ func registerCopyFlags(cmd *cobra.Command, req *berthv1.ExportAllocRequest) {
 
 func (a *app) allocExport() *cobra.Command {
 	var image string
-	var shared bool
+	var private bool
 	req := &berthv1.ExportAllocRequest{}
 	cmd := a.Leaf("export ALLOC [FILE]", "Export a VM's disk to a file or to a cluster image",
 		"Takes a point-in-time copy while the VM keeps running. The format is set by -format or by the extension of FILE (.qcow2, .raw, .img or .ova). If FILE is -, the export is written to standard output. "+
@@ -91,12 +91,12 @@ func (a *app) allocExport() *cobra.Command {
 			switch {
 			case image != "" && (len(args) > 1 || req.GetFormat() != "" || req.GetDisk() != ""):
 				return problem.New(problem.Invalid, "-image", "the flag exports all disks to the cluster, not to a file").WithRemedy("omit FILE, -format and -disk")
-			case image == "" && shared:
-				return problem.New(problem.Invalid, "-shared", "the flag applies only with -image")
+			case image == "" && private:
+				return problem.New(problem.Invalid, "-private", "the flag applies only with -image")
 			case image != "":
 				req.Detached = true
 				a.warnOmittedSnapshots(ctx, c, req)
-				return a.capture(ctx, c, &berthv1.CaptureImagesRequest{Name: image, Shared: shared, From: &berthv1.CaptureImagesRequest_Alloc{Alloc: req}})
+				return a.capture(ctx, c, &berthv1.CaptureImagesRequest{Name: image, Private: private, From: &berthv1.CaptureImagesRequest_Alloc{Alloc: req}})
 			case len(args) < 2:
 				return problem.New(problem.Invalid, "FILE", "missing argument").WithRemedy("specify a file, or an image name with -image")
 			}
@@ -110,7 +110,7 @@ func (a *app) allocExport() *cobra.Command {
 	cmd.Flags().StringVar(&req.Disk, "disk", "", "`name` of the disk; optional if the VM has one writable disk")
 	cmd.Flags().StringVar(&req.Format, "format", "", "file `format`: qcow2, raw or ova (default: from the file extension)")
 	cmd.Flags().StringVar(&image, "image", "", "create a cluster image with this `name`; additional disks become <name>-<disk>")
-	cmd.Flags().BoolVar(&shared, "shared", false, "with -image, share the images with all namespaces")
+	cmd.Flags().BoolVar(&private, "private", false, privateHelp)
 	cmd.ValidArgsFunction = a.CompleteAllocs
 	return cmd
 }
@@ -165,9 +165,7 @@ func (a *app) capture(ctx context.Context, c *client.Client, req *berthv1.Captur
 	}
 	for _, i := range f.images {
 		a.Printf("Created image %s from disk %s.\n", i.GetImage().Ref(), i.GetDisk())
-	}
-	if len(f.images) > 0 {
-		a.Printf("The copy is %s.\n", imageOwner(f.images[0].GetImage()))
+		a.noteImageOwner(i.GetImage())
 	}
 	return nil
 }
@@ -267,7 +265,7 @@ func discardImages(ctx context.Context, c *client.Client, captured []*berthv1.Ca
 	defer cancel()
 	for _, disk := range captured {
 		if i := disk.GetImage(); i.GetCreateRevision() == i.GetModifyRevision() {
-			_, _ = c.Images.DeleteImage(ctx, &berthv1.DeleteImageRequest{Name: i.Ref(), Namespace: i.GetNamespace(), Shared: i.GetNamespace() == ""})
+			_, _ = c.Images.DeleteImage(ctx, &berthv1.DeleteImageRequest{Name: i.Ref(), Namespace: i.GetNamespace(), Private: i.GetNamespace() != ""})
 		}
 	}
 }

@@ -58,7 +58,7 @@ var examples = map[string][]string{
 	"volume update":  {"berth volume update -backup-schedule '0 2 * * *' -backup-keep 14 pgdata"},
 	"image prefetch": {"berth image prefetch nginx:1.27 -pool web", "berth image prefetch -job shop -filter 'meta.rack == \"r1\"'"},
 	"image import":   {"berth image import debian-12 debian-12-generic-amd64.qcow2", "berth image import shop:7 shop.tar", "berth image import nginx:1.27 docker://nginx:1.27"},
-	"image download": {"berth image download debian-13", "berth image download -shared -refresh ubuntu-24.04"},
+	"image download": {"berth image download debian-13", "berth image download -private -refresh ubuntu-24.04"},
 	"image build":    {"berth image build curl jq", "berth image build -tag tools:1 -refresh curl jq"},
 	"image search":   {"berth image search -A -version '< 2.17.1' log4j-core"},
 

@@ -26,7 +26,7 @@ func (a *app) imageCommands() *cobra.Command {
 func (a *app) imageImport() *cobra.Command {
 	var o cli.Output
 	var checksum string
-	var plainHTTP, shared bool
+	var plainHTTP, private bool
 	image := &berthv1.Image{}
 	cmd := a.Leaf("import NAME FILE", "Import an image",
 		"For a container image, NAME is REPOSITORY:TAG in the current namespace. FILE is an OCI or Docker archive, or docker://REGISTRY/NAME:TAG, which this command downloads with your Docker credentials. "+
@@ -51,18 +51,17 @@ func (a *app) imageImport() *cobra.Command {
 		if !o.Structured() {
 			src = &progressReader{ReadCloser: src, progress: a.NewProgress(), size: size}
 		}
-		upload := c.ImportImage
-		if shared {
-			upload = c.ImportSharedImage
+		if private {
+			image.Namespace = c.Namespace()
 		}
-		imported, err := upload(cmd.Context(), image, checksum, src)
+		imported, err := c.ImportImage(cmd.Context(), image, checksum, src)
 		if err != nil {
 			return err
 		}
 		return a.showStoredImage(&o, imported)
 	}
 	cmd.Flags().StringVar(&checksum, "checksum", "", "expected `digest` of the file, as sha256:HEX or sha512:HEX, or of a container image's manifest")
-	cmd.Flags().BoolVar(&shared, "shared", false, "share a VM image with all namespaces")
+	cmd.Flags().BoolVar(&private, "private", false, privateHelp)
 	cmd.Flags().BoolVar(&plainHTTP, "plain-http", false, "allow a registry without TLS")
 	cmd.Flags().StringVar(&image.Arch, "arch", "", "`architecture`: amd64 or arm64 (default: detected from the partitions, else amd64; all of a container image)")
 	cmd.Flags().StringVar(&image.Os, "os", "", "operating system `name`, such as linux (default: detected from the image)")
@@ -73,7 +72,10 @@ func (a *app) imageImport() *cobra.Command {
 	return cmd
 }
 
-const imageOwnerHelp = "A VM image is private to the selected namespace. It is shared with -shared, or if no namespace is selected and the token has the image-write capability."
+const (
+	imageOwnerHelp = "A VM image is shared with all namespaces if the token has the image-write capability. Otherwise, or with -private, it belongs to the current namespace."
+	privateHelp    = "keep the VM image private to the namespace, even with the image-write capability"
+)
 
 // imageOwner describes who can use an image.
 func imageOwner(i *berthv1.Image) string {
@@ -85,9 +87,17 @@ func imageOwner(i *berthv1.Image) string {
 
 func (a *app) showStoredImage(o *cli.Output, i *berthv1.Image) error {
 	return a.Show(o, i, func() error {
-		a.Printf("%s\n%s\n%s\n", i.Ref(), strings.Join(describeImage(i), ", "), imageOwner(i))
+		a.Printf("%s\n%s\n", i.Ref(), strings.Join(describeImage(i), ", "))
+		a.noteImageOwner(i)
 		return nil
 	})
+}
+
+// noteImageOwner reports who can use an image, unless it is shared and no namespace is selected.
+func (a *app) noteImageOwner(i *berthv1.Image) {
+	if i.GetNamespace() != "" || a.Flags.CurrentNamespace(a.Getenv) != "" {
+		a.Note("Image %s is %s.", i.GetName(), imageOwner(i))
+	}
 }
 
 // progressReader displays how many MiB have been read.
@@ -203,7 +213,7 @@ func shortDigest(digest string) string {
 
 func (a *app) imageInspect() *cobra.Command {
 	var o cli.Output
-	var shared bool
+	var private bool
 	cmd := a.Leaf("inspect NAME", "Show an image and the jobs that use it", `NAME is an image name such as "debian-12". To select an older version, add its digest: "debian-12@sha256:...". A container image is "shop:7" or "images.berth/NAMESPACE/shop@sha256:...".`,
 		func(ctx context.Context, args []string) error {
 			c, err := a.API()
@@ -213,13 +223,16 @@ func (a *app) imageInspect() *cobra.Command {
 			if isContainerName(args[0]) {
 				return a.inspectContainerImage(ctx, c, &o, args[0])
 			}
-			i, err := c.Images.GetImage(ctx, &berthv1.GetImageRequest{Name: args[0], Shared: shared})
+			i, err := c.Images.GetImage(ctx, &berthv1.GetImageRequest{Name: args[0], Private: private})
 			if err != nil {
 				return suggestContainer(ctx, c, args[0], err)
 			}
 			return a.Show(&o, i, func() error {
 				a.Printf("%s@%s\n", a.Paint(ui.Bold, i.GetName()), i.GetDigest())
-				a.Printf("%s\nimported %s\n%s\n", strings.Join(describeImage(i), ", "), ui.Ago(i.GetImportTime(), time.Now()), imageOwner(i))
+				a.Printf("%s\nimported %s\n", strings.Join(describeImage(i), ", "), ui.Ago(i.GetImportTime(), time.Now()))
+				if i.GetNamespace() != "" {
+					a.Printf("%s\n", imageOwner(i))
+				}
 				a.printIfMissing(i.GetMissing())
 				if i.GetDescription() != "" {
 					a.Printf("%s\n", ui.OneLine(i.GetDescription()))
@@ -230,13 +243,13 @@ func (a *app) imageInspect() *cobra.Command {
 				return nil
 			})
 		})
-	cmd.Flags().BoolVar(&shared, "shared", false, "show the shared VM image, even if the namespace has one with this name")
+	cmd.Flags().BoolVar(&private, "private", false, "show the namespace's VM image; the default with the image-write capability is the shared one")
 	o.Register(cmd)
 	return cmd
 }
 
 func (a *app) imageDelete() *cobra.Command {
-	var force, shared bool
+	var force, private bool
 	cmd := a.Leaf("delete NAME", "Delete an image", `A name such as "debian-12" deletes all versions. A name with a digest, "debian-12@sha256:...", deletes one version. Images that jobs reference are deleted only with -force. Running VMs are not affected.
 
 For a container image, "shop:7" deletes the tag, and the image if it has no other tag. "images.berth/NAMESPACE/shop@sha256:..." deletes one image with its tags, and "images.berth/NAMESPACE/shop" all of them. An image that a version in a job's history needs cannot be deleted.`,
@@ -248,7 +261,7 @@ For a container image, "shop:7" deletes the tag, and the image if it has no othe
 			if isContainerName(args[0]) {
 				return a.deleteContainerImage(ctx, c, args[0], force)
 			}
-			r, err := c.Images.DeleteImage(ctx, &berthv1.DeleteImageRequest{Name: args[0], Force: force, Shared: shared})
+			r, err := c.Images.DeleteImage(ctx, &berthv1.DeleteImageRequest{Name: args[0], Force: force, Private: private})
 			if err != nil {
 				return suggestContainer(ctx, c, args[0], err)
 			}
@@ -258,7 +271,7 @@ For a container image, "shop:7" deletes the tag, and the image if it has no othe
 			}
 			return nil
 		})
-	cmd.Flags().BoolVar(&shared, "shared", false, "delete the shared VM image, even if the namespace has one with this name")
+	cmd.Flags().BoolVar(&private, "private", false, "delete the namespace's VM image; the default with the image-write capability is the shared one")
 	cmd.Flags().BoolVar(&force, "force", false, "delete a VM image even if jobs reference it; their new instances will fail to start")
 	return cmd
 }

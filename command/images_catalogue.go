@@ -56,7 +56,7 @@ func (a *app) imageDownload() *cobra.Command {
 			return a.showStoredImage(&o, image)
 		})
 	cmd.Flags().BoolVar(&req.Refresh, "refresh", false, "download the publisher's current build even if the image exists")
-	cmd.Flags().BoolVar(&req.Shared, "shared", false, "share the image with all namespaces")
+	cmd.Flags().BoolVar(&req.Private, "private", false, privateHelp)
 	o.Register(cmd)
 	return cmd
 }

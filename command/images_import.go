@@ -56,7 +56,7 @@ func (i containerImport) applies(format string) bool {
 }
 
 func (a *app) importContainerImage(cmd *cobra.Command, c *client.Client, o *cli.Output, i containerImport) error {
-	for _, flag := range []string{"os", "format", "description", "shared"} {
+	for _, flag := range []string{"os", "format", "description", "private"} {
 		if cmd.Flags().Changed(flag) {
 			return problem.New(problem.Invalid, "-"+flag, "the flag applies only to VM images")
 		}

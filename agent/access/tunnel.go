@@ -191,8 +191,10 @@ func splice(ctx context.Context, conn net.Conn, out *sender, in <-chan *berthv1.
 	if writeErr := <-written; err == nil || isTimeout(writeErr) {
 		err = writeErr
 	}
-	if op := new(net.OpError); errors.As(err, &op) { // omit the node's addresses
-		return problem.New(problem.Unavailable, "", "the connection to the workload failed: %w", op.Err)
+	for op := new(net.OpError); errors.As(err, &op); { // omit the node's addresses, which each nested error has
+		if err = op.Err; !errors.As(err, &op) {
+			return problem.New(problem.Unavailable, "", "the connection to the workload failed: %w", err)
+		}
 	}
 	return err
 }

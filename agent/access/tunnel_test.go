@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"strings"
 	"testing"
 
 	"github.com/berthd/berth/drivers"
@@ -95,8 +96,8 @@ func TestTunnelReportsAReset(t *testing.T) {
 	p, workload := openTunnel(t)
 	workload.SetLinger(0)
 	workload.Close()
-	if f := <-p.up; f.GetProblem() == nil {
-		t.Errorf("got %v, want a problem", f)
+	if f := <-p.up; f.GetProblem() == nil || strings.Contains(f.GetProblem().GetReason(), "127.0.0.1") {
+		t.Errorf("got %v, want a problem without addresses", f)
 	}
 }
 

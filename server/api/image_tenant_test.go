@@ -33,7 +33,6 @@ func TestImagesBelongToNamespaces(t *testing.T) {
 	private, shared := digestOfText("private"), digestOfText("shared")
 	c.rest(red, "PUT", "/v1/images/k?format=file&namespace=red", "private").contains(t, 200, private)
 	c.rest(red, "PUT", "/v1/images/k?format=file&namespace=blue", "x").contains(t, 403, "image-push")
-	c.rest(red, "PUT", "/v1/images/k?format=file&namespace=red&shared=true", "x").contains(t, 403, "image-write")
 	for _, path := range []string{"k?namespace=red", "k?namespace=blue", "k@" + private + "?namespace=blue"} {
 		c.rest(blue, "GET", "/v1/images/"+path, "").contains(t, 404, "not found")
 	}
@@ -54,6 +53,47 @@ func TestImagesBelongToNamespaces(t *testing.T) {
 	c.rest(blue, "GET", "/v1/images/k?namespace=blue", "").contains(t, 200, private)
 	if used := c.leader.store.View().ImageBytes("red"); used != 0 {
 		t.Errorf("red still uses %d bytes", used)
+	}
+}
+
+// Released clients with image-write work on shared images, whichever namespace they have selected.
+func TestImagesOfOperatorsAreSharedByDefault(t *testing.T) {
+	c, red, blue, operator := imageTenants(t)
+	private, shared := digestOfText("private"), digestOfText("shared")
+	call := func(method, path, body string) response { return c.rest(operator, method, "/v1/images/"+path, body) }
+	call("PUT", "k?format=file&namespace=red&private=true", "private").contains(t, 200, `"namespace":"red"`)
+	call("GET", "k?namespace=red", "").contains(t, 404, "-private")
+	call("DELETE", "k?namespace=red", "").contains(t, 404, "-private")
+
+	call("PUT", "k?format=file&namespace=red", "shared").want(t, 200)
+	c.rest(blue, "GET", "/v1/images/k?namespace=blue", "").contains(t, 200, shared)
+	call("GET", "k?namespace=red", "").contains(t, 200, shared)
+	call("GET", "k?namespace=red&private=true", "").contains(t, 200, private)
+	call("DELETE", "k?namespace=blue&private=true", "").contains(t, 404, "not found")
+	call("DELETE", "k?namespace=red", "").contains(t, 200, shared)
+	call("DELETE", "k?namespace=red&private=true", "").contains(t, 200, private)
+
+	c.rest(red, "PUT", "/v1/images/clone-twin?format=file&namespace=red", "private").want(t, 200)
+	call("DELETE", "clone-twin?namespace=red", "").contains(t, 200, private)
+}
+
+func TestImageUnpublish(t *testing.T) {
+	c, red, blue, operator := imageTenants(t)
+	for _, version := range []string{"old", "new"} {
+		c.rest(operator, "PUT", "/v1/images/k?format=file", version).want(t, 200)
+	}
+	c.rest(operator, "POST", "/v1/images/k/move", `{"namespace":"red"}`).contains(t, 200, digestOfText("new"))
+	c.rest(red, "GET", "/v1/images/k@"+digestOfText("old")+"?namespace=red", "").want(t, 200)
+	c.rest(blue, "GET", "/v1/images/k?namespace=blue", "").contains(t, 404, "not found")
+
+	view, ref := c.leader.store.View(), "k@"+digestOfText("new")
+	for _, tt := range []struct {
+		policy, ref string
+		hidden      bool
+	}{{"developer:red", ref, false}, {"developer:blue", ref, true}, {"admin", "deleted@" + digestOfText(""), false}} {
+		if got := isHiddenImage(acl.Compile([]string{tt.policy}, nil), view, tt.ref); got != tt.hidden {
+			t.Errorf("%+v: a machine's image is hidden: %t", tt, got)
+		}
 	}
 }
 

@@ -137,7 +137,7 @@ func (c *call) redactText(m proto.Message) {
 			m.Namespace, m.Job, m.Group, m.Index = rpc.Hidden, rpc.Hidden, rpc.Hidden, 0
 		}
 	case *berthv1.MachineInstallation: // its machine may have no owner any more
-		if view := c.api.store.View(); m.GetImage() != "" && !seesImage(p, view, m.GetImage()) {
+		if isHiddenImage(p, c.api.store.View(), m.GetImage()) {
 			m.Image = rpc.Hidden
 		}
 	case *berthv1.Resource:
@@ -155,15 +155,17 @@ func (c *call) redactText(m proto.Message) {
 	}
 }
 
-// seesImage reports whether the caller may see an image with the reference "name@sha256:...".
-func seesImage(p acl.Permissions, view *state.View, ref string) bool {
-	name, digest, _ := strings.Cut(ref, "@")
-	for i := range view.Images(name) {
-		if i.GetName() == name && i.GetDigest() == digest && visible(p, i) {
-			return true
+// isHiddenImage reports whether images have the reference "name@sha256:...", and the caller may see none of them.
+func isHiddenImage(p acl.Permissions, view *state.View, ref string) (hidden bool) {
+	for i := range view.Images("") {
+		if i.Ref() == ref {
+			if visible(p, i) {
+				return false
+			}
+			hidden = true
 		}
 	}
-	return false
+	return hidden
 }
 
 // redactStatus removes the details and the reason from a private status.

@@ -27,7 +27,11 @@ func (s *Store) obtain(ctx context.Context, rs *resolvedSource, progress Progres
 	allowed := cached && (!restricted || rs.Namespace == "" || s.hasAccess(rs, rs.digest))
 	confirmed := ""
 	if o, ok := rs.origin.(*clusterOrigin); ok && !allowed && rs.Namespace != "" {
-		if confirmed, err = o.resolve(ctx); err != nil {
+		err = retry(ctx, &download{report: progress}, func() (err error) { // as the transfer is retried
+			confirmed, err = o.resolve(ctx)
+			return err
+		})
+		if err != nil {
 			return nil, nil, err
 		}
 		allowed = confirmed == rs.digest

@@ -35,7 +35,8 @@ running() { red alloc list -t '{{range .}}{{println .job .status .id}}{{end}}' |
 # The boot sector halts the CPU.
 { printf '\xfa\xf4' && head -c 508 /dev/zero && printf '\x55\xaa'; } >disk.img
 truncate -s 1M disk.img
-prints 'private to namespace red' red image import disk disk.img
+red image import disk disk.img
+prints red red image inspect -t '{{.namespace}}' disk
 vm disk >red.hcl
 red job run -detach red.hcl
 until_true running vm
@@ -50,6 +51,15 @@ for image in clone-twin "$clone"; do
 	refused 'not found' blue job run -detach blue.hcl
 	refused 'not found' blue volume create -image "$image" copy
 done
+
+# An operator's image is shared in any namespace, unless it is private. The disks of its clones are private.
+berth image import -n red common disk.img
+berth image import -n red -private own disk.img
+berth alloc clone -n red -detach "$(running vm)" third
+blue image inspect common
+refused 'not found' blue image inspect own
+refused 'not found' blue image inspect clone-third
+berth image inspect -n red clone-third
 
 # The job of this clone is refused after its disks were copied.
 refused . red alloc clone -detach "$(running vm)" .invalid

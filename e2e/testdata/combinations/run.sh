@@ -22,11 +22,10 @@ has_logged_start() {
 	logs=$(berth alloc logs -all "$(alloc_of "$1")") && grep -E -- "${start_messages[$1]}" <<<"$logs"
 }
 
-# With only a token, the tenant supplies the image, reads the logs and restarts the workload.
+# With only a token, the tenant reads the logs and restarts the workload.
 check_token() {
 	until_true has_logged_start "$1"
 	restart "$1"
-	[ ! -e "$LAB/$1.needed-admin" ] || fail "$(cat "$LAB/$1.needed-admin")"
 }
 
 # Another workload on the tenant's network reaches it by name, at an address of that network.

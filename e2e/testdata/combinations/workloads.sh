@@ -19,17 +19,10 @@ set_up() {
 	export BERTH_NAMESPACE=shop
 }
 
-# import KIND FILE NAME imports an image. If the tenant cannot, the operator does, so that the other checks can run.
-import() {
-	if berth image import "$3" "$BERTH_TEST_INPUTS/$2" 2>"$LAB/import-error"; then return; fi
-	mv "$LAB/import-error" "$LAB/$1.needed-admin"
-	BERTH_TOKEN=$admin_token berth image import "$3" "$BERTH_TEST_INPUTS/$2"
-}
-
 deploy() {
 	local kind address port
-	import container busybox.tar busybox:1
-	import vm vm.img guest
+	berth image import busybox:1 "$BERTH_TEST_INPUTS/busybox.tar"
+	berth image import guest "$BERTH_TEST_INPUTS/vm.img"
 	berth apply -f "$here/tenant.hcl" -wait 10m
 	berth pack install redis pack -set pool=nas -set size=128MiB -set fsync=always
 	read -r address port < <(output_of address_of pack)

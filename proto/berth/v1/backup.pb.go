@@ -429,14 +429,12 @@ type CaptureImagesRequest struct {
 	//	*CaptureImagesRequest_Alloc
 	//	*CaptureImagesRequest_Backup
 	From isCaptureImagesRequest_From `protobuf_oneof:"from"`
-	// Store shared images, whatever the namespace. Needs image-write.
-	Shared bool `protobuf:"varint,75,opt,name=shared,proto3" json:"shared,omitempty"`
-	// Delete a namespace's images after 15 minutes unless a job has used them.
+	// Store the images in the namespace even though the caller has image-write.
+	Private bool `protobuf:"varint,75,opt,name=private,proto3" json:"private,omitempty"`
+	// The images are the disks of a clone. From feature level 4, they are private, and are deleted after
+	// 15 minutes unless a job has used them.
 	ExpireUnused bool `protobuf:"varint,76,opt,name=expire_unused,json=expireUnused,proto3" json:"expire_unused,omitempty"`
-	// Make the first image a template: it also has the VM's other disks, its size and its firmware.
-	Template bool `protobuf:"varint,90,opt,name=template,proto3" json:"template,omitempty"`
-	// The namespace that owns the images. Empty: they are shared if the caller has image-write, and
-	// otherwise belong to "default".
+	// The namespace that owns the images, unless the caller has image-write and they are not private. Empty: "default".
 	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -511,9 +509,9 @@ func (x *CaptureImagesRequest) GetBackup() *BackupRef {
 	return nil
 }
 
-func (x *CaptureImagesRequest) GetShared() bool {
+func (x *CaptureImagesRequest) GetPrivate() bool {
 	if x != nil {
-		return x.Shared
+		return x.Private
 	}
 	return false
 }
@@ -521,13 +519,6 @@ func (x *CaptureImagesRequest) GetShared() bool {
 func (x *CaptureImagesRequest) GetExpireUnused() bool {
 	if x != nil {
 		return x.ExpireUnused
-	}
-	return false
-}
-
-func (x *CaptureImagesRequest) GetTemplate() bool {
-	if x != nil {
-		return x.Template
 	}
 	return false
 }
@@ -1707,7 +1698,7 @@ var File_berth_v1_backup_proto protoreflect.FileDescriptor
 
 const file_berth_v1_backup_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/backup.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x1cberth/v1/backup_target.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/storage.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xea\x01\n" +
+	"\x15berth/v1/backup.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x1cberth/v1/backup_target.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xea\x01\n" +
 	"\x12ExportAllocRequest\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x12\n" +
 	"\x04task\x18\x02 \x01(\tR\x04task\x12\x12\n" +
@@ -1735,15 +1726,14 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x12\n" +
 	"\x04data\x18\x03 \x01(\fR\x04data\x12\x12\n" +
-	"\x04size\x18\x04 \x01(\x04R\x04size\"\xb0\x02\n" +
+	"\x04size\x18\x04 \x01(\x04R\x04size\"\x9c\x02\n" +
 	"\x14CaptureImagesRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x124\n" +
 	"\x05alloc\x18\x03 \x01(\v2\x1c.berth.v1.ExportAllocRequestH\x00R\x05alloc\x12-\n" +
-	"\x06backup\x18\x04 \x01(\v2\x13.berth.v1.BackupRefH\x00R\x06backup\x12\x16\n" +
-	"\x06shared\x18K \x01(\bR\x06shared\x12#\n" +
-	"\rexpire_unused\x18L \x01(\bR\fexpireUnused\x12\x1a\n" +
-	"\btemplate\x18Z \x01(\bR\btemplate\x12\x1c\n" +
+	"\x06backup\x18\x04 \x01(\v2\x13.berth.v1.BackupRefH\x00R\x06backup\x12\x1e\n" +
+	"\aprivate\x18K \x01(\bB\x04\xf0\xe0\x18\x04R\aprivate\x12#\n" +
+	"\rexpire_unused\x18L \x01(\bR\fexpireUnused\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespaceB\x06\n" +
 	"\x04from\"J\n" +
 	"\rCapturedImage\x12\x12\n" +
@@ -1983,6 +1973,7 @@ func file_berth_v1_backup_proto_init() {
 	file_berth_v1_job_proto_init()
 	file_berth_v1_recycle_proto_init()
 	file_berth_v1_resource_proto_init()
+	file_berth_v1_spec_proto_init()
 	file_berth_v1_storage_proto_init()
 	file_berth_v1_backup_proto_msgTypes[1].OneofWrappers = []any{
 		(*CopyFrame_Progress)(nil),

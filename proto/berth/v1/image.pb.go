@@ -392,10 +392,10 @@ type ImportImageRequest struct {
 	Checksum string `protobuf:"bytes,2,opt,name=checksum,proto3" json:"checksum,omitempty"`
 	// The next bytes, at most 1 MiB.
 	Data []byte `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`
-	// In the first message: store a shared image, whatever the namespace. Needs image-write.
-	Shared bool `protobuf:"varint,75,opt,name=shared,proto3" json:"shared,omitempty"`
-	// In the first message: the namespace that owns the image. Empty: the image is shared if the caller
-	// has image-write, and otherwise belongs to "default".
+	// In the first message: store the image in the namespace even though the caller has image-write.
+	Private bool `protobuf:"varint,75,opt,name=private,proto3" json:"private,omitempty"`
+	// In the first message: the namespace that owns the image, unless the caller has image-write and private
+	// is not set. Empty: "default".
 	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -452,9 +452,9 @@ func (x *ImportImageRequest) GetData() []byte {
 	return nil
 }
 
-func (x *ImportImageRequest) GetShared() bool {
+func (x *ImportImageRequest) GetPrivate() bool {
 	if x != nil {
-		return x.Shared
+		return x.Private
 	}
 	return false
 }
@@ -776,8 +776,9 @@ func (x *ListImagesResponse) GetNextPageToken() string {
 type GetImageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Ignore the namespace's images.
-	Shared bool `protobuf:"varint,75,opt,name=shared,proto3" json:"shared,omitempty"`
+	// Select the namespace's image. Otherwise a caller with image-write selects the shared image or the disk
+	// of a clone, and for other callers the name resolves as it does in a job.
+	Private bool `protobuf:"varint,75,opt,name=private,proto3" json:"private,omitempty"`
 	// Namespace. Empty: "default".
 	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// Block until the result's revision exceeds this one.
@@ -829,9 +830,9 @@ func (x *GetImageRequest) GetName() string {
 	return ""
 }
 
-func (x *GetImageRequest) GetShared() bool {
+func (x *GetImageRequest) GetPrivate() bool {
 	if x != nil {
-		return x.Shared
+		return x.Private
 	}
 	return false
 }
@@ -877,10 +878,10 @@ type DeleteImageRequest struct {
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Delete the image even if jobs reference it. Their new instances will fail to start.
 	Force bool `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
-	// Ignore the namespace's images.
-	Shared bool `protobuf:"varint,75,opt,name=shared,proto3" json:"shared,omitempty"`
-	// The namespace in which the name resolves. Empty: "default", but a shared image takes precedence if
-	// the caller has image-write.
+	// Select the namespace's image. Otherwise a caller with image-write selects the shared image or the disk
+	// of a clone, and for other callers the name resolves as it does in a job.
+	Private bool `protobuf:"varint,75,opt,name=private,proto3" json:"private,omitempty"`
+	// Namespace. Empty: "default".
 	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -930,9 +931,9 @@ func (x *DeleteImageRequest) GetForce() bool {
 	return false
 }
 
-func (x *DeleteImageRequest) GetShared() bool {
+func (x *DeleteImageRequest) GetPrivate() bool {
 	if x != nil {
-		return x.Shared
+		return x.Private
 	}
 	return false
 }
@@ -1379,12 +1380,12 @@ const file_berth_v1_image_proto_rawDesc = "" +
 	"\tImageDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05image\x18\x02 \x01(\tR\x05image\x12!\n" +
-	"\fvirtual_size\x18\x03 \x01(\x04R\vvirtualSize\"\xa1\x01\n" +
+	"\fvirtual_size\x18\x03 \x01(\x04R\vvirtualSize\"\xa9\x01\n" +
 	"\x12ImportImageRequest\x12%\n" +
 	"\x05image\x18\x01 \x01(\v2\x0f.berth.v1.ImageR\x05image\x12\x1a\n" +
 	"\bchecksum\x18\x02 \x01(\tR\bchecksum\x12\x12\n" +
-	"\x04data\x18\x03 \x01(\fR\x04data\x12\x16\n" +
-	"\x06shared\x18K \x01(\bR\x06shared\x12\x1c\n" +
+	"\x04data\x18\x03 \x01(\fR\x04data\x12\x1e\n" +
+	"\aprivate\x18K \x01(\bB\x04\xf0\xe0\x18\x04R\aprivate\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\"|\n" +
 	"\x15DownloadImageProgress\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\tR\x04step\x12\x12\n" +
@@ -1410,21 +1411,21 @@ const file_berth_v1_image_proto_rawDesc = "" +
 	"page_token\x18r \x01(\tR\tpageToken\"e\n" +
 	"\x12ListImagesResponse\x12'\n" +
 	"\x06images\x18\x01 \x03(\v2\x0f.berth.v1.ImageR\x06images\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xd6\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xde\x01\n" +
 	"\x0fGetImageRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
-	"\x06shared\x18K \x01(\bR\x06shared\x12\x1c\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
+	"\aprivate\x18K \x01(\bB\x04\xf0\xe0\x18\x04R\aprivate\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05index\x18e \x01(\x04R\x05index\x12-\n" +
 	"\x04wait\x18f \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12\x14\n" +
 	"\x05stale\x18g \x01(\bR\x05stale\x12\x1e\n" +
 	"\n" +
 	"consistent\x18h \x01(\bR\n" +
-	"consistent\"t\n" +
+	"consistent\"|\n" +
 	"\x12DeleteImageRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05force\x18\x02 \x01(\bR\x05force\x12\x16\n" +
-	"\x06shared\x18K \x01(\bR\x06shared\x12\x1c\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\x12\x1e\n" +
+	"\aprivate\x18K \x01(\bB\x04\xf0\xe0\x18\x04R\aprivate\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\"/\n" +
 	"\x13DeleteImageResponse\x12\x18\n" +
 	"\adigests\x18\x01 \x03(\tR\adigests\"\xf6\x01\n" +

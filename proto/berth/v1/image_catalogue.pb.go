@@ -198,10 +198,9 @@ type DownloadImageRequest struct {
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Download the publisher's current build even if the name resolves.
 	Refresh bool `protobuf:"varint,2,opt,name=refresh,proto3" json:"refresh,omitempty"`
-	// Store a shared image, whatever the namespace. Needs image-write.
-	Shared bool `protobuf:"varint,3,opt,name=shared,proto3" json:"shared,omitempty"`
-	// The namespace that owns the image. Empty: the image is shared if the caller has image-write, and
-	// otherwise belongs to "default".
+	// Store the image in the namespace even though the caller has image-write.
+	Private bool `protobuf:"varint,3,opt,name=private,proto3" json:"private,omitempty"`
+	// The namespace that owns the image, unless the caller has image-write and private is not set. Empty: "default".
 	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -251,9 +250,9 @@ func (x *DownloadImageRequest) GetRefresh() bool {
 	return false
 }
 
-func (x *DownloadImageRequest) GetShared() bool {
+func (x *DownloadImageRequest) GetPrivate() bool {
 	if x != nil {
-		return x.Shared
+		return x.Private
 	}
 	return false
 }
@@ -269,7 +268,7 @@ var File_berth_v1_image_catalogue_proto protoreflect.FileDescriptor
 
 const file_berth_v1_image_catalogue_proto_rawDesc = "" +
 	"\n" +
-	"\x1eberth/v1/image_catalogue.proto\x12\bberth.v1\"\x9f\x01\n" +
+	"\x1eberth/v1/image_catalogue.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\x9f\x01\n" +
 	"\n" +
 	"CloudImage\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
@@ -280,11 +279,11 @@ const file_berth_v1_image_catalogue_proto_rawDesc = "" +
 	"\x04user\x18\x06 \x01(\tR\x04user\"\x18\n" +
 	"\x16ListCloudImagesRequest\"G\n" +
 	"\x17ListCloudImagesResponse\x12,\n" +
-	"\x06images\x18\x01 \x03(\v2\x14.berth.v1.CloudImageR\x06images\"z\n" +
+	"\x06images\x18\x01 \x03(\v2\x14.berth.v1.CloudImageR\x06images\"\x82\x01\n" +
 	"\x14DownloadImageRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
-	"\arefresh\x18\x02 \x01(\bR\arefresh\x12\x16\n" +
-	"\x06shared\x18\x03 \x01(\bR\x06shared\x12\x1c\n" +
+	"\arefresh\x18\x02 \x01(\bR\arefresh\x12\x1e\n" +
+	"\aprivate\x18\x03 \x01(\bB\x04\xf0\xe0\x18\x04R\aprivate\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespaceB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
@@ -320,6 +319,7 @@ func file_berth_v1_image_catalogue_proto_init() {
 	if File_berth_v1_image_catalogue_proto != nil {
 		return
 	}
+	file_berth_v1_spec_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -25,7 +25,7 @@ func (s imageService) DownloadImage(q *berthv1.DownloadImageRequest, stream grpc
 	ctx, cancel := context.WithCancelCause(stream.Context())
 	defer cancel(nil)
 	defer context.AfterFunc(s.a.Lifetime, func() { cancel(context.Cause(s.a.Lifetime)) })()
-	u, err := s.a.NewUpload(ctx, q.GetNamespace(), q.GetShared())
+	u, err := s.a.NewUpload(ctx, q.GetNamespace(), q.GetPrivate())
 	if err != nil {
 		return err
 	}

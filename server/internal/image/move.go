@@ -62,10 +62,13 @@ func withExtraDisks(view *state.View, namespace, name string) (all []*berthv1.Im
 	return all
 }
 
+// isClone reports whether an image has the name of a cloned VM's disk.
+func isClone(i *berthv1.Image) bool { return strings.HasPrefix(i.GetName(), "clone-") }
+
 // SharedClones returns the names of the shared images that hold the disks of cloned VMs.
 func SharedClones(view *state.View) (names []string) {
 	for i := range view.ImagesIn("") {
-		if strings.HasPrefix(i.GetName(), "clone-") {
+		if isClone(i) {
 			names = append(names, i.GetName())
 		}
 	}

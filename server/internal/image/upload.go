@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	// namespaceLevel is the feature level from which images can belong to a namespace.
-	namespaceLevel = 4
+	// NamespaceLevel is the feature level from which images can belong to a namespace.
+	NamespaceLevel = 4
 	// quotaInterval is the number of bytes after which an upload reads its namespace's usage again.
 	quotaInterval = 16 << 20
 	// unusedLifetime is how long an expiring image waits for a job to use it.
@@ -63,20 +63,17 @@ type Upload struct {
 	exceeded            error
 }
 
-// NewUpload authorizes the caller to store images. They are shared if shared is set, or if the caller
-// has image-write and names no namespace. The caller must call Close.
-func (a *Service) NewUpload(ctx context.Context, namespace string, shared bool) (*Upload, error) {
+// NewUpload authorizes the caller to store images. They are shared if the caller has image-write and private
+// is not set, because released clients expect that in any namespace. The caller must call Close.
+func (a *Service) NewUpload(ctx context.Context, namespace string, private bool) (*Upload, error) {
 	if a.Files == nil {
 		return nil, problem.New(problem.Unsupported, "", "this server has no image store")
 	}
-	view, u := a.Store.View(), &Upload{a: a}
-	if mayPublish(ctx) && (namespace == "" || a.CheckFeatures(&berthv1.Image{Namespace: namespace}) != nil) { // older servers have only shared images
-		shared = true
+	u := &Upload{a: a}
+	if mayPublish(ctx) && !private {
+		return u, nil
 	}
-	if shared {
-		return u, authorizeWrite(ctx, "")
-	}
-	return u, u.setNamespace(ctx, view, cmp.Or(namespace, fsm.DefaultNamespace))
+	return u, u.setNamespace(ctx, a.Store.View(), cmp.Or(namespace, fsm.DefaultNamespace))
 }
 
 func (u *Upload) setNamespace(ctx context.Context, view *state.View, namespace string) (err error) {
@@ -95,10 +92,11 @@ func mayPublish(ctx context.Context) bool { return rpc.PermissionsOf(ctx).Holds(
 
 // authorizeWrite requires the capability to change a namespace's images, or the shared ones if it is empty.
 func authorizeWrite(ctx context.Context, namespace string) error {
-	switch {
-	case namespace == "" && !mayPublish(ctx):
+	switch p := rpc.PermissionsOf(ctx); {
+	case mayPublish(ctx) && (namespace == "" || p.Allows(acl.Read, namespace)):
+	case namespace == "":
 		return rpc.CallerOf(ctx).Denied("", acl.ImageWrite, " to change shared images")
-	case namespace != "" && !rpc.PermissionsOf(ctx).Allows(acl.ImagePush, namespace):
+	case !p.Allows(acl.ImagePush, namespace):
 		return rpc.CallerOf(ctx).Denied("", acl.ImagePush, fmt.Sprintf(" in namespace %q", namespace))
 	}
 	return nil
@@ -192,7 +190,7 @@ func (u *Upload) Register(ctx context.Context, all ...*berthv1.Image) ([]*berthv
 // register commits a registration. Older servers accept only one image per log entry.
 func (a *Service) register(ctx context.Context, cmd *berthv1.ImageRegistered) error {
 	entries := []*berthv1.ImageRegistered{cmd}
-	if a.Store.FeatureLevel() < namespaceLevel && cmd.GetImage().GetNamespace() == "" {
+	if a.Store.FeatureLevel() < NamespaceLevel && cmd.GetImage().GetNamespace() == "" {
 		entries = nil
 		for _, i := range append(slices.Clone(cmd.GetOthers()), cmd.GetImage()) {
 			entries = append(entries, &berthv1.ImageRegistered{Image: i})

@@ -51,7 +51,7 @@ func (s imageService) ImportImage(stream grpc.ClientStreamingServer[berthv1.Impo
 	if err := CheckImage(image); err != nil {
 		return err
 	}
-	u, err := s.a.NewUpload(stream.Context(), cmp.Or(first.GetNamespace(), image.GetNamespace()), first.GetShared())
+	u, err := s.a.NewUpload(stream.Context(), cmp.Or(first.GetNamespace(), image.GetNamespace()), first.GetPrivate() || image.GetNamespace() != "")
 	if err != nil {
 		return err
 	}
@@ -214,21 +214,34 @@ func withNewest(view *state.View, i *berthv1.Image) *berthv1.Image {
 // imageRequest is a request that names an image.
 type imageRequest interface {
 	GetNamespace() string
-	GetShared() bool
+	GetName() string
+	GetPrivate() bool
 }
 
-// searchedNamespace returns the namespace in which a request's name resolves first, or "" if the request
-// concerns only shared images or the caller cannot read the namespace.
-func searchedNamespace(ctx context.Context, q imageRequest) string {
-	if q.GetShared() || !rpc.PermissionsOf(ctx).Allows(acl.Read, rpc.NamespaceOf(q)) {
-		return ""
+// findRequested returns a copy of the image that a request names. Unless the request is private, a caller with
+// image-write gets the image that it would have stored: a shared one, or the disk of a clone.
+func findRequested(ctx context.Context, view *state.View, q imageRequest) (*berthv1.Image, error) {
+	var own *berthv1.Image
+	if namespace := rpc.NamespaceOf(q); rpc.PermissionsOf(ctx).Allows(acl.Read, namespace) {
+		own = view.ImageIn(namespace, q.GetName())
 	}
-	return rpc.NamespaceOf(q)
+	found := view.Image(q.GetName())
+	if q.GetPrivate() || own != nil && (!mayPublish(ctx) || found == nil && isClone(own)) {
+		found = own
+	}
+	switch {
+	case found != nil:
+		return withNewest(view, found), nil
+	case own != nil:
+		return nil, problem.New(problem.NotFound, "image", "shared image %q not found", q.GetName()).
+			WithRemedy("use -private for the image of namespace %q", own.GetNamespace())
+	}
+	return nil, errNoImage(q.GetName())
 }
 
 func (s imageService) GetImage(ctx context.Context, q *berthv1.GetImageRequest) (*berthv1.Image, error) {
 	return rpc.Read(ctx, s.a.Backend, q, []state.Topic{{Table: state.TableImages}}, func(view *state.View) (*berthv1.Image, error) {
-		i, err := findImage(view, searchedNamespace(ctx, q), q.GetName())
+		i, err := findRequested(ctx, view, q)
 		if err != nil {
 			return nil, err
 		}
@@ -256,11 +269,8 @@ func errNoImage(ref string) error {
 }
 
 func (s imageService) DeleteImage(ctx context.Context, q *berthv1.DeleteImageRequest) (*berthv1.DeleteImageResponse, error) {
-	view, namespace := s.a.Store.View(), searchedNamespace(ctx, q)
-	if q.GetNamespace() == "" && mayPublish(ctx) && view.Image(q.GetName()) != nil {
-		namespace = "" // the image that the same caller would have imported
-	}
-	found, err := findImage(view, namespace, q.GetName())
+	view := s.a.Store.View()
+	found, err := findRequested(ctx, view, q)
 	if err != nil {
 		return nil, err
 	}

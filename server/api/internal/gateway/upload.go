@@ -54,10 +54,10 @@ func (g *Gateway) importImage(w http.ResponseWriter, r *http.Request) {
 func imageMetadata(r *http.Request) (*berthv1.ImportImageRequest, error) {
 	image := &berthv1.Image{Name: r.PathValue("name")}
 	first := &berthv1.ImportImageRequest{Image: image}
-	var shared string
+	var private string
 	fields := map[string]*string{
 		"arch": &image.Arch, "checksum": &first.Checksum, "description": &image.Description,
-		"firmware": &image.Firmware, "format": &image.Format, "os": &image.Os, "namespace": &first.Namespace, "shared": &shared,
+		"firmware": &image.Firmware, "format": &image.Format, "os": &image.Os, "namespace": &first.Namespace, "private": &private,
 	}
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
@@ -73,8 +73,8 @@ func imageMetadata(r *http.Request) (*berthv1.ImportImageRequest, error) {
 		}
 		*fields[name] = query.Get(name)
 	}
-	if first.Shared, err = strconv.ParseBool(cmp.Or(shared, "false")); err != nil {
-		return nil, problem.New(problem.Invalid, "shared", "must be true or false, got %.80q", shared)
+	if first.Private, err = strconv.ParseBool(cmp.Or(private, "false")); err != nil {
+		return nil, problem.New(problem.Invalid, "private", "must be true or false, got %.80q", private)
 	}
 	if _, err := proto.Marshal(first); err != nil {
 		return nil, problem.New(problem.Invalid, "query", "the name and the parameters must be valid UTF-8")

@@ -142,9 +142,9 @@ func importRoute() object {
 		parameter("query", "description", "Human-readable description.", "string"),
 		parameter("query", "firmware", "bios or uefi, if the image boots only with that firmware.", "string"),
 		parameter("query", "format", "qcow2, raw, vmdk, vdi, vhdx, iso, ova or file.", "string"),
-		parameter("query", "namespace", "The namespace that owns the image. Empty: the image is shared if the caller has image-write, and otherwise belongs to default.", "string"),
+		parameter("query", "namespace", "The namespace that owns the image, unless the caller has image-write and private is not set. Empty: default.", "string"),
 		parameter("query", "os", "Operating system, such as linux or windows.", "string"),
-		parameter("query", "shared", "Store a shared image, whatever the namespace. Needs image-write.", "boolean"),
+		parameter("query", "private", "Store the image in the namespace even though the caller has image-write.", "boolean"),
 	}, object{"description": "The stored image.", "content": content("application/json", ref("berth.v1.Image"))})
 	op["requestBody"] = object{
 		"required": true, "content": content("application/octet-stream", object{"type": "string", "format": "binary"}),

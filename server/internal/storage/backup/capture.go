@@ -29,7 +29,7 @@ func (s backupService) CaptureImages(q *berthv1.CaptureImagesRequest, stream cop
 	if err != nil {
 		return err
 	}
-	upload, err := s.a.images.NewUpload(ctx, q.GetNamespace(), q.GetShared())
+	upload, err := s.a.images.NewUpload(ctx, q.GetNamespace(), q.GetPrivate() || q.GetExpireUnused() && s.a.Store.FeatureLevel() >= image.NamespaceLevel)
 	if err != nil {
 		return err
 	}
