@@ -1,13 +1,18 @@
 package api
 
 import (
+	"context"
 	"crypto/sha256"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/security/acl"
@@ -94,6 +99,27 @@ func TestImageUnpublish(t *testing.T) {
 		if got := isHiddenImage(acl.Compile([]string{tt.policy}, nil), view, tt.ref); got != tt.hidden {
 			t.Errorf("%+v: a machine's image is hidden: %t", tt, got)
 		}
+	}
+}
+
+func TestUnusedCloneImagesExpire(t *testing.T) {
+	c, _, _, _ := imageTenants(t)
+	c.update(func(tx *state.Tx) {
+		for name, lifetime := range map[string]time.Duration{"due": -time.Minute, "soon": 10 * time.Millisecond, "later": time.Hour} {
+			tx.PutImage(&berthv1.Image{Namespace: "red", Name: name, Digest: "d", ExpireTime: timestamppb.New(time.Now().Add(lifetime))})
+		}
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	var loop sync.WaitGroup
+	defer loop.Wait()
+	defer cancel()
+	loop.Go(func() { c.leader.api.LeaderLoops()["image-expiry"](ctx) })
+	exists := func(name string) bool { return c.leader.store.View().ImageIn("red", name) != nil }
+	for (exists("due") || exists("soon")) && ctx.Err() == nil {
+		time.Sleep(time.Millisecond)
+	}
+	if exists("due") || exists("soon") || !exists("later") {
+		t.Errorf("images that exist: due %t, soon %t, later %t", exists("due"), exists("soon"), exists("later"))
 	}
 }
 
