@@ -18,11 +18,12 @@ import (
 
 func (a *app) allocMigrate() *cobra.Command {
 	var o cli.Output
-	var detach bool
+	var detach, yes bool
 	req := &berthv1.MigrateAllocRequest{}
 	cmd := a.Leaf("migrate ALLOC", "Move a VM to another node, live if it is running",
 		"The replacement allocation is placed first; if no node has capacity, the VM is not moved. After any failure before the switchover, the VM keeps running "+
-			"on its current node. To cancel the migration, stop the replacement allocation. A stopped VM moves with its disks and stays stopped. Ctrl-C only stops watching.",
+			"on its current node. To cancel the migration, stop the replacement allocation. A stopped VM moves with its disks and stays stopped. "+
+			"A VM with snapshots on its own local disks restarts, after a confirmation. Ctrl-C only stops watching.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.API()
 			if err != nil {
@@ -30,6 +31,14 @@ func (a *app) allocMigrate() *cobra.Command {
 			}
 			req.AllocId = args[0]
 			r, err := c.Allocs.MigrateAlloc(ctx, req)
+			if err != nil && problem.From(err).Field == "anew" {
+				if err = a.Confirm(yes, "%s has snapshots on its own disks, and cannot migrate live. Shut it down, move it with them, and start it again?", a.named(args[0])); err != nil {
+					return err
+				}
+				a.Note("The VM restarts, because its snapshots cannot migrate live.")
+				req.Anew = true
+				r, err = c.Allocs.MigrateAlloc(ctx, req)
+			}
 			if err != nil {
 				return err
 			}
@@ -42,7 +51,7 @@ func (a *app) allocMigrate() *cobra.Command {
 			if detach {
 				return a.Show(&o, r, func() error { return nil })
 			}
-			moved, err := a.watchMigration(ctx, c, r.GetAllocId(), !o.Structured())
+			moved, err := a.watchMigration(ctx, c, r.GetAllocId(), req.GetAnew(), !o.Structured())
 			if err != nil {
 				return err
 			}
@@ -50,14 +59,15 @@ func (a *app) allocMigrate() *cobra.Command {
 		})
 	cmd.Flags().StringVar(&req.NodeId, "node", "", "destination `node` (default: the best fit)")
 	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for the migration to finish")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask before restarting a VM whose snapshots cannot migrate live")
 	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteAllocs
 	return cmd
 }
 
 // watchMigration waits until the replacement allocation runs, and returns it. It displays progress
-// if verbose is set.
-func (a *app) watchMigration(ctx context.Context, c *client.Client, id string, verbose bool) (*berthv1.Alloc, error) {
+// if verbose is set. cold is set if the VM restarts.
+func (a *app) watchMigration(ctx context.Context, c *client.Client, id string, cold, verbose bool) (*berthv1.Alloc, error) {
 	const pollInterval = 10 * time.Second
 	p, status := a.NewProgress(), a.hint("status", ui.ShortID(id))
 	var current *berthv1.Alloc
@@ -81,7 +91,12 @@ func (a *app) watchMigration(ctx context.Context, c *client.Client, id string, v
 				a.Printf("Done: the VM has moved, and is still stopped. For details, run: %s\n", status)
 			}
 			return current, nil
-		case current.Stopped() && (current.Terminal() || !current.Wanted()):
+		case current.Ran() && cold:
+			if verbose {
+				a.Printf("Done: the VM has restarted on its new node. For details, run: %s\n", status)
+			}
+			return current, nil
+		case (current.Stopped() || cold) && (current.Terminal() || !current.Wanted()):
 			return nil, problem.New(problem.Conflict, "", "the stopped VM could not be set up on its new node: %s", cmp.Or(ui.OneLine(cli.AllocReason(current)), "no reason given")).
 				WithRemedy("for details, run: %s", status)
 		case current.Ran():

@@ -173,14 +173,15 @@ func (a *app) allocSnapshotRevert() *cobra.Command {
 	var yes, disksOnly bool
 	cmd := a.Leaf("revert ALLOC NAME", "Revert a VM to a snapshot",
 		"Discards all data written since the snapshot. The VM resumes if the snapshot includes memory, and reboots otherwise. "+
-			"A stopped VM stays off. The VM keeps its settings, and disks that were added since keep their data. "+
+			"A stopped VM stays off. A VM of the kind vm returns to the snapshot's size, disks, networks and firmware, and disks that were added since go to the recycle bin. "+
+			"A job's VM keeps its settings and those disks. "+
 			"Memory cannot be loaded after the VM's devices, vCPUs or memory size have changed; use -disks-only then.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.API()
 			if err != nil {
 				return err
 			}
-			a.warnRevert(ctx, c, args[0], task, args[1])
+			a.warnRevert(ctx, c, args[0], task, args[1], disksOnly)
 			if err := a.Confirm(yes, "Discard all data that %s has written since snapshot %s?", a.named(args[0]), args[1]); err != nil {
 				return err
 			}
@@ -190,7 +191,7 @@ func (a *app) allocSnapshotRevert() *cobra.Command {
 			a.Printf("Reverted %s to snapshot %s.\n", a.named(args[0]), args[1])
 			return nil
 		})
-	cmd.Flags().BoolVar(&disksOnly, "disks-only", false, "boot from the snapshot's disks even if the snapshot includes memory")
+	cmd.Flags().BoolVar(&disksOnly, "disks-only", false, "keep the VM's settings, and boot from the snapshot's disks even if the snapshot includes memory")
 	registerTask(cmd, &task, "the only task")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	cmd.ValidArgsFunction = a.CompleteAllocs

@@ -34,8 +34,8 @@ func (a *app) warnAllocDisks(ctx context.Context, c *client.Client, id, task, ve
 }
 
 // warnRevert names the disks that a revert to a snapshot changes, and those that it does not.
-func (a *app) warnRevert(ctx context.Context, c *client.Client, id, task, name string) {
-	r, _ := c.Allocs.ListAllocSnapshots(ctx, &berthv1.ListAllocSnapshotsRequest{AllocId: id, Task: task})
+func (a *app) warnRevert(ctx context.Context, c *client.Client, id, task, name string, disksOnly bool) {
+	r, _ := c.Allocs.ListAllocSnapshots(ctx, &berthv1.ListAllocSnapshotsRequest{AllocId: id, Task: task, DisksOnly: disksOnly})
 	var s *berthv1.AllocSnapshot
 	if i := slices.IndexFunc(r.GetSnapshots(), func(s *berthv1.AllocSnapshot) bool { return s.GetName() == name }); i >= 0 {
 		s = r.GetSnapshots()[i]

@@ -1661,9 +1661,11 @@ func (x *SnapshotAllocRequest) GetConsistent() bool {
 }
 
 type ListAllocSnapshotsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	AllocId       string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
-	Task          string                 `protobuf:"bytes,2,opt,name=task,proto3" json:"task,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	AllocId string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
+	Task    string                 `protobuf:"bytes,2,opt,name=task,proto3" json:"task,omitempty"`
+	// Describe a revert with RevertAllocRequest.disks_only in the warnings.
+	DisksOnly     bool `protobuf:"varint,65,opt,name=disks_only,json=disksOnly,proto3" json:"disks_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1710,6 +1712,13 @@ func (x *ListAllocSnapshotsRequest) GetTask() string {
 		return x.Task
 	}
 	return ""
+}
+
+func (x *ListAllocSnapshotsRequest) GetDisksOnly() bool {
+	if x != nil {
+		return x.DisksOnly
+	}
+	return false
 }
 
 type ListAllocSnapshotsResponse struct {
@@ -1893,7 +1902,7 @@ type RevertAllocRequest struct {
 	AllocId string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
 	Task    string                 `protobuf:"bytes,2,opt,name=task,proto3" json:"task,omitempty"`
 	Name    string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	// Boot from the snapshot's disks even if the snapshot has memory.
+	// Boot from the snapshot's disks even if the snapshot has memory. A VM of the kind vm keeps its settings.
 	DisksOnly     bool `protobuf:"varint,4,opt,name=disks_only,json=disksOnly,proto3" json:"disks_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2280,10 +2289,12 @@ const file_berth_v1_access_proto_rawDesc = "" +
 	"\x06memory\x18\x05 \x01(\bR\x06memory\x12\x1e\n" +
 	"\n" +
 	"consistent\x18\x06 \x01(\bR\n" +
-	"consistent\"J\n" +
+	"consistent\"i\n" +
 	"\x19ListAllocSnapshotsRequest\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x12\n" +
-	"\x04task\x18\x02 \x01(\tR\x04task\"S\n" +
+	"\x04task\x18\x02 \x01(\tR\x04task\x12\x1d\n" +
+	"\n" +
+	"disks_only\x18A \x01(\bR\tdisksOnly\"S\n" +
 	"\x1aListAllocSnapshotsResponse\x125\n" +
 	"\tsnapshots\x18\x01 \x03(\v2\x17.berth.v1.AllocSnapshotR\tsnapshots\"\xd7\x02\n" +
 	"\rAllocSnapshot\x12\x12\n" +

@@ -99,7 +99,11 @@ func (a *Service) VMSnapshots(ctx context.Context, q *berthv1.ListAllocSnapshots
 		}
 	}
 	for _, part := range parts {
-		r.Snapshots = append(r.Snapshots, a.Settings.Revert(a.Store.View(), vm, part).Describe(part, named(own, part.GetName())))
+		after := vm
+		if !q.GetDisksOnly() {
+			after = a.Settings.Revert(a.Store.View(), vm, part)
+		}
+		r.Snapshots = append(r.Snapshots, after.Describe(part, named(own, part.GetName())))
 	}
 	slices.SortStableFunc(r.Snapshots, func(a, b *berthv1.AllocSnapshot) int { return a.GetTime().AsTime().Compare(b.GetTime().AsTime()) })
 	return r, nil

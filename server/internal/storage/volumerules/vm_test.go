@@ -98,3 +98,23 @@ func TestUncopied(t *testing.T) {
 		t.Errorf("the move has yet to copy %v", got)
 	}
 }
+
+func TestDefinitionsAreStoredOnce(t *testing.T) {
+	v := volume("root", 1)
+	for _, name := range []string{"a1", "a2", "b1", "a3"} {
+		partOf("db", "root")(v)
+		s := SnapshotOf(v, "s")
+		s.Name, s.Vm.Id, s.Vm.Definition = name, name, []byte(name[:1])
+		PackDefinitions(v)
+	}
+	for _, step := range [][3]string{{"", "a,,b,a,", "a,a,b,a,"}, {"a1", "a,b,a,", "a,b,a,"}, {"b1", "a,,", "a,a,"}} {
+		RemoveSnapshot(v, step[0])
+		stored, read := "", ""
+		for i, s := range vmWith(t, world(v), "root").Snapshots() {
+			stored, read = stored+string(v.GetState().GetSnapshots()[i].GetVm().GetDefinition())+",", read+string(s.GetVm().GetDefinition())+","
+		}
+		if stored != step[1] || read != step[2] {
+			t.Errorf("without %q: stored %q, read %q; want %q", step[0], stored, read, step[1:])
+		}
+	}
+}
