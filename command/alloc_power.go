@@ -81,7 +81,7 @@ func (a *app) allocPower() []*cobra.Command {
 // allocation, which may be a successor.
 func (a *app) watchPower(ctx context.Context, c *client.Client, ordered *berthv1.Alloc) (*berthv1.Alloc, error) {
 	const pollInterval = 2 * time.Second
-	for current := ordered; ; {
+	for current, idle := ordered, false; ; {
 		req := &berthv1.GetAllocRequest{AllocId: current.GetId(), Index: current.GetModifyRevision(), Wait: durationpb.New(pollInterval)}
 		state, hint := current.PowerState(), "for details, run: "+a.hint("status", ui.ShortID(current.GetId()))
 		switch {
@@ -91,10 +91,10 @@ func (a *app) watchPower(ctx context.Context, c *client.Client, ordered *berthv1
 			return nil, problem.New(problem.Conflict, "", "the power state of %s was changed again", current.Name()).WithRemedy("%s", hint)
 		case state == berthv1.PowerStopped, state == "" && !current.PoweredOff() && current.Wanted() && current.GetStatus() == berthv1.Alloc_running:
 			return current, nil
-		case current.GetStatus() == berthv1.Alloc_unknown, current.Terminal() && (current.Wanted() || !current.Stopped()):
+		case current.GetStatus() == berthv1.Alloc_unknown, current.GetStatus() == berthv1.Alloc_lost, current.Terminal() && (current.Wanted() || !current.Stopped()):
 			return nil, problem.New(problem.Unavailable, "", "the order is stored, but %s is %s: %s", current.Name(), current.GetStatus(),
 				cmp.Or(ui.OneLine(cli.AllocReason(current)), "no reason given")).WithRemedy("%s", hint)
-		case current.Stopped() && !current.PoweredOff():
+		case current.Stopped() && !current.PoweredOff() && (current.Wanted() || current.Ended() && idle): // a successor waits for the volumes to close
 			if err := a.startObstacle(ctx, c, ordered); err != nil {
 				return nil, err
 			}
@@ -107,7 +107,7 @@ func (a *app) watchPower(ctx context.Context, c *client.Client, ordered *berthv1
 		if err != nil {
 			return nil, err
 		}
-		current = next
+		current, idle = next, next.GetId() == current.GetId() && next.GetModifyRevision() == current.GetModifyRevision()
 	}
 }
 

@@ -21,6 +21,7 @@ const (
 	reasonPowerOn       = "the VM is being started"
 	reasonGuestShutdown = "the guest has powered off"
 	reasonStoppedUpdate = "the stopped VM is being updated"
+	reasonStoppedLost   = "the stopped VM is being set up again"
 	reasonReboot        = "the VM is being rebooted"
 )
 
@@ -29,7 +30,7 @@ const disksInUseTimeout = 24 * time.Hour
 
 // isPowerChange reports whether a restart's reason makes it no restart to the user.
 func isPowerChange(reason string) bool {
-	return reason == reasonPowerOff || reason == reasonPowerOn || reason == reasonGuestShutdown || reason == reasonStoppedUpdate
+	return slices.Contains([]string{reasonPowerOff, reasonPowerOn, reasonGuestShutdown, reasonStoppedUpdate, reasonStoppedLost}, reason)
 }
 
 // powerTarget is the power state that a task must reach.
@@ -38,14 +39,16 @@ type powerTarget struct {
 	vm bool
 	// off means that the task must have no process. guest means that only its guest has decided so.
 	off, guest bool
-	version    uint64
+	// released means that the allocation has the grant of a stopped VM.
+	released bool
+	version  uint64
 }
 
 func (t *task) powerTarget() powerTarget {
 	a := t.alloc
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	p := powerTarget{Power: a.cur.GetPower(), vm: findTask(a.group, t.name).CanStop(), version: a.cur.GetJobVersion()}
+	p := powerTarget{Power: a.cur.GetPower(), vm: findTask(a.group, t.name).CanStop(), released: a.cur.Stopped(), version: a.cur.GetJobVersion()}
 	p.guest = t.rec.GuestShutdown == p.GetSequence()+1
 	p.off = a.cur.Dormant() || p.guest
 	return p
@@ -104,7 +107,9 @@ func (t *task) followPower() {
 	}
 	reached := !p.off || t.rec.Phase == store.Waiting
 	if p.vm {
-		reached = t.rec.Phase == store.Running && t.attached && t.rec.Restart == ""
+		// A stopped VM whose setup keeps failing has no process either, and must not keep its grant.
+		stuck := p.off && !p.released && t.rec.Stopped && t.rec.Phase == store.Waiting && t.failures > 0
+		reached = stuck || t.rec.Phase == store.Running && t.attached && t.rec.Restart == ""
 	}
 	if !reached || p.off && !p.GetOff() && !p.guest { // the latter waits for its grant
 		return

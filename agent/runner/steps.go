@@ -243,6 +243,11 @@ func (t *task) recover(ctx context.Context) error {
 
 // recordLoss records the end of a run that has left no meaningful exit status.
 func (t *task) recordLoss() error {
+	if t.rec.Stopped { // it had no process to lose
+		t.rec.Restart = reasonStoppedLost
+		t.recordExit(&drivers.Exit{At: time.Now()}, berthv1.EventExited)
+		return t.commit("gone")
+	}
 	exit := &drivers.Exit{Err: "disappeared while the agent was down", At: time.Now()}
 	if !t.rec.HostShutdown.IsZero() {
 		exit.Err, t.rec.Restart = "stopped by a host shutdown", reasonHostShutdown

@@ -185,9 +185,6 @@ func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, event str
 	if err := t.saveSnapshotIndex(index); err != nil {
 		return err
 	}
-	if t.stopped() {
-		return t.redefineStopped(ctx)
-	}
 	if err = t.releaseQEMU(ctx); err == nil {
 		err = t.revertVolumes(replaceVolumes)
 	}

@@ -65,7 +65,7 @@ func (d *Driver) startStopped(t *drivers.Task, r *record) (*drivers.Handle, erro
 }
 
 // redefineStopped updates a stopped VM's record after its disks' files were replaced. The caller
-// holds the disk lock, and the disks are not open.
+// holds the disk lock and the operation lock, and the disks are not open.
 func (t *task) redefineStopped(ctx context.Context) error {
 	p, err := t.d.newPreparer(t.latest, t.config, nil).run(ctx)
 	if err != nil {

@@ -3,6 +3,8 @@ package virtual
 import (
 	"context"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,8 +19,8 @@ import (
 
 // instance returns the live allocation of a job with one instance, or nil.
 func (c *cluster) instance(job string) *berthv1.Alloc {
-	for a := range c.leader().proc.Store().View().AllocsByJob("default", job) {
-		if a.Wanted() && !a.Terminal() && a.GetNextAlloc() == "" {
+	for a := range c.leader().proc.Store().View().Allocs("") {
+		if a.GetJob() == job && a.Wanted() && !a.Terminal() && a.GetNextAlloc() == "" {
 			return a
 		}
 	}
@@ -96,6 +98,7 @@ func TestStoppedVMReleasesAndRegainsItsResources(t *testing.T) {
 			t.Fatalf("the VM has started as %s, was %s, and %d tasks run", started.GetId(), first.GetId(), c.running())
 		}
 
+		time.Sleep(time.Second)
 		c.power("vm", "reboot")
 		c.awaitPower("vm", "", func(a *berthv1.Alloc) bool {
 			return a.GetTasks()[0].GetStartTime().AsTime().After(started.GetTasks()[0].GetStartTime().AsTime())
@@ -131,6 +134,9 @@ func TestStoppedVMStaysOff(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		home := c.awaitPower("vm", berthv1.PowerStopped, nil)
+		if n := home.GetTasks()[0].GetRestarts(); n > 0 {
+			t.Errorf("a VM that never ran has restarted %d times", n)
+		}
 
 		move := func(ctx context.Context, conn grpc.ClientConnInterface, req *berthv1.MigrateAllocRequest) (*berthv1.MigrateAllocResponse, error) {
 			return berthv1.NewAllocServiceClient(conn).MigrateAlloc(ctx, req)
@@ -171,6 +177,114 @@ func TestStoppedVMStartsOnAnotherNode(t *testing.T) {
 		c.power("vm", "start")
 		if a := c.awaitPower("vm", "", nil); a.GetNodeId() == home.GetNodeId() {
 			t.Errorf("the VM has started on its full node: %v", a)
+		}
+	})
+}
+
+func TestStoppedVMWaitsForQuota(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 2)
+		defer c.close()
+		c.createTeam()
+		run := func(name string) *berthv1.Alloc {
+			j := largeVM(name)
+			j.Namespace = team
+			need(j, 2000) // the quota allows one
+			c.register(j)
+			return c.awaitPower(name, "", nil)
+		}
+		first := run("vm")
+		c.power("vm", "stop")
+		run("other")
+		c.power("vm", "start")
+		time.Sleep(time.Minute)
+		if a := c.instance("vm"); a.GetId() != first.GetId() || a.PowerState() != berthv1.PowerStarting || !a.Stopped() {
+			t.Fatalf("a VM without quota is %v", a)
+		}
+		c.power("other", "stop")
+		c.awaitPower("vm", "", nil)
+	})
+}
+
+// A replacement would have empty disks.
+func TestStoppedVMWaitsForItsNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := newMarkedVM(t, 0, false)
+		defer v.close()
+		v.run()
+		v.mark("before the outage")
+		first, host := v.find(berthv1.Alloc_running)
+		v.power("vm", "stop")
+		v.awaitPower("vm", berthv1.PowerStopped, nil)
+		host.crash()
+		time.Sleep(berthv1.DefaultHostGrace + 5*time.Minute)
+		v.power("vm", "start")
+		time.Sleep(time.Minute)
+		if a := v.instance("vm"); a.GetId() != first.GetId() || a.GetStatus() != berthv1.Alloc_unknown {
+			t.Fatalf("the VM has not waited for its node:\n%s", v.describe())
+		}
+		host.start()
+		v.awaitPower("vm", "", nil)
+		v.wantMarker()
+	})
+}
+
+// stoppableVM is a poolVM that can be stopped.
+type stoppableVM struct{ poolVM }
+
+func (d stoppableVM) Info() drivers.Info {
+	info := d.poolVM.Info()
+	info.Capabilities = append(info.Capabilities, drivers.CapObserve, drivers.CapStopped)
+	return info
+}
+
+func (d stoppableVM) Probe(ctx context.Context) (*berthv1.DriverInfo, error) {
+	info, err := d.poolVM.Probe(ctx)
+	info.Capabilities = append(info.Capabilities, string(drivers.CapStopped))
+	return info, err
+}
+
+func TestStoppedVMMovesWithItsLocalVolumes(t *testing.T) {
+	bin, err := filepath.Abs("testdata/bin")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
+	synctest.Test(t, func(t *testing.T) {
+		m := newVolumeModel(t, 0)
+		defer m.close()
+		for _, a := range m.agents {
+			a.crash()
+			a.extra = []drivers.Driver{stoppableVM{a.extra[0].(poolVM)}}
+			a.start()
+		}
+		m.setUp(t.TempDir())
+		owner, allocs := m.tenants[0], berthv1.NewAllocServiceClient(m.conn())
+		v := m.createEmpty(owner, "db", "local")
+		m.write(v)
+		m.snapshot(v, "kept")
+		m.must(allocs.PowerAlloc(m.as(owner), &berthv1.PowerAllocRequest{AllocId: m.instance("db").GetId(), Action: "stop"}))
+		a := m.awaitPower("db", berthv1.PowerStopped, nil)
+		for _, move := range []func(){
+			func() { m.must(allocs.MigrateAlloc(m.as(owner), &berthv1.MigrateAllocRequest{AllocId: a.GetId()})) },
+			func() { // an update that excludes its node
+				job := service("db", 1)
+				job.Namespace, job.Groups = owner.namespace, m.jobOf(v).GetGroups()
+				job.Constraints = []*berthv1.Constraint{{Attribute: "node.name", Operator: "!=", Value: a.GetNodeName()}}
+				m.must(registerJob(m.as(owner), m.conn(), &berthv1.RegisterJobRequest{Job: job}))
+			},
+		} {
+			from := a.GetNodeId()
+			move()
+			a = m.awaitPower("db", berthv1.PowerStopped, func(a *berthv1.Alloc) bool { return a.GetNodeId() != from })
+			if r := m.record(v); r.GetNodeId() != a.GetNodeId() || len(r.GetState().GetSnapshots()) != 1 {
+				t.Fatalf("the VM is on %s, and its volume is %v", a.GetNodeName(), r)
+			}
+			m.await("the deletion of the old copy", func() bool { return len(m.record(v).GetState().GetLeftovers()) == 0 })
+		}
+		m.must(allocs.PowerAlloc(m.as(owner), &berthv1.PowerAllocRequest{AllocId: a.GetId(), Action: "start"}))
+		if got := m.disk(v).host.name; got != a.GetNodeName() {
+			t.Errorf("the VM has started on %s, want %s", got, a.GetNodeName())
 		}
 	})
 }

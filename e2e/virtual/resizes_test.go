@@ -98,6 +98,9 @@ func (c *cluster) granted(name string) bool {
 type slowShrinkDriver struct{ *mock.Driver }
 
 func (d slowShrinkDriver) Update(ctx context.Context, t *drivers.Task) error {
+	if t.Stopped {
+		return d.Driver.Update(ctx, t)
+	}
 	cpus, _ := topology.ParseCPUSet(t.Grant.GetCells()[0].GetCpus())
 	select {
 	case <-time.After(time.Second / time.Duration(1+cpus.Count()*cpus.Count())):

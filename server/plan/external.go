@@ -274,7 +274,7 @@ func (o *jobOffer) gangSize(set *askSet) (n int) {
 
 // deferToExternal sets asks aside for the job's external scheduler, and reports whether it did.
 func (w *work) deferToExternal(set *askSet) bool {
-	if !IsExternal(w.spec) || set.compileErr != nil {
+	if !IsExternal(w.spec) || set.compileErr != nil || set.asks[0].Power.GetOff() { // the protocol has no stopped VMs
 		return false
 	}
 	w.external, w.asks = append(w.external, set), w.asks[1:]

@@ -66,7 +66,8 @@ func (d *drainSimulation) move(a *berthv1.Alloc, n *berthv1.Node) string {
 		return "a drain waits for the batch job to finish"
 	}
 	live := d.migratesLive(job, a, n)
-	if !live && g.GetDisruption() != nil && scheduler.MaxUnavailable(g, int(g.GetCount())) == 0 {
+	disrupts := !live && !a.Stopped()
+	if disrupts && g.GetDisruption() != nil && scheduler.MaxUnavailable(g, int(g.GetCount())) == 0 {
 		return "its disruption budget allows no instance to stop"
 	}
 	switch placed, follows, err := d.place(job, a, live); {
@@ -76,7 +77,7 @@ func (d *drainSimulation) move(a *berthv1.Alloc, n *berthv1.Node) string {
 		return "no other node has its volumes and enough free capacity"
 	case !placed:
 		return "it fits on no other node"
-	case !live && slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool { return t.GetDriver() == "qemu" }):
+	case disrupts && slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool { return t.GetDriver() == "qemu" }):
 		return "the VM cannot migrate live"
 	}
 	return ""
@@ -100,9 +101,14 @@ func (d *drainSimulation) place(job *berthv1.Job, a *berthv1.Alloc, live bool) (
 		d.groups[key] = compiled
 	}
 	group := d.groups[key]
+	if a.Stopped() {
+		if group, err = compileStopped(d.view, job, g); err != nil {
+			return false, false, err
+		}
+	}
 	if usesPools(d.view, a.GetNamespace(), g) {
 		// A local volume that follows a drain is bound like one that migrates.
-		follows = slices.ContainsFunc(a.GetAssignment().GetVolumes(), func(v *berthv1.VolumeGrant) bool {
+		follows = a.Stopped() || slices.ContainsFunc(a.GetAssignment().GetVolumes(), func(v *berthv1.VolumeGrant) bool {
 			return volumerules.Find(d.view, v.GetNamespace(), v.GetName()).GetSpec().GetFollow()
 		})
 		group = d.binder.bind(group, &reconcile.Ask{Group: g, Index: a.GetIndex(), Previous: a, Replaces: true, Incoming: live || follows}, nil)

@@ -31,7 +31,7 @@ func (p *pendingAlloc) alloc() *berthv1.Alloc {
 func (b *batch) place(j *job, ask reconcile.Ask, p scheduler.Placement) pendingAlloc {
 	extra := (*berthv1.Alloc)(nil)
 	if ask.Previous != nil || len(ask.Reschedules) > 0 || ask.Canary || ask.Incoming || ask.Attempt > 0 || ask.Standby || ask.Power != nil {
-		extra = &berthv1.Alloc{PreviousAlloc: ask.Previous.GetId(), Reschedules: ask.Reschedules, Canary: ask.Canary, Incoming: ask.Incoming, Attempt: ask.Attempt, Standby: ask.Standby, Power: ask.Power}
+		extra = &berthv1.Alloc{PreviousAlloc: ask.Previous.GetId(), Reschedules: ask.Reschedules, Canary: ask.Canary, Incoming: ask.Incoming, Attempt: ask.Attempt, Standby: ask.Standby, Power: ask.Power.Inherited()}
 	}
 	if e := b.open; e != nil && e.rows != nil && (e.rows.Rows() == rows.MaxRows || e.size+e.rows.Size() > maxPlan/2 && e.rowsAbove(maxPlan, p, extra)) {
 		b.flush()

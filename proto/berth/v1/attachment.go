@@ -76,7 +76,7 @@ func (x *NetworkAttach) DeclaredAddresses() []netip.Addr {
 func (x *Job) KeepsAddresses(g *Group) bool {
 	attachments := g.GetNetwork().GetAttachments()
 	return len(attachments) > 0 && x.GetType() == Job_service &&
-		(g.GetStateful() != nil || slices.ContainsFunc(attachments, (*NetworkAttach).IsFixed) || x.KeepsDisks(g.GetName()))
+		(g.GetStateful() != nil || g.GetPower() != nil || slices.ContainsFunc(attachments, (*NetworkAttach).IsFixed) || x.KeepsDisks(g.GetName()))
 }
 
 // IPs returns the addresses without their prefix lengths.

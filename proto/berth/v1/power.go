@@ -49,6 +49,14 @@ func (x *PowerPolicy) StartsStopped() bool { return x.GetInitial() == "stopped" 
 // StopsWithGuest reports whether a VM stays stopped after its guest has powered off.
 func (x *PowerPolicy) StopsWithGuest() bool { return x.GetOnGuestShutdown() == "stop" }
 
+// Inherited returns the state without the orders that concern only its own allocation, or nil for nil.
+func (x *Power) Inherited() *Power {
+	if x == nil {
+		return nil
+	}
+	return &Power{Off: x.GetOff(), Sequence: x.GetSequence(), Timeout: x.GetTimeout(), ByGuest: x.GetByGuest()}
+}
+
 // PoweredOff reports whether the instance's desired power state is off.
 func (a *Alloc) PoweredOff() bool { return a.GetPower().GetOff() }
 

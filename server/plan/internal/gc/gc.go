@@ -8,6 +8,7 @@ import (
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/storage/lineage"
 	"github.com/berthd/berth/server/state"
 )
@@ -129,7 +130,7 @@ func (f *finder) collectJob(j *berthv1.Job) {
 		}
 		terminal = append(terminal, a.GetId())
 		// An allocation that timed out is the only record that its instance has failed.
-		if (a.GetNextAlloc() != "" || !a.Wanted() && !a.TimedOut()) && !inLatestAttempt(j, a) && f.olderThan(at, f.keep.Alloc) {
+		if (a.GetNextAlloc() != "" || !a.Wanted() && !a.TimedOut() && !f.holdsPower(j, a)) && !inLatestAttempt(j, a) && f.olderThan(at, f.keep.Alloc) {
 			replaced = append(replaced, a.GetId())
 		} else {
 			used[a.GetJobVersion()] = true
@@ -151,6 +152,20 @@ func (f *finder) collectJob(j *berthv1.Job) {
 			f.out.Jobs = append(f.out.Jobs, &berthv1.JobRef{Namespace: j.GetNamespace(), Job: j.GetName(), Version: v.GetVersion()})
 		}
 	}
+}
+
+// holdsPower reports whether an allocation is the latest record of an instance's power state.
+func (f *finder) holdsPower(j *berthv1.Job, a *berthv1.Alloc) bool {
+	g := j.GroupNamed(a.GetGroup())
+	if a.GetPower() == nil || g == nil || int(a.GetIndex()) >= scheduler.GroupCount(g) {
+		return false
+	}
+	for r := range f.view.AllocRowsByJob(j.GetNamespace(), j.GetName()) {
+		if r.HasPower() && r.Group() == a.GetGroup() && r.Index() == a.GetIndex() && r.CreateRevision() > a.GetCreateRevision() {
+			return false
+		}
+	}
+	return true
 }
 
 // jobExpired reports whether a dead job has expired. newest is the time of its last change.

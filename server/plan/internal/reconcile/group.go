@@ -15,7 +15,8 @@ type group struct {
 	exited []*berthv1.Alloc
 	// stopped maps each index to a stopped allocation of this version that has no successor.
 	// `berth alloc stop` expects such an allocation to be replaced. An allocation that was stopped
-	// with -reschedule is included whatever its version, and is replaced on another node.
+	// with -reschedule is included whatever its version, and is replaced on another node. A stopped
+	// VM's is always included, because its local volumes move only with a successor.
 	stopped map[uint32]*berthv1.Alloc
 	// heads maps each index to the allocation that has its current disks. It is nil if the group
 	// has no persistent disks.
@@ -71,7 +72,7 @@ func (r *reconciler) classify(a *berthv1.Alloc) {
 	if a.GetDesired() == berthv1.Alloc_evict && a.GetNextAlloc() == "" && r.isGang(g) && !r.restartsTogether(g) {
 		r.evicted = append(r.evicted, a)
 	}
-	if !a.Wanted() && a.GetNextAlloc() == "" && a.GetDesiredReason() != reasonKeptOld && (a.GetJobVersion() == r.Job.GetVersion() || a.GetMoved()) {
+	if !a.Wanted() && a.GetNextAlloc() == "" && a.GetDesiredReason() != reasonKeptOld && (a.GetJobVersion() == r.Job.GetVersion() || a.GetMoved() || a.Stopped()) {
 		if other := g.stopped[a.GetIndex()]; other == nil || other.GetCreateRevision() < a.GetCreateRevision() {
 			if g.stopped == nil {
 				g.stopped = map[uint32]*berthv1.Alloc{}

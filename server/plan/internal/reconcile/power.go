@@ -3,8 +3,6 @@ package reconcile
 import (
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -34,12 +32,8 @@ func (g *group) notePower(a *berthv1.Alloc) {
 // powerOf returns the power state for an instance's next allocation, or nil.
 func (g *group) powerOf(index uint32) *berthv1.Power {
 	power, known := g.power[index]
-	switch {
-	case !known && g.spec.GetPower().StartsStopped():
+	if !known && g.spec.GetPower().StartsStopped() {
 		return &berthv1.Power{Off: true, Sequence: 1}
-	case power.GetMoveTo() != "":
-		power = proto.CloneOf(power)
-		power.MoveTo = ""
 	}
 	return power
 }
@@ -77,7 +71,7 @@ func (r *reconciler) extractDormant(g *group, live []*berthv1.Alloc) (others []*
 func (r *reconciler) reconcilePower(g *group, a *berthv1.Alloc) bool {
 	switch {
 	case g.power[a.GetIndex()].GetSequence() > a.GetPower().GetSequence(): // a promoted canary, or a successor that raced with the order
-		r.change(a, &berthv1.AllocChange{Power: g.powerOf(a.GetIndex())})
+		r.change(a, &berthv1.AllocChange{Power: g.power[a.GetIndex()].Inherited()})
 	case !a.Dormant():
 		return false
 	case r.draining(a) && r.drainDue(a):
@@ -105,7 +99,7 @@ func (r *reconciler) reconcilePower(g *group, a *berthv1.Alloc) bool {
 }
 
 // waitsForDisks reports whether an allocation on an unreachable node is a stopped VM with disks
-// there. A replacement would make nothing available, and would lack the data.
+// there, even one that is to start. A replacement would lack the data.
 func (r *reconciler) waitsForDisks(a *berthv1.Alloc) bool {
-	return a.PoweredOff() && r.Job.KeepsLocalDisks(a.GetGroup())
+	return a.Dormant() && r.Job.KeepsLocalDisks(a.GetGroup())
 }

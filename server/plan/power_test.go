@@ -1,0 +1,59 @@
+package plan
+
+import (
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// An instance keeps its addresses and its power state when its allocation is replaced.
+func TestStoppedVMKeepsItsAddressesAndState(t *testing.T) {
+	withNetworks(t, func(c *cluster) {
+		c.must(&berthv1.LogEntry{Fact: &berthv1.LogEntry_FeatureLevelRaised{FeatureLevelRaised: &berthv1.FeatureLevelRaised{Level: 4}}})
+		for _, name := range []string{"a", "b"} {
+			c.node(name, 16000, 1<<15, withOVN, func(n *berthv1.Node) { n.Drivers[0].Capabilities = []string{berthv1.CapabilityStopped} })
+		}
+		vm := newJob("vm", 1, 100, onNetwork("lan"), func(j *berthv1.Job) { j.Groups[0].Power = &berthv1.PowerPolicy{Initial: "stopped"} })
+		current := func(stopped bool) *berthv1.Alloc {
+			t.Helper()
+			c.wantPorts("vm", "0 10.20.0.3/28 0a:be:0a:14:00:03 held by 1\n")
+			all := c.allocs("vm")
+			a := all[len(all)-1]
+			if !a.Wanted() || a.Stopped() != stopped || a.PoweredOff() != stopped {
+				t.Fatalf("want stopped = %t, got %v", stopped, a)
+			}
+			return a
+		}
+		c.register(vm)
+		first := current(true)
+		c.must(&berthv1.LogEntry{Fact: &berthv1.LogEntry_AllocsReported{AllocsReported: &berthv1.AllocsReported{Updates: []*berthv1.AllocStatusUpdate{{
+			AllocId: first.GetId(), Status: berthv1.Alloc_running,
+			Tasks: []*berthv1.TaskState{{Task: "main", Phase: berthv1.TaskState_started, StartTime: timestamppb.Now(), Power: &berthv1.TaskPower{Off: true, Sequence: 1}}},
+		}}}}})
+		c.settle(time.Second)
+		if _, err := c.loop.Migrate(t.Context(), first, "", false); err != nil {
+			t.Fatal(err)
+		}
+		moved := current(true)
+		if moved.GetNodeId() == first.GetNodeId() {
+			t.Fatalf("the VM has not moved:\n%s", c.describe("vm"))
+		}
+
+		start := &berthv1.AllocChange{AllocId: moved.GetId(), Power: &berthv1.Power{Sequence: moved.GetPower().GetSequence() + 1}}
+		c.must(&berthv1.LogEntry{Fact: &berthv1.LogEntry_Plan{Plan: &berthv1.Plan{Changes: []*berthv1.AllocChange{start}}}})
+		if current(false).GetId() != moved.GetId() {
+			t.Errorf("the VM has not started in place:\n%s", c.describe("vm"))
+		}
+
+		c.stop("vm", false)
+		c.settle(time.Second)
+		if c.collectNow(); len(c.allocs("vm")) != 1 {
+			t.Errorf("want only the latest allocation after a garbage collection, got:\n%s", c.describe("vm"))
+		}
+		c.register(vm)
+		current(false)
+	})
+}
