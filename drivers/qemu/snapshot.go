@@ -54,7 +54,7 @@ func (d *Driver) lockTask(ctx context.Context, id string) (t *task, done func(),
 		unlock()
 	}
 	// A running VM finishes an interrupted revert when it restarts.
-	if index, _ := t.snapshots(); t.stopped() && index.Revert != "" { // the caller reports an unreadable index
+	if index, _ := t.snapshots(); t.stopped() && (index.Revert != "" || isStateDistrusted(t.latest)) { // the caller reports an unreadable index
 		if err := t.redefineStopped(ctx); err != nil {
 			done()
 			return nil, nil, err

@@ -240,6 +240,13 @@ func distrustState(t *drivers.Task) error {
 	return stateDir(homeDir(t)).write(syncedFile, &synced{})
 }
 
+// isStateDistrusted reports whether a VM's files have not been loaded since distrustState.
+func isStateDistrusted(t *drivers.Task) bool {
+	var last synced
+	found, _ := stateDir(homeDir(t)).read(syncedFile, &last) // saveState reports an unreadable file
+	return found && last.Volume == "" && stateVolumeOf(t) != nil
+}
+
 // stateSignature changes whenever one of a VM's files does.
 func stateSignature(t *drivers.Task) (signature string) {
 	paths, _ := fs.Glob(os.DirFS(homeDir(t)), tpmDir+"/*") // the pattern is valid

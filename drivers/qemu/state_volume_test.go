@@ -81,5 +81,8 @@ func TestStateFollowsItsVolume(t *testing.T) {
 	boot(a, "saved")
 	write(a, "reverted away")
 	must(distrustState(a))
-	boot(a, "saved")
+	before := isStateDistrusted(a)
+	if boot(a, "saved"); !before || isStateDistrusted(a) {
+		t.Errorf("distrusted before the boot: %t, and after it: %t", before, isStateDistrusted(a))
+	}
 }

@@ -278,13 +278,14 @@ func (m *Manager) revertMember(ctx context.Context, x *member, alloc string) err
 	} else if err = m.revert(ctx, x.volume, x.snapshotter, x.snapshot); problem.Is(err, problem.Unsupported) {
 		err = m.revertByCopy(ctx, x.volume, x.snapshot)
 	}
-	if err != nil || x.attached == nil {
+	if x.attached == nil {
 		return err
 	}
+	// Also after a failure, because only the attachment records the claim, and a stopped VM does not open it again.
 	defer m.wakeMonitor()
-	a, err := m.join(ctx, x.volume, x.attached.Users[alloc])
-	if err == nil {
-		_, err = a.opened(x.attached.Users[alloc]) // writes the key file that the VM opens
+	a, joinErr := m.join(ctx, x.volume, x.attached.Users[alloc])
+	if joinErr == nil {
+		_, joinErr = a.opened(x.attached.Users[alloc]) // writes the key file that the VM opens
 	}
-	return err
+	return cmp.Or(err, joinErr)
 }
