@@ -26,6 +26,7 @@ type copyTracker struct {
 	images   []*berthv1.CapturedImage
 	backup   *berthv1.Backup
 	staged   *berthv1.RetainedDisk
+	created  *berthv1.CreatedVM
 	file     *client.CopyWriter // nil unless the stream carries a file
 }
 
@@ -51,6 +52,8 @@ func (c *copyTracker) follow(stream grpc.ServerStreamingClient[berthv1.CopyFrame
 			c.backup = f.GetBackup()
 		case f.GetStaged() != nil:
 			c.staged = f.GetStaged()
+		case f.GetCreated() != nil:
+			c.created = f.GetCreated()
 		case f.GetChunk() != nil && c.file != nil:
 			if err := c.file.Take(f.GetChunk()); err != nil {
 				return err

@@ -71,6 +71,7 @@ func serveFake(t testing.TB, f *fakeCluster) string {
 	berthv1.RegisterReservationServiceServer(s, &fakeReservations{f: f, list: map[string]*berthv1.Reservation{}})
 	berthv1.RegisterServiceServiceServer(s, fakeServices{})
 	berthv1.RegisterBackupServiceServer(s, &fakeBackups{f: f})
+	registerFakeVMs(s, f)
 	berthv1.RegisterRecycleServiceServer(s, fakeRecycle{})
 	berthv1.RegisterDeploymentServiceServer(s, newFakeDeployments(f))
 	berthv1.RegisterOperatorServiceServer(s, f)

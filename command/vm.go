@@ -21,7 +21,7 @@ func (a *app) vmCommands() *cobra.Command {
 		"Start with `berth vm create NAME -image debian-13`, and log in with `berth ssh NAME`. The commands also apply to the VMs that jobs declare.",
 		a.vmCreate(), a.vmList(), a.vmStatus(), a.forVM(a.allocConsole()), a.vmSetLogin(),
 		a.vmResize(), a.vmDisks(), a.vmNICs(), a.vmISO(), a.vmSnapshots(), a.vmBackups(), a.vmMigrate(), a.forVM(a.allocExport()),
-		a.vmDelete(), a.vmKeys(), a.vmSizes())
+		a.vmClone(), a.vmTemplates(), a.vmDelete(), a.vmRecover(), a.vmKeys(), a.vmSizes())
 	cmd.AddCommand(a.vmPower()...)
 	return cmd
 }

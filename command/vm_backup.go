@@ -30,7 +30,7 @@ func (a *app) vmBackupList() *cobra.Command {
 func (a *app) vmBackupRestore() *cobra.Command {
 	cmd := a.forVM(a.allocBackupRestore(&cli.Output{}), "node", "machine", "job", "detach", "wait", "settle", "ready-timeout")
 	cmd.Short = "Restore a VM from a backup"
-	cmd.Long = "Overwrites the VM's disks, UEFI variables and TPM state, and restarts it. A stopped VM stays off."
+	cmd.Long = "Overwrites the VM's disks, UEFI variables and TPM state, and restarts it. A stopped VM stays off. To restore a copy instead, use berth vm clone -backup. For a deleted VM, use berth vm recover."
 	return cmd
 }
 
@@ -39,30 +39,27 @@ func (a *app) vmBackupAttach() *cobra.Command {
 	var f vmEditFlags
 	ref := &berthv1.BackupRef{}
 	cmd := a.vmLeaf("attach VM DISK", "Attach a disk of a VM's backup read-only, to recover files",
-		"Restores DISK as a new volume, and attaches that to the VM as the disk \""+disk+"\". Afterwards, remove the disk and delete the volume.",
+		"The VM gets a copy of DISK, named \""+disk+"\". Remove it afterwards with berth vm disk remove.",
 		func(ctx context.Context, c *client.Client, vm *berthv1.VMInfo, args []string) error {
 			if err := a.checkPlaced(vm); err != nil {
 				return err
 			}
-			if slices.ContainsFunc(vm.GetDisks(), func(d *berthv1.VMDiskInfo) bool { return d.GetName() == disk }) {
-				return problem.New(problem.Exists, "", "the VM already has a disk %q", disk).WithRemedy("remove it with: %s %s", a.vmHint("disk remove", vm), disk)
-			}
-			ref.AllocId, ref.Task = vm.GetAllocId(), vm.GetTask()
+			ref.AllocId, ref.Task, ref.Definition = vm.GetAllocId(), vm.GetTask(), true
 			b, err := findBackup(ctx, c, ref)
 			if err != nil {
 				return err
 			}
-			volume := strings.ToLower(disk + "-" + args[0] + "-" + b.GetId())
-			ref.Id = b.GetId()
-			err = a.newCopyTracker(&f.Output).follow(c.Backups.RestoreBackupVolumes(ctx, &berthv1.RestoreBackupVolumesRequest{
-				Backup: ref, Volumes: map[string]string{args[0]: volume}, Node: vm.GetNodeId(), Unscheduled: true,
-			}))
-			if err != nil {
+			at := slices.IndexFunc(b.Files(), func(d *berthv1.BackupDisk) bool { return d.GetName() == args[0] && d.GetRestore() != "" })
+			if at < 0 {
+				return problem.New(problem.NotFound, "DISK", "backup %s has no disk %q at a backup target", b.GetId(), args[0]).WithRemedy("see %s", a.vmHint("disk list", vm))
+			}
+			target := cmp.Or(strings.TrimPrefix(ref.GetPlace(), berthv1.TargetPlacePrefix), vm.GetBackup().GetTarget())
+			q := &berthv1.EditVMRequest{AddDisks: []*berthv1.VMDisk{{Name: disk, Restore: b.Files()[at].GetRestore(), BackupTarget: target, ReadOnly: true}}}
+			if err := a.editVM(ctx, c, vm, q, &f); err != nil {
 				return err
 			}
-			a.Note("Restored disk %s of backup %s as volume %s. When you have the files, run:\n  %s %s\n  %s %s",
-				args[0], b.GetId(), volume, a.vmHint("disk remove", vm), disk, a.Qualify(vm.GetNamespace(), "berth volume delete"), volume)
-			return a.editVM(ctx, c, vm, &berthv1.EditVMRequest{AddDisks: []*berthv1.VMDisk{{Name: disk, Volume: volume, ReadOnly: true}}}, &f)
+			a.Note("The guest sees disk %s of backup %s with the serial number %q. Remove it with: %s %s", args[0], b.GetId(), disk, a.vmHint("disk remove", vm), disk)
+			return nil
 		})
 	registerBackupID(cmd, ref)
 	registerTarget(cmd, &ref.Place)

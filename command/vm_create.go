@@ -33,7 +33,7 @@ type vmCreateFlags struct {
 func (a *app) vmCreate() *cobra.Command {
 	f := vmCreateFlags{spec: &berthv1.VM{}}
 	cmd := a.Leaf("create NAME", "Create a VM and start it",
-		"The image is one of berth image list, or one of berth image catalogue, which is downloaded first. With only -iso, the VM boots an installer with an empty disk. "+
+		"The image is one of berth image list, a template, or one of berth image catalogue, which is downloaded first. With only -iso, the VM boots an installer with an empty disk. "+
 			"Waits until the VM runs, and exits with 2 if no host can take it now. For more settings, declare a vm for berth apply.",
 		func(ctx context.Context, args []string) error { return a.createVM(ctx, &f, args[0]) })
 	cmd.Example = "  berth vm create db -image debian-13\n  berth vm create db -image debian-13 -size medium -disk 20GiB -disk data=100GiB -public-ip\n" +
@@ -42,7 +42,7 @@ func (a *app) vmCreate() *cobra.Command {
 	flags.StringVar(&spec.Image, "image", "", "`name` of the image for the root disk")
 	flags.StringVar(&spec.Iso, "iso", "", "`name` of the image for the CD-ROM drive")
 	flags.StringVar(&spec.DriverIso, "driver-iso", "", "`name` of the image for a second drive, such as the drivers for Windows")
-	flags.StringVar(&spec.Size, "size", "", "`name` from berth vm size list (default: small, or medium for Windows)")
+	flags.StringVar(&spec.Size, "size", "", "`name` from berth vm size list (default: a template's, or small, or medium for Windows)")
 	flags.Uint32Var(&spec.Cpus, "cpus", 0, "`number` of vCPUs (default: the size's)")
 	flags.StringVar(&f.memory, "memory", "", "`size` of the memory, such as 4GiB (default: the size's)")
 	flags.Uint32Var(&spec.Gpus, "gpus", 0, "`number` of GPUs (default: the size's)")
@@ -146,6 +146,10 @@ func (a *app) fetchCloudImage(ctx context.Context, c *client.Client, name string
 	r, err := c.Images.ListCloudImages(ctx, &berthv1.ListCloudImagesRequest{})
 	if err != nil || !slices.ContainsFunc(r.GetImages(), func(i *berthv1.CloudImage) bool { return i.GetName() == name }) {
 		return false, err
+	}
+	stored, err := c.Images.ListImages(ctx, &berthv1.ListImagesRequest{Prefix: name})
+	if err != nil || slices.ContainsFunc(stored.GetImages(), func(i *berthv1.Image) bool { return i.GetName() == name }) {
+		return true, err
 	}
 	_, err = a.downloadImage(ctx, c, &berthv1.DownloadImageRequest{Name: name, Namespace: c.Namespace()}, o)
 	return true, err

@@ -109,7 +109,11 @@ func (a *app) vmDelete() *cobra.Command {
 				}
 			}
 			return a.Show(&o, vm, func() error {
-				a.Suggestf(vm.GetNamespace(), "%s %s. To find its disks, run: %s\n", verb, deletedWith(vm), problem.Command("berth recycle list"))
+				undo := a.vmHint("recover", vm)
+				if vm.GetKind() == "job" {
+					undo = a.Qualify(vm.GetNamespace(), "berth recycle list")
+				}
+				a.Printf("%s %s. To get the disks back, run: %s\n", verb, deletedWith(vm), undo)
 				return nil
 			})
 		})

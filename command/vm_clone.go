@@ -1,0 +1,200 @@
+package command
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// latestBackup is the value of -backup that selects a VM's newest backup.
+const latestBackup = "latest"
+
+// restoreFlags are the flags of a command that calls RestoreVM.
+type restoreFlags struct {
+	vmWaitFlags
+	backup, place, pool string
+	stopped             bool
+}
+
+func (f *restoreFlags) register(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.backup, "backup", "", "use the backup with this `ID`, or \""+latestBackup+"\"")
+	registerTarget(cmd, &f.place)
+	cmd.Flags().StringVar(&f.pool, "pool", "", "storage `pool` for the disks of the backup (default: their original pools)")
+	cmd.Flags().BoolVar(&f.stopped, "stopped", false, "do not start the new VM")
+	f.vmWaitFlags.register(cmd)
+}
+
+func (f *restoreFlags) check() error {
+	if f.backup == "" && f.place+f.pool != "" {
+		return problem.New(problem.Invalid, "", "-target and -pool apply only with -backup")
+	}
+	return nil
+}
+
+// id returns the prefix of the selected backup's ID, which is empty for the newest.
+func (f *restoreFlags) id() string { return strings.TrimPrefix(f.backup, latestBackup) }
+
+// followNewVM displays the progress of a call that creates a VM, and waits for the VM.
+func (a *app) followNewVM(ctx context.Context, c *client.Client, w *vmWaitFlags, stream grpc.ServerStreamingClient[berthv1.CopyFrame], err error) error {
+	f := a.newCopyTracker(&w.Output)
+	if err := f.follow(stream, err); err != nil {
+		return err
+	}
+	a.Warn(f.created.GetWarnings())
+	return a.awaitNewVM(ctx, c, f.created.GetName(), w, true)
+}
+
+func (a *app) vmClone() *cobra.Command {
+	var f restoreFlags
+	q := &berthv1.CloneVMRequest{}
+	cmd := a.vmLeaf("clone VM NAME", "Create a VM from a copy of another, or of its snapshot or backup",
+		"Copies all disks at one instant, while the VM keeps running or stays stopped. The clone gets its own addresses and hostname.",
+		func(ctx context.Context, c *client.Client, vm *berthv1.VMInfo, args []string) error {
+			if err := f.check(); err != nil {
+				return err
+			}
+			if err := a.checkPlaced(vm); err != nil {
+				return err
+			}
+			if f.backup == "" {
+				q.Name, q.NewName, q.Stopped = vm.GetName(), args[0], f.stopped
+				stream, err := c.VMs.CloneVM(ctx, q)
+				return a.followNewVM(ctx, c, &f.vmWaitFlags, stream, err)
+			}
+			if q.GetSnapshot() != "" || q.GetConsistent() {
+				return problem.New(problem.Invalid, "-backup", "the flag excludes -snapshot and -consistent")
+			}
+			ref := &berthv1.BackupRef{AllocId: vm.GetAllocId(), Task: vm.GetTask(), Place: f.place, Id: f.id()}
+			stream, err := c.VMs.RestoreVM(ctx, &berthv1.RestoreVMRequest{Name: args[0], Backup: ref, Pool: f.pool, Stopped: f.stopped})
+			return a.followNewVM(ctx, c, &f.vmWaitFlags, stream, err)
+		})
+	cmd.Example = "  berth vm clone db db-test\n  berth vm clone db db-old -snapshot before-upgrade\n  berth vm clone db db-old -backup latest -stopped"
+	cmd.Flags().StringVar(&q.Snapshot, "snapshot", "", "copy the VM as it was at this `snapshot`")
+	cmd.Flags().BoolVar(&q.Consistent, "consistent", false, "freeze the guest's file systems through the guest agent while the copy starts")
+	f.register(cmd)
+	return cmd
+}
+
+func (a *app) vmRecover() *cobra.Command {
+	var f restoreFlags
+	cmd := a.Leaf("recover NAME", "Recover a deleted VM from the recycle bin or from a backup",
+		"Delete a lost VM first if it is still listed. For the VM of a job, use berth recycle restore or berth backup restore -job.",
+		func(ctx context.Context, args []string) error {
+			if err := f.check(); err != nil {
+				return err
+			}
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			q := &berthv1.RestoreVMRequest{Name: args[0], Pool: f.pool, Stopped: f.stopped}
+			if f.backup != "" {
+				if q.Backup, err = a.storedVMBackup(ctx, c, args[0], &f); err != nil {
+					return err
+				}
+			}
+			stream, err := c.VMs.RestoreVM(ctx, q)
+			return a.followNewVM(ctx, c, &f.vmWaitFlags, stream, err)
+		})
+	cmd.Example = "  berth vm recover db\n  berth vm recover db -backup latest"
+	f.register(cmd)
+	return cmd
+}
+
+// storedVMBackup finds the selected backup among those of the VMs of the kind vm that have had a name.
+func (a *app) storedVMBackup(ctx context.Context, c *client.Client, name string, f *restoreFlags) (*berthv1.BackupRef, error) {
+	r, err := c.Backups.ListStoredBackups(ctx, &berthv1.ListStoredBackupsRequest{Target: strings.TrimPrefix(f.place, berthv1.TargetPlacePrefix), Namespace: c.Namespace()})
+	if err != nil {
+		return nil, err
+	}
+	a.Warn(r.GetWarnings())
+	found := slices.DeleteFunc(r.GetBackups(), func(b *berthv1.StoredBackup) bool {
+		return b.GetKind() != "vm" || b.GetForeign() || !strings.HasPrefix(b.GetName(), name+".vm[0]/") || f.id() != "" && b.GetId() != f.id()
+	})
+	list := problem.Command("berth backup list")
+	if len(found) == 0 {
+		return nil, problem.New(problem.NotFound, "-backup", "VM %q has no backup %q", name, f.backup).WithRemedy("see %s", list)
+	}
+	b := slices.MaxFunc(found, func(x, y *berthv1.StoredBackup) int {
+		return x.GetCreateTime().AsTime().Compare(y.GetCreateTime().AsTime())
+	})
+	if slices.ContainsFunc(found, func(other *berthv1.StoredBackup) bool { return other.GetName() != b.GetName() }) {
+		return nil, problem.New(problem.Conflict, "-backup", "several VMs named %q have backups", name).WithRemedy("choose an ID from %s", list)
+	}
+	return &berthv1.BackupRef{Machine: b.GetNamespace() + "/" + b.GetName(), Place: berthv1.TargetPlacePrefix + b.GetTarget(), Id: b.GetId()}, nil
+}
+
+func (a *app) vmTemplates() *cobra.Command {
+	remove := a.imageDelete()
+	remove.Short, remove.Long = "Delete a template of the namespace", "Existing VMs are not affected. To delete a shared template, use berth image delete."
+	private := remove.Flag("private")
+	_ = private.Value.Set("true") // a valid value
+	private.Hidden = true
+	return a.Group("template", "Manage templates for new VMs",
+		"A template is an image with a VM's disks, size and firmware. Use it with berth vm create -image. An operator shares it with berth image publish.",
+		a.vmTemplateCreate(), a.vmTemplateList(), remove)
+}
+
+func (a *app) vmTemplateCreate() *cobra.Command {
+	var o cli.Output
+	from := &berthv1.ExportAllocRequest{}
+	cmd := a.Leaf("create ALLOC NAME", "Create a template from a VM", "Copies all disks at one instant. Remove secrets from the guest first: every VM of the template gets them.",
+		func(ctx context.Context, args []string) error {
+			from.AllocId = args[0]
+			f := a.newCopyTracker(&o)
+			err := f.follow(a.Client.Backups.CaptureImages(ctx, &berthv1.CaptureImagesRequest{
+				Name: args[1], Namespace: a.Client.Namespace(), Private: true, Template: true,
+				Description: "template of " + a.named(args[0]), From: &berthv1.CaptureImagesRequest_Alloc{Alloc: from},
+			}))
+			if err != nil {
+				return err
+			}
+			return cli.ShowList(a.App, &o, f.images, func() error {
+				a.Suggestf(a.Client.Namespace(), "Created template %s. Use it with: %s NAME -image %s\n", args[1], problem.Command("berth vm create"), args[1])
+				return nil
+			})
+		})
+	registerCopyFlags(cmd, from)
+	o.Register(cmd)
+	return a.forVM(cmd)
+}
+
+func (a *app) vmTemplateList() *cobra.Command {
+	var o cli.Output
+	cmd := a.Leaf("list", "List templates", "", func(ctx context.Context, _ []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		list, err := cli.Collect(func(token string) ([]*berthv1.Image, string, error) {
+			r, err := c.Images.ListImages(ctx, &berthv1.ListImagesRequest{PageToken: token})
+			return slices.DeleteFunc(r.GetImages(), func(i *berthv1.Image) bool { return i.GetTemplate() == nil || !i.GetNewest() }), r.GetNextPageToken(), err
+		})
+		if err != nil {
+			return err
+		}
+		return cli.ShowList(a.App, &o, list, func() error {
+			if len(list) == 0 {
+				a.Suggestf(c.Namespace(), "No templates found. Create one with: %s VM NAME\n", problem.Command("berth vm template create"))
+				return nil
+			}
+			t := ui.NewTable(ui.Column{Title: "TEMPLATE"}, ui.Column{Title: "SIZE"}, ui.Column{Title: "DISKS", Right: true}, ui.Column{Title: "CREATED", Drop: 2}, ui.Column{Title: "OWNER", Drop: 1})
+			for _, i := range list {
+				t.Add(i.GetName(), formatVMSize(i.GetTemplate().GetCpus(), i.GetTemplate().GetMemoryMib(), 0), 1+len(i.GetExtraDisks()), ui.Ago(i.GetImportTime(), time.Now()), imageOwner(i))
+			}
+			return a.Table(t)
+		})
+	})
+	o.Register(cmd)
+	return cmd
+}
