@@ -29,6 +29,8 @@ type object struct {
 	conn *connection
 }
 
+var _ resource.ResourceWithModifyPlan = (*object)(nil)
+
 func root(name string) path.Path { return path.Root(name) }
 
 // report adds err, if any, to the diagnostics, and reports whether it did.
@@ -94,6 +96,23 @@ func (o *object) Update(ctx context.Context, q resource.UpdateRequest, r *resour
 	report(&r.Diagnostics, "Cannot update the "+o.kind.Name, o.write(ctx, q.Plan, &r.State, &r.Diagnostics, false))
 }
 
+// ModifyPlan shows the warnings of an update, such as a restart, before it is approved. It reports no
+// error, because the update may depend on objects that Terraform has yet to create.
+func (o *object) ModifyPlan(ctx context.Context, q resource.ModifyPlanRequest, r *resource.ModifyPlanResponse) {
+	if o.conn == nil || q.State.Raw.IsNull() || q.Plan.Raw.IsNull() || q.Plan.Raw.Equal(q.State.Raw) || !q.Config.Raw.IsFullyKnown() {
+		return
+	}
+	if change, err := o.plan(ctx, asValues(plain(q.Plan.Raw)), false); err == nil {
+		warn(&r.Diagnostics, change)
+	}
+}
+
+func warn(d *diag.Diagnostics, change *apply.Change) {
+	for _, warning := range change.Warnings {
+		d.AddWarning(change.ID.String(), warning)
+	}
+}
+
 // plan compares a resource's attributes with the cluster. With retry, a failed rollout is a change.
 func (o *object) plan(ctx context.Context, state values, retry bool) (*apply.Change, error) {
 	change, err := o.parse(o.conn.Cluster, state)
@@ -116,9 +135,7 @@ func (o *object) write(ctx context.Context, planned tfsdk.Plan, saved *tfsdk.Sta
 	if create && change.Live != nil && change.Kind != "scheduler" && change.Live.Status != berthv1.JobHealthStopped {
 		return problem.New(problem.Conflict, "name", "%s already exists", change.ID).WithRemedy("import it, or choose another name")
 	}
-	for _, warning := range change.Warnings {
-		d.AddWarning(change.ID.String(), warning)
-	}
+	warn(d, change)
 	if change.Writes() {
 		if err := change.Write(ctx); err != nil {
 			return err
