@@ -14,7 +14,7 @@ import (
 const concurrentScripts = 5
 
 // longScripts start first, so that the suite does not end with one of them running alone.
-var longScripts = []string{"console", "console_full", "servers", "vm_move", "upgrade", "rollout", "vm_backup", "vm_life", "scheduler"}
+var longScripts = []string{"console", "console_full", "servers", "vm_move", "vm_journey", "upgrade", "rollout", "vm_backup", "vm_life", "scheduler"}
 
 // runScripts runs the scripts in params.Dir concurrently, starting with longScripts. It replaces
 // testscript.Run, whose parallel subtests start in no defined order.

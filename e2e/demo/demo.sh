@@ -42,7 +42,8 @@ cleanup() {
     printf '\nThe demo failed. The last lines of the logs:\n'
     tail -n 15 "$dir"/*.log 2>/dev/null || true
   fi
-  for job in shop web primes watch-load vm hello; do "$berth" job stop -purge -yes -detach "$job" >/dev/null 2>&1 || true; done
+  for job in shop web primes watch-load hello; do "$berth" job stop -purge -yes -detach "$job" >/dev/null 2>&1 || true; done
+  for vm in db db-test; do "$berth" vm delete -n lab -yes -detach "$vm" >/dev/null 2>&1 || true; done
   for _ in $(seq 300); do # wait for the agents to stop their tasks
     [ "$(shims)" -eq 0 ] && break
     sleep 0.2
@@ -198,7 +199,7 @@ serving=$(output_of shop_is '3 of v2')
 note "the broken version gets no traffic: $serving"
 "$berth" job stop -purge -yes shop
 
-show_vm_updates
+show_vm_copies
 
 say "a task is killed: it restarts in place"
 until_true web_pids

@@ -16,56 +16,57 @@ show_container() {
 # The VM parts are left out where the guest image could not be built.
 tiny=$PWD/.build/tiny.img
 marker="kept-$RANDOM"
-run_vm() { "$berth" job run -wait "${limit}s" -var image="$tiny" -var ssh_key="$(cat "$dir/key.pub")" "$@" examples/vm.hcl; }
 
-# guest_prints COMMAND TEXT types a command on the VM's console and looks for TEXT in the output.
-guest_prints() {
-  local id
-  id=$(running vm '{{.id}}') || return 1
-  # Typing before the greeting would interrupt the boot loader.
-  "$berth" alloc logs -all "$id" | grep -a 'Hello from a Berth guest' >/dev/null &&
-    printf '%s\n' "$1" | "$berth" alloc console -linger 2s "$id" | grep -a "$2" >/dev/null
+# alice COMMAND... runs berth with only a tenant's token. Her home directory has her SSH key.
+alice() { HOME=$dir/alice XDG_STATE_HOME=$dir/alice BERTH_TOKEN=$alice_token BERTH_NAMESPACE=lab "$berth" "$@"; }
+shown() { note "\$ berth $*" && alice "$@"; }
+# in_guest VM COMMAND runs a command as root. $data is the data disk.
+in_guest() {
+  alice ssh -wait "${limit}s" -i "$dir/alice/.ssh/id_ed25519" -o IdentitiesOnly=yes -o BatchMode=yes -o LogLevel=error "root@$1" -- \
+    "data=/dev/\$(grep -lx data /sys/block/vd*/serial | cut -d/ -f4); $2" </dev/null
 }
-
-# check_marker EVENT reads the marker back. The nonce keeps console scrollback from matching.
-check_marker() {
-  local nonce=$RANDOM
-  until_true guest_prints "echo $nonce \$(head -n 1 /dev/vdb)" "$nonce $marker"
-  note "after $1, the VM's data disk still contains $marker"
-}
+# shellcheck disable=SC2016 # the guest expands $data
+has_marker() { in_guest "$1" 'head -n 1 $data' | grep -ax "$marker"; }
 
 start_vm() {
   [ -e "$tiny" ] || return 0
-  say "a VM boots in the background"
-  ssh-keygen -q -t ed25519 -N '' -f "$dir/key"
-  run_vm -detach
+  say "a tenant creates a VM, which boots in the background"
+  "$berth" namespace apply lab
+  alice_token=$("$berth" token create -t '{{.secret}}' alice developer:lab)
+  mkdir -p "$dir/alice/.ssh"
+  ssh-keygen -q -t ed25519 -N '' -f "$dir/alice/.ssh/id_ed25519"
+  shown image import tiny "$tiny"
+  shown vm create db -image tiny -size tiny -memory 256MiB -disk 512MiB -disk data=16MiB
 }
 
-show_vm_updates() {
+show_vm_copies() {
   [ -e "$tiny" ] || return 0
-  say "ssh reaches the VM through the API"
-  XDG_STATE_HOME=$dir "$berth" ssh -wait "${limit}s" -i "$dir/key" -o IdentitiesOnly=yes -o BatchMode=yes vm -- 'echo "   $(id -un) on $(uname -sr)"' </dev/null
-  say "the VM keeps its data through an update and a stop"
-  until_true guest_prints "echo $marker | dd of=/dev/vdb conv=sync,fsync" '1+0 records out'
-  note "the guest wrote $marker to its data disk"
-  run_vm -var memory=384MiB
-  check_marker "the update"
-  "$berth" job stop vm
-  run_vm -var memory=384MiB
-  check_marker "stop and run"
-  vm_pid=$(output_of running vm '{{range .tasks}}{{.pid}}{{end}}')
+  say "the tenant logs in with berth ssh, and snapshots, clones and stops the VM"
+  in_guest db "echo $marker | dd of=\$data conv=sync,fsync 2>/dev/null && echo \"   \$(uname -sr) wrote $marker to its data disk\""
+  shown vm snapshot create db before-upgrade
+  shown vm clone db db-test
+  shown vm stop db
+  until_true has_marker db-test
+  note "the clone's data disk contains $marker"
+  shown vm list
+  vm_pid=$(alice alloc status -t '{{range .tasks}}{{.pid}}{{end}}' "$(alice vm status -t '{{.alloc_id}}' db-test)")
+  [ "$vm_pid" -gt 1 ]
 }
 
 crash_vm() {
   [ -e "$tiny" ] || return 0
   kill -9 "$vm_pid"
-  note "all servers and agents are stopped, and QEMU is killed as in a power failure"
+  note "all servers and agents are stopped, and the clone's QEMU is killed as in a power failure"
 }
+
+db_is_stopped() { [ "$(alice vm status -t '{{.state}}' db)" = stopped ]; }
 
 check_vm_after_crash() {
   [ -e "$tiny" ] || return 0
-  check_marker "the cluster restart"
-  "$berth" job stop -purge -yes vm
+  until_true has_marker db-test
+  until_true db_is_stopped
+  note "the clone has restarted with its data, and db is still stopped"
+  for vm in db db-test; do alice vm delete -yes "$vm"; done
 }
 
 show_devices() {
