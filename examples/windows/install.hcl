@@ -1,4 +1,4 @@
-# Installs Windows from an ISO. See "Windows" in docs/workloads/virtual-machines.md.
+# Installs Windows from an ISO. See "Windows" in docs/workloads/vm-jobs.md.
 job "windows" {
   group "vm" {
     disk = "70GiB"
