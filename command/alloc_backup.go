@@ -17,7 +17,7 @@ import (
 
 func (a *app) allocBackups() *cobra.Command {
 	return a.Group("backup", "Manage backups of a VM's disks",
-		"Backups go to a backup_target resource. Without one, they go to a directory or web server in the node's agent.backups setting, and omit the VM's volumes. "+
+		"Backups go to a backup_target resource. Without one, they go to a directory or web server in the node's agent.backups setting, and omit the VM's encrypted volumes. "+
 			"If the VM no longer exists, select it with -machine and, outside a target, use -node to choose a node that can reach the destination.",
 		a.allocBackupCreate(&cli.Output{}), a.allocBackupList(&cli.Output{}), a.allocBackupVerify(&cli.Output{}), a.allocBackupRestore(&cli.Output{}))
 }
@@ -37,7 +37,7 @@ func (a *app) allocBackupCreate(o *cli.Output) *cobra.Command {
 				return err
 			}
 			for _, disk := range f.backup.GetOmittedDisks() {
-				a.Warn([]string{fmt.Sprintf("the backup does not include disk %q, which is a volume; that needs a backup target and an agent at feature level 4", disk)})
+				a.Warn([]string{fmt.Sprintf("the backup does not include disk %q, which is a volume; that needs an agent at feature level 4 and, if it is encrypted, a backup target", disk)})
 			}
 			return a.Show(o, f.backup, func() error {
 				kind := "incremental from " + f.backup.GetParent()

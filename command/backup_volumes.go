@@ -3,6 +3,7 @@ package command
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -43,11 +44,15 @@ func (a *app) restoreLostVolumes(ctx context.Context, c *client.Client, ref *ber
 			a.Warn([]string{"volume " + d.Volume + " is not in the backup, and must exist for the VM to start"})
 			continue
 		}
+		if f.GetRestore() == "" { // it is at a destination of a node
+			a.Warn([]string{fmt.Sprintf("volume %s must exist for the VM to start; to fill it, then restore the VM in place with -id %s", f.GetVolume(), b.GetId())})
+			continue
+		}
 		switch v, err := c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: f.GetVolume()}); {
 		case problem.Is(err, problem.NotFound):
 		case err != nil:
 			return err
-		case v.GetSpec().GetRestore() != f.GetRestore() || len(v.GetState().GetClaimNodes()) > 0: // it is not from an interrupted restore
+		case v.GetSpec().GetRestore() != f.GetRestore() || v.GetState().GetUsedSinceRestore(): // it is not from an interrupted restore
 			a.Warn([]string{"volume " + f.GetVolume() + " exists, and keeps its content; to replace that too, restore the VM in place once it has started"})
 			continue
 		}

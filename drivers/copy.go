@@ -77,8 +77,13 @@ type CopyRequest struct {
 	// ReadOnly, Detached, Snapshots and State add the task's read-only disks, detached disks,
 	// snapshots, and identity and firmware state. Snapshots needs State.
 	ReadOnly, Detached, Snapshots, State bool
-	// Volumes adds the disks that are volumes. It excludes Mark. The plugin protocol does not carry it.
-	Volumes bool
+	// Volumes adds the disks that are volumes, except those named in OmitVolumes. The plugin protocol
+	// carries neither these nor VolumeSnapshots.
+	Volumes     bool
+	OmitVolumes []string
+	// VolumeSnapshots has the volumes' parts of Snapshot, by disk. Each calls read with a file or device
+	// whose first size bytes are the content.
+	VolumeSnapshots map[string]func(read func(path string, size int64) error) error
 	// Snapshot selects a snapshot to copy; empty means the current contents.
 	Snapshot string
 	// Consistent makes the guest agent freeze the file systems while the copy starts.

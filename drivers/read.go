@@ -50,8 +50,10 @@ type DiskView struct {
 	VolumeID string
 	// Stamp is set if the task cannot write to the disk. Equal stamps of a File mean equal content.
 	Stamp string
-	// Open returns the content. The caller must close it before it opens another view.
+	// Open returns the content. With a Stamp, it may take a temporary copy until it is closed.
 	Open func(ctx context.Context) (DiskData, error)
+	// Check, unless nil, fails if the view has stopped showing the instant. Call it after the last read.
+	Check func() error
 	// Changes calls emit, in ascending order, with the ranges that were written since Marks.Since, which
 	// have about ChangedBytes. If they are unknown, it is nil and Reason explains why.
 	Changes      func(emit func(offset, length int64) error) error

@@ -29,12 +29,21 @@ type VolumeSnapshotter interface {
 	// whether there were any. It replaces a snapshot that has with.ID.
 	SnapshotWith(ctx context.Context, id string, req *SnapshotRequest, with *SnapshotVolumes) (ownDisks bool, err error)
 	// RevertWith powers the VM off, calls replace, and boots the VM unless it was stopped. With ownDisks, it also
-	// reverts those to the named snapshot, even if it is interrupted after it has called replace.
-	RevertWith(ctx context.Context, id, name string, ownDisks bool, replace func() error) error
+	// reverts those to the named snapshot. After a crash, it does so if and only if commit has been written.
+	RevertWith(ctx context.Context, id, name string, ownDisks bool, commit *Commit, replace func() error) error
 	// RestoreWith is like RevertWith, but replaces the VM's own disks and state as Copier.RestoreDisks does.
-	RestoreWith(ctx context.Context, id string, disks []DiskLayers, replace func() error) error
+	RestoreWith(ctx context.Context, id string, disks []DiskLayers, commit *Commit, replace func() error) error
 	// SnapshotParts describes the results of Snapshots, by name.
 	SnapshotParts(ctx context.Context, id string) (map[string]SnapshotPart, error)
+}
+
+// Commit is the record whose creation decides that an operation on a VM's own disks and its volumes takes effect.
+type Commit struct {
+	// File ends with Suffix once Write has succeeded. It survives a reboot.
+	File   string `json:"file"`
+	Suffix string `json:"suffix"`
+	// Write is called after the VM has been powered off.
+	Write func() error `json:"-"`
 }
 
 // SnapshotVolumes is the part of a snapshot that the pools take.

@@ -5,9 +5,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
+	"github.com/berthd/berth/drivers/qemu/guest"
 	"github.com/berthd/berth/internal/testkit/cephtest"
 	"github.com/berthd/berth/internal/testkit/suite"
 )
@@ -49,4 +51,15 @@ func TestStorageFaults(t *testing.T) {
 	}
 	seed, rounds := cmp.Or(os.Getenv("BERTH_TEST_SEED"), "1"), cmp.Or(os.Getenv("BERTH_TEST_ROUNDS"), suite.Size("1", "6"))
 	runInLab(t, "testdata/storage/faults.sh", buildStorageLab(t), seed, rounds)
+}
+
+// TestVMBackupOnCeph backs up and restores a VM whose disks are RBD volumes.
+func TestVMBackupOnCeph(t *testing.T) {
+	suite.Full(t)
+	needCloud(t, "restic")
+	program, image := buildStorageLab(t), filepath.Join(t.TempDir(), "vm.img")
+	if err := guest.For(t, runtime.GOARCH).Disk(t.Context(), image, "boots /dev/vdb", "boots /dev/vdc", "tick"); err != nil {
+		t.Fatal(err)
+	}
+	runLabScript(t, "testdata/storage/vm_backup.sh", image, program)
 }

@@ -135,9 +135,15 @@ func (s *Server) export(ctx context.Context, req *berthv1.ExportAllocRequest, or
 	s.log.Info("copying a VM's disks", "alloc", task.AllocID, "task", task.Name)
 	progress, whole := out.progressFunc(), req.GetFormat() == drivers.FormatOVA
 	capture := order.GetCapture() != nil
+	snapshots := map[string]func(func(string, int64) error) error{}
+	for disk, source := range order.GetVolumeSnapshots() {
+		if s.pools != nil {
+			snapshots[disk] = s.pools.SnapshotReader(ctx, source)
+		}
+	}
 	result, err := c.Copy(ctx, task.ID, &drivers.CopyRequest{
 		Dir: dir, Format: req.GetFormat(), Disk: req.GetDisk(), Snapshot: req.GetSnapshot(), Consistent: req.GetConsistent(),
-		ReadOnly: whole || capture, Detached: whole || capture && req.GetDetached(), State: whole, Volumes: true,
+		ReadOnly: whole || capture, Detached: whole || capture && req.GetDetached(), State: whole, Volumes: true, VolumeSnapshots: snapshots,
 	}, func(done, total uint64) { progress("copying the disks", done, total) })
 	if err != nil {
 		return err

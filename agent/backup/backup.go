@@ -1,6 +1,6 @@
 // Package backup stores VM backups in the locations that the agent's configuration names: host
 // directories, and HTTP servers that support PUT. It also stores them at backup targets (target.go and
-// parts.go), which alone include volumes.
+// parts.go), which alone include encrypted volumes.
 //
 //	<place>/<namespace>/<job.group[0]>/<task>/<id>/manifest.json
 //	                                              /<disk>.qcow2
@@ -22,9 +22,11 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/drivers"
@@ -79,7 +81,7 @@ func (k *Keeper) Make(ctx context.Context, o *berthv1.BackupOrder, d drivers.Dri
 	b := &berthv1.Backup{
 		Id: newID(time.Now(), all), Machine: o.GetMachine(), Consistent: o.GetRequest().GetConsistent(), Driver: d.Info().Name, Job: o.GetJob(),
 		Group: t.Group, Task: t.Name, FormatVersion: filesVersion, Resource: o.GetResource(),
-		VmId: k.scope.VM, Owner: k.scope.namespace(o.GetMachine()).GetOwner(),
+		VmId: k.scope.VM, ReportedVmId: k.scope.reported, Owner: k.scope.namespace(o.GetMachine()).GetOwner(),
 	}
 	b.Parent, b.Reason = parentOf(all, o.GetRequest())
 	dir, err := s.begin(ctx, b.GetId())
@@ -97,7 +99,7 @@ func (k *Keeper) Make(ctx context.Context, o *berthv1.BackupOrder, d drivers.Dri
 			target.discard(ctx, b.GetId())
 		}
 	} else {
-		err = k.copyFiles(ctx, b, o.GetRequest(), copier, t, dir, progress)
+		err = k.copyFiles(ctx, b, o, copier, t, dir, progress)
 	}
 	if err == nil {
 		err = s.commit(ctx, b, dir, progress)
@@ -111,20 +113,32 @@ func (k *Keeper) Make(ctx context.Context, o *berthv1.BackupOrder, d drivers.Dri
 }
 
 // copyFiles has a driver write the files of a backup to dir.
-func (k *Keeper) copyFiles(ctx context.Context, b *berthv1.Backup, req *berthv1.BackupAllocRequest, copier drivers.Copier, t *drivers.Task, dir string, progress Tell) error {
+func (k *Keeper) copyFiles(ctx context.Context, b *berthv1.Backup, o *berthv1.BackupOrder, copier drivers.Copier, t *drivers.Task, dir string, progress Tell) error {
 	mark := b.GetId()
 	if k.target != nil {
 		b.Parent, b.Reason, mark = "", "only new data is uploaded", ""
 	}
+	var encrypted []string // the files would reveal their content
+	for _, v := range o.GetVolumes() {
+		if v.GetSettings().GetEncrypted() {
+			encrypted = append(encrypted, v.GetName())
+		}
+	}
 	copied, err := copier.Copy(ctx, t.ID, &drivers.CopyRequest{
 		Dir: dir, Consistent: b.GetConsistent(), Mark: mark, Since: b.GetParent(),
-		ReadOnly: true, Detached: true, State: true, Snapshots: !req.GetSkipSnapshots(),
+		ReadOnly: true, Detached: true, State: true, Snapshots: !o.GetRequest().GetSkipSnapshots(), Volumes: len(o.GetVolumes()) > 0, OmitVolumes: encrypted,
 	}, func(done, total uint64) { progress("copying the disks", done, total) })
 	if err != nil {
 		return err
 	}
 	b.Time, b.Parent, b.Reason = timestamppb.New(copied.At), copied.Since, cmp.Or(copied.Reason, b.GetReason())
-	return addFiles(ctx, b, dir, copied.Files, progress)
+	err = addFiles(ctx, b, dir, copied.Files, progress)
+	for _, f := range b.GetDisks() {
+		if i := slices.IndexFunc(o.GetVolumes(), func(v *berthv1.BackupDisk) bool { return v.GetName() == f.GetName() }); i >= 0 {
+			proto.Merge(f, o.GetVolumes()[i])
+		}
+	}
+	return err
 }
 
 // prepare returns a Keeper whose scope is the VM of an order, and the backups under the VM's name.

@@ -27,6 +27,8 @@ type Scope struct {
 	JobRevision      uint64
 	// VM is the result of VMID for that VM if it is running.
 	VM string
+	// reported is the result of VMID if VM has been replaced by the result of predecessor.
+	reported string
 }
 
 // For returns a Keeper that acts in a scope.
@@ -85,6 +87,24 @@ func (s Scope) classify(all []*berthv1.Backup, machine string) {
 			b.Foreign = !proven && !recorded[b.GetVmId()] && (since == nil || b.GetTime().AsTime().Before(since.AsTime()))
 		}
 	}
+}
+
+// predecessor returns the ID of the VM that the scope's VM continues, or "". A VM whose disks are all volumes
+// takes its ID from the first, so a restore into new volumes changes that. all must be classified.
+func (s Scope) predecessor(all []*berthv1.Backup) string {
+	all = where(all, func(b *berthv1.Backup) bool { return !b.GetForeign() })
+	if s.VM == "" || slices.ContainsFunc(all, func(b *berthv1.Backup) bool { return b.GetVmId() == s.VM }) {
+		return ""
+	}
+	for _, b := range slices.Backward(all) {
+		restored := slices.ContainsFunc(s.Server.GetRestoredVolumes(), func(v *berthv1.BackupDisk) bool {
+			return vmID(v.GetVolumeId()) == s.VM && b.VolumeDisk(v.GetName()).GetRestore() == v.GetRestore()
+		})
+		if restored || b.GetReportedVmId() == s.VM { // the restored backup may have expired
+			return b.GetVmId()
+		}
+	}
+	return ""
 }
 
 // compare reports whether a backup is of the scope's VM, if that can be known.

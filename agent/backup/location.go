@@ -64,6 +64,16 @@ func (k *Keeper) names() []string {
 	return names
 }
 
+// PlaceNamed returns the location whose URL has a name once its password is redacted, or else name.
+func (k *Keeper) PlaceNamed(name string) string {
+	for i, redacted := range k.names() {
+		if strings.TrimSuffix(redacted, "/") == strings.TrimSuffix(name, "/") {
+			return k.Places[i]
+		}
+	}
+	return name
+}
+
 func isURL(place string) bool { return strings.Contains(place, "://") }
 
 func (k *Keeper) location(name, machine string) (location, error) {

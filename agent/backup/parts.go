@@ -8,8 +8,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -24,8 +26,12 @@ import (
 // At a target, a driver that is a drivers.DiskReader streams each disk into a part of its own (see package
 // internal/backup). Each part has its own chain, so such a backup does not depend on other manifests.
 
-// cleanupTimeout limits the deletion of a failed backup's parts.
-const cleanupTimeout = time.Minute
+const (
+	// cleanupTimeout limits the deletion of a failed backup's parts.
+	cleanupTimeout = time.Minute
+	// maxUploads limits the concurrent runs of restic for one backup.
+	maxUploads = 4
+)
 
 func hasParts(b *berthv1.Backup) bool { return b.GetFormatVersion() >= partsVersion }
 
@@ -38,6 +44,8 @@ type partWriter struct {
 	previous *berthv1.Backup
 	progress Tell
 	plans    map[string]restic.Plan // by file
+	// mu guards the parent and the reason of b.
+	mu sync.Mutex
 }
 
 // policyOf returns the retention of an order.
@@ -60,10 +68,8 @@ func (w *partWriter) write(ctx context.Context, reader drivers.DiskReader, task 
 	}
 	return reader.ReadDisks(ctx, task.ID, req, func(instant *drivers.Instant) error {
 		w.b.Time = timestamppb.New(instant.At)
-		for _, view := range instant.Disks {
-			if err := w.add(ctx, view); err != nil {
-				return err
-			}
+		if err := w.addAll(ctx, instant.Disks); err != nil {
+			return err
 		}
 		for _, f := range instant.Files {
 			if err := os.Rename(filepath.Join(scratch, f.File), filepath.Join(dir, f.File)); err != nil {
@@ -98,23 +104,56 @@ func (w *partWriter) track(view *drivers.DiskView) drivers.Marks {
 	return drivers.Marks{New: plan.Link, Since: plan.Parent, Keep: plan.Keep}
 }
 
-// add stores a view, unless the previous backup has the same content.
-func (w *partWriter) add(ctx context.Context, view *drivers.DiskView) error {
-	f := w.entry(view)
-	if view.VolumeID != "" && f.GetVolumeId() == "" {
-		return problem.New(problem.Unavailable, "", "the volume of disk %q is being attached or detached", view.Disk).WithRemedy("try again")
-	}
-	if view.Kind == drivers.FileDisk {
-		w.b.Disks = append(w.b.Disks, f)
-	} else {
-		w.b.Extras = append(w.b.Extras, f)
-	}
-	if old := fileNamed(w.previous, view.File); view.Stamp != "" && old.GetStamp() == view.Stamp && old.GetVolumeId() == f.GetVolumeId() && !w.order.GetRequest().GetFull() {
-		if found, err := w.t.parts.Find(old.GetLink()); err == nil && !found.GetDamaged() {
-			f.Link = old.GetLink()
-			return nil
+// addAll stores the views. Those with known changes come last and run concurrently, because starting restic
+// takes most of their time.
+func (w *partWriter) addAll(ctx context.Context, views []*drivers.DiskView) error {
+	incremental := map[*drivers.DiskView]*berthv1.BackupDisk{}
+	for _, view := range views {
+		if view.VolumeID != "" && len(w.order.GetVolumes()) == 0 { // servers below feature level 4 describe none
+			continue
+		}
+		f := w.entry(view)
+		if view.Kind == drivers.FileDisk {
+			w.b.Disks = append(w.b.Disks, f)
+		} else {
+			w.b.Extras = append(w.b.Extras, f)
+		}
+		switch {
+		case view.VolumeID != "" && f.GetVolumeId() == "":
+			return problem.New(problem.Unavailable, "", "the volume of disk %q is being attached or detached", view.Disk).WithRemedy("try again")
+		case view.Changes != nil:
+			incremental[view] = f
+		case !w.reuse(f):
+			if err := w.upload(ctx, view, f); err != nil {
+				return err
+			}
 		}
 	}
+	if len(w.b.GetDisks()) == 0 && slices.ContainsFunc(views, func(v *drivers.DiskView) bool { return v.VolumeID != "" }) {
+		return problem.New(problem.Unsupported, "", "the VM's disks are volumes, which the servers are too old to back up with it").WithRemedy("upgrade the servers")
+	}
+	var uploads errgroup.Group
+	uploads.SetLimit(maxUploads)
+	for view, f := range incremental {
+		uploads.Go(func() error { return w.upload(ctx, view, f) })
+	}
+	return uploads.Wait()
+}
+
+// reuse links an entry to the part of the previous backup, and reports true, if that has the same content.
+func (w *partWriter) reuse(f *berthv1.BackupDisk) bool {
+	old := fileNamed(w.previous, f.GetFile())
+	if f.GetStamp() == "" || old.GetStamp() != f.GetStamp() || old.GetVolumeId() != f.GetVolumeId() || w.order.GetRequest().GetFull() {
+		return false
+	}
+	if found, err := w.t.parts.Find(old.GetLink()); err != nil || found.GetDamaged() {
+		return false
+	}
+	f.Link = old.GetLink()
+	return true
+}
+
+func (w *partWriter) upload(ctx context.Context, view *drivers.DiskView, f *berthv1.BackupDisk) error {
 	data, err := view.Open(ctx)
 	if err != nil {
 		return err
@@ -125,9 +164,11 @@ func (w *partWriter) add(ctx context.Context, view *drivers.DiskView) error {
 		plan = restic.FullPlan()
 	}
 	parent, err := w.t.parts.Save(ctx, w.b, f, &restic.Disk{
-		Data: data, Size: int64(view.Size), Changes: view.Changes, ChangedBytes: view.ChangedBytes,
+		Data: data, Size: int64(view.Size), Changes: view.Changes, ChangedBytes: view.ChangedBytes, Check: view.Check,
 		Progress: func(done, total uint64) { w.progress("uploading "+cmp.Or(view.Disk, view.File), done, total) },
 	}, plan)
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	if w.b.Parent = max(w.b.GetParent(), parent); parent == "" && view.Stamp == "" {
 		w.b.Reason = cmp.Or(w.b.GetReason(), plan.Reason, view.Reason, "half of disk "+view.Disk+" has changed")
 	}
@@ -142,8 +183,8 @@ func (t *targetLocation) discard(ctx context.Context, id string) {
 }
 
 // expire deletes the backups that a policy does not keep, among those that mayExpire accepts, and the parts
-// that no remaining backup needs. The last of all is the new backup. If the repository is busy, the next
-// backup tries again.
+// that no remaining backup needs. The last of all is the new backup. If the repository is busy, it marks
+// that backup, and the next one tries again.
 func (t *targetLocation) expire(ctx context.Context, all []*berthv1.Backup, mayExpire func(*berthv1.Backup) bool, policy *berthv1.BackupPolicy) (removed []string, err error) {
 	if t.unreadable { // its parts are unknown
 		return nil, nil
@@ -153,9 +194,10 @@ func (t *targetLocation) expire(ctx context.Context, all []*berthv1.Backup, mayE
 	for _, b := range deleted {
 		removed, snapshots = append(removed, b.GetId()), append(snapshots, t.snapshots[b.GetId()].snapshot)
 	}
-	if done, err := t.repository.Forget(ctx, snapshots...); err != nil {
+	if done, err := t.repository.Thin(ctx, policy, snapshots); err != nil {
 		return nil, fmt.Errorf("the backup succeeded, but deleting older ones failed: %w", err)
 	} else if !done {
+		all[len(all)-1].RetentionDeferred = true
 		return nil, nil
 	}
 	return removed, nil
@@ -202,22 +244,4 @@ func (t *targetLocation) unpack(ctx context.Context, f *berthv1.BackupDisk, dir 
 		return "", writeError(err)
 	}
 	return path, image.Flatten(ctx, raw, "raw", "qcow2", path)
-}
-
-// Volumes returns the parts of a backup at a target that were volumes, by disk. That of the state volume has
-// the name "".
-func (k *Keeper) Volumes(ctx context.Context, machine, id string) (map[string]*restic.Found, error) {
-	s, chain, err := k.chain(ctx, "", machine, id)
-	if err != nil {
-		return nil, err
-	}
-	parts := map[string]*restic.Found{}
-	for _, f := range chain[len(chain)-1].Files() {
-		if t, ok := s.(*targetLocation); ok && f.GetSettings() != nil {
-			if parts[f.GetName()], err = t.parts.Find(f.GetLink()); err != nil {
-				return nil, err
-			}
-		}
-	}
-	return parts, nil
 }

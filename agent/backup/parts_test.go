@@ -25,3 +25,29 @@ func TestSplitExpired(t *testing.T) {
 		}
 	}
 }
+
+// A VM whose first volume was restored from a backup keeps that VM's ID, also after the backup has expired.
+func TestPredecessor(t *testing.T) {
+	disk := func(name, id, source string) []*berthv1.BackupDisk {
+		return []*berthv1.BackupDisk{{Name: name, VolumeId: id, Restore: source, Settings: &berthv1.VolumeSpec{}}}
+	}
+	source := &berthv1.Backup{VmId: "old", Disks: disk("root", "lost", "root@1")}
+	for name, c := range map[string]struct {
+		backup   *berthv1.Backup
+		restored []*berthv1.BackupDisk
+		want     string
+	}{
+		"restored":               {source, disk("root", "new", "root@1"), "old"},
+		"source has expired":     {&berthv1.Backup{VmId: "old", ReportedVmId: vmID("new")}, nil, "old"},
+		"namesake":               {source, nil, ""},
+		"from another backup":    {source, disk("root", "new", "root@2"), ""},
+		"not the first volume":   {source, disk("root", "second", "root@1"), ""},
+		"attached as other disk": {source, disk("recovery", "new", "root@1"), ""},
+		"of a former namespace":  {&berthv1.Backup{VmId: "old", ReportedVmId: vmID("new"), Foreign: true}, nil, ""},
+	} {
+		s := Scope{VM: vmID("new"), Server: &berthv1.VMBackupScope{RestoredVolumes: c.restored}}
+		if got := s.predecessor([]*berthv1.Backup{c.backup}); got != c.want {
+			t.Errorf("%s: the predecessor is %q, want %q", name, got, c.want)
+		}
+	}
+}

@@ -21,19 +21,27 @@ func (k *Keeper) load(ctx context.Context, place, machine string) (location, []*
 	return s, all, err
 }
 
+// loadFrom lists the backups at a location. If the scope's VM continues an earlier one, the scope gets that ID.
 func (k *Keeper) loadFrom(ctx context.Context, s location, machine string) ([]*berthv1.Backup, error) {
 	all, err := list(ctx, s)
 	if err != nil {
 		return nil, err
 	}
 	identify(ctx, s, all)
-	k.scope.classify(all, machine)
-	if t, ok := s.(*targetLocation); ok {
-		if k.target.GetScope() != nil {
+	t, _ := s.(*targetLocation)
+	classify := func() {
+		if k.scope.classify(all, machine); t != nil && k.target.GetScope() != nil {
 			t.markAdopted(all)
 		}
+	}
+	classify()
+	if t != nil {
 		for _, b := range all {
 			t.addSources(b)
+		}
+		if id := k.scope.predecessor(all); id != "" && k.scope.names(machine) {
+			k.scope.VM, k.scope.reported = id, k.scope.VM
+			classify()
 		}
 	}
 	return all, ctx.Err()

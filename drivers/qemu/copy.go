@@ -30,6 +30,9 @@ func (d *Driver) Copy(ctx context.Context, id string, req *drivers.CopyRequest, 
 		return nil, err
 	}
 	defer release()
+	if err := t.finishInterrupted(ctx); err != nil {
+		return nil, err
+	}
 	mon, closeDisks, err := t.openDisks(ctx)
 	if err != nil {
 		return nil, err
@@ -97,8 +100,8 @@ func (t *task) copyDisks(ctx context.Context, mon *qmp.Monitor, disks []copyDisk
 	var e *snapshot.Entry
 	switch {
 	case req.Snapshot != "":
-		if _, e, err = t.committedSnapshot(req.Snapshot); err == nil {
-			result, err = copySnapshot(ctx, live, e, c.format, req.Dir)
+		if _, e, err = t.committedSnapshot(req.Snapshot); err == nil || problem.Is(err, problem.NotFound) && len(req.VolumeSnapshots) > 0 {
+			result, err = t.copySnapshot(ctx, mon, live, e, c, progress)
 		}
 	case len(live) > 0:
 		result, err = t.copyLive(ctx, mon, live, &req, progress)
@@ -157,26 +160,56 @@ func imageFormat(format string) (string, error) {
 	return "", problem.New(problem.Invalid, "format", "unsupported copy format %q", format).WithRemedy("use qcow2, raw or ova")
 }
 
-// copySnapshot copies the state of disks in a snapshot to dir.
-func copySnapshot(ctx context.Context, disks []copyDisk, e *snapshot.Entry, format, dir string) (*drivers.Copy, error) {
-	result := &drivers.Copy{At: e.At}
+// copySnapshot copies the state of disks in a snapshot. e is nil if the snapshot has only volumes.
+func (t *task) copySnapshot(ctx context.Context, mon *qmp.Monitor, disks []copyDisk, e *snapshot.Entry, c *idleCopier, progress func(done, total uint64)) (*drivers.Copy, error) {
+	result := &drivers.Copy{At: time.Now()}
+	var unchanged []copyDisk // no snapshot includes a read-only volume
 	for _, d := range disks {
-		if d.volume != nil {
-			return nil, problem.New(problem.Unsupported, "snapshot", "the snapshots of disk %q are in the pool of volume %q, where an export cannot read them", d.name, d.volume.Name).
-				WithRemedy("clone the volume from the snapshot, and export a VM that has the clone")
+		if d.isReadOnlyVolume() {
+			unchanged = append(unchanged, d)
+			continue
 		}
-		if has, err := hasSnapshot(ctx, d, e); err != nil {
-			return nil, err
-		} else if !has {
-			return nil, problem.New(problem.Conflict, "snapshot", "disk %q is not in snapshot %q", d.name, e.Name).WithRemedy("export the other disks with -disk")
-		}
-		f := drivers.DiskFile{Disk: d.name, File: d.file(format), Size: d.size}
-		if err := image.FromSnapshot(ctx, d.path, e.Tag(), int64(d.size), format, filepath.Join(dir, f.File)); err != nil {
+		f, err := copyFromSnapshot(ctx, d, e, c.req, c.format)
+		if err != nil {
 			return nil, err
 		}
 		result.Files = append(result.Files, f)
 	}
+	if len(unchanged) > 0 {
+		current, err := t.copyLive(ctx, mon, unchanged, &drivers.CopyRequest{Dir: c.req.Dir, Format: c.req.Format}, progress)
+		if err != nil {
+			return nil, err
+		}
+		result.Files = append(result.Files, current.Files...)
+	}
+	if e != nil {
+		result.At = e.At
+	}
 	return result, nil
+}
+
+func copyFromSnapshot(ctx context.Context, d copyDisk, e *snapshot.Entry, req *drivers.CopyRequest, format string) (drivers.DiskFile, error) {
+	f := drivers.DiskFile{Disk: d.name, File: d.file(format), Size: d.size}
+	to := filepath.Join(req.Dir, f.File)
+	if open := req.VolumeSnapshots[d.name]; open != nil && d.volume != nil {
+		sizes := make(chan int64, 1) // the function may outlive a cancelled call
+		err := open(func(path string, size int64) error {
+			sizes <- size
+			return image.FromRaw(ctx, path, size, format, to)
+		})
+		if err == nil {
+			f.Size = uint64(<-sizes)
+		}
+		return f, err
+	}
+	if e != nil {
+		if has, err := hasSnapshot(ctx, d, e); err != nil {
+			return f, err
+		} else if has {
+			return f, image.FromSnapshot(ctx, d.path, e.Tag(), int64(d.size), format, to)
+		}
+	}
+	return f, problem.New(problem.Conflict, "snapshot", "disk %q is not in snapshot %q", d.name, req.Snapshot).WithRemedy("export the other disks with -disk")
 }
 
 // DiskLineage implements drivers.DiskIdentifier.
@@ -190,8 +223,9 @@ func (d *Driver) DiskLineage(_ context.Context, id string) (string, error) {
 		return "", err
 	}
 	// Without disks of its own, a VM has no identity file that outlives its allocation.
-	if disks, _ := disksOf(r.Config); len(disks) > 0 && len(r.Machine.Disks()) == 0 {
-		if p := r.Machine.Part(machine.DiskID(disks[0].GetName())); p != nil && p.Volume != nil {
+	disks, _ := disksOf(r.Config)
+	for i := 0; i < len(disks) && len(r.Machine.Disks()) == 0; i++ {
+		if p := r.Machine.Part(machine.DiskID(disks[i].GetName())); p != nil && p.Volume != nil && !p.Volume.ReadOnly { // other VMs may share a read-only one
 			return path.Base(p.Volume.ID), nil // without the pool, which a move changes
 		}
 	}

@@ -48,11 +48,20 @@ func cutMark(bitmap, prefix string) (string, bool) {
 
 func (m dirtyBitmap) usable() bool { return m.Recording && !m.Inconsistent && !m.Busy }
 
+// keepsMarks reports whether a disk's marks are stored in its image.
+func (d copyDisk) keepsMarks() bool { return d.volume == nil && d.format == "qcow2" }
+
+func (d copyDisk) isReadOnlyVolume() bool { return d.volume != nil && d.volume.ReadOnly }
+
+const readOnlyReason = "disk %s is a read-only volume, which another allocation may have changed"
+
 // fullCopyReason explains why an incremental copy since a mark is impossible, or returns "".
 func fullCopyReason(disks []copyDisk, since string) string {
 	for _, d := range disks {
 		i := slices.IndexFunc(d.marks, func(m dirtyBitmap) bool { return m.Name == markName(since) })
 		switch {
+		case d.isReadOnlyVolume():
+			return fmt.Sprintf(readOnlyReason, d.name)
 		case i < 0:
 			return fmt.Sprintf("the changes to disk %s since %s are unknown: the disk is new, migrated or restored", d.name, since)
 		case d.marks[i].Inconsistent || !d.marks[i].Recording:

@@ -92,7 +92,7 @@ func (t *task) beginCopy(ctx context.Context, mon *qmp.Monitor, disks []copyDisk
 		result.Files = append(result.Files, f)
 		if req.Mark != "" {
 			actions = append(actions, map[string]any{"type": "block-dirty-bitmap-add", "data": map[string]any{
-				"node": d.node, "name": markName(req.Mark), "persistent": d.format == "qcow2",
+				"node": d.node, "name": markName(req.Mark), "persistent": d.keepsMarks(),
 			}})
 		}
 		job := map[string]any{

@@ -16,11 +16,11 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/qemu/image"
-	"github.com/berthd/berth/drivers/qemu/internal/nbd"
 	"github.com/berthd/berth/drivers/qemu/internal/query"
 	"github.com/berthd/berth/drivers/qemu/qmp"
 	"github.com/berthd/berth/drivers/qemu/sock"
 	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/nbd"
 	"github.com/berthd/berth/problem"
 )
 
@@ -44,8 +44,33 @@ type diskRead struct {
 	// actions is the transaction that defines the instant. exports are added after it.
 	actions []any
 	exports []map[string]any
-	// key is the value of overlayKey, once it exists.
-	key string
+	// hasKey is set once QEMU has overlayKey.
+	hasKey bool
+}
+
+// encryptedOverlays caches a VM's empty encrypted overlays, because qemu-img takes seconds to create one.
+type encryptedOverlays struct {
+	// key is random, and only in memory.
+	key    string
+	bySize map[uint64][]byte
+}
+
+// create writes an empty overlay to path.
+func (o *encryptedOverlays) create(ctx context.Context, path string, size uint64) (err error) {
+	if o.key == "" {
+		o.key, o.bySize = rand.Text(), map[uint64][]byte{}
+	}
+	if content := o.bySize[size]; content != nil {
+		return os.WriteFile(path, content, 0o600)
+	}
+	if err := image.CreateEncrypted(ctx, path, int64(size), o.key); err != nil {
+		return err
+	}
+	content, err := os.ReadFile(path)
+	if err == nil {
+		o.bySize[size] = content
+	}
+	return err
 }
 
 // ReadDisks implements drivers.DiskReader.
@@ -62,6 +87,9 @@ func (d *Driver) ReadDisks(ctx context.Context, id string, req *drivers.ReadRequ
 	if t.stopped() && req.Volume != "" { // its pool serves it better, because no mark would last
 		return errStopped()
 	}
+	if err := t.finishInterrupted(ctx); err != nil {
+		return err
+	}
 	mon, closeDisks, err := t.openDisks(ctx)
 	if err != nil {
 		return err
@@ -74,9 +102,6 @@ func (d *Driver) ReadDisks(ctx context.Context, id string, req *drivers.ReadRequ
 	instant, err := r.begin(ctx)
 	if err = asProblem(ctx, err); err == nil {
 		err = r.whileSpace(ctx, func() error { return read(instant) })
-	}
-	if err == nil {
-		err = r.checkJobs(ctx)
 	}
 	return t.endCopy(ctx, mon, err)
 }
@@ -147,15 +172,6 @@ type memoryDisk struct{ *bytes.Reader }
 
 func (memoryDisk) Close() error { return nil }
 
-// createKey gives QEMU a random key, unless it has one. The key is only in memory.
-func (r *diskRead) createKey(ctx context.Context) error {
-	if r.key != "" {
-		return nil
-	}
-	r.key = rand.Text()
-	return r.mon.Run(ctx, "object-add", map[string]string{"qom-type": "secret", "id": overlayKey, "data": r.key}, nil)
-}
-
 // addOverlay prepares the view of a disk that QEMU has open.
 func (r *diskRead) addOverlay(ctx context.Context, d copyDisk, instant *drivers.Instant) error {
 	node, bitmap := fmt.Sprintf("%s%d", copyName, len(r.exports)), ""
@@ -166,9 +182,11 @@ func (r *diskRead) addOverlay(ctx context.Context, d copyDisk, instant *drivers.
 	if err := r.createOverlay(ctx, d, node); err != nil {
 		return err
 	}
+	// The job comes first, because it holds the guest's writes back until the transaction ends.
+	r.act("blockdev-backup", map[string]any{"job-id": copyJob("", len(r.exports)), "device": d.node, "target": node, "sync": "none", "auto-dismiss": false})
 	export := map[string]any{"type": "nbd", "id": node, "node-name": node}
-	if d.volume != nil && d.volume.ReadOnly {
-		view.Reason = fmt.Sprintf("disk %s is a read-only volume, which another allocation may have changed", d.name)
+	if d.isReadOnlyVolume() {
+		view.Reason = fmt.Sprintf(readOnlyReason, d.name)
 	} else if since, err := r.mark(ctx, d, view); err != nil {
 		return err
 	} else if since != "" {
@@ -184,7 +202,7 @@ func (r *diskRead) addOverlay(ctx context.Context, d copyDisk, instant *drivers.
 			return c.Dirty(emit)
 		}
 	}
-	r.act("blockdev-backup", map[string]any{"job-id": copyJob("", len(r.exports)), "device": d.node, "target": node, "sync": "none", "auto-dismiss": false})
+	view.Check = func() error { return r.checkJobs(ctx) }
 	view.Open = func(ctx context.Context) (drivers.DiskData, error) { return r.connect(ctx, node, "") }
 	r.exports, instant.Disks = append(r.exports, export), append(instant.Disks, view)
 	return nil
@@ -211,21 +229,23 @@ func (r *diskRead) mark(ctx context.Context, d copyDisk, view *drivers.DiskView)
 	if since == "" {
 		view.Reason = fmt.Sprintf("the changes to disk %s are unknown: it was restarted, moved, reverted or restored", d.name)
 	}
-	r.act("block-dirty-bitmap-add", map[string]any{"node": d.node, "name": markName(prefix + marks.New), "persistent": d.volume == nil && d.format == "qcow2"})
+	r.act("block-dirty-bitmap-add", map[string]any{"node": d.node, "name": markName(prefix + marks.New), "persistent": d.keepsMarks()})
 	return since, nil
 }
 
 // createOverlay adds an empty overlay of a disk to QEMU. Its file has no name afterwards.
-func (r *diskRead) createOverlay(ctx context.Context, d copyDisk, node string) error {
-	path, key, options := filepath.Join(r.req.Dir, node), "", map[string]any{"backing": d.node, "detect-zeroes": "off"}
-	if d.format == "luks" {
-		if err := r.createKey(ctx); err != nil {
-			return err
-		}
-		key, options["encrypt"] = r.key, map[string]string{"format": "luks", "key-secret": overlayKey}
-	}
+func (r *diskRead) createOverlay(ctx context.Context, d copyDisk, node string) (err error) {
+	path, options := filepath.Join(r.req.Dir, node), map[string]any{"backing": d.node, "detect-zeroes": "off"}
 	defer os.Remove(path)
-	if err := image.CreateOverlay(ctx, path, int64(d.size), key); err != nil {
+	if d.format != "luks" {
+		err = image.Create(ctx, path, "qcow2", int64(d.size), "")
+	} else {
+		options["encrypt"] = map[string]string{"format": "luks", "key-secret": overlayKey}
+		if err = r.t.overlays.create(ctx, path, d.size); err == nil && !r.hasKey {
+			r.hasKey, err = true, r.mon.Run(ctx, "object-add", map[string]string{"qom-type": "secret", "id": overlayKey, "data": r.t.overlays.key}, nil)
+		}
+	}
+	if err != nil {
 		return err
 	}
 	return addTarget(ctx, r.mon, node, "qcow2", path, options)

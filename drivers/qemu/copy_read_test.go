@@ -2,6 +2,7 @@ package qemu_test
 
 import (
 	"bytes"
+	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -78,12 +79,59 @@ func TestReadDisks(t *testing.T) {
 		}
 	})
 	replaced := false
-	f.must(f.d.RestoreWith(f.ctx(), task.ID, nil, func() error { replaced = countQEMUs(task) == 0; return nil }))
+	f.must(f.d.RestoreWith(f.ctx(), task.ID, nil, nil, func() error { replaced = countQEMUs(task) == 0; return nil }))
 	f.readDisks(task, drivers.Marks{New: "d", Since: "c"}, func(disk string, _ func(int64) byte, changed []int64) {
 		if !replaced || changed != nil && disk != "root" {
 			t.Errorf("after a restore without QEMU (%v), %s has the changes %#v", replaced, disk, changed)
 		}
 	})
+}
+
+// A restore that is interrupted around its commit replaces the VM's own disks exactly if the volumes will follow.
+func TestRestoreFollowsItsCommit(t *testing.T) {
+	for _, committed := range []bool{false, true} {
+		f := setUp(t)
+		config := f.haltedVM(disk("own", nil))
+		task, dir := f.task(config), t.TempDir()
+		f.start(task)
+		f.reconfigure(task, config, func() { f.fill(task, 1, "own") })
+		f.copy(task, dir, drivers.CopyRequest{})
+		f.reconfigure(task, config, func() { f.fill(task, 2, "own") })
+
+		crash, want := errors.New("crash"), 2
+		commit := &drivers.Commit{File: filepath.Join(dir, "progress"), Suffix: "new"}
+		f.must(os.WriteFile(commit.File, []byte("reverted old"), 0o600))
+		commit.Write = func() error {
+			if committed {
+				want = 1
+				f.must(os.WriteFile(commit.File, []byte("reverting new"), 0o600))
+			}
+			return crash
+		}
+		layers := []drivers.DiskLayers{{Disk: "own", Files: []string{filepath.Join(dir, "own.qcow2")}}}
+		if err := f.d.RestoreWith(f.ctx(), task.ID, layers, commit, func() error { return nil }); !errors.Is(err, crash) {
+			t.Fatalf("RestoreWith: %v", err)
+		}
+		f.reconfigure(task, config, func() {})
+		f.wantPattern(diskDir(task), want, "own")
+	}
+}
+
+// The export of a snapshot has a volume as its pool has it, even if the volume has grown since.
+func TestCopyVolumeSnapshot(t *testing.T) {
+	f := setUp(t)
+	task, saved := f.task(f.haltedVM(volumeDisk("data"))), f.fileVolume("data", 3)
+	task.Volumes = []drivers.Volume{f.fileVolume("data", 4)}
+	f.start(task)
+	f.run("qemu-io", "-f", "raw", "-c", "write -P 1 512k 64k", saved.ID)
+	dir := t.TempDir()
+	copied := f.copy(task, dir, drivers.CopyRequest{Snapshot: "s", Volumes: true, VolumeSnapshots: map[string]func(func(string, int64) error) error{
+		"data": func(read func(string, int64) error) error { return read(saved.ID, 2<<20) },
+	}})
+	if len(copied.Files) != 1 || copied.Files[0].Size != 2<<20 {
+		t.Errorf("the copy has the files %v", copied.Files)
+	}
+	f.wantPattern(dir, 1, "data")
 }
 
 // targetVM is a running VM with one volume of random data, and a backup target.
@@ -147,6 +195,7 @@ func TestBackupAtTarget(t *testing.T) {
 	if second.GetParent() != first.GetId() || read != 64<<10 {
 		t.Errorf("the second backup read %d bytes: %v", read, second)
 	}
+	v.wantRestorable()
 	_, disks, done, err := v.keeper.Layers(t.Context(), "", targetVMName, "", func(string, uint64, uint64) {})
 	defer done()
 	v.must(err)
@@ -156,6 +205,39 @@ func TestBackupAtTarget(t *testing.T) {
 	want, wantErr := os.ReadFile(v.volume.ID)
 	if v.must(errors.Join(gotErr, wantErr)); !bytes.Equal(got, want) {
 		t.Error("the restored disk differs")
+	}
+}
+
+func TestBackupOfVolumeAtDestination(t *testing.T) {
+	v := setUp(t).targetVM(8)
+	v.keeper = &backup.Keeper{Places: []string{t.TempDir()}, Temp: t.TempDir()}
+	first, _ := v.backUp()
+	v.change()
+	if second, _ := v.backUp(); second.GetParent() != first.GetId() {
+		t.Errorf("the second backup is full: %v", second)
+	}
+	v.wantRestorable()
+}
+
+// wantRestorable checks that the newest backup has the content of the volume.
+func (v *targetVM) wantRestorable() {
+	volumes, err := v.keeper.Volumes(v.Context(), "", targetVMName, "")
+	v.must(err)
+	got := make([]byte, v.volume.SizeMiB<<20)
+	v.must(volumes["root"].RestoreDisk(v.Context(), func(_ context.Context, _ string, _ int64, _ bool, next func() (int64, []byte, error)) error {
+		for {
+			offset, data, err := next()
+			if errors.Is(err, io.EOF) {
+				return nil
+			} else if err != nil {
+				return err
+			}
+			copy(got[offset:], data)
+		}
+	}, "", true))
+	want, err := os.ReadFile(v.volume.ID)
+	if v.must(err); !bytes.Equal(got, want) {
+		v.Error("the restored volume differs")
 	}
 }
 

@@ -106,6 +106,7 @@ func (t *task) disksToCopy(ctx context.Context, mon *qmp.Monitor, req *drivers.C
 		if err != nil {
 			return nil, err
 		}
+		volumes = slices.DeleteFunc(volumes, func(d copyDisk) bool { return slices.Contains(req.OmitVolumes, d.name) })
 		all := req.ReadOnly || req.Disk != "" || len(disks) == 0 && !slices.ContainsFunc(volumes, func(d copyDisk) bool { return !d.readOnly })
 		disks = append(disks, slices.DeleteFunc(volumes, func(d copyDisk) bool { return d.readOnly && !all })...)
 	}
@@ -145,8 +146,8 @@ func (t *task) disksToCopy(ctx context.Context, mon *qmp.Monitor, req *drivers.C
 }
 
 func errNeedsTarget(v *machine.AttachedVolume) error {
-	return problem.New(problem.Unsupported, "place", "disk %q is volume %q, which only backups at a backup target include", v.Disk, v.Name).
-		WithRemedy("declare a backup_target resource, and use -target")
+	return problem.New(problem.Unsupported, "place", "the VM has no disk that this backup can include: disk %q is volume %q", v.Disk, v.Name).
+		WithRemedy("use a backup target, which an encrypted volume needs")
 }
 
 // compareDisks orders attached disks before detached ones, and each by name with "root" first.

@@ -23,12 +23,12 @@ const restoredSuffix = ".restored"
 
 // RestoreDisks implements drivers.Copier.
 func (d *Driver) RestoreDisks(ctx context.Context, id string, layers []drivers.DiskLayers) error {
-	return d.RestoreWith(ctx, id, layers, nil)
+	return d.RestoreWith(ctx, id, layers, nil, nil)
 }
 
 // RestoreWith implements drivers.VolumeSnapshotter. Once the index records the restore, any later start
 // installs the new disks first (applyPendingRestore).
-func (d *Driver) RestoreWith(ctx context.Context, id string, layers []drivers.DiskLayers, replaceVolumes func() error) error {
+func (d *Driver) RestoreWith(ctx context.Context, id string, layers []drivers.DiskLayers, commit *drivers.Commit, replaceVolumes func() error) error {
 	t, err := d.task(id)
 	if err != nil {
 		return err
@@ -39,6 +39,9 @@ func (d *Driver) RestoreWith(ctx context.Context, id string, layers []drivers.Di
 	}
 	defer unlock()
 	if _, err := t.monitor(ctx); err != nil && !t.stopped() { // the saved memory of a suspended VM would not match the new disks
+		return err
+	}
+	if err := t.finishInterrupted(ctx); err != nil {
 		return err
 	}
 	if err := t.abandonRestore(); err != nil {
@@ -58,10 +61,65 @@ func (d *Driver) RestoreWith(ctx context.Context, id string, layers []drivers.Di
 		dropRestored(t.spec)
 		return asProblem(ctx, err)
 	}
-	if t.stopped() {
-		return t.revertStopped(ctx, &snapshot.Index{Restore: true}, "restored from a backup", replaceVolumes)
+	index, err := t.snapshots()
+	if err != nil {
+		return err
 	}
-	return t.restartFrom(ctx, &snapshot.Index{Restore: true}, "restarted from a backup at "+time.Now().Format(time.TimeOnly), replaceVolumes)
+	index.Revert, index.RevertDisks, index.Restore = "", nil, true
+	if replaceVolumes = t.commitThen(index, commit, replaceVolumes); t.stopped() {
+		return t.revertStopped(ctx, index, "restored from a backup", replaceVolumes)
+	}
+	return t.restartFrom(ctx, index, "restarted from a backup at "+time.Now().Format(time.TimeOnly), replaceVolumes)
+}
+
+// commitThen makes the pending change in index depend on a commit, which may be nil. The result writes the
+// commit, and then calls replace.
+func (t *task) commitThen(index *snapshot.Index, commit *drivers.Commit, replace func() error) func() error {
+	if index.Commit = commit; commit == nil {
+		return replace
+	}
+	return func() error {
+		if err := commit.Write(); err != nil {
+			return err
+		}
+		index.Commit = nil // the VM's next start may be on a node without the file
+		if err := t.saveSnapshotIndex(index); err != nil {
+			return err
+		}
+		return replace()
+	}
+}
+
+// resolveCommit cancels the pending change in a VM's index if its commit has not been written.
+func resolveCommit(spec *drivers.Task, index *snapshot.Index) error {
+	if index.Commit == nil {
+		return nil
+	}
+	record, err := os.ReadFile(index.Commit.File)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return unavailable("reading the outcome of a restore", err)
+	}
+	if !strings.HasSuffix(string(record), index.Commit.Suffix) {
+		index.Revert, index.RevertDisks, index.Restore = "", nil, false
+	}
+	index.Commit = nil
+	if err = stateDir(homeDir(spec)).write(indexFile, index); err == nil && !index.Restore {
+		dropRestored(spec)
+	}
+	return err
+}
+
+// finishInterrupted completes or cancels a revert or a restore that a crash has left in the index. The next start
+// would do that, but a stopped VM's disks are used without one. The caller holds the disk lock.
+func (t *task) finishInterrupted(ctx context.Context) error {
+	index, err := t.snapshots()
+	switch {
+	case err != nil:
+		return err
+	case t.stopped() && (index.Restore || index.Revert != ""):
+		return t.redefineStopped(ctx)
+	}
+	return resolveCommit(t.spec, index)
 }
 
 // abandonRestore removes what an interrupted restore has staged. The index must first stop referring to it,

@@ -32,6 +32,7 @@ type revertRequest struct {
 	ownDisks, memory bool
 	// replaceVolumes, unless nil, reverts the volumes while the VM has no process.
 	replaceVolumes func() error
+	commit         *drivers.Commit
 }
 
 // revert checks everything that it can before it changes the VM.
@@ -41,6 +42,9 @@ func (d *Driver) revert(ctx context.Context, id string, req *revertRequest) erro
 		return err
 	}
 	defer done()
+	if err := t.finishInterrupted(ctx); err != nil {
+		return err
+	}
 	mon, closeDisks, err := t.openDisks(ctx)
 	if err != nil {
 		return err
@@ -69,10 +73,11 @@ func (d *Driver) revert(ctx context.Context, id string, req *revertRequest) erro
 	if err := dropAllMarks(ctx, mon); err != nil {
 		return asProblem(ctx, err)
 	}
-	restart := func() error { return t.restartFrom(ctx, index, "restarted from snapshot "+name, req.replaceVolumes) }
+	replaceVolumes := t.commitThen(index, req.commit, req.replaceVolumes)
+	restart := func() error { return t.restartFrom(ctx, index, "restarted from snapshot "+name, replaceVolumes) }
 	if t.stopped() {
 		closeDisks()
-		return t.revertStopped(ctx, index, "reverted to snapshot "+name, req.replaceVolumes)
+		return t.revertStopped(ctx, index, "reverted to snapshot "+name, replaceVolumes)
 	} else if !req.memory || !e.Memory {
 		return restart()
 	}
@@ -263,6 +268,9 @@ func (d *Driver) applyPendingRestore(ctx context.Context, spec *drivers.Task) er
 
 func restoreFromIndex(ctx context.Context, spec *drivers.Task) error {
 	index, err := snapshotsOf(spec)
+	if err == nil {
+		err = resolveCommit(spec, index)
+	}
 	if err == nil && index.Restore {
 		return installRestored(spec)
 	}

@@ -69,6 +69,10 @@ func (d *Driver) lockForSnapshot(ctx context.Context, id string) (t *task, mon *
 	if err != nil {
 		return nil, nil, nil, err
 	}
+	if err := t.finishInterrupted(ctx); err != nil {
+		unlock()
+		return nil, nil, nil, err
+	}
 	mon, closeDisks, err := t.openDisks(ctx)
 	if err != nil {
 		unlock()

@@ -54,7 +54,7 @@ func TestSnapshotWithVolumes(t *testing.T) {
 	if err := f.d.Revert(f.ctx(), task.ID, "s"); !problem.Is(err, problem.Conflict) {
 		t.Errorf("a revert without the volumes: %v", err)
 	}
-	f.must(f.d.RevertWith(f.ctx(), task.ID, "s", true, func() error {
+	f.must(f.d.RevertWith(f.ctx(), task.ID, "s", true, nil, func() error {
 		if n := countQEMUs(task); n > 0 {
 			t.Errorf("%d processes run during the revert", n)
 		}

@@ -40,6 +40,8 @@ type task struct {
 	forwardLock chan struct{}
 	// diskLock is held by operations that need stable disks (lockDisks).
 	diskLock chan struct{}
+	// overlays is guarded by diskLock.
+	overlays encryptedOverlays
 	// guestless is nil unless the VM is stopped.
 	guestless *guestless
 

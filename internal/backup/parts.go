@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/berthd/berth/problem"
@@ -16,21 +17,28 @@ const (
 	// labelPartOf is the ID of the VM's backup that created a part.
 	labelPartOf = "part-of"
 	labelVMID   = "vm-id"
+	// partPrefix precedes labelID and labelVolume in the tags of a part. Agents below feature level 4 would
+	// otherwise delete it among the volume's own backups.
+	partPrefix = "vm."
 	// orphanAge is how long a part may wait for its manifest, which another node may be about to save.
 	orphanAge = 10 * time.Minute
 )
 
 // Parts are the parts among the snapshots that have a VM's name.
 type Parts struct {
-	r     *Repository
-	all   []Snapshot
-	index links
+	r *Repository
+	// now is the time of all plans, so that the disks' chains have the same shape.
+	now time.Time
+	// saving lets calls of Save run concurrently. No other method may run meanwhile.
+	saving sync.Mutex
+	all    []Snapshot
+	index  links
 }
 
 // PartsIn returns the parts in the result of AllSnapshots.
 func (r *Repository) PartsIn(all []Snapshot) *Parts {
 	all = slices.DeleteFunc(slices.Clone(all), func(s Snapshot) bool { return s.Labels[labelPartOf] == "" })
-	return &Parts{r, all, linksOf(all)}
+	return &Parts{r: r, now: time.Now(), all: all, index: linksOf(all)}
 }
 
 // Plan plans the next part with the disk that has a volume's ID.
@@ -38,7 +46,7 @@ func (p *Parts) Plan(vmID, volumeID string, size int64, policy *berthv1.BackupPo
 	earlier := slices.DeleteFunc(slices.Clone(p.all), func(s Snapshot) bool {
 		return s.Foreign || s.Damaged || s.Labels[labelVMID] != vmID || s.Labels[labelID] != volumeID
 	})
-	return planDisk(earlier, MiB(size), policy, time.Now())
+	return planDisk(earlier, MiB(size), policy, p.now)
 }
 
 // Save stores a file of b as a part, and completes the file's entry. It returns the ID of the backup
@@ -52,7 +60,9 @@ func (p *Parts) Save(ctx context.Context, b *berthv1.Backup, file *berthv1.Backu
 	if err != nil {
 		return "", err
 	}
-	s := Snapshot{ID: id, Time: time.Now(), Labels: labels}
+	p.saving.Lock()
+	defer p.saving.Unlock()
+	s := Snapshot{ID: id, Time: plan.at, Labels: labels}
 	p.all, p.index[plan.Link] = append(p.all, s), s
 	file.Link, file.Size = plan.Link, added
 	return p.index[labels[labelParent]].Labels[labelPartOf], nil

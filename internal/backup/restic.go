@@ -268,9 +268,9 @@ func (r *Repository) runReading(ctx context.Context, c command) error {
 // runLocked runs a command that takes a lock. It removes stale locks, and waits for the others.
 func (r *Repository) runLocked(ctx context.Context, wait time.Duration, c command) error {
 	backoff := delay.Doubling(time.Second, 30*time.Second)
-	for deadline := time.Now().Add(wait); ; {
+	for deadline, retried := time.Now().Add(wait), false; ; retried = true {
 		err := r.run(ctx, c)
-		if !errors.Is(err, errLocked) || time.Now().After(deadline) {
+		if !errors.Is(err, errLocked) || retried && time.Now().After(deadline) {
 			return err
 		}
 		if err := r.run(ctx, command{repository: c.repository, args: []string{"unlock"}}); err != nil {

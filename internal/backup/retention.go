@@ -57,15 +57,16 @@ type Plan struct {
 
 	// changed is the sum of the changes in the parent's chain, in bytes.
 	changed uint64
+	at      time.Time
 }
 
 // FullPlan returns the plan of a backup without a parent.
-func FullPlan() Plan { return Plan{Link: rand.Text()} }
+func FullPlan() Plan { return Plan{Link: rand.Text(), at: time.Now()} }
 
 // planDisk plans the backup of a disk at a time. earlier are its intact backups, oldest first.
 func planDisk(earlier []Snapshot, sizeMiB uint64, policy *berthv1.BackupPolicy, now time.Time) Plan {
 	p := FullPlan()
-	if len(earlier) == 0 {
+	if p.at = now; len(earlier) == 0 {
 		p.Reason = "it is the first backup"
 		return p
 	}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // pruneWait is how long the deletion of old backups waits for backups in progress. After that, it
@@ -27,7 +28,11 @@ type Labels map[string]string
 func (l Labels) tags() string {
 	var tags []string
 	for _, key := range slices.Sorted(maps.Keys(l)) {
-		tags = append(tags, key+"="+url.QueryEscape(l[key]))
+		tag := key + "=" + url.QueryEscape(l[key])
+		if l[labelPartOf] != "" && (key == labelID || key == labelVolume) {
+			tag = partPrefix + tag
+		}
+		tags = append(tags, tag)
 	}
 	return strings.Join(tags, ",")
 }
@@ -114,7 +119,10 @@ func (r *Repository) snapshotsIn(ctx context.Context, repository string, labels 
 		s := Snapshot{ID: l.ID, Time: l.Time, Labels: Labels{}}
 		for _, tag := range l.Tags {
 			key, value, _ := strings.Cut(tag, "=")
-			s.Labels[key], _ = url.QueryUnescape(value) // an operator's own tags do not matter
+			s.Labels[strings.TrimPrefix(key, partPrefix)], _ = url.QueryUnescape(value) // an operator's own tags do not matter
+		}
+		if planned, err := time.Parse(time.RFC3339Nano, s.Labels[labelPlanned]); err == nil {
+			s.Time = planned
 		}
 		all = append(all, s)
 	}
@@ -187,6 +195,19 @@ func (r *Repository) Dump(ctx context.Context, id, file string, w io.Writer) err
 // Forget deletes snapshots and the data that only they use. It reports false if the repository is
 // busy, so that nothing was deleted.
 func (r *Repository) Forget(ctx context.Context, ids ...string) (bool, error) {
+	return r.forget(ctx, pruneWait, ids)
+}
+
+// Thin is like Forget for the snapshots that a policy has expired. It does not delay frequent backups by waiting
+// for the repository: the leader lets one of them run alone instead.
+func (r *Repository) Thin(ctx context.Context, policy *berthv1.BackupPolicy, ids []string) (bool, error) {
+	if thins(policy) {
+		return r.forget(ctx, 0, ids)
+	}
+	return r.forget(ctx, pruneWait, ids)
+}
+
+func (r *Repository) forget(ctx context.Context, wait time.Duration, ids []string) (bool, error) {
 	byRepository := map[string][]string{}
 	for _, id := range ids {
 		repository, err := r.repositoryOf(ctx, id)
@@ -196,7 +217,7 @@ func (r *Repository) Forget(ctx context.Context, ids ...string) (bool, error) {
 		byRepository[repository] = append(byRepository[repository], id)
 	}
 	for repository, ids := range byRepository {
-		err := r.runLocked(ctx, pruneWait, command{repository: repository, args: append([]string{"forget", "--quiet", "--prune"}, ids...)})
+		err := r.runLocked(ctx, wait, command{repository: repository, args: append([]string{"forget", "--quiet", "--prune"}, ids...)})
 		switch latest, _ := r.repositoryOf(ctx, ""); {
 		case errors.Is(err, errLocked):
 			return false, nil

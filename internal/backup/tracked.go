@@ -7,10 +7,15 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"time"
 )
 
-// labelChanged is the sum of the changes since the full backup, in bytes, if the hypervisor has tracked them.
-const labelChanged = "changed"
+const (
+	// labelChanged is the sum of the changes since the full backup, in bytes, if the hypervisor has tracked them.
+	labelChanged = "changed"
+	// labelPlanned replaces a snapshot's time. Restic may start in a later hour than the one that the plan is for.
+	labelPlanned = "planned"
+)
 
 // Disk is the content of a disk at one instant.
 type Disk struct {
@@ -21,6 +26,8 @@ type Disk struct {
 	// Plan. It is nil if they are unknown. ChangedBytes is about their total length.
 	Changes      func(emit func(offset, length int64) error) error
 	ChangedBytes uint64
+	// Check, if not nil, is called after the last read. Its error prevents the backup.
+	Check func() error
 	// Progress, if not nil, receives the bytes that have been read and an estimate of their total.
 	Progress func(done, total uint64)
 }
@@ -38,7 +45,7 @@ func (r *Repository) Series() string {
 func (r *Repository) saveTracked(ctx context.Context, labels Labels, d *Disk, p Plan) (id string, added uint64, err error) {
 	size := int64(MiB(d.Size) << 20)
 	file, total, write := diskFile, uint64(size), d.writeAll
-	labels[labelLink] = p.Link
+	labels[labelLink], labels[labelPlanned] = p.Link, p.at.UTC().Format(time.RFC3339Nano)
 	// After that many changes, a chain would take much longer to restore than a full backup.
 	if changed := p.changed + d.ChangedBytes; p.Parent != "" && d.Changes != nil && changed < uint64(size)/2 {
 		labels[labelParent], labels[labelChanged] = p.Parent, strconv.FormatUint(changed, 10)
@@ -46,7 +53,7 @@ func (r *Repository) saveTracked(ctx context.Context, labels Labels, d *Disk, p 
 	}
 	return r.save(ctx, labels, command{args: []string{"--force", "--stdin", "--stdin-filename", file}, feed: func(ctx context.Context, w io.Writer) error {
 		buffer, done := make([]byte, 1<<20), uint64(0)
-		return write(w, func(offset, length int64) ([]byte, error) {
+		err := write(w, func(offset, length int64) ([]byte, error) {
 			data := buffer[:min(length, int64(len(buffer)))]
 			stored := max(0, min(int64(len(data)), d.Size-offset))
 			clear(data[stored:])
@@ -58,6 +65,10 @@ func (r *Repository) saveTracked(ctx context.Context, labels Labels, d *Disk, p 
 			}
 			return data, ctx.Err()
 		})
+		if err == nil && d.Check != nil {
+			return d.Check()
+		}
+		return err
 	}})
 }
 

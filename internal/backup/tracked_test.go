@@ -2,7 +2,10 @@ package backup
 
 import (
 	"bytes"
+	"errors"
 	"testing"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // A tracked backup reads the blocks that the changes touch, and no others.
@@ -32,5 +35,34 @@ func TestTrackedChanges(t *testing.T) {
 	}
 	if !bytes.Equal(restoreDisk(t, r, ""), data) {
 		t.Error("the restored disk differs")
+	}
+}
+
+// A disk that has stopped showing one instant leaves no backup.
+func TestFailedCheckSavesNothing(t *testing.T) {
+	t.Parallel()
+	r, failure := open(t, t.TempDir(), "p"), errors.New("changed")
+	d := &Disk{Data: bytes.NewReader(random(0, 1<<20)), Size: 1 << 20, Check: func() error { return failure }}
+	_, err := r.SaveVolume(t.Context(), volume("1", 0), Content{SizeMiB: 1, Tracked: func(_ Plan, save func(*Disk) error) error { return save(d) }})
+	if all, listErr := r.Snapshots(t.Context(), nil); !errors.Is(err, failure) || listErr != nil || len(all) > 0 {
+		t.Errorf("the backup returned %v, and left %v (%v)", err, all, listErr)
+	}
+}
+
+// Older agents select a volume's backups by these tags, and apply its keep to all that they find.
+func TestPartsLackTheTagsOfVolumes(t *testing.T) {
+	t.Parallel()
+	r := open(t, t.TempDir(), "p")
+	must(t, r.Create(t.Context()))
+	d := &Disk{Data: bytes.NewReader(random(0, 1<<20)), Size: 1 << 20}
+	_, err := r.PartsIn(nil).Save(t.Context(), &berthv1.Backup{Id: "b"}, &berthv1.BackupDisk{Volume: "data", VolumeId: "1"}, d, FullPlan())
+	must(t, err)
+	for _, labels := range []Labels{{labelID: "1"}, {labelVolume: "data"}} {
+		if all, err := r.Snapshots(t.Context(), labels); err != nil || len(all) > 0 {
+			t.Errorf("the tag %v selects %v (%v)", labels, all, err)
+		}
+	}
+	if all, err := r.VolumeBackups(t.Context(), "data"); err != nil || len(all) != 1 || all[0].GetVolumeId() != "1" {
+		t.Errorf("the volume's list has %v (%v)", all, err)
 	}
 }

@@ -87,7 +87,6 @@ func (r *Repository) SaveVolume(ctx context.Context, v *berthv1.Volume, c Conten
 	if err := labels.describeVolume(v.GetName(), c.SizeMiB, b.GetSettings()); err != nil {
 		return nil, err
 	}
-	earlier = slices.DeleteFunc(earlier, func(s Snapshot) bool { return s.Labels[labelPartOf] != "" })
 	policy, intact := v.GetSpec().GetBackup(), slices.DeleteFunc(slices.Clone(earlier), func(s Snapshot) bool { return s.Damaged })
 	switch {
 	case c.Tracked != nil:
@@ -108,9 +107,11 @@ func (r *Repository) SaveVolume(ctx context.Context, v *berthv1.Volume, c Conten
 		return nil, err
 	}
 	b.Id = b.GetId()[:min(len(b.GetId()), idLength)]
-	if _, err := r.Forget(ctx, expired(append(earlier, Snapshot{Time: time.Now(), Labels: labels}), policy)...); err != nil {
+	done, err := r.Thin(ctx, policy, expired(append(earlier, Snapshot{Time: time.Now(), Labels: labels}), policy))
+	if err != nil {
 		return nil, fmt.Errorf("backup %s succeeded, but deleting older ones failed: %w", b.GetId(), err)
 	}
+	b.RetentionDeferred = !done
 	return b, nil
 }
 

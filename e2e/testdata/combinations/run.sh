@@ -11,7 +11,6 @@
 # The combinations that do not work yet, with the message that each fails with. Any other failure
 # fails the test. So does a combination that passes: delete its line.
 declare -A known_gaps=(
-	[vm backup]='the restore has not changed the volume' # a VM's backup omits its volumes
 	[pack network]='"network" is set but not declared by the pack' # packs cannot join a tenant network
 )
 
@@ -67,6 +66,11 @@ check_vm_backup() {
 	berth backup restore -yes "$(alloc_of vm)"
 	until_true works vm
 	[ "$(output_of boots)" -eq $((saved + 1)) ] || fail 'the restore has not changed the volume'
+	berth backup verify "$(alloc_of vm)"
+	berth backup restore -disk data -to vm-restored "$(alloc_of vm)"
+	prints '^ready$' berth volume status -t '{{.status}}' vm-restored
+	berth volume delete -purge -yes vm-restored
+	! berth backup list -machine 'default/vm.g[0]/t' || fail "the tenant can read another namespace's backups"
 }
 
 check_balancer() {

@@ -739,9 +739,13 @@ type Backup struct {
 	DamagedFile string `protobuf:"bytes,34,opt,name=damaged_file,json=damagedFile,proto3" json:"damaged_file,omitempty"`
 	// The resource that owned the job, if any. It is set wherever job is.
 	Resource *Resource `protobuf:"bytes,70,opt,name=resource,proto3" json:"resource,omitempty"`
-	// Disks that are volumes, and that the backup lacks because it is not at a backup target or because the
-	// agent is below feature level 4. Set by BackupAlloc.
-	OmittedDisks  []string `protobuf:"bytes,71,rep,name=omitted_disks,json=omittedDisks,proto3" json:"omitted_disks,omitempty"`
+	// Disks that are volumes, and that the backup lacks because they are encrypted and it is not at a backup
+	// target, or because the agent is below feature level 4. Set by BackupAlloc.
+	OmittedDisks []string `protobuf:"bytes,71,rep,name=omitted_disks,json=omittedDisks,proto3" json:"omitted_disks,omitempty"`
+	// Older backups were not deleted, because the repository was in use. Set by BackupAlloc.
+	RetentionDeferred bool `protobuf:"varint,72,opt,name=retention_deferred,json=retentionDeferred,proto3" json:"retention_deferred,omitempty"`
+	// The ID that the VM derives from its volumes, if they were restored from a backup with vm_id.
+	ReportedVmId  string `protobuf:"bytes,73,opt,name=reported_vm_id,json=reportedVmId,proto3" json:"reported_vm_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -930,6 +934,20 @@ func (x *Backup) GetOmittedDisks() []string {
 	return nil
 }
 
+func (x *Backup) GetRetentionDeferred() bool {
+	if x != nil {
+		return x.RetentionDeferred
+	}
+	return false
+}
+
+func (x *Backup) GetReportedVmId() string {
+	if x != nil {
+		return x.ReportedVmId
+	}
+	return ""
+}
+
 // VMBackupScope specifies whose VM backups an order is about.
 type VMBackupScope struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -938,10 +956,12 @@ type VMBackupScope struct {
 	// The caller may also read foreign backups.
 	AllOwners bool `protobuf:"varint,2,opt,name=all_owners,json=allOwners,proto3" json:"all_owners,omitempty"`
 	// Name of the VM of the order's allocation, and the create_revision of its job.
-	Machine       string `protobuf:"bytes,3,opt,name=machine,proto3" json:"machine,omitempty"`
-	JobRevision   uint64 `protobuf:"varint,4,opt,name=job_revision,json=jobRevision,proto3" json:"job_revision,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Machine     string `protobuf:"bytes,3,opt,name=machine,proto3" json:"machine,omitempty"`
+	JobRevision uint64 `protobuf:"varint,4,opt,name=job_revision,json=jobRevision,proto3" json:"job_revision,omitempty"`
+	// That VM's volumes that were created from backups, with name, volume_id and restore.
+	RestoredVolumes []*BackupDisk `protobuf:"bytes,70,rep,name=restored_volumes,json=restoredVolumes,proto3" json:"restored_volumes,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *VMBackupScope) Reset() {
@@ -1000,6 +1020,13 @@ func (x *VMBackupScope) GetJobRevision() uint64 {
 		return x.JobRevision
 	}
 	return 0
+}
+
+func (x *VMBackupScope) GetRestoredVolumes() []*BackupDisk {
+	if x != nil {
+		return x.RestoredVolumes
+	}
+	return nil
 }
 
 type BackupDisk struct {
@@ -1748,7 +1775,7 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"consistent\x18\x05 \x01(\bR\n" +
 	"consistent\x12\x12\n" +
 	"\x04keep\x18\x06 \x01(\rR\x04keep\x12%\n" +
-	"\x0eskip_snapshots\x18\a \x01(\bR\rskipSnapshots\"\xa0\x05\n" +
+	"\x0eskip_snapshots\x18\a \x01(\bR\rskipSnapshots\"\xf5\x05\n" +
 	"\x06Backup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12.\n" +
@@ -1774,7 +1801,9 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\bother_vm\x18! \x01(\bR\aotherVm\x12!\n" +
 	"\fdamaged_file\x18\" \x01(\tR\vdamagedFile\x12.\n" +
 	"\bresource\x18F \x01(\v2\x12.berth.v1.ResourceR\bresource\x12#\n" +
-	"\romitted_disks\x18G \x03(\tR\fomittedDisks\"\x8a\x02\n" +
+	"\romitted_disks\x18G \x03(\tR\fomittedDisks\x12-\n" +
+	"\x12retention_deferred\x18H \x01(\bR\x11retentionDeferred\x12$\n" +
+	"\x0ereported_vm_id\x18I \x01(\tR\freportedVmId\"\xcb\x02\n" +
 	"\rVMBackupScope\x12G\n" +
 	"\n" +
 	"namespaces\x18\x01 \x03(\v2'.berth.v1.VMBackupScope.NamespacesEntryR\n" +
@@ -1782,7 +1811,8 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\n" +
 	"all_owners\x18\x02 \x01(\bR\tallOwners\x12\x18\n" +
 	"\amachine\x18\x03 \x01(\tR\amachine\x12!\n" +
-	"\fjob_revision\x18\x04 \x01(\x04R\vjobRevision\x1aT\n" +
+	"\fjob_revision\x18\x04 \x01(\x04R\vjobRevision\x12?\n" +
+	"\x10restored_volumes\x18F \x03(\v2\x14.berth.v1.BackupDiskR\x0frestoredVolumes\x1aT\n" +
 	"\x0fNamespacesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
 	"\x05value\x18\x02 \x01(\v2\x15.berth.v1.BackupScopeR\x05value:\x028\x01\"\xc2\x02\n" +
@@ -1920,46 +1950,47 @@ var file_berth_v1_backup_proto_depIdxs = []int32{
 	9,  // 12: berth.v1.Backup.extras:type_name -> berth.v1.BackupDisk
 	24, // 13: berth.v1.Backup.resource:type_name -> berth.v1.Resource
 	17, // 14: berth.v1.VMBackupScope.namespaces:type_name -> berth.v1.VMBackupScope.NamespacesEntry
-	25, // 15: berth.v1.BackupDisk.settings:type_name -> berth.v1.VolumeSpec
-	7,  // 16: berth.v1.ListBackupsResponse.backups:type_name -> berth.v1.Backup
-	6,  // 17: berth.v1.BackupOrder.request:type_name -> berth.v1.BackupAllocRequest
-	23, // 18: berth.v1.BackupOrder.job:type_name -> berth.v1.Job
-	9,  // 19: berth.v1.BackupOrder.volumes:type_name -> berth.v1.BackupDisk
-	24, // 20: berth.v1.BackupOrder.resource:type_name -> berth.v1.Resource
-	26, // 21: berth.v1.BackupOrder.policy:type_name -> berth.v1.BackupPolicy
-	10, // 22: berth.v1.RestoreBackupVolumesRequest.backup:type_name -> berth.v1.BackupRef
-	18, // 23: berth.v1.RestoreBackupVolumesRequest.volumes:type_name -> berth.v1.RestoreBackupVolumesRequest.VolumesEntry
-	22, // 24: berth.v1.VMBackupStatus.time:type_name -> google.protobuf.Timestamp
-	0,  // 25: berth.v1.CaptureOrder.alloc:type_name -> berth.v1.ExportAllocRequest
-	10, // 26: berth.v1.CaptureOrder.backup:type_name -> berth.v1.BackupRef
-	27, // 27: berth.v1.VMBackupScope.NamespacesEntry.value:type_name -> berth.v1.BackupScope
-	0,  // 28: berth.v1.BackupService.ExportAlloc:input_type -> berth.v1.ExportAllocRequest
-	4,  // 29: berth.v1.BackupService.CaptureImages:input_type -> berth.v1.CaptureImagesRequest
-	6,  // 30: berth.v1.BackupService.BackupAlloc:input_type -> berth.v1.BackupAllocRequest
-	10, // 31: berth.v1.BackupService.ListBackups:input_type -> berth.v1.BackupRef
-	28, // 32: berth.v1.BackupService.ListStoredBackups:input_type -> berth.v1.ListStoredBackupsRequest
-	29, // 33: berth.v1.BackupService.AdoptBackups:input_type -> berth.v1.AdoptBackupsRequest
-	30, // 34: berth.v1.BackupService.VerifyBackupTarget:input_type -> berth.v1.VerifyBackupTargetRequest
-	10, // 35: berth.v1.BackupService.VerifyBackup:input_type -> berth.v1.BackupRef
-	12, // 36: berth.v1.BackupService.RestoreAlloc:input_type -> berth.v1.RestoreAllocRequest
-	10, // 37: berth.v1.BackupService.StageBackup:input_type -> berth.v1.BackupRef
-	14, // 38: berth.v1.BackupService.RestoreBackupVolumes:input_type -> berth.v1.RestoreBackupVolumesRequest
-	1,  // 39: berth.v1.BackupService.ExportAlloc:output_type -> berth.v1.CopyFrame
-	1,  // 40: berth.v1.BackupService.CaptureImages:output_type -> berth.v1.CopyFrame
-	1,  // 41: berth.v1.BackupService.BackupAlloc:output_type -> berth.v1.CopyFrame
-	11, // 42: berth.v1.BackupService.ListBackups:output_type -> berth.v1.ListBackupsResponse
-	31, // 43: berth.v1.BackupService.ListStoredBackups:output_type -> berth.v1.ListStoredBackupsResponse
-	31, // 44: berth.v1.BackupService.AdoptBackups:output_type -> berth.v1.ListStoredBackupsResponse
-	32, // 45: berth.v1.BackupService.VerifyBackupTarget:output_type -> berth.v1.BackupTargetStatus
-	1,  // 46: berth.v1.BackupService.VerifyBackup:output_type -> berth.v1.CopyFrame
-	1,  // 47: berth.v1.BackupService.RestoreAlloc:output_type -> berth.v1.CopyFrame
-	1,  // 48: berth.v1.BackupService.StageBackup:output_type -> berth.v1.CopyFrame
-	1,  // 49: berth.v1.BackupService.RestoreBackupVolumes:output_type -> berth.v1.CopyFrame
-	39, // [39:50] is the sub-list for method output_type
-	28, // [28:39] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	9,  // 15: berth.v1.VMBackupScope.restored_volumes:type_name -> berth.v1.BackupDisk
+	25, // 16: berth.v1.BackupDisk.settings:type_name -> berth.v1.VolumeSpec
+	7,  // 17: berth.v1.ListBackupsResponse.backups:type_name -> berth.v1.Backup
+	6,  // 18: berth.v1.BackupOrder.request:type_name -> berth.v1.BackupAllocRequest
+	23, // 19: berth.v1.BackupOrder.job:type_name -> berth.v1.Job
+	9,  // 20: berth.v1.BackupOrder.volumes:type_name -> berth.v1.BackupDisk
+	24, // 21: berth.v1.BackupOrder.resource:type_name -> berth.v1.Resource
+	26, // 22: berth.v1.BackupOrder.policy:type_name -> berth.v1.BackupPolicy
+	10, // 23: berth.v1.RestoreBackupVolumesRequest.backup:type_name -> berth.v1.BackupRef
+	18, // 24: berth.v1.RestoreBackupVolumesRequest.volumes:type_name -> berth.v1.RestoreBackupVolumesRequest.VolumesEntry
+	22, // 25: berth.v1.VMBackupStatus.time:type_name -> google.protobuf.Timestamp
+	0,  // 26: berth.v1.CaptureOrder.alloc:type_name -> berth.v1.ExportAllocRequest
+	10, // 27: berth.v1.CaptureOrder.backup:type_name -> berth.v1.BackupRef
+	27, // 28: berth.v1.VMBackupScope.NamespacesEntry.value:type_name -> berth.v1.BackupScope
+	0,  // 29: berth.v1.BackupService.ExportAlloc:input_type -> berth.v1.ExportAllocRequest
+	4,  // 30: berth.v1.BackupService.CaptureImages:input_type -> berth.v1.CaptureImagesRequest
+	6,  // 31: berth.v1.BackupService.BackupAlloc:input_type -> berth.v1.BackupAllocRequest
+	10, // 32: berth.v1.BackupService.ListBackups:input_type -> berth.v1.BackupRef
+	28, // 33: berth.v1.BackupService.ListStoredBackups:input_type -> berth.v1.ListStoredBackupsRequest
+	29, // 34: berth.v1.BackupService.AdoptBackups:input_type -> berth.v1.AdoptBackupsRequest
+	30, // 35: berth.v1.BackupService.VerifyBackupTarget:input_type -> berth.v1.VerifyBackupTargetRequest
+	10, // 36: berth.v1.BackupService.VerifyBackup:input_type -> berth.v1.BackupRef
+	12, // 37: berth.v1.BackupService.RestoreAlloc:input_type -> berth.v1.RestoreAllocRequest
+	10, // 38: berth.v1.BackupService.StageBackup:input_type -> berth.v1.BackupRef
+	14, // 39: berth.v1.BackupService.RestoreBackupVolumes:input_type -> berth.v1.RestoreBackupVolumesRequest
+	1,  // 40: berth.v1.BackupService.ExportAlloc:output_type -> berth.v1.CopyFrame
+	1,  // 41: berth.v1.BackupService.CaptureImages:output_type -> berth.v1.CopyFrame
+	1,  // 42: berth.v1.BackupService.BackupAlloc:output_type -> berth.v1.CopyFrame
+	11, // 43: berth.v1.BackupService.ListBackups:output_type -> berth.v1.ListBackupsResponse
+	31, // 44: berth.v1.BackupService.ListStoredBackups:output_type -> berth.v1.ListStoredBackupsResponse
+	31, // 45: berth.v1.BackupService.AdoptBackups:output_type -> berth.v1.ListStoredBackupsResponse
+	32, // 46: berth.v1.BackupService.VerifyBackupTarget:output_type -> berth.v1.BackupTargetStatus
+	1,  // 47: berth.v1.BackupService.VerifyBackup:output_type -> berth.v1.CopyFrame
+	1,  // 48: berth.v1.BackupService.RestoreAlloc:output_type -> berth.v1.CopyFrame
+	1,  // 49: berth.v1.BackupService.StageBackup:output_type -> berth.v1.CopyFrame
+	1,  // 50: berth.v1.BackupService.RestoreBackupVolumes:output_type -> berth.v1.CopyFrame
+	40, // [40:51] is the sub-list for method output_type
+	29, // [29:40] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_backup_proto_init() }

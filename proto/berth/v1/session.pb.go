@@ -2221,6 +2221,8 @@ type StreamOrder struct {
 	BackupAccess *BackupAccess `protobuf:"bytes,200,opt,name=backup_access,json=backupAccess,proto3" json:"backup_access,omitempty"`
 	// Set in orders that create or read VM backups.
 	BackupScope *VMBackupScope `protobuf:"bytes,210,opt,name=backup_scope,json=backupScope,proto3" json:"backup_scope,omitempty"`
+	// In the export or capture of a VM's snapshot: the access and the snapshot's name for each disk that is a volume.
+	VolumeSnapshots map[string]*VolumeOrder `protobuf:"bytes,211,rep,name=volume_snapshots,json=volumeSnapshots,proto3" json:"volume_snapshots,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Types that are valid to be assigned to Order:
 	//
 	//	*StreamOrder_Logs
@@ -2316,6 +2318,13 @@ func (x *StreamOrder) GetBackupAccess() *BackupAccess {
 func (x *StreamOrder) GetBackupScope() *VMBackupScope {
 	if x != nil {
 		return x.BackupScope
+	}
+	return nil
+}
+
+func (x *StreamOrder) GetVolumeSnapshots() map[string]*VolumeOrder {
+	if x != nil {
+		return x.VolumeSnapshots
 	}
 	return nil
 }
@@ -4126,11 +4135,12 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"results_in\x18\x03 \x01(\x04R\tresultsIn\x12!\n" +
 	"\x04jobs\x18\x04 \x03(\v2\r.berth.v1.JobR\x04jobs\x12'\n" +
 	"\x06allocs\x18\x05 \x03(\v2\x0f.berth.v1.AllocR\x06allocs\x12\x18\n" +
-	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xf1\x14\n" +
+	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xa4\x16\n" +
 	"\vStreamOrder\x12\x1b\n" +
 	"\tstream_id\x18\x01 \x01(\tR\bstreamId\x12<\n" +
 	"\rbackup_access\x18\xc8\x01 \x01(\v2\x16.berth.v1.BackupAccessR\fbackupAccess\x12;\n" +
-	"\fbackup_scope\x18\xd2\x01 \x01(\v2\x17.berth.v1.VMBackupScopeR\vbackupScope\x12+\n" +
+	"\fbackup_scope\x18\xd2\x01 \x01(\v2\x17.berth.v1.VMBackupScopeR\vbackupScope\x12V\n" +
+	"\x10volume_snapshots\x18\xd3\x01 \x03(\v2*.berth.v1.StreamOrder.VolumeSnapshotsEntryR\x0fvolumeSnapshots\x12+\n" +
 	"\x04logs\x18\x02 \x01(\v2\x15.berth.v1.LogsRequestH\x00R\x04logs\x12)\n" +
 	"\x04exec\x18\x03 \x01(\v2\x13.berth.v1.ExecStartH\x00R\x04exec\x12;\n" +
 	"\n" +
@@ -4178,7 +4188,10 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x05drain\x18R \x01(\v2\x1b.berth.v1.DrainAllocRequestH\x00R\x05drain\x12/\n" +
 	"\x06tunnel\x18S \x01(\v2\x15.berth.v1.TunnelStartH\x00R\x06tunnel\x12H\n" +
 	"\x0fset_guest_login\x18T \x01(\v2\x1e.berth.v1.SetGuestLoginRequestH\x00R\rsetGuestLogin\x12Q\n" +
-	"\x10clear_conditions\x18d \x01(\v2$.berth.v1.ClearNodeConditionsRequestH\x00R\x0fclearConditionsB\a\n" +
+	"\x10clear_conditions\x18d \x01(\v2$.berth.v1.ClearNodeConditionsRequestH\x00R\x0fclearConditions\x1aY\n" +
+	"\x14VolumeSnapshotsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
+	"\x05value\x18\x02 \x01(\v2\x15.berth.v1.VolumeOrderR\x05value:\x028\x01B\a\n" +
 	"\x05order\"D\n" +
 	"\rSendDiskOrder\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x18\n" +
@@ -4274,7 +4287,7 @@ func file_berth_v1_session_proto_rawDescGZIP() []byte {
 	return file_berth_v1_session_proto_rawDescData
 }
 
-var file_berth_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
+var file_berth_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_berth_v1_session_proto_goTypes = []any{
 	(*DrainAllocRequest)(nil),           // 0: berth.v1.DrainAllocRequest
 	(*DrainAllocResponse)(nil),          // 1: berth.v1.DrainAllocResponse
@@ -4314,127 +4327,128 @@ var file_berth_v1_session_proto_goTypes = []any{
 	(*StreamFrame)(nil),                 // 35: berth.v1.StreamFrame
 	(*RelayOrder)(nil),                  // 36: berth.v1.RelayOrder
 	(*HttpEndpoints_Server)(nil),        // 37: berth.v1.HttpEndpoints.Server
-	(*durationpb.Duration)(nil),         // 38: google.protobuf.Duration
-	(*Node)(nil),                        // 39: berth.v1.Node
-	(*UsageReport)(nil),                 // 40: berth.v1.UsageReport
-	(*AllocStatusUpdate)(nil),           // 41: berth.v1.AllocStatusUpdate
-	(*SVIDName)(nil),                    // 42: berth.v1.SVIDName
-	(*ServiceInstance)(nil),             // 43: berth.v1.ServiceInstance
-	(*Variable)(nil),                    // 44: berth.v1.Variable
-	(*GatewayRoutes)(nil),               // 45: berth.v1.GatewayRoutes
-	(*SVID)(nil),                        // 46: berth.v1.SVID
-	(*ServicePolicy)(nil),               // 47: berth.v1.ServicePolicy
-	(*ServiceRoute)(nil),                // 48: berth.v1.ServiceRoute
-	(*Resource)(nil),                    // 49: berth.v1.Resource
-	(*ResourceRef)(nil),                 // 50: berth.v1.ResourceRef
-	(*timestamppb.Timestamp)(nil),       // 51: google.protobuf.Timestamp
-	(*Problem)(nil),                     // 52: berth.v1.Problem
-	(*Job)(nil),                         // 53: berth.v1.Job
-	(*Alloc)(nil),                       // 54: berth.v1.Alloc
-	(*BackupAccess)(nil),                // 55: berth.v1.BackupAccess
-	(*VMBackupScope)(nil),               // 56: berth.v1.VMBackupScope
-	(*LogsRequest)(nil),                 // 57: berth.v1.LogsRequest
-	(*ExecStart)(nil),                   // 58: berth.v1.ExecStart
-	(*ListFilesRequest)(nil),            // 59: berth.v1.ListFilesRequest
-	(*StatFileRequest)(nil),             // 60: berth.v1.StatFileRequest
-	(*ReadFileRequest)(nil),             // 61: berth.v1.ReadFileRequest
-	(*SignalAllocRequest)(nil),          // 62: berth.v1.SignalAllocRequest
-	(*RestartAllocRequest)(nil),         // 63: berth.v1.RestartAllocRequest
-	(*AttachStart)(nil),                 // 64: berth.v1.AttachStart
-	(*ControlAllocRequest)(nil),         // 65: berth.v1.ControlAllocRequest
-	(*ScreenshotAllocRequest)(nil),      // 66: berth.v1.ScreenshotAllocRequest
-	(*SnapshotAllocRequest)(nil),        // 67: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),   // 68: berth.v1.ListAllocSnapshotsRequest
-	(*RevertAllocRequest)(nil),          // 69: berth.v1.RevertAllocRequest
-	(*DeleteAllocSnapshotRequest)(nil),  // 70: berth.v1.DeleteAllocSnapshotRequest
-	(*ExportAllocRequest)(nil),          // 71: berth.v1.ExportAllocRequest
-	(*CaptureOrder)(nil),                // 72: berth.v1.CaptureOrder
-	(*BackupOrder)(nil),                 // 73: berth.v1.BackupOrder
-	(*BackupRef)(nil),                   // 74: berth.v1.BackupRef
-	(*RestoreAllocRequest)(nil),         // 75: berth.v1.RestoreAllocRequest
-	(*CreateVolumeRequest)(nil),         // 76: berth.v1.CreateVolumeRequest
-	(*DeleteVolumeRequest)(nil),         // 77: berth.v1.DeleteVolumeRequest
-	(*RenameVolumeRequest)(nil),         // 78: berth.v1.RenameVolumeRequest
-	(*RecycleOrder)(nil),                // 79: berth.v1.RecycleOrder
-	(*GetDiskUsageRequest)(nil),         // 80: berth.v1.GetDiskUsageRequest
-	(*GetAllocStatsRequest)(nil),        // 81: berth.v1.GetAllocStatsRequest
-	(*GetDeviceStatsRequest)(nil),       // 82: berth.v1.GetDeviceStatsRequest
-	(*PartitionDeviceRequest)(nil),      // 83: berth.v1.PartitionDeviceRequest
-	(*MachineCommand)(nil),              // 84: berth.v1.MachineCommand
-	(*HostAction)(nil),                  // 85: berth.v1.HostAction
-	(*GetDiagnosticsRequest)(nil),       // 86: berth.v1.GetDiagnosticsRequest
-	(*PrefetchOrder)(nil),               // 87: berth.v1.PrefetchOrder
-	(*CapturePacketsRequest)(nil),       // 88: berth.v1.CapturePacketsRequest
-	(*VolumeOrder)(nil),                 // 89: berth.v1.VolumeOrder
-	(*TunnelStart)(nil),                 // 90: berth.v1.TunnelStart
-	(*SetGuestLoginRequest)(nil),        // 91: berth.v1.SetGuestLoginRequest
-	(*ClearNodeConditionsRequest)(nil),  // 92: berth.v1.ClearNodeConditionsRequest
-	(*Migration)(nil),                   // 93: berth.v1.Migration
-	(*LogFrame)(nil),                    // 94: berth.v1.LogFrame
-	(*ExecFrame)(nil),                   // 95: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),           // 96: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                    // 97: berth.v1.FileInfo
-	(*FileChunk)(nil),                   // 98: berth.v1.FileChunk
-	(*AttachFrame)(nil),                 // 99: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),     // 100: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),               // 101: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),  // 102: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                   // 103: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),         // 104: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                   // 105: berth.v1.DiskUsage
-	(*AllocStats)(nil),                  // 106: berth.v1.AllocStats
-	(*GetDeviceStatsResponse)(nil),      // 107: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),     // 108: berth.v1.PartitionDeviceResponse
-	(*PowerMachineResponse)(nil),        // 109: berth.v1.PowerMachineResponse
-	(*GetMachineSensorsResponse)(nil),   // 110: berth.v1.GetMachineSensorsResponse
-	(*BmcReport)(nil),                   // 111: berth.v1.BmcReport
-	(*PrefetchProgress)(nil),            // 112: berth.v1.PrefetchProgress
-	(*VolumeResult)(nil),                // 113: berth.v1.VolumeResult
-	(*TunnelFrame)(nil),                 // 114: berth.v1.TunnelFrame
-	(*Diagnostics)(nil),                 // 115: berth.v1.Diagnostics
-	(*ClearNodeConditionsResponse)(nil), // 116: berth.v1.ClearNodeConditionsResponse
-	(*ResolveImageRequest)(nil),         // 117: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),           // 118: berth.v1.FetchImageRequest
-	(*FindPeersRequest)(nil),            // 119: berth.v1.FindPeersRequest
-	(*AnnounceBlobsRequest)(nil),        // 120: berth.v1.AnnounceBlobsRequest
-	(*OpenPoolRequest)(nil),             // 121: berth.v1.OpenPoolRequest
-	(*OpenVolumeRequest)(nil),           // 122: berth.v1.OpenVolumeRequest
-	(*Image)(nil),                       // 123: berth.v1.Image
-	(*ImageChunk)(nil),                  // 124: berth.v1.ImageChunk
-	(*FindPeersResponse)(nil),           // 125: berth.v1.FindPeersResponse
-	(*AnnounceBlobsResponse)(nil),       // 126: berth.v1.AnnounceBlobsResponse
-	(*PoolAccess)(nil),                  // 127: berth.v1.PoolAccess
-	(*VolumeAccess)(nil),                // 128: berth.v1.VolumeAccess
-	(*CloseVolumeResponse)(nil),         // 129: berth.v1.CloseVolumeResponse
+	nil,                                 // 38: berth.v1.StreamOrder.VolumeSnapshotsEntry
+	(*durationpb.Duration)(nil),         // 39: google.protobuf.Duration
+	(*Node)(nil),                        // 40: berth.v1.Node
+	(*UsageReport)(nil),                 // 41: berth.v1.UsageReport
+	(*AllocStatusUpdate)(nil),           // 42: berth.v1.AllocStatusUpdate
+	(*SVIDName)(nil),                    // 43: berth.v1.SVIDName
+	(*ServiceInstance)(nil),             // 44: berth.v1.ServiceInstance
+	(*Variable)(nil),                    // 45: berth.v1.Variable
+	(*GatewayRoutes)(nil),               // 46: berth.v1.GatewayRoutes
+	(*SVID)(nil),                        // 47: berth.v1.SVID
+	(*ServicePolicy)(nil),               // 48: berth.v1.ServicePolicy
+	(*ServiceRoute)(nil),                // 49: berth.v1.ServiceRoute
+	(*Resource)(nil),                    // 50: berth.v1.Resource
+	(*ResourceRef)(nil),                 // 51: berth.v1.ResourceRef
+	(*timestamppb.Timestamp)(nil),       // 52: google.protobuf.Timestamp
+	(*Problem)(nil),                     // 53: berth.v1.Problem
+	(*Job)(nil),                         // 54: berth.v1.Job
+	(*Alloc)(nil),                       // 55: berth.v1.Alloc
+	(*BackupAccess)(nil),                // 56: berth.v1.BackupAccess
+	(*VMBackupScope)(nil),               // 57: berth.v1.VMBackupScope
+	(*LogsRequest)(nil),                 // 58: berth.v1.LogsRequest
+	(*ExecStart)(nil),                   // 59: berth.v1.ExecStart
+	(*ListFilesRequest)(nil),            // 60: berth.v1.ListFilesRequest
+	(*StatFileRequest)(nil),             // 61: berth.v1.StatFileRequest
+	(*ReadFileRequest)(nil),             // 62: berth.v1.ReadFileRequest
+	(*SignalAllocRequest)(nil),          // 63: berth.v1.SignalAllocRequest
+	(*RestartAllocRequest)(nil),         // 64: berth.v1.RestartAllocRequest
+	(*AttachStart)(nil),                 // 65: berth.v1.AttachStart
+	(*ControlAllocRequest)(nil),         // 66: berth.v1.ControlAllocRequest
+	(*ScreenshotAllocRequest)(nil),      // 67: berth.v1.ScreenshotAllocRequest
+	(*SnapshotAllocRequest)(nil),        // 68: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),   // 69: berth.v1.ListAllocSnapshotsRequest
+	(*RevertAllocRequest)(nil),          // 70: berth.v1.RevertAllocRequest
+	(*DeleteAllocSnapshotRequest)(nil),  // 71: berth.v1.DeleteAllocSnapshotRequest
+	(*ExportAllocRequest)(nil),          // 72: berth.v1.ExportAllocRequest
+	(*CaptureOrder)(nil),                // 73: berth.v1.CaptureOrder
+	(*BackupOrder)(nil),                 // 74: berth.v1.BackupOrder
+	(*BackupRef)(nil),                   // 75: berth.v1.BackupRef
+	(*RestoreAllocRequest)(nil),         // 76: berth.v1.RestoreAllocRequest
+	(*CreateVolumeRequest)(nil),         // 77: berth.v1.CreateVolumeRequest
+	(*DeleteVolumeRequest)(nil),         // 78: berth.v1.DeleteVolumeRequest
+	(*RenameVolumeRequest)(nil),         // 79: berth.v1.RenameVolumeRequest
+	(*RecycleOrder)(nil),                // 80: berth.v1.RecycleOrder
+	(*GetDiskUsageRequest)(nil),         // 81: berth.v1.GetDiskUsageRequest
+	(*GetAllocStatsRequest)(nil),        // 82: berth.v1.GetAllocStatsRequest
+	(*GetDeviceStatsRequest)(nil),       // 83: berth.v1.GetDeviceStatsRequest
+	(*PartitionDeviceRequest)(nil),      // 84: berth.v1.PartitionDeviceRequest
+	(*MachineCommand)(nil),              // 85: berth.v1.MachineCommand
+	(*HostAction)(nil),                  // 86: berth.v1.HostAction
+	(*GetDiagnosticsRequest)(nil),       // 87: berth.v1.GetDiagnosticsRequest
+	(*PrefetchOrder)(nil),               // 88: berth.v1.PrefetchOrder
+	(*CapturePacketsRequest)(nil),       // 89: berth.v1.CapturePacketsRequest
+	(*VolumeOrder)(nil),                 // 90: berth.v1.VolumeOrder
+	(*TunnelStart)(nil),                 // 91: berth.v1.TunnelStart
+	(*SetGuestLoginRequest)(nil),        // 92: berth.v1.SetGuestLoginRequest
+	(*ClearNodeConditionsRequest)(nil),  // 93: berth.v1.ClearNodeConditionsRequest
+	(*Migration)(nil),                   // 94: berth.v1.Migration
+	(*LogFrame)(nil),                    // 95: berth.v1.LogFrame
+	(*ExecFrame)(nil),                   // 96: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),           // 97: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                    // 98: berth.v1.FileInfo
+	(*FileChunk)(nil),                   // 99: berth.v1.FileChunk
+	(*AttachFrame)(nil),                 // 100: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),     // 101: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),               // 102: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),  // 103: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                   // 104: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),         // 105: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                   // 106: berth.v1.DiskUsage
+	(*AllocStats)(nil),                  // 107: berth.v1.AllocStats
+	(*GetDeviceStatsResponse)(nil),      // 108: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),     // 109: berth.v1.PartitionDeviceResponse
+	(*PowerMachineResponse)(nil),        // 110: berth.v1.PowerMachineResponse
+	(*GetMachineSensorsResponse)(nil),   // 111: berth.v1.GetMachineSensorsResponse
+	(*BmcReport)(nil),                   // 112: berth.v1.BmcReport
+	(*PrefetchProgress)(nil),            // 113: berth.v1.PrefetchProgress
+	(*VolumeResult)(nil),                // 114: berth.v1.VolumeResult
+	(*TunnelFrame)(nil),                 // 115: berth.v1.TunnelFrame
+	(*Diagnostics)(nil),                 // 116: berth.v1.Diagnostics
+	(*ClearNodeConditionsResponse)(nil), // 117: berth.v1.ClearNodeConditionsResponse
+	(*ResolveImageRequest)(nil),         // 118: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),           // 119: berth.v1.FetchImageRequest
+	(*FindPeersRequest)(nil),            // 120: berth.v1.FindPeersRequest
+	(*AnnounceBlobsRequest)(nil),        // 121: berth.v1.AnnounceBlobsRequest
+	(*OpenPoolRequest)(nil),             // 122: berth.v1.OpenPoolRequest
+	(*OpenVolumeRequest)(nil),           // 123: berth.v1.OpenVolumeRequest
+	(*Image)(nil),                       // 124: berth.v1.Image
+	(*ImageChunk)(nil),                  // 125: berth.v1.ImageChunk
+	(*FindPeersResponse)(nil),           // 126: berth.v1.FindPeersResponse
+	(*AnnounceBlobsResponse)(nil),       // 127: berth.v1.AnnounceBlobsResponse
+	(*PoolAccess)(nil),                  // 128: berth.v1.PoolAccess
+	(*VolumeAccess)(nil),                // 129: berth.v1.VolumeAccess
+	(*CloseVolumeResponse)(nil),         // 130: berth.v1.CloseVolumeResponse
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
-	38,  // 0: berth.v1.DrainAllocRequest.min_timeout:type_name -> google.protobuf.Duration
-	38,  // 1: berth.v1.DrainAllocResponse.timeout:type_name -> google.protobuf.Duration
+	39,  // 0: berth.v1.DrainAllocRequest.min_timeout:type_name -> google.protobuf.Duration
+	39,  // 1: berth.v1.DrainAllocResponse.timeout:type_name -> google.protobuf.Duration
 	7,   // 2: berth.v1.AgentMessage.hello:type_name -> berth.v1.Hello
 	8,   // 3: berth.v1.AgentMessage.heartbeat:type_name -> berth.v1.Heartbeat
 	9,   // 4: berth.v1.AgentMessage.report:type_name -> berth.v1.StatusReport
-	39,  // 5: berth.v1.AgentMessage.node:type_name -> berth.v1.Node
+	40,  // 5: berth.v1.AgentMessage.node:type_name -> berth.v1.Node
 	10,  // 6: berth.v1.AgentMessage.watch:type_name -> berth.v1.Watch
-	40,  // 7: berth.v1.AgentMessage.usage:type_name -> berth.v1.UsageReport
-	39,  // 8: berth.v1.Hello.node:type_name -> berth.v1.Node
-	41,  // 9: berth.v1.StatusReport.updates:type_name -> berth.v1.AllocStatusUpdate
+	41,  // 7: berth.v1.AgentMessage.usage:type_name -> berth.v1.UsageReport
+	40,  // 8: berth.v1.Hello.node:type_name -> berth.v1.Node
+	42,  // 9: berth.v1.StatusReport.updates:type_name -> berth.v1.AllocStatusUpdate
 	11,  // 10: berth.v1.Watch.topics:type_name -> berth.v1.Topic
 	13,  // 11: berth.v1.Topic.service:type_name -> berth.v1.ServiceName
 	15,  // 12: berth.v1.Topic.variable:type_name -> berth.v1.VariableName
 	12,  // 13: berth.v1.Topic.identity:type_name -> berth.v1.IdentityName
 	14,  // 14: berth.v1.Topic.instance:type_name -> berth.v1.InstanceName
-	42,  // 15: berth.v1.Topic.svid:type_name -> berth.v1.SVIDName
+	43,  // 15: berth.v1.Topic.svid:type_name -> berth.v1.SVIDName
 	13,  // 16: berth.v1.Topic.policy:type_name -> berth.v1.ServiceName
 	11,  // 17: berth.v1.Known.topic:type_name -> berth.v1.Topic
-	43,  // 18: berth.v1.Known.instances:type_name -> berth.v1.ServiceInstance
-	44,  // 19: berth.v1.Known.variable:type_name -> berth.v1.Variable
+	44,  // 18: berth.v1.Known.instances:type_name -> berth.v1.ServiceInstance
+	45,  // 19: berth.v1.Known.variable:type_name -> berth.v1.Variable
 	16,  // 20: berth.v1.Known.zone:type_name -> berth.v1.Known
 	18,  // 21: berth.v1.Known.gang:type_name -> berth.v1.GangRoster
-	45,  // 22: berth.v1.Known.gateway:type_name -> berth.v1.GatewayRoutes
-	43,  // 23: berth.v1.Known.virtual_ip:type_name -> berth.v1.ServiceInstance
-	46,  // 24: berth.v1.Known.svid:type_name -> berth.v1.SVID
-	47,  // 25: berth.v1.Known.policy:type_name -> berth.v1.ServicePolicy
-	48,  // 26: berth.v1.Known.route:type_name -> berth.v1.ServiceRoute
+	46,  // 22: berth.v1.Known.gateway:type_name -> berth.v1.GatewayRoutes
+	44,  // 23: berth.v1.Known.virtual_ip:type_name -> berth.v1.ServiceInstance
+	47,  // 24: berth.v1.Known.svid:type_name -> berth.v1.SVID
+	48,  // 25: berth.v1.Known.policy:type_name -> berth.v1.ServicePolicy
+	49,  // 26: berth.v1.Known.route:type_name -> berth.v1.ServiceRoute
 	17,  // 27: berth.v1.Known.api:type_name -> berth.v1.HttpEndpoints
 	37,  // 28: berth.v1.HttpEndpoints.servers:type_name -> berth.v1.HttpEndpoints.Server
 	19,  // 29: berth.v1.GangRoster.members:type_name -> berth.v1.GangMember
@@ -4447,121 +4461,123 @@ var file_berth_v1_session_proto_depIdxs = []int32{
 	16,  // 36: berth.v1.ServerMessage.known:type_name -> berth.v1.Known
 	22,  // 37: berth.v1.ServerMessage.resources:type_name -> berth.v1.ResourceUpdate
 	21,  // 38: berth.v1.ServerMessage.routed:type_name -> berth.v1.RoutedServices
-	49,  // 39: berth.v1.ResourceUpdate.resources:type_name -> berth.v1.Resource
-	50,  // 40: berth.v1.ResourceUpdate.removed:type_name -> berth.v1.ResourceRef
-	38,  // 41: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
-	38,  // 42: berth.v1.Welcome.usage_period:type_name -> google.protobuf.Duration
-	51,  // 43: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
-	52,  // 44: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
-	53,  // 45: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
-	54,  // 46: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
-	55,  // 47: berth.v1.StreamOrder.backup_access:type_name -> berth.v1.BackupAccess
-	56,  // 48: berth.v1.StreamOrder.backup_scope:type_name -> berth.v1.VMBackupScope
-	57,  // 49: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
-	58,  // 50: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
-	59,  // 51: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
-	60,  // 52: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
-	61,  // 53: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
-	62,  // 54: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
-	63,  // 55: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
-	29,  // 56: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
-	64,  // 57: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
-	65,  // 58: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
-	66,  // 59: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
-	67,  // 60: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
-	68,  // 61: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
-	69,  // 62: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
-	70,  // 63: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
-	32,  // 64: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
-	71,  // 65: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
-	72,  // 66: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
-	73,  // 67: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
-	74,  // 68: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
-	74,  // 69: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
-	75,  // 70: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
-	74,  // 71: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
-	76,  // 72: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
-	77,  // 73: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
-	78,  // 74: berth.v1.StreamOrder.rename_volume:type_name -> berth.v1.RenameVolumeRequest
-	79,  // 75: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
-	80,  // 76: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
-	81,  // 77: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
-	82,  // 78: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
-	83,  // 79: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
-	84,  // 80: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
-	85,  // 81: berth.v1.StreamOrder.host_action:type_name -> berth.v1.HostAction
-	86,  // 82: berth.v1.StreamOrder.diagnostics:type_name -> berth.v1.GetDiagnosticsRequest
-	87,  // 83: berth.v1.StreamOrder.prefetch:type_name -> berth.v1.PrefetchOrder
-	88,  // 84: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
-	89,  // 85: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
-	0,   // 86: berth.v1.StreamOrder.drain:type_name -> berth.v1.DrainAllocRequest
-	90,  // 87: berth.v1.StreamOrder.tunnel:type_name -> berth.v1.TunnelStart
-	91,  // 88: berth.v1.StreamOrder.set_guest_login:type_name -> berth.v1.SetGuestLoginRequest
-	92,  // 89: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
-	93,  // 90: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	34,  // 91: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	38,  // 92: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	94,  // 93: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	95,  // 94: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	96,  // 95: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	97,  // 96: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	98,  // 97: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	52,  // 98: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	36,  // 99: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	99,  // 100: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	100, // 101: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	101, // 102: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	102, // 103: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	31,  // 104: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	33,  // 105: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	103, // 106: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	104, // 107: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	105, // 108: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	106, // 109: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
-	107, // 110: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	108, // 111: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	109, // 112: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
-	110, // 113: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
-	111, // 114: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
-	112, // 115: berth.v1.StreamFrame.prefetch:type_name -> berth.v1.PrefetchProgress
-	113, // 116: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
-	114, // 117: berth.v1.StreamFrame.tunnel:type_name -> berth.v1.TunnelFrame
-	115, // 118: berth.v1.StreamFrame.diagnostics:type_name -> berth.v1.Diagnostics
-	116, // 119: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
-	28,  // 120: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	6,   // 121: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	35,  // 122: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	30,  // 123: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	35,  // 124: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	117, // 125: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	118, // 126: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	2,   // 127: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
-	119, // 128: berth.v1.AgentService.FindPeers:input_type -> berth.v1.FindPeersRequest
-	120, // 129: berth.v1.AgentService.AnnounceBlobs:input_type -> berth.v1.AnnounceBlobsRequest
-	4,   // 130: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
-	121, // 131: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
-	122, // 132: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
-	122, // 133: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
-	0,   // 134: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
-	20,  // 135: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	35,  // 136: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	98,  // 137: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	35,  // 138: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	123, // 139: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	124, // 140: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	3,   // 141: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
-	125, // 142: berth.v1.AgentService.FindPeers:output_type -> berth.v1.FindPeersResponse
-	126, // 143: berth.v1.AgentService.AnnounceBlobs:output_type -> berth.v1.AnnounceBlobsResponse
-	5,   // 144: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
-	127, // 145: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
-	128, // 146: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
-	129, // 147: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
-	1,   // 148: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
-	135, // [135:149] is the sub-list for method output_type
-	121, // [121:135] is the sub-list for method input_type
-	121, // [121:121] is the sub-list for extension type_name
-	121, // [121:121] is the sub-list for extension extendee
-	0,   // [0:121] is the sub-list for field type_name
+	50,  // 39: berth.v1.ResourceUpdate.resources:type_name -> berth.v1.Resource
+	51,  // 40: berth.v1.ResourceUpdate.removed:type_name -> berth.v1.ResourceRef
+	39,  // 41: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
+	39,  // 42: berth.v1.Welcome.usage_period:type_name -> google.protobuf.Duration
+	52,  // 43: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
+	53,  // 44: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
+	54,  // 45: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
+	55,  // 46: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
+	56,  // 47: berth.v1.StreamOrder.backup_access:type_name -> berth.v1.BackupAccess
+	57,  // 48: berth.v1.StreamOrder.backup_scope:type_name -> berth.v1.VMBackupScope
+	38,  // 49: berth.v1.StreamOrder.volume_snapshots:type_name -> berth.v1.StreamOrder.VolumeSnapshotsEntry
+	58,  // 50: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
+	59,  // 51: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
+	60,  // 52: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
+	61,  // 53: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
+	62,  // 54: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
+	63,  // 55: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
+	64,  // 56: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
+	29,  // 57: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
+	65,  // 58: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
+	66,  // 59: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
+	67,  // 60: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
+	68,  // 61: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
+	69,  // 62: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
+	70,  // 63: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
+	71,  // 64: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
+	32,  // 65: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
+	72,  // 66: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
+	73,  // 67: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
+	74,  // 68: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
+	75,  // 69: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
+	75,  // 70: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
+	76,  // 71: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
+	75,  // 72: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
+	77,  // 73: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
+	78,  // 74: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
+	79,  // 75: berth.v1.StreamOrder.rename_volume:type_name -> berth.v1.RenameVolumeRequest
+	80,  // 76: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
+	81,  // 77: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
+	82,  // 78: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
+	83,  // 79: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
+	84,  // 80: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
+	85,  // 81: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
+	86,  // 82: berth.v1.StreamOrder.host_action:type_name -> berth.v1.HostAction
+	87,  // 83: berth.v1.StreamOrder.diagnostics:type_name -> berth.v1.GetDiagnosticsRequest
+	88,  // 84: berth.v1.StreamOrder.prefetch:type_name -> berth.v1.PrefetchOrder
+	89,  // 85: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
+	90,  // 86: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
+	0,   // 87: berth.v1.StreamOrder.drain:type_name -> berth.v1.DrainAllocRequest
+	91,  // 88: berth.v1.StreamOrder.tunnel:type_name -> berth.v1.TunnelStart
+	92,  // 89: berth.v1.StreamOrder.set_guest_login:type_name -> berth.v1.SetGuestLoginRequest
+	93,  // 90: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
+	94,  // 91: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	34,  // 92: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	39,  // 93: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	95,  // 94: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	96,  // 95: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	97,  // 96: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	98,  // 97: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	99,  // 98: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	53,  // 99: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	36,  // 100: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	100, // 101: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	101, // 102: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	102, // 103: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	103, // 104: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	31,  // 105: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	33,  // 106: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	104, // 107: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	105, // 108: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	106, // 109: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	107, // 110: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
+	108, // 111: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	109, // 112: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	110, // 113: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
+	111, // 114: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
+	112, // 115: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
+	113, // 116: berth.v1.StreamFrame.prefetch:type_name -> berth.v1.PrefetchProgress
+	114, // 117: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
+	115, // 118: berth.v1.StreamFrame.tunnel:type_name -> berth.v1.TunnelFrame
+	116, // 119: berth.v1.StreamFrame.diagnostics:type_name -> berth.v1.Diagnostics
+	117, // 120: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
+	28,  // 121: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	90,  // 122: berth.v1.StreamOrder.VolumeSnapshotsEntry.value:type_name -> berth.v1.VolumeOrder
+	6,   // 123: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	35,  // 124: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	30,  // 125: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	35,  // 126: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	118, // 127: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	119, // 128: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	2,   // 129: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
+	120, // 130: berth.v1.AgentService.FindPeers:input_type -> berth.v1.FindPeersRequest
+	121, // 131: berth.v1.AgentService.AnnounceBlobs:input_type -> berth.v1.AnnounceBlobsRequest
+	4,   // 132: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
+	122, // 133: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
+	123, // 134: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
+	123, // 135: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
+	0,   // 136: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
+	20,  // 137: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	35,  // 138: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	99,  // 139: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	35,  // 140: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	124, // 141: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	125, // 142: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	3,   // 143: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
+	126, // 144: berth.v1.AgentService.FindPeers:output_type -> berth.v1.FindPeersResponse
+	127, // 145: berth.v1.AgentService.AnnounceBlobs:output_type -> berth.v1.AnnounceBlobsResponse
+	5,   // 146: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
+	128, // 147: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
+	129, // 148: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
+	130, // 149: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
+	1,   // 150: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
+	137, // [137:151] is the sub-list for method output_type
+	123, // [123:137] is the sub-list for method input_type
+	123, // [123:123] is the sub-list for extension type_name
+	123, // [123:123] is the sub-list for extension extendee
+	0,   // [0:123] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
@@ -4713,7 +4729,7 @@ func file_berth_v1_session_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_session_proto_rawDesc), len(file_berth_v1_session_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   38,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

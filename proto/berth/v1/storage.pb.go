@@ -1086,6 +1086,8 @@ type VolumeState struct {
 	Missing bool `protobuf:"varint,65,opt,name=missing,proto3" json:"missing,omitempty"`
 	// A placement has created the record, and the leader has yet to look up the backup that it restores.
 	RestoreUnresolved bool `protobuf:"varint,75,opt,name=restore_unresolved,json=restoreUnresolved,proto3" json:"restore_unresolved,omitempty"`
+	// The volume was created from a backup, and an allocation has claimed it since.
+	UsedSinceRestore bool `protobuf:"varint,70,opt,name=used_since_restore,json=usedSinceRestore,proto3" json:"used_since_restore,omitempty"`
 	// The servers chose the node of this local volume, and no allocation has opened it yet. A placement
 	// may move it to the node of its instance.
 	Floating bool `protobuf:"varint,48,opt,name=floating,proto3" json:"floating,omitempty"`
@@ -1238,6 +1240,13 @@ func (x *VolumeState) GetMissing() bool {
 func (x *VolumeState) GetRestoreUnresolved() bool {
 	if x != nil {
 		return x.RestoreUnresolved
+	}
+	return false
+}
+
+func (x *VolumeState) GetUsedSinceRestore() bool {
+	if x != nil {
+		return x.UsedSinceRestore
 	}
 	return false
 }
@@ -1833,9 +1842,11 @@ type VolumeBackup struct {
 	// The volume's settings, including its encryption. Absent if the backup is older than this field.
 	Settings *VolumeSpec `protobuf:"bytes,8,opt,name=settings,proto3" json:"settings,omitempty"`
 	// The backup is in a damaged repository, and may not be restorable.
-	Damaged       bool `protobuf:"varint,9,opt,name=damaged,proto3" json:"damaged,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Damaged bool `protobuf:"varint,9,opt,name=damaged,proto3" json:"damaged,omitempty"`
+	// Older backups were not deleted, because the repository was in use. Set only in a new backup.
+	RetentionDeferred bool `protobuf:"varint,70,opt,name=retention_deferred,json=retentionDeferred,proto3" json:"retention_deferred,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *VolumeBackup) Reset() {
@@ -1931,6 +1942,13 @@ func (x *VolumeBackup) GetDamaged() bool {
 	return false
 }
 
+func (x *VolumeBackup) GetRetentionDeferred() bool {
+	if x != nil {
+		return x.RetentionDeferred
+	}
+	return false
+}
+
 var File_berth_v1_storage_proto protoreflect.FileDescriptor
 
 const file_berth_v1_storage_proto_rawDesc = "" +
@@ -2022,8 +2040,7 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\n" +
 	"namespaces\x18\x03 \x03(\tR\n" +
 	"namespaces\x12\x1c\n" +
-	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\xd8\n" +
-	"\n" +
+	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\x8c\v\n" +
 	"\vVolumeState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x19\n" +
@@ -2037,7 +2054,8 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"formerName\x12\x1f\n" +
 	"\bcopy_mib\x18@ \x01(\x04B\x04\xf0\xe0\x18\x04R\acopyMib\x12\x1e\n" +
 	"\amissing\x18A \x01(\bB\x04\xf0\xe0\x18\x04R\amissing\x123\n" +
-	"\x12restore_unresolved\x18K \x01(\bB\x04\xf0\xe0\x18\x04R\x11restoreUnresolved\x12 \n" +
+	"\x12restore_unresolved\x18K \x01(\bB\x04\xf0\xe0\x18\x04R\x11restoreUnresolved\x122\n" +
+	"\x12used_since_restore\x18F \x01(\bB\x04\xf0\xe0\x18\x04R\x10usedSinceRestore\x12 \n" +
 	"\bfloating\x180 \x01(\bB\x04\xf0\xe0\x18\x04R\bfloating\x12\x14\n" +
 	"\x02vm\x18U \x01(\tB\x04\xf0\xe0\x18\x04R\x02vm\x12\x19\n" +
 	"\x05vm_id\x18V \x01(\tB\x04\xf0\xe0\x18\x04R\x04vmId\x12#\n" +
@@ -2123,7 +2141,7 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\bused_mib\x18\a \x01(\x04B\x04\xf0\xe0\x18\x04R\ausedMib\x12\x1a\n" +
 	"\x05found\x18\b \x01(\bB\x04\xf0\xe0\x18\x04R\x05found\x12\x1e\n" +
 	"\amissing\x18\t \x01(\bB\x04\xf0\xe0\x18\x04R\amissing\x12*\n" +
-	"\x02vm\x18A \x01(\v2\x14.berth.v1.VMSnapshotB\x04\xf0\xe0\x18\x04R\x02vm\"\xca\x02\n" +
+	"\x02vm\x18A \x01(\v2\x14.berth.v1.VMSnapshotB\x04\xf0\xe0\x18\x04R\x02vm\"\xff\x02\n" +
 	"\fVolumeBackup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\tR\x06volume\x12;\n" +
@@ -2134,7 +2152,8 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\x0euploaded_bytes\x18\x06 \x01(\x04R\ruploadedBytes\x12!\n" +
 	"\tvolume_id\x18\a \x01(\tB\x04\xf0\xe0\x18\x04R\bvolumeId\x126\n" +
 	"\bsettings\x18\b \x01(\v2\x14.berth.v1.VolumeSpecB\x04\xf0\xe0\x18\x04R\bsettings\x12\x1e\n" +
-	"\adamaged\x18\t \x01(\bB\x04\xf0\xe0\x18\x04R\adamagedB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\adamaged\x18\t \x01(\bB\x04\xf0\xe0\x18\x04R\adamaged\x123\n" +
+	"\x12retention_deferred\x18F \x01(\bB\x04\xf0\xe0\x18\x04R\x11retentionDeferredB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_storage_proto_rawDescOnce sync.Once

@@ -328,10 +328,13 @@ func (x *VMOperation) GetRestore() *VMRestore {
 	return nil
 }
 
-// VMRestore selects a backup of a VM at a backup target.
+// VMRestore selects a backup of a VM.
 type VMRestore struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	Target string                 `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty for a backup at a destination of the node.
+	Target string `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
+	// That destination, with any password redacted. Empty: the first.
+	Place string `protobuf:"bytes,4,opt,name=place,proto3" json:"place,omitempty"`
 	// As in Backup.
 	Machine       string `protobuf:"bytes,2,opt,name=machine,proto3" json:"machine,omitempty"`
 	Id            string `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
@@ -372,6 +375,13 @@ func (*VMRestore) Descriptor() ([]byte, []int) {
 func (x *VMRestore) GetTarget() string {
 	if x != nil {
 		return x.Target
+	}
+	return ""
+}
+
+func (x *VMRestore) GetPlace() string {
+	if x != nil {
+		return x.Place
 	}
 	return ""
 }
@@ -426,9 +436,10 @@ const file_berth_v1_vm_snapshot_proto_rawDesc = "" +
 	"\bsnapshot\x18\x03 \x01(\v2\x14.berth.v1.VMSnapshotR\bsnapshot\x12\x12\n" +
 	"\x04spec\x18\x04 \x01(\fR\x04spec\x12#\n" +
 	"\rspec_revision\x18\x05 \x01(\x04R\fspecRevision\x12-\n" +
-	"\arestore\x18F \x01(\v2\x13.berth.v1.VMRestoreR\arestore\"M\n" +
+	"\arestore\x18F \x01(\v2\x13.berth.v1.VMRestoreR\arestore\"c\n" +
 	"\tVMRestore\x12\x16\n" +
-	"\x06target\x18\x01 \x01(\tR\x06target\x12\x18\n" +
+	"\x06target\x18\x01 \x01(\tR\x06target\x12\x14\n" +
+	"\x05place\x18\x04 \x01(\tR\x05place\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\tR\x02idB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 

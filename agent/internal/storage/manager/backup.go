@@ -140,7 +140,7 @@ func (m *Manager) readThrough(ctx context.Context, vm userVM, frozen bool, serie
 				return err
 			}
 			defer data.Close()
-			return save(&backup.Disk{Data: data, Size: int64(view.Size), Changes: view.Changes, ChangedBytes: view.ChangedBytes})
+			return save(&backup.Disk{Data: data, Size: int64(view.Size), Changes: view.Changes, ChangedBytes: view.ChangedBytes, Check: view.Check})
 		})
 	}
 	if !begun {

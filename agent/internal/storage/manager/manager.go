@@ -20,6 +20,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/stack"
+	"github.com/berthd/berth/drivers/egress"
 	"github.com/berthd/berth/drivers/qemu/image"
 	"github.com/berthd/berth/internal/panics"
 	"github.com/berthd/berth/problem"
@@ -47,6 +48,9 @@ type Config struct {
 	Storage map[string]string
 	Servers Servers
 	Images  image.Cluster
+	// BackupPlaces are the node's destinations for the backups of VMs, and Egress restricts their URLs.
+	BackupPlaces []string
+	Egress       *egress.Policy
 	// VMs, unless nil, returns the started VMs of an allocation.
 	VMs func(alloc string) []VM
 	// Backends replaces the backends of pools in tests, by name.

@@ -36,6 +36,18 @@ func (m *Manager) ReadSnapshot(ctx context.Context, access *berthv1.VolumeAccess
 	})
 }
 
+// SnapshotReader returns a function that calls read with the content and the size of the disk's snapshot that an
+// order names.
+func (m *Manager) SnapshotReader(ctx context.Context, order *berthv1.VolumeOrder) func(read func(path string, size int64) error) error {
+	return func(read func(string, int64) error) error {
+		v, err := m.resolve(order.GetAccess())
+		if err != nil {
+			return err
+		}
+		return m.ReadSnapshot(ctx, v.access, order.GetName(), func(path string) error { return read(path, v.bytesAt(storage.Snapshot{Name: order.GetName()})) })
+	}
+}
+
 // read attaches a snapshot, or a temporary one, for the duration of f. Without snapshots, it attaches
 // the volume itself, which must not be in use.
 func (m *Manager) read(ctx context.Context, v *volume, s storage.Snapshot, f func(*attachment) error) error {

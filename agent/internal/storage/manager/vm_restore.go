@@ -9,7 +9,6 @@ import (
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/extents"
 	"github.com/berthd/berth/drivers"
-	"github.com/berthd/berth/internal/backup"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -20,14 +19,27 @@ import (
 // tempDir is the agent's directory for copies, which it empties when it starts.
 func (m *Manager) tempDir() string { return filepath.Join(m.cfg.DataDir, "copies") }
 
-func (m *Manager) vmBackups(order *berthv1.VolumeOrder) *vmbackup.Keeper {
-	return (&vmbackup.Keeper{Temp: m.tempDir(), Cache: m.backupCache()}).At(backupAccess(order))
+// vmBackups returns the Keeper and the place of the backup that an order restores.
+func (m *Manager) vmBackups(order *berthv1.VolumeOrder) (k *vmbackup.Keeper, place string) {
+	k = &vmbackup.Keeper{Places: m.cfg.BackupPlaces, Egress: m.cfg.Egress, Temp: m.tempDir(), Cache: m.backupCache()}
+	source := order.GetVm().GetRestore()
+	if source.GetTarget() != "" {
+		return k.At(backupAccess(order)), ""
+	}
+	return k, k.PlaceNamed(source.GetPlace())
+}
+
+// commitOf returns the record that an operation has begun to change a VM.
+func (m *Manager) commitOf(op *berthv1.VMOperation) *drivers.Commit {
+	progress := m.revertOf(op.GetAllocId())
+	return &drivers.Commit{File: string(progress), Suffix: op.GetId(), Write: func() error { return progress.write(reverting + op.GetId()) }}
 }
 
 // findParts sets the part of the backup that each member gets.
 func (m *Manager) findParts(ctx context.Context, order *berthv1.VolumeOrder, members []*member) error {
 	source, volumes := order.GetVm().GetRestore(), order.GetVm().GetSnapshot().GetVolumes()
-	parts, err := m.vmBackups(order).Volumes(ctx, source.GetMachine(), source.GetId())
+	backups, place := m.vmBackups(order)
+	parts, err := backups.Volumes(ctx, place, source.GetMachine(), source.GetId())
 	if err != nil {
 		return err
 	}
@@ -54,11 +66,12 @@ func (m *Manager) restoreVM(ctx context.Context, order *berthv1.VolumeOrder, mem
 	var layers []drivers.DiskLayers
 	if err == nil {
 		var done func()
-		_, layers, done, err = m.vmBackups(order).AllLayers(ctx, "", source.GetMachine(), source.GetId(), func(string, uint64, uint64) {})
+		backups, place := m.vmBackups(order)
+		_, layers, done, err = backups.AllLayers(ctx, place, source.GetMachine(), source.GetId(), func(string, uint64, uint64) {})
 		defer done()
 	}
 	if err == nil {
-		err = d.RestoreWith(ctx, id, layers, replace)
+		err = d.RestoreWith(ctx, id, layers, m.commitOf(order.GetVm()), replace)
 	}
 	// The leader would repeat the order. It still does if a volume has been changed.
 	if problem.Is(err, problem.Unavailable) || problem.Is(err, problem.Internal) {
@@ -71,7 +84,7 @@ func (m *Manager) restoreVM(ctx context.Context, order *berthv1.VolumeOrder, mem
 
 // overwriteFrom gives a detached volume the content of a disk's backup. It is not atomic, so the caller must
 // repeat it until it succeeds.
-func (m *Manager) overwriteFrom(ctx context.Context, v *volume, part *backup.Found) error {
+func (m *Manager) overwriteFrom(ctx context.Context, v *volume, part vmbackup.Volume) error {
 	if err := cmp.Or(v.needKey(), m.needDetached(ctx, v)); err != nil {
 		return err
 	}

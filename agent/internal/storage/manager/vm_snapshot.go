@@ -8,9 +8,9 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/berthd/berth/agent/backup"
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/drivers"
-	"github.com/berthd/berth/internal/backup"
 	"github.com/berthd/berth/internal/panics"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -22,7 +22,7 @@ type member struct {
 	snapshotter storage.Snapshotter
 	snapshot    storage.Snapshot
 	// part replaces snapshot in a restore, once it has been found.
-	part *backup.Found
+	part backup.Volume
 	// attached is the attachment that the VM uses, or nil.
 	attached *attachment
 }
@@ -231,7 +231,7 @@ func (m *Manager) revertVM(ctx context.Context, order *berthv1.VolumeOrder, memb
 				return problem.New(problem.Conflict, "", "cannot revert volume %s: %w", x.image.Label, err)
 			}
 		}
-		err = retryUnknownVM(d.RevertWith(ctx, id, order.GetName(), op.GetSnapshot().GetOwnDisks(), replace))
+		err = retryUnknownVM(d.RevertWith(ctx, id, order.GetName(), op.GetSnapshot().GetOwnDisks(), m.commitOf(op), replace))
 	}
 	if err != nil && progress.read() == reverted+op.GetId() {
 		m.log.Warn("a reverted VM did not start; its restart policy applies", "alloc", op.GetAllocId(), "error", err)

@@ -8,11 +8,14 @@ package nbdfile
 import (
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"strconv"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
+
+	"github.com/berthd/berth/internal/nbd"
 )
 
 // Export is the name of the NBD export.
@@ -47,13 +50,13 @@ func init() {
 
 // serve returns when the file is unmounted.
 func serve(socket, path string, holes bool) error {
-	f := &file{RawFileSystem: fuse.NewDefaultRawFileSystem(), idle: make(chan *conn, connections), holes: holes}
+	f := &file{RawFileSystem: fuse.NewDefaultRawFileSystem(), idle: make(chan *nbd.Client, connections), holes: holes}
 	for range connections {
-		c, size, err := dial(socket)
+		c, err := dial(socket)
 		if err != nil {
 			return fmt.Errorf("opening the NBD export: %w", err)
 		}
-		f.size = size
+		f.size = uint64(c.Size)
 		f.idle <- c
 	}
 	server, err := fuse.NewServer(f, path, &fuse.MountOptions{Name: "berth", DirectMount: true, DisableXAttrs: true, MaxWrite: maxTransfer})
@@ -64,19 +67,27 @@ func serve(socket, path string, holes bool) error {
 	return nil
 }
 
+func dial(socket string) (*nbd.Client, error) {
+	conn, err := net.Dial("unix", socket)
+	if err != nil {
+		return nil, err
+	}
+	return nbd.Connect(conn, Export, "") // the process exits after an error
+}
+
 // file is a filesystem whose root is a file.
 type file struct {
 	fuse.RawFileSystem
-	idle  chan *conn
+	idle  chan *nbd.Client
 	size  uint64
 	holes bool
 }
 
-func (f *file) do(q request, data []byte) fuse.Status {
+func (f *file) do(q nbd.Request, data []byte) fuse.Status {
 	c := <-f.idle
 	defer func() { f.idle <- c }()
-	var refusal serverError
-	switch err := c.do(q, data); {
+	var refusal nbd.ServerError
+	switch err := c.Do(q, data); {
 	case err == nil:
 		return fuse.OK
 	case errors.As(err, &refusal):
@@ -104,7 +115,7 @@ func (f *file) Read(_ <-chan struct{}, in *fuse.ReadIn, buffer []byte) (fuse.Rea
 		return fuse.ReadResultData(nil), fuse.OK
 	}
 	data := buffer[:min(uint64(in.Size), f.size-in.Offset)]
-	if status := f.do(request{Command: commandRead, Offset: in.Offset, Length: uint32(len(data))}, data); !status.Ok() {
+	if status := f.do(nbd.Request{Command: nbd.Read, Offset: in.Offset, Length: uint32(len(data))}, data); !status.Ok() {
 		return nil, status
 	}
 	return fuse.ReadResultData(data), fuse.OK
@@ -112,20 +123,20 @@ func (f *file) Read(_ <-chan struct{}, in *fuse.ReadIn, buffer []byte) (fuse.Rea
 
 // Write implements fuse.RawFileSystem.
 func (f *file) Write(_ <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
-	return uint32(len(data)), f.do(request{Command: commandWrite, Offset: in.Offset, Length: uint32(len(data))}, data)
+	return uint32(len(data)), f.do(nbd.Request{Command: nbd.Write, Offset: in.Offset, Length: uint32(len(data))}, data)
 }
 
 // Fsync implements fuse.RawFileSystem. In QEMU, a flush covers the writes of all connections.
 func (f *file) Fsync(<-chan struct{}, *fuse.FsyncIn) fuse.Status {
-	return f.do(request{Command: commandFlush}, nil)
+	return f.do(nbd.Request{Command: nbd.Flush}, nil)
 }
 
 // Fallocate implements fuse.RawFileSystem. A hole must read as zeros, which NBD's trim does not guarantee.
 func (f *file) Fallocate(_ <-chan struct{}, in *fuse.FallocateIn) fuse.Status {
-	q := request{Command: commandWriteZeroes}
+	q := nbd.Request{Command: nbd.WriteZeroes}
 	switch mode := in.Mode &^ unix.FALLOC_FL_KEEP_SIZE; {
 	case mode == unix.FALLOC_FL_ZERO_RANGE:
-		q.Flags = flagNoHole
+		q.Flags = nbd.FlagNoHole
 	case mode != unix.FALLOC_FL_PUNCH_HOLE || !f.holes:
 		return fuse.ENOTSUP
 	}

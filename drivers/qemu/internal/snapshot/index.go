@@ -27,6 +27,8 @@ type Index struct {
 	RevertDisks []string `json:"revert_disks,omitempty"`
 	// Restore means that staged backup disks replace the VM's disks before its next start.
 	Restore bool `json:"restore,omitempty"`
+	// Commit, unless nil, must have been written for Revert or Restore to take effect.
+	Commit *drivers.Commit `json:"commit,omitempty"`
 }
 
 // Entry is a snapshot in an Index.

@@ -8,6 +8,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/storage/volumes"
 )
 
@@ -30,6 +31,12 @@ func (s backupService) withScope(ctx context.Context, order *berthv1.StreamOrder
 			return err
 		}
 		scope.Machine, scope.JobRevision, node = backupVMName(alloc, task), job.GetCreateRevision(), cmp.Or(node, allocNode)
+		vm := volumerules.VMOf(s.a.Store.View(), alloc, job.GroupNamed(alloc.GetGroup()), task)
+		for i, v := range vm.Volumes {
+			if source := v.GetSpec().GetRestore(); source != "" {
+				scope.RestoredVolumes = append(scope.RestoredVolumes, &berthv1.BackupDisk{Name: vm.Parts[i].GetDisk(), VolumeId: v.GetState().GetId(), Restore: source})
+			}
+		}
 	}
 	view := s.a.Store.View()
 	name, _, _ := strings.Cut(cmp.Or(ref.GetMachine(), create.GetMachine(), restore.GetMachine()), "/")

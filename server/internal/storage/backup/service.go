@@ -51,7 +51,25 @@ func (s backupService) ExportAlloc(q *berthv1.ExportAllocRequest, stream copyFra
 	}
 	q = proto.CloneOf(q)
 	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Export{Export: q}}
+	if err := s.withSnapshots(stream.Context(), order); err != nil {
+		return err
+	}
 	return s.a.FollowAlloc(stream.Context(), &q.AllocId, &q.Task, rpc.OneTask, order, forwardFrames(stream))
+}
+
+// withSnapshots adds the access to the VM's volumes to an order that copies a snapshot.
+func (s backupService) withSnapshots(ctx context.Context, order *berthv1.StreamOrder) error {
+	q := cmp.Or(order.GetExport(), order.GetCapture().GetAlloc())
+	if q.GetSnapshot() == "" {
+		return nil
+	}
+	task := q.GetTask()
+	alloc, job, _, err := s.a.LocateTask(ctx, q.GetAllocId(), &task)
+	if err == nil {
+		view := s.a.Store.View()
+		order.VolumeSnapshots, err = s.a.volumes.SnapshotSources(view, volumerules.VMOf(view, alloc, job.GroupNamed(alloc.GetGroup()), task), q.GetSnapshot())
+	}
+	return err
 }
 
 // checkCopySource validates the choice between a snapshot and the current disks.
@@ -87,36 +105,47 @@ func (s backupService) backUp(ctx context.Context, q *berthv1.BackupAllocRequest
 	if q.Place = placeOf(q.GetPlace(), group); q.GetPlace() == placeOf("", group) {
 		q.Keep, o.Policy = cmp.Or(q.GetKeep(), group.GetBackup().GetKeep()), group.GetBackup()
 	}
-	q.Place = cmp.Or(q.GetPlace(), s.defaultPlace(o.GetMachine(), node))
+	requested := q.GetPlace()
+	q.Place = cmp.Or(requested, s.defaultPlace(o.GetMachine(), node))
 	if o.Volumes, err = volumesOf(view, alloc, job.GroupNamed(alloc.GetGroup()), q.GetTask()); err != nil {
 		return err
 	}
-	var created *berthv1.Backup
-	err = s.orderBackup(ctx, alloc, o, func(f *berthv1.StreamFrame) error {
-		if b := f.GetCopy().GetBackup(); b != nil {
-			created, b.OmittedDisks = b, omittedDisks(b, o.GetVolumes())
+	created, err := s.orderBackup(ctx, alloc, o, onFrame)
+	if problem.Is(err, problem.Unsupported) && q.GetPlace() != requested { // the node has no restic, but may have a destination
+		q.Place = requested
+		if b, fallback := s.orderBackup(ctx, alloc, o, onFrame); !problem.Is(fallback, problem.Unsupported) {
+			created, err = b, fallback
 		}
-		return onFrame(f)
-	})
+	}
 	if !errors.Is(ctx.Err(), context.Canceled) {
 		s.a.latest.noteBackup(o.GetMachine(), created, err)
 	}
 	return err
 }
 
-func (s backupService) orderBackup(ctx context.Context, alloc *berthv1.Alloc, o *berthv1.BackupOrder, onFrame func(*berthv1.StreamFrame) error) error {
+// orderBackup returns the new backup, which may exist despite an error.
+func (s backupService) orderBackup(ctx context.Context, alloc *berthv1.Alloc, o *berthv1.BackupOrder, onFrame func(*berthv1.StreamFrame) error) (created *berthv1.Backup, err error) {
 	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Backup{Backup: o}}
 	if err := s.withTarget(order); err != nil {
-		return err
+		return nil, err
 	}
 	if err := s.withScope(ctx, order, nil); err != nil {
-		return err
+		return nil, err
 	}
 	access := order.GetBackupAccess()
 	if err := s.a.volumes.CreateRepository(ctx, alloc.GetNodeId(), alloc.GetNamespace(), access); err != nil {
-		return err
+		return nil, err
 	}
-	return s.noteOutcome(ctx, access, alloc.GetNamespace(), s.a.FollowAlloc(ctx, &o.Request.AllocId, &o.Request.Task, rpc.OneTask, order, onFrame))
+	err = s.a.volumes.InTurn(ctx, access, alloc.GetNamespace(), o.GetMachine(), func() (bool, error) {
+		err := s.a.FollowAlloc(ctx, &o.Request.AllocId, &o.Request.Task, rpc.OneTask, order, func(f *berthv1.StreamFrame) error {
+			if b := f.GetCopy().GetBackup(); b != nil {
+				created, b.OmittedDisks = b, omittedDisks(b, o.GetVolumes())
+			}
+			return onFrame(f)
+		})
+		return created.GetRetentionDeferred(), err
+	})
+	return created, s.noteOutcome(ctx, access, alloc.GetNamespace(), err)
 }
 
 // groupOf returns an allocation's group in the current version of its job, or nil.
@@ -161,7 +190,7 @@ func (s backupService) request(ctx context.Context, node *berthv1.Node, order *b
 	if err := s.withTarget(order); err != nil {
 		return err
 	}
-	if err := s.withScope(ctx, order, node); err != nil {
+	if err := cmp.Or(s.withScope(ctx, order, node), s.withSnapshots(ctx, order)); err != nil {
 		return err
 	}
 	return s.a.Order(ctx, node.GetId(), order, onFrame)

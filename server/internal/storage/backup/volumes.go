@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -80,8 +81,7 @@ func (s backupService) selected(ctx context.Context, ref *berthv1.BackupRef, nod
 // restoreWithVolumes restores a VM in place, and reports true, if the backup has any of its volumes. Otherwise
 // the VM's node restores it alone, and ref may now have the backup's ID.
 func (s backupService) restoreWithVolumes(vm *volumerules.VM, ref *berthv1.BackupRef, node *berthv1.Node, stream copyFrames) (bool, error) {
-	target, atTarget := strings.CutPrefix(ref.GetPlace(), berthv1.TargetPlacePrefix)
-	if !atTarget || node.AgentFeatureLevel() < volumerules.VMSnapshotLevel {
+	if node.AgentFeatureLevel() < volumerules.VMSnapshotLevel {
 		return false, nil
 	}
 	b, err := s.selected(stream.Context(), ref, node)
@@ -100,10 +100,21 @@ func (s backupService) restoreWithVolumes(vm *volumerules.VM, ref *berthv1.Backu
 	if err := stream.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Progress{Progress: progress}}); err != nil {
 		return false, err
 	}
-	if err := s.a.volumes.RestoreVM(stream.Context(), vm, parts, &berthv1.VMRestore{Target: target, Machine: ref.GetMachine(), Id: b.GetId()}); err != nil {
+	if err := s.a.volumes.RestoreVM(stream.Context(), vm, parts, restoreSource(ref)); err != nil {
 		return false, err
 	}
 	return true, stream.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Backup{Backup: b}})
+}
+
+// restoreSource returns a resolved reference as the volumes' records store it, which is without a password.
+func restoreSource(ref *berthv1.BackupRef) *berthv1.VMRestore {
+	source := &berthv1.VMRestore{Machine: ref.GetMachine(), Id: ref.GetId(), Place: ref.GetPlace()}
+	if target, ok := strings.CutPrefix(ref.GetPlace(), berthv1.TargetPlacePrefix); ok {
+		source.Target, source.Place = target, ""
+	} else if u, err := url.Parse(ref.GetPlace()); err == nil && u.User != nil {
+		source.Place = u.Redacted()
+	}
+	return source
 }
 
 // restoredVolumes returns the VM's writable volumes that a backup has, by the names of their disks.
@@ -115,7 +126,7 @@ func restoredVolumes(vm *volumerules.VM, b *berthv1.Backup) ([]*berthv1.VMSnapsh
 		}
 	}
 	parts := slices.DeleteFunc(slices.Clone(vm.Parts), func(p *berthv1.VMSnapshotVolume) bool { return b.VolumeDisk(p.GetDisk()) == nil })
-	if len(parts) == 0 && !slices.ContainsFunc(b.GetDisks(), func(f *berthv1.BackupDisk) bool { return f.GetSettings() == nil }) {
+	if len(parts) == 0 && len(b.GetDisks()) > 0 && !slices.ContainsFunc(b.GetDisks(), func(f *berthv1.BackupDisk) bool { return f.GetSettings() == nil }) {
 		return nil, problem.New(problem.Conflict, "id", "backup %s has none of the VM's writable disks", b.GetId()).WithRemedy("restore its disks as new volumes with -disk")
 	}
 	return parts, nil
@@ -201,13 +212,13 @@ func (s backupService) RestoreBackupVolumes(q *berthv1.RestoreBackupVolumesReque
 }
 
 // restoreVolume creates a volume from a part of a backup. It accepts the volume of an interrupted call, unless
-// an allocation has claimed it. It returns only a volume that it has created.
+// an allocation has ever claimed it. It returns only a volume that it has created.
 func (s backupService) restoreVolume(ctx context.Context, q *berthv1.RestoreBackupVolumesRequest, ref *berthv1.BackupRef, name, source string) (_ *berthv1.Volume, err error) {
 	view := s.a.Store.View()
 	namespace, _, _ := strings.Cut(ref.GetMachine(), "/")
 	switch v := volumerules.Find(view, namespace, name); {
 	case v == nil:
-	case v.GetSpec().GetRestore() != source || len(v.GetState().GetClaimNodes()) > 0:
+	case v.GetSpec().GetRestore() != source || v.GetState().GetUsedSinceRestore():
 		return nil, problem.New(problem.Exists, "volumes", "volume %q already exists", name).WithRemedy("choose another name, or rename or delete that volume")
 	default:
 		return nil, s.a.volumes.AwaitCreated(ctx, v)

@@ -272,6 +272,7 @@ func (b *Binding) Record(allocID string, node *berthv1.Node) *berthv1.Volume {
 	}
 	slices.Sort(nodes)
 	v.State.ClaimNodes = slices.Compact(nodes)
+	v.State.UsedSinceRestore = v.GetSpec().GetRestore() != "" && b.s.FeatureLevel() >= AccountingLevel
 	return v
 }
 

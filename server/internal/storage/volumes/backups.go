@@ -62,11 +62,17 @@ func (m *Manager) Backup(ctx context.Context, v *berthv1.Volume, target string) 
 		return nil, err
 	}
 	defer release()
-	result, err := m.order(ctx, view, subject, node, withAccess(order, access))
-	if err != nil {
-		return nil, err
-	}
-	backup, err := firstBackup(result)
+	var backup *berthv1.VolumeBackup
+	err = m.InTurn(ctx, access, v.GetNamespace(), v.GetState().GetId(), func() (bool, error) {
+		if now := volumerules.Find(m.cfg.Store.View(), v.GetNamespace(), v.GetName()); now.GetState().GetPool() != v.GetState().GetPool() || now.GetNodeId() != v.GetNodeId() {
+			return false, problem.New(problem.Unavailable, "name", "volume %s was moved or renamed while its backup was waiting", v.GetName()).WithRemedy("try again")
+		}
+		result, err := m.order(ctx, view, subject, node, withAccess(order, access))
+		if err == nil {
+			backup, err = firstBackup(result)
+		}
+		return backup.GetRetentionDeferred(), err
+	})
 	if err != nil {
 		return nil, err
 	}

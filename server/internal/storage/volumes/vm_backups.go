@@ -1,6 +1,7 @@
 package volumes
 
 import (
+	"cmp"
 	"context"
 	"strings"
 
@@ -40,11 +41,30 @@ func (m *Manager) RestoreVM(ctx context.Context, vm *volumerules.VM, parts []*be
 // addRestoreAccess adds the backup target to the order of a restore.
 func (m *Manager) addRestoreAccess(view *state.View, order *berthv1.VolumeOrder) error {
 	source := order.GetVm().GetRestore()
-	if source == nil {
+	if source.GetTarget() == "" {
 		return nil
 	}
 	namespace, _, _ := strings.Cut(source.GetMachine(), "/")
 	access, err := m.BackupAccess(view, namespace, source.GetTarget())
 	withAccess(order, access)
 	return err
+}
+
+// SnapshotSources returns, by disk, what a node needs to read a snapshot of a VM's volumes.
+func (m *Manager) SnapshotSources(view *state.View, vm *volumerules.VM, name string) (map[string]*berthv1.VolumeOrder, error) {
+	sources := map[string]*berthv1.VolumeOrder{}
+	for _, s := range vm.Snapshots() {
+		for i, v := range vm.Volumes {
+			part := volumerules.SnapshotOf(v, name)
+			if s.GetName() != name || part.GetVm().GetId() != s.GetVm().GetId() || vm.Parts[i].GetDisk() == "" {
+				continue
+			}
+			access, err := m.access(view, v)
+			if err = cmp.Or(volumerules.CheckSnapshot(v, name), err); err != nil {
+				return nil, err
+			}
+			sources[vm.Parts[i].GetDisk()] = &berthv1.VolumeOrder{Access: access, Name: volumerules.StoredName(part)}
+		}
+	}
+	return sources, nil
 }

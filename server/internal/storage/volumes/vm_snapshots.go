@@ -264,9 +264,6 @@ func (m *Manager) performVM(ctx context.Context, view *state.View, v *berthv1.Vo
 		return 0, err
 	case result.GetUnfinished() != "":
 		return m.failed(ctx, v, stepOperation, errors.New("the revert of its VM is retried: "+result.GetUnfinished()))
-	case err != nil && reverts && problem.From(err).Field == "alloc_id" && mayRestart(view.Alloc(op.GetVm().GetAllocId())):
-		// The node has rebooted. An earlier order may have had the VM's own disks reverted at their next start.
-		return m.failed(ctx, v, stepOperation, errors.New("the revert continues when its VM has started"))
 	case err == nil && len(op.GetVm().GetSpec()) > 0: // before the operation ends, so that the next leader repeats it
 		if err := m.Redefine(ctx, v.GetNamespace(), op.GetVm()); err != nil {
 			return 0, err
@@ -276,8 +273,6 @@ func (m *Manager) performVM(ctx context.Context, view *state.View, v *berthv1.Vo
 	}
 	return 0, m.finishVM(ctx, v, result, err)
 }
-
-func mayRestart(a *berthv1.Alloc) bool { return a != nil && a.Wanted() && !a.Terminal() }
 
 // reassignVM is like reassign for the operation of a VM.
 func (m *Manager) reassignVM(ctx context.Context, view *state.View, v *berthv1.Volume) (time.Duration, error) {

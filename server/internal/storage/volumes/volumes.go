@@ -53,6 +53,7 @@ type Manager struct {
 	usage     usageCache
 
 	repositories sync.Map // *timedLock of targets and repositories
+	backupTurns  sync.Map // *turns of repositories
 }
 
 // New returns a Manager.
