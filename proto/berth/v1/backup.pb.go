@@ -434,6 +434,8 @@ type CaptureImagesRequest struct {
 	// The images are the disks of a clone. From feature level 4, they are private, and are deleted after
 	// 15 minutes unless a job has used them.
 	ExpireUnused bool `protobuf:"varint,76,opt,name=expire_unused,json=expireUnused,proto3" json:"expire_unused,omitempty"`
+	// Make the first image a template: it also has the VM's other disks, its size and its firmware.
+	Template bool `protobuf:"varint,90,opt,name=template,proto3" json:"template,omitempty"`
 	// The namespace that owns the images, unless the caller has image-write and they are not private. Empty: "default".
 	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -519,6 +521,13 @@ func (x *CaptureImagesRequest) GetPrivate() bool {
 func (x *CaptureImagesRequest) GetExpireUnused() bool {
 	if x != nil {
 		return x.ExpireUnused
+	}
+	return false
+}
+
+func (x *CaptureImagesRequest) GetTemplate() bool {
+	if x != nil {
+		return x.Template
 	}
 	return false
 }
@@ -1753,14 +1762,15 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x12\n" +
 	"\x04data\x18\x03 \x01(\fR\x04data\x12\x12\n" +
-	"\x04size\x18\x04 \x01(\x04R\x04size\"\x9c\x02\n" +
+	"\x04size\x18\x04 \x01(\x04R\x04size\"\xb8\x02\n" +
 	"\x14CaptureImagesRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x124\n" +
 	"\x05alloc\x18\x03 \x01(\v2\x1c.berth.v1.ExportAllocRequestH\x00R\x05alloc\x12-\n" +
 	"\x06backup\x18\x04 \x01(\v2\x13.berth.v1.BackupRefH\x00R\x06backup\x12\x1e\n" +
 	"\aprivate\x18K \x01(\bB\x04\xf0\xe0\x18\x04R\aprivate\x12#\n" +
-	"\rexpire_unused\x18L \x01(\bR\fexpireUnused\x12\x1c\n" +
+	"\rexpire_unused\x18L \x01(\bR\fexpireUnused\x12\x1a\n" +
+	"\btemplate\x18Z \x01(\bR\btemplate\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespaceB\x06\n" +
 	"\x04from\"J\n" +
 	"\rCapturedImage\x12\x12\n" +
