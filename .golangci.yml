@@ -138,6 +138,7 @@ linters:
             - github.com/berthd/berth/internal/delay
             - github.com/berthd/berth/internal/distro
             - github.com/berthd/berth/internal/linklocal
+            - github.com/berthd/berth/internal/nbd
             - github.com/berthd/berth/internal/persist
             - github.com/berthd/berth/internal/tenancy
             - github.com/berthd/berth/problem
