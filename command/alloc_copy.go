@@ -6,8 +6,8 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
@@ -178,8 +178,8 @@ func (a *app) allocClone() *cobra.Command {
 	var o cli.Output
 	req := &berthv1.ExportAllocRequest{}
 	cmd := a.Leaf("clone ALLOC JOB", "Start a new VM from a copy of another VM's disks",
-		"Saves a point-in-time copy of the VM's disks as images of the namespace, named clone-JOB. Then creates JOB, with one instance of the VM's group that boots from those images. "+
-			"The clone gets new MAC addresses and host ports, and a new cloud-init instance-id and hostname.",
+		"Copies all disks at one instant: volumes within their pools, and other disks as images of the namespace, named clone-JOB. Then creates JOB, with one instance of the VM's group. "+
+			"The clone of a vm resource is a vm resource. It gets new addresses and host ports, and a new cloud-init instance-id and hostname.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.API()
 			if err != nil {
@@ -194,8 +194,16 @@ func (a *app) allocClone() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := checkNoVolumeDisks(job.GroupNamed(alloc.GetGroup())); err != nil {
-				return err
+			if g := job.GroupNamed(alloc.GetGroup()); hasVMVolumes(g) {
+				if namespace := alloc.GetNamespace(); namespace != c.Namespace() {
+					return problem.New(problem.Invalid, "ALLOC", "the VM has volumes, so its clone must be in its namespace %q", namespace).WithRemedy("add -n %s", namespace)
+				}
+				q := &berthv1.CloneVMRequest{Namespace: c.Namespace(), Name: alloc.Name(), NewName: args[1], Snapshot: req.GetSnapshot(), Consistent: req.GetConsistent()}
+				if slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool { return t.GetName() != task && t.GetDriver() == "qemu" }) {
+					q.Name += "." + task
+				}
+				stream, err := c.VMs.CloneVM(ctx, q)
+				return a.followNewVM(ctx, c, w.forVM(&o), stream, err)
 			}
 			from := &berthv1.CaptureImagesRequest{From: &berthv1.CaptureImagesRequest_Alloc{Alloc: req}, Description: "disks of " + alloc.Name()}
 			return a.runClone(ctx, c, from, args[1], func(*berthv1.Backup) (*berthv1.Job, string, string) { return job, alloc.GetGroup(), task }, &o, &w)
@@ -205,6 +213,16 @@ func (a *app) allocClone() *cobra.Command {
 	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteAllocs
 	return cmd
+}
+
+// hasVMVolumes reports whether a group's VMs have volumes. Only the servers can clone those.
+func hasVMVolumes(g *berthv1.Group) bool {
+	return slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool { return len(t.VMVolumes()) > 0 })
+}
+
+// forVM returns the flags with which a command waits for a VM that the servers have created.
+func (w *watchFlags) forVM(o *cli.Output) *vmWaitFlags {
+	return &vmWaitFlags{Output: *o, detach: w.detach, wait: cmp.Or(w.wait, defaultVMWait)}
 }
 
 func onlyTask(job *berthv1.Job, group, task string) (string, error) {
@@ -224,11 +242,11 @@ func (a *app) runClone(ctx context.Context, c *client.Client, from *berthv1.Capt
 	if err := checkCloneName(ctx, c, name); err != nil {
 		return err
 	}
-	from.Name, from.Namespace, from.ExpireUnused = "clone-"+strings.ToLower(name), c.Namespace(), true
+	from.ForClone(c.Namespace(), name)
 	f, registered := a.newCopyTracker(o), false
 	defer func() {
 		if !registered {
-			discardImages(ctx, c, f.images)
+			berthv1.DiscardImages(ctx, c.Images, f.images)
 		}
 	}()
 	if err := f.follow(c.Backups.CaptureImages(ctx, from)); err != nil {
@@ -240,8 +258,8 @@ func (a *app) runClone(ctx context.Context, c *client.Client, from *berthv1.Capt
 		return problem.New(problem.NotFound, "-task", "job %q has no task %q", job.GetName(), task)
 	}
 	clone.Namespace = c.Namespace()
-	if err := checkNoVolumeDisks(clone.GetGroups()[0]); err != nil {
-		return err
+	if hasVMVolumes(clone.GetGroups()[0]) { // an older agent lists a backup without its job
+		return problem.New(problem.Unsupported, "-job", "the VM has volumes, which the backup does not include").WithRemedy("restore them as volumes, and run a job that uses them")
 	}
 	if err := checkNoSharedDisks(ctx, c, clone); err != nil {
 		return err
@@ -259,16 +277,4 @@ func (a *app) runClone(ctx context.Context, c *client.Client, from *berthv1.Capt
 	}
 	a.Warn(r.GetWarnings())
 	return a.follow(ctx, clone, r, w)
-}
-
-// discardImages deletes the images that a failed clone has added, even after an interrupt. The servers
-// refuse to delete an image in use, and expire the others if this fails.
-func discardImages(ctx context.Context, c *client.Client, captured []*berthv1.CapturedImage) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
-	defer cancel()
-	for _, disk := range captured {
-		if i := disk.GetImage(); i.GetCreateRevision() == i.GetModifyRevision() {
-			_, _ = c.Images.DeleteImage(ctx, &berthv1.DeleteImageRequest{Name: i.Ref(), Namespace: i.GetNamespace(), Private: i.GetNamespace() != ""})
-		}
-	}
 }

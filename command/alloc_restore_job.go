@@ -43,18 +43,16 @@ func (a *app) restoreAsJob(ctx context.Context, c *client.Client, ref *berthv1.B
 		return err
 	}
 	ref.Id, ref.Definition = b.GetId(), false
-	if owner := b.GetJob().GetOwner(); owner != "" {
-		return problem.New(problem.Unsupported, "-job", "the VM belongs to the resource %s, so it cannot start as a job", owner).
-			WithRemedy("restore it in place, or restore its disks as volumes with -disk")
-	}
+	owned := b.GetJob().GetOwner() != ""
 	clone := func() error {
-		if err := checkNoVolumeDisks(b.GetJob().GroupNamed(b.GetGroup())); err != nil {
-			return problem.From(err).WithRemedy("restore each disk with berth backup restore -disk NAME -to VOLUME, and run a job that uses those volumes")
+		if owned || hasVMVolumes(b.GetJob().GroupNamed(b.GetGroup())) {
+			stream, err := c.VMs.RestoreVM(ctx, &berthv1.RestoreVMRequest{Namespace: c.Namespace(), Name: name, Backup: ref})
+			return a.followNewVM(ctx, c, w.forVM(o), stream, err)
 		}
 		from := &berthv1.CaptureImagesRequest{From: &berthv1.CaptureImagesRequest_Backup{Backup: ref}, Description: "disks of a backup"}
 		return a.runClone(ctx, c, from, name, func(b *berthv1.Backup) (*berthv1.Job, string, string) { return b.GetJob(), b.GetGroup(), b.GetTask() }, o, w)
 	}
-	if vm := b.Instance(); vm.GetJob() != name || vm.GetNamespace() != c.Namespace() {
+	if vm := b.Instance(); owned || vm.GetJob() != name || vm.GetNamespace() != c.Namespace() {
 		return clone()
 	}
 	stored, err := stoppedJobOf(ctx, c, b)
@@ -171,15 +169,4 @@ func checkNoSharedDisks(ctx context.Context, c *client.Client, clone *berthv1.Jo
 			WithRemedy("choose another name, or delete them with %s %s", problem.Command("berth recycle delete"), clone.GetName())
 	}
 	return err
-}
-
-// checkNoVolumeDisks refuses a clone that would use the original's volumes.
-func checkNoVolumeDisks(g *berthv1.Group) error {
-	for _, t := range g.GetTasks() {
-		if disks := t.VolumeDisks(); len(disks) > 0 {
-			return problem.New(problem.Unsupported, "ALLOC", "disk %q is a volume, which a clone of the VM cannot copy", disks[0].Name).
-				WithRemedy("copy it with %s -clone, and run a job that uses the copy", problem.Command("berth volume create"))
-		}
-	}
-	return nil
 }

@@ -143,7 +143,7 @@ func (s *Server) export(ctx context.Context, req *berthv1.ExportAllocRequest, or
 	}
 	result, err := c.Copy(ctx, task.ID, &drivers.CopyRequest{
 		Dir: dir, Format: req.GetFormat(), Disk: req.GetDisk(), Snapshot: req.GetSnapshot(), Consistent: req.GetConsistent(),
-		ReadOnly: whole || capture, Detached: whole || capture && req.GetDetached(), State: whole, Volumes: true, VolumeSnapshots: snapshots,
+		ReadOnly: whole || capture, Detached: whole || capture && req.GetDetached(), State: whole, Volumes: !capture || !req.GetSkipVolumes(), VolumeSnapshots: snapshots,
 	}, func(done, total uint64) { progress("copying the disks", done, total) })
 	if err != nil {
 		return err

@@ -64,6 +64,10 @@ var callRules = map[string]callRule{
 	"NodeService/SetNodeEligibility": {harmless: "affects only new placements"},
 	"NodeService/SetNodeTaints":      {harmless: "moves an instance as a drain does"},
 
+	"VMService/EditVM":    {harmless: "submits a job version, as RegisterJob does; see also TestVMsMatchTheirModel"},
+	"VMService/CloneVM":   {harmless: "only reads the disks, and creates a new VM"},
+	"VMService/RestoreVM": {harmless: "refuses the name of an existing VM or job"},
+
 	"PackService/ChangePack":    {harmless: "acts only through other calls"},
 	"PackService/RunPackAction": {harmless: "acts only through other calls"},
 

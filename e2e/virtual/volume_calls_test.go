@@ -69,6 +69,8 @@ var volumeRules = map[string]volumeRule{
 	"BackupService/BackupAlloc":        vmDisks, "BackupService/RestoreAlloc": vmDisks, "BackupService/StageBackup": vmDisks,
 	"BackupService/VerifyBackup": vmDisks, "BackupService/CaptureImages": vmDisks, "BackupService/RestoreBackupVolumes": vmDisks,
 
+	"VMService": {harmless: "exercised by TestVMsMatchTheirModel"},
+
 	"NamespaceService/DeleteNamespace": modelledBy(opReplaceTenant),
 	"NamespaceService/SetNamespace":    {harmless: "exercised with DeleteNamespace"},
 

@@ -112,8 +112,8 @@ func validateVM(vm *berthv1.VM) error {
 	}
 	_, addressErr := tenantnet.ParseAddress(vm.GetPublicAddress())
 	switch root := vm.Disk(RootDisk); {
-	case vm.GetImage() != "" && root.GetClone()+root.GetVolume() != "":
-		return invalid("image", "the root disk has only one of image, clone and volume")
+	case vm.GetImage() != "" && root.GetClone()+root.GetRestore()+root.GetVolume() != "":
+		return invalid("image", "the root disk has only one of image, clone, restore and volume")
 	case vm.GetMemoryMib() != 0 && vm.GetMemoryMib() < minVMMemoryMiB:
 		return invalid("memory", "a VM needs at least %d MiB of memory", minVMMemoryMiB).WithRemedy(`give a unit, such as "4GiB"`)
 	case !vm.GetPublicIp() && vm.GetPublicAddress()+vm.GetExternalNetwork() != "":
@@ -138,15 +138,17 @@ func CheckVMDisk(d *berthv1.VMDisk) error {
 	case !diskName.MatchString(d.GetName()):
 		return invalid(at+"name", "invalid disk name %.80q", d.GetName()).
 			WithRemedy(`use at most 20 lower-case letters, digits, "-" and "_", with a letter or digit at both ends`)
-	case d.GetVolume() == "" && d.GetReadOnly():
-		return invalid(at+"read_only", "only an existing volume can be read-only")
+	case d.GetVolume()+d.GetRestore() == "" && d.GetReadOnly():
+		return invalid(at+"read_only", "only an existing volume or a backup can be read-only")
+	case d.GetRestore() == "" && d.GetBackupTarget() != "":
+		return invalid(at+"backup_target", "backup_target has no effect without restore")
 	case d.GetVolume() == "":
 	case !berthv1.ValidVolumeName(d.GetVolume()):
 		return invalid(at+"volume", "invalid volume name %.80q", d.GetVolume())
-	case d.GetSizeMib() != 0 || d.GetEncrypted() || d.GetPool()+d.GetClone() != "":
+	case d.GetSizeMib() != 0 || d.GetEncrypted() || d.GetPool()+d.GetClone()+d.GetRestore() != "":
 		return invalid(at+"volume", "an existing volume has its own size, pool, encryption and content").WithRemedy("remove those settings, or volume")
 	}
-	if p := CheckVolumeSpec(&berthv1.VolumeSpec{Pool: d.GetPool(), SizeMib: d.GetSizeMib(), Clone: d.GetClone()}); p != nil {
+	if p := CheckVolumeSpec(&berthv1.VolumeSpec{Pool: d.GetPool(), SizeMib: d.GetSizeMib(), Clone: d.GetClone(), Restore: d.GetRestore()}); p != nil {
 		return problem.New(p.Kind, at+p.Field, "%s", p.Reason).WithRemedy("%s", p.Remedy)
 	}
 	return nil

@@ -191,6 +191,17 @@ func onBackup(needs acl.Capability) rule {
 	})
 }
 
+// restoringVM is the rule of RestoreVM. Its handler refuses a backup of another namespace, or of no VM.
+func restoringVM() rule {
+	one, backup := inNamespace(acl.Submit|acl.Storage), onBackup(acl.Storage)
+	return checked(one.needs, func(ctx context.Context, c *call, req proto.Message) error {
+		if err := one.check(ctx, c, req); err != nil || fieldOf(req, "alloc_id").get()+fieldOf(req, "machine").get() == "" {
+			return err
+		}
+		return backup.check(ctx, c, req)
+	})
+}
+
 // stringField is a field of a request. The zero value is a missing field, which reads as empty.
 type stringField struct {
 	message protoreflect.Message

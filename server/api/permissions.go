@@ -92,7 +92,7 @@ var permissions = map[string]rule{
 	"VMService/GetVM":       inNamespace(acl.Read),
 	"VMService/EditVM":      inNamespace(acl.Submit),
 	"VMService/CloneVM":     inNamespace(acl.Submit | acl.Storage),
-	"VMService/RestoreVM":   inNamespace(acl.Submit | acl.Storage),
+	"VMService/RestoreVM":   restoringVM(),
 	"VMService/ListVMSizes": inCluster(acl.ClusterRead),
 
 	"NetworkService/ListAttachments": listing(acl.Read),

@@ -43,8 +43,6 @@ type VMSnapshot struct {
 	// The VM's Group, encoded. Only the first volume has it, and the API omits it. It is also empty if it
 	// equals that of the volume's previous snapshot.
 	Definition []byte `protobuf:"bytes,10,opt,name=definition,proto3" json:"definition,omitempty"`
-	// The vm Resource without its cloud-init data, encoded, if the VM is of that kind. It is stored like definition.
-	Resource []byte `protobuf:"bytes,90,opt,name=resource,proto3" json:"resource,omitempty"`
 	// The snapshot was taken for a clone. The leader deletes it when no clone needs it.
 	Temporary bool `protobuf:"varint,91,opt,name=temporary,proto3" json:"temporary,omitempty"`
 	// The hardware of a VM of the kind vm, as an encoded VM. Only the first volume has it.
@@ -149,13 +147,6 @@ func (x *VMSnapshot) GetTask() string {
 func (x *VMSnapshot) GetDefinition() []byte {
 	if x != nil {
 		return x.Definition
-	}
-	return nil
-}
-
-func (x *VMSnapshot) GetResource() []byte {
-	if x != nil {
-		return x.Resource
 	}
 	return nil
 }
@@ -404,7 +395,7 @@ var File_berth_v1_vm_snapshot_proto protoreflect.FileDescriptor
 
 const file_berth_v1_vm_snapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x1aberth/v1/vm_snapshot.proto\x12\bberth.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9e\x03\n" +
+	"\x1aberth/v1/vm_snapshot.proto\x12\bberth.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\x82\x03\n" +
 	"\n" +
 	"VMSnapshot\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
@@ -422,8 +413,7 @@ const file_berth_v1_vm_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"definition\x18\n" +
 	" \x01(\fR\n" +
-	"definition\x12\x1a\n" +
-	"\bresource\x18Z \x01(\fR\bresource\x12\x1c\n" +
+	"definition\x12\x1c\n" +
 	"\ttemporary\x18[ \x01(\bR\ttemporary\x12\x1a\n" +
 	"\bsettings\x18A \x01(\fR\bsettings\"[\n" +
 	"\x10VMSnapshotVolume\x12\x12\n" +

@@ -22,6 +22,7 @@ import (
 	"github.com/berthd/berth/server/internal/storage"
 	"github.com/berthd/berth/server/internal/storage/backup"
 	"github.com/berthd/berth/server/internal/storage/clusterbackup"
+	"github.com/berthd/berth/server/internal/storage/lineage"
 	"github.com/berthd/berth/server/internal/storage/volumes"
 	"github.com/berthd/berth/server/internal/traffic"
 	"github.com/berthd/berth/server/internal/vm"
@@ -94,6 +95,14 @@ func New(h *feature.Host, c Config) *Set {
 				_, err := s.Storage.Volumes.Delete(ctx, v, false, force)
 				return err
 			},
+			PurgeVolume: func(ctx context.Context, v *berthv1.Volume) error {
+				_, err := s.Storage.Volumes.Delete(ctx, v, true, false)
+				return err
+			},
+			Snapshot:          s.Storage.SnapshotForClone,
+			RetainedDisks:     lineage.Retained,
+			FindBackup:        s.Backup.Find,
+			RestoreSpec:       s.Backup.DiskSpec,
 			CheckBackupTarget: checkBackupTarget,
 			LastBackup:        s.Backup.Newest,
 		}),

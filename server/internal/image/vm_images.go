@@ -82,7 +82,7 @@ func (s imageService) ImportImage(stream grpc.ClientStreamingServer[berthv1.Impo
 
 // importFile checks, stores and registers a complete upload.
 func (u *Upload) importFile(ctx context.Context, image *berthv1.Image, in *images.Incoming) (*berthv1.Image, error) {
-	image.ExtraDisks = nil // output only
+	image.ExtraDisks, image.Template = nil, nil // output only
 	var all []*berthv1.Image
 	var err error
 	if diskimage.NeedsUnpacking(in, in.Size(), diskimage.Format(image.GetFormat())) {
@@ -279,9 +279,14 @@ func (s imageService) DeleteImage(ctx context.Context, q *berthv1.DeleteImageReq
 	}
 	_, digest, pinned := strings.Cut(q.GetName(), "@")
 	cmd := &berthv1.ImageDeleted{Namespace: found.GetNamespace(), Name: found.GetName()}
+	var disks, kept []*berthv1.ImageDisk // of the deleted templates, and of the other versions
 	for i := range view.ImageVersions(found.GetNamespace(), found.GetName()) {
 		if pinned && i.GetDigest() != digest {
+			kept = append(kept, i.GetExtraDisks()...)
 			continue
+		}
+		if i.GetTemplate() != nil {
+			disks = append(disks, i.GetExtraDisks()...)
 		}
 		if jobs := jobsOf(view, i); len(jobs) > 0 && !q.GetForce() {
 			return nil, problem.New(problem.Conflict, "name", "image %s is in use by %s", i.Ref(), strings.Join(rpc.HideNames(rpc.PermissionsOf(ctx), jobs...), ", ")).
@@ -289,5 +294,13 @@ func (s imageService) DeleteImage(ctx context.Context, q *berthv1.DeleteImageReq
 		}
 		cmd.Digests = append(cmd.Digests, i.GetDigest())
 	}
-	return &berthv1.DeleteImageResponse{Digests: cmd.GetDigests()}, s.a.deleteImages(ctx, cmd)
+	err = s.a.deleteImages(ctx, cmd)
+	for _, d := range disks {
+		view = s.a.Store.View()
+		i, shared := view.ImageIn(found.GetNamespace(), d.GetImage()), slices.ContainsFunc(kept, func(k *berthv1.ImageDisk) bool { return k.GetImage() == d.GetImage() })
+		if err == nil && i != nil && !shared && len(jobsOf(view, i)) == 0 {
+			err = s.a.deleteImages(ctx, &berthv1.ImageDeleted{Namespace: i.GetNamespace(), Name: i.GetName(), Digests: []string{i.GetDigest()}})
+		}
+	}
+	return &berthv1.DeleteImageResponse{Digests: cmd.GetDigests()}, err
 }

@@ -3,7 +3,9 @@ package storage
 import (
 	"cmp"
 	"context"
+	"log/slog"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -99,6 +101,9 @@ func (a *Service) VMSnapshots(ctx context.Context, q *berthv1.ListAllocSnapshots
 		}
 	}
 	for _, part := range parts {
+		if part.GetVm().GetTemporary() {
+			continue
+		}
 		after := vm
 		if !q.GetDisksOnly() {
 			after = a.Settings.Revert(a.Store.View(), vm, part)
@@ -151,6 +156,32 @@ func (a *Service) SnapshotVM(ctx context.Context, q *berthv1.SnapshotAllocReques
 	}
 	own, _ := a.ownSnapshots(ctx, vm, task) // the snapshot exists even if the agent has stopped responding
 	return vm.Describe(part, named(own, q.GetName())), nil
+}
+
+// SnapshotForClone takes a temporary snapshot of a VM that has volumes. Call release when the clone is stored.
+func (a *Service) SnapshotForClone(ctx context.Context, vm *volumerules.VM, consistent bool) (name string, release func(), err error) {
+	if err := a.checkOperable(vm); err != nil {
+		return "", nil, err
+	}
+	name, unreserve := a.Volumes.ReserveTemporary()
+	id, task := vm.Alloc.GetId(), vm.Task.GetName()
+	s, err := a.SnapshotVM(ctx, &berthv1.SnapshotAllocRequest{AllocId: id, Task: task, Name: name, Description: "temporary, for a clone", Consistent: consistent})
+	if err != nil {
+		unreserve()
+		return "", nil, err
+	}
+	return name, func() {
+		defer unreserve()
+		if len(s.GetDisks()) == 0 {
+			return
+		}
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
+		defer cancel()
+		q := &berthv1.DeleteAllocSnapshotRequest{AllocId: id, Task: task, Name: name}
+		if _, err := a.request(ctx, &q.AllocId, &q.Task, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_DeleteSnapshot{DeleteSnapshot: q}}); err != nil {
+			a.Log.Warn("cannot delete a temporary snapshot from a VM's own disks", slog.String("alloc", id), slog.String("snapshot", name), slog.Any("error", err))
+		}
+	}, nil
 }
 
 func errNoVMSnapshot(name string) error {

@@ -8,7 +8,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/identity"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
@@ -22,7 +21,7 @@ import (
 
 // admit resolves a new or changed VM, and refuses it unless the controller can build it.
 func (s *service) admit(ctx context.Context, w *feature.Write) error {
-	d, err := resolve(w, identity.FromContext(ctx).Name)
+	d, err := s.resolve(ctx, w)
 	if err != nil {
 		return err
 	}
@@ -67,14 +66,18 @@ func (s *service) admit(ctx context.Context, w *feature.Write) error {
 
 // checkName refuses a VM whose name another job has.
 func (d definition) checkName(view *state.View) error {
-	switch job := view.Job(d.r.GetNamespace(), d.r.GetName()); {
-	case job == nil || d.storedJob(view) != nil:
-		return nil
-	case job.GetPurge():
+	if job := view.Job(d.r.GetNamespace(), d.r.GetName()); job != nil && d.storedJob(view) == nil {
+		return errJobName(job)
+	}
+	return nil
+}
+
+func errJobName(job *berthv1.Job) error {
+	if job.GetPurge() {
 		return problem.New(problem.Conflict, "name", "an earlier VM or job named %q has not stopped yet", job.GetName()).
 			WithRemedy("wait for it, remove its host if that is lost, or choose another name")
 	}
-	return problem.New(problem.Conflict, "name", "a job is named %q", d.r.GetName()).WithRemedy("choose another name, or purge the job")
+	return problem.New(problem.Conflict, "name", "a job is named %q", job.GetName()).WithRemedy("choose another name, or purge the job")
 }
 
 // checkDependencies runs the checks that need every resource that the VM refers to.
@@ -216,12 +219,12 @@ func checkQuota(w *feature.Write, d definition) error {
 	for r := range view.Resources(resource.VM.Name, name) {
 		if !placed[r.GetName()] && r.GetDeleteTime() == nil {
 			other := load(r)
-			ledger.HoldUse(name, "", new(other.use(view, other.spec.GetPower() == berthv1.VMStopped)))
+			ledger.HoldUse(name, "", new(other.use(view, other.startsStopped())))
 		}
 	}
 	old, a := load(w.Stored), d.alloc(view)
-	wasOff := a != nil && a.PoweredOff() || a == nil && old.spec.GetPower() == berthv1.VMStopped
-	more := d.use(view, d.spec.GetPower() == berthv1.VMStopped || wasOff && a != nil && d.spec.GetPower() == "")
+	wasOff := a != nil && a.PoweredOff() || a == nil && old.startsStopped()
+	more := d.use(view, d.spec.GetPower() == berthv1.VMStopped || a == nil && d.startsStopped() || wasOff && a != nil && d.spec.GetPower() == "")
 	if w.Stored != nil {
 		held := old.use(view, wasOff)
 		less := func(n, by uint64) uint64 { return n - min(n, by) }

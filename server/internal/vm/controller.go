@@ -166,5 +166,8 @@ func (s *service) cleanup(ctx context.Context, r *berthv1.Resource, _ *berthv1.V
 	if err := owned.DeleteResource(ctx, s.Leader(), r, resource.FloatingIP, floatingName(r)); err != nil {
 		return err
 	}
+	if err := s.keepDefinition(ctx, d); err != nil {
+		return err
+	}
 	return s.recycleVolumes(ctx, d)
 }

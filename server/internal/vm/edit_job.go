@@ -27,12 +27,24 @@ type jobEdit struct {
 	config *berthv1.QemuConfig
 	// before describes the VM before the edit.
 	before *berthv1.VMInfo
+	// restored has the volumes of the new disks that restore backups, by disk.
+	restored map[string]*berthv1.VolumeSpec
 	// grown has the volumes that grow, with their new sizes.
 	grown []*berthv1.Volume
 }
 
 func (s *service) editJob(ctx context.Context, view *state.View, i instance, q *berthv1.EditVMRequest) (*berthv1.EditVMResponse, error) {
-	e, err := applyEdit(view, i, s.reader(view).ofJob(i), q)
+	restored := map[string]*berthv1.VolumeSpec{}
+	for _, d := range q.GetAddDisks() {
+		if d.GetRestore() == "" {
+			continue
+		}
+		spec, err := s.RestoreSpec(ctx, i.job.GetNamespace(), &berthv1.VolumeSpec{Restore: d.GetRestore(), Pool: d.GetPool(), SizeMib: d.GetSizeMib(), Encrypted: d.GetEncrypted()}, d.GetBackupTarget())
+		if restored[d.GetName()] = spec; err != nil {
+			return nil, aboutDisk(d.GetName(), err)
+		}
+	}
+	e, err := applyEdit(view, i, s.reader(view).ofJob(i), q, restored)
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +95,7 @@ func (s *service) growVolumes(ctx context.Context, grown []*berthv1.Volume, dryR
 	return nil
 }
 
-func applyEdit(view *state.View, i instance, before *berthv1.VMInfo, q *berthv1.EditVMRequest) (*jobEdit, error) {
+func applyEdit(view *state.View, i instance, before *berthv1.VMInfo, q *berthv1.EditVMRequest, restored map[string]*berthv1.VolumeSpec) (*jobEdit, error) {
 	switch {
 	case i.job.GetStopped():
 		return nil, problem.New(problem.Conflict, "name", "job %q is stopped, and a new version would start it", i.job.GetName()).WithRemedy("run the job first")
@@ -92,7 +104,7 @@ func applyEdit(view *state.View, i instance, before *berthv1.VMInfo, q *berthv1.
 	case q.PublicIp != nil || q.Power != nil:
 		return nil, problem.New(problem.Unsupported, "name", "only the kind vm has public_ip and power, and a job declares this VM").WithRemedy("declare a floating_ip, or stop or start the VM")
 	}
-	e := &jobEdit{instance: i, view: view, q: q, config: &berthv1.QemuConfig{}, before: before}
+	e := &jobEdit{instance: i, view: view, q: q, config: &berthv1.QemuConfig{}, before: before, restored: restored}
 	e.job = proto.CloneOf(i.job)
 	e.group = e.job.GroupNamed(i.group.GetName())
 	e.task = e.group.TaskNamed(i.task.GetName())
@@ -199,11 +211,10 @@ func (e *jobEdit) addDisks() error {
 			if err := checkAttachable(e.view, e.job.GetNamespace(), e.job.GetName(), e.view.Node(e.before.GetNodeId()), d); err != nil {
 				return err
 			}
-		case d.GetPool()+d.GetClone() != "" || d.GetEncrypted():
+		case d.GetPool()+d.GetClone()+d.GetRestore() != "" || d.GetEncrypted():
 			disk.Volume = e.job.GetName() + "." + e.group.GetName() + "." + d.GetName()
-			request := &berthv1.VolumeRequest{
-				Name: disk.GetVolume(), PerInstance: &berthv1.VolumeSpec{Pool: d.GetPool(), SizeMib: d.GetSizeMib(), Encrypted: d.GetEncrypted(), Clone: d.GetClone()},
-			}
+			spec := &berthv1.VolumeSpec{Pool: d.GetPool(), SizeMib: d.GetSizeMib(), Encrypted: d.GetEncrypted(), Clone: d.GetClone()}
+			request := &berthv1.VolumeRequest{Name: disk.GetVolume(), PerInstance: cmp.Or(e.restored[d.GetName()], spec)}
 			if name := volumerules.GrantOf(request, "", e.index).GetName(); volumerules.Find(e.view, e.job.GetNamespace(), name) != nil {
 				return problem.New(problem.Exists, "add_disks", "volume %q already exists", name).WithRemedy("attach or delete that volume, or choose another name")
 			}

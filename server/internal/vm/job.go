@@ -40,6 +40,13 @@ func (d definition) os() string { return cmp.Or(d.spec.GetOs(), d.resolved.GetOs
 
 func (d definition) firmware() string { return cmp.Or(d.spec.GetFirmware(), d.resolved.GetFirmware()) }
 
+func (d definition) tpm() bool { return d.spec.GetTpm() || d.resolved.GetTpm() }
+
+// startsStopped reports whether the VM's first allocation is stopped.
+func (d definition) startsStopped() bool {
+	return d.spec.GetPower() == berthv1.VMStopped || d.spec.GetPower() == "" && d.resolved.GetCreatedStopped()
+}
+
 // sizeNamed returns an operator's size or a built-in one, or nil.
 func sizeNamed(view *state.View, name string) *berthv1.VMSize {
 	return cmp.Or(resource.VMSize.Spec(view.Resource(resource.VMSize.Ref("", name))), resource.BuiltinVMSizes[name])
@@ -77,7 +84,7 @@ func (d definition) job() *berthv1.Job {
 		Name: groupName, Tasks: []*berthv1.Task{task}, Constraints: spec.GetConstraints(), Tolerations: spec.GetTolerations(), Backup: spec.GetBackup(),
 		Power: &berthv1.PowerPolicy{OnGuestShutdown: "stop"},
 	}
-	if spec.GetPower() == berthv1.VMStopped {
+	if d.startsStopped() {
 		g.Power.Initial = berthv1.VMStopped
 	}
 	for _, n := range d.networks() {
@@ -113,7 +120,7 @@ func bootOrder(boot string) []string {
 func (d definition) config(size *berthv1.VMSize) *berthv1.QemuConfig {
 	spec, resolved := d.spec, d.resolved
 	c := &berthv1.QemuConfig{
-		Firmware: d.firmware(), Tpm: spec.GetTpm(), Boot: bootOrder(spec.GetBoot()), CloudInit: proto.CloneOf(resolved.GetCloudInit()),
+		Firmware: d.firmware(), Tpm: d.tpm(), Boot: bootOrder(spec.GetBoot()), CloudInit: proto.CloneOf(resolved.GetCloudInit()),
 		Cpu: &berthv1.QemuCpu{Count: size.GetCpus()}, Disks: d.qemuDisks(),
 		// A drive cannot be added while the VM runs, so it exists even without a medium.
 		Cdroms: []*berthv1.QemuCdrom{{Name: "iso", Image: resolved.GetIso()}},
@@ -149,7 +156,7 @@ func (d definition) qemuDisks() (disks []*berthv1.QemuDisk) {
 			})
 		}
 	}
-	add(resource.RootDisk, "")
+	add(resource.RootDisk, d.resolved.GetBus())
 	for _, disk := range d.resolved.GetDisks() {
 		if disk.GetImplied() {
 			add(disk.GetName(), disks[0].GetBus())

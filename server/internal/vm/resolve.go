@@ -2,12 +2,14 @@ package vm
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"strings"
 
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/identity"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -34,22 +36,43 @@ const (
 type resolver struct {
 	*feature.Write
 	definition
+	// old is the stored VM, or the seed of a clone or of a restored VM. It is empty for any other new VM.
 	old definition
+	// restoreSpec is nil in a revert, which adds no disk from a backup.
+	restoreSpec func(spec *berthv1.VolumeSpec, target string) (*berthv1.VolumeSpec, error)
 }
 
-func resolve(w *feature.Write, creator string) (definition, error) {
-	x := resolver{w, definition{w.Next, resource.VM.Spec(w.Next), resource.VMResolved(w.Stored)}, load(w.Stored)}
-	if w.Stored == nil {
-		x.resolved.Id, x.resolved.Creator = uuid.NewString(), creator
+// resolve resolves the write of a caller.
+func (s *service) resolve(ctx context.Context, w *feature.Write) (definition, error) {
+	old := load(w.Stored)
+	if seed, ok := ctx.Value(seedKey{}).(definition); ok && w.Stored == nil {
+		old = seed
 	}
+	x := newResolver(w, old)
+	x.restoreSpec = func(spec *berthv1.VolumeSpec, target string) (*berthv1.VolumeSpec, error) {
+		return s.RestoreSpec(ctx, w.Next.GetNamespace(), spec, target)
+	}
+	if w.Stored == nil {
+		x.resolved.Id, x.resolved.Creator = cmp.Or(x.resolved.GetId(), uuid.NewString()), identity.FromContext(ctx).Name
+	}
+	return x.run()
+}
+
+func newResolver(w *feature.Write, old definition) resolver {
+	return resolver{Write: w, definition: definition{w.Next, resource.VM.Spec(w.Next), proto.CloneOf(old.resolved)}, old: old}
+}
+
+func (x resolver) run() (definition, error) {
 	for _, step := range []func() error{x.media, x.guest, x.size, x.network, x.disks} {
 		if err := step(); err != nil {
 			return x.definition, err
 		}
 	}
-	w.Next.Resolved = resource.Encode(x.resolved)
+	x.Next.Resolved = resource.Encode(x.resolved)
 	return x.definition, nil
 }
+
+func (x resolver) isNew() bool { return x.old.resolved.GetId() == "" }
 
 func (x resolver) image(field, name string) (*berthv1.Image, error) {
 	if image := x.View.ResolveImage(x.r.GetNamespace(), name); image != nil {
@@ -95,13 +118,13 @@ func (x resolver) media() error {
 // guest sets the values that are fixed when the VM is created.
 func (x resolver) guest() error {
 	spec, old, root := x.spec, x.old.spec, x.spec.Disk(resource.RootDisk)
-	if x.Stored != nil {
+	if !x.isNew() {
 		if !slices.Equal(spec.GetSshKeys(), old.GetSshKeys()) || spec.GetUser() != old.GetUser() || spec.GetUserData() != old.GetUserData() {
 			x.Warn("ssh_keys, user and user_data apply only at a VM's first boot, so the guest does not change")
 		}
 		return nil
 	}
-	x.resolved.Installed = spec.GetImage()+root.GetClone()+root.GetVolume() == ""
+	x.resolved.Installed = spec.GetImage()+root.GetClone()+root.GetRestore()+root.GetVolume() == ""
 	if x.resolved.GetInstalled() && spec.GetIso() == "" {
 		return problem.New(problem.Invalid, "image", "the VM has nothing to boot from").WithRemedy(`set image or iso, or clone or volume in the disk "root"`)
 	}
@@ -116,6 +139,8 @@ func (x resolver) guest() error {
 		if image.GetFirmware() == "uefi" {
 			x.resolved.Firmware = "uefi"
 		}
+		t := image.GetTemplate()
+		x.resolved.Firmware, x.resolved.Tpm, x.resolved.Bus = cmp.Or(t.GetFirmware(), x.resolved.GetFirmware()), t.GetTpm(), t.GetBus()
 	}
 	var keys []string
 	for _, name := range spec.GetSshKeys() {
@@ -138,12 +163,22 @@ func (x resolver) guest() error {
 // literal escapes text, so that the agent expands no reference in it.
 func literal(text string) string { return strings.ReplaceAll(text, "${", "$${") }
 
+// template returns the template that a new VM is created from, or nil.
+func (x resolver) template() *berthv1.ImageTemplate {
+	if !x.isNew() || x.spec.GetImage() == "" {
+		return nil
+	}
+	return x.View.ResolveImage(x.r.GetNamespace(), x.spec.GetImage()).GetTemplate()
+}
+
 func (x resolver) size() error {
 	name := cmp.Or(x.spec.GetSize(), "small")
 	if x.spec.GetSize() == "" && x.os() == windows {
 		name = "medium"
 	}
-	if x.Stored == nil || x.spec.GetSize() != x.old.spec.GetSize() {
+	if t := x.template(); t != nil && x.spec.GetSize() == "" {
+		x.resolved.Size = &berthv1.VMSize{Cpus: t.GetCpus(), ReservedCpuMilli: t.GetReservedCpuMilli(), MemoryMib: t.GetMemoryMib()}
+	} else if x.isNew() || x.spec.GetSize() != x.old.spec.GetSize() {
 		if _, err := x.reference(resource.VMSize.Ref("", name)); err != nil && resource.BuiltinVMSizes[name] == nil {
 			return err
 		}
@@ -159,7 +194,7 @@ func (x resolver) network() error {
 	namespace := x.r.GetNamespace()
 	if len(x.spec.GetNetworks()) > 0 {
 		x.resolved.DefaultNetwork = ""
-	} else if ref := resource.Network.Ref(namespace, resource.DefaultVMNetwork); x.Stored == nil && (x.View.Resource(ref) != nil || x.IsPlanned(ref)) {
+	} else if ref := resource.Network.Ref(namespace, resource.DefaultVMNetwork); x.isNew() && (x.View.Resource(ref) != nil || x.IsPlanned(ref)) {
 		x.resolved.DefaultNetwork = ref.GetName()
 	}
 	networks := x.networks()
@@ -199,21 +234,21 @@ func (x resolver) disks() error {
 	}
 	volume := cmp.Or(x.resolved.Disk(resource.RootDisk).GetVolume(), volumerules.Find(x.View, x.r.GetNamespace(), root.GetVolume()).GetSpec())
 	pool, previous := cmp.Or(volume.GetPool(), volumerules.LocalPool), x.old.resolved.Disk(stateDisk)
-	needed := x.spec.GetTpm() || cmp.Or(x.firmware(), "bios") != "bios" || x.resolved.GetArch() == "arm64"
+	needed := x.tpm() || cmp.Or(x.firmware(), "bios") != "bios" || x.resolved.GetArch() == "arm64"
 	state := cmp.Or(proto.CloneOf(previous.GetVolume()), &berthv1.VolumeSpec{Content: volumerules.Disk, SizeMib: berthv1.StateVolumeMiB, Encrypted: volume.GetEncrypted(), Follow: true})
 	if volumerules.PoolNamed(x.View, pool).Spec.GetLun() == nil { // it would take a whole LUN
 		state.Pool = pool
 	}
 	if state.GetPool() != "" && (needed || previous != nil) {
-		x.resolved.Disks = append(x.resolved.Disks, &berthv1.VMOwnedDisk{Name: stateDisk, Volume: state})
+		x.resolved.Disks = append(x.resolved.Disks, &berthv1.VMOwnedDisk{Name: stateDisk, Volume: state, RecycledId: previous.GetRecycledId()})
 	}
 	return x.removedDisks()
 }
 
-// impliedDisks adds the other disks of the OVA that the image came from.
+// impliedDisks adds the other disks of a template, or of the OVA that the image came from.
 func (x resolver) impliedDisks() error {
 	var extra []*berthv1.ImageDisk
-	if x.Stored == nil && x.spec.GetImage() != "" {
+	if x.isNew() && x.spec.GetImage() != "" {
 		extra = x.View.ResolveImage(x.r.GetNamespace(), x.spec.GetImage()).GetExtraDisks()
 	}
 	for _, d := range x.old.resolved.GetDisks() {
@@ -240,12 +275,16 @@ func (x resolver) disk(d *berthv1.VMDisk, image string, implied bool) (err error
 		return nil
 	}
 	var volume *berthv1.VolumeSpec
-	if previous := x.old.resolved.Disk(d.GetName()); previous != nil {
-		volume, err = changedVolume(previous.GetVolume(), d, image)
+	previous := x.old.resolved.Disk(d.GetName())
+	if previous != nil {
+		if image == x.old.spec.GetImage() { // the spec of a copy names the initial content of the original
+			image = ""
+		}
+		volume, err = changedVolume(previous.GetVolume(), d, x.old.spec.Disk(d.GetName()), image)
 	} else {
 		volume, err = x.newVolume(d, image)
 	}
-	x.resolved.Disks = append(x.resolved.Disks, &berthv1.VMOwnedDisk{Name: d.GetName(), Volume: volume, Implied: implied})
+	x.resolved.Disks = append(x.resolved.Disks, &berthv1.VMOwnedDisk{Name: d.GetName(), Volume: volume, Implied: implied, RecycledId: previous.GetRecycledId()})
 	return aboutDisk(d.GetName(), err)
 }
 
@@ -266,6 +305,9 @@ func (x resolver) newVolume(d *berthv1.VMDisk, imageName string) (*berthv1.Volum
 	case v.GetClone() != "":
 		_, err := volumerules.InheritFromClone(x.View, x.r.GetNamespace(), v)
 		return v, err
+	case d.GetRestore() != "":
+		v.Restore = d.GetRestore()
+		return x.restoreSpec(v, d.GetBackupTarget())
 	case imageName != "":
 		image, err := x.image("image", imageName)
 		if err != nil {
@@ -275,6 +317,9 @@ func (x resolver) newVolume(d *berthv1.VMDisk, imageName string) (*berthv1.Volum
 			return nil, problem.New(problem.Invalid, "image", "image %q is not a disk image", imageName).WithRemedy("to boot an installer, set iso instead")
 		}
 		least := toMiB(cmp.Or(image.GetVirtualSize(), image.GetSize()))
+		if image.GetTemplate() != nil {
+			v.SizeMib = cmp.Or(v.GetSizeMib(), least)
+		}
 		if v.Image, v.SizeMib = image.Ref(), cmp.Or(v.GetSizeMib(), max(least, imageRootMiB)); v.GetSizeMib() < least {
 			return nil, problem.New(problem.Invalid, "size", "the image needs %d MiB", least).WithRemedy("omit the size, or raise it")
 		}
@@ -290,14 +335,17 @@ func (x resolver) newVolume(d *berthv1.VMDisk, imageName string) (*berthv1.Volum
 	return v, nil
 }
 
-// changedVolume returns the settings of an existing disk. It refuses whatever would need a new volume.
-func changedVolume(old *berthv1.VolumeSpec, d *berthv1.VMDisk, image string) (*berthv1.VolumeSpec, error) {
+// changedVolume returns the settings of an existing disk. It refuses whatever would need a new volume. before is
+// the disk's previous block, or nil.
+func changedVolume(old *berthv1.VolumeSpec, d, before *berthv1.VMDisk, image string) (*berthv1.VolumeSpec, error) {
 	switch {
 	case image != "" && image != old.GetImage() && image != unpinned(old.GetImage()):
 		return nil, problem.New(problem.Invalid, "image", "the image cannot change, because that would replace the root disk").WithRemedy("create another VM, or delete this one first")
-	case d.GetClone() != "" && d.GetClone() != old.GetClone():
+	case d.GetClone() != "" && d.GetClone() != old.GetClone() && d.GetClone() != before.GetClone():
 		return nil, problem.New(problem.Invalid, "clone", "the initial content cannot change").WithRemedy("add a disk with another name")
-	case d.GetEncrypted() != old.GetEncrypted() && (d.GetEncrypted() || old.GetClone() == ""): // a clone inherits it
+	case d.GetRestore() != "" && d.GetRestore() != old.GetRestore() && d.GetRestore() != before.GetRestore():
+		return nil, problem.New(problem.Invalid, "restore", "the initial content cannot change").WithRemedy("add a disk with another name")
+	case d.GetEncrypted() != old.GetEncrypted() && (d.GetEncrypted() || old.GetClone()+old.GetRestore() == ""): // a copy inherits it
 		return nil, problem.New(problem.Invalid, "encrypted", "the encryption cannot change").WithRemedy("add another disk, and copy the data")
 	case d.GetSizeMib() != 0 && d.GetSizeMib() < old.GetSizeMib():
 		return nil, errShrink(old.GetSizeMib())

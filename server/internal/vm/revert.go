@@ -276,7 +276,7 @@ func revertedSpec(view *state.View, stored *berthv1.Resource, encoded []byte) (*
 	}
 	spec.UserData = resource.VM.Spec(stored).GetUserData()
 	next.Spec = resource.Encode(spec)
-	if _, err := resolve(&feature.Write{View: view, Stored: stored, Next: next}, ""); err != nil {
+	if _, err := newResolver(&feature.Write{View: view, Stored: stored, Next: next}, load(stored)).run(); err != nil {
 		return nil, err
 	}
 	set := &berthv1.ResourceSpecSet{Spec: next.GetSpec(), Resolved: next.GetResolved(), Finalizers: resource.VM.Controllers, ByTenant: stored.GetByTenant()}

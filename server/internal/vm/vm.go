@@ -14,6 +14,8 @@ import (
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/state"
 )
 
 // Config holds what the feature needs from the storage and backup features.
@@ -22,6 +24,16 @@ type Config struct {
 	ChangeVolume func(ctx context.Context, v *berthv1.Volume, spec *berthv1.VolumeSpec, dryRun bool) error
 	// RecycleVolume moves an unused volume to the recycle bin. force ignores allocations on silent nodes.
 	RecycleVolume func(ctx context.Context, v *berthv1.Volume, force bool) error
+	// PurgeVolume destroys a volume.
+	PurgeVolume func(ctx context.Context, v *berthv1.Volume) error
+	// Snapshot takes a temporary snapshot of a VM, which is deleted after release once no clone needs it.
+	Snapshot func(ctx context.Context, vm *volumerules.VM, consistent bool) (name string, release func(), _ error)
+	// FindBackup returns a backup with its VM's definition, and a reference to exactly that backup.
+	FindBackup func(ctx context.Context, ref *berthv1.BackupRef) (*berthv1.Backup, *berthv1.BackupRef, error)
+	// RestoreSpec completes the settings of a disk that restores a backup from a target, which may be empty.
+	RestoreSpec func(ctx context.Context, namespace string, spec *berthv1.VolumeSpec, target string) (*berthv1.VolumeSpec, error)
+	// RetainedDisks returns the disks of jobs in the recycle bin.
+	RetainedDisks func(*state.View) []*berthv1.RetainedDisk
 	// CheckBackupTarget returns an error unless a namespace can use a target.
 	CheckBackupTarget func(namespace, name string) error
 	// LastBackup returns the state of the backups of an allocation's VM, or nil if it is unknown.

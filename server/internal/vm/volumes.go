@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/controllers"
@@ -24,6 +25,8 @@ const (
 	// moveInterval spaces out the attempts to move a volume. A failed move restores the volume's old settings,
 	// which would otherwise start the next attempt immediately.
 	moveInterval = 5 * time.Minute
+	// maxRecord is the size in bytes up to which a volume's record safely fits in a log entry.
+	maxRecord = 56 << 10
 )
 
 // move identifies the attempts to move a volume to a pool.
@@ -103,6 +106,15 @@ func (d definition) planVolumes(s *withVolumes) (missing []*berthv1.Volume, _ er
 		case claims(d.storedJob(s.View), name):
 			return nil, problem.New(problem.Conflict, "disks", "volume %s of disk %s no longer exists", name, disk.GetName()).
 				WithRemedy("remove the disk, or attach a restored volume in its place")
+		case disk.GetRecycledId() != "":
+			stored = volumerules.Stored(s, &berthv1.Volume{Namespace: d.r.GetNamespace(), Name: name, State: &berthv1.VolumeState{Id: disk.GetRecycledId()}})
+			if !volumerules.Deleted(stored) || stored.GetStatus() != berthv1.Volume_ready {
+				return nil, problem.New(problem.Conflict, "disks", "volume %s is no longer in the recycle bin", name).WithRemedy("restore the other volumes separately, or restore a backup")
+			}
+			next = proto.CloneOf(stored)
+			x := next.GetState()
+			next.Name, x.Vm, x.VmId, x.DeleteTime, x.ExpireTime, x.DeletedVm = name, d.r.GetName(), d.resolved.GetId(), nil, nil, nil
+			missing = append(missing, next)
 		default:
 			node, err := d.nodeFor(s, spec, host)
 			if err != nil {
@@ -181,9 +193,7 @@ func (s *service) createVolumes(ctx context.Context, d definition) error {
 	if slices.ContainsFunc(d.resolved.GetDisks(), func(disk *berthv1.VMOwnedDisk) bool { return d.volume(view, disk.GetName()) == nil }) {
 		missing, err := d.planVolumes(&withVolumes{View: view})
 		for i := 0; err == nil && i < len(missing); i++ {
-			err = controllers.Commit(ctx, s.Proposer, func(e *berthv1.LogEntry) {
-				e.Fact = &berthv1.LogEntry_PoolVolumeChanged{PoolVolumeChanged: &berthv1.PoolVolumeChanged{Volume: missing[i]}}
-			})
+			err = s.putVolume(ctx, missing[i])
 		}
 		if err != nil {
 			return err
@@ -196,6 +206,38 @@ func (s *service) createVolumes(ctx context.Context, d definition) error {
 		}
 	}
 	return nil
+}
+
+// putVolume stores a new volume, or a changed one unless another change has preceded it.
+func (s *service) putVolume(ctx context.Context, v *berthv1.Volume) error {
+	return controllers.Commit(ctx, s.Proposer, func(e *berthv1.LogEntry) {
+		e.Fact = &berthv1.LogEntry_PoolVolumeChanged{PoolVolumeChanged: &berthv1.PoolVolumeChanged{Volume: v, CheckRevision: v.GetModifyRevision()}}
+	})
+}
+
+// keepDefinition stores a deleted VM's definition with its first volume, if it still has all of its volumes.
+func (s *service) keepDefinition(ctx context.Context, d definition) error {
+	view, r, resolved := s.Store.View(), proto.CloneOf(d.r), proto.CloneOf(d.resolved)
+	var first *berthv1.Volume
+	for _, disk := range resolved.GetDisks() {
+		v := d.volume(view, disk.GetName())
+		if v == nil || v.GetStatus() != berthv1.Volume_ready {
+			return nil
+		}
+		first, disk.RecycledId = cmp.Or(first, v), v.GetState().GetId()
+	}
+	if first == nil || first.GetState().GetDeletedVm() != nil {
+		return nil
+	}
+	r.Status, r.Resolved, first = nil, resource.Encode(resolved), proto.CloneOf(first)
+	encoded, err := proto.Marshal(r)
+	if err != nil {
+		return err
+	}
+	if first.State.DeletedVm = encoded; proto.Size(first) > maxRecord {
+		return nil // its volumes can still be restored
+	}
+	return s.putVolume(ctx, first)
 }
 
 func waitingFor(activity, name string, v *berthv1.Volume) error {

@@ -29,6 +29,19 @@ func (s backupService) CaptureImages(q *berthv1.CaptureImagesRequest, stream cop
 	if err != nil {
 		return err
 	}
+	var template *berthv1.Task
+	if source := order.GetCapture().GetAlloc(); q.GetTemplate() {
+		view := s.a.Store.View()
+		if alloc := view.Alloc(source.GetAllocId()); alloc != nil {
+			template = rpc.JobOfAlloc(view, alloc).GroupNamed(alloc.GetGroup()).TaskNamed(source.GetTask())
+		}
+		if template == nil {
+			return problem.New(problem.Invalid, "template", "a template needs a VM whose job is stored, not a backup").WithRemedy("restore the backup as a copy first")
+		}
+		if err := s.a.CheckFeatures(&berthv1.Image{Template: &berthv1.ImageTemplate{}}); err != nil {
+			return err
+		}
+	}
 	upload, err := s.a.images.NewUpload(ctx, q.GetNamespace(), q.GetPrivate() || q.GetExpireUnused() && s.a.Store.FeatureLevel() >= image.NamespaceLevel)
 	if err != nil {
 		return err
@@ -70,11 +83,11 @@ func (s backupService) CaptureImages(q *berthv1.CaptureImagesRequest, stream cop
 	if err != nil {
 		return err
 	}
-	return registerCaptured(stream, upload, disks, arch)
+	return registerCaptured(stream, upload, disks, arch, template)
 }
 
-// registerCaptured registers completely received disks as images.
-func registerCaptured(stream copyFrames, upload *image.Upload, disks []*capturedDisk, arch string) error {
+// registerCaptured registers completely received disks as images, and as a template of a task unless that is nil.
+func registerCaptured(stream copyFrames, upload *image.Upload, disks []*capturedDisk, arch string, template *berthv1.Task) error {
 	var all []*berthv1.Image
 	for _, d := range disks {
 		if err := image.Describe(d.image, d.in); err != nil {
@@ -82,6 +95,11 @@ func registerCaptured(stream copyFrames, upload *image.Upload, disks []*captured
 		}
 		d.image.Arch = cmp.Or(arch, d.image.GetArch()) // a blank disk has no detectable architecture
 		all = append(all, d.image)
+	}
+	if template != nil {
+		if err := describeTemplate(disks, template); err != nil {
+			return err
+		}
 	}
 	stored, err := upload.Register(stream.Context(), all...)
 	if err != nil {

@@ -174,15 +174,7 @@ func sources(b *berthv1.Backup, q *berthv1.RestoreBackupVolumesRequest) (map[str
 // RestoreBackupVolumes runs on the leader.
 func (s backupService) RestoreBackupVolumes(q *berthv1.RestoreBackupVolumesRequest, stream copyFrames) error {
 	ctx := stream.Context()
-	if q.GetBackup().GetAllocId() == "" && q.GetBackup().GetMachine() == "" {
-		return problem.New(problem.Invalid, "backup", "specify an allocation or the name of a VM")
-	}
-	ref, reader, err := s.resolveRef(ctx, q.GetBackup())
-	if err != nil {
-		return err
-	}
-	ref.Definition = true
-	b, err := s.selected(ctx, ref, reader)
+	b, ref, err := s.a.Find(ctx, q.GetBackup())
 	if err != nil {
 		return err
 	}

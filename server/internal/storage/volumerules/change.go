@@ -247,11 +247,11 @@ func Key(v *berthv1.Volume) *berthv1.Ciphertext {
 
 // Public returns a volume without its key and without the definitions of VMs. It does not modify v.
 func Public(v *berthv1.Volume) *berthv1.Volume {
-	if v.GetState().GetSealedKey() == nil && v.GetState().GetOperation().GetVm() == nil && len(VMSnapshotsOn(v)) == 0 {
+	if v.GetState().GetSealedKey() == nil && v.GetState().GetDeletedVm() == nil && v.GetState().GetOperation().GetVm() == nil && len(VMSnapshotsOn(v)) == 0 {
 		return v
 	}
 	v = proto.CloneOf(v)
-	v.State.SealedKey = nil
+	v.State.SealedKey, v.State.DeletedVm = nil, nil
 	if s := v.GetState().GetOperation().GetVm().GetSnapshot(); s != nil {
 		s.Definition = nil
 	}

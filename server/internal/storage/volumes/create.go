@@ -246,7 +246,7 @@ func (m *Manager) Restore(ctx context.Context, v *berthv1.Volume, name string) (
 		if next.GetStatus() == berthv1.Volume_deleting {
 			return problem.New(problem.Conflict, "name", "volume %q is being destroyed", volumerules.Name(next))
 		}
-		next.Name, next.State.DeleteTime, next.State.ExpireTime = volumerules.Name(next), nil, nil
+		next.Name, next.State.DeleteTime, next.State.ExpireTime, next.State.DeletedVm = volumerules.Name(next), nil, nil, nil
 		if renamed {
 			next.Name, next.State.FormerName = name, next.GetName()
 		}

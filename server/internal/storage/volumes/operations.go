@@ -118,7 +118,7 @@ func checkOperation(view *state.View, v *berthv1.Volume, op *berthv1.VolumeOpera
 	case action == berthv1.VolumeOperation_delete_snapshot:
 		of := volumerules.SnapshotOf(v, op.GetName()).GetVm()
 		for _, c := range volumerules.Claims(view, v) {
-			if of != nil && c.Alloc.GetJob() == of.GetJob() {
+			if of != nil && !of.GetTemporary() && c.Alloc.GetJob() == of.GetJob() {
 				return problem.New(problem.Conflict, "item", "snapshot %q of volume %s is part of a snapshot of %s", op.GetName(), v.GetName(), c.Alloc.Name()).
 					WithRemedy("delete all of it with %s %s %s", problem.Command("berth alloc snapshot delete"), c.Alloc.GetId(), op.GetName())
 			}

@@ -72,7 +72,7 @@ func (m *Manager) nextStep(ctx context.Context, view *state.View, v *berthv1.Vol
 		return 0, nil
 	}
 	again, err := m.scheduleSnapshots(ctx, v)
-	return sooner(again, m.backoff(v, stepUpdate)), err
+	return sooner(sooner(again, m.dropTemporary(ctx, v)), m.backoff(v, stepUpdate)), err
 }
 
 // sooner returns the shorter of two delays, of which 0 means never.

@@ -65,7 +65,7 @@ func (m *Manager) SnapshotVM(ctx context.Context, vm *volumerules.VM, q *berthv1
 		definition = []byte{0} // does not decode, and equals no earlier definition that does
 	}
 	s := &berthv1.VMSnapshot{
-		Id: newSnapshotID(name), Description: q.GetDescription(), Consistent: q.GetConsistent(), Volumes: vm.Parts,
+		Id: newSnapshotID(name), Description: q.GetDescription(), Consistent: q.GetConsistent(), Volumes: vm.Parts, Temporary: m.isReserved(name),
 		Job: vm.Alloc.GetJob(), JobVersion: vm.Alloc.GetJobVersion(), Task: vm.Task.GetName(), Definition: definition, Settings: settings,
 	}
 	reserved, size := make([]uint64, len(vm.Volumes)), 0

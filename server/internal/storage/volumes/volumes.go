@@ -52,6 +52,7 @@ type Manager struct {
 	renewed   sync.Map // the time of a fence's last renewal, by ID and allocation
 	usage     usageCache
 
+	temporary    sync.Map // names of the temporary snapshots that calls are using
 	repositories sync.Map // *timedLock of targets and repositories
 	backupTurns  sync.Map // *turns of repositories
 }

@@ -230,13 +230,17 @@ func checkUnused(view *state.View, v *berthv1.Volume, force bool) error {
 }
 
 func checkNotCloned(view *state.View, v *berthv1.Volume) error {
+	clone := pendingClone(view, v)
 	for other := range view.Volumes(v.GetNamespace()) {
 		if other.GetStatus() != berthv1.Volume_creating || other.GetSpec().GetClone() == "" {
 			continue
 		}
 		if source, _, _ := volumerules.CloneSource(view, v.GetNamespace(), other.GetSpec()); source.GetName() == v.GetName() {
-			return problem.New(problem.Conflict, "name", "volume %q is being cloned to %s", v.GetName(), other.GetName()).WithRemedy("wait until the clone is ready")
+			clone = other.GetName()
 		}
+	}
+	if clone != "" {
+		return problem.New(problem.Conflict, "name", "volume %q is being cloned to %s", v.GetName(), clone).WithRemedy("wait until the clone is ready")
 	}
 	return nil
 }

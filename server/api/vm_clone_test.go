@@ -1,0 +1,67 @@
+package api
+
+import (
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/state"
+)
+
+func TestVMFromTemplate(t *testing.T) {
+	c := newVMCluster(t)
+	data := &berthv1.Image{Name: "golden-data", Digest: "sha256:" + strings.Repeat("c", 64), Format: "qcow2", Arch: "amd64", VirtualSize: 16 << 20}
+	c.update(func(tx *state.Tx) {
+		tx.PutImage(data)
+		tx.PutImage(&berthv1.Image{
+			Name: "golden", Digest: "sha256:" + strings.Repeat("d", 64), Format: "qcow2", Arch: "amd64", VirtualSize: 64 << 20,
+			Template:   &berthv1.ImageTemplate{Cpus: 3, MemoryMib: 768, Firmware: "secure-boot", Tpm: true},
+			ExtraDisks: []*berthv1.ImageDisk{{Name: "data", Image: data.Ref(), VirtualSize: data.GetVirtualSize()}},
+		})
+	})
+	config := c.create("a", `"image": "golden"`, "data", "_state").GetGroups()[0].GetTasks()[0].GetConfig().AsMap()
+	if info := c.info("a"); info.GetCpus() != 3 || info.GetMemoryMib() != 768 || config["firmware"] != "secure-boot" || config["tpm"] != true {
+		t.Errorf("the VM lacks the template's size or firmware: %v, %v", info, config)
+	}
+	if root, second := c.volume("a.root").GetSpec(), c.volume("a.data").GetSpec(); root.GetSizeMib() != 64 || second.GetImage() != data.Ref() {
+		t.Errorf("its volumes are %v and %v", root, second)
+	}
+	c.put("shop", "vm/b", `"image": "golden", "size": "tiny"`, 200, "")
+	if info := c.info("b"); info.GetMemoryMib() != 512 {
+		t.Errorf("a size must override the template's: %v", info)
+	}
+	c.call("operator", "DELETE", "images/golden", 200, "")
+	if c.view().Image("golden-data") != nil {
+		t.Error("the template's second disk remains")
+	}
+}
+
+func TestRefusedCloneWritesNothing(t *testing.T) {
+	c := newVMCluster(t)
+	c.create("db", debianVM)
+	clone := func(fields string, status int, want string) {
+		t.Helper()
+		before := c.leader.store.Revision()
+		c.rest(c.tokens["shop"], "POST", "/v1/vms/db/clone", `{"namespace": "shop", `+fields+`}`).contains(t, status, want)
+		if after := c.leader.store.Revision(); after != before {
+			t.Errorf("%s: the refusal wrote %d log entries", fields, after-before)
+		}
+	}
+	clone(`"new_name": "twin"`, 409, "not on a host")
+	c.place("db", 0)
+	c.runVMJob("taken", 1)
+	clone(`"new_name": "db"`, 409, "already exists")
+	clone(`"new_name": "taken"`, 409, "a job is named")
+	clone(`"new_name": "Twin"`, 400, "invalid vm name")
+	clone(`"new_name": "twin", "snapshot": "none"`, 404, "no snapshot")
+	c.update(func(tx *state.Tx) {
+		ns := proto.CloneOf(c.view().Namespace("shop"))
+		ns.Quota = &berthv1.Quota{StorageMib: 10 << 10}
+		tx.PutNamespace(ns)
+	})
+	clone(`"new_name": "twin"`, 429, "storage quota")
+	c.rest(c.tokens["shop"], "POST", "/v1/vms/gone/restore", `{"namespace": "shop"}`).contains(t, 404, "recycle bin has no VM")
+	c.rest(c.tokens["shop"], "POST", "/v1/vms/twin/restore", `{"namespace": "shop", "backup": {"machine": "default/db.vm[0]/vm"}}`).contains(t, 403, "")
+}

@@ -1,0 +1,95 @@
+package vm
+
+import (
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/state"
+)
+
+func clonesOf(disks ...string) map[string]*berthv1.VolumeSpec {
+	volumes := map[string]*berthv1.VolumeSpec{}
+	for _, disk := range disks {
+		volumes[disk] = &berthv1.VolumeSpec{Clone: "db." + disk + "@s", Pool: "local", SizeMib: 8}
+	}
+	return volumes
+}
+
+func TestSeed(t *testing.T) {
+	r := &berthv1.Resource{Kind: "vm", Name: "db", Spec: resource.Encode(&berthv1.VM{
+		Image: "debian", Iso: "gone", PublicIp: true, PublicAddress: "192.0.2.1", Protected: true, Power: "running", SshKeys: []string{"gone"},
+		Networks: []*berthv1.VMNetwork{{Name: "lan", Addresses: []string{"10.0.0.2"}, Mac: "52:54:00:00:00:01", SecurityGroups: []string{"ssh"}}},
+		Disks:    []*berthv1.VMDisk{{Name: "data", Volume: "attached"}, {Name: "old", Restore: "db.root@0123abcd", ReadOnly: true}},
+	}), Resolved: resource.Encode(&berthv1.VMResolved{
+		Id: "id", Iso: "gone@sha256:1", Firmware: "uefi", CloudInit: &berthv1.QemuCloudInit{Hostname: "db", SshKeys: []string{"key"}},
+		Disks: []*berthv1.VMOwnedDisk{{Name: "root", RecycledId: "earlier"}},
+	})}
+	view, o := state.New().View(), &origin{resource: r, volumes: clonesOf("root", "data", "")}
+	seed, warnings, err := creation{name: "twin", stopped: true}.seedOf(view, o)
+	if err != nil || len(warnings) != 2 {
+		t.Fatalf("want warnings about the ISO and the disk old: %q, %v", warnings, err)
+	}
+	want := &berthv1.VM{Image: "debian", Networks: []*berthv1.VMNetwork{{Name: "lan", SecurityGroups: []string{"ssh"}}}, Disks: []*berthv1.VMDisk{{Name: "data", SizeMib: 8}}}
+	if !proto.Equal(seed.spec, want) {
+		t.Errorf("the clone's spec is %v, want %v", seed.spec, want)
+	}
+	resolved := &berthv1.VMResolved{
+		Id: seed.resolved.GetId(), Firmware: "uefi", CloudInit: &berthv1.QemuCloudInit{Hostname: "twin", SshKeys: []string{"key"}}, CreatedStopped: true,
+		Disks: []*berthv1.VMOwnedDisk{{Name: "root", Volume: o.volumes["root"]}, {Name: "data", Volume: o.volumes["data"]}, {Name: stateDisk, Volume: o.volumes[""]}},
+	}
+	if resolved.GetId() == "id" || !proto.Equal(seed.resolved, resolved) {
+		t.Errorf("the clone's resolved values are %v, want a new ID and %v", seed.resolved, resolved)
+	}
+
+	o.same = true
+	seed, _, err = creation{name: "db"}.seedOf(view, o)
+	if err != nil || seed.resolved.GetId() != "id" || seed.spec.GetPublicAddress() == "" || seed.spec.GetNetworks()[0].GetMac() == "" {
+		t.Errorf("a restored VM has lost its identity: %v, %v", seed.spec, err)
+	}
+
+	o.volumes = clonesOf("data")
+	if _, _, err := (creation{name: "db"}).seedOf(view, o); !problem.Is(err, problem.Conflict) {
+		t.Errorf("without a root disk: %v", err)
+	}
+}
+
+func TestJobOfCopy(t *testing.T) {
+	config := &berthv1.QemuConfig{Image: "gone", Disks: []*berthv1.QemuDisk{{Name: "data", Volume: "data"}, {Name: "tools", Volume: "tools", ReadOnly: true}}}
+	o := &origin{group: "g", task: "t", volumes: clonesOf("root", "data", ""), job: &berthv1.Job{Name: "db", Groups: []*berthv1.Group{{
+		Name: "g", Tasks: []*berthv1.Task{{Name: "t", Driver: driver, Config: resource.Encode(config)}},
+		Network: &berthv1.Network{Attachments: []*berthv1.NetworkAttach{{Network: "lan", Address: "10.0.0.2"}}},
+		Volumes: []*berthv1.VolumeRequest{
+			{Name: "data", Source: "db-data"}, {Name: "tools", Access: berthv1.AccessReadOnly}, {Name: "logs", PerInstance: &berthv1.VolumeSpec{SizeMib: 1}},
+		},
+	}}}}
+	view, c := state.New().View(), creation{name: "twin", stopped: true}
+	job, _, err := c.jobOf(view, o, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	g, sources := job.GetGroups()[0], map[string]string{}
+	for _, r := range g.GetVolumes() {
+		sources[r.GetName()] = r.Grant("").GetName() + " " + r.GetPerInstance().GetClone()
+	}
+	got := map[string]string{"logs": sources["logs"]}
+	for _, d := range g.GetTasks()[0].VMVolumes() {
+		got[d.Name] = sources[d.Volume]
+	}
+	for disk, want := range map[string]string{"root": "twin.root db.root@s", "data": "twin.data db.data@s", "": "twin._state db.@s", "tools": "tools ", "logs": "twin.logs "} {
+		if got[disk] != want {
+			t.Errorf("%q has the volume %q, want %q", disk, got[disk], want)
+		}
+	}
+	if g.GetNetwork().GetAttachments()[0].GetAddress() != "" || g.GetPower().GetInitial() != berthv1.VMStopped || text(g.GetTasks()[0].GetConfig(), "image") != "" {
+		t.Errorf("the copy has a fixed address, starts, or needs a missing image: %v", g)
+	}
+
+	delete(o.volumes, "data")
+	if _, _, err := c.jobOf(view, o, nil); !problem.Is(err, problem.Conflict) {
+		t.Errorf("a copy that would write to the original's volume: %v", err)
+	}
+}
