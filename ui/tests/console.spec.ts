@@ -1,7 +1,7 @@
 import { expect } from "@playwright/test";
-import { berth, button, card, confirm, open, plan, runningAlloc, shot, signIn, tab, test } from "./fixtures";
+import { berth, button, card, confirm, fill, open, plan, row, runningAlloc, shot, signIn, tab, test } from "./fixtures";
 
-const { ADMIN, VIEWER } = process.env;
+const { ADMIN, TENANT, VIEWER } = process.env;
 const markup = "<img src=/injected>";
 
 const spec = (version) => `job "web" {
@@ -20,6 +20,17 @@ const spec = (version) => `job "web" {
     }
   }
 }`;
+
+/** expectScreen waits for the firmware's text on a VM's screen. */
+async function expectScreen(page) {
+  const litPixels = () =>
+    page.locator(".screen canvas").evaluate((canvas: HTMLCanvasElement) => {
+      if (canvas.width < 640) return 0;
+      const { data } = canvas.getContext("2d").getImageData(0, 0, canvas.width, canvas.height);
+      return data.filter((value, i) => i % 4 === 0 && value > 0).length;
+    });
+  await expect.poll(litPixels).toBeGreaterThan(500);
+}
 
 test("a wrong token is refused with the reason", async ({ page }) => {
   const response = await page.goto("");
@@ -109,13 +120,7 @@ test("a VM has a screen, a serial console, power and snapshots", async ({ page }
   await expect(page.locator(".xterm-rows")).toContainText("hello from the VM");
   await shot(page, "serial");
   await tab(page, "Screen");
-  const litPixels = () =>
-    page.locator(".screen canvas").evaluate((canvas: HTMLCanvasElement) => {
-      if (canvas.width < 640) return 0;
-      const { data } = canvas.getContext("2d").getImageData(0, 0, canvas.width, canvas.height);
-      return data.filter((value, i) => i % 4 === 0 && value > 0).length;
-    });
-  await expect.poll(litPixels).toBeGreaterThan(500); // the firmware's text
+  await expectScreen(page);
   await shot(page, "screen");
 
   await tab(page, "Snapshots");
@@ -144,13 +149,7 @@ test("forms and lists", async ({ page }) => {
   await button(page, "Plan").click();
   await expect(card(page, "Plan for new job default/shop")).toBeVisible();
   await tab(page, "VM");
-  await page.getByLabel("Name", { exact: true }).fill("guest");
-  await page.getByLabel("Image").fill("tiny");
-  await page.getByLabel("Disk size").fill("1GiB");
-  await page.getByLabel("SSH public key").fill(`ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI${"A".repeat(43)} test`);
-  await button(page, "Review").click();
-  await button(page, "Plan").click();
-  await expect(card(page, "Plan for new job default/guest")).toBeVisible();
+  await expect(page.getByRole("heading", { name: "Create a VM" })).toBeVisible();
 
   await open(page, "Variables");
   await button(page, "Create").click();
@@ -184,6 +183,61 @@ test("forms and lists", async ({ page }) => {
   await expect(page.getByRole("row")).toHaveCount(2);
   await page.goto("jobs/default/absent");
   await expect(page.getByRole("alert")).toContainText("absent");
+});
+
+test("a tenant creates, snapshots, clones and stops a VM", async ({ page }) => {
+  const [header, dialog] = [page.locator("main > header"), page.getByRole("dialog")];
+  await signIn(page, TENANT, "volumes");
+  await button(page, "Create").click();
+  await expect(dialog.getByLabel("Namespace")).toHaveValue("red");
+  await page.keyboard.press("Escape");
+
+  await open(page, "VMs");
+  await page.getByRole("link", { name: "Create VM" }).click();
+  await expect(page.getByLabel("Namespace")).toHaveValue("red");
+  await page.getByLabel("Image", { exact: true }).selectOption("tiny");
+  await page.getByLabel("Size", { exact: true }).selectOption("tiny");
+  await button(page, "Add a data disk").click();
+  await fill(page, { Name: "db", "Root disk size (GiB)": "0.0625", "Disk name": "data", "Disk size (GiB)": "0.03125" });
+  await shot(page, "vm-form");
+  await button(page, "Create").click();
+  await expect(header).toContainText("dbrunning");
+  await expect(row(card(page, "Disks"), "db.data")).toContainText("32 MiB");
+  await shot(page, "vm");
+  await tab(page, "Screen");
+  await expectScreen(page);
+
+  await tab(page, "Snapshots");
+  await button(page, "Take snapshot").click();
+  await fill(dialog, { Name: "before" });
+  await page.keyboard.press("Enter");
+  await expect(row(page, "before")).toContainText("volume db.data");
+
+  await button(header, "Clone").click();
+  await fill(dialog, { "Name of the clone": "copy" });
+  await page.keyboard.press("Enter");
+  await expect(header).toContainText("copyrunning");
+  await expect(row(card(page, "Disks"), "copy.data")).toContainText("32 MiB");
+
+  await open(page, "VMs");
+  await expect(row(page, "Select db")).toContainText("alice");
+  await page.getByLabel("Select all").check();
+  await button(page, "Stop").click();
+  await dialog.getByLabel("Cut the power").check(); // the guest ignores the power button
+  await button(dialog, "Stop").click();
+  for (const name of ["db", "copy"]) await expect(row(page, `Select ${name}`)).toContainText("stopped");
+  await shot(page, "vms");
+  await page.getByRole("link", { name: "db", exact: true }).click();
+  await expect(button(header, "Start")).toBeEnabled();
+  await page.locator(".facts a[href*='/allocs/']").click();
+  await expect(header).toContainText("db.vm[0]stopped");
+  await expect(card(page, "Grant")).toContainText("No CPU, memory or devices");
+
+  await open(page, "VMs");
+  await expect(row(page, "Select db")).toBeVisible();
+  await page.getByLabel("Select all").check();
+  await confirm(page, page, "Delete", "red/copy, red/db");
+  await expect(page.getByText("No VMs match.")).toBeVisible();
 });
 
 test("enroll and delete a machine", async ({ page }) => {

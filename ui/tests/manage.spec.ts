@@ -25,7 +25,7 @@ test("upload an image", async ({ page }) => {
 test("manage namespaces, policies and tokens", async ({ page }) => {
   await signIn(page, ADMIN, "namespaces");
   await button(page, "Create").click();
-  await fill(page, { Name: "default", "CPU threads": "2.5", Devices: "gpu=0.5" });
+  await fill(page, { Name: "default", "CPU threads": "2.5", "Best-effort CPU": "2", Devices: "gpu=0.5" });
   await page.keyboard.press("Enter");
   await expect(page.getByRole("alert")).toContainText("already exists");
   await fill(page, { Name: "shop" });
@@ -34,7 +34,7 @@ test("manage namespaces, policies and tokens", async ({ page }) => {
   await button(row(page, "shop"), "Edit").click();
   await fill(page, { Description: "The shop" });
   await button(page, "Save").click();
-  await expect(row(page, "The shop")).toContainText("2.5 CPU, gpu=0.5");
+  await expect(row(page, "The shop")).toContainText("2.5 CPU, 2 best-effort CPU, gpu=0.5");
   await shot(page, "namespaces");
 
   await open(page, "Policies");

@@ -43,7 +43,7 @@ export function CloudImages() {
 function Download({ image }: { image: Api<"CloudImage"> }) {
   const { stream, meter } = useProgress();
   const download = (form: Form) =>
-    stream(downloadPath(image.name), { namespace: form("namespace"), shared: !form("namespace"), refresh: Boolean(form("refresh")) });
+    stream(downloadPath(image.name), { namespace: form("namespace"), private: Boolean(form("namespace")), refresh: Boolean(form("refresh")) });
   return (
     <Action label="Download" title={`Download ${image.name}`} need={useImageNeed()} run={download}>
       <p>A server fetches {image.url}, and verifies it against the publisher's checksum.</p>

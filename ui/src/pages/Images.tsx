@@ -39,7 +39,7 @@ function VMImages() {
               columns={{
                 Name: (i) => (
                   <>
-                    {i.name} {!i.newest && <Badge status="older" />} {i.missing && <Badge status="missing" />}
+                    {i.name} {!i.newest && <Badge status="older" />} {i.template && <Badge status="template" />} {i.missing && <Badge status="missing" />}
                   </>
                 ),
                 Namespace: (i) => i.namespace || "(shared)",
@@ -61,7 +61,7 @@ function VMImages() {
                       api.DELETE("/v1/images/{name}", {
                         params: {
                           path: { name: `${i.name}@${i.digest}` },
-                          query: { namespace: i.namespace, shared: !i.namespace },
+                          query: { namespace: i.namespace, private: Boolean(i.namespace) },
                         },
                       })
                     }

@@ -43,6 +43,7 @@ export function UploadImage() {
     const query = new URLSearchParams(
       ["namespace", "arch", "format", "checksum", "description"].map((name) => [name, form(name).trim()]),
     );
+    query.set("private", String(Boolean(form("namespace"))));
     const url = `/v1/images/${encodeURIComponent(form("name"))}?${query}`;
     request.current = new XMLHttpRequest();
     await put(request.current, url, file, (sent) => setProgress({ sent, size: file.size })).finally(() =>

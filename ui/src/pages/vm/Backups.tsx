@@ -8,8 +8,9 @@ import { Empty, Load, Warnings } from "../../components/Load";
 import { useProgress } from "../../components/progress";
 import { byId, byName, Table } from "../../components/Table";
 import { bytes, sum, time } from "../../format";
-import { EditAction, NameField, useNames } from "./fields";
-import { backupPath, edit, unplaced, type VmProps } from "./model";
+import { RestoreAsVm } from "./copies";
+import { EditAction, FreezeField, NameField, useNames } from "./fields";
+import { backupPath, unplaced, type VmProps } from "./model";
 
 type BackupProps = VmProps & { backup: Api<"Backup"> };
 
@@ -94,7 +95,7 @@ function List({ vm }: VmProps) {
   const action = (
     <Action label="Back up" tone="primary" title={`Back up ${vm.name}`} need={["storage", vm.namespace]} run={create}>
       <Field label="Read all blocks, not only the changed ones" name="full" type="checkbox" />
-      {vm.state === "running" && <Field label="Freeze the file systems (needs the guest agent)" name="consistent" type="checkbox" />}
+      <FreezeField vm={vm} />
       {meter}
     </Action>
   );
@@ -123,6 +124,7 @@ function List({ vm }: VmProps) {
               Actions: (b) => (
                 <div className="row">
                   <Restore vm={vm} backup={b} />
+<RestoreAsVm label="Restore as copy" namespace={vm.namespace} backup={refOf({ vm, backup: b })} obstacle={b.broken} />
                   {b.disks.some((d) => d.restore) && <AttachDisk vm={vm} backup={b} />}
                   <Verify vm={vm} backup={b} />
                 </div>
@@ -157,26 +159,19 @@ function Restore({ vm, backup }: BackupProps) {
   );
 }
 
-/** AttachDisk restores one disk as a volume, and attaches it read-only. */
-function AttachDisk(props: BackupProps) {
-  const { vm, backup } = props;
-  const { stream, meter } = useProgress();
-  const run = async (form: Form) => {
-    const volume = form("volume");
-    // Repeating the restore is harmless, so a failed attachment can be retried.
-    await stream("/v1/backups/volumes", { backup: refOf(props), volumes: { [form("disk")]: volume }, unscheduled: true });
-    await edit(vm, { add_disks: [{ name: form("name"), volume, read_only: true }] });
-  };
+function AttachDisk({ vm, backup }: BackupProps) {
+  const disks = Object.fromEntries(backup.disks.filter((d) => d.restore).map((d) => [d.restore, d.name]));
+  const change = (form: Form) => ({
+    add_disks: [{ name: form("name"), restore: form("disk"), backup_target: vm.backup?.target ?? "default", read_only: true }],
+  });
   return (
-    <Action label="Recover files" title={`Attach a disk of backup ${backup.id}`} need={["storage", vm.namespace]} obstacle={backup.broken} run={run}>
+    <EditAction vm={vm} label="Recover files" title={`Attach a disk of backup ${backup.id}`} obstacle={backup.broken} change={change}>
       <p>
-        The disk is restored as a new volume, and attached read-only. Mount it in the guest with <code>-o ro,noload</code> for ext4 or <code>-o ro,norecovery,nouuid</code> for XFS. Detach and delete the volume afterwards.
+        The disk is restored, and attached read-only. Mount it in the guest with <code>-o ro,noload</code> for ext4 or <code>-o ro,norecovery,nouuid</code> for XFS. It takes its full size until you remove it under Summary.
       </p>
-      <Choice label="Disk" name="disk" options={optionsOf(backup.disks.filter((d) => d.restore).map(byName))} />
-      <NameField label="Name of the new volume" name="volume" defaultValue={`${vm.job}-recovery`} />
+      <Choice label="Disk" name="disk" options={disks} />
       <NameField label="Name of the new disk" defaultValue="recovery" />
-      {meter}
-    </Action>
+    </EditAction>
   );
 }
 

@@ -1,7 +1,8 @@
 import { useEffect, useRef, useState } from "react";
 import { download, get } from "../../api/streams";
-import { Action, Choice, Field, optionsOf, type Form } from "../../components/Action";
+import { Action, Choice, optionsOf, type Form } from "../../components/Action";
 import { useProgress } from "../../components/progress";
+import { FreezeField } from "./fields";
 import { allocOf, unplaced, type VmProps } from "./model";
 
 /** Export downloads a VM or one of its disks. A link cannot carry the token, so the browser buffers the file. */
@@ -44,7 +45,7 @@ function Fields({ vm, transfer }: VmProps & { transfer: { current: AbortControll
     <>
       <Choice label="Format" name="format" options={formats} value={format} onChange={(e) => setFormat(e.target.value)} />
       {format !== "ova" && <Choice label="Disk" name="disk" options={optionsOf(vm.disks.map((d) => d.name))} />}
-      {vm.state === "running" && <Field label="Freeze the file systems (needs the guest agent)" name="consistent" type="checkbox" />}
+      <FreezeField vm={vm} />
       <small>
         The browser holds the whole file until it is saved. For large disks, use <code>berth vm export</code>. Closing this dialog cancels the export.
       </small>

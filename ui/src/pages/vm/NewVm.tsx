@@ -51,7 +51,7 @@ function VmForm({ choice }: { choice: Namespaces }) {
     mutationFn: async (form: Form) => {
       const [name, image, key] = [form("name"), form("image"), form("key").trim()];
       const keyName = form("key_name") || name;
-      if (image && !stored.includes(image)) await stream(downloadPath(image), { namespace });
+      if (image && !stored.includes(image)) await stream(downloadPath(image), { namespace, private: true });
       if (key) await createResource("ssh_key", namespace, keyName, { public_key: key });
       try {
         await createResource("vm", namespace, name, specOf(form, [...form.all("keys"), ...(key ? [keyName] : [])]));
@@ -119,18 +119,18 @@ function VmForm({ choice }: { choice: Namespaces }) {
 
 function Source({ namespace }: { namespace: string }) {
   const [source, setSource] = useState("image");
-  const { disks, isos } = useImages(namespace);
+  const { disks, templates, isos } = useImages(namespace);
   const mayDownload = useCan()("image-push", namespace);
   const catalogue = useCloudImages().data?.images.filter((i) => mayDownload && !disks.includes(i.name)) ?? [];
   const images = {
     "": "Choose an image",
-    ...optionsOf(disks),
+    ...Object.fromEntries(disks.map((name) => [name, templates.includes(name) ? `${name} (template)` : name])),
     ...Object.fromEntries(catalogue.map((i) => [i.name, `${i.name} (download: ${i.description})`])),
   };
   return (
     <>
       <div className="tiles">
-        <Choice label="Start from" options={{ image: "A disk image", iso: "An installer ISO" }} value={source} onChange={(e) => setSource(e.target.value)} />
+        <Choice label="Start from" options={{ image: "An image or template", iso: "An installer ISO" }} value={source} onChange={(e) => setSource(e.target.value)} />
         {source === "image" && <Choice label="Image" name="image" required options={images} />}
         {source === "iso" && (
           <>

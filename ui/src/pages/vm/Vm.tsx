@@ -4,13 +4,14 @@ import type { Api } from "../../api/types";
 import { Action } from "../../components/Action";
 import { JobHistory } from "../../components/History";
 import { Facts, Page, Tabs, toneOf } from "../../components/layout";
-import { Empty, Load } from "../../components/Load";
+import { Empty, Load, Warnings } from "../../components/Load";
 import { shortId, time } from "../../format";
 import { allocUrl, jobUrl, vmUrl } from "../../routes";
 import { Section } from "../alloc/Alloc";
 import { Snapshots } from "../alloc/Snapshots";
 import { Migrate, Migration, Pause, PowerActions } from "../alloc/Vm";
 import { VmBackups } from "./Backups";
+import { Clone, creationWarnings, Template } from "./copies";
 import { Export } from "./Export";
 import { deleteVm, setPower, undeletable, unplaced, type VmProps } from "./model";
 import { Settings } from "./Settings";
@@ -30,6 +31,7 @@ function Details({ vm, tab }: VmProps & { tab?: string }) {
   return (
     <Page title={vm.name} status={<VmState vm={vm} />} actions={vm.state !== "deleting" && <Actions vm={vm} alloc={query.data} />}>
       {vm.reason && <p className={`notice ${toneOf(vm.state) === "bad" ? "bad" : "warn"}`}>{vm.reason}</p>}
+      <Warnings warnings={creationWarnings()} />
       {vm.state === "migrating" && migration && <Migration migration={migration} />}
       <Facts
         facts={{
@@ -62,7 +64,7 @@ function Details({ vm, tab }: VmProps & { tab?: string }) {
 
 function AllocTab({ vm, alloc, tab }: VmProps & { alloc: Api<"Alloc">; tab: string }) {
   const props = { alloc, task: vm.task };
-  if (tab === "snapshots") return <Snapshots {...props} name={vm.name} />;
+  if (tab === "snapshots") return <Snapshots {...props} name={vm.name} actions={(s) => <Clone vm={vm} snapshot={s.name} />} />;
   if (["screen", "serial"].includes(tab) && !vm.start_time) return <Empty>The VM is {vm.state}.</Empty>;
   return (
     <>
@@ -88,6 +90,8 @@ function Actions({ vm, alloc }: VmProps & { alloc?: Api<"Alloc"> }) {
       />
       {alloc && <Pause alloc={alloc} task={vm.task} />}
       {alloc && <Migrate alloc={alloc} name={name} />}
+      <Clone vm={vm} />
+      <Template vm={vm} />
       <Export vm={vm} />
       <Action label="Delete" tone="danger" title={`Delete VM ${name}?`} need={["submit", namespace]} obstacle={undeletable(vm)} run={() => deleteVm(vm).then(() => navigate("/vms"))}>
         <p>

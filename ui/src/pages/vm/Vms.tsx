@@ -12,6 +12,7 @@ import { byName, Table } from "../../components/Table";
 import { instant, num, plural } from "../../format";
 import { vmUrl } from "../../routes";
 import { PowerActions } from "../alloc/Vm";
+import { DeletedVms } from "./copies";
 import { NameField } from "./fields";
 import { allocOf, backupPath, deleteVm, setPower, sizeOf, states, type VmInfo } from "./model";
 import { BackupAge, Host, VmState } from "./status";
@@ -80,6 +81,7 @@ export function Vms() {
           </div>
         )}
       </Load>
+      <DeletedVms namespace={namespace} />
     </Page>
   );
 }

@@ -16,14 +16,16 @@ export function useResources(kind: string, namespace: string) {
 
 export const useNames = (kind: string, namespace: string) => useResources(kind, namespace).map((r) => r.name);
 
-/** useImages returns the names of the disk images and of the ISOs that a namespace can use. */
+/** useImages returns the names of the disk images, of the templates among them, and of the ISOs that a namespace can use. */
 export function useImages(namespace: string) {
   const { data } = useQuery("get", "/v1/images", { params: { query: { namespace, page_size } } });
   const newest = data?.images.filter((i) => i.newest && !i.expire_time) ?? [];
   const own = new Set(newest.filter((i) => i.namespace).map((i) => i.name));
-  const visible = newest.filter((i) => i.namespace || !own.has(i.name));
+  const parts = new Set(newest.flatMap((i) => (i.template ? i.extra_disks.map((d) => d.image.split("@")[0]) : [])));
+  const visible = newest.filter((i) => (i.namespace || !own.has(i.name)) && !parts.has(i.name));
   return {
     disks: visible.filter((i) => i.format !== "iso" && i.format !== "file").map((i) => i.name),
+    templates: visible.filter((i) => i.template).map((i) => i.name),
     isos: visible.filter((i) => i.format === "iso").map((i) => i.name),
   };
 }
@@ -31,6 +33,8 @@ export function useImages(namespace: string) {
 export const NameField = (props: { label?: string; name?: string; defaultValue?: string; autoFocus?: boolean }) => (
   <Field label="Name" name="name" required {...props} />
 );
+
+export const FreezeField = ({ vm }: VmProps) => vm.state === "running" && <Field label="Freeze the file systems (needs the guest agent)" name="consistent" type="checkbox" />;
 
 export const GibField = (props: { label: string; name: string; placeholder?: string; required?: boolean; min?: number; defaultValue?: number }) => (
   <Field type="number" min={0} step="any" {...props} />
@@ -44,7 +48,7 @@ export function SizeFields({ vm }: { vm?: VmInfo }) {
   const sizes = useQuery("get", "/v1/vm-sizes").data?.sizes ?? [];
   const [size, setSize] = useState(vm ? vm.size || custom : "");
   const options = {
-    ...(vm ? vm.size && { [vm.size]: vm.size } : { "": "Default: small, or medium for Windows" }),
+    ...(vm ? vm.size && { [vm.size]: vm.size } : { "": "Default for the image" }),
     ...Object.fromEntries(sizes.map((s) => [s.name, `${s.name} (${describeSize(s.size!)})`])),
     [custom]: "Custom",
   };

@@ -8,6 +8,7 @@ import { NamespaceFilter, useNamespace } from "../../components/lists";
 import { Load, Warnings } from "../../components/Load";
 import { byName, Table } from "../../components/Table";
 import { mib, time } from "../../format";
+import { RestoreAsVm } from "../vm/copies";
 
 /** Backups lists the backups of volumes and VMs at all backup targets. */
 export function Backups() {
@@ -40,6 +41,8 @@ export function Backups() {
                 Actions: (b) =>
                   b.foreign ? (
                     <Adopt backup={b} />
+                  ) : b.kind === "vm" ? (
+                    <RestoreVm backup={b} />
                   ) : (
                     b.kind === "volume" && (
                       <RestoreBackup namespace={b.namespace} target={b.target} volume={b.name} id={b.id} />
@@ -90,6 +93,13 @@ function Targets() {
       />
     </Card>
   );
+}
+
+/** RestoreVm restores the backup of a VM of the kind vm, which its task's name identifies. */
+function RestoreVm({ backup: { namespace, name, target, id } }: { backup: Api<"StoredBackup"> }) {
+  const vm = /^(.+)\.vm\[0\]\/vm-[0-9a-f]{8}$/.exec(name)?.[1];
+  const backup = { machine: `${namespace}/${name}`, place: `target:${target}`, id };
+  return vm && <RestoreAsVm label="Restore" namespace={namespace} backup={backup} name={vm} />;
 }
 
 function Adopt({ backup: { namespace, target, owner } }: { backup: Api<"StoredBackup"> }) {
