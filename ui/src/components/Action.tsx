@@ -62,9 +62,13 @@ export function Action({ label, need, run, obstacle, title, children, tone }: Ac
         {label}
       </button>
       {open && (
-        <Dialog title={title ?? label} onClose={() => setOpen(false)} onSubmit={(form) => action.mutate([form, warnings])}>
+        <Dialog
+          title={title ?? label}
+          onClose={() => setOpen(false)}
+          onSubmit={(form) => action.mutate([form, warnings])}
+        >
           {children}
-<Warnings warnings={warnings} />
+          <Warnings warnings={warnings} />
           <ErrorBox error={action.error} />
           <div className="row end">
             <button type="button" onClick={() => setOpen(false)}>
@@ -157,7 +161,14 @@ export function Checks({ legend, name, values, checked = [], empty }: ChecksProp
       {all.length === 0 && <small>{empty}</small>}
       <div className="choices">
         {all.map((value) => (
-          <Field key={value} label={value} name={name} value={value} type="checkbox" defaultChecked={checked.includes(value)} />
+          <Field
+            key={value}
+            label={value}
+            name={name}
+            value={value}
+            type="checkbox"
+            defaultChecked={checked.includes(value)}
+          />
         ))}
       </div>
     </fieldset>

@@ -12,7 +12,8 @@ export function useNamespaceChoice(capability: string) {
   const [can, listed] = [useCan(), useNamespace()];
   const [chosen, choose] = useState("");
   const query = useQuery("get", "/v1/namespaces", { params: { query: { page_size: 10_000 } } });
-  const allowed = (name: string) => (clusterCapabilities.includes(capability) ? can(capability) : can(capability, name));
+  const allowed = (name: string) =>
+    clusterCapabilities.includes(capability) ? can(capability) : can(capability, name);
   const usable = query.data?.namespaces.map((n) => n.name).filter(allowed) ?? [];
   const namespace = [chosen, listed, "default"].find((name) => usable.includes(name)) ?? usable[0] ?? "";
   return { namespace, usable, choose, query };
@@ -21,7 +22,14 @@ export function useNamespaceChoice(capability: string) {
 export type Namespaces = ReturnType<typeof useNamespaceChoice>;
 
 export const NamespaceChoice = ({ choice: { namespace, usable, choose } }: { choice: Namespaces }) => (
-  <Choice label="Namespace" name="namespace" required options={optionsOf(usable)} value={namespace} onChange={(e) => choose(e.target.value)} />
+  <Choice
+    label="Namespace"
+    name="namespace"
+    required
+    options={optionsOf(usable)}
+    value={namespace}
+    onChange={(e) => choose(e.target.value)}
+  />
 );
 
 /** NamespaceField is the field "namespace" of a form whose other fields do not depend on it. */

@@ -7,7 +7,8 @@ import { useProgress } from "../components/progress";
 import { byName, Table } from "../components/Table";
 import { ImageOwner, useImageNeed } from "./UploadImage";
 
-export const useCloudImages = () => useQuery("get", "/v1/cloud-images", {}, { staleTime: Infinity, meta: { polled: true } });
+export const useCloudImages = () =>
+  useQuery("get", "/v1/cloud-images", {}, { staleTime: Infinity, meta: { polled: true } });
 
 export const downloadPath = (name: string) => `/v1/cloud-images/${encodeURIComponent(name)}/download`;
 
@@ -15,7 +16,8 @@ export const downloadPath = (name: string) => `/v1/cloud-images/${encodeURICompo
 export function CloudImages() {
   const query = { namespace: useNamespace(), page_size: 10_000 };
   const stored = useQuery("get", "/v1/images", { params: { query } }).data?.images ?? [];
-  const ownersOf = (name: string) => stored.filter((i) => i.newest && i.name === name).map((i) => i.namespace || "(shared)");
+  const ownersOf = (name: string) =>
+    stored.filter((i) => i.newest && i.name === name).map((i) => i.namespace || "(shared)");
   return (
     <Load query={useCloudImages()}>
       {({ images }) => (
@@ -43,7 +45,11 @@ export function CloudImages() {
 function Download({ image }: { image: Api<"CloudImage"> }) {
   const { stream, meter } = useProgress();
   const download = (form: Form) =>
-    stream(downloadPath(image.name), { namespace: form("namespace"), private: Boolean(form("namespace")), refresh: Boolean(form("refresh")) });
+    stream(downloadPath(image.name), {
+      namespace: form("namespace"),
+      private: Boolean(form("namespace")),
+      refresh: Boolean(form("refresh")),
+    });
   return (
     <Action label="Download" title={`Download ${image.name}`} need={useImageNeed()} run={download}>
       <p>A server fetches {image.url}, and verifies it against the publisher's checksum.</p>

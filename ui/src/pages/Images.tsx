@@ -15,7 +15,15 @@ export function Images({ tab }: { tab?: string }) {
   return (
     <Page title="Images" actions={!tab && <UploadImage />}>
       <Tabs base="/images" names={["VMs", "Catalogue", "Containers", "Running"]} current={tab} />
-      {tab === "catalogue" ? <CloudImages /> : tab === "containers" ? <ContainerImages /> : tab === "running" ? <ImageUses /> : <VMImages />}
+      {tab === "catalogue" ? (
+        <CloudImages />
+      ) : tab === "containers" ? (
+        <ContainerImages />
+      ) : tab === "running" ? (
+        <ImageUses />
+      ) : (
+        <VMImages />
+      )}
     </Page>
   );
 }
@@ -39,7 +47,8 @@ function VMImages() {
               columns={{
                 Name: (i) => (
                   <>
-                    {i.name} {!i.newest && <Badge status="older" />} {i.template && <Badge status="template" />} {i.missing && <Badge status="missing" />}
+                    {i.name} {!i.newest && <Badge status="older" />} {i.template && <Badge status="template" />}{" "}
+                    {i.missing && <Badge status="missing" />}
                   </>
                 ),
                 Namespace: (i) => i.namespace || "(shared)",
@@ -50,28 +59,28 @@ function VMImages() {
                 Imported: (i) => time(i.import_time),
                 Description: (i) => i.description,
                 Actions: (i) => (
-<div className="row">
-{i.newest && <Publish image={i} />}
-                  <Action
-                    label="Delete"
-                    tone="danger"
-                    title={`Delete image ${i.name}?`}
-                    need={i.namespace ? ["image-push", i.namespace] : ["image-write"]}
-                    run={() =>
-                      api.DELETE("/v1/images/{name}", {
-                        params: {
-                          path: { name: `${i.name}@${i.digest}` },
-                          query: { namespace: i.namespace, private: Boolean(i.namespace) },
-                        },
-                      })
-                    }
-                  >
-                    <p>
-                      The version imported on {time(i.import_time)} ({bytes(i.size)}) is permanently deleted from every
-                      server. This fails while a job uses it.
-                    </p>
-                  </Action>
-</div>
+                  <div className="row">
+                    {i.newest && <Publish image={i} />}
+                    <Action
+                      label="Delete"
+                      tone="danger"
+                      title={`Delete image ${i.name}?`}
+                      need={i.namespace ? ["image-push", i.namespace] : ["image-write"]}
+                      run={() =>
+                        api.DELETE("/v1/images/{name}", {
+                          params: {
+                            path: { name: `${i.name}@${i.digest}` },
+                            query: { namespace: i.namespace, private: Boolean(i.namespace) },
+                          },
+                        })
+                      }
+                    >
+                      <p>
+                        The version imported on {time(i.import_time)} ({bytes(i.size)}) is permanently deleted from
+                        every server. This fails while a job uses it.
+                      </p>
+                    </Action>
+                  </div>
                 ),
               }}
               sortBy={{ Name: (i) => i.name, Size: (i) => num(i.size), Imported: (i) => instant(i.import_time) }}
@@ -89,7 +98,12 @@ function Publish({ image: { name, namespace } }: { image: Api<"Image"> }) {
   const move = (body: { namespace: string; shared: boolean }) =>
     api.POST("/v1/images/{name}/move", { params: { path: { name } }, body });
   return namespace ? (
-    <Action label="Publish" title={`Publish image ${name}?`} need={["image-write"]} run={() => move({ namespace, shared: true })}>
+    <Action
+      label="Publish"
+      title={`Publish image ${name}?`}
+      need={["image-write"]}
+      run={() => move({ namespace, shared: true })}
+    >
       <p>The image leaves namespace {namespace}. Every namespace can then boot it and read its content.</p>
     </Action>
   ) : (

@@ -31,7 +31,16 @@ export function ImageOwner() {
   const { usable, namespace } = useNamespaceChoice(mayShare ? "image-write" : "image-push");
   const initial = mayShare && listed !== namespace ? "" : namespace;
   const options = { ...(mayShare && { "": "Shared with all namespaces" }), ...optionsOf(usable) };
-  return <Choice key={initial} label="Namespace" name="namespace" required={!mayShare} options={options} defaultValue={initial} />;
+  return (
+    <Choice
+      key={initial}
+      label="Namespace"
+      name="namespace"
+      required={!mayShare}
+      options={options}
+      defaultValue={initial}
+    />
+  );
 }
 
 export function UploadImage() {
@@ -51,13 +60,7 @@ export function UploadImage() {
     );
   };
   return (
-    <Action
-      label="Upload"
-      tone="primary"
-      title="Upload an image"
-      need={need}
-      run={upload}
-    >
+    <Action label="Upload" tone="primary" title="Upload an image" need={need} run={upload}>
       <AbortOnClose request={request} />
       <Field label="File (a disk image, ISO, OVA or kernel)" type="file" required ref={input} />
       <Field

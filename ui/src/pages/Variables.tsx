@@ -108,7 +108,11 @@ function Items({ variable }: { variable: Pick<Variable, "name" | "namespace" | "
   return (
     <>
       <Field label="Name" name="name" required readOnly={exists} defaultValue={opened.name} placeholder="app/db" />
-      {exists ? <Field label="Namespace" name="namespace" readOnly value={opened.namespace} /> : <NamespaceField capability="secret-write" />}
+      {exists ? (
+        <Field label="Namespace" name="namespace" readOnly value={opened.namespace} />
+      ) : (
+        <NamespaceField capability="secret-write" />
+      )}
       <input type="hidden" name="revision" value={opened.modify_revision} />
       <input type="hidden" name="rows" value={rows.length} />
       {rows.map(([key, value], i) => (

@@ -21,8 +21,18 @@ const amounts = [
   { key: "disk_mib", label: "Disk (MiB)", scale: 1, format: (n?: string) => `${mib(n)} disk` },
   { key: "storage_mib", label: "Volumes (MiB)", scale: 1, format: (n?: string) => `${mib(n)} of volumes` },
   { key: "allocs", label: "Allocations", scale: 1, format: (n?: string) => `${count(n)} allocations` },
-  { key: "best_effort_cpu_milli", label: "Best-effort CPU", scale: 1000, format: (n?: string) => `${milli(n)} best-effort CPU` },
-  { key: "best_effort_memory_mib", label: "Best-effort MiB", scale: 1, format: (n?: string) => `${mib(n)} best-effort memory` },
+  {
+    key: "best_effort_cpu_milli",
+    label: "Best-effort CPU",
+    scale: 1000,
+    format: (n?: string) => `${milli(n)} best-effort CPU`,
+  },
+  {
+    key: "best_effort_memory_mib",
+    label: "Best-effort MiB",
+    scale: 1,
+    format: (n?: string) => `${mib(n)} best-effort memory`,
+  },
 ] as const;
 
 const devicesOf = (quota?: Api<"Quota">) =>

@@ -122,7 +122,8 @@ export function Section({ tab, ...props }: TaskProps & { tab: string }) {
         This requires the {capability} capability in namespace {alloc.namespace}.
       </Empty>
     );
-  if (alloc.assignment?.stopped && ["screen", "serial", "usage"].includes(tab)) return <Empty>The VM is stopped.</Empty>;
+  if (alloc.assignment?.stopped && ["screen", "serial", "usage"].includes(tab))
+    return <Empty>The VM is stopped.</Empty>;
   const path = `/v1/allocs/${alloc.id}`;
   switch (tab) {
     case "logs":

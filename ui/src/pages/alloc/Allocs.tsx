@@ -22,7 +22,9 @@ export function powerState(a: Api<"Alloc">): string {
     return released && !tasks.some((t) => t.start_time) ? "" : "stopping";
   }
   if (released || live.some((t) => t.power?.off)) return "starting";
-  return a.status === "running" && live.some((t) => num(t.power?.sequence) < num(power.reboot_sequence)) ? "rebooting" : "";
+  return a.status === "running" && live.some((t) => num(t.power?.sequence) < num(power.reboot_sequence))
+    ? "rebooting"
+    : "";
 }
 
 export function AllocStatus({ alloc }: { alloc: Api<"Alloc"> }) {

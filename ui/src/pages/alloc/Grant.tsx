@@ -36,12 +36,13 @@ export function Grant({ assignment, nodeAddress }: { assignment?: Api<"Assignmen
           Best effort: {milli(best_effort.cpu_milli)} CPU, {mib(best_effort.memory_mib)}
         </p>
       )}
-      {!stopped && tasks.map((task) => (
-        <p key={task.task}>
-          {tasks.length > 1 && <b>{task.task} </b>}
-          {describe(task)}
-        </p>
-      ))}
+      {!stopped &&
+        tasks.map((task) => (
+          <p key={task.task}>
+            {tasks.length > 1 && <b>{task.task} </b>}
+            {describe(task)}
+          </p>
+        ))}
       {ports.map((p) => (
         <p key={p.name}>
           port {p.name}: {describePort(p, nodeAddress)}

@@ -11,6 +11,8 @@ import type { TaskProps } from "./task";
 interface Props extends TaskProps {
   /** name is what the dialogs call the VM. */
   name?: string;
+  /** hasSettings is set if a revert also restores the settings, as it does for the kind vm. */
+  hasSettings?: boolean;
   /** actions returns further buttons for a snapshot. */
   actions?: (snapshot: Api<"AllocSnapshot">) => ReactNode;
 }
@@ -24,7 +26,7 @@ function contentsOf({ disks, volumes, memory }: Api<"AllocSnapshot">): string {
   return (parts.join(", ") || "disks") + (memory ? " and memory" : "");
 }
 
-export function Snapshots({ alloc, task, name: vm = allocName(alloc), actions }: Props) {
+export function Snapshots({ alloc, task, name: vm = allocName(alloc), hasSettings, actions }: Props) {
   const [path, need] = [{ alloc_id: alloc.id }, ["storage", alloc.namespace] as const];
   const list = useQuery(
     "get",
@@ -43,7 +45,13 @@ export function Snapshots({ alloc, task, name: vm = allocName(alloc), actions }:
       run={(form) =>
         api.POST("/v1/allocs/{alloc_id}/snapshots", {
           params: { path },
-          body: { task, name: form("name"), description: form("description"), memory: Boolean(form("memory")), consistent: Boolean(form("consistent")) },
+          body: {
+            task,
+            name: form("name"),
+            description: form("description"),
+            memory: Boolean(form("memory")),
+            consistent: Boolean(form("consistent")),
+          },
         })
       }
     >
@@ -67,7 +75,12 @@ export function Snapshots({ alloc, task, name: vm = allocName(alloc), actions }:
               Taken: (s) => time(s.time),
               Contents: contentsOf,
               Size: (s) => bytes(s.bytes),
-              Description: (s) => (<>{s.description}{s.obstacle && <p className="muted">Cannot revert: {s.obstacle}</p>}</>),
+              Description: (s) => (
+                <>
+                  {s.description}
+                  {s.obstacle && <p className="muted">Cannot revert: {s.obstacle}</p>}
+                </>
+              ),
               Actions: (s) => (
                 <div className="row">
                   {actions?.(s)}
@@ -75,7 +88,7 @@ export function Snapshots({ alloc, task, name: vm = allocName(alloc), actions }:
                     label="Revert"
                     tone="danger"
                     title={`Revert to ${s.name}?`}
- obstacle={s.obstacle}
+                    obstacle={s.obstacle}
                     need={need}
                     run={(form) =>
                       api.POST("/v1/allocs/{alloc_id}/snapshots/{name}/revert", {
@@ -88,9 +101,13 @@ export function Snapshots({ alloc, task, name: vm = allocName(alloc), actions }:
                       This reverts {contentsOf(s)}. Everything that {vm} has written there since {time(s.time)} is lost.
                     </p>
                     <Warnings warnings={s.warnings} />
-                    {s.memory && (
+                    {(s.memory || hasSettings) && (
                       <Field
-                        label="Boot from the snapshot's disks, without its memory"
+                        label={
+                          s.memory
+                            ? "Boot from the snapshot's disks, without its memory"
+                            : "Revert only the disks, and keep the current settings"
+                        }
                         name="disks_only"
                         type="checkbox"
                       />

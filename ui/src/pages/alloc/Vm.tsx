@@ -1,8 +1,8 @@
 import { useLocation } from "wouter";
-import { api, result } from "../../api/client";
+import { api, ApiError, result } from "../../api/client";
 import type { Api } from "../../api/types";
 import type { Need } from "../../auth/session";
-import { Action, Field, type Form } from "../../components/Action";
+import { Action, Caution, Field, type Form } from "../../components/Action";
 import { Meter } from "../../components/layout";
 import { allocName, bytes } from "../../format";
 import { allocUrl } from "../../routes";
@@ -30,7 +30,10 @@ export function PowerActions({ name, actions, run, ...common }: PowerProps) {
       {actions.includes("start") && <Action {...common} label="Start" run={() => run("start", false)} />}
       {actions.includes("stop") && (
         <Action {...common} label="Stop" tone="danger" title={`Stop ${name}?`} run={forced("stop")}>
-          <p>A stopped VM keeps its disks and addresses, and releases its CPU and memory. It stays off until you start it.</p>
+          <p>
+            A stopped VM keeps its disks and addresses, and releases its CPU and memory. It stays off until you start
+            it.
+          </p>
           {force}
         </Action>
       )}
@@ -44,21 +47,42 @@ export function PowerActions({ name, actions, run, ...common }: PowerProps) {
   );
 }
 
-const control = ({ alloc, task }: TaskProps, action: string) => () =>
-  api.POST("/v1/allocs/{alloc_id}/control", { params: { path: { alloc_id: alloc.id } }, body: { task, action } });
+const control =
+  ({ alloc, task }: TaskProps, action: string) =>
+  () =>
+    api.POST("/v1/allocs/{alloc_id}/control", { params: { path: { alloc_id: alloc.id } }, body: { task, action } });
 
 export function Pause(props: TaskProps) {
   const { alloc, task } = props;
   if (alloc.power?.off) return null;
   const paused = ["paused", "suspended"].includes(alloc.tasks.find((t) => t.task === task)?.condition ?? "");
-  return <Action label={paused ? "Resume" : "Pause"} need={["lifecycle", alloc.namespace]} run={control(props, paused ? "resume" : "pause")} />;
+  return (
+    <Action
+      label={paused ? "Resume" : "Pause"}
+      need={["lifecycle", alloc.namespace]}
+      run={control(props, paused ? "resume" : "pause")}
+    />
+  );
 }
 
-export function Migrate({ alloc, name, onStart }: { alloc: Api<"Alloc">; name: string; onStart?: (successor: string) => void }) {
-  const migrate = async (form: Form) => {
-    const params = { path: { alloc_id: alloc.id } };
-    const successor = await result(api.POST("/v1/allocs/{alloc_id}/migrate", { params, body: { node_id: form("node") } }));
-    onStart?.(successor.alloc_id);
+export function Migrate({
+  alloc,
+  name,
+  onStart,
+}: {
+  alloc: Api<"Alloc">;
+  name: string;
+  onStart?: (successor: string) => void;
+}) {
+  const migrate = async (form: Form, accepted: string[]) => {
+    const [params, body] = [{ path: { alloc_id: alloc.id } }, { node_id: form("node"), anew: accepted.length > 0 }];
+    try {
+      const successor = await result(api.POST("/v1/allocs/{alloc_id}/migrate", { params, body }));
+      onStart?.(successor.alloc_id);
+    } catch (error) {
+      if (body.anew || !(error instanceof ApiError) || error.problem.field !== "anew") throw error;
+      return new Caution([error.message, "The VM can move if it restarts. Its memory is then lost."]);
+    }
   };
   const title = alloc.power?.off ? `Move the stopped VM ${name}` : `Live-migrate ${name}`;
   return (
@@ -78,12 +102,23 @@ export function Power({ stoppable, ...props }: TaskProps & { stoppable: boolean 
       <Pause {...props} />
       <Migrate alloc={alloc} name={name} onStart={(id) => id && navigate(allocUrl(id))} />
       {stoppable ? (
-        <PowerActions name={name} need={need} actions={off ? ["start"] : ["stop", "reboot"]} run={(action, force) => powerAlloc(alloc.id, action, force)} />
+        <PowerActions
+          name={name}
+          need={need}
+          actions={off ? ["start"] : ["stop", "reboot"]}
+          run={(action, force) => powerAlloc(alloc.id, action, force)}
+        />
       ) : (
-        <Action label="Shut down" tone="danger" title={`Shut down ${name}?`} need={need} run={control(props, "powerdown")}>
+        <Action
+          label="Shut down"
+          tone="danger"
+          title={`Shut down ${name}?`}
+          need={need}
+          run={control(props, "powerdown")}
+        >
           <p>
-            This presses the VM's power button, and its services stop. The job's restart policy decides whether it starts
-            again.
+            This presses the VM's power button, and its services stop. The job's restart policy decides whether it
+            starts again.
           </p>
         </Action>
       )}

@@ -19,7 +19,9 @@ export function NewJob({ kind }: { kind?: string }) {
   );
 }
 
-const FromExample = ({ namespace }: { namespace: string }) => <SpecEditor draft={useDraft("new", exampleSpec(namespace))} />;
+const FromExample = ({ namespace }: { namespace: string }) => (
+  <SpecEditor draft={useDraft("new", exampleSpec(namespace))} />
+);
 
 /** Guided shows a short form, and then an editor with its spec. Discarding that draft returns to the form. */
 function Guided({ choice }: { choice: Namespaces }) {
@@ -56,7 +58,13 @@ function ShortForm({ choice, fields, onDone }: { choice: Namespaces; fields: Dra
         }}
       >
         <Field label="Name" name="name" required autoFocus />
-        <Choice label="Namespace" name="namespace" required options={optionsOf(choice.usable)} defaultValue={choice.namespace} />
+        <Choice
+          label="Namespace"
+          name="namespace"
+          required
+          options={optionsOf(choice.usable)}
+          defaultValue={choice.namespace}
+        />
         <Field label="Image" name="image" required placeholder="nginx:1.27" />
         <div className="tiles">
           <Field label="CPU (cores, or millicores as 500m)" name="cpu" required defaultValue="500m" />

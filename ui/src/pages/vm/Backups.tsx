@@ -36,7 +36,12 @@ const periods = Object.keys(retention) as (keyof typeof retention)[];
 function Schedule({ vm }: VmProps) {
   const policy = vm.backup;
   const change = (form: Form) => ({
-    backup: { ...policy, target: form("target"), schedule: form("schedule").trim(), ...Object.fromEntries(periods.map((key) => [key, Number(form(key))])) },
+    backup: {
+      ...policy,
+      target: form("target"),
+      schedule: form("schedule").trim(),
+      ...Object.fromEntries(periods.map((key) => [key, Number(form(key))])),
+    },
   });
   const actions = (
     <>
@@ -44,7 +49,13 @@ function Schedule({ vm }: VmProps) {
         <ScheduleFields vm={vm} />
       </EditAction>
       {policy && (
-        <EditAction vm={vm} label="Remove" tone="danger" title={`Remove the backup settings of ${vm.name}?`} change={() => ({ backup: {} })}>
+        <EditAction
+          vm={vm}
+          label="Remove"
+          tone="danger"
+          title={`Remove the backup settings of ${vm.name}?`}
+          change={() => ({ backup: {} })}
+        >
           <p>Scheduled backups stop. Existing backups remain.</p>
         </EditAction>
       )}
@@ -56,7 +67,9 @@ function Schedule({ vm }: VmProps) {
         facts={{
           "Schedule (UTC)": policy?.schedule || "on demand",
           Target: policy?.target,
-          Keeps: policy && periods.flatMap((key) => (policy[key] ? `${policy[key]} ${retention[key].toLowerCase()}` : [])).join(", "),
+          Keeps:
+            policy &&
+            periods.flatMap((key) => (policy[key] ? `${policy[key]} ${retention[key].toLowerCase()}` : [])).join(", "),
         }}
       />
       {vm.backup_error && <p className="notice bad">The last backup: {vm.backup_error}</p>}
@@ -71,11 +84,24 @@ function ScheduleFields({ vm: { backup: policy } }: VmProps) {
     <>
       <Choice key={initial} label="Target" name="target" required options={optionsOf(names)} defaultValue={initial} />
       {names.length === 0 && <small>The cluster has no backup target. An operator creates one.</small>}
-      <Field label="Schedule (cron, in UTC)" name="schedule" placeholder="Only on demand" defaultValue={policy ? policy.schedule : "0 2 * * *"} />
+      <Field
+        label="Schedule (cron, in UTC)"
+        name="schedule"
+        placeholder="Only on demand"
+        defaultValue={policy ? policy.schedule : "0 2 * * *"}
+      />
       <fieldset className="tiles">
         <legend>Backups to keep</legend>
         {periods.map((key) => (
-          <Field key={key} label={retention[key]} name={key} type="number" required min={key === "keep" ? 1 : 0} defaultValue={policy?.[key] ?? (key === "keep" ? 7 : 0)} />
+          <Field
+            key={key}
+            label={retention[key]}
+            name={key}
+            type="number"
+            required
+            min={key === "keep" ? 1 : 0}
+            defaultValue={policy?.[key] ?? (key === "keep" ? 7 : 0)}
+          />
         ))}
       </fieldset>
     </>
@@ -84,12 +110,17 @@ function ScheduleFields({ vm: { backup: policy } }: VmProps) {
 
 function List({ vm }: VmProps) {
   // Each listing reads the backup target.
-  const list = useQuery("get", "/v1/backups", { params: { query: { alloc_id: vm.alloc_id, task: vm.task } } }, polled(300_000));
+  const list = useQuery(
+    "get",
+    "/v1/backups",
+    { params: { query: { alloc_id: vm.alloc_id, task: vm.task } } },
+    polled(300_000),
+  );
   const { stream, meter } = useProgress();
   const [omitted, setOmitted] = useState<string[]>([]);
   const create = async (form: Form) => {
     const body = { task: vm.task, full: Boolean(form("full")), consistent: Boolean(form("consistent")) };
-    const last = await stream<Api<"CopyFrame">>(backupPath(vm), body);
+    const last = await stream<{ backup?: Api<"Backup"> }>(backupPath(vm), body);
     setOmitted(last?.backup?.omitted_disks ?? []);
   };
   const action = (
@@ -101,7 +132,12 @@ function List({ vm }: VmProps) {
   );
   return (
     <Card title="Backups" actions={action}>
-      <Warnings warnings={omitted.map((disk) => `The new backup omits disk ${disk}. Volumes need a backup target and an upgraded agent.`)} />
+      <Warnings
+        warnings={omitted.map(
+          (disk) =>
+            `The new backup omits disk ${disk}. An encrypted volume needs a backup target, and any volume needs an agent of feature level 4.`,
+        )}
+      />
       <Load query={list}>
         {({ backups }) => (
           <Table
@@ -119,12 +155,23 @@ function List({ vm }: VmProps) {
                     <Badge status="failed" /> {b.broken}
                   </>
                 ) : (
-                  [b.parent ? "incremental" : "full", b.consistent && "frozen", b.other_vm && "of an earlier VM with this name"].filter(Boolean).join(", ")
+                  [
+                    b.parent ? "incremental" : "full",
+                    b.consistent && "frozen",
+                    b.other_vm && "of an earlier VM with this name",
+                  ]
+                    .filter(Boolean)
+                    .join(", ")
                 ),
               Actions: (b) => (
                 <div className="row">
                   <Restore vm={vm} backup={b} />
-<RestoreAsVm label="Restore as copy" namespace={vm.namespace} backup={refOf({ vm, backup: b })} obstacle={b.broken} />
+                  <RestoreAsVm
+                    label="Restore as copy"
+                    namespace={vm.namespace}
+                    backup={refOf({ vm, backup: b })}
+                    obstacle={b.broken}
+                  />
                   {b.disks.some((d) => d.restore) && <AttachDisk vm={vm} backup={b} />}
                   <Verify vm={vm} backup={b} />
                 </div>
@@ -151,7 +198,8 @@ function Restore({ vm, backup }: BackupProps) {
       run={() => stream(`/v1/allocs/${vm.alloc_id}/restore`, { task: vm.task, id: backup.id })}
     >
       <p>
-        This overwrites {backup.disks.map(byName).join(", ")}. Everything that the VM has written there since {time(backup.time)} is lost. A running VM restarts.
+        This overwrites {backup.disks.map(byName).join(", ")}. Everything that the VM has written there since{" "}
+        {time(backup.time)} is lost. A running VM restarts.
       </p>
       {backup.other_vm && <Warnings warnings={["The backup is of an earlier VM with the same name."]} />}
       {meter}
@@ -162,12 +210,21 @@ function Restore({ vm, backup }: BackupProps) {
 function AttachDisk({ vm, backup }: BackupProps) {
   const disks = Object.fromEntries(backup.disks.filter((d) => d.restore).map((d) => [d.restore, d.name]));
   const change = (form: Form) => ({
-    add_disks: [{ name: form("name"), restore: form("disk"), backup_target: vm.backup?.target ?? "default", read_only: true }],
+    add_disks: [
+      { name: form("name"), restore: form("disk"), backup_target: vm.backup?.target ?? "default", read_only: true },
+    ],
   });
   return (
-    <EditAction vm={vm} label="Recover files" title={`Attach a disk of backup ${backup.id}`} obstacle={backup.broken} change={change}>
+    <EditAction
+      vm={vm}
+      label="Recover files"
+      title={`Attach a disk of backup ${backup.id}`}
+      obstacle={backup.broken}
+      change={change}
+    >
       <p>
-        The disk is restored, and attached read-only. Mount it in the guest with <code>-o ro,noload</code> for ext4 or <code>-o ro,norecovery,nouuid</code> for XFS. It takes its full size until you remove it under Summary.
+        The disk is restored, and attached read-only. Mount it in the guest with <code>-o ro,noload</code> for ext4 or{" "}
+        <code>-o ro,norecovery,nouuid</code> for XFS. It takes its full size until you remove it under Summary.
       </p>
       <Choice label="Disk" name="disk" options={disks} />
       <NameField label="Name of the new disk" defaultValue="recovery" />

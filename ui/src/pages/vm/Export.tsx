@@ -21,7 +21,10 @@ export function Export({ vm }: VmProps) {
         output.enqueue(chunk);
       },
     });
-    download(`${vm.name}${disk && `-${disk}`}.${format}`, await new Response(response.body!.pipeThrough(counter)).blob());
+    download(
+      `${vm.name}${disk && `-${disk}`}.${format}`,
+      await new Response(response.body!.pipeThrough(counter)).blob(),
+    );
   };
   const run = (form: Form) => {
     const { signal } = (transfer.current = new AbortController());
@@ -30,7 +33,13 @@ export function Export({ vm }: VmProps) {
     });
   };
   return (
-    <Action label="Export" title={`Export ${vm.name}`} need={["storage", vm.namespace]} obstacle={unplaced(vm)} run={run}>
+    <Action
+      label="Export"
+      title={`Export ${vm.name}`}
+      need={["storage", vm.namespace]}
+      obstacle={unplaced(vm)}
+      run={run}
+    >
       <Fields vm={vm} transfer={transfer} />
       {meter}
     </Action>
@@ -43,11 +52,18 @@ function Fields({ vm, transfer }: VmProps & { transfer: { current: AbortControll
   const formats = { ova: "The whole VM, as OVA", qcow2: "One disk, as qcow2", raw: "One disk, raw" };
   return (
     <>
-      <Choice label="Format" name="format" options={formats} value={format} onChange={(e) => setFormat(e.target.value)} />
+      <Choice
+        label="Format"
+        name="format"
+        options={formats}
+        value={format}
+        onChange={(e) => setFormat(e.target.value)}
+      />
       {format !== "ova" && <Choice label="Disk" name="disk" options={optionsOf(vm.disks.map((d) => d.name))} />}
       <FreezeField vm={vm} />
       <small>
-        The browser holds the whole file until it is saved. For large disks, use <code>berth vm export</code>. Closing this dialog cancels the export.
+        The browser holds the whole file until it is saved. For large disks, use <code>berth vm export</code>. Closing
+        this dialog cancels the export.
       </small>
     </>
   );

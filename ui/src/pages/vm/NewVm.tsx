@@ -10,7 +10,19 @@ import { NamespaceChoice, useNamespaceChoice, type Namespaces } from "../../comp
 import { useProgress } from "../../components/progress";
 import { vmUrl } from "../../routes";
 import { downloadPath, useCloudImages } from "../CloudImages";
-import { DiskFields, diskFrom, GibField, NameField, NetworkFields, networkFrom, PoolField, SizeFields, sizeFrom, useImages, useNames } from "./fields";
+import {
+  DiskFields,
+  diskFrom,
+  GibField,
+  NameField,
+  NetworkFields,
+  networkFrom,
+  PoolField,
+  SizeFields,
+  sizeFrom,
+  useImages,
+  useNames,
+} from "./fields";
 import { createResource, fromGib } from "./model";
 
 export function NewVm() {
@@ -18,7 +30,13 @@ export function NewVm() {
   return (
     <Page title="Create a VM">
       <Load query={choice.query}>
-        {() => (choice.namespace ? <VmForm choice={choice} /> : <Empty>Creating a VM requires the submit capability in a namespace.</Empty>)}
+        {() =>
+          choice.namespace ? (
+            <VmForm choice={choice} />
+          ) : (
+            <Empty>Creating a VM requires the submit capability in a namespace.</Empty>
+          )
+        }
       </Load>
     </Page>
   );
@@ -26,17 +44,28 @@ export function NewVm() {
 
 /** withoutDefaults omits empty values, so that the stored spec has only what the user chose. */
 const withoutDefaults = (spec: object) =>
-  JSON.parse(JSON.stringify(spec, (_, value: unknown) => (Array.isArray(value) && value.length === 0 ? undefined : value || undefined))) as object;
+  JSON.parse(
+    JSON.stringify(spec, (_, value: unknown) =>
+      Array.isArray(value) && value.length === 0 ? undefined : value || undefined,
+    ),
+  ) as object;
 
 function specOf(form: Form, keys: string[]) {
-  const root = { size_mib: fromGib(form("root.size")), pool: form("root.pool"), encrypted: Boolean(form("root.encrypted")) };
+  const root = {
+    size_mib: fromGib(form("root.size")),
+    pool: form("root.pool"),
+    encrypted: Boolean(form("root.encrypted")),
+  };
   const texts = ["image", "iso", "driver_iso", "os", "firmware", "user", "user_data"];
   const flags = ["public_ip", "tpm", "protected"];
   return withoutDefaults({
     ...Object.fromEntries(texts.map((name) => [name, form(name)])),
     ...Object.fromEntries(flags.map((name) => [name, Boolean(form(name))])),
     ...sizeFrom(form),
-    disks: [...(Object.values(root).some(Boolean) ? [{ name: "root", ...root }] : []), ...form.all("disk").map((at) => diskFrom(form, at))],
+    disks: [
+      ...(Object.values(root).some(Boolean) ? [{ name: "root", ...root }] : []),
+      ...form.all("disk").map((at) => diskFrom(form, at)),
+    ],
     networks: form.all("network").map((at) => networkFrom(form, at)),
     ssh_keys: keys,
   });
@@ -95,8 +124,16 @@ function VmForm({ choice }: { choice: Namespaces }) {
         <summary>More settings</summary>
         <div className="stack">
           <div className="tiles">
-            <Choice label="Operating system" name="os" options={{ "": "That of the image, or Linux", linux: "Linux", windows: "Windows" }} />
-            <Choice label="Firmware" name="firmware" options={{ "": "Default", bios: "BIOS", uefi: "UEFI", "secure-boot": "UEFI with Secure Boot" }} />
+            <Choice
+              label="Operating system"
+              name="os"
+              options={{ "": "That of the image, or Linux", linux: "Linux", windows: "Windows" }}
+            />
+            <Choice
+              label="Firmware"
+              name="firmware"
+              options={{ "": "Default", bios: "BIOS", uefi: "UEFI", "secure-boot": "UEFI with Secure Boot" }}
+            />
           </div>
           <Field label="Add a TPM" name="tpm" type="checkbox" />
           <Field label="Protect from deletion" name="protected" type="checkbox" />
@@ -130,7 +167,12 @@ function Source({ namespace }: { namespace: string }) {
   return (
     <>
       <div className="tiles">
-        <Choice label="Start from" options={{ image: "An image or template", iso: "An installer ISO" }} value={source} onChange={(e) => setSource(e.target.value)} />
+        <Choice
+          label="Start from"
+          options={{ image: "An image or template", iso: "An installer ISO" }}
+          value={source}
+          onChange={(e) => setSource(e.target.value)}
+        />
         {source === "image" && <Choice label="Image" name="image" required options={images} />}
         {source === "iso" && (
           <>
@@ -192,10 +234,16 @@ function Networks({ namespace }: { namespace: string }) {
   return (
     <Card title="Networks">
       {networks.length === 0 ? (
-        <p>The namespace has no networks, so the VM uses NAT behind its host's address. Reach it with <code>berth ssh</code>.</p>
+        <p>
+          The namespace has no networks, so the VM uses NAT behind its host's address. Reach it with{" "}
+          <code>berth ssh</code>.
+        </p>
       ) : (
         <>
-          <small>The first connection provides the default route.{initial === 0 && " Without one, the VM uses NAT behind its host's address."}</small>
+          <small>
+            The first connection provides the default route.
+            {initial === 0 && " Without one, the VM uses NAT behind its host's address."}
+          </small>
           <Rows key={initial} name="network" noun="Connection" initial={initial}>
             {(at) => <NetworkFields namespace={namespace} networks={networks} at={at} />}
           </Rows>
@@ -209,7 +257,12 @@ function Networks({ namespace }: { namespace: string }) {
 function Login({ namespace }: { namespace: string }) {
   return (
     <Card title="Login">
-      <Checks legend="Saved SSH keys" name="keys" values={useNames("ssh_key", namespace)} empty="The namespace has no saved keys." />
+      <Checks
+        legend="Saved SSH keys"
+        name="keys"
+        values={useNames("ssh_key", namespace)}
+        empty="The namespace has no saved keys."
+      />
       <Field label="New public key" name="key" placeholder="The content of ~/.ssh/id_ed25519.pub" spellCheck={false} />
       <div className="tiles">
         <Field label="Save the new key as" name="key_name" placeholder="The VM's name" />

@@ -6,7 +6,21 @@ import { Card, Facts } from "../../components/layout";
 import { byName, Table } from "../../components/Table";
 import { mib, num } from "../../format";
 import { volumeUrl } from "../../routes";
-import { DiskFields, diskFrom, EditAction, GibField, NameField, NetworkFields, networkFrom, SecurityGroups, SizeFields, sizeFrom, useImages, useNames, useResources } from "./fields";
+import {
+  DiskFields,
+  diskFrom,
+  EditAction,
+  GibField,
+  NameField,
+  NetworkFields,
+  networkFrom,
+  SecurityGroups,
+  SizeFields,
+  sizeFrom,
+  useImages,
+  useNames,
+  useResources,
+} from "./fields";
 import { allocOf, fromGib, sizeOf, type VmInfo, type VmProps } from "./model";
 
 /** Settings shows a VM's definition, with the actions that change it. */
@@ -27,7 +41,12 @@ function Hardware({ vm }: VmProps) {
       <EditAction vm={vm} label="Resize" title={`Resize ${vm.name}`} change={(form) => sizeFrom(form, vm)}>
         <SizeFields vm={vm} />
       </EditAction>
-      <EditAction vm={vm} label="Change ISO" title={`CD-ROM drive of ${vm.name}`} change={(form) => ({ iso: form("iso") === vm.iso ? undefined : form("iso"), boot: form("boot") })}>
+      <EditAction
+        vm={vm}
+        label="Change ISO"
+        title={`CD-ROM drive of ${vm.name}`}
+        change={(form) => ({ iso: form("iso") === vm.iso ? undefined : form("iso"), boot: form("boot") })}
+      >
         <IsoFields vm={vm} />
       </EditAction>
       {vm.iso && <EditAction vm={vm} label="Eject" change={() => ({ iso: "" })} />}
@@ -35,7 +54,9 @@ function Hardware({ vm }: VmProps) {
   );
   return (
     <Card title="Hardware" actions={actions}>
-      <Facts facts={{ Size: sizeOf(vm), "Operating system": vm.os, ISO: vm.iso || "none", "Declared power state": vm.power }} />
+      <Facts
+        facts={{ Size: sizeOf(vm), "Operating system": vm.os, ISO: vm.iso || "none", "Declared power state": vm.power }}
+      />
     </Card>
   );
 }
@@ -54,7 +75,11 @@ function Access({ vm }: VmProps) {
   const actions = (
     <>
       <ResetLogin vm={vm} />
-      <EditAction vm={vm} label={vm.protected ? "Unprotect" : "Protect"} change={() => ({ protected: !vm.protected })} />
+      <EditAction
+        vm={vm}
+        label={vm.protected ? "Unprotect" : "Protect"}
+        change={() => ({ protected: !vm.protected })}
+      />
     </>
   );
   const target = `${vm.user && `${vm.user}@`}${vm.name}`;
@@ -62,7 +87,11 @@ function Access({ vm }: VmProps) {
     <Card title="Access" actions={actions}>
       <Facts
         facts={{
-          SSH: <code>berth ssh -n {vm.namespace} {/[[\]]/.test(target) ? `'${target}'` : target}</code>,
+          SSH: (
+            <code>
+              berth ssh -namespace {vm.namespace} {/[[\]]/.test(target) ? `'${target}'` : target}
+            </code>
+          ),
           "Protected from deletion": vm.protected ? "yes" : "no",
         }}
       />
@@ -74,7 +103,10 @@ function ResetLogin({ vm }: VmProps) {
   const saved = useResources("ssh_key", vm.namespace);
   const run = (form: Form) => {
     const chosen = saved.filter((key) => form.all("saved").includes(key.name));
-    const keys = [...chosen.map((key) => (key.spec as { public_key?: string }).public_key ?? ""), ...form("keys").split("\n")];
+    const keys = [
+      ...chosen.map((key) => (key.spec as { public_key?: string }).public_key ?? ""),
+      ...form("keys").split("\n"),
+    ];
     return api.POST("/v1/allocs/{alloc_id}/login", {
       params: { path: { alloc_id: allocOf(vm) } },
       body: {
@@ -87,10 +119,21 @@ function ResetLogin({ vm }: VmProps) {
     });
   };
   return (
-    <Action label="Reset login" title={`Set a password or SSH keys in ${vm.name}`} need={["exec", vm.namespace]} obstacle={vm.state !== "running" && "The VM is not running"} run={run}>
+    <Action
+      label="Reset login"
+      title={`Set a password or SSH keys in ${vm.name}`}
+      need={["exec", vm.namespace]}
+      obstacle={vm.state !== "running" && "The VM is not running"}
+      run={run}
+    >
       <Field label="User" name="user" required defaultValue={vm.user} autoComplete="off" />
       <Field label="New password" name="password" type="password" placeholder="Unchanged" autoComplete="new-password" />
-      <Checks legend="Saved keys to authorize" name="saved" values={saved.map(byName)} empty="The namespace has no saved keys." />
+      <Checks
+        legend="Saved keys to authorize"
+        name="saved"
+        values={saved.map(byName)}
+        empty="The namespace has no saved keys."
+      />
       <label>
         Other public keys, one per line
         <textarea name="keys" rows={2} spellCheck={false} />
@@ -102,10 +145,17 @@ function ResetLogin({ vm }: VmProps) {
 }
 
 function Disks({ vm }: VmProps) {
-  const attach = (form: Form) => ({ add_disks: [{ name: form("name"), volume: form("volume"), read_only: Boolean(form("read_only")) }] });
+  const attach = (form: Form) => ({
+    add_disks: [{ name: form("name"), volume: form("volume"), read_only: Boolean(form("read_only")) }],
+  });
   const actions = (
     <>
-      <EditAction vm={vm} label="Add disk" title={`Add a disk to ${vm.name}`} change={(form) => ({ add_disks: [diskFrom(form)] })}>
+      <EditAction
+        vm={vm}
+        label="Add disk"
+        title={`Add a disk to ${vm.name}`}
+        change={(form) => ({ add_disks: [diskFrom(form)] })}
+      >
         <DiskFields />
       </EditAction>
       <EditAction vm={vm} label="Attach volume" title={`Attach a volume to ${vm.name}`} change={attach}>
@@ -134,8 +184,12 @@ function Disks({ vm }: VmProps) {
 }
 
 function VolumeFields({ vm }: VmProps) {
-  const { data } = useQuery("get", "/v1/volumes", { params: { query: { namespace: vm.namespace, page_size: 10_000 } } });
-  const free = data?.volumes.filter((v) => v.spec?.content === "disk" && !v.state?.vm && !vm.disks.some((d) => d.volume === v.name));
+  const { data } = useQuery("get", "/v1/volumes", {
+    params: { query: { namespace: vm.namespace, page_size: 10_000 } },
+  });
+  const free = data?.volumes.filter(
+    (v) => v.spec?.content === "disk" && !v.state?.vm && !vm.disks.some((d) => d.volume === v.name),
+  );
   return (
     <>
       <Choice label="Volume" name="volume" required options={optionsOf(free?.map(byName) ?? [])} />
@@ -153,16 +207,29 @@ function DiskActions({ vm, disk }: VmProps & { disk: Api<"VMDiskInfo"> }) {
   return (
     <div className="row">
       {!(attached && vm.kind === "vm") && !disk.read_only && (
-        <EditAction vm={vm} label="Grow" title={`Grow disk ${name}`} change={(form) => ({ grow_disks: { [name]: fromGib(form("size"))! } })}>
+        <EditAction
+          vm={vm}
+          label="Grow"
+          title={`Grow disk ${name}`}
+          change={(form) => ({ grow_disks: { [name]: fromGib(form("size"))! } })}
+        >
           <p>A disk cannot shrink afterwards. Grow its partition and file system in the guest.</p>
           <GibField label="Size (GiB)" name="size" required min={size} defaultValue={size} />
         </EditAction>
       )}
       {name !== "root" && (
-        <EditAction vm={vm} label={verb} tone="danger" title={`${verb} disk ${name}?`} change={() => ({ remove_disks: [name] })}>
+        <EditAction
+          vm={vm}
+          label={verb}
+          tone="danger"
+          title={`${verb} disk ${name}?`}
+          change={() => ({ remove_disks: [name] })}
+        >
           <p>
             Unmount the disk in the guest first.{" "}
-            {attached ? `Volume ${disk.volume} remains.` : vm.kind === "vm" && "Its volume moves to the recycle bin, and is destroyed when its retention expires."}
+            {attached
+              ? `Volume ${disk.volume} remains.`
+              : vm.kind === "vm" && "Its volume moves to the recycle bin, and is destroyed when its retention expires."}
           </p>
         </EditAction>
       )}
@@ -173,7 +240,9 @@ function DiskActions({ vm, disk }: VmProps & { disk: Api<"VMDiskInfo"> }) {
 /** declared returns the fixed addresses and MAC address of a connection, which VMInfo does not tell from assigned ones. */
 async function declared({ kind, name, namespace, job, group }: VmInfo, network: string) {
   if (kind === "vm") {
-    const { spec } = await result(api.GET("/v1/resources/{kind}/{name}", { params: { path: { kind, name }, query: { namespace } } }));
+    const { spec } = await result(
+      api.GET("/v1/resources/{kind}/{name}", { params: { path: { kind, name }, query: { namespace } } }),
+    );
     return (spec as Partial<Api<"VM">>).networks?.find((n) => n.name === network);
   }
   const { groups } = await result(api.GET("/v1/jobs/{job}", { params: { path: { job }, query: { namespace } } }));
@@ -198,15 +267,32 @@ function Networks({ vm }: VmProps) {
       </EditAction>
       {vm.kind === "vm" &&
         (vm.public_address ? (
-          <EditAction key="release" vm={vm} label="Release public address" tone="danger" title={`Release ${vm.public_address}?`} need={need} change={() => ({ public_ip: false })}>
+          <EditAction
+            key="release"
+            vm={vm}
+            label="Release public address"
+            tone="danger"
+            title={`Release ${vm.public_address}?`}
+            need={need}
+            change={() => ({ public_ip: false })}
+          >
             <p>The VM can no longer be reached at this address, and another VM may get it.</p>
           </EditAction>
         ) : (
-          <EditAction key="add" vm={vm} label="Add public address" need={need} obstacle={vm.networks.length === 0 && "The VM is on no tenant network"} change={() => ({ public_ip: true })} />
+          <EditAction
+            key="add"
+            vm={vm}
+            label="Add public address"
+            need={need}
+            obstacle={vm.networks.length === 0 && "The VM is on no tenant network"}
+            change={() => ({ public_ip: true })}
+          />
         ))}
     </>
   );
-  const regroup = async (name: string, form: Form) => ({ set_networks: [{ ...(await declared(vm, name)), name, security_groups: form.all("groups") }] });
+  const regroup = async (name: string, form: Form) => ({
+    set_networks: [{ ...(await declared(vm, name)), name, security_groups: form.all("groups") }],
+  });
   return (
     <Card title="Networks" actions={actions}>
       <Table
@@ -220,10 +306,21 @@ function Networks({ vm }: VmProps) {
           "Security groups": (n) => n.security_groups.join(", ") || "none",
           Actions: ({ name, security_groups }) => (
             <div className="row">
-              <EditAction vm={vm} label="Edit" title={`Security groups on network ${name}`} change={(form) => regroup(name, form)}>
+              <EditAction
+                vm={vm}
+                label="Edit"
+                title={`Security groups on network ${name}`}
+                change={(form) => regroup(name, form)}
+              >
                 <SecurityGroups namespace={namespace} checked={security_groups} />
               </EditAction>
-              <EditAction vm={vm} label="Disconnect" tone="danger" title={`Disconnect ${vm.name} from ${name}?`} change={() => ({ remove_networks: [name] })}>
+              <EditAction
+                vm={vm}
+                label="Disconnect"
+                tone="danger"
+                title={`Disconnect ${vm.name} from ${name}?`}
+                change={() => ({ remove_networks: [name] })}
+              >
                 <p>The VM loses its connections and addresses on this network.</p>
               </EditAction>
             </div>

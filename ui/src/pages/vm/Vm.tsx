@@ -20,7 +20,12 @@ import { BackupAge, Host, VmState } from "./status";
 const tabs = ["Summary", "Screen", "Serial", "Usage", "Snapshots", "Backups", "Events"];
 
 export function Vm({ namespace, name, tab }: { namespace: string; name: string; tab?: string }) {
-  const vm = useQuery("get", "/v1/vms/{name}", { params: { path: { name }, query: { namespace } } }, { refetchInterval: 30_000 });
+  const vm = useQuery(
+    "get",
+    "/v1/vms/{name}",
+    { params: { path: { name }, query: { namespace } } },
+    { refetchInterval: 30_000 },
+  );
   return <Load query={vm}>{(data) => <Details vm={data} tab={tab} />}</Load>;
 }
 
@@ -29,7 +34,11 @@ function Details({ vm, tab }: VmProps & { tab?: string }) {
   const query = useQuery("get", "/v1/allocs/{alloc_id}", { params }, { enabled: Boolean(vm.alloc_id) });
   const migration = query.data?.tasks.find((t) => t.task === vm.task)?.migration;
   return (
-    <Page title={vm.name} status={<VmState vm={vm} />} actions={vm.state !== "deleting" && <Actions vm={vm} alloc={query.data} />}>
+    <Page
+      title={vm.name}
+      status={<VmState vm={vm} />}
+      actions={vm.state !== "deleting" && <Actions vm={vm} alloc={query.data} />}
+    >
       {vm.reason && <p className={`notice ${toneOf(vm.state) === "bad" ? "bad" : "warn"}`}>{vm.reason}</p>}
       <Warnings warnings={creationWarnings()} />
       {vm.state === "migrating" && migration && <Migration migration={migration} />}
@@ -64,7 +73,15 @@ function Details({ vm, tab }: VmProps & { tab?: string }) {
 
 function AllocTab({ vm, alloc, tab }: VmProps & { alloc: Api<"Alloc">; tab: string }) {
   const props = { alloc, task: vm.task };
-  if (tab === "snapshots") return <Snapshots {...props} name={vm.name} actions={(s) => <Clone vm={vm} snapshot={s.name} />} />;
+  if (tab === "snapshots")
+    return (
+      <Snapshots
+        {...props}
+        name={vm.name}
+        hasSettings={vm.kind === "vm"}
+        actions={(s) => <Clone vm={vm} snapshot={s.name} />}
+      />
+    );
   if (["screen", "serial"].includes(tab) && !vm.start_time) return <Empty>The VM is {vm.state}.</Empty>;
   return (
     <>
@@ -93,9 +110,20 @@ function Actions({ vm, alloc }: VmProps & { alloc?: Api<"Alloc"> }) {
       <Clone vm={vm} />
       <Template vm={vm} />
       <Export vm={vm} />
-      <Action label="Delete" tone="danger" title={`Delete VM ${name}?`} need={["submit", namespace]} obstacle={undeletable(vm)} run={() => deleteVm(vm).then(() => navigate("/vms"))}>
+      <Action
+        label="Delete"
+        tone="danger"
+        title={`Delete VM ${name}?`}
+        need={["submit", namespace]}
+        obstacle={undeletable(vm)}
+        run={() => deleteVm(vm).then(() => navigate("/vms"))}
+      >
         <p>
-          {vm.kind === "job" ? `Job ${vm.job} is purged with all of its tasks.` : "The VM stops, and its addresses are released."} Its own disks move to the recycle bin, and are destroyed when their retention expires. Attached volumes and backups remain.
+          {vm.kind === "job"
+            ? `Job ${vm.job} is purged with all of its tasks.`
+            : "The VM stops, and its addresses are released."}{" "}
+          Its own disks move to the recycle bin, and are destroyed when their retention expires. Attached volumes and
+          backups remain.
         </p>
       </Action>
     </>

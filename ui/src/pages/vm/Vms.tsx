@@ -33,7 +33,10 @@ export function Vms() {
   const vms = list.data?.vms ?? [];
   const selected = vms.filter((vm) => keys.includes(keyOf(vm)));
   const create = useCan()("submit", namespace) && (
-    <Link className="button primary" href={`/vms/new${namespace === "*" ? "" : `?${new URLSearchParams({ namespace })}`}`}>
+    <Link
+      className="button primary"
+      href={`/vms/new${namespace === "*" ? "" : `?${new URLSearchParams({ namespace })}`}`}
+    >
       Create VM
     </Link>
   );
@@ -50,7 +53,11 @@ export function Vms() {
             <div className="row" role="toolbar" aria-label="Selected VMs">
               <label className="check">
                 Select all
-                <input type="checkbox" checked={vms.length > 0 && selected.length === vms.length} onChange={(e) => select(vms, e.target.checked)} />
+                <input
+                  type="checkbox"
+                  checked={vms.length > 0 && selected.length === vms.length}
+                  onChange={(e) => select(vms, e.target.checked)}
+                />
               </label>
               <BulkActions vms={selected} onDone={(vm) => select([vm], false)} />
             </div>
@@ -60,7 +67,12 @@ export function Vms() {
               empty="No VMs match."
               columns={{
                 "": (vm) => (
-                  <input type="checkbox" aria-label={`Select ${vm.name}`} checked={keys.includes(keyOf(vm))} onChange={(e) => select([vm], e.target.checked)} />
+                  <input
+                    type="checkbox"
+                    aria-label={`Select ${vm.name}`}
+                    checked={keys.includes(keyOf(vm))}
+                    onChange={(e) => select([vm], e.target.checked)}
+                  />
                 ),
                 Name: (vm) => <Link href={vmUrl(vm.namespace, vm.name)}>{vm.name}</Link>,
                 Namespace: (vm) => vm.namespace,
@@ -69,13 +81,20 @@ export function Vms() {
                     <VmState vm={vm} /> <small>{vm.reason}</small>
                   </>
                 ),
-                Addresses: (vm) => [vm.public_address && `${vm.public_address} (public)`, ...vm.addresses].filter(Boolean).join(", "),
+                Addresses: (vm) =>
+                  [vm.public_address && `${vm.public_address} (public)`, ...vm.addresses].filter(Boolean).join(", "),
                 Size: sizeOf,
                 Host: (vm) => <Host vm={vm} />,
                 Owner: (vm) => vm.owner,
                 Backup: (vm) => <BackupAge vm={vm} />,
               }}
-              sortBy={{ Name: byName, State: (vm) => vm.state, Size: (vm) => num(vm.memory_mib), Host: (vm) => vm.host, Backup: (vm) => instant(vm.backup_time) }}
+              sortBy={{
+                Name: byName,
+                State: (vm) => vm.state,
+                Size: (vm) => num(vm.memory_mib),
+                Host: (vm) => vm.host,
+                Backup: (vm) => instant(vm.backup_time),
+              }}
             />
             <Pager next={page.next_page_token} />
           </div>
@@ -104,7 +123,8 @@ function BulkActions({ vms, onDone }: { vms: VmInfo[]; onDone: (vm: VmInfo) => v
             await operation(vm);
             onDone(vm);
           } catch (error) {
-            const problem = error instanceof ApiError ? error.problem : { reason: (error as Error).message, causes: [] };
+            const problem =
+              error instanceof ApiError ? error.problem : { reason: (error as Error).message, causes: [] };
             causes.push({ ...problem, field: vm.name, causes: [] } as unknown as Api<"Problem">);
           }
         }
@@ -112,22 +132,53 @@ function BulkActions({ vms, onDone }: { vms: VmInfo[]; onDone: (vm: VmInfo) => v
       await Promise.all(Array.from({ length: concurrency }, work));
       if (causes[0]) throw new ApiError({ ...causes[0], causes });
     });
-  const need = (capability: string): Need => [capability, vms.find((vm) => !can(capability, vm.namespace))?.namespace ?? "*"];
+  const need = (capability: string): Need => [
+    capability,
+    vms.find((vm) => !can(capability, vm.namespace))?.namespace ?? "*",
+  ];
   const obstacle = vms.length === 0 && "Select VMs first";
   const name = vms.length <= 5 ? vms.map(byName).join(", ") : plural(vms.length, "VM");
   const jobs = vms.filter((vm) => vm.kind === "job" && vm.name === vm.job).map(byName);
   const snapshot = (vm: VmInfo, name: string) =>
-    api.POST("/v1/allocs/{alloc_id}/snapshots", { params: { path: { alloc_id: allocOf(vm) } }, body: { task: vm.task, name } });
+    api.POST("/v1/allocs/{alloc_id}/snapshots", {
+      params: { path: { alloc_id: allocOf(vm) } },
+      body: { task: vm.task, name },
+    });
   return (
     <>
-      <PowerActions name={name} need={need("lifecycle")} obstacle={obstacle} actions={["start", "stop", "reboot"]} run={(action, force) => each((vm) => setPower(vm, action, force))} />
-      <Action label="Take snapshot" title={`Snapshot of ${name}`} need={need("storage")} obstacle={obstacle} run={(form) => each((vm) => snapshot(vm, form("name")))}>
+      <PowerActions
+        name={name}
+        need={need("lifecycle")}
+        obstacle={obstacle}
+        actions={["start", "stop", "reboot"]}
+        run={(action, force) => each((vm) => setPower(vm, action, force))}
+      />
+      <Action
+        label="Take snapshot"
+        title={`Snapshot of ${name}`}
+        need={need("storage")}
+        obstacle={obstacle}
+        run={(form) => each((vm) => snapshot(vm, form("name")))}
+      >
         <NameField />
       </Action>
-      <Action label="Back up" need={need("storage")} obstacle={obstacle} run={() => each((vm) => backups.stream(backupPath(vm), { task: vm.task }))} />
-      <Action label="Delete" tone="danger" title={`Delete ${name}?`} need={need("submit")} obstacle={obstacle} run={() => each(deleteVm)}>
+      <Action
+        label="Back up"
+        need={need("storage")}
+        obstacle={obstacle}
+        run={() => each((vm) => backups.stream(backupPath(vm), { task: vm.task }))}
+      />
+      <Action
+        label="Delete"
+        tone="danger"
+        title={`Delete ${name}?`}
+        need={need("submit")}
+        obstacle={obstacle}
+        run={() => each(deleteVm)}
+      >
         <p>
-          This deletes {vms.map((vm) => `${vm.namespace}/${vm.name}`).join(", ")}. Their own disks move to the recycle bin, and are destroyed when their retention expires.
+          This deletes {vms.map((vm) => `${vm.namespace}/${vm.name}`).join(", ")}. Their own disks move to the recycle
+          bin, and are destroyed when their retention expires.
         </p>
         {jobs.length > 0 && <p>These jobs are purged with all of their tasks: {jobs.join(", ")}.</p>}
       </Action>

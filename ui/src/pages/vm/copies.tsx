@@ -34,8 +34,13 @@ function Create({ namespace, request, children, ...action }: CreateProps) {
   const capability = useCan()("submit", namespace) ? "storage" : "submit";
   const run = async (form: Form) => {
     const [[path, body], page] = [request(form), location.pathname];
-    const last = await stream<Api<"CopyFrame">>(path, { ...body, namespace, stopped: Boolean(form("stopped")) });
-    if (last?.created && location.pathname === page) navigate(vmUrl(namespace, last.created.name), { state: { warnings: last.created.warnings } });
+    const last = await stream<{ created?: Api<"CreatedVM"> }>(path, {
+      ...body,
+      namespace,
+      stopped: Boolean(form("stopped")),
+    });
+    if (last?.created && location.pathname === page)
+      navigate(vmUrl(namespace, last.created.name), { state: { warnings: last.created.warnings } });
   };
   return (
     <Action {...action} need={[capability, namespace]} run={run}>
@@ -52,7 +57,10 @@ export const Clone = ({ vm, snapshot }: VmProps & { snapshot?: string }) => (
     title={snapshot ? `Clone ${vm.name} from snapshot ${snapshot}` : `Clone ${vm.name}`}
     namespace={vm.namespace}
     obstacle={unplaced(vm)}
-    request={(form) => [pathOf(vm.name, "clone"), { new_name: form("name"), snapshot, consistent: Boolean(form("consistent")) }]}
+    request={(form) => [
+      pathOf(vm.name, "clone"),
+      { new_name: form("name"), snapshot, consistent: Boolean(form("consistent")) },
+    ]}
   >
     <p>The clone has copies of all disks, the same settings, and its own identity and addresses.</p>
     <NameField label="Name of the clone" />
@@ -72,9 +80,15 @@ interface RestoreProps {
 
 /** RestoreAsVm creates a VM from a backup. */
 export const RestoreAsVm = ({ backup, name, ...props }: RestoreProps) => (
-  <Create {...props} title={`Create a VM from backup ${backup.id}`} request={(form) => [pathOf(form("name"), "restore"), { backup, pool: form("pool") }]}>
+  <Create
+    {...props}
+    title={`Create a VM from backup ${backup.id}`}
+    request={(form) => [pathOf(form("name"), "restore"), { backup, pool: form("pool") }]}
+  >
     <p>
-      {name ? "Under its original name, a deleted VM gets its identity and addresses back. Under another, it is a copy." : "The copy has its own identity and addresses. The original is unaffected."}
+      {name
+        ? "Under its original name, a deleted VM gets its identity and addresses back. Under another, it is a copy."
+        : "The copy has its own identity and addresses. The original is unaffected."}
     </p>
     <NameField label="Name of the new VM" defaultValue={name} />
     <PoolField name="pool" fallback="The original one" />
@@ -90,12 +104,27 @@ export function Template({ vm }: VmProps) {
   const run = async (form: Form) => {
     const [name, page] = [form("name"), location.pathname];
     const alloc = { alloc_id: allocOf(vm), task, consistent: Boolean(form("consistent")) };
-    await stream(`/v1/images/${encodeURIComponent(name)}/capture`, { alloc, description: form("description"), template: true, namespace, private: true });
+    await stream(`/v1/images/${encodeURIComponent(name)}/capture`, {
+      alloc,
+      description: form("description"),
+      template: true,
+      namespace,
+      private: true,
+    });
     if (location.pathname === page) navigate(`/images?${new URLSearchParams({ namespace, q: name })}`);
   };
   return (
-    <Action label="Save as template" title={`Save ${vm.name} as a template`} need={[capability, namespace]} obstacle={unplaced(vm)} run={run}>
-      <p>A template is an image with the VM's disks, size and firmware. Remove secrets from the guest first: every VM that is created from it gets them.</p>
+    <Action
+      label="Save as template"
+      title={`Save ${vm.name} as a template`}
+      need={[capability, namespace]}
+      obstacle={unplaced(vm)}
+      run={run}
+    >
+      <p>
+        A template is an image with the VM's disks, size and firmware. Remove secrets from the guest first: every VM
+        that is created from it gets them.
+      </p>
       <NameField label="Name of the template" />
       <Field label="Description" name="description" />
       <FreezeField vm={vm} />
@@ -106,7 +135,8 @@ export function Template({ vm }: VmProps) {
 
 /** DeletedVms lists the VMs whose root disks are in the recycle bin, if there are any. */
 export function DeletedVms({ namespace }: { namespace: string }) {
-  const volumes = useQuery("get", "/v1/volumes", { params: { query: { namespace, deleted: true } } }).data?.volumes ?? [];
+  const volumes =
+    useQuery("get", "/v1/volumes", { params: { query: { namespace, deleted: true } } }).data?.volumes ?? [];
   const roots = volumes
     .toSorted((a, b) => instant(a.state?.delete_time) - instant(b.state?.delete_time))
     .flatMap(({ name, namespace, state }) => {
@@ -127,7 +157,12 @@ export function DeletedVms({ namespace }: { namespace: string }) {
           Deleted: (vm) => time(vm.state?.delete_time),
           Expires: (vm) => time(vm.state?.expire_time) || "never",
           Actions: ({ name, namespace }) => (
-            <Create label="Restore" title={`Restore VM ${name}`} namespace={namespace} request={() => [pathOf(name, "restore"), {}]}>
+            <Create
+              label="Restore"
+              title={`Restore VM ${name}`}
+              namespace={namespace}
+              request={() => [pathOf(name, "restore"), {}]}
+            >
               <p>The VM gets its disks and settings back from the recycle bin.</p>
             </Create>
           ),

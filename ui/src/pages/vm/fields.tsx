@@ -2,7 +2,17 @@
 import { useState } from "react";
 import { useQuery } from "../../api/client";
 import { useCan } from "../../auth/session";
-import { Action, Caution, Checks, Choice, Field, listOf, optionsOf, type ActionProps, type Form } from "../../components/Action";
+import {
+  Action,
+  Caution,
+  Checks,
+  Choice,
+  Field,
+  listOf,
+  optionsOf,
+  type ActionProps,
+  type Form,
+} from "../../components/Action";
 import { num } from "../../format";
 import { describeSize, edit, fromGib, type Edit, type VmInfo, type VmProps } from "./model";
 
@@ -10,7 +20,9 @@ const page_size = 10_000;
 
 /** useResources returns the resources of a kind that are not being deleted. */
 export function useResources(kind: string, namespace: string) {
-  const { data } = useQuery("get", "/v1/resources/{kind}", { params: { path: { kind }, query: { namespace, page_size } } });
+  const { data } = useQuery("get", "/v1/resources/{kind}", {
+    params: { path: { kind }, query: { namespace, page_size } },
+  });
   return data?.resources.filter((r) => !r.delete_time) ?? [];
 }
 
@@ -34,11 +46,19 @@ export const NameField = (props: { label?: string; name?: string; defaultValue?:
   <Field label="Name" name="name" required {...props} />
 );
 
-export const FreezeField = ({ vm }: VmProps) => vm.state === "running" && <Field label="Freeze the file systems (needs the guest agent)" name="consistent" type="checkbox" />;
+export const FreezeField = ({ vm }: VmProps) =>
+  vm.state === "running" && (
+    <Field label="Freeze the file systems (needs the guest agent)" name="consistent" type="checkbox" />
+  );
 
-export const GibField = (props: { label: string; name: string; placeholder?: string; required?: boolean; min?: number; defaultValue?: number }) => (
-  <Field type="number" min={0} step="any" {...props} />
-);
+export const GibField = (props: {
+  label: string;
+  name: string;
+  placeholder?: string;
+  required?: boolean;
+  min?: number;
+  defaultValue?: number;
+}) => <Field type="number" min={0} step="any" {...props} />;
 
 /** custom cannot be the name of a size. */
 const custom = "(custom)";
@@ -58,7 +78,14 @@ export function SizeFields({ vm }: { vm?: VmInfo }) {
       {size === custom && (
         <>
           <Field label="vCPUs" name="cpus" type="number" min={1} max={1024} required defaultValue={vm?.cpus ?? 1} />
-          <Field label="Memory (MiB)" name="memory" type="number" min={1} required defaultValue={vm?.memory_mib ?? 1024} />
+          <Field
+            label="Memory (MiB)"
+            name="memory"
+            type="number"
+            min={1}
+            required
+            defaultValue={vm?.memory_mib ?? 1024}
+          />
         </>
       )}
     </div>
@@ -69,12 +96,17 @@ export function SizeFields({ vm }: { vm?: VmInfo }) {
 export function sizeFrom(form: Form, vm?: VmInfo) {
   if (form("size") !== custom) return { size: form("size") === (vm?.size ?? "") ? undefined : form("size") };
   const [cpus, memory] = [Number(form("cpus")), Number(form("memory"))];
-  return { cpus: cpus === vm?.cpus ? undefined : cpus, memory_mib: memory === num(vm?.memory_mib) ? undefined : String(memory) };
+  return {
+    cpus: cpus === vm?.cpus ? undefined : cpus,
+    memory_mib: memory === num(vm?.memory_mib) ? undefined : String(memory),
+  };
 }
 
 export function PoolField({ label = "Pool", name, fallback }: { label?: string; name: string; fallback: string }) {
   const { data } = useQuery("get", "/v1/storage-pools", {}, { enabled: useCan()("cluster-read") });
-  return <Choice label={label} name={name} options={{ "": fallback, ...optionsOf(data?.pools.map((p) => p.name) ?? []) }} />;
+  return (
+    <Choice label={label} name={name} options={{ "": fallback, ...optionsOf(data?.pools.map((p) => p.name) ?? []) }} />
+  );
 }
 
 /** DiskFields describes a new data disk. The names of its fields start with `at`. */
@@ -96,17 +128,39 @@ export const diskFrom = (form: Form, at = "") => ({
   encrypted: Boolean(form(`${at}encrypted`)),
 });
 
-export function SecurityGroups({ namespace, at = "", checked }: { namespace: string; at?: string; checked?: string[] }) {
+export function SecurityGroups({
+  namespace,
+  at = "",
+  checked,
+}: {
+  namespace: string;
+  at?: string;
+  checked?: string[];
+}) {
   return (
     <>
-      <Checks legend="Security groups" name={`${at}groups`} values={useNames("security_group", namespace)} checked={checked} empty="The namespace has no security groups." />
+      <Checks
+        legend="Security groups"
+        name={`${at}groups`}
+        values={useNames("security_group", namespace)}
+        checked={checked}
+        empty="The namespace has no security groups."
+      />
       <small>Without security groups, the VM accepts connections only from the same network.</small>
     </>
   );
 }
 
 /** NetworkFields describes a connection to one of `networks`, by default the first. The names of its fields start with `at`. */
-export const NetworkFields = ({ namespace, networks, at = "" }: { namespace: string; networks: string[]; at?: string }) => (
+export const NetworkFields = ({
+  namespace,
+  networks,
+  at = "",
+}: {
+  namespace: string;
+  networks: string[];
+  at?: string;
+}) => (
   <>
     <div className="tiles">
       <Choice label="Network" name={`${at}network`} required options={optionsOf(networks)} />
@@ -122,7 +176,8 @@ export const networkFrom = (form: Form, at = "") => ({
   security_groups: form.all(`${at}groups`),
 });
 
-type EditProps = VmProps & Omit<ActionProps, "run" | "need"> & { need?: ActionProps["need"]; change: (form: Form) => Edit | Promise<Edit> };
+type EditProps = VmProps &
+  Omit<ActionProps, "run" | "need"> & { need?: ActionProps["need"]; change: (form: Form) => Edit | Promise<Edit> };
 
 /** EditAction changes a VM's definition. If a dry run predicts a restart or a loss, the user must confirm it. */
 export function EditAction({ vm, change, need = ["submit", vm.namespace], ...action }: EditProps) {

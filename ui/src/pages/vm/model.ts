@@ -1,21 +1,24 @@
 // Operations on a VM by name, for the list and for the VM's page.
 import { api, result } from "../../api/client";
-import type { components } from "../../api/schema";
+import type { operations } from "../../api/schema";
 import type { Api } from "../../api/types";
 import { mib, plural } from "../../format";
 import { powerAlloc, type PowerAction } from "../alloc/Vm";
 
 export type VmInfo = Api<"VMInfo">;
-export type Edit = Omit<components["schemas"]["berth.v1.EditVMRequest"], "name" | "namespace">;
+export type Edit = NonNullable<operations["VMService_EditVM"]["requestBody"]>["content"]["application/json"];
 
 export interface VmProps {
   vm: VmInfo;
 }
 
-export const states = "running stopped creating waiting starting paused suspended migrating stopping failed deleting unknown".split(" ");
+export const states =
+  "running stopped creating waiting starting paused suspended migrating stopping failed deleting unknown".split(" ");
 
 export const describeSize = (size: { cpus: number; memory_mib: string; gpus: number }) =>
-  [plural(size.cpus, "vCPU"), mib(size.memory_mib), size.gpus > 0 && plural(size.gpus, "GPU")].filter(Boolean).join(", ");
+  [plural(size.cpus, "vCPU"), mib(size.memory_mib), size.gpus > 0 && plural(size.gpus, "GPU")]
+    .filter(Boolean)
+    .join(", ");
 
 export const sizeOf = (vm: VmInfo) => (vm.size ? `${vm.size} (${describeSize(vm)})` : describeSize(vm));
 
@@ -46,14 +49,17 @@ export async function setPower(vm: VmInfo, action: PowerAction, force: boolean) 
 
 /** undeletable returns why a VM cannot be deleted, or false. */
 export const undeletable = (vm: VmInfo) =>
-  vm.protected ? "The VM is protected" : vm.name !== vm.job && `The VM is one of several in job ${vm.job}. Scale or edit the job`;
+  vm.protected
+    ? "The VM is protected"
+    : vm.name !== vm.job && `The VM is one of several in job ${vm.job}. Scale or edit the job`;
 
 /** deleteVm deletes a VM's resource, or purges a job that has no other VM. */
 export async function deleteVm(vm: VmInfo) {
   const { name, namespace, job } = vm;
   const obstacle = undeletable(vm);
   if (obstacle) throw new Error(`${obstacle}.`);
-  if (vm.kind === "vm") await api.DELETE("/v1/resources/{kind}/{name}", { params: { path: { kind: "vm", name }, query: { namespace } } });
+  if (vm.kind === "vm")
+    await api.DELETE("/v1/resources/{kind}/{name}", { params: { path: { kind: "vm", name }, query: { namespace } } });
   else await api.DELETE("/v1/jobs/{job}", { params: { path: { job }, query: { namespace, purge: true } } });
 }
 

@@ -12,7 +12,8 @@ export const VmState = ({ vm }: VmProps) => (
   </span>
 );
 
-export const Host = ({ vm }: VmProps) => (useCan()("cluster-read") && vm.host ? <Link href={nodeUrl(vm.node_id)}>{vm.host}</Link> : vm.host);
+export const Host = ({ vm }: VmProps) =>
+  useCan()("cluster-read") && vm.host ? <Link href={nodeUrl(vm.node_id)}>{vm.host}</Link> : vm.host;
 
 export const BackupAge = ({ vm }: VmProps) => (
   <span title={vm.backup_error || time(vm.backup_time)}>
