@@ -1,12 +1,12 @@
-import { useState } from "react";
+import { useContext, useState } from "react";
 import { useQuery } from "../api/client";
-import { clusterCapabilities, useCan } from "../auth/session";
+import { CallerContext, clusterCapabilities, useCan } from "../auth/session";
 import { Choice, optionsOf } from "./Action";
 import { useNamespace } from "./lists";
 
 /**
  * useNamespaceChoice holds the namespace of a form, which is one in which the user has a capability. It prefers the
- * namespace of the page's filter, and then "default". It is empty while loading, and if no namespace is usable.
+ * namespace of the page's filter, and then "default". It is empty if no namespace is usable.
  */
 export function useNamespaceChoice(capability: string) {
   const [can, listed] = [useCan(), useNamespace()];
@@ -14,7 +14,10 @@ export function useNamespaceChoice(capability: string) {
   const query = useQuery("get", "/v1/namespaces", { params: { query: { page_size: 10_000 } } });
   const allowed = (name: string) =>
     clusterCapabilities.includes(capability) ? can(capability) : can(capability, name);
-  const usable = query.data?.namespaces.map((n) => n.name).filter(allowed) ?? [];
+  // Until the list has loaded, use the names that are known without it.
+  const rules = useContext(CallerContext)?.permissions?.namespaces ?? [];
+  const known = [listed, "default", ...rules.map((rule) => rule.name)].filter((name) => !name.endsWith("*"));
+  const usable = (query.data?.namespaces.map((n) => n.name) ?? [...new Set(known)]).filter(allowed);
   const namespace = [chosen, listed, "default"].find((name) => usable.includes(name)) ?? usable[0] ?? "";
   return { namespace, usable, choose, query };
 }
