@@ -2,7 +2,6 @@ package access
 
 import (
 	"context"
-	"net"
 	"time"
 
 	"github.com/berthd/berth/agent/internal/network/capture"
@@ -17,15 +16,12 @@ const (
 	maxCaptureTime = time.Hour
 )
 
-// Networks gives access to tenant networks.
+// Networks finds the host device of an allocation's port on a tenant network, or on its first one.
 type Networks interface {
-	// Device returns the host device of an allocation's port on a network, or on its first one.
 	Device(allocID, network string) (string, error)
-	// DialGuest connects to a TCP port of a VM.
-	DialGuest(ctx context.Context, allocID string, port uint16) (net.Conn, error)
 }
 
-// WithNetworks makes s serve packet captures and tunnels on tenant networks, and returns s.
+// WithNetworks makes s serve packet captures, and also tunnels to VMs if n is a GuestDialer. It returns s.
 func (s *Server) WithNetworks(n Networks) *Server {
 	s.networks, s.captures = n, map[string]int{}
 	return s

@@ -125,6 +125,11 @@ func (s *Server) tunnelTasks(start *berthv1.TunnelStart) (tasks []runningTask, e
 	return tasks, nil
 }
 
+// GuestDialer is an optional extension of Networks that connects to a TCP port of a VM.
+type GuestDialer interface {
+	DialGuest(ctx context.Context, allocID string, port uint16) (net.Conn, error)
+}
+
 // dial connects to a port of a task, and returns the workload's identity.
 func (s *Server) dial(ctx context.Context, d drivers.Driver, task *drivers.Task, port uint16) (conn net.Conn, identity string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
@@ -135,11 +140,12 @@ func (s *Server) dial(ctx context.Context, d drivers.Driver, task *drivers.Task,
 			return nil, "", err
 		}
 	}
+	guests, _ := s.networks.(GuestDialer)
 	switch dialer, ok := d.(drivers.Dialer); {
 	case task.Network.Namespace != "":
 		conn, err = dialInside(ctx, task.Network, port)
-	case len(task.Network.Taps) > 0 && s.networks != nil:
-		conn, err = s.networks.DialGuest(ctx, task.AllocID, port)
+	case len(task.Network.Taps) > 0 && guests != nil:
+		conn, err = guests.DialGuest(ctx, task.AllocID, port)
 	case ok:
 		conn, err = dialer.Dial(ctx, task, port)
 	default:

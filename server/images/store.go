@@ -112,10 +112,16 @@ func (s *Store) Keep(now time.Time, wanted func(digest string) bool) error {
 	return errs
 }
 
+// Quota limits the size of an Incoming.
+type Quota interface {
+	// Reserve is called with the size of a write. Its error fails the write.
+	Reserve(bytes int64) error
+}
+
 // Incoming is an image that is being written.
 type Incoming struct {
-	// Reserve, if set, is called with the size of each write. Its error fails the write.
-	Reserve func(bytes int64) error
+	// Quota, if set, must admit each write.
+	Quota Quota
 
 	store     *Store
 	file      *os.File
@@ -155,8 +161,8 @@ func (in *Incoming) checkFreeSpace() error {
 
 // Write appends to the image.
 func (in *Incoming) Write(p []byte) (int, error) {
-	if in.Reserve != nil {
-		if err := in.Reserve(int64(len(p))); err != nil {
+	if in.Quota != nil {
+		if err := in.Quota.Reserve(int64(len(p))); err != nil {
 			return 0, err
 		}
 	}

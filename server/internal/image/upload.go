@@ -108,11 +108,12 @@ func (u *Upload) Begin() (*images.Incoming, error) {
 	if err != nil {
 		return nil, err
 	}
-	in.Reserve, u.files = u.reserve, append(u.files, in)
+	in.Quota, u.files = u, append(u.files, in)
 	return in, nil
 }
 
-func (u *Upload) reserve(n int64) error {
+// Reserve implements images.Quota.
+func (u *Upload) Reserve(n int64) error {
 	if u.namespace == nil {
 		return nil
 	}
