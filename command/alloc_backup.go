@@ -17,7 +17,7 @@ import (
 
 func (a *app) allocBackups() *cobra.Command {
 	return a.Group("backup", "Manage backups of a VM's disks",
-		"Backups go to a backup_target resource. Without one, they go to a directory or web server in the node's agent.backups setting, and omit the VM's encrypted volumes. "+
+		"Backups go to a backup_target resource, or to a directory or web server in the node's agent.backups setting, where they omit encrypted volumes. "+
 			"If the VM no longer exists, select it with -machine and, outside a target, use -node to choose a node that can reach the destination.",
 		a.allocBackupCreate(&cli.Output{}), a.allocBackupList(&cli.Output{}), a.allocBackupVerify(&cli.Output{}), a.allocBackupRestore(&cli.Output{}))
 }
@@ -32,6 +32,7 @@ func (a *app) allocBackupCreate(o *cli.Output) *cobra.Command {
 				return err
 			}
 			req.AllocId = args[0]
+			a.warnOmittedVolumes(ctx, c, args[0], "backup", false)
 			f := a.newCopyTracker(o)
 			if err := f.follow(c.Backups.BackupAlloc(ctx, req)); err != nil {
 				return err
@@ -52,7 +53,7 @@ func (a *app) allocBackupCreate(o *cli.Output) *cobra.Command {
 			})
 		})
 	registerTask(cmd, &req.Task, "the only task")
-	cmd.Flags().StringVar(&req.Place, "place", "", "backup destination: a `directory or URL` listed in the node's agent.backups (default: a backup target, or else the first listed)")
+	cmd.Flags().StringVar(&req.Place, "place", "", "backup destination: a `directory or URL` listed in the node's agent.backups (default: the backup block's target, the first listed, or the target default)")
 	registerTarget(cmd, &req.Place)
 	cmd.Flags().BoolVar(&req.Full, "full", false, "make a full backup even if an incremental one is possible")
 	cmd.Flags().BoolVar(&req.Consistent, "consistent", false, "freeze the guest's file systems through the guest agent during the capture")
@@ -73,7 +74,7 @@ func backupBytes(b *berthv1.Backup) (bytes uint64) {
 // registerRef adds the flags that select a set of backups.
 func registerRef(cmd *cobra.Command, ref *berthv1.BackupRef) {
 	registerTask(cmd, &ref.Task, "the only task")
-	cmd.Flags().StringVar(&ref.Place, "place", "", "backup destination: a `directory or URL` listed in the node's agent.backups (default: a backup target, or else the first listed)")
+	cmd.Flags().StringVar(&ref.Place, "place", "", "backup destination: a `directory or URL` listed in the node's agent.backups (default: the backup block's target, the first listed, or the target default)")
 	registerTarget(cmd, &ref.Place)
 	cmd.Flags().StringVar(&ref.Node, "node", "", "`node` that can reach the destination (default: the allocation's node)")
 	cmd.Flags().StringVar(&ref.Machine, "machine", "", "VM that was backed up, as `namespace/job.group[0]/task` (default: the allocation's VM)")

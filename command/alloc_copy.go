@@ -91,6 +91,10 @@ func (a *app) allocExport() *cobra.Command {
 				return err
 			}
 			req.AllocId = args[0]
+			if req.GetDisk() == "" {
+				ova := req.GetFormat() == "ova" || req.GetFormat() == "" && strings.EqualFold(filepath.Ext(args[len(args)-1]), ".ova")
+				a.warnOmittedVolumes(ctx, c, args[0], "export", omitsVolumes(ctx, c, req, ova || image != ""))
+			}
 			switch {
 			case image != "" && (len(args) > 1 || req.GetFormat() != "" || req.GetDisk() != ""):
 				return problem.New(problem.Invalid, "-image", "the flag exports all disks to the cluster, not to a file").WithRemedy("omit FILE, -format and -disk")
@@ -110,7 +114,7 @@ func (a *app) allocExport() *cobra.Command {
 			return a.exportTo(ctx, c, req, args[1])
 		})
 	registerCopyFlags(cmd, req)
-	cmd.Flags().StringVar(&req.Disk, "disk", "", "`name` of the disk; optional if the VM has one writable disk")
+	cmd.Flags().StringVar(&req.Disk, "disk", "", "`name` of the disk; optional if the VM has one writable disk, or only one that is not a volume")
 	cmd.Flags().StringVar(&req.Format, "format", "", "file `format`: qcow2, raw or ova (default: from the file extension)")
 	cmd.Flags().StringVar(&image, "image", "", "create a cluster image with this `name`; additional disks become <name>-<disk>")
 	cmd.Flags().BoolVar(&private, "private", false, privateHelp)

@@ -103,6 +103,7 @@ func (a *app) allocSnapshotCreate() *cobra.Command {
 				return err
 			}
 			req.AllocId, req.Name = args[0], args[1]
+			a.warnOmittedVolumes(ctx, c, args[0], "snapshot", false)
 			snapshot, err := c.Allocs.SnapshotAlloc(ctx, req)
 			if err != nil {
 				return err

@@ -100,3 +100,34 @@ func (a *app) warnOmittedSnapshots(ctx context.Context, c *client.Client, req *b
 		a.Warn([]string{"the export omits the VM's snapshots (" + strings.Join(names, ", ") + "); export each with -snapshot, or create a backup"})
 	}
 }
+
+// warnOmittedVolumes names the volumes that a snapshot or copy of a VM does not include. Servers below feature
+// level 4 omit all of them. With preferOwn, so do later ones if the VM has disks of its own.
+func (a *app) warnOmittedVolumes(ctx context.Context, c *client.Client, id, operation string, preferOwn bool) {
+	const wholeVMLevel = 4
+	alloc, job, _ := allocAndJob(ctx, c, id) // the operation itself reports a missing allocation
+	g := job.GroupNamed(alloc.GetGroup())
+	if !hasVMVolumes(g) {
+		return
+	}
+	v, err := c.Status.GetVersion(ctx, &berthv1.GetVersionRequest{})
+	old := err == nil && v.GetFeatureLevel() < wholeVMLevel
+	for _, t := range g.GetTasks() {
+		for _, d := range t.VolumeDisks() {
+			if old || preferOwn && len(g.DiskNames(t.GetName())) > 0 {
+				a.Warn([]string{fmt.Sprintf("the %s does not include disk %q, which is volume %s", operation, d.Name, d.Volume)})
+			}
+		}
+	}
+}
+
+// omitsVolumes reports whether an export of a VM with disks of its own has only those.
+func omitsVolumes(ctx context.Context, c *client.Client, req *berthv1.ExportAllocRequest, allDisks bool) bool {
+	if !allDisks || req.GetSnapshot() == "" {
+		return !allDisks
+	}
+	r, _ := c.Allocs.ListAllocSnapshots(ctx, &berthv1.ListAllocSnapshotsRequest{AllocId: req.GetAllocId(), Task: req.GetTask()})
+	return slices.ContainsFunc(r.GetSnapshots(), func(s *berthv1.AllocSnapshot) bool {
+		return s.GetName() == req.GetSnapshot() && len(s.GetVolumes()) == 0
+	})
+}

@@ -77,13 +77,8 @@ type CopyRequest struct {
 	// ReadOnly, Detached, Snapshots and State add the task's read-only disks, detached disks,
 	// snapshots, and identity and firmware state. Snapshots needs State.
 	ReadOnly, Detached, Snapshots, State bool
-	// Volumes adds the disks that are volumes, except those named in OmitVolumes. The plugin protocol
-	// carries neither these nor VolumeSnapshots.
-	Volumes     bool
-	OmitVolumes []string
-	// VolumeSnapshots has the volumes' parts of Snapshot, by disk. Each calls read with a file or device
-	// whose first size bytes are the content.
-	VolumeSnapshots map[string]func(read func(path string, size int64) error) error
+	// Volumes, unless nil, adds the disks that are volumes. The plugin protocol does not carry it.
+	Volumes *CopyVolumes
 	// Snapshot selects a snapshot to copy; empty means the current contents.
 	Snapshot string
 	// Consistent makes the guest agent freeze the file systems while the copy starts.
@@ -94,6 +89,17 @@ type CopyRequest struct {
 	// Since is the Mark of an earlier copy, and requests an incremental copy. If any disk lacks
 	// the checkpoint, the copy is full and Copy.Reason explains why.
 	Since string
+}
+
+// CopyVolumes selects the volumes in a copy.
+type CopyVolumes struct {
+	// Omit names the disks to leave out.
+	Omit []string
+	// PreferOwn omits all volumes if the task has disks of its own.
+	PreferOwn bool
+	// Snapshots has the volumes' parts of CopyRequest.Snapshot, by disk. Each calls read with a file or device
+	// whose first size bytes are the content.
+	Snapshots map[string]func(read func(path string, size int64) error) error
 }
 
 // Copy describes a finished copy.

@@ -141,9 +141,15 @@ func (s *Server) export(ctx context.Context, req *berthv1.ExportAllocRequest, or
 			snapshots[disk] = s.pools.SnapshotReader(ctx, source)
 		}
 	}
+	// The default disk of an export is one of the VM's own, and so are the disks of a snapshot without volumes.
+	preferOwn := !whole && !capture || req.GetSnapshot() != "" && len(snapshots) == 0
+	volumes := &drivers.CopyVolumes{PreferOwn: preferOwn && req.GetDisk() == "", Snapshots: snapshots}
+	if capture && req.GetSkipVolumes() {
+		volumes = nil
+	}
 	result, err := c.Copy(ctx, task.ID, &drivers.CopyRequest{
 		Dir: dir, Format: req.GetFormat(), Disk: req.GetDisk(), Snapshot: req.GetSnapshot(), Consistent: req.GetConsistent(),
-		ReadOnly: whole || capture, Detached: whole || capture && req.GetDetached(), State: whole, Volumes: !capture || !req.GetSkipVolumes(), VolumeSnapshots: snapshots,
+		ReadOnly: whole || capture, Detached: whole || capture && req.GetDetached(), State: whole, Volumes: volumes,
 	}, func(done, total uint64) { progress("copying the disks", done, total) })
 	if err != nil {
 		return err

@@ -118,15 +118,18 @@ func (k *Keeper) copyFiles(ctx context.Context, b *berthv1.Backup, o *berthv1.Ba
 	if k.target != nil {
 		b.Parent, b.Reason, mark = "", "only new data is uploaded", ""
 	}
-	var encrypted []string // the files would reveal their content
+	volumes := &drivers.CopyVolumes{}
 	for _, v := range o.GetVolumes() {
-		if v.GetSettings().GetEncrypted() {
-			encrypted = append(encrypted, v.GetName())
+		if v.GetSettings().GetEncrypted() { // the files would reveal the content
+			volumes.Omit = append(volumes.Omit, v.GetName())
 		}
+	}
+	if len(o.GetVolumes()) == 0 {
+		volumes = nil
 	}
 	copied, err := copier.Copy(ctx, t.ID, &drivers.CopyRequest{
 		Dir: dir, Consistent: b.GetConsistent(), Mark: mark, Since: b.GetParent(),
-		ReadOnly: true, Detached: true, State: true, Snapshots: !o.GetRequest().GetSkipSnapshots(), Volumes: len(o.GetVolumes()) > 0, OmitVolumes: encrypted,
+		ReadOnly: true, Detached: true, State: true, Snapshots: !o.GetRequest().GetSkipSnapshots(), Volumes: volumes,
 	}, func(done, total uint64) { progress("copying the disks", done, total) })
 	if err != nil {
 		return err

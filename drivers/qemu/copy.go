@@ -100,7 +100,7 @@ func (t *task) copyDisks(ctx context.Context, mon *qmp.Monitor, disks []copyDisk
 	var e *snapshot.Entry
 	switch {
 	case req.Snapshot != "":
-		if _, e, err = t.committedSnapshot(req.Snapshot); err == nil || problem.Is(err, problem.NotFound) && len(req.VolumeSnapshots) > 0 {
+		if _, e, err = t.committedSnapshot(req.Snapshot); err == nil || problem.Is(err, problem.NotFound) && req.Volumes != nil && len(req.Volumes.Snapshots) > 0 {
 			result, err = t.copySnapshot(ctx, mon, live, e, c, progress)
 		}
 	case len(live) > 0:
@@ -191,9 +191,9 @@ func (t *task) copySnapshot(ctx context.Context, mon *qmp.Monitor, disks []copyD
 func copyFromSnapshot(ctx context.Context, d copyDisk, e *snapshot.Entry, req *drivers.CopyRequest, format string) (drivers.DiskFile, error) {
 	f := drivers.DiskFile{Disk: d.name, File: d.file(format), Size: d.size}
 	to := filepath.Join(req.Dir, f.File)
-	if open := req.VolumeSnapshots[d.name]; open != nil && d.volume != nil {
+	if d.volume != nil && req.Volumes.Snapshots[d.name] != nil {
 		sizes := make(chan int64, 1) // the function may outlive a cancelled call
-		err := open(func(path string, size int64) error {
+		err := req.Volumes.Snapshots[d.name](func(path string, size int64) error {
 			sizes <- size
 			return image.FromRaw(ctx, path, size, format, to)
 		})

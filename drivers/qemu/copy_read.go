@@ -108,7 +108,7 @@ func (d *Driver) ReadDisks(ctx context.Context, id string, req *drivers.ReadRequ
 
 func (r *diskRead) begin(ctx context.Context) (*drivers.Instant, error) {
 	whole, instant := r.req.Volume == "", &drivers.Instant{}
-	selection := &drivers.CopyRequest{Dir: r.req.Dir, ReadOnly: whole, Detached: whole, Volumes: true, Snapshots: r.req.Snapshots}
+	selection := &drivers.CopyRequest{Dir: r.req.Dir, ReadOnly: whole, Detached: whole, Volumes: &drivers.CopyVolumes{}, Snapshots: r.req.Snapshots}
 	disks, err := r.t.disksToCopy(ctx, r.mon, selection)
 	if err != nil {
 		return nil, err

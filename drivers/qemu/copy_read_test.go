@@ -125,9 +125,9 @@ func TestCopyVolumeSnapshot(t *testing.T) {
 	f.start(task)
 	f.run("qemu-io", "-f", "raw", "-c", "write -P 1 512k 64k", saved.ID)
 	dir := t.TempDir()
-	copied := f.copy(task, dir, drivers.CopyRequest{Snapshot: "s", Volumes: true, VolumeSnapshots: map[string]func(func(string, int64) error) error{
+	copied := f.copy(task, dir, drivers.CopyRequest{Snapshot: "s", Volumes: &drivers.CopyVolumes{PreferOwn: true, Snapshots: map[string]func(func(string, int64) error) error{
 		"data": func(read func(string, int64) error) error { return read(saved.ID, 2<<20) },
-	}})
+	}}})
 	if len(copied.Files) != 1 || copied.Files[0].Size != 2<<20 {
 		t.Errorf("the copy has the files %v", copied.Files)
 	}

@@ -101,12 +101,12 @@ func (t *task) disksToCopy(ctx context.Context, mon *qmp.Monitor, req *drivers.C
 	if err != nil {
 		return nil, err
 	}
-	if req.Volumes {
+	if req.Volumes != nil && (!req.Volumes.PreferOwn || len(r.Machine.Disks()) == 0) {
 		volumes, err := liveVolumes(ctx, mon, r.Machine)
 		if err != nil {
 			return nil, err
 		}
-		volumes = slices.DeleteFunc(volumes, func(d copyDisk) bool { return slices.Contains(req.OmitVolumes, d.name) })
+		volumes = slices.DeleteFunc(volumes, func(d copyDisk) bool { return slices.Contains(req.Volumes.Omit, d.name) })
 		all := req.ReadOnly || req.Disk != "" || len(disks) == 0 && !slices.ContainsFunc(volumes, func(d copyDisk) bool { return !d.readOnly })
 		disks = append(disks, slices.DeleteFunc(volumes, func(d copyDisk) bool { return d.readOnly && !all })...)
 	}

@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -57,7 +56,7 @@ func addStateVolumes(_ context.Context, s *feature.Submission) error {
 
 func hasState(t *berthv1.Task) bool {
 	config := t.GetConfig().GetFields()
-	return config["tpm"].GetBoolValue() || cmp.Or(config["firmware"].GetStringValue(), "bios") != "bios"
+	return config["tpm"].GetBoolValue() || slices.Contains([]string{"uefi", "secure-boot"}, config["firmware"].GetStringValue())
 }
 
 // newStateVolume returns the block for a state volume next to a VM's root disk, or nil if there can be none.

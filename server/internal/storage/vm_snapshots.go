@@ -120,18 +120,27 @@ func (a *Service) SnapshotVM(ctx context.Context, q *berthv1.SnapshotAllocReques
 	if err != nil {
 		return nil, err
 	}
-	if len(vm.Volumes) == 0 || !a.includesVolumes(vm) && len(vm.OwnDisks()) > 0 { // the warnings name the omitted volumes
-		q = proto.CloneOf(q)
-		frame, err := a.request(ctx, &q.AllocId, &q.Task, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Snapshot{Snapshot: q}})
-		if err != nil {
-			return nil, err
+	if len(vm.Volumes) > 0 {
+		s, err := a.snapshotWhole(ctx, vm, task, q)
+		if !problem.Is(err, problem.Unsupported) || len(vm.OwnDisks()) == 0 || q.GetMemory() {
+			return s, err
 		}
-		own, err := rpc.CheckResponse(frame.GetSnapshot())
-		if err != nil {
-			return nil, err
-		}
-		return vm.Describe(nil, own), nil
+		// The agent is too old, or a pool has no snapshots. The warnings name the omitted volumes.
 	}
+	q = proto.CloneOf(q)
+	frame, err := a.request(ctx, &q.AllocId, &q.Task, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Snapshot{Snapshot: q}})
+	if err != nil {
+		return nil, err
+	}
+	own, err := rpc.CheckResponse(frame.GetSnapshot())
+	if err != nil {
+		return nil, err
+	}
+	return vm.Describe(nil, own), nil
+}
+
+// snapshotWhole takes a snapshot of a VM's volumes and own disks.
+func (a *Service) snapshotWhole(ctx context.Context, vm *volumerules.VM, task string, q *berthv1.SnapshotAllocRequest) (*berthv1.AllocSnapshot, error) {
 	if q.GetMemory() {
 		return nil, problem.New(problem.Unsupported, "memory", "a snapshot with memory cannot include volume %q", vm.Volumes[0].GetName()).
 			WithRemedy("take the snapshot without memory")
@@ -165,7 +174,7 @@ func (a *Service) SnapshotForClone(ctx context.Context, vm *volumerules.VM, cons
 	}
 	name, unreserve := a.Volumes.ReserveTemporary()
 	id, task := vm.Alloc.GetId(), vm.Task.GetName()
-	s, err := a.SnapshotVM(ctx, &berthv1.SnapshotAllocRequest{AllocId: id, Task: task, Name: name, Description: "temporary, for a clone", Consistent: consistent})
+	s, err := a.snapshotWhole(ctx, vm, task, &berthv1.SnapshotAllocRequest{AllocId: id, Task: task, Name: name, Description: "temporary, for a clone", Consistent: consistent})
 	if err != nil {
 		unreserve()
 		return "", nil, err

@@ -26,37 +26,40 @@ func placeOf(place string, group *berthv1.Group) string {
 	return place
 }
 
-// defaultPlace returns the default target as a place, or "" if a VM's namespace or node cannot use it.
-func (s backupService) defaultPlace(vm string, node *berthv1.Node) string {
+// defaultPlaces returns the places to try, in order, for a VM whose request and group name none. "" is the node's
+// first location. The default target precedes it only for a VM that has nothing but volumes. group may be nil.
+func (s backupService) defaultPlaces(vm string, node *berthv1.Node, group *berthv1.Group, task string) []string {
 	namespace, _, _ := strings.Cut(vm, "/")
 	target, _, _ := s.a.volumes.Target(s.a.Store.View(), namespace, defaultTarget) // the order reports missing credentials
-	if target == nil || vm == "" || node.AgentFeatureLevel() < targetLevel {
-		return ""
+	switch place := berthv1.TargetPlacePrefix + defaultTarget; {
+	case target == nil || vm == "" || node.AgentFeatureLevel() < targetLevel:
+		return []string{""}
+	case len(group.TaskNamed(task).VolumeDisks()) > 0 && len(group.DiskNames(task)) == 0:
+		return []string{place, ""}
+	default:
+		return []string{"", place}
 	}
-	return berthv1.TargetPlacePrefix + defaultTarget
 }
 
-// findPlace sets the place of a reference without one to the default target, unless that lacks the backup and
-// the node has a location of its own, where the VM's earlier backups may be.
-func (s backupService) findPlace(ctx context.Context, ref *berthv1.BackupRef, node *berthv1.Node) error {
-	place := s.defaultPlace(ref.GetMachine(), node)
-	if ref.GetPlace() != "" || place == "" {
-		return nil
+// findPlace returns the first default place that has the backup, or else the first that the node can use.
+func (s backupService) findPlace(ctx context.Context, ref *berthv1.BackupRef, node *berthv1.Node, group *berthv1.Group) string {
+	places := s.defaultPlaces(ref.GetMachine(), node, group, ref.GetTask())
+	if len(places) == 1 {
+		return places[0]
 	}
-	q := proto.CloneOf(ref)
-	q.Place, q.Selected = place, false
-	listed, err := s.list(ctx, q, node)
-	if problem.Is(err, problem.Unsupported) { // the node has no restic
-		return nil
-	} else if err != nil {
-		return err
+	var usable []string
+	for _, place := range places {
+		q := proto.CloneOf(ref)
+		q.Place, q.Selected = place, false
+		listed, err := s.list(ctx, q, node)
+		found := slices.ContainsFunc(listed.GetBackups(), func(b *berthv1.Backup) bool { return ref.GetId() == "" || ref.GetId() == b.GetId() })
+		switch {
+		case problem.Is(err, problem.Unsupported): // the node has no location, or no restic
+		case found, err != nil && len(usable) == 0: // the request itself reports the error
+			return place
+		default:
+			usable = append(usable, place)
+		}
 	}
-	found := slices.ContainsFunc(listed.GetBackups(), func(b *berthv1.Backup) bool { return ref.GetId() == "" || ref.GetId() == b.GetId() })
-	if q.Place = ""; !found {
-		_, err = s.list(ctx, q, node) // the request itself reports other errors
-	}
-	if found || problem.Is(err, problem.Unsupported) {
-		ref.Place = place
-	}
-	return nil
+	return append(usable, "")[0]
 }

@@ -105,14 +105,17 @@ func (s backupService) backUp(ctx context.Context, q *berthv1.BackupAllocRequest
 	if q.Place = placeOf(q.GetPlace(), group); q.GetPlace() == placeOf("", group) {
 		q.Keep, o.Policy = cmp.Or(q.GetKeep(), group.GetBackup().GetKeep()), group.GetBackup()
 	}
-	requested := q.GetPlace()
-	q.Place = cmp.Or(requested, s.defaultPlace(o.GetMachine(), node))
+	places := []string{q.GetPlace()}
+	if q.GetPlace() == "" {
+		places = s.defaultPlaces(o.GetMachine(), node, group, q.GetTask())
+	}
+	q.Place = places[0]
 	if o.Volumes, err = volumesOf(view, alloc, job.GroupNamed(alloc.GetGroup()), q.GetTask()); err != nil {
 		return err
 	}
 	created, err := s.orderBackup(ctx, alloc, o, onFrame)
-	if problem.Is(err, problem.Unsupported) && q.GetPlace() != requested { // the node has no restic, but may have a destination
-		q.Place = requested
+	if problem.Is(err, problem.Unsupported) && len(places) > 1 { // the node has no location, or no restic
+		q.Place = places[1]
 		if b, fallback := s.orderBackup(ctx, alloc, o, onFrame); !problem.Is(fallback, problem.Unsupported) {
 			created, err = b, fallback
 		}
@@ -161,12 +164,14 @@ func backupVMName(alloc *berthv1.Alloc, task string) string {
 // resolveRef returns the node to ask for backups, and fills in the VM's name and the place.
 func (s backupService) resolveRef(ctx context.Context, q *berthv1.BackupRef) (_ *berthv1.BackupRef, node *berthv1.Node, err error) {
 	q = proto.CloneOf(q)
+	var group *berthv1.Group
 	if q.GetAllocId() != "" {
 		var alloc *berthv1.Alloc
 		if alloc, _, node, err = s.a.LocateTask(ctx, q.GetAllocId(), &q.Task); err != nil {
 			return nil, nil, err
 		}
-		q.AllocId, q.Machine, q.Place = alloc.GetId(), cmp.Or(q.GetMachine(), backupVMName(alloc, q.GetTask())), placeOf(q.GetPlace(), s.groupOf(alloc))
+		group = s.groupOf(alloc)
+		q.AllocId, q.Machine, q.Place = alloc.GetId(), cmp.Or(q.GetMachine(), backupVMName(alloc, q.GetTask())), placeOf(q.GetPlace(), group)
 	}
 	switch target, atTarget := strings.CutPrefix(cmp.Or(q.GetPlace(), berthv1.TargetPlacePrefix+defaultTarget), berthv1.TargetPlacePrefix); {
 	case q.GetNode() != "":
@@ -183,7 +188,10 @@ func (s backupService) resolveRef(ctx context.Context, q *berthv1.BackupRef) (_ 
 	if err != nil {
 		return nil, nil, err
 	}
-	return q, node, s.findPlace(ctx, q, node)
+	if q.GetPlace() == "" {
+		q.Place = s.findPlace(ctx, q, node, group)
+	}
+	return q, node, nil
 }
 
 func (s backupService) request(ctx context.Context, node *berthv1.Node, order *berthv1.StreamOrder, onFrame func(*berthv1.StreamFrame) error) error {
