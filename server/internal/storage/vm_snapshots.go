@@ -122,10 +122,11 @@ func (a *Service) SnapshotVM(ctx context.Context, q *berthv1.SnapshotAllocReques
 	}
 	if len(vm.Volumes) > 0 {
 		s, err := a.snapshotWhole(ctx, vm, task, q)
-		if !problem.Is(err, problem.Unsupported) || len(vm.OwnDisks()) == 0 || q.GetMemory() {
+		impossible := problem.Is(err, problem.Unsupported) || !berthv1.ValidVolumeName(q.GetName())
+		if !impossible || len(vm.OwnDisks()) == 0 || q.GetMemory() {
 			return s, err
 		}
-		// The agent is too old, or a pool has no snapshots. The warnings name the omitted volumes.
+		// The agent is too old, a pool has no snapshots, or only own disks allow the name. The warnings name the omitted volumes.
 	}
 	q = proto.CloneOf(q)
 	frame, err := a.request(ctx, &q.AllocId, &q.Task, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Snapshot{Snapshot: q}})
