@@ -245,7 +245,8 @@ func (x resolver) disks() error {
 	return x.removedDisks()
 }
 
-// impliedDisks adds the other disks of a template, or of the OVA that the image came from.
+// impliedDisks adds the other disks of a template, or of the OVA that the image came from. Those without a
+// block are encrypted if the root disk is.
 func (x resolver) impliedDisks() error {
 	var extra []*berthv1.ImageDisk
 	if x.isNew() && x.spec.GetImage() != "" {
@@ -260,6 +261,11 @@ func (x resolver) impliedDisks() error {
 		d := cmp.Or(proto.CloneOf(x.spec.Disk(e.GetName())), &berthv1.VMDisk{Name: e.GetName()})
 		if d.SizeMib == 0 {
 			d.SizeMib = toMiB(e.GetVirtualSize())
+		}
+		if previous := x.old.resolved.Disk(e.GetName()); previous != nil {
+			d.Encrypted = d.GetEncrypted() || previous.GetVolume().GetEncrypted()
+		} else if x.spec.Disk(e.GetName()) == nil {
+			d.Encrypted = x.spec.Disk(resource.RootDisk).GetEncrypted()
 		}
 		if err := x.disk(d, e.GetImage(), true); err != nil {
 			return err
@@ -281,6 +287,9 @@ func (x resolver) disk(d *berthv1.VMDisk, image string, implied bool) (err error
 			image = ""
 		}
 		volume, err = changedVolume(previous.GetVolume(), d, x.old.spec.Disk(d.GetName()), image)
+	} else if kept := x.volume(x.View, d.GetName()); kept != nil { // the controller would take it for the new disk
+		x.Warn("the removed disk %s is not in the recycle bin yet, so it returns with its data", d.GetName())
+		volume, err = changedVolume(kept.GetSpec(), d, nil, image)
 	} else {
 		volume, err = x.newVolume(d, image)
 	}

@@ -71,6 +71,18 @@ func (d definition) volume(view *state.View, disk string) *berthv1.Volume {
 	return nil
 }
 
+// recycled returns the volume in the recycle bin that a disk of a recovered VM takes, or nil.
+func (d definition) recycled(view *state.View, disk *berthv1.VMOwnedDisk) *berthv1.Volume {
+	if disk.GetRecycledId() == "" {
+		return nil
+	}
+	v := volumerules.Stored(view, &berthv1.Volume{Namespace: d.r.GetNamespace(), Name: d.volumeName(disk.GetName()), State: &berthv1.VolumeState{Id: disk.GetRecycledId()}})
+	if !volumerules.Deleted(v) || v.GetStatus() != berthv1.Volume_ready {
+		return nil
+	}
+	return v
+}
+
 // ownedVolumes returns the volumes that the VM owns, including those of removed disks.
 func (d definition) ownedVolumes(view *state.View) []*berthv1.Volume {
 	return slices.DeleteFunc(slices.Collect(view.VolumesWithPrefix(d.r.GetNamespace(), d.volumeName(""))), func(v *berthv1.Volume) bool {
@@ -107,8 +119,7 @@ func (d definition) planVolumes(s *withVolumes) (missing []*berthv1.Volume, _ er
 			return nil, problem.New(problem.Conflict, "disks", "volume %s of disk %s no longer exists", name, disk.GetName()).
 				WithRemedy("remove the disk, or attach a restored volume in its place")
 		case disk.GetRecycledId() != "":
-			stored = volumerules.Stored(s, &berthv1.Volume{Namespace: d.r.GetNamespace(), Name: name, State: &berthv1.VolumeState{Id: disk.GetRecycledId()}})
-			if !volumerules.Deleted(stored) || stored.GetStatus() != berthv1.Volume_ready {
+			if stored = d.recycled(s.View, disk); stored == nil {
 				return nil, problem.New(problem.Conflict, "disks", "volume %s is no longer in the recycle bin", name).WithRemedy("restore the other volumes separately, or restore a backup")
 			}
 			next = proto.CloneOf(stored)
@@ -215,20 +226,21 @@ func (s *service) putVolume(ctx context.Context, v *berthv1.Volume) error {
 	})
 }
 
-// keepDefinition stores a deleted VM's definition with its first volume, if it still has all of its volumes.
+// keepDefinition stores a deleted VM's definition with its first volume. It omits the other disks that have no data.
 func (s *service) keepDefinition(ctx context.Context, d definition) error {
 	view, r, resolved := s.Store.View(), proto.CloneOf(d.r), proto.CloneOf(d.resolved)
-	var first *berthv1.Volume
-	for _, disk := range resolved.GetDisks() {
-		v := d.volume(view, disk.GetName())
-		if v == nil || v.GetStatus() != berthv1.Volume_ready {
-			return nil
-		}
-		first, disk.RecycledId = cmp.Or(first, v), v.GetState().GetId()
-	}
-	if first == nil || first.GetState().GetDeletedVm() != nil {
+	if len(resolved.GetDisks()) == 0 {
 		return nil
 	}
+	first := d.volume(view, resolved.GetDisks()[0].GetName())
+	if first == nil || first.GetStatus() != berthv1.Volume_ready || first.GetState().GetDeletedVm() != nil {
+		return nil
+	}
+	resolved.Disks = slices.DeleteFunc(resolved.Disks, func(disk *berthv1.VMOwnedDisk) bool {
+		v := cmp.Or(d.volume(view, disk.GetName()), d.recycled(view, disk)) // an interrupted recovery leaves some in the bin
+		disk.RecycledId = v.GetState().GetId()
+		return v == nil || v.GetStatus() != berthv1.Volume_ready
+	})
 	r.Status, r.Resolved, first = nil, resource.Encode(resolved), proto.CloneOf(first)
 	encoded, err := proto.Marshal(r)
 	if err != nil {
@@ -255,14 +267,16 @@ func (s *service) changeVolumes(ctx context.Context, d definition) (first error)
 		if v == nil || v.GetStatus() == berthv1.Volume_creating {
 			continue
 		}
-		spec := changedSpec(v, disk)
-		if spec != nil && (spec.GetPool() == v.GetSpec().GetPool() || s.mayMove(move{v.GetState().GetId(), spec.GetPool()})) {
+		spec, attempt, revision := changedSpec(v, disk), move{v.GetState().GetId(), disk.GetVolume().GetPool()}, v.GetModifyRevision()
+		if spec != nil && (spec.GetPool() == v.GetSpec().GetPool() || s.mayMove(attempt)) {
 			brief, cancel := context.WithTimeout(ctx, changeWait)
 			err := s.ChangeVolume(brief, v, spec, false)
 			if cancel(); !problem.Is(err, problem.Timeout) {
 				first = cmp.Or(first, aboutDisk(disk.GetName(), err))
 			}
-			v = d.volume(s.Store.View(), disk.GetName())
+			if v = d.volume(s.Store.View(), disk.GetName()); v.GetModifyRevision() == revision { // no move has begun
+				s.moves.Delete(attempt)
+			}
 		}
 		if x := v.GetState(); x.GetPool() != disk.GetVolume().GetPool() {
 			first = cmp.Or(first, waitingFor("moving", v.GetName(), v))
@@ -277,9 +291,14 @@ func (s *service) changeVolumes(ctx context.Context, d definition) (first error)
 // removed disks, or all if the VM is being deleted.
 func (s *service) recycleVolumes(ctx context.Context, d definition) (first error) {
 	view, deleting := s.Store.View(), d.r.GetDeleteTime() != nil
+	// A revert takes a volume from the bin, and writes the spec that needs it before its operation ends. Both checks
+	// below use one view, so at least one of them keeps that volume.
+	if view.Resource(d.r.Ref()).GetSpecRevision() != d.r.GetSpecRevision() {
+		return nil
+	}
 	for _, v := range d.ownedVolumes(view) {
 		needed := slices.ContainsFunc(d.resolved.GetDisks(), func(disk *berthv1.VMOwnedDisk) bool { return d.volumeName(disk.GetName()) == v.GetName() })
-		if !deleting && (needed || claims(d.storedJob(view), v.GetName())) {
+		if !deleting && (needed || claims(d.storedJob(view), v.GetName()) || v.GetState().GetOperation().GetVm() != nil) {
 			continue
 		}
 		if err := s.RecycleVolume(ctx, v, deleting); err != nil && first == nil {
