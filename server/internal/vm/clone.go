@@ -117,7 +117,7 @@ func cloneOrigin(view *state.View, r *berthv1.Resource, vm *volumerules.VM, snap
 		}
 		s = all[at].GetVm()
 		parts, ownDisks, suffix = s.GetVolumes(), s.GetOwnDisks(), "@"+snapshot
-		o.revertTo(s)
+		o.revertTo(view, s)
 	}
 	for _, part := range parts {
 		v := volumerules.VolumeOfPart(view, a.GetNamespace(), part)
@@ -140,7 +140,7 @@ func cloneOrigin(view *state.View, r *berthv1.Resource, vm *volumerules.VM, snap
 }
 
 // revertTo replaces the definition with that of a snapshot, if the snapshot has it.
-func (o *origin) revertTo(s *berthv1.VMSnapshot) {
+func (o *origin) revertTo(view *state.View, s *berthv1.VMSnapshot) {
 	if g := volumerules.Definition(s); g.TaskNamed(s.GetTask()) != nil {
 		o.job.Groups, o.group, o.task = []*berthv1.Group{g}, g.GetName(), s.GetTask()
 	}
@@ -149,15 +149,18 @@ func (o *origin) revertTo(s *berthv1.VMSnapshot) {
 		return
 	}
 	d := load(o.resource)
-	spec, now := proto.CloneOf(d.spec), d.hardware()
-	if now.GetCpus() != then.GetCpus() || now.GetMemoryMib() != then.GetMemoryMib() || now.GetGpus() != then.GetGpus() {
-		spec.Cpus, spec.MemoryMib, spec.Gpus, spec.GpuModel = then.GetCpus(), then.GetMemoryMib(), then.GetGpus(), then.GetGpuModel()
-	}
+	spec := proto.CloneOf(d.spec)
 	spec.MaxCpus, spec.MaxMemoryMib = then.GetMaxCpus(), then.GetMaxMemoryMib()
 	spec.Os, spec.Firmware, spec.Tpm, spec.Boot, spec.Disks = then.GetOs(), then.GetFirmware(), then.GetTpm(), then.GetBoot(), then.GetDisks()
-	reverter{definition: d, then: then, next: spec, after: &volumerules.VM{Reverted: &volumerules.Reverted{}}}.revertNetworks()
+	x := reverter{definition: d, view: view, then: then, next: spec, after: &volumerules.VM{Reverted: &volumerules.Reverted{}}}
+	x.revertSize()
+	x.revertNetworks()
+	resolved := proto.CloneOf(d.resolved)
+	if name := spec.GetSize(); name != d.spec.GetSize() {
+		resolved.SizeName, resolved.Size = name, sizeNamed(view, name)
+	}
 	o.resource = proto.CloneOf(o.resource)
-	o.resource.Spec = resource.Encode(spec)
+	o.resource.Spec, o.resource.Resolved = resource.Encode(spec), resource.Encode(resolved)
 }
 
 func (s *service) RestoreVM(q *berthv1.RestoreVMRequest, stream copyFrames) (err error) {

@@ -57,6 +57,27 @@ func TestSeed(t *testing.T) {
 	}
 }
 
+func TestCloneHasTheSnapshotsSize(t *testing.T) {
+	sized := func(name string, memoryMiB uint64) *berthv1.Resource {
+		return &berthv1.Resource{
+			Kind: "vm", Name: "db", Spec: resource.Encode(&berthv1.VM{Size: name, MemoryMib: memoryMiB}),
+			Resolved: resource.Encode(&berthv1.VMResolved{SizeName: name, Size: resource.BuiltinVMSizes[name]}),
+		}
+	}
+	then := load(sized("tiny", 256))
+	settings, err := proto.Marshal(then.hardware())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, now := range []*berthv1.Resource{sized("tiny", 320), sized("medium", 0)} {
+		o := &origin{resource: now}
+		o.revertTo(state.New().View(), &berthv1.VMSnapshot{Settings: settings})
+		if got := load(o.resource).resources(); !proto.Equal(got, then.resources()) {
+			t.Errorf("the clone of %v has %v, want %v", load(now).spec, got, then.resources())
+		}
+	}
+}
+
 func TestJobOfCopy(t *testing.T) {
 	config := &berthv1.QemuConfig{Image: "gone", Disks: []*berthv1.QemuDisk{{Name: "data", Volume: "data"}, {Name: "tools", Volume: "tools", ReadOnly: true}}}
 	o := &origin{group: "g", task: "t", volumes: clonesOf("root", "data", ""), job: &berthv1.Job{Name: "db", Groups: []*berthv1.Group{{
