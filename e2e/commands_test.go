@@ -213,7 +213,7 @@ func program(name string) string {
 // environment returns the script's variables that programs need.
 func environment(ts *testscript.TestScript) []string {
 	var env []string
-	for _, name := range []string{"PATH", "HOME", "TMPDIR", "NO_COLOR", "TZ", "GOGC", "BERTH_ADDR", "BERTH_NAMESPACE", "BERTH_LOGIN_FILE"} {
+	for _, name := range []string{"PATH", "HOME", "TMPDIR", "NO_COLOR", "TZ", "GOGC", "XDG_STATE_HOME", "BERTH_ADDR", "BERTH_NAMESPACE", "BERTH_LOGIN_FILE", "BERTH_TOKEN"} {
 		env = append(env, name+"="+ts.Getenv(name))
 	}
 	return env
