@@ -168,16 +168,19 @@ func (x *reader) stateOf(job *berthv1.Job, a *berthv1.Alloc, t *berthv1.TaskStat
 		return berthv1.VMStopped, "the guest has finished"
 	}
 	health := x.Core.JobHealth(x.view, job)
+	if job.OwnedByVM() && health.GetState() == berthv1.JobStarting {
+		return berthv1.VMWaiting, "looking for a host"
+	}
 	if health.GetReasonMention() != nil { // the reason may name a job of another namespace
 		return berthv1.VMWaiting, health.GetReasonMention().GetAnonymous()
 	}
 	return berthv1.VMWaiting, health.GetReason()
 }
 
-// failureOf returns the message of a task's last event that is not part of its retries.
+// failureOf returns the message of a task's last event that is not part of its arrival or its retries.
 func failureOf(t *berthv1.TaskState) string {
 	for _, e := range slices.Backward(t.GetEvents()) {
-		if !strings.Contains(e.GetType(), "restarting") {
+		if e.GetType() != "received" && !strings.Contains(e.GetType(), "restarting") {
 			return e.GetMessage()
 		}
 	}

@@ -151,6 +151,9 @@ func (t *tally) unplaced() (_ string, mention *berthv1.Mention) {
 			continue
 		}
 		text := fmt.Sprintf("cannot place %d of %s", g.GetWanted()-g.GetPlaced(), g.GetGroup())
+		if t.Job.OwnedByVM() {
+			text = "no host can take the VM"
+		}
 		switch failed := x.GetFailed(); {
 		case len(failed) > 0 && failed[0].GetCheck() == "predecessor":
 			continue // an ordinary step of an update
