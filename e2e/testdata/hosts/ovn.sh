@@ -228,7 +228,12 @@ berth var put vpn/key key='a key for the test' || fail 'storing the key'
 	printf 'vpn "%s" {\n router = "%s"\n external_network = "public"\n address = "%s"\n remote_address = "%s"\n remote_subnets = [%s]\n key = "vpn/key"\n}\n' \
 		main main 203.0.113.16 203.0.113.17 '"10.9.0.0/24"' office office 203.0.113.17 203.0.113.16 '"10.0.0.0/24", "10.3.0.0/24"'
 } | berth apply -f - -detach || fail 'apply'
-for to in 203.0.113.19:7000 203.0.113.18:7001; do expect ': host' at outside datagram flow $to 100; done
+flow() { # flow HOST:PORT also prints the daemons' warnings, which a failure then shows
+	at outside datagram flow "$1" 100
+	grep -h WARN /tmp/server.log /tmp/agent.log /tmp/far.log | tail -20
+}
+for to in 203.0.113.19:7000 203.0.113.18:7001; do expect '^100 bytes: host' flow $to; done
+grep -h 'cannot follow the flows' /tmp/agent.log /tmp/far.log
 expect 'main +ready' berth describe vpn main
 expect 'datapath +"kernel"' berth describe vpn main
 expect 'all arrived' at job-far datagram send 10.9.0.9:7000 100
