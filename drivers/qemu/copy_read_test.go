@@ -90,48 +90,50 @@ func TestReadDisks(t *testing.T) {
 // A restore that is interrupted around its commit replaces the VM's own disks exactly if the volumes will follow.
 func TestRestoreFollowsItsCommit(t *testing.T) {
 	for _, committed := range []bool{false, true} {
-		f := setUp(t)
-		config := f.haltedVM(disk("own", nil))
-		task, dir := f.task(config), t.TempDir()
-		f.start(task)
-		f.reconfigure(task, config, func() { f.fill(task, 1, "own") })
-		f.copy(task, dir, drivers.CopyRequest{})
-		f.reconfigure(task, config, func() { f.fill(task, 2, "own") })
+		t.Run(fmt.Sprint("committed=", committed), func(t *testing.T) {
+			f := setUp(t)
+			config := f.haltedVM(disk("own", nil))
+			task, dir := f.task(config), t.TempDir()
+			f.start(task)
+			f.reconfigure(task, config, func() { f.fill(task, 1, "own") })
+			f.copy(task, dir, drivers.CopyRequest{})
+			f.reconfigure(task, config, func() { f.fill(task, 2, "own") })
 
-		crash, want := errors.New("crash"), 2
-		commit := &drivers.Commit{File: filepath.Join(dir, "progress"), Suffix: "new"}
-		f.must(os.WriteFile(commit.File, []byte("reverted old"), 0o600))
-		commit.Write = func() error {
-			if committed {
-				want = 1
-				f.must(os.WriteFile(commit.File, []byte("reverting new"), 0o600))
+			crash, want := errors.New("crash"), 2
+			commit := &drivers.Commit{File: filepath.Join(dir, "progress"), Suffix: "new"}
+			f.must(os.WriteFile(commit.File, []byte("reverted old"), 0o600))
+			commit.Write = func() error {
+				if committed {
+					want = 1
+					f.must(os.WriteFile(commit.File, []byte("reverting new"), 0o600))
+				}
+				return crash
 			}
-			return crash
-		}
-		layers := []drivers.DiskLayers{{Disk: "own", Files: []string{filepath.Join(dir, "own.qcow2")}}}
-		if err := f.d.RestoreWith(f.ctx(), task.ID, layers, commit, func() error { return nil }); !errors.Is(err, crash) {
-			t.Fatalf("RestoreWith: %v", err)
-		}
-		f.reconfigure(task, config, func() {})
-		f.wantPattern(diskDir(task), want, "own")
+			layers := []drivers.DiskLayers{{Disk: "own", Files: []string{filepath.Join(dir, "own.qcow2")}}}
+			if err := f.d.RestoreWith(f.ctx(), task.ID, layers, commit, func() error { return nil }); !errors.Is(err, crash) {
+				t.Fatalf("RestoreWith: %v", err)
+			}
+			f.reconfigure(task, config, func() {})
+			f.wantPattern(diskDir(task), want, "own")
+		})
 	}
 }
 
 // The export of a snapshot has a volume as its pool has it, even if the volume has grown since.
 func TestCopyVolumeSnapshot(t *testing.T) {
 	f := setUp(t)
-	task, saved := f.task(f.haltedVM(volumeDisk("data"))), f.fileVolume("data", 3)
-	task.Volumes = []drivers.Volume{f.fileVolume("data", 4)}
+	task, saved := f.task(f.haltedVM(volumeDisk("root"))), f.fileVolume("root", 3)
+	task.Volumes = []drivers.Volume{f.fileVolume("root", 4)}
 	f.start(task)
 	f.run("qemu-io", "-f", "raw", "-c", "write -P 1 512k 64k", saved.ID)
 	dir := t.TempDir()
 	copied := f.copy(task, dir, drivers.CopyRequest{Snapshot: "s", Volumes: &drivers.CopyVolumes{PreferOwn: true, Snapshots: map[string]func(func(string, int64) error) error{
-		"data": func(read func(string, int64) error) error { return read(saved.ID, 2<<20) },
+		"root": func(read func(string, int64) error) error { return read(saved.ID, 2<<20) },
 	}}})
 	if len(copied.Files) != 1 || copied.Files[0].Size != 2<<20 {
 		t.Errorf("the copy has the files %v", copied.Files)
 	}
-	f.wantPattern(dir, 1, "data")
+	f.wantPattern(dir, 1, "root")
 }
 
 // targetVM is a running VM with one volume of random data, and a backup target.
