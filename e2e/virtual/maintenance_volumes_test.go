@@ -13,8 +13,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// TestMaintenanceWithVolumesThatCannotFollow has VMs whose volumes have follow, but stay because of a
-// snapshot, another volume or a constraint.
+// TestMaintenanceWithVolumesThatCannotFollow has VMs whose volumes have follow, but stay because of
+// another volume or a constraint. A volume with a snapshot follows, and keeps the snapshot.
 func TestMaintenanceWithVolumesThatCannotFollow(t *testing.T) {
 	bin, err := filepath.Abs("testdata/bin")
 	if err != nil {
@@ -44,9 +44,10 @@ func TestMaintenanceWithVolumesThatCannotFollow(t *testing.T) {
 		snapshotted, mixed, constrained := create("snapshotted", true), create("mixed", true), create("constrained", true)
 		s.run(mixed, create("fixed", false))
 		homes := map[*volume]string{}
-		for _, v := range []*volume{snapshotted, mixed, constrained} {
+		for _, v := range []*volume{mixed, constrained} {
 			homes[v] = s.start(v).host.name
 		}
+		first := s.start(snapshotted)
 		s.snapshot(snapshotted, "kept")
 		job := s.jobOf(constrained)
 		pinned := service(job.GetName(), 1)
@@ -57,7 +58,11 @@ func TestMaintenanceWithVolumesThatCannotFollow(t *testing.T) {
 
 		m.spec = &berthv1.Maintenance{Reboot: true, DrainTimeout: durationpb.New(2 * time.Minute), StableFor: durationpb.New(time.Second)}
 		m.set()
-		m.until("the maintenance ends", func() bool { return m.status().GetState() != "" && m.status().GetState() != "running" })
+		followed := false // a later drain may bring the volume back
+		m.until("the maintenance ends", func() bool {
+			followed = followed || s.view().Node(s.record(snapshotted).GetNodeId()).GetName() != first.host.name
+			return m.status().GetState() != "" && m.status().GetState() != "running"
+		})
 		if status := m.status(); status.GetState() != "complete" || len(m.reboots) != len(m.agents) {
 			t.Fatalf("reboots %v, with the status %v", m.reboots, status)
 		}
@@ -66,5 +71,10 @@ func TestMaintenanceWithVolumesThatCannotFollow(t *testing.T) {
 				t.Errorf("volume %s has moved from %s to %s", v.name, home, got)
 			}
 		}
+		if !followed {
+			t.Error("the volume with a snapshot has not moved")
+		}
+		s.disk(snapshotted)
+		s.revert(snapshotted, "kept")
 	})
 }
