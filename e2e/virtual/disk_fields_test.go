@@ -41,6 +41,8 @@ var fieldRules = map[string]fieldRule{
 	"image":   {value: "/images/other", replaces: "root"},
 	"storage": {value: "fast", abandons: "root"},
 
+	"state_volume": {harmless: "needs a storage pool, and holds only UEFI variables and TPM state"},
+
 	"checksum": {value: digest}, "image_format": {value: "raw"}, "signature": {value: "/images/sig"},
 	"arch": {value: "amd64"}, "accel": {value: "tcg"}, "machine": {value: "pc"}, "firmware": {value: "uefi"}, "tpm": {value: true},
 	"kernel": {value: "/images/kernel"}, "initrd": {value: "/images/initrd", with: kernel}, "cmdline": {value: "quiet", with: kernel},
