@@ -16,6 +16,7 @@ func TestStoppedVMKeepsItsAddressesAndState(t *testing.T) {
 		for _, name := range []string{"a", "b"} {
 			c.node(name, 16000, 1<<15, withOVN, func(n *berthv1.Node) { n.Drivers[0].Capabilities = []string{berthv1.CapabilityStopped} })
 		}
+		t := c.t
 		vm := newJob("vm", 1, 100, onNetwork("lan"), func(j *berthv1.Job) { j.Groups[0].Power = &berthv1.PowerPolicy{Initial: "stopped"} })
 		current := func(stopped bool) *berthv1.Alloc {
 			t.Helper()
