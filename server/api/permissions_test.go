@@ -85,7 +85,7 @@ func fillSample(m protoreflect.Message) {
 		case f.IsList():
 		case f.Kind() == protoreflect.StringKind && sampleValues[name] != "":
 			m.Set(f, protoreflect.ValueOfString(sampleValues[name]))
-		case f.Message() != nil && slices.Contains([]string{"job", "variable", "start", "alloc"}, name):
+		case f.Message() != nil && slices.Contains([]string{"job", "variable", "start", "alloc", "backup"}, name):
 			fillSample(m.Mutable(f).Message())
 		}
 	}
