@@ -228,3 +228,13 @@ func TestForwardedStreamErrors(t *testing.T) {
 		t.Fatalf("%v", err)
 	}
 }
+
+func TestListingSnapshotsDoesNotWaitForADisconnectedAgent(t *testing.T) {
+	c := newSecuredCluster(t)
+	c.addTenants()
+	allocs, start := berthv1.NewAllocServiceClient(c.connect(c.follower, c.asUser)), time.Now()
+	_, err := allocs.ListAllocSnapshots(withToken(t.Context(), c.token("admin")), &berthv1.ListAllocSnapshotsRequest{AllocId: shopID})
+	if elapsed := time.Since(start); !problem.Is(err, problem.Unavailable) || elapsed >= defaultLeaderWait {
+		t.Errorf("got %v after %s, want the agent to be unavailable without retries", err, elapsed)
+	}
+}

@@ -118,8 +118,11 @@ func (m *method) repeatable(req any) bool {
 	if r, ok := req.(interface{ GetCheck() bool }); ok && r.GetCheck() {
 		return false
 	}
-	if d, ok := req.(*berthv1.DispatchJobRequest); ok {
-		return d.GetToken() != ""
+	switch q := req.(type) {
+	case *berthv1.DispatchJobRequest:
+		return q.GetToken() != ""
+	case *berthv1.ListAllocSnapshotsRequest: // the leader asks an agent, and a retry would only delay the error of a disconnected one
+		return false
 	}
 	return m.route.Verb == http.MethodGet || idempotent[m.short]
 }
