@@ -526,6 +526,9 @@ func (g generator) vm(x *berthv1.QemuConfig, task string) {
 		x.Os = ""
 	}
 	x.Arch, x.Storage = "", ""
+	if x.StateVolume != "" {
+		x.StateVolume = task + "-state"
+	}
 	if x.CloudInit != nil {
 		x.CloudInit.UserDataFile = ""
 	}

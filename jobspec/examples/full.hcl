@@ -162,6 +162,9 @@ job "example" {
     #   target   = "default"
     #   schedule = "0 2 * * *"
     #   keep     = 7
+    #   hourly   = 0 # also keep the first backup of this many hours
+    #   daily    = 0
+    #   weekly   = 4
     # }
 
     disk = "300MiB" # for the group's directory
