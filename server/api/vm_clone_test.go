@@ -56,11 +56,9 @@ func TestRefusedCloneWritesNothing(t *testing.T) {
 	clone(`"new_name": "taken"`, 409, "a job is named")
 	clone(`"new_name": "Twin"`, 400, "invalid vm name")
 	clone(`"new_name": "twin", "snapshot": "none"`, 404, "no snapshot")
-	c.update(func(tx *state.Tx) {
-		ns := proto.CloneOf(c.view().Namespace("shop"))
-		ns.Quota = &berthv1.Quota{StorageMib: 10 << 10}
-		tx.PutNamespace(ns)
-	})
+	ns := proto.CloneOf(c.view().Namespace("shop"))
+	ns.Quota = &berthv1.Quota{StorageMib: 10 << 10}
+	c.update(func(tx *state.Tx) { tx.PutNamespace(ns) })
 	clone(`"new_name": "twin"`, 429, "storage quota")
 	c.rest(c.tokens["shop"], "POST", "/v1/vms/gone/restore", `{"namespace": "shop"}`).contains(t, 404, "recycle bin has no VM")
 	c.rest(c.tokens["shop"], "POST", "/v1/vms/twin/restore", `{"namespace": "shop", "backup": {"machine": "default/db.vm[0]/vm"}}`).contains(t, 403, "")
