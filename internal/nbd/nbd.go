@@ -13,8 +13,11 @@ import (
 
 // The commands and flags of a Request.
 const (
-	Read, Write, Flush, WriteZeroes = 0, 1, 3, 6
-	FlagNoHole                      = 2
+	Read        = 0
+	Write       = 1
+	Flush       = 3
+	WriteZeroes = 6
+	FlagNoHole  = 2
 )
 
 // The other numbers of the NBD protocol.

@@ -100,14 +100,19 @@ func (l *Loop) migrate(j *job, b *batch, r *request, now time.Time) {
 	})
 	j.work = nil
 	b.flush()
-	committed := &berthv1.CommittedPlacement{AllocId: placed.String(), NodeId: p.NodeID, NodeName: p.NodeName, Assignment: p.Assignment}
-	r.outcome = &Outcome{allocs: map[string]int{committed.GetAllocId(): 0}, Response: &berthv1.SubmitPlanResponse{
-		Placements: []*berthv1.PlacementResult{{Result: &berthv1.PlacementResult_Committed{Committed: committed}}},
-	}}
+	r.outcome = movedOutcome(placed.String(), p)
 	for _, e := range b.full[first:] {
 		e.request = r
 		r.entries++
 	}
+}
+
+// movedOutcome returns the outcome of a request that has placed one successor.
+func movedOutcome(allocID string, p scheduler.Placement) *Outcome {
+	committed := &berthv1.CommittedPlacement{AllocId: allocID, NodeId: p.NodeID, NodeName: p.NodeName, Assignment: p.Assignment}
+	return &Outcome{allocs: map[string]int{allocID: 0}, Response: &berthv1.SubmitPlanResponse{
+		Placements: []*berthv1.PlacementResult{{Result: &berthv1.PlacementResult_Committed{Committed: committed}}},
+	}}
 }
 
 // onlySnapshotsStay reports whether snapshots keep a VM from migrating live, and a restart would move them.

@@ -52,7 +52,7 @@ func TestLatestBackups(t *testing.T) {
 	var l latestBackups
 	wanted, taken := make(chan string, 2), time.Now().Add(-time.Hour)
 	l.reset(wanted)
-	if l.get(vm, taken) != nil || l.get(vm, taken) != nil || len(wanted) != 1 {
+	if first, again := l.get(vm, taken), l.get(vm, taken); first != nil || again != nil || len(wanted) != 1 {
 		t.Errorf("an unknown VM has a status, or its namespace was requested %d times", len(wanted))
 	}
 	l.noteBackup(vm, &berthv1.Backup{Time: timestamppb.New(taken)}, nil)
