@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -236,7 +235,10 @@ func (a *Service) RevertVM(ctx context.Context, q *berthv1.RevertAllocRequest) (
 }
 
 func (a *Service) revertVolumes(ctx context.Context, vm *volumerules.VM, part *berthv1.VolumeSnapshot) error {
-	if err := cmp.Or(a.checkOperable(vm), a.Settings.Admit(ctx, vm)); err != nil {
+	if err := a.checkOperable(vm); err != nil {
+		return err
+	}
+	if err := a.Settings.Admit(ctx, vm); err != nil {
 		return err
 	}
 	if err := a.Volumes.RevertVM(ctx, vm, part.GetName(), part.GetVm()); err != nil || vm.Reverted == nil || vm.Reverted.Spec == nil {

@@ -271,17 +271,19 @@ func (s *service) changeVolumes(ctx context.Context, d definition) (first error)
 		if spec != nil && (spec.GetPool() == v.GetSpec().GetPool() || s.mayMove(attempt)) {
 			brief, cancel := context.WithTimeout(ctx, changeWait)
 			err := s.ChangeVolume(brief, v, spec, false)
-			if cancel(); !problem.Is(err, problem.Timeout) {
-				first = cmp.Or(first, aboutDisk(disk.GetName(), err))
+			if cancel(); first == nil && !problem.Is(err, problem.Timeout) {
+				first = aboutDisk(disk.GetName(), err)
 			}
 			if v = d.volume(s.Store.View(), disk.GetName()); v.GetModifyRevision() == revision { // no move has begun
 				s.moves.Delete(attempt)
 			}
 		}
-		if x := v.GetState(); x.GetPool() != disk.GetVolume().GetPool() {
-			first = cmp.Or(first, waitingFor("moving", v.GetName(), v))
-		} else if x.GetSizeMib() < v.GetSpec().GetSizeMib() {
-			first = cmp.Or(first, waitingFor("growing", v.GetName(), v))
+		switch x := v.GetState(); {
+		case first != nil:
+		case x.GetPool() != disk.GetVolume().GetPool():
+			first = waitingFor("moving", v.GetName(), v)
+		case x.GetSizeMib() < v.GetSpec().GetSizeMib():
+			first = waitingFor("growing", v.GetName(), v)
 		}
 	}
 	return first

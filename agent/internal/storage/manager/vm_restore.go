@@ -85,7 +85,10 @@ func (m *Manager) restoreVM(ctx context.Context, order *berthv1.VolumeOrder, mem
 // overwriteFrom gives a detached volume the content of a disk's backup. It is not atomic, so the caller must
 // repeat it until it succeeds.
 func (m *Manager) overwriteFrom(ctx context.Context, v *volume, part vmbackup.Volume) error {
-	if err := cmp.Or(v.needKey(), m.needDetached(ctx, v)); err != nil {
+	if err := v.needKey(); err != nil {
+		return err
+	}
+	if err := m.needDetached(ctx, v); err != nil {
 		return err
 	}
 	return m.withAttachment(ctx, v, v.key, storage.Use{Exclusive: true}, func(a *attachment) error {

@@ -198,7 +198,10 @@ func (s backupService) request(ctx context.Context, node *berthv1.Node, order *b
 	if err := s.withTarget(order); err != nil {
 		return err
 	}
-	if err := cmp.Or(s.withScope(ctx, order, node), s.withSnapshots(ctx, order)); err != nil {
+	if err := s.withScope(ctx, order, node); err != nil {
+		return err
+	}
+	if err := s.withSnapshots(ctx, order); err != nil {
 		return err
 	}
 	return s.a.Order(ctx, node.GetId(), order, onFrame)
