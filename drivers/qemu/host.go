@@ -176,6 +176,9 @@ func (d *Driver) Probe(ctx context.Context) (*berthv1.DriverInfo, error) {
 	if err == nil {
 		_, err = store.Probe(ctx)
 	}
+	if err != nil && ctx.Err() != nil {
+		return nil, ctx.Err() // qemu-img was killed, so its health is unknown
+	}
 	if err != nil {
 		info.Message = err.Error()
 		return info, nil

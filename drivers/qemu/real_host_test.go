@@ -125,6 +125,20 @@ func uefiOnlyDisk() []byte {
 	return disk
 }
 
+// The agent soon repeats a probe that returns an error, but not one that reports an unhealthy driver.
+func TestSlowQEMUImgIsNotReportedAsMissing(t *testing.T) {
+	f, dir := anotherHost(t), t.TempDir()
+	_, err := f.d.Probe(f.ctx()) // caches everything but qemu-img
+	f.must(err)
+	f.must(os.WriteFile(filepath.Join(dir, "qemu-img"), []byte("#!/bin/sh\nexec sleep 60\n"), 0o700))
+	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
+	ctx, cancel := contextFor(300 * time.Millisecond)
+	defer cancel()
+	if info, err := f.d.Probe(ctx); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("Probe returned %v, %v, want a timeout", info, err)
+	}
+}
+
 func TestFirmwareFromImage(t *testing.T) {
 	f, dest := setUp(t), anotherHost(t)
 	if info, err := f.d.Probe(f.ctx()); err != nil || !strings.Contains(info.GetAttributes()["firmware.amd64"], "uefi") {
