@@ -495,11 +495,14 @@ func TestStreamsAreRelayed(t *testing.T) {
 			c.assignments()
 			time.Sleep(2 * time.Second) // the leader learns where the session is
 			go serveStream(c, w.conns[at])
-			s, err := servers["s1"].Open(t.Context(), "n1", &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Logs{Logs: &berthv1.LogsRequest{Task: "t"}}})
+			s, err := servers["s1"].Open(t.Context(), "n1", &berthv1.StreamOrder{
+				Order:           &berthv1.StreamOrder_Logs{Logs: &berthv1.LogsRequest{Task: "t"}},
+				VolumeSnapshots: map[string]*berthv1.VolumeOrder{"root": {Name: "@s"}}, // fields outside the oneof arrive too
+			})
 			if err != nil {
 				t.Fatalf("session at %s: %v", at, err)
 			}
-			if f, err := s.Recv(); err != nil || string(f.GetLog().GetData()) != "log of t" {
+			if f, err := s.Recv(); err != nil || string(f.GetLog().GetData()) != "log of t@s" {
 				t.Errorf("session at %s: %v %v", at, f, err)
 			}
 			if f, err := s.Recv(); err != nil || !f.GetDone() {
@@ -533,7 +536,8 @@ func serveStream(c *client, conn *grpc.ClientConn) {
 			return
 		}
 		_ = s.Send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_StreamId{StreamId: order.GetStreamId()}})
-		_ = s.Send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Log{Log: &berthv1.LogFrame{Data: []byte("log of " + order.GetLogs().GetTask())}}})
+		text := "log of " + order.GetLogs().GetTask() + order.GetVolumeSnapshots()["root"].GetName()
+		_ = s.Send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Log{Log: &berthv1.LogFrame{Data: []byte(text)}}})
 		_ = s.Send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Done{Done: true}})
 		_ = s.CloseSend()
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/uuid"
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -82,7 +83,10 @@ func (d *Dispatcher) openLocal(ctx context.Context, s *session, order *berthv1.S
 		default:
 		}
 	}()
-	s.enqueue(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Open{Open: &berthv1.StreamOrder{StreamId: id, Order: order.GetOrder(), BackupAccess: order.GetBackupAccess(), BackupScope: order.GetBackupScope()}}})
+	open := &berthv1.StreamOrder{}
+	proto.Merge(open, order) // the caller may send the order to other nodes too
+	open.StreamId = id
+	s.enqueue(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Open{Open: open}})
 	timeout := time.NewTimer(openTimeout)
 	defer timeout.Stop()
 	select {
