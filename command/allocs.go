@@ -11,7 +11,6 @@ import (
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -168,7 +167,7 @@ func (a *app) printTask(t *berthv1.TaskState, grant *berthv1.TaskGrant) {
 		a.Printf("  %s\n", formatMigration(m))
 	}
 	if blocker := t.GetStays(); blocker != nil {
-		a.Printf("  cannot migrate live: %s\n", ui.OneLine(problem.FromProto(blocker).Error()))
+		a.Printf("  %s\n", cli.FormatMigrationBlocker(blocker))
 	}
 	if g := formatGrant(grant); g != "" {
 		a.Printf("  granted %s\n", g)

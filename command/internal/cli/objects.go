@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -115,4 +116,13 @@ func JobStatusText(s berthv1.Job_Status, stopped, failed bool) string {
 		return "complete"
 	}
 	return s.String()
+}
+
+// FormatMigrationBlocker formats a task's reason for not migrating live.
+func FormatMigrationBlocker(blocker *berthv1.Problem) string {
+	reason := problem.FromProto(blocker)
+	if reason.Field == berthv1.SnapshotsField { // a marker for the planner, not a setting
+		reason.Field = ""
+	}
+	return "cannot migrate live: " + ui.OneLine(reason.Error())
 }

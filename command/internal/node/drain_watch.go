@@ -335,7 +335,7 @@ func migrationBlocker(allocs []*berthv1.Alloc) string {
 	for _, a := range allocs {
 		for _, t := range a.GetTasks() {
 			if blocker := t.GetStays(); blocker != nil && a.Wanted() {
-				return "cannot migrate live: " + ui.OneLine(problem.FromProto(blocker).Error())
+				return cli.FormatMigrationBlocker(blocker)
 			}
 		}
 	}
