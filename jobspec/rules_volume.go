@@ -87,7 +87,8 @@ func volumeWarnings(job *berthv1.Job, g *berthv1.Group, where string, warn func(
 		update = job.GetUpdate()
 	}
 	for _, v := range g.GetVolumes() {
-		if !isMounted(g, v.GetName()) && diskOn(g, v.GetName()) == nil {
+		isState := slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool { return t.StateVolume() == v.GetName() })
+		if !isMounted(g, v.GetName()) && diskOn(g, v.GetName()) == nil && !isState {
 			warn("%s: volume %q is claimed, but no task has a volume_mount for it", where, v.GetName())
 		}
 		if v.GetType() == berthv1.VolumeHost || v.Grant("").GetAccess() != berthv1.AccessSingleWriter {

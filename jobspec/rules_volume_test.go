@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/structpb"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -44,5 +45,18 @@ func TestVolumeRules(t *testing.T) {
 		if got := fmt.Sprint(Validate(job), Warnings(job)); !strings.Contains(got, want) {
 			t.Errorf("got %s, want %q", got, want)
 		}
+	}
+}
+
+func TestStateVolumeNeedsNoMount(t *testing.T) {
+	config, err := structpb.NewStruct(map[string]any{"state_volume": "state"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	task := &berthv1.Task{Name: "t", Driver: "qemu", Config: config}
+	group := &berthv1.Group{Name: "g", Volumes: []*berthv1.VolumeRequest{{Name: "state"}, {Name: "idle"}}, Tasks: []*berthv1.Task{task}}
+	got := fmt.Sprint(Warnings(&berthv1.Job{Name: "j", Groups: []*berthv1.Group{group}}))
+	if strings.Contains(got, `"state" is claimed`) || !strings.Contains(got, `"idle" is claimed`) {
+		t.Errorf("got the warnings %s", got)
 	}
 }
