@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/internal/engine/haproxy"
 	"github.com/berthd/berth/internal/testkit/netnstest"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -51,6 +53,11 @@ func TestGRPCStatusesInTrailers(t *testing.T) {
 	l.serve("rpc", instance)
 	l.routes(`{'service': 'rpc', 'backend_protocol': 'http2'}`)
 	l.start()
+	// Debian 12's HAProxy closes a backend connection if other calls' frames fill its buffer behind
+	// trailers (https://github.com/haproxy/haproxy/issues/2388), so it gets one call at a time.
+	version, err := haproxy.Probe(t.Context(), haproxy.Path())
+	check(t, err)
+	serial := strings.HasPrefix(version, "2.6.")
 	var wg sync.WaitGroup
 	for _, c := range []struct{ messages, size int }{{1, 0}, {1, 10}, {500, 7}, {3, 1 << 20}, {1, 16300}} {
 		for _, status := range []int{0, 5, 13, 14} {
@@ -60,6 +67,9 @@ func TestGRPCStatusesInTrailers(t *testing.T) {
 					t.Errorf("%+v with status %d: got %d bytes and %v", c, status, len(got.body), got.err)
 				}
 			})
+			if serial {
+				wg.Wait()
+			}
 		}
 	}
 	wg.Wait()
