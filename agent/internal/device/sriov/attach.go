@@ -207,12 +207,5 @@ func addressOf(first netip.Prefix, number int, requested string) (netip.Prefix, 
 
 // await reports whether done became true within linkTimeout.
 func await(ctx context.Context, done func() bool) bool {
-	ctx, cancel := context.WithTimeout(ctx, linkTimeout)
-	defer cancel()
-	for !done() {
-		if delay.Sleep(ctx, 50*time.Millisecond) != nil {
-			return false
-		}
-	}
-	return true
+	return delay.PollEvery(ctx, 50*time.Millisecond, linkTimeout, done)
 }

@@ -2,6 +2,7 @@ package sriov
 
 import (
 	"bytes"
+	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -16,6 +17,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/berthd/berth/agent/internal/device"
+	"github.com/berthd/berth/internal/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -103,12 +105,12 @@ func (p *Provider) apply(want settings) error {
 
 // retryBusy repeats a change that the driver refuses while the VF or its PF is resetting. Each
 // change can start such a reset.
-func retryBusy(change func() error) error {
-	for end := time.Now().Add(busyTimeout); ; time.Sleep(busyInterval) {
-		if err := change(); !errors.Is(err, syscall.EBUSY) && !errors.Is(err, syscall.EAGAIN) || time.Now().After(end) {
-			return err
-		}
-	}
+func retryBusy(change func() error) (err error) {
+	delay.PollEvery(context.Background(), busyInterval, busyTimeout, func() bool {
+		err = change()
+		return !errors.Is(err, syscall.EBUSY) && !errors.Is(err, syscall.EAGAIN)
+	})
+	return err
 }
 
 // noGUID is the value that clears a VF's GUID.
