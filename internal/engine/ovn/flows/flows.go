@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/internal/engine/ovn"
@@ -169,6 +170,9 @@ func (f *Follower) setMinFragments(ctx context.Context, v4, v6 string) error {
 	return nil
 }
 
+// ofctlTimeout allows for a large table on a busy host. A retry starts from the beginning, so a dump that needs longer never completes.
+const ofctlTimeout = 2 * time.Minute
+
 func (f *Follower) ofctl(ctx context.Context, command string, args ...string) (string, error) {
 	return f.ofctlWithInput(ctx, nil, command, args...)
 }
@@ -178,6 +182,8 @@ func (f *Follower) ofctlWithInput(ctx context.Context, stdin io.Reader, command 
 	if command == "set-frags" { // later versions lack the mode nx-match
 		version = "OpenFlow10"
 	}
+	ctx, cancel := context.WithTimeout(ctx, ofctlTimeout)
+	defer cancel()
 	bridge := "unix:" + filepath.Join(f.Switch.Dir, f.Switch.Bridge+".mgmt")
 	return ovn.RunWithInput(ctx, stdin, f.Switch.Dir, "ovs-ofctl", append([]string{"-O", version, "--no-names", "-vsyslog:off", command, bridge}, args...)...)
 }
