@@ -174,6 +174,6 @@ func TestFixedAddressesAreChecked(t *testing.T) {
 	sick[0].Store(true)
 	sick[1].Store(true)
 	l.eventually("the route is reported", func() bool { return reported().WholeRoute })
-	l.routes(`{'backends': [{'addresses': ['%s']}], 'check': {'interval': '0.1s'}, 'backend_tls': {'server_name': 'db.test', 'ca': %q}}`, addresses[0], newTestCA(t).pem())
+	l.routes(`{'backends': [{'addresses': ['%s']}], 'check': {'interval': '2s'}, 'backend_tls': {'server_name': 'db.test', 'ca': %q}}`, addresses[0], newTestCA(t).pem())
 	l.eventually("the handshake is reported", func() bool { return reported().Addresses == addresses[0]+" (TLS handshake failed)" })
 }

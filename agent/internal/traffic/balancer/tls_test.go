@@ -63,7 +63,7 @@ func TestTLSToBackends(t *testing.T) {
 	l.routes("%s", strings.Join([]string{
 		route("/h1", "web", ca.pem(), service), route("/h2", "web", ca.pem(), service+`, 'backend_protocol': 'http2'`),
 		route("/name", "other", ca.pem(), service), route("/ca", "web", newTestCA(t).pem(), service), route("/system", "web", "", service),
-		route("/fixed", "web", ca.pem(), `'backend_protocol': 'http2', 'check': {'path': '/', 'interval': '0.1s'}, 'backends': [{'addresses': ['`+addressOf(web)+`']}]`),
+		route("/fixed", "web", ca.pem(), `'backend_protocol': 'http2', 'check': {'path': '/', 'interval': '2s'}, 'backends': [{'addresses': ['`+addressOf(web)+`']}]`),
 	}, ","))
 	l.start()
 	workers := fmt.Sprint(l.workers())
