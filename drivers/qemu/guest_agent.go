@@ -187,7 +187,7 @@ func commandError(err error) error {
 	var agentErr *qga.Error
 	if errors.As(err, &agentErr) && agentErr.Command == "guest-exec" {
 		if strings.Contains(agentErr.Reason, "frozen") {
-			return problem.New(problem.Conflict, "", "the guest's file systems are frozen").WithRemedy("thaw them first: berth alloc thaw")
+			return problem.New(problem.Conflict, "", "the guest's file systems are frozen").WithRemedy("wait for the snapshot or backup that froze them, or thaw them")
 		}
 		return problem.New(problem.Invalid, "command", "%s", agentErr.Reason)
 	}

@@ -20,7 +20,7 @@ func (d *Driver) SetLogin(ctx context.Context, id string, login *drivers.Login) 
 	defer cancel()
 	return t.withAgent(ctx, func(ctx context.Context, a *qga.Agent) error {
 		if frozen, err := a.Frozen(ctx); err == nil && frozen {
-			return problem.New(problem.Conflict, "", "the guest's file systems are frozen").WithRemedy("thaw them first: berth alloc thaw")
+			return problem.New(problem.Conflict, "", "the guest's file systems are frozen").WithRemedy("wait for the snapshot or backup that froze them, or thaw them")
 		}
 		step := "the password"
 		if len(login.SSHKeys) > 0 || login.ReplaceKeys {

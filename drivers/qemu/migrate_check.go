@@ -32,7 +32,7 @@ func (t *task) checkMigratable() (*record, error) {
 	}
 	if r.Machine == nil || len(r.Machine.Passthrough) > 0 {
 		return nil, problem.New(problem.Unsupported, "", "a VM with passthrough devices cannot migrate").
-			WithRemedy("restart it on another node: berth alloc stop -reschedule")
+			WithRemedy("stop the VM, migrate it, and start it again")
 	}
 	if err := checkStateSavable(r); err != nil {
 		return nil, err

@@ -12,6 +12,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/workload/vmname"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -29,10 +30,11 @@ func (s allocService) PowerAlloc(ctx context.Context, q *berthv1.PowerAllocReque
 	if err != nil {
 		return nil, err
 	}
+	name := vmname.Of(view.Job(a.GetNamespace(), a.GetJob()), a)
 	if err := powerObstacle(view, a); err != nil {
 		return nil, err
 	}
-	power, err := nextPower(a, q)
+	power, err := nextPower(name, a, q)
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +49,7 @@ func (s allocService) PowerAlloc(ctx context.Context, q *berthv1.PowerAllocReque
 	}
 	after := s.a.store.View().Alloc(a.GetId())
 	if !proto.Equal(after.GetPower(), power) {
-		return nil, problem.New(problem.Conflict, "alloc_id", "the power state of %s was changed concurrently", a.Name()).WithRemedy("check its status, and try again")
+		return nil, problem.New(problem.Conflict, "alloc_id", "the power state of %s was changed concurrently", name).WithRemedy("check its status, and try again")
 	}
 	return after, nil
 }
@@ -57,7 +59,7 @@ func powerObstacle(view *state.View, a *berthv1.Alloc) error {
 	job := view.Job(a.GetNamespace(), a.GetJob())
 	g := job.GroupNamed(a.GetGroup())
 	refuse := func(kind problem.Kind, reason string) *problem.Error {
-		return problem.New(kind, "alloc_id", "cannot change the power state of %s: %s", a.Name(), reason)
+		return problem.New(kind, "alloc_id", "cannot change the power state of %s: %s", vmname.Of(job, a), reason)
 	}
 	switch {
 	case g == nil || job.GetStopped():
@@ -71,7 +73,7 @@ func powerObstacle(view *state.View, a *berthv1.Alloc) error {
 	}
 	for other := range view.AllocsByJob(a.GetNamespace(), a.GetJob()) {
 		if other.Awaits() && (other.GetPreviousAlloc() == a.GetId() || other.GetId() == a.GetId()) {
-			return refuse(problem.Conflict, "it is migrating").WithRemedy("wait, or cancel the migration with berth alloc stop %s", other.GetId())
+			return vmname.Migrating(job, other)
 		}
 	}
 	if node := view.Node(a.GetNodeId()); node != nil && !a.Dormant() {
@@ -83,7 +85,7 @@ func powerObstacle(view *state.View, a *berthv1.Alloc) error {
 }
 
 // nextPower returns the power state after a request, or nil if the request changes nothing.
-func nextPower(a *berthv1.Alloc, q *berthv1.PowerAllocRequest) (*berthv1.Power, error) {
+func nextPower(name string, a *berthv1.Alloc, q *berthv1.PowerAllocRequest) (*berthv1.Power, error) {
 	next := &berthv1.Power{Sequence: a.GetPower().GetSequence() + 1, Timeout: q.GetTimeout()}
 	switch timeout := q.GetTimeout().AsDuration(); {
 	case timeout < 0 || timeout > maxPowerTimeout:
@@ -107,7 +109,7 @@ func nextPower(a *berthv1.Alloc, q *berthv1.PowerAllocRequest) (*berthv1.Power, 
 		}
 	case berthv1.PowerReboot:
 		if a.Dormant() || !a.Wanted() || a.Terminal() {
-			return nil, problem.New(problem.Conflict, "action", "cannot reboot %s: the VM is not running", a.Name()).WithRemedy("start it")
+			return nil, problem.New(problem.Conflict, "action", "cannot reboot %s: the VM is not running", name).WithRemedy("start it")
 		}
 		next.RebootSequence = next.GetSequence()
 	default:
@@ -128,6 +130,6 @@ func (s allocService) awaitSuccessor(ctx context.Context, a *berthv1.Alloc) (*be
 			return nil, err
 		}
 	}
-	return nil, problem.New(problem.Timeout, "alloc_id", "%s has not been placed on its new node yet; the move continues", a.Name()).
-		WithRemedy("check berth job status %s", a.GetJob())
+	name := vmname.Of(s.a.store.View().Job(a.GetNamespace(), a.GetJob()), a)
+	return nil, problem.New(problem.Timeout, "alloc_id", "%s has not been placed on its new node yet; the move continues", name).WithRemedy("check its status")
 }

@@ -32,7 +32,7 @@ func TestNextPower(t *testing.T) {
 		"negative timeout":    {running, &request{Action: "stop", Timeout: durationpb.New(-time.Second)}, nil, problem.Invalid},
 		"unknown action":      {running, &request{Action: "halt"}, nil, problem.Invalid},
 	} {
-		got, err := nextPower(c.alloc, c.request)
+		got, err := nextPower("db", c.alloc, c.request)
 		if !proto.Equal(got, c.want) || (err != nil) != (c.refused != "") || err != nil && !problem.Is(err, c.refused) {
 			t.Errorf("%s: got %v, %v; want %v, %q", name, got, err, c.want, c.refused)
 		}

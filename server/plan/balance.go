@@ -124,7 +124,7 @@ func (m *policyMovers) classify(job *berthv1.Job, a *berthv1.Alloc) scheduler.Mo
 	case g.GetWholeNode():
 	case deployment != nil && deployment.Active() || a.Updating():
 		mover.Stays = "a job on the node is being rolled out"
-	case reconcile.MigrationObstacle(job, version, g, a, node) == nil && reconcile.DriverObstacle(a) == nil:
+	case reconcile.MigrationObstacle(job, version, g, a, node) == nil && reconcile.DriverObstacle(job, a) == nil:
 		mover.Stays, mover.Live = "", true
 		if usesPools(m.view, a.GetNamespace(), g) {
 			mover.Group = m.binder.bind(mover.Group, &reconcile.Ask{Group: g, Index: a.GetIndex(), Previous: a, Incoming: true}, nil)

@@ -118,7 +118,7 @@ func (s *DrainSurvey) explain(r *Remaining, job *berthv1.Job, node *berthv1.Node
 	if r.Unplaceable = !placed; !placed && !follows {
 		r.Volume = s.localVolume(a)
 	}
-	switch obstacle := reconcile.DriverObstacle(a); {
+	switch obstacle := reconcile.DriverObstacle(job, a); {
 	case o.mayStop[a.GetId()] || placed && r.Live:
 	case obstacle != nil && obstacle.Kind == problem.Conflict:
 		r.Waits = "may not stop: " + obstacle.Reason

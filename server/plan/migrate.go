@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/network/ipam"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/internal/workload/vmname"
 	"github.com/berthd/berth/server/plan/internal/reconcile"
 	"github.com/berthd/berth/server/state"
 )
@@ -51,7 +52,7 @@ func (l *Loop) migrate(j *job, b *batch, r *request, now time.Time) {
 	g := spec.GroupNamed(a.GetGroup())
 	version := func(v uint64) *berthv1.Job { return l.view.JobVersion(r.namespace, r.job, v) }
 	err := reconcile.MigrationObstacle(spec, version, g, a, l.nodes[a.GetNodeId()])
-	if driverErr := reconcile.DriverObstacle(a); err == nil && driverErr != nil {
+	if driverErr := reconcile.DriverObstacle(spec, a); err == nil && driverErr != nil {
 		err = driverErr
 		if onlySnapshotsStay(spec, a) && l.view.FeatureLevel() >= volumerules.VMSnapshotLevel {
 			if !r.move.restart {
@@ -134,8 +135,7 @@ func restartObstacle(view *state.View, c *occupancy, a *berthv1.Alloc) error {
 func (l *Loop) placeMove(j *job, spec *berthv1.Job, g *berthv1.Group, a *berthv1.Alloc, node string, trial bool) (none scheduler.Placement, err error) {
 	for other := range l.view.AllocsByJob(a.GetNamespace(), a.GetJob()) {
 		if other.Awaits() && other.GetPreviousAlloc() == a.GetId() {
-			return none, problem.New(problem.Conflict, "alloc_id", "%s is already migrating to %s as allocation %s", a.Name(), other.GetNodeName(), other.GetId()).
-				WithRemedy("to cancel the migration, run berth alloc stop %s", other.GetId())
+			return none, vmname.Migrating(spec, other)
 		}
 	}
 	if l.paused {
@@ -155,7 +155,7 @@ func (l *Loop) placeMove(j *job, spec *berthv1.Job, g *berthv1.Group, a *berthv1
 	ask := &scheduler.Ask{Group: compiled, Count: 1, Excluded: []string{a.GetNodeId()}, Leaving: []string{a.GetNodeId()}}
 	if node != "" {
 		if node == a.GetNodeId() {
-			return none, problem.New(problem.Invalid, "node_id", "%s is already on %s", a.Name(), a.GetNodeName())
+			return none, problem.New(problem.Invalid, "node_id", "%s is already on %s", vmname.Of(spec, a), a.GetNodeName())
 		}
 		if err := l.fleet.CheckNode(compiled, node); err != nil {
 			return none, err
@@ -169,12 +169,12 @@ func (l *Loop) placeMove(j *job, spec *berthv1.Job, g *berthv1.Group, a *berthv1
 		}
 		return placements[0], nil
 	}
-	return none, noCapacityError(a, unplaced[0].Explanation)
+	return none, noCapacityError(spec, a, unplaced[0].Explanation)
 }
 
 // noCapacityError converts an explanation into the error for the caller of Migrate. Errors are not
 // redacted, so it names no other job.
-func noCapacityError(a *berthv1.Alloc, x *berthv1.Explanation) error {
+func noCapacityError(spec *berthv1.Job, a *berthv1.Alloc, x *berthv1.Explanation) error {
 	var reasons []string
 	for _, f := range x.GetFailed() {
 		reasons = append(reasons, fmt.Sprintf("%s: %s", reconcile.Plural(int(f.GetNodes()), "node"), cmp.Or(f.GetDetailMention().GetAnonymous(), f.GetDetail())))
@@ -186,7 +186,7 @@ func noCapacityError(a *berthv1.Alloc, x *berthv1.Explanation) error {
 	if a.Stopped() {
 		stays = "stays"
 	}
-	p := problem.New(problem.Exhausted, "node_id", "%s fits on no other node and %s where it is (%s)", a.Name(), stays, strings.Join(reasons, "; "))
+	p := problem.New(problem.Exhausted, "node_id", "%s fits on no other node and %s where it is (%s)", vmname.Of(spec, a), stays, strings.Join(reasons, "; "))
 	if len(x.GetRemedies()) > 0 {
 		p = p.WithRemedy("%s", x.GetRemedies()[0])
 	}

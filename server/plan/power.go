@@ -8,6 +8,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/workload/vmname"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -41,11 +42,11 @@ func powerChanged(before, after *state.AllocRow) bool {
 func (l *Loop) moveCold(j *job, b *batch, r *request, spec *berthv1.Job, a *berthv1.Alloc) {
 	g := spec.GroupNamed(a.GetGroup())
 	if g == nil || spec.GetStopped() || l.nodes[a.GetNodeId()].GetStatus() != berthv1.Node_ready {
-		r.answer(problem.New(problem.Conflict, "alloc_id", "%s cannot move: it is being removed, or its node %s is not ready", a.Name(), a.GetNodeName()))
+		r.answer(problem.New(problem.Conflict, "alloc_id", "%s cannot move: it is being removed, or its node %s is not ready", vmname.Of(spec, a), a.GetNodeName()))
 		return
 	}
 	if !a.Stopped() && l.occupancy.budget(scheduler.GroupKey{Namespace: a.GetNamespace(), Job: a.GetJob(), Group: a.GetGroup()}) < 1 {
-		r.answer(problem.New(problem.Conflict, "alloc_id", "%s stays on %s: a disruption budget protects it", a.Name(), a.GetNodeName()))
+		r.answer(problem.New(problem.Conflict, "alloc_id", "%s stays on %s: a disruption budget protects it", vmname.Of(spec, a), a.GetNodeName()))
 		return
 	}
 	l.fleet.ChangeAlloc(a, nil)

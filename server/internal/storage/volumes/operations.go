@@ -119,8 +119,12 @@ func checkOperation(view *state.View, v *berthv1.Volume, op *berthv1.VolumeOpera
 		of := volumerules.SnapshotOf(v, op.GetName()).GetVm()
 		for _, c := range volumerules.Claims(view, v) {
 			if of != nil && !of.GetTemporary() && c.Alloc.GetJob() == of.GetJob() {
+				command, vm := problem.Command("berth alloc snapshot delete"), c.Alloc.GetId()
+				if view.Job(c.Alloc.GetNamespace(), of.GetJob()).OwnedByVM() {
+					command, vm = "berth vm snapshot delete", of.GetJob()
+				}
 				return problem.New(problem.Conflict, "item", "snapshot %q of volume %s is part of a snapshot of %s", op.GetName(), v.GetName(), c.Alloc.Name()).
-					WithRemedy("delete all of it with %s %s %s", problem.Command("berth alloc snapshot delete"), c.Alloc.GetId(), op.GetName())
+					WithRemedy("delete all of it with %s %s %s", command, vm, op.GetName())
 			}
 		}
 		return checkNotCloned(view, v)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/workload/vmname"
 )
 
 // Live migration (docs/adr/0015) first places a successor with its own grant and marks it as
@@ -109,7 +110,7 @@ func (r *reconciler) migratesLive(g *group, a *berthv1.Alloc) bool {
 	if r.Told != nil && r.Told(a.GetId()) || r.incoming.failed[a.GetId()].n >= MaxMigrationAttempts || MigrationObstacle(r.Job, r.Version, g.spec, a, r.Node(a.GetNodeId())) != nil {
 		return false
 	}
-	if reason := DriverObstacle(a); reason != nil {
+	if reason := DriverObstacle(r.Job, a); reason != nil {
 		if reason.Kind != problem.Conflict || !losesState(g, a) {
 			return false
 		}
@@ -142,17 +143,17 @@ func (r *reconciler) notMigratedReason(g *group, a *berthv1.Alloc) string {
 	if err := MigrationObstacle(r.Job, r.Version, g.spec, a, node); err != nil {
 		return problem.From(err).Reason
 	}
-	if reason := DriverObstacle(a); reason != nil {
+	if reason := DriverObstacle(r.Job, a); reason != nil {
 		return reason.Reason
 	}
 	return ""
 }
 
 // DriverObstacle returns the reason, reported by a driver, why an allocation cannot migrate now, or nil.
-func DriverObstacle(a *berthv1.Alloc) *problem.Error {
+func DriverObstacle(job *berthv1.Job, a *berthv1.Alloc) *problem.Error {
 	for _, t := range a.GetTasks() {
 		if reason := t.GetStays(); reason != nil {
-			return problem.New(problem.Kind(reason.GetKind()), "alloc_id", "%s cannot migrate live: %s", a.Name(), reason.GetReason()).
+			return problem.New(problem.Kind(reason.GetKind()), "alloc_id", "%s cannot migrate live: %s", vmname.Of(job, a), reason.GetReason()).
 				WithRemedy("%s", reason.GetRemedy())
 		}
 	}
@@ -164,20 +165,21 @@ func DriverObstacle(a *berthv1.Alloc) *problem.Error {
 // of the job, or nil.
 func MigrationObstacle(job *berthv1.Job, version func(uint64) *berthv1.Job, g *berthv1.Group, a *berthv1.Alloc, node *berthv1.Node) error {
 	obstacle := func(kind problem.Kind, format string, args ...any) *problem.Error {
-		return problem.New(kind, "alloc_id", a.Name()+" cannot migrate live: "+format, args...).
+		return problem.New(kind, "alloc_id", vmname.Of(job, a)+" cannot migrate live: "+format, args...).
 			WithRemedy("restart it on another node with berth alloc stop -reschedule")
 	}
 	switch t := job.GetType(); {
 	case g == nil || job.GetStopped() || !a.Wanted():
-		return problem.New(problem.Conflict, "alloc_id", "%s is stopping", a.Name())
+		return problem.New(problem.Conflict, "alloc_id", "%s is stopping", vmname.Of(job, a))
 	case a.GetStatus() != berthv1.Alloc_running || !isUp(node):
-		return problem.New(problem.Conflict, "alloc_id", "%s is not running: its status is %s", a.Name(), a.GetStatus())
+		return problem.New(problem.Conflict, "alloc_id", "%s is not running: its status is %s", vmname.Of(job, a), a.GetStatus())
 	case t == berthv1.Job_system || t == berthv1.Job_sysbatch:
-		return problem.New(problem.Unsupported, "alloc_id", "%s belongs to a %s job, which has one instance on every node", a.Name(), t)
+		return problem.New(problem.Unsupported, "alloc_id", "%s belongs to a %s job, which has one instance on every node", vmname.Of(job, a), t)
 	case a.GetJobVersion() != job.GetVersion():
-		return obstacle(problem.Conflict, "it runs version %d of the job and is being replaced by version %d", a.GetJobVersion(), job.GetVersion())
+		return obstacle(problem.Conflict, "it runs version %d of the job and is being replaced by version %d", a.GetJobVersion(), job.GetVersion()).
+			WithRemedy("wait until the change is applied")
 	case a.Dormant():
-		return problem.New(problem.Conflict, "alloc_id", "%s is being stopped or started", a.Name()).WithRemedy("wait until it is stopped or running")
+		return problem.New(problem.Conflict, "alloc_id", "%s is being stopped or started", vmname.Of(job, a)).WithRemedy("wait until it is stopped or running")
 	case a.GetStandby():
 		return obstacle(problem.Unsupported, "it is on standby")
 	case g.GetGang() || job.GetGang():
