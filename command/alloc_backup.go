@@ -53,8 +53,7 @@ func (a *app) allocBackupCreate(o *cli.Output) *cobra.Command {
 			})
 		})
 	registerTask(cmd, &req.Task, "the only task")
-	cmd.Flags().StringVar(&req.Place, "place", "", "backup destination: a `directory or URL` listed in the node's agent.backups (default: the backup block's target, the first listed, or the target default)")
-	registerTarget(cmd, &req.Place)
+	registerPlace(cmd, &req.Place)
 	cmd.Flags().BoolVar(&req.Full, "full", false, "make a full backup even if an incremental one is possible")
 	cmd.Flags().BoolVar(&req.Consistent, "consistent", false, "freeze the guest's file systems through the guest agent during the capture")
 	cmd.Flags().BoolVar(&req.SkipSnapshots, "skip-snapshots", false, "omit the VM's snapshots")
@@ -71,11 +70,16 @@ func backupBytes(b *berthv1.Backup) (bytes uint64) {
 	return bytes
 }
 
+// registerPlace adds the flags that select where backups are stored.
+func registerPlace(cmd *cobra.Command, place *string) {
+	cmd.Flags().StringVar(place, "place", "", "backup destination: a `directory or URL` listed in the node's agent.backups (default: the backup block's target, the first listed, or the target default)")
+	registerTarget(cmd, place)
+}
+
 // registerRef adds the flags that select a set of backups.
 func registerRef(cmd *cobra.Command, ref *berthv1.BackupRef) {
 	registerTask(cmd, &ref.Task, "the only task")
-	cmd.Flags().StringVar(&ref.Place, "place", "", "backup destination: a `directory or URL` listed in the node's agent.backups (default: the backup block's target, the first listed, or the target default)")
-	registerTarget(cmd, &ref.Place)
+	registerPlace(cmd, &ref.Place)
 	cmd.Flags().StringVar(&ref.Node, "node", "", "`node` that can reach the destination (default: the allocation's node)")
 	cmd.Flags().StringVar(&ref.Machine, "machine", "", "VM that was backed up, as `namespace/job.group[0]/task` (default: the allocation's VM)")
 }
@@ -213,14 +217,10 @@ func (a *app) allocBackupRestore(o *cli.Output) *cobra.Command {
 			}
 			return a.Show(o, f.backup, func() error {
 				if alloc, _, _ := allocAndJob(ctx, c, args[0]); alloc.Stopped() {
-					a.Printf("Restored the disks of %s from backup %s. The VM stays stopped.\n", args[0], f.backup.GetId())
-					return nil
+					a.Printf("Restored the disks of %s from backup %s. The VM stays stopped.\n", a.named(args[0]), f.backup.GetId())
+				} else {
+					a.Printf("Restarted %s with the disks of backup %s.\n", a.named(args[0]), f.backup.GetId())
 				}
-				verb := "Restarted"
-				if a.vm.GetState() == berthv1.VMStopped {
-					verb = "Restored"
-				}
-				a.Printf("%s %s with the disks of backup %s.\n", verb, a.named(args[0]), f.backup.GetId())
 				return nil
 			})
 		})

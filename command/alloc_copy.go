@@ -7,10 +7,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
@@ -79,6 +81,7 @@ func registerCopyFlags(cmd *cobra.Command, req *berthv1.ExportAllocRequest) {
 }
 
 func (a *app) allocExport() *cobra.Command {
+	var o cli.Output
 	var image string
 	var private bool
 	req := &berthv1.ExportAllocRequest{}
@@ -103,7 +106,7 @@ func (a *app) allocExport() *cobra.Command {
 			case image != "":
 				req.Detached = true
 				a.warnOmittedSnapshots(ctx, c, req)
-				return a.capture(ctx, c, &berthv1.CaptureImagesRequest{Name: image, Private: private, From: &berthv1.CaptureImagesRequest_Alloc{Alloc: req}})
+				return a.capture(ctx, c, &o, &berthv1.CaptureImagesRequest{Name: image, Private: private, From: &berthv1.CaptureImagesRequest_Alloc{Alloc: req}})
 			case len(args) < 2:
 				return problem.New(problem.Invalid, "FILE", "missing argument").WithRemedy("specify a file, or an image name with -image")
 			}
@@ -111,20 +114,24 @@ func (a *app) allocExport() *cobra.Command {
 				req.Format = cmp.Or(map[string]string{".raw": "raw", ".img": "raw", ".ova": "ova"}[strings.ToLower(filepath.Ext(args[1]))], "qcow2")
 			}
 			a.warnOmittedSnapshots(ctx, c, req)
-			return a.exportTo(ctx, c, req, args[1])
+			return a.exportTo(ctx, c, &o, req, args[1])
 		})
 	registerCopyFlags(cmd, req)
 	cmd.Flags().StringVar(&req.Disk, "disk", "", "`name` of the disk; optional if the VM has one writable disk, or only one that is not a volume")
 	cmd.Flags().StringVar(&req.Format, "format", "", "file `format`: qcow2, raw or ova (default: from the file extension)")
 	cmd.Flags().StringVar(&image, "image", "", "create a cluster image with this `name`; additional disks become <name>-<disk>")
 	cmd.Flags().BoolVar(&private, "private", false, privateHelp)
+	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteAllocs
 	return cmd
 }
 
 // exportTo writes the export to path atomically and durably.
-func (a *app) exportTo(ctx context.Context, c *client.Client, req *berthv1.ExportAllocRequest, path string) error {
+func (a *app) exportTo(ctx context.Context, c *client.Client, o *cli.Output, req *berthv1.ExportAllocRequest, path string) error {
 	if path == "-" {
+		if o.Structured() {
+			return problem.New(problem.Invalid, "FILE", "standard output cannot take both the export and JSON").WithRemedy("specify a file")
+		}
 		if a.Term.Out {
 			return problem.New(problem.Invalid, "FILE", "refusing to write a disk image to a terminal").WithRemedy("specify a file")
 		}
@@ -136,7 +143,7 @@ func (a *app) exportTo(ctx context.Context, c *client.Client, req *berthv1.Expor
 	}
 	defer os.Remove(part.Name()) // already renamed on success
 	defer part.Close()
-	if err := a.receiveFile(ctx, c, req, a.newCopyTracker(nil), part); err != nil {
+	if err := a.receiveFile(ctx, c, req, a.newCopyTracker(o), part); err != nil {
 		return err
 	}
 	info, err := part.Stat()
@@ -152,8 +159,13 @@ func (a *app) exportTo(ctx context.Context, c *client.Client, req *berthv1.Expor
 	if err != nil {
 		return problem.New(problem.Invalid, "FILE", "%w", err)
 	}
-	a.Printf("Exported %s to %s (%s, %s).\n", a.named(req.GetAllocId()), path, req.GetFormat(), ui.Bytes(uint64(info.Size())))
-	return nil
+	result := &structpb.Struct{Fields: map[string]*structpb.Value{
+		"file": structpb.NewStringValue(path), "format": structpb.NewStringValue(req.GetFormat()), "bytes": structpb.NewStringValue(strconv.FormatInt(info.Size(), 10)),
+	}}
+	return a.Show(o, result, func() error {
+		a.Printf("Exported %s to %s (%s, %s).\n", a.named(req.GetAllocId()), path, req.GetFormat(), ui.Bytes(uint64(info.Size())))
+		return nil
+	})
 }
 
 func (a *app) receiveFile(ctx context.Context, c *client.Client, req *berthv1.ExportAllocRequest, f *copyTracker, to io.Writer) error {
@@ -165,16 +177,18 @@ func (a *app) receiveFile(ctx context.Context, c *client.Client, req *berthv1.Ex
 }
 
 // capture stores disks as cluster images.
-func (a *app) capture(ctx context.Context, c *client.Client, req *berthv1.CaptureImagesRequest) error {
-	f := a.newCopyTracker(nil)
+func (a *app) capture(ctx context.Context, c *client.Client, o *cli.Output, req *berthv1.CaptureImagesRequest) error {
+	f := a.newCopyTracker(o)
 	if err := f.follow(c.Backups.CaptureImages(ctx, req)); err != nil {
 		return err
 	}
-	for _, i := range f.images {
-		a.Printf("Created image %s from disk %s.\n", i.GetImage().Ref(), i.GetDisk())
-		a.noteImageOwner(i.GetImage())
-	}
-	return nil
+	return cli.ShowList(a.App, o, f.images, func() error {
+		for _, i := range f.images {
+			a.Printf("Created image %s from disk %s.\n", i.GetImage().Ref(), i.GetDisk())
+			a.noteImageOwner(i.GetImage())
+		}
+		return nil
+	})
 }
 
 func (a *app) allocClone() *cobra.Command {

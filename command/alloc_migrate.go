@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/client"
@@ -18,18 +20,20 @@ import (
 
 func (a *app) allocMigrate() *cobra.Command {
 	var o cli.Output
-	var detach, yes bool
+	var detach, yes, cancel bool
 	req := &berthv1.MigrateAllocRequest{}
 	cmd := a.Leaf("migrate ALLOC", "Move a VM to another node, live if it is running",
 		"The replacement allocation is placed first; if no node has capacity, the VM is not moved. After any failure before the switchover, the VM keeps running "+
-			"on its current node. To cancel the migration, stop the replacement allocation. A stopped VM moves with its disks and stays stopped. "+
+			"on its current node. A stopped VM moves with its disks and stays stopped. "+
 			"A VM with snapshots on its own local disks restarts, after a confirmation. Ctrl-C only stops watching.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.API()
 			if err != nil {
 				return err
 			}
-			req.AllocId = args[0]
+			if req.AllocId = args[0]; cancel {
+				return a.cancelMigration(ctx, c, args[0], &o)
+			}
 			r, err := c.Allocs.MigrateAlloc(ctx, req)
 			if err != nil && problem.From(err).Field == "anew" {
 				if err = a.Confirm(yes, "%s has snapshots on its own disks, and cannot migrate live. Shut it down, move it with them, and start it again?", a.named(args[0])); err != nil {
@@ -48,21 +52,42 @@ func (a *app) allocMigrate() *cobra.Command {
 				}
 				a.Printf("Migrating %s to %s.\n", a.named(args[0]), to)
 			}
-			if detach {
-				return a.Show(&o, r, func() error { return nil })
+			var result proto.Message = r
+			if !detach {
+				if result, err = a.watchMigration(ctx, c, r.GetAllocId(), req.GetAnew(), !o.Structured()); err != nil {
+					return err
+				}
 			}
-			moved, err := a.watchMigration(ctx, c, r.GetAllocId(), req.GetAnew(), !o.Structured())
-			if err != nil {
-				return err
-			}
-			return a.Show(&o, moved, func() error { return nil })
+			return a.showResult(ctx, &o, result, func() error { return nil })
 		})
 	cmd.Flags().StringVar(&req.NodeId, "node", "", "destination `node` (default: the best fit)")
 	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for the migration to finish")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask before restarting a VM whose snapshots cannot migrate live")
+	cmd.Flags().BoolVar(&cancel, "cancel", false, "cancel the live migration that is in progress")
 	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteAllocs
 	return cmd
+}
+
+// cancelMigration stops the allocation that waits to receive a VM.
+func (a *app) cancelMigration(ctx context.Context, c *client.Client, id string, o *cli.Output) error {
+	source, err := c.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: id})
+	if err != nil {
+		return err
+	}
+	allocs, err := jobAllocs(ctx, c, source.GetNamespace(), source.GetJob())
+	if err != nil {
+		return err
+	}
+	at := slices.IndexFunc(allocs, func(next *berthv1.Alloc) bool { return next.Awaits() && next.GetPreviousAlloc() == source.GetId() })
+	if at < 0 {
+		return problem.New(problem.Conflict, "", "%s has no live migration in progress", a.named(id))
+	}
+	r, err := c.Allocs.StopAlloc(ctx, &berthv1.StopAllocRequest{AllocId: allocs[at].GetId()})
+	if err != nil {
+		return err
+	}
+	return a.showResult(ctx, o, r, func() error { a.Printf("Cancelling the migration of %s.\n", a.named(id)); return nil })
 }
 
 // watchMigration waits until the replacement allocation runs, and returns it. It displays progress
@@ -85,27 +110,24 @@ func (a *app) watchMigration(ctx context.Context, c *client.Client, id string, c
 		if verbose && m.GetTotalBytes() > 0 && m.GetFinishTime() == nil {
 			p.Update([]ui.Stage{{Label: m.GetPhase(), Done: percent(m), Total: 100, Detail: ui.Bytes(m.GetSentBytes()) + " of " + ui.Bytes(m.GetTotalBytes())}})
 		}
-		switch {
-		case current.Ran() && current.Stopped():
+		if current.Ran() {
+			done := "the VM has restarted on its new node"
+			if current.Stopped() {
+				done = "the VM has moved, and is still stopped"
+			} else if !cold {
+				done = formatMigration(m)
+			}
 			if verbose {
-				a.Printf("Done: the VM has moved, and is still stopped. For details, run: %s\n", status)
+				a.Printf("Done: %s. For details, run: %s\n", done, status)
 			}
 			return current, nil
-		case current.Ran() && cold:
-			if verbose {
-				a.Printf("Done: the VM has restarted on its new node. For details, run: %s\n", status)
+		}
+		if current.Terminal() || !current.Wanted() {
+			failure := "the migration failed and the VM keeps running on its current node"
+			if current.Stopped() || cold {
+				failure = "the stopped VM could not be set up on its new node"
 			}
-			return current, nil
-		case (current.Stopped() || cold) && (current.Terminal() || !current.Wanted()):
-			return nil, problem.New(problem.Conflict, "", "the stopped VM could not be set up on its new node: %s", cmp.Or(ui.OneLine(cli.AllocReason(current)), "no reason given")).
-				WithRemedy("for details, run: %s", status)
-		case current.Ran():
-			if verbose {
-				a.Printf("Done: %s. For details, run: %s\n", formatMigration(m), status)
-			}
-			return current, nil
-		case current.Terminal() || !current.Wanted():
-			return nil, problem.New(problem.Conflict, "", "the migration failed and the VM keeps running on its current node: %s", cmp.Or(ui.OneLine(cli.AllocReason(current)), "no reason given")).
+			return nil, problem.New(problem.Conflict, "", "%s: %s", failure, cmp.Or(ui.OneLine(cli.AllocReason(current)), "no reason given")).
 				WithRemedy("for details, run: %s", status)
 		}
 	}

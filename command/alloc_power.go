@@ -53,10 +53,7 @@ func (a *app) allocPower() []*cobra.Command {
 			if err != nil {
 				return err
 			}
-			if a.vm != nil && o.Structured() {
-				return a.showVM(ctx, c, &o, a.vm.GetName())
-			}
-			return a.Show(&o, alloc, func() error {
+			return a.showResult(ctx, &o, alloc, func() error {
 				at := "on " + cli.NodeLabel(alloc.GetNodeName(), alloc.GetNodeId())
 				if a.vm == nil {
 					at = ui.ShortID(alloc.GetId()) + " " + at
@@ -88,11 +85,11 @@ func (a *app) watchPower(ctx context.Context, c *client.Client, ordered *berthv1
 		case current.GetNextAlloc() != "":
 			req = &berthv1.GetAllocRequest{AllocId: current.GetNextAlloc()}
 		case current.PoweredOff() != ordered.PoweredOff():
-			return nil, problem.New(problem.Conflict, "", "the power state of %s was changed again", current.Name()).WithRemedy("%s", hint)
+			return nil, problem.New(problem.Conflict, "", "the power state of %s was changed again", a.named(current.Name())).WithRemedy("%s", hint)
 		case state == berthv1.PowerStopped, state == "" && !current.PoweredOff() && current.Wanted() && current.GetStatus() == berthv1.Alloc_running:
 			return current, nil
 		case current.GetStatus() == berthv1.Alloc_unknown, current.GetStatus() == berthv1.Alloc_lost, current.Terminal() && (current.Wanted() || !current.Stopped()):
-			return nil, problem.New(problem.Unavailable, "", "the order is stored, but %s is %s: %s", current.Name(), current.GetStatus(),
+			return nil, problem.New(problem.Unavailable, "", "the order is stored, but %s is %s: %s", a.named(current.Name()), current.GetStatus(),
 				cmp.Or(ui.OneLine(cli.AllocReason(current)), "no reason given")).WithRemedy("%s", hint)
 		case current.Stopped() && !current.PoweredOff() && (current.Wanted() || current.Ended() && idle): // a successor waits for the volumes to close
 			if err := a.startObstacle(ctx, c, ordered); err != nil {
@@ -101,7 +98,7 @@ func (a *app) watchPower(ctx context.Context, c *client.Client, ordered *berthv1
 		}
 		next, err := c.Allocs.GetAlloc(ctx, req)
 		if ctx.Err() != nil {
-			a.Note("Stopped watching; the order stays in effect. For details, run: %s", a.hint("status", ui.ShortID(current.GetId())))
+			a.Note("Stopped watching; the order stays in effect. %s", cli.Capitalize(hint))
 			return nil, &cli.ExitStatus{Code: cli.ExitInterrupted}
 		}
 		if err != nil {
@@ -117,7 +114,7 @@ func (a *app) startObstacle(ctx context.Context, c *client.Client, ordered *bert
 	if !a.explainBlocked(ctx, c, ordered.GetNamespace(), ordered.GetJob(), ordered.GetGroup(), ordered.GetModifyRevision(), false) {
 		return nil
 	}
-	return problem.New(problem.Exhausted, "", "%s cannot start now; it starts when capacity and quota are available", ordered.Name()).
+	return problem.New(problem.Exhausted, "", "%s cannot start now; it starts when capacity and quota are available", a.named(ordered.Name())).
 		WithRemedy("to cancel the start, run: %s", a.hint("poweroff", ui.ShortID(ordered.GetId())))
 }
 

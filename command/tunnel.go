@@ -132,21 +132,15 @@ func (w *workload) destinationOf(ctx context.Context, c *client.Client, alloc *b
 
 func destinationOfVM(vm *berthv1.VMInfo) destination {
 	e := destination{allocID: vm.GetAllocId(), task: vm.GetTask(), user: vm.GetUser(), image: vm.GetImage()}
-	state := "the VM's state is " + vm.GetState()
-	if vm.GetReason() != "" {
-		state += ": " + vm.GetReason()
-	}
-	switch vm.GetState() {
-	case "stopping", "stopped":
-		e.down = problem.New(problem.Conflict, vm.GetName(), "%s", state).WithRemedy("start it with: %s %s", problem.Command("berth vm start"), cli.ShellQuote(vm.GetName()))
-	case "paused", "suspended":
-		e.down = problem.New(problem.Conflict, vm.GetName(), "%s", state).WithRemedy("resume it with: %s %s", problem.Command("berth vm start"), cli.ShellQuote(vm.GetName()))
-	case "failed", "deleting":
-		e.down = problem.New(problem.Conflict, vm.GetName(), "%s", state)
-	default:
-		if e.allocID == "" {
-			e.down = problem.New(problem.Unavailable, vm.GetName(), "%s", state)
-		}
+	down := problem.New(problem.Conflict, vm.GetName(), "the VM's state is %s", stateAndReason(vm))
+	switch state := vm.GetState(); {
+	case state == berthv1.VMStopped, state == berthv1.VMPaused, state == berthv1.VMSuspended:
+		e.down = down.WithRemedy("start it with: %s %s", problem.Command("berth vm start"), cli.ShellQuote(vm.GetName()))
+	case state == berthv1.VMDeleting:
+		e.down = down
+	case state == berthv1.VMStopping, state == berthv1.VMFailed, e.allocID == "": // a restart or a replacement may follow
+		down.Kind = problem.Unavailable
+		e.down = down
 	}
 	return e
 }

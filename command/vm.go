@@ -2,12 +2,12 @@ package command
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
@@ -44,16 +44,23 @@ func (a *app) withVM(ctx context.Context, args []string, do vmAction) error {
 	if a.vm, err = getVM(ctx, c, args[0]); err != nil {
 		return err
 	}
-	return inVMTerms(a.vm, do(ctx, c, a.vm, args[1:]))
+	return withoutField(do(ctx, c, a.vm, args[1:]), "alloc_id", "task", a.vm.GetTask())
 }
 
 func getVM(ctx context.Context, c *client.Client, name string) (*berthv1.VMInfo, error) {
 	vm, err := c.VMs.GetVM(ctx, &berthv1.GetVMRequest{Name: name})
-	if p := problem.From(err); err != nil && p.Field == "name" { // the reason names the VM
-		p.Field = ""
-		return nil, p
+	return vm, withoutField(err, "name") // the reason names the VM
+}
+
+// withoutField removes an error's location if it is a request field that the user has not set.
+func withoutField(err error, fields ...string) error {
+	p := problem.From(err)
+	if p == nil || p.Field == "" || !slices.Contains(fields, p.Field) {
+		return err
 	}
-	return vm, err
+	general := *p
+	general.Field = ""
+	return &general
 }
 
 func (a *app) completeVMs(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
@@ -107,18 +114,19 @@ func (a *app) printsVM(cmd *cobra.Command) *cobra.Command {
 		if a.Out = out; err != nil {
 			return err
 		}
-		return a.showVM(cmd.Context(), a.Client, &o, args[0])
+		return a.showResult(cmd.Context(), &o, nil, nil)
 	}
 	return cmd
 }
 
-// showVM prints the current state of a VM in a structured format.
-func (a *app) showVM(ctx context.Context, c *client.Client, o *cli.Output, name string) error {
-	vm, err := getVM(ctx, c, name)
-	if err != nil {
-		return err
+// showResult is like Show, but a command of forVM prints the VM's current state in place of result.
+func (a *app) showResult(ctx context.Context, o *cli.Output, result proto.Message, text func() error) (err error) {
+	if a.vm != nil && o.Structured() {
+		if result, err = getVM(ctx, a.Client, a.vm.GetName()); err != nil {
+			return err
+		}
 	}
-	return a.Show(o, vm, nil)
+	return a.Show(o, result, text)
 }
 
 // checkPlaced returns an error for a VM without an allocation.
@@ -156,25 +164,4 @@ func (a *app) hint(verb, id string) string {
 // vmHint returns the command line that applies a verb of `berth vm` to a VM.
 func (a *app) vmHint(verb string, vm *berthv1.VMInfo) string {
 	return a.Qualify(vm.GetNamespace(), problem.Command("berth vm "+verb)) + " " + cli.ShellQuote(vm.GetName())
-}
-
-// inVMTerms rewrites the names and suggested commands in an error of an allocation operation for a VM's user.
-func inVMTerms(vm *berthv1.VMInfo, err error) error {
-	if err == nil || vm.GetAllocId() == "" || errors.As(err, new(*cli.ExitStatus)) || errors.Is(err, context.Canceled) {
-		return err
-	}
-	p, name := *problem.From(err), vm.GetName()
-	commands := []string{
-		"berth alloc stop -reschedule", "berth vm stop, migrate and start", "berth alloc snapshot delete " + vm.GetAllocId(), "berth vm snapshot delete " + name,
-		"berth alloc snapshot", "berth vm snapshot", "berth alloc console", "berth vm console",
-	}
-	p.Remedy = strings.NewReplacer(commands...).Replace(p.Remedy)
-	p.Reason = strings.NewReplacer(
-		"allocation "+vm.GetAllocId(), "VM "+name, "allocation "+ui.ShortID(vm.GetAllocId()), "VM "+name, fmt.Sprintf("task %q", vm.GetTask()), "VM "+name,
-		fmt.Sprintf("%s.%s[%d]", vm.GetJob(), vm.GetGroup(), vm.GetIndex()), name,
-	).Replace(p.Reason)
-	if p.Field == "alloc_id" || p.Field == "task" || p.Field == vm.GetTask() || p.Field == vm.GetAllocId() {
-		p.Field = name
-	}
-	return &p
 }

@@ -135,14 +135,9 @@ func (a *app) storedVMBackup(ctx context.Context, c *client.Client, name string,
 }
 
 func (a *app) vmTemplates() *cobra.Command {
-	remove := a.imageDelete()
-	remove.Short, remove.Long = "Delete a template of the namespace", "Existing VMs are not affected. To delete a shared template, use berth image delete."
-	private := remove.Flag("private")
-	_ = private.Value.Set("true") // a valid value
-	private.Hidden = true
 	return a.Group("template", "Manage templates for new VMs",
 		"A template is an image with a VM's disks, size and firmware. Use it with berth vm create -image. An operator shares it with berth image publish.",
-		a.vmTemplateCreate(), a.vmTemplateList(), remove)
+		a.vmTemplateCreate(), a.vmTemplateList(), a.vmTemplateDelete())
 }
 
 func (a *app) vmTemplateCreate() *cobra.Command {
@@ -176,10 +171,7 @@ func (a *app) vmTemplateList() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		list, err := cli.Collect(func(token string) ([]*berthv1.Image, string, error) {
-			r, err := c.Images.ListImages(ctx, &berthv1.ListImagesRequest{PageToken: token})
-			return slices.DeleteFunc(r.GetImages(), func(i *berthv1.Image) bool { return i.GetTemplate() == nil || !i.GetNewest() }), r.GetNextPageToken(), err
-		})
+		list, err := listTemplates(ctx, c, "")
 		if err != nil {
 			return err
 		}
@@ -197,4 +189,36 @@ func (a *app) vmTemplateList() *cobra.Command {
 	})
 	o.Register(cmd)
 	return cmd
+}
+
+func (a *app) vmTemplateDelete() *cobra.Command {
+	var o cli.Output
+	cmd := a.Leaf("delete NAME", "Delete a template of the namespace", "Existing VMs are not affected. To delete a shared template, use berth image delete.",
+		func(ctx context.Context, args []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			list, err := listTemplates(ctx, c, args[0])
+			if err != nil {
+				return err
+			}
+			if !slices.ContainsFunc(list, func(i *berthv1.Image) bool { return i.GetName() == args[0] && i.GetNamespace() == c.Namespace() }) {
+				return problem.New(problem.NotFound, "", "namespace %q has no template %q", c.Namespace(), args[0]).WithRemedy("see %s", problem.Command("berth vm template list"))
+			}
+			r, err := c.Images.DeleteImage(ctx, &berthv1.DeleteImageRequest{Name: args[0], Private: true})
+			if err != nil {
+				return err
+			}
+			return a.Show(&o, r, func() error { a.Printf("Deleted template %s.\n", args[0]); return nil })
+		})
+	o.Register(cmd)
+	return cmd
+}
+
+func listTemplates(ctx context.Context, c *client.Client, prefix string) ([]*berthv1.Image, error) {
+	return cli.Collect(func(token string) ([]*berthv1.Image, string, error) {
+		r, err := c.Images.ListImages(ctx, &berthv1.ListImagesRequest{Prefix: prefix, PageToken: token})
+		return slices.DeleteFunc(r.GetImages(), func(i *berthv1.Image) bool { return i.GetTemplate() == nil || !i.GetNewest() }), r.GetNextPageToken(), err
+	})
 }

@@ -33,7 +33,10 @@ func (a *app) vmList() *cobra.Command {
 			return err
 		}
 		return cli.ShowList(a.App, &o, vms, func() error {
-			if len(vms) == 0 {
+			if len(vms) == 0 && q.GetFilter()+q.GetSearch() != "" {
+				a.Printf("No VMs match.\n")
+				return nil
+			} else if len(vms) == 0 {
 				a.Suggestf(c.Namespace(), "No VMs found. Create one with: %s NAME -image debian-13\n", problem.Command("berth vm create"))
 				return nil
 			}
@@ -41,7 +44,7 @@ func (a *app) vmList() *cobra.Command {
 				ui.Column{Title: "PUBLIC", Drop: 1}, ui.Column{Title: "HOST", Drop: 3}, ui.Column{Title: "BACKUP", Drop: 4}, ui.Column{Title: "REASON", Drop: 5, Shrink: 20})
 			for _, vm := range vms {
 				t.Add(vm.GetName(), a.NamespaceCell(vm.GetNamespace()), ui.Status(vm.GetState()), cmp.Or(vm.GetSize(), formatVMSize(vm.GetCpus(), vm.GetMemoryMib(), vm.GetGpus())),
-					cmp.Or(append(vm.GetAddresses(), "-")...), vm.GetPublicAddress(), vm.GetHost(), backupAge(vm), ui.OneLine(vm.GetReason()))
+					cmp.Or(cmp.Or(vm.GetAddresses()...), "-"), vm.GetPublicAddress(), vm.GetHost(), backupAge(vm), ui.OneLine(vm.GetReason()))
 			}
 			return a.Table(t)
 		})
@@ -66,7 +69,7 @@ func backupAge(vm *berthv1.VMInfo) string {
 		return "failed"
 	case vm.GetBackupTime() != nil:
 		return ui.Ago(vm.GetBackupTime(), time.Now())
-	case vm.GetBackup() != nil:
+	case vm.GetBackup().GetSchedule() != "":
 		return "none yet"
 	}
 	return ""

@@ -28,10 +28,14 @@ func TestVMHelpAvoidsJobTerms(t *testing.T) {
 	})
 }
 
-func TestErrorsInVMTerms(t *testing.T) {
-	vm := &berthv1.VMInfo{Name: "db", Job: "db", Group: "vm", Task: "vm-1234abcd", AllocId: "a0000000-aaaa-4000-8000-000000000000"}
-	err := problem.New(problem.Conflict, "vm-1234abcd", "db.vm[0] has a GPU").WithRemedy("restart it on another node: berth alloc stop -reschedule")
-	if got, want := inVMTerms(vm, err).Error(), "db: db has a GPU (restart it on another node: berth vm stop, migrate and start)"; got != want {
-		t.Errorf("got %q, want %q", got, want)
+// A connection waits for a VM that is being replaced, and fails immediately if only the user can start the VM.
+func TestDestinationOfVM(t *testing.T) {
+	for state, want := range map[string]problem.Kind{
+		berthv1.VMRunning: "", berthv1.VMMigrating: "", berthv1.VMStopping: problem.Unavailable, berthv1.VMFailed: problem.Unavailable,
+		berthv1.VMStopped: problem.Conflict, berthv1.VMPaused: problem.Conflict, berthv1.VMDeleting: problem.Conflict,
+	} {
+		if down := destinationOfVM(&berthv1.VMInfo{Name: "db", State: state, AllocId: "a1"}).down; problem.KindOf(down) != want {
+			t.Errorf("%s: got %v, want %q", state, down, want)
+		}
 	}
 }
