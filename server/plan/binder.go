@@ -43,7 +43,7 @@ func (b *binder) bind(g *scheduler.Group, ask *reconcile.Ask, held *berthv1.Assi
 	namespace := g.Key.Namespace
 	claimant := &volumerules.Claimant{
 		Alloc: &berthv1.Alloc{Namespace: namespace, Job: g.Key.Job, Group: g.Key.Group, Index: ask.Index, PreviousAlloc: ask.Previous.GetId(), Incoming: ask.Incoming},
-		Gang:  g.Gang, Pending: b.pending, Now: b.now,
+		Gang:  g.Gang, Moves: ask.Moves, Pending: b.pending, Now: b.now,
 		Silence: func(n *berthv1.Node) time.Time {
 			return slices.MaxFunc([]time.Time{n.GetStatusTime().AsTime(), b.listening}, time.Time.Compare)
 		},

@@ -35,6 +35,8 @@ type Submission struct {
 	Sent *berthv1.Job
 	// Owner is the resource that builds the job, as in Job.owner. It is empty for a user's job.
 	Owner string
+	// Reviewed replaces Job for webhooks, if the owner's job omits something that they must see.
+	Reviewed *berthv1.Job
 	// Source is the source whose injected tasks are updated. It is set for OpInject.
 	Source string
 	// Renew lists the sources whose tasks in the stored version admission has refused.

@@ -99,6 +99,7 @@ func New(h *feature.Host, c Config) *Set {
 				_, err := s.Storage.Volumes.Delete(ctx, v, true, false)
 				return err
 			},
+			CreationError:     s.Storage.Volumes.CreationError,
 			Snapshot:          s.Storage.SnapshotForClone,
 			RetainedDisks:     lineage.Retained,
 			FindBackup:        s.Backup.Find,

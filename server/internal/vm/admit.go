@@ -3,10 +3,13 @@ package vm
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/jobspec"
@@ -14,6 +17,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/workload/owned"
 	"github.com/berthd/berth/server/state"
@@ -47,7 +52,13 @@ func (s *service) admit(ctx context.Context, w *feature.Write) error {
 	if err := s.checkVolumes(ctx, w, d); err != nil {
 		return err
 	}
-	if len(w.Planned) == 0 {
+	// No webhook or policy may keep a VM from stopping.
+	before := load(w.Stored).spec
+	if w.Stored != nil {
+		before = proto.CloneOf(before)
+		before.Power = d.spec.GetPower()
+	}
+	if len(w.Planned) == 0 && !proto.Equal(before, d.spec) {
 		if err := s.checkDependencies(ctx, w, d, job); err != nil {
 			return err
 		}
@@ -93,10 +104,27 @@ func (s *service) checkDependencies(ctx context.Context, w *feature.Write, d def
 		}
 	}
 	// The job passes the same admission as one that the caller submits.
-	submission := &feature.Submission{Op: feature.OpSubmit, Owner: d.r.AsOwner(), DryRun: w.DryRun, View: w.View, Job: job, Sent: d.job()}
+	submission := &feature.Submission{Op: feature.OpSubmit, Owner: d.r.AsOwner(), DryRun: w.DryRun, View: w.View, Job: job, Sent: d.job(), Reviewed: d.withImages(job)}
 	err := s.Core.Admit(ctx, submission)
 	w.Warnings = append(w.Warnings, submission.Warnings...)
 	return inSpec(err)
+}
+
+// withImages returns a VM's job with the images of its volumes in the places where a user's job names them.
+func (d definition) withImages(job *berthv1.Job) *berthv1.Job {
+	job = proto.CloneOf(job)
+	config := configOf(job)
+	for _, disk := range blocks(config, "disks") {
+		name := text(disk, "name")
+		switch image := d.resolved.Disk(name).GetVolume().GetImage(); {
+		case image == "":
+		case name == resource.RootDisk:
+			config.Fields["image"] = structpb.NewStringValue(image)
+		default:
+			disk.Fields["image"] = structpb.NewStringValue(image)
+		}
+	}
+	return job
 }
 
 func atField(field string, err error) error {
@@ -164,6 +192,9 @@ func errOwned(field string, v *berthv1.Volume) error {
 
 // checkVolumes refuses disks that their pools or the quota cannot hold.
 func (s *service) checkVolumes(ctx context.Context, w *feature.Write, d definition) error {
+	if slices.EqualFunc(d.resolved.GetDisks(), load(w.Stored).resolved.GetDisks(), func(a, b *berthv1.VMOwnedDisk) bool { return proto.Equal(a, b) }) {
+		return nil // a disk that is stuck must not prevent other changes
+	}
 	all := &withVolumes{View: w.View}
 	for r := range w.View.Resources(resource.VM.Name, d.r.GetNamespace()) {
 		if r.GetName() != d.r.GetName() && r.GetDeleteTime() == nil && r.GetStatus().GetObservedGeneration() != r.GetGeneration() {
@@ -282,7 +313,7 @@ func withoutNewVolumes(view *state.View, job *berthv1.Job, group string) (_ *ber
 }
 
 // checkForeignJob is the admission step that keeps other jobs from taking a VM's name or volumes.
-func checkForeignJob(_ context.Context, s *feature.Submission) error {
+func checkForeignJob(ctx context.Context, s *feature.Submission) error {
 	namespace, name := s.Job.GetNamespace(), s.Job.GetName()
 	if s.Owner != "" {
 		return nil
@@ -292,10 +323,36 @@ func checkForeignJob(_ context.Context, s *feature.Submission) error {
 	}
 	for _, g := range s.Job.GetGroups() {
 		for _, r := range g.GetVolumes() {
-			if v := volumerules.Find(s.View, namespace, r.Grant(namespace).GetName()); v.GetState().GetVm() != "" && r.GetType() != berthv1.VolumeHost && r.GetPerInstance() == nil {
-				return errOwned("job.groups["+g.GetName()+"].volumes["+r.GetName()+"]", v)
+			field, prefix := "job.groups["+g.GetName()+"].volumes["+r.GetName()+"]", r.Grant(namespace).GetName()
+			for v := range s.View.VolumesWithPrefix(namespace, prefix) {
+				index, _ := strconv.ParseUint(strings.TrimPrefix(v.GetName(), prefix+"-"), 10, 32)
+				if v.GetState().GetVm() != "" && r.GetType() != berthv1.VolumeHost && volumerules.GrantOf(r, namespace, uint32(index)).GetName() == v.GetName() {
+					return errOwned(field, v)
+				}
+			}
+			source, _, _ := strings.Cut(cmp.Or(r.GetPerInstance().GetClone(), r.GetPerInstance().GetRestore()), "@")
+			unchanged := slices.ContainsFunc(s.Stored().GroupNamed(g.GetName()).GetVolumes(), func(old *berthv1.VolumeRequest) bool { return proto.Equal(old, r) })
+			if source != "" && !unchanged && volumerules.Find(s.View, namespace, source).GetState().GetVm() != "" {
+				if err := requireStorage(ctx, namespace, field); err != nil {
+					return err
+				}
 			}
 		}
 	}
 	return nil
+}
+
+// authorizeContent requires for a new disk with a copy of other data what VolumeService requires for such a volume.
+func authorizeContent(ctx context.Context, namespace string, disk *berthv1.VMDisk) error {
+	if disk.GetClone()+disk.GetRestore() == "" {
+		return nil
+	}
+	return requireStorage(ctx, namespace, "disks["+disk.GetName()+"]")
+}
+
+func requireStorage(ctx context.Context, namespace, field string) error {
+	if rpc.PermissionsOf(ctx).Allows(acl.Storage, namespace) {
+		return nil
+	}
+	return rpc.CallerOf(ctx).Denied(field, acl.Storage, fmt.Sprintf(" for namespace %q", namespace))
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/berthd/berth/internal/controller"
 	"github.com/berthd/berth/internal/resource"
@@ -67,6 +68,9 @@ func (s *service) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.
 		if !errors.As(err, new(controllers.Waiting)) {
 			again = retryDelay
 		}
+		if errors.As(err, new(creationError)) {
+			details.State = berthv1.VMFailed
+		}
 		details.Pending = cmp.Or(details.GetPending(), reasonOf(err))
 	}
 	view := s.Store.View()
@@ -97,20 +101,56 @@ func reasonOf(err error) string {
 	return p.Reason + "; " + p.Remedy
 }
 
-// syncJob writes the job once the volumes that it claims have their content.
+// creationError is why the volumes of a VM that has no job yet cannot be created.
+type creationError struct{ error }
+
+func (e creationError) Unwrap() error { return e.error }
+
+// syncJob creates the volumes, and writes the job. The first version waits for all volumes. A later one omits
+// the changes that need an unfinished volume.
 func (s *service) syncJob(ctx context.Context, d definition) error {
 	view := s.Store.View()
 	if err := d.checkName(view); err != nil {
 		return err
 	}
-	job, err := owned.Admit(view, d.r, d.job())
+	built, stored, pending := d.job(), d.storedJob(view), s.createVolumes(ctx, d)
+	if pending != nil && stored == nil {
+		if errors.As(pending, new(controllers.Waiting)) || slices.Contains([]problem.Kind{problem.Unavailable, problem.Timeout}, problem.KindOf(pending)) {
+			return pending
+		}
+		return creationError{pending}
+	} else if pending != nil {
+		d.deferUnfinished(s.Store.View(), configOf(built), configOf(stored))
+	}
+	job, err := owned.Admit(view, d.r, built)
 	if err == nil {
-		err = s.createVolumes(ctx, d)
+		err = owned.Sync(ctx, s.Leader(), d.r, job)
 	}
-	if err != nil {
-		return err
+	return cmp.Or(err, pending)
+}
+
+// deferUnfinished returns the parts of a config that need an unfinished volume to those of the stored config.
+func (d definition) deferUnfinished(view *state.View, config, stored *structpb.Struct) {
+	var disks []*structpb.Value
+	for _, disk := range blocks(config, "disks") {
+		if name := text(disk, "name"); d.resolved.Disk(name) != nil && d.unfinished(view, name) {
+			old := blocks(stored, "disks")
+			at := slices.IndexFunc(old, func(s *structpb.Struct) bool { return text(s, "name") == name })
+			if at < 0 {
+				continue
+			}
+			disk = old[at]
+		}
+		disks = append(disks, structpb.NewStructValue(disk))
 	}
-	return owned.Sync(ctx, s.Leader(), d.r, job)
+	config.Fields["disks"] = structpb.NewListValue(&structpb.ListValue{Values: disks})
+	if d.resolved.Disk(stateDisk) != nil && d.unfinished(view, stateDisk) {
+		for _, key := range []string{"state_volume", "firmware", "tpm"} {
+			if delete(config.Fields, key); stored.GetFields()[key] != nil {
+				config.Fields[key] = stored.GetFields()[key]
+			}
+		}
+	}
 }
 
 // stop precedes a new version of the job, and start follows it, so that the VM does not boot twice.
@@ -123,11 +163,13 @@ func (s *service) start(ctx context.Context, d definition) error {
 }
 
 func (s *service) power(ctx context.Context, d definition, wanted, action string) error {
-	if d.spec.GetPower() != wanted {
+	// A user removes the setting before a contrary order, which a stale reconciliation must not undo.
+	view := s.Store.View()
+	if d.spec.GetPower() != wanted || d.stale(view) {
 		return nil
 	}
-	a := d.alloc(s.Store.View())
-	if a == nil || !a.Wanted() || a.PoweredOff() == (wanted == berthv1.VMStopped) {
+	a := d.lastAlloc(view) // the next one inherits its power state
+	if a == nil || a.GetNextAlloc() != "" || a.PoweredOff() == (wanted == berthv1.VMStopped) {
 		return nil
 	}
 	return s.Core.PowerAlloc(ctx, &berthv1.PowerAllocRequest{AllocId: a.GetId(), Action: action})
@@ -164,6 +206,9 @@ func (s *service) cleanup(ctx context.Context, r *berthv1.Resource, _ *berthv1.V
 		}
 	}
 	if err := owned.DeleteResource(ctx, s.Leader(), r, resource.FloatingIP, floatingName(r)); err != nil {
+		return err
+	}
+	if err := s.discardFailed(ctx, d); err != nil {
 		return err
 	}
 	if err := s.keepDefinition(ctx, d); err != nil {

@@ -13,8 +13,6 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
-	"github.com/berthd/berth/server/internal/rpc"
-	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/state"
 )
@@ -36,7 +34,9 @@ type jobEdit struct {
 func (s *service) editJob(ctx context.Context, view *state.View, i instance, q *berthv1.EditVMRequest) (*berthv1.EditVMResponse, error) {
 	restored := map[string]*berthv1.VolumeSpec{}
 	for _, d := range q.GetAddDisks() {
-		if d.GetRestore() == "" {
+		if err := authorizeContent(ctx, i.job.GetNamespace(), d); err != nil {
+			return nil, err
+		} else if d.GetRestore() == "" {
 			continue
 		}
 		spec, err := s.RestoreSpec(ctx, i.job.GetNamespace(), &berthv1.VolumeSpec{Restore: d.GetRestore(), Pool: d.GetPool(), SizeMib: d.GetSizeMib(), Encrypted: d.GetEncrypted()}, d.GetBackupTarget())
@@ -80,8 +80,8 @@ func (s *service) editJob(ctx context.Context, view *state.View, i instance, q *
 
 func (s *service) growVolumes(ctx context.Context, grown []*berthv1.Volume, dryRun bool) error {
 	for _, v := range grown {
-		if !rpc.PermissionsOf(ctx).Allows(acl.Storage, v.GetNamespace()) {
-			return rpc.CallerOf(ctx).Denied("grow_disks", acl.Storage, fmt.Sprintf(" for namespace %q", v.GetNamespace()))
+		if err := requireStorage(ctx, v.GetNamespace(), "grow_disks"); err != nil {
+			return err
 		}
 		if !dryRun {
 			if err := s.LimitShare(ctx, v.GetNamespace()); err != nil {

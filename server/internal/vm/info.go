@@ -36,6 +36,9 @@ func number(s *structpb.Struct, key string) uint64 {
 	return cmp.Or(n, uint64(s.GetFields()[key].GetNumberValue()))
 }
 
+// natAddress is the guest's address on a NIC in the mode "user".
+const natAddress = "10.0.2.15"
+
 // reader describes VMs at one revision.
 type reader struct {
 	*service
@@ -67,14 +70,17 @@ func (x *reader) ofResource(r *berthv1.Resource) *berthv1.VMInfo {
 	}
 	if floating := owned.Resource(x.view, r, resource.FloatingIP, floatingName(r)); floating != nil {
 		info.PublicAddress = text(floating.GetStatus().GetDetails(), "address")
-	} else if len(info.GetNetworks()) > 0 {
+	} else {
 		info.PublicAddress = x.publicAddress(info)
 	}
-	pending := text(r.GetStatus().GetDetails(), "pending")
-	info.Updating = info.GetUpdating() || pending != "" || r.GetStatus().GetObservedGeneration() != r.GetGeneration()
+	details, observed := r.GetStatus().GetDetails(), r.GetStatus().GetObservedGeneration() == r.GetGeneration()
+	pending := text(details, "pending")
+	info.Updating = info.GetUpdating() || pending != "" || !observed
 	switch {
 	case r.GetDeleteTime() != nil:
 		info.State, info.Reason = berthv1.VMDeleting, r.GetStatus().GetReason()
+	case job == nil && observed && text(details, "state") == berthv1.VMFailed:
+		info.State, info.Reason = berthv1.VMFailed, pending
 	case job == nil:
 		info.State, info.Reason = berthv1.VMCreating, pending
 	default:
@@ -85,10 +91,7 @@ func (x *reader) ofResource(r *berthv1.Resource) *berthv1.VMInfo {
 
 func (x *reader) ofJob(i instance) *berthv1.VMInfo {
 	info := x.describe(i, true)
-	info.Kind, info.Image = "job", unpinned(i.task.BootImage())
-	if len(info.GetNetworks()) > 0 {
-		info.PublicAddress = x.publicAddress(info)
-	}
+	info.Kind, info.Image, info.PublicAddress = "job", unpinned(i.task.BootImage()), x.publicAddress(info)
 	return info
 }
 
@@ -132,6 +135,14 @@ func (x *reader) describe(i instance, stored bool) *berthv1.VMInfo {
 	} else {
 		t = nil
 	}
+	if info.GetState() == berthv1.VMStopped && replacedWhileOff(i.job, a) {
+		info.Updating, info.Reason = true, cmp.Or(info.GetReason(), "applying a change")
+	}
+	if info.GetState() == berthv1.VMWaiting && info.GetHost() != "" && slices.ContainsFunc(info.GetDisks(), func(d *berthv1.VMDiskInfo) bool {
+		return d.GetVolume() != "" && volumerules.Find(x.view, info.GetNamespace(), d.GetVolume()).GetNodeId() != ""
+	}) {
+		info.Reason += "; its disks are on " + info.GetHost() + ", so it starts elsewhere only after it is stopped and migrated"
+	}
 	x.addNetworks(info, i, t)
 	if a != nil {
 		backup := x.LastBackup(a, i.task.GetName())
@@ -154,9 +165,11 @@ func taskOf(a *berthv1.Alloc, name string) *berthv1.TaskState {
 
 // stateOf returns a VM's state and its reason. a and t may be nil.
 func (x *reader) stateOf(job *berthv1.Job, a *berthv1.Alloc, t *berthv1.TaskState, migrating bool) (state, reason string) {
-	switch {
+	switch silent := volumerules.Silent(x.view.Node(a.GetNodeId())); {
+	case replacedWhileOff(job, a) && !silent && !t.GetFailed():
+		return berthv1.VMStopped, ""
 	case a != nil && !a.Terminal():
-		state, reason = liveState(a, t, migrating, volumerules.Silent(x.view.Node(a.GetNodeId())))
+		state, reason = liveState(a, t, migrating, silent)
 		if state != berthv1.VMStarting || !a.Stopped() || a.PoweredOff() { // otherwise it waits for CPU and memory
 			return state, reason
 		}
@@ -175,6 +188,12 @@ func (x *reader) stateOf(job *berthv1.Job, a *berthv1.Alloc, t *berthv1.TaskStat
 		return berthv1.VMWaiting, health.GetReasonMention().GetAnonymous()
 	}
 	return berthv1.VMWaiting, health.GetReason()
+}
+
+// replacedWhileOff reports whether a, which may be nil, is the old or the unprepared new allocation of a stopped VM
+// that an update or a move replaces.
+func replacedWhileOff(job *berthv1.Job, a *berthv1.Alloc) bool {
+	return a.PoweredOff() && a.Stopped() && !job.GetStopped() && (!a.Wanted() || !a.Terminal() && !a.Ran() && a.GetPreviousAlloc() != "")
 }
 
 // failureOf returns the message of a task's last event that is not part of its arrival or its retries.
@@ -278,14 +297,19 @@ func (x *reader) addNetworks(info *berthv1.VMInfo, i instance, t *berthv1.TaskSt
 		info.Networks, info.Addresses = append(info.Networks, n), append(info.Addresses, n.GetAddresses()...)
 	}
 	if len(info.GetAddresses()) == 0 {
-		if info.Addresses = t.GetAddresses(); len(info.GetAddresses()) == 0 {
-			info.Addresses = t.GetGuest().GetAddresses()
-		}
+		info.Addresses = t.GetAddresses()
+	}
+	// Nothing reaches the addresses that a guest has behind user-mode NAT.
+	if len(info.GetAddresses()) == 0 && slices.ContainsFunc(blocks(i.task.GetConfig(), "nics"), func(nic *structpb.Struct) bool { return cmp.Or(text(nic, "mode"), "user") != "user" }) {
+		info.Addresses = slices.DeleteFunc(slices.Clone(t.GetGuest().GetAddresses()), func(address string) bool { return address == natAddress })
 	}
 }
 
 // publicAddress returns the address of a floating IP that a user has pointed at a VM, or "".
 func (x *reader) publicAddress(info *berthv1.VMInfo) string {
+	if len(info.GetNetworks()) == 0 {
+		return ""
+	}
 	targets := x.floating[info.GetNamespace()]
 	if targets == nil {
 		targets = map[string]string{}

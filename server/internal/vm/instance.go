@@ -138,12 +138,18 @@ func current(view *state.View, ids []string) (best *berthv1.Alloc, migrating boo
 	return best, migrating
 }
 
+// lastAlloc returns the VM's allocation, which may have exited, or nil.
+func (d definition) lastAlloc(view *state.View) (a *berthv1.Alloc) {
+	if job := d.storedJob(view); job != nil {
+		a, _ = current(view, allocsBySlot(view, job)[slot{group: groupName}])
+	}
+	return a
+}
+
 // alloc returns the VM's allocation unless that has exited, or nil.
 func (d definition) alloc(view *state.View) *berthv1.Alloc {
-	if job := d.storedJob(view); job != nil {
-		if a, _ := current(view, allocsBySlot(view, job)[slot{group: groupName}]); a != nil && !a.Terminal() {
-			return a
-		}
+	if a := d.lastAlloc(view); a != nil && !a.Terminal() {
+		return a
 	}
 	return nil
 }

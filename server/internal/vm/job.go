@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/internal/tenantnet"
@@ -33,6 +34,9 @@ func jobOf(view *state.View, r *berthv1.Resource, id string) *berthv1.Job {
 func (d definition) storedJob(view *state.View) *berthv1.Job {
 	return jobOf(view, d.r, d.resolved.GetId())
 }
+
+// configOf returns the config of the VM in an owned job.
+func configOf(job *berthv1.Job) *structpb.Struct { return job.GetGroups()[0].GetTasks()[0].GetConfig() }
 
 func (d definition) volumeName(disk string) string { return d.r.GetName() + "." + disk }
 

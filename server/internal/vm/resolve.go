@@ -49,6 +49,13 @@ func (s *service) resolve(ctx context.Context, w *feature.Write) (definition, er
 		old = seed
 	}
 	x := newResolver(w, old)
+	for _, disk := range x.spec.GetDisks() {
+		if old.resolved.Disk(disk.GetName()) == nil {
+			if err := authorizeContent(ctx, w.Next.GetNamespace(), disk); err != nil {
+				return old, err
+			}
+		}
+	}
 	x.restoreSpec = func(spec *berthv1.VolumeSpec, target string) (*berthv1.VolumeSpec, error) {
 		return s.RestoreSpec(ctx, w.Next.GetNamespace(), spec, target)
 	}

@@ -22,6 +22,8 @@ import (
 type Config struct {
 	// ChangeVolume replaces a volume's settings, and returns when they are applied or ctx is cancelled.
 	ChangeVolume func(ctx context.Context, v *berthv1.Volume, spec *berthv1.VolumeSpec, dryRun bool) error
+	// CreationError returns why the last attempt to create a volume was refused, or nil.
+	CreationError func(v *berthv1.Volume) error
 	// RecycleVolume moves an unused volume to the recycle bin. force ignores allocations on silent nodes.
 	RecycleVolume func(ctx context.Context, v *berthv1.Volume, force bool) error
 	// PurgeVolume destroys a volume.
@@ -69,4 +71,9 @@ type definition struct {
 // load decodes a resource, which may be nil.
 func load(r *berthv1.Resource) definition {
 	return definition{r, resource.VM.Spec(r), resource.VMResolved(r)}
+}
+
+// stale reports whether the spec has changed since the definition was loaded.
+func (d definition) stale(view *state.View) bool {
+	return view.Resource(d.r.Ref()).GetSpecRevision() != d.r.GetSpecRevision()
 }

@@ -199,7 +199,7 @@ func (d definition) chooseHost(s *withVolumes, pool volumerules.Pool) (best *ber
 }
 
 // createVolumes creates the missing volumes. It returns controllers.Waiting until they have their content.
-func (s *service) createVolumes(ctx context.Context, d definition) error {
+func (s *service) createVolumes(ctx context.Context, d definition) (waiting error) {
 	view := s.Store.View()
 	if slices.ContainsFunc(d.resolved.GetDisks(), func(disk *berthv1.VMOwnedDisk) bool { return d.volume(view, disk.GetName()) == nil }) {
 		missing, err := d.planVolumes(&withVolumes{View: view})
@@ -212,8 +212,38 @@ func (s *service) createVolumes(ctx context.Context, d definition) error {
 		view = s.Store.View()
 	}
 	for _, disk := range d.resolved.GetDisks() {
-		if v := d.volume(view, disk.GetName()); v == nil || v.GetStatus() == berthv1.Volume_creating {
-			return waitingFor("creating", d.volumeName(disk.GetName()), v)
+		if name := disk.GetName(); d.unfinished(view, name) {
+			v := d.volume(view, name)
+			if err := s.CreationError(v); err != nil {
+				return aboutDisk(name, err)
+			}
+			waiting = cmp.Or(waiting, waitingFor("creating", d.volumeName(name), v))
+		}
+	}
+	return waiting
+}
+
+// unfinished reports whether the volume of a disk is missing or has no content yet.
+func (d definition) unfinished(view *state.View, disk string) bool {
+	v := d.volume(view, disk)
+	return v == nil || v.GetStatus() == berthv1.Volume_creating
+}
+
+// discardFailed destroys the volumes of a deleted VM whose creation has failed, because they hold only their
+// initial content. It spares the volumes of a recovery, and any that an allocation has claimed.
+func (s *service) discardFailed(ctx context.Context, d definition) error {
+	if text(d.r.GetStatus().GetDetails(), "state") != berthv1.VMFailed {
+		return nil
+	}
+	for _, disk := range d.resolved.GetDisks() {
+		v := d.volume(s.Store.View(), disk.GetName())
+		if x := v.GetState(); v == nil || disk.GetRecycledId() != "" || len(x.GetClaimNodes())+len(x.GetSnapshots()) > 0 {
+			continue
+		}
+		brief, cancel := context.WithTimeout(ctx, changeWait)
+		err := s.PurgeVolume(brief, v)
+		if cancel(); d.volume(s.Store.View(), disk.GetName()) != nil { // otherwise the destruction continues
+			return err
 		}
 	}
 	return nil
@@ -263,10 +293,11 @@ func waitingFor(activity, name string, v *berthv1.Volume) error {
 // changeVolumes grows and moves the volumes. It returns controllers.Waiting until that has finished.
 func (s *service) changeVolumes(ctx context.Context, d definition) (first error) {
 	for _, disk := range d.resolved.GetDisks() {
-		v := d.volume(s.Store.View(), disk.GetName())
-		if v == nil || v.GetStatus() == berthv1.Volume_creating {
+		view := s.Store.View()
+		if d.unfinished(view, disk.GetName()) {
 			continue
 		}
+		v := d.volume(view, disk.GetName())
 		spec, attempt, revision := changedSpec(v, disk), move{v.GetState().GetId(), disk.GetVolume().GetPool()}, v.GetModifyRevision()
 		if spec != nil && (spec.GetPool() == v.GetSpec().GetPool() || s.mayMove(attempt)) {
 			brief, cancel := context.WithTimeout(ctx, changeWait)
@@ -295,7 +326,7 @@ func (s *service) recycleVolumes(ctx context.Context, d definition) (first error
 	view, deleting := s.Store.View(), d.r.GetDeleteTime() != nil
 	// A revert takes a volume from the bin, and writes the spec that needs it before its operation ends. Both checks
 	// below use one view, so at least one of them keeps that volume.
-	if view.Resource(d.r.Ref()).GetSpecRevision() != d.r.GetSpecRevision() {
+	if d.stale(view) {
 		return nil
 	}
 	for _, v := range d.ownedVolumes(view) {

@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/berthd/berth/internal/identity"
@@ -14,7 +15,7 @@ var webhookOperations = map[feature.Operation]string{feature.OpSubmit: "submit",
 
 // callWebhooks is the admission step that asks the operators' webhooks.
 func (a *Service) callWebhooks(ctx context.Context, s *feature.Submission) error {
-	q := &berthv1.AdmissionRequest{Operation: webhookOperations[s.Op], DryRun: s.DryRun, Job: s.Job, Previous: s.Stored()}
+	q := &berthv1.AdmissionRequest{Operation: webhookOperations[s.Op], DryRun: s.DryRun, Job: cmp.Or(s.Reviewed, s.Job), Previous: s.Stored()}
 	if p := identity.FromContext(ctx); rpc.CallerOf(ctx) != nil {
 		q.CallerKind, q.CallerName = p.Kind.String(), p.Name
 	}

@@ -58,7 +58,7 @@ func (c *Checker) scan(ctx context.Context, view *state.View, name string, p *be
 	status := &berthv1.ImagePolicyStatus{}
 	var uses []Use
 	for job := range view.Jobs("", "") {
-		if job.GetOwner() != "" || len(p.GetNamespaces()) > 0 && !slices.Contains(p.GetNamespaces(), job.GetNamespace()) {
+		if builtIn(job) || len(p.GetNamespaces()) > 0 && !slices.Contains(p.GetNamespaces(), job.GetNamespace()) {
 			continue
 		}
 		if found := Uses(view, job); len(found) > 0 {

@@ -75,8 +75,11 @@ func (o Options) covers(t *berthv1.Task) bool {
 
 // Applies reports whether Admit has anything to do for a job.
 func Applies(view *state.View, job *berthv1.Job) bool {
-	return job.GetOwner() == "" && (job.GetPinImages() || len(policiesFor(view, job.GetNamespace())) > 0)
+	return !builtIn(job) && (job.GetPinImages() || len(policiesFor(view, job.GetNamespace())) > 0)
 }
+
+// builtIn reports whether Berth chooses the programs of a job, so that no policy applies to it.
+func builtIn(job *berthv1.Job) bool { return job.GetOwner() != "" && !job.OwnedByVM() }
 
 // Admit returns a job with its images pinned, and warnings for the submitter. It refuses a job that
 // violates an enforced policy. It does not modify its argument. The caller must have authorized

@@ -95,7 +95,7 @@ func (set useSet) add(job *berthv1.Job, g *berthv1.Group, t *berthv1.Task, runni
 		i := slices.IndexFunc(set[key], func(other Use) bool { return other.subject == s && other.GetImage() == u.GetImage() })
 		if i < 0 {
 			u.Namespace, u.Job, u.Group, u.Task, u.Driver = job.GetNamespace(), job.GetName(), g.GetName(), t.GetName(), t.GetDriver()
-			i, set[key] = len(set[key]), append(set[key], Use{u, s, job.GetOwner() != ""})
+			i, set[key] = len(set[key]), append(set[key], Use{u, s, builtIn(job)})
 		}
 		set[key][i].Instances += instances
 		set[key][i].JobVersion = max(set[key][i].GetJobVersion(), job.GetVersion())

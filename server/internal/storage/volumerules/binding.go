@@ -19,6 +19,8 @@ type Claimant struct {
 	Alloc *berthv1.Alloc
 	// Ignored is an allocation whose claims do not count, because it exits first.
 	Ignored string
+	// Moves is set for the trial placement of a stopped VM that is to be moved.
+	Moves bool
 	// Gang is set if the instance is placed together with others.
 	Gang bool
 	// Pending are allocations that have been proposed, and are not in the state yet.
@@ -71,6 +73,8 @@ func Bind(s State, c *Claimant, request *berthv1.VolumeRequest) *Binding {
 	switch {
 	case c.Gang && (b.Grant.GetAccess() != berthv1.AccessReadOnly || b.Volume == nil):
 		err = problem.New(problem.Unsupported, "", "a gang cannot write to volume %s, which is in a pool", b.Grant.GetName()).WithRemedy(`set access = "read-only"`)
+	case b.Volume.GetState().GetVm() != "" && b.Volume.GetState().GetVm() != c.Alloc.GetJob():
+		err = problem.New(problem.Conflict, "", "volume %s is a disk of vm %q", b.Grant.GetName(), b.Volume.GetState().GetVm()).WithRemedy("set another source")
 	case b.Volume == nil:
 		err = b.create(request.GetPerInstance())
 	default:

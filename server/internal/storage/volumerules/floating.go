@@ -17,12 +17,19 @@ const FloatingLevel = 4
 func (b *Binding) floats(c *Claimant) bool {
 	v := b.Volume
 	floating, claims := v.GetState().GetFloating() && len(v.GetState().GetSnapshots()) == 0, b.claims(c)
-	previous := b.s.Alloc(c.Alloc.GetPreviousAlloc())
-	if (previous.Stopped() || previous.GetPower().GetMoveTo() != "") && !Silent(b.s.Node(v.GetNodeId())) { // a cold move takes the volumes along
+	if b.movesCold(c) {
 		floating, claims = true, slices.DeleteFunc(claims, func(x Claim) bool { return x.Alloc.GetId() == c.Ignored })
 	}
 	return floating && v.GetNodeId() != "" && b.copy == nil && !c.Gang && Immovable(b.s, v) == nil &&
 		(Pool{Name: v.GetState().GetPool()}).Serves(b.s.Node(v.GetNodeId())) && len(claims) == 0
+}
+
+// movesCold reports whether a stopped VM takes the volume along. A migration and a drain take every volume, and an
+// update takes those that follow. A start takes none.
+func (b *Binding) movesCold(c *Claimant) bool {
+	previous, node := b.s.Alloc(c.Alloc.GetPreviousAlloc()), b.s.Node(b.Volume.GetNodeId())
+	return !Silent(node) && (previous.GetPower().GetMoveTo() != "" ||
+		previous.Stopped() && (c.Moves || node.GetDrain() != nil || previous.PoweredOff() && b.spec.GetFollow()))
 }
 
 // Float lets the instance run on any node with space for the volume, if the volume is floating.

@@ -93,6 +93,15 @@ func (m *Manager) Create(ctx context.Context, namespace, name string, spec *bert
 	return created, err
 }
 
+// CreationError returns why the last attempt to create a volume was refused. It returns nil after an attempt
+// that was only interrupted.
+func (m *Manager) CreationError(v *berthv1.Volume) error {
+	if f := m.failure(v, stepCreate); f != nil && hadNoEffect(f.err) {
+		return problem.From(f.err)
+	}
+	return nil
+}
+
 // complete fills in the settings that follow from the initial content. It returns the volume's node.
 func (m *Manager) complete(namespace string, spec *berthv1.VolumeSpec, node *berthv1.Node) (*berthv1.Node, error) {
 	view, least := m.cfg.Store.View(), uint64(0)
