@@ -268,6 +268,7 @@ func TestStoppedVMMovesWithItsLocalVolumes(t *testing.T) {
 		for _, move := range []func(){
 			func() { m.must(allocs.MigrateAlloc(m.as(owner), &berthv1.MigrateAllocRequest{AllocId: a.GetId()})) },
 			func() { // an update that excludes its node
+				m.update(v, "", func(s *berthv1.VolumeSpec) { s.Follow = true })
 				job := service("db", 1)
 				job.Namespace, job.Groups = owner.namespace, m.jobOf(v).GetGroups()
 				job.Constraints = []*berthv1.Constraint{{Attribute: "node.name", Operator: "!=", Value: a.GetNodeName()}}

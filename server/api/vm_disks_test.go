@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/resource"
@@ -49,5 +50,45 @@ func TestVMDeletedWithUnfinishedDiskKeepsItsDefinition(t *testing.T) {
 	noError(t, proto.Unmarshal(c.volume(volumerules.BinName(root)).GetState().GetDeletedVm(), kept))
 	if disks := resource.VMResolved(kept).GetDisks(); len(disks) != 1 || disks[0].GetRecycledId() != root.GetState().GetId() {
 		t.Errorf("the kept definition must have only the root disk: %v", disks)
+	}
+}
+
+func TestVMChangesDoNotWaitForADisk(t *testing.T) {
+	c := newVMCluster(t)
+	c.create("db", debianVM+`, "disks": [{"name": "old", "size_mib": 64}]`, "old")
+	config := func() string {
+		return protojson.Format(c.view().Job("shop", "db").GetGroups()[0].GetTasks()[0].GetConfig())
+	}
+	c.put("shop", "vm/db", debianVM+`, "iso": "installer", "tpm": true, "disks": [{"name": "stuck", "size_mib": 64}]`, 200, "")
+	c.until("the ISO", func() bool { return strings.Contains(config(), "installer@") })
+	for _, absent := range []string{"db.old", "db.stuck", "db._state", "tpm"} {
+		if strings.Contains(config(), absent) {
+			t.Errorf("the config has %s: %s", absent, config())
+		}
+	}
+	c.finishVolumes("db.stuck", "db._state")
+	c.until("the disks", func() bool { return strings.Contains(config(), "db.stuck") && strings.Contains(config(), "tpm") })
+}
+
+func TestVMWhoseCreationFailsLeavesNothing(t *testing.T) {
+	c := newVMCluster(t)
+	c.put("shop", "vm/db", debianVM, 200, "")
+	c.finishVolumes("db.root")
+	root := c.volume("db.root")
+	c.put("shop", "vm/db", debianVM+`, "disks": [{"name": "data", "size_mib": 102400}]`, 200, "")
+	c.update(func(tx *state.Tx) {
+		tx.DeleteJob("shop", "db") // the controller may have seen the root disk
+		full := proto.CloneOf(tx.Node("host-1"))
+		full.Hardware.DiskMib = 10 << 10
+		tx.PutNode(full)
+	})
+	c.until("the failure", func() bool { return c.info("db").GetState() == "failed" })
+	if info := c.info("db"); !strings.Contains(info.GetReason(), "disk data: storage pool local on node h1 has") || !info.GetUpdating() {
+		t.Errorf("after the failure: %v", info)
+	}
+	c.call("shop", "DELETE", "resources/vm/db?namespace=shop", 200, "")
+	c.until("the purge", func() bool { return c.volume("db.root") == nil })
+	if v := volumerules.Stored(c.view(), root); v != nil && v.GetStatus() != berthv1.Volume_deleting {
+		t.Errorf("the root disk is kept: %v", v)
 	}
 }

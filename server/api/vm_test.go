@@ -3,6 +3,9 @@ package api
 import (
 	"context"
 	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
@@ -25,7 +28,7 @@ func (c *securedCluster) addVMHost() {
 	c.update(func(tx *state.Tx) {
 		tx.PutNode(&berthv1.Node{
 			Id: "host-1", Name: "h1", Pool: "default", Arch: "amd64", Status: berthv1.Node_ready, Eligibility: berthv1.Node_eligible,
-			Hardware: &berthv1.Hardware{DiskMib: 500 << 10},
+			Hardware: &berthv1.Hardware{DiskMib: 500 << 10}, Drivers: []*berthv1.DriverInfo{{Name: "qemu", Capabilities: []string{berthv1.CapabilityStopped}}},
 		})
 		tx.PutImage(&berthv1.Image{Name: "debian-13", Digest: "sha256:" + strings.Repeat("a", 64), Format: "qcow2", Arch: "amd64", VirtualSize: 3 << 30})
 		tx.PutImage(&berthv1.Image{Name: "installer", Digest: "sha256:" + strings.Repeat("b", 64), Format: "iso", Arch: "amd64"})
@@ -205,7 +208,7 @@ func TestVMLifecycle(t *testing.T) {
 	}
 	a := c.place("db", 0)
 	c.until("readiness", func() bool { return c.view().Resource(resource.VM.Ref("shop", "db")).Ready() })
-	if info := c.info("db"); info.GetState() != "running" || info.GetAllocId() != a.GetId() || info.GetHost() != "h1" || !slices.Equal(info.GetAddresses(), []string{"10.0.2.15"}) {
+	if info := c.info("db"); info.GetState() != "running" || info.GetAllocId() != a.GetId() || info.GetHost() != "h1" || len(info.GetAddresses()) > 0 { // it is behind NAT
 		t.Errorf("running: %v", info)
 	}
 	c.call("shop", "DELETE", "volumes/db.root?namespace=shop", 409, `a disk of vm "db"`)
@@ -213,7 +216,7 @@ func TestVMLifecycle(t *testing.T) {
 
 	c.edit("db", `"add_disks": [{"name": "data", "size_mib": 64}], "iso": "installer"`, 200, "")
 	c.finishVolumes("db.data")
-	c.until("the new disk", func() bool { return c.view().Job("shop", "db").GetVersion() == 2 })
+	c.until("the new disk", func() bool { return len(c.view().Job("shop", "db").GetGroups()[0].GetVolumes()) == 2 })
 	taskOf := func(job *berthv1.Job) *berthv1.Task { return job.GetGroups()[0].GetTasks()[0] }
 	if changes, obstacle := jobspec.Live(taskOf(first), taskOf(c.view().Job("shop", "db")), false); len(changes) != 2 || obstacle != "" {
 		t.Errorf("the disk and the ISO must apply in place: %q, %s", changes, obstacle)
@@ -328,5 +331,80 @@ func TestEditVMOfJob(t *testing.T) {
 	info := c.info("web")
 	if got := fmt.Sprintln(info.GetCpus(), info.GetMemoryMib(), info.GetIso(), len(info.GetDisks()), info.GetDisks()[0].GetSizeMib()); got != "2 4096 installer 2 4096\n" {
 		t.Errorf("after the edit: %v", info)
+	}
+}
+
+func TestVMCopiesNeedStorage(t *testing.T) {
+	c := newVMCluster(t)
+	c.create("db", debianVM)
+	c.create("copy", debianVM+`, "disks": [{"name": "data", "clone": "db.root"}]`, "data")
+	c.runVMJob("web", 1)
+	c.update(func(tx *state.Tx) {
+		tx.PutPolicy(&berthv1.Policy{Name: "deployer", Namespaces: []*berthv1.NamespaceRule{{Name: "shop", Capabilities: []string{"read", "submit"}}}})
+	})
+	c.tokens["shop"] = c.token("deployer")
+	for _, content := range []string{`"clone": "db.root"`, `"restore": "db.root@latest"`} {
+		c.put("shop", "vm/new", `"disks": [{"name": "root", `+content+`}]`, 403, "storage")
+		c.edit("db", `"add_disks": [{"name": "d", `+content+`}]`, 403, "storage")
+		c.edit("web", `"add_disks": [{"name": "d", `+content+`}]`, 403, "storage")
+		c.submitWithVolume(`"per_instance": {"size_mib": 8192, `+content+`}`, 403, "storage")
+	}
+	c.edit("copy", `"size": "tiny"`, 200, "")
+}
+
+func (c vmCluster) submitWithVolume(fields string, status int, want string) {
+	c.t.Helper()
+	c.rest(c.tokens["shop"], "POST", "/v1/jobs", `{"job": {"name": "other", "namespace": "shop", "groups": [{"name": "g", "volumes": [{"name": "v", `+fields+`}], "tasks": [
+		{"name": "t", "driver": "qemu", "config": {"image": "debian-13", "disks": [{"name": "d", "volume": "v"}]}}]}]}}`).contains(c.t, status, want)
+}
+
+func TestVMDisksAreNotForJobs(t *testing.T) {
+	c := newVMCluster(t)
+	c.create("db", debianVM+`, "disks": [{"name": "data-3", "size_mib": 64}]`, "data-3")
+	c.submitWithVolume(`"source": "db.root"`, 409, `a disk of vm "db"`)
+	c.submitWithVolume(`"source": "db.data", "per_instance": {"size_mib": 64}`, 409, `a disk of vm "db"`)
+	c.submitWithVolume(`"source": "db.dat", "per_instance": {"size_mib": 64}`, 200, "")
+}
+
+func TestVMImagesAreReviewed(t *testing.T) {
+	c := newVMCluster(t)
+	c.create("db", debianVM)
+	hook := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		q := &berthv1.AdmissionRequest{}
+		_ = protojson.Unmarshal(body, q)
+		fmt.Fprintf(w, `{"allowed": false, "reason": "it boots %s"}`, q.GetJob().GetGroups()[0].GetTasks()[0].BootImage())
+	}))
+	defer hook.Close()
+	c.tokens["admin"] = c.token("admin")
+	c.put("admin", "admission_webhook/images", `"timeout": "30s", "url": "`+hook.URL+`"`, 200, "")
+	c.put("shop", "vm/new", debianVM, 403, "it boots debian-13@sha256:")
+	c.put("admin", "image_policy/signed", `"registries": ["registry.example.com"]`, 200, "")
+	c.put("shop", "vm/new", debianVM, 403, "the policy cannot check")
+	c.edit("db", `"power": "stopped"`, 200, "")
+}
+
+func TestVMWithoutHostStaysOff(t *testing.T) {
+	c := newVMCluster(t)
+	c.create("db", debianVM)
+	c.edit("db", `"power": "stopped"`, 200, "")
+	c.until("the first allocation to be stopped", func() bool { return c.view().Job("shop", "db").GetGroups()[0].GetPower().StartsStopped() })
+
+	c.create("lost", debianVM)
+	a := proto.CloneOf(c.place("lost", 0))
+	a.Status = berthv1.Alloc_failed
+	c.update(func(tx *state.Tx) { tx.PutAlloc(a) })
+	c.edit("lost", `"power": "stopped"`, 200, "")
+	c.until("the state that the successor inherits", func() bool { return c.view().Alloc(a.GetId()).PoweredOff() })
+}
+
+func TestVMStaysStoppedDuringAnUpdate(t *testing.T) {
+	c := newVMCluster(t)
+	c.create("db", debianVM)
+	a := proto.CloneOf(c.place("db", 0))
+	a.Power, a.Assignment.Stopped, a.Desired, a.DesiredReason = &berthv1.Power{Off: true, Sequence: 1}, true, berthv1.Alloc_stop, "replaced by version 2"
+	c.update(func(tx *state.Tx) { tx.PutAlloc(a) })
+	if info := c.info("db"); info.GetState() != "stopped" || !info.GetUpdating() || info.GetReason() != "applying a change" {
+		t.Errorf("while it is replaced: %v", info)
 	}
 }

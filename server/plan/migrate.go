@@ -143,7 +143,7 @@ func (l *Loop) placeMove(j *job, spec *berthv1.Job, g *berthv1.Group, a *berthv1
 	}
 	move := &reconcile.Ask{Group: g, Index: a.GetIndex(), Previous: a, Incoming: true}
 	if a.Stopped() { // a preferred node keeps the binder from tying the VM to the node of its volumes
-		move.Incoming, move.Replaces, move.Power, move.Preferred = false, true, a.GetPower(), cmp.Or(node, a.GetNodeId())
+		move.Incoming, move.Replaces, move.Moves, move.Power, move.Preferred = false, true, true, a.GetPower(), cmp.Or(node, a.GetNodeId())
 	}
 	compiled, err := compiler(j, spec)(move)
 	if err != nil {

@@ -74,7 +74,7 @@ func (s *service) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.
 		details.Pending = cmp.Or(details.GetPending(), reasonOf(err))
 	}
 	view := s.Store.View()
-	// The status that is stored describes an earlier attempt.
+	// The stored status describes an earlier attempt.
 	current := proto.CloneOf(r)
 	current.Status = &berthv1.ResourceStatus{ObservedGeneration: r.GetGeneration(), Details: resource.Encode(details)}
 	info := s.reader(view).ofResource(current)

@@ -60,10 +60,6 @@ func errDiskExists(name string) error {
 	return problem.New(problem.Exists, "add_disks", "the VM already has a disk %q", name).WithRemedy("choose another name")
 }
 
-func errNoNetwork(name string) error {
-	return problem.New(problem.NotFound, "remove_networks", "the VM is not connected to network %.80q", name)
-}
-
 // proceeds reports whether a checked edit is to be written. It refuses a restart that the caller has not allowed.
 func proceeds(q *berthv1.EditVMRequest, resp *berthv1.EditVMResponse) (bool, error) {
 	if resp.GetRestarts() && !q.GetAllowRestart() && !q.GetDryRun() {
@@ -140,7 +136,7 @@ func editList[T any](list, set []T, remove []string, name func(T) string) ([]T, 
 	for _, removed := range remove {
 		at := index(removed)
 		if at < 0 {
-			return nil, errNoNetwork(removed)
+			return nil, problem.New(problem.NotFound, "remove_networks", "the VM is not connected to network %.80q", removed)
 		}
 		list = slices.Delete(list, at, at+1)
 	}

@@ -45,10 +45,10 @@ func (s *service) editJob(ctx context.Context, view *state.View, i instance, q *
 		}
 	}
 	e, err := applyEdit(view, i, s.reader(view).ofJob(i), q, restored)
-	if err != nil {
-		return nil, err
+	if err == nil {
+		err = s.growVolumes(ctx, e.grown, true)
 	}
-	if err := s.growVolumes(ctx, e.grown, true); err != nil {
+	if err != nil {
 		return nil, err
 	}
 	job, warnings, err := s.Core.SubmitJob(ctx, e.job, i.job, true)
@@ -57,13 +57,13 @@ func (s *service) editJob(ctx context.Context, view *state.View, i instance, q *
 	}
 	resp := &berthv1.EditVMResponse{Unchanged: job == nil && len(e.grown) == 0}
 	if job != nil {
-		count := scheduler.GroupSize(i.job, i.group)
-		if e.before.GetState() != berthv1.VMStopped || count > 1 || onEveryNode(job) {
+		several := scheduler.GroupSize(i.job, i.group) > 1 || onEveryNode(job)
+		if e.before.GetState() != berthv1.VMStopped || several {
 			if resp.Restarts, resp.Warnings, err = s.effects(ctx, view, job, i.group.GetName()); err != nil {
 				return nil, err
 			}
 		}
-		if count > 1 || onEveryNode(job) {
+		if several {
 			warnings = append(warnings, "the change applies to every VM of the group "+i.group.GetName())
 		}
 		resp.Warnings = append(append(resp.Warnings, warnings...), fmt.Sprintf("running job %s from its file again undoes the change", job.GetName()))
