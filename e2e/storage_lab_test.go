@@ -53,13 +53,14 @@ func TestStorageFaults(t *testing.T) {
 	runInLab(t, "testdata/storage/faults.sh", buildStorageLab(t), seed, rounds)
 }
 
-// TestVMBackupOnCeph backs up and restores a VM whose disks are RBD volumes.
-func TestVMBackupOnCeph(t *testing.T) {
+// TestVMJourneyOnCeph takes a tenant through the life of a VM on RBD, in the CLI and in the console.
+func TestVMJourneyOnCeph(t *testing.T) {
 	suite.Full(t)
-	needCloud(t, "restic")
-	program, image := buildStorageLab(t), filepath.Join(t.TempDir(), "vm.img")
-	if err := guest.For(t, runtime.GOARCH).Disk(t.Context(), image, "boots /dev/vdb", "boots /dev/vdc", "tick"); err != nil {
+	needCloud(t, "restic", "ssh", "npx")
+	program, debian, tiny := buildStorageLab(t), guest.DebianFor(t), filepath.Join(t.TempDir(), "tiny.img")
+	if err := guest.For(t, runtime.GOARCH).Disk(t.Context(), tiny); err != nil {
 		t.Fatal(err)
 	}
-	runLabScript(t, "testdata/storage/vm_backup.sh", image, program)
+	t.Setenv("CLOUDLAB_HOSTS", "2")
+	runLabScript(t, "testdata/storage/vm.sh", program, debian, tiny)
 }

@@ -1,7 +1,7 @@
 import { expect } from "@playwright/test";
 import { berth, button, card, confirm, fill, open, plan, row, runningAlloc, shot, signIn, tab, test } from "./fixtures";
 
-const { ADMIN, TENANT, VIEWER } = process.env;
+const { ADMIN, TENANT, VIEWER, POOL = "local" } = process.env;
 const markup = "<img src=/injected>";
 
 const spec = (version) => `job "web" {
@@ -185,6 +185,7 @@ test("forms and lists", async ({ page }) => {
   await expect(page.getByRole("alert")).toContainText("absent");
 });
 
+// TestVMJourneyOnCeph also runs this test, with another POOL.
 test("a tenant creates, snapshots, clones and stops a VM", async ({ page }) => {
   const [header, dialog] = [page.locator("main > header"), page.getByRole("dialog")];
   await signIn(page, TENANT, "volumes");
@@ -197,6 +198,7 @@ test("a tenant creates, snapshots, clones and stops a VM", async ({ page }) => {
   await expect(page.getByLabel("Namespace")).toHaveValue("red");
   await page.getByLabel("Image", { exact: true }).selectOption("tiny");
   await page.getByLabel("Size", { exact: true }).selectOption("tiny");
+  await page.getByLabel("Root disk pool").selectOption(POOL);
   await button(page, "Add a data disk").click();
   await fill(page, { Name: "db", "Root disk size (GiB)": "0.0625", "Disk name": "data", "Disk size (GiB)": "0.03125" });
   await shot(page, "vm-form");
@@ -218,6 +220,7 @@ test("a tenant creates, snapshots, clones and stops a VM", async ({ page }) => {
   await page.keyboard.press("Enter");
   await expect(header).toContainText("copyrunning");
   await expect(row(card(page, "Disks"), "copy.data")).toContainText("32 MiB");
+  await expect(row(card(page, "Disks"), "copy.data")).toContainText(POOL);
 
   await open(page, "VMs");
   await expect(row(page, "Select db")).toContainText("alice");
