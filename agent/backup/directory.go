@@ -144,7 +144,7 @@ func (d *directory) amend(_ context.Context, b *berthv1.Backup) error {
 }
 
 func (d *directory) expire(ctx context.Context, all []*berthv1.Backup, mayExpire func(*berthv1.Backup) bool, policy *berthv1.BackupPolicy) ([]string, error) {
-	return prune(ctx, d.remove, all, mayExpire, int(policy.GetKeep()))
+	return prune(ctx, d.remove, all, mayExpire, policy)
 }
 
 func (d *directory) remove(_ context.Context, b *berthv1.Backup) error {

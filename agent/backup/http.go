@@ -259,7 +259,7 @@ func (w *httpLocation) amend(ctx context.Context, b *berthv1.Backup) error {
 }
 
 func (w *httpLocation) expire(ctx context.Context, all []*berthv1.Backup, mayExpire func(*berthv1.Backup) bool, policy *berthv1.BackupPolicy) ([]string, error) {
-	return prune(ctx, w.remove, all, mayExpire, int(policy.GetKeep()))
+	return prune(ctx, w.remove, all, mayExpire, policy)
 }
 
 func (w *httpLocation) remove(ctx context.Context, b *berthv1.Backup) error {

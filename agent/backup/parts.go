@@ -205,7 +205,7 @@ func (t *targetLocation) expire(ctx context.Context, all []*berthv1.Backup, mayE
 
 // splitExpired applies a policy. A broken backup does not count, and stays until keep intact ones follow it.
 func splitExpired(all []*berthv1.Backup, mayExpire func(*berthv1.Backup) bool, policy *berthv1.BackupPolicy) (kept, expired []*berthv1.Backup) {
-	counts := func(b *berthv1.Backup) bool { return mayExpire(b) && b.GetBroken() == "" }
+	counts := func(b *berthv1.Backup) bool { return mayExpire(b) && faultOf(all, b) == "" }
 	var times []time.Time
 	for _, b := range where(all, counts) {
 		times = append(times, b.GetTime().AsTime())
