@@ -78,7 +78,8 @@ func TestImagesOfOperatorsAreSharedByDefault(t *testing.T) {
 	call("DELETE", "k?namespace=red", "").contains(t, 200, shared)
 	call("DELETE", "k?namespace=red&private=true", "").contains(t, 200, private)
 
-	c.rest(red, "PUT", "/v1/images/clone-twin?format=file&namespace=red", "private").want(t, 200)
+	c.rest(red, "PUT", "/v1/images/clone-twin?format=file&namespace=red", "private").contains(t, 400, "reserved")
+	c.update(func(tx *state.Tx) { tx.PutImage(&berthv1.Image{Namespace: "red", Name: "clone-twin", Digest: private}) })
 	call("DELETE", "clone-twin?namespace=red", "").contains(t, 200, private)
 }
 

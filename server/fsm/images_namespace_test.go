@@ -7,6 +7,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/image/imagequota"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -51,6 +52,30 @@ func TestImageQuota(t *testing.T) {
 	}
 	if !view.IsForeignImage("blue", "a") || view.IsForeignImage("red", "a") || view.IsForeignImage("blue", "s") {
 		t.Error("only red may read the file a, and everyone the file s")
+	}
+}
+
+func TestImagesOfClonesBlockNothing(t *testing.T) {
+	w, register := imageWorld(t)
+	for _, cmd := range []*berthv1.ImageRegistered{
+		{NamespaceId: "1", Image: &berthv1.Image{Namespace: "red", Name: "golden", Digest: "g", Size: 10 << 20}},
+		{NamespaceId: "1", Image: &berthv1.Image{Namespace: "red", Name: "clone-twin", Digest: "c", Size: 20 << 20}, MaxMib: new(imagequota.Exempt)},
+	} {
+		if err := register(cmd); err != nil {
+			t.Fatal(err)
+		}
+	}
+	deleteRed := func() error {
+		return w.put(&berthv1.LogEntry{Fact: &berthv1.LogEntry_NamespaceDeleted{NamespaceDeleted: &berthv1.NamespaceDeleted{Name: "red"}}})
+	}
+	if err := deleteRed(); !problem.Is(err, problem.Conflict) || w.store.View().ImageIn("red", "clone-twin") == nil {
+		t.Fatalf("with an imported image: %v", err)
+	}
+	if err := w.put(&berthv1.LogEntry{Fact: &berthv1.LogEntry_ImageDeleted{ImageDeleted: &berthv1.ImageDeleted{Namespace: "red", Name: "golden", Digests: []string{"g"}}}}); err != nil {
+		t.Fatal(err)
+	}
+	if err := deleteRed(); err != nil || w.store.View().ImageBytes("red") != 0 {
+		t.Errorf("with only a clone's image: %v; %d bytes remain", err, w.store.View().ImageBytes("red"))
 	}
 }
 

@@ -104,6 +104,9 @@ func (a *applier) deleteLeftovers(namespace string) {
 	for _, v := range slices.Collect(a.Variables(namespace, "")) {
 		a.DeleteVariable(namespace, v.GetName())
 	}
+	for _, i := range slices.Collect(a.ImagesIn(namespace)) {
+		a.DeleteImageIn(namespace, i.GetName(), i.GetDigest())
+	}
 	for _, eval := range slices.Collect(a.Evaluations("")) {
 		if eval.GetNamespace() == namespace {
 			a.DeleteEvaluation(eval.GetId())

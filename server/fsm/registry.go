@@ -8,6 +8,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/image/imagequota"
 )
 
 // The entries of the container registry keep two invariants: a repository contains everything that
@@ -152,6 +153,9 @@ func (a *applier) checkStoreImages(job *berthv1.Job) error {
 // checkNoImages refuses to delete a namespace that has images.
 func (a *applier) checkNoImages(namespace string) error {
 	for i := range a.ImagesIn(namespace) {
+		if imagequota.IsClone(i) {
+			continue // deleteLeftovers deletes it
+		}
 		return problem.New(problem.Conflict, "namespace "+namespace, "the namespace still has VM images, including %q", i.GetName()).
 			WithRemedy("run berth image delete -namespace %s %s", namespace, i.GetName())
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/image/imagequota"
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/state"
 )
@@ -62,13 +63,10 @@ func withExtraDisks(view *state.View, namespace, name string) (all []*berthv1.Im
 	return all
 }
 
-// isClone reports whether an image has the name of a cloned VM's disk.
-func isClone(i *berthv1.Image) bool { return strings.HasPrefix(i.GetName(), "clone-") }
-
 // SharedClones returns the names of the shared images that hold the disks of cloned VMs.
 func SharedClones(view *state.View) (names []string) {
 	for i := range view.ImagesIn("") {
-		if isClone(i) {
+		if imagequota.IsClone(i) {
 			names = append(names, i.GetName())
 		}
 	}

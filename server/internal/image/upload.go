@@ -56,6 +56,7 @@ type Upload struct {
 	a         *Service
 	namespace *berthv1.Namespace // nil for shared images
 	limits    *berthv1.Limits
+	operator  bool // the caller has image-write
 	files     []*images.Incoming
 
 	reserved, nextCheck int64
@@ -69,8 +70,8 @@ func (a *Service) NewUpload(ctx context.Context, namespace string, private bool)
 	if a.Files == nil {
 		return nil, problem.New(problem.Unsupported, "", "this server has no image store")
 	}
-	u := &Upload{a: a}
-	if mayPublish(ctx) && !private {
+	u := &Upload{a: a, operator: mayPublish(ctx)}
+	if u.operator && !private {
 		return u, nil
 	}
 	return u, u.setNamespace(ctx, a.Store.View(), cmp.Or(namespace, fsm.DefaultNamespace))
@@ -130,7 +131,12 @@ func (u *Upload) Reserve(n int64) error {
 }
 
 func (u *Upload) maxMiB() *uint64 {
-	if u.limits == nil || u.namespace == nil {
+	switch {
+	case u.namespace == nil:
+		return nil
+	case u.operator && u.ExpireUnused:
+		return new(imagequota.Exempt)
+	case u.limits == nil:
 		return nil
 	}
 	return u.limits.MaxImageStorageMib
@@ -155,6 +161,9 @@ func (u *Upload) Close() {
 func (u *Upload) Register(ctx context.Context, all ...*berthv1.Image) ([]*berthv1.Image, error) {
 	if len(all) == 0 {
 		return nil, problem.New(problem.Invalid, "image", "there is no disk to store")
+	}
+	if u.namespace != nil && !u.ExpireUnused && slices.ContainsFunc(all, imagequota.IsClone) {
+		return nil, problem.New(problem.Invalid, "name", `in a namespace, image names that start with "clone-" are reserved for the disks of clones`).WithRemedy("choose another name")
 	}
 	cmd, wanted := u.registration(all), map[string]bool{}
 	if err := imagequota.Check(u.a.Store.View(), cmd); err != nil { // before a committed file occupies the disk
@@ -208,7 +217,7 @@ func (a *Service) register(ctx context.Context, cmd *berthv1.ImageRegistered) er
 // registration assigns the images to their owner, and returns their log entry.
 func (u *Upload) registration(all []*berthv1.Image) *berthv1.ImageRegistered {
 	cmd := &berthv1.ImageRegistered{Image: all[len(all)-1], Others: all[:len(all)-1], NamespaceId: u.namespace.GetId(), MaxMib: u.maxMiB()}
-	if u.namespace != nil {
+	if u.namespace != nil && (!u.operator || !u.ExpireUnused) {
 		cmd.MaxCount = resource.MaxCount(u.limits, "image")
 	}
 	for _, i := range all {

@@ -20,6 +20,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/images"
 	"github.com/berthd/berth/server/internal/image/catalogue"
+	"github.com/berthd/berth/server/internal/image/imagequota"
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/state"
@@ -226,7 +227,7 @@ func findRequested(ctx context.Context, view *state.View, q imageRequest) (*bert
 		own = view.ImageIn(namespace, q.GetName())
 	}
 	found := view.Image(q.GetName())
-	if q.GetPrivate() || own != nil && (!mayPublish(ctx) || found == nil && isClone(own)) {
+	if q.GetPrivate() || own != nil && (!mayPublish(ctx) || found == nil && imagequota.IsClone(own)) {
 		found = own
 	}
 	switch {

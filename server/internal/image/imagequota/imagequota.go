@@ -6,6 +6,7 @@ import (
 	"iter"
 	"math"
 	"slices"
+	"strings"
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -19,10 +20,18 @@ type State interface {
 	ContainerContents(namespace string) iter.Seq2[string, uint64]
 }
 
+// Exempt, as a maxMiB, also lifts the storage quota. It is for an operator's clone, which no earlier release refused.
+const Exempt uint64 = math.MaxUint64
+
+// IsClone reports whether an image has the name of a cloned VM's disk. In a namespace, only a clone can create one.
+func IsClone(i *berthv1.Image) bool { return strings.HasPrefix(i.GetName(), "clone-") }
+
 // Free returns the number of bytes that a namespace may add, and the error for exceeding it. maxMiB is
 // the caller's max_image_storage, or nil.
 func Free(s State, namespace string, maxMiB *uint64) (free uint64, exceeded error) {
-	free = math.MaxUint64
+	if free = math.MaxUint64; maxMiB != nil && *maxMiB == Exempt {
+		return free, nil
+	}
 	images := s.ImageBytes(namespace)
 	if quota := s.Namespace(namespace).EffectiveQuota().GetStorageMib(); quota > 0 {
 		used := volumerules.NamespaceMiB(s, namespace)
