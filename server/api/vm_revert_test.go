@@ -45,6 +45,15 @@ func TestVMRevertRestoresSettings(t *testing.T) {
 		t.Fatalf("got %v, want the warnings %q", described, want)
 	}
 
+	// The disk that returns from the recycle bin needs no more quota.
+	full := proto.CloneOf(c.view().Namespace("shop"))
+	full.Quota = &berthv1.Quota{StorageMib: volumerules.NamespaceMiB(c.view(), "shop")}
+	c.update(func(tx *state.Tx) { tx.PutNamespace(full) })
+	noError(t, storage.Settings.Admit(t.Context(), after))
+	full = proto.CloneOf(full)
+	full.Quota = nil
+	c.update(func(tx *state.Tx) { tx.PutNamespace(full) })
+
 	after.Reverted.Spec.UserData = ""
 	encoded, err := proto.Marshal(after.Reverted.Spec)
 	noError(t, err)

@@ -196,6 +196,7 @@ func (s *service) checkVolumes(ctx context.Context, w *feature.Write, d definiti
 		return nil // a disk that is stuck must not prevent other changes
 	}
 	all := &withVolumes{View: w.View}
+	all.returning, _ = ctx.Value(returningKey{}).([]string)
 	for r := range w.View.Resources(resource.VM.Name, d.r.GetNamespace()) {
 		if r.GetName() != d.r.GetName() && r.GetDeleteTime() == nil && r.GetStatus().GetObservedGeneration() != r.GetGeneration() {
 			_, _ = load(r).planVolumes(all) // the controller has yet to create them, and reports their errors

@@ -223,13 +223,16 @@ func (x reverter) returning(then *berthv1.VMDisk, part *berthv1.VMSnapshotVolume
 	return block
 }
 
+// returningKey is the context key of Reverted.Returning in the dry run of Admit.
+type returningKey struct{}
+
 // Admit implements storage.VMSettings.
 func (s Settings) Admit(ctx context.Context, vm *volumerules.VM) (err error) {
 	if vm.Reverted == nil || vm.Reverted.Spec == nil {
 		return nil
 	}
 	if namespace := vm.Alloc.GetNamespace(); rpc.PermissionsOf(ctx).Allows(acl.Submit, namespace) {
-		_, err = s.Core.SetResource(ctx, &berthv1.SetResourceRequest{
+		_, err = s.Core.SetResource(context.WithValue(ctx, returningKey{}, vm.Reverted.Returning), &berthv1.SetResourceRequest{
 			Kind: resource.VM.Name, Namespace: namespace, Name: vm.Alloc.GetJob(), Spec: resource.Encode(vm.Reverted.Spec), DryRun: true,
 		})
 	} else {

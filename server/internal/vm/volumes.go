@@ -45,6 +45,8 @@ func (s *service) mayMove(m move) bool {
 type withVolumes struct {
 	*state.View
 	changed []*berthv1.Volume
+	// returning has the IDs of the volumes that a revert takes from the recycle bin. They are planned as new ones.
+	returning []string
 }
 
 func (s *withVolumes) Volumes(namespace string) iter.Seq[*berthv1.Volume] {
@@ -56,7 +58,7 @@ func (s *withVolumes) Volumes(namespace string) iter.Seq[*berthv1.Volume] {
 			}
 		}
 		for v := range s.View.Volumes(namespace) {
-			if !replaced[v.GetState().GetId()] && !yield(v) {
+			if id := v.GetState().GetId(); !replaced[id] && !(volumerules.Deleted(v) && slices.Contains(s.returning, id)) && !yield(v) {
 				return
 			}
 		}
