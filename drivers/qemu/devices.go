@@ -194,7 +194,7 @@ func rebind(address, from, to string) error {
 	return write(filepath.Join(sysPCI, "drivers_probe"), address)
 }
 
-// setVFMACs gives the VFs among functions the MAC addresses of their nic blocks. QEMU cannot do
+// setVFMACs sets the MAC addresses of the VFs among functions from their nic blocks. QEMU cannot do
 // that for a passed-through function. The agent restores the address when it releases the VF.
 func setVFMACs(functions []binding, macs map[string]string) error {
 	for _, f := range functions {

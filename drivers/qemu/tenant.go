@@ -22,7 +22,7 @@ const (
 	configureOnEveryBoot = "#cloud-config\nupdates: {network: {when: [boot, boot-new-instance]}}\n"
 )
 
-// addTenantNICs gives a VM without nic blocks one NIC per tap, and sets the mode of all NICs on
+// addTenantNICs adds one NIC per tap to a VM without nic blocks, and sets the mode of all NICs on
 // tenant networks.
 func addTenantNICs(c *berthv1.QemuConfig, taps []drivers.Tap) {
 	if len(c.GetNics()) == 0 {

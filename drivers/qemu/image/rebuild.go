@@ -63,7 +63,7 @@ func AddSnapshot(ctx context.Context, path, tag string) error {
 	return syncFile(path)
 }
 
-// Overwrite gives the qcow2 disk at path the content of the qcow2 layers in files, oldest first. It
+// Overwrite fills the qcow2 disk at path from the qcow2 layers in files, oldest first. It
 // writes only the differences, so the disk's snapshots keep sharing the other clusters. scratch is
 // a directory for a temporary copy of the layers.
 func Overwrite(ctx context.Context, path string, files []string, scratch string) error {

@@ -10,7 +10,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// ModeTenant is the mode that the driver gives to an interface on a tenant network.
+// ModeTenant is the mode that the driver sets for an interface on a tenant network.
 const ModeTenant = "tenant"
 
 // defaultMaxQueues limits an interface's queue pairs unless the config sets them.

@@ -175,23 +175,33 @@ func write(path string, size int64, overwrite bool, in io.Reader) error {
 		return err
 	}
 	defer f.Close()
+	put := func(offset int64, data []byte) error {
+		_, err := f.WriteAt(data, offset)
+		return err
+	}
+	return applyFrames(f, size, in, put, func(from, to int64) (err error) {
+		for ; overwrite && err == nil && from < to; from += MaxChunk {
+			err = put(from, zeros[:min(MaxChunk, to-from)])
+		}
+		return err
+	})
+}
+
+// applyFrames calls put with each frame, and gap with each range of the first size bytes that no frame covers.
+// It then syncs f.
+func applyFrames(f *os.File, size int64, in io.Reader, put func(offset int64, data []byte) error, gap func(from, to int64) error) error {
 	for end := int64(0); ; {
 		offset, data, err := readFrame(in)
-		last := errors.Is(err, io.EOF)
-		if last {
-			offset = size
-		} else if err != nil {
-			return err
+		if errors.Is(err, io.EOF) {
+			return errors.Join(gap(end, size), f.Sync())
 		}
-		for ; overwrite && end < offset; end += MaxChunk {
-			if _, err := f.WriteAt(zeros[:min(MaxChunk, offset-end)], end); err != nil {
-				return err
-			}
+		if err == nil {
+			err = gap(end, offset)
 		}
-		if last {
-			return f.Sync()
+		if err == nil {
+			err = put(offset, data)
 		}
-		if _, err := f.WriteAt(data, offset); err != nil {
+		if err != nil {
 			return err
 		}
 		end = offset + int64(len(data))

@@ -37,30 +37,17 @@ func replace(path string, size int64, thick bool, in io.Reader) error {
 		_, err := f.WriteAt(data, offset)
 		return err
 	}
-	for end := int64(0); ; {
-		offset, data, err := readFrame(in)
-		last := errors.Is(err, io.EOF)
-		if last {
-			offset = size
-		} else if err != nil {
-			return err
-		}
-		for ; end < offset; end += MaxChunk {
-			if start, err := f.Seek(end, unix.SEEK_DATA); errors.Is(err, unix.ENXIO) || err == nil && start >= offset {
+	return applyFrames(f, size, in, func(offset int64, data []byte) error { return put(offset, data, false) }, func(from, to int64) error {
+		for ; from < to; from += MaxChunk {
+			if start, err := f.Seek(from, unix.SEEK_DATA); errors.Is(err, unix.ENXIO) || err == nil && start >= to {
 				break
 			} else if err == nil {
-				end = max(end, start/MaxChunk*MaxChunk)
+				from = max(from, start/MaxChunk*MaxChunk)
 			}
-			if err := put(end, zeros[:min(MaxChunk, offset-end)], !thick); err != nil {
+			if err := put(from, zeros[:min(MaxChunk, to-from)], !thick); err != nil {
 				return err
 			}
 		}
-		if last {
-			return f.Sync()
-		}
-		if err := put(offset, data, false); err != nil {
-			return err
-		}
-		end = offset + int64(len(data))
-	}
+		return nil
+	})
 }

@@ -22,6 +22,9 @@ func (m *Manager) Close(ctx context.Context, alloc string, keep ...string) error
 	ctx, cancel := context.WithTimeoutCause(ctx, openTimeout, problem.New(problem.Unavailable, "", "the pool is not responding"))
 	defer cancel()
 	var failures error
+	if len(keep) == 0 {
+		failures = os.RemoveAll(m.claimsOf(alloc))
+	}
 	for _, a := range all {
 		c, ok := a.Users[alloc]
 		if !ok || slices.Contains(keep, c.Name) {

@@ -130,7 +130,7 @@ func Permissions(owner, mode string) (uid, gid int, bits uint32, err error) {
 	return uid, gid, uint32(parsed), nil
 }
 
-// fit gives a volume without a size that of its initial content, and refuses one that is too small.
+// fit sets a missing size to that of the initial content, and refuses a volume that is too small.
 func (v *volume) fit(bytes int64, what string) error {
 	needed := uint64(bytes+1<<20-1) >> 20
 	if v.bytes() == 0 {

@@ -30,7 +30,7 @@ func (m *Manager) overwrite(ctx context.Context, v *volume, snapshot string, str
 		}
 		if err == nil {
 			in := &receiver{stream: stream, size: v.image.Bytes, sum: newDigest(v.image.Bytes)}
-			err = m.replaceContent(ctx, v, in.next)
+			err = m.replaceContent(ctx, v, nil, in.next)
 		}
 		if err == nil && s.Name != "" {
 			s.Handle, err = backend.Snapshot(ctx, v.image, s.Name)
@@ -46,16 +46,23 @@ func (m *Manager) overwrite(ctx context.Context, v *volume, snapshot string, str
 	})
 }
 
-// replaceContent makes the stored bytes of a detached volume equal to the chunks from next. The caller holds
-// the volume's lock.
-func (m *Manager) replaceContent(ctx context.Context, v *volume, next func() (int64, []byte, error)) error {
-	return m.withAttachment(ctx, v, v.key, storage.Use{Exclusive: true}, func(a *attachment) error {
-		path, err := a.rawStack().Open(ctx)
-		if err != nil {
-			return err
-		}
-		return extents.Replace(ctx, path, v.image.Bytes, v.image.Thick, next)
+// replaceContent makes the stored bytes of an unused volume equal to the chunks from next.
+func (m *Manager) replaceContent(ctx context.Context, v *volume, held *attachment, next func() (int64, []byte, error)) error {
+	return m.withDevice(ctx, v, held, func(a *attachment) error {
+		return a.rawStack().Overwrite(ctx, func(path string) error { return extents.Replace(ctx, path, v.image.Bytes, v.image.Thick, next) })
 	})
+}
+
+// withDevice calls f with held or, if that is nil, with a temporary attachment of a detached volume. The caller
+// holds the volume's lock.
+func (m *Manager) withDevice(ctx context.Context, v *volume, held *attachment, f func(*attachment) error) error {
+	if held != nil {
+		return f(held)
+	}
+	if err := m.needDetached(ctx, v); err != nil {
+		return err
+	}
+	return m.withAttachment(ctx, v, v.key, storage.Use{Exclusive: true}, f)
 }
 
 // revert returns a detached volume to a snapshot. The caller holds the volume's lock.
@@ -68,7 +75,7 @@ func (m *Manager) revert(ctx context.Context, v *volume, backend storage.Snapsho
 
 // revertByCopy is revert for a pool that can only read its snapshots. It is not atomic, so the caller must repeat
 // it until it succeeds.
-func (m *Manager) revertByCopy(ctx context.Context, v *volume, s storage.Snapshot) error {
+func (m *Manager) revertByCopy(ctx context.Context, v *volume, held *attachment, s storage.Snapshot) error {
 	type chunk struct {
 		offset int64
 		data   []byte
@@ -89,7 +96,7 @@ func (m *Manager) revertByCopy(ctx context.Context, v *volume, s storage.Snapsho
 			return err
 		})
 	}()
-	return m.replaceContent(ctx, v, func() (int64, []byte, error) {
+	return m.replaceContent(ctx, v, held, func() (int64, []byte, error) {
 		select {
 		case c := <-chunks:
 			return c.offset, c.data, nil

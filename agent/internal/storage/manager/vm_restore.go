@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 
 	vmbackup "github.com/berthd/berth/agent/backup"
-	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/extents"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/problem"
@@ -82,26 +81,20 @@ func (m *Manager) restoreVM(ctx context.Context, order *berthv1.VolumeOrder, mem
 	return err
 }
 
-// overwriteFrom gives a detached volume the content of a disk's backup. It is not atomic, so the caller must
-// repeat it until it succeeds.
-func (m *Manager) overwriteFrom(ctx context.Context, v *volume, part vmbackup.Volume) error {
+// overwriteFrom writes a disk's backup to an unused volume. It is not atomic, so the caller must repeat it until
+// it succeeds.
+func (m *Manager) overwriteFrom(ctx context.Context, v *volume, held *attachment, part vmbackup.Volume) error {
 	if err := v.needKey(); err != nil {
 		return err
 	}
-	if err := m.needDetached(ctx, v); err != nil {
-		return err
-	}
-	return m.withAttachment(ctx, v, v.key, storage.Use{Exclusive: true}, func(a *attachment) error {
-		path, err := a.stack().Open(ctx)
-		if err != nil {
-			return err
+	write := func(ctx context.Context, path string, size int64, full bool, next func() (int64, []byte, error)) error {
+		if !full {
+			return extents.Write(ctx, path, size, false, next)
 		}
-		return part.RestoreDisk(ctx, func(ctx context.Context, path string, size int64, full bool, next func() (int64, []byte, error)) error {
-			if !full {
-				return extents.Write(ctx, path, size, false, next)
-			}
-			// A volume that has grown gets zeros at its end. Holes in an encrypted one would not read as zeros.
-			return extents.Replace(ctx, path, v.bytes(), v.image.Thick || v.spec.GetEncrypted(), next)
-		}, path, false)
+		// A volume that has grown gets zeros at its end. Holes in an encrypted one would not read as zeros.
+		return extents.Replace(ctx, path, v.bytes(), v.image.Thick || v.spec.GetEncrypted(), next)
+	}
+	return m.withDevice(ctx, v, held, func(a *attachment) error {
+		return a.stack().Overwrite(ctx, func(path string) error { return part.RestoreDisk(ctx, write, path, false) })
 	})
 }

@@ -3,6 +3,7 @@ package manager
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"path/filepath"
 	"slices"
@@ -214,6 +215,12 @@ func (m *Manager) revertVM(ctx context.Context, order *berthv1.VolumeOrder, memb
 	switch state := progress.read(); {
 	case state == reverted+op.GetId(): // the answer was lost, and the guest has written since
 		return nil
+	case op.GetAllocId() == "" && op.GetRestore() != nil && op.GetRestore().GetTarget() == "":
+		// The VM's node was removed. If only that node had the destination, no retry can succeed.
+		if err := m.findParts(ctx, order, members); err != nil {
+			return err
+		}
+		return replace()
 	case state == reverting+op.GetId() || op.GetAllocId() == "":
 		return replace()
 	}
@@ -264,28 +271,65 @@ func (m *Manager) checkRevert(ctx context.Context, x *member) error {
 	return err
 }
 
-// revertMember reverts a volume whose VM has no process. The volume is detached meanwhile, because a revert may
-// replace its file or device.
+// claimsOf returns the directory with an allocation's claims on the volumes that a revert has detached. Otherwise
+// only an attachment records a claim, and a stopped VM does not open its volumes again.
+func (m *Manager) claimsOf(alloc string) string {
+	return filepath.Join(m.cfg.RunDir, "reverts", cmp.Or(alloc, "none"))
+}
+
+// revertMember reverts a volume whose VM has no process.
 func (m *Manager) revertMember(ctx context.Context, x *member, alloc string) error {
-	if x.attached != nil {
-		if err := m.leave(ctx, x.key, alloc); err != nil {
+	saved := progressFile(filepath.Join(m.claimsOf(alloc), x.key))
+	switch a := x.attached; {
+	case a == nil:
+	case a.Ready && a.stack().OnBlockDevice():
+		// The driver keeps the device's path, which another volume could take if this one were detached.
+		err := m.replaceMember(ctx, x, a)
+		_, keyErr := a.opened(a.Users[alloc]) // writes the key file that the VM opens
+		return cmp.Or(err, keyErr)
+	default: // a revert may replace the volume's file
+		claim, err := json.Marshal(a.Users[alloc])
+		if err == nil {
+			err = saved.write(string(claim))
+		}
+		if err == nil {
+			err = m.leave(ctx, x.key, alloc)
+		}
+		if err != nil {
 			return err
 		}
 	}
-	var err error
+	return cmp.Or(m.replaceMember(ctx, x, nil), m.rejoin(ctx, x.volume, saved))
+}
+
+// replaceMember replaces a volume's content, through held unless that is nil.
+func (m *Manager) replaceMember(ctx context.Context, x *member, held *attachment) error {
 	if x.part != nil {
-		err = m.overwriteFrom(ctx, x.volume, x.part)
-	} else if err = m.revert(ctx, x.volume, x.snapshotter, x.snapshot); problem.Is(err, problem.Unsupported) {
-		err = m.revertByCopy(ctx, x.volume, x.snapshot)
+		return m.overwriteFrom(ctx, x.volume, held, x.part)
 	}
-	if x.attached == nil {
+	if held == nil {
+		if err := m.revert(ctx, x.volume, x.snapshotter, x.snapshot); !problem.Is(err, problem.Unsupported) {
+			return err
+		}
+	}
+	return m.revertByCopy(ctx, x.volume, held, x.snapshot)
+}
+
+// rejoin attaches a volume for its saved claim, if it has one.
+func (m *Manager) rejoin(ctx context.Context, v *volume, saved progressFile) error {
+	var c Claim
+	if text := saved.read(); text == "" {
+		return nil
+	} else if err := json.Unmarshal([]byte(text), &c); err != nil {
 		return err
 	}
-	// Also after a failure, because only the attachment records the claim, and a stopped VM does not open it again.
 	defer m.wakeMonitor()
-	a, joinErr := m.join(ctx, x.volume, x.attached.Users[alloc])
-	if joinErr == nil {
-		_, joinErr = a.opened(x.attached.Users[alloc]) // writes the key file that the VM opens
+	a, err := m.join(ctx, v, c)
+	if err == nil {
+		_, err = a.opened(c) // writes the key file that the VM opens
 	}
-	return cmp.Or(err, joinErr)
+	if err != nil {
+		return err
+	}
+	return saved.clear()
 }

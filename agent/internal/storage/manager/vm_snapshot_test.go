@@ -177,3 +177,36 @@ func TestInterruptedRevertOfVM(t *testing.T) {
 	n.complete(berthv1.VolumeOrder_revert_vm)
 	n.want(1)
 }
+
+// A stopped VM does not open its volumes again, so a repeated revert must attach those that the first one could not.
+func TestRevertAttachesWhatItDetached(t *testing.T) {
+	n := newVMNode(t)
+	n.write(1)
+	n.complete(berthv1.VolumeOrder_snapshot_vm)
+	n.write(2)
+	dir := filepath.Dir(n.file(0))
+	n.beforeReplace = func() error { return os.Rename(dir, dir+".hidden") }
+	if result, err := n.order(berthv1.VolumeOrder_revert_vm); err != nil || result.GetUnfinished() == "" {
+		t.Fatalf("the revert of a missing volume returned %v, %v", result, err)
+	}
+	if _, found, _ := n.Lookup(storagetest.Claim("a", n.volumes[0])); found {
+		t.Fatal("the missing volume is attached")
+	}
+	if err := os.Rename(dir+".hidden", dir); err != nil {
+		t.Fatal(err)
+	}
+	n.restart()
+	n.complete(berthv1.VolumeOrder_revert_vm)
+	n.want(1)
+}
+
+func TestRestoreFromLostDestinationEnds(t *testing.T) {
+	n := newVMNode(t)
+	n.Release("a")
+	result, err := n.Serve(t.Context(), &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_revert_vm, Volumes: n.volumes, Vm: &berthv1.VMOperation{
+		Id: "op", Restore: &berthv1.VMRestore{Place: filepath.Join(n.Dir, "gone"), Machine: "default/vm.g[0]/vm", Id: "1"},
+	}}, nil)
+	if err == nil || problem.Is(err, problem.Unavailable) {
+		t.Errorf("the leader would repeat the order: %v, %v", result, err)
+	}
+}

@@ -71,7 +71,7 @@ func (b *Backend) mapImage(ctx context.Context, img storage.Image, use storage.U
 	if err := os.WriteFile(filepath.Join(use.Dir, mappingFile), nil, 0o600); err != nil {
 		return storage.Device{}, err
 	}
-	// noshare gives the mapping a client of its own, so that a fence affects no other volume.
+	// noshare creates a separate client for the mapping, so that a fence affects no other volume.
 	var failures error
 	for _, options := range []string{"noshare,noudev,ms_mode=prefer-crc", "noshare,noudev"} { // ms_mode needs Linux 5.11
 		out, err := b.run(ctx, "rbd", "device", "map", "--options="+options, b.spec(img, ""))

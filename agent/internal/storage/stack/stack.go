@@ -59,6 +59,9 @@ func isBlockDevice(path string) bool {
 	return err == nil && info.Mode()&fs.ModeDevice != 0
 }
 
+// OnBlockDevice reports whether QEMU opens the disk as a block device of the host.
+func (s *Stack) OnBlockDevice() bool { return s.Device.Blockdev == nil && isBlockDevice(s.Device.Path) }
+
 // path returns the top layer below the loop device.
 func (s *Stack) path() string {
 	switch {

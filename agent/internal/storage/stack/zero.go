@@ -53,14 +53,23 @@ func (s *Stack) protocol() map[string]any {
 
 // Peek calls read with a file or device that has a disk's decrypted content, and then closes the layers.
 func (s *Stack) Peek(ctx context.Context, read func(path string) error) error {
+	return s.visit(ctx, true, read)
+}
+
+// Overwrite is like Peek, but the path is writable. No VM may have the disk open.
+func (s *Stack) Overwrite(ctx context.Context, write func(path string) error) error {
+	return s.visit(ctx, false, write)
+}
+
+func (s *Stack) visit(ctx context.Context, readOnly bool, use func(path string) error) error {
 	layers := s.beside()
-	layers.ReadOnly = true
+	layers.ReadOnly = readOnly
 	if err := layers.Close(ctx, false); err != nil { // left by a crash
 		return err
 	}
 	path, err := layers.Open(ctx)
 	if err == nil {
-		err = read(path)
+		err = use(path)
 	}
 	return errors.Join(err, layers.Close(ctx, false))
 }

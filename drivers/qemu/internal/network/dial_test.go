@@ -29,7 +29,7 @@ func TestDialReachesOnlyTheGuest(t *testing.T) {
 	defer node.Close()
 	ip := func(n byte) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, n}) }
 	mac := func(n byte) net.HardwareAddr { return net.HardwareAddr{2, 0, 0, 0, 0, n} }
-	// listen gives a link of the current namespace the address ip(n), and listens there.
+	// listen adds the address ip(n) to a link of the current namespace, and listens there.
 	listen := func(link netlink.Link, n byte) {
 		must(netlink.AddrAdd(link, &netlink.Addr{IPNet: &net.IPNet{IP: ip(n).AsSlice(), Mask: net.CIDRMask(24, 32)}}), netlink.LinkSetUp(link))
 		l, err := net.Listen("tcp4", netip.AddrPortFrom(ip(n), 22).String())
