@@ -15,7 +15,7 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// addStateVolumes is the admission step that gives a state volume to a new VM that has nowhere else to keep its
+// addStateVolumes is the admission step that adds a state volume to a new VM that has nowhere else to keep its
 // UEFI variables and TPM state. Later versions of the job keep that volume. An existing VM gets only a warning,
 // because an unchanged job must not change.
 func addStateVolumes(_ context.Context, s *feature.Submission) error {

@@ -24,7 +24,7 @@ type VMSettings interface {
 	Save(view *state.View, vm *volumerules.VM) ([]byte, error)
 	// Revert returns the VM as it would be with the settings of a snapshot, which may be nil.
 	Revert(view *state.View, vm *volumerules.VM, s *berthv1.VolumeSnapshot) *volumerules.VM
-	// Admit returns an error unless the caller could give a result of Revert its settings.
+	// Admit returns an error unless the caller may apply the settings in a result of Revert.
 	Admit(ctx context.Context, vm *volumerules.VM) error
 }
 
@@ -119,13 +119,18 @@ func (a *Service) SnapshotVM(ctx context.Context, q *berthv1.SnapshotAllocReques
 	if err != nil {
 		return nil, err
 	}
+	var warnings []string
 	if len(vm.Volumes) > 0 {
-		s, err := a.snapshotWhole(ctx, vm, task, q)
-		impossible := problem.Is(err, problem.Unsupported) || !berthv1.ValidVolumeName(q.GetName())
-		if !impossible || len(vm.OwnDisks()) == 0 || q.GetMemory() {
+		// Earlier releases took a snapshot of only the own disks. That must still succeed, and be revertible.
+		partial := len(vm.OwnDisks()) > 0 && !q.GetMemory() && named(vm.Snapshots(), q.GetName()) == nil
+		var s *berthv1.AllocSnapshot
+		if err = checkUnshared(a.Store.View(), vm); err == nil || !partial {
+			s, err = a.snapshotWhole(ctx, vm, task, q)
+		}
+		if !partial || !excludesVolumes(err) && berthv1.ValidVolumeName(q.GetName()) {
 			return s, err
 		}
-		// The agent is too old, a pool has no snapshots, or only own disks allow the name. The warnings name the omitted volumes.
+		warnings = append(warnings, "the snapshot has only the VM's own disks: "+problem.From(err).Reason)
 	}
 	q = proto.CloneOf(q)
 	frame, err := a.request(ctx, &q.AllocId, &q.Task, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Snapshot{Snapshot: q}})
@@ -136,7 +141,25 @@ func (a *Service) SnapshotVM(ctx context.Context, q *berthv1.SnapshotAllocReques
 	if err != nil {
 		return nil, err
 	}
-	return vm.Describe(nil, own), nil
+	s := vm.Describe(nil, own)
+	s.Warnings = append(warnings, s.Warnings...)
+	return s, nil
+}
+
+// checkUnshared refuses a VM whose volume another workload uses, because a revert could not overwrite that volume.
+func checkUnshared(view *state.View, vm *volumerules.VM) error {
+	for _, v := range vm.Volumes {
+		if other := vm.OtherUser(view, v); other != nil {
+			return problem.New(problem.Unsupported, "alloc_id", "volume %s is also in use by %s", v.GetName(), other.Name())
+		}
+	}
+	return nil
+}
+
+// excludesVolumes reports whether an error prevents only the volumes' part of a snapshot: an agent or a pool lacks
+// the feature, a quota or a limit is reached, or a volume has a snapshot of that name.
+func excludesVolumes(err error) bool {
+	return problem.Is(err, problem.Unsupported) || problem.Is(err, problem.Exhausted) || problem.Is(err, problem.Exists)
 }
 
 // snapshotWhole takes a snapshot of a VM's volumes and own disks.

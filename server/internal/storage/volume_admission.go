@@ -15,7 +15,7 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// checkVolumeContents refuses a job that mounts a disk, or gives a VM a filesystem as a disk.
+// checkVolumeContents refuses a job that mounts a disk, or attaches a filesystem to a VM as a disk.
 func checkVolumeContents(view *state.View, job *berthv1.Job) error {
 	for _, g := range job.GetGroups() {
 		for _, request := range g.GetVolumes() {

@@ -212,7 +212,15 @@ func (s backupService) ListBackups(ctx context.Context, q *berthv1.BackupRef) (*
 	if err != nil {
 		return nil, err
 	}
-	return s.list(ctx, q, node)
+	listed, err := s.list(ctx, q, node)
+	view := s.a.Store.View()
+	if alloc := view.Alloc(q.GetAllocId()); alloc != nil && q.GetSelected() { // a client confirms a restore with this
+		vm := volumerules.VMOf(view, alloc, rpc.JobOfAlloc(view, alloc).GroupNamed(alloc.GetGroup()), q.GetTask())
+		for _, b := range listed.GetBackups() {
+			_, b.OmittedDisks = splitVolumes(view, vm, b)
+		}
+	}
+	return listed, err
 }
 
 func (s backupService) list(ctx context.Context, q *berthv1.BackupRef, node *berthv1.Node) (*berthv1.ListBackupsResponse, error) {

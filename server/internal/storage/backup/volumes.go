@@ -89,7 +89,7 @@ func (s backupService) restoreWithVolumes(vm *volumerules.VM, ref *berthv1.Backu
 		return false, err
 	}
 	ref.Id = b.GetId()
-	parts, err := restoredVolumes(vm, b)
+	parts, err := restoredVolumes(s.a.Store.View(), vm, b)
 	if err != nil || len(parts) == 0 {
 		return false, err
 	}
@@ -117,17 +117,43 @@ func restoreSource(ref *berthv1.BackupRef) *berthv1.VMRestore {
 	return source
 }
 
-// restoredVolumes returns the VM's writable volumes that a backup has, by the names of their disks.
-func restoredVolumes(vm *volumerules.VM, b *berthv1.Backup) ([]*berthv1.VMSnapshotVolume, error) {
+// isVolumeIn reports whether a volume is the one in a backup's entry, which may be nil, or was restored under its name.
+func isVolumeIn(f *berthv1.BackupDisk, v *berthv1.Volume) bool {
+	source, _, _ := strings.Cut(v.GetSpec().GetRestore(), "@")
+	return f != nil && (f.GetVolumeId() == v.GetState().GetId() || f.GetVolume() == v.GetName() && source == v.GetName())
+}
+
+// splitVolumes returns the VM's writable volumes that a restore overwrites, and the disks of those that it keeps.
+func splitVolumes(s volumerules.State, vm *volumerules.VM, b *berthv1.Backup) (restored []*berthv1.VMSnapshotVolume, kept []string) {
+	for i, p := range vm.Parts {
+		switch f, v := b.VolumeDisk(p.GetDisk()), vm.Volumes[i]; {
+		case p.GetDisk() == "": // the driver saves the restored UEFI variables and TPM state to any state volume
+			if f != nil {
+				restored = append(restored, p)
+			}
+		// A VM without own disks is refused for a volume in use, because hardly anything would be restored.
+		case isVolumeIn(f, v) && (len(vm.OwnDisks()) == 0 || vm.OtherUser(s, v) == nil):
+			restored = append(restored, p)
+		default:
+			kept = append(kept, p.GetDisk())
+		}
+	}
+	return restored, kept
+}
+
+// restoredVolumes returns the volumes that a restore overwrites, and sets the backup's OmittedDisks to the others.
+func restoredVolumes(s volumerules.State, vm *volumerules.VM, b *berthv1.Backup) (parts []*berthv1.VMSnapshotVolume, _ error) {
 	for _, name := range vm.OwnDisks() {
 		if f := b.VolumeDisk(name); f != nil {
 			return nil, problem.New(problem.Conflict, "id", "disk %q is a disk of the VM's own, but was volume %q in the backup", name, f.GetVolume()).
 				WithRemedy("make it a volume again, or restore that disk as a new volume with -disk")
 		}
 	}
-	parts := slices.DeleteFunc(slices.Clone(vm.Parts), func(p *berthv1.VMSnapshotVolume) bool { return b.VolumeDisk(p.GetDisk()) == nil })
-	if len(parts) == 0 && len(b.GetDisks()) > 0 && !slices.ContainsFunc(b.GetDisks(), func(f *berthv1.BackupDisk) bool { return f.GetSettings() == nil }) {
-		return nil, problem.New(problem.Conflict, "id", "backup %s has none of the VM's writable disks", b.GetId()).WithRemedy("restore its disks as new volumes with -disk")
+	parts, b.OmittedDisks = splitVolumes(s, vm, b)
+	if len(b.GetDisks()) > 0 && !slices.ContainsFunc(parts, func(p *berthv1.VMSnapshotVolume) bool { return p.GetDisk() != "" }) &&
+		!slices.ContainsFunc(b.GetDisks(), func(f *berthv1.BackupDisk) bool { return f.GetSettings() == nil }) {
+		return nil, problem.New(problem.Conflict, "id", "backup %s has none of the VM's writable volumes, and a restore overwrites no others", b.GetId()).
+			WithRemedy("restore it as a clone, or restore its disks as new volumes with -disk")
 	}
 	return parts, nil
 }

@@ -11,6 +11,8 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/state"
 )
 
 func TestSources(t *testing.T) {
@@ -37,6 +39,32 @@ func TestSources(t *testing.T) {
 		if _, err := sources(c.backup, &berthv1.RestoreBackupVolumesRequest{Volumes: c.volumes}); !problem.Is(err, c.want) {
 			t.Errorf("sources(%v): %v, want %s", c.volumes, err, c.want)
 		}
+	}
+}
+
+func TestRestoreOverwritesOnlyTheVolumesInTheBackup(t *testing.T) {
+	b, vm := &berthv1.Backup{}, &volumerules.VM{Alloc: &berthv1.Alloc{}}
+	for _, c := range []struct{ disk, volume, id, restore string }{
+		{"renamed", "new-name", "renamed-id", ""},
+		{"recovered", "recovered", "new-id-1", "recovered@1"},
+		{"namesake", "namesake", "new-id-2", ""},
+		{"swapped", "other", "new-id-3", "swapped@1"},
+		{"added", "added", "added-id", ""},
+	} {
+		vm.Parts = append(vm.Parts, &berthv1.VMSnapshotVolume{Disk: c.disk})
+		vm.Volumes = append(vm.Volumes, &berthv1.Volume{Name: c.volume, Spec: &berthv1.VolumeSpec{Restore: c.restore}, State: &berthv1.VolumeState{Id: c.id}})
+		if c.disk != "added" {
+			b.Disks = append(b.Disks, &berthv1.BackupDisk{Name: c.disk, Volume: c.disk, VolumeId: c.disk + "-id", Settings: &berthv1.VolumeSpec{}})
+		}
+	}
+	view := state.New().View()
+	parts, err := restoredVolumes(view, vm, b)
+	if err != nil || !slices.Equal(parts, vm.Parts[:2]) || !slices.Equal(b.GetOmittedDisks(), []string{"namesake", "swapped", "added"}) {
+		t.Errorf("overwrites %v and keeps %q: %v", parts, b.GetOmittedDisks(), err)
+	}
+	vm.Parts, vm.Volumes = vm.Parts[2:], vm.Volumes[2:]
+	if _, err := restoredVolumes(view, vm, b); !problem.Is(err, problem.Conflict) {
+		t.Errorf("without any volume of the backup: %v", err)
 	}
 }
 

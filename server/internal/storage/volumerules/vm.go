@@ -28,7 +28,7 @@ type VM struct {
 	Reverted *Reverted
 }
 
-// Reverted describes the settings that a revert gives a VM of the kind vm.
+// Reverted describes the settings that a VM of the kind vm has after a revert.
 type Reverted struct {
 	// Spec replaces the spec that has Revision. It is nil if nothing changes.
 	Spec     *berthv1.VM
@@ -89,6 +89,16 @@ func (vm *VM) OwnDisks() (names []string) {
 		}
 	}
 	return names
+}
+
+// OtherUser returns an allocation of another instance that claims a volume, or nil.
+func (vm *VM) OtherUser(s State, v *berthv1.Volume) *berthv1.Alloc {
+	for _, c := range Claims(s, v) {
+		if c.Alloc.Name() != vm.Alloc.Name() {
+			return c.Alloc
+		}
+	}
+	return nil
 }
 
 // VolumeOfPart returns the current record of a volume in a VM's snapshot, or nil.

@@ -220,7 +220,7 @@ func recordSnapshot(v *berthv1.Volume, op *berthv1.VolumeOperation, result *bert
 	return taken
 }
 
-// recordRevert gives a volume the size of a snapshot, from which it grows back.
+// recordRevert resets a volume to the size of a snapshot, from which it grows back.
 func recordRevert(v *berthv1.Volume, name string) {
 	x := v.GetState()
 	x.SizeMib = volumerules.SnapshotOf(v, name).GetSizeMib()

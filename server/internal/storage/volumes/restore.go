@@ -68,7 +68,7 @@ func (m *Manager) RestoreSpec(ctx context.Context, namespace string, spec *berth
 	return spec, nil
 }
 
-// resolveRestore gives a per-instance volume the ID and the encryption of its backup. The placement that
+// resolveRestore copies the ID and the encryption of its backup to a per-instance volume. The placement that
 // has created the record cannot read the target.
 func (m *Manager) resolveRestore(ctx context.Context, v *berthv1.Volume) error {
 	spec, err := m.RestoreSpec(ctx, v.GetNamespace(), v.GetSpec(), RestoreOptions{})

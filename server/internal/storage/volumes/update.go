@@ -79,7 +79,7 @@ func (m *Manager) awaitMove(ctx context.Context, v *berthv1.Volume, to volumerul
 	return moved, err
 }
 
-// changeSpec gives v the settings of a change.
+// changeSpec applies the settings of a change to v.
 func (m *Manager) changeSpec(view *state.View, v *berthv1.Volume, c Change) error {
 	old := v.GetSpec()
 	switch {

@@ -81,7 +81,7 @@ func (m *Manager) SnapshotVM(ctx context.Context, vm *volumerules.VM, q *berthv1
 		}
 		if reserved[i] = survey.GetSnapshotMib(); reserved[i] == 0 {
 			return problem.New(problem.Unsupported, "alloc_id", "volume %s is in storage pool %s, which has no snapshots", v.GetName(), v.GetState().GetPool()).
-				WithRemedy("move the volume to another pool, or create a backup")
+				WithRemedy("move the volume to another pool, or create a backup, from which a clone can start too")
 		}
 	}
 	first, err := m.operateVM(ctx, vm, s, func(_ *state.View, i int, v *berthv1.Volume) (*berthv1.VolumeOperation, error) {
@@ -315,6 +315,8 @@ func (m *Manager) finishVM(ctx context.Context, v *berthv1.Volume, result *berth
 				continue
 			}
 			switch next.State.Operation, next.StatusReason = nil, ""; {
+			case failure != nil && op.GetAllocId() == "":
+				next.StatusReason = "its node was removed during a revert or restore, so the content may be incomplete; repeat that, or restore another backup: " + reasonOf(failure)
 			case failure != nil:
 			case op.GetRestore() != nil:
 				next.State.Blank, next.State.BlankInDoubt = false, false

@@ -41,7 +41,7 @@ type Config struct {
 // Manager changes volumes. It is safe for concurrent use.
 type Manager struct {
 	cfg Config
-	// Redefine gives a VM of the kind vm the spec of a revert. It is idempotent. Set it before the controllers run.
+	// Redefine writes the spec of a revert to a VM of the kind vm. It is idempotent. Set it before the controllers run.
 	Redefine func(ctx context.Context, namespace string, op *berthv1.VMOperation) error
 
 	// The keys of these maps are the IDs of volumes. Their contents are lost with the server.
