@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Runs 3 servers and 3 agents on loopback with the example jobs, a container and a VM. It rolls
-# out a good and a bad version, kills a task, an agent and the leader, restarts the whole cluster,
-# and places GPU jobs on simulated hardware. It cleans up on exit. `make demo` builds its inputs.
+# Runs 3 servers and 3 agents on loopback with the example jobs and a container. It rolls out a good
+# and a bad version, kills a task, an agent and the leader, and restarts the whole cluster. On -dev agents,
+# a tenant runs VMs, and GPU jobs are placed on simulated hardware. It cleans up on exit. `make demo` builds its inputs.
 set -euo pipefail
 
 cd "$(dirname "$0")/../.."
@@ -43,7 +43,7 @@ cleanup() {
     tail -n 15 "$dir"/*.log 2>/dev/null || true
   fi
   for job in shop web primes watch-load hello; do "$berth" job stop -purge -yes -detach "$job" >/dev/null 2>&1 || true; done
-  for vm in db db-test; do "$berth" vm delete -n lab -yes -detach "$vm" >/dev/null 2>&1 || true; done
+  stop vms TERM
   for _ in $(seq 300); do # wait for the agents to stop their tasks
     [ "$(shims)" -eq 0 ] && break
     sleep 0.2
@@ -83,7 +83,7 @@ server() { # server N
 
 agent() { # agent N: its ports also start with N
   local n=$1
-  printf 'agent {\n  min_port = %s1000\n  max_port = %s1999\n  dns {\n    address = "127.0.0.1:%s0464"\n  }\n  qemu {\n    image_dirs = ["%s"]\n  }\n  container {\n    private = true\n    image_dirs = ["%s"]\n  }\n}\n' "$n" "$n" "$n" "$PWD/.build" "$PWD/.build" >"$dir/a$n.hcl"
+  printf 'agent {\n  min_port = %s1000\n  max_port = %s1999\n  dns {\n    address = "127.0.0.1:%s0464"\n  }\n  container {\n    private = true\n    image_dirs = ["%s"]\n  }\n}\n' "$n" "$n" "$n" "$PWD/.build" >"$dir/a$n.hcl"
   "$berth" agent -config "$dir/n$n.d" -config "$dir/a$n.hcl" >>"$dir/n$n.log" 2>&1 &
   pids[n$n]=$!
 }
@@ -200,6 +200,7 @@ note "the broken version gets no traffic: $serving"
 "$berth" job stop -purge -yes shop
 
 show_vm_copies
+show_vm_crash
 
 say "a task is killed: it restarts in place"
 until_true web_pids
@@ -242,11 +243,9 @@ note "$old is back"
 
 say "the whole cluster is restarted"
 for name in n1 n2 n3 s1 s2 s3; do stop "$name" TERM; done
-crash_vm
 for n in 1 2 3; do server $n; agent $n; done
 until_true leader
 until_true nodes_ready
-check_vm_after_crash
 until_true four_run
 "$berth" job status web
 

@@ -13,12 +13,22 @@ show_container() {
   "$berth" job stop -purge -yes hello
 }
 
+# dev_agent NAME N FLAG... starts a cluster in one process, whose ports start with N. It stops its tasks when it exits.
+dev_agent() {
+  BERTH_AGENT_DNS_DISABLED=true "$berth" agent -dev -name "$1" "${@:3}" \
+    -http-addr "127.0.0.1:${2}460" -grpc-addr "127.0.0.1:${2}461" -raft-addr "127.0.0.1:${2}462" -gossip-addr "127.0.0.1:${2}463" >>"$dir/$1.log" 2>&1 &
+  pids[$1]=$!
+}
+
 # The VM parts are left out where the guest image could not be built.
 tiny=$PWD/.build/tiny.img
 marker="kept-$RANDOM"
 
+vm_agent() { BERTH_AUTH_MODE=permissive dev_agent vms 17 -drivers qemu -data-dir "$dir/vms"; }
+# with_token TOKEN COMMAND... runs berth against that agent.
+with_token() { BERTH_ADDR=127.0.0.1:17461 BERTH_CACERT='' BERTH_TOKEN=$1 "$berth" "${@:2}"; }
 # alice COMMAND... runs berth with only a tenant's token. Her home directory has her SSH key.
-alice() { HOME=$dir/alice XDG_STATE_HOME=$dir/alice BERTH_TOKEN=$alice_token BERTH_NAMESPACE=lab "$berth" "$@"; }
+alice() { HOME=$dir/alice XDG_STATE_HOME=$dir/alice BERTH_NAMESPACE=lab with_token "$alice_token" "$@"; }
 shown() { note "\$ berth $*" && alice "$@"; }
 # in_guest VM COMMAND runs a command as root. $data is the data disk.
 in_guest() {
@@ -30,9 +40,13 @@ has_marker() { in_guest "$1" 'head -n 1 $data' | grep -ax "$marker"; }
 
 start_vm() {
   [ -e "$tiny" ] || return 0
-  say "a tenant creates a VM, which boots in the background"
-  "$berth" namespace apply lab
-  alice_token=$("$berth" token create -t '{{.secret}}' alice developer:lab)
+  say "on berth agent -dev, a tenant creates a VM, which boots in the background"
+  vm_agent
+  local admin
+  admin=$(output_of "$berth" token recover -data-dir "$dir/vms")
+  until_true with_token "$admin" node topology vms
+  with_token "$admin" namespace apply lab
+  alice_token=$(with_token "$admin" token create -t '{{.secret}}' alice developer:lab)
   mkdir -p "$dir/alice/.ssh"
   ssh-keygen -q -t ed25519 -N '' -f "$dir/alice/.ssh/id_ed25519"
   shown image import tiny "$tiny"
@@ -49,34 +63,32 @@ show_vm_copies() {
   until_true has_marker db-test
   note "the clone's data disk contains $marker"
   shown vm list
-  vm_pid=$(alice alloc status -t '{{range .tasks}}{{.pid}}{{end}}' "$(alice vm status -t '{{.alloc_id}}' db-test)")
-  [ "$vm_pid" -gt 1 ]
-}
-
-crash_vm() {
-  [ -e "$tiny" ] || return 0
-  kill -9 "$vm_pid"
-  note "all servers and agents are stopped, and the clone's QEMU is killed as in a power failure"
 }
 
 db_is_stopped() { [ "$(alice vm status -t '{{.state}}' db)" = stopped ]; }
 
-check_vm_after_crash() {
+show_vm_crash() {
   [ -e "$tiny" ] || return 0
+  say "the agent and the clone's QEMU are killed, as in a power failure"
+  local qemu
+  qemu=$(alice alloc status -t '{{range .tasks}}{{.pid}}{{end}}' "$(alice vm status -t '{{.alloc_id}}' db-test)")
+  [ "$qemu" -gt 1 ]
+  stop vms KILL
+  kill -9 "$qemu"
+  vm_agent
   until_true has_marker db-test
   until_true db_is_stopped
   note "the clone has restarted with its data, and db is still stopped"
   for vm in db db-test; do alice vm delete -yes "$vm"; done
+  stop vms TERM
 }
 
 show_devices() {
   say "GPUs and VFs are placed by topology, on simulated hardware"
   local code=0
-  # Simulated nodes cannot join a real cluster. A -dev agent stops its tasks when it exits.
+  # Simulated nodes cannot join a real cluster.
   local -x BERTH_ADDR=127.0.0.1:18461 BERTH_CACERT=''
-  BERTH_AGENT_DNS_DISABLED=true "$berth" agent -dev -name gpu1 -fake-hardware a100-pcie -drivers exec \
-    -http-addr 127.0.0.1:18460 -grpc-addr "$BERTH_ADDR" -raft-addr 127.0.0.1:18462 -gossip-addr 127.0.0.1:18463 >"$dir/gpu1.log" 2>&1 &
-  pids["gpu1"]=$!
+  dev_agent gpu1 18 -fake-hardware a100-pcie -drivers exec
   until_true "$berth" node topology gpu1
   "$berth" job run -wait "${limit}s" examples/devices/inference.hcl
   "$berth" node topology gpu1
