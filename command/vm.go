@@ -44,7 +44,7 @@ func (a *app) withVM(ctx context.Context, args []string, do vmAction) error {
 	if a.vm, err = getVM(ctx, c, args[0]); err != nil {
 		return err
 	}
-	return withoutField(do(ctx, c, a.vm, args[1:]), "alloc_id", "task", a.vm.GetTask())
+	return withoutField(do(ctx, c, a.vm, args[1:]), "alloc_id", "node_id", "action", "task", a.vm.GetTask())
 }
 
 func getVM(ctx context.Context, c *client.Client, name string) (*berthv1.VMInfo, error) {
@@ -52,7 +52,7 @@ func getVM(ctx context.Context, c *client.Client, name string) (*berthv1.VMInfo,
 	return vm, withoutField(err, "name") // the reason names the VM
 }
 
-// withoutField removes an error's location if it is a request field that the user has not set.
+// withoutField removes an error's location if it is one of these request fields, which mean nothing to the user.
 func withoutField(err error, fields ...string) error {
 	p := problem.From(err)
 	if p == nil || p.Field == "" || !slices.Contains(fields, p.Field) {
