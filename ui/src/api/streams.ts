@@ -1,5 +1,5 @@
 import { ApiError, send, token } from "./client";
-import type { Api } from "./types";
+import type { Api, Streams } from "./types";
 
 export const encode = (bytes: Uint8Array) => btoa(Array.from(bytes, (b) => String.fromCharCode(b)).join(""));
 
@@ -14,23 +14,27 @@ export async function* text(response: Response): AsyncGenerator<string> {
   for (let part = await reader.read(); !part.done; part = await reader.read()) yield part.value;
 }
 
-/** post calls a streaming RPC, and yields its messages. It throws if the stream ends with an error. */
-export async function* post<T>(path: string, body: object): AsyncGenerator<T> {
+/** post calls a streaming RPC, and returns its last frame. It throws if the stream ends with an error. */
+export async function post<P extends keyof Streams>(
+  path: P,
+  request: Streams[P]["request"],
+  onFrame?: (frame: Streams[P]["frame"]) => void,
+) {
+  const url = path.replace(/{(\w+)}/g, (_, key: keyof typeof request) => encodeURIComponent(String(request[key])));
   const headers = { "Content-Type": "application/json" };
-  const response = await send(new Request(path, { method: "POST", headers, body: JSON.stringify(body) }));
+  const response = await send(new Request(url, { method: "POST", headers, body: JSON.stringify(request) }));
+  let last: (Streams[P]["frame"] & { error?: Api<"Problem"> }) | undefined;
   let rest = "";
   for await (const part of text(response)) {
     const lines = (rest + part).split("\n");
     rest = lines.pop() ?? "";
-    for (const line of lines.filter(Boolean)) yield messageOf<T>(line);
+    for (const line of lines.filter(Boolean)) {
+      last = JSON.parse(line) as NonNullable<typeof last>;
+      if (last.error) throw new ApiError(last.error);
+      onFrame?.(last);
+    }
   }
-  if (rest) yield messageOf<T>(rest);
-}
-
-function messageOf<T>(line: string): T {
-  const message = JSON.parse(line) as T & { error?: Api<"Problem"> };
-  if (message.error) throw new ApiError(message.error);
-  return message;
+  return last;
 }
 
 /** download saves content as a file. The generic type keeps the browser from rendering it in this origin. */

@@ -28,6 +28,21 @@ export type Paths = {
   };
 };
 
+type Post<Parameters, Body, Frame> = {
+  parameters: { path?: Parameters };
+  requestBody?: { content: { "application/json": Body } };
+  responses: { 200: { content: { "application/x-ndjson": Frame } } };
+};
+
+/** Streams describes the streaming POST calls by path. A request has the path's parameters and the body's fields. */
+export type Streams = {
+  [P in keyof paths as paths[P] extends { post: Post<unknown, unknown, unknown> } ? P : never]: paths[P] extends {
+    post: Post<infer Parameters, infer Body, infer Frame>;
+  }
+    ? { request: (P extends `${string}{${string}` ? Parameters : unknown) & Body; frame: Frame }
+    : never;
+};
+
 type Schemas = components["schemas"];
 type Name = keyof Schemas extends infer K ? (K extends `berth.v1.${infer N}` ? N : never) : never;
 

@@ -1,10 +1,11 @@
 import { useState } from "react";
 import { post } from "../api/streams";
+import type { Streams } from "../api/types";
 import { bytes, num } from "../format";
 import { Meter } from "./layout";
 
 interface Step {
-  step: string;
+  step?: string;
   done?: number | string;
   total?: number | string;
 }
@@ -17,18 +18,15 @@ export function useProgress() {
     report({ step });
     return work().finally(() => report(undefined));
   };
-  /** stream calls a streaming RPC whose messages are steps, or have one as `progress`. It returns the last message. */
-  const stream = <T extends object>(path: string, body: object) =>
-    track("starting", async () => {
-      let last: T | undefined;
-      for await (const message of post<T & Partial<Step> & { progress?: Step }>(path, body)) {
-        const { step, done, total } = message.progress ?? message;
+  /** stream is post for an RPC whose frames are steps, or have one as `progress`. */
+  const stream = <P extends keyof Streams>(path: P, request: Streams[P]["request"]) =>
+    track("starting", () =>
+      post(path, request, (frame: Step & { progress?: Step }) => {
+        const { step, done, total } = frame.progress ?? frame;
         if (step) report({ step, done, total });
-        last = message;
-      }
-      return last;
-    });
+      }),
+    );
   const amount = num(current?.total) > 0 ? `: ${bytes(current?.done)} of ${bytes(current?.total)}` : "…";
-  const meter = current && <Meter used={current.done} total={current.total} label={current.step + amount} />;
+  const meter = current && <Meter used={current.done} total={current.total} label={`${current.step}${amount}`} />;
   return { track, report, stream, meter };
 }

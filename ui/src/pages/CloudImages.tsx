@@ -10,8 +10,6 @@ import { ImageOwner, useImageNeed } from "./UploadImage";
 export const useCloudImages = () =>
   useQuery("get", "/v1/cloud-images", {}, { staleTime: Infinity, meta: { polled: true } });
 
-export const downloadPath = (name: string) => `/v1/cloud-images/${encodeURIComponent(name)}/download`;
-
 /** CloudImages lists the built-in catalogue, and where each image is already stored. */
 export function CloudImages() {
   const query = { namespace: useNamespace(), page_size: 10_000 };
@@ -45,7 +43,8 @@ export function CloudImages() {
 function Download({ image }: { image: Api<"CloudImage"> }) {
   const { stream, meter } = useProgress();
   const download = (form: Form) =>
-    stream(downloadPath(image.name), {
+    stream("/v1/cloud-images/{name}/download", {
+      name: image.name,
       namespace: form("namespace"),
       private: Boolean(form("namespace")),
       refresh: Boolean(form("refresh")),

@@ -1,4 +1,4 @@
-import type { ReactNode } from "react";
+import { useState, type ReactNode } from "react";
 import { api, polled, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
 import { Action, Field } from "../../components/Action";
@@ -24,6 +24,44 @@ function contentsOf({ disks, volumes, memory }: Api<"AllocSnapshot">): string {
     ...volumes.map((v) => (v.disk ? `volume ${v.volume}` : "UEFI and TPM state")),
   ];
   return (parts.join(", ") || "disks") + (memory ? " and memory" : "");
+}
+
+function RevertFields({
+  vm,
+  snapshot: s,
+  hasSettings,
+}: {
+  vm: string;
+  snapshot: Api<"AllocSnapshot">;
+  hasSettings?: boolean;
+}) {
+  const [disksOnly, setDisksOnly] = useState(false);
+  return (
+    <>
+      <p>
+        This reverts {contentsOf({ ...s, memory: s.memory && !disksOnly })}. Everything that {vm} has written there
+        since {time(s.time)} is lost.
+      </p>
+      {(s.memory || hasSettings) && (
+        <Field
+          label={
+            s.memory
+              ? "Boot from the snapshot's disks, without its memory"
+              : "Revert only the disks, and keep the current settings"
+          }
+          name="disks_only"
+          type="checkbox"
+          onChange={(e) => setDisksOnly(e.target.checked)}
+        />
+      )}
+      {/* The server's warnings are those of a revert with the settings. */}
+      {disksOnly && hasSettings ? (
+        <p>Disks that were added since the snapshot keep their data. Those that were removed do not return.</p>
+      ) : (
+        <Warnings warnings={s.warnings} />
+      )}
+    </>
+  );
 }
 
 export function Snapshots({ alloc, task, name: vm = allocName(alloc), hasSettings, actions }: Props) {
@@ -97,21 +135,7 @@ export function Snapshots({ alloc, task, name: vm = allocName(alloc), hasSetting
                       })
                     }
                   >
-                    <p>
-                      This reverts {contentsOf(s)}. Everything that {vm} has written there since {time(s.time)} is lost.
-                    </p>
-                    <Warnings warnings={s.warnings} />
-                    {(s.memory || hasSettings) && (
-                      <Field
-                        label={
-                          s.memory
-                            ? "Boot from the snapshot's disks, without its memory"
-                            : "Revert only the disks, and keep the current settings"
-                        }
-                        name="disks_only"
-                        type="checkbox"
-                      />
-                    )}
+                    <RevertFields vm={vm} snapshot={s} hasSettings={hasSettings} />
                   </Action>
                   <Action
                     label="Delete"

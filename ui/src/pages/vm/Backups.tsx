@@ -10,21 +10,32 @@ import { byId, byName, Table } from "../../components/Table";
 import { bytes, sum, time } from "../../format";
 import { RestoreAsVm } from "./copies";
 import { EditAction, FreezeField, NameField, useNames } from "./fields";
-import { backupPath, unplaced, type VmProps } from "./model";
+import { allocOf, unplaced, type VmProps } from "./model";
 
-type BackupProps = VmProps & { backup: Api<"Backup"> };
+/** An empty target is that of the VM's settings, or else the target "default" or the host's own location. */
+type ListProps = VmProps & { target: string };
+type BackupProps = ListProps & { backup: Api<"Backup"> };
+
+const placeOf = (target: string) => target && `target:${target}`;
+
+/** refOf selects the backups of a VM. Without an allocation, they are found by name at a backup target. */
+const refOf = ({ vm, target }: ListProps) =>
+  vm.alloc_id
+    ? { ...allocOf(vm), place: placeOf(target) }
+    : {
+        machine: `${vm.namespace}/${vm.job}.${vm.group}[${vm.index}]/${vm.task}`,
+        place: placeOf(target || (vm.backup?.target ?? "")),
+      };
 
 export function VmBackups({ vm }: VmProps) {
   const allowed = useCan()("storage", vm.namespace);
   return (
     <>
       <Schedule vm={vm} />
-      {!allowed ? (
-        <Empty>Listing backups requires the storage capability in namespace {vm.namespace}.</Empty>
-      ) : vm.alloc_id ? (
+      {allowed ? (
         <List vm={vm} />
       ) : (
-        <Empty>{unplaced(vm)}. Its backups are on the Backups page.</Empty>
+        <Empty>Listing backups requires the storage capability in namespace {vm.namespace}.</Empty>
       )}
     </>
   );
@@ -109,22 +120,31 @@ function ScheduleFields({ vm: { backup: policy } }: VmProps) {
 }
 
 function List({ vm }: VmProps) {
+  const targets = useNames("backup_target", "");
+  const [target, setTarget] = useState("");
+  const props = { vm, target };
   // Each listing reads the backup target.
-  const list = useQuery(
-    "get",
-    "/v1/backups",
-    { params: { query: { alloc_id: vm.alloc_id, task: vm.task } } },
-    polled(300_000),
-  );
+  const list = useQuery("get", "/v1/backups", { params: { query: refOf(props) } }, polled(300_000));
   const { stream, meter } = useProgress();
   const [omitted, setOmitted] = useState<string[]>([]);
   const create = async (form: Form) => {
-    const body = { task: vm.task, full: Boolean(form("full")), consistent: Boolean(form("consistent")) };
-    const last = await stream<{ backup?: Api<"Backup"> }>(backupPath(vm), body);
+    const last = await stream("/v1/allocs/{alloc_id}/backups", {
+      ...allocOf(vm),
+      place: placeOf(target),
+      full: Boolean(form("full")),
+      consistent: Boolean(form("consistent")),
+    });
     setOmitted(last?.backup?.omitted_disks ?? []);
   };
   const action = (
-    <Action label="Back up" tone="primary" title={`Back up ${vm.name}`} need={["storage", vm.namespace]} run={create}>
+    <Action
+      label="Back up"
+      tone="primary"
+      title={`Back up ${vm.name}${target && ` to ${target}`}`}
+      need={["storage", vm.namespace]}
+      obstacle={unplaced(vm)}
+      run={create}
+    >
       <Field label="Read all blocks, not only the changed ones" name="full" type="checkbox" />
       <FreezeField vm={vm} />
       {meter}
@@ -132,6 +152,16 @@ function List({ vm }: VmProps) {
   );
   return (
     <Card title="Backups" actions={action}>
+      {targets.some((name) => name !== (vm.backup?.target ?? "default")) && (
+        <div className="row">
+          <Choice
+            label="Show target"
+            options={{ "": "The VM's own", ...optionsOf(targets) }}
+            value={target}
+            onChange={(e) => setTarget(e.target.value)}
+          />
+        </div>
+      )}
       <Warnings
         warnings={omitted.map(
           (disk) =>
@@ -165,15 +195,15 @@ function List({ vm }: VmProps) {
                 ),
               Actions: (b) => (
                 <div className="row">
-                  <Restore vm={vm} backup={b} />
+                  <Restore {...props} backup={b} />
                   <RestoreAsVm
                     label="Restore as copy"
                     namespace={vm.namespace}
-                    backup={refOf({ vm, backup: b })}
+                    backup={{ ...refOf(props), id: b.id }}
                     obstacle={b.broken}
                   />
-                  {b.disks.some((d) => d.restore) && <AttachDisk vm={vm} backup={b} />}
-                  <Verify vm={vm} backup={b} />
+                  {b.disks.some((d) => d.restore) && <AttachDisk {...props} backup={b} />}
+                  <Verify {...props} backup={b} />
                 </div>
               ),
             }}
@@ -184,35 +214,40 @@ function List({ vm }: VmProps) {
   );
 }
 
-const refOf = ({ vm, backup }: BackupProps) => ({ alloc_id: vm.alloc_id, task: vm.task, id: backup.id });
+const describeDisks = (disks: Api<"VMDiskInfo">[]) =>
+  disks.map((d) => `disk ${d.name}${d.volume && ` (${d.attached ? "attached " : ""}volume ${d.volume})`}`).join(", ") ||
+  "no disk";
 
-function Restore({ vm, backup }: BackupProps) {
+function Restore({ vm, target, backup }: BackupProps) {
   const { stream, meter } = useProgress();
+  const writable = vm.disks.filter((d) => !d.read_only);
+  const overwritten = writable.filter((d) => backup.disks.some((saved) => saved.name === d.name));
+  const kept = writable.filter((d) => !overwritten.includes(d));
   return (
     <Action
       label="Restore"
       tone="danger"
       title={`Restore ${vm.name} from backup ${backup.id}?`}
       need={["storage", vm.namespace]}
-      obstacle={backup.broken}
-      run={() => stream(`/v1/allocs/${vm.alloc_id}/restore`, { task: vm.task, id: backup.id })}
+      obstacle={backup.broken || unplaced(vm) || (vm.protected && "The VM is protected")}
+      run={() => stream("/v1/allocs/{alloc_id}/restore", { ...allocOf(vm), place: placeOf(target), id: backup.id })}
     >
       <p>
-        This overwrites {backup.disks.map(byName).join(", ")}. Everything that the VM has written there since{" "}
-        {time(backup.time)} is lost. A running VM restarts.
+        This overwrites {describeDisks(overwritten)}, and any UEFI variables and TPM state. Everything that the VM has
+        written there since {time(backup.time)} is lost. A running VM restarts.
       </p>
+      {kept.length > 0 && <p>Not in the backup, and unchanged: {describeDisks(kept)}.</p>}
       {backup.other_vm && <Warnings warnings={["The backup is of an earlier VM with the same name."]} />}
       {meter}
     </Action>
   );
 }
 
-function AttachDisk({ vm, backup }: BackupProps) {
+function AttachDisk({ vm, target, backup }: BackupProps) {
+  const backup_target = target || (vm.backup?.target ?? "default");
   const disks = Object.fromEntries(backup.disks.filter((d) => d.restore).map((d) => [d.restore, d.name]));
   const change = (form: Form) => ({
-    add_disks: [
-      { name: form("name"), restore: form("disk"), backup_target: vm.backup?.target ?? "default", read_only: true },
-    ],
+    add_disks: [{ name: form("name"), restore: form("disk"), backup_target, read_only: true }],
   });
   return (
     <EditAction
@@ -237,7 +272,7 @@ function Verify(props: BackupProps) {
   const [intact, setIntact] = useState(false);
   const run = async () => {
     setIntact(false);
-    await stream("/v1/backups/verify", refOf(props));
+    await stream("/v1/backups/verify", { ...refOf(props), id: props.backup.id });
     setIntact(true);
   };
   return (

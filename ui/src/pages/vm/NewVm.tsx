@@ -1,7 +1,6 @@
 import { useMutation } from "@tanstack/react-query";
 import { useState, type ReactNode } from "react";
 import { Link, useLocation } from "wouter";
-import { api } from "../../api/client";
 import { useCan } from "../../auth/session";
 import { Checks, Choice, Field, formOf, optionsOf, type Form } from "../../components/Action";
 import { Card, Page } from "../../components/layout";
@@ -9,7 +8,7 @@ import { Empty, ErrorBox, Load } from "../../components/Load";
 import { NamespaceChoice, useNamespaceChoice, type Namespaces } from "../../components/namespace";
 import { useProgress } from "../../components/progress";
 import { vmUrl } from "../../routes";
-import { downloadPath, useCloudImages } from "../CloudImages";
+import { useCloudImages } from "../CloudImages";
 import {
   DiskFields,
   diskFrom,
@@ -23,7 +22,7 @@ import {
   useImages,
   useNames,
 } from "./fields";
-import { createResource, fromGib } from "./model";
+import { createResource, deleteResource, fromGib } from "./model";
 
 export function NewVm() {
   const choice = useNamespaceChoice("submit");
@@ -62,6 +61,7 @@ function specOf(form: Form, keys: string[]) {
     ...Object.fromEntries(texts.map((name) => [name, form(name)])),
     ...Object.fromEntries(flags.map((name) => [name, Boolean(form(name))])),
     ...sizeFrom(form),
+    gpus: Number(form("gpus")),
     disks: [
       ...(Object.values(root).some(Boolean) ? [{ name: "root", ...root }] : []),
       ...form.all("disk").map((at) => diskFrom(form, at)),
@@ -80,13 +80,13 @@ function VmForm({ choice }: { choice: Namespaces }) {
     mutationFn: async (form: Form) => {
       const [name, image, key] = [form("name"), form("image"), form("key").trim()];
       const keyName = form("key_name") || name;
-      if (image && !stored.includes(image)) await stream(downloadPath(image), { namespace, private: true });
+      if (image && !stored.includes(image))
+        await stream("/v1/cloud-images/{name}/download", { name: image, namespace, private: true });
       if (key) await createResource("ssh_key", namespace, keyName, { public_key: key });
       try {
         await createResource("vm", namespace, name, specOf(form, [...form.all("keys"), ...(key ? [keyName] : [])]));
       } catch (error) {
-        const params = { path: { kind: "ssh_key", name: keyName }, query: { namespace } };
-        if (key) await api.DELETE("/v1/resources/{kind}/{name}", { params }).catch(() => undefined); // report the first error
+        if (key) await deleteResource("ssh_key", namespace, keyName).catch(() => undefined); // report the first error
         throw error;
       }
       return vmUrl(namespace, name);
@@ -134,6 +134,7 @@ function VmForm({ choice }: { choice: Namespaces }) {
               name="firmware"
               options={{ "": "Default", bios: "BIOS", uefi: "UEFI", "secure-boot": "UEFI with Secure Boot" }}
             />
+            <Field label="GPUs" name="gpus" type="number" min={1} max={64} placeholder="Those of the size" />
           </div>
           <Field label="Add a TPM" name="tpm" type="checkbox" />
           <Field label="Protect from deletion" name="protected" type="checkbox" />

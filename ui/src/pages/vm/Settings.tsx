@@ -1,12 +1,15 @@
+import { useQuery as useFetch } from "@tanstack/react-query";
 import { Link } from "wouter";
 import { api, result, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
 import { Action, Checks, Choice, Field, optionsOf, type Form } from "../../components/Action";
 import { Card, Facts } from "../../components/layout";
+import { Load } from "../../components/Load";
 import { byName, Table } from "../../components/Table";
 import { mib, num } from "../../format";
 import { volumeUrl } from "../../routes";
 import {
+  BusField,
   DiskFields,
   diskFrom,
   EditAction,
@@ -14,14 +17,14 @@ import {
   NameField,
   NetworkFields,
   networkFrom,
-  SecurityGroups,
+  page_size,
   SizeFields,
   sizeFrom,
   useImages,
   useNames,
   useResources,
 } from "./fields";
-import { allocOf, fromGib, sizeOf, type VmInfo, type VmProps } from "./model";
+import { allocOf, fromGib, jobOf, sizeOf, type VmInfo, type VmProps } from "./model";
 
 /** Settings shows a VM's definition, with the actions that change it. */
 export const Settings = ({ vm }: VmProps) => (
@@ -108,7 +111,7 @@ function ResetLogin({ vm }: VmProps) {
       ...form("keys").split("\n"),
     ];
     return api.POST("/v1/allocs/{alloc_id}/login", {
-      params: { path: { alloc_id: allocOf(vm) } },
+      params: { path: allocOf(vm) },
       body: {
         task: vm.task,
         user: form("user"),
@@ -146,7 +149,9 @@ function ResetLogin({ vm }: VmProps) {
 
 function Disks({ vm }: VmProps) {
   const attach = (form: Form) => ({
-    add_disks: [{ name: form("name"), volume: form("volume"), read_only: Boolean(form("read_only")) }],
+    add_disks: [
+      { name: form("name"), volume: form("volume"), bus: form("bus"), read_only: Boolean(form("read_only")) },
+    ],
   });
   const actions = (
     <>
@@ -185,7 +190,7 @@ function Disks({ vm }: VmProps) {
 
 function VolumeFields({ vm }: VmProps) {
   const { data } = useQuery("get", "/v1/volumes", {
-    params: { query: { namespace: vm.namespace, page_size: 10_000 } },
+    params: { query: { namespace: vm.namespace, page_size } },
   });
   const free = data?.volumes.filter(
     (v) => v.spec?.content === "disk" && !v.state?.vm && !vm.disks.some((d) => d.volume === v.name),
@@ -195,6 +200,7 @@ function VolumeFields({ vm }: VmProps) {
       <Choice label="Volume" name="volume" required options={optionsOf(free?.map(byName) ?? [])} />
       {free?.length === 0 && <small>The namespace has no other disk volumes.</small>}
       <NameField label="Disk name" />
+      <BusField />
       <Field label="Read-only" name="read_only" type="checkbox" />
     </>
   );
@@ -237,18 +243,31 @@ function DiskActions({ vm, disk }: VmProps & { disk: Api<"VMDiskInfo"> }) {
   );
 }
 
-/** declared returns the fixed addresses and MAC address of a connection, which VMInfo does not tell from assigned ones. */
-async function declared({ kind, name, namespace, job, group }: VmInfo, network: string) {
+/** declared returns a VM's connections as its owner wrote them. VMInfo does not tell fixed addresses from assigned ones. */
+async function declared(vm: VmInfo) {
+  const { kind, name, namespace } = vm;
   if (kind === "vm") {
-    const { spec } = await result(
-      api.GET("/v1/resources/{kind}/{name}", { params: { path: { kind, name }, query: { namespace } } }),
-    );
-    return (spec as Partial<Api<"VM">>).networks?.find((n) => n.name === network);
+    const params = { path: { kind, name }, query: { namespace } };
+    const { spec } = await result(api.GET("/v1/resources/{kind}/{name}", { params }));
+    return (spec as Partial<Api<"VM">>).networks ?? [];
   }
-  const { groups } = await result(api.GET("/v1/jobs/{job}", { params: { path: { job }, query: { namespace } } }));
-  const attachment = groups.find((g) => g.name === group)?.network?.attachments.find((a) => a.network === network);
-  return { addresses: attachment?.addresses, mac: attachment?.mac };
+  const group = (await jobOf(vm)).groups.find((g) => g.name === vm.group);
+  return group?.network?.attachments.map((a) => ({ ...a, name: a.network })) ?? [];
 }
+
+function ConnectionFields({ vm, network }: VmProps & { network: string }) {
+  // A cached response would put outdated values into the fields.
+  const query = useFetch({ queryKey: ["connections", vm.namespace, vm.name], queryFn: () => declared(vm), gcTime: 0 });
+  return (
+    <Load query={query}>
+      {(all) => (
+        <NetworkFields namespace={vm.namespace} networks={[network]} current={all.find((n) => n.name === network)} />
+      )}
+    </Load>
+  );
+}
+
+const connect = (form: Form) => ({ set_networks: [networkFrom(form)] });
 
 function Networks({ vm }: VmProps) {
   const { namespace } = vm;
@@ -261,7 +280,7 @@ function Networks({ vm }: VmProps) {
         label="Connect"
         title={`Connect ${vm.name} to a network`}
         obstacle={others.length === 0 && "The namespace has no other network"}
-        change={(form) => ({ set_networks: [networkFrom(form)] })}
+        change={connect}
       >
         <NetworkFields namespace={namespace} networks={others} />
       </EditAction>
@@ -290,9 +309,6 @@ function Networks({ vm }: VmProps) {
         ))}
     </>
   );
-  const regroup = async (name: string, form: Form) => ({
-    set_networks: [{ ...(await declared(vm, name)), name, security_groups: form.all("groups") }],
-  });
   return (
     <Card title="Networks" actions={actions}>
       <Table
@@ -304,15 +320,10 @@ function Networks({ vm }: VmProps) {
           Addresses: (n) => n.addresses.join(", "),
           MAC: (n) => n.mac,
           "Security groups": (n) => n.security_groups.join(", ") || "none",
-          Actions: ({ name, security_groups }) => (
+          Actions: ({ name }) => (
             <div className="row">
-              <EditAction
-                vm={vm}
-                label="Edit"
-                title={`Security groups on network ${name}`}
-                change={(form) => regroup(name, form)}
-              >
-                <SecurityGroups namespace={namespace} checked={security_groups} />
+              <EditAction vm={vm} label="Edit" title={`Connection to network ${name}`} change={connect}>
+                <ConnectionFields vm={vm} network={name} />
               </EditAction>
               <EditAction
                 vm={vm}

@@ -13,7 +13,7 @@ import { Migrate, Migration, Pause, PowerActions } from "../alloc/Vm";
 import { VmBackups } from "./Backups";
 import { Clone, creationWarnings, Template } from "./copies";
 import { Export } from "./Export";
-import { deleteVm, setPower, undeletable, unplaced, type VmProps } from "./model";
+import { deleteVm, setPower, undeletable, unplaced, type SourceProps, type VmProps } from "./model";
 import { Settings } from "./Settings";
 import { BackupAge, Host, VmState } from "./status";
 
@@ -79,7 +79,7 @@ function AllocTab({ vm, alloc, tab }: VmProps & { alloc: Api<"Alloc">; tab: stri
         {...props}
         name={vm.name}
         hasSettings={vm.kind === "vm"}
-        actions={(s) => <Clone vm={vm} snapshot={s.name} />}
+        actions={(s) => <Copies vm={vm} snapshot={s.name} />}
       />
     );
   if (["screen", "serial"].includes(tab) && !vm.start_time) return <Empty>The VM is {vm.state}.</Empty>;
@@ -91,6 +91,14 @@ function AllocTab({ vm, alloc, tab }: VmProps & { alloc: Api<"Alloc">; tab: stri
     </>
   );
 }
+
+const Copies = (source: SourceProps) => (
+  <>
+    <Clone {...source} />
+    <Template {...source} />
+    <Export {...source} />
+  </>
+);
 
 function Actions({ vm, alloc }: VmProps & { alloc?: Api<"Alloc"> }) {
   const [, navigate] = useLocation();
@@ -107,9 +115,7 @@ function Actions({ vm, alloc }: VmProps & { alloc?: Api<"Alloc"> }) {
       />
       {alloc && <Pause alloc={alloc} task={vm.task} />}
       {alloc && <Migrate alloc={alloc} name={name} />}
-      <Clone vm={vm} />
-      <Template vm={vm} />
-      <Export vm={vm} />
+      <Copies vm={vm} />
       <Action
         label="Delete"
         tone="danger"

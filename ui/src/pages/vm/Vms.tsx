@@ -1,6 +1,7 @@
 import { useState } from "react";
 import { Link } from "wouter";
 import { api, ApiError, useQuery } from "../../api/client";
+import { post } from "../../api/streams";
 import type { Api } from "../../api/types";
 import { useCan, type Need } from "../../auth/session";
 import { Action } from "../../components/Action";
@@ -14,7 +15,7 @@ import { vmUrl } from "../../routes";
 import { PowerActions } from "../alloc/Vm";
 import { DeletedVms } from "./copies";
 import { NameField } from "./fields";
-import { allocOf, backupPath, deleteVm, setPower, sizeOf, states, type VmInfo } from "./model";
+import { allocOf, deleteVm, setPower, sizeOf, states, type VmInfo } from "./model";
 import { BackupAge, Host, VmState } from "./status";
 
 /** The creation time keeps a selection from passing to a later VM of the same name. */
@@ -112,7 +113,6 @@ const concurrency = 3;
 function BulkActions({ vms, onDone }: { vms: VmInfo[]; onDone: (vm: VmInfo) => void }) {
   const can = useCan();
   const { track, meter } = useProgress();
-  const backups = useProgress();
   const each = (operation: (vm: VmInfo) => Promise<unknown>) =>
     track(`working on ${plural(vms.length, "VM")}`, async () => {
       const queue = [...vms];
@@ -141,7 +141,7 @@ function BulkActions({ vms, onDone }: { vms: VmInfo[]; onDone: (vm: VmInfo) => v
   const jobs = vms.filter((vm) => vm.kind === "job" && vm.name === vm.job).map(byName);
   const snapshot = (vm: VmInfo, name: string) =>
     api.POST("/v1/allocs/{alloc_id}/snapshots", {
-      params: { path: { alloc_id: allocOf(vm) } },
+      params: { path: allocOf(vm) },
       body: { task: vm.task, name },
     });
   return (
@@ -166,7 +166,7 @@ function BulkActions({ vms, onDone }: { vms: VmInfo[]; onDone: (vm: VmInfo) => v
         label="Back up"
         need={need("storage")}
         obstacle={obstacle}
-        run={() => each((vm) => backups.stream(backupPath(vm), { task: vm.task }))}
+        run={() => each((vm) => post("/v1/allocs/{alloc_id}/backups", allocOf(vm)))}
       />
       <Action
         label="Delete"

@@ -1,78 +1,89 @@
 // Actions that create a VM or a template from a VM, a backup or the recycle bin.
-import type { ReactNode } from "react";
 import { useLocation } from "wouter";
 import { useQuery } from "../../api/client";
-import type { Api } from "../../api/types";
+import type { Streams } from "../../api/types";
 import { useCan } from "../../auth/session";
-import { Action, Field, type Form } from "../../components/Action";
+import { Action, Field, type ActionProps, type Form } from "../../components/Action";
 import { Card } from "../../components/layout";
+import { listOptions } from "../../components/lists";
 import { useProgress } from "../../components/progress";
 import { Table } from "../../components/Table";
 import { instant, time } from "../../format";
 import { vmUrl } from "../../routes";
-import { FreezeField, NameField, PoolField } from "./fields";
-import { allocOf, unplaced, type VmProps } from "./model";
-
-const pathOf = (name: string, verb: string) => `/v1/vms/${encodeURIComponent(name)}/${verb}`;
+import { FreezeField, NameField, page_size, PoolField } from "./fields";
+import { allocOf, describeSource, unplaced, type SourceProps } from "./model";
 
 /** creationWarnings returns the differences from its source that the VM of the current page was created with. */
 export const creationWarnings = () => (history.state as { warnings?: string[] } | null)?.warnings ?? [];
 
-interface CreateProps {
-  label: string;
-  title: string;
+type Stream = ReturnType<typeof useProgress>["stream"];
+
+interface CopyProps extends Omit<ActionProps, "need" | "run"> {
   namespace: string;
-  obstacle?: string | false;
-  request: (form: Form) => [path: string, body: object];
-  children: ReactNode;
+  /** capability is needed in addition to storage. */
+  capability: string;
+  /** copy returns the page that shows its result. */
+  copy: (form: Form, stream: Stream) => Promise<{ url: string; warnings?: string[] }>;
 }
 
-/** Create calls CloneVM or RestoreVM, and opens the new VM unless the user has left the page. */
-function Create({ namespace, request, children, ...action }: CreateProps) {
+/** Copy shows the progress of a copy, and opens its result unless the user has left the page. */
+function Copy({ namespace, capability, copy, children, ...action }: CopyProps) {
   const [, navigate] = useLocation();
   const { stream, meter } = useProgress();
-  const capability = useCan()("submit", namespace) ? "storage" : "submit";
   const run = async (form: Form) => {
-    const [[path, body], page] = [request(form), location.pathname];
-    const last = await stream<{ created?: Api<"CreatedVM"> }>(path, {
-      ...body,
-      namespace,
-      stopped: Boolean(form("stopped")),
-    });
-    if (last?.created && location.pathname === page)
-      navigate(vmUrl(namespace, last.created.name), { state: { warnings: last.created.warnings } });
+    const page = location.pathname;
+    const { url, warnings } = await copy(form, stream);
+    if (location.pathname === page) navigate(url, { state: { warnings } });
   };
   return (
-    <Action {...action} need={[capability, namespace]} run={run}>
+    <Action {...action} need={[useCan()(capability, namespace) ? "storage" : capability, namespace]} run={run}>
       {children}
-      <Field label="Leave it stopped" name="stopped" type="checkbox" />
       {meter}
     </Action>
   );
 }
 
-export const Clone = ({ vm, snapshot }: VmProps & { snapshot?: string }) => (
+type Creation = "/v1/vms/{name}/clone" | "/v1/vms/{name}/restore";
+
+interface CreateProps<P extends Creation> extends Omit<CopyProps, "capability" | "copy"> {
+  path: P;
+  request: (form: Form) => Streams[P]["request"];
+}
+
+/** Create calls CloneVM or RestoreVM. */
+function Create<P extends Creation>({ path, request, children, ...props }: CreateProps<P>) {
+  const { namespace } = props;
+  const copy = async (form: Form, stream: Stream) => {
+    const last = await stream<Creation>(path, { ...request(form), namespace, stopped: Boolean(form("stopped")) });
+    return { url: vmUrl(namespace, last!.created!.name!), warnings: last?.created?.warnings };
+  };
+  return (
+    <Copy {...props} capability="submit" copy={copy}>
+      {children}
+      <Field label="Leave it stopped" name="stopped" type="checkbox" />
+    </Copy>
+  );
+}
+
+export const Clone = ({ vm, snapshot }: SourceProps) => (
   <Create
     label="Clone"
-    title={snapshot ? `Clone ${vm.name} from snapshot ${snapshot}` : `Clone ${vm.name}`}
+    title={`Clone ${describeSource({ vm, snapshot })}`}
     namespace={vm.namespace}
     obstacle={unplaced(vm)}
-    request={(form) => [
-      pathOf(vm.name, "clone"),
-      { new_name: form("name"), snapshot, consistent: Boolean(form("consistent")) },
-    ]}
+    path="/v1/vms/{name}/clone"
+    request={(form) => ({ name: vm.name, new_name: form("name"), snapshot, consistent: Boolean(form("consistent")) })}
   >
     <p>The clone has copies of all disks, the same settings, and its own identity and addresses.</p>
     <NameField label="Name of the clone" />
-    {!snapshot && <FreezeField vm={vm} />}
+    <FreezeField vm={vm} snapshot={snapshot} />
   </Create>
 );
 
 interface RestoreProps {
   label: string;
   namespace: string;
-  /** backup is a BackupRef. */
-  backup: { id: string } & Record<string, string>;
+  backup: NonNullable<Streams["/v1/vms/{name}/restore"]["request"]["backup"]>;
   /** name is the default name. */
   name?: string;
   obstacle?: string;
@@ -83,7 +94,8 @@ export const RestoreAsVm = ({ backup, name, ...props }: RestoreProps) => (
   <Create
     {...props}
     title={`Create a VM from backup ${backup.id}`}
-    request={(form) => [pathOf(form("name"), "restore"), { backup, pool: form("pool") }]}
+    path="/v1/vms/{name}/restore"
+    request={(form) => ({ name: form("name"), backup, pool: form("pool") })}
   >
     <p>
       {name
@@ -96,30 +108,27 @@ export const RestoreAsVm = ({ backup, name, ...props }: RestoreProps) => (
 );
 
 /** Template stores a VM's disks and size as an image of its namespace. */
-export function Template({ vm }: VmProps) {
-  const [, navigate] = useLocation();
-  const { stream, meter } = useProgress();
-  const { namespace, task } = vm;
-  const capability = useCan()("storage", namespace) ? "image-push" : "storage";
-  const run = async (form: Form) => {
-    const [name, page] = [form("name"), location.pathname];
-    const alloc = { alloc_id: allocOf(vm), task, consistent: Boolean(form("consistent")) };
-    await stream(`/v1/images/${encodeURIComponent(name)}/capture`, {
-      alloc,
+export function Template({ vm, snapshot }: SourceProps) {
+  const { namespace } = vm;
+  const copy = async (form: Form, stream: Stream) => {
+    await stream("/v1/images/{name}/capture", {
+      name: form("name"),
       description: form("description"),
+      alloc: { ...allocOf(vm), snapshot, consistent: Boolean(form("consistent")) },
       template: true,
       namespace,
       private: true,
     });
-    if (location.pathname === page) navigate(`/images?${new URLSearchParams({ namespace, q: name })}`);
+    return { url: `/images?${new URLSearchParams({ namespace, q: form("name") })}` };
   };
   return (
-    <Action
+    <Copy
       label="Save as template"
-      title={`Save ${vm.name} as a template`}
-      need={[capability, namespace]}
+      title={`Save ${describeSource({ vm, snapshot })} as a template`}
+      namespace={namespace}
+      capability="image-push"
       obstacle={unplaced(vm)}
-      run={run}
+      copy={copy}
     >
       <p>
         A template is an image with the VM's disks, size and firmware. Remove secrets from the guest first: every VM
@@ -127,16 +136,15 @@ export function Template({ vm }: VmProps) {
       </p>
       <NameField label="Name of the template" />
       <Field label="Description" name="description" />
-      <FreezeField vm={vm} />
-      {meter}
-    </Action>
+      <FreezeField vm={vm} snapshot={snapshot} />
+    </Copy>
   );
 }
 
 /** DeletedVms lists the VMs whose root disks are in the recycle bin, if there are any. */
 export function DeletedVms({ namespace }: { namespace: string }) {
   const volumes =
-    useQuery("get", "/v1/volumes", { params: { query: { namespace, deleted: true } } }).data?.volumes ?? [];
+    useQuery("get", "/v1/volumes", { params: { query: { namespace, deleted: true, page_size } } }).data?.volumes ?? [];
   const roots = volumes
     .toSorted((a, b) => instant(a.state?.delete_time) - instant(b.state?.delete_time))
     .flatMap(({ name, namespace, state }) => {
@@ -144,11 +152,18 @@ export function DeletedVms({ namespace }: { namespace: string }) {
       return vm ? [[`${namespace}/${vm}`, { name: vm, namespace, state }] as const] : [];
     });
   const latest = [...new Map(roots).values()]; // only the last VM of a name can be restored
-  if (latest.length === 0) return null;
+  // If a VM has the name, the volume is a disk that it has replaced, or that of a namesake which cannot return.
+  const filter = `name matches "^(${latest.map((vm) => vm.name).join("|")})$"`;
+  const query = { namespace, filter, page_size };
+  const live = useQuery("get", "/v1/vms", { params: { query } }, { ...listOptions, enabled: latest.length > 0 });
+  const rows = latest.filter(
+    (vm) => !live.data?.vms.some((other) => other.name === vm.name && other.namespace === vm.namespace),
+  );
+  if (live.isPending || rows.length === 0) return null;
   return (
     <Card title="Deleted VMs">
       <Table
-        rows={latest}
+        rows={rows}
         id={(vm) => `${vm.namespace}/${vm.name}`}
         empty=""
         columns={{
@@ -161,7 +176,8 @@ export function DeletedVms({ namespace }: { namespace: string }) {
               label="Restore"
               title={`Restore VM ${name}`}
               namespace={namespace}
-              request={() => [pathOf(name, "restore"), {}]}
+              path="/v1/vms/{name}/restore"
+              request={() => ({ name })}
             >
               <p>The VM gets its disks and settings back from the recycle bin.</p>
             </Create>

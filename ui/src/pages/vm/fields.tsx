@@ -14,9 +14,9 @@ import {
   type Form,
 } from "../../components/Action";
 import { num } from "../../format";
-import { describeSize, edit, fromGib, type Edit, type VmInfo, type VmProps } from "./model";
+import { describeSize, edit, fromGib, type Edit, type SourceProps, type VmInfo, type VmProps } from "./model";
 
-const page_size = 10_000;
+export const page_size = 10_000;
 
 /** useResources returns the resources of a kind that are not being deleted. */
 export function useResources(kind: string, namespace: string) {
@@ -46,10 +46,9 @@ export const NameField = (props: { label?: string; name?: string; defaultValue?:
   <Field label="Name" name="name" required {...props} />
 );
 
-export const FreezeField = ({ vm }: VmProps) =>
-  vm.state === "running" && (
-    <Field label="Freeze the file systems (needs the guest agent)" name="consistent" type="checkbox" />
-  );
+export const FreezeField = ({ vm, snapshot }: SourceProps) =>
+  vm.state === "running" &&
+  !snapshot && <Field label="Freeze the file systems (needs the guest agent)" name="consistent" type="checkbox" />;
 
 export const GibField = (props: {
   label: string;
@@ -109,6 +108,10 @@ export function PoolField({ label = "Pool", name, fallback }: { label?: string; 
   );
 }
 
+export const BusField = ({ at = "" }: { at?: string }) => (
+  <Choice label="Bus" name={`${at}bus`} options={{ "": "Default", ...optionsOf(["virtio", "scsi", "sata", "nvme"]) }} />
+);
+
 /** DiskFields describes a new data disk. The names of its fields start with `at`. */
 export const DiskFields = ({ at = "" }: { at?: string }) => (
   <>
@@ -116,6 +119,7 @@ export const DiskFields = ({ at = "" }: { at?: string }) => (
       <NameField label="Disk name" name={`${at}name`} />
       <GibField label="Disk size (GiB)" name={`${at}size`} required />
       <PoolField name={`${at}pool`} fallback="That of the root disk" />
+      <BusField at={at} />
     </div>
     <Field label="Encrypt the disk" name={`${at}encrypted`} type="checkbox" />
   </>
@@ -125,67 +129,58 @@ export const diskFrom = (form: Form, at = "") => ({
   name: form(`${at}name`),
   size_mib: fromGib(form(`${at}size`)),
   pool: form(`${at}pool`),
+  bus: form(`${at}bus`),
   encrypted: Boolean(form(`${at}encrypted`)),
 });
 
-export function SecurityGroups({
-  namespace,
-  at = "",
-  checked,
-}: {
-  namespace: string;
-  at?: string;
-  checked?: string[];
-}) {
-  return (
-    <>
-      <Checks
-        legend="Security groups"
-        name={`${at}groups`}
-        values={useNames("security_group", namespace)}
-        checked={checked}
-        empty="The namespace has no security groups."
-      />
-      <small>Without security groups, the VM accepts connections only from the same network.</small>
-    </>
-  );
-}
-
-/** NetworkFields describes a connection to one of `networks`, by default the first. The names of its fields start with `at`. */
-export const NetworkFields = ({
-  namespace,
-  networks,
-  at = "",
-}: {
+interface NetworkProps {
   namespace: string;
   networks: string[];
   at?: string;
-}) => (
+  current?: { addresses?: string[]; mac?: string; security_groups?: string[] };
+}
+
+/** NetworkFields describes a connection to one of `networks`, by default the first. The names of its fields start with `at`. */
+export const NetworkFields = ({ namespace, networks, at = "", current }: NetworkProps) => (
   <>
     <div className="tiles">
       <Choice label="Network" name={`${at}network`} required options={optionsOf(networks)} />
-      <Field label="Fixed addresses" name={`${at}addresses`} placeholder="Free ones" />
+      <Field
+        label="Fixed addresses"
+        name={`${at}addresses`}
+        placeholder="Automatic"
+        defaultValue={current?.addresses?.join(", ")}
+      />
+      <Field label="Fixed MAC address" name={`${at}mac`} placeholder="Automatic" defaultValue={current?.mac} />
     </div>
-    <SecurityGroups namespace={namespace} at={at} />
+    <Checks
+      legend="Security groups"
+      name={`${at}groups`}
+      values={useNames("security_group", namespace)}
+      checked={current?.security_groups}
+      empty="The namespace has no security groups."
+    />
+    <small>Without security groups, the VM accepts connections only from the same network.</small>
   </>
 );
 
 export const networkFrom = (form: Form, at = "") => ({
   name: form(`${at}network`),
   addresses: listOf(form(`${at}addresses`)),
+  mac: form(`${at}mac`).trim(),
   security_groups: form.all(`${at}groups`),
 });
 
 type EditProps = VmProps &
-  Omit<ActionProps, "run" | "need"> & { need?: ActionProps["need"]; change: (form: Form) => Edit | Promise<Edit> };
+  Omit<ActionProps, "run" | "need"> & { need?: ActionProps["need"]; change: (form: Form) => Edit };
 
 /** EditAction changes a VM's definition. If a dry run predicts a restart or a loss, the user must confirm it. */
 export function EditAction({ vm, change, need = ["submit", vm.namespace], ...action }: EditProps) {
   const run = async (form: Form, accepted: string[]) => {
-    const request = await change(form);
+    const request = change(form);
     const plan = await edit(vm, { ...request, dry_run: true });
     const warnings = [
-      ...(plan.restarts ? ["This change restarts the VM."] : []),
+      ...(plan.restarts && !plan.warnings.some((w) => w.includes("restarts")) ? ["This change restarts the VM."] : []),
       ...(vm.name !== vm.job ? [`This changes job ${vm.job}, and can affect every VM of its group ${vm.group}.`] : []),
       ...plan.warnings,
     ];

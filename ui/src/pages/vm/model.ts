@@ -12,6 +12,14 @@ export interface VmProps {
   vm: VmInfo;
 }
 
+/** SourceProps select the current disks of a VM, or those of a snapshot. */
+export interface SourceProps extends VmProps {
+  snapshot?: string;
+}
+
+export const describeSource = ({ vm, snapshot }: SourceProps) =>
+  snapshot ? `snapshot ${snapshot} of ${vm.name}` : vm.name;
+
 export const states =
   "running stopped creating waiting starting paused suspended migrating stopping failed deleting unknown".split(" ");
 
@@ -28,11 +36,11 @@ export const fromGib = (value: string) => (value ? String(Math.ceil(Number(value
 /** unplaced returns why the operations of an allocation are unavailable, or false. */
 export const unplaced = (vm: VmInfo) => !vm.alloc_id && `The VM has no host: ${vm.reason || `it is ${vm.state}`}`;
 
-/** allocOf returns the ID of a VM's allocation, and throws if it has none. */
-export function allocOf(vm: VmInfo): string {
+/** allocOf returns the fields of a request that name a VM's allocation and task. It throws if the VM has none. */
+export function allocOf(vm: VmInfo) {
   const obstacle = unplaced(vm);
   if (obstacle) throw new Error(`${obstacle}.`);
-  return vm.alloc_id;
+  return { alloc_id: vm.alloc_id, task: vm.task };
 }
 
 export const edit = ({ name, namespace }: VmInfo, change: Edit) =>
@@ -44,7 +52,7 @@ export async function setPower(vm: VmInfo, action: PowerAction, force: boolean) 
     await edit(vm, { power: action === "start" ? "running" : "stopped", allow_restart: true });
     if (!force || !vm.alloc_id) return;
   }
-  await powerAlloc(allocOf(vm), action, force);
+  await powerAlloc(allocOf(vm).alloc_id, action, force);
 }
 
 /** undeletable returns why a VM cannot be deleted, or false. */
@@ -53,17 +61,22 @@ export const undeletable = (vm: VmInfo) =>
     ? "The VM is protected"
     : vm.name !== vm.job && `The VM is one of several in job ${vm.job}. Scale or edit the job`;
 
-/** deleteVm deletes a VM's resource, or purges a job that has no other VM. */
+/** deleteVm deletes a VM's resource, or purges a job that has no other group. */
 export async function deleteVm(vm: VmInfo) {
   const { name, namespace, job } = vm;
   const obstacle = undeletable(vm);
   if (obstacle) throw new Error(`${obstacle}.`);
-  if (vm.kind === "vm")
-    await api.DELETE("/v1/resources/{kind}/{name}", { params: { path: { kind: "vm", name }, query: { namespace } } });
-  else await api.DELETE("/v1/jobs/{job}", { params: { path: { job }, query: { namespace, purge: true } } });
+  if (vm.kind === "vm") return deleteResource("vm", namespace, name);
+  if ((await jobOf(vm)).groups.length > 1)
+    throw new Error(`Job ${job} has other workloads. Remove the VM from the job, or purge the job on its page.`);
+  return api.DELETE("/v1/jobs/{job}", { params: { path: { job }, query: { namespace, purge: true } } });
 }
 
-export const backupPath = (vm: VmInfo) => `/v1/allocs/${allocOf(vm)}/backups`;
+export const jobOf = ({ job, namespace }: VmInfo) =>
+  result(api.GET("/v1/jobs/{job}", { params: { path: { job }, query: { namespace } } }));
+
+export const deleteResource = (kind: string, namespace: string, name: string) =>
+  api.DELETE("/v1/resources/{kind}/{name}", { params: { path: { kind, name }, query: { namespace } } });
 
 /** createResource creates a resource, and fails if its name is in use. */
 export const createResource = (kind: string, namespace: string, name: string, spec: object) =>
