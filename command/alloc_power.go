@@ -41,6 +41,9 @@ func (a *app) allocPower() []*cobra.Command {
 			if err != nil {
 				return err
 			}
+			if a.vm != nil && args[0] == "" { // preparePower has changed its definition
+				return a.showResult(ctx, &o, nil, func() error { a.Printf("%s %s (on no host).\n", p.doing, a.vm.GetName()); return nil })
+			}
 			if req.AllocId = args[0]; cmd.Flags().Changed("grace") {
 				req.Timeout = durationpb.New(timeout)
 			}

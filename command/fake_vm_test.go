@@ -14,8 +14,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// fakeVMs presents each vm resource as a VM in the fake's first allocation. The VM "broken" fails, and the
-// image "missing" does not exist.
+// fakeVMs presents each vm resource as a VM in the fake's first allocation. The VM "broken" fails, the disks of "full"
+// cannot be created, and the image "missing" does not exist.
 type fakeVMs struct {
 	berthv1.UnimplementedVMServiceServer
 	berthv1.UnimplementedResourceServiceServer
@@ -77,8 +77,11 @@ func (v *fakeVMs) GetVM(ctx context.Context, q *berthv1.GetVMRequest) (*berthv1.
 	for _, d := range spec.GetDisks() {
 		vm.Disks = append(vm.Disks, &berthv1.VMDiskInfo{Name: d.GetName(), SizeMib: d.GetSizeMib(), Volume: r.GetName() + "." + d.GetName(), Pool: "local", Attached: d.GetVolume() != ""})
 	}
-	if r.GetName() == "broken" {
+	switch vm.Power = spec.GetPower(); r.GetName() {
+	case "broken":
 		vm.State, vm.Reason, vm.AllocId = berthv1.VMFailed, "QEMU exited with code 1", ""
+	case "full":
+		vm.State, vm.Reason, vm.AllocId, vm.Updating = berthv1.VMFailed, "disk root: no space left on device", "", true
 	}
 	return vm, nil
 }
@@ -106,6 +109,7 @@ func (v *fakeVMs) EditVM(_ context.Context, q *berthv1.EditVMRequest) (*berthv1.
 	}
 	spec := resource.VM.Spec(r)
 	spec.Size, spec.Iso, spec.Backup = cmp.Or(q.GetSize(), spec.GetSize()), *cmp.Or(q.Iso, &spec.Iso), cmp.Or(q.GetBackup(), spec.GetBackup())
+	spec.Power = *cmp.Or(q.Power, &spec.Power)
 	spec.Disks = slices.DeleteFunc(append(spec.Disks, q.GetAddDisks()...), func(d *berthv1.VMDisk) bool { return slices.Contains(q.GetRemoveDisks(), d.GetName()) })
 	r.Spec = resource.Encode(spec)
 	return resp, nil

@@ -138,7 +138,16 @@ func (a *app) createVM(ctx context.Context, f *vmCreateFlags, name string) error
 		f.keys.discard(ctx, c)
 		return err
 	}
-	return a.awaitNewVM(ctx, c, name, &f.vmWaitFlags, len(spec.GetSshKeys()) > 0)
+	if err = a.awaitNewVM(ctx, c, name, &f.vmWaitFlags, len(spec.GetSshKeys()) > 0); err == nil {
+		return nil
+	}
+	if vm, _ := getVM(ctx, c, name); creationFailed(vm) {
+		if remove, failed := vmRemoval(ctx, c, vm); failed == nil && remove() == nil && a.awaitDeletion(ctx, c, vm) == nil {
+			f.keys.discard(ctx, c)
+			return problem.New(problem.Conflict, "", "cannot create VM %s: %s", name, ui.OneLine(vm.GetReason()))
+		}
+	}
+	return err
 }
 
 // fetchCloudImage reports whether an image is in the catalogue, and downloads it unless the cluster has it.

@@ -2,6 +2,7 @@ package command
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -23,25 +24,37 @@ func (a *app) vmPower() []*cobra.Command {
 			grace.Usage = "time that the guest has to shut down (default: the VM's own timeout)"
 		}
 		run := cmd.RunE
-		cmd.RunE = func(cmd *cobra.Command, args []string) error {
-			if err := a.preparePower(cmd.Context(), a.Client, a.vm, action); err != nil {
-				return err
-			}
-			return run(cmd, args)
+		a.forVM(cmd).RunE = func(cmd *cobra.Command, args []string) error {
+			return a.withVM(cmd.Context(), args, func(ctx context.Context, c *client.Client, vm *berthv1.VMInfo, _ []string) error {
+				if err := a.preparePower(ctx, c, vm, action); err != nil {
+					return err
+				}
+				return run(cmd, []string{vm.GetAllocId()})
+			})
 		}
-		a.forVM(cmd)
 	}
 	return commands
 }
 
-// preparePower changes a declared power state, which would undo the action, and resumes a VM that is to be started.
+// preparePower removes a declared power state that would undo the action, and resumes a VM that is to be started.
+// A VM without a host has no allocation to hold its power state, so a stop declares it.
 func (a *app) preparePower(ctx context.Context, c *client.Client, vm *berthv1.VMInfo, action string) error {
-	wanted := map[string]string{berthv1.PowerStop: berthv1.VMStopped, berthv1.PowerStart: berthv1.VMRunning}[action]
-	if wanted != "" && vm.GetPower() != "" && vm.GetPower() != wanted {
-		if _, err := c.VMs.EditVM(ctx, &berthv1.EditVMRequest{Name: vm.GetName(), Power: &wanted, AllowRestart: true}); err != nil {
+	power, unplaced := vm.GetPower(), a.checkPlaced(vm)
+	switch {
+	case action == berthv1.PowerStop && unplaced != nil && vm.GetKind() != "job":
+		power = berthv1.VMStopped
+	case action == berthv1.PowerStop && power == berthv1.VMRunning, action == berthv1.PowerStart && power == berthv1.VMStopped:
+		power = ""
+	case action == berthv1.PowerStop && unplaced != nil && vm.GetState() != berthv1.VMStopped:
+		return problem.From(unplaced).WithRemedy("to keep it from starting, stop its job with: %s %s", problem.Command("berth job stop"), vm.GetJob())
+	case unplaced != nil:
+		return unplaced
+	}
+	if power != vm.GetPower() {
+		if _, err := c.VMs.EditVM(ctx, &berthv1.EditVMRequest{Name: vm.GetName(), Power: &power, AllowRestart: true}); err != nil {
 			return err
 		}
-		a.Note("Changed the setting power of %s to %q. Applying its file changes it back.", vm.GetName(), wanted)
+		a.Note("Changed the setting power of %s from %q to %q. If a file declares the VM, applying it undoes that.", vm.GetName(), vm.GetPower(), power)
 	}
 	if action == berthv1.PowerStart && (vm.GetState() == berthv1.VMPaused || vm.GetState() == berthv1.VMSuspended) {
 		_, err := c.Allocs.ControlAlloc(ctx, &berthv1.ControlAllocRequest{AllocId: vm.GetAllocId(), Task: vm.GetTask(), Action: "resume"})
@@ -109,11 +122,13 @@ func (a *app) vmDelete() *cobra.Command {
 				}
 			}
 			return a.Show(&o, vm, func() error {
-				undo := a.vmHint("recover", vm)
+				undo := ""
 				if vm.GetKind() == "job" {
-					undo = a.Qualify(vm.GetNamespace(), "berth recycle list")
+					undo = " To get the disks back, run: " + a.Qualify(vm.GetNamespace(), "berth recycle list")
+				} else if recoverable(vm) {
+					undo = " To get the disks back, run: " + a.vmHint("recover", vm)
 				}
-				a.Printf("%s %s. To get the disks back, run: %s\n", verb, deletedWith(vm), undo)
+				a.Printf("%s %s.%s\n", verb, deletedWith(vm), undo)
 				return nil
 			})
 		})
@@ -121,6 +136,16 @@ func (a *app) vmDelete() *cobra.Command {
 	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for the VM")
 	o.Register(cmd)
 	return cmd
+}
+
+// recoverable reports whether a VM of the kind vm has a finished disk of its own, which keeps its definition.
+func recoverable(vm *berthv1.VMInfo) bool {
+	return vm.GetState() != berthv1.VMCreating && !creationFailed(vm) && slices.ContainsFunc(vm.GetDisks(), func(d *berthv1.VMDiskInfo) bool { return !d.GetAttached() })
+}
+
+// creationFailed reports whether the disks of a new VM cannot be created.
+func creationFailed(vm *berthv1.VMInfo) bool {
+	return vm.GetState() == berthv1.VMFailed && vm.GetUpdating() && vm.GetAllocId() == ""
 }
 
 // vmRemoval returns the call that deletes a VM. The call fails for a resource that has changed meanwhile.

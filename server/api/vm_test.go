@@ -392,7 +392,7 @@ func TestVMWithoutHostStaysOff(t *testing.T) {
 
 	c.create("lost", debianVM)
 	a := proto.CloneOf(c.place("lost", 0))
-	a.Status = berthv1.Alloc_failed
+	a.Status, a.CreateRevision = berthv1.Alloc_failed, 1
 	c.update(func(tx *state.Tx) { tx.PutAlloc(a) })
 	c.edit("lost", `"power": "stopped"`, 200, "")
 	c.until("the state that the successor inherits", func() bool { return c.view().Alloc(a.GetId()).PoweredOff() })
