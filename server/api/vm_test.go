@@ -79,7 +79,7 @@ func (c vmCluster) finishVolumes(names ...string) {
 	}
 }
 
-// place gives an instance a running allocation of its job's current version.
+// place creates a running allocation of an instance, with its job's current version.
 func (c vmCluster) place(name string, index uint32) *berthv1.Alloc {
 	job := c.view().Job("shop", name)
 	g := job.GetGroups()[0]
