@@ -1,8 +1,10 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/berthd/berth/client"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -35,8 +37,10 @@ func restoreWarnings(ctx context.Context, c *client.Client, ref *berthv1.BackupR
 			case ref.GetTask() != "" && t.GetName() != ref.GetTask(), isReadOnlyClaim(job.GroupNamed(alloc.GetGroup()), d.Volume):
 			case backup.GetDriver() != "" && backup.VolumeDisk(d.Name) == nil:
 				warnings = append(warnings, fmt.Sprintf("disk %q is not in the backup, and keeps its content", d.Name))
+			case slices.Contains(backup.GetOmittedDisks(), d.Name):
+				warnings = append(warnings, fmt.Sprintf("disk %q keeps its content: its volume is not the one in the backup, or another workload uses it", d.Name))
 			default:
-				warnings = append(warnings, fmt.Sprintf("disk %q is volume %s: %s", d.Name, d.Volume, effect))
+				warnings = append(warnings, fmt.Sprintf("disk %q is volume %s: %s", d.Name, cmp.Or(backup.VolumeDisk(d.Name).GetVolume(), d.Volume), effect))
 			}
 		}
 	}

@@ -45,7 +45,7 @@ func (a *app) restoreLostVolumes(ctx context.Context, c *client.Client, ref *ber
 			continue
 		}
 		if f.GetRestore() == "" { // it is at a destination of a node
-			a.Warn([]string{fmt.Sprintf("volume %s must exist for the VM to start; to fill it, then restore the VM in place with -id %s", f.GetVolume(), b.GetId())})
+			a.Warn([]string{fmt.Sprintf("volume %s must exist for the VM to start; create it from an image of the disk's file in backup %s", f.GetVolume(), b.GetId())})
 			continue
 		}
 		switch v, err := c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: f.GetVolume()}); {
