@@ -61,7 +61,8 @@ function Install({ info }: { info: Api<"PackInfo"> }) {
   const { namespace } = choice;
   const install = async (inputs: Inputs, form: Form) => {
     const [name, page] = [form("name"), location.pathname];
-    const done = await operation.run(name, "change", {
+    const done = await operation.run("/v1/packs/{name}/change", {
+      name,
       operation: "install",
       namespace,
       catalogue: info.name,

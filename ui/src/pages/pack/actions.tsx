@@ -10,14 +10,16 @@ export interface Props {
 }
 
 /** start closes an action's dialog without waiting, because the page shows the progress. */
-export const start = ({ pack, operation }: Props, body: object, route = "change", name = pack.name) =>
-  Promise.resolve(void operation.run(name, route, { namespace: pack.namespace, ...body }));
+export const start = ({ pack: { name, namespace }, operation }: Props, body: object, action?: string) => {
+  const path = action ? "/v1/packs/{name}/actions/{action}" : "/v1/packs/{name}/change";
+  return Promise.resolve(void operation.run(path, { name, namespace, action, ...body }));
+};
 
 export function Lifecycle(props: Props & { cloneData: boolean }) {
   const { name, namespace, state } = props.pack;
   const need = ["submit", namespace] as const;
   const clone = (form: Form) =>
-    start(props, { operation: "clone", from: name, data: Boolean(form("data")) }, "change", form("name"));
+    start(props, { operation: "clone", name: form("name"), from: name, data: Boolean(form("data")) });
   if (props.operation.running) return null;
   return (
     <>
@@ -49,7 +51,7 @@ export function PackActions(props: Props & { actions: Api<"PackAction">[] }) {
   const run = (action: Api<"PackAction">, form: Form) => {
     const supplied = action.parameters.filter((p) => form(p.name) !== p.default);
     const parameters = Object.fromEntries(supplied.map((p) => [p.name, form(p.name)]));
-    return start(props, { parameters, confirmed: true }, `actions/${encodeURIComponent(action.name)}`);
+    return start(props, { parameters, confirmed: true }, action.name);
   };
   const button = (action: Api<"PackAction">) => (
     <Action

@@ -1,30 +1,16 @@
 import { useEffect, useState } from "react";
-import { ApiError, queries, send } from "../../api/client";
-import { decode, text } from "../../api/streams";
-import type { Api } from "../../api/types";
+import { queries } from "../../api/client";
+import { decode, post } from "../../api/streams";
+import type { Api, Streams } from "../../api/types";
 import { JobDiff } from "../../components/Diff";
 import { Card } from "../../components/layout";
 import { ErrorBox } from "../../components/Load";
 
 type Step = Api<"PackProgress">;
+type Path = "/v1/packs/{name}/change" | "/v1/packs/{name}/actions/{action}";
 
 /** maxSteps limits the steps that are shown. An action can print without end. */
 const maxSteps = 2000;
-
-async function* stream(path: string, body: object): AsyncGenerator<Step> {
-  const headers = { "Content-Type": "application/json" };
-  const response = await send(new Request(path, { method: "POST", headers, body: JSON.stringify(body) }));
-  let rest = "";
-  for await (const part of text(response)) {
-    const lines = (rest + part).split("\n");
-    rest = lines.pop() ?? "";
-    for (const line of lines.filter(Boolean)) {
-      const step = JSON.parse(line) as Step & { error?: Api<"Problem"> };
-      if (step.error) throw new ApiError(step.error);
-      yield step;
-    }
-  }
-}
 
 export type Operation = ReturnType<typeof useOperation>;
 
@@ -38,17 +24,15 @@ export function useOperation() {
   const [running, setRunning] = useState(false);
   const started = steps.length > 0;
   useEffect(() => void document.getElementById("progress")?.scrollIntoView({ block: "end" }), [started, error]);
-  /** run reports whether the operation has succeeded. route follows the pack's path. */
-  const run = async (name: string, route: string, body: object): Promise<boolean> => {
+  /** run reports whether the operation has succeeded. */
+  const run = async (path: Path, request: Streams[Path]["request"]): Promise<boolean> => {
     const warn = (event: Event) => event.preventDefault();
     addEventListener("beforeunload", warn);
     setSteps([]);
     setError(undefined);
     setRunning(true);
     try {
-      for await (const step of stream(`/v1/packs/${encodeURIComponent(name)}/${route}`, body)) {
-        setSteps((earlier) => [...earlier.slice(-maxSteps), step]);
-      }
+      await post(path, request, (step) => setSteps((earlier) => [...earlier.slice(-maxSteps), step as Step]));
       return true;
     } catch (failure) {
       setError(failure);

@@ -218,11 +218,31 @@ const describeDisks = (disks: Api<"VMDiskInfo">[]) =>
   disks.map((d) => `disk ${d.name}${d.volume && ` (${d.attached ? "attached " : ""}volume ${d.volume})`}`).join(", ") ||
   "no disk";
 
+/** RestoredDisks names the disks that a restore overwrites. Only the server can tell a volume from its namesake. */
+function RestoredDisks(props: BackupProps) {
+  const { id } = props.backup;
+  const query = { ...refOf(props), id, selected: true };
+  const selection = useQuery("get", "/v1/backups", { params: { query } }, { ...polled(300_000), gcTime: 0 });
+  return (
+    <Load query={selection}>
+      {({ backups }) => {
+        const { disks, omitted_disks } = backups.find((b) => b.id === id) ?? props.backup;
+        const writable = props.vm.disks.filter((d) => !d.read_only);
+        const kept = writable.filter((d) => omitted_disks.includes(d.name) || !disks.map(byName).includes(d.name));
+        const overwritten = writable.filter((d) => !kept.includes(d));
+        return (
+          <>
+            <p>This overwrites {describeDisks(overwritten)}, and any UEFI variables and TPM state.</p>
+            {kept.length > 0 && <p>Not in the backup or used by another workload, and kept: {describeDisks(kept)}.</p>}
+          </>
+        );
+      }}
+    </Load>
+  );
+}
+
 function Restore({ vm, target, backup }: BackupProps) {
   const { stream, meter } = useProgress();
-  const writable = vm.disks.filter((d) => !d.read_only);
-  const overwritten = writable.filter((d) => backup.disks.some((saved) => saved.name === d.name));
-  const kept = writable.filter((d) => !overwritten.includes(d));
   return (
     <Action
       label="Restore"
@@ -232,11 +252,8 @@ function Restore({ vm, target, backup }: BackupProps) {
       obstacle={backup.broken || unplaced(vm) || (vm.protected && "The VM is protected")}
       run={() => stream("/v1/allocs/{alloc_id}/restore", { ...allocOf(vm), place: placeOf(target), id: backup.id })}
     >
-      <p>
-        This overwrites {describeDisks(overwritten)}, and any UEFI variables and TPM state. Everything that the VM has
-        written there since {time(backup.time)} is lost. A running VM restarts.
-      </p>
-      {kept.length > 0 && <p>Not in the backup, and unchanged: {describeDisks(kept)}.</p>}
+      <RestoredDisks vm={vm} target={target} backup={backup} />
+      <p>Data written to the restored disks since {time(backup.time)} is lost. A running VM restarts.</p>
       {backup.other_vm && <Warnings warnings={["The backup is of an earlier VM with the same name."]} />}
       {meter}
     </Action>

@@ -9,7 +9,7 @@ import { shortId, time } from "../../format";
 import { allocUrl, jobUrl, vmUrl } from "../../routes";
 import { Section } from "../alloc/Alloc";
 import { Snapshots } from "../alloc/Snapshots";
-import { Migrate, Migration, Pause, PowerActions } from "../alloc/Vm";
+import { Migrate, Migration, Pause, PowerActions, type PowerAction } from "../alloc/Vm";
 import { VmBackups } from "./Backups";
 import { Clone, creationWarnings, Template } from "./copies";
 import { Export } from "./Export";
@@ -103,14 +103,15 @@ const Copies = (source: SourceProps) => (
 function Actions({ vm, alloc }: VmProps & { alloc?: Api<"Alloc"> }) {
   const [, navigate] = useLocation();
   const { name, namespace } = vm;
-  const off = alloc?.power?.off || vm.state === "stopped";
+  const off = alloc?.power?.off || vm.state === "stopped" || (!vm.alloc_id && vm.power === "stopped");
+  const whileOn: PowerAction[] = vm.alloc_id ? ["stop", "reboot"] : ["stop"];
   return (
     <>
       <PowerActions
         name={name}
         need={["lifecycle", namespace]}
-        obstacle={!vm.power && unplaced(vm)}
-        actions={vm.state === "stopping" ? ["start", "stop"] : off ? ["start"] : ["stop", "reboot"]}
+        obstacle={vm.kind !== "vm" && unplaced(vm)}
+        actions={vm.state === "stopping" ? ["start", "stop"] : off ? ["start"] : whileOn}
         run={(action, force) => setPower(vm, action, force)}
       />
       {alloc && <Pause alloc={alloc} task={vm.task} />}

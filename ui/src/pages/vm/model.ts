@@ -46,11 +46,16 @@ export function allocOf(vm: VmInfo) {
 export const edit = ({ name, namespace }: VmInfo, change: Edit) =>
   result(api.POST("/v1/vms/{name}/edit", { params: { path: { name } }, body: { ...change, namespace } }));
 
-/** setPower also changes a declared power state, because the controller would otherwise restore it. */
+/**
+ * setPower first removes a declared power state that would undo the action. Declaring the new state instead would
+ * start a graceful stop, which races a forced one. A VM without a host has no allocation, so a stop declares it.
+ */
 export async function setPower(vm: VmInfo, action: PowerAction, force: boolean) {
-  if (vm.power && action !== "reboot") {
-    await edit(vm, { power: action === "start" ? "running" : "stopped", allow_restart: true });
-    if (!force || !vm.alloc_id) return;
+  const declare = action === "stop" && vm.kind === "vm" && !vm.alloc_id;
+  const contrary = action !== "reboot" && vm.power === (action === "start" ? "stopped" : "running");
+  if (declare || contrary) {
+    await edit(vm, { power: declare ? "stopped" : "", allow_restart: true });
+    if (!vm.alloc_id) return;
   }
   await powerAlloc(allocOf(vm).alloc_id, action, force);
 }
