@@ -7,7 +7,13 @@ const { TENANT } = process.env;
 
 const header = (page) => page.locator("main > header");
 const choose = (scope, label, value) => scope.getByLabel(label, { exact: true }).selectOption(value);
-const specOf = (name) => berth("get", "vm", name, "-n", "red", "-o", "hcl");
+const red = (command) => berth(...command.split(" "), "-n", "red");
+const specOf = (name) => red(`get vm ${name} -o hcl`);
+
+async function edit(page, name, change) {
+  const [headers, data] = [{ Authorization: `Bearer ${TENANT}` }, { namespace: "red", ...change }];
+  await expect(await page.request.post(`/v1/vms/${name}/edit`, { headers, data })).toBeOK();
+}
 
 /** act opens an action's dialog, lets `enter` fill it in, and submits it. `warning` must then be confirmed. */
 async function act(page, scope, label, enter, warning = "") {
@@ -151,6 +157,16 @@ test("back it up to a second target, and restore it in three ways", async ({ pag
   await page.goto("vms/red/db");
   await expect(row(card(page, "Disks"), "db.recovery")).toContainText(/32 MiB.*read-only/);
   await settled(page);
+
+  // A restore keeps another volume that has taken a disk's name.
+  red("volume create -size 16MiB -content disk other");
+  red("vm disk remove -yes db old");
+  red("vm disk add -volume other db old");
+  await tab(page, "Backups");
+  await choose(backups, "Show target", "offsite");
+  await button(backups, "Restore").click();
+  await expect(page.getByRole("dialog")).toContainText("disk data (volume db.data), and any UEFI");
+  await expect(page.getByRole("dialog")).toContainText("kept: disk old (attached volume other)");
 });
 
 test("export a disk, and create a VM from a template", async ({ page }) => {
@@ -194,10 +210,8 @@ test("undelete a VM", async ({ page }) => {
   await expect(row(deleted, "copy")).toBeVisible();
 
   // The root disk that an edit replaces is in the recycle bin too.
-  const edit = { namespace: "red", remove_disks: ["root"], add_disks: [{ name: "root", volume: "spare" }] };
-  const headers = { Authorization: `Bearer ${TENANT}` };
-  await expect(await page.request.post("/v1/vms/fresh/edit", { headers, data: edit })).toBeOK();
-  await expect.poll(() => berth("recycle", "list", "-n", "red")).toContain("fresh.root");
+  await edit(page, "fresh", { remove_disks: ["root"], add_disks: [{ name: "root", volume: "spare" }] });
+  await expect.poll(() => red("recycle list")).toContain("fresh.root");
   await page.reload();
   await expect(deleted.locator("tbody tr")).toHaveText([/^copy/]);
   await shot(page, "vms-deleted");
@@ -205,6 +219,23 @@ test("undelete a VM", async ({ page }) => {
   await act(page, deleted, "Restore", (d) => d.getByLabel("Leave it stopped").check());
   await expect(header(page)).toContainText("copystopped");
   await expect(row(card(page, "Disks"), "copy.data")).toContainText("32 MiB");
+});
+
+test("stop a VM that is declared as running, and one that has no host", async ({ page }) => {
+  const hardware = card(page, "Hardware");
+  await signIn(page, TENANT, "vms/red/copy");
+  await edit(page, "copy", { power: "running", allow_restart: true });
+  await expect(header(page)).toContainText("copyrunning");
+  await expect(hardware).toContainText("Declared power staterunning");
+  await stop(page);
+  await expect(hardware).not.toContainText("Declared power state");
+
+  red("vm create -detach -no-ssh-key -image tiny -size tiny -disk 64MiB -gpus 1 gpu");
+  await page.goto("vms/red/gpu");
+  await confirm(page, header(page), "Stop", "stays off");
+  await expect(hardware).toContainText("Declared power statestopped");
+  await button(header(page), "Start").click();
+  await expect(hardware).not.toContainText("Declared power state");
 });
 
 test("list the backups of a VM that has no host", async ({ page }) => {
