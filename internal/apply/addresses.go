@@ -176,6 +176,11 @@ func (c *Change) withoutHeld(ctx context.Context) (bare proto.Message, _ error) 
 	if _, isJob := c.spec.(*berthv1.Job); isJob && !c.fixesInstances() || proto.Equal(c.spec, c.Live.Spec) {
 		return nil, nil
 	}
+	if spec, err := c.kind.completed(ctx, c.Live); err != nil {
+		return nil, err
+	} else if spec != nil && proto.Equal(spec, c.spec) {
+		return c.Live.Spec, nil
+	}
 	held, err := c.kind.held(ctx, c.Live)
 	for field, list := range held {
 		if live := slotOf(c.Live.Spec, field); slices.Equal(slotOf(c.spec, field).get(), list) && !slices.Equal(live.get(), list) {

@@ -99,6 +99,9 @@ func (o *Object) createdBy(record *berthv1.InstalledPack) bool {
 // exportSpec returns an object's spec with its assigned addresses, and those addresses.
 func (c *Cluster) exportSpec(ctx context.Context, e *Export, o *Object) (proto.Message, resource.Addresses, error) {
 	kind, _ := c.Kind(o.Kind) // the object was read through it
+	if spec, err := kind.completed(ctx, o); spec != nil || err != nil {
+		return spec, nil, err
+	}
 	held, err := kind.held(ctx, o)
 	if err != nil {
 		return nil, nil, err

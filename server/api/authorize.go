@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -60,8 +61,14 @@ func (c *call) require(needs acl.Capability, namespace, field string) error {
 }
 
 func (c *call) Denied(field string, missing acl.Capability, where string) error {
+	remedy := "see `berth whoami` for your permissions"
+	if own := c.permissions.Policy().GetNamespaces(); c.namespace == "default" && len(own) == 1 {
+		if name := own[0].GetName(); name != c.namespace && !strings.HasSuffix(name, "*") && c.permissions.Allows(missing, name) {
+			remedy = "select your namespace with -n " + name + ", or " + remedy
+		}
+	}
 	return c.explainLostAccess(problem.New(problem.Denied, field, "permission denied: %s %q needs capability %q%s", c.principal.Kind, c.principal.Name, missing, where).
-		WithRemedy("see `berth whoami` for your permissions"))
+		WithRemedy("%s", remedy))
 }
 
 // authorizeObject resolves an ID or prefix among the objects that the caller may see. It writes the

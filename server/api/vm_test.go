@@ -141,6 +141,7 @@ func TestVMAdmission(t *testing.T) {
 		{"a", `"image": "missing"`, 404, `image "missing" not found`},
 		{"a", `"image": "installer"`, 400, "set iso instead"},
 		{"a", debianVM + `, "iso": "missing"`, 404, `image "missing" not found`},
+		{"a", debianVM + `, "iso": "debian-13"`, 400, "is not an ISO"},
 		{"a", debianVM + `, "size": "huge"`, 404, `vm_size "huge"`},
 		{"a", debianVM + `, "ssh_keys": ["bob"]`, 404, `ssh_key "bob"`},
 		{"a", debianVM + `, "networks": [{"name": "lan"}]`, 404, `network "lan"`},
@@ -163,6 +164,7 @@ func TestVMAdmission(t *testing.T) {
 	c.put("shop", "vm/a", debianVM+`, "size": "medium"`, 200, "")
 	c.put("shop", "vm/b", debianVM+`, "size": "medium"`, 429, "quota exceeded")
 	c.put("shop", "vm/b", debianVM+`, "size": "medium", "power": "stopped"`, 200, "")
+	c.edit("b", `"size": "large"`, 200, "cannot start with this size now: quota exceeded")
 	c.put("shop", "vm/c", debianVM+`, "size": "tiny"`, 429, "storage quota")
 
 	c.put("shop", "vm/a", `"image": "installer", "size": "medium"`, 400, "the image cannot change")
@@ -228,7 +230,7 @@ func TestVMLifecycle(t *testing.T) {
 	c.until("the removal", func() bool { return c.volume(volumerules.BinName(data)) != nil })
 
 	c.leader.dryRun = []*berthv1.GroupOutcome{{Group: "vm", Totals: &berthv1.RolloutTotals{Replaced: 1}}}
-	c.edit("db", `"size": "medium", "dry_run": true`, 200, "the VM restarts: cpu.max")
+	c.edit("db", `"size": "medium", "dry_run": true`, 200, "the VM restarts: it cannot grow beyond its max_cpus of 1 ")
 	c.edit("db", `"size": "medium"`, 409, "needs a restart")
 	c.edit("db", `"size": "medium", "allow_restart": true`, 200, `"restarts":true`)
 	c.until("the new size", func() bool { return taskOf(c.view().Job("shop", "db")).GetResources().GetMemoryMib() == 4096 })
@@ -269,6 +271,7 @@ func TestVMPublicAddress(t *testing.T) {
 	c.put("operator", "external_network/public", publicNetwork, 200, "")
 	c.put("shop", "network/default", `"subnets": ["10.1.0.0/24"], "gateway": "public"`, 200, "")
 	c.put("shop", "vm/web", debianVM+`, "public_ip": true, "public_address": "198.51.100.1"`, 409, "198.51.100.1")
+	c.put("shop", "vm/web", debianVM+`, "public_ip": true`, 200, "admits no connections without a security group")
 	job := c.create("web", debianVM+`, "public_ip": true`)
 	floating := func() *berthv1.Resource { return c.view().Resource(resource.FloatingIP.Ref("shop", "berth-vm-web")) }
 	c.until("the floating IP", func() bool { return floating() != nil })
@@ -312,6 +315,7 @@ func TestListVMs(t *testing.T) {
 	}
 	c.call("shop", "GET", "vms/c.d?namespace=shop", 400, "several VMs")
 	c.call("shop", "GET", "vms/secret?namespace=rival", 403, "")
+	c.call("shop", "GET", "vms", 403, "with -n shop")
 }
 
 func TestEditVMOfJob(t *testing.T) {
@@ -324,6 +328,7 @@ func TestEditVMOfJob(t *testing.T) {
 	c.edit("web", `"grow_disks": {"root": 1}`, 400, "cannot shrink")
 	c.edit("web", `"remove_disks": ["missing"]`, 404, "no disk")
 	c.edit("web", `"iso": "missing"`, 404, "not found")
+	c.edit("web", `"iso": "debian-13"`, 400, "is not an ISO")
 	if version := c.view().Job("shop", "web").GetVersion(); version != before {
 		t.Errorf("a dry run or a refusal wrote version %d", version)
 	}
@@ -406,5 +411,16 @@ func TestVMStaysStoppedDuringAnUpdate(t *testing.T) {
 	c.update(func(tx *state.Tx) { tx.PutAlloc(a) })
 	if info := c.info("db"); info.GetState() != "stopped" || !info.GetUpdating() || info.GetReason() != "applying a change" {
 		t.Errorf("while it is replaced: %v", info)
+	}
+}
+
+func TestVMCreatedStoppedNeverStarts(t *testing.T) {
+	c := newVMCluster(t)
+	c.create("db", debianVM+`, "power": "stopped"`)
+	a := proto.CloneOf(c.place("db", 0))
+	a.Power, a.Assignment.Stopped, a.Status, a.Tasks = &berthv1.Power{Off: true, Sequence: 1}, true, berthv1.Alloc_pending, nil
+	c.update(func(tx *state.Tx) { tx.PutAlloc(a) })
+	if info := c.info("db"); info.GetState() != "creating" {
+		t.Errorf("while its host prepares it: %v", info)
 	}
 }

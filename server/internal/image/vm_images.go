@@ -290,8 +290,11 @@ func (s imageService) DeleteImage(ctx context.Context, q *berthv1.DeleteImageReq
 			disks = append(disks, i.GetExtraDisks()...)
 		}
 		if jobs := jobsOf(view, i); len(jobs) > 0 && !q.GetForce() {
-			return nil, problem.New(problem.Conflict, "name", "image %s is in use by %s", i.Ref(), strings.Join(rpc.HideNames(rpc.PermissionsOf(ctx), jobs...), ", ")).
-				WithRemedy("stop the jobs that use it, or use -force, after which their new instances cannot start")
+			p := problem.New(problem.Conflict, "name", "image %s is in use by %s", i.Ref(), strings.Join(rpc.HideNames(rpc.PermissionsOf(ctx), jobs...), ", "))
+			if i.GetFormat() == "iso" {
+				return nil, p.WithRemedy("eject it with berth vm iso eject or remove it from the VMs' settings, or use -force, after which they cannot start")
+			}
+			return nil, p.WithRemedy("stop the jobs that use it, or use -force, after which their new instances cannot start")
 		}
 		cmd.Digests = append(cmd.Digests, i.GetDigest())
 	}

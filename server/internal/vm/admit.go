@@ -256,7 +256,15 @@ func checkQuota(w *feature.Write, d definition) error {
 	}
 	old, a := load(w.Stored), d.alloc(view)
 	wasOff := a != nil && a.PoweredOff() || a == nil && old.startsStopped()
-	more := d.use(view, d.spec.GetPower() == berthv1.VMStopped || a == nil && d.startsStopped() || wasOff && a != nil && d.spec.GetPower() == "")
+	off := d.spec.GetPower() == berthv1.VMStopped || a == nil && d.startsStopped() || wasOff && a != nil && d.spec.GetPower() == ""
+	if off && wasOff && !proto.Equal(d.resources(), old.resources()) {
+		running := d.use(view, false)
+		running.DiskMiB, running.Allocs = 0, 0 // it holds these already
+		if reason := ledger.OverUse(name, &running); reason != "" {
+			w.Warn("the VM cannot start with this size now: %s", reason)
+		}
+	}
+	more := d.use(view, off)
 	if w.Stored != nil {
 		held := old.use(view, wasOff)
 		less := func(n, by uint64) uint64 { return n - min(n, by) }
@@ -283,13 +291,27 @@ func (s *service) effects(ctx context.Context, view *state.View, job *berthv1.Jo
 	for _, t := range g.GetTasks() {
 		if before := old.TaskNamed(t.GetName()); before != nil && isVM(t) {
 			_, obstacle := jobspec.Live(before, t, false)
-			why = cmp.Or(obstacle, why)
+			if why = cmp.Or(obstacle, why); job.OwnedByVM() {
+				why = cmp.Or(exceededLimit(before, t), why)
+			}
 		}
 	}
 	if warnings = []string{"the VM restarts: " + why}; outcomes[at].GetExplanation() != nil && complete {
 		warnings = append(warnings, "no host can run the changed VM now")
 	}
 	return true, warnings, err
+}
+
+// exceededLimit names the setting of the kind vm that keeps a running VM from growing to next, or returns "".
+func exceededLimit(old, next *berthv1.Task) string {
+	cpu, memory := block(old.GetConfig(), "cpu"), block(old.GetConfig(), "memory")
+	if limit := max(number(cpu, "count"), number(cpu, "max")); number(block(next.GetConfig(), "cpu"), "count") > limit {
+		return fmt.Sprintf("it cannot grow beyond its max_cpus of %d while it runs", limit)
+	}
+	if limit := max(old.GetResources().GetMemoryMib(), number(memory, "max_mib")); next.GetResources().GetMemoryMib() > limit {
+		return fmt.Sprintf("it cannot grow beyond its max_memory of %d MiB while it runs", limit)
+	}
+	return ""
 }
 
 // withoutNewVolumes replaces the disks whose volumes do not exist yet with disks that the scheduler can place.

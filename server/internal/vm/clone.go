@@ -233,7 +233,8 @@ func recycledOrigin(view *state.View, namespace, name string) (*origin, error) {
 	}
 	o := &origin{resource: &berthv1.Resource{}, volumes: map[string]*berthv1.VolumeSpec{}, same: true, recycled: true}
 	if proto.Unmarshal(last.GetDeletedVm(), o.resource) != nil || o.resource.GetName() != name {
-		return nil, problem.New(problem.NotFound, "name", "the recycle bin has no VM %.80q", name).WithRemedy("restore a backup with %s -backup latest %s", problem.Command("berth vm recover"), name)
+		return nil, problem.New(problem.NotFound, "name", "the recycle bin has no VM %.80q", name).
+			WithRemedy("for the VM of a job, see %s; otherwise restore a backup with %s -backup latest %s", problem.Command("berth recycle list"), problem.Command("berth vm recover"), name)
 	}
 	for _, disk := range resource.VMResolved(o.resource).GetDisks() {
 		o.volumes[strings.TrimPrefix(disk.GetName(), stateDisk)] = disk.GetVolume()

@@ -101,8 +101,14 @@ func applyEdit(view *state.View, i instance, before *berthv1.VMInfo, q *berthv1.
 		return nil, problem.New(problem.Conflict, "name", "job %q is stopped, and a new version would start it", i.job.GetName()).WithRemedy("run the job first")
 	case i.job.GetType() == berthv1.Job_batch || i.job.GetType() == berthv1.Job_sysbatch:
 		return nil, problem.New(problem.Conflict, "name", "job %q is a batch job, and a new version would run it again", i.job.GetName()).WithRemedy("change the job's file")
-	case q.PublicIp != nil || q.Power != nil:
-		return nil, problem.New(problem.Unsupported, "name", "only the kind vm has public_ip and power, and a job declares this VM").WithRemedy("declare a floating_ip, or stop or start the VM")
+	case q.PublicIp != nil:
+		return nil, problem.New(problem.Unsupported, "name", "the public address of a job's VM is a separate resource").
+			WithRemedy("apply or delete a floating_ip with target = %q (%s)", instanceName(i.job.GetName(), i.group.GetName(), fmt.Sprint(i.index)), networksPage)
+	case q.Power != nil:
+		return nil, problem.New(problem.Unsupported, "power", "a job's VM has no setting power").WithRemedy("stop or start the VM")
+	}
+	if err := checkISO("iso", view.ResolveImage(i.job.GetNamespace(), q.GetIso())); err != nil {
+		return nil, err
 	}
 	e := &jobEdit{instance: i, view: view, q: q, config: &berthv1.QemuConfig{}, before: before, restored: restored}
 	e.job = proto.CloneOf(i.job)

@@ -170,8 +170,10 @@ func (x *reader) stateOf(job *berthv1.Job, a *berthv1.Alloc, t *berthv1.TaskStat
 		return berthv1.VMStopped, ""
 	case a != nil && !a.Terminal():
 		state, reason = liveState(a, t, migrating, silent)
-		if state != berthv1.VMStarting || !a.Stopped() || a.PoweredOff() { // otherwise it waits for CPU and memory
+		if state != berthv1.VMStarting || !a.Stopped() { // otherwise it stays off, or waits for CPU and memory
 			return state, reason
+		} else if a.PoweredOff() {
+			return berthv1.VMCreating, reason
 		}
 	case job.GetStopped():
 		return berthv1.VMStopped, "its job is stopped"

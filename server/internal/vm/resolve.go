@@ -29,6 +29,8 @@ const (
 	windows = "windows"
 	// stateDisk names the volume for UEFI variables and TPM state. No disk block can have this name.
 	stateDisk = "_state"
+	// networksPage documents networks, security groups and floating IPs.
+	networksPage = "docs/workloads/tenant-networks.md"
 )
 
 // resolver fills in the resolved values of a new or changed spec. Whatever the spec names as before keeps
@@ -103,13 +105,22 @@ func unpinned(ref string) string {
 	return name
 }
 
+// checkISO refuses an image, which may be nil, that a CD-ROM drive cannot hold.
+func checkISO(field string, image *berthv1.Image) error {
+	if image == nil || image.GetFormat() == "iso" {
+		return nil
+	}
+	return problem.New(problem.Invalid, field, "image %q is not an ISO: its format is %s", image.GetName(), image.GetFormat()).
+		WithRemedy("choose one with the format iso from %s", problem.Command("berth image list"))
+}
+
 func (x resolver) media() error {
 	pin := func(field, name, previous string, ref *string) error {
 		if name == "" {
 			*ref = ""
 		} else if name != previous {
 			image, err := x.image(field, name)
-			if err != nil {
+			if err = cmp.Or(err, checkISO(field, image)); err != nil {
 				return err
 			}
 			*ref = image.Ref()
@@ -210,14 +221,21 @@ func (x resolver) network() error {
 		x.resolved.ExternalNetwork = ""
 		return nil
 	case len(networks) == 0:
-		return problem.New(problem.Invalid, "public_ip", "a public IP needs a tenant network, and the VM has none").WithRemedy("connect it to a network that has a gateway")
+		return problem.New(problem.Invalid, "public_ip", "a public IP needs a tenant network, and the VM has none").
+			WithRemedy("declare a network with a gateway for berth apply (%s), and connect the VM to it; a new VM joins the network %q", networksPage, resource.DefaultVMNetwork)
 	}
 	first := x.View.Resource(resource.Network.Ref(namespace, networks[0].GetName()))
 	if x.resolved.ExternalNetwork = x.spec.GetExternalNetwork(); x.resolved.GetExternalNetwork() == "" && first != nil {
 		x.resolved.ExternalNetwork = resource.ExternalNetworkOf(x.View, first)
 	}
 	if x.resolved.GetExternalNetwork() == "" && len(x.Planned) == 0 {
-		return problem.New(problem.Conflict, "public_ip", "network %q has no gateway", networks[0].GetName()).WithRemedy("set the network's gateway to an external network")
+		return problem.New(problem.Conflict, "public_ip", "network %q has no gateway", networks[0].GetName()).
+			WithRemedy("set the network's gateway to an external network with berth apply (%s)", networksPage)
+	}
+	wasClosed := x.old.spec.GetPublicIp() && len(cmp.Or(x.old.networks()...).GetSecurityGroups()) == 0
+	if len(networks[0].GetSecurityGroups()) == 0 && (x.Stored == nil || !wasClosed) {
+		x.Warn("the public address admits no connections without a security group; declare one with an ingress rule (%s), and run: berth vm nic set -n %s %s %s -security-group NAME",
+			networksPage, namespace, x.r.GetName(), networks[0].GetName())
 	}
 	return nil
 }

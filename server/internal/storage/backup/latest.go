@@ -35,9 +35,16 @@ const maxWanted = 256
 // Newest returns what the leader knows about the backups of an allocation's VM, or nil. It does no I/O.
 // After a change of leader, backups at targets appear within seconds of the first call.
 func (a *Service) Newest(alloc *berthv1.Alloc, task string) *berthv1.VMBackupStatus {
-	// Backups from before the job's first version belong to a namesake.
-	since := a.Store.View().JobVersion(alloc.GetNamespace(), alloc.GetJob(), 1).GetSubmitTime().AsTime()
-	return a.latest.get(backupVMName(alloc, task), since)
+	return a.latest.get(backupVMName(alloc, task), ownSince(a.Store.View().JobVersion(alloc.GetNamespace(), alloc.GetJob(), 1)))
+}
+
+// ownSince returns the time before which backups belong to a namesake, given a job's first version or nil.
+// The backups of the kind vm are named by the VM's ID, and a recovered VM is older than its job.
+func ownSince(first *berthv1.Job) time.Time {
+	if first.OwnedByVM() {
+		return time.Unix(0, 0)
+	}
+	return first.GetSubmitTime().AsTime()
 }
 
 func (l *latestBackups) get(vm string, since time.Time) *berthv1.VMBackupStatus {

@@ -128,6 +128,8 @@ func checkOperation(view *state.View, v *berthv1.Volume, op *berthv1.VolumeOpera
 			}
 		}
 		return checkNotCloned(view, v)
+	case op.GetVm() != nil && volumerules.SnapshotOf(v, op.GetName()).GetVm() != nil:
+		return problem.New(problem.Exists, "name", "the VM already has a snapshot %q", op.GetName()).WithRemedy("choose another name")
 	case exists:
 		return errSnapshotExists(v, op.GetName())
 	case len(v.GetState().GetSnapshots()) >= maxSnapshots:

@@ -1,0 +1,26 @@
+package backup
+
+import (
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// A backup that is older than the job belongs to a namesake, unless a recovered vm resource owns the job.
+func TestBackupsOlderThanTheJob(t *testing.T) {
+	var l latestBackups
+	l.reset(make(chan string, 1))
+	l.note("shop/db", time.Now().Add(-time.Hour), time.Time{}, "")
+	for owner, want := range map[string]bool{"": false, "vm/db": true} {
+		since := ownSince(&berthv1.Job{Name: "db", Owner: owner, SubmitTime: timestamppb.Now()})
+		if got := l.get("shop/db", since).GetTime() != nil; got != want {
+			t.Errorf("owner %q: the backup counts: %t, want %t", owner, got, want)
+		}
+		if status := l.get("shop/other", since); status != nil {
+			t.Errorf("owner %q: a VM without backups has %v", owner, status)
+		}
+	}
+}
