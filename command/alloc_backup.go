@@ -203,6 +203,9 @@ func (a *app) allocBackupRestore(o *cli.Output) *cobra.Command {
 			if ref.GetAllocId() == "" || ref.GetNode() != "" {
 				return problem.New(problem.Invalid, "ALLOC", "an in-place restore runs on the VM's own node").WithRemedy("specify an allocation without -node, or a new job with -job")
 			}
+			if err := a.checkVMHasBackup(ctx, c, ref); err != nil {
+				return err
+			}
 			a.warnAllocDisks(ctx, c, ref.GetAllocId(), ref.GetTask(), "replaces")
 			a.Warn(restoreWarnings(ctx, c, ref))
 			if err := a.Confirm(yes, "Replace the disks of %s and its snapshots with the backup?", a.named(args[0])); err != nil {

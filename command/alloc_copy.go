@@ -95,8 +95,7 @@ func (a *app) allocExport() *cobra.Command {
 			}
 			req.AllocId = args[0]
 			if req.GetDisk() == "" {
-				ova := req.GetFormat() == "ova" || req.GetFormat() == "" && strings.EqualFold(filepath.Ext(args[len(args)-1]), ".ova")
-				a.warnOmittedVolumes(ctx, c, args[0], "export", omitsVolumes(ctx, c, req, ova || image != ""))
+				a.warnOmittedVolumes(ctx, c, args[0], "export", omitsVolumes(ctx, c, req, exportFormat(req.GetFormat(), args[len(args)-1]) == "ova" || image != ""))
 			}
 			switch {
 			case image != "" && (len(args) > 1 || req.GetFormat() != "" || req.GetDisk() != ""):
@@ -110,9 +109,7 @@ func (a *app) allocExport() *cobra.Command {
 			case len(args) < 2:
 				return problem.New(problem.Invalid, "FILE", "missing argument").WithRemedy("specify a file, or an image name with -image")
 			}
-			if req.Format == "" {
-				req.Format = cmp.Or(map[string]string{".raw": "raw", ".img": "raw", ".ova": "ova"}[strings.ToLower(filepath.Ext(args[1]))], "qcow2")
-			}
+			req.Format = exportFormat(req.GetFormat(), args[1])
 			a.warnOmittedSnapshots(ctx, c, req)
 			return a.exportTo(ctx, c, &o, req, args[1])
 		})
@@ -124,6 +121,11 @@ func (a *app) allocExport() *cobra.Command {
 	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteAllocs
 	return cmd
+}
+
+// exportFormat returns the value of -format, or else the format that a file's extension implies.
+func exportFormat(flag, file string) string {
+	return cmp.Or(flag, map[string]string{".raw": "raw", ".img": "raw", ".ova": "ova"}[strings.ToLower(filepath.Ext(file))], "qcow2")
 }
 
 // exportTo writes the export to path atomically and durably.

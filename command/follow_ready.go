@@ -36,6 +36,7 @@ type readyWait struct {
 	unreadySince time.Time // when the job first was faulty, or running but not ready
 	stalledSince time.Time // since when a task waits for an input, or a deployment is degraded
 	paused       []*berthv1.Alloc
+	stopped      []*berthv1.Alloc
 	reason       preparingLine
 }
 
@@ -101,6 +102,7 @@ func (f *follower) awaitReady(ctx context.Context, s observation, running bool) 
 	evaluated := s.status.GetEvaluation().GetStatus() != berthv1.Evaluation_pending
 	r.health, r.running, f.settle = h, running, f.settleFor(s.allocs)
 	r.paused = slices.DeleteFunc(slices.Clone(s.allocs), func(a *berthv1.Alloc) bool { return !isPaused(a) })
+	r.stopped = slices.DeleteFunc(slices.Clone(s.allocs), func(a *berthv1.Alloc) bool { return !a.Wanted() || a.Terminal() || !a.PoweredOff() })
 	ready := running && int(h.GetReady())+len(r.paused) >= int(h.GetDesired())
 	if isBatch(f.job) {
 		ready = running
@@ -168,11 +170,13 @@ func (f *follower) reportStillRegistered(verdict string) error {
 
 func (f *follower) reportSuccess() error {
 	namespace, name := f.job.GetNamespace(), f.job.GetName()
-	switch paused := f.readiness.paused; {
+	switch paused, stopped := f.readiness.paused, f.readiness.stopped; {
 	case isBatch(f.job):
 		f.Suggestf(namespace, "Started. Follow its output with: %s -f %s\n", problem.Command("berth logs"), name)
 	case len(paused) > 0:
 		f.Printf("Applied, but %s is paused. Resume it with: berth alloc resume %s\n", cli.InstanceName(paused[0]), ui.ShortID(paused[0].GetId()))
+	case len(stopped) > 0:
+		f.Printf("Applied, but %s is stopped. Start it with: berth alloc poweron %s\n", cli.InstanceName(stopped[0]), ui.ShortID(stopped[0].GetId()))
 	case f.readiness.health.GetState() == berthv1.JobWaiting && f.readiness.health.GetDesired() == 0:
 		f.Suggestf(namespace, "Registered, but no instance runs: %s. For details, run: berth job status %s\n", ui.OneLine(f.readiness.health.GetReason()), name)
 	case len(f.crashes.shown) > 0:

@@ -20,7 +20,7 @@ func (a *app) vmCommands() *cobra.Command {
 	cmd := a.Group("vm", "Manage VMs",
 		"Start with `berth vm create NAME -image debian-13`, and log in with `berth ssh NAME`. The commands also apply to the VMs that jobs declare.",
 		a.vmCreate(), a.vmList(), a.vmStatus(), a.forVM(a.allocConsole()), a.vmSetLogin(),
-		a.vmResize(), a.vmDisks(), a.vmNICs(), a.vmISO(), a.vmSnapshots(), a.vmBackups(), a.vmMigrate(), a.forVM(a.allocExport()),
+		a.vmResize(), a.vmDisks(), a.vmNICs(), a.vmISO(), a.vmSnapshots(), a.vmBackups(), a.vmMigrate(), a.vmExport(),
 		a.vmClone(), a.vmTemplates(), a.vmDelete(), a.vmRecover(), a.vmKeys(), a.vmSizes())
 	cmd.AddCommand(a.vmPower()...)
 	return cmd
@@ -44,7 +44,7 @@ func (a *app) withVM(ctx context.Context, args []string, do vmAction) error {
 	if a.vm, err = getVM(ctx, c, args[0]); err != nil {
 		return err
 	}
-	return withoutField(do(ctx, c, a.vm, args[1:]), "alloc_id", "node_id", "action", "task", a.vm.GetTask())
+	return withoutField(do(ctx, c, a.vm, args[1:]), "alloc_id", "node_id", "action", "task", "name", "id", "user", a.vm.GetTask())
 }
 
 func getVM(ctx context.Context, c *client.Client, name string) (*berthv1.VMInfo, error) {

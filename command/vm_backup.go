@@ -34,6 +34,20 @@ func (a *app) vmBackupRestore() *cobra.Command {
 	return cmd
 }
 
+// checkVMHasBackup returns an error if the command's VM is known to lack a backup. The restore reports other faults.
+func (a *app) checkVMHasBackup(ctx context.Context, c *client.Client, ref *berthv1.BackupRef) error {
+	if a.vm == nil {
+		return nil
+	}
+	switch _, err := findBackup(ctx, c, ref); {
+	case !problem.Is(err, problem.NotFound) || problem.From(err).Field != "id":
+		return nil
+	case ref.GetId() == "":
+		return problem.New(problem.NotFound, "", "VM %s has no backups", a.vm.GetName()).WithRemedy("create one with: %s", a.vmHint("backup create", a.vm))
+	}
+	return problem.New(problem.NotFound, "", "VM %s has no backup %q", a.vm.GetName(), ref.GetId()).WithRemedy("see %s", a.vmHint("backup list", a.vm))
+}
+
 func (a *app) vmBackupAttach() *cobra.Command {
 	const disk = "recovery"
 	var f vmEditFlags

@@ -25,7 +25,8 @@ type vmCreateFlags struct {
 	vmWaitFlags
 	spec                            *berthv1.VM
 	keys                            keyFlags
-	memory, pool, userData          string
+	memory, maxMemory               string
+	pool, userData                  string
 	disks, networks, securityGroups []string
 	encrypted                       bool
 }
@@ -45,6 +46,8 @@ func (a *app) vmCreate() *cobra.Command {
 	flags.StringVar(&spec.Size, "size", "", "`name` from berth vm size list (default: a template's, or small, or medium for Windows)")
 	flags.Uint32Var(&spec.Cpus, "cpus", 0, "`number` of vCPUs (default: the size's)")
 	flags.StringVar(&f.memory, "memory", "", "`size` of the memory, such as 4GiB (default: the size's)")
+	flags.Uint32Var(&spec.MaxCpus, "max-cpus", 0, "`number` of vCPUs up to which the VM grows without a restart")
+	flags.StringVar(&f.maxMemory, "max-memory", "", "`size` up to which the memory grows without a restart")
 	flags.Uint32Var(&spec.Gpus, "gpus", 0, "`number` of GPUs (default: the size's)")
 	flags.StringArrayVar(&f.disks, "disk", nil, "`size` of the root disk, or NAME=SIZE for another disk; repeatable")
 	flags.StringVar(&f.pool, "pool", "", "storage `pool` of the disks (default: local)")
@@ -69,6 +72,9 @@ func (f *vmCreateFlags) complete() (err error) {
 		return problem.New(problem.Invalid, "-image", "the VM needs an image or an ISO").WithRemedy("choose one from berth image catalogue or %s", problem.Command("berth image list"))
 	}
 	if spec.MemoryMib, err = parseMiB("-memory", f.memory); err != nil {
+		return err
+	}
+	if spec.MaxMemoryMib, err = parseMiB("-max-memory", f.maxMemory); err != nil {
 		return err
 	}
 	for _, text := range f.disks {

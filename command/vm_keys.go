@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
@@ -78,10 +79,14 @@ func (a *app) vmKeyList() *cobra.Command {
 
 func (a *app) vmKeyDelete() *cobra.Command {
 	var o cli.Output
-	cmd := a.Leaf("delete NAME", "Delete a saved SSH key", "A key cannot be deleted while a VM names it. To remove a key from a guest, use berth vm set-login -replace-keys.",
+	var yes bool
+	cmd := a.Leaf("delete NAME", "Delete a saved SSH key", "Also removes the key from the settings of VMs, after asking. To remove a key from a guest, use berth vm set-login -replace-keys.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.API()
 			if err != nil {
+				return err
+			}
+			if err := a.releaseKey(ctx, c, args[0], yes); err != nil {
 				return err
 			}
 			r, err := deleteKey(ctx, c, args[0])
@@ -90,8 +95,41 @@ func (a *app) vmKeyDelete() *cobra.Command {
 			}
 			return a.Show(&o, r, func() error { a.Printf("Deleted key %s.\n", args[0]); return nil })
 		})
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	o.Register(cmd)
 	return cmd
+}
+
+// releaseKey removes a key from the settings of the VMs that name it.
+func (a *app) releaseKey(ctx context.Context, c *client.Client, key string, yes bool) error {
+	vms, err := listResources(ctx, c, resource.VM.Name)
+	vms = slices.DeleteFunc(vms, func(r *berthv1.Resource) bool {
+		return r.GetNamespace() != c.Namespace() || !slices.Contains(resource.VM.Spec(r).GetSshKeys(), key)
+	})
+	if err != nil || len(vms) == 0 {
+		return err
+	}
+	var names []string
+	for _, r := range vms {
+		names = append(names, r.GetName())
+	}
+	a.Warn([]string{"the guests keep accepting the key until berth vm set-login -replace-keys removes it"})
+	if err := a.Confirm(yes, "Remove key %s from the settings of %s?", key, strings.Join(names, ", ")); err != nil {
+		return err
+	}
+	for _, r := range vms {
+		keys := r.GetSpec().GetFields()["ssh_keys"].GetListValue() // in place, to keep the fields that this binary does not know
+		keys.Values = slices.DeleteFunc(keys.Values, func(v *structpb.Value) bool { return v.GetStringValue() == key })
+		if len(keys.Values) == 0 {
+			delete(r.Spec.Fields, "ssh_keys")
+		}
+		if _, err := c.Resources.SetResource(ctx, &berthv1.SetResourceRequest{
+			Kind: r.GetKind(), Namespace: r.GetNamespace(), Name: r.GetName(), Spec: r.GetSpec(), Check: true, CheckRevision: r.GetSpecRevision(),
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func listResources(ctx context.Context, c *client.Client, kind string) ([]*berthv1.Resource, error) {

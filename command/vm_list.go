@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -96,9 +97,18 @@ func (a *app) printVM(ctx context.Context, c *client.Client, vm *berthv1.VMInfo)
 	field("Size", strings.TrimPrefix(vm.GetSize()+": "+formatVMSize(vm.GetCpus(), vm.GetMemoryMib(), vm.GetGpus()), ": "))
 	field("Image", vm.GetImage())
 	field("ISO", vm.GetIso())
+	config := vmSpec(ctx, c, vm).GetConfig().GetFields()
+	field("Firmware", config["firmware"].GetStringValue())
+	if config["tpm"].GetBoolValue() {
+		field("TPM", "yes")
+	}
 	field("Host", vm.GetHost())
 	field("Addresses", vm.GetAddresses()...)
 	field("Public", vm.GetPublicAddress())
+	if vm.GetKind() == resource.VM.Name && vm.GetPublicAddress() != "" {
+		r, _ := c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: vm.GetKind(), Namespace: vm.GetNamespace(), Name: vm.GetName()}) // the line is optional
+		field("Warning", resource.Details(r, &berthv1.VMStatus{}).GetNote())
+	}
 	field("User", vm.GetUser())
 	field("Owner", vm.GetOwner())
 	if vm.GetKind() == "job" {

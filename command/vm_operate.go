@@ -2,6 +2,7 @@ package command
 
 import (
 	"context"
+	"os"
 	"slices"
 	"strings"
 
@@ -99,6 +100,46 @@ func (a *app) vmMigrate() *cobra.Command {
 	return cmd
 }
 
+// vmExport is like alloc export, but checks the disk and the file before anything is copied.
+func (a *app) vmExport() *cobra.Command {
+	cmd := a.allocExport()
+	run, yes := cmd.RunE, cmd.Flags().Bool("yes", false, "replace an existing file without asking")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		flag := func(name string) string { return cmd.Flag(name).Value.String() }
+		if len(args) < 2 || flag("image") != "" {
+			return run(cmd, args)
+		}
+		if disks := exportCandidates(a.vm); len(disks) > 1 && flag("disk") == "" && exportFormat(flag("format"), args[1]) != "ova" {
+			return problem.New(problem.Invalid, "", "VM %s has several disks: %s", a.vm.GetName(), strings.Join(disks, ", ")).
+				WithRemedy("choose one with -disk, or export all of them to an .ova file")
+		}
+		_, missing := os.Stat(args[1])
+		if err := a.Confirm(*yes || missing != nil || args[1] == "-", "Replace the file %s?", args[1]); err != nil {
+			return err
+		}
+		return run(cmd, args)
+	}
+	return a.forVM(cmd)
+}
+
+// exportCandidates returns the disks that an export takes by default: the writable ones, and volumes only if there are no others.
+func exportCandidates(vm *berthv1.VMInfo) []string {
+	var own, volumes []string
+	for _, d := range vm.GetDisks() {
+		switch {
+		case d.GetReadOnly():
+		case d.GetVolume() == "":
+			own = append(own, d.GetName())
+		default:
+			volumes = append(volumes, d.GetName())
+		}
+	}
+	if len(own) > 0 {
+		return own
+	}
+	return volumes
+}
+
 func (a *app) vmDelete() *cobra.Command {
 	var o cli.Output
 	var yes, detach bool
@@ -112,6 +153,7 @@ func (a *app) vmDelete() *cobra.Command {
 			if err := a.Confirm(yes, "Delete %s?", deletedWith(vm)); err != nil {
 				return err
 			}
+			remaining := a.leftovers(vm, vmSpec(ctx, c, vm))
 			if err := remove(); err != nil {
 				return err
 			}
@@ -129,6 +171,9 @@ func (a *app) vmDelete() *cobra.Command {
 					undo = " To get the disks back, run: " + a.vmHint("recover", vm)
 				}
 				a.Printf("%s %s.%s\n", verb, deletedWith(vm), undo)
+				for _, line := range remaining {
+					a.Printf("%s\n", line)
+				}
 				return nil
 			})
 		})
@@ -136,6 +181,27 @@ func (a *app) vmDelete() *cobra.Command {
 	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for the VM")
 	o.Register(cmd)
 	return cmd
+}
+
+// leftovers describes the volumes and the images of a clone that outlive a job's VM. task may be nil.
+func (a *app) leftovers(vm *berthv1.VMInfo, task *berthv1.Task) (lines []string) {
+	if vm.GetKind() != "job" || task == nil {
+		return nil
+	}
+	add := func(kind, name string) {
+		lines = append(lines, "The "+kind+" "+name+" remains, and counts against the quota. Delete it with: "+a.Qualify(vm.GetNamespace(), problem.Command("berth "+kind+" delete"))+" "+name)
+	}
+	for _, d := range vm.GetDisks() {
+		if d.GetPool() != "" {
+			add("volume", d.GetVolume())
+		}
+	}
+	for _, ref := range task.ImageRefs() {
+		if name, _, _ := strings.Cut(ref.Value.GetStringValue(), "@"); strings.HasPrefix(name+"-", "clone-"+strings.ToLower(vm.GetJob())+"-") {
+			add("image", name)
+		}
+	}
+	return lines
 }
 
 // recoverable reports whether a VM of the kind vm has a finished disk of its own, which keeps its definition.

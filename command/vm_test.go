@@ -2,11 +2,13 @@ package command
 
 import (
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -37,5 +39,18 @@ func TestDestinationOfVM(t *testing.T) {
 		if down := destinationOfVM(&berthv1.VMInfo{Name: "db", State: state, AllocId: "a1"}).down; problem.KindOf(down) != want {
 			t.Errorf("%s: got %v, want %q", state, down, want)
 		}
+	}
+}
+
+func TestLeftoversOfAJobsVM(t *testing.T) {
+	a, _, _ := testApp()
+	config := &berthv1.QemuConfig{Image: "clone-old@sha256:1", Disks: []*berthv1.QemuDisk{{Name: "data", Image: "clone-old-data"}, {Name: "other", Image: "clone-older"}}}
+	vm := &berthv1.VMInfo{Kind: "job", Job: "old", Disks: []*berthv1.VMDiskInfo{{Name: "root"}, {Name: "recovery", Volume: "old.g.recovery-0", Pool: "local"}}}
+	var got []string
+	for _, line := range a.leftovers(vm, &berthv1.Task{Driver: "qemu", Config: resource.Encode(config)}) {
+		got = append(got, line[strings.LastIndexByte(line, ' ')+1:])
+	}
+	if want := "old.g.recovery-0 clone-old clone-old-data"; strings.Join(got, " ") != want {
+		t.Errorf("got %q, want %s", got, want)
 	}
 }

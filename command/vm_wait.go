@@ -111,7 +111,7 @@ func (s *vmWatcher) check(ctx context.Context, vm *berthv1.VMInfo) (done bool, _
 		state = "updating"
 	case berthv1.VMFailed:
 		return true, s.failure(vm)
-	case berthv1.VMStarting:
+	case berthv1.VMCreating, berthv1.VMStarting:
 		if s.keepsFailing(ctx, vm) {
 			return true, s.failure(vm)
 		}
@@ -154,4 +154,10 @@ func vmTask(ctx context.Context, c *client.Client, vm *berthv1.VMInfo) *berthv1.
 		}
 	}
 	return nil
+}
+
+// vmSpec returns a VM's task in the newest version of its job, or nil if it has none or the lookup fails.
+func vmSpec(ctx context.Context, c *client.Client, vm *berthv1.VMInfo) *berthv1.Task {
+	job, _ := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: vm.GetJob()})
+	return job.GroupNamed(vm.GetGroup()).TaskNamed(vm.GetTask())
 }

@@ -45,6 +45,9 @@ func parseMiB(flag, text string) (uint64, error) {
 	if text == "" || text == "0" {
 		return 0, nil
 	}
+	if !strings.ContainsAny(text[:1], "0123456789.-") {
+		return 0, problem.New(problem.Invalid, flag, "invalid size %q", text).WithRemedy("give the total size, such as 20GiB")
+	}
 	mib, err := jobspec.Quantity(text, berthv1.Unit_UNIT_MIB)
 	if err != nil {
 		return 0, problem.New(problem.Invalid, flag, "%w", err)

@@ -31,7 +31,7 @@ stored() {
 	for name in root data; do
 		printf '%s ' "$(sector < <(rbd -c "$LAB/ceph/ceph.conf" export "berth.ceph.$(berth volume status -t '{{.state.id}}' "$1.$name")" - 2>/dev/null))"
 	done
-	berth vm export -disk secret "$1" "$LAB/$1.raw" >&2
+	berth vm export -yes -disk secret "$1" "$LAB/$1.raw" >&2
 	printf '%s ' "$(sector <"$LAB/$1.raw")"
 	rm "$LAB/$1.raw"
 }
