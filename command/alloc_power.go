@@ -11,6 +11,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -92,6 +93,9 @@ func (a *app) watchPower(ctx context.Context, c *client.Client, ordered *berthv1
 		case state == berthv1.PowerStopped, state == "" && !current.PoweredOff() && current.Wanted() && current.GetStatus() == berthv1.Alloc_running:
 			return current, nil
 		case current.GetStatus() == berthv1.Alloc_unknown, current.GetStatus() == berthv1.Alloc_lost, current.Terminal() && (current.Wanted() || !current.Stopped()):
+			if a.vm.GetKind() == resource.VM.Name && !current.Terminal() {
+				hint = afterHostFailure + "; " + hint
+			}
 			return nil, problem.New(problem.Unavailable, "", "the order is stored, but %s is %s: %s", a.named(current.Name()), current.GetStatus(),
 				cmp.Or(ui.OneLine(cli.AllocReason(current)), "no reason given")).WithRemedy("%s", hint)
 		case current.Stopped() && !current.PoweredOff() && (current.Wanted() || current.Ended() && idle): // a successor waits for the volumes to close

@@ -14,6 +14,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
+// afterHostFailure describes what happens to a VM whose host is unreachable.
+const afterHostFailure = "a VM with only shared disks moves automatically once its host is fenced, and any other waits for its host"
+
 // vmPower returns stop, start and reboot.
 func (a *app) vmPower() []*cobra.Command {
 	commands := a.allocPower()
@@ -42,6 +45,8 @@ func (a *app) vmPower() []*cobra.Command {
 func (a *app) preparePower(ctx context.Context, c *client.Client, vm *berthv1.VMInfo, action string) error {
 	power, unplaced := vm.GetPower(), a.checkPlaced(vm)
 	switch {
+	case vm.GetState() == berthv1.VMDeleting:
+		return problem.New(problem.Conflict, "", "VM %s is being deleted", vm.GetName()).WithRemedy("wait: its power is cut if the guest does not shut down in time")
 	case action == berthv1.PowerStop && unplaced != nil && vm.GetKind() != "job":
 		power = berthv1.VMStopped
 	case action == berthv1.PowerStop && power == berthv1.VMRunning, action == berthv1.PowerStart && power == berthv1.VMStopped:
@@ -94,7 +99,15 @@ func (a *app) vmSnapshots() *cobra.Command {
 }
 
 func (a *app) vmMigrate() *cobra.Command {
-	cmd := a.forVM(a.allocMigrate())
+	cmd := a.allocMigrate()
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if a.vm.GetKind() != "job" && a.vm.GetState() == berthv1.VMUnknown && !cmd.Flags().Changed("cancel") {
+			return problem.New(problem.Conflict, "", "cannot migrate VM %s: %s", a.vm.GetName(), a.vm.GetReason()).WithRemedy("%s", afterHostFailure)
+		}
+		return run(cmd, args)
+	}
+	a.forVM(cmd)
 	cmd.Long = "If no node has capacity, the VM is not moved. After any failure before the switchover, the VM keeps running on its current node. " +
 		"A stopped VM moves with its disks and stays stopped. Ctrl-C only stops watching."
 	return cmd
@@ -142,7 +155,7 @@ func exportCandidates(vm *berthv1.VMInfo) []string {
 
 func (a *app) vmDelete() *cobra.Command {
 	var o cli.Output
-	var yes, detach bool
+	var yes, detach, force bool
 	cmd := a.vmLeaf("delete VM", "Delete a VM",
 		"Moves the VM's disks to the recycle bin with their snapshots, and releases its addresses. Attached volumes and backups remain. The VM of a job is deleted with its job.",
 		func(ctx context.Context, c *client.Client, vm *berthv1.VMInfo, _ []string) error {
@@ -152,6 +165,14 @@ func (a *app) vmDelete() *cobra.Command {
 			}
 			if err := a.Confirm(yes, "Delete %s?", deletedWith(vm)); err != nil {
 				return err
+			}
+			if force && vm.GetAllocId() != "" && !vm.GetProtected() && vm.GetState() != berthv1.VMUnknown { // a protected VM is refused below
+				if err := a.cutPower(ctx, c, vm); err != nil {
+					return err
+				}
+				if remove, err = vmRemoval(ctx, c, vm); err != nil { // cutPower may have changed its settings
+					return err
+				}
 			}
 			remaining := a.leftovers(vm, vmSpec(ctx, c, vm))
 			if err := remove(); err != nil {
@@ -178,9 +199,22 @@ func (a *app) vmDelete() *cobra.Command {
 			})
 		})
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	cmd.Flags().BoolVar(&force, "force", false, "cut the power first, instead of waiting for the guest to shut down; it loses unsaved data")
 	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for the VM")
 	o.Register(cmd)
 	return cmd
+}
+
+// cutPower stops a VM without a shutdown, and waits until it is off.
+func (a *app) cutPower(ctx context.Context, c *client.Client, vm *berthv1.VMInfo) error {
+	if err := a.preparePower(ctx, c, vm, berthv1.PowerStop); err != nil {
+		return err
+	}
+	alloc, err := c.Allocs.PowerAlloc(ctx, &berthv1.PowerAllocRequest{AllocId: vm.GetAllocId(), Action: berthv1.PowerStop, Force: true})
+	if err == nil {
+		_, err = a.watchPower(ctx, c, alloc)
+	}
+	return err
 }
 
 // leftovers describes the volumes and the images of a clone that outlive a job's VM. task may be nil.

@@ -164,7 +164,7 @@ func TestVMAdmission(t *testing.T) {
 	c.put("shop", "vm/a", debianVM+`, "size": "medium"`, 200, "")
 	c.put("shop", "vm/b", debianVM+`, "size": "medium"`, 429, "quota exceeded")
 	c.put("shop", "vm/b", debianVM+`, "size": "medium", "power": "stopped"`, 200, "")
-	c.edit("b", `"size": "large"`, 200, "cannot start with this size now: quota exceeded")
+	c.edit("b", `"size": "large"`, 200, "cannot start with this size now: namespace shop: quota exceeded")
 	c.put("shop", "vm/c", debianVM+`, "size": "tiny"`, 429, "storage quota")
 
 	c.put("shop", "vm/a", `"image": "installer", "size": "medium"`, 400, "the image cannot change")
