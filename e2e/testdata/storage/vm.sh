@@ -15,6 +15,7 @@ disk() { echo "/dev/$(grep -lx "$1" /sys/block/vd*/serial | cut -d/ -f4)"; }
 sector() { dd bs=512 skip=1000 count=1 iflag=fullblock status=none "$@" | head -n 1 | tr -dc 0-9; }
 step() { for d in $devices; do echo "$1" | dd of="$d" bs=512 seek=1000 conv=sync,fsync status=none || return; done; }
 count() {
+	udevadm control --stop-exec-queue # udev would probe a disk after each write
 	devices=$(for d; do disk "$d"; done) n=1
 	step $n || return
 	(trap "" HUP; while [ $n -lt 100000 ] && step $((n += 1)); do :; done) </dev/null >/dev/null 2>&1 &
