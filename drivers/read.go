@@ -61,7 +61,8 @@ type DiskView struct {
 	Reason       string
 }
 
-// DiskData is the content of a DiskView.
+// DiskData is the content of a DiskView. A backup skips its holes if it is an *os.File, or if it has a method
+// Allocated(emit func(offset, length int64) error) error, which reports all other ranges in any order.
 type DiskData interface {
 	io.ReaderAt
 	io.Closer

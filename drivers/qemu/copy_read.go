@@ -194,7 +194,7 @@ func (r *diskRead) addOverlay(ctx context.Context, d copyDisk, instant *drivers.
 		r.act("block-dirty-bitmap-add", map[string]any{"node": node, "name": bitmap, "disabled": true})
 		r.act("block-dirty-bitmap-merge", map[string]any{"node": node, "target": bitmap, "bitmaps": []any{map[string]string{"node": d.node, "name": since}}})
 		view.Changes = func(emit func(offset, length int64) error) error {
-			c, err := r.connect(ctx, node, bitmap)
+			c, err := r.connect(ctx, node, nbd.DirtyBitmap+bitmap)
 			if err != nil {
 				return err
 			}
@@ -203,7 +203,10 @@ func (r *diskRead) addOverlay(ctx context.Context, d copyDisk, instant *drivers.
 		}
 	}
 	view.Check = func() error { return r.checkJobs(ctx) }
-	view.Open = func(ctx context.Context) (drivers.DiskData, error) { return r.connect(ctx, node, "") }
+	view.Open = func(ctx context.Context) (drivers.DiskData, error) {
+		c, err := r.connect(ctx, node, "")
+		return overlayData{c, func() (nbdConn, error) { return r.connect(ctx, node, nbd.Allocation) }}, err
+	}
 	r.exports, instant.Disks = append(r.exports, export), append(instant.Disks, view)
 	return nil
 }
@@ -258,14 +261,34 @@ type nbdConn struct {
 
 func (c nbdConn) Close() error { return c.close() }
 
-func (r *diskRead) connect(ctx context.Context, export, bitmap string) (nbdConn, error) {
+// overlayData is the content of an overlay.
+type overlayData struct {
+	nbdConn
+	connectStatus func() (nbdConn, error)
+}
+
+// Allocated is described at drivers.DiskData. QEMU checks the overlay and then the disk, so it misses a block that
+// the guest discards in between. The overlay has that block by then, and the second pass finds it.
+func (o overlayData) Allocated(emit func(offset, length int64) error) error {
+	c, err := o.connectStatus()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	if err := c.NonZero(emit); err != nil {
+		return err
+	}
+	return c.NonZero(emit)
+}
+
+func (r *diskRead) connect(ctx context.Context, export, metadata string) (nbdConn, error) {
 	conn, err := sock.Dial(ctx, r.req.Dir, nbdSocket)
 	if err != nil {
 		return nbdConn{}, unavailable("reading a disk", err)
 	}
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	c := nbdConn{close: func() error { stop(); return conn.Close() }}
-	if c.Client, err = nbd.Connect(conn, export, bitmap); err != nil {
+	if c.Client, err = nbd.Connect(conn, export, metadata); err != nil {
 		return nbdConn{}, unavailable("reading a disk", errors.Join(err, c.close()))
 	}
 	return c, nil

@@ -53,9 +53,8 @@ func random(seed byte, n int) []byte {
 }
 
 func disk(data []byte) Content {
-	return Content{SizeMiB: uint64(len(data) >> 20), Disk: func(_ context.Context, w io.Writer) error {
-		_, err := w.Write(data)
-		return err
+	return Content{SizeMiB: uint64(len(data) >> 20), Disk: func(_ context.Context, emit func(int64, []byte) error) error {
+		return emit(0, data)
 	}}
 }
 
@@ -152,8 +151,8 @@ func TestDisksOnS3(t *testing.T) {
 		ids = append(ids, b.GetId())
 	}
 	failure := errors.New("the pool failed")
-	_, err := r.SaveVolume(ctx, volume("1", 2), Content{SizeMiB: 2, Disk: func(_ context.Context, w io.Writer) error {
-		_, _ = w.Write(random(9, 1<<20))
+	_, err := r.SaveVolume(ctx, volume("1", 2), Content{SizeMiB: 2, Disk: func(_ context.Context, emit func(int64, []byte) error) error {
+		_ = emit(0, random(9, 1<<20))
 		return failure
 	}})
 	if !errors.Is(err, failure) {
@@ -190,7 +189,7 @@ func TestStaleLockAndDamage(t *testing.T) {
 	if left, _ := os.ReadDir(dir); len(left) > 0 {
 		t.Errorf("an empty filesystem was restored with %v", left)
 	}
-	_, err = r.SaveVolume(ctx, volume("1", 1), Content{Disk: func(ctx context.Context, _ io.Writer) error {
+	_, err = r.SaveVolume(ctx, volume("1", 1), Content{Disk: func(ctx context.Context, _ func(int64, []byte) error) error {
 		for locks := []string(nil); len(locks) == 0 && ctx.Err() == nil; time.Sleep(50 * time.Millisecond) {
 			locks, _ = filepath.Glob(location + "/default/locks/" + strings.Repeat("?", 64))
 		}

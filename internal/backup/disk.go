@@ -34,7 +34,93 @@ const (
 	labelLink = "link"
 	// labelParent is the link of the backup to which changesFile applies.
 	labelParent = "parent"
+	// labelSparse marks a full backup that is a changesFile with the blocks that are not zero. Agents below
+	// feature level 4 can restore only a diskFile, whose zeros restic must read and hash.
+	labelSparse = "sparse"
 )
+
+var zeros = make([]byte, maxExtent)
+
+func isZero(data []byte) bool { return bytes.Equal(data, zeros[:len(data)]) }
+
+// fileOf returns the file in a disk's backup.
+func fileOf(labels Labels) string {
+	if labels[labelParent]+labels[labelSparse] == "" {
+		return diskFile
+	}
+	return changesFile
+}
+
+// putBlock receives the blocks of a disk in ascending order.
+type putBlock = func(index uint64, data []byte) error
+
+// saveBlocks stores the blocks from read in the format that labels specify. A full backup has zeros in the others.
+func (r *Repository) saveBlocks(ctx context.Context, labels Labels, sizeMiB uint64, sparse bool, read func(context.Context, putBlock) error) (id string, added uint64, err error) {
+	full := labels[labelParent] == ""
+	if full && sparse {
+		labels[labelSparse] = "true"
+	}
+	file := fileOf(labels)
+	return r.save(ctx, labels, command{args: []string{"--force", "--stdin", "--stdin-filename", file}, feed: func(ctx context.Context, w io.Writer) error {
+		if file == diskFile {
+			return withZeros(sizeMiB, func(put putBlock) error { return read(ctx, put) }, func(_ uint64, data []byte) error {
+				_, err := w.Write(data)
+				return err
+			})
+		}
+		archive := tar.NewWriter(w)
+		err := read(ctx, func(index uint64, data []byte) error {
+			if full && isZero(data) {
+				return nil
+			}
+			err := archive.WriteHeader(&tar.Header{Name: strconv.FormatUint(index, 10), Size: blockSize, Mode: 0o600})
+			if err == nil {
+				_, err = archive.Write(data)
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		return archive.Close()
+	}})
+}
+
+// withZeros calls put with every block of a disk. Those that read omits are zeros.
+func withZeros(sizeMiB uint64, read func(putBlock) error, put putBlock) error {
+	next, blocks := uint64(0), sizeMiB<<20/blockSize
+	fill := func(end uint64) (err error) {
+		for ; next < end && err == nil; next++ {
+			err = put(next, zeros[:blockSize])
+		}
+		return err
+	}
+	err := read(func(index uint64, data []byte) error {
+		if index < next || index >= blocks {
+			return problem.New(problem.Conflict, "", "block %d of the disk is out of order, or beyond its %d MiB", index, sizeMiB)
+		}
+		if err := fill(index); err != nil {
+			return err
+		}
+		next++
+		return put(index, data)
+	})
+	if err != nil {
+		return err
+	}
+	return fill(blocks)
+}
+
+// splitBlocks calls put with each block of an extent that consists of whole blocks.
+func splitBlocks(offset int64, data []byte, put putBlock) (err error) {
+	if offset%blockSize != 0 || len(data)%blockSize != 0 {
+		return problem.New(problem.Internal, "", "the extent of %d bytes at byte %d is not aligned", len(data), offset)
+	}
+	for i := 0; i < len(data) && err == nil; i += blockSize {
+		err = put(uint64(offset+int64(i))/blockSize, data[i:i+blockSize])
+	}
+	return err
+}
 
 // links indexes the backups of disks by their link.
 type links map[string]Snapshot
@@ -64,7 +150,7 @@ func (l links) chain(s Snapshot) []Snapshot {
 
 // saveDisk backs up a disk, and adds its link and parent to labels.
 func (r *Repository) saveDisk(ctx context.Context, labels Labels, c Content, earlier []Snapshot, policy *berthv1.BackupPolicy) (id string, added uint64, err error) {
-	path, file := r.sumsPath(labels[labelID]), diskFile
+	path := r.sumsPath(labels[labelID])
 	old, _ := os.Open(path) // without it, the backup is full
 	defer old.Close()
 	changed, parent := readTrailer(old, c.SizeMiB<<20)
@@ -73,46 +159,32 @@ func (r *Repository) saveDisk(ctx context.Context, labels Labels, c Content, ear
 	plan := planDisk(earlier[:summed+1], c.SizeMiB, policy, time.Now())
 	// After that many changes, a chain would take much longer to restore than a full backup.
 	if labels[labelLink] = plan.Link; changed < c.SizeMiB<<20/2 && parent != "" && plan.Parent == parent {
-		labels[labelParent], file = parent, changesFile
+		labels[labelParent] = parent
 	}
+	full := labels[labelParent] == ""
 	var d *differ
 	defer func() { d.close() }()
-	feed := func(ctx context.Context, w io.Writer) error {
+	id, added, err = r.saveBlocks(ctx, labels, c.SizeMiB, c.Sparse, func(ctx context.Context, put putBlock) error {
 		d.close() // of an attempt that found the repository locked
-		archive := tar.NewWriter(w)
-		d = newDiffer(io.NewSectionReader(old, 0, math.MaxInt64), path, r.sumKey, func(index uint64, data []byte) error {
-			if file == diskFile {
-				return nil
+		d = newDiffer(io.NewSectionReader(old, 0, math.MaxInt64), path, r.sumKey)
+		read := func(put putBlock) error {
+			return c.Disk(ctx, func(offset int64, data []byte) error { return splitBlocks(offset, data, put) })
+		}
+		return withZeros(c.SizeMiB, read, func(index uint64, data []byte) error {
+			if d.differs(data) || full {
+				return put(index, data)
 			}
-			return writeBlock(archive, index, data)
+			return nil
 		})
-		if file == diskFile {
-			return c.readDisk(ctx, io.MultiWriter(w, d))
-		}
-		if err := c.readDisk(ctx, d); err != nil {
-			return err
-		}
-		return archive.Close()
-	}
-	if id, added, err = r.save(ctx, labels, command{args: []string{"--force", "--stdin", "--stdin-filename", file}, feed: feed}); err != nil {
+	})
+	if err != nil {
 		return "", 0, err
 	}
-	if changed += d.changed; file == diskFile {
+	if changed += d.changed; full {
 		changed = 0
 	}
 	d.commit(changed, labels[labelLink])
 	return id, added, nil
-}
-
-func (c Content) readDisk(ctx context.Context, w io.Writer) error {
-	counted := &trackedWriter{Writer: w}
-	if err := c.Disk(ctx, counted); err != nil {
-		return err
-	}
-	if counted.bytes != c.SizeMiB<<20 {
-		return problem.New(problem.Conflict, "", "the disk has %d bytes instead of %d", counted.bytes, c.SizeMiB<<20)
-	}
-	return nil
 }
 
 // nextExtent returns the extents of a backup in ascending order, and then io.EOF.
@@ -149,9 +221,9 @@ func (f *Found) readChain(ctx context.Context, apply func(full bool, next nextEx
 		return problem.New(problem.NotFound, "backup", "backup %s builds on a backup that has been deleted", f.GetId()).WithRemedy("use another backup")
 	}
 	for i, s := range f.chain {
-		file, extentsOf := changesFile, f.changedExtents
-		if i == 0 {
-			file, extentsOf = diskFile, f.fullExtents
+		file, extentsOf := fileOf(s.Labels), f.changedExtents
+		if file == diskFile {
+			extentsOf = f.fullExtents
 		}
 		r, w := io.Pipe()
 		dumped := make(chan error, 1)
@@ -171,7 +243,7 @@ func (f *Found) readChain(ctx context.Context, apply func(full bool, next nextEx
 }
 
 func (f *Found) fullExtents(r io.Reader) nextExtent {
-	data, zeros, end := make([]byte, maxExtent), make([]byte, maxExtent), int64(0)
+	data, end := make([]byte, maxExtent), int64(0)
 	return func() (int64, []byte, error) {
 		for {
 			n, err := io.ReadFull(r, data)
@@ -181,7 +253,7 @@ func (f *Found) fullExtents(r io.Reader) nextExtent {
 				return 0, nil, problem.New(problem.Conflict, "backup", "the disk in backup %s does not have its recorded size of %d MiB", f.GetId(), f.GetSizeMib())
 			case err != nil:
 				return 0, nil, err
-			case !bytes.Equal(data, zeros):
+			case !isZero(data):
 				return end - int64(n), data, nil
 			}
 		}

@@ -56,7 +56,7 @@ func (p *Parts) Save(ctx context.Context, b *berthv1.Backup, file *berthv1.Backu
 	if err := labels.describeVolume(file.GetVolume(), MiB(d.Size), settingsOf(file.GetSettings())); err != nil {
 		return "", err
 	}
-	id, added, err := p.r.saveTracked(ctx, labels, d, plan)
+	id, added, err := p.r.saveTracked(ctx, labels, d, plan, true)
 	if err != nil {
 		return "", err
 	}

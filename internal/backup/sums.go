@@ -61,25 +61,24 @@ func readTrailer(f *os.File, size uint64) (changed uint64, link string) {
 	return binary.BigEndian.Uint64(trailer), string(trailer[8:])
 }
 
-// differ is a writer that finds the blocks of a disk that differ from the cached checksums.
+// differ finds the blocks of a disk that differ from the cached checksums.
 type differ struct {
-	// emit receives each changed block.
-	emit func(index uint64, data []byte) error
 	// changed counts their bytes.
 	changed uint64
 
-	path  string
-	file  *os.File // the new checksums; nil if it cannot be created
-	old   *bufio.Reader
-	sums  *bufio.Writer
-	mac   hash.Hash
-	index uint64
-	block []byte
+	path string
+	file *os.File // the new checksums; nil if it cannot be created
+	old  *bufio.Reader
+	sums *bufio.Writer
+	mac  hash.Hash
+	// zeroSum is the checksum of a block of zeros.
+	zeroSum []byte
 }
 
 // newDiffer returns a differ that compares with old, and whose commit writes path. The caller must close it.
-func newDiffer(old io.Reader, path string, key []byte, emit func(index uint64, data []byte) error) *differ {
-	d := &differ{emit: emit, path: path, old: bufio.NewReader(old), mac: hmac.New(sha256.New, key), block: make([]byte, 0, blockSize)}
+func newDiffer(old io.Reader, path string, key []byte) *differ {
+	d := &differ{path: path, old: bufio.NewReader(old), mac: hmac.New(sha256.New, key)}
+	d.zeroSum = d.sum(zeros[:blockSize])
 	if dir, draft := filepath.Dir(path), filepath.Base(path)+"."; path != "" && os.MkdirAll(dir, 0o700) == nil {
 		evict(dir, func(info os.FileInfo) bool {
 			return time.Since(info.ModTime()) > sumsTTL || strings.HasPrefix(info.Name(), draft)
@@ -90,30 +89,24 @@ func newDiffer(old io.Reader, path string, key []byte, emit func(index uint64, d
 	return d
 }
 
-func (d *differ) Write(p []byte) (int, error) {
-	for rest := p; len(rest) > 0; {
-		n := min(len(rest), blockSize-len(d.block))
-		if d.block, rest = append(d.block, rest[:n]...), rest[n:]; len(d.block) < blockSize {
-			break
-		}
-		if err := d.compare(); err != nil {
-			return 0, err
-		}
-		d.index, d.block = d.index+1, d.block[:0]
-	}
-	return len(p), nil
+func (d *differ) sum(block []byte) []byte {
+	d.mac.Reset()
+	d.mac.Write(block)
+	return d.mac.Sum(nil)[:sumSize]
 }
 
-func (d *differ) compare() error {
-	d.mac.Reset()
-	d.mac.Write(d.block)
-	sum, old := d.mac.Sum(nil)[:sumSize], make([]byte, sumSize)
+// differs reports whether the disk's next block has changed.
+func (d *differ) differs(block []byte) bool {
+	sum, old := d.zeroSum, make([]byte, sumSize)
+	if !isZero(block) {
+		sum = d.sum(block)
+	}
 	_, _ = d.sums.Write(sum) // commit sees the error
 	if _, err := io.ReadFull(d.old, old); err == nil && bytes.Equal(sum, old) {
-		return nil
+		return false
 	}
 	d.changed += blockSize
-	return d.emit(d.index, d.block)
+	return true
 }
 
 // commit replaces the cached checksums. If that fails, the old ones remain valid for their own backup.

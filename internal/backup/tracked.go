@@ -1,13 +1,17 @@
 package backup
 
 import (
-	"archive/tar"
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"io"
+	"os"
 	"strconv"
+	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 const (
@@ -19,6 +23,7 @@ const (
 
 // Disk is the content of a disk at one instant.
 type Disk struct {
+	// Data is not read where it has holes, if it is an *os.File or has the method of allocator.
 	Data io.ReaderAt
 	// Size is in bytes. A backup pads the disk with zeros to a multiple of 1 MiB.
 	Size int64
@@ -32,6 +37,12 @@ type Disk struct {
 	Progress func(done, total uint64)
 }
 
+// allocator is content that knows its holes.
+type allocator interface {
+	// Allocated calls emit, in any order, with ranges outside of which the content is zeros.
+	Allocated(emit func(offset, length int64) error) error
+}
+
 // MiB returns the size with which a disk of this many bytes is stored.
 func MiB(bytes int64) uint64 { return uint64(bytes+1<<20-1) >> 20 }
 
@@ -42,78 +53,90 @@ func (r *Repository) Series() string {
 }
 
 // saveTracked backs up a disk, and adds its link and parent to labels. It reads only the changes if it can.
-func (r *Repository) saveTracked(ctx context.Context, labels Labels, d *Disk, p Plan) (id string, added uint64, err error) {
-	size := int64(MiB(d.Size) << 20)
-	file, total, write := diskFile, uint64(size), d.writeAll
+func (r *Repository) saveTracked(ctx context.Context, labels Labels, d *Disk, p Plan, sparse bool) (id string, added uint64, err error) {
 	labels[labelLink], labels[labelPlanned] = p.Link, p.at.UTC().Format(time.RFC3339Nano)
+	ranges, total := d.Changes, d.ChangedBytes
 	// After that many changes, a chain would take much longer to restore than a full backup.
-	if changed := p.changed + d.ChangedBytes; p.Parent != "" && d.Changes != nil && changed < uint64(size)/2 {
+	if changed := p.changed + d.ChangedBytes; p.Parent != "" && d.Changes != nil && changed < MiB(d.Size)<<20/2 {
 		labels[labelParent], labels[labelChanged] = p.Parent, strconv.FormatUint(changed, 10)
-		file, total, write = changesFile, d.ChangedBytes, d.writeChanges
+	} else if ranges, total, err = d.used(); err != nil {
+		return "", 0, fmt.Errorf("finding the holes of the disk: %w", err)
 	}
-	return r.save(ctx, labels, command{args: []string{"--force", "--stdin", "--stdin-filename", file}, feed: func(ctx context.Context, w io.Writer) error {
-		buffer, done := make([]byte, 1<<20), uint64(0)
-		err := write(w, func(offset, length int64) ([]byte, error) {
-			data := buffer[:min(length, int64(len(buffer)))]
-			stored := max(0, min(int64(len(data)), d.Size-offset))
-			clear(data[stored:])
-			if n, err := d.Data.ReadAt(data[:stored], offset); int64(n) < stored {
-				return nil, fmt.Errorf("reading the disk at byte %d: %w", offset, err)
+	return r.saveBlocks(ctx, labels, MiB(d.Size), sparse, func(ctx context.Context, put putBlock) error {
+		buffer, done, next := make([]byte, 1<<20), uint64(0), int64(0)
+		err := ranges(func(offset, length int64) error {
+			end := (offset + length + blockSize - 1) / blockSize * blockSize
+			for next = max(next, offset/blockSize*blockSize); next < end && ctx.Err() == nil; {
+				data := buffer[:min(end-next, int64(len(buffer)))]
+				stored := max(0, min(int64(len(data)), d.Size-next))
+				clear(data[stored:])
+				if n, err := d.Data.ReadAt(data[:stored], next); int64(n) < stored {
+					return fmt.Errorf("reading the disk at byte %d: %w", next, err)
+				}
+				if done += uint64(len(data)); d.Progress != nil {
+					d.Progress(done, max(done, total))
+				}
+				if err := splitBlocks(next, data, put); err != nil {
+					return err
+				}
+				next += int64(len(data))
 			}
-			if done += uint64(len(data)); d.Progress != nil {
-				d.Progress(done, max(done, total))
-			}
-			return data, ctx.Err()
+			return ctx.Err()
 		})
 		if err == nil && d.Check != nil {
 			return d.Check()
 		}
 		return err
-	}})
+	})
 }
 
-// readRange returns the start of a range of a disk. The result is valid until the next call.
-type readRange func(offset, length int64) ([]byte, error)
-
-func (d *Disk) writeAll(w io.Writer, read readRange) error {
-	for offset, size := int64(0), int64(MiB(d.Size)<<20); offset < size; {
-		data, err := read(offset, size-offset)
-		if err == nil {
-			_, err = w.Write(data)
-		}
-		if err != nil {
-			return err
-		}
-		offset += int64(len(data))
-	}
-	return nil
-}
-
-func (d *Disk) writeChanges(w io.Writer, read readRange) error {
-	archive, next := tar.NewWriter(w), int64(0)
-	err := d.Changes(func(offset, length int64) error {
-		end := (offset + length + blockSize - 1) / blockSize * blockSize
-		for next = max(next, offset/blockSize*blockSize); next < end; {
-			data, err := read(next, end-next)
-			for ; err == nil && len(data) > 0; data, next = data[blockSize:], next+blockSize {
-				err = writeBlock(archive, uint64(next/blockSize), data[:blockSize])
-			}
-			if err != nil {
-				return err
+// used returns a function like Changes for each MiB of the disk that is not a hole, and their total bytes.
+func (d *Disk) used() (ranges func(emit func(offset, length int64) error) error, total uint64, err error) {
+	used := make([]bool, MiB(d.Size))
+	mark := func(offset, length int64) error {
+		for i := uint64(offset >> 20); i < MiB(min(offset+length, d.Size)); i++ {
+			if !used[i] {
+				used[i], total = true, total+1<<20
 			}
 		}
 		return nil
-	})
-	if err != nil {
-		return err
 	}
-	return archive.Close()
+	switch data := d.Data.(type) {
+	case allocator:
+		err = data.Allocated(mark)
+	case *os.File:
+		err = allocatedIn(data, d.Size, mark)
+	default:
+		err = mark(0, d.Size)
+	}
+	return func(emit func(offset, length int64) error) (err error) {
+		for i := 0; i < len(used) && err == nil; i++ {
+			if used[i] {
+				err = emit(int64(i)<<20, 1<<20)
+			}
+		}
+		return err
+	}, total, err
 }
 
-func writeBlock(archive *tar.Writer, index uint64, data []byte) error {
-	err := archive.WriteHeader(&tar.Header{Name: strconv.FormatUint(index, 10), Size: blockSize, Mode: 0o600})
-	if err == nil {
-		_, err = archive.Write(data)
+// allocatedIn is like allocator.Allocated for a file that should have size bytes.
+func allocatedIn(f *os.File, size int64, emit func(offset, length int64) error) error {
+	for end := int64(0); end < size; {
+		start, err := f.Seek(end, unix.SEEK_DATA)
+		if errors.Is(err, syscall.ENXIO) {
+			break
+		} else if err == nil {
+			end, err = f.Seek(start, unix.SEEK_HOLE)
+		}
+		if err != nil { // the file system cannot tell
+			return emit(0, size)
+		}
+		if err := emit(start, end-start); err != nil {
+			return err
+		}
 	}
-	return err
+	if actual, err := f.Seek(0, io.SeekEnd); err != nil || actual < size { // the missing end is no hole
+		return errors.Join(err, fmt.Errorf("the file has %d bytes instead of %d", actual, size))
+	}
+	return nil
 }

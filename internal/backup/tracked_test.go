@@ -2,7 +2,12 @@ package backup
 
 import (
 	"bytes"
+	"context"
 	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
 	"testing"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -64,5 +69,47 @@ func TestPartsLackTheTagsOfVolumes(t *testing.T) {
 	}
 	if all, err := r.VolumeBackups(t.Context(), "data"); err != nil || len(all) != 1 || all[0].GetVolumeId() != "1" {
 		t.Errorf("the volume's list has %v (%v)", all, err)
+	}
+}
+
+// A full backup reads no holes, and sends them to restic only in the format of older agents.
+func TestHoles(t *testing.T) {
+	t.Parallel()
+	const sizeMiB = 16
+	data, path := make([]byte, sizeMiB<<20), filepath.Join(t.TempDir(), "disk")
+	extent := data[5<<20 : 5<<20+blockSize]
+	copy(extent, random(1, blockSize))
+	f, err := os.Create(path)
+	must(t, err)
+	t.Cleanup(func() { f.Close() })
+	_, err = f.WriteAt(extent, 5<<20)
+	must(t, errors.Join(err, f.Truncate(sizeMiB<<20)))
+	tracked := func(_ Plan, save func(*Disk) error) error {
+		return save(&Disk{Data: f, Size: sizeMiB << 20, Progress: func(done, total uint64) {
+			if done != 1<<20 || total != 1<<20 {
+				t.Errorf("the backup has read %d of %d bytes", done, total)
+			}
+		}})
+	}
+	idle := func(_ context.Context, emit func(int64, []byte) error) error { return emit(5<<20, extent) }
+	r := open(t, t.TempDir(), "p")
+	for name, c := range map[string]Content{"tracked": {Tracked: tracked, Sparse: true}, "idle": {Disk: idle, Sparse: true}, "older": {Tracked: tracked}} {
+		c.SizeMiB = sizeMiB
+		b, err := r.SaveVolume(t.Context(), volume(name, 0), c)
+		must(t, err)
+		if !bytes.Equal(restoreDisk(t, r, b.GetId()), data) {
+			t.Errorf("%s: the restored disk differs", name)
+		}
+		// The documented restore without Berth.
+		script := "restic --no-cache dump $0 /disk.raw"
+		if c.Sparse {
+			script = `truncate -s 16M disk.raw; restic --no-cache dump $0 /changes.tar >changes.tar; test $(wc -c <changes.tar) -lt 70000
+				tar -xf changes.tar --to-command 'dd of=disk.raw bs=64K seek=$TAR_FILENAME conv=notrunc status=none'; cat disk.raw`
+		}
+		manual := exec.CommandContext(t.Context(), "sh", "-ec", script, b.GetId())
+		manual.Dir, manual.Env = t.TempDir(), append(slices.Clone(r.env), "RESTIC_REPOSITORY="+r.location(r.namespace))
+		if got, err := manual.Output(); err != nil || !bytes.Equal(got, data) {
+			t.Errorf("%s: the disk that restic and tar restore differs: %v", name, err)
+		}
 	}
 }

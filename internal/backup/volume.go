@@ -45,11 +45,14 @@ const (
 type Content struct {
 	// Dir is the root of a filesystem.
 	Dir string
-	// Disk writes a disk's whole content to w. It may be called more than once.
-	Disk func(ctx context.Context, w io.Writer) error
+	// Disk calls emit, in ascending order, with extents that are aligned to 64 KiB. The rest of the disk is
+	// zeros. It may be called more than once.
+	Disk func(ctx context.Context, emit func(offset int64, data []byte) error) error
 	// Tracked is an alternative to Disk, for a disk whose changes a hypervisor tracks. It calls save once.
 	Tracked func(plan Plan, save func(*Disk) error) error
 	SizeMiB uint64
+	// Sparse lets a full backup of a disk omit its zeros. Restoring that needs feature level 4.
+	Sparse bool
 }
 
 func (s Snapshot) backup() *berthv1.VolumeBackup {
@@ -93,7 +96,7 @@ func (r *Repository) SaveVolume(ctx context.Context, v *berthv1.Volume, c Conten
 		b.Content, labels[labelContent] = contentDisk, contentDisk
 		plan := planDisk(intact, c.SizeMiB, policy, time.Now())
 		err = c.Tracked(plan, func(d *Disk) (err error) {
-			b.Id, b.UploadedBytes, err = r.saveTracked(ctx, labels, d, plan)
+			b.Id, b.UploadedBytes, err = r.saveTracked(ctx, labels, d, plan, c.Sparse)
 			return err
 		})
 	case c.Disk != nil:

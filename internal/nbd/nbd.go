@@ -32,7 +32,13 @@ const (
 	blockStatus                  = 7
 	chunkBlockStatus, chunkError = 5, 1 << 15
 	flagDone                     = 1
-	stateDirty                   = 1
+	stateDirty, stateZero        = 1, 2
+)
+
+// The metadata contexts of Connect. The name of an exported bitmap follows DirtyBitmap.
+const (
+	Allocation  = "base:allocation"
+	DirtyBitmap = "qemu:dirty-bitmap:"
 )
 
 const (
@@ -66,9 +72,9 @@ type Client struct {
 // Close closes the connection.
 func (c *Client) Close() error { return c.conn.Close() }
 
-// Connect negotiates an export on conn. With the name of an exported dirty bitmap, the client supports
-// only Dirty. Without one, it supports the other methods.
-func Connect(conn net.Conn, export, bitmap string) (*Client, error) {
+// Connect negotiates an export on conn. With a metadata context, the client supports only Dirty or
+// NonZero. Without one, it supports the other methods.
+func Connect(conn net.Conn, export, metadata string) (*Client, error) {
 	c := &Client{conn: conn}
 	var greeting struct {
 		_, Magic uint64
@@ -85,15 +91,15 @@ func Connect(conn net.Conn, export, bitmap string) (*Client, error) {
 		return nil, err
 	}
 	// With structured replies, a read would look for holes, which QEMU does not order with a guest's writes.
-	if bitmap != "" {
+	if metadata != "" {
 		if _, err := c.option(optionStructuredReply, nil); err != nil {
 			return nil, err
 		}
-		query := appendString(binary.BigEndian.AppendUint32(appendString(nil, export), 1), "qemu:dirty-bitmap:"+bitmap)
+		query := appendString(binary.BigEndian.AppendUint32(appendString(nil, export), 1), metadata)
 		if contexts, err := c.option(optionSetMetaContext, query); err != nil {
 			return nil, err
 		} else if contexts != 1 {
-			return nil, fmt.Errorf("the NBD server has no bitmap %q", bitmap)
+			return nil, fmt.Errorf("the NBD server has no metadata context %q", metadata)
 		}
 	}
 	var info struct {
@@ -208,7 +214,7 @@ func (c *Client) ReadAt(p []byte, offset int64) (n int, err error) {
 	return n, nil
 }
 
-// status returns the extents of the bitmap that start at an offset. Each is a length and a state, of four bytes each.
+// status returns the extents of the metadata context that start at an offset. Each is a length and a state, of four bytes each.
 func (c *Client) status(offset int64) (extents []byte, err error) {
 	err = c.send(nil, uint32(requestMagic), Request{Command: blockStatus, Offset: uint64(offset), Length: uint32(min(c.Size-offset, maxStatus))})
 	for done := false; err == nil && !done; {
@@ -227,7 +233,7 @@ func (c *Client) status(offset int64) (extents []byte, err error) {
 		switch b, err = c.payload(chunk.Length); {
 		case err != nil:
 		case chunk.Type&chunkError != 0 && len(b) >= 4:
-			err = fmt.Errorf("reading a bitmap: %w", syscall.Errno(binary.BigEndian.Uint32(b)))
+			err = fmt.Errorf("reading the status of blocks: %w", syscall.Errno(binary.BigEndian.Uint32(b)))
 		case chunk.Type == chunkBlockStatus && extents == nil && len(b) >= 12 && len(b)%8 == 4:
 			extents = b[4:] // after the context's ID
 		case len(b) != 0 || extents == nil:
@@ -240,6 +246,15 @@ func (c *Client) status(offset int64) (extents []byte, err error) {
 
 // Dirty calls emit with the dirty ranges of the bitmap, in ascending order.
 func (c *Client) Dirty(emit func(offset, length int64) error) error {
+	return c.ranges(stateDirty, stateDirty, emit)
+}
+
+// NonZero calls emit, in ascending order, with the ranges that Allocation does not report as zeros.
+func (c *Client) NonZero(emit func(offset, length int64) error) error {
+	return c.ranges(stateZero, 0, emit)
+}
+
+func (c *Client) ranges(mask, state uint32, emit func(offset, length int64) error) error {
 	for offset := int64(0); offset < c.Size; {
 		extents, err := c.status(offset)
 		if err != nil {
@@ -250,7 +265,7 @@ func (c *Client) Dirty(emit func(offset, length int64) error) error {
 			if length == 0 {
 				return errInvalid
 			}
-			if binary.BigEndian.Uint32(extents[4:])&stateDirty != 0 {
+			if binary.BigEndian.Uint32(extents[4:])&mask == state {
 				if err := emit(offset, length); err != nil {
 					return err
 				}

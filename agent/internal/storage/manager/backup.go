@@ -3,14 +3,10 @@ package manager
 import (
 	"context"
 	"errors"
-	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 
-	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/extents"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/backup"
@@ -70,17 +66,15 @@ func (m *Manager) backUp(ctx context.Context, v *volume, order *berthv1.VolumeOr
 	if err != nil {
 		return nil, err
 	}
-	if b, err := m.backUpThroughVM(ctx, r, v); !errors.Is(err, errNotTracked) {
+	content := backup.Content{SizeMiB: uint64(v.bytes() >> 20), Sparse: order.GetName() == "sparse"}
+	if b, err := m.backUpThroughVM(ctx, r, v, content); !errors.Is(err, errNotTracked) {
 		return &berthv1.VolumeResult{Backups: []*berthv1.VolumeBackup{b}}, err
 	}
 	saved := make(chan *berthv1.VolumeBackup, 1) // the function may outlive ReadSnapshot
 	err = m.ReadSnapshot(ctx, v.access, "", func(path string) error {
-		content := backup.Content{Dir: path, SizeMiB: uint64(v.bytes() >> 20)}
-		if v.isDisk() {
-			content.Disk = func(ctx context.Context, w io.Writer) error {
-				head := exec.CommandContext(ctx, "head", "-c", strconv.FormatInt(v.bytes(), 10), path)
-				head.Stdout = w
-				return storage.Wait(ctx, head)
+		if content.Dir = path; v.isDisk() {
+			content.Disk = func(ctx context.Context, emit func(int64, []byte) error) error {
+				return extents.Read(ctx, path, v.bytes(), emit)
 			}
 		}
 		b, err := r.SaveVolume(ctx, v.access.GetVolume(), content)
@@ -97,7 +91,7 @@ func (m *Manager) backUp(ctx context.Context, v *volume, order *berthv1.VolumeOr
 var errNotTracked = errors.New("no VM tracks the changes to the volume")
 
 // backUpThroughVM reads only the blocks that have changed, if the VM knows them.
-func (m *Manager) backUpThroughVM(ctx context.Context, r *backup.Repository, v *volume) (*berthv1.VolumeBackup, error) {
+func (m *Manager) backUpThroughVM(ctx context.Context, r *backup.Repository, v *volume, content backup.Content) (*berthv1.VolumeBackup, error) {
 	a, err := m.load(v.key)
 	if err != nil || a == nil || !a.Ready || a.Lost != "" {
 		return nil, errNotTracked
@@ -106,7 +100,7 @@ func (m *Manager) backUpThroughVM(ctx context.Context, r *backup.Repository, v *
 	if err != nil || len(vms) == 0 {
 		return nil, errNotTracked
 	}
-	return r.SaveVolume(ctx, v.access.GetVolume(), backup.Content{SizeMiB: uint64(v.bytes() >> 20), Tracked: func(plan backup.Plan, save func(*backup.Disk) error) error {
+	content.Tracked = func(plan backup.Plan, save func(*backup.Disk) error) error {
 		for _, vm := range vms {
 			for _, frozen := range []bool{true, false} { // the guest may have no agent
 				if err := m.readThrough(ctx, vm, frozen, "volume-"+r.Series(), plan, save); !errors.Is(err, errNotTracked) {
@@ -115,7 +109,8 @@ func (m *Manager) backUpThroughVM(ctx context.Context, r *backup.Repository, v *
 			}
 		}
 		return errNotTracked
-	}})
+	}
+	return r.SaveVolume(ctx, v.access.GetVolume(), content)
 }
 
 func (m *Manager) readThrough(ctx context.Context, vm userVM, frozen bool, series string, plan backup.Plan, save func(*backup.Disk) error) error {

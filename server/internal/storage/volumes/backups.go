@@ -40,6 +40,9 @@ func (m *Manager) Backup(ctx context.Context, v *berthv1.Volume, target string) 
 		return nil, err
 	}
 	view, order, began := m.cfg.Store.View(), &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_backup}, timestamppb.Now()
+	if restoresSparse(view) {
+		order.Name = "sparse" // the format of a disk's full backup
+	}
 	target = cmp.Or(target, targetOf(v.GetSpec()))
 	access, err := m.BackupAccess(view, v.GetNamespace(), target)
 	if err != nil {
@@ -84,6 +87,17 @@ func (m *Manager) Backup(ctx context.Context, v *berthv1.Volume, target string) 
 			}
 		}
 	})
+}
+
+// restoresSparse reports whether every agent can restore a backup that omits a disk's zeros.
+func restoresSparse(view *state.View) bool {
+	const sparseLevel = 4
+	for n := range view.Nodes("") {
+		if !n.IsMachine() && n.AgentFeatureLevel() < sparseLevel {
+			return false
+		}
+	}
+	return view.FeatureLevel() >= sparseLevel
 }
 
 func firstBackup(result *berthv1.VolumeResult) (*berthv1.VolumeBackup, error) {
