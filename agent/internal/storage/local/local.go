@@ -81,7 +81,9 @@ func (b *Backend) file(ctx context.Context, img storage.Image, s storage.Snapsho
 	}
 	var st unix.Stat_t
 	if err := unix.Stat(path, &st); errors.Is(err, fs.ErrNotExist) {
-		return "", u, problem.New(problem.NotFound, "", "%s does not exist", path)
+		// Tenants see this message, so it has no path.
+		return "", u, problem.New(problem.NotFound, "", "the data of %s is missing from its pool", strings.TrimSuffix(img.Label+"@"+s.Name, "@")).
+			WithRemedy("see berth volume status")
 	} else if err != nil {
 		return "", u, &fs.PathError{Op: "stat", Path: path, Err: err}
 	}

@@ -37,6 +37,7 @@ func (m *Manager) inspectUnknown(ctx context.Context, v *volume) (*berthv1.Volum
 		switch found, err := stack.Signature(ctx, path); {
 		case err != nil:
 			return err
+		case strings.Contains(found, "crypto_LUKS") && v.spec.GetEncrypted(): // a record that names another place has the key
 		case strings.Contains(found, "crypto_LUKS"):
 			return problem.New(problem.Conflict, "adopt", "the data is encrypted, and its key was lost with its record").
 				WithRemedy("restore a backup of the volume, or a cluster snapshot that has its record")

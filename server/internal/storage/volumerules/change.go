@@ -185,7 +185,7 @@ func CheckUnknown(s State, id string) error {
 		if v.GetState().GetId() != id {
 			continue
 		}
-		remedy := "if that record names the wrong place, first delete it with -purge"
+		remedy := "if that record names the wrong place, adopt the data under that name and in that namespace"
 		if Deleted(v) {
 			remedy = "take it out of the recycle bin with berth volume restore"
 		}

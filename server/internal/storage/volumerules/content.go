@@ -33,8 +33,8 @@ func sharesSoundBlocks(s State, clone *berthv1.Volume) bool {
 // Fault returns why a volume's data is unusable, according to its pool or a node that has it open, or "".
 func Fault(v *berthv1.Volume) string {
 	if v.GetState().GetMissing() {
-		return "its data is missing from pool " + v.GetState().GetPool() + "; delete the record with berth volume delete -purge, " +
-			"then restore a backup, or adopt the data if berth volume pools lists it"
+		return "its data is missing from pool " + v.GetState().GetPool() + "; if berth volume pools lists its ID, an operator can adopt the data " +
+			"under the same name; otherwise delete the record with berth volume delete -purge, or the VM that owns it, and restore a backup"
 	}
 	for _, w := range v.GetState().GetWriters() {
 		if w.GetFault() != "" && w.GetFenceTime() == nil {

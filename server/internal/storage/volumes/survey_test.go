@@ -96,7 +96,7 @@ func TestReference(t *testing.T) {
 func TestMissingData(t *testing.T) {
 	v, gone := &berthv1.Volume{State: &berthv1.VolumeState{Pool: "fast"}}, problem.New(problem.NotFound, "", "no such file")
 	next := withMissingData(v, refused(gone))
-	if fault := volumerules.Fault(next); !strings.Contains(fault, "missing from pool fast; delete the record") || volumerules.Fault(v) != "" {
+	if fault := volumerules.Fault(next); !strings.Contains(fault, "missing from pool fast; if berth volume pools lists its ID") || volumerules.Fault(v) != "" {
 		t.Errorf("the fault is %q", fault)
 	}
 	moving := &berthv1.Volume{State: &berthv1.VolumeState{Move: &berthv1.VolumeCopy{}}}
