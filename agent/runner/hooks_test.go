@@ -136,3 +136,21 @@ func TestHookErrors(t *testing.T) {
 		})
 	}
 }
+
+// A hook that waits for a change in progress has not failed.
+func TestWaitingHook(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, log := startWithHooks(t)
+		defer n.end()
+		log.errors.Store("setup:b", hook.Waiting(errors.New("cause")))
+		job := jobOf(berthv1.Job_service, map[string]map[string]any{"t": {}})
+		n.assign(complete(1, job, allocOf(job, "a1")))
+		time.Sleep(time.Minute)
+		if u := n.want("a1", berthv1.Alloc_pending); u.GetTasks()[0].WaitReason() != "b: cause" || u.GetStatusReason() != "" {
+			t.Errorf("report: %v", u)
+		}
+		log.errors.Clear()
+		time.Sleep(time.Minute)
+		n.want("a1", berthv1.Alloc_running)
+	})
+}

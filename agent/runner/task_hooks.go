@@ -96,7 +96,9 @@ func (s *taskHooks) reportNetwork(n drivers.Network) {
 // handleSetupError handles an error of h.Setup as hook.Hook specifies.
 func (s *taskHooks) handleSetupError(ctx context.Context, h hook.Hook, err error) error {
 	t, kind := s.t, eventSetupFailed
-	if n, ok := h.(hook.EventNamer); ok {
+	if hook.IsWaiting(err) {
+		kind = "waiting"
+	} else if n, ok := h.(hook.EventNamer); ok {
 		kind = n.FailureEvent()
 	}
 	if hook.IsTransient(err) {

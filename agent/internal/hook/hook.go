@@ -178,3 +178,11 @@ func Transient(err error) error {
 
 // IsTransient reports whether err was marked by Transient.
 func IsTransient(err error) bool { return errors.As(err, new(transientError)) }
+
+type waitingError struct{ error }
+
+// Waiting is like Transient for an error that is no fault, such as a change in progress.
+func Waiting(err error) error { return transientError{waitingError{err}} }
+
+// IsWaiting reports whether err was marked by Waiting.
+func IsWaiting(err error) bool { return errors.As(err, new(waitingError)) }

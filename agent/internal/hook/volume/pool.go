@@ -2,6 +2,7 @@ package volume
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -37,7 +38,9 @@ func (m *Manager) open(ctx context.Context, t *hook.Task, grant *berthv1.VolumeG
 	if !found {
 		opened, err = m.pools.Open(ctx, poolClaim(t, grant, running))
 	}
-	if err != nil {
+	if err != nil && problem.From(err).Field == manager.BusyField {
+		return opened, hook.Waiting(errors.New(problem.From(err).Reason))
+	} else if err != nil {
 		return opened, hook.Transient(fmt.Errorf("%s: %w", grant.Describe(), err))
 	}
 	return opened, nil

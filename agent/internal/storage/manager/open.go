@@ -21,6 +21,9 @@ const (
 	openTimeout = 5 * time.Minute
 )
 
+// BusyField is the field of an error from Open, or from the servers, that lasts only until a change of the volume ends.
+const BusyField = "busy"
+
 // Claim is an allocation's use of a volume.
 type Claim struct {
 	Alloc string
@@ -56,10 +59,10 @@ func (m *Manager) Open(ctx context.Context, c Claim) (Opened, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, openTimeout, problem.New(problem.Unavailable, "", "the pool is not responding"))
 	defer cancel()
 	if m.isMoving(c) {
-		return Opened{}, problem.New(problem.Unavailable, "", "the volume is moving to another pool")
+		return Opened{}, problem.New(problem.Unavailable, BusyField, "the volume is moving to another pool")
 	}
 	if strings.HasPrefix(m.revertOf(c.Alloc).read(), reverting) {
-		return Opened{}, problem.New(problem.Unavailable, "", "the VM is being reverted to a snapshot or restored from a backup")
+		return Opened{}, problem.New(problem.Unavailable, BusyField, "the VM is being reverted to a snapshot or restored from a backup")
 	}
 	var v *volume
 	if a := m.find(c); a != nil && a.Ready && a.Lost == "" && !a.startsClients() {

@@ -102,10 +102,13 @@ func addWriter(view *state.View, v *berthv1.Volume, c volumerules.Claim, q *bert
 	case w == nil:
 		x.Writers = slices.DeleteFunc(x.Writers, func(w *berthv1.VolumeWriter) bool { return w.GetFenceTime() == nil && exited(view, w) })
 		if reason := obstacle(view, v, c); reason != "" {
+			field := ""
 			if v.GetStatusReason() != "" {
 				reason += ": " + v.GetStatusReason()
+			} else if volumerules.Busy(v) != nil {
+				field = "busy" // the agent reports a wait instead of a failure
 			}
-			return problem.New(problem.Unavailable, "", "volume %s %s", volumerules.Name(v), reason)
+			return problem.New(problem.Unavailable, field, "volume %s %s", volumerules.Name(v), reason)
 		}
 		w = &berthv1.VolumeWriter{NodeId: q.GetNodeId(), AllocId: q.GetAllocId(), ReadOnly: c.Access == berthv1.AccessReadOnly}
 		x.Writers, x.Floating = append(x.Writers, w), false
