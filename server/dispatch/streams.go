@@ -43,6 +43,19 @@ type agentStream struct {
 	onClose func()
 }
 
+// Recv returns the next frame. gRPC reports an agent that has disconnected as a cancellation.
+func (s *agentStream) Recv() (*berthv1.StreamFrame, error) {
+	frame, err := s.BidiStreamingServer.Recv()
+	select {
+	case <-s.closed:
+	default:
+		if err != nil && problem.From(err).Kind == problem.Canceled {
+			return nil, problem.New(problem.Unavailable, "", "the connection to the node's agent was lost").WithRemedy("try again when the node is ready")
+		}
+	}
+	return frame, err
+}
+
 // Close closes the stream to the agent.
 func (s *agentStream) Close() error {
 	s.once.Do(func() {
