@@ -30,12 +30,16 @@ type VolumeSnapshotter interface {
 	SnapshotWith(ctx context.Context, id string, req *SnapshotRequest, with *SnapshotVolumes) (ownDisks bool, err error)
 	// RevertWith powers the VM off, calls replace, and boots the VM unless it was stopped. With ownDisks, it also
 	// reverts those to the named snapshot. After a crash, it does so if and only if commit has been written.
-	RevertWith(ctx context.Context, id, name string, ownDisks bool, commit *Commit, replace func() error) error
+	// The VM boots without the removed devices. The next Update plugs in those that the task still has.
+	RevertWith(ctx context.Context, id, name string, ownDisks bool, removed Devices, commit *Commit, replace func() error) error
 	// RestoreWith is like RevertWith, but replaces the VM's own disks and state as Copier.RestoreDisks does.
 	RestoreWith(ctx context.Context, id string, disks []DiskLayers, commit *Commit, replace func() error) error
 	// SnapshotParts describes the results of Snapshots, by name.
 	SnapshotParts(ctx context.Context, id string) (map[string]SnapshotPart, error)
 }
+
+// Devices names some of a VM's disks and network interfaces.
+type Devices struct{ Disks, NICs []string }
 
 // Commit is the record whose creation decides that an operation on a VM's own disks and its volumes takes effect.
 type Commit struct {

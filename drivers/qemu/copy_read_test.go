@@ -258,3 +258,54 @@ func BenchmarkBackupAfterChange(b *testing.B) {
 		b.ReportMetric(100*float64(read)/(mib<<20), "read-%")
 	}
 }
+
+// A view reports its holes as they were at the instant, even if the guest has since discarded the data.
+func TestReadDisksSkipsHoles(t *testing.T) {
+	f := setUp(t)
+	task := f.task(f.haltedVM(volumeDisk("data")))
+	task.Volumes = []drivers.Volume{f.fileVolume("data", 64)}
+	f.start(task)
+	f.writeAsGuest(task, "data", 8<<20, 1)
+	req := &drivers.ReadRequest{Dir: f.TempDir(), Volume: "data", Track: func(*drivers.DiskView) drivers.Marks { return drivers.Marks{New: "a"} }}
+	f.must(f.d.ReadDisks(f.ctx(), task.ID, req, func(instant *drivers.Instant) error {
+		const discard = `qemu-io -d /machine/peripheral/disk-data/virtio-backend "write -z -u 8M 1M"`
+		var failure string
+		if f.monitor(task, "human-monitor-command", map[string]string{"command-line": discard}, &failure); failure != "" {
+			return errors.New(failure)
+		}
+		data, err := instant.Disks[0].Open(f.ctx())
+		f.must(err)
+		defer data.Close()
+		covered, total := false, int64(0)
+		err = data.(interface {
+			Allocated(func(offset, length int64) error) error
+		}).Allocated(func(offset, length int64) error {
+			covered, total = covered || offset <= 8<<20 && 8<<20 < offset+length, total+length
+			return nil
+		})
+		if !covered || total > 8<<20 {
+			t.Errorf("the ranges have %d bytes, and include the data: %v", total, covered)
+		}
+		return err
+	}))
+}
+
+func TestReadDisksOmitsRecoveryDisk(t *testing.T) {
+	f := setUp(t)
+	recovery, volume := volumeDisk("recovery"), f.fileVolume("recovery", 4)
+	recovery["read_only"], volume.ReadOnly = true, true
+	task := f.task(f.haltedVM(volumeDisk("data"), recovery))
+	task.Volumes = []drivers.Volume{f.fileVolume("data", 4), volume}
+	f.start(task)
+	req := &drivers.ReadRequest{Dir: f.TempDir(), Track: func(*drivers.DiskView) drivers.Marks { return drivers.Marks{New: "a"} }}
+	f.must(f.d.ReadDisks(f.ctx(), task.ID, req, func(instant *drivers.Instant) error {
+		var names []string
+		for _, view := range instant.Disks {
+			names = append(names, view.Disk)
+		}
+		if !slices.Equal(names, []string{"root", "data"}) {
+			t.Errorf("the instant has the disks %v", names)
+		}
+		return nil
+	}))
+}

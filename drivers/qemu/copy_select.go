@@ -106,7 +106,9 @@ func (t *task) disksToCopy(ctx context.Context, mon *qmp.Monitor, req *drivers.C
 		if err != nil {
 			return nil, err
 		}
-		volumes = slices.DeleteFunc(volumes, func(d copyDisk) bool { return slices.Contains(req.Volumes.Omit, d.name) })
+		volumes = slices.DeleteFunc(volumes, func(d copyDisk) bool {
+			return slices.Contains(req.Volumes.Omit, d.name) || d.readOnly && d.name == recoveryDisk && req.Disk != d.name
+		})
 		all := req.ReadOnly || req.Disk != "" || len(disks) == 0 && !slices.ContainsFunc(volumes, func(d copyDisk) bool { return !d.readOnly })
 		disks = append(disks, slices.DeleteFunc(volumes, func(d copyDisk) bool { return d.readOnly && !all })...)
 	}
@@ -144,6 +146,9 @@ func (t *task) disksToCopy(ctx context.Context, mon *qmp.Monitor, req *drivers.C
 	slices.SortFunc(disks, func(a, b copyDisk) int { return compareDisks(a.kind, b.kind, a.name, b.name) })
 	return selectDisk(disks, req.Disk)
 }
+
+// recoveryDisk is the read-only volume that berth vm backup attach adds. Copies of the whole VM omit it.
+const recoveryDisk = "recovery"
 
 func errNeedsTarget(v *machine.AttachedVolume) error {
 	return problem.New(problem.Unsupported, "place", "the VM has no disk that this backup can include: disk %q is volume %q", v.Disk, v.Name).

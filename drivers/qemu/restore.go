@@ -69,7 +69,7 @@ func (d *Driver) RestoreWith(ctx context.Context, id string, layers []drivers.Di
 	if replaceVolumes = t.commitThen(index, commit, replaceVolumes); t.stopped() {
 		return t.revertStopped(ctx, index, "restored from a backup", replaceVolumes)
 	}
-	return t.restartFrom(ctx, index, "restarted from a backup at "+time.Now().Format(time.TimeOnly), replaceVolumes)
+	return t.restartFrom(ctx, index, "restarted from a backup at "+time.Now().Format(time.TimeOnly), drivers.Devices{}, replaceVolumes)
 }
 
 // commitThen makes the pending change in index depend on a commit, which may be nil. The result writes the

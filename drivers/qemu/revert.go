@@ -33,6 +33,7 @@ type revertRequest struct {
 	// replaceVolumes, unless nil, reverts the volumes while the VM has no process.
 	replaceVolumes func() error
 	commit         *drivers.Commit
+	removed        drivers.Devices
 }
 
 // revert checks everything that it can before it changes the VM.
@@ -74,7 +75,9 @@ func (d *Driver) revert(ctx context.Context, id string, req *revertRequest) erro
 		return asProblem(ctx, err)
 	}
 	replaceVolumes := t.commitThen(index, req.commit, req.replaceVolumes)
-	restart := func() error { return t.restartFrom(ctx, index, "restarted from snapshot "+name, replaceVolumes) }
+	restart := func() error {
+		return t.restartFrom(ctx, index, "restarted from snapshot "+name, req.removed, replaceVolumes)
+	}
 	if t.stopped() {
 		closeDisks()
 		return t.revertStopped(ctx, index, "reverted to snapshot "+name, replaceVolumes)
@@ -182,7 +185,7 @@ func growLive(ctx context.Context, mon *qmp.Monitor, m *machine.Machine) error {
 // restartFrom boots the VM from the disks that index selects. Once the index is saved, any later
 // start restores those disks first. It calls replaceVolumes, unless that is nil, while the VM has no process.
 // The caller holds the operation lock.
-func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, event string, replaceVolumes func() error) error {
+func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, event string, removed drivers.Devices, replaceVolumes func() error) error {
 	r, err := t.started()
 	if err != nil {
 		return err
@@ -201,6 +204,12 @@ func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, event str
 	if err != nil {
 		t.supervise(nil) // the supervisor detects that QEMU has exited
 		return err
+	}
+	for _, p := range slices.Clone(r.Machine.Parts) {
+		if slices.ContainsFunc(removed.Disks, func(name string) bool { return p.ID == machine.DiskID(name) }) ||
+			slices.ContainsFunc(removed.NICs, func(name string) bool { return p.ID == machine.NicID(name) }) {
+			r.Machine.Take(&machine.Step{Do: machine.Unplug, Part: p})
+		}
 	}
 	r.Phase, r.Boot, r.Taps, r.Bound, r.Paused, r.Why = phaseStarting, bootID(), nil, nil, false, ""
 	p, err := t.d.launch(ctx, t.latest, r.Config, r, nil)

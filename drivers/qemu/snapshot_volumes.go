@@ -161,8 +161,8 @@ func (t *task) closeSnapshotCopies(ctx context.Context, mon *qmp.Monitor) error 
 }
 
 // RevertWith implements drivers.VolumeSnapshotter.
-func (d *Driver) RevertWith(ctx context.Context, id, name string, ownDisks bool, commit *drivers.Commit, replace func() error) error {
-	return d.revert(ctx, id, &revertRequest{name: name, ownDisks: ownDisks, replaceVolumes: replace, commit: commit})
+func (d *Driver) RevertWith(ctx context.Context, id, name string, ownDisks bool, removed drivers.Devices, commit *drivers.Commit, replace func() error) error {
+	return d.revert(ctx, id, &revertRequest{name: name, ownDisks: ownDisks, removed: removed, replaceVolumes: replace, commit: commit})
 }
 
 // SnapshotParts implements drivers.VolumeSnapshotter.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/berthd/berth/drivers"
@@ -54,7 +55,7 @@ func TestSnapshotWithVolumes(t *testing.T) {
 	if err := f.d.Revert(f.ctx(), task.ID, "s"); !problem.Is(err, problem.Conflict) {
 		t.Errorf("a revert without the volumes: %v", err)
 	}
-	f.must(f.d.RevertWith(f.ctx(), task.ID, "s", true, nil, func() error {
+	f.must(f.d.RevertWith(f.ctx(), task.ID, "s", true, drivers.Devices{}, nil, func() error {
 		if n := countQEMUs(task); n > 0 {
 			t.Errorf("%d processes run during the revert", n)
 		}
@@ -68,4 +69,22 @@ func TestSnapshotWithVolumes(t *testing.T) {
 	if got, err := os.ReadFile(keys); string(got) != "\x01" {
 		t.Errorf("the TPM state is %q: %v", got, err)
 	}
+}
+
+// The guest never sees the disks that a revert removes, so it need not release them.
+func TestRevertBootsWithoutRemovedDevices(t *testing.T) {
+	f := setUp(t)
+	task := f.task(f.haltedVM(volumeDisk("data"), volumeDisk("added")))
+	task.Volumes = []drivers.Volume{f.fileVolume("data", 4), f.fileVolume("added", 4)}
+	f.start(task)
+	f.must(f.d.RevertWith(f.ctx(), task.ID, "s", false, drivers.Devices{Disks: []string{"added"}}, nil, func() error { return nil }))
+	var devices []struct{ Name string }
+	f.monitor(task, "qom-list", map[string]any{"path": "/machine/peripheral"}, &devices)
+	for name, want := range map[string]bool{"disk-data": true, "disk-added": false} {
+		if slices.Contains(devices, struct{ Name string }{name}) != want {
+			t.Errorf("%s among %v: want %v", name, devices, want)
+		}
+	}
+	_, err := f.update(task, f.haltedVM(volumeDisk("data")), 1000, 96)
+	f.must(err)
 }

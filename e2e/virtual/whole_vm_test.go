@@ -69,7 +69,7 @@ func (wholeVM) SnapshotWith(_ context.Context, _ string, _ *drivers.SnapshotRequ
 	return false, slowly(func() error { return with.Take(false) })
 }
 
-func (wholeVM) RevertWith(_ context.Context, _, _ string, _ bool, commit *drivers.Commit, replace func() error) error {
+func (wholeVM) RevertWith(_ context.Context, _, _ string, _ bool, _ drivers.Devices, commit *drivers.Commit, replace func() error) error {
 	return replaceDisks(commit, replace)
 }
 

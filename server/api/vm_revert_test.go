@@ -45,6 +45,10 @@ func TestVMRevertRestoresSettings(t *testing.T) {
 		t.Fatalf("got %v, want the warnings %q", described, want)
 	}
 
+	if removed := after.Reverted.Removed.GetDisks(); len(removed) != 1 || removed[0].GetName() != "new" {
+		t.Errorf("the VM boots without %v", removed)
+	}
+
 	// The disk that returns from the recycle bin needs no more quota.
 	full := proto.CloneOf(c.view().Namespace("shop"))
 	full.Quota = &berthv1.Quota{StorageMib: volumerules.NamespaceMiB(c.view(), "shop")}

@@ -90,6 +90,13 @@ func (c creation) jobOf(view *state.View, o *origin, images []*berthv1.CapturedI
 	if err := resource.Decode(task.GetConfig(), config); err != nil {
 		return nil, nil, fmt.Errorf("decoding the config of task %s: %w", o.task, err)
 	}
+	if at := slices.IndexFunc(config.GetDisks(), volumerules.IsRecovery); at >= 0 {
+		label := config.GetDisks()[at].GetVolume()
+		config.Disks = slices.Delete(config.Disks, at, at+1)
+		task.Config = resource.Encode(config)
+		g.Volumes = slices.DeleteFunc(g.Volumes, func(r *berthv1.VolumeRequest) bool { return r.GetName() == label && len(g.GetTasks()) == 1 })
+		delete(o.volumes, volumerules.RecoveryDisk)
+	}
 	for _, t := range g.GetTasks() {
 		for _, d := range t.VMVolumes() {
 			at := slices.IndexFunc(g.GetVolumes(), func(r *berthv1.VolumeRequest) bool { return r.GetName() == d.Volume })

@@ -78,6 +78,8 @@ func (c creation) seedOf(view *state.View, o *origin) (_ definition, warnings []
 		name := disk.GetName()
 		block, volume := spec.Disk(name), o.volumes[strings.TrimPrefix(name, stateDisk)]
 		switch {
+		case volumerules.IsRecovery(disk) && !o.recycled:
+			spec.Disks = slices.DeleteFunc(spec.Disks, func(other *berthv1.VMDisk) bool { return other == block })
 		case block.GetVolume() != "" && (o.same || block.GetReadOnly()) && volumerules.Find(view, c.namespace, block.GetVolume()) != nil:
 			if !block.GetReadOnly() && !o.recycled {
 				warnings = append(warnings, "the attached volume "+block.GetVolume()+" keeps its current content")

@@ -70,13 +70,18 @@ func (Settings) Revert(view *state.View, vm *volumerules.VM, s *berthv1.VolumeSn
 	if saved := s.GetVm().GetSettings(); !ok || s.GetVm().GetTask() != vm.Task.GetName() || len(saved) == 0 || proto.Unmarshal(saved, then) != nil {
 		return vm
 	}
-	after := &volumerules.VM{Alloc: vm.Alloc, Group: vm.Group, Task: vm.Task, Reverted: &volumerules.Reverted{Revision: d.r.GetSpecRevision(), VMID: d.resolved.GetId()}}
+	after := &volumerules.VM{Alloc: vm.Alloc, Group: vm.Group, Task: vm.Task, Reverted: &volumerules.Reverted{Revision: d.r.GetSpecRevision(), VMID: d.resolved.GetId(), Removed: &berthv1.VM{}}}
 	x := reverter{d, view, s, then, proto.CloneOf(d.spec), after}
 	x.next.MaxCpus, x.next.MaxMemoryMib = then.GetMaxCpus(), then.GetMaxMemoryMib()
 	x.next.Os, x.next.Firmware, x.next.Tpm, x.next.Boot = then.GetOs(), then.GetFirmware(), then.GetTpm(), then.GetBoot()
 	x.revertSize()
 	x.revertNetworks()
 	x.revertDisks(vm)
+	if x.resolved.GetDefaultNetwork() == "" || len(x.next.GetNetworks()) > 0 { // otherwise the default network stays
+		after.Reverted.Removed.Networks = slices.DeleteFunc(slices.Clone(d.networks()), func(n *berthv1.VMNetwork) bool {
+			return slices.ContainsFunc(x.next.GetNetworks(), func(kept *berthv1.VMNetwork) bool { return kept.GetName() == n.GetName() })
+		})
+	}
 	var changed []string
 	for fields, i := then.ProtoReflect().Descriptor().Fields(), 0; i < fields.Len(); i++ {
 		if f := fields.Get(i); !x.next.ProtoReflect().Get(f).Equal(d.spec.ProtoReflect().Get(f)) {
@@ -139,7 +144,7 @@ func (x reverter) revertDisks(vm *volumerules.VM) {
 	x.next.Disks = slices.DeleteFunc(x.next.Disks, func(d *berthv1.VMDisk) bool {
 		removed := x.then.Disk(d.GetName()) == nil
 		if removed {
-			x.warnRemoved(d)
+			x.remove(d)
 		}
 		return removed
 	})
@@ -153,12 +158,15 @@ func (x reverter) revertDisks(vm *volumerules.VM) {
 		case current != nil && part == nil && current.GetVolume() == then.GetVolume():
 		case current != nil && v != nil && v.GetName() == cmp.Or(current.GetVolume(), x.volumeName(name)):
 		default:
-			if block = x.returning(then, part, v); block == nil {
-				x.warn("disk %s cannot return, because its volume is gone, in use or on another host, or its name is taken", name)
+			if block = x.returning(then, part, v); block == nil && current != nil && volumerules.Deleted(v) && volumerules.Name(v) == x.volumeName(name) {
+				x.warn("the snapshot's disk %s stays in the recycle bin; to get it back, remove the current disk %s first", name, name)
+				continue
+			} else if block == nil {
+				x.warn("the snapshot's disk %s cannot return, because its volume is gone, in use or on another host", name)
 				continue
 			}
 			if replaced[name] = true; current != nil {
-				x.warnRemoved(current)
+				x.remove(current)
 			}
 			if x.warn("disk %s is attached again", name); part != nil {
 				returning.Volumes, returning.Parts = append(returning.Volumes, v), append(returning.Parts, part)
@@ -180,7 +188,11 @@ func (x reverter) revertDisks(vm *volumerules.VM) {
 	x.after.Volumes, x.after.Parts = append(x.after.Volumes, returning.Volumes...), append(x.after.Parts, returning.Parts...)
 }
 
-func (x reverter) warnRemoved(d *berthv1.VMDisk) {
+// remove records that the VM loses a disk.
+func (x reverter) remove(d *berthv1.VMDisk) {
+	if removed := x.after.Reverted.Removed; d.GetName() != resource.RootDisk {
+		removed.Disks = append(removed.Disks, &berthv1.VMDisk{Name: d.GetName()})
+	}
 	if d.GetVolume() != "" {
 		x.warn("disk %s is detached; volume %s keeps its data", d.GetName(), d.GetVolume())
 	} else {

@@ -28,7 +28,7 @@ func (vm *fakeVM) SnapshotWith(_ context.Context, _ string, _ *drivers.SnapshotR
 	return false, errors.Join(with.Take(false), vm.afterTake())
 }
 
-func (vm *fakeVM) RevertWith(_ context.Context, _, _ string, _ bool, _ *drivers.Commit, replace func() error) error {
+func (vm *fakeVM) RevertWith(_ context.Context, _, _ string, _ bool, _ drivers.Devices, _ *drivers.Commit, replace func() error) error {
 	return errors.Join(vm.beforeReplace(), replace())
 }
 

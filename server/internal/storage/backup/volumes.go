@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
@@ -24,9 +25,12 @@ const undoTimeout = time.Minute
 
 // volumesOf describes the volumes of a VM for its backup. group is that of the allocation's job version.
 func volumesOf(view *state.View, alloc *berthv1.Alloc, group *berthv1.Group, task string) (all []*berthv1.BackupDisk, err error) {
+	config := &berthv1.QemuConfig{}
+	_ = resource.Decode(group.TaskNamed(task).GetConfig(), config) // other drivers have no volume disks
+	recovery := slices.ContainsFunc(config.GetDisks(), volumerules.IsRecovery)
 	for _, d := range group.TaskNamed(task).VMVolumes() {
 		i := slices.IndexFunc(group.GetVolumes(), func(r *berthv1.VolumeRequest) bool { return r.GetName() == d.Volume })
-		if i < 0 {
+		if i < 0 || recovery && d.Name == volumerules.RecoveryDisk {
 			continue
 		}
 		v := volumerules.Find(view, alloc.GetNamespace(), volumerules.GrantOf(group.GetVolumes()[i], alloc.GetNamespace(), alloc.GetIndex()).GetName())

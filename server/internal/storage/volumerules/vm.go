@@ -16,6 +16,14 @@ import (
 // volumes move with their snapshots.
 const VMSnapshotLevel = 4
 
+// RecoveryDisk is the name of the disk that berth vm backup attach adds.
+const RecoveryDisk = "recovery"
+
+// IsRecovery reports whether a disk is attached only to recover files. Copies of the VM omit it.
+func IsRecovery(d *berthv1.QemuDisk) bool {
+	return d.GetName() == RecoveryDisk && d.GetReadOnly() && d.GetVolume() != ""
+}
+
 // VM is a task of an allocation, with the volumes that it can write.
 type VM struct {
 	Alloc *berthv1.Alloc
@@ -33,6 +41,8 @@ type Reverted struct {
 	// Spec replaces the spec that has Revision. It is nil if nothing changes.
 	Spec     *berthv1.VM
 	Revision uint64
+	// Removed names the disks and networks that the VM loses.
+	Removed *berthv1.VM
 	// Returning has the IDs of the volumes that are attached again. The VM takes those in the recycle bin back.
 	Returning []string
 	// VMID is VolumeState.vm_id.
@@ -182,6 +192,10 @@ func includes(s *berthv1.VMSnapshot, part *berthv1.VMSnapshotVolume) bool {
 	return slices.ContainsFunc(s.GetVolumes(), func(p *berthv1.VMSnapshotVolume) bool { return p.GetVolumeId() == part.GetVolumeId() })
 }
 
+func hasDisk(parts []*berthv1.VMSnapshotVolume, disk string) bool {
+	return slices.ContainsFunc(parts, func(p *berthv1.VMSnapshotVolume) bool { return p.GetDisk() == disk })
+}
+
 func formatPart(p *berthv1.VMSnapshotVolume) string {
 	if p.GetDisk() == "" {
 		return "state volume " + p.GetVolume()
@@ -195,7 +209,8 @@ func (vm *VM) Describe(part *berthv1.VolumeSnapshot, own *berthv1.AllocSnapshot)
 	s, out := part.GetVm(), proto.CloneOf(own)
 	if part != nil {
 		out = &berthv1.AllocSnapshot{
-			Name: part.GetName(), Description: s.GetDescription(), Time: s.GetTime(), Consistent: s.GetConsistent(), Id: s.GetId(), Volumes: s.GetVolumes(),
+			Name: part.GetName(), Description: s.GetDescription(), Time: s.GetTime(), Consistent: s.GetConsistent(), Id: s.GetId(),
+			Volumes: slices.DeleteFunc(slices.Clone(s.GetVolumes()), func(p *berthv1.VMSnapshotVolume) bool { return vm.volume(p.GetVolumeId()) == nil }),
 		}
 	}
 	switch {
@@ -211,6 +226,8 @@ func (vm *VM) Describe(part *berthv1.VolumeSnapshot, own *berthv1.AllocSnapshot)
 		held := SnapshotOf(vm.Volumes[i], out.GetName())
 		switch {
 		case !includes(s, p) && p.GetDisk() == "" && own != nil: // the own disks' part has the state
+		case !includes(s, p) && hasDisk(s.GetVolumes(), p.GetDisk()):
+			warn("%s has replaced the one in the snapshot, and keeps its data", formatPart(p))
 		case !includes(s, p):
 			warn("%s is not in the snapshot, and keeps its data", formatPart(p))
 		case held.GetVm().GetId() != s.GetId() || held.GetMissing():
@@ -220,7 +237,8 @@ func (vm *VM) Describe(part *berthv1.VolumeSnapshot, own *berthv1.AllocSnapshot)
 		}
 	}
 	for _, p := range s.GetVolumes() {
-		if vm.volume(p.GetVolumeId()) == nil {
+		explained := hasDisk(vm.Parts, p.GetDisk()) || vm.Reverted != nil && p.GetDisk() != ""
+		if vm.volume(p.GetVolumeId()) == nil && !explained {
 			warn("%s is no longer a writable disk of the VM, and is not reverted", formatPart(p))
 		}
 	}

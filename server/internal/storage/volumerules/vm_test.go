@@ -47,7 +47,7 @@ func TestDescribeVMSnapshot(t *testing.T) {
 		"unchanged":          {[]volumeEdit{both}, []volumeEdit{both}, "root data", "", "", 2},
 		"added":              {[]volumeEdit{partOf("db", "root")}, nil, "root data", "disk data (volume data) is not in the snapshot", "", 1},
 		"removed":            {[]volumeEdit{both}, []volumeEdit{both}, "root", "disk data (volume data) is no longer", "", 1},
-		"replaced":           {[]volumeEdit{both}, []volumeEdit{namesake}, "root data", "keeps its data; disk data (volume data) is no longer", "", 1},
+		"replaced":           {[]volumeEdit{both}, []volumeEdit{namesake}, "root data", "disk data (volume data) has replaced the one in the snapshot", "", 1},
 		"a part is gone":     {[]volumeEdit{both}, []volumeEdit{snapshot("s", 1)}, "root data", "", "disk data (volume data) no longer holds", 2},
 		"own disks are gone": {[]volumeEdit{both, ownToo}, []volumeEdit{both}, "root data", "", "own disks", 2},
 	} {
@@ -63,8 +63,8 @@ func TestDescribeVMSnapshot(t *testing.T) {
 				t.Errorf("%s: got %q, want %q", name, got, want)
 			}
 		}
-		if n := len(vm.Shared(parts[0].GetVm())); n != c.reverted {
-			t.Errorf("%s: a revert covers %d volumes, want %d", name, n, c.reverted)
+		if n := len(vm.Shared(parts[0].GetVm())); n != c.reverted || len(s.GetVolumes()) != n {
+			t.Errorf("%s: a revert covers %d volumes and lists %v, want %d", name, n, s.GetVolumes(), c.reverted)
 		}
 	}
 }
