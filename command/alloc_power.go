@@ -22,7 +22,7 @@ var powerCommands = []struct{ name, action, short, long, doing, done string }{
 		"Presses the power button, and cuts the power after the timeout. The VM keeps its disks and addresses, holds no CPU or memory, and stays stopped until poweron.",
 		"Stopping", "Stopped"},
 	{"poweron", berthv1.PowerStart, "Start a stopped VM",
-		"The VM starts on its node if it fits there, and otherwise on another, as a new allocation. Without capacity or quota, the command fails and the VM starts once they are available.",
+		"The VM starts on its node if it fits there, and otherwise on another, as a new allocation. A VM with local volumes waits for their node. Without capacity or quota, the command fails and the VM starts once they are available.",
 		"Starting", "Started"},
 	{"reboot", berthv1.PowerReboot, "Shut a VM down and boot it again",
 		"Presses the power button, and cuts the power after the timeout. The VM keeps its resources.",
@@ -42,7 +42,7 @@ func (a *app) allocPower() []*cobra.Command {
 			if err != nil {
 				return err
 			}
-			if a.vm != nil && args[0] == "" { // preparePower has changed its definition
+			if a.vm != nil && args[0] == "" { // preparePower has changed the VM's definition
 				return a.showResult(ctx, &o, nil, func() error { a.Printf("%s %s (on no host).\n", p.doing, a.vm.GetName()); return nil })
 			}
 			if req.AllocId = args[0]; cmd.Flags().Changed("grace") {

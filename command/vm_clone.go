@@ -88,7 +88,7 @@ func (a *app) vmClone() *cobra.Command {
 func (a *app) vmRecover() *cobra.Command {
 	var f restoreFlags
 	cmd := a.Leaf("recover NAME", "Recover a deleted VM from the recycle bin or from a backup",
-		"Delete a lost VM first if it is still listed. For the VM of a job, use berth recycle restore or berth backup restore -job.",
+		"If the VM's host is lost, first delete the VM, and have an operator remove the host. For the VM of a job, use berth recycle restore or berth backup restore -job.",
 		func(ctx context.Context, args []string) error {
 			if err := f.check(); err != nil {
 				return err
