@@ -69,7 +69,7 @@ func (c *copyTracker) follow(stream grpc.ServerStreamingClient[berthv1.CopyFrame
 // show displays progress for copies of at least 8 MiB.
 func (c *copyTracker) show(step string, done, total uint64) {
 	if c.progress != nil && max(done, total) >= 8<<20 {
-		c.progress.Update([]ui.Stage{{Label: "MiB", Done: int(done >> 20), Total: int(max(done, total) >> 20), Detail: step}})
+		c.progress.Update([]ui.Stage{{Label: step, Done: int(done >> 20), Total: int(max(done, total) >> 20), Detail: "MiB"}})
 	}
 }
 

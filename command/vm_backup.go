@@ -58,6 +58,9 @@ func (a *app) vmBackupAttach() *cobra.Command {
 			if err := a.checkPlaced(vm); err != nil {
 				return err
 			}
+			if slices.ContainsFunc(vm.GetDisks(), func(d *berthv1.VMDiskInfo) bool { return d.GetName() == disk }) {
+				return problem.New(problem.Exists, "", "VM %s already has a disk %q", vm.GetName(), disk).WithRemedy("remove it first with %s %s", a.vmHint("disk remove", vm), disk)
+			}
 			ref.AllocId, ref.Task, ref.Definition = vm.GetAllocId(), vm.GetTask(), true
 			b, err := findBackup(ctx, c, ref)
 			if err != nil {

@@ -66,6 +66,8 @@ func formatVMSize(cpus uint32, memoryMiB uint64, gpus uint32) string {
 
 func backupAge(vm *berthv1.VMInfo) string {
 	switch {
+	case vm.GetBackupError() != "" && vm.GetBackupTime() != nil:
+		return ui.Ago(vm.GetBackupTime(), time.Now()) + ", then failed"
 	case vm.GetBackupError() != "":
 		return "failed"
 	case vm.GetBackupTime() != nil:

@@ -130,7 +130,7 @@ func (x *reader) describe(i instance, stored bool) *berthv1.VMInfo {
 			info.Reason = strings.TrimSuffix("applying a change: "+t.GetLiveUpdate().GetError(), ": ")
 		}
 		if t.GetPid() != 0 {
-			info.StartTime = t.GetStartTime()
+			info.StartTime = beforeMigrations(x.view, a, t).GetStartTime()
 		}
 	} else {
 		t = nil
@@ -331,4 +331,16 @@ func (x *reader) publicAddress(info *berthv1.VMInfo) string {
 		}
 	}
 	return public
+}
+
+// beforeMigrations returns the state of the task in which a running VM booted, as far as allocations are stored.
+func beforeMigrations(view *state.View, a *berthv1.Alloc, t *berthv1.TaskState) *berthv1.TaskState {
+	for {
+		arrived, source := t.GetMigration().GetFinishTime(), view.Alloc(a.GetPreviousAlloc())
+		earlier := taskOf(source, t.GetTask())
+		if arrived == nil || t.GetStartTime().AsTime().After(arrived.AsTime()) || earlier.GetStartTime() == nil {
+			return t
+		}
+		a, t = source, earlier
+	}
 }
