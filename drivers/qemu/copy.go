@@ -169,11 +169,16 @@ func (t *task) copySnapshot(ctx context.Context, mon *qmp.Monitor, disks []copyD
 			unchanged = append(unchanged, d)
 			continue
 		}
-		f, err := copyFromSnapshot(ctx, d, e, c.req, c.format)
-		if err != nil {
+		switch f, found, err := copyFromSnapshot(ctx, d, e, c.req, c.format); {
+		case err != nil:
 			return nil, err
+		case found:
+			result.Files = append(result.Files, f)
+		// A template or a clone omits a data disk that was added since. Without e, an own disk may have lost the snapshot.
+		case !c.req.ReadOnly || c.req.State || d.name == "root" || d.volume == nil && e == nil:
+			return nil, problem.New(problem.Conflict, "snapshot", "disk %q is not in snapshot %q", d.name, c.req.Snapshot).
+				WithRemedy("use a newer snapshot, or export the other disks with -disk")
 		}
-		result.Files = append(result.Files, f)
 	}
 	if len(unchanged) > 0 {
 		current, err := t.copyLive(ctx, mon, unchanged, &drivers.CopyRequest{Dir: c.req.Dir, Format: c.req.Format}, progress)
@@ -188,28 +193,27 @@ func (t *task) copySnapshot(ctx context.Context, mon *qmp.Monitor, disks []copyD
 	return result, nil
 }
 
-func copyFromSnapshot(ctx context.Context, d copyDisk, e *snapshot.Entry, req *drivers.CopyRequest, format string) (drivers.DiskFile, error) {
-	f := drivers.DiskFile{Disk: d.name, File: d.file(format), Size: d.size}
+// copyFromSnapshot copies a disk's state in a snapshot, and reports whether the snapshot has the disk.
+func copyFromSnapshot(ctx context.Context, d copyDisk, e *snapshot.Entry, req *drivers.CopyRequest, format string) (f drivers.DiskFile, found bool, err error) {
+	f = drivers.DiskFile{Disk: d.name, File: d.file(format), Size: d.size}
 	to := filepath.Join(req.Dir, f.File)
 	if d.volume != nil && req.Volumes.Snapshots[d.name] != nil {
 		sizes := make(chan int64, 1) // the function may outlive a cancelled call
-		err := req.Volumes.Snapshots[d.name](func(path string, size int64) error {
+		err = req.Volumes.Snapshots[d.name](func(path string, size int64) error {
 			sizes <- size
 			return image.FromRaw(ctx, path, size, format, to)
 		})
 		if err == nil {
 			f.Size = uint64(<-sizes)
 		}
-		return f, err
+		return f, true, err
 	}
 	if e != nil {
-		if has, err := hasSnapshot(ctx, d, e); err != nil {
-			return f, err
-		} else if has {
-			return f, image.FromSnapshot(ctx, d.path, e.Tag(), int64(d.size), format, to)
+		if found, err = hasSnapshot(ctx, d, e); found && err == nil {
+			err = image.FromSnapshot(ctx, d.path, e.Tag(), int64(d.size), format, to)
 		}
 	}
-	return f, problem.New(problem.Conflict, "snapshot", "disk %q is not in snapshot %q", d.name, req.Snapshot).WithRemedy("export the other disks with -disk")
+	return f, found, err
 }
 
 // DiskLineage implements drivers.DiskIdentifier.

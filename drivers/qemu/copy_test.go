@@ -180,6 +180,23 @@ func TestInterruptedCopy(t *testing.T) {
 	}
 }
 
+func TestCopyOfSnapshotWithLaterDisk(t *testing.T) {
+	f := setUp(t)
+	task, saved := f.task(f.haltedVM(volumeDisk("root"), volumeDisk("later"))), f.fileVolume("root", 3)
+	task.Volumes = []drivers.Volume{f.fileVolume("root", 4), f.fileVolume("later", 4)}
+	f.start(task)
+	req := drivers.CopyRequest{Snapshot: "s", ReadOnly: true, Volumes: &drivers.CopyVolumes{Snapshots: map[string]func(func(string, int64) error) error{
+		"root": func(read func(string, int64) error) error { return read(saved.ID, 2<<20) },
+	}}}
+	if files := f.copy(task, t.TempDir(), req).Files; len(files) != 1 || files[0].Disk != "root" {
+		t.Errorf("a template has the files %v", files)
+	}
+	req.Dir, req.Disk, req.ReadOnly = t.TempDir(), "later", false
+	if _, err := f.d.Copy(f.ctx(), task.ID, &req, nil); !problem.Is(err, problem.Conflict) {
+		t.Errorf("the export of the later disk: %v", err)
+	}
+}
+
 func TestCopyFormats(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)

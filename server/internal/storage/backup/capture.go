@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -11,6 +12,8 @@ import (
 	"github.com/berthd/berth/server/images"
 	"github.com/berthd/berth/server/internal/image"
 	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/state"
 )
 
 // capturedDisk is a VM disk that is being written to the image store.
@@ -30,13 +33,9 @@ func (s backupService) CaptureImages(q *berthv1.CaptureImagesRequest, stream cop
 		return err
 	}
 	var template *berthv1.Task
-	if source := order.GetCapture().GetAlloc(); q.GetTemplate() {
-		view := s.a.Store.View()
-		if alloc := view.Alloc(source.GetAllocId()); alloc != nil {
-			template = rpc.JobOfAlloc(view, alloc).GroupNamed(alloc.GetGroup()).TaskNamed(source.GetTask())
-		}
-		if template == nil {
-			return problem.New(problem.Invalid, "template", "a template needs a VM whose job is stored, not a backup").WithRemedy("restore the backup as a copy first")
+	if q.GetTemplate() {
+		if template, err = templateTask(s.a.Store.View(), order.GetCapture().GetAlloc()); err != nil {
+			return err
 		}
 		if err := s.a.CheckFeatures(&berthv1.Image{Template: &berthv1.ImageTemplate{}}); err != nil {
 			return err
@@ -84,6 +83,32 @@ func (s backupService) CaptureImages(q *berthv1.CaptureImagesRequest, stream cop
 		return err
 	}
 	return registerCaptured(stream, upload, disks, arch, template)
+}
+
+// templateTask returns the definition of the VM that becomes a template, as its snapshot has it if there is one.
+func templateTask(view *state.View, source *berthv1.ExportAllocRequest) (*berthv1.Task, error) {
+	var vm volumerules.VM
+	if a := view.Alloc(source.GetAllocId()); a != nil {
+		vm = *volumerules.VMOf(view, a, rpc.JobOfAlloc(view, a).GroupNamed(a.GetGroup()), source.GetTask())
+	}
+	if vm.Task == nil {
+		return nil, problem.New(problem.Invalid, "template", "a template needs a VM whose job is stored, not a backup").WithRemedy("restore the backup as a copy first")
+	}
+	for _, part := range vm.Snapshots() {
+		if part.GetName() != source.GetSnapshot() {
+			continue
+		}
+		s := part.GetVm()
+		for _, p := range s.GetVolumes() { // the driver would omit such a disk silently
+			i := slices.IndexFunc(vm.Parts, func(now *berthv1.VMSnapshotVolume) bool { return now.GetVolumeId() == p.GetVolumeId() })
+			if p.GetDisk() != "" && (i < 0 || volumerules.SnapshotOf(vm.Volumes[i], part.GetName()).GetVm().GetId() != s.GetId()) {
+				return nil, problem.New(problem.Conflict, "snapshot", "disk %q was removed from the VM, or no longer holds snapshot %q", p.GetDisk(), part.GetName()).
+					WithRemedy("use a newer snapshot, or the VM's current state")
+			}
+		}
+		return cmp.Or(volumerules.Definition(s).TaskNamed(s.GetTask()), vm.Task), nil
+	}
+	return vm.Task, nil
 }
 
 // registerCaptured registers completely received disks as images, and as a template of a task unless that is nil.
