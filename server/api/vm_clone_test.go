@@ -3,10 +3,13 @@ package api
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -62,4 +65,40 @@ func TestRefusedCloneWritesNothing(t *testing.T) {
 	clone(`"new_name": "twin"`, 429, "storage quota")
 	c.rest(c.tokens["shop"], "POST", "/v1/vms/gone/restore", `{"namespace": "shop"}`).contains(t, 404, "recycle bin has no VM")
 	c.rest(c.tokens["shop"], "POST", "/v1/vms/twin/restore", `{"namespace": "shop", "backup": {"machine": "default/db.vm[0]/vm"}}`).contains(t, 403, "")
+}
+
+func TestCloneOnLUNsNeedsABackup(t *testing.T) {
+	c := newVMCluster(t)
+	c.create("db", debianVM)
+	c.place("db", 0)
+	c.tokens["admin"] = c.token("admin")
+	c.put("admin", "storage_pool/san", `"lun": {"wwids": ["naa.60014050000000000000000000000003"]}`, 200, "")
+	root := proto.CloneOf(c.volume("db.root"))
+	root.NodeId, root.Spec.Pool, root.State.Pool = "", "san", "san" // it has the pool's only LUN
+	c.update(func(tx *state.Tx) { tx.PutVolume(root) })
+	c.rest(c.tokens["shop"], "POST", "/v1/vms/db/clone", `{"namespace": "shop", "new_name": "twin"}`).contains(t, 501, "-backup latest")
+}
+
+func TestFailedRecoveryIsUndone(t *testing.T) {
+	c := newVMCluster(t)
+	c.create("db", debianVM)
+	root := c.volume("db.root")
+	exists := func() bool { return c.view().Resource(resource.VM.Ref("shop", "db")) != nil }
+	c.call("shop", "DELETE", "resources/vm/db?namespace=shop", 200, "")
+	c.update(func(tx *state.Tx) { tx.DeleteJob("shop", "db") })
+	c.until("the deletion", func() bool { return !exists() })
+
+	answer := make(chan response, 1)
+	go func() { answer <- c.rest(c.tokens["shop"], "POST", "/v1/vms/db/restore", `{"namespace": "shop"}`) }()
+	for !exists() && len(answer) == 0 {
+		time.Sleep(5 * time.Millisecond)
+	}
+	c.update(func(tx *state.Tx) { tx.PutJob(&berthv1.Job{Namespace: "shop", Name: "db", Version: 1}) }) // before the controller runs
+	c.until("the answer", func() bool { return len(answer) > 0 })
+	if got := <-answer; !strings.Contains(got.body, "a job is named") || exists() {
+		t.Errorf("got %s, and the VM exists: %t", got.body, exists())
+	}
+	if v := volumerules.Stored(c.view(), root); !volumerules.Deleted(v) || v.GetState().GetDeletedVm() == nil {
+		t.Errorf("the VM must stay in the recycle bin: %v", v)
+	}
 }

@@ -92,3 +92,22 @@ func TestVMWhoseCreationFailsLeavesNothing(t *testing.T) {
 		t.Errorf("the root disk is kept: %v", v)
 	}
 }
+
+func TestVMThatFailedWhileRunningKeepsItsDisks(t *testing.T) {
+	c := newVMCluster(t)
+	c.create("db", debianVM)
+	root, a := c.volume("db.root"), proto.CloneOf(c.place("db", 0))
+	a.Tasks[0].Condition = "panicked"
+	c.update(func(tx *state.Tx) { tx.PutAlloc(a) })
+	ref := resource.VM.Ref("shop", "db")
+	c.until("the failure", func() bool {
+		return resource.Details(c.view().Resource(ref), &berthv1.VMStatus{}).GetState() == "failed"
+	})
+	c.call("shop", "DELETE", "resources/vm/db?namespace=shop", 200, "")
+	c.until("the purge of the job", func() bool { return c.view().Job("shop", "db").GetPurge() })
+	c.update(func(tx *state.Tx) { tx.DeleteJob("shop", "db") })
+	c.until("the deletion", func() bool { return c.view().Resource(ref) == nil })
+	if v := volumerules.Stored(c.view(), root); !volumerules.Deleted(v) || v.GetStatus() != berthv1.Volume_ready {
+		t.Errorf("the root disk must be in the recycle bin: %v", v)
+	}
+}

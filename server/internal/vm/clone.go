@@ -125,6 +125,10 @@ func cloneOrigin(view *state.View, r *berthv1.Resource, vm *volumerules.VM, snap
 			return nil, problem.New(problem.Conflict, "snapshot", "volume %s is deleted, or no longer holds snapshot %q", part.GetVolume(), snapshot).
 				WithRemedy("restore the volume from the recycle bin, or use another snapshot")
 		}
+		if pool := v.GetState().GetPool(); volumerules.PoolNamed(view, pool).Spec.GetLun() != nil { // before any check of space
+			return nil, problem.New(problem.Unsupported, "name", "volume %s is in storage pool %s, which has no snapshots", v.GetName(), pool).
+				WithRemedy("create a backup, and clone that with -backup latest; -pool then selects another pool")
+		}
 		from := v.GetSpec()
 		spec := &berthv1.VolumeSpec{Clone: v.GetName() + suffix, Follow: from.GetFollow() || r != nil, Iops: from.GetIops(), BandwidthMib: from.GetBandwidthMib()}
 		if _, err := volumerules.InheritFromClone(view, a.GetNamespace(), spec); err != nil {

@@ -1,7 +1,6 @@
 package vm
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -39,7 +38,7 @@ func (c creation) createResource(ctx context.Context, o *origin, dryRun bool) ([
 	})
 	if err == nil && !dryRun {
 		seed.r = resp.GetResource()
-		err = c.awaitVolumes(ctx, seed, o)
+		err = c.awaitVolumes(ctx, seed)
 	}
 	return append(warnings, resp.GetWarnings()...), err
 }
@@ -115,23 +114,24 @@ func fitBlock(block *berthv1.VMDisk, volume *berthv1.VolumeSpec) {
 }
 
 // awaitVolumes waits until a new VM's volumes have their content. If one fails, it deletes the VM.
-func (c creation) awaitVolumes(ctx context.Context, d definition, o *origin) error {
-	step := ""
+func (c creation) awaitVolumes(ctx context.Context, d definition) error {
+	step, disks := "", d.resolved.GetDisks()
 	for {
 		view := c.Store.View()
 		r := view.Resource(d.r.Ref())
 		if r.GetCreateRevision() != d.r.GetCreateRevision() || r.GetDeleteTime() != nil {
 			return problem.New(problem.Conflict, "name", "VM %q was deleted during its creation", c.name)
 		}
-		waiting, failure := load(r).creating(view)
-		switch {
-		case failure != "":
-			c.undo(ctx, d, !o.recycled)
-			return problem.New(problem.Conflict, "disks", "cannot create VM %q: %s", c.name, failure)
-		case waiting == "":
+		at := slices.IndexFunc(disks, func(disk *berthv1.VMOwnedDisk) bool { return d.unfinished(view, disk.GetName()) })
+		if at < 0 || d.storedJob(view) != nil {
 			return nil
-		case waiting != step:
-			if step = waiting; c.progress("creating volume "+step, 0, 0) != nil {
+		}
+		if failure := load(r).creationFailure(); failure != "" {
+			c.undo(ctx, d)
+			return problem.New(problem.Conflict, "disks", "cannot create VM %q: %s", c.name, failure)
+		}
+		if name := disks[at].GetName(); name != step {
+			if step = name; c.progress("creating volume "+d.volumeName(name), 0, 0) != nil {
 				return ctx.Err()
 			}
 		}
@@ -141,36 +141,13 @@ func (c creation) awaitVolumes(ctx context.Context, d definition, o *origin) err
 	}
 }
 
-// creating returns the first volume that has no content yet, and the reason if the creation of any has failed.
-func (d definition) creating(view *state.View) (volume, failure string) {
-	for _, disk := range d.resolved.GetDisks() {
-		v, name := d.volume(view, disk.GetName()), d.volumeName(disk.GetName())
-		switch {
-		case v == nil:
-			failure = cmp.Or(failure, text(d.r.GetStatus().GetDetails(), "pending"))
-		case v.GetStatus() != berthv1.Volume_creating:
-			continue
-		case v.GetStatusReason() != "":
-			failure = cmp.Or(failure, "volume "+name+": "+v.GetStatusReason())
-		}
-		volume = cmp.Or(volume, name)
-	}
-	return volume, failure
-}
-
-// undo deletes a VM whose creation has failed. With purge, it also destroys the volumes that were complete.
-func (c creation) undo(ctx context.Context, d definition, purge bool) {
+// undo deletes a VM whose creation has failed. The controller then discards its volumes.
+func (c creation) undo(ctx context.Context, d definition) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
 	defer cancel()
-	volumes := d.ownedVolumes(c.Store.View())
 	_, err := c.Core.WriteResource(ctx, d.r.Ref(), nil, new(d.r.GetSpecRevision()), nil)
 	for err == nil && c.Store.View().Resource(d.r.Ref()).GetCreateRevision() == d.r.GetCreateRevision() {
 		err = delay.Sleep(ctx, creationPoll)
-	}
-	for _, v := range volumes {
-		if v = volumerules.Stored(c.Store.View(), v); err == nil && purge && volumerules.Deleted(v) && v.GetStatus() != berthv1.Volume_deleting {
-			err = c.PurgeVolume(ctx, v)
-		}
 	}
 	if err != nil {
 		c.Log.Warn("cannot delete a VM whose creation has failed", slog.String("namespace", c.namespace), slog.String("vm", c.name), slog.Any("error", err))

@@ -101,7 +101,7 @@ func reasonOf(err error) string {
 	return p.Reason + "; " + p.Remedy
 }
 
-// creationError is why the volumes of a VM that has no job yet cannot be created.
+// creationError is why a VM that has no job yet cannot be created.
 type creationError struct{ error }
 
 func (e creationError) Unwrap() error { return e.error }
@@ -111,7 +111,7 @@ func (e creationError) Unwrap() error { return e.error }
 func (s *service) syncJob(ctx context.Context, d definition) error {
 	view := s.Store.View()
 	if err := d.checkName(view); err != nil {
-		return err
+		return creationError{err}
 	}
 	built, stored, pending := d.job(), d.storedJob(view), s.createVolumes(ctx, d)
 	if pending != nil && stored == nil {
@@ -129,7 +129,7 @@ func (s *service) syncJob(ctx context.Context, d definition) error {
 	return cmp.Or(err, pending)
 }
 
-// deferUnfinished returns the parts of a config that need an unfinished volume to those of the stored config.
+// deferUnfinished replaces the parts of a config that need an unfinished volume with those of the stored config.
 func (d definition) deferUnfinished(view *state.View, config, stored *structpb.Struct) {
 	var disks []*structpb.Value
 	for _, disk := range blocks(config, "disks") {

@@ -231,15 +231,25 @@ func (d definition) unfinished(view *state.View, disk string) bool {
 	return v == nil || v.GetStatus() == berthv1.Volume_creating
 }
 
+// creationFailure returns why the controller's last attempt to create a new VM has failed, or "". For a VM that
+// has had a job, the result is meaningless.
+func (d definition) creationFailure() string {
+	if details := d.r.GetStatus().GetDetails(); text(details, "state") == berthv1.VMFailed {
+		return text(details, "pending")
+	}
+	return ""
+}
+
 // discardFailed destroys the volumes of a deleted VM whose creation has failed, because they hold only their
-// initial content. It spares the volumes of a recovery, and any that an allocation has claimed.
+// initial content. It spares the volumes of a recovery, and all volumes of a VM that was ever placed.
 func (s *service) discardFailed(ctx context.Context, d definition) error {
-	if text(d.r.GetStatus().GetDetails(), "state") != berthv1.VMFailed {
+	claimed := func(v *berthv1.Volume) bool { return len(v.GetState().GetClaimNodes()) > 0 }
+	if d.creationFailure() == "" || slices.ContainsFunc(d.ownedVolumes(s.Store.View()), claimed) {
 		return nil
 	}
 	for _, disk := range d.resolved.GetDisks() {
 		v := d.volume(s.Store.View(), disk.GetName())
-		if x := v.GetState(); v == nil || disk.GetRecycledId() != "" || len(x.GetClaimNodes())+len(x.GetSnapshots()) > 0 {
+		if v == nil || disk.GetRecycledId() != "" || len(v.GetState().GetSnapshots()) > 0 {
 			continue
 		}
 		brief, cancel := context.WithTimeout(ctx, changeWait)
