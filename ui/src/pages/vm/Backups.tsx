@@ -280,6 +280,7 @@ function AttachDisk({ vm, target, backup }: BackupProps) {
       </p>
       <Choice label="Disk" name="disk" options={disks} />
       <NameField label="Name of the new disk" defaultValue="recovery" />
+      <small>Backups, clones and templates omit this disk only if its name is "recovery".</small>
     </EditAction>
   );
 }
