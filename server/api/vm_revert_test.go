@@ -45,7 +45,7 @@ func TestVMRevertRestoresSettings(t *testing.T) {
 		t.Fatalf("got %v, want the warnings %q", described, want)
 	}
 
-	if removed := after.Reverted.Removed.GetDisks(); len(removed) != 1 || removed[0].GetName() != "new" {
+	if removed := after.Reverted.RemovedDisks; len(removed) != 1 || removed[0] != "new" {
 		t.Errorf("the VM boots without %v", removed)
 	}
 

@@ -748,8 +748,8 @@ type Backup struct {
 	DamagedFile string `protobuf:"bytes,34,opt,name=damaged_file,json=damagedFile,proto3" json:"damaged_file,omitempty"`
 	// The resource that owned the job, if any. It is set wherever job is.
 	Resource *Resource `protobuf:"bytes,70,opt,name=resource,proto3" json:"resource,omitempty"`
-	// Disks that are volumes, and that the backup lacks because they are encrypted and it is not at a backup
-	// target, or because the agent is below feature level 4. Set by BackupAlloc.
+	// Disks that are volumes. From BackupAlloc: those that the backup lacks, because they are encrypted and it is not at a backup
+	// target, or because the agent is below feature level 4. For a selected or restored backup: those that a restore leaves unchanged.
 	OmittedDisks []string `protobuf:"bytes,71,rep,name=omitted_disks,json=omittedDisks,proto3" json:"omitted_disks,omitempty"`
 	// Older backups were not deleted, because the repository was in use. Set by BackupAlloc.
 	RetentionDeferred bool `protobuf:"varint,72,opt,name=retention_deferred,json=retentionDeferred,proto3" json:"retention_deferred,omitempty"`

@@ -241,6 +241,9 @@ type VMOperation struct {
 	Spec []byte `protobuf:"bytes,4,opt,name=spec,proto3" json:"spec,omitempty"`
 	// The spec_revision that spec replaces.
 	SpecRevision uint64 `protobuf:"varint,5,opt,name=spec_revision,json=specRevision,proto3" json:"spec_revision,omitempty"`
+	// Names of the disks and networks that a revert removes. The VM boots without them.
+	RemovedDisks    []string `protobuf:"bytes,6,rep,name=removed_disks,json=removedDisks,proto3" json:"removed_disks,omitempty"`
+	RemovedNetworks []string `protobuf:"bytes,7,rep,name=removed_networks,json=removedNetworks,proto3" json:"removed_networks,omitempty"`
 	// Set if a revert restores a backup. Only the task and the volumes of snapshot are then set.
 	Restore       *VMRestore `protobuf:"bytes,70,opt,name=restore,proto3" json:"restore,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -310,6 +313,20 @@ func (x *VMOperation) GetSpecRevision() uint64 {
 		return x.SpecRevision
 	}
 	return 0
+}
+
+func (x *VMOperation) GetRemovedDisks() []string {
+	if x != nil {
+		return x.RemovedDisks
+	}
+	return nil
+}
+
+func (x *VMOperation) GetRemovedNetworks() []string {
+	if x != nil {
+		return x.RemovedNetworks
+	}
+	return nil
 }
 
 func (x *VMOperation) GetRestore() *VMRestore {
@@ -419,13 +436,15 @@ const file_berth_v1_vm_snapshot_proto_rawDesc = "" +
 	"\x10VMSnapshotVolume\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x1b\n" +
 	"\tvolume_id\x18\x02 \x01(\tR\bvolumeId\x12\x16\n" +
-	"\x06volume\x18\x03 \x01(\tR\x06volume\"\xd2\x01\n" +
+	"\x06volume\x18\x03 \x01(\tR\x06volume\"\xa2\x02\n" +
 	"\vVMOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\balloc_id\x18\x02 \x01(\tR\aallocId\x120\n" +
 	"\bsnapshot\x18\x03 \x01(\v2\x14.berth.v1.VMSnapshotR\bsnapshot\x12\x12\n" +
 	"\x04spec\x18\x04 \x01(\fR\x04spec\x12#\n" +
-	"\rspec_revision\x18\x05 \x01(\x04R\fspecRevision\x12-\n" +
+	"\rspec_revision\x18\x05 \x01(\x04R\fspecRevision\x12#\n" +
+	"\rremoved_disks\x18\x06 \x03(\tR\fremovedDisks\x12)\n" +
+	"\x10removed_networks\x18\a \x03(\tR\x0fremovedNetworks\x12-\n" +
 	"\arestore\x18F \x01(\v2\x13.berth.v1.VMRestoreR\arestore\"c\n" +
 	"\tVMRestore\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x14\n" +

@@ -304,7 +304,9 @@ type VolumeOrder struct {
 	// For snapshot_vm and revert_vm, whose name is the snapshot's name for users.
 	Vm *VMOperation `protobuf:"bytes,65,opt,name=vm,proto3" json:"vm,omitempty"`
 	// In the order of vm.snapshot.volumes.
-	Volumes       []*VolumeAccess `protobuf:"bytes,66,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	Volumes []*VolumeAccess `protobuf:"bytes,66,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	// For backup: omit the zeros from a full backup of a disk. Agents below feature level 4 cannot restore that format.
+	Sparse        bool `protobuf:"varint,67,opt,name=sparse,proto3" json:"sparse,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -407,6 +409,13 @@ func (x *VolumeOrder) GetVolumes() []*VolumeAccess {
 		return x.Volumes
 	}
 	return nil
+}
+
+func (x *VolumeOrder) GetSparse() bool {
+	if x != nil {
+		return x.Sparse
+	}
+	return false
 }
 
 // VolumeResult is the outcome of a VolumeOrder.
@@ -907,7 +916,7 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\fVolumeAccess\x12(\n" +
 	"\x06volume\x18\x01 \x01(\v2\x10.berth.v1.VolumeR\x06volume\x12(\n" +
 	"\x04pool\x18\x02 \x01(\v2\x14.berth.v1.PoolAccessR\x04pool\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\"\xe0\a\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\"\xf8\a\n" +
 	"\vVolumeOrder\x124\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x1c.berth.v1.VolumeOrder.ActionR\x06action\x12.\n" +
 	"\x06access\x18\x02 \x01(\v2\x16.berth.v1.VolumeAccessR\x06access\x12\x12\n" +
@@ -918,7 +927,8 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\x12backup_credentials\x18\a \x03(\v2,.berth.v1.VolumeOrder.BackupCredentialsEntryR\x11backupCredentials\x128\n" +
 	"\fbackup_scope\x18( \x01(\v2\x15.berth.v1.BackupScopeR\vbackupScope\x12%\n" +
 	"\x02vm\x18A \x01(\v2\x15.berth.v1.VMOperationR\x02vm\x120\n" +
-	"\avolumes\x18B \x03(\v2\x16.berth.v1.VolumeAccessR\avolumes\x1aD\n" +
+	"\avolumes\x18B \x03(\v2\x16.berth.v1.VolumeAccessR\avolumes\x12\x16\n" +
+	"\x06sparse\x18C \x01(\bR\x06sparse\x1aD\n" +
 	"\x16BackupCredentialsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x83\x03\n" +

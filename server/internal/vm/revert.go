@@ -70,7 +70,7 @@ func (Settings) Revert(view *state.View, vm *volumerules.VM, s *berthv1.VolumeSn
 	if saved := s.GetVm().GetSettings(); !ok || s.GetVm().GetTask() != vm.Task.GetName() || len(saved) == 0 || proto.Unmarshal(saved, then) != nil {
 		return vm
 	}
-	after := &volumerules.VM{Alloc: vm.Alloc, Group: vm.Group, Task: vm.Task, Reverted: &volumerules.Reverted{Revision: d.r.GetSpecRevision(), VMID: d.resolved.GetId(), Removed: &berthv1.VM{}}}
+	after := &volumerules.VM{Alloc: vm.Alloc, Group: vm.Group, Task: vm.Task, Reverted: &volumerules.Reverted{Revision: d.r.GetSpecRevision(), VMID: d.resolved.GetId()}}
 	x := reverter{d, view, s, then, proto.CloneOf(d.spec), after}
 	x.next.MaxCpus, x.next.MaxMemoryMib = then.GetMaxCpus(), then.GetMaxMemoryMib()
 	x.next.Os, x.next.Firmware, x.next.Tpm, x.next.Boot = then.GetOs(), then.GetFirmware(), then.GetTpm(), then.GetBoot()
@@ -78,9 +78,11 @@ func (Settings) Revert(view *state.View, vm *volumerules.VM, s *berthv1.VolumeSn
 	x.revertNetworks()
 	x.revertDisks(vm)
 	if x.resolved.GetDefaultNetwork() == "" || len(x.next.GetNetworks()) > 0 { // otherwise the default network stays
-		after.Reverted.Removed.Networks = slices.DeleteFunc(slices.Clone(d.networks()), func(n *berthv1.VMNetwork) bool {
-			return slices.ContainsFunc(x.next.GetNetworks(), func(kept *berthv1.VMNetwork) bool { return kept.GetName() == n.GetName() })
-		})
+		for _, n := range d.networks() {
+			if !slices.ContainsFunc(x.next.GetNetworks(), func(kept *berthv1.VMNetwork) bool { return kept.GetName() == n.GetName() }) {
+				after.Reverted.RemovedNetworks = append(after.Reverted.RemovedNetworks, n.GetName())
+			}
+		}
 	}
 	var changed []string
 	for fields, i := then.ProtoReflect().Descriptor().Fields(), 0; i < fields.Len(); i++ {
@@ -190,8 +192,8 @@ func (x reverter) revertDisks(vm *volumerules.VM) {
 
 // remove records that the VM loses a disk.
 func (x reverter) remove(d *berthv1.VMDisk) {
-	if removed := x.after.Reverted.Removed; d.GetName() != resource.RootDisk {
-		removed.Disks = append(removed.Disks, &berthv1.VMDisk{Name: d.GetName()})
+	if r := x.after.Reverted; d.GetName() != resource.RootDisk {
+		r.RemovedDisks = append(r.RemovedDisks, d.GetName())
 	}
 	if d.GetVolume() != "" {
 		x.warn("disk %s is detached; volume %s keeps its data", d.GetName(), d.GetVolume())

@@ -9,8 +9,6 @@ import (
 	"slices"
 	"sync"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/berthd/berth/agent/backup"
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/drivers"
@@ -240,26 +238,14 @@ func (m *Manager) revertVM(ctx context.Context, order *berthv1.VolumeOrder, memb
 				return problem.New(problem.Conflict, "", "cannot revert volume %s: %w", x.image.Label, err)
 			}
 		}
-		err = retryUnknownVM(d.RevertWith(ctx, id, order.GetName(), op.GetSnapshot().GetOwnDisks(), removedBy(op), m.commitOf(op), replace))
+		removed := drivers.Devices{Disks: op.GetRemovedDisks(), NICs: op.GetRemovedNetworks()}
+		err = retryUnknownVM(d.RevertWith(ctx, id, order.GetName(), op.GetSnapshot().GetOwnDisks(), removed, m.commitOf(op), replace))
 	}
 	if err != nil && progress.read() == reverted+op.GetId() {
 		m.log.Warn("a reverted VM did not start; its restart policy applies", "alloc", op.GetAllocId(), "error", err)
 		return nil
 	}
 	return err
-}
-
-// removedBy returns the devices that a revert removes, which the settings of its snapshot list.
-func removedBy(op *berthv1.VMOperation) (removed drivers.Devices) {
-	settings := &berthv1.VM{}
-	_ = proto.Unmarshal(op.GetSnapshot().GetSettings(), settings) // otherwise the next update unplugs them
-	for _, d := range settings.GetDisks() {
-		removed.Disks = append(removed.Disks, d.GetName())
-	}
-	for _, n := range settings.GetNetworks() {
-		removed.NICs = append(removed.NICs, n.GetName())
-	}
-	return removed
 }
 
 // checkUnread refuses a volume that cannot be detached.

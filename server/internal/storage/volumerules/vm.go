@@ -41,8 +41,8 @@ type Reverted struct {
 	// Spec replaces the spec that has Revision. It is nil if nothing changes.
 	Spec     *berthv1.VM
 	Revision uint64
-	// Removed names the disks and networks that the VM loses.
-	Removed *berthv1.VM
+	// RemovedDisks and RemovedNetworks name the devices that the VM loses.
+	RemovedDisks, RemovedNetworks []string
 	// Returning has the IDs of the volumes that are attached again. The VM takes those in the recycle bin back.
 	Returning []string
 	// VMID is VolumeState.vm_id.

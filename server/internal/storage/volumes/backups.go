@@ -40,9 +40,7 @@ func (m *Manager) Backup(ctx context.Context, v *berthv1.Volume, target string) 
 		return nil, err
 	}
 	view, order, began := m.cfg.Store.View(), &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_backup}, timestamppb.Now()
-	if restoresSparse(view) {
-		order.Name = "sparse" // the format of a disk's full backup
-	}
+	order.Sparse = restoresSparse(view)
 	target = cmp.Or(target, targetOf(v.GetSpec()))
 	access, err := m.BackupAccess(view, v.GetNamespace(), target)
 	if err != nil {

@@ -107,21 +107,18 @@ func noSpaceForVM(err error) error {
 // RevertVM reverts the disks that a VM has in common with a snapshot, and restarts the VM.
 func (m *Manager) RevertVM(ctx context.Context, vm *volumerules.VM, name string, s *berthv1.VMSnapshot) error {
 	s = &berthv1.VMSnapshot{Id: s.GetId(), Job: vm.Alloc.GetJob(), Task: vm.Task.GetName(), OwnDisks: s.GetOwnDisks(), Volumes: vm.Shared(s)}
-	var err error
-	if vm.Reverted != nil { // the settings in a revert are the devices that the VM boots without
-		if s.Settings, err = proto.Marshal(vm.Reverted.Removed); err != nil {
-			return err
-		}
-	}
-	_, err = m.operateVM(ctx, vm, s, func(view *state.View, i int, v *berthv1.Volume) (_ *berthv1.VolumeOperation, err error) {
+	_, err := m.operateVM(ctx, vm, s, func(view *state.View, i int, v *berthv1.Volume) (_ *berthv1.VolumeOperation, err error) {
 		if volumerules.SnapshotOf(v, name).GetVm().GetId() != s.GetId() || v.GetStatus() == berthv1.Volume_deleting {
 			return nil, volumerules.NoSnapshot(v, name)
 		}
 		if x := v.GetState(); vm.Returns(v) && volumerules.Deleted(v) { // if the revert is refused, the VM's controller deletes it again
 			v.Name, x.DeleteTime, x.ExpireTime, x.Vm, x.VmId = volumerules.Name(v), nil, nil, vm.Alloc.GetJob(), vm.Reverted.VMID
 		}
-		op := &berthv1.VMOperation{}
-		if r := vm.Reverted; i == 0 && r != nil && r.Spec != nil {
+		op, r := &berthv1.VMOperation{}, vm.Reverted
+		if i == 0 && r != nil {
+			op.RemovedDisks, op.RemovedNetworks = r.RemovedDisks, r.RemovedNetworks
+		}
+		if i == 0 && r != nil && r.Spec != nil {
 			spec := proto.CloneOf(r.Spec)
 			spec.UserData, op.SpecRevision = "", r.Revision
 			op.Spec, err = proto.Marshal(spec)
