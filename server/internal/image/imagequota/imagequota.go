@@ -20,7 +20,7 @@ type State interface {
 	ContainerContents(namespace string) iter.Seq2[string, uint64]
 }
 
-// Exempt, as a maxMiB, also lifts the storage quota. It is for an operator's clone, which no earlier release refused.
+// Exempt is a maxMiB that also lifts the storage quota. It is for an operator's clone, which no earlier release refused.
 const Exempt uint64 = math.MaxUint64
 
 // IsClone reports whether an image has the name of a cloned VM's disk. In a namespace, only a clone can create one.
