@@ -219,7 +219,9 @@ func (s *service) createVolumes(ctx context.Context, d definition) (waiting erro
 			if err := s.CreationError(v); err != nil {
 				return aboutDisk(name, err)
 			}
-			waiting = cmp.Or(waiting, waitingFor("creating", d.volumeName(name), v))
+			if waiting == nil {
+				waiting = waitingFor("creating", d.volumeName(name), v)
+			}
 		}
 	}
 	return waiting

@@ -300,7 +300,9 @@ func (m *Manager) revertMember(ctx context.Context, x *member, alloc string) err
 			return err
 		}
 	}
-	return cmp.Or(m.replaceMember(ctx, x, nil), m.rejoin(ctx, x.volume, saved))
+	replaceErr := m.replaceMember(ctx, x, nil)
+	rejoinErr := m.rejoin(ctx, x.volume, saved) // also after a failure
+	return cmp.Or(replaceErr, rejoinErr)
 }
 
 // replaceMember replaces a volume's content, through held unless that is nil.
