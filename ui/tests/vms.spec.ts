@@ -91,10 +91,11 @@ test("edit its size, disks, networks and ISO", async ({ page }) => {
 
   await act(page, networks, "Connect", (d) => fill(d, { "Fixed MAC address": "52:54:00:00:00:07" }));
   await expect(row(networks, "back")).toContainText("52:54:00:00:00:07");
-  await act(page, row(networks, "front"), "Edit", async (d) => {
+  const removeGroup = async (d) => {
     await d.getByLabel("web", { exact: true }).uncheck();
     await shot(page, "vm-connection");
-  });
+  };
+  await act(page, row(networks, "front"), "Edit", removeGroup, "admits no connections");
   await expect(row(networks, "front")).toContainText("none");
   expect(specOf("db")).toContain("10.20.0.15");
 
