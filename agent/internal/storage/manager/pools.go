@@ -73,21 +73,27 @@ func (m *Manager) startProbe(name string) <-chan struct{} {
 		return done
 	}
 	p.probing = true
-	access := p.access
+	access, usable := p.access, p.problem == ""
 	go func() {
 		defer close(done)
-		ctx, cancel := context.WithTimeoutCause(context.Background(), probeTimeout, notResponding(name))
-		defer cancel()
 		var fences atomic.Bool // a probe that has timed out is still running
-		usage, err := locked(ctx, m, "probe/"+name, func() (storage.Usage, error) {
-			backend, err := m.backend(access)
-			if err != nil {
-				return storage.Usage{}, err
-			}
-			_, ok := backend.(storage.Fencer)
-			fences.Store(ok)
-			return backend.Probe(ctx)
-		})
+		probe := func() (storage.Usage, error) {
+			ctx, cancel := context.WithTimeoutCause(context.Background(), probeTimeout, notResponding(name))
+			defer cancel()
+			return locked(ctx, m, "probe/"+name, func() (storage.Usage, error) {
+				backend, err := m.backend(access)
+				if err != nil {
+					return storage.Usage{}, err
+				}
+				_, ok := backend.(storage.Fencer)
+				fences.Store(ok)
+				return backend.Probe(ctx)
+			})
+		}
+		usage, err := probe()
+		if err != nil && usable { // a published problem stops the allocations that are starting on this node
+			usage, err = probe()
+		}
 		m.changePool(name, func() {
 			if p.probing, p.problem = false, ""; err != nil {
 				// The servers release a writer unfenced if no node reports a fence.
