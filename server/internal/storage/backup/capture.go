@@ -101,7 +101,7 @@ func templateTask(view *state.View, source *berthv1.ExportAllocRequest) (*berthv
 		s := part.GetVm()
 		for _, p := range s.GetVolumes() { // the driver would omit such a disk silently
 			i := slices.IndexFunc(vm.Parts, func(now *berthv1.VMSnapshotVolume) bool { return now.GetVolumeId() == p.GetVolumeId() })
-			if p.GetDisk() != "" && (i < 0 || volumerules.SnapshotOf(vm.Volumes[i], part.GetName()).GetVm().GetId() != s.GetId()) {
+			if p.GetDisk() != "" && (i < 0 || volumerules.PartOn(vm.Volumes[i], s) == nil) {
 				return nil, problem.New(problem.Conflict, "snapshot", "disk %q was removed from the VM, or no longer holds snapshot %q", p.GetDisk(), part.GetName()).
 					WithRemedy("use a newer snapshot, or the VM's current state")
 			}

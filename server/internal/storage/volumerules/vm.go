@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -121,6 +122,33 @@ func VMSnapshotsOn(v *berthv1.Volume) []*berthv1.VolumeSnapshot {
 	return slices.DeleteFunc(slices.Clone(v.GetState().GetSnapshots()), func(s *berthv1.VolumeSnapshot) bool { return s.GetVm() == nil })
 }
 
+// PartOn returns a volume's part of a VM's snapshot, or nil. Both arguments may be nil.
+func PartOn(v *berthv1.Volume, of *berthv1.VMSnapshot) *berthv1.VolumeSnapshot {
+	for _, s := range VMSnapshotsOn(v) {
+		if s.GetVm().GetId() == of.GetId() {
+			return s
+		}
+	}
+	return nil
+}
+
+// NameInID is the length of the longest name that a snapshot's ID holds in full, before its last dot.
+const NameInID = 48
+
+// YieldsName reports whether a snapshot, which may be nil, is renamed to its ID when its volume gets a snapshot
+// of the same name. Before VMSnapshotLevel, a VM with disks of its own did not share these names with its volumes.
+func YieldsName(s *berthv1.VolumeSnapshot) bool {
+	return s.GetVm().GetOwnDisks() && !s.GetVm().GetTemporary() && s.GetName() != s.GetId()
+}
+
+// VMSnapshotName returns the name of the VM's snapshot to which a part belongs.
+func VMSnapshotName(part *berthv1.VolumeSnapshot) string {
+	if i := strings.LastIndex(part.GetId(), "."); i > 0 && part.GetName() == part.GetId() {
+		return part.GetId()[:i]
+	}
+	return part.GetName()
+}
+
 // IsFirstPart reports whether a snapshot of a volume is the first part of a VM's snapshot.
 func IsFirstPart(v *berthv1.Volume, s *berthv1.VolumeSnapshot) bool {
 	parts := s.GetVm().GetVolumes()
@@ -164,10 +192,15 @@ func RemoveSnapshot(v *berthv1.Volume, name string) {
 }
 
 // Snapshots returns one part of each of the VM's snapshots, oldest first. It is the part with the definition,
-// if the VM has that volume. A data disk that comes from another job does not bring that job's snapshots.
+// if the VM has that volume, and has the name of the VM's snapshot. A data disk that comes from another job does
+// not bring that job's snapshots.
 func (vm *VM) Snapshots() (all []*berthv1.VolumeSnapshot) {
 	for _, v := range vm.Volumes {
 		for _, s := range withDefinitions(v) {
+			if name := VMSnapshotName(s); name != s.GetName() {
+				s = proto.CloneOf(s)
+				s.Name = name
+			}
 			first := IsFirstPart(v, s)
 			switch i := slices.IndexFunc(all, func(other *berthv1.VolumeSnapshot) bool { return other.GetVm().GetId() == s.GetVm().GetId() }); {
 			case i >= 0 && first:
@@ -223,14 +256,14 @@ func (vm *VM) Describe(part *berthv1.VolumeSnapshot, own *berthv1.AllocSnapshot)
 	}
 	warn := func(format string, args ...any) { out.Warnings = append(out.Warnings, fmt.Sprintf(format, args...)) }
 	for i, p := range vm.Parts {
-		held := SnapshotOf(vm.Volumes[i], out.GetName())
+		held := PartOn(vm.Volumes[i], s)
 		switch {
 		case !includes(s, p) && p.GetDisk() == "" && own != nil: // the own disks' part has the state
 		case !includes(s, p) && hasDisk(s.GetVolumes(), p.GetDisk()):
 			warn("%s has replaced the one in the snapshot, and keeps its data", formatPart(p))
 		case !includes(s, p):
 			warn("%s is not in the snapshot, and keeps its data", formatPart(p))
-		case held.GetVm().GetId() != s.GetId() || held.GetMissing():
+		case held == nil || held.GetMissing():
 			out.Obstacle = cmp.Or(out.GetObstacle(), formatPart(p)+" no longer holds the snapshot")
 		default:
 			out.Bytes += held.GetUsedMib() << 20

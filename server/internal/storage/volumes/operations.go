@@ -70,6 +70,9 @@ func (m *Manager) begin(ctx context.Context, v *berthv1.Volume, op *berthv1.Volu
 		if err := checkOperation(view, next, op); err != nil {
 			return err
 		}
+		if s := volumerules.SnapshotOf(next, op.GetName()); op.GetAction() == berthv1.VolumeOperation_snapshot && volumerules.YieldsName(s) {
+			s.Name = s.GetId()
+		}
 		next.State.Operation = proto.CloneOf(op)
 		if op.GetScheduled() && op.GetAction() == berthv1.VolumeOperation_snapshot {
 			next.State.SnapshotTime = timestamppb.Now()
@@ -116,7 +119,8 @@ func checkOperation(view *state.View, v *berthv1.Volume, op *berthv1.VolumeOpera
 		}
 		return checkUnused(view, v, false)
 	case action == berthv1.VolumeOperation_delete_snapshot:
-		of := volumerules.SnapshotOf(v, op.GetName()).GetVm()
+		part := volumerules.SnapshotOf(v, op.GetName())
+		of := part.GetVm()
 		for _, c := range volumerules.Claims(view, v) {
 			if of != nil && !of.GetTemporary() && c.Alloc.GetJob() == of.GetJob() {
 				command, vm := problem.Command("berth alloc snapshot delete"), c.Alloc.GetId()
@@ -124,16 +128,18 @@ func checkOperation(view *state.View, v *berthv1.Volume, op *berthv1.VolumeOpera
 					command, vm = "berth vm snapshot delete", of.GetJob()
 				}
 				return problem.New(problem.Conflict, "item", "snapshot %q of volume %s is part of a snapshot of %s", op.GetName(), v.GetName(), c.Alloc.Name()).
-					WithRemedy("delete all of it with %s %s %s", command, vm, op.GetName())
+					WithRemedy("delete all of it with %s %s %s", command, vm, volumerules.VMSnapshotName(part))
 			}
 		}
 		return checkNotCloned(view, v)
-	case op.GetVm() != nil && volumerules.SnapshotOf(v, op.GetName()).GetVm() != nil:
+	case op.GetVm() != nil && slices.ContainsFunc(volumerules.VMSnapshotsOn(v), func(s *berthv1.VolumeSnapshot) bool { return volumerules.VMSnapshotName(s) == op.GetName() }):
 		return problem.New(problem.Exists, "name", "the VM already has a snapshot %q", op.GetName()).WithRemedy("choose another name")
-	case exists:
+	case exists && (op.GetVm() != nil || !volumerules.YieldsName(volumerules.SnapshotOf(v, op.GetName()))):
 		return errSnapshotExists(v, op.GetName())
 	case len(v.GetState().GetSnapshots()) >= maxSnapshots:
 		return problem.New(problem.Exhausted, "name", "volume %s has reached the limit of %d snapshots", v.GetName(), maxSnapshots).WithRemedy("delete a snapshot")
+	case exists: // a clone names its source's snapshot
+		return checkNotCloned(view, v)
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ import (
 // newSnapshotID returns a name that the pool has never seen. It starts with the snapshot's name, for
 // operators.
 func newSnapshotID(name string) string {
-	return fmt.Sprintf("%.48s.%s", name, strings.ToLower(rand.Text()[:10]))
+	return fmt.Sprintf("%.*s.%s", volumerules.NameInID, name, strings.ToLower(rand.Text()[:10]))
 }
 
 // surveyVolume asks a node what the pool holds for a volume, and records that. The survey is nil if the agent

@@ -55,12 +55,12 @@ func (m *Manager) SnapshotSources(view *state.View, vm *volumerules.VM, name str
 	sources := map[string]*berthv1.VolumeOrder{}
 	for _, s := range vm.Snapshots() {
 		for i, v := range vm.Volumes {
-			part := volumerules.SnapshotOf(v, name)
-			if s.GetName() != name || part.GetVm().GetId() != s.GetVm().GetId() || vm.Parts[i].GetDisk() == "" {
+			part := volumerules.PartOn(v, s.GetVm())
+			if s.GetName() != name || part == nil || vm.Parts[i].GetDisk() == "" {
 				continue
 			}
 			access, err := m.access(view, v)
-			if err = cmp.Or(volumerules.CheckSnapshot(v, name), err); err != nil {
+			if err = cmp.Or(volumerules.CheckSnapshot(v, part.GetName()), err); err != nil {
 				return nil, err
 			}
 			sources[vm.Parts[i].GetDisk()] = &berthv1.VolumeOrder{Access: access, Name: volumerules.StoredName(part)}

@@ -57,6 +57,9 @@ func (m *Manager) SnapshotVM(ctx context.Context, vm *volumerules.VM, q *berthv1
 	if err := checkSnapshotName("name", name); err != nil {
 		return err
 	}
+	if len(name) > volumerules.NameInID && len(vm.OwnDisks()) > 0 { // see volumerules.YieldsName
+		return problem.New(problem.Unsupported, "name", "its name has more than %d characters", volumerules.NameInID)
+	}
 	definition, err := proto.MarshalOptions{Deterministic: true}.Marshal(vm.Group)
 	if err != nil {
 		return err
@@ -90,7 +93,7 @@ func (m *Manager) SnapshotVM(ctx context.Context, vm *volumerules.VM, q *berthv1
 		}
 		return &berthv1.VolumeOperation{Action: berthv1.VolumeOperation_snapshot, Name: name, SnapshotId: s.GetId(), ReservedMib: reserved[i]}, nil
 	})
-	if err == nil && volumerules.SnapshotOf(first, name).GetVm().GetId() == s.GetId() {
+	if err == nil && volumerules.PartOn(first, s) != nil {
 		return nil
 	}
 	return cmp.Or(noSpaceForVM(err), error(problem.New(problem.Conflict, "name", "snapshot %q was not taken, or was deleted meanwhile", name).WithRemedy("try again")))
@@ -108,7 +111,8 @@ func noSpaceForVM(err error) error {
 func (m *Manager) RevertVM(ctx context.Context, vm *volumerules.VM, name string, s *berthv1.VMSnapshot) error {
 	s = &berthv1.VMSnapshot{Id: s.GetId(), Job: vm.Alloc.GetJob(), Task: vm.Task.GetName(), OwnDisks: s.GetOwnDisks(), Volumes: vm.Shared(s)}
 	_, err := m.operateVM(ctx, vm, s, func(view *state.View, i int, v *berthv1.Volume) (_ *berthv1.VolumeOperation, err error) {
-		if volumerules.SnapshotOf(v, name).GetVm().GetId() != s.GetId() || v.GetStatus() == berthv1.Volume_deleting {
+		part := volumerules.PartOn(v, s)
+		if part == nil || v.GetStatus() == berthv1.Volume_deleting {
 			return nil, volumerules.NoSnapshot(v, name)
 		}
 		if x := v.GetState(); vm.Returns(v) && volumerules.Deleted(v) { // if the revert is refused, the VM's controller deletes it again
@@ -123,7 +127,7 @@ func (m *Manager) RevertVM(ctx context.Context, vm *volumerules.VM, name string,
 			spec.UserData, op.SpecRevision = "", r.Revision
 			op.Spec, err = proto.Marshal(spec)
 		}
-		return &berthv1.VolumeOperation{Action: berthv1.VolumeOperation_revert, Name: name, Vm: op}, cmp.Or(err, checkSoleUser(view, v, vm))
+		return &berthv1.VolumeOperation{Action: berthv1.VolumeOperation_revert, Name: part.GetName(), Vm: op}, cmp.Or(err, checkSoleUser(view, v, vm))
 	})
 	return err
 }
@@ -188,7 +192,7 @@ func partOf(s *berthv1.VMSnapshot, i int) *berthv1.VMSnapshot {
 
 // DeleteVMSnapshot deletes a snapshot from its volumes, including those that the VM no longer has.
 func (m *Manager) DeleteVMSnapshot(ctx context.Context, namespace, name string, s *berthv1.VMSnapshot) error {
-	has := func(v *berthv1.Volume) bool { return volumerules.SnapshotOf(v, name).GetVm().GetId() == s.GetId() }
+	has := func(v *berthv1.Volume) bool { return volumerules.PartOn(v, s) != nil }
 	var parts []*berthv1.VMSnapshotVolume
 	for _, part := range s.GetVolumes() {
 		view := m.cfg.Store.View()
@@ -204,7 +208,7 @@ func (m *Manager) DeleteVMSnapshot(ctx context.Context, namespace, name string, 
 	var begun []*berthv1.Volume
 	err := m.updateAll(ctx, namespace, parts, func(view *state.View, all []*berthv1.Volume) (err error) {
 		for _, v := range all {
-			op := &berthv1.VolumeOperation{Action: berthv1.VolumeOperation_delete_snapshot, Name: name}
+			op := &berthv1.VolumeOperation{Action: berthv1.VolumeOperation_delete_snapshot, Name: volumerules.PartOn(v, s).GetName()}
 			if !has(v) {
 				return volumerules.NoSnapshot(v, name)
 			}
@@ -222,7 +226,8 @@ func (m *Manager) DeleteVMSnapshot(ctx context.Context, namespace, name string, 
 	})
 	for _, v := range begun {
 		if err == nil {
-			_, err = m.await(ctx, v, stepOperation, func(v *berthv1.Volume) bool { return v.GetState().GetOperation().GetName() != name })
+			part := v.GetState().GetOperation().GetName()
+			_, err = m.await(ctx, v, stepOperation, func(v *berthv1.Volume) bool { return v.GetState().GetOperation().GetName() != part })
 		}
 	}
 	return err
@@ -243,7 +248,7 @@ func (m *Manager) performVM(ctx context.Context, view *state.View, v *berthv1.Vo
 	}
 	order := &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_snapshot_vm, Name: op.GetName(), Vm: proto.CloneOf(op.GetVm())}
 	if order.Vm.Snapshot.Definition = nil; reverts {
-		order.Action = berthv1.VolumeOrder_revert_vm
+		order.Action, order.Name = berthv1.VolumeOrder_revert_vm, cmp.Or(volumerules.VMSnapshotName(volumerules.SnapshotOf(v, op.GetName())), op.GetName())
 	}
 	if err := m.addRestoreAccess(view, order); err != nil { // an earlier order may have begun the restore
 		return m.failed(ctx, v, stepOperation, err)

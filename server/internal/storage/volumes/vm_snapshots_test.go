@@ -49,6 +49,7 @@ func TestVMOperationsSurviveTheLeader(t *testing.T) {
 		var result *berthv1.VolumeResult // nil: the answer is lost
 		var redefineErr error
 		var redefined []string
+		var sent *berthv1.VolumeOrder
 		leader := func() *Manager {
 			cfg := f.cfg
 			cfg.Log, cfg.Propose = slog.New(slog.DiscardHandler), func(_ context.Context, e *berthv1.LogEntry) (fsm.Result, error) {
@@ -63,6 +64,9 @@ func TestVMOperationsSurviveTheLeader(t *testing.T) {
 			}
 			cfg.Open = func(_ context.Context, _ string, o *berthv1.StreamOrder) (Stream, error) {
 				answer := result
+				if o.GetVolume().GetVm() != nil {
+					sent = o.GetVolume()
+				}
 				if o.GetVolume().GetAction() == berthv1.VolumeOrder_stat {
 					answer = &berthv1.VolumeResult{Survey: &berthv1.VolumeSurvey{SnapshotMib: 1}}
 				} else if answer == nil {
@@ -102,10 +106,29 @@ func TestVMOperationsSurviveTheLeader(t *testing.T) {
 			return m.SnapshotVM(ctx, vm, &berthv1.SnapshotAllocRequest{Name: "s"}, nil)
 		})
 		step(nil, true)
-		step(&berthv1.VolumeResult{Snapshots: []*berthv1.VolumeSnapshot{{}, {}}}, false)
+		step(&berthv1.VolumeResult{Snapshots: []*berthv1.VolumeSnapshot{{}, {}}, OwnDisks: true}, false)
 		s := volumerules.SnapshotOf(stored(0), "s").GetVm()
 		if other := volumerules.SnapshotOf(stored(1), "s").GetVm(); s.GetId() == "" || other.GetId() != s.GetId() {
 			t.Fatalf("the parts are %v and %v", s, other)
+		}
+
+		// A volume gets a snapshot of its own under the same name, and the VM's snapshot stays whole.
+		f.write(func(tx *state.Tx) { tx.SetFeatureLevel(volumerules.VMSnapshotLevel) })
+		begin(func(ctx context.Context, m *Manager) error {
+			_, _, err := m.Operate(ctx, stored(0), berthv1.VolumeOperation_snapshot, "s")
+			return err
+		})
+		step(&berthv1.VolumeResult{}, false)
+		own := volumerules.SnapshotOf(stored(0), "s")
+		if own == nil || own.GetVm() != nil || own.GetId() == s.GetId() {
+			t.Fatalf("the volume's snapshot is %v", own)
+		}
+		if _, _, err := leader().Operate(t.Context(), stored(0), berthv1.VolumeOperation_snapshot, "s"); !problem.Is(err, problem.Exists) {
+			t.Errorf("a second snapshot of that name: %v", err)
+		}
+		vm.Volumes = []*berthv1.Volume{stored(0), stored(1)}
+		if all := vm.Snapshots(); len(all) != 1 || all[0].GetName() != "s" || vm.Describe(all[0], &berthv1.AllocSnapshot{Id: s.GetId()}).GetObstacle() != "" {
+			t.Fatalf("the VM has the snapshots %v", all)
 		}
 
 		if err := leader().set(t.Context(), stored(1), func(v *berthv1.Volume) { v.State.Writers = nil; moveToBin(v, false) }); err != nil {
@@ -123,6 +146,15 @@ func TestVMOperationsSurviveTheLeader(t *testing.T) {
 		step(&berthv1.VolumeResult{}, false)
 		if v := stored(1); volumerules.Deleted(v) || v.GetState().GetVmId() != "vm-id" || strings.Join(redefined, " ") != "db db" {
 			t.Errorf("redefined %q; the removed disk is %v", redefined, v)
+		}
+		if sent.GetName() != "s" || sent.GetVm().GetSnapshot().GetId() != s.GetId() {
+			t.Errorf("the revert was ordered with %v", sent)
+		}
+
+		begin(func(ctx context.Context, m *Manager) error { return m.DeleteVMSnapshot(ctx, "default", "s", s) })
+		step(&berthv1.VolumeResult{}, false)
+		if left := append(stored(0).GetState().GetSnapshots(), stored(1).GetState().GetSnapshots()...); len(left) != 1 || left[0].GetId() != own.GetId() {
+			t.Errorf("the deletion of the VM's snapshot has left %v", left)
 		}
 	})
 }
