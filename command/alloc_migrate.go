@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -20,20 +19,18 @@ import (
 
 func (a *app) allocMigrate() *cobra.Command {
 	var o cli.Output
-	var detach, yes, cancel bool
+	var detach, yes bool
 	req := &berthv1.MigrateAllocRequest{}
 	cmd := a.Leaf("migrate ALLOC", "Move a VM to another node, live if it is running",
 		"The replacement allocation is placed first; if no node has capacity, the VM is not moved. After any failure before the switchover, the VM keeps running "+
-			"on its current node. A stopped VM moves with its disks and stays stopped. "+
+			"on its current node. To cancel the migration, stop the replacement allocation. A stopped VM moves with its disks and stays stopped. "+
 			"A VM with snapshots on its own local disks restarts, after a confirmation. Ctrl-C only stops watching.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.API()
 			if err != nil {
 				return err
 			}
-			if req.AllocId = args[0]; cancel {
-				return a.cancelMigration(ctx, c, args[0], &o)
-			}
+			req.AllocId = args[0]
 			r, err := c.Allocs.MigrateAlloc(ctx, req)
 			if err != nil && problem.From(err).Field == "anew" {
 				if err = a.Confirm(yes, "%s has snapshots on its own disks, and cannot migrate live. Shut it down, move it with them, and start it again?", a.named(args[0])); err != nil {
@@ -63,31 +60,9 @@ func (a *app) allocMigrate() *cobra.Command {
 	cmd.Flags().StringVar(&req.NodeId, "node", "", "destination `node` (default: the best fit)")
 	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for the migration to finish")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask before restarting a VM whose snapshots cannot migrate live")
-	cmd.Flags().BoolVar(&cancel, "cancel", false, "cancel the live migration that is in progress")
 	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteAllocs
 	return cmd
-}
-
-// cancelMigration stops the allocation that waits to receive a VM.
-func (a *app) cancelMigration(ctx context.Context, c *client.Client, id string, o *cli.Output) error {
-	source, err := c.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: id})
-	if err != nil {
-		return err
-	}
-	allocs, err := jobAllocs(ctx, c, source.GetNamespace(), source.GetJob())
-	if err != nil {
-		return err
-	}
-	at := slices.IndexFunc(allocs, func(next *berthv1.Alloc) bool { return next.Awaits() && next.GetPreviousAlloc() == source.GetId() })
-	if at < 0 {
-		return problem.New(problem.Conflict, "", "%s has no live migration in progress", a.named(id))
-	}
-	r, err := c.Allocs.StopAlloc(ctx, &berthv1.StopAllocRequest{AllocId: allocs[at].GetId()})
-	if err != nil {
-		return err
-	}
-	return a.showResult(ctx, o, r, func() error { a.Printf("Cancelling the migration of %s.\n", a.named(id)); return nil })
 }
 
 // watchMigration waits until the replacement allocation runs, and returns it. It displays progress

@@ -102,7 +102,7 @@ func (a *app) vmMigrate() *cobra.Command {
 	cmd := a.allocMigrate()
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if a.vm.GetKind() != "job" && a.vm.GetState() == berthv1.VMUnknown && !cmd.Flags().Changed("cancel") {
+		if a.vm.GetKind() != "job" && a.vm.GetState() == berthv1.VMUnknown {
 			return problem.New(problem.Conflict, "", "cannot migrate VM %s: %s", a.vm.GetName(), a.vm.GetReason()).WithRemedy("%s", afterHostFailure)
 		}
 		return run(cmd, args)

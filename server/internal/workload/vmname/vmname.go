@@ -18,7 +18,7 @@ func Of(job *berthv1.Job, a *berthv1.Alloc) string {
 func Migrating(job *berthv1.Job, successor *berthv1.Alloc) error {
 	p := problem.New(problem.Conflict, "alloc_id", "%s is already migrating to %s", Of(job, successor), successor.GetNodeName())
 	if job.OwnedByVM() {
-		return p.WithRemedy("wait, or cancel the migration with %s -cancel %s", problem.Command("berth vm migrate"), job.GetName())
+		return p.WithRemedy("wait until the migration has finished")
 	}
 	return p.WithRemedy("wait, or cancel the migration with berth alloc stop %s", successor.GetId())
 }
