@@ -242,16 +242,40 @@ func (d definition) creationFailure() string {
 	return ""
 }
 
-// discardFailed destroys the volumes of a deleted VM whose creation has failed, because they hold only their
-// initial content. It spares the volumes of a recovery, and all volumes of a VM that was ever placed.
-func (s *service) discardFailed(ctx context.Context, d definition) error {
+// neverCreated reports whether the VM's creation has failed, and no allocation has ever claimed one of its volumes.
+func (d definition) neverCreated(view *state.View) bool {
 	claimed := func(v *berthv1.Volume) bool { return len(v.GetState().GetClaimNodes()) > 0 }
-	if d.creationFailure() == "" || slices.ContainsFunc(d.ownedVolumes(s.Store.View()), claimed) {
+	return d.creationFailure() != "" && !slices.ContainsFunc(d.ownedVolumes(view), claimed)
+}
+
+// reproducible reports whether a volume that was never claimed is blank, or a copy of data that still exists.
+// A restored volume is not, because its backup may have been deleted.
+func (d definition) reproducible(view *state.View, v *berthv1.Volume) bool {
+	switch spec, x := v.GetSpec(), v.GetState(); {
+	case len(x.GetSnapshots()) > 0:
+		return false
+	case spec.GetImage() != "":
+		return view.ResolveImage(v.GetNamespace(), spec.GetImage()) != nil
+	case spec.GetClone() != "": // without a snapshot, the source may have changed since
+		source, name, err := volumerules.CloneSource(view, v.GetNamespace(), spec)
+		snapshot := volumerules.SnapshotOf(source, name)
+		return err == nil && snapshot != nil && !source.GetState().GetMissing() &&
+			!snapshot.GetCreateTime().AsTime().After(d.r.GetCreateTime().AsTime()) // a later one is a namesake
+	default:
+		return x.GetBlank() && !x.GetBlankInDoubt()
+	}
+}
+
+// discardFailed destroys the reproducible volumes of a deleted VM that was never created. It spares those that
+// came from the recycle bin.
+func (s *service) discardFailed(ctx context.Context, d definition) error {
+	if !d.neverCreated(s.Store.View()) {
 		return nil
 	}
 	for _, disk := range d.resolved.GetDisks() {
-		v := d.volume(s.Store.View(), disk.GetName())
-		if v == nil || disk.GetRecycledId() != "" || len(v.GetState().GetSnapshots()) > 0 {
+		view := s.Store.View()
+		v := d.volume(view, disk.GetName())
+		if v == nil || disk.GetRecycledId() != "" || !d.reproducible(view, v) {
 			continue
 		}
 		brief, cancel := context.WithTimeout(ctx, changeWait)
@@ -273,7 +297,8 @@ func (s *service) putVolume(ctx context.Context, v *berthv1.Volume) error {
 // keepDefinition stores a deleted VM's definition with its first volume. It omits the other disks that have no data.
 func (s *service) keepDefinition(ctx context.Context, d definition) error {
 	view, r, resolved := s.Store.View(), proto.CloneOf(d.r), proto.CloneOf(d.resolved)
-	if len(resolved.GetDisks()) == 0 {
+	// An incomplete copy must not hide an earlier VM of its name in the recycle bin.
+	if len(resolved.GetDisks()) == 0 || d.neverCreated(view) && resolved.GetDisks()[0].GetRecycledId() == "" {
 		return nil
 	}
 	first := d.volume(view, resolved.GetDisks()[0].GetName())
