@@ -67,18 +67,6 @@ func TestRefusedCloneWritesNothing(t *testing.T) {
 	c.rest(c.tokens["shop"], "POST", "/v1/vms/twin/restore", `{"namespace": "shop", "backup": {"machine": "default/db.vm[0]/vm"}}`).contains(t, 403, "")
 }
 
-func TestCloneOnLUNsNeedsABackup(t *testing.T) {
-	c := newVMCluster(t)
-	c.create("db", debianVM)
-	c.place("db", 0)
-	c.tokens["admin"] = c.token("admin")
-	c.put("admin", "storage_pool/san", `"lun": {"wwids": ["naa.60014050000000000000000000000003"]}`, 200, "")
-	root := proto.CloneOf(c.volume("db.root"))
-	root.NodeId, root.Spec.Pool, root.State.Pool = "", "san", "san" // it has the pool's only LUN
-	c.update(func(tx *state.Tx) { tx.PutVolume(root) })
-	c.rest(c.tokens["shop"], "POST", "/v1/vms/db/clone", `{"namespace": "shop", "new_name": "twin"}`).contains(t, 501, "-backup latest")
-}
-
 func TestFailedRecoveryIsUndone(t *testing.T) {
 	c := newVMCluster(t)
 	c.create("db", debianVM)

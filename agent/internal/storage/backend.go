@@ -67,6 +67,8 @@ type Capabilities struct {
 	Shared bool
 	// Zeroed is set if a new image reads as zeros.
 	Zeroed bool
+	// ScarceSnapshots is set if a pool has space for few snapshots, so that an unused image is read without one.
+	ScarceSnapshots bool
 }
 
 // Use describes one attachment of an image. Detach and Check get the same value as Attach.
@@ -138,10 +140,10 @@ type Snapshotter interface {
 	Revert(ctx context.Context, img Image, s Snapshot) error
 }
 
-// Copier is a Snapshotter whose snapshots are copies of a file, so that nothing may write during Snapshot.
+// Copier is a Snapshotter whose snapshots are copies, so that nothing may write during Snapshot.
 type Copier interface {
 	// BeginCopy returns a file of the image's size that has only its first headerBytes, for the caller to fill.
-	// It returns "" if Snapshot is quick, or takes less space. DeleteSnapshot discards the file.
+	// It returns "" if Snapshot must make the copy, as when that is quick. DeleteSnapshot discards the file.
 	BeginCopy(ctx context.Context, img Image, headerBytes int64) (path string, err error)
 	// CommitCopy turns that file into a snapshot.
 	CommitCopy(ctx context.Context, img Image, name string) error

@@ -49,7 +49,7 @@ func Run(ctx context.Context, program string, args ...string) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// Failpoint is called after each program. Crash tests replace it.
+// Failpoint is called after each program, and after each step of a backend that runs none. Crash tests replace it.
 var Failpoint = func() {}
 
 // Wait runs a command that was created with ctx, and is killed if the agent exits. An error

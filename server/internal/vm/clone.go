@@ -107,7 +107,7 @@ func findRunnable(view *state.View, namespace, name string) (*berthv1.Resource, 
 func cloneOrigin(view *state.View, r *berthv1.Resource, vm *volumerules.VM, snapshot string, consistent bool) (*origin, error) {
 	a := vm.Alloc
 	o := &origin{resource: r, job: proto.CloneOf(rpc.JobOfAlloc(view, a)), group: a.GetGroup(), task: vm.Task.GetName(), volumes: map[string]*berthv1.VolumeSpec{}}
-	parts, ownDisks, suffix := vm.Parts, len(vm.Volumes) == 0, ""
+	parts, ownDisks := vm.Parts, len(vm.Volumes) == 0
 	var s *berthv1.VMSnapshot
 	if snapshot != "" && len(vm.Volumes) > 0 {
 		all := vm.Snapshots()
@@ -116,20 +116,19 @@ func cloneOrigin(view *state.View, r *berthv1.Resource, vm *volumerules.VM, snap
 			return nil, problem.New(problem.NotFound, "snapshot", "the VM has no snapshot %.80q that includes its volumes", snapshot)
 		}
 		s = all[at].GetVm()
-		parts, ownDisks, suffix = s.GetVolumes(), s.GetOwnDisks(), "@"+snapshot
+		parts, ownDisks = s.GetVolumes(), s.GetOwnDisks()
 		o.revertTo(view, s)
 	}
 	for _, part := range parts {
 		v := volumerules.VolumeOfPart(view, a.GetNamespace(), part)
-		if v == nil || volumerules.Deleted(v) || s != nil && volumerules.SnapshotOf(v, snapshot).GetVm().GetId() != s.GetId() {
+		if v == nil || volumerules.Deleted(v) || s != nil && volumerules.PartOn(v, s) == nil {
 			return nil, problem.New(problem.Conflict, "snapshot", "volume %s is deleted, or no longer holds snapshot %q", part.GetVolume(), snapshot).
 				WithRemedy("restore the volume from the recycle bin, or use another snapshot")
 		}
-		if pool := v.GetState().GetPool(); volumerules.PoolNamed(view, pool).Spec.GetLun() != nil { // before any check of space
-			return nil, problem.New(problem.Unsupported, "name", "volume %s is in storage pool %s, which has no snapshots", v.GetName(), pool).
-				WithRemedy("create a backup, and clone that with -backup latest; -pool then selects another pool")
+		from, suffix := v.GetSpec(), ""
+		if s != nil {
+			suffix = "@" + volumerules.PartOn(v, s).GetName()
 		}
-		from := v.GetSpec()
 		spec := &berthv1.VolumeSpec{Clone: v.GetName() + suffix, Follow: from.GetFollow() || r != nil, Iops: from.GetIops(), BandwidthMib: from.GetBandwidthMib()}
 		if _, err := volumerules.InheritFromClone(view, a.GetNamespace(), spec); err != nil {
 			return nil, err

@@ -18,6 +18,6 @@ func TestMain(m *testing.M) {
 
 func TestConformance(t *testing.T) {
 	suite.Full(t)
-	spec := &berthv1.StoragePool{Lun: &berthv1.LUNPool{Wwids: lun.SimulateArray(t, 512, 512, 512, 512)}}
-	storagetest.Run(t, storagetest.Pool{Access: &berthv1.PoolAccess{Name: "san", Spec: spec}, Lists: true}, suite.Full)
+	spec := &berthv1.StoragePool{Lun: &berthv1.LUNPool{Wwids: lun.SimulateArray(t, 512, 512, 512, 512, 512)}}
+	storagetest.Run(t, storagetest.Pool{Access: &berthv1.PoolAccess{Name: "san", Spec: spec}, Snapshots: true, Lists: true}, suite.Full)
 }

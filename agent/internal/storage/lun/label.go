@@ -12,6 +12,8 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/berthd/berth/agent/internal/storage"
 )
 
 // A LUN starts with a table of slots, and the volume's data follows. Disks have no compare-and-swap,
@@ -43,6 +45,10 @@ type label struct {
 	State  string `json:"state"`
 	Stage  string `json:"stage,omitempty"`
 	Bytes  int64  `json:"bytes"`
+	// Time is when a snapshot was taken, in Unix seconds.
+	Time int64 `json:"time,omitempty"`
+	// Reverting is set while a volume has only a part of a snapshot's content.
+	Reverting bool `json:"reverting,omitempty"`
 }
 
 // disk is an open LUN.
@@ -103,6 +109,7 @@ func parseLabels(table []byte) (all []label) {
 
 // write stores a label. A label without a state clears its slot.
 func (d *disk) write(l label) error {
+	defer storage.Failpoint()
 	return withBuffer(slotBytes, func(slot []byte) error {
 		if l.State != "" {
 			text, err := json.Marshal(l)

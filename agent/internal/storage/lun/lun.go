@@ -1,6 +1,6 @@
 // Package lun is the storage backend for existing iSCSI, NVMe-oF and Fibre Channel LUNs. Each LUN
 // holds one volume, behind a label that names it. The backend writes only to LUNs that are blank or
-// have its label. It has no snapshots, and cannot fence another node.
+// have its label. A snapshot is a copy on another LUN. The backend cannot fence another node.
 package lun
 
 import (
@@ -28,8 +28,11 @@ type Backend struct {
 }
 
 var (
-	_ storage.Stager = (*Backend)(nil)
-	_ storage.Lister = (*Backend)(nil)
+	_ storage.Stager      = (*Backend)(nil)
+	_ storage.Lister      = (*Backend)(nil)
+	_ storage.Snapshotter = (*Backend)(nil)
+	_ storage.Copier      = (*Backend)(nil)
+	_ storage.Surveyor    = (*Backend)(nil)
 )
 
 // sysDir and devDir are where LUNs are found. Tests replace them.
@@ -55,7 +58,7 @@ func newAt(pool storage.Pool, sys, dev string) (*Backend, error) {
 
 // Capabilities implements storage.Backend.
 func (*Backend) Capabilities() storage.Capabilities {
-	return storage.Capabilities{Shared: true, Zeroed: true}
+	return storage.Capabilities{Shared: true, Zeroed: true, ScarceSnapshots: true}
 }
 
 // errStop ends scan early.
@@ -152,7 +155,7 @@ func (b *Backend) Probe(ctx context.Context) (usage storage.Usage, err error) {
 func (b *Backend) List(ctx context.Context) (ids []string, err error) {
 	_ = b.scan(ctx, b.wwids(), func(_ *disk, labels []label) error { // Probe reports unreachable LUNs
 		for _, l := range labels {
-			if l.State == stateReady {
+			if l.State == stateReady && !strings.Contains(l.ID, separator) {
 				ids = append(ids, l.ID)
 			}
 		}
@@ -300,6 +303,21 @@ func (b *Backend) Grow(ctx context.Context, img storage.Image) error {
 
 // Destroy implements storage.Backend.
 func (b *Backend) Destroy(ctx context.Context, img storage.Image) error {
+	if img.Stage == "" {
+		for _, s := range img.Snapshots { // fails if its LUN cannot be read
+			if err := b.DeleteSnapshot(ctx, img, s); err != nil {
+				return err
+			}
+		}
+		if err := b.releaseSnapshots(ctx, img, func(string) bool { return true }); err != nil {
+			return err
+		}
+	}
+	return b.destroy(ctx, img)
+}
+
+// destroy frees the LUN of a volume or of a snapshot.
+func (b *Backend) destroy(ctx context.Context, img storage.Image) error {
 	err := b.withLabel(ctx, img, func(d *disk, l label) error {
 		if img.Stage != "" && l.Stage != img.Stage {
 			return nil // another attempt has replaced this one
@@ -314,22 +332,24 @@ func (b *Backend) Destroy(ctx context.Context, img storage.Image) error {
 
 // Attach implements storage.Backend.
 func (b *Backend) Attach(ctx context.Context, img storage.Image, use storage.Use) (device storage.Device, err error) {
-	if use.Snapshot.Name != "" {
-		return device, problem.New(problem.Unsupported, "", "a pool of LUNs has no snapshots")
-	}
-	err = b.withImage(ctx, img, func(d *disk, l label) (err error) {
-		w := window.Window{Name: window.Name(b.pool.NodeID, img.ID, use.Dir), Device: d.Name(), Offset: dataOffset, Bytes: l.Bytes, ReadOnly: use.ReadOnly}
+	img = imageOf(img, use.Snapshot)
+	attach := func(d *disk, l label) (err error) {
+		if l.Reverting {
+			return errHalfReverted(img)
+		}
+		w := window.Window{Name: window.Name(b.pool.NodeID, img.ID, use.Dir), Device: d.Name(), Offset: dataOffset, Bytes: l.Bytes, ReadOnly: use.ReadOnly || use.Snapshot.Name != ""}
 		if l.Bytes > d.capacity() {
 			b.rescan(d.wwid) // another node has grown the volume
 			return problem.New(problem.Unavailable, "", "LUN %s is smaller than its volume on this node", d.wwid)
 		}
 		device.Path, err = w.Open()
 		return err
-	})
+	}
+	err = b.locked(ctx, img.ID, func() error { return b.withImage(ctx, img, attach) })
 	return device, err
 }
 
 // Detach implements storage.Backend.
 func (b *Backend) Detach(_ context.Context, img storage.Image, use storage.Use) error {
-	return window.Close(window.Name(b.pool.NodeID, img.ID, use.Dir))
+	return window.Close(window.Name(b.pool.NodeID, imageOf(img, use.Snapshot).ID, use.Dir))
 }

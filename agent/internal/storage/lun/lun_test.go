@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -141,4 +142,93 @@ func FuzzTarget(f *testing.F) {
 		}
 		parseLabels([]byte(magic + text))
 	})
+}
+
+// A crash after any write leaves a snapshot complete or absent, and a repeated call finishes the work.
+func TestSnapshotSteps(t *testing.T) {
+	a := newArray(t, 4, 4)
+	b, v, s := a.backend(t), image("v", 3), storage.Snapshot{Name: "s"}
+	_, err := b.Create(t.Context(), v)
+	must(t, err)
+	data := func(lun string) []byte {
+		all, err := os.ReadFile(a.dev + lun)
+		must(t, err)
+		return all[dataOffset:]
+	}
+	fill := func(pattern string) []byte {
+		f, err := os.OpenFile(a.dev+"/sd0", os.O_WRONLY, 0)
+		must(t, err)
+		_, err = f.WriteAt(bytes.Repeat([]byte(pattern), 2<<20), dataOffset+int64(pattern[0]%2)<<20)
+		must(t, errors.Join(err, f.Close()))
+		return data("/sd0")
+	}
+	defer func() { storage.Failpoint = func() {} }()
+	crashing := func(do func() error, check func()) {
+		for step, done := 1, false; !done; step++ {
+			var wg sync.WaitGroup
+			left := step
+			storage.Failpoint = func() {
+				if left--; left == 0 {
+					runtime.Goexit()
+				}
+			}
+			wg.Go(func() { err, done = do(), true })
+			wg.Wait()
+			check()
+		}
+		must(t, err)
+	}
+
+	old := fill("b")
+	crashing(func() (err error) { s.Handle, err = b.Snapshot(t.Context(), v, s.Name); return err }, func() {
+		if b.CheckRevert(t.Context(), v, s) == nil && !bytes.Equal(data("/sd1"), old) {
+			t.Fatal("an incomplete snapshot can be read")
+		}
+	})
+	_, snapshotErr := b.Snapshot(t.Context(), v, "more")
+	_, createErr := b.Create(t.Context(), image("w", 1))
+	if !problem.Is(snapshotErr, problem.Exhausted) || !problem.Is(createErr, problem.Exhausted) {
+		t.Errorf("without a free LUN: %v; %v", snapshotErr, createErr)
+	}
+	ids, _ := b.List(t.Context())
+	if usage, _ := b.Probe(t.Context()); usage.Used != usage.Bytes || len(ids) != 1 {
+		t.Errorf("the pool has %+v and the volumes %q", usage, ids)
+	}
+
+	fill("c")
+	crashing(func() error { return b.Revert(t.Context(), v, s) }, func() {
+		if !bytes.Equal(data("/sd0"), old) {
+			if _, err := b.Attach(t.Context(), v, storage.Use{}); !problem.Is(err, problem.Conflict) {
+				t.Fatalf("attaching a half-reverted volume: %v", err)
+			}
+		}
+	})
+	if !bytes.Equal(data("/sd0"), old) {
+		t.Error("the revert has left other data")
+	}
+
+	crashing(func() error { return b.Destroy(t.Context(), v) }, func() {})
+	for _, lun := range []string{"/sd0", "/sd1"} {
+		if left, _ := os.ReadFile(a.dev + lun); len(bytes.Trim(left, "\x00")) > 0 {
+			t.Errorf("%s is not erased", lun)
+		}
+	}
+}
+
+func TestConcurrentSnapshotsUseEveryLUN(t *testing.T) {
+	b := newArray(t, 2, 2, 2, 2, 2, 2).backend(t)
+	volumes := []storage.Image{image("a", 1), image("b", 1), image("c", 1)}
+	for _, v := range volumes {
+		_, err := b.Create(t.Context(), v)
+		must(t, err)
+	}
+	var wg sync.WaitGroup
+	for _, v := range volumes {
+		wg.Go(func() {
+			if _, err := b.Snapshot(t.Context(), v, "s"); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	wg.Wait()
 }

@@ -3,6 +3,7 @@ package manager
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/berthd/berth/agent/internal/storage"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -52,7 +53,7 @@ func (m *Manager) SnapshotReader(ctx context.Context, order *berthv1.VolumeOrder
 // the volume itself, which must not be in use.
 func (m *Manager) read(ctx context.Context, v *volume, s storage.Snapshot, f func(*attachment) error) error {
 	backend, ok := v.backend.(storage.Snapshotter)
-	if !ok {
+	if !ok || s.Name == "" && m.readsInPlace(v) {
 		return m.readDetached(ctx, v, f)
 	}
 	lock := v.key + ".read"
@@ -80,6 +81,15 @@ func (m *Manager) read(ctx context.Context, v *volume, s storage.Snapshot, f fun
 		frozen.image.Bytes = v.bytesAt(s) + v.headerBytes()
 		return m.withAttachment(ctx, &frozen, lock, storage.Use{ReadOnly: true, Snapshot: s}, f)
 	})
+}
+
+// readsInPlace reports whether a volume's current content is read without a temporary snapshot.
+func (m *Manager) readsInPlace(v *volume) bool {
+	if !v.backend.Capabilities().ScarceSnapshots {
+		return false
+	}
+	all, _ := m.attachments(v.key) // the read reports an unreadable record
+	return !slices.ContainsFunc(all, func(a *attachment) bool { return a.volume.key == v.key && len(a.Users) > 0 })
 }
 
 // readDetached attaches a volume that this node does not use, and keeps tasks from opening it meanwhile.

@@ -20,6 +20,9 @@ func (m *Manager) stat(ctx context.Context, v *volume) (*berthv1.VolumeResult, e
 			usage.Used = mounted.Used
 		}
 	}
+	if m.readsInPlace(v) {
+		survey.CopyMib = 0
+	}
 	size := max(usage.Bytes-v.headerBytes(), 0)
 	return &berthv1.VolumeResult{SizeMib: uint64(size >> 20), UsedMib: uint64(min(usage.Used+1<<20-1, size) >> 20), Survey: survey}, nil
 }

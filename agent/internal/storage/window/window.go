@@ -109,6 +109,15 @@ func Grow(prefix string, bytes int64) error {
 	})
 }
 
+// Exists reports whether a window whose name starts with prefix is open.
+func Exists(prefix string) (found bool) {
+	_ = each(prefix, func(_ *os.File, info *unix.LoopInfo64) error {
+		found = found || info.Flags&unix.LO_FLAGS_AUTOCLEAR == 0
+		return nil
+	})
+	return found
+}
+
 // Close removes a window, if it exists. The kernel waits until the loop device's last user has closed it.
 func Close(name string) error {
 	return each(name, func(f *os.File, _ *unix.LoopInfo64) error {
