@@ -265,6 +265,16 @@ func TestVMNeverRecreatesADisk(t *testing.T) {
 	}
 }
 
+func TestVMOnLUNsKeepsItsStateInThePool(t *testing.T) {
+	c := newVMCluster(t)
+	c.tokens["admin"] = c.token("admin")
+	c.put("admin", "storage_pool/san", `"lun": {"wwids": ["naa.60014050000000000000000000000003", "naa.60014050000000000000000000000004"]}`, 200, "")
+	c.create("db", debianVM+`, "firmware": "uefi", "disks": [{"name": "root", "pool": "san"}]`, "_state")
+	if pool := c.volume("db._state").GetSpec().GetPool(); pool != "san" {
+		t.Errorf("the state volume is in pool %q, want san", pool)
+	}
+}
+
 func TestVMPublicAddress(t *testing.T) {
 	c := newVMCluster(t)
 	c.put("operator", "ovn/default", ``, 200, "")

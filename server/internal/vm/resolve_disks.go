@@ -42,10 +42,8 @@ func (x resolver) disks() error {
 	pool, previous := cmp.Or(volume.GetPool(), volumerules.LocalPool), x.old.resolved.Disk(stateDisk)
 	needed := x.tpm() || cmp.Or(x.firmware(), "bios") != "bios" || x.resolved.GetArch() == "arm64"
 	state := cmp.Or(proto.CloneOf(previous.GetVolume()), &berthv1.VolumeSpec{Content: volumerules.Disk, SizeMib: berthv1.StateVolumeMiB, Encrypted: volume.GetEncrypted(), Follow: true})
-	if volumerules.PoolNamed(x.View, pool).Spec.GetLun() == nil { // it would take a whole LUN
-		state.Pool = pool
-	}
-	if state.GetPool() != "" && (needed || previous != nil) {
+	state.Pool = pool
+	if needed || previous != nil {
 		x.resolved.Disks = append(x.resolved.Disks, &berthv1.VMOwnedDisk{Name: stateDisk, Volume: state, RecycledId: previous.GetRecycledId()})
 	}
 	return x.removedDisks()
