@@ -42,7 +42,7 @@ func runInLab(t *testing.T, script string, args ...string) {
 
 // runLabScript runs a script on the three hosts of cloudlab.
 func runLabScript(t *testing.T, script string, args ...string) {
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), suite.Size(30*time.Minute, time.Hour))
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "cloudlab/cloudlab", append([]string{"run", "bash", script}, args...)...)
 	cmd.Env = append(os.Environ(), "BERTH_BINARY="+filepath.Join(bin, "berth"), "BERTH_TEST_QUICK="+suite.Size("1", ""))
