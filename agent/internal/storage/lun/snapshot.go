@@ -143,7 +143,8 @@ func (b *Backend) DeleteSnapshot(ctx context.Context, img storage.Image, s stora
 func (b *Backend) releaseSnapshots(ctx context.Context, img storage.Image, match func(name string) bool) (err error) {
 	b.eachSnapshot(ctx, img, func(s storage.Snapshot, _ label) {
 		if match(s.Name) {
-			err = cmp.Or(err, b.releaseSnapshot(ctx, imageOf(img, s)))
+			failure := b.releaseSnapshot(ctx, imageOf(img, s)) // also after an error
+			err = cmp.Or(err, failure)
 		}
 	})
 	return cmp.Or(err, context.Cause(ctx))
