@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/berthd/berth/agent/internal/storage"
@@ -33,35 +32,17 @@ func imageOf(img storage.Image, s storage.Snapshot) storage.Image {
 	return storage.Image{ID: img.ID + separator + s.Name, Label: img.Label + separator + s.Name, Handle: map[string]string{handleWWID: s.Handle}}
 }
 
-var locks = struct {
-	sync.Mutex
-	held map[string]chan struct{}
-}{held: map[string]chan struct{}{}}
+// locks orders the calls that the manager's lock of a volume does not: those for different volumes, and the
+// attachment and deletion of a snapshot.
+var locks storage.Locks
 
 // locked calls do while no other call on this node has the same pool and key.
 func (b *Backend) locked(ctx context.Context, key string, do func() error) error {
-	key, done := b.pool.NodeID+"/"+b.pool.Name+"/"+key, make(chan struct{})
-	for {
-		locks.Lock()
-		other := locks.held[key]
-		if other == nil {
-			locks.held[key] = done
-		}
-		if locks.Unlock(); other == nil {
-			break
-		}
-		select {
-		case <-other:
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
+	unlock, err := locks.Lock(ctx, b.pool.NodeID+"/"+b.pool.Name+"/"+key)
+	if err != nil {
+		return err
 	}
-	defer func() {
-		locks.Lock()
-		defer locks.Unlock()
-		delete(locks.held, key)
-		close(done)
-	}()
+	defer unlock()
 	return do()
 }
 

@@ -67,9 +67,9 @@ type Manager struct {
 	images func() (*image.Store, error)
 	wake   chan struct{} // signals the monitor that there is an attachment
 	orders *orderCounter
+	locks  storage.Locks
 
 	mu      sync.Mutex
-	locks   map[string]chan struct{} // held locks; closed on release
 	pools   map[string]*poolState
 	watches map[string]*watch            // by attachment
 	fail    map[string]func(string)      // Claim.Fail by allocation
@@ -80,7 +80,7 @@ type Manager struct {
 // New returns a Manager without changing the host.
 func New(cfg Config) *Manager {
 	m := &Manager{
-		cfg: cfg, log: cfg.Log, wake: make(chan struct{}, 1), orders: newOrderCounter(), locks: map[string]chan struct{}{},
+		cfg: cfg, log: cfg.Log, wake: make(chan struct{}, 1), orders: newOrderCounter(),
 		pools: map[string]*poolState{}, watches: map[string]*watch{}, fail: map[string]func(string){}, faults: map[string]map[string]string{},
 	}
 	m.images = sync.OnceValues(func() (*image.Store, error) { // MaxBytes: it keeps nothing
@@ -93,33 +93,11 @@ func New(cfg Config) *Manager {
 	return m
 }
 
-// tryLock returns the function that releases a lock, or a channel that is closed when it is free.
-func (m *Manager) tryLock(key string) (unlock func(), free <-chan struct{}) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if held := m.locks[key]; held != nil {
-		return nil, held
-	}
-	held := make(chan struct{})
-	m.locks[key] = held
-	return func() {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		delete(m.locks, key)
-		close(held)
-	}, nil
-}
-
 // locked runs f with a lock. f keeps the lock if it outlives the call.
 func locked[T any](ctx context.Context, m *Manager, key string, f func() (T, error)) (result T, err error) {
-	unlock, free := m.tryLock(key)
-	for unlock == nil {
-		select {
-		case <-free:
-			unlock, free = m.tryLock(key)
-		case <-ctx.Done():
-			return result, context.Cause(ctx)
-		}
+	unlock, err := m.locks.Lock(ctx, key)
+	if err != nil {
+		return result, err
 	}
 	var value T
 	err = storage.Abandonable(ctx, func() (err error) {

@@ -41,7 +41,7 @@ func (m *Manager) Run(ctx context.Context) {
 		present := map[string]bool{}
 		for _, a := range all {
 			present[a.name()] = true
-			if unlock, _ := m.tryLock("monitor/" + a.name()); unlock != nil {
+			if unlock, _ := m.locks.TryLock("monitor/" + a.name()); unlock != nil {
 				go func() { // may hang with the pool, so Run does not wait for it
 					defer unlock()
 					m.monitor(ctx, a)
