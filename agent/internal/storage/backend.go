@@ -42,7 +42,9 @@ type Image struct {
 	Label string
 	// Bytes is the desired size, a multiple of 1 MiB. It includes the encryption header.
 	Bytes int64
-	Thick bool
+	// FinalBytes, unless 0, is a size to which Grow must be able to extend a new image.
+	FinalBytes int64 `json:"-"`
+	Thick      bool
 	// Handle is the result of Create.
 	Handle map[string]string
 	// Snapshots are those of which the servers have a handle.

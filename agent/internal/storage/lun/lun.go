@@ -178,10 +178,11 @@ func (b *Backend) Create(ctx context.Context, img storage.Image) (map[string]str
 	if handle != nil || err != nil && ctx.Err() != nil {
 		return handle, err
 	}
+	need := max(img.Bytes, img.FinalBytes)
 	var free []disk
 	var refused []string
 	unread := b.scan(ctx, b.wwids(), func(d *disk, labels []label) error {
-		if len(labels) > 0 || d.capacity() < img.Bytes {
+		if len(labels) > 0 || d.capacity() < need {
 			return nil
 		}
 		blank, err := d.isBlank()
@@ -209,13 +210,13 @@ func (b *Backend) Create(ctx context.Context, img storage.Image) (map[string]str
 	case len(free) > 0:
 		return nil, problem.New(problem.Unavailable, "", "other volumes are claiming the pool's free LUNs")
 	case len(refused) > 0:
-		return nil, problem.New(problem.Conflict, "", "LUN %s already holds data, and no other free LUN has %d MiB", strings.Join(refused, ", "), (img.Bytes+dataOffset)>>20).
+		return nil, problem.New(problem.Conflict, "", "LUN %s already holds data, and no other free LUN has %d MiB", strings.Join(refused, ", "), (need+dataOffset)>>20).
 			WithRemedy("add a LUN, or zero the first and last %d MiB of that one if its data is not needed", edgeBytes>>20)
 	}
 	if unread != nil {
 		return nil, unread
 	}
-	return nil, storage.Full(fmt.Sprintf("no free LUN has %d MiB", (img.Bytes+dataOffset)>>20))
+	return nil, storage.Full(fmt.Sprintf("no free LUN has %d MiB", (need+dataOffset)>>20))
 }
 
 // claim tries to reserve a blank LUN, and zeroes the image's range.

@@ -11,6 +11,8 @@ import (
 )
 
 // overwrite replaces the content of a move's copy with a transfer, and takes a snapshot unless its name is empty.
+// The transfer has the size of that snapshot. The copy then grows to the size in its spec, and by the end of the move
+// to the size in its state.
 func (m *Manager) overwrite(ctx context.Context, v *volume, snapshot string, stream Stream) (*berthv1.VolumeResult, error) {
 	backend, err := capability[storage.Snapshotter](v, "snapshots")
 	if err != nil {
@@ -20,6 +22,7 @@ func (m *Manager) overwrite(ctx context.Context, v *volume, snapshot string, str
 	if err != nil {
 		return nil, err
 	}
+	v.image.FinalBytes, v.image.Bytes = v.image.Bytes, v.bytesAt(s)+v.headerBytes()
 	return locked(ctx, m, v.key, func() (*berthv1.VolumeResult, error) {
 		result, err := m.build(ctx, v, recipe{})
 		if err == nil {

@@ -52,6 +52,8 @@ func Run(t *testing.T, p Pool, slow func(testing.TB)) {
 		{"ContentDiskEncrypted", encrypted(testDiskContent), true, false},
 		{"ContentSnapshot", plain(testSnapshotContent), true, !p.Snapshots},
 		{"ContentSnapshotEncrypted", encrypted(testSnapshotContent), false, !p.Snapshots},
+		{"ContentReplayed", plain(testReplayedContent), true, !p.Snapshots},
+		{"ContentReplayedEncrypted", encrypted(testReplayedContent), false, !p.Snapshots},
 		{"ContentCopied", plain(testCopiedContent), true, false},
 		{"ContentCopiedEncrypted", encrypted(testCopiedContent), false, false},
 		{"ContentFirstStart", plain(testFirstStart), true, false},

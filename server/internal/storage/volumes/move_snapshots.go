@@ -29,9 +29,10 @@ func (m *Manager) copySnapshot(ctx context.Context, view *state.View, v *berthv1
 		return m.endMove(ctx, v, func(_ *state.View, next *berthv1.Volume) { next.State.Move.Vacant = true })
 	}
 	name := volumerules.StoredName(next)
-	to.State.SizeMib = cmp.Or(next.GetSizeMib(), to.GetState().GetSizeMib())
+	size := cmp.Or(next.GetSizeMib(), to.GetState().GetSizeMib())
+	to.State.Snapshots = append(to.State.Snapshots, &berthv1.VolumeSnapshot{Name: name, SizeMib: size})
 	if len(volumerules.Uncopied(v)) > 1 {
-		to.Spec.SizeMib = to.GetState().GetSizeMib()
+		to.Spec.SizeMib = size
 	}
 	result, err := m.relay(ctx, view, v, to, berthv1.VolumeOrder_overwrite, name)
 	if err != nil {

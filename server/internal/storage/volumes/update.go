@@ -139,10 +139,6 @@ func planMove(view *state.View, v *berthv1.Volume, node *berthv1.Node) (to volum
 	if err := volumerules.Immovable(view, v); err != nil {
 		return to, nil, err
 	}
-	if n := len(v.GetState().GetSnapshots()); n > 0 && pool.Spec.GetLun() != nil {
-		return to, nil, problem.New(problem.Unsupported, "pool", "storage pool %s consists of LUNs and cannot receive snapshots, and volume %s has %d", pool.Name, v.GetName(), n).
-			WithRemedy("delete them, or choose another pool")
-	}
 	if node == nil && pool.Local() {
 		node = cmp.Or(view.Node(vm.GetNodeId()), view.Node(from.NodeID))
 	}
