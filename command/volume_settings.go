@@ -156,7 +156,7 @@ func (a *app) volumeMove() *cobra.Command {
 	var pool, node string
 	var cmd *cobra.Command
 	cmd = a.Leaf("move NAME", "Move a volume to another pool or node",
-		"The volume must have no snapshots, and must be unused or the disk of a running VM. A VM is migrated live if its disk changes nodes. The old copy is kept until the new one is complete.",
+		"The volume must be unused or the disk of a running VM. Its snapshots move with it. A VM is migrated live if its disk changes nodes. The old copy is kept until the new one is complete.",
 		func(ctx context.Context, args []string) error {
 			if pool+node == "" {
 				return cli.UsageError(cmd, "specify -pool, -node or both")
