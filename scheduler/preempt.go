@@ -82,6 +82,11 @@ func (t *Trial) Could(g *Group, nodeID string, priority uint32, replaces bool) b
 	}
 	each := g.LeastUse()
 	s := nodeSearch{trial: t, group: g, policy: t.f.preemptPolicyOf(g, priority, &each), replaces: replaces, nodeOnly: true}
+	if !replaces {
+		// The answer also applies to other jobs of the same shape. They may preempt the allocations
+		// of the group's job once its priority has been lowered.
+		s.policy.job = ""
+	}
 	fits := s.collectCandidates(slot) && (s.fits() || len(s.candidates) > 0 && s.trimToPriority())
 	if fits && (g.distinctHosts != noScope || len(g.limits) > 0) {
 		// Only a placement checks the constraints between instances.

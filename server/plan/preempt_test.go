@@ -385,6 +385,22 @@ func TestQueueIsInOrder(t *testing.T) {
 	})
 }
 
+// Jobs of the same shape wait in one class of the queue, which is tested with the first job's group.
+func TestLoweringPriorityWakesJobOfSameShape(t *testing.T) {
+	withLoop(t, func(c *cluster) {
+		c.node("n1", 4000, 4000)
+		c.register(newJob("first", 2, 3000, priority(40)))
+		c.settle(time.Second)
+		c.register(newJob("second", 1, 3000, priority(40)))
+		c.settle(time.Second)
+		c.wantRunning("first", 1)
+		c.register(newJob("first", 2, 3000, priority(10)))
+		c.settle(3 * time.Second)
+		c.wantRunning("second", 1)
+		c.wantRunning("first", 0)
+	})
+}
+
 // After any sequence of events, no blocked job would fit.
 func TestNoBlockedJobWouldFit(t *testing.T) {
 	seeds := uint64(3)
