@@ -53,8 +53,6 @@ func CheckVolumeSpec(s *berthv1.VolumeSpec) *problem.Error {
 		return invalid("mode", "invalid mode %.80q", s.GetMode()).WithRemedy(`use octal permissions, such as "0750"`)
 	case s.GetOwner()+s.GetMode() != "" && (disk || s.GetClone() != ""):
 		return invalid("owner", "only a new filesystem has an owner and a mode")
-	case s.GetFollow() && s.GetSnapshot() != nil:
-		return invalid("follow", "a volume with snapshots cannot follow a drain, because snapshots do not move").WithRemedy("schedule backups instead of snapshots")
 	}
 	return nil
 }
