@@ -23,7 +23,7 @@ func (a *app) allocMigrate() *cobra.Command {
 	req := &berthv1.MigrateAllocRequest{}
 	cmd := a.Leaf("migrate ALLOC", "Move a VM to another node, live if it is running",
 		"The replacement allocation is placed first; if no node has capacity, the VM is not moved. After any failure before the switchover, the VM keeps running "+
-			"on its current node. To cancel the migration, stop the replacement allocation. A stopped VM moves with its disks and stays stopped; an ephemeral one gets new disks. "+
+			"on its current node. To cancel the migration, stop the replacement allocation. A stopped VM moves with its disks and stays stopped. "+
 			"A VM with snapshots on its own persistent local disks restarts, after a confirmation. Ctrl-C only stops watching.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.API()

@@ -109,7 +109,7 @@ func (a *app) vmMigrate() *cobra.Command {
 	}
 	a.forVM(cmd)
 	cmd.Long = "If no node has capacity, the VM is not moved. After any failure before the switchover, the VM keeps running on its current node. " +
-		"A stopped VM moves with its disks and stays stopped; an ephemeral one gets new disks. Ctrl-C only stops watching."
+		"A stopped VM moves with its disks and stays stopped. Ctrl-C only stops watching."
 	return cmd
 }
 

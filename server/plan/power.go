@@ -45,6 +45,11 @@ func (l *Loop) moveCold(j *job, b *batch, r *request, spec *berthv1.Job, a *bert
 		r.answer(problem.New(problem.Conflict, "alloc_id", "%s cannot move: it is being removed, or its node %s is not ready", vmname.Of(spec, a), a.GetNodeName()))
 		return
 	}
+	if g.HasPersistentDisks() && !spec.KeepsDisks(g.GetName()) && !r.move.restart {
+		r.answer(problem.New(problem.Conflict, "alloc_id", "%s is ephemeral and stopped, so a move would discard its disks", vmname.Of(spec, a)).
+			WithRemedy("start it and migrate it live, or remove ephemeral from its group"))
+		return
+	}
 	if !a.Stopped() && l.occupancy.budget(scheduler.GroupKey{Namespace: a.GetNamespace(), Job: a.GetJob(), Group: a.GetGroup()}) < 1 {
 		r.answer(problem.New(problem.Conflict, "alloc_id", "%s stays on %s: a disruption budget protects it", vmname.Of(spec, a), a.GetNodeName()))
 		return

@@ -1,9 +1,11 @@
 package plan
 
 import (
+	"strings"
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -56,5 +58,34 @@ func TestStoppedVMKeepsItsAddressesAndState(t *testing.T) {
 		}
 		c.register(vm)
 		current(false)
+	})
+}
+
+func TestStoppedEphemeralVMIsNotMoved(t *testing.T) {
+	withLoop(t, func(c *cluster) {
+		c.must(&berthv1.LogEntry{Fact: &berthv1.LogEntry_FeatureLevelRaised{FeatureLevelRaised: &berthv1.FeatureLevelRaised{Level: 4}}})
+		for _, name := range []string{"a", "b"} {
+			c.node(name, 16000, 1<<15, func(n *berthv1.Node) {
+				n.Drivers[0].Name, n.Drivers[0].Capabilities = "qemu", []string{berthv1.CapabilityStopped}
+			})
+		}
+		c.register(newJob("vm", 1, 100, func(j *berthv1.Job) {
+			g := j.Groups[0]
+			g.Ephemeral, g.Power, g.Tasks[0].Driver = true, &berthv1.PowerPolicy{Initial: "stopped"}, "qemu"
+			g.Tasks[0].Config = &structpb.Struct{Fields: map[string]*structpb.Value{"image": structpb.NewStringValue("debian")}}
+		}))
+		pass(time.Second)
+		a := c.allocs("vm")[0]
+		c.must(&berthv1.LogEntry{Fact: &berthv1.LogEntry_AllocsReported{AllocsReported: &berthv1.AllocsReported{Updates: []*berthv1.AllocStatusUpdate{{
+			AllocId: a.GetId(), Status: berthv1.Alloc_running,
+			Tasks: []*berthv1.TaskState{{Task: "main", Phase: berthv1.TaskState_started, StartTime: timestamppb.Now(), Power: &berthv1.TaskPower{Off: true, Sequence: 1}}},
+		}}}}})
+		c.settle(time.Second)
+		if _, err := c.loop.Migrate(c.t.Context(), a, "", false); err == nil || !strings.Contains(err.Error(), "would discard its disks") {
+			c.t.Errorf("the move returned %v", err)
+		}
+		if c.settle(time.Second); len(c.allocs("vm")) != 1 || !c.allocs("vm")[0].Wanted() {
+			c.t.Errorf("the VM was replaced:\n%s", c.describe("vm"))
+		}
 	})
 }
