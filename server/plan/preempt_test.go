@@ -472,7 +472,8 @@ func runCrowded(t *testing.T, r *rand.Rand) {
 // stopping.
 func requireNoneWouldFit(t *testing.T, c *cluster) {
 	t.Helper()
-	for active := true; active; active = c.agents() { // until nothing is starting or stopping
+	// Wait until nothing is starting or stopping, and no timer has just caused a plan that is still in flight.
+	for active := true; active; active = c.agents() || c.loop.stats.inFlight.Load() > 0 {
 		pass(500 * time.Millisecond)
 		c.queue() // updates the head of the queue, as the dry runs would
 		pass(500 * time.Millisecond)
