@@ -143,6 +143,31 @@ func TestMoveWithSnapshotsToLUNs(t *testing.T) {
 	}
 }
 
+// After the restore of a cluster snapshot, a volume can be larger than its record.
+func TestGrowthUnblocksMove(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSAN(t, &berthv1.VolumeState{Pool: "fast"})
+		var received uint64
+		s.agent = func(o *berthv1.StreamOrder) *berthv1.StreamFrame {
+			switch size := o.GetVolume().GetAccess().GetVolume().GetState().GetSizeMib(); o.GetVolume().GetAction() {
+			case berthv1.VolumeOrder_send:
+				if size < 20 {
+					return refusal(problem.New(problem.Conflict, "size", "the volume has 20 MiB in its pool"))
+				}
+			case berthv1.VolumeOrder_receive:
+				received = size
+			}
+			return result(&berthv1.VolumeResult{})
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		v, err := s.Volumes.Update(ctx, s.volume(), volumes.Change{Spec: &berthv1.VolumeSpec{Pool: "san", SizeMib: 20}})
+		if x := v.GetState(); err != nil || x.GetPool() != "san" || x.GetSizeMib() != 20 || received != 20 {
+			t.Errorf("received %d MiB, and the move returned %v, %v", received, v, err)
+		}
+	})
+}
+
 // Without a free LUN, a job's VM gets a snapshot of only its own disks, if it has any.
 func TestVMSnapshotWithoutFreeLUN(t *testing.T) {
 	for name, disks := range map[string]string{"own disk": `{"name": "root", "size": "1GiB"},`, "only volumes": ""} {

@@ -76,12 +76,24 @@ func (m *Manager) move(ctx context.Context, view *state.View, v *berthv1.Volume)
 	if !hadNoEffect(err) || restarting(v.GetNodeId()) || restarting(move.GetNodeId()) {
 		return err
 	}
+	if problem.From(err).Field == "size" && v.GetSpec().GetSizeMib() > v.GetState().GetSizeMib() {
+		return m.growSource(ctx, view, v)
+	}
 	// A drain would only try again, so its instance keeps waiting, and shows the reason.
 	if a := view.Alloc(move.GetAllocId()); move.GetMethod() == berthv1.VolumeCopy_offline && a != nil && a.Wanted() && !a.Terminal() &&
 		!volumerules.Silent(view.Node(move.GetNodeId())) {
 		return err
 	}
 	return m.endMove(ctx, v, func(_ *state.View, next *berthv1.Volume) { cancelMove(next, "the move was cancelled: "+reasonOf(err)) })
+}
+
+// growSource applies a pending growth during a move. A node refuses to send a volume that is larger than its
+// record, so the growth that corrects the record cannot wait until the move has ended.
+func (m *Manager) growSource(ctx context.Context, view *state.View, v *berthv1.Volume) error {
+	if _, err := m.order(ctx, view, v, "", &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_update}); err != nil {
+		return err
+	}
+	return m.endMove(ctx, v, func(_ *state.View, next *berthv1.Volume) { next.State.SizeMib = v.GetSpec().GetSizeMib() })
 }
 
 // copyOffline relays a closed volume from one agent to another.
