@@ -45,3 +45,16 @@ archive_wal() {
 moved_from() { prints "^h[^${1#h}]" host_of orders-rw; }
 # role_of ROLE prints the index of a member with a role.
 role_of() { output_of berth pack run orders status | awk -v role="$1" '$2 == role { sub(/m/, "", $1); print $1 }'; }
+
+# report_roles prints each member's messages about locks, promotion, rewind and timelines after a failure.
+# It omits a message that is among the previous ten, so that a loop appears once.
+report_roles() {
+	local code=$?
+	[ $code -eq 0 ] || awk 'FNR == 1 { print "==> " FILENAME " <=="; n += 10; printed = 0 }
+		tolower($0) !~ /lock|lease|leader|promot|demot|rewind|timeline|history|synchronous|recovery|streaming|prev-link|dcs/ || /Got response|^ / { next }
+		{ key = $0; sub(/^[-0-9 :.,]+(UTC \[[0-9]+\])?/, "", key); n++ }
+		(!(key in seen) || n - seen[key] > 10) && printed++ < 200 { print substr($0, 1, 250) }
+		{ seen[key] = n }' "$LAB"/h*/agent/allocs/*/logs/postgres.stderr.* || true
+	return $code
+}
+trap '{ report_roles || report_tasks || report; } >&2' EXIT

@@ -6,6 +6,9 @@
 . "$(dirname "$0")/../../cloudlab/postgresql.sh"
 LIMIT=600
 
+say 'A former primary with a stale cache cannot take the lock'
+ON=h1 in_image PACK:postgresql python3 -B - "$(copy_pack postgresql)/files" <"$(dirname "$0")/postgresql_lock.py"
+
 say 'Install three members'
 show berth pack install postgresql orders -set replicas=3 -set size=1GiB -set memory=512MiB
 create_ledger

@@ -75,7 +75,7 @@ job {
     dynamic "task" {
       for_each = {
         etcd     = { files = ["etcd.py", "shrink.py"], secrets = ["cluster"], cpu = "50m", memory = "192MiB" }
-        postgres = { files = ["postgres.py", "bootstrap.py", "admin.py", "wal.sh"], secrets = ["cluster", "password", "superuser"], cpu = var.cpu, memory = var.memory }
+        postgres = { files = ["postgres.py", "run_patroni.py", "bootstrap.py", "admin.py", "wal.sh"], secrets = ["cluster", "password", "superuser"], cpu = var.cpu, memory = var.memory }
       }
       content {
         name         = task.key

@@ -125,7 +125,7 @@ def main() -> None:
     publish_config()
     (RUN / "patroni.yml").write_text(json.dumps(config()))
     os.environ["ARCHIVE"] = ARCHIVE
-    os.execvp("patroni", ["patroni", str(RUN / "patroni.yml")])
+    os.execvp("python3", ["python3", "/local/run_patroni.py", str(RUN / "patroni.yml")])
 
 
 main()
