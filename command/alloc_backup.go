@@ -126,6 +126,9 @@ func (a *app) printBackups(backups []*berthv1.Backup) error {
 			create = a.vmHint("backup create", a.vm)
 		}
 		a.Printf("No backups found. Create one with: %s\n", create)
+		if a.vm != nil {
+			a.Printf("For the backups of earlier VMs of this name, run: %s\n", a.Qualify(a.vm.GetNamespace(), problem.Command("berth backup list")))
+		}
 		return nil
 	}
 	t := ui.NewTable(ui.Column{Title: "BACKUP"}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "KIND"}, ui.Column{Title: "VM", Drop: 1},
@@ -202,6 +205,9 @@ func (a *app) allocBackupRestore(o *cli.Output) *cobra.Command {
 			}
 			if ref.GetAllocId() == "" || ref.GetNode() != "" {
 				return problem.New(problem.Invalid, "ALLOC", "an in-place restore runs on the VM's own node").WithRemedy("specify an allocation without -node, or a new job with -job")
+			}
+			if err := a.checkUnprotected("restore"); err != nil {
+				return err
 			}
 			if err := a.checkVMHasBackup(ctx, c, ref); err != nil {
 				return err

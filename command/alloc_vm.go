@@ -182,11 +182,17 @@ func (a *app) allocSnapshotRevert() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if err := a.checkUnprotected("revert"); err != nil {
+				return err
+			}
 			a.warnRevert(ctx, c, args[0], task, args[1], disksOnly)
 			if err := a.Confirm(yes, "Discard all data that %s has written since snapshot %s?", a.named(args[0]), args[1]); err != nil {
 				return err
 			}
 			if _, err := c.Allocs.RevertAlloc(ctx, &berthv1.RevertAllocRequest{AllocId: args[0], Task: task, Name: args[1], DisksOnly: disksOnly}); err != nil {
+				return err
+			}
+			if err := a.awaitRevertedSettings(ctx, c); err != nil {
 				return err
 			}
 			a.Printf("Reverted %s to snapshot %s.\n", a.named(args[0]), args[1])

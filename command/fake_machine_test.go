@@ -95,6 +95,9 @@ func (f *fakeCluster) ListAllocSnapshots(_ context.Context, r *berthv1.ListAlloc
 
 func (f *fakeCluster) RevertAlloc(_ context.Context, r *berthv1.RevertAllocRequest) (*berthv1.RevertAllocResponse, error) {
 	_, err := f.allocSnapshot(r.GetName())
+	if r.GetName() == "resized" {
+		f.replacing = 3
+	}
 	return &berthv1.RevertAllocResponse{}, err
 }
 

@@ -37,6 +37,9 @@ type fakeCluster struct {
 	berthv1.UnimplementedSchedulerServiceServer
 	berthv1.UnimplementedStatusServiceServer
 
+	// replacing is the number of lookups for which a VM is still being replaced.
+	replacing int
+
 	mu         sync.Mutex
 	revision   uint64
 	jobs       map[string]*berthv1.Job

@@ -15,7 +15,7 @@ import (
 )
 
 // fakeVMs presents each vm resource as a VM in the fake's first allocation. The VM "broken" fails, the disks of "full"
-// cannot be created, and the image "missing" does not exist.
+// cannot be created, "guarded" is protected, and the image "missing" does not exist.
 type fakeVMs struct {
 	berthv1.UnimplementedVMServiceServer
 	berthv1.UnimplementedResourceServiceServer
@@ -77,7 +77,13 @@ func (v *fakeVMs) GetVM(ctx context.Context, q *berthv1.GetVMRequest) (*berthv1.
 	for _, d := range spec.GetDisks() {
 		vm.Disks = append(vm.Disks, &berthv1.VMDiskInfo{Name: d.GetName(), SizeMib: d.GetSizeMib(), Volume: r.GetName() + "." + d.GetName(), Pool: "local", Attached: d.GetVolume() != ""})
 	}
+	if v.f.replacing > 0 {
+		v.f.replacing--
+		vm.State, vm.Reason, vm.Updating = berthv1.VMStopping, "replaced by version 6", true
+	}
 	switch vm.Power = spec.GetPower(); r.GetName() {
+	case "guarded":
+		vm.Protected = true
 	case "broken":
 		vm.State, vm.Reason, vm.AllocId = berthv1.VMFailed, "QEMU exited with code 1", ""
 	case "full":

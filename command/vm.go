@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -139,6 +140,15 @@ func (a *app) checkPlaced(vm *berthv1.VMInfo) error {
 		return p.WithRemedy("start its job with: %s %s", problem.Command("berth job start"), vm.GetJob())
 	}
 	return p.WithRemedy("for details, run: %s", a.vmHint("status", vm))
+}
+
+// checkUnprotected refuses to replace the disks' content if the command's VM is a protected vm resource. The server
+// would refuse only after the confirmation, and in the terms of a job.
+func (a *app) checkUnprotected(verb string) error {
+	if a.vm.GetKind() != resource.VM.Name || !a.vm.GetProtected() {
+		return nil
+	}
+	return problem.New(problem.Denied, "", "cannot %s VM %s: it is protected", verb, a.vm.GetName()).WithRemedy("remove protected = true first")
 }
 
 func stateAndReason(vm *berthv1.VMInfo) string {

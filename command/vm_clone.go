@@ -97,6 +97,10 @@ func (a *app) vmRecover() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if vm, err := getVM(ctx, c, args[0]); err == nil && vm.GetKind() != "job" { // RestoreVM reports other faults
+				return problem.New(problem.Exists, "", "VM %q already exists", args[0]).
+					WithRemedy("delete it first, or restore one of its own backups with: %s", a.vmHint("backup restore", vm))
+			}
 			q := &berthv1.RestoreVMRequest{Name: args[0], Pool: f.pool, Stopped: f.stopped}
 			if f.backup != "" {
 				if q.Backup, err = a.storedVMBackup(ctx, c, args[0], &f); err != nil {

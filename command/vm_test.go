@@ -54,3 +54,14 @@ func TestLeftoversOfAJobsVM(t *testing.T) {
 		t.Errorf("got %q, want %s", got, want)
 	}
 }
+
+// The adoption of a volume's data needs its ID.
+func TestVolumeStatusShowsTheIDOfMissingData(t *testing.T) {
+	for _, missing := range []bool{false, true} {
+		a, out, _ := testApp()
+		a.printPoolVolume(&berthv1.Volume{State: &berthv1.VolumeState{Id: "v1", Missing: missing}})
+		if strings.Contains(out.String(), "Data ID  v1\n") != missing {
+			t.Errorf("missing=%t: got\n%s", missing, out)
+		}
+	}
+}

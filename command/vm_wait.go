@@ -10,6 +10,7 @@ import (
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -18,6 +19,8 @@ const (
 	defaultVMWait = 30 * time.Minute
 	// blockedGrace is how long a VM may lack a host before that is reported, as while its predecessor exits.
 	blockedGrace = 3 * time.Second
+	// shutdownNoteDelay is how long a deletion waits for a guest before that is reported.
+	shutdownNoteDelay = 10 * time.Second
 	// failedStarts is the number of restarts after which a starting VM is reported as failing.
 	failedStarts = 2
 )
@@ -58,8 +61,24 @@ func (a *app) pollVM(ctx context.Context, c *client.Client, name string, limit t
 	}
 }
 
+// awaitRevertedSettings waits until the command's VM has applied the settings that a revert has restored.
+func (a *app) awaitRevertedSettings(ctx context.Context, c *client.Client) error {
+	if a.vm.GetKind() != resource.VM.Name {
+		return nil
+	}
+	if vm, err := getVM(ctx, c, a.vm.GetName()); err == nil && !vm.GetUpdating() {
+		return nil
+	}
+	return a.awaitVM(ctx, c, a.vm.GetName(), &vmWaitFlags{wait: defaultVMWait}, func(*berthv1.VMInfo) {})
+}
+
 func (a *app) awaitDeletion(ctx context.Context, c *client.Client, old *berthv1.VMInfo) error {
+	began, noted := time.Now(), false
 	return a.pollVM(ctx, c, old.GetName(), defaultVMWait, func(vm *berthv1.VMInfo) (bool, error) {
+		if !noted && vm.GetAllocId() != "" && old.GetState() == berthv1.VMRunning && time.Since(began) > shutdownNoteDelay {
+			noted = true
+			a.Note("Waiting for %s to shut down. Its power is cut if the guest does not respond in time (by default, 2 minutes).", old.GetName())
+		}
 		if old.GetKind() == "job" { // a purged job may remain for its disks
 			return vm.GetAllocId() == "", nil
 		}

@@ -161,6 +161,7 @@ func (a *app) printPoolVolume(v *berthv1.Volume) {
 	}
 	line("Pool", x.GetPool(), when(x.GetMove() != nil, "moving to %s", strings.TrimSpace(x.GetMove().GetPool()+" "+cmp.Or(x.GetMove().GetNodeName(), ui.ShortID(x.GetMove().GetNodeId())))))
 	line("Node", when(v.GetNodeId() != "", "%s (%s)", v.GetNodeName(), ui.ShortID(v.GetNodeId())), when(spec.GetFollow() && v.GetNodeId() != "", "follows drains"))
+	line("Data ID", when(x.GetMissing(), "%s", x.GetId()))
 	line("Size", ui.MiB(x.GetSizeMib()), when(x.GetUsedMib() > 0, "%s used", ui.MiB(x.GetUsedMib())), when(spec.GetSizeMib() > x.GetSizeMib(), "growing to %s", ui.MiB(spec.GetSizeMib())))
 	line("Content", spec.GetContent(), when(spec.GetThick(), "thick"), when(spec.GetEncrypted(), "encrypted"))
 	line("Renamed", when(x.GetFormerName() != "", "from %s", x.GetFormerName()))

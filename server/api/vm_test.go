@@ -422,6 +422,21 @@ func TestVMStaysStoppedDuringAnUpdate(t *testing.T) {
 	if info := c.info("db"); info.GetState() != "stopped" || !info.GetUpdating() || info.GetReason() != "applying a change" {
 		t.Errorf("while it is replaced: %v", info)
 	}
+	v := proto.CloneOf(c.volume("db.root"))
+	v.State.Missing = true
+	c.update(func(tx *state.Tx) { tx.PutVolume(v) })
+	if info := c.info("db"); info.GetReason() != "the data of disk root is missing; see berth volume status db.root" {
+		t.Errorf("without its data: %v", info)
+	}
+}
+
+func TestVMLosesItsProtectionBeforeADisk(t *testing.T) {
+	c := newVMCluster(t)
+	const disks = `, "disks": [{"name": "data", "size_mib": 64}]`
+	c.create("db", debianVM+disks+`, "protected": true`, "data")
+	c.put("shop", "vm/db", debianVM, 403, "its disk data cannot be removed")
+	c.put("shop", "vm/db", debianVM+disks, 200, "")
+	c.put("shop", "vm/db", debianVM, 200, "goes to the recycle bin")
 }
 
 func TestVMCreatedStoppedNeverStarts(t *testing.T) {

@@ -138,6 +138,9 @@ func (x *reader) describe(i instance, stored bool) *berthv1.VMInfo {
 	if info.GetState() == berthv1.VMStopped && replacedWhileOff(i.job, a) {
 		info.Updating, info.Reason = true, cmp.Or(info.GetReason(), "applying a change")
 	}
+	if info.GetUpdating() && info.GetState() == berthv1.VMStopped {
+		info.Reason = cmp.Or(x.missingDisk(info), info.GetReason())
+	}
 	if info.GetState() == berthv1.VMWaiting && info.GetHost() != "" && slices.ContainsFunc(info.GetDisks(), func(d *berthv1.VMDiskInfo) bool {
 		return d.GetVolume() != "" && volumerules.Find(x.view, info.GetNamespace(), d.GetVolume()).GetNodeId() != ""
 	}) {
@@ -152,6 +155,16 @@ func (x *reader) describe(i instance, stored bool) *berthv1.VMInfo {
 		info.Reason = strings.ReplaceAll(info.GetReason(), by, "other work")
 	}
 	return info
+}
+
+// missingDisk describes a VM's first disk whose data is missing from its pool, or returns "".
+func (x *reader) missingDisk(info *berthv1.VMInfo) string {
+	for _, d := range info.GetDisks() {
+		if v := volumerules.Find(x.view, info.GetNamespace(), d.GetVolume()); v.GetState().GetMissing() {
+			return "the data of disk " + d.GetName() + " is missing; see berth volume status " + v.GetName()
+		}
+	}
+	return ""
 }
 
 func taskOf(a *berthv1.Alloc, name string) *berthv1.TaskState {

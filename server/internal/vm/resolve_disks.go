@@ -176,7 +176,7 @@ func (x resolver) removedDisks() error {
 	for _, d := range x.old.resolved.GetDisks() {
 		switch name := d.GetName(); {
 		case x.resolved.Disk(name) != nil:
-		case x.spec.GetProtected() && x.old.spec.GetProtected():
+		case x.Stored != nil && x.old.spec.GetProtected(): // also if the same write ends the protection
 			return problem.New(problem.Denied, "disks", "vm %q is protected: its disk %s cannot be removed", x.r.GetName(), name).WithRemedy("remove protected = true first")
 		default:
 			x.Warn("disk %s goes to the recycle bin, as volume %s", name, x.volumeName(name))
