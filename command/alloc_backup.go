@@ -217,6 +217,9 @@ func (a *app) allocBackupRestore(o *cli.Output) *cobra.Command {
 			if err := a.Confirm(yes, "Replace the disks of %s and its snapshots with the backup?", a.named(args[0])); err != nil {
 				return err
 			}
+			if a.vm != nil { // the restore of volumes reports no progress
+				a.Note("Verifying and restoring the backup of %s. This can take several minutes.", a.vm.GetName())
+			}
 			f := a.newCopyTracker(o)
 			err = f.follow(c.Backups.RestoreAlloc(ctx, &berthv1.RestoreAllocRequest{
 				AllocId: ref.GetAllocId(), Task: ref.GetTask(), Place: ref.GetPlace(), Id: ref.GetId(), Machine: ref.GetMachine(),

@@ -71,6 +71,7 @@ func (a *app) watchMigration(ctx context.Context, c *client.Client, id string, c
 	const pollInterval = 10 * time.Second
 	p, status := a.NewProgress(), a.hint("status", ui.ShortID(id))
 	var current *berthv1.Alloc
+	shown := ""
 	for {
 		next, err := c.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: id, Index: current.GetModifyRevision(), Wait: durationpb.New(pollInterval)})
 		if ctx.Err() != nil {
@@ -105,7 +106,21 @@ func (a *app) watchMigration(ctx context.Context, c *client.Client, id string, c
 			return nil, problem.New(problem.Conflict, "", "%s: %s", failure, cmp.Or(ui.OneLine(cli.AllocReason(current)), "no reason given")).
 				WithRemedy("for details, run: %s", status)
 		}
+		if failure := setupFailure(current); failure != "" && failure != shown {
+			shown = failure
+			a.Note("The setup on %s is retried: %s", current.GetNodeName(), ui.OneLine(failure))
+		}
 	}
+}
+
+// setupFailure returns the message of a task's last event if that is a failed setup, or "".
+func setupFailure(a *berthv1.Alloc) string {
+	for _, t := range a.GetTasks() {
+		if events := t.GetEvents(); len(events) > 0 && events[len(events)-1].GetType() == "setup failed" {
+			return events[len(events)-1].GetMessage()
+		}
+	}
+	return ""
 }
 
 func percent(m *berthv1.Migration) int {

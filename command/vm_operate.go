@@ -2,6 +2,7 @@ package command
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -60,7 +61,11 @@ func (a *app) preparePower(ctx context.Context, c *client.Client, vm *berthv1.VM
 		if _, err := c.VMs.EditVM(ctx, &berthv1.EditVMRequest{Name: vm.GetName(), Power: &power, AllowRestart: true}); err != nil {
 			return err
 		}
-		a.Note("Changed the setting power of %s from %q to %q. If a file declares the VM, applying it undoes that.", vm.GetName(), vm.GetPower(), power)
+		change := fmt.Sprintf("Set power = %q for", power)
+		if power == "" {
+			change = fmt.Sprintf("Removed the setting power = %q from", vm.GetPower())
+		}
+		a.Note("%s %s. If a file declares the VM, applying it undoes that.", change, vm.GetName())
 	}
 	if action == berthv1.PowerStart && (vm.GetState() == berthv1.VMPaused || vm.GetState() == berthv1.VMSuspended) {
 		_, err := c.Allocs.ControlAlloc(ctx, &berthv1.ControlAllocRequest{AllocId: vm.GetAllocId(), Task: vm.GetTask(), Action: "resume"})

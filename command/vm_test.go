@@ -65,3 +65,15 @@ func TestVolumeStatusShowsTheIDOfMissingData(t *testing.T) {
 		}
 	}
 }
+
+func TestSetupFailure(t *testing.T) {
+	task := &berthv1.TaskState{Events: []*berthv1.TaskEvent{{Type: "received"}, {Type: "setup failed", Message: "no space left"}}}
+	alloc := &berthv1.Alloc{Tasks: []*berthv1.TaskState{{}, task}}
+	if got := setupFailure(alloc); got != "no space left" {
+		t.Errorf("got %q", got)
+	}
+	task.Events = append(task.Events, &berthv1.TaskEvent{Type: "started"})
+	if got := setupFailure(alloc); got != "" {
+		t.Errorf("after a start: got %q", got)
+	}
+}

@@ -428,6 +428,12 @@ func TestVMStaysStoppedDuringAnUpdate(t *testing.T) {
 	if info := c.info("db"); info.GetReason() != "the data of disk root is missing; see berth volume status db.root" {
 		t.Errorf("without its data: %v", info)
 	}
+	v = proto.CloneOf(v)
+	v.State.Missing, v.State.Move, v.StatusReason = false, &berthv1.VolumeCopy{Pool: "local", NodeId: "host-1"}, "no space left"
+	c.update(func(tx *state.Tx) { tx.PutVolume(v) })
+	if info := c.info("db"); info.GetReason() != "moving disk root: no space left" {
+		t.Errorf("while a move fails: %v", info)
+	}
 }
 
 func TestVMLosesItsProtectionBeforeADisk(t *testing.T) {

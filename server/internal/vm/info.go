@@ -139,7 +139,7 @@ func (x *reader) describe(i instance, stored bool) *berthv1.VMInfo {
 		info.Updating, info.Reason = true, cmp.Or(info.GetReason(), "applying a change")
 	}
 	if info.GetUpdating() && info.GetState() == berthv1.VMStopped {
-		info.Reason = cmp.Or(x.missingDisk(info), info.GetReason())
+		info.Reason = cmp.Or(x.diskObstacle(info), info.GetReason())
 	}
 	if info.GetState() == berthv1.VMWaiting && info.GetHost() != "" && slices.ContainsFunc(info.GetDisks(), func(d *berthv1.VMDiskInfo) bool {
 		return d.GetVolume() != "" && volumerules.Find(x.view, info.GetNamespace(), d.GetVolume()).GetNodeId() != ""
@@ -157,11 +157,14 @@ func (x *reader) describe(i instance, stored bool) *berthv1.VMInfo {
 	return info
 }
 
-// missingDisk describes a VM's first disk whose data is missing from its pool, or returns "".
-func (x *reader) missingDisk(info *berthv1.VMInfo) string {
+// diskObstacle describes a VM's first disk whose data is missing or whose move is failing, or returns "".
+func (x *reader) diskObstacle(info *berthv1.VMInfo) string {
 	for _, d := range info.GetDisks() {
-		if v := volumerules.Find(x.view, info.GetNamespace(), d.GetVolume()); v.GetState().GetMissing() {
+		switch v := volumerules.Find(x.view, info.GetNamespace(), d.GetVolume()); {
+		case v.GetState().GetMissing():
 			return "the data of disk " + d.GetName() + " is missing; see berth volume status " + v.GetName()
+		case v.GetState().GetMove() != nil && v.GetStatusReason() != "":
+			return "moving disk " + d.GetName() + ": " + v.GetStatusReason()
 		}
 	}
 	return ""
