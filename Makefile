@@ -492,7 +492,7 @@ lint: $(call tool,golangci-lint) $(NODE_MODULES) ## Lint the Go code, the consol
 	CGO_ENABLED=1 $(TOOLS)/golangci-lint run ./cmd/berth-device-nvidia
 	cd ui && npm run --silent check
 	shellcheck $(SCRIPTS)
-	pyflakes3 drivers/cloudinit/testdata internal/pack/catalogue
+	pyflakes3 drivers/cloudinit/testdata e2e/testdata/packs/postgresql_lock.py internal/pack/catalogue
 	for dir in $(sort $(dir $(wildcard internal/pack/catalogue/*/files/*.py))); do mypy --strict --ignore-missing-imports --cache-dir $(BUILD)/mypy $$dir; done
 	for dir in terraform hack/stargz; do (cd $$dir && $(abspath $(TOOLS))/golangci-lint run ./...); done
 	if [ -e examples/driver-plugin/go.mod ]; then cd examples/driver-plugin && $(abspath $(TOOLS))/golangci-lint run ./...; fi

@@ -115,6 +115,14 @@ def config() -> dict[str, Any]:
     }
 
 
+def patroni_version() -> str:
+    try:
+        from patroni.version import __version__
+    except ImportError:  # a custom image may have Patroni in a virtual environment
+        return ""
+    return str(__version__)
+
+
 def main() -> None:
     issue_certificate(ADDRESS)
     check_parameters()
@@ -125,7 +133,8 @@ def main() -> None:
     publish_config()
     (RUN / "patroni.yml").write_text(json.dumps(config()))
     os.environ["ARCHIVE"] = ARCHIVE
-    os.execvp("python3", ["python3", "/local/run_patroni.py", str(RUN / "patroni.yml")])
+    command = ["python3", "/local/run_patroni.py"] if patroni_version() == "3.0.2" else ["patroni"]
+    os.execvp(command[0], [*command, str(RUN / "patroni.yml")])
 
 
 main()
