@@ -108,6 +108,8 @@ func TestAdmissionWebhook(t *testing.T) {
 		switch last.Store(q); r.URL.Path {
 		case "/hang":
 			<-r.Context().Done()
+			// Returning would send an empty 200 response, which the client can still read while it closes TLS.
+			panic(http.ErrAbortHandler)
 		case "/redirect":
 			http.Redirect(w, r, "/allow", http.StatusTemporaryRedirect)
 		default:
