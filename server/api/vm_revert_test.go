@@ -2,6 +2,7 @@ package api
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -40,11 +41,18 @@ func TestVMRevertRestoresSettings(t *testing.T) {
 	c.until("the removal", func() bool { return c.volume("db.old") == nil })
 	after := storage.Settings.Revert(c.view(), current(), s)
 	described := after.Describe(s, nil)
-	const want = "disk new goes to the recycle bin, as volume db.new; disk old is attached again; these settings return to the snapshot's: boot, size, disks"
+	const want = "disk new goes to the recycle bin, as volume db.new; " +
+		"disk old is attached again, but only after the guest has booted (to avoid that, stop the VM first); these settings return to the snapshot's: boot, size, disks"
 	if got := strings.Join(described.GetWarnings(), "; "); got != want || described.GetObstacle() != "" || len(after.Shared(s.GetVm())) != 2 {
 		t.Fatalf("got %v, want the warnings %q", described, want)
 	}
 
+	stopped := current()
+	stopped.Alloc = proto.CloneOf(a)
+	stopped.Alloc.Power = &berthv1.Power{Off: true}
+	if got := storage.Settings.Revert(c.view(), stopped, s).Reverted.Warnings; !slices.Contains(got, "disk old is attached again") {
+		t.Errorf("the warnings for a stopped VM: %q", got)
+	}
 	if removed := after.Reverted.RemovedDisks; len(removed) != 1 || removed[0] != "new" {
 		t.Errorf("the VM boots without %v", removed)
 	}

@@ -170,7 +170,12 @@ func (x reverter) revertDisks(vm *volumerules.VM) {
 			if replaced[name] = true; current != nil {
 				x.remove(current)
 			}
-			if x.warn("disk %s is attached again", name); part != nil {
+			if vm.Alloc.Dormant() {
+				x.warn("disk %s is attached again", name)
+			} else { // the driver boots the VM from its current devices, before the job changes
+				x.warn("disk %s is attached again, but only after the guest has booted (to avoid that, stop the VM first)", name)
+			}
+			if part != nil {
 				returning.Volumes, returning.Parts = append(returning.Volumes, v), append(returning.Parts, part)
 				x.after.Reverted.Returning = append(x.after.Reverted.Returning, part.GetVolumeId())
 			}
