@@ -65,14 +65,18 @@ func (a *app) allocMigrate() *cobra.Command {
 	return cmd
 }
 
+// successorWait is how long the move of a stopped VM is watched for another attempt, as after a restart of the target's agent.
+const successorWait = 2 * time.Minute
+
 // watchMigration waits until the replacement allocation runs, and returns it. It displays progress
 // if verbose is set. cold is set if the VM restarts.
 func (a *app) watchMigration(ctx context.Context, c *client.Client, id string, cold, verbose bool) (*berthv1.Alloc, error) {
 	const pollInterval = 10 * time.Second
-	p, status := a.NewProgress(), a.hint("status", ui.ShortID(id))
-	var current *berthv1.Alloc
-	shown := ""
+	p, shown := a.NewProgress(), ""
+	var current, first *berthv1.Alloc
+	var deadline time.Time // until which successors are followed
 	for {
+		status := a.hint("status", ui.ShortID(id))
 		next, err := c.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: id, Index: current.GetModifyRevision(), Wait: durationpb.New(pollInterval)})
 		if ctx.Err() != nil {
 			a.Note("Stopped watching; the migration continues. For details, run: %s", status)
@@ -81,12 +85,17 @@ func (a *app) watchMigration(ctx context.Context, c *client.Client, id string, c
 		if err != nil {
 			return nil, err
 		}
-		current = next
+		if current = next; first == nil || first.GetId() == id {
+			first = next
+		}
 		m := migrationOf(current)
 		if verbose && m.GetTotalBytes() > 0 && m.GetFinishTime() == nil {
 			p.Update([]ui.Stage{{Label: m.GetPhase(), Done: percent(m), Total: 100, Detail: ui.Bytes(m.GetSentBytes()) + " of " + ui.Bytes(m.GetTotalBytes())}})
 		}
-		if current.Ran() {
+		if current.Ran() && current.GetNodeId() != first.GetNodeId() {
+			return nil, problem.New(problem.Conflict, "", "the move to %s failed, and the stopped VM is on %s: %s", first.GetNodeName(), current.GetNodeName(),
+				cmp.Or(ui.OneLine(cli.AllocReason(first)), "no reason given")).WithRemedy("migrate it again")
+		} else if current.Ran() {
 			done := "the VM has restarted on its new node"
 			if current.Stopped() {
 				done = "the VM has moved, and is still stopped"
@@ -99,6 +108,16 @@ func (a *app) watchMigration(ctx context.Context, c *client.Client, id string, c
 			return current, nil
 		}
 		if current.Terminal() || !current.Wanted() {
+			if current.Stopped() && deadline.IsZero() {
+				deadline = time.Now().Add(successorWait)
+				a.Note("The move to %s was interrupted. Waiting for another attempt.", current.GetNodeName())
+			}
+			if time.Now().Before(deadline) {
+				if current.GetNextAlloc() != "" {
+					id, current = current.GetNextAlloc(), nil
+				}
+				continue
+			}
 			failure := "the migration failed and the VM keeps running on its current node"
 			if current.Stopped() || cold {
 				failure = "the stopped VM could not be set up on its new node"
