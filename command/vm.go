@@ -143,7 +143,7 @@ func (a *app) checkPlaced(vm *berthv1.VMInfo) error {
 }
 
 // checkUnprotected refuses to replace the disks' content if the command's VM is a protected vm resource. The server
-// would refuse only after the confirmation, and in the terms of a job.
+// would refuse only after the confirmation.
 func (a *app) checkUnprotected(verb string) error {
 	if a.vm.GetKind() != resource.VM.Name || !a.vm.GetProtected() {
 		return nil

@@ -193,7 +193,12 @@ func TestVMKeepsItsSizeAndKeys(t *testing.T) {
 	if diff := jobspec.Diff(first, c.view().Job("shop", "db")); len(diff) != 1 {
 		t.Errorf("more than the protection has changed: %v", diff)
 	}
-	c.call("shop", "DELETE", "resources/vm/db?namespace=shop", 403, "is protected")
+	c.call("shop", "DELETE", "resources/vm/db?namespace=shop", 403, `vm "db" is protected`)
+	a := c.place("db", 0)
+	_, err := allocService{a: c.leader.api}.RevertAlloc(t.Context(), &berthv1.RevertAllocRequest{AllocId: a.GetId(), Name: "before"})
+	if err == nil || !strings.Contains(err.Error(), `vm "db" is protected: this would revert its disks`) {
+		t.Errorf("the revert of a protected VM: %v", err)
+	}
 	c.call("shop", "GET", "vm-sizes", 200, `"name":"db"`)
 }
 

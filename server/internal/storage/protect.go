@@ -20,6 +20,9 @@ func CheckUnprotectedDisks(view *state.View, allocID, verb string) error {
 	if err != nil || !view.Job(alloc.GetNamespace(), alloc.GetJob()).GetProtected() {
 		return err
 	}
+	if view.Job(alloc.GetNamespace(), alloc.GetJob()).OwnedByVM() {
+		return problem.New(problem.Denied, "alloc_id", "vm %q is protected: this would %s its disks", alloc.GetJob(), verb).WithRemedy("remove protected = true first")
+	}
 	g := rpc.JobOfAlloc(view, alloc).GroupNamed(alloc.GetGroup())
 	return ErrProtected("alloc_id", alloc.GetJob(), "this would "+verb+" "+lineage.DescribeDisks(g)+" of "+alloc.Name())
 }
