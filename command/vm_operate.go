@@ -127,12 +127,9 @@ func (a *app) vmExport() *cobra.Command {
 		if len(args) < 2 || flag("image") != "" {
 			return run(cmd, args)
 		}
-		if disks := exportCandidates(a.vm); len(disks) > 1 && flag("disk") == "" {
-			if exportFormat(flag("format"), args[1]) != "ova" {
-				return problem.New(problem.Invalid, "", "VM %s has several disks: %s", a.vm.GetName(), strings.Join(disks, ", ")).
-					WithRemedy("choose one with -disk, or export all of them to an .ova file")
-			}
-			a.Warn([]string{"an import of the OVA changes the disks' names and serial numbers, so the guest must mount them by UUID or label; a template keeps them"})
+		if disks := exportCandidates(a.vm); len(disks) > 1 && flag("disk") == "" && exportFormat(flag("format"), args[1]) != "ova" {
+			return problem.New(problem.Invalid, "", "VM %s has several disks: %s", a.vm.GetName(), strings.Join(disks, ", ")).
+				WithRemedy("choose one with -disk, or export all of them to an .ova file")
 		}
 		_, missing := os.Stat(args[1])
 		if err := a.Confirm(*yes || missing != nil || args[1] == "-", "Replace the file %s?", args[1]); err != nil {

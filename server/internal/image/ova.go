@@ -1,10 +1,16 @@
 package image
 
 import (
+	"archive/tar"
 	"context"
+	"encoding/xml"
 	"fmt"
+	"io"
+	"slices"
+	"strings"
 
 	"github.com/berthd/berth/diskimage"
+	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/images"
 )
@@ -22,7 +28,41 @@ func (u *Upload) unpackOVA(ctx context.Context, boot *berthv1.Image, ova *images
 	if err != nil {
 		return nil, err
 	}
-	return describeOVA(boot, disks)
+	extras, err := describeOVA(boot, disks)
+	if names := exportedNames(io.NewSectionReader(ova, 0, ova.Size())); len(names) == len(boot.GetExtraDisks()) {
+		for i, name := range names {
+			boot.ExtraDisks[i].Name = name
+		}
+	}
+	return extras, err
+}
+
+// exportedNames returns the names of the disks after the first in an OVA that Berth has exported. It returns nil for
+// any other archive, and if a name cannot be used.
+func exportedNames(ova io.Reader) (names []string) {
+	const maxDescriptor = 1 << 20
+	var descriptor struct {
+		Files []struct {
+			Href string `xml:"href,attr"`
+		} `xml:"References>File"`
+		Disks []struct {
+			File string `xml:"fileRef,attr"`
+		} `xml:"DiskSection>Disk"`
+		Items []string `xml:"VirtualSystem>VirtualHardwareSection>Item>ElementName"`
+	}
+	archive := tar.NewReader(ova)
+	if _, err := archive.Next(); err != nil || xml.NewDecoder(io.LimitReader(archive, maxDescriptor)).Decode(&descriptor) != nil || len(descriptor.Files) < len(descriptor.Disks) {
+		return nil
+	}
+	for i := 1; i < len(descriptor.Disks); i++ { // the export stores a disk as NAME.vmdk, and labels it "Disk NAME"
+		name := strings.TrimSuffix(descriptor.Files[i].Href, ".vmdk")
+		if descriptor.Disks[i].File != fmt.Sprintf("file%d", i) || !slices.Contains(descriptor.Items, "Disk "+name) ||
+			name == resource.RootDisk || slices.Contains(names, name) || resource.CheckVMDisk(&berthv1.VMDisk{Name: name}) != nil {
+			return nil
+		}
+		names = append(names, name)
+	}
+	return names
 }
 
 // describeOVA fills in the boot image and returns the images of the other disks.
