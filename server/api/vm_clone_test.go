@@ -90,3 +90,43 @@ func TestFailedRecoveryIsUndone(t *testing.T) {
 		t.Errorf("the VM must stay in the recycle bin: %v", v)
 	}
 }
+
+func TestRecoveredVMKeepsFreeAddresses(t *testing.T) {
+	c := newVMCluster(t)
+	c.put("operator", "ovn/default", ``, 200, "")
+	c.put("shop", "network/default", `"subnets": ["10.1.0.0/24", "fd00:1::/64"]`, 200, "")
+	stored := func() *berthv1.Resource { return c.view().Resource(resource.VM.Ref("shop", "db")) }
+	job := func() *berthv1.Job { return c.view().Job("shop", "db") }
+	attach := func(a *berthv1.Alloc, addresses ...string) {
+		a = proto.CloneOf(a)
+		a.Assignment.Attachments = []*berthv1.AttachmentGrant{{Network: "default", Port: a.GetId(), Mac: "0a:be:0a:01:00:07", Addresses: addresses}}
+		c.update(func(tx *state.Tx) { tx.PutAlloc(a) })
+	}
+	c.create("db", debianVM)
+	a := c.place("db", 0)
+	attach(a, "10.1.0.7/24", "fd00:1::7/64")
+	c.until("the addresses", func() bool { return len(resource.Details(stored(), &berthv1.VMStatus{}).GetAddresses()) == 2 })
+	c.call("shop", "DELETE", "resources/vm/db?namespace=shop", 200, "")
+	c.until("the purge", func() bool { return job().GetPurge() })
+	c.update(func(tx *state.Tx) { tx.DeleteAlloc(a.GetId()); tx.DeleteJob("shop", "db") })
+	c.until("the deletion", func() bool { return stored() == nil })
+	c.runVMJob("other", 1)
+	attach(c.place("other", 0), "fd00:1::7/64")
+
+	answer := make(chan response, 1)
+	go func() { answer <- c.rest(c.tokens["shop"], "POST", "/v1/vms/db/restore", `{"namespace": "shop"}`) }()
+	c.until("the answer", func() bool { return len(answer) > 0 })
+	(<-answer).contains(t, 200, "address fd00:1::7 on network default is no longer free")
+	fixed := func() string { return strings.Join(job().GetGroups()[0].Attachment("default").GetAddresses(), " ") }
+	c.until("the job", func() bool { return job() != nil })
+	if fixed() != "10.1.0.7" || len(resource.VM.Spec(stored()).GetNetworks()) > 0 {
+		t.Fatalf("the job has the addresses %q, and the spec is %v", fixed(), stored().GetSpec())
+	}
+	for _, change := range [][2]string{{`"protected": true`, "10.1.0.7"}, {`"networks": [{"name": "default", "addresses": ["10.1.0.8"]}]`, "10.1.0.8"}} {
+		version := job().GetVersion()
+		c.put("shop", "vm/db", debianVM+", "+change[0], 200, "")
+		if c.until("the change", func() bool { return job().GetVersion() > version }); fixed() != change[1] {
+			t.Errorf("with %s, the job has the addresses %q, want %s", change[0], fixed(), change[1])
+		}
+	}
+}

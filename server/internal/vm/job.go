@@ -3,6 +3,7 @@ package vm
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
@@ -93,7 +94,9 @@ func (d definition) job() *berthv1.Job {
 	}
 	for _, n := range d.networks() {
 		g.Network = cmp.Or(g.Network, &berthv1.Network{})
-		g.Network.Attachments = append(g.Network.Attachments, attachmentOf(n))
+		attach := attachmentOf(n)
+		attach.Addresses = slices.Concat(attach.GetAddresses(), d.recovered(n.GetName()))
+		g.Network.Attachments = append(g.Network.Attachments, attach)
 	}
 	job := &berthv1.Job{Name: d.r.GetName(), Namespace: d.r.GetNamespace(), NodePool: spec.GetNodePool(), Protected: spec.GetProtected(), Groups: []*berthv1.Group{g}}
 	if arch := d.resolved.GetArch(); arch != "" {

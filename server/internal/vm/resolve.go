@@ -68,6 +68,7 @@ func (x resolver) run() (definition, error) {
 		}
 	}
 	x.Next.Resolved = resource.Encode(x.resolved)
+	x.keepRecovered()
 	return x.definition, nil
 }
 

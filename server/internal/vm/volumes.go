@@ -310,7 +310,8 @@ func (s *service) keepDefinition(ctx context.Context, d definition) error {
 		disk.RecycledId = v.GetState().GetId()
 		return v == nil || v.GetStatus() != berthv1.Volume_ready
 	})
-	r.Status, r.Resolved, first = nil, resource.Encode(resolved), proto.CloneOf(first)
+	r.Status = &berthv1.ResourceStatus{Details: r.GetStatus().GetDetails()} // for its addresses
+	r.Resolved, first = resource.Encode(resolved), proto.CloneOf(first)
 	encoded, err := proto.Marshal(r)
 	if err != nil {
 		return err

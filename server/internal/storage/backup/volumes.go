@@ -57,13 +57,16 @@ func omittedDisks(b *berthv1.Backup, volumes []*berthv1.BackupDisk) (names []str
 	return names
 }
 
-// ownerOf returns the resource that owns a job, without its status, or nil.
+// ownerOf returns the resource that owns a job, or nil. Of its status, it keeps only a VM's details, which list the addresses.
 func ownerOf(view *state.View, job *berthv1.Job) *berthv1.Resource {
 	kind, name, _ := strings.Cut(job.GetOwner(), "/")
 	r := view.Resource(&berthv1.ResourceRef{Kind: kind, Namespace: job.GetNamespace(), Name: name})
 	if r != nil {
 		r = proto.CloneOf(r)
-		r.Status = nil
+		details := r.GetStatus().GetDetails()
+		if r.Status = nil; job.OwnedByVM() {
+			r.Status = &berthv1.ResourceStatus{Details: details}
+		}
 	}
 	return r
 }

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
@@ -91,5 +92,16 @@ func TestLatestBackups(t *testing.T) {
 	}
 	if s := l.get(vm, time.Now().Add(time.Minute)); s != nil {
 		t.Errorf("a later namesake has the status %v", s)
+	}
+}
+
+func TestBackupRecordsAddressesOfVM(t *testing.T) {
+	store, status := state.New(), &berthv1.ResourceStatus{Details: resource.Encode(&berthv1.VMStatus{Addresses: []string{"10.1.0.7"}})}
+	store.Update(1, time.Now(), func(tx *state.Tx) {
+		tx.PutResource(&berthv1.Resource{Kind: "vm", Namespace: "shop", Name: "db", Status: status})
+	})
+	r := ownerOf(store.View(), &berthv1.Job{Namespace: "shop", Name: "db", Owner: "vm/db"})
+	if got := resource.Details(r, &berthv1.VMStatus{}).GetAddresses(); !slices.Equal(got, []string{"10.1.0.7"}) {
+		t.Errorf("the backup has the addresses %q", got)
 	}
 }
