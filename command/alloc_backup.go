@@ -217,7 +217,7 @@ func (a *app) allocBackupRestore(o *cli.Output) *cobra.Command {
 			if err := a.Confirm(yes, "Replace the disks of %s and its snapshots with the backup?", a.named(args[0])); err != nil {
 				return err
 			}
-			if a.vm != nil { // the restore of volumes reports no progress
+			if a.vm != nil { // the verification of a volume reports no progress
 				a.Note("Verifying and restoring the backup of %s. This can take several minutes.", a.vm.GetName())
 			}
 			f := a.newCopyTracker(o)

@@ -30,6 +30,9 @@ type copyTracker struct {
 	staged   *berthv1.RetainedDisk
 	created  *berthv1.CreatedVM
 	file     *client.CopyWriter // nil unless the stream carries a file
+	// listSteps prints the steps that have no size, of which step is the last.
+	listSteps bool
+	step      string
 }
 
 func (a *app) newCopyTracker(o *cli.Output) *copyTracker {
@@ -68,6 +71,10 @@ func (c *copyTracker) follow(stream grpc.ServerStreamingClient[berthv1.CopyFrame
 
 // show displays progress for copies of at least 8 MiB.
 func (c *copyTracker) show(step string, done, total uint64) {
+	if c.progress != nil && c.listSteps && done+total == 0 && step != c.step {
+		c.step = step
+		c.progress.Printf("  %s", ui.OneLine(step))
+	}
 	if c.progress != nil && max(done, total) >= 8<<20 {
 		c.progress.Update([]ui.Stage{{Label: step, Done: int(done >> 20), Total: int(max(done, total) >> 20), Detail: "MiB"}})
 	}

@@ -126,6 +126,9 @@ func (v *fakeVMs) CloneVM(q *berthv1.CloneVMRequest, s berthv1.VMService_CloneVM
 	defer v.f.mu.Unlock()
 	source := v.resources["vm/"+q.GetName()]
 	v.resources["vm/"+q.GetNewName()] = &berthv1.Resource{Kind: "vm", Namespace: source.GetNamespace(), Name: q.GetNewName(), Spec: source.GetSpec()}
+	if err := s.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Progress{Progress: &berthv1.CopyProgress{Step: "creating volume " + q.GetNewName() + ".root"}}}); err != nil {
+		return err
+	}
 	return s.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Created{Created: &berthv1.CreatedVM{Name: q.GetNewName(), Warnings: []string{"the clone has no public address"}}}})
 }
 

@@ -47,6 +47,7 @@ func (f *restoreFlags) id() string { return strings.TrimPrefix(f.backup, latestB
 // followNewVM displays the progress of a call that creates a VM, and waits for the VM.
 func (a *app) followNewVM(ctx context.Context, c *client.Client, w *vmWaitFlags, stream grpc.ServerStreamingClient[berthv1.CopyFrame], err error) error {
 	f := a.newCopyTracker(&w.Output)
+	f.listSteps = true
 	if err := f.follow(stream, err); err != nil {
 		return err
 	}

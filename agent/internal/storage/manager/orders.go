@@ -16,7 +16,7 @@ import (
 // queryTimeout limits the orders that only read.
 const queryTimeout = 30 * time.Second
 
-// Stream carries the chunks of a send or receive order.
+// Stream carries the chunks of a send or receive order, or the progress of a VM's restore.
 type Stream interface {
 	Send(*berthv1.FileChunk) error
 	// Recv returns io.EOF after the last chunk.
@@ -40,7 +40,7 @@ func (m *Manager) serve(ctx context.Context, order *berthv1.VolumeOrder, stream 
 		return m.probeOrder(query, order.GetAccess().GetPool())
 	}
 	if order.GetVm() != nil {
-		return m.serveVM(ctx, order)
+		return m.serveVM(ctx, order, stream)
 	}
 	if order.GetBackupTarget() != nil && (order.GetAccess().GetPool() == nil || order.GetAction() == berthv1.VolumeOrder_verify_backup) {
 		return m.serveTarget(ctx, order)

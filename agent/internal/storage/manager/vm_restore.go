@@ -4,6 +4,9 @@ import (
 	"cmp"
 	"context"
 	"path/filepath"
+	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	vmbackup "github.com/berthd/berth/agent/backup"
 	"github.com/berthd/berth/agent/internal/storage/extents"
@@ -14,6 +17,28 @@ import (
 
 // The restore of a VM with volumes is a revert whose source is a backup. It reads all of the backup before it
 // powers the VM off. From then on it only goes forward, and the VM cannot start until it has finished.
+
+// progressInterval is the least time between two reports from within a volume.
+const progressInterval = 500 * time.Millisecond
+
+// reportTo makes the members send the progress of a restore to stream, which may be nil. Each chunk is a CopyProgress.
+func reportTo(stream Stream, members []*member) {
+	var total int64
+	var last time.Time
+	for _, x := range members {
+		before := total
+		total += x.bytes()
+		x.report = func(step string, offset int64) {
+			if stream == nil || 0 < offset && offset < x.bytes() && time.Since(last) < progressInterval {
+				return
+			}
+			last = time.Now()
+			if data, err := proto.Marshal(&berthv1.CopyProgress{Step: step, Done: uint64(before + offset), Total: uint64(total)}); err == nil {
+				_ = stream.Send(&berthv1.FileChunk{Data: data}) // the restore does not depend on it
+			}
+		}
+	}
+}
 
 // tempDir is the agent's directory for copies, which it empties when it starts.
 func (m *Manager) tempDir() string { return filepath.Join(m.cfg.DataDir, "copies") }
@@ -59,6 +84,7 @@ func (m *Manager) restoreVM(ctx context.Context, order *berthv1.VolumeOrder, mem
 	err := m.findParts(ctx, order, members)
 	for i := 0; i < len(members) && err == nil; i++ {
 		if err = cmp.Or(members[i].needKey(), m.checkUnread(members[i])); err == nil {
+			members[i].report("verifying", 0)
 			err = members[i].part.Verify(ctx)
 		}
 	}
@@ -83,7 +109,7 @@ func (m *Manager) restoreVM(ctx context.Context, order *berthv1.VolumeOrder, mem
 
 // overwriteFrom writes a disk's backup to an unused volume. It is not atomic, so the caller must repeat it until
 // it succeeds.
-func (m *Manager) overwriteFrom(ctx context.Context, v *volume, held *attachment, part vmbackup.Volume) error {
+func (m *Manager) overwriteFrom(ctx context.Context, v *volume, held *attachment, part vmbackup.Volume, report func(step string, offset int64)) error {
 	if err := v.needKey(); err != nil {
 		return err
 	}
@@ -92,9 +118,19 @@ func (m *Manager) overwriteFrom(ctx context.Context, v *volume, held *attachment
 			return extents.Write(ctx, path, size, false, next)
 		}
 		// A volume that has grown gets zeros at its end. Holes in an encrypted one would not read as zeros.
-		return extents.Replace(ctx, path, v.bytes(), v.image.Thick || v.spec.GetEncrypted(), next)
+		return extents.Replace(ctx, path, v.bytes(), v.image.Thick || v.spec.GetEncrypted(), func() (int64, []byte, error) {
+			offset, data, err := next()
+			if err == nil {
+				report("writing", offset)
+			}
+			return offset, data, err
+		})
 	}
-	return m.withDevice(ctx, v, held, func(a *attachment) error {
+	err := m.withDevice(ctx, v, held, func(a *attachment) error {
 		return a.stack().Overwrite(ctx, func(path string) error { return part.RestoreDisk(ctx, write, path, false) })
 	})
+	if err == nil {
+		report("writing", v.bytes())
+	}
+	return err
 }

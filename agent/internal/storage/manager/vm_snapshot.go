@@ -24,12 +24,14 @@ type member struct {
 	snapshot    storage.Snapshot
 	// part replaces snapshot in a restore, once it has been found.
 	part backup.Volume
+	// report tells the leader that a step of a restore has reached an offset in the volume.
+	report func(step string, offset int64)
 	// attached is the attachment that the VM uses, or nil.
 	attached *attachment
 }
 
 // serveVM performs a snapshot_vm or revert_vm order with the locks of all its volumes.
-func (m *Manager) serveVM(ctx context.Context, order *berthv1.VolumeOrder) (*berthv1.VolumeResult, error) {
+func (m *Manager) serveVM(ctx context.Context, order *berthv1.VolumeOrder, stream Stream) (*berthv1.VolumeResult, error) {
 	op := order.GetVm()
 	if alloc := op.GetAllocId(); alloc != "" && !validID.MatchString(alloc) || len(order.GetVolumes()) == 0 || op.GetSnapshot().GetId() == "" && op.GetRestore() == nil {
 		return nil, problem.New(problem.Invalid, "vm", "the order has an invalid allocation, no volumes or no snapshot")
@@ -52,6 +54,7 @@ func (m *Manager) serveVM(ctx context.Context, order *berthv1.VolumeOrder) (*ber
 			return nil, err
 		}
 	}
+	reportTo(stream, members)
 	run := func() (*berthv1.VolumeResult, error) {
 		for _, x := range members {
 			a, err := m.load(x.key)
@@ -308,7 +311,7 @@ func (m *Manager) revertMember(ctx context.Context, x *member, alloc string) err
 // replaceMember replaces a volume's content, through held unless that is nil.
 func (m *Manager) replaceMember(ctx context.Context, x *member, held *attachment) error {
 	if x.part != nil {
-		return m.overwriteFrom(ctx, x.volume, held, x.part)
+		return m.overwriteFrom(ctx, x.volume, held, x.part, x.report)
 	}
 	if held == nil {
 		if err := m.revert(ctx, x.volume, x.snapshotter, x.snapshot); !problem.Is(err, problem.Unsupported) {

@@ -103,11 +103,14 @@ func (s backupService) restoreWithVolumes(vm *volumerules.VM, ref *berthv1.Backu
 	if err := s.a.CheckFeatures(&berthv1.VolumeOperation{Vm: &berthv1.VMOperation{}}); err != nil {
 		return false, err
 	}
-	progress := &berthv1.CopyProgress{Step: "verifying the backup, and then writing the disks"}
-	if err := stream.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Progress{Progress: progress}}); err != nil {
+	send := func(p *berthv1.CopyProgress) error {
+		return stream.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Progress{Progress: p}})
+	}
+	if err := send(&berthv1.CopyProgress{Step: "verifying the backup, and then writing the disks"}); err != nil {
 		return false, err
 	}
-	if err := s.a.volumes.RestoreVM(stream.Context(), vm, parts, restoreSource(ref)); err != nil {
+	report := func(p *berthv1.CopyProgress) { _ = send(p) } // a broken stream cancels its context
+	if err := s.a.volumes.RestoreVM(stream.Context(), vm, parts, restoreSource(ref), report); err != nil {
 		return false, err
 	}
 	return true, stream.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Backup{Backup: b}})

@@ -55,13 +55,18 @@ func (m *Manager) open(ctx context.Context, nodeID string, order *berthv1.Volume
 
 // send has a node perform an order.
 func (m *Manager) send(ctx context.Context, nodeID string, order *berthv1.VolumeOrder) (*berthv1.VolumeResult, error) {
+	return m.sendAndFollow(ctx, nodeID, order, func(*berthv1.StreamFrame) {})
+}
+
+// sendAndFollow is like send, and passes the chunks of the answer to onChunk.
+func (m *Manager) sendAndFollow(ctx context.Context, nodeID string, order *berthv1.VolumeOrder, onChunk func(*berthv1.StreamFrame)) (*berthv1.VolumeResult, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := m.open(ctx, nodeID, order)
 	if err != nil {
 		return nil, err
 	}
-	return receive(ctx, stream, func(*berthv1.StreamFrame) error { return nil })
+	return receive(ctx, stream, func(f *berthv1.StreamFrame) error { onChunk(f); return nil })
 }
 
 // receive reads an agent's answer, and passes its chunks to onChunk.

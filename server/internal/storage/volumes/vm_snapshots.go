@@ -266,7 +266,7 @@ func (m *Manager) performVM(ctx context.Context, view *state.View, v *berthv1.Vo
 		}
 		order.Volumes = append(order.Volumes, access)
 	}
-	result, err := m.send(ctx, op.GetNodeId(), order)
+	result, err := m.sendAndFollow(ctx, op.GetNodeId(), order, func(f *berthv1.StreamFrame) { m.noteProgress(op.GetVm(), f) })
 	switch {
 	case err != nil && !hadNoEffect(err):
 		return 0, err

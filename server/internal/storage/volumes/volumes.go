@@ -53,6 +53,7 @@ type Manager struct {
 	usage     usageCache
 
 	temporary    sync.Map // names of the temporary snapshots that calls are using
+	restores     sync.Map // a channel for the progress of a VM's restore, by allocation
 	repositories sync.Map // *timedLock of targets and repositories
 	backupTurns  sync.Map // *turns of repositories
 }
