@@ -684,8 +684,11 @@ type VMResolved struct {
 	Bus string `protobuf:"bytes,91,opt,name=bus,proto3" json:"bus,omitempty"`
 	// The VM did not start when it was created.
 	CreatedStopped bool `protobuf:"varint,92,opt,name=created_stopped,json=createdStopped,proto3" json:"created_stopped,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The addresses that a recovered VM has taken back. They are fixed in the job and not in the spec,
+	// so that applying the VM's declaration changes nothing.
+	RecoveredNetworks []*VMNetwork `protobuf:"bytes,93,rep,name=recovered_networks,json=recoveredNetworks,proto3" json:"recovered_networks,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *VMResolved) Reset() {
@@ -835,6 +838,13 @@ func (x *VMResolved) GetCreatedStopped() bool {
 		return x.CreatedStopped
 	}
 	return false
+}
+
+func (x *VMResolved) GetRecoveredNetworks() []*VMNetwork {
+	if x != nil {
+		return x.RecoveredNetworks
+	}
+	return nil
 }
 
 // VMOwnedDisk is the volume that a VM needs for a disk.
@@ -1075,7 +1085,7 @@ const file_berth_v1_vm_proto_rawDesc = "" +
 	"\vdescription\x18\x06 \x01(\tR\vdescription\"/\n" +
 	"\x06SSHKey\x12%\n" +
 	"\n" +
-	"public_key\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\tpublicKey\"\x8e\x04\n" +
+	"public_key\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\tpublicKey\"\xd2\x04\n" +
 	"\n" +
 	"VMResolved\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -1097,7 +1107,8 @@ const file_berth_v1_vm_proto_rawDesc = "" +
 	"\x05disks\x18\x0e \x03(\v2\x15.berth.v1.VMOwnedDiskR\x05disks\x12\x10\n" +
 	"\x03tpm\x18Z \x01(\bR\x03tpm\x12\x10\n" +
 	"\x03bus\x18[ \x01(\tR\x03bus\x12'\n" +
-	"\x0fcreated_stopped\x18\\ \x01(\bR\x0ecreatedStopped\"\x8a\x01\n" +
+	"\x0fcreated_stopped\x18\\ \x01(\bR\x0ecreatedStopped\x12B\n" +
+	"\x12recovered_networks\x18] \x03(\v2\x13.berth.v1.VMNetworkR\x11recoveredNetworks\"\x8a\x01\n" +
 	"\vVMOwnedDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x06volume\x18\x02 \x01(\v2\x14.berth.v1.VolumeSpecR\x06volume\x12\x18\n" +
@@ -1149,12 +1160,13 @@ var file_berth_v1_vm_proto_depIdxs = []int32{
 	3,  // 5: berth.v1.VMResolved.size:type_name -> berth.v1.VMSize
 	11, // 6: berth.v1.VMResolved.cloud_init:type_name -> berth.v1.QemuCloudInit
 	6,  // 7: berth.v1.VMResolved.disks:type_name -> berth.v1.VMOwnedDisk
-	12, // 8: berth.v1.VMOwnedDisk.volume:type_name -> berth.v1.VolumeSpec
-	9,  // [9:9] is the sub-list for method output_type
-	9,  // [9:9] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	2,  // 8: berth.v1.VMResolved.recovered_networks:type_name -> berth.v1.VMNetwork
+	12, // 9: berth.v1.VMOwnedDisk.volume:type_name -> berth.v1.VolumeSpec
+	10, // [10:10] is the sub-list for method output_type
+	10, // [10:10] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_vm_proto_init() }

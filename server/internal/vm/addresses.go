@@ -4,9 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
-
-	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/internal/tenantnet"
@@ -14,41 +11,29 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// recoveredKey names the resolved value, next to those of VMResolved, with the addresses that a recovered VM has
-// taken back: a space-separated list for each network. They are fixed in the job and not in the spec, so that
-// applying the VM's declaration changes nothing.
-const recoveredKey = "recovered_addresses"
-
 // recovered returns the addresses that the VM has taken back on a network.
 func (d definition) recovered(network string) []string {
-	return strings.Fields(text(block(d.r.GetResolved(), recoveredKey), network))
-}
-
-func setRecovered(resolved *structpb.Struct, network string, addresses []string) {
-	if len(addresses) == 0 {
-		return
-	}
-	if resolved.Fields[recoveredKey] == nil {
-		resolved.Fields[recoveredKey] = structpb.NewStructValue(&structpb.Struct{Fields: map[string]*structpb.Value{}})
-	}
-	block(resolved, recoveredKey).Fields[network] = structpb.NewStringValue(strings.Join(addresses, " "))
-}
-
-// keepRecovered carries the recovered addresses over to a new spec, unless that changes a network's fixed ones.
-func (x resolver) keepRecovered() {
-	for _, n := range x.networks() {
-		if slices.ContainsFunc(x.old.networks(), func(old *berthv1.VMNetwork) bool {
-			return old.GetName() == n.GetName() && slices.Equal(old.GetAddresses(), n.GetAddresses())
-		}) {
-			setRecovered(x.Next.GetResolved(), n.GetName(), x.old.recovered(n.GetName()))
+	for _, n := range d.resolved.GetRecoveredNetworks() {
+		if n.GetName() == network {
+			return n.GetAddresses()
 		}
 	}
+	return nil
 }
 
-// recoverAddresses returns resolved values with those assigned addresses of a deleted VM that are still free.
+// releaseRecovered drops the recovered addresses of each network that the new spec removes, or whose fixed addresses it changes.
+func (x resolver) releaseRecovered() {
+	x.resolved.RecoveredNetworks = slices.DeleteFunc(x.resolved.RecoveredNetworks, func(recovered *berthv1.VMNetwork) bool {
+		named := func(n *berthv1.VMNetwork) bool { return n.GetName() == recovered.GetName() }
+		before, after := x.old.networks(), x.networks()
+		i, j := slices.IndexFunc(before, named), slices.IndexFunc(after, named)
+		return i < 0 || j < 0 || !slices.Equal(before[i].GetAddresses(), after[j].GetAddresses())
+	})
+}
+
+// recoverAddresses returns those assigned addresses of a deleted VM that are still free.
 // A MAC address needs no record, because it derives from the first IP address.
-func (d definition) recoverAddresses(view *state.View, namespace string) (resolved *structpb.Struct, warnings []string) {
-	resolved = &structpb.Struct{Fields: map[string]*structpb.Value{}}
+func (d definition) recoverAddresses(view *state.View, namespace string) (recovered []*berthv1.VMNetwork, warnings []string) {
 	for _, n := range d.networks() {
 		var free []string
 		name := n.GetName()
@@ -65,7 +50,9 @@ func (d definition) recoverAddresses(view *state.View, namespace string) (resolv
 				}
 			}
 		}
-		setRecovered(resolved, name, free)
+		if len(free) > 0 {
+			recovered = append(recovered, &berthv1.VMNetwork{Name: name, Addresses: free})
+		}
 	}
-	return resolved, warnings
+	return recovered, warnings
 }

@@ -43,15 +43,15 @@ func (c creation) createResource(ctx context.Context, o *origin, dryRun bool) ([
 	return append(warnings, resp.GetWarnings()...), err
 }
 
-// seedOf returns the definition of the new VM. Its resource has only the recovered addresses.
+// seedOf returns the definition of the new VM, without a resource.
 func (c creation) seedOf(view *state.View, o *origin) (_ definition, warnings []string, _ error) {
 	from := load(o.resource)
 	spec, resolved := proto.CloneOf(from.spec), proto.CloneOf(from.resolved)
-	r := &berthv1.Resource{}
 	if o.same {
-		r.Resolved, warnings = from.recoverAddresses(view, c.namespace)
+		resolved.RecoveredNetworks, warnings = from.recoverAddresses(view, c.namespace)
 	} else {
 		resolved.Id, spec.Power, spec.PublicIp, spec.PublicAddress, spec.ExternalNetwork = uuid.NewString(), "", false, "", ""
+		resolved.RecoveredNetworks = nil
 		for _, n := range spec.GetNetworks() {
 			n.Addresses, n.Mac = nil, ""
 		}
@@ -99,7 +99,7 @@ func (c creation) seedOf(view *state.View, o *origin) (_ definition, warnings []
 			warnings = append(warnings, "the VM has no disk "+name+", because its content is not available")
 		}
 	}
-	return definition{r, spec, resolved}, warnings, nil
+	return definition{nil, spec, resolved}, warnings, nil
 }
 
 // fitBlock makes a disk's block, which may be nil, describe a volume that the VM owns.

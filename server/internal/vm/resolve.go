@@ -67,8 +67,8 @@ func (x resolver) run() (definition, error) {
 			return x.definition, err
 		}
 	}
+	x.releaseRecovered()
 	x.Next.Resolved = resource.Encode(x.resolved)
-	x.keepRecovered()
 	return x.definition, nil
 }
 
