@@ -114,7 +114,7 @@ demo-metal: build ## Enroll, install and clean an emulated server through its IP
 	./e2e/demo/metal.sh
 
 .PHONY: demo-cloud
-demo-cloud: build ovn lab storage ## Run tenant networks, a service that scales to zero behind HTTPS, and failovers of volumes on Ceph and of PostgreSQL, on three hosts in network namespaces
+demo-cloud: build ovn lab storage ## Run tenant networks, a service that scales to zero behind HTTPS, Ceph on the hosts' disks, and failovers of volumes and of PostgreSQL, on three hosts in network namespaces
 	@hack/need qemu-system-x86_64 qemu-system-x86
 	@hack/need qemu-img qemu-utils
 	@hack/need busybox busybox-static
@@ -369,6 +369,8 @@ storage:
 	@hack/need /usr/lib/python3/dist-packages/ceph_daemon.py python3-ceph-argparse python3-prettytable python3-rados
 	@hack/unpack $(UNPACKED) rbd ceph-common
 	@hack/unpack $(UNPACKED) ceph-osd ceph-base ceph-mon ceph-osd
+	@hack/need /usr/lib/python3/dist-packages/ceph/__init__.py python3-ceph-common python3-cephfs python3-rbd python3-dateutil python3-openssl python3-requests python3-yaml
+	@hack/unpack $(UNPACKED) ceph-mgr ceph-mgr ceph-mgr-modules-core
 	@hack/unpack $(UNPACKED) ganesha.nfsd nfs-ganesha nfs-ganesha-vfs rpcbind
 	@hack/unpack $(UNPACKED) cryptsetup cryptsetup-bin
 	@$(if $(BERTH_TEST_FULL),hack/unpack $(UNPACKED) ceph-mds ceph-mds && hack/unpack $(UNPACKED) smbd samba samba-libs samba-common-bin)

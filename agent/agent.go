@@ -29,6 +29,8 @@ import (
 	"github.com/berthd/berth/agent/internal/network/chassis"
 	"github.com/berthd/berth/agent/internal/network/sites"
 	"github.com/berthd/berth/agent/internal/resources"
+	"github.com/berthd/berth/agent/internal/storage/ceph"
+	"github.com/berthd/berth/agent/internal/storage/hostdisk"
 	"github.com/berthd/berth/agent/internal/storage/manager"
 	"github.com/berthd/berth/agent/internal/traffic/announce"
 	"github.com/berthd/berth/agent/internal/traffic/balancer"
@@ -63,6 +65,7 @@ type Agent struct {
 	announcer *announce.Announcer
 	sites     *sites.Manager
 	pools     *manager.Manager
+	ceph      *ceph.Host
 	network   *network.Hook
 	conductor *conductor.Conductor // nil unless Config.Metal is set
 	peers     *imagepeer.Node      // nil unless Config.ImagePeers is set
@@ -135,7 +138,7 @@ func New(cfg Config) (*Agent, error) {
 	}
 	a.relays = &udp.Hook{Resources: a.resources, Catalog: a.catalog, Node: a.node.Load, Submit: a.telemetry.Submit}
 	a.balancers = balancer.New(balancer.Config{Resources: a.resources, Catalog: a.catalog, Node: a.node.Load, Submit: a.relays.SubmitWithFlows, Log: a.log})
-	a.pools = a.newPools()
+	a.pools, a.ceph = a.newPools(), ceph.New(cfg.DataDir, hostdisk.Finder{Root: cfg.Root, Dir: cfg.DiskDir}, a.log)
 	volumes.UsePools(a.pools)
 	a.hostPorts.permanent = cfg.ServerPorts
 	a.clock.log = cfg.Logger
@@ -222,9 +225,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	wg.Go(func() { a.runConditions(runCtx) })
 	wg.Go(func() { a.sampleUsage(runCtx) })
 	wg.Go(func() { a.runGovernor(runCtx) })
-	wg.Go(a.volumes.Resume)
-	wg.Go(func() { a.pools.Run(runCtx) })
-	wg.Go(func() { a.pools.Controller(a.resources).Run(runCtx) })
+	a.runStorage(runCtx, &wg)
 	wg.Go(func() { a.watch(runCtx, responded) })
 	wg.Go(func() { a.runner.WatchDisk(runCtx, a.setDiskPressure) })
 	connected, stopConductor := a.runConductor(sessionCtx)
@@ -275,7 +276,7 @@ func (a *Agent) compose(reports *session.Reports) error {
 		return err
 	}
 	streams := access.New(m, copies, a.log).WithDevices(a.devices).WithVolumes(a.volumes, a.republish).WithPools(a.pools).WithNetworks(a.network).WithDrains(a.withdraw)
-	streams.WithPrefetcher(m).WithHostActions(a.hostActions()).WithDiagnostics(a.cfg.DataDir, a.cfg.RecentLog)
+	streams.WithPrefetcher(m).WithHostActions(a.hostActions()).WithDiagnostics(a.cfg.DataDir, a.cfg.RecentLog).WithCeph(a.ceph.Serve)
 	if a.conductor != nil {
 		streams.WithConductor(a.conductor)
 	}
@@ -315,7 +316,7 @@ func (a *Agent) StopWorkloads(ctx context.Context) error {
 		return err
 	}
 	// CSI plugins stop last, because they detach the volumes.
-	return errors.Join(a.announcer.Stop(), a.sites.Stop(ctx), a.pools.Stop(ctx), m.StopAll(ctx, reason))
+	return errors.Join(a.announcer.Stop(), a.sites.Stop(ctx), a.pools.Stop(ctx), m.StopAll(ctx, reason), a.ceph.Stop(ctx))
 }
 
 // detectReboot detects whether the host has rebooted since the agent last ran.

@@ -82,6 +82,8 @@ type Config struct {
 	// Storage maps names to directories that are shared with other hosts; see package
 	// drivers/storage.
 	Storage map[string]string
+	// DiskDir, if set, holds the only disks that Ceph may list, wipe and use: links to block devices, or files.
+	DiskDir string
 	// HostVolumes maps the names of host volumes to "PATH" or "PATH:ro".
 	HostVolumes map[string]string
 	// MaxDeadAllocs is how many terminated allocations keep their directories, by default 50.

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/berthd/berth/agent/internal/storage/ceph"
+	"github.com/berthd/berth/agent/internal/storage/hostdisk"
 	"github.com/berthd/berth/agent/internal/storage/manager"
 	"github.com/berthd/berth/agent/runner"
 	"github.com/berthd/berth/agent/session"
@@ -68,9 +70,10 @@ func ShutDownHost(ctx context.Context, cfg ShutdownConfig) (int, error) {
 		return pools.Close(ctx, alloc)
 	}
 	stopped, err := m.ShutDown(ctx, runner.Shutdown{Stop: cfg.Stop, Release: release, StorageJobs: pools.PluginJobs()})
-	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
+	releasing, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()
-	return stopped, errors.Join(storeErr, err, pools.Stop(ctx))
+	// Ceph stops last. Its daemons notify their peers, which would otherwise block I/O until a timeout.
+	return stopped, errors.Join(storeErr, err, pools.Stop(releasing), ceph.New(cfg.DataDir, hostdisk.Finder{}, cfg.Logger).Stop(ctx))
 }
 
 // noServers fails every call. The allocations remain the writers of their volumes.

@@ -189,7 +189,9 @@ func (a *Agent) buildNode(r *inventory.Reading, infos []*berthv1.DriverInfo) *be
 	if n.Address == "" {
 		n.Address = a.defaultAddress(n.GetHardware().GetNics())
 	}
-	reserve(n.Hardware, a.cfg.Reserved)
+	reserved := a.cfg.Reserved
+	reserved.MemoryMiB += a.ceph.ReservedMiB()
+	reserve(n.Hardware, reserved)
 	a.cfg.Repair.advertise(n)
 	for _, d := range infos {
 		prefix := "driver." + d.GetName()

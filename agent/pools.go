@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"sync"
 
 	"github.com/berthd/berth/agent/internal/storage/manager"
 	"github.com/berthd/berth/agent/session"
@@ -29,6 +30,13 @@ func (a *Agent) newPools() *manager.Manager {
 		a.cfg.ConfigurePools(&cfg)
 	}
 	return manager.New(cfg)
+}
+
+func (a *Agent) runStorage(ctx context.Context, wg *sync.WaitGroup) {
+	wg.Go(a.volumes.Resume)
+	wg.Go(func() { a.ceph.Run(ctx) })
+	wg.Go(func() { a.pools.Run(ctx) })
+	wg.Go(func() { a.pools.Controller(a.resources).Run(ctx) })
 }
 
 // vmsOf returns the started VMs of an allocation. Orders arrive only once the runner exists.

@@ -73,6 +73,7 @@ type Client struct {
 	Variables    berthv1.VariableServiceClient
 	Machines     berthv1.MachineServiceClient
 	Volumes      berthv1.VolumeServiceClient
+	HostDisks    berthv1.HostDiskServiceClient
 	Networks     berthv1.NetworkServiceClient
 	Certificates berthv1.CertificateServiceClient
 	Mesh         berthv1.MeshServiceClient
@@ -144,6 +145,7 @@ func withServices(conn *grpc.ClientConn, cfg Config) *Client {
 		Variables:    berthv1.NewVariableServiceClient(conn),
 		Machines:     berthv1.NewMachineServiceClient(conn),
 		Volumes:      berthv1.NewVolumeServiceClient(conn),
+		HostDisks:    berthv1.NewHostDiskServiceClient(conn),
 		Networks:     berthv1.NewNetworkServiceClient(conn),
 		Certificates: berthv1.NewCertificateServiceClient(conn),
 		Mesh:         berthv1.NewMeshServiceClient(conn),

@@ -34,12 +34,24 @@ func TestStorageDemo(t *testing.T) {
 	if version, _ := os.ReadFile("/etc/debian_version"); !strings.HasPrefix(string(version), "12.") {
 		t.Skip("the PostgreSQL image is built from the packages of Debian 12")
 	}
+	needCloud(t, "ceph-mgr", "wipefs")
 	program := buildStorageLab(t)
 	dir := filepath.Dir(program)
 	if out, err := exec.CommandContext(t.Context(), program, "images", dir).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	runLabScript(t, "demo/storage.sh", dir)
+}
+
+// TestStorageOnHosts takes the Ceph cluster that Berth runs from one host to three, through faults, a
+// lost state and removals, to its deletion.
+func TestStorageOnHosts(t *testing.T) {
+	suite.Full(t)
+	needCloud(t, append(labPrograms, "ceph-mgr", "wipefs", "mkfs.xfs", "qemu-img", "qemu-storage-daemon")...)
+	if err := cephtest.Available(); err != nil {
+		t.Skip(err)
+	}
+	runLabScript(t, "testdata/storage/hosts.sh")
 }
 
 // TestStorageFaults kills, pauses and partitions the host of an RBD volume's writer. BERTH_TEST_SEED

@@ -39,6 +39,7 @@ type Server struct {
 	pools   *manager.Manager
 	log     *slog.Logger
 
+	ceph      func(context.Context, *berthv1.CephOrder) (*berthv1.CephResult, error)
 	conductor Conductor
 	withdraw  func(context.Context, *berthv1.DrainAllocRequest) error
 	host      HostActions
@@ -131,6 +132,8 @@ func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sen
 		return s.volumes.serve(order)
 	case *berthv1.StreamOrder_Volume:
 		return s.servePool(ctx, o.Volume, out, in)
+	case *berthv1.StreamOrder_Ceph:
+		return s.serveCeph(ctx, o.Ceph, out)
 	case *berthv1.StreamOrder_Signal:
 		return s.allocs.Signal(ctx, o.Signal.GetAllocId(), o.Signal.GetTask(), o.Signal.GetSignal())
 	case *berthv1.StreamOrder_Restart:

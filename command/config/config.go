@@ -82,6 +82,8 @@ type Agent struct {
 	ImagePeers ImagePeers `cfg:"image_peers" doc:"Exchange of images with other agents; see [image-distribution.md](../operate/image-distribution.md)."`
 	Conditions Conditions `cfg:"conditions" doc:"Detection of faults of the host; see [conditions.md](../operate/conditions.md)."`
 
+	DiskDir string `cfg:"disk_dir" check:"path" doc:"Directory of links to the only disks that Berth may list, wipe and give to Ceph; see [ceph.md](../operate/ceph.md). Default: all local disks."`
+
 	HostVolumes map[string]string `cfg:"host_volumes" doc:"Directories that jobs may mount, by name: { media = \"/srv/media\", certs = \"/etc/ssl/certs:ro\" }. The suffix :ro allows only read-only claims."`
 }
 

@@ -13,6 +13,19 @@ start_ceph() {
 	show berth apply -f "$examples/ceph.hcl" -var monitor="$monitor"
 }
 
+# add_disk HOST NAME gives a host an empty disk.
+add_disk() { truncate -s 10G "$LAB/$1/disks/$2"; }
+
+# storage FIELD prints a field of the status of the Ceph cluster that Berth runs.
+storage() { berth storage status -t "{{.$1}}"; }
+
+# disks_up COUNT succeeds if that many disks are up, and every block has all of its copies.
+disks_up() {
+	local status
+	status=$(berth storage status -json)
+	[ "$(grep -c '"state": *"up"' <<<"$status")" -eq "$1" ] && ! grep -E '\((PG|OSD)_|\(MON_DOWN' <<<"$status" && grep -E '"health": *"(healthy|degraded)"' <<<"$status"
+}
+
 # avoid HOST makes the CLI use the other hosts' servers.
 avoid() {
 	BERTH_ADDR=$(for n in 1 2 3; do [ "h$n" = "$1" ] || echo "192.0.2.$n:7461"; done | paste -sd,)

@@ -1,14 +1,18 @@
 #!/usr/bin/env bash
-# Shows a failover of volumes on Ceph RBD, on the three hosts of e2e/cloudlab. `make demo-cloud` builds its inputs.
-# Usage: cloudlab run storage.sh DIR, where DIR has storagelab and its images
+# Builds Ceph from the disks of the three hosts of e2e/cloudlab, and cuts the power of one. `make demo-cloud` builds its inputs.
+# Usage: cloudlab run storage.sh DIR, where DIR has the images of storagelab
 # shellcheck source=e2e/cloudlab/storage.sh
 . "$(dirname "$0")/../cloudlab/storage.sh"
 inputs=$(realpath "$1")
 LIMIT=600
 
-say 'Start Ceph, and declare a storage pool'
-start_ceph "$inputs/storagelab"
-show berth volume pools
+say "Build Ceph from the hosts' empty disks"
+for host in h1 h2 h3; do add_disk $host ssd; done
+add_disk h1 old
+mkfs.xfs -q "$LAB/h1/disks/old"
+show berth storage enable -osd-memory 896MiB -yes
+show berth storage status
+[ "$(storage copies)" = 3 ] || fail 'the pool does not have three copies'
 
 say 'PostgreSQL and a VM start on h2, and write numbered records'
 for host in h1 h3; do berth node eligibility -disable $host; done
@@ -18,15 +22,18 @@ for task in client vm; do until_true has_acknowledged h2 $task 10; done
 show berth ps
 show berth volume list
 
-say 'Cut h2 off while both are writing. Berth fences it, and restarts both elsewhere'
+say 'h2 loses power while both are writing. Berth fences it, and restarts both elsewhere'
 avoid h2
-show cloudlab cut h2
+show cloudlab poweroff h2
 for task in client vm; do until_true has_acknowledged 'h[13]' $task 3; done
 show berth ps
 show berth volume status pgdata
+INTERVAL=2 until_true prints 'h2 .* down' berth storage status
+show berth storage status
 
-say 'h2 returns, and stops its copies'
-show cloudlab heal h2
+say 'h2 boots, and Ceph brings its disk up to date'
+show cloudlab poweron h2
+INTERVAL=2 until_true disks_up 3
 until_true released h2
 for volume in pgdata ledger-root ledger-data; do until_true one_writer $volume; done
 show berth ps -a

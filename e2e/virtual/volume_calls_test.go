@@ -71,6 +71,8 @@ var volumeRules = map[string]volumeRule{
 
 	"VMService": {harmless: "exercised by TestVMsMatchTheirModel"},
 
+	"HostDiskService": {harmless: "exercised by TestStorageOnHosts"},
+
 	"NamespaceService/DeleteNamespace": modelledBy(opReplaceTenant),
 	"NamespaceService/SetNamespace":    {harmless: "exercised with DeleteNamespace"},
 

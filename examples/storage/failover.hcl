@@ -1,4 +1,4 @@
-# PostgreSQL and a VM with their data in the pool of ceph.hcl. If their node fails, both restart on
+# PostgreSQL and a VM with their data in the pool of ceph.hcl or hosts.hcl. If their node fails, both restart on
 # another one. `make demo-cloud` builds the images and applies this file.
 variable "postgres_image" { type = string }
 variable "vm_image" { type = string }

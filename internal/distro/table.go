@@ -65,6 +65,7 @@ const (
 	ISCSI
 	Multipath
 	Busybox
+	CephDaemons
 )
 
 // The repositories that a default installation may lack.
@@ -118,6 +119,7 @@ var table = [...]row{
 	ISCSI:         {"", Agent, "", "open-iscsi", "", "iscsi-initiator-utils", ""},
 	Multipath:     {"", Agent, "", "multipath-tools", "", "device-mapper-multipath", ""},
 	Busybox:       {"", Agent, "", "busybox-static", "", "busybox", epel},
+	CephDaemons:   {"", Agent, "", "ceph-mon ceph-mgr ceph-osd ceph-common", "", "ceph-mon ceph-mgr ceph-osd ceph-common", cephRepo},
 }
 
 // Source describes where a release gets a component.

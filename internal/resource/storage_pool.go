@@ -23,6 +23,7 @@ var StoragePool = &Kind[*berthv1.StoragePool]{
 	Example:   &berthv1.StoragePool{Rbd: &berthv1.RBDPool{Monitors: []string{"192.0.2.11"}}, Credentials: "default/ceph"},
 	Validate:  validatePool,
 	Variables: credentials[*berthv1.StoragePool],
+	Refs:      func(p *berthv1.StoragePool) []Ref { return refsTo("ceph", p.GetRbd().GetCeph()) },
 	Columns: []Column[*berthv1.StoragePool]{
 		{"type", PoolType},
 		{"storage", func(p *berthv1.StoragePool) string {
@@ -116,6 +117,10 @@ func validatePool(p *berthv1.StoragePool) (err error) {
 		if err = checkDirectory("local.path", p.GetLocal().GetPath()); err == nil && p.GetCredentials() != "" {
 			err = problem.New(problem.Invalid, "credentials", "a local pool has no credentials")
 		}
+	case p.GetRbd().GetCeph() != "":
+		err = validateCephPool(p)
+	case p.GetRbd() != nil && len(p.GetRbd().GetMonitors()) == 0:
+		err = invalid("rbd.monitors", "monitors is missing").WithRemedy(`list the monitors, or set ceph = "default" for the cluster of berth storage enable`)
 	case p.GetRbd() != nil:
 		rbd := p.GetRbd()
 		err = cmp.Or(matchAll("rbd.monitors", cephMonitor, "192.0.2.11:3300", rbd.GetMonitors()...), checkPorts("rbd.monitors", rbd.GetMonitors()),

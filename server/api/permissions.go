@@ -73,6 +73,9 @@ var permissions = map[string]rule{
 	"MeshService/GetTrustBundle":    authenticated(),
 	"MeshService/RotateTrustBundle": inCluster(acl.Admin).strictIfOn(),
 
+	"HostDiskService/ListHostDisks": inCluster(acl.ClusterRead),
+	"HostDiskService/WipeHostDisk":  inCluster(acl.ClusterWrite),
+
 	"VolumeService/ListVolumes":          listing(acl.Read),
 	"VolumeService/ListPools":            inCluster(acl.ClusterRead),
 	"VolumeService/GetVolume":            inNamespace(acl.Read),

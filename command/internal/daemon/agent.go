@@ -61,7 +61,7 @@ func (d *daemon) newAgent() error {
 		Disk:    agent.DiskPolicy{Enforce: cfg.Agent.Disk.Enforce, MinFreeMiB: uint64(cfg.Agent.Disk.MinFree)},
 		Network: agent.Network(cfg.Agent.Network), Metal: metalConfig(cfg.Agent), ImagePeers: imagePeers(cfg.Agent.ImagePeers),
 		Version: d.opts.Version.GetVersion(), MaxDeadAllocs: cfg.Agent.MaxDead, DNS: dns, Backups: backups, Storage: cfg.Agent.Storage,
-		HostVolumes: cfg.Agent.HostVolumes, Egress: egressPolicy(cfg), MetricsAddress: cfg.Agent.Metrics.Address, LogCollector: collector,
+		DiskDir: cfg.Agent.DiskDir, HostVolumes: cfg.Agent.HostVolumes, Egress: egressPolicy(cfg), MetricsAddress: cfg.Agent.Metrics.Address, LogCollector: collector,
 		OVN: agent.OVN{
 			Address: cfg.Agent.OVN.Address, PhysicalNetworks: cfg.Agent.OVN.PhysicalNetworks, AttachUnderlay: cfg.Agent.OVN.AttachUnderlay,
 			Private: d.opts.Dev,

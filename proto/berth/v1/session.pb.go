@@ -2266,6 +2266,7 @@ type StreamOrder struct {
 	//	*StreamOrder_Tunnel
 	//	*StreamOrder_SetGuestLogin
 	//	*StreamOrder_ClearConditions
+	//	*StreamOrder_Ceph
 	Order         isStreamOrder_Order `protobuf_oneof:"order"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2705,6 +2706,15 @@ func (x *StreamOrder) GetClearConditions() *ClearNodeConditionsRequest {
 	return nil
 }
 
+func (x *StreamOrder) GetCeph() *CephOrder {
+	if x != nil {
+		if x, ok := x.Order.(*StreamOrder_Ceph); ok {
+			return x.Ceph
+		}
+	}
+	return nil
+}
+
 type isStreamOrder_Order interface {
 	isStreamOrder_Order()
 }
@@ -2876,6 +2886,10 @@ type StreamOrder_ClearConditions struct {
 	ClearConditions *ClearNodeConditionsRequest `protobuf:"bytes,100,opt,name=clear_conditions,json=clearConditions,proto3,oneof"`
 }
 
+type StreamOrder_Ceph struct {
+	Ceph *CephOrder `protobuf:"bytes,130,opt,name=ceph,proto3,oneof"`
+}
+
 func (*StreamOrder_Logs) isStreamOrder_Order() {}
 
 func (*StreamOrder_Exec) isStreamOrder_Order() {}
@@ -2957,6 +2971,8 @@ func (*StreamOrder_Tunnel) isStreamOrder_Order() {}
 func (*StreamOrder_SetGuestLogin) isStreamOrder_Order() {}
 
 func (*StreamOrder_ClearConditions) isStreamOrder_Order() {}
+
+func (*StreamOrder_Ceph) isStreamOrder_Order() {}
 
 // SendDiskOrder requests the alloc/data directory of an allocation.
 type SendDiskOrder struct {
@@ -3378,6 +3394,7 @@ type StreamFrame struct {
 	//	*StreamFrame_Tunnel
 	//	*StreamFrame_Diagnostics
 	//	*StreamFrame_ClearedConditions
+	//	*StreamFrame_Ceph
 	Body          isStreamFrame_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3681,6 +3698,15 @@ func (x *StreamFrame) GetClearedConditions() *ClearNodeConditionsResponse {
 	return nil
 }
 
+func (x *StreamFrame) GetCeph() *CephResult {
+	if x != nil {
+		if x, ok := x.Body.(*StreamFrame_Ceph); ok {
+			return x.Ceph
+		}
+	}
+	return nil
+}
+
 type isStreamFrame_Body interface {
 	isStreamFrame_Body()
 }
@@ -3805,6 +3831,10 @@ type StreamFrame_ClearedConditions struct {
 	ClearedConditions *ClearNodeConditionsResponse `protobuf:"bytes,100,opt,name=cleared_conditions,json=clearedConditions,proto3,oneof"`
 }
 
+type StreamFrame_Ceph struct {
+	Ceph *CephResult `protobuf:"bytes,130,opt,name=ceph,proto3,oneof"`
+}
+
 func (*StreamFrame_StreamId) isStreamFrame_Body() {}
 
 func (*StreamFrame_Log) isStreamFrame_Body() {}
@@ -3862,6 +3892,8 @@ func (*StreamFrame_Tunnel) isStreamFrame_Body() {}
 func (*StreamFrame_Diagnostics) isStreamFrame_Body() {}
 
 func (*StreamFrame_ClearedConditions) isStreamFrame_Body() {}
+
+func (*StreamFrame_Ceph) isStreamFrame_Body() {}
 
 type RelayOrder struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3981,7 +4013,7 @@ var File_berth_v1_session_proto protoreflect.FileDescriptor
 
 const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x14berth/v1/image.proto\x1a\x19berth/v1/image_peer.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x13berth/v1/mesh.proto\x1a\x1aberth/v1/network_api.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x16berth/v1/peering.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x18berth/v1/telemetry.proto\x1a\x15berth/v1/tunnel.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1bberth/v1/volume_order.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9d\x01\n" +
+	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x13berth/v1/ceph.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x14berth/v1/image.proto\x1a\x19berth/v1/image_peer.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x13berth/v1/mesh.proto\x1a\x1aberth/v1/network_api.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x16berth/v1/peering.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x18berth/v1/telemetry.proto\x1a\x15berth/v1/tunnel.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1bberth/v1/volume_order.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9d\x01\n" +
 	"\x11DrainAllocRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x19\n" +
 	"\balloc_id\x18\x02 \x01(\tR\aallocId\x12:\n" +
@@ -4135,7 +4167,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"results_in\x18\x03 \x01(\x04R\tresultsIn\x12!\n" +
 	"\x04jobs\x18\x04 \x03(\v2\r.berth.v1.JobR\x04jobs\x12'\n" +
 	"\x06allocs\x18\x05 \x03(\v2\x0f.berth.v1.AllocR\x06allocs\x12\x18\n" +
-	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xa4\x16\n" +
+	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xd0\x16\n" +
 	"\vStreamOrder\x12\x1b\n" +
 	"\tstream_id\x18\x01 \x01(\tR\bstreamId\x12<\n" +
 	"\rbackup_access\x18\xc8\x01 \x01(\v2\x16.berth.v1.BackupAccessR\fbackupAccess\x12;\n" +
@@ -4188,7 +4220,8 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x05drain\x18R \x01(\v2\x1b.berth.v1.DrainAllocRequestH\x00R\x05drain\x12/\n" +
 	"\x06tunnel\x18S \x01(\v2\x15.berth.v1.TunnelStartH\x00R\x06tunnel\x12H\n" +
 	"\x0fset_guest_login\x18T \x01(\v2\x1e.berth.v1.SetGuestLoginRequestH\x00R\rsetGuestLogin\x12Q\n" +
-	"\x10clear_conditions\x18d \x01(\v2$.berth.v1.ClearNodeConditionsRequestH\x00R\x0fclearConditions\x1aY\n" +
+	"\x10clear_conditions\x18d \x01(\v2$.berth.v1.ClearNodeConditionsRequestH\x00R\x0fclearConditions\x12*\n" +
+	"\x04ceph\x18\x82\x01 \x01(\v2\x13.berth.v1.CephOrderH\x00R\x04ceph\x1aY\n" +
 	"\x14VolumeSnapshotsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
 	"\x05value\x18\x02 \x01(\v2\x15.berth.v1.VolumeOrderR\x05value:\x028\x01B\a\n" +
@@ -4215,7 +4248,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x04body\"C\n" +
 	"\n" +
 	"HandedOver\x125\n" +
-	"\bdowntime\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdowntime\"\xce\f\n" +
+	"\bdowntime\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdowntime\"\xfb\f\n" +
 	"\vStreamFrame\x12\x1d\n" +
 	"\tstream_id\x18\x01 \x01(\tH\x00R\bstreamId\x12&\n" +
 	"\x03log\x18\x02 \x01(\v2\x12.berth.v1.LogFrameH\x00R\x03log\x12)\n" +
@@ -4250,7 +4283,8 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x06volume\x18Q \x01(\v2\x16.berth.v1.VolumeResultH\x00R\x06volume\x12/\n" +
 	"\x06tunnel\x18S \x01(\v2\x15.berth.v1.TunnelFrameH\x00R\x06tunnel\x129\n" +
 	"\vdiagnostics\x18x \x01(\v2\x15.berth.v1.DiagnosticsH\x00R\vdiagnostics\x12V\n" +
-	"\x12cleared_conditions\x18d \x01(\v2%.berth.v1.ClearNodeConditionsResponseH\x00R\x11clearedConditionsB\x06\n" +
+	"\x12cleared_conditions\x18d \x01(\v2%.berth.v1.ClearNodeConditionsResponseH\x00R\x11clearedConditions\x12+\n" +
+	"\x04ceph\x18\x82\x01 \x01(\v2\x14.berth.v1.CephResultH\x00R\x04cephB\x06\n" +
 	"\x04body\"R\n" +
 	"\n" +
 	"RelayOrder\x12\x17\n" +
@@ -4383,43 +4417,45 @@ var file_berth_v1_session_proto_goTypes = []any{
 	(*TunnelStart)(nil),                 // 91: berth.v1.TunnelStart
 	(*SetGuestLoginRequest)(nil),        // 92: berth.v1.SetGuestLoginRequest
 	(*ClearNodeConditionsRequest)(nil),  // 93: berth.v1.ClearNodeConditionsRequest
-	(*Migration)(nil),                   // 94: berth.v1.Migration
-	(*LogFrame)(nil),                    // 95: berth.v1.LogFrame
-	(*ExecFrame)(nil),                   // 96: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),           // 97: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                    // 98: berth.v1.FileInfo
-	(*FileChunk)(nil),                   // 99: berth.v1.FileChunk
-	(*AttachFrame)(nil),                 // 100: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),     // 101: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),               // 102: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),  // 103: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                   // 104: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),         // 105: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                   // 106: berth.v1.DiskUsage
-	(*AllocStats)(nil),                  // 107: berth.v1.AllocStats
-	(*GetDeviceStatsResponse)(nil),      // 108: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),     // 109: berth.v1.PartitionDeviceResponse
-	(*PowerMachineResponse)(nil),        // 110: berth.v1.PowerMachineResponse
-	(*GetMachineSensorsResponse)(nil),   // 111: berth.v1.GetMachineSensorsResponse
-	(*BmcReport)(nil),                   // 112: berth.v1.BmcReport
-	(*PrefetchProgress)(nil),            // 113: berth.v1.PrefetchProgress
-	(*VolumeResult)(nil),                // 114: berth.v1.VolumeResult
-	(*TunnelFrame)(nil),                 // 115: berth.v1.TunnelFrame
-	(*Diagnostics)(nil),                 // 116: berth.v1.Diagnostics
-	(*ClearNodeConditionsResponse)(nil), // 117: berth.v1.ClearNodeConditionsResponse
-	(*ResolveImageRequest)(nil),         // 118: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),           // 119: berth.v1.FetchImageRequest
-	(*FindPeersRequest)(nil),            // 120: berth.v1.FindPeersRequest
-	(*AnnounceBlobsRequest)(nil),        // 121: berth.v1.AnnounceBlobsRequest
-	(*OpenPoolRequest)(nil),             // 122: berth.v1.OpenPoolRequest
-	(*OpenVolumeRequest)(nil),           // 123: berth.v1.OpenVolumeRequest
-	(*Image)(nil),                       // 124: berth.v1.Image
-	(*ImageChunk)(nil),                  // 125: berth.v1.ImageChunk
-	(*FindPeersResponse)(nil),           // 126: berth.v1.FindPeersResponse
-	(*AnnounceBlobsResponse)(nil),       // 127: berth.v1.AnnounceBlobsResponse
-	(*PoolAccess)(nil),                  // 128: berth.v1.PoolAccess
-	(*VolumeAccess)(nil),                // 129: berth.v1.VolumeAccess
-	(*CloseVolumeResponse)(nil),         // 130: berth.v1.CloseVolumeResponse
+	(*CephOrder)(nil),                   // 94: berth.v1.CephOrder
+	(*Migration)(nil),                   // 95: berth.v1.Migration
+	(*LogFrame)(nil),                    // 96: berth.v1.LogFrame
+	(*ExecFrame)(nil),                   // 97: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),           // 98: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                    // 99: berth.v1.FileInfo
+	(*FileChunk)(nil),                   // 100: berth.v1.FileChunk
+	(*AttachFrame)(nil),                 // 101: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),     // 102: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),               // 103: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),  // 104: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                   // 105: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),         // 106: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                   // 107: berth.v1.DiskUsage
+	(*AllocStats)(nil),                  // 108: berth.v1.AllocStats
+	(*GetDeviceStatsResponse)(nil),      // 109: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),     // 110: berth.v1.PartitionDeviceResponse
+	(*PowerMachineResponse)(nil),        // 111: berth.v1.PowerMachineResponse
+	(*GetMachineSensorsResponse)(nil),   // 112: berth.v1.GetMachineSensorsResponse
+	(*BmcReport)(nil),                   // 113: berth.v1.BmcReport
+	(*PrefetchProgress)(nil),            // 114: berth.v1.PrefetchProgress
+	(*VolumeResult)(nil),                // 115: berth.v1.VolumeResult
+	(*TunnelFrame)(nil),                 // 116: berth.v1.TunnelFrame
+	(*Diagnostics)(nil),                 // 117: berth.v1.Diagnostics
+	(*ClearNodeConditionsResponse)(nil), // 118: berth.v1.ClearNodeConditionsResponse
+	(*CephResult)(nil),                  // 119: berth.v1.CephResult
+	(*ResolveImageRequest)(nil),         // 120: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),           // 121: berth.v1.FetchImageRequest
+	(*FindPeersRequest)(nil),            // 122: berth.v1.FindPeersRequest
+	(*AnnounceBlobsRequest)(nil),        // 123: berth.v1.AnnounceBlobsRequest
+	(*OpenPoolRequest)(nil),             // 124: berth.v1.OpenPoolRequest
+	(*OpenVolumeRequest)(nil),           // 125: berth.v1.OpenVolumeRequest
+	(*Image)(nil),                       // 126: berth.v1.Image
+	(*ImageChunk)(nil),                  // 127: berth.v1.ImageChunk
+	(*FindPeersResponse)(nil),           // 128: berth.v1.FindPeersResponse
+	(*AnnounceBlobsResponse)(nil),       // 129: berth.v1.AnnounceBlobsResponse
+	(*PoolAccess)(nil),                  // 130: berth.v1.PoolAccess
+	(*VolumeAccess)(nil),                // 131: berth.v1.VolumeAccess
+	(*CloseVolumeResponse)(nil),         // 132: berth.v1.CloseVolumeResponse
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
 	39,  // 0: berth.v1.DrainAllocRequest.min_timeout:type_name -> google.protobuf.Duration
@@ -4513,71 +4549,73 @@ var file_berth_v1_session_proto_depIdxs = []int32{
 	91,  // 88: berth.v1.StreamOrder.tunnel:type_name -> berth.v1.TunnelStart
 	92,  // 89: berth.v1.StreamOrder.set_guest_login:type_name -> berth.v1.SetGuestLoginRequest
 	93,  // 90: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
-	94,  // 91: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	34,  // 92: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	39,  // 93: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	95,  // 94: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	96,  // 95: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	97,  // 96: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	98,  // 97: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	99,  // 98: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	53,  // 99: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	36,  // 100: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	100, // 101: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	101, // 102: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	102, // 103: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	103, // 104: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	31,  // 105: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	33,  // 106: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	104, // 107: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	105, // 108: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	106, // 109: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	107, // 110: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
-	108, // 111: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	109, // 112: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	110, // 113: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
-	111, // 114: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
-	112, // 115: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
-	113, // 116: berth.v1.StreamFrame.prefetch:type_name -> berth.v1.PrefetchProgress
-	114, // 117: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
-	115, // 118: berth.v1.StreamFrame.tunnel:type_name -> berth.v1.TunnelFrame
-	116, // 119: berth.v1.StreamFrame.diagnostics:type_name -> berth.v1.Diagnostics
-	117, // 120: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
-	28,  // 121: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	90,  // 122: berth.v1.StreamOrder.VolumeSnapshotsEntry.value:type_name -> berth.v1.VolumeOrder
-	6,   // 123: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	35,  // 124: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	30,  // 125: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	35,  // 126: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	118, // 127: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	119, // 128: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	2,   // 129: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
-	120, // 130: berth.v1.AgentService.FindPeers:input_type -> berth.v1.FindPeersRequest
-	121, // 131: berth.v1.AgentService.AnnounceBlobs:input_type -> berth.v1.AnnounceBlobsRequest
-	4,   // 132: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
-	122, // 133: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
-	123, // 134: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
-	123, // 135: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
-	0,   // 136: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
-	20,  // 137: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	35,  // 138: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	99,  // 139: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	35,  // 140: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	124, // 141: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	125, // 142: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	3,   // 143: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
-	126, // 144: berth.v1.AgentService.FindPeers:output_type -> berth.v1.FindPeersResponse
-	127, // 145: berth.v1.AgentService.AnnounceBlobs:output_type -> berth.v1.AnnounceBlobsResponse
-	5,   // 146: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
-	128, // 147: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
-	129, // 148: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
-	130, // 149: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
-	1,   // 150: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
-	137, // [137:151] is the sub-list for method output_type
-	123, // [123:137] is the sub-list for method input_type
-	123, // [123:123] is the sub-list for extension type_name
-	123, // [123:123] is the sub-list for extension extendee
-	0,   // [0:123] is the sub-list for field type_name
+	94,  // 91: berth.v1.StreamOrder.ceph:type_name -> berth.v1.CephOrder
+	95,  // 92: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	34,  // 93: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	39,  // 94: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	96,  // 95: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	97,  // 96: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	98,  // 97: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	99,  // 98: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	100, // 99: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	53,  // 100: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	36,  // 101: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	101, // 102: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	102, // 103: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	103, // 104: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	104, // 105: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	31,  // 106: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	33,  // 107: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	105, // 108: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	106, // 109: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	107, // 110: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	108, // 111: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
+	109, // 112: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	110, // 113: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	111, // 114: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
+	112, // 115: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
+	113, // 116: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
+	114, // 117: berth.v1.StreamFrame.prefetch:type_name -> berth.v1.PrefetchProgress
+	115, // 118: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
+	116, // 119: berth.v1.StreamFrame.tunnel:type_name -> berth.v1.TunnelFrame
+	117, // 120: berth.v1.StreamFrame.diagnostics:type_name -> berth.v1.Diagnostics
+	118, // 121: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
+	119, // 122: berth.v1.StreamFrame.ceph:type_name -> berth.v1.CephResult
+	28,  // 123: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	90,  // 124: berth.v1.StreamOrder.VolumeSnapshotsEntry.value:type_name -> berth.v1.VolumeOrder
+	6,   // 125: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	35,  // 126: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	30,  // 127: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	35,  // 128: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	120, // 129: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	121, // 130: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	2,   // 131: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
+	122, // 132: berth.v1.AgentService.FindPeers:input_type -> berth.v1.FindPeersRequest
+	123, // 133: berth.v1.AgentService.AnnounceBlobs:input_type -> berth.v1.AnnounceBlobsRequest
+	4,   // 134: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
+	124, // 135: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
+	125, // 136: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
+	125, // 137: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
+	0,   // 138: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
+	20,  // 139: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	35,  // 140: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	100, // 141: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	35,  // 142: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	126, // 143: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	127, // 144: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	3,   // 145: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
+	128, // 146: berth.v1.AgentService.FindPeers:output_type -> berth.v1.FindPeersResponse
+	129, // 147: berth.v1.AgentService.AnnounceBlobs:output_type -> berth.v1.AnnounceBlobsResponse
+	5,   // 148: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
+	130, // 149: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
+	131, // 150: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
+	132, // 151: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
+	1,   // 152: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
+	139, // [139:153] is the sub-list for method output_type
+	125, // [125:139] is the sub-list for method input_type
+	125, // [125:125] is the sub-list for extension type_name
+	125, // [125:125] is the sub-list for extension extendee
+	0,   // [0:125] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
@@ -4588,6 +4626,7 @@ func file_berth_v1_session_proto_init() {
 	file_berth_v1_access_proto_init()
 	file_berth_v1_alloc_proto_init()
 	file_berth_v1_backup_proto_init()
+	file_berth_v1_ceph_proto_init()
 	file_berth_v1_condition_proto_init()
 	file_berth_v1_conductor_proto_init()
 	file_berth_v1_device_proto_init()
@@ -4685,6 +4724,7 @@ func file_berth_v1_session_proto_init() {
 		(*StreamOrder_Tunnel)(nil),
 		(*StreamOrder_SetGuestLogin)(nil),
 		(*StreamOrder_ClearConditions)(nil),
+		(*StreamOrder_Ceph)(nil),
 	}
 	file_berth_v1_session_proto_msgTypes[33].OneofWrappers = []any{
 		(*MoveFrame_Description)(nil),
@@ -4722,6 +4762,7 @@ func file_berth_v1_session_proto_init() {
 		(*StreamFrame_Tunnel)(nil),
 		(*StreamFrame_Diagnostics)(nil),
 		(*StreamFrame_ClearedConditions)(nil),
+		(*StreamFrame_Ceph)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

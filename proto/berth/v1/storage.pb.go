@@ -288,16 +288,18 @@ func (x *LocalPool) GetPath() string {
 	return ""
 }
 
-// RBDPool is a pool of an existing Ceph cluster. The item "key" of the credentials is the user's key.
+// RBDPool is a pool of a Ceph cluster. For an existing cluster, the item "key" of the credentials is the user's key.
 type RBDPool struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Addresses of the monitors.
+	// Addresses of the monitors of an existing cluster. Required without ceph.
 	Monitors []string `protobuf:"bytes,1,rep,name=monitors,proto3" json:"monitors,omitempty"`
 	Pool     string   `protobuf:"bytes,2,opt,name=pool,proto3" json:"pool,omitempty"`
 	// Ceph user, without "client.".
 	User string `protobuf:"bytes,3,opt,name=user,proto3" json:"user,omitempty"`
 	// How filesystems are attached. "auto" uses the kernel client where it exists.
-	Client        string `protobuf:"bytes,4,opt,name=client,proto3" json:"client,omitempty"`
+	Client string `protobuf:"bytes,4,opt,name=client,proto3" json:"client,omitempty"`
+	// Name of the ceph resource, for the cluster that Berth runs. It replaces monitors, pool, user and credentials.
+	Ceph          string `protobuf:"bytes,5,opt,name=ceph,proto3" json:"ceph,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -356,6 +358,13 @@ func (x *RBDPool) GetUser() string {
 func (x *RBDPool) GetClient() string {
 	if x != nil {
 		return x.Client
+	}
+	return ""
+}
+
+func (x *RBDPool) GetCeph() string {
+	if x != nil {
+		return x.Ceph
 	}
 	return ""
 }
@@ -1973,12 +1982,13 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\n" +
 	"constraintR\vconstraints\"'\n" +
 	"\tLocalPool\x12\x1a\n" +
-	"\x04path\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x04path\"\xb0\x01\n" +
-	"\aRBDPool\x12\"\n" +
-	"\bmonitors\x18\x01 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\bmonitors\x12\x1f\n" +
+	"\x04path\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x04path\"\xc2\x01\n" +
+	"\aRBDPool\x12\x1a\n" +
+	"\bmonitors\x18\x01 \x03(\tR\bmonitors\x12\x1f\n" +
 	"\x04pool\x18\x02 \x01(\tB\v\xea\xe0\x18\a:\x05\"rbd\"R\x04pool\x12!\n" +
 	"\x04user\x18\x03 \x01(\tB\r\xea\xe0\x18\t:\a\"admin\"R\x04user\x12=\n" +
-	"\x06client\x18\x04 \x01(\tB%\xea\xe0\x18!2\x04auto2\x06kernel2\tuserspace:\x06\"auto\"R\x06client\"\x82\x01\n" +
+	"\x06client\x18\x04 \x01(\tB%\xea\xe0\x18!2\x04auto2\x06kernel2\tuserspace:\x06\"auto\"R\x06client\x12\x18\n" +
+	"\x04ceph\x18\x05 \x01(\tB\x04\xf0\xe0\x18\x04R\x04ceph\"\x82\x01\n" +
 	"\x0eFilesystemPool\x126\n" +
 	"\x04type\x18\x01 \x01(\tB\"\xea\xe0\x18\x1e \x012\x03nfs2\x06cephfs2\x04cifs2\amountedR\x04type\x12\x1e\n" +
 	"\x06source\x18\x02 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x06source\x12\x18\n" +

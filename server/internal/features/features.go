@@ -21,6 +21,7 @@ import (
 	"github.com/berthd/berth/server/internal/packs"
 	"github.com/berthd/berth/server/internal/storage"
 	"github.com/berthd/berth/server/internal/storage/backup"
+	"github.com/berthd/berth/server/internal/storage/ceph"
 	"github.com/berthd/berth/server/internal/storage/clusterbackup"
 	"github.com/berthd/berth/server/internal/storage/lineage"
 	"github.com/berthd/berth/server/internal/storage/volumes"
@@ -65,6 +66,8 @@ type Set struct {
 func New(h *feature.Host, c Config) *Set {
 	machines := metal.NewService(h, c.Cluster)
 	s := &Set{Fleet: fleet.New(h, machines.Controller, c.Plan), Image: image.New(h, c.Images), Storage: storage.New(h), Workload: workload.New(h)}
+	hostStorage := ceph.New(h)
+	s.Fleet.StorageRisk = hostStorage.StopRisk
 	settings := vm.Settings{Host: h}
 	s.Storage.Settings, s.Storage.Volumes.Redefine = settings, settings.Redefine
 	s.OnDemandOVN = network.OnDemand{Host: h, Check: c.OnDemandOVN}
@@ -81,6 +84,7 @@ func New(h *feature.Host, c Config) *Set {
 		traffic.Feature(h, c.Traffic),
 		s.Image.Feature(),
 		s.Storage.Feature(),
+		hostStorage.Feature(),
 		s.Backup.Feature(),
 		s.ClusterBackup.Feature(),
 		s.Fleet.Feature(),

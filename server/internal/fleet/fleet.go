@@ -25,11 +25,13 @@ import (
 type Service struct {
 	*feature.Host
 	// Ops holds the operations with which the leader's controllers act on nodes.
-	Ops        nodeops.Ops
-	Rebalancer *rebalancer.Controller
-	plan       func() rebalancer.Loop
-	incidents  *remediation.Records
-	repairs    *remediation.Controller
+	Ops nodeops.Ops
+	// StorageRisk is maintenance.Config.StorageRisk. It must be set before the loops run.
+	StorageRisk func(context.Context, *berthv1.Node) string
+	Rebalancer  *rebalancer.Controller
+	plan        func() rebalancer.Loop
+	incidents   *remediation.Records
+	repairs     *remediation.Controller
 }
 
 // New returns the feature, and starts nothing. plan returns the plan loop of the leader's current term.
@@ -47,7 +49,7 @@ func (a *Service) Feature() feature.Feature {
 		Register: func(r grpc.ServiceRegistrar) { berthv1.RegisterIncidentServiceServer(r, incidentService{a: a}) },
 		Loops: map[string]func(context.Context){
 			"maintenance": func(ctx context.Context) {
-				maintenance.Run(ctx, maintenance.Config{Leader: a.Leader(), Ops: a.Ops, Raft: a.Core.RaftStatus, Admit: a.admitMaintenanceJob})
+				maintenance.Run(ctx, maintenance.Config{Leader: a.Leader(), Ops: a.Ops, Raft: a.Core.RaftStatus, Admit: a.admitMaintenanceJob, StorageRisk: a.StorageRisk})
 			},
 			"node-conditions": func(ctx context.Context) { conditions.Controller(a.Leader()).Run(ctx) },
 			"node-pools":      func(ctx context.Context) { nodepool.Run(ctx, a.Leader(), a.Telemetry) },

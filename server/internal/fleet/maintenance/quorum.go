@@ -8,8 +8,15 @@ import (
 	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
 )
 
-// quorumRisk returns why the server on a node's host must not restart now, or "".
+// quorumRisk returns why the server or the storage daemons on a node's host must not restart now, or "".
 func (r *run) quorumRisk(ctx context.Context, node *berthv1.Node) string {
+	if why := r.serverRisk(ctx, node); why != "" || r.StorageRisk == nil {
+		return why
+	}
+	return r.StorageRisk(ctx, node)
+}
+
+func (r *run) serverRisk(ctx context.Context, node *berthv1.Node) string {
 	raft, err := r.Raft(ctx)
 	if err != nil {
 		return "cannot read the Raft configuration: " + err.Error()

@@ -172,6 +172,10 @@ func CheckResource(s State, change *berthv1.ResourceChanged) error {
 			}
 		}
 	}
+	if ref.GetKind() == resource.Ceph.Name && change.GetDelete() && resource.CephStatus(s.Resource(ref)).GetHoldsData() {
+		return problem.New(problem.Conflict, "name", "ceph %q holds data, or has not yet confirmed that it is empty", ref.GetName()).
+			WithRemedy("delete its volumes and its storage pool, and try again; berth volume pools lists data that has no volume")
+	}
 	if ref.GetKind() != resource.StoragePool.Name || set == nil && !change.GetDelete() {
 		return nil
 	}
@@ -203,6 +207,8 @@ func CheckResource(s State, change *berthv1.ResourceChanged) error {
 // Ceph monitors can be replaced, but not all at once.
 func sameStorage(old, next *berthv1.StoragePool) bool {
 	switch {
+	case old.GetRbd().GetCeph() != "":
+		return old.GetRbd().GetCeph() == next.GetRbd().GetCeph()
 	case old.GetRbd() != nil:
 		kept := func(monitor string) bool { return slices.Contains(next.GetRbd().GetMonitors(), monitor) }
 		return old.GetRbd().GetPool() == next.GetRbd().GetPool() && slices.ContainsFunc(old.GetRbd().GetMonitors(), kept)

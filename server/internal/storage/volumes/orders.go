@@ -5,8 +5,11 @@ import (
 	"errors"
 	"hash/fnv"
 	"io"
+	"maps"
 	"slices"
 	"strings"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
@@ -166,8 +169,25 @@ func (m *Manager) credentials(view *state.View, variable, owner string) (map[str
 
 func (m *Manager) poolAccess(view *state.View, name string) (*berthv1.PoolAccess, error) {
 	pool := volumerules.PoolNamed(view, name)
+	if pool.Spec.GetRbd().GetCeph() != "" {
+		return m.cephAccess(view, name, pool.Spec)
+	}
 	items, err := m.credentials(view, pool.Spec.GetCredentials(), "storage pool "+name)
 	return &berthv1.PoolAccess{Name: name, Spec: pool.Spec, Credentials: items}, err
+}
+
+// cephAccess describes a pool in the Ceph cluster that Berth runs as nodes know one of an existing cluster.
+func (m *Manager) cephAccess(view *state.View, name string, spec *berthv1.StoragePool) (*berthv1.PoolAccess, error) {
+	status := resource.CephStatus(view.Resource(resource.Ceph.Ref("", spec.GetRbd().GetCeph())))
+	if status.GetCopies() == 0 {
+		return nil, problem.New(problem.Conflict, "", "Ceph has no pool yet").WithRemedy("see berth storage status")
+	}
+	keys, err := m.credentials(view, "default/"+resource.CephKeys(status.GetFsid()), "Ceph")
+	spec = proto.CloneOf(spec)
+	spec.Rbd = &berthv1.RBDPool{
+		Monitors: slices.Sorted(maps.Values(status.GetMonitors())), Pool: resource.CephPool, User: resource.CephUser, Client: spec.GetRbd().GetClient(),
+	}
+	return &berthv1.PoolAccess{Name: name, Spec: spec, Credentials: map[string]string{"key": keys["client."+resource.CephUser]}}, err
 }
 
 // access returns what a node needs to use a volume.

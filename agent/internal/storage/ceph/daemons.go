@@ -1,0 +1,96 @@
+package ceph
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/internal/daemon"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const (
+	superviseInterval = 5 * time.Second
+	stopGrace         = 30 * time.Second
+)
+
+func (h *Host) process(name string) storage.Daemon { return storage.Daemon(h.path("run", name)) }
+
+func (h *Host) osdProcess(o *osd) storage.Daemon {
+	return storage.Daemon(h.path("osd", o.UUID, "daemon"))
+}
+
+// supervise starts every daemon that has a directory and is not running. It never restarts a running
+// one, because only the whole cluster knows when that is safe.
+func (h *Host) supervise(ctx context.Context, m *berthv1.CephMember) error {
+	osds, err := h.osds()
+	errs := []error{err}
+	if exists(h.path("mon")) {
+		errs = append(errs, h.ensure(ctx, "ceph-mon", h.process("mon"), func() error { return nil }, "ceph-mon", "-i", m.GetHost()))
+	}
+	if exists(h.path("mgr")) {
+		errs = append(errs, h.ensure(ctx, "ceph-mgr", h.process("mgr"), h.linkModules, "ceph-mgr", "-i", m.GetHost()))
+	}
+	for _, o := range osds {
+		if !o.Formatted {
+			continue
+		}
+		data := h.path("osd", o.UUID, "data")
+		errs = append(errs, h.ensure(ctx, "ceph-"+o.name(), h.osdProcess(o), func() error {
+			d, err := h.diskOf(ctx, o)
+			if err != nil {
+				return err
+			}
+			return link(data, d)
+		}, "ceph-osd", "-i", strconv.Itoa(o.ID), "--osd-data", data))
+	}
+	logs, _ := filepath.Glob(h.path("log", "*.log"))
+	for _, log := range logs {
+		daemon.RotateLog(log)
+	}
+	return errors.Join(errs...)
+}
+
+// ensure keeps one daemon running. prepare is called before each start.
+func (h *Host) ensure(ctx context.Context, name string, p storage.Daemon, prepare func() error, line ...string) error {
+	d := daemon.Daemon{Name: name, LogFile: string(p) + ".log", Start: func(ctx context.Context) error {
+		if err := errors.Join(storage.Need(line[0]), prepare()); err != nil {
+			return err
+		}
+		return p.Start(ctx, "/", time.Minute, func() bool { return exists(string(p) + ".pid") }, append(line, "-f", "-c", h.path(confFile))...)
+	}}
+	if p.Running() {
+		d.State = daemon.Running
+	} else if p.Started() {
+		d.State = daemon.Exited
+	}
+	err := h.supervisor.Ensure(ctx, d)
+	if err == nil && d.State == daemon.Exited { // the report shows a daemon that keeps exiting
+		h.problems.Store(name, fmt.Sprintf("%s was restarted; its log is in %s", name, h.path("log")))
+		return nil
+	}
+	return h.note(name, err)
+}
+
+// Stop stops the daemons until the next agent starts.
+func (h *Host) Stop(ctx context.Context) error {
+	h.stopped.Store(true)
+	return holding(ctx, h.running, func() error { return h.stopAll(ctx) })
+}
+
+// stopAll stops the OSDs first, because they need a monitor to announce that they are leaving.
+func (h *Host) stopAll(ctx context.Context) error {
+	osds, err := h.osds()
+	errs := make([]error, len(osds))
+	var wg sync.WaitGroup
+	for i, o := range osds {
+		wg.Go(func() { errs[i] = h.osdProcess(o).Stop(ctx, stopGrace) })
+	}
+	wg.Wait()
+	return errors.Join(err, errors.Join(errs...), h.process("mgr").Stop(ctx, stopGrace), h.process("mon").Stop(ctx, stopGrace))
+}

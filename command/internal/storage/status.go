@@ -1,0 +1,135 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/resource"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func (a *app) statusCommand() *cobra.Command {
+	var o cli.Output
+	cmd := a.Leaf("status", "Show the health, capacity and disks of the Ceph cluster", "The leader asks Ceph about every 30 s.", func(ctx context.Context, _ []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		r, err := getCeph(ctx, c)
+		if r == nil {
+			return cmp.Or(err, errNotEnabled())
+		}
+		status := resource.CephStatus(r)
+		return a.Show(&o, status, func() error { return a.printStatus(r, status) })
+	})
+	o.Register(cmd)
+	return cmd
+}
+
+func (a *app) printStatus(r *berthv1.Resource, s *berthv1.CephStatus) error {
+	line := func(title, text string) {
+		if text != "" {
+			a.Printf("%-9s %s\n", title, ui.OneLine(text))
+		}
+	}
+	line("Health", cmp.Or(s.GetHealth(), "starting"))
+	if reason := r.GetStatus().GetReason(); reason != strings.Join(s.GetProblems(), "; ") {
+		line("Waiting", reason)
+	}
+	for _, text := range s.GetProblems() {
+		line("Problem", text)
+	}
+	line("Data", resource.CephRedundancy(s.GetCopies()))
+	if s.GetCapacityMib() > 0 {
+		line("Capacity", ui.MiB(s.GetCapacityMib())+", "+ui.MiB(s.GetUsedMib())+" used")
+	}
+	line("Monitors", strings.Join(slices.Sorted(maps.Keys(s.GetMonitors())), ", "))
+	line("ID", s.GetFsid())
+	t := ui.NewTable(ui.Column{Title: "HOST"}, ui.Column{Title: "DISK"}, ui.Column{Title: "OSD", Drop: 1}, ui.Column{Title: "STATE"}, ui.Column{Title: "DETAILS", Shrink: 20})
+	for _, h := range s.GetHosts() {
+		for _, d := range h.GetDisks() {
+			state, details := d.GetState(), cmp.Or(h.GetProblem(), d.GetProblem())
+			if d.GetRemoving() && state != resource.DiskRemoved {
+				state, details = state+", removing", cmp.Or(d.GetProblem(), details)
+			} else if d.GetUndeclared() {
+				details = cmp.Or(details, "not declared, and kept; berth storage enable declares it")
+			}
+			t.Add(h.GetName(), d.GetName(), cmp.Or(d.GetOsd(), "-"), ui.Status(state), details)
+		}
+		if len(h.GetDisks()) == 0 {
+			t.Add(h.GetName(), "-", "-", "removing", h.GetProblem())
+		}
+	}
+	a.Printf("\n")
+	return a.Table(t)
+}
+
+func (a *app) disksCommand() *cobra.Command {
+	var o cli.Output
+	cmd := a.Leaf("disks [HOST...]", "List the hosts' disks and what they hold",
+		"The agents read their disks when you ask. Removable disks and those on iSCSI, Fibre Channel or NVMe over fabrics are not listed.",
+		func(ctx context.Context, args []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			hosts, err := listDisks(ctx, c, args)
+			if err != nil {
+				return err
+			}
+			stored, err := getCeph(ctx, c)
+			if err != nil {
+				return err
+			}
+			return cli.ShowList(a.App, &o, hosts, func() error {
+				return a.printDisks(hosts, resource.CephStatus(stored).GetFsid(), func(*berthv1.HostDisk) string { return "" })
+			})
+		})
+	o.Register(cmd)
+	return cmd
+}
+
+// printDisks prints the disks, and the hosts that cannot join the cluster fsid. action adds to a disk's state.
+func (a *app) printDisks(hosts []*berthv1.HostDisks, fsid string, action func(*berthv1.HostDisk) string) error {
+	t := ui.NewTable(ui.Column{Title: "HOST"}, ui.Column{Title: "DISK"}, ui.Column{Title: "DEVICE", Drop: 1}, ui.Column{Title: "MODEL", Drop: 2},
+		ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "STATE", Shrink: 24})
+	var warnings []string
+	for _, h := range hosts {
+		for _, d := range h.GetDisks() {
+			t.Add(h.GetNodeName(), d.GetName(), d.GetDevice(), d.GetModel(), ui.MiB(d.GetSizeMib()), stateOf(d)+action(d))
+		}
+		if why := obstacle(h, fsid); why != "" {
+			warnings = append(warnings, "host "+h.GetNodeName()+": "+ui.OneLine(why))
+		} else if len(h.GetDisks()) == 0 {
+			t.Add(h.GetNodeName(), "-", "", "", "", "no disks")
+		}
+	}
+	err := a.Table(t)
+	a.Warn(warnings)
+	return err
+}
+
+// obstacle returns why a host cannot join the cluster fsid, or "".
+func obstacle(h *berthv1.HostDisks, fsid string) string {
+	if h.GetProblem() == "" && h.GetFsid() != "" && h.GetFsid() != fsid {
+		return "it runs a Ceph cluster that Berth has no record of; take that over with berth storage enable -adopt " + h.GetFsid()
+	}
+	return h.GetProblem()
+}
+
+func stateOf(d *berthv1.HostDisk) string {
+	switch {
+	case d.GetUnusable() != "" && d.GetContent() != "":
+		return d.GetUnusable() + " (" + d.GetContent() + ")"
+	case d.GetContent() != "":
+		return "has data (" + d.GetContent() + ")"
+	}
+	return cmp.Or(d.GetUnusable(), "empty")
+}

@@ -1,0 +1,139 @@
+package resource
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Ceph is the kind "ceph". Its names reach Ceph's command lines and configuration.
+var Ceph = &Kind[*berthv1.Ceph]{
+	Info: Info{
+		Name: "ceph", Description: "A Ceph cluster that Berth runs on its hosts' disks.",
+		Scope: Cluster, FixedName: "default", Since: 4, Read: "cluster-read", Write: "cluster-write", Controllers: []string{"ceph"},
+		Persistent: true, Feature: "pools on the hosts' disks", EnabledBy: "berth storage enable",
+		Health: func(r *berthv1.Resource) Health {
+			s := CephStatus(r)
+			return Health{Summary: s.GetHealth() + ", " + CephRedundancy(s.GetCopies())}
+		},
+	},
+	Example:  &berthv1.Ceph{Hosts: []*berthv1.CephHost{{Name: "store-1", Disks: []string{"wwn-0x5000c500a1b2c3d4"}}}},
+	Validate: validateCeph,
+	Admit: func(a Admission, c *berthv1.Ceph) error {
+		stored := a.Resource(a.Ref)
+		return admitCeph(stored.GetSpec().GetFields()["network"].GetStringValue(), CephStatus(stored), c)
+	},
+	Columns: []Column[*berthv1.Ceph]{
+		{"hosts", func(c *berthv1.Ceph) string { return strconv.Itoa(len(c.GetHosts())) }},
+		{"disks", func(c *berthv1.Ceph) string { return strconv.Itoa(countDisks(c)) }},
+	},
+	Details: []Detail{{"health", "health"}},
+}
+
+const (
+	// CephPool is the Ceph pool that holds volumes, and CephUser the user with which nodes access it.
+	CephPool, CephUser = "rbd", "berth"
+	// CephCopies is the number of copies in a cluster with enough hosts.
+	CephCopies = 3
+
+	// The status lists every host and disk, and must fit into a log entry.
+	maxCephHosts, maxCephDisks = 32, 128
+)
+
+// The values of CephDiskStatus.State.
+const (
+	DiskPending = "pending"
+	DiskUp      = "up"
+	DiskDown    = "down"
+	DiskUnknown = "unknown"
+	DiskRemoved = "removed"
+)
+
+var (
+	// Ceph reads a monitor's name that starts with a digit as a rank.
+	cephHost = newPattern(`^[A-Za-z][A-Za-z0-9._-]{0,62}$`)
+	cephDisk = newPattern(`^[A-Za-z0-9][A-Za-z0-9#+.:=@_-]{0,199}$`)
+	cephFSID = newPattern(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
+)
+
+// CephStatus returns a copy of the details in the status of a ceph resource, which may be nil.
+func CephStatus(r *berthv1.Resource) *berthv1.CephStatus {
+	status := &berthv1.CephStatus{}
+	if details := r.GetStatus().GetDetails(); details != nil {
+		_ = decode(details, status, true) // a server wrote it
+	}
+	return status
+}
+
+// CephKeys names the generated variable, in the namespace "default", that holds a cluster's keys by entity.
+func CephKeys(fsid string) string { return "@ceph/" + fsid }
+
+// CephRedundancy describes what a number of copies protects against.
+func CephRedundancy(copies uint32) string {
+	switch copies {
+	case 0:
+		return "no pool yet"
+	case 1:
+		return "1 copy (no redundancy: the loss of one disk loses data)"
+	case 2:
+		return "2 copies (data survives the loss of a disk, but the loss of a host can stop all I/O)"
+	}
+	return fmt.Sprintf("%d copies on different hosts", copies)
+}
+
+func countDisks(c *berthv1.Ceph) (n int) {
+	for _, h := range c.GetHosts() {
+		n += len(h.GetDisks())
+	}
+	return n
+}
+
+func validateCeph(c *berthv1.Ceph) error {
+	var names []string
+	for _, h := range c.GetHosts() {
+		if err := matchAll("host.disks", cephDisk, "wwn-0x5000c500a1b2c3d4", h.GetDisks()...); err != nil {
+			return err
+		}
+		names = append(names, h.GetName())
+	}
+	if slices.Contains(names, "default") {
+		return invalid("host", `Ceph reserves the name "default"`).WithRemedy("rename the node")
+	}
+	if text := c.GetNetwork(); text != "" {
+		if p, err := netip.ParsePrefix(text); err != nil || !p.Addr().Is4() {
+			return invalid("network", "invalid IPv4 subnet %.80q", text).WithRemedy(`use a value such as "10.0.9.0/24"`)
+		}
+	}
+	if id := c.GetAdopt(); id != "" && !cephFSID.MatchString(id) {
+		return invalid("adopt", "invalid cluster ID %.80q", id).WithRemedy("use the ID that berth storage disks prints")
+	}
+	return cmp.Or(checkLength("host", len(names), maxCephHosts), checkLength("host.disks", countDisks(c), maxCephDisks), matchAll("host", cephHost, "store-1", names...))
+}
+
+// admitCeph refuses the changes that a cluster with a monitor cannot follow. network is the stored value.
+func admitCeph(network string, status *berthv1.CephStatus, c *berthv1.Ceph) error {
+	switch {
+	case len(status.GetMonitors()) == 0:
+	case c.GetNetwork() != network:
+		return conflict("network", "the network cannot change, because Ceph's monitors keep their addresses")
+	case c.GetAdopt() != "" && c.GetAdopt() != status.GetFsid():
+		return conflict("adopt", "the resource already runs Ceph cluster %s", status.GetFsid())
+	}
+	return nil
+}
+
+// validateCephPool checks a storage pool in the cluster that Berth runs.
+func validateCephPool(p *berthv1.StoragePool) error {
+	rbd := p.GetRbd()
+	if rbd.GetCeph() != "default" {
+		return invalid("rbd.ceph", "invalid name %.80q", rbd.GetCeph()).WithRemedy(`use "default"`)
+	}
+	if len(rbd.GetMonitors()) > 0 || p.GetCredentials() != "" || cmp.Or(rbd.GetPool(), CephPool) != CephPool || cmp.Or(rbd.GetUser(), "admin") != "admin" {
+		return invalid("rbd.ceph", "ceph replaces monitors, pool, user and credentials").WithRemedy("remove those fields")
+	}
+	return nil
+}

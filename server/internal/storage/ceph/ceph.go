@@ -1,0 +1,111 @@
+// Package ceph is the server's part of the Ceph cluster that Berth runs on its hosts' disks: the
+// controller of the kind "ceph", and HostDiskService.
+//
+// Servers run no Ceph program. The leader sends each host its settings, and has one host change and
+// read the cluster. A decision, such as the cluster's ID or a host's monitor, is committed in the
+// status before any host acts on it.
+package ceph
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/state"
+)
+
+const (
+	// An order that runs Ceph's commands has cephTimeout, and one that only uses files has hostTimeout.
+	cephTimeout = 5 * time.Minute
+	hostTimeout = 30 * time.Second
+)
+
+var ref = resource.Ceph.Ref("", resource.Ceph.FixedName)
+
+// Service is the feature.
+type Service struct {
+	berthv1.UnimplementedHostDiskServiceServer
+	h *feature.Host
+}
+
+// New returns the feature, and starts nothing.
+func New(h *feature.Host) *Service { return &Service{h: h} }
+
+// Feature declares the feature.
+func (s *Service) Feature() feature.Feature {
+	return feature.Feature{
+		Register: func(r grpc.ServiceRegistrar) { berthv1.RegisterHostDiskServiceServer(r, s) },
+		Loops:    map[string]func(context.Context){"ceph": s.run},
+	}
+}
+
+func (s *Service) run(ctx context.Context) {
+	l := &leader{Service: s}
+	c := controllers.ForKind[*berthv1.Ceph]{Kind: resource.Ceph, Name: resource.Ceph.Name, Apply: l.apply, Cleanup: s.cleanup}.Controller(s.h.Leader())
+	// Nodes that fail or return, and pools that are deleted, change the status.
+	c.Sources = append(c.Sources, controllers.FeedOf(s.h.Store, resource.Ceph.Name, []state.Table{state.TableNodes, state.TableResources},
+		func(c *state.Change, add func(controller.Key)) {
+			before, _ := c.Before().(*berthv1.Node)
+			after, _ := c.Item().(*berthv1.Node)
+			r, _ := c.Before().(*berthv1.Resource)
+			if before.GetStatus() != after.GetStatus() || r.GetKind() == resource.StoragePool.Name && s.h.Store.View().Resource(r.Ref()) == nil {
+				add(controller.Key{Name: ref.GetName()})
+			}
+		}))
+	c.Run(ctx)
+}
+
+// send has a node's agent perform an order. node may be nil.
+func (s *Service) send(ctx context.Context, node *berthv1.Node, timeout time.Duration, order *berthv1.CephOrder) (result *berthv1.CephResult, _ error) {
+	switch {
+	case node == nil:
+		return nil, problem.New(problem.NotFound, "", "its node was removed")
+	case node.GetStatus() != berthv1.Node_ready:
+		return nil, problem.New(problem.Conflict, "", "the node is %s", node.GetStatus())
+	case node.GetFeatureLevel() < resource.Ceph.Since:
+		return nil, problem.New(problem.Unsupported, "", "the agent is too old").WithRemedy("upgrade it")
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, problem.New(problem.Timeout, "", "the agent did not respond within %v", timeout))
+	defer cancel()
+	err := s.h.Order(ctx, node.GetId(), &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Ceph{Ceph: order}}, func(f *berthv1.StreamFrame) error {
+		result = f.GetCeph()
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return rpc.CheckResponse(result)
+}
+
+// StopRisk returns why Ceph cannot spare a node's host now, or "". A cluster with fewer than three copies
+// never can, so it holds nothing up.
+func (s *Service) StopRisk(ctx context.Context, node *berthv1.Node) string {
+	view := s.h.Store.View()
+	status := resource.CephStatus(view.Resource(ref))
+	if hostOn(status, node.GetId()) == nil || status.GetCopies() < resource.CephCopies {
+		return ""
+	}
+	if !node.GetHold().Counts() { // Ceph does not know about a host that is about to stop
+		for _, h := range status.GetHosts() {
+			if hold := view.Node(h.GetNodeId()).GetHold(); hold.Counts() {
+				return fmt.Sprintf("node %s, which also runs Ceph, is held by %s", h.GetName(), hold.GetOwner())
+			}
+		}
+	}
+	if _, err := s.send(ctx, node, hostTimeout, &berthv1.CephOrder{Fsid: status.GetFsid(), Action: &berthv1.CephOrder_CheckStop{CheckStop: true}}); err != nil {
+		return clip("waiting for Ceph: " + err.Error())
+	}
+	return ""
+}
+
+// clip shortens a message for the status.
+func clip(text string) string { return string([]rune(fmt.Sprintf("%.250s", text))) }

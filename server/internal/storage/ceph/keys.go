@@ -1,0 +1,44 @@
+package ceph
+
+import (
+	"context"
+	"maps"
+
+	"github.com/berthd/berth/internal/engine/cephx"
+	"github.com/berthd/berth/internal/resource"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/security/keyring"
+	"github.com/berthd/berth/server/state"
+)
+
+// itemEmpty, among the keys, records that Ceph was empty when its deletion began.
+const itemEmpty = "empty"
+
+// loadKeys returns a cluster's keys by entity, or nil if there are none yet.
+func loadKeys(view *state.View, ring *keyring.Keyring, fsid string) (map[string]string, error) {
+	v, err := ring.Decrypt(view, view.Variable(fsm.DefaultNamespace, resource.CephKeys(fsid)))
+	return maps.Clone(v.GetItems()), err
+}
+
+func newKeys() map[string]string {
+	return map[string]string{"mon.": cephx.NewKey(), "client.admin": cephx.NewKey(), "client." + resource.CephUser: cephx.NewKey()}
+}
+
+// storeKeys writes the variable, unless it has changed since view.
+func (s *Service) storeKeys(ctx context.Context, view *state.View, fsid string, keys map[string]string) error {
+	v := &berthv1.Variable{Namespace: fsm.DefaultNamespace, Name: resource.CephKeys(fsid), Items: keys}
+	revision := view.Variable(v.GetNamespace(), v.GetName()).GetModifyRevision()
+	return s.h.Keyring.Write(ctx, v, func(stored *berthv1.Variable) error {
+		return controllers.Commit(ctx, s.h.Proposer, func(e *berthv1.LogEntry) {
+			e.Fact = &berthv1.LogEntry_VariableSet{VariableSet: &berthv1.VariableSet{Variable: stored, Check: true, CheckRevision: revision}}
+		})
+	})
+}
+
+func (s *Service) deleteKeys(ctx context.Context, fsid string) error {
+	return controllers.Commit(ctx, s.h.Proposer, func(e *berthv1.LogEntry) {
+		e.Fact = &berthv1.LogEntry_VariableDeleted{VariableDeleted: &berthv1.VariableDeleted{Namespace: fsm.DefaultNamespace, Name: resource.CephKeys(fsid)}}
+	})
+}

@@ -1,0 +1,247 @@
+package ceph
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/state"
+)
+
+const (
+	// Each poll runs several of Ceph's commands, so it is fast only for a while after a change of the spec.
+	fastPoll, slowPoll = 3 * time.Second, 30 * time.Second
+	fastPeriod         = 10 * time.Minute
+)
+
+// leader is the controller's state in one term.
+type leader struct {
+	*Service
+	revision uint64
+	changed  time.Time
+}
+
+// pass is one reconciliation.
+type pass struct {
+	*Service
+	view   *state.View
+	spec   *berthv1.Ceph
+	status *berthv1.CephStatus
+	// responded has the reports of the hosts that have accepted their settings.
+	responded map[string]*host
+}
+
+func (l *leader) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.Ceph, out *berthv1.ResourceStatus) (time.Duration, error) {
+	if err := l.h.Leadership.VerifyLeader(ctx); err != nil { // a deposed leader's orders may be outdated
+		return 0, err
+	}
+	if l.revision != r.GetSpecRevision() {
+		l.revision, l.changed = r.GetSpecRevision(), time.Now()
+	}
+	p := &pass{Service: l.Service, view: l.h.Store.View(), spec: spec, status: resource.CephStatus(r), responded: map[string]*host{}}
+	err := p.run(ctx)
+	if out.Reason = notReady(p.status); err != nil { // a returned error would discard the details
+		out.Reason = clip(err.Error())
+	}
+	out.Ready, out.Details = out.GetReason() == "", resource.Encode(p.status)
+	removing := slices.ContainsFunc(p.status.GetHosts(), func(h *host) bool {
+		return h.GetRemoving() || slices.ContainsFunc(h.GetDisks(), (*disk).GetRemoving)
+	})
+	if (!out.GetReady() || removing) && time.Since(l.changed) < fastPeriod {
+		return fastPoll, nil
+	}
+	return slowPoll, nil
+}
+
+func (p *pass) run(ctx context.Context) error {
+	s, adopt := p.status, p.spec.GetAdopt()
+	followSpec(s, p.spec)
+	p.bind()
+	if s.GetFsid() == "" || adopt != "" && adopt != s.GetFsid() && len(s.GetMonitors()) == 0 {
+		if p.view.Variable(fsm.DefaultNamespace, resource.CephKeys(s.GetFsid())) != nil { // no host has used these keys
+			if err := p.deleteKeys(ctx, s.GetFsid()); err != nil {
+				return err
+			}
+		}
+		s.Fsid, s.Created, s.Health = cmp.Or(adopt, uuid.NewString()), adopt != "", starting
+		return nil
+	}
+	keys, err := p.keys(ctx)
+	if err != nil {
+		return err
+	}
+	p.configure(ctx, keys)
+	if !s.GetCreated() {
+		p.found(ctx)
+	} else if s.GetCopies() > 0 || !p.formatting() {
+		p.administer(ctx)
+	}
+	chooseMonitors(s, func(h *host) bool { return p.responded[h.GetName()] != nil })
+	return nil
+}
+
+// bind gives each new host its node. A later node of the same name inherits nothing.
+func (p *pass) bind() {
+	for _, h := range p.status.GetHosts() {
+		h.Problem = ""
+		if h.GetNodeId() == "" {
+			node, err := rpc.FindNode(p.view, h.GetName())
+			if err != nil || node.GetName() != h.GetName() || node.IsMachine() || hostOn(p.status, node.GetId()) != nil {
+				h.Problem = "no unused node has this name"
+				continue
+			}
+			h.NodeId = node.GetId()
+		}
+		if node := p.view.Node(h.GetNodeId()); node == nil {
+			h.Problem = "its node was removed; run berth storage remove " + h.GetName()
+		} else if joined := p.status.GetMonitors()[h.GetName()]; joined != "" {
+			h.Address = joined // a monitor keeps its address
+		} else if address, err := addressOf(node, p.spec.GetNetwork()); err != nil {
+			h.Problem = err.Error()
+		} else {
+			h.Address = address
+		}
+	}
+}
+
+func (p *pass) order(ctx context.Context, h *host, timeout time.Duration, order *berthv1.CephOrder) (*berthv1.CephResult, error) {
+	order.Fsid = p.status.GetFsid()
+	return p.send(ctx, p.view.Node(h.GetNodeId()), timeout, order)
+}
+
+// keys returns the cluster's keys. It generates those of a new cluster, and gets those of an adopted one from a host.
+func (p *pass) keys(ctx context.Context) (map[string]string, error) {
+	s := p.status
+	keys, err := loadKeys(p.view, p.h.Keyring, s.GetFsid())
+	switch {
+	case err != nil || keys != nil && (!s.GetCreated() || len(s.GetMonitors()) > 0):
+		return keys, err
+	case !s.GetCreated():
+		keys = newKeys()
+		return keys, p.storeKeys(ctx, p.view, s.GetFsid(), keys)
+	}
+	for _, h := range s.GetHosts() {
+		var result *berthv1.CephResult
+		if result, err = p.order(ctx, h, hostTimeout, &berthv1.CephOrder{Action: &berthv1.CephOrder_ReadMember{ReadMember: true}}); err != nil {
+			continue
+		}
+		keys = result.GetMember().GetKeys()
+		if result, err = p.order(ctx, h, cephTimeout, &berthv1.CephOrder{Action: &berthv1.CephOrder_Administer{Administer: &berthv1.CephAdminOrder{}}}); err != nil {
+			continue
+		}
+		if err := p.storeKeys(ctx, p.view, s.GetFsid(), keys); err != nil {
+			return nil, err
+		}
+		mergeReport(s, nil, result.GetReport())
+		chooseMonitors(s, func(*host) bool { return false })
+		p.bind()
+		return keys, nil
+	}
+	return nil, fmt.Errorf("cannot adopt Ceph cluster %s: %w", s.GetFsid(), err)
+}
+
+// configure sends every host its settings. Until the cluster exists, only its founder acts on them.
+func (p *pass) configure(ctx context.Context, keys map[string]string) {
+	s := p.status
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for _, h := range s.GetHosts() {
+		if h.GetProblem() != "" {
+			continue
+		}
+		m := &berthv1.CephMember{Fsid: s.GetFsid(), Host: h.GetName(), Address: h.GetAddress(), OsdMemoryMib: p.spec.GetOsdMemoryMib()}
+		if s.GetCreated() || h.GetMonitor() {
+			m.Monitors, m.Keys, m.Monitor, m.Founder = slices.Sorted(maps.Values(s.GetMonitors())), keys, h.GetMonitor(), !s.GetCreated()
+		}
+		if s.GetCreated() {
+			m.Disks, m.RemovedOsds = wantedDisks(h)
+		}
+		wg.Go(func() {
+			result, err := p.order(ctx, h, hostTimeout, &berthv1.CephOrder{Action: &berthv1.CephOrder_Configure{Configure: m}})
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				h.Problem = clip(err.Error())
+			} else {
+				p.responded[h.GetName()] = result.GetHost()
+				mergeHost(h, result.GetHost())
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// found notes that the first monitor has its store, and releases the hosts that are dropped before that.
+func (p *pass) found(ctx context.Context) {
+	for _, h := range slices.Clone(p.status.GetHosts()) {
+		if h.GetRemoving() {
+			p.release(ctx, h)
+		} else if h.GetMonitor() && p.responded[h.GetName()].GetMonitor() {
+			p.status.Created = true
+		}
+	}
+}
+
+// formatting reports whether a host is making progress on a disk. A new pool waits for that, so that it
+// starts with all of its copies.
+func (p *pass) formatting() bool {
+	return slices.ContainsFunc(p.status.GetHosts(), func(h *host) bool {
+		return h.GetProblem() == "" && slices.ContainsFunc(h.GetDisks(), func(d *disk) bool { return d.GetOsd() == "" && d.GetProblem() == "" && !d.GetRemoving() })
+	})
+}
+
+// administer has one host change and read the cluster.
+func (p *pass) administer(ctx context.Context) {
+	s := p.status
+	order := adminOrder(s, p.spec)
+	order.CheckData = true
+	for range p.view.ResourceUsers(ref) {
+		order.CheckData, s.HoldsData = false, true
+	}
+	if !slices.ContainsFunc(s.GetHosts(), func(h *host) bool { return p.view.Node(h.GetNodeId()) != nil }) {
+		s.HoldsData = false // no host is left to lose anything
+	}
+	err, tries := errors.New("no host's agent responds"), 0
+	for _, h := range s.GetHosts() {
+		if p.responded[h.GetName()] == nil || tries == 2 { // a second host rules out a fault of the first
+			continue
+		}
+		var result *berthv1.CephResult
+		if result, err = p.order(ctx, h, cephTimeout, &berthv1.CephOrder{Action: &berthv1.CephOrder_Administer{Administer: order}}); err != nil {
+			tries++
+			continue
+		}
+		mergeReport(s, order, result.GetReport())
+		for _, name := range order.GetRemoveHosts() {
+			if result.GetReport().GetWaiting()[name] == "" {
+				p.release(ctx, named(s.GetHosts(), name))
+			}
+		}
+		return
+	}
+	markUnknown(s, err)
+}
+
+// release has a host that Ceph no longer uses delete its files, and drops it from the status.
+func (p *pass) release(ctx context.Context, h *host) {
+	if p.view.Node(h.GetNodeId()) != nil {
+		if _, err := p.order(ctx, h, cephTimeout, &berthv1.CephOrder{Action: &berthv1.CephOrder_Leave{Leave: true}}); err != nil {
+			h.Problem = clip(problem.From(err).Reason + "; if the host will not return, run berth node remove")
+			return
+		}
+	}
+	delete(p.status.Monitors, h.GetName())
+	p.status.Hosts = slices.DeleteFunc(p.status.Hosts, func(other *host) bool { return other == h })
+}

@@ -1,0 +1,115 @@
+package ceph
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/berthd/berth/internal/resource"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// The values of CephStatus.Health.
+const (
+	healthy     = "healthy"
+	degraded    = "degraded"
+	unavailable = "unavailable"
+	unknown     = "unknown"
+	starting    = "starting"
+)
+
+const maxProblems = 16
+
+// mergeReport updates the status from Ceph's response to an order.
+func mergeReport(status *berthv1.CephStatus, order *berthv1.CephAdminOrder, report *berthv1.CephReport) {
+	status.Monitors, status.Copies, status.HoldsData = report.GetMonitors(), report.GetCopies(), report.GetHoldsData()
+	status.OsdMemoryMib = cmp.Or(order.GetOsdMemoryMib(), status.GetOsdMemoryMib())
+	copies := uint64(max(report.GetCopies(), 1))
+	status.CapacityMib, status.UsedMib = report.GetRawCapacityMib()/copies, report.GetRawUsedMib()/copies
+	status.UsedMib -= status.GetUsedMib() % max(status.GetCapacityMib()/100, 1)
+	status.Problems = nil
+	for _, text := range report.GetProblems()[:min(len(report.GetProblems()), maxProblems)] {
+		status.Problems = append(status.Problems, clip(text))
+	}
+	switch {
+	case report.GetCopies() == 0:
+		status.Health = starting
+	case !report.GetServing():
+		status.Health = unavailable
+	case len(report.GetProblems()) > 0:
+		status.Health = degraded
+	default:
+		status.Health = healthy
+	}
+	for _, h := range status.GetHosts() {
+		h.Problem = cmp.Or(clip(report.GetWaiting()[h.GetName()]), h.GetProblem())
+		for _, d := range h.GetDisks() {
+			switch state := report.GetOsds()[d.GetUuid()]; {
+			case state != "":
+				d.State, d.Problem = state, cmp.Or(clip(report.GetWaiting()[d.GetUuid()]), d.GetProblem())
+				d.Removing = d.GetRemoving() && !slices.Contains(order.GetRestoreOsds(), d.GetUuid())
+			case d.GetRemoving():
+				d.State, d.Problem = resource.DiskRemoved, ""
+			case d.GetOsd() != "":
+				d.State, d.Problem = resource.DiskDown, "Ceph no longer knows the OSD; remove the disk"
+			}
+		}
+	}
+}
+
+// markUnknown records that Ceph has not responded.
+func markUnknown(status *berthv1.CephStatus, err error) {
+	status.Health, status.Problems = unknown, []string{clip("Ceph does not respond; most of its monitors must be up: " + err.Error())}
+	for _, h := range status.GetHosts() {
+		for _, d := range h.GetDisks() {
+			if d.GetState() == resource.DiskUp || d.GetState() == resource.DiskDown {
+				d.State = resource.DiskUnknown
+			}
+		}
+	}
+}
+
+// notReady returns why the cluster does not yet provide what the spec declares, or "". A host or disk
+// that fails later only degrades it.
+func notReady(status *berthv1.CephStatus) string {
+	var steps []string
+	for _, h := range status.GetHosts() {
+		joining := isJoining(status, h)
+		if joining {
+			steps = append(steps, "starting the monitor on "+h.GetName())
+		}
+		for _, d := range h.GetDisks() {
+			switch pending := d.GetState() == resource.DiskPending && !d.GetRemoving() && !d.GetUndeclared(); {
+			case pending && d.GetProblem() != "":
+				return fmt.Sprintf("disk %s:%s: %s", h.GetName(), d.GetName(), d.GetProblem())
+			case pending:
+				steps, joining = append(steps, fmt.Sprintf("preparing disk %s:%s", h.GetName(), d.GetName())), true
+			}
+		}
+		if joining && h.GetProblem() != "" {
+			return fmt.Sprintf("host %s: %s", h.GetName(), h.GetProblem())
+		}
+	}
+	hosts := 0
+	for _, h := range status.GetHosts() {
+		if slices.ContainsFunc(h.GetDisks(), func(d *disk) bool { return d.GetOsd() != "" && !d.GetRemoving() }) {
+			hosts++
+		}
+	}
+	switch problems := strings.Join(status.GetProblems(), "; "); {
+	case !status.GetCreated():
+		return "starting the first monitor"
+	case status.GetHealth() == unknown:
+		return problems
+	case len(steps) > 0:
+		return steps[0]
+	case status.GetHealth() == starting:
+		return clip("creating the pool" + strings.TrimSuffix(": "+problems, ": "))
+	case status.GetHealth() == unavailable:
+		return clip(cmp.Or(problems, "waiting for the pool to become active"))
+	case int(status.GetCopies()) < min(hosts, resource.CephCopies):
+		return "copying the data to more hosts"
+	}
+	return ""
+}
