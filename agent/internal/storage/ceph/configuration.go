@@ -84,6 +84,7 @@ func (h *Host) configuration(m *berthv1.CephMember) string {
 		// In Debian 13, the default of osd_class_dir is a relative path.
 		"osd_class_dir":    installed("ceph-osd", "lib/*/rados-classes", "lib*/rados-classes"),
 		"erasure_code_dir": installed("ceph-osd", "lib/*/ceph/erasure-code", "lib*/ceph/erasure-code"),
+		"plugin_dir":       strings.TrimSuffix(installed("ceph-osd", "lib/*/ceph/compressor", "lib*/ceph/compressor"), "/compressor"),
 	}
 	text := "# Berth overwrites this file. Change other settings with: ceph config set\n[global]\nmgr_initial_modules =\n"
 	for _, name := range slices.Sorted(maps.Keys(global)) {

@@ -70,8 +70,8 @@ func TestDataIsFoundAndWiped(t *testing.T) {
 		"swap":              "mkswap -q d",
 		"PMBR, gpt":         "echo 'label: gpt' | sfdisk -q d",
 		"Ceph OSD " + osd:   `printf 'bluestore block device\n` + osd + `\n' | dd of=d conv=notrunc`,
-		"unrecognized data": "echo x | dd of=d bs=1k seek=900 conv=notrunc",
-		"unrecognized":      "truncate -s -2 d; echo x >>d",
+		"unknown format": "echo x | dd of=d bs=1k seek=900 conv=notrunc",
+		"unknown":      "truncate -s -2 d; echo x >>d",
 	} {
 		t.Run(content, func(t *testing.T) {
 			dir := t.TempDir()

@@ -133,7 +133,7 @@ func (d Disk) content(ctx context.Context) (string, error) {
 	if err := storage.Abandonable(ctx, func() (err error) { blank, err = d.edgesBlank(); return err }); err != nil || blank {
 		return "", err
 	}
-	return "unrecognized data", nil
+	return "unknown format", nil
 }
 
 func (d Disk) edgesBlank() (bool, error) {

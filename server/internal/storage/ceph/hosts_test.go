@@ -128,12 +128,12 @@ func TestNotReady(t *testing.T) {
 		"": func(s *berthv1.CephStatus, h *host, d *disk) {
 			s.Health, h.Problem, d.State = degraded, "the node is down", resource.DiskDown
 		},
-		"preparing disk a:1":             func(_ *berthv1.CephStatus, _ *host, d *disk) { d.State = resource.DiskPending },
-		"disk a:1: not empty":            func(_ *berthv1.CephStatus, _ *host, d *disk) { d.State, d.Problem = resource.DiskPending, "not empty" },
-		"host a: no Ceph":                func(_ *berthv1.CephStatus, h *host, d *disk) { d.State, h.Problem = resource.DiskPending, "no Ceph" },
-		"starting the monitor on a":      func(s *berthv1.CephStatus, _ *host, _ *disk) { delete(s.Monitors, "a") },
-		"full":                           func(s *berthv1.CephStatus, _ *host, _ *disk) { s.Health, s.Problems = unavailable, []string{"full"} },
-		"copying the data to more hosts": func(s *berthv1.CephStatus, _ *host, _ *disk) { s.Copies = 2 },
+		"preparing disk a:1":                             func(_ *berthv1.CephStatus, _ *host, d *disk) { d.State = resource.DiskPending },
+		"disk a:1: not empty":                            func(_ *berthv1.CephStatus, _ *host, d *disk) { d.State, d.Problem = resource.DiskPending, "not empty" },
+		"host a: no Ceph":                                func(_ *berthv1.CephStatus, h *host, d *disk) { d.State, h.Problem = resource.DiskPending, "no Ceph" },
+		"starting the monitor on a":                      func(s *berthv1.CephStatus, _ *host, _ *disk) { delete(s.Monitors, "a") },
+		"waiting until all data can be read and written": func(s *berthv1.CephStatus, _ *host, _ *disk) { s.Health, s.Problems = unavailable, []string{"full"} },
+		"copying the data to more hosts":                 func(s *berthv1.CephStatus, _ *host, _ *disk) { s.Copies = 2 },
 	} {
 		s := running("a:1", "b:1", "c:1")
 		change(s, s.GetHosts()[0], s.GetHosts()[0].GetDisks()[0])

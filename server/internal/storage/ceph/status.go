@@ -60,7 +60,7 @@ func mergeReport(status *berthv1.CephStatus, order *berthv1.CephAdminOrder, repo
 
 // markUnknown records that Ceph has not responded.
 func markUnknown(status *berthv1.CephStatus, err error) {
-	status.Health, status.Problems = unknown, []string{clip("Ceph does not respond; most of its monitors must be up: " + err.Error())}
+	status.Health, status.Problems = unknown, []string{clip("cannot read Ceph's state: " + err.Error())}
 	for _, h := range status.GetHosts() {
 		for _, d := range h.GetDisks() {
 			if d.GetState() == resource.DiskUp || d.GetState() == resource.DiskDown {
@@ -107,7 +107,7 @@ func notReady(status *berthv1.CephStatus) string {
 	case status.GetHealth() == starting:
 		return clip("creating the pool" + strings.TrimSuffix(": "+problems, ": "))
 	case status.GetHealth() == unavailable:
-		return clip(cmp.Or(problems, "waiting for the pool to become active"))
+		return "waiting until all data can be read and written"
 	case int(status.GetCopies()) < min(hosts, resource.CephCopies):
 		return "copying the data to more hosts"
 	}
