@@ -47,7 +47,7 @@ func TestStorageDemo(t *testing.T) {
 // lost state and removals, to its deletion.
 func TestStorageOnHosts(t *testing.T) {
 	suite.Full(t)
-	needCloud(t, append(labPrograms, "ceph-mgr", "wipefs", "mkfs.xfs", "qemu-img", "qemu-storage-daemon")...)
+	needCloud(t, append(labPrograms, "ceph-mgr", "wipefs", "losetup", "mkfs.xfs", "qemu-img", "qemu-storage-daemon")...)
 	if err := cephtest.Available(); err != nil {
 		t.Skip(err)
 	}

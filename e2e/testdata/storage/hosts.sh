@@ -20,7 +20,11 @@ refused() {
 guards() {
 	say 'Disks with data are never used'
 	berth operator snapshot save "$LAB/before.snap"
-	add_disk h1 old
+	# One disk is a block device. The kernel detaches it when this script and Ceph have closed it.
+	truncate -s 10G "$LAB/old.img"
+	ln -s "$(losetup --find --show "$LAB/old.img")" "$LAB/h1/disks/old"
+	exec 9<"$LAB/h1/disks/old"
+	losetup --detach "$(readlink "$LAB/h1/disks/old")"
 	mkfs.xfs -q "$LAB/h1/disks/old"
 	add_disk h2 raw
 	echo precious | dd of="$LAB/h2/disks/raw" bs=1k seek=100 conv=notrunc status=none
@@ -95,6 +99,16 @@ power_cut() {
 	until_true disks_up 3
 }
 
+restart_host() {
+	say 'At a shutdown, the daemons announce that they stop'
+	cloudlab shutdown h2
+	until_true grep 'marked itself d' "$LAB/h1/agent/ceph/log/cluster.log"
+	intact
+	cloudlab poweron h2
+	until_true prints '3 up' admin h1 ceph osd stat
+	until_true prints 'renamed .*used by Ceph' berth storage disks h2
+}
+
 lost_state() {
 	say 'A state without the resource stops nothing, and adopts the cluster on request'
 	local fsid before id
@@ -111,14 +125,30 @@ lost_state() {
 	until_true disks_up 3
 }
 
-replace() {
-	say 'A disk fails. Maintenance waits, and the disk is replaced'
+lost_disk() {
+	say 'A disk fails'
 	mv "$LAB/h3/disks/a" "$LAB/failed"
 	cloudlab on h3 sh -c "kill -9 \$(cat $LAB/h3/agent/ceph/osd/*/daemon.pid)"
 	until_true prints 'h3 .* down .*the disk is missing' berth storage status
 	show berth storage status
 	intact
-	berth node maintain start -yes -detach -stable-for 1s patch h2
+}
+
+replace() {
+	say 'Maintenance waits until the disk is replaced'
+	berth apply -f - <<-END
+		job "patch" {
+		  type = "batch"
+		  parameters {}
+		  group "host" {
+		    task "true" {
+		      driver = "exec"
+		      config { command = "/bin/true" }
+		    }
+		  }
+		}
+	END
+	berth node maintain start -yes -detach -stable-for 1s -job patch patch h2
 	until_true prints 'Ceph cannot spare osd' berth node maintain status patch
 	add_disk h3 b
 	show berth storage enable -yes h3
@@ -166,6 +196,6 @@ delete() {
 	show berth storage disks
 }
 
-[ $# -gt 0 ] || set -- guards one_host grow power_cut lost_state replace lost_host delete
+[ $# -gt 0 ] || set -- guards one_host grow power_cut restart_host lost_state lost_disk replace lost_host delete
 for step; do "$step"; done
 say 'Done'

@@ -58,16 +58,17 @@ func (h *Host) supervise(ctx context.Context, m *berthv1.CephMember) error {
 
 // ensure keeps one daemon running. prepare is called before each start.
 func (h *Host) ensure(ctx context.Context, name string, p storage.Daemon, prepare func() error, line ...string) error {
-	d := daemon.Daemon{Name: name, LogFile: string(p) + ".log", Start: func(ctx context.Context) error {
-		if err := errors.Join(storage.Need(line[0]), prepare()); err != nil {
-			return err
-		}
+	d := daemon.Daemon{Name: name, LogFile: string(p) + ".log", State: daemon.Running, Start: func(ctx context.Context) error {
 		return p.Start(ctx, "/", time.Minute, func() bool { return exists(string(p) + ".pid") }, append(line, "-f", "-c", h.path(confFile))...)
 	}}
-	if p.Running() {
-		d.State = daemon.Running
-	} else if p.Started() {
-		d.State = daemon.Exited
+	if !p.Running() {
+		// The supervisor would log a restart for each attempt, for as long as a disk is missing.
+		if err := errors.Join(storage.Need(line[0]), prepare()); err != nil {
+			return h.note(name, err)
+		}
+		if d.State = daemon.Absent; p.Started() {
+			d.State = daemon.Exited
+		}
 	}
 	err := h.supervisor.Ensure(ctx, d)
 	if err == nil && d.State == daemon.Exited { // the report shows a daemon that keeps exiting
