@@ -67,11 +67,11 @@ func TestDataIsFoundAndWiped(t *testing.T) {
 	need(t, "wipefs", "mkswap", "sfdisk")
 	const osd = "0b1f6a52-7c1d-4f0e-9d57-3e2a8c4b6d10"
 	for content, script := range map[string]string{
-		"swap":              "mkswap -q d",
-		"PMBR, gpt":         "echo 'label: gpt' | sfdisk -q d",
-		"Ceph OSD " + osd:   `printf 'bluestore block device\n` + osd + `\n' | dd of=d conv=notrunc`,
-		"unknown format": "echo x | dd of=d bs=1k seek=900 conv=notrunc",
-		"unknown":      "truncate -s -2 d; echo x >>d",
+		"swap":            "mkswap -q d",
+		"PMBR, gpt":       "echo 'label: gpt' | sfdisk -q d",
+		"Ceph OSD " + osd: `printf 'bluestore block device\n` + osd + `\n' | dd of=d conv=notrunc`,
+		"unknown format":  "echo x | dd of=d bs=1k seek=900 conv=notrunc",
+		"unknown":         "truncate -s -2 d; echo x >>d",
 	} {
 		t.Run(content, func(t *testing.T) {
 			dir := t.TempDir()
