@@ -73,7 +73,7 @@ var permissions = map[string]rule{
 	"MeshService/GetTrustBundle":    authenticated(),
 	"MeshService/RotateTrustBundle": inCluster(acl.Admin).strictIfOn(),
 
-	"HostDiskService/ListHostDisks": inCluster(acl.ClusterRead),
+	"HostDiskService/ListHostDisks": inCluster(acl.ClusterWrite), // it opens every disk exclusively
 	"HostDiskService/WipeHostDisk":  inCluster(acl.ClusterWrite),
 
 	"VolumeService/ListVolumes":          listing(acl.Read),
