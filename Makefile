@@ -256,7 +256,12 @@ $(AREAS:%=area-%): area-%:
 # Unless the run is strict, a failed installation only causes the tests that need it to be skipped.
 .PHONY: needs
 needs:
-	@$(MAKE) $(if $(STRICT),,--ignore-errors) $(filter-out releases,$(NEEDS))
+	@$(MAKE) $(if $(STRICT),,--ignore-errors) modules $(filter-out releases,$(NEEDS))
+
+# Some tests compile programs in a network namespace, where Go cannot download anything.
+.PHONY: modules
+modules:
+	@$(GO) mod download
 
 # Programs that Debian lacks come from conda-forge, with micromamba.
 # $(call conda,DIRECTORY,PACKAGES,PROGRAMS) links the programs into $(TOOLS).
