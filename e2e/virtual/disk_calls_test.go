@@ -74,6 +74,8 @@ var callRules = map[string]callRule{
 	"IncidentService/CloseIncident":   {harmless: "only cancels a drain"},
 	"NodeService/ClearNodeConditions": {harmless: "affects only new placements"},
 
+	"HostDiskService/WipeHostDisk": {harmless: "refuses a disk that is in use or part of the Ceph cluster; see TestStorageOnHosts"},
+
 	"PeeringService/CreatePeeringToken": {harmless: "affects no allocation"},
 	"PeeringService/JoinPeering":        {harmless: "affects no allocation"},
 
