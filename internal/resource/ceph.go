@@ -35,8 +35,10 @@ var Ceph = &Kind[*berthv1.Ceph]{
 }
 
 const (
-	// CephPool is the Ceph pool that holds volumes, and CephUser the user with which nodes access it.
-	CephPool, CephUser = "rbd", "berth"
+	// CephPool is the Ceph pool that holds volumes.
+	CephPool = "rbd"
+	// CephUser is the user with which nodes access that pool.
+	CephUser = "berth"
 	// CephCopies is the number of copies in a cluster with enough hosts.
 	CephCopies = 3
 
