@@ -279,7 +279,10 @@ func (c *cluster) stopJobs() {
 			continue
 		}
 		if out, err := berth("job", "stop", "-detach", "-purge", "-yes", "-namespace", f[0], f[1]); err != nil {
-			c.t.Errorf("stopping %s: %v: %s", f[1], err, out)
+			// A finished run of a scheduled job may have been deleted since the listing.
+			if _, gone := berth("job", "status", "-namespace", f[0], f[1]); gone == nil {
+				c.t.Errorf("stopping %s: %v: %s", f[1], err, out)
+			}
 		}
 	}
 	left := func() string { return fmt.Sprint(tasksBelow(c.work), cgroupsBelow(c.work)) }
