@@ -76,7 +76,7 @@ func addressOf(node *berthv1.Node, network string) (string, error) {
 	return "", fmt.Errorf("the node has no IPv4 address in %s", cmp.Or(network, "its configuration"))
 }
 
-// chooseMonitors gives monitors to hosts that work: one to start the cluster, and three once there are
+// chooseMonitors assigns monitors to working hosts: one to start the cluster, and three once there are
 // enough hosts. Two monitors would fail more often than one. usable reports whether a host has responded.
 func chooseMonitors(status *berthv1.CephStatus, usable func(*host) bool) {
 	var have, candidates []*host

@@ -92,7 +92,7 @@ func (p *pass) run(ctx context.Context) error {
 	return nil
 }
 
-// bind gives each new host its node. A later node of the same name inherits nothing.
+// bind associates each new host with its node. A later node of the same name inherits nothing.
 func (p *pass) bind() {
 	for _, h := range p.status.GetHosts() {
 		h.Problem = ""
