@@ -215,7 +215,7 @@ needs_vm-driver := utilities qemu containers
 needs_hosts := utilities qemu containers ovn mmdebstrap deb signing releases
 needs_network := utilities qemu containers ovn lab faketime firewalls sites haproxy
 needs_traffic := utilities containers ovn lab haproxy prometheus
-needs_storage := utilities qemu containers ovn lab storage $(call tool,mock-driver) releases
+needs_storage := utilities qemu containers ovn lab storage haproxy $(call tool,mock-driver) releases
 needs_backup := utilities qemu containers ovn lab storage releases
 needs_image := utilities qemu containers browser skopeo cosign $(call tool,conformance)
 needs_fleet := utilities containers ovn lab haproxy prometheus releases
@@ -376,9 +376,11 @@ storage:
 	@hack/unpack $(UNPACKED) ceph-osd ceph-base ceph-mon ceph-osd
 	@hack/need /usr/lib/python3/dist-packages/ceph/__init__.py python3-ceph-common python3-cephfs python3-rbd python3-dateutil python3-openssl python3-requests python3-yaml
 	@hack/unpack $(UNPACKED) ceph-mgr ceph-mgr ceph-mgr-modules-core
+	@hack/unpack $(UNPACKED) radosgw radosgw
+	@hack/need s3cmd s3cmd
 	@hack/unpack $(UNPACKED) ganesha.nfsd nfs-ganesha nfs-ganesha-vfs rpcbind
 	@hack/unpack $(UNPACKED) cryptsetup cryptsetup-bin
-	@$(if $(BERTH_TEST_FULL),hack/unpack $(UNPACKED) ceph-mds ceph-mds && hack/unpack $(UNPACKED) smbd samba samba-libs samba-common-bin)
+	@$(if $(BERTH_TEST_FULL),hack/unpack $(UNPACKED) ceph-mds ceph-mds && hack/unpack $(UNPACKED) smartctl smartmontools && hack/unpack $(UNPACKED) smbd samba samba-libs samba-common-bin)
 
 .PHONY: containers
 containers:

@@ -74,6 +74,7 @@ type Client struct {
 	Machines     berthv1.MachineServiceClient
 	Volumes      berthv1.VolumeServiceClient
 	HostDisks    berthv1.HostDiskServiceClient
+	Ceph         berthv1.CephServiceClient
 	Networks     berthv1.NetworkServiceClient
 	Certificates berthv1.CertificateServiceClient
 	Mesh         berthv1.MeshServiceClient
@@ -146,6 +147,7 @@ func withServices(conn *grpc.ClientConn, cfg Config) *Client {
 		Machines:     berthv1.NewMachineServiceClient(conn),
 		Volumes:      berthv1.NewVolumeServiceClient(conn),
 		HostDisks:    berthv1.NewHostDiskServiceClient(conn),
+		Ceph:         berthv1.NewCephServiceClient(conn),
 		Networks:     berthv1.NewNetworkServiceClient(conn),
 		Certificates: berthv1.NewCertificateServiceClient(conn),
 		Mesh:         berthv1.NewMeshServiceClient(conn),

@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 
@@ -47,11 +48,33 @@ func TestStorageDemo(t *testing.T) {
 // lost state and removals, to its deletion.
 func TestStorageOnHosts(t *testing.T) {
 	suite.Full(t)
-	needCloud(t, append(labPrograms, "ceph-mgr", "wipefs", "losetup", "mkfs.xfs", "qemu-img", "qemu-storage-daemon")...)
+	needHostCeph(t, "losetup")
+	runLabScript(t, "testdata/storage/hosts.sh")
+}
+
+// needHostCeph skips the test unless Berth can build Ceph in the lab.
+func needHostCeph(t *testing.T, programs ...string) {
+	t.Helper()
+	needCloud(t, slices.Concat(labPrograms, programs, []string{"ceph-mgr", "wipefs", "mkfs.xfs", "qemu-img", "qemu-storage-daemon"})...)
 	if err := cephtest.Available(); err != nil {
 		t.Skip(err)
 	}
-	runLabScript(t, "testdata/storage/hosts.sh")
+}
+
+// TestStorageBuckets builds Ceph on one host, and uses a volume and a bucket. The full suite adds tenants,
+// quotas, backups, a restored state and deletions.
+func TestStorageBuckets(t *testing.T) {
+	needHostCeph(t, "radosgw", "s3cmd", "restic")
+	t.Setenv("CLOUDLAB_HOSTS", "1")
+	runLabScript(t, "testdata/storage/buckets.sh")
+}
+
+// TestStorageOperations takes Ceph on three hosts through racks, a recovery, a maintenance, an upgrade and
+// the failover of its S3 endpoint.
+func TestStorageOperations(t *testing.T) {
+	suite.Full(t)
+	needHostCeph(t, "radosgw", "s3cmd", "smartctl", "haproxy")
+	runLabScript(t, "testdata/storage/operations.sh")
 }
 
 // TestStorageFaults kills, pauses and partitions the host of an RBD volume's writer. BERTH_TEST_SEED

@@ -66,6 +66,7 @@ const (
 	Multipath
 	Busybox
 	CephDaemons
+	CephGateway
 )
 
 // The repositories that a default installation may lack.
@@ -120,6 +121,7 @@ var table = [...]row{
 	Multipath:     {"", Agent, "", "multipath-tools", "", "device-mapper-multipath", ""},
 	Busybox:       {"", Agent, "", "busybox-static", "", "busybox", epel},
 	CephDaemons:   {"", Agent, "", "ceph-mon ceph-mgr ceph-osd ceph-common", "", "ceph-mon ceph-mgr ceph-osd ceph-common", cephRepo},
+	CephGateway:   {"", Agent, "", "radosgw", "", "ceph-radosgw", cephRepo},
 }
 
 // Source describes where a release gets a component.

@@ -15,16 +15,20 @@ var Ceph = &Kind[*berthv1.Ceph]{
 	Info: Info{
 		Name: "ceph", Description: "A Ceph cluster that Berth runs on its hosts' disks.",
 		Scope: Cluster, FixedName: "default", Since: 4, Read: "cluster-read", Write: "cluster-write", Controllers: []string{"ceph"},
-		Persistent: true, Feature: "pools on the hosts' disks", EnabledBy: "berth storage enable",
+		Persistent: true, Feature: "pools and buckets on the hosts' disks", EnabledBy: "berth storage enable",
 		Health: func(r *berthv1.Resource) Health {
 			s := CephStatus(r)
-			return Health{Summary: s.GetHealth() + ", " + CephRedundancy(s.GetCopies())}
+			return Health{Summary: s.GetHealth() + ", " + CephRedundancy(s.GetCopies(), s.GetAcrossRacks())}
 		},
 	},
 	Example:  &berthv1.Ceph{Hosts: []*berthv1.CephHost{{Name: "store-1", Disks: []string{"wwn-0x5000c500a1b2c3d4"}}}},
 	Validate: validateCeph,
 	Admit: func(a Admission, c *berthv1.Ceph) error {
 		stored := a.Resource(a.Ref)
+		if SpreadsOverRacks(c) && len(c.GetHosts()) < CephCopies && stored.GetSpec().GetFields()["failure_domain"].GetStringValue() != CephRack {
+			return conflict("failure_domain", "%d copies need hosts in %[1]d racks, but the spec lists fewer hosts", CephCopies).
+				WithRemedy(`add hosts, or use the failure domain "host"`)
+		}
 		return admitCeph(stored.GetSpec().GetFields()["network"].GetStringValue(), CephStatus(stored), c)
 	},
 	Columns: []Column[*berthv1.Ceph]{
@@ -41,6 +45,8 @@ const (
 	CephUser = "berth"
 	// CephCopies is the number of copies in a cluster with enough hosts.
 	CephCopies = 3
+	// CephRack is the failure domain that spreads the copies over racks.
+	CephRack = "rack"
 
 	// The status lists every host and disk, and must fit into a log entry.
 	maxCephHosts, maxCephDisks = 32, 128
@@ -55,7 +61,18 @@ const (
 	DiskRemoved = "removed"
 )
 
+// The values of CephDiskStatus.Smart.
+const (
+	SmartPassed  = "passed"
+	SmartWarning = "warning"
+	SmartFailing = "failing"
+)
+
+// CephDaemons lists the types of daemons in the order in which an upgrade restarts them.
+var CephDaemons = []string{"mon", "mgr", "osd", "rgw"}
+
 var (
+	s3Endpoint = newPattern(`^(https?://` + hostPattern + portPattern + `)?$`)
 	// Ceph reads a monitor's name that starts with a digit as a rank.
 	cephHost = newPattern(`^[A-Za-z][A-Za-z0-9._-]{0,62}$`)
 	cephDisk = newPattern(`^[A-Za-z0-9][A-Za-z0-9#+.:=@_-]{0,199}$`)
@@ -74,8 +91,11 @@ func CephStatus(r *berthv1.Resource) *berthv1.CephStatus {
 // CephKeys names the generated variable, in the namespace "default", that holds a cluster's keys by entity.
 func CephKeys(fsid string) string { return "@ceph/" + fsid }
 
+// SpreadsOverRacks reports whether a spec asks for copies in different racks.
+func SpreadsOverRacks(c *berthv1.Ceph) bool { return c.GetFailureDomain() == CephRack }
+
 // CephRedundancy describes what a number of copies protects against.
-func CephRedundancy(copies uint32) string {
+func CephRedundancy(copies uint32, acrossRacks bool) string {
 	switch copies {
 	case 0:
 		return "no pool yet"
@@ -83,6 +103,9 @@ func CephRedundancy(copies uint32) string {
 		return "1 copy (no redundancy: the loss of one disk loses data)"
 	case 2:
 		return "2 copies (data survives the loss of a disk, but the loss of a host can stop all I/O)"
+	}
+	if acrossRacks {
+		return fmt.Sprintf("%d copies in different racks", copies)
 	}
 	return fmt.Sprintf("%d copies on different hosts", copies)
 }
@@ -112,6 +135,9 @@ func validateCeph(c *berthv1.Ceph) error {
 	}
 	if id := c.GetAdopt(); id != "" && !cephFSID.MatchString(id) {
 		return invalid("adopt", "invalid cluster ID %.80q", id).WithRemedy("use the ID that berth storage disks prints")
+	}
+	if !s3Endpoint.MatchString(c.GetS3Endpoint()) {
+		return invalid("s3_endpoint", "the endpoint is not a URL without credentials and a path").WithRemedy(`use a value such as "https://s3.example.com"`)
 	}
 	return cmp.Or(checkLength("host", len(names), maxCephHosts), checkLength("host.disks", countDisks(c), maxCephDisks), matchAll("host", cephHost, "store-1", names...))
 }

@@ -23,6 +23,7 @@ func init() {
 		ApplySet,
 		BackupTarget,
 		BGP,
+		Bucket,
 		Ceph,
 		ClusterBackup,
 		DefaultLimits,

@@ -75,6 +75,7 @@ var permissions = map[string]rule{
 
 	"HostDiskService/ListHostDisks": inCluster(acl.ClusterWrite), // it opens every disk exclusively
 	"HostDiskService/WipeHostDisk":  inCluster(acl.ClusterWrite),
+	"CephService/GetCephStatus":     inCluster(acl.ClusterRead),
 
 	"VolumeService/ListVolumes":          listing(acl.Read),
 	"VolumeService/ListPools":            inCluster(acl.ClusterRead),

@@ -245,6 +245,14 @@ func (s resourceService) change(ctx context.Context, kind resource.Definition, c
 	return withColumns(kind, s.a.store.View().Resource(change.GetRef())), err
 }
 
+// admitDeletion applies the kind's rule for deletions, if it has one.
+func (s resourceService) admitDeletion(ctx context.Context, ref *berthv1.ResourceRef) error {
+	if admit, r := s.a.features.Kind(ref.GetKind()).AdmitDeletion, s.a.store.View().Resource(ref); admit != nil && r != nil {
+		return admit(ctx, r)
+	}
+	return nil
+}
+
 func (s resourceService) DeleteResource(ctx context.Context, q *berthv1.DeleteResourceRequest) (*berthv1.DeleteResourceResponse, error) {
 	kind, ref, err := locateWritable(q)
 	if err != nil {
@@ -253,6 +261,9 @@ func (s resourceService) DeleteResource(ctx context.Context, q *berthv1.DeleteRe
 	if users := usersOf(ctx, s.a.store.View(), ref); len(users) > 0 {
 		return nil, problem.New(problem.Conflict, "name", "%s %q is used by %s", ref.GetKind(), ref.GetName(), strings.Join(users[:min(len(users), 5)], ", ")).
 			WithRemedy("stop the jobs and delete or change the resources that use it")
+	}
+	if err := s.admitDeletion(ctx, ref); err != nil {
+		return nil, err
 	}
 	pending, err := s.change(ctx, kind, &berthv1.ResourceChanged{
 		Ref: ref, Check: q.GetCheck(), CheckRevision: q.GetCheckRevision(), Change: &berthv1.ResourceChanged_Delete{Delete: true},

@@ -225,6 +225,9 @@ func (s resourceService) changesOf(ctx context.Context, b *batch, q *berthv1.Cha
 	}
 	for _, one := range q.GetDeletions() {
 		_, ref, err := locateWritable(one)
+		if err == nil {
+			err = s.admitDeletion(ctx, ref)
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -72,6 +72,8 @@ const menu: Record<string, [path: string, name: string, capability?: string][]> 
   Data: [
     ["/images", "Images", "cluster-read"],
     ["/volumes", "Volumes"],
+    ["/resources/bucket", "Buckets"],
+    ["/resources/ceph", "Ceph", "cluster-read"],
     ["/backups", "Backups"],
     ["/recycle", "Recycle bin"],
     ["/variables", "Variables"],

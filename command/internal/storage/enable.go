@@ -25,6 +25,7 @@ type enableRun struct {
 	*app
 	wipes                        []string
 	network, memory, adopt, pool string
+	failureDomain, s3Endpoint    string
 	yes, detach                  bool
 	wait                         time.Duration
 }
@@ -40,6 +41,8 @@ func (a *app) enableCommand() *cobra.Command {
 	f.StringArrayVar(&r.wipes, "wipe", nil, "erase and use this `HOST:DISK`; repeatable")
 	f.StringVar(&r.network, "network", "", "IPv4 `subnet` for storage traffic; it cannot change later")
 	f.StringVar(&r.memory, "osd-memory", "", "memory `size` that each disk's daemon aims to use; 4GiB at first")
+	f.StringVar(&r.failureDomain, "failure-domain", "", "`domain` that each copy has to itself: host (at first) or rack")
+	f.StringVar(&r.s3Endpoint, "s3-endpoint", "", "`URL` that buckets give to their clients, such as that of a load balancer")
 	f.StringVar(&r.adopt, "adopt", "", "take over the Ceph cluster with this `ID`, which an earlier Berth cluster has left on the hosts")
 	f.StringVar(&r.pool, "pool", "ceph", "`name` of the storage pool, if the cluster has none yet")
 	f.BoolVar(&r.yes, "yes", false, "do not ask for confirmation")
@@ -94,7 +97,7 @@ func (r *enableRun) run(ctx context.Context, args []string) error {
 		return err
 	}
 	status := resource.CephStatus(stored)
-	r.Printf("Storage pool %s is ready, with %s.\n", pool, resource.CephRedundancy(status.GetCopies()))
+	r.Printf("Storage pool %s is ready, with %s.\n", pool, resource.CephRedundancy(status.GetCopies(), status.GetAcrossRacks()))
 	return nil
 }
 
@@ -103,6 +106,7 @@ func (r *enableRun) plan(ctx context.Context, c *client.Client, stored *berthv1.
 	p = &plan{spec: cmp.Or(resource.Ceph.Spec(stored), &berthv1.Ceph{}), status: resource.CephStatus(stored), targets: targets, wipes: r.wipes}
 	p.fsid = cmp.Or(r.adopt, p.status.GetFsid())
 	p.spec.Network, p.spec.Adopt = cmp.Or(r.network, p.spec.GetNetwork()), cmp.Or(r.adopt, p.spec.GetAdopt())
+	p.spec.FailureDomain, p.spec.S3Endpoint = cmp.Or(r.failureDomain, p.spec.GetFailureDomain()), cmp.Or(r.s3Endpoint, p.spec.GetS3Endpoint())
 	if r.memory != "" {
 		if p.spec.OsdMemoryMib, err = jobspec.Quantity(r.memory, berthv1.Unit_UNIT_MIB); err != nil {
 			return nil, problem.New(problem.Invalid, "-osd-memory", "%w", err)
@@ -167,7 +171,7 @@ func (r *enableRun) confirmAndWipe(ctx context.Context, c *client.Client, p *pla
 		}
 	}
 	question := fmt.Sprintf("%s on %s (%s before replication), with %s?",
-		ui.Count(len(p.added), "disk"), ui.Count(len(hosts), "host"), ui.MiB(size), resource.CephRedundancy(p.copies()))
+		ui.Count(len(p.added), "disk"), ui.Count(len(hosts), "host"), ui.MiB(size), resource.CephRedundancy(p.copies(), resource.SpreadsOverRacks(p.spec)))
 	verb := "Use"
 	if len(erased) > 0 {
 		verb = "Permanently erase " + strings.Join(erased, ", ") + ", and use"

@@ -3,9 +3,11 @@ package storage
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -17,7 +19,7 @@ import (
 
 func (a *app) statusCommand() *cobra.Command {
 	var o cli.Output
-	cmd := a.Leaf("status", "Show the health, capacity and disks of the Ceph cluster", "The leader asks Ceph about every 30 s.", func(ctx context.Context, _ []string) error {
+	cmd := a.Leaf("status", "Show the health, capacity, recovery and disks of the Ceph cluster", "The leader asks Ceph about every 30 s.", func(ctx context.Context, _ []string) error {
 		c, err := a.API()
 		if err != nil {
 			return err
@@ -26,7 +28,10 @@ func (a *app) statusCommand() *cobra.Command {
 		if r == nil {
 			return cmp.Or(err, errNotEnabled())
 		}
-		status := resource.CephStatus(r)
+		status, err := c.Ceph.GetCephStatus(ctx, &berthv1.GetCephStatusRequest{})
+		if err != nil {
+			return err
+		}
 		return a.Show(&o, status, func() error { return a.printStatus(r, status) })
 	})
 	o.Register(cmd)
@@ -34,41 +39,114 @@ func (a *app) statusCommand() *cobra.Command {
 }
 
 func (a *app) printStatus(r *berthv1.Resource, s *berthv1.CephStatus) error {
-	line := func(title, text string) {
-		if text != "" {
-			a.Printf("%-9s %s\n", title, ui.OneLine(text))
+	line := func(title string, texts ...string) {
+		for _, text := range texts {
+			if text != "" {
+				a.Printf("%-9s %s\n", title, ui.OneLine(text))
+			}
 		}
 	}
 	line("Health", cmp.Or(s.GetHealth(), "starting"))
 	if reason := r.GetStatus().GetReason(); reason != strings.Join(s.GetProblems(), "; ") {
 		line("Waiting", reason)
 	}
-	for _, text := range s.GetProblems() {
-		line("Problem", text)
-	}
-	line("Data", resource.CephRedundancy(s.GetCopies()))
-	if s.GetCapacityMib() > 0 {
-		line("Capacity", ui.MiB(s.GetCapacityMib())+", "+ui.MiB(s.GetUsedMib())+" used")
-	}
+	line("Problem", s.GetProblems()...)
+	line("Warning", s.GetWarnings()...)
+	line("Recovery", formatRecovery(s.GetFigures().GetRecovery()))
+	line("Upgrade", s.GetUpgrade())
+	line("Data", resource.CephRedundancy(s.GetCopies(), s.GetAcrossRacks()))
+	line("Capacity", formatCapacity(s))
 	line("Monitors", strings.Join(slices.Sorted(maps.Keys(s.GetMonitors())), ", "))
-	line("ID", s.GetFsid())
-	t := ui.NewTable(ui.Column{Title: "HOST"}, ui.Column{Title: "DISK"}, ui.Column{Title: "OSD", Drop: 1}, ui.Column{Title: "STATE"}, ui.Column{Title: "DETAILS", Shrink: 20})
+	line("S3", formatGateways(s))
+	var versions []string
 	for _, h := range s.GetHosts() {
+		versions = append(versions, h.GetVersion())
+	}
+	line("Version", strings.TrimPrefix(strings.Join(slices.Compact(slices.Sorted(slices.Values(versions))), ", "), ", "))
+	line("ID", s.GetFsid())
+	a.Printf("\n")
+	return a.Table(diskTable(s))
+}
+
+func formatCapacity(s *berthv1.CephStatus) string {
+	if s.GetCapacityMib() == 0 {
+		return ""
+	}
+	text := ui.MiB(s.GetCapacityMib()) + ", " + ui.MiB(s.GetUsedMib()) + " used"
+	if f := s.GetFigures(); f != nil {
+		if text += ", " + ui.MiB(f.GetAvailableMib()) + " available"; f.GetFullIn() != nil {
+			text += "; full in " + roughly(f.GetFullIn().AsDuration()) + " at the recent growth"
+		}
+	}
+	return text
+}
+
+func formatRecovery(r *berthv1.CephRecovery) string {
+	if r == nil {
+		return ""
+	}
+	backlog := fmt.Sprintf("copies of objects: %d missing, %d to move", r.GetMissing(), r.GetMisplaced())
+	switch {
+	case !r.GetActive():
+		return "waiting for a disk to copy to (" + backlog + ")"
+	case r.GetTimeLeft() == nil:
+		return fmt.Sprintf("%d%% done (%s)", r.GetPercentDone(), backlog)
+	}
+	return fmt.Sprintf("%d%% done, %s left (%s)", r.GetPercentDone(), roughly(r.GetTimeLeft().AsDuration()), backlog)
+}
+
+// roughly formats an estimate.
+func roughly(d time.Duration) string {
+	const day = 24 * time.Hour
+	switch {
+	case d >= 2*day:
+		return "about " + ui.Count(int(d/day), "day")
+	case d >= 2*time.Hour:
+		return "about " + ui.Count(int(d/time.Hour), "hour")
+	}
+	return "about " + ui.Count(max(int(d/time.Minute), 1), "minute")
+}
+
+func formatGateways(s *berthv1.CephStatus) string {
+	var all []string
+	for _, h := range s.GetHosts() {
+		if g := h.GetGateway(); g.GetReady() {
+			all = append(all, g.GetAddress())
+		} else if g != nil {
+			all = append(all, cmp.Or(g.GetAddress(), h.GetName())+" (not ready)")
+		}
+	}
+	if len(all) == 0 {
+		return ""
+	}
+	return cmp.Or(s.GetS3Endpoint(), "no endpoint yet") + "; gateways: " + strings.Join(all, ", ")
+}
+
+func diskTable(s *berthv1.CephStatus) *ui.Table {
+	t := ui.NewTable(ui.Column{Title: "HOST"}, ui.Column{Title: "DISK"}, ui.Column{Title: "OSD", Drop: 1}, ui.Column{Title: "STATE"},
+		ui.Column{Title: "SMART", Drop: 2}, ui.Column{Title: "DETAILS", Shrink: 20})
+	for _, h := range s.GetHosts() {
+		name := h.GetName()
+		if h.GetRack() != "" {
+			name += " (" + h.GetRack() + ")"
+		}
 		for _, d := range h.GetDisks() {
-			state, details := d.GetState(), cmp.Or(h.GetProblem(), d.GetProblem())
-			if d.GetRemoving() && state != resource.DiskRemoved {
+			state, details := d.GetState(), cmp.Or(h.GetProblem(), d.GetProblem(), d.GetSmartReason())
+			switch {
+			case d.GetRemoving() && state != resource.DiskRemoved:
 				state, details = state+", removing", cmp.Or(d.GetProblem(), details)
-			} else if d.GetUndeclared() {
+			case d.GetUndeclared():
 				details = cmp.Or(details, "not declared, and kept; berth storage enable declares it")
+			case h.GetNoout():
+				details = strings.TrimSuffix("its data stays in place (noout); "+details, "; ")
 			}
-			t.Add(h.GetName(), d.GetName(), cmp.Or(d.GetOsd(), "-"), ui.Status(state), details)
+			t.Add(name, d.GetName(), cmp.Or(d.GetOsd(), "-"), ui.Status(state), cmp.Or(d.GetSmart(), "unknown"), details)
 		}
 		if len(h.GetDisks()) == 0 {
-			t.Add(h.GetName(), "-", "-", "removing", h.GetProblem())
+			t.Add(name, "-", "-", "removing", "-", h.GetProblem())
 		}
 	}
-	a.Printf("\n")
-	return a.Table(t)
+	return t
 }
 
 func (a *app) disksCommand() *cobra.Command {

@@ -1,21 +1,13 @@
 # The life of the Ceph cluster that Berth runs: one host, three hosts, faults, a lost state, removals and
 # its deletion. An image with random data must be intact after every step.
 # Usage: cloudlab run bash hosts.sh [STEP...]
-# shellcheck shell=bash source=e2e/cloudlab/storage.sh
-. cloudlab/storage.sh
+# shellcheck shell=bash source=e2e/cloudlab/ceph.sh
+. cloudlab/ceph.sh
 LIMIT=900 INTERVAL=2
 
-admin() { timeout 300 "$2" -c "$LAB/$1/agent/ceph/ceph.conf" "${@:3}"; }
 intact() { admin h1 rbd export --no-progress witness - | cmp - "$LAB/witness" || fail 'the data has changed'; }
 daemons() { for host in "$@"; do cloudlab on "$host" pgrep '^ceph-' || true; done; }
 checksum() { head -c 16M "$LAB/$1/disks/$2" | sha256sum; }
-
-# refused REGEXP COMMAND... fails unless the command fails with a matching message.
-refused() {
-	local out
-	! out=$("${@:2}" 2>&1) || fail "${*:2} succeeded: $out"
-	grep -E -- "$1" <<<"$out" || fail "${*:2} printed: $out"
-}
 
 guards() {
 	say 'Disks with data are never used'

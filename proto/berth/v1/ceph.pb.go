@@ -9,8 +9,10 @@
 package berthv1
 
 import (
+	_ "google.golang.org/genproto/googleapis/api/annotations"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -22,6 +24,103 @@ const (
 	// Verify that runtime/protoimpl is sufficiently up-to-date.
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
+
+type BucketOrder_Action int32
+
+const (
+	// Change nothing.
+	BucketOrder_inspect BucketOrder_Action = 0
+	// Create the owner if that is missing, and update.
+	BucketOrder_create BucketOrder_Action = 1
+	// If the owner exists, set the quota, and create the S3 bucket if that is missing.
+	BucketOrder_update BucketOrder_Action = 2
+	// Delete the bucket and its owner, unless there are objects.
+	BucketOrder_delete BucketOrder_Action = 3
+	// Like delete, but also with objects.
+	BucketOrder_purge BucketOrder_Action = 4
+)
+
+// Enum value maps for BucketOrder_Action.
+var (
+	BucketOrder_Action_name = map[int32]string{
+		0: "inspect",
+		1: "create",
+		2: "update",
+		3: "delete",
+		4: "purge",
+	}
+	BucketOrder_Action_value = map[string]int32{
+		"inspect": 0,
+		"create":  1,
+		"update":  2,
+		"delete":  3,
+		"purge":   4,
+	}
+)
+
+func (x BucketOrder_Action) Enum() *BucketOrder_Action {
+	p := new(BucketOrder_Action)
+	*p = x
+	return p
+}
+
+func (x BucketOrder_Action) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (BucketOrder_Action) Descriptor() protoreflect.EnumDescriptor {
+	return file_berth_v1_ceph_proto_enumTypes[0].Descriptor()
+}
+
+func (BucketOrder_Action) Type() protoreflect.EnumType {
+	return &file_berth_v1_ceph_proto_enumTypes[0]
+}
+
+func (x BucketOrder_Action) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use BucketOrder_Action.Descriptor instead.
+func (BucketOrder_Action) EnumDescriptor() ([]byte, []int) {
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{10, 0}
+}
+
+// GetCephStatusRequest is empty.
+type GetCephStatusRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetCephStatusRequest) Reset() {
+	*x = GetCephStatusRequest{}
+	mi := &file_berth_v1_ceph_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetCephStatusRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetCephStatusRequest) ProtoMessage() {}
+
+func (x *GetCephStatusRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_ceph_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetCephStatusRequest.ProtoReflect.Descriptor instead.
+func (*GetCephStatusRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{0}
+}
 
 // Ceph is a Ceph cluster that Berth runs on its hosts' disks. A storage_pool uses it through rbd.ceph.
 type Ceph struct {
@@ -35,14 +134,20 @@ type Ceph struct {
 	// Memory that the daemon of each disk (OSD) aims to use.
 	OsdMemoryMib uint64 `protobuf:"varint,3,opt,name=osd_memory_mib,json=osdMemoryMib,proto3" json:"osd_memory_mib,omitempty"`
 	// ID (fsid) of a Ceph cluster that an earlier Berth cluster has left on the hosts, to take it over.
-	Adopt         string `protobuf:"bytes,4,opt,name=adopt,proto3" json:"adopt,omitempty"`
+	Adopt string `protobuf:"bytes,4,opt,name=adopt,proto3" json:"adopt,omitempty"`
+	// What each copy has to itself. "rack" needs hosts in three racks, and a rack for every host: the
+	// node's attribute node.rack, or else its meta.rack.
+	FailureDomain string `protobuf:"bytes,5,opt,name=failure_domain,json=failureDomain,proto3" json:"failure_domain,omitempty"`
+	// URL that buckets give to their clients, such as that of a load balancer for the S3 gateways.
+	// Default: the address of one gateway.
+	S3Endpoint    string `protobuf:"bytes,6,opt,name=s3_endpoint,json=s3Endpoint,proto3" json:"s3_endpoint,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Ceph) Reset() {
 	*x = Ceph{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[0]
+	mi := &file_berth_v1_ceph_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -54,7 +159,7 @@ func (x *Ceph) String() string {
 func (*Ceph) ProtoMessage() {}
 
 func (x *Ceph) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[0]
+	mi := &file_berth_v1_ceph_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -67,7 +172,7 @@ func (x *Ceph) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ceph.ProtoReflect.Descriptor instead.
 func (*Ceph) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{0}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *Ceph) GetHosts() []*CephHost {
@@ -98,6 +203,20 @@ func (x *Ceph) GetAdopt() string {
 	return ""
 }
 
+func (x *Ceph) GetFailureDomain() string {
+	if x != nil {
+		return x.FailureDomain
+	}
+	return ""
+}
+
+func (x *Ceph) GetS3Endpoint() string {
+	if x != nil {
+		return x.S3Endpoint
+	}
+	return ""
+}
+
 // CephHost is a node with the disks that it gives to Ceph.
 type CephHost struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -111,7 +230,7 @@ type CephHost struct {
 
 func (x *CephHost) Reset() {
 	*x = CephHost{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[1]
+	mi := &file_berth_v1_ceph_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -123,7 +242,7 @@ func (x *CephHost) String() string {
 func (*CephHost) ProtoMessage() {}
 
 func (x *CephHost) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[1]
+	mi := &file_berth_v1_ceph_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -136,7 +255,7 @@ func (x *CephHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CephHost.ProtoReflect.Descriptor instead.
 func (*CephHost) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{1}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *CephHost) GetName() string {
@@ -174,14 +293,26 @@ type CephStatus struct {
 	// A storage pool uses the cluster, or Ceph has images or other pools.
 	HoldsData bool `protobuf:"varint,10,opt,name=holds_data,json=holdsData,proto3" json:"holds_data,omitempty"`
 	// The value of osd_memory that Ceph has accepted.
-	OsdMemoryMib  uint64 `protobuf:"varint,11,opt,name=osd_memory_mib,json=osdMemoryMib,proto3" json:"osd_memory_mib,omitempty"`
+	OsdMemoryMib uint64 `protobuf:"varint,11,opt,name=osd_memory_mib,json=osdMemoryMib,proto3" json:"osd_memory_mib,omitempty"`
+	// Ceph keeps the copies in different racks.
+	AcrossRacks bool `protobuf:"varint,12,opt,name=across_racks,json=acrossRacks,proto3" json:"across_racks,omitempty"`
+	// The current step of an upgrade, or what it waits for. Empty: there is none.
+	Upgrade string `protobuf:"bytes,13,opt,name=upgrade,proto3" json:"upgrade,omitempty"`
+	// Buckets exist, and Ceph has their pools. The monitors' hosts then run S3 gateways.
+	ServesBuckets bool `protobuf:"varint,14,opt,name=serves_buckets,json=servesBuckets,proto3" json:"serves_buckets,omitempty"`
+	// URL that buckets give to their clients.
+	S3Endpoint string `protobuf:"bytes,15,opt,name=s3_endpoint,json=s3Endpoint,proto3" json:"s3_endpoint,omitempty"`
+	// Only GetCephStatus sets the figures and the warnings. The figures are absent while Ceph does not respond.
+	Figures *CephFigures `protobuf:"bytes,16,opt,name=figures,proto3" json:"figures,omitempty"`
+	// Human-readable risks that do not affect the health.
+	Warnings      []string `protobuf:"bytes,17,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CephStatus) Reset() {
 	*x = CephStatus{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[2]
+	mi := &file_berth_v1_ceph_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -193,7 +324,7 @@ func (x *CephStatus) String() string {
 func (*CephStatus) ProtoMessage() {}
 
 func (x *CephStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[2]
+	mi := &file_berth_v1_ceph_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -206,7 +337,7 @@ func (x *CephStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CephStatus.ProtoReflect.Descriptor instead.
 func (*CephStatus) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{2}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *CephStatus) GetFsid() string {
@@ -286,6 +417,203 @@ func (x *CephStatus) GetOsdMemoryMib() uint64 {
 	return 0
 }
 
+func (x *CephStatus) GetAcrossRacks() bool {
+	if x != nil {
+		return x.AcrossRacks
+	}
+	return false
+}
+
+func (x *CephStatus) GetUpgrade() string {
+	if x != nil {
+		return x.Upgrade
+	}
+	return ""
+}
+
+func (x *CephStatus) GetServesBuckets() bool {
+	if x != nil {
+		return x.ServesBuckets
+	}
+	return false
+}
+
+func (x *CephStatus) GetS3Endpoint() string {
+	if x != nil {
+		return x.S3Endpoint
+	}
+	return ""
+}
+
+func (x *CephStatus) GetFigures() *CephFigures {
+	if x != nil {
+		return x.Figures
+	}
+	return nil
+}
+
+func (x *CephStatus) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+// CephFigures are the values that change too often for the Raft log.
+type CephFigures struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Data that still fits before the fullest disk blocks writes.
+	AvailableMib uint64 `protobuf:"varint,1,opt,name=available_mib,json=availableMib,proto3" json:"available_mib,omitempty"`
+	// Time until that space is used, at the growth of the last day. Absent: the data is not growing, or
+	// the leader has watched it for less than an hour.
+	FullIn *durationpb.Duration `protobuf:"bytes,2,opt,name=full_in,json=fullIn,proto3" json:"full_in,omitempty"`
+	// Absent: every object has all of its copies in place.
+	Recovery      *CephRecovery `protobuf:"bytes,3,opt,name=recovery,proto3" json:"recovery,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CephFigures) Reset() {
+	*x = CephFigures{}
+	mi := &file_berth_v1_ceph_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CephFigures) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CephFigures) ProtoMessage() {}
+
+func (x *CephFigures) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_ceph_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CephFigures.ProtoReflect.Descriptor instead.
+func (*CephFigures) Descriptor() ([]byte, []int) {
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *CephFigures) GetAvailableMib() uint64 {
+	if x != nil {
+		return x.AvailableMib
+	}
+	return 0
+}
+
+func (x *CephFigures) GetFullIn() *durationpb.Duration {
+	if x != nil {
+		return x.FullIn
+	}
+	return nil
+}
+
+func (x *CephFigures) GetRecovery() *CephRecovery {
+	if x != nil {
+		return x.Recovery
+	}
+	return nil
+}
+
+// CephRecovery is Ceph's progress in restoring or moving copies.
+type CephRecovery struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Copies of objects that are missing, and that are on another disk than they should be.
+	Missing   uint64 `protobuf:"varint,1,opt,name=missing,proto3" json:"missing,omitempty"`
+	Misplaced uint64 `protobuf:"varint,2,opt,name=misplaced,proto3" json:"misplaced,omitempty"`
+	// Ceph has disks to copy to.
+	Active bool `protobuf:"varint,3,opt,name=active,proto3" json:"active,omitempty"`
+	// Objects per second. 0: unknown.
+	Rate float64 `protobuf:"fixed64,4,opt,name=rate,proto3" json:"rate,omitempty"`
+	// Share of the largest backlog that the leader has seen.
+	PercentDone uint32 `protobuf:"varint,5,opt,name=percent_done,json=percentDone,proto3" json:"percent_done,omitempty"`
+	// Absent without a rate.
+	TimeLeft      *durationpb.Duration `protobuf:"bytes,6,opt,name=time_left,json=timeLeft,proto3" json:"time_left,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CephRecovery) Reset() {
+	*x = CephRecovery{}
+	mi := &file_berth_v1_ceph_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CephRecovery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CephRecovery) ProtoMessage() {}
+
+func (x *CephRecovery) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_ceph_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CephRecovery.ProtoReflect.Descriptor instead.
+func (*CephRecovery) Descriptor() ([]byte, []int) {
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *CephRecovery) GetMissing() uint64 {
+	if x != nil {
+		return x.Missing
+	}
+	return 0
+}
+
+func (x *CephRecovery) GetMisplaced() uint64 {
+	if x != nil {
+		return x.Misplaced
+	}
+	return 0
+}
+
+func (x *CephRecovery) GetActive() bool {
+	if x != nil {
+		return x.Active
+	}
+	return false
+}
+
+func (x *CephRecovery) GetRate() float64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+func (x *CephRecovery) GetPercentDone() uint32 {
+	if x != nil {
+		return x.PercentDone
+	}
+	return 0
+}
+
+func (x *CephRecovery) GetTimeLeft() *durationpb.Duration {
+	if x != nil {
+		return x.TimeLeft
+	}
+	return nil
+}
+
 // CephHostStatus is the state of a host.
 type CephHostStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -299,14 +627,25 @@ type CephHostStatus struct {
 	Disks   []*CephDiskStatus `protobuf:"bytes,5,rep,name=disks,proto3" json:"disks,omitempty"`
 	Problem string            `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
 	// The host was dropped from the spec.
-	Removing      bool `protobuf:"varint,7,opt,name=removing,proto3" json:"removing,omitempty"`
+	Removing bool `protobuf:"varint,7,opt,name=removing,proto3" json:"removing,omitempty"`
+	// The rack that Ceph places the host in. Empty unless the failure domain is "rack".
+	Rack string `protobuf:"bytes,8,opt,name=rack,proto3" json:"rack,omitempty"`
+	// Ceph does not move the host's data elsewhere while it is down.
+	Noout bool `protobuf:"varint,9,opt,name=noout,proto3" json:"noout,omitempty"`
+	// Version and release of the installed Ceph programs, such as "18.2.7" and "reef". Empty: unknown.
+	Version string `protobuf:"bytes,10,opt,name=version,proto3" json:"version,omitempty"`
+	Release string `protobuf:"bytes,13,opt,name=release,proto3" json:"release,omitempty"`
+	// Types of the daemons whose programs were replaced after they started: "mon", "mgr", "osd" or "rgw".
+	Outdated []string `protobuf:"bytes,11,rep,name=outdated,proto3" json:"outdated,omitempty"`
+	// The host's S3 gateway. Absent: it has none.
+	Gateway       *CephGateway `protobuf:"bytes,12,opt,name=gateway,proto3" json:"gateway,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CephHostStatus) Reset() {
 	*x = CephHostStatus{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[3]
+	mi := &file_berth_v1_ceph_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -318,7 +657,7 @@ func (x *CephHostStatus) String() string {
 func (*CephHostStatus) ProtoMessage() {}
 
 func (x *CephHostStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[3]
+	mi := &file_berth_v1_ceph_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -331,7 +670,7 @@ func (x *CephHostStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CephHostStatus.ProtoReflect.Descriptor instead.
 func (*CephHostStatus) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CephHostStatus) GetName() string {
@@ -383,6 +722,111 @@ func (x *CephHostStatus) GetRemoving() bool {
 	return false
 }
 
+func (x *CephHostStatus) GetRack() string {
+	if x != nil {
+		return x.Rack
+	}
+	return ""
+}
+
+func (x *CephHostStatus) GetNoout() bool {
+	if x != nil {
+		return x.Noout
+	}
+	return false
+}
+
+func (x *CephHostStatus) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *CephHostStatus) GetRelease() string {
+	if x != nil {
+		return x.Release
+	}
+	return ""
+}
+
+func (x *CephHostStatus) GetOutdated() []string {
+	if x != nil {
+		return x.Outdated
+	}
+	return nil
+}
+
+func (x *CephHostStatus) GetGateway() *CephGateway {
+	if x != nil {
+		return x.Gateway
+	}
+	return nil
+}
+
+// CephGateway is the state of a host's S3 gateway (radosgw).
+type CephGateway struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// IP address and port.
+	Address string `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	// It accepts connections.
+	Ready         bool   `protobuf:"varint,2,opt,name=ready,proto3" json:"ready,omitempty"`
+	Problem       string `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CephGateway) Reset() {
+	*x = CephGateway{}
+	mi := &file_berth_v1_ceph_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CephGateway) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CephGateway) ProtoMessage() {}
+
+func (x *CephGateway) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_ceph_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CephGateway.ProtoReflect.Descriptor instead.
+func (*CephGateway) Descriptor() ([]byte, []int) {
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *CephGateway) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *CephGateway) GetReady() bool {
+	if x != nil {
+		return x.Ready
+	}
+	return false
+}
+
+func (x *CephGateway) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
 // CephDiskStatus is the state of a disk.
 type CephDiskStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -398,14 +842,18 @@ type CephDiskStatus struct {
 	// The disk was dropped from the spec.
 	Removing bool `protobuf:"varint,6,opt,name=removing,proto3" json:"removing,omitempty"`
 	// The host has this OSD, but the resource has never listed it. It is kept.
-	Undeclared    bool `protobuf:"varint,7,opt,name=undeclared,proto3" json:"undeclared,omitempty"`
+	Undeclared bool `protobuf:"varint,7,opt,name=undeclared,proto3" json:"undeclared,omitempty"`
+	// The disk's own assessment (SMART): "passed", "warning" or "failing". Empty: unknown.
+	Smart string `protobuf:"bytes,8,opt,name=smart,proto3" json:"smart,omitempty"`
+	// The human-readable cause of a warning or a failure.
+	SmartReason   string `protobuf:"bytes,9,opt,name=smart_reason,json=smartReason,proto3" json:"smart_reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CephDiskStatus) Reset() {
 	*x = CephDiskStatus{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[4]
+	mi := &file_berth_v1_ceph_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -417,7 +865,7 @@ func (x *CephDiskStatus) String() string {
 func (*CephDiskStatus) ProtoMessage() {}
 
 func (x *CephDiskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[4]
+	mi := &file_berth_v1_ceph_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -430,7 +878,7 @@ func (x *CephDiskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CephDiskStatus.ProtoReflect.Descriptor instead.
 func (*CephDiskStatus) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CephDiskStatus) GetName() string {
@@ -482,6 +930,20 @@ func (x *CephDiskStatus) GetUndeclared() bool {
 	return false
 }
 
+func (x *CephDiskStatus) GetSmart() string {
+	if x != nil {
+		return x.Smart
+	}
+	return ""
+}
+
+func (x *CephDiskStatus) GetSmartReason() string {
+	if x != nil {
+		return x.SmartReason
+	}
+	return ""
+}
+
 // CephOrder is a request from a server to an agent.
 type CephOrder struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -498,6 +960,9 @@ type CephOrder struct {
 	//	*CephOrder_CheckStop
 	//	*CephOrder_Leave
 	//	*CephOrder_Destroy
+	//	*CephOrder_Restart
+	//	*CephOrder_Gateway
+	//	*CephOrder_Bucket
 	Action        isCephOrder_Action `protobuf_oneof:"action"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -505,7 +970,7 @@ type CephOrder struct {
 
 func (x *CephOrder) Reset() {
 	*x = CephOrder{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[5]
+	mi := &file_berth_v1_ceph_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -517,7 +982,7 @@ func (x *CephOrder) String() string {
 func (*CephOrder) ProtoMessage() {}
 
 func (x *CephOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[5]
+	mi := &file_berth_v1_ceph_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -530,7 +995,7 @@ func (x *CephOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CephOrder.ProtoReflect.Descriptor instead.
 func (*CephOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CephOrder) GetFsid() string {
@@ -628,6 +1093,33 @@ func (x *CephOrder) GetDestroy() bool {
 	return false
 }
 
+func (x *CephOrder) GetRestart() string {
+	if x != nil {
+		if x, ok := x.Action.(*CephOrder_Restart); ok {
+			return x.Restart
+		}
+	}
+	return ""
+}
+
+func (x *CephOrder) GetGateway() string {
+	if x != nil {
+		if x, ok := x.Action.(*CephOrder_Gateway); ok {
+			return x.Gateway
+		}
+	}
+	return ""
+}
+
+func (x *CephOrder) GetBucket() *BucketOrder {
+	if x != nil {
+		if x, ok := x.Action.(*CephOrder_Bucket); ok {
+			return x.Bucket
+		}
+	}
+	return nil
+}
+
 type isCephOrder_Action interface {
 	isCephOrder_Action()
 }
@@ -674,6 +1166,20 @@ type CephOrder_Destroy struct {
 	Destroy bool `protobuf:"varint,10,opt,name=destroy,proto3,oneof"`
 }
 
+type CephOrder_Restart struct {
+	// Restart the outdated daemons of this type, if Ceph can spare them.
+	Restart string `protobuf:"bytes,11,opt,name=restart,proto3,oneof"`
+}
+
+type CephOrder_Gateway struct {
+	// Run an S3 gateway at this IP address and port. Empty: remove the gateway.
+	Gateway string `protobuf:"bytes,12,opt,name=gateway,proto3,oneof"`
+}
+
+type CephOrder_Bucket struct {
+	Bucket *BucketOrder `protobuf:"bytes,13,opt,name=bucket,proto3,oneof"`
+}
+
 func (*CephOrder_ListDisks) isCephOrder_Action() {}
 
 func (*CephOrder_Wipe) isCephOrder_Action() {}
@@ -692,6 +1198,151 @@ func (*CephOrder_Leave) isCephOrder_Action() {}
 
 func (*CephOrder_Destroy) isCephOrder_Action() {}
 
+func (*CephOrder_Restart) isCephOrder_Action() {}
+
+func (*CephOrder_Gateway) isCephOrder_Action() {}
+
+func (*CephOrder_Bucket) isCephOrder_Action() {}
+
+// BucketOrder has a host act on a bucket through its S3 gateway.
+type BucketOrder struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Action BucketOrder_Action     `protobuf:"varint,1,opt,name=action,proto3,enum=berth.v1.BucketOrder_Action" json:"action,omitempty"`
+	// As in BucketStatus.
+	Id            string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Name          string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	QuotaMib      uint64 `protobuf:"varint,4,opt,name=quota_mib,json=quotaMib,proto3" json:"quota_mib,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BucketOrder) Reset() {
+	*x = BucketOrder{}
+	mi := &file_berth_v1_ceph_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BucketOrder) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BucketOrder) ProtoMessage() {}
+
+func (x *BucketOrder) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_ceph_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BucketOrder.ProtoReflect.Descriptor instead.
+func (*BucketOrder) Descriptor() ([]byte, []int) {
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *BucketOrder) GetAction() BucketOrder_Action {
+	if x != nil {
+		return x.Action
+	}
+	return BucketOrder_inspect
+}
+
+func (x *BucketOrder) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *BucketOrder) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *BucketOrder) GetQuotaMib() uint64 {
+	if x != nil {
+		return x.QuotaMib
+	}
+	return 0
+}
+
+// BucketReport describes a bucket. It is empty if Ceph does not have the bucket's owner.
+type BucketReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	AccessKey     string                 `protobuf:"bytes,1,opt,name=access_key,json=accessKey,proto3" json:"access_key,omitempty"`
+	SecretKey     string                 `protobuf:"bytes,2,opt,name=secret_key,json=secretKey,proto3" json:"secret_key,omitempty"`
+	UsedBytes     uint64                 `protobuf:"varint,3,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	Objects       uint64                 `protobuf:"varint,4,opt,name=objects,proto3" json:"objects,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BucketReport) Reset() {
+	*x = BucketReport{}
+	mi := &file_berth_v1_ceph_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BucketReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BucketReport) ProtoMessage() {}
+
+func (x *BucketReport) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_ceph_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BucketReport.ProtoReflect.Descriptor instead.
+func (*BucketReport) Descriptor() ([]byte, []int) {
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *BucketReport) GetAccessKey() string {
+	if x != nil {
+		return x.AccessKey
+	}
+	return ""
+}
+
+func (x *BucketReport) GetSecretKey() string {
+	if x != nil {
+		return x.SecretKey
+	}
+	return ""
+}
+
+func (x *BucketReport) GetUsedBytes() uint64 {
+	if x != nil {
+		return x.UsedBytes
+	}
+	return 0
+}
+
+func (x *BucketReport) GetObjects() uint64 {
+	if x != nil {
+		return x.Objects
+	}
+	return 0
+}
+
 // WipeOrder names a disk to erase.
 type WipeOrder struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -706,7 +1357,7 @@ type WipeOrder struct {
 
 func (x *WipeOrder) Reset() {
 	*x = WipeOrder{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[6]
+	mi := &file_berth_v1_ceph_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -718,7 +1369,7 @@ func (x *WipeOrder) String() string {
 func (*WipeOrder) ProtoMessage() {}
 
 func (x *WipeOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[6]
+	mi := &file_berth_v1_ceph_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -731,7 +1382,7 @@ func (x *WipeOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WipeOrder.ProtoReflect.Descriptor instead.
 func (*WipeOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *WipeOrder) GetDisk() string {
@@ -772,15 +1423,17 @@ type CephMember struct {
 	// Disks that get an OSD. The absence of a disk removes nothing.
 	Disks []string `protobuf:"bytes,8,rep,name=disks,proto3" json:"disks,omitempty"`
 	// UUIDs of OSDs that have left the cluster, and whose files are deleted.
-	RemovedOsds   []string `protobuf:"bytes,9,rep,name=removed_osds,json=removedOsds,proto3" json:"removed_osds,omitempty"`
-	OsdMemoryMib  uint64   `protobuf:"varint,10,opt,name=osd_memory_mib,json=osdMemoryMib,proto3" json:"osd_memory_mib,omitempty"`
+	RemovedOsds  []string `protobuf:"bytes,9,rep,name=removed_osds,json=removedOsds,proto3" json:"removed_osds,omitempty"`
+	OsdMemoryMib uint64   `protobuf:"varint,10,opt,name=osd_memory_mib,json=osdMemoryMib,proto3" json:"osd_memory_mib,omitempty"`
+	// As in CephHostStatus.
+	Rack          string `protobuf:"bytes,11,opt,name=rack,proto3" json:"rack,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CephMember) Reset() {
 	*x = CephMember{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[7]
+	mi := &file_berth_v1_ceph_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -792,7 +1445,7 @@ func (x *CephMember) String() string {
 func (*CephMember) ProtoMessage() {}
 
 func (x *CephMember) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[7]
+	mi := &file_berth_v1_ceph_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -805,7 +1458,7 @@ func (x *CephMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CephMember.ProtoReflect.Descriptor instead.
 func (*CephMember) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CephMember) GetFsid() string {
@@ -878,6 +1531,13 @@ func (x *CephMember) GetOsdMemoryMib() uint64 {
 	return 0
 }
 
+func (x *CephMember) GetRack() string {
+	if x != nil {
+		return x.Rack
+	}
+	return ""
+}
+
 // CephAdminOrder has one host change the cluster's settings, and report its state.
 type CephAdminOrder struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -888,19 +1548,27 @@ type CephAdminOrder struct {
 	// UUIDs of OSDs to remove, and of OSDs whose removal is cancelled.
 	RemoveOsds  []string `protobuf:"bytes,3,rep,name=remove_osds,json=removeOsds,proto3" json:"remove_osds,omitempty"`
 	RestoreOsds []string `protobuf:"bytes,4,rep,name=restore_osds,json=restoreOsds,proto3" json:"restore_osds,omitempty"`
-	// Number of hosts that have an OSD after the removal.
+	// Number of hosts, or of racks if there are any, that have an OSD after the removal.
 	RemainingHosts uint32 `protobuf:"varint,5,opt,name=remaining_hosts,json=remainingHosts,proto3" json:"remaining_hosts,omitempty"`
 	// Hosts without OSDs whose monitors and other records are removed.
 	RemoveHosts []string `protobuf:"bytes,6,rep,name=remove_hosts,json=removeHosts,proto3" json:"remove_hosts,omitempty"`
 	// Look for data.
-	CheckData     bool `protobuf:"varint,7,opt,name=check_data,json=checkData,proto3" json:"check_data,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	CheckData bool `protobuf:"varint,7,opt,name=check_data,json=checkData,proto3" json:"check_data,omitempty"`
+	// The rack of each host that has an OSD. Empty: spread the copies over hosts.
+	Racks map[string]string `protobuf:"bytes,8,rep,name=racks,proto3" json:"racks,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Hosts that get the flag noout. Others lose it, if Berth has set it.
+	NooutHosts []string `protobuf:"bytes,9,rep,name=noout_hosts,json=nooutHosts,proto3" json:"noout_hosts,omitempty"`
+	// Create the pools for buckets.
+	BucketPools bool `protobuf:"varint,10,opt,name=bucket_pools,json=bucketPools,proto3" json:"bucket_pools,omitempty"`
+	// Name of the release that all daemons run, to complete an upgrade.
+	RequireRelease string `protobuf:"bytes,11,opt,name=require_release,json=requireRelease,proto3" json:"require_release,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *CephAdminOrder) Reset() {
 	*x = CephAdminOrder{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[8]
+	mi := &file_berth_v1_ceph_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -912,7 +1580,7 @@ func (x *CephAdminOrder) String() string {
 func (*CephAdminOrder) ProtoMessage() {}
 
 func (x *CephAdminOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[8]
+	mi := &file_berth_v1_ceph_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -925,7 +1593,7 @@ func (x *CephAdminOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CephAdminOrder.ProtoReflect.Descriptor instead.
 func (*CephAdminOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *CephAdminOrder) GetCopies() uint32 {
@@ -977,6 +1645,34 @@ func (x *CephAdminOrder) GetCheckData() bool {
 	return false
 }
 
+func (x *CephAdminOrder) GetRacks() map[string]string {
+	if x != nil {
+		return x.Racks
+	}
+	return nil
+}
+
+func (x *CephAdminOrder) GetNooutHosts() []string {
+	if x != nil {
+		return x.NooutHosts
+	}
+	return nil
+}
+
+func (x *CephAdminOrder) GetBucketPools() bool {
+	if x != nil {
+		return x.BucketPools
+	}
+	return false
+}
+
+func (x *CephAdminOrder) GetRequireRelease() string {
+	if x != nil {
+		return x.RequireRelease
+	}
+	return ""
+}
+
 // CephResult is the response to a CephOrder.
 type CephResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -984,13 +1680,14 @@ type CephResult struct {
 	Host          *CephHostStatus        `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
 	Member        *CephMember            `protobuf:"bytes,3,opt,name=member,proto3" json:"member,omitempty"`
 	Report        *CephReport            `protobuf:"bytes,4,opt,name=report,proto3" json:"report,omitempty"`
+	Bucket        *BucketReport          `protobuf:"bytes,5,opt,name=bucket,proto3" json:"bucket,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CephResult) Reset() {
 	*x = CephResult{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[9]
+	mi := &file_berth_v1_ceph_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1002,7 +1699,7 @@ func (x *CephResult) String() string {
 func (*CephResult) ProtoMessage() {}
 
 func (x *CephResult) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[9]
+	mi := &file_berth_v1_ceph_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1015,7 +1712,7 @@ func (x *CephResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CephResult.ProtoReflect.Descriptor instead.
 func (*CephResult) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CephResult) GetDisks() *HostDisks {
@@ -1046,6 +1743,13 @@ func (x *CephResult) GetReport() *CephReport {
 	return nil
 }
 
+func (x *CephResult) GetBucket() *BucketReport {
+	if x != nil {
+		return x.Bucket
+	}
+	return nil
+}
+
 // CephReport is the state of the cluster as Ceph reports it.
 type CephReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1062,14 +1766,30 @@ type CephReport struct {
 	// State of each OSD by UUID: "pending", "up" or "down".
 	Osds map[string]string `protobuf:"bytes,8,rep,name=osds,proto3" json:"osds,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Why a removal waits, by the OSD's UUID or the host's name.
-	Waiting       map[string]string `protobuf:"bytes,9,rep,name=waiting,proto3" json:"waiting,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Waiting     map[string]string `protobuf:"bytes,9,rep,name=waiting,proto3" json:"waiting,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	AcrossRacks bool              `protobuf:"varint,10,opt,name=across_racks,json=acrossRacks,proto3" json:"across_racks,omitempty"`
+	// Hosts with the flag noout.
+	NooutHosts []string `protobuf:"bytes,11,rep,name=noout_hosts,json=nooutHosts,proto3" json:"noout_hosts,omitempty"`
+	// Number of monitors in the quorum.
+	Quorum uint32 `protobuf:"varint,12,opt,name=quorum,proto3" json:"quorum,omitempty"`
+	// Name of the oldest release whose OSDs may join, such as "reef".
+	RequiredRelease string `protobuf:"bytes,13,opt,name=required_release,json=requiredRelease,proto3" json:"required_release,omitempty"`
+	// Size of all objects, before replication.
+	StoredMib uint64 `protobuf:"varint,14,opt,name=stored_mib,json=storedMib,proto3" json:"stored_mib,omitempty"`
+	// Without the estimates and the share done.
+	Figures *CephFigures `protobuf:"bytes,15,opt,name=figures,proto3" json:"figures,omitempty"`
+	// The pools for buckets exist.
+	BucketPools bool `protobuf:"varint,16,opt,name=bucket_pools,json=bucketPools,proto3" json:"bucket_pools,omitempty"`
+	// The buckets, as "ID/NAME". The list is complete if buckets_known is set.
+	Buckets       []string `protobuf:"bytes,17,rep,name=buckets,proto3" json:"buckets,omitempty"`
+	BucketsKnown  bool     `protobuf:"varint,18,opt,name=buckets_known,json=bucketsKnown,proto3" json:"buckets_known,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CephReport) Reset() {
 	*x = CephReport{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[10]
+	mi := &file_berth_v1_ceph_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1081,7 +1801,7 @@ func (x *CephReport) String() string {
 func (*CephReport) ProtoMessage() {}
 
 func (x *CephReport) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[10]
+	mi := &file_berth_v1_ceph_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1094,7 +1814,7 @@ func (x *CephReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CephReport.ProtoReflect.Descriptor instead.
 func (*CephReport) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *CephReport) GetMonitors() map[string]string {
@@ -1160,11 +1880,75 @@ func (x *CephReport) GetWaiting() map[string]string {
 	return nil
 }
 
+func (x *CephReport) GetAcrossRacks() bool {
+	if x != nil {
+		return x.AcrossRacks
+	}
+	return false
+}
+
+func (x *CephReport) GetNooutHosts() []string {
+	if x != nil {
+		return x.NooutHosts
+	}
+	return nil
+}
+
+func (x *CephReport) GetQuorum() uint32 {
+	if x != nil {
+		return x.Quorum
+	}
+	return 0
+}
+
+func (x *CephReport) GetRequiredRelease() string {
+	if x != nil {
+		return x.RequiredRelease
+	}
+	return ""
+}
+
+func (x *CephReport) GetStoredMib() uint64 {
+	if x != nil {
+		return x.StoredMib
+	}
+	return 0
+}
+
+func (x *CephReport) GetFigures() *CephFigures {
+	if x != nil {
+		return x.Figures
+	}
+	return nil
+}
+
+func (x *CephReport) GetBucketPools() bool {
+	if x != nil {
+		return x.BucketPools
+	}
+	return false
+}
+
+func (x *CephReport) GetBuckets() []string {
+	if x != nil {
+		return x.Buckets
+	}
+	return nil
+}
+
+func (x *CephReport) GetBucketsKnown() bool {
+	if x != nil {
+		return x.BucketsKnown
+	}
+	return false
+}
+
 var File_berth_v1_ceph_proto protoreflect.FileDescriptor
 
 const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\n" +
-	"\x13berth/v1/ceph.proto\x12\bberth.v1\x1a\x18berth/v1/host_disk.proto\x1a\x13berth/v1/spec.proto\"\xb7\x01\n" +
+	"\x13berth/v1/ceph.proto\x12\bberth.v1\x1a\x18berth/v1/host_disk.proto\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\"\x16\n" +
+	"\x14GetCephStatusRequest\"\x99\x02\n" +
 	"\x04Ceph\x126\n" +
 	"\x05hosts\x18\x01 \x03(\v2\x12.berth.v1.CephHostB\f\xea\xe0\x18\b\n" +
 	"\x04host \x01R\x05hosts\x12\x18\n" +
@@ -1172,10 +1956,13 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\x0eosd_memory_mib\x18\x03 \x01(\x04B!\xea\xe0\x18\x1d\n" +
 	"\n" +
 	"osd_memory\x10\x01:\x06\"4GiB\"@\x80\aH\x80\x80@R\fosdMemoryMib\x12\x14\n" +
-	"\x05adopt\x18\x04 \x01(\tR\x05adopt\"F\n" +
+	"\x05adopt\x18\x04 \x01(\tR\x05adopt\x12?\n" +
+	"\x0efailure_domain\x18\x05 \x01(\tB\x18\xea\xe0\x18\x142\x04host2\x04rack:\x06\"host\"R\rfailureDomain\x12\x1f\n" +
+	"\vs3_endpoint\x18\x06 \x01(\tR\n" +
+	"s3Endpoint\"F\n" +
 	"\bCephHost\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12\x1c\n" +
-	"\x05disks\x18\x02 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\x05disks\"\xb6\x03\n" +
+	"\x05disks\x18\x02 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\x05disks\"\x88\x05\n" +
 	"\n" +
 	"CephStatus\x12\x12\n" +
 	"\x04fsid\x18\x01 \x01(\tR\x04fsid\x12\x18\n" +
@@ -1190,10 +1977,28 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\n" +
 	"holds_data\x18\n" +
 	" \x01(\bR\tholdsData\x12$\n" +
-	"\x0eosd_memory_mib\x18\v \x01(\x04R\fosdMemoryMib\x1a;\n" +
+	"\x0eosd_memory_mib\x18\v \x01(\x04R\fosdMemoryMib\x12!\n" +
+	"\facross_racks\x18\f \x01(\bR\vacrossRacks\x12\x18\n" +
+	"\aupgrade\x18\r \x01(\tR\aupgrade\x12%\n" +
+	"\x0eserves_buckets\x18\x0e \x01(\bR\rservesBuckets\x12\x1f\n" +
+	"\vs3_endpoint\x18\x0f \x01(\tR\n" +
+	"s3Endpoint\x12/\n" +
+	"\afigures\x18\x10 \x01(\v2\x15.berth.v1.CephFiguresR\afigures\x12\x1a\n" +
+	"\bwarnings\x18\x11 \x03(\tR\bwarnings\x1a;\n" +
 	"\rMonitorsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd7\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9a\x01\n" +
+	"\vCephFigures\x12#\n" +
+	"\ravailable_mib\x18\x01 \x01(\x04R\favailableMib\x122\n" +
+	"\afull_in\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06fullIn\x122\n" +
+	"\brecovery\x18\x03 \x01(\v2\x16.berth.v1.CephRecoveryR\brecovery\"\xcd\x01\n" +
+	"\fCephRecovery\x12\x18\n" +
+	"\amissing\x18\x01 \x01(\x04R\amissing\x12\x1c\n" +
+	"\tmisplaced\x18\x02 \x01(\x04R\tmisplaced\x12\x16\n" +
+	"\x06active\x18\x03 \x01(\bR\x06active\x12\x12\n" +
+	"\x04rate\x18\x04 \x01(\x01R\x04rate\x12!\n" +
+	"\fpercent_done\x18\x05 \x01(\rR\vpercentDone\x126\n" +
+	"\ttime_left\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\btimeLeft\"\x82\x03\n" +
 	"\x0eCephHostStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x18\n" +
@@ -1201,7 +2006,18 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\amonitor\x18\x04 \x01(\bR\amonitor\x12.\n" +
 	"\x05disks\x18\x05 \x03(\v2\x18.berth.v1.CephDiskStatusR\x05disks\x12\x18\n" +
 	"\aproblem\x18\x06 \x01(\tR\aproblem\x12\x1a\n" +
-	"\bremoving\x18\a \x01(\bR\bremoving\"\xb6\x01\n" +
+	"\bremoving\x18\a \x01(\bR\bremoving\x12\x12\n" +
+	"\x04rack\x18\b \x01(\tR\x04rack\x12\x14\n" +
+	"\x05noout\x18\t \x01(\bR\x05noout\x12\x18\n" +
+	"\aversion\x18\n" +
+	" \x01(\tR\aversion\x12\x18\n" +
+	"\arelease\x18\r \x01(\tR\arelease\x12\x1a\n" +
+	"\boutdated\x18\v \x03(\tR\boutdated\x12/\n" +
+	"\agateway\x18\f \x01(\v2\x15.berth.v1.CephGatewayR\agateway\"W\n" +
+	"\vCephGateway\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x14\n" +
+	"\x05ready\x18\x02 \x01(\bR\x05ready\x12\x18\n" +
+	"\aproblem\x18\x03 \x01(\tR\aproblem\"\xef\x01\n" +
 	"\x0eCephDiskStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04uuid\x18\x02 \x01(\tR\x04uuid\x12\x10\n" +
@@ -1211,7 +2027,9 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\bremoving\x18\x06 \x01(\bR\bremoving\x12\x1e\n" +
 	"\n" +
 	"undeclared\x18\a \x01(\bR\n" +
-	"undeclared\"\x82\x03\n" +
+	"undeclared\x12\x14\n" +
+	"\x05smart\x18\b \x01(\tR\x05smart\x12!\n" +
+	"\fsmart_reason\x18\t \x01(\tR\vsmartReason\"\xeb\x03\n" +
 	"\tCephOrder\x12\x12\n" +
 	"\x04fsid\x18\x01 \x01(\tR\x04fsid\x12\x1f\n" +
 	"\n" +
@@ -1229,12 +2047,37 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"check_stop\x18\b \x01(\bH\x00R\tcheckStop\x12\x16\n" +
 	"\x05leave\x18\t \x01(\bH\x00R\x05leave\x12\x1a\n" +
 	"\adestroy\x18\n" +
-	" \x01(\bH\x00R\adestroyB\b\n" +
-	"\x06action\"`\n" +
+	" \x01(\bH\x00R\adestroy\x12\x1a\n" +
+	"\arestart\x18\v \x01(\tH\x00R\arestart\x12\x1a\n" +
+	"\agateway\x18\f \x01(\tH\x00R\agateway\x12/\n" +
+	"\x06bucket\x18\r \x01(\v2\x15.berth.v1.BucketOrderH\x00R\x06bucketB\b\n" +
+	"\x06action\"\xca\x01\n" +
+	"\vBucketOrder\x124\n" +
+	"\x06action\x18\x01 \x01(\x0e2\x1c.berth.v1.BucketOrder.ActionR\x06action\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x1b\n" +
+	"\tquota_mib\x18\x04 \x01(\x04R\bquotaMib\"D\n" +
+	"\x06Action\x12\v\n" +
+	"\ainspect\x10\x00\x12\n" +
+	"\n" +
+	"\x06create\x10\x01\x12\n" +
+	"\n" +
+	"\x06update\x10\x02\x12\n" +
+	"\n" +
+	"\x06delete\x10\x03\x12\t\n" +
+	"\x05purge\x10\x04\"\x85\x01\n" +
+	"\fBucketReport\x12\x1d\n" +
+	"\n" +
+	"access_key\x18\x01 \x01(\tR\taccessKey\x12\x1d\n" +
+	"\n" +
+	"secret_key\x18\x02 \x01(\tR\tsecretKey\x12\x1d\n" +
+	"\n" +
+	"used_bytes\x18\x03 \x01(\x04R\tusedBytes\x12\x18\n" +
+	"\aobjects\x18\x04 \x01(\x04R\aobjects\"`\n" +
 	"\tWipeOrder\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x18\n" +
 	"\acontent\x18\x02 \x01(\tR\acontent\x12%\n" +
-	"\x0eprotected_osds\x18\x03 \x03(\tR\rprotectedOsds\"\xea\x02\n" +
+	"\x0eprotected_osds\x18\x03 \x03(\tR\rprotectedOsds\"\xfe\x02\n" +
 	"\n" +
 	"CephMember\x12\x12\n" +
 	"\x04fsid\x18\x01 \x01(\tR\x04fsid\x12\x12\n" +
@@ -1247,10 +2090,11 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\x05disks\x18\b \x03(\tR\x05disks\x12!\n" +
 	"\fremoved_osds\x18\t \x03(\tR\vremovedOsds\x12$\n" +
 	"\x0eosd_memory_mib\x18\n" +
-	" \x01(\x04R\fosdMemoryMib\x1a7\n" +
+	" \x01(\x04R\fosdMemoryMib\x12\x12\n" +
+	"\x04rack\x18\v \x01(\tR\x04rack\x1a7\n" +
 	"\tKeysEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfd\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xdf\x03\n" +
 	"\x0eCephAdminOrder\x12\x16\n" +
 	"\x06copies\x18\x01 \x01(\rR\x06copies\x12$\n" +
 	"\x0eosd_memory_mib\x18\x02 \x01(\x04R\fosdMemoryMib\x12\x1f\n" +
@@ -1260,13 +2104,24 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\x0fremaining_hosts\x18\x05 \x01(\rR\x0eremainingHosts\x12!\n" +
 	"\fremove_hosts\x18\x06 \x03(\tR\vremoveHosts\x12\x1d\n" +
 	"\n" +
-	"check_data\x18\a \x01(\bR\tcheckData\"\xc1\x01\n" +
+	"check_data\x18\a \x01(\bR\tcheckData\x129\n" +
+	"\x05racks\x18\b \x03(\v2#.berth.v1.CephAdminOrder.RacksEntryR\x05racks\x12\x1f\n" +
+	"\vnoout_hosts\x18\t \x03(\tR\n" +
+	"nooutHosts\x12!\n" +
+	"\fbucket_pools\x18\n" +
+	" \x01(\bR\vbucketPools\x12'\n" +
+	"\x0frequire_release\x18\v \x01(\tR\x0erequireRelease\x1a8\n" +
+	"\n" +
+	"RacksEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf1\x01\n" +
 	"\n" +
 	"CephResult\x12)\n" +
 	"\x05disks\x18\x01 \x01(\v2\x13.berth.v1.HostDisksR\x05disks\x12,\n" +
 	"\x04host\x18\x02 \x01(\v2\x18.berth.v1.CephHostStatusR\x04host\x12,\n" +
 	"\x06member\x18\x03 \x01(\v2\x14.berth.v1.CephMemberR\x06member\x12,\n" +
-	"\x06report\x18\x04 \x01(\v2\x14.berth.v1.CephReportR\x06report\"\xa8\x04\n" +
+	"\x06report\x18\x04 \x01(\v2\x14.berth.v1.CephReportR\x06report\x12.\n" +
+	"\x06bucket\x18\x05 \x01(\v2\x16.berth.v1.BucketReportR\x06bucket\"\xe1\x06\n" +
 	"\n" +
 	"CephReport\x12>\n" +
 	"\bmonitors\x18\x01 \x03(\v2\".berth.v1.CephReport.MonitorsEntryR\bmonitors\x12\x16\n" +
@@ -1279,7 +2134,19 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\n" +
 	"holds_data\x18\a \x01(\bR\tholdsData\x122\n" +
 	"\x04osds\x18\b \x03(\v2\x1e.berth.v1.CephReport.OsdsEntryR\x04osds\x12;\n" +
-	"\awaiting\x18\t \x03(\v2!.berth.v1.CephReport.WaitingEntryR\awaiting\x1a;\n" +
+	"\awaiting\x18\t \x03(\v2!.berth.v1.CephReport.WaitingEntryR\awaiting\x12!\n" +
+	"\facross_racks\x18\n" +
+	" \x01(\bR\vacrossRacks\x12\x1f\n" +
+	"\vnoout_hosts\x18\v \x03(\tR\n" +
+	"nooutHosts\x12\x16\n" +
+	"\x06quorum\x18\f \x01(\rR\x06quorum\x12)\n" +
+	"\x10required_release\x18\r \x01(\tR\x0frequiredRelease\x12\x1d\n" +
+	"\n" +
+	"stored_mib\x18\x0e \x01(\x04R\tstoredMib\x12/\n" +
+	"\afigures\x18\x0f \x01(\v2\x15.berth.v1.CephFiguresR\afigures\x12!\n" +
+	"\fbucket_pools\x18\x10 \x01(\bR\vbucketPools\x12\x18\n" +
+	"\abuckets\x18\x11 \x03(\tR\abuckets\x12#\n" +
+	"\rbuckets_known\x18\x12 \x01(\bR\fbucketsKnown\x1a;\n" +
 	"\rMonitorsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a7\n" +
@@ -1288,7 +2155,10 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
 	"\fWaitingEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x012f\n" +
+	"\vCephService\x12W\n" +
+	"\rGetCephStatus\x12\x1e.berth.v1.GetCephStatusRequest\x1a\x14.berth.v1.CephStatus\"\x10\x82\xd3\xe4\x93\x02\n" +
+	"\x12\b/v1/cephB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_ceph_proto_rawDescOnce sync.Once
@@ -1302,47 +2172,69 @@ func file_berth_v1_ceph_proto_rawDescGZIP() []byte {
 	return file_berth_v1_ceph_proto_rawDescData
 }
 
-var file_berth_v1_ceph_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_berth_v1_ceph_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_berth_v1_ceph_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_berth_v1_ceph_proto_goTypes = []any{
-	(*Ceph)(nil),           // 0: berth.v1.Ceph
-	(*CephHost)(nil),       // 1: berth.v1.CephHost
-	(*CephStatus)(nil),     // 2: berth.v1.CephStatus
-	(*CephHostStatus)(nil), // 3: berth.v1.CephHostStatus
-	(*CephDiskStatus)(nil), // 4: berth.v1.CephDiskStatus
-	(*CephOrder)(nil),      // 5: berth.v1.CephOrder
-	(*WipeOrder)(nil),      // 6: berth.v1.WipeOrder
-	(*CephMember)(nil),     // 7: berth.v1.CephMember
-	(*CephAdminOrder)(nil), // 8: berth.v1.CephAdminOrder
-	(*CephResult)(nil),     // 9: berth.v1.CephResult
-	(*CephReport)(nil),     // 10: berth.v1.CephReport
-	nil,                    // 11: berth.v1.CephStatus.MonitorsEntry
-	nil,                    // 12: berth.v1.CephMember.KeysEntry
-	nil,                    // 13: berth.v1.CephReport.MonitorsEntry
-	nil,                    // 14: berth.v1.CephReport.OsdsEntry
-	nil,                    // 15: berth.v1.CephReport.WaitingEntry
-	(*HostDisks)(nil),      // 16: berth.v1.HostDisks
+	(BucketOrder_Action)(0),      // 0: berth.v1.BucketOrder.Action
+	(*GetCephStatusRequest)(nil), // 1: berth.v1.GetCephStatusRequest
+	(*Ceph)(nil),                 // 2: berth.v1.Ceph
+	(*CephHost)(nil),             // 3: berth.v1.CephHost
+	(*CephStatus)(nil),           // 4: berth.v1.CephStatus
+	(*CephFigures)(nil),          // 5: berth.v1.CephFigures
+	(*CephRecovery)(nil),         // 6: berth.v1.CephRecovery
+	(*CephHostStatus)(nil),       // 7: berth.v1.CephHostStatus
+	(*CephGateway)(nil),          // 8: berth.v1.CephGateway
+	(*CephDiskStatus)(nil),       // 9: berth.v1.CephDiskStatus
+	(*CephOrder)(nil),            // 10: berth.v1.CephOrder
+	(*BucketOrder)(nil),          // 11: berth.v1.BucketOrder
+	(*BucketReport)(nil),         // 12: berth.v1.BucketReport
+	(*WipeOrder)(nil),            // 13: berth.v1.WipeOrder
+	(*CephMember)(nil),           // 14: berth.v1.CephMember
+	(*CephAdminOrder)(nil),       // 15: berth.v1.CephAdminOrder
+	(*CephResult)(nil),           // 16: berth.v1.CephResult
+	(*CephReport)(nil),           // 17: berth.v1.CephReport
+	nil,                          // 18: berth.v1.CephStatus.MonitorsEntry
+	nil,                          // 19: berth.v1.CephMember.KeysEntry
+	nil,                          // 20: berth.v1.CephAdminOrder.RacksEntry
+	nil,                          // 21: berth.v1.CephReport.MonitorsEntry
+	nil,                          // 22: berth.v1.CephReport.OsdsEntry
+	nil,                          // 23: berth.v1.CephReport.WaitingEntry
+	(*durationpb.Duration)(nil),  // 24: google.protobuf.Duration
+	(*HostDisks)(nil),            // 25: berth.v1.HostDisks
 }
 var file_berth_v1_ceph_proto_depIdxs = []int32{
-	1,  // 0: berth.v1.Ceph.hosts:type_name -> berth.v1.CephHost
-	3,  // 1: berth.v1.CephStatus.hosts:type_name -> berth.v1.CephHostStatus
-	11, // 2: berth.v1.CephStatus.monitors:type_name -> berth.v1.CephStatus.MonitorsEntry
-	4,  // 3: berth.v1.CephHostStatus.disks:type_name -> berth.v1.CephDiskStatus
-	6,  // 4: berth.v1.CephOrder.wipe:type_name -> berth.v1.WipeOrder
-	7,  // 5: berth.v1.CephOrder.configure:type_name -> berth.v1.CephMember
-	8,  // 6: berth.v1.CephOrder.administer:type_name -> berth.v1.CephAdminOrder
-	12, // 7: berth.v1.CephMember.keys:type_name -> berth.v1.CephMember.KeysEntry
-	16, // 8: berth.v1.CephResult.disks:type_name -> berth.v1.HostDisks
-	3,  // 9: berth.v1.CephResult.host:type_name -> berth.v1.CephHostStatus
-	7,  // 10: berth.v1.CephResult.member:type_name -> berth.v1.CephMember
-	10, // 11: berth.v1.CephResult.report:type_name -> berth.v1.CephReport
-	13, // 12: berth.v1.CephReport.monitors:type_name -> berth.v1.CephReport.MonitorsEntry
-	14, // 13: berth.v1.CephReport.osds:type_name -> berth.v1.CephReport.OsdsEntry
-	15, // 14: berth.v1.CephReport.waiting:type_name -> berth.v1.CephReport.WaitingEntry
-	15, // [15:15] is the sub-list for method output_type
-	15, // [15:15] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	3,  // 0: berth.v1.Ceph.hosts:type_name -> berth.v1.CephHost
+	7,  // 1: berth.v1.CephStatus.hosts:type_name -> berth.v1.CephHostStatus
+	18, // 2: berth.v1.CephStatus.monitors:type_name -> berth.v1.CephStatus.MonitorsEntry
+	5,  // 3: berth.v1.CephStatus.figures:type_name -> berth.v1.CephFigures
+	24, // 4: berth.v1.CephFigures.full_in:type_name -> google.protobuf.Duration
+	6,  // 5: berth.v1.CephFigures.recovery:type_name -> berth.v1.CephRecovery
+	24, // 6: berth.v1.CephRecovery.time_left:type_name -> google.protobuf.Duration
+	9,  // 7: berth.v1.CephHostStatus.disks:type_name -> berth.v1.CephDiskStatus
+	8,  // 8: berth.v1.CephHostStatus.gateway:type_name -> berth.v1.CephGateway
+	13, // 9: berth.v1.CephOrder.wipe:type_name -> berth.v1.WipeOrder
+	14, // 10: berth.v1.CephOrder.configure:type_name -> berth.v1.CephMember
+	15, // 11: berth.v1.CephOrder.administer:type_name -> berth.v1.CephAdminOrder
+	11, // 12: berth.v1.CephOrder.bucket:type_name -> berth.v1.BucketOrder
+	0,  // 13: berth.v1.BucketOrder.action:type_name -> berth.v1.BucketOrder.Action
+	19, // 14: berth.v1.CephMember.keys:type_name -> berth.v1.CephMember.KeysEntry
+	20, // 15: berth.v1.CephAdminOrder.racks:type_name -> berth.v1.CephAdminOrder.RacksEntry
+	25, // 16: berth.v1.CephResult.disks:type_name -> berth.v1.HostDisks
+	7,  // 17: berth.v1.CephResult.host:type_name -> berth.v1.CephHostStatus
+	14, // 18: berth.v1.CephResult.member:type_name -> berth.v1.CephMember
+	17, // 19: berth.v1.CephResult.report:type_name -> berth.v1.CephReport
+	12, // 20: berth.v1.CephResult.bucket:type_name -> berth.v1.BucketReport
+	21, // 21: berth.v1.CephReport.monitors:type_name -> berth.v1.CephReport.MonitorsEntry
+	22, // 22: berth.v1.CephReport.osds:type_name -> berth.v1.CephReport.OsdsEntry
+	23, // 23: berth.v1.CephReport.waiting:type_name -> berth.v1.CephReport.WaitingEntry
+	5,  // 24: berth.v1.CephReport.figures:type_name -> berth.v1.CephFigures
+	1,  // 25: berth.v1.CephService.GetCephStatus:input_type -> berth.v1.GetCephStatusRequest
+	4,  // 26: berth.v1.CephService.GetCephStatus:output_type -> berth.v1.CephStatus
+	26, // [26:27] is the sub-list for method output_type
+	25, // [25:26] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_ceph_proto_init() }
@@ -1352,7 +2244,7 @@ func file_berth_v1_ceph_proto_init() {
 	}
 	file_berth_v1_host_disk_proto_init()
 	file_berth_v1_spec_proto_init()
-	file_berth_v1_ceph_proto_msgTypes[5].OneofWrappers = []any{
+	file_berth_v1_ceph_proto_msgTypes[9].OneofWrappers = []any{
 		(*CephOrder_ListDisks)(nil),
 		(*CephOrder_Wipe)(nil),
 		(*CephOrder_Configure)(nil),
@@ -1362,19 +2254,23 @@ func file_berth_v1_ceph_proto_init() {
 		(*CephOrder_CheckStop)(nil),
 		(*CephOrder_Leave)(nil),
 		(*CephOrder_Destroy)(nil),
+		(*CephOrder_Restart)(nil),
+		(*CephOrder_Gateway)(nil),
+		(*CephOrder_Bucket)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_ceph_proto_rawDesc), len(file_berth_v1_ceph_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   16,
+			NumEnums:      1,
+			NumMessages:   23,
 			NumExtensions: 0,
-			NumServices:   0,
+			NumServices:   1,
 		},
 		GoTypes:           file_berth_v1_ceph_proto_goTypes,
 		DependencyIndexes: file_berth_v1_ceph_proto_depIdxs,
+		EnumInfos:         file_berth_v1_ceph_proto_enumTypes,
 		MessageInfos:      file_berth_v1_ceph_proto_msgTypes,
 	}.Build()
 	File_berth_v1_ceph_proto = out.File

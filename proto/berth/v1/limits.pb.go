@@ -63,8 +63,10 @@ type Limits struct {
 	BestEffort *bool `protobuf:"varint,140,opt,name=best_effort,json=bestEffort,proto3,oneof" json:"best_effort,omitempty"`
 	// Total size of the namespace's container and VM images. A layer counts once.
 	MaxImageStorageMib *uint64 `protobuf:"varint,170,opt,name=max_image_storage_mib,json=maxImageStorageMib,proto3,oneof" json:"max_image_storage_mib,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// Sum of the quotas of the namespace's buckets. Default: max_share_percent of Ceph's capacity.
+	MaxBucketStorageMib *uint64 `protobuf:"varint,180,opt,name=max_bucket_storage_mib,json=maxBucketStorageMib,proto3,oneof" json:"max_bucket_storage_mib,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *Limits) Reset() {
@@ -216,11 +218,18 @@ func (x *Limits) GetMaxImageStorageMib() uint64 {
 	return 0
 }
 
+func (x *Limits) GetMaxBucketStorageMib() uint64 {
+	if x != nil && x.MaxBucketStorageMib != nil {
+		return *x.MaxBucketStorageMib
+	}
+	return 0
+}
+
 var File_berth_v1_limits_proto protoreflect.FileDescriptor
 
 const file_berth_v1_limits_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/limits.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\x88\b\n" +
+	"\x15berth/v1/limits.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\xfe\b\n" +
 	"\x06Limits\x120\n" +
 	"\fmax_priority\x18\x01 \x01(\rB\b\xea\xe0\x18\x04@\x01HdH\x00R\vmaxPriority\x88\x01\x01\x12\x1d\n" +
 	"\apreempt\x18\x02 \x01(\bH\x01R\apreempt\x88\x01\x01\x12\x1d\n" +
@@ -244,7 +253,9 @@ const file_berth_v1_limits_proto_rawDesc = "" +
 	"bestEffort\x88\x01\x01\x12R\n" +
 	"\x15max_image_storage_mib\x18\xaa\x01 \x01(\x04B\x19\xea\xe0\x18\x15\n" +
 	"\x11max_image_storage\x10\x01H\n" +
-	"R\x12maxImageStorageMib\x88\x01\x01\x1a;\n" +
+	"R\x12maxImageStorageMib\x88\x01\x01\x12Y\n" +
+	"\x16max_bucket_storage_mib\x18\xb4\x01 \x01(\x04B\x1e\xea\xe0\x18\x16\n" +
+	"\x12max_bucket_storage\x10\x01\xf0\xe0\x18\x04H\vR\x13maxBucketStorageMib\x88\x01\x01\x1a;\n" +
 	"\rMaxCountEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -260,7 +271,8 @@ const file_berth_v1_limits_proto_rawDesc = "" +
 	"_max_portsB\x12\n" +
 	"\x10_unsized_volumesB\x0e\n" +
 	"\f_best_effortB\x18\n" +
-	"\x16_max_image_storage_mibB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\x16_max_image_storage_mibB\x19\n" +
+	"\x17_max_bucket_storage_mibB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_limits_proto_rawDescOnce sync.Once

@@ -49,6 +49,8 @@ type KindRules struct {
 	// Resolve checks a changed resource whose references exist or are planned, and sets its resolved values.
 	// It runs once for each write, and may use the network.
 	Resolve func(ctx context.Context, w *Write) error
+	// AdmitDeletion checks a user's deletion of a stored resource, and may use the network.
+	AdmitDeletion func(ctx context.Context, r *berthv1.Resource) error
 }
 
 // Write is a new or changed resource on its way through KindRules.Resolve.

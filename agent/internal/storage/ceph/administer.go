@@ -25,7 +25,7 @@ func (c client) administer(ctx context.Context, order *berthv1.CephAdminOrder) (
 			return nil, err
 		}
 	}
-	report := &berthv1.CephReport{Osds: map[string]string{}, Waiting: map[string]string{}}
+	report := &berthv1.CephReport{Osds: map[string]string{}, Waiting: map[string]string{}, RequiredRelease: osds.Release}
 	for _, o := range osds.OSDs {
 		report.Osds[o.UUID] = o.state()
 		switch {
@@ -42,20 +42,45 @@ func (c client) administer(ctx context.Context, order *berthv1.CephAdminOrder) (
 		}
 	}
 	for _, host := range order.GetRemoveHosts() {
-		if err := c.do(ctx, "mon ok-to-rm "+host, "mon rm "+host, "auth rm mgr."+host, "osd crush rm "+host); err != nil {
+		if err := c.do(ctx, "mon ok-to-rm "+host, "mon rm "+host, "auth rm mgr."+host, "auth rm "+gatewayUser(host), "osd crush rm "+host); err != nil {
 			report.Waiting[host] = err.Error()
 		}
 	}
-	var poolErr error
-	report.Copies, poolErr = c.ensurePool(ctx, &osds, order.GetCopies())
+	c.configureCluster(ctx, &osds, order, report)
 	if err := c.readState(ctx, report); err != nil {
 		return nil, err
 	}
-	if poolErr != nil {
-		report.Problems = append(report.Problems, "cannot set up the pool: "+poolErr.Error())
+	if report.GetBucketPools() && report.GetServing() {
+		buckets, err := c.buckets(ctx)
+		report.Buckets, report.BucketsKnown = buckets, err == nil
 	}
 	report.HoldsData = !order.GetCheckData() || report.GetCopies() > 0 && !report.GetServing() || c.checkEmpty(ctx) != nil
 	return report, nil
+}
+
+// configureCluster sets the pools and flags. A step that fails becomes a problem in the report.
+func (c client) configureCluster(ctx context.Context, osds *osdMap, order *berthv1.CephAdminOrder, report *berthv1.CephReport) {
+	var err error
+	check := func(step string) {
+		if err != nil {
+			report.Problems = append(report.Problems, fmt.Sprintf("cannot %s: %v", step, err))
+		}
+	}
+	report.Copies, err = c.ensurePool(ctx, osds, order.GetCopies())
+	check("set up the pool")
+	if order.GetCopies() == 0 { // there are no disks yet, or an adoption only reads
+		return
+	}
+	report.NooutHosts, err = c.setNoout(ctx, osds, order.GetNooutHosts())
+	check("change the flag noout")
+	report.AcrossRacks, err = c.spread(ctx, osds, order.GetRacks())
+	check("change the failure domain")
+	report.BucketPools, err = c.ensureBucketPools(ctx, osds, order.GetBucketPools(), report.GetCopies())
+	check("create the pools for buckets")
+	if release := order.GetRequireRelease(); release != "" {
+		_, err = c.ceph(ctx, "osd", "require-osd-release", release)
+		check("complete the upgrade")
+	}
 }
 
 func (o osdEntry) state() string {
@@ -94,8 +119,10 @@ func (c client) ensurePool(ctx context.Context, osds *osdMap, want uint32) (uint
 		copies++
 	}
 	for _, p := range osds.Pools {
-		if slices.Contains(managerPools, p.Name) && copies > 0 && p.Size != copies {
-			return copies, c.do(ctx, resize(p.Name, copies))
+		if p.isOwn() && p.Name != resource.CephPool && copies > 0 && p.Size != copies {
+			if err := c.do(ctx, resize(p.Name, copies)); err != nil {
+				return copies, err
+			}
 		}
 	}
 	return copies, nil
@@ -135,7 +162,25 @@ func (c client) readState(ctx context.Context, report *berthv1.CephReport) error
 		}
 		report.Monitors[m.Name] = at.Addr().String()
 	}
-	report.Problems, report.Serving = state.problems(), state.serving()
-	report.RawCapacityMib, report.RawUsedMib = state.PGMap.Total>>20, state.PGMap.Used>>20
+	report.Problems, report.Serving, report.Quorum = append(state.problems(), report.GetProblems()...), state.serving(), uint32(len(state.Quorum))
+	report.RawCapacityMib, report.RawUsedMib, report.StoredMib = state.PGMap.Total>>20, state.PGMap.Used>>20, state.PGMap.Stored>>20
+	var usage struct {
+		Pools []struct {
+			Name  string
+			Stats struct {
+				Available uint64 `json:"max_avail"`
+			}
+		}
+	}
+	if err := c.query(ctx, &usage, "df"); err != nil {
+		return err
+	}
+	for _, p := range usage.Pools {
+		if p.Name == resource.CephPool && state.PGMap.Total > 0 { // without a manager, all figures are 0
+			// While copies are missing, Ceph assumes that new data will lack them too.
+			free := (state.PGMap.Total - min(state.PGMap.Used, state.PGMap.Total)) / uint64(max(report.GetCopies(), 1))
+			report.Figures = &berthv1.CephFigures{AvailableMib: min(p.Stats.Available, free) >> 20, Recovery: state.recovery()}
+		}
+	}
 	return nil
 }

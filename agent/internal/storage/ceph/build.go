@@ -47,6 +47,7 @@ func (h *Host) build(ctx context.Context, m *berthv1.CephMember) error {
 			step("disk "+name, h.buildOSD(ctx, name, o))
 		}
 	}
+	h.tasks.Add(taskSMART)
 	return errors.Join(errs...)
 }
 

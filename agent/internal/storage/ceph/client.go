@@ -63,6 +63,9 @@ func (c client) query(ctx context.Context, result any, args ...string) error {
 type osdMap struct {
 	OSDs  []osdEntry
 	Pools []poolEntry
+	// NodeFlags has the flags of hosts.
+	NodeFlags map[string][]string `json:"crush_node_flags"`
+	Release   string              `json:"require_osd_release"`
 }
 
 type osdEntry struct {
@@ -75,7 +78,13 @@ type osdEntry struct {
 type poolEntry struct {
 	Name         string `json:"pool_name"`
 	Size         uint32
+	Rule         int            `json:"crush_rule"`
 	Applications map[string]any `json:"application_metadata"`
+}
+
+// isOwn reports whether Berth, or a daemon that it runs, creates the pool.
+func (p poolEntry) isOwn() bool {
+	return p.Name == resource.CephPool || slices.Contains(managerPools, p.Name) || p.holdsBuckets()
 }
 
 // copies returns the size of the pool for volumes, or 0 until its creation is complete.
@@ -102,15 +111,22 @@ func (c client) placementGroups(ctx context.Context) ([]placementGroup, error) {
 	return out.Stats, err
 }
 
-// checkEmpty returns an error unless Ceph confirms that it has no images and no other pools.
+// checkEmpty returns an error unless Ceph confirms that it has no images, buckets or other pools.
 func (c client) checkEmpty(ctx context.Context) error {
 	var osds osdMap
 	if err := c.query(ctx, &osds, "osd", "dump"); err != nil {
 		return err
 	}
 	for _, p := range osds.Pools {
-		if p.Name != resource.CephPool && !slices.Contains(managerPools, p.Name) {
+		if !p.isOwn() {
 			return problem.New(problem.Conflict, "", "Ceph has the pool %q, which Berth did not create", p.Name)
+		}
+	}
+	if slices.ContainsFunc(osds.Pools, poolEntry.holdsBuckets) {
+		if buckets, err := c.buckets(ctx); err != nil {
+			return err
+		} else if len(buckets) > 0 {
+			return problem.New(problem.Conflict, "", "Ceph still has the bucket %s", buckets[0]).WithRemedy("adopt and delete it")
 		}
 	}
 	if osds.copies() == 0 {

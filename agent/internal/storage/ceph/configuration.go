@@ -99,12 +99,12 @@ public_addr = %[1]s
 [osd]
 public_addr = %[1]s
 cluster_addr = %[1]s
-crush_location = root=default host=%[2]s
+crush_location = %[2]s
 [client]
 keyring = %[3]s
 log_file =
 admin_socket =
-`, m.GetAddress(), m.GetHost(), h.path("admin.keyring"))
+`, m.GetAddress(), rackLocation(m.GetRack())+" host="+m.GetHost(), h.path("admin.keyring"))
 }
 
 func (h *Host) writeConfiguration(m *berthv1.CephMember) error {

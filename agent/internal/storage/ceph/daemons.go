@@ -4,13 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/internal/daemon"
+	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -49,6 +52,9 @@ func (h *Host) supervise(ctx context.Context, m *berthv1.CephMember) error {
 			return link(data, d)
 		}, "ceph-osd", "-i", strconv.Itoa(o.ID), "--osd-data", data))
 	}
+	if address := h.gatewayAddress(); address != "" {
+		errs = append(errs, h.ensure(ctx, "radosgw", h.process("rgw"), func() error { return nil }, h.gatewayCommand(m, address)...))
+	}
 	logs, _ := filepath.Glob(h.path("log", "*.log"))
 	for _, log := range logs {
 		daemon.RotateLog(log)
@@ -84,14 +90,39 @@ func (h *Host) Stop(ctx context.Context) error {
 	return holding(ctx, h.running, func() error { return h.stopAll(ctx) })
 }
 
-// stopAll stops the OSDs first, because they need a monitor to announce that they are leaving.
+// stopAll stops the monitor last, because the OSDs need one to announce that they are leaving.
 func (h *Host) stopAll(ctx context.Context) error {
+	var errs []error
+	for _, kind := range slices.Backward(resource.CephDaemons) {
+		all, err := h.processes(kind)
+		errs = append(errs, err, stop(ctx, all...))
+	}
+	return errors.Join(errs...)
+}
+
+// processes returns the daemons of a type that the host may have.
+func (h *Host) processes(kind string) (all []storage.Daemon, _ error) {
+	if kind != "osd" {
+		return []storage.Daemon{h.process(kind)}, nil
+	}
 	osds, err := h.osds()
-	errs := make([]error, len(osds))
+	for _, o := range osds {
+		all = append(all, h.osdProcess(o))
+	}
+	return all, err
+}
+
+// stop stops daemons concurrently. Their next start does not count as one after a failure.
+func stop(ctx context.Context, all ...storage.Daemon) error {
+	errs := make([]error, len(all))
 	var wg sync.WaitGroup
-	for i, o := range osds {
-		wg.Go(func() { errs[i] = h.osdProcess(o).Stop(ctx, stopGrace) })
+	for i, p := range all {
+		wg.Go(func() {
+			if errs[i] = p.Stop(ctx, stopGrace); errs[i] == nil {
+				_ = os.Remove(string(p) + ".lock") // it may never have started
+			}
+		})
 	}
 	wg.Wait()
-	return errors.Join(err, errors.Join(errs...), h.process("mgr").Stop(ctx, stopGrace), h.process("mon").Stop(ctx, stopGrace))
+	return errors.Join(errs...)
 }

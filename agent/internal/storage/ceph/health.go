@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // clusterState is the output of ceph status.
@@ -15,12 +17,17 @@ type clusterState struct {
 			Summary struct{ Message string }
 		}
 	}
-	PGMap struct {
+	Quorum []int
+	PGMap  struct {
 		States []struct {
 			Name string `json:"state_name"`
 		} `json:"pgs_by_state"`
-		Total uint64 `json:"bytes_total"`
-		Used  uint64 `json:"bytes_used"`
+		Total     uint64  `json:"bytes_total"`
+		Used      uint64  `json:"bytes_used"`
+		Stored    uint64  `json:"data_bytes"`
+		Degraded  uint64  `json:"degraded_objects"`
+		Misplaced uint64  `json:"misplaced_objects"`
+		Rate      float64 `json:"recovering_objects_per_sec"`
 	}
 }
 
@@ -31,6 +38,8 @@ var explanations = map[string]string{
 	"MGR_DOWN":         "no manager is running, so the usage and the state of the data are unknown",
 	"OSD_DOWN":         "a disk is down",
 	"OSD_HOST_DOWN":    "all disks of a host are down",
+	"OSD_RACK_DOWN":    "all disks of a rack are down",
+	"OSD_FLAGS":        "Ceph does not move the data of a disk or host that has a flag, as in a maintenance",
 	"PG_DEGRADED":      "some data has fewer copies than it should; Ceph restores them where it has disks",
 	"PG_AVAILABILITY":  "some data cannot be read or written, because too few of its disks are up",
 	"OBJECT_UNFOUND":   "the newest copy of some data is on a disk that is down",
@@ -56,6 +65,19 @@ func (s *clusterState) problems() (all []string) {
 		}
 	}
 	return all
+}
+
+// recovery returns the backlog of copies, or nil if there is none.
+func (s *clusterState) recovery() *berthv1.CephRecovery {
+	if s.PGMap.Degraded+s.PGMap.Misplaced == 0 {
+		return nil
+	}
+	r := &berthv1.CephRecovery{Missing: s.PGMap.Degraded, Misplaced: s.PGMap.Misplaced, Rate: s.PGMap.Rate}
+	for _, state := range s.PGMap.States {
+		has := func(name string) bool { return hasState(state.Name, name) }
+		r.Active = r.GetActive() || slices.ContainsFunc([]string{"recovering", "recovery_wait", "backfilling", "backfill_wait"}, has)
+	}
+	return r
 }
 
 // serving reports whether all data can be read and written.

@@ -1,5 +1,5 @@
-// Package ceph runs a host's part of the Ceph cluster that Berth builds: a monitor, a manager and an
-// OSD for each disk. It uses the distribution's programs.
+// Package ceph runs a host's part of the Ceph cluster that Berth builds: a monitor, a manager, an
+// OSD for each disk and an S3 gateway. It uses the distribution's programs.
 //
 // The leader sends the host's settings in an order. Everything else follows from the files in the
 // directory "ceph", so the daemons start without a server, and only an order stops them. A host
@@ -31,6 +31,7 @@ const (
 	memberFile = "member.pb"
 	// monitorMiB is the memory that a monitor and a manager need together.
 	monitorMiB = 2 << 10
+	gatewayMiB = 512
 )
 
 // task is a key of the host's controller. Building waits for Ceph, and must not delay a restart.
@@ -39,6 +40,7 @@ type task string
 const (
 	taskBuild     task = "build"
 	taskSupervise task = "supervise"
+	taskSMART     task = "smart"
 )
 
 // Host is the host's part of the cluster.
@@ -55,6 +57,11 @@ type Host struct {
 	stopped                    atomic.Bool
 	// problems holds the latest error of each step, by its key.
 	problems sync.Map
+	// assessments holds each disk's latest assessment, by the UUID of its OSD.
+	assessments sync.Map
+	installed   atomic.Pointer[installation]
+	// gatewayAdmin holds the keys for the gateway's admin API.
+	gatewayAdmin atomic.Pointer[s3Keys]
 }
 
 // New returns the host of an agent's data directory, and starts nothing.
@@ -64,7 +71,7 @@ func New(dataDir string, disks hostdisk.Finder, log *slog.Logger) *Host {
 		building: semaphore.NewWeighted(1), running: semaphore.NewWeighted(1), storing: semaphore.NewWeighted(1),
 	}
 	h.tasks = &controller.Controller[task]{
-		Name: "ceph-host", Log: log, Workers: 2, MaxBackoff: 15 * time.Second, Reconcile: h.reconcile,
+		Name: "ceph-host", Log: log, Workers: 3, MaxBackoff: 15 * time.Second, Reconcile: h.reconcile,
 		Sources: []controller.Source[task]{func(_ context.Context, add func(task)) { add(taskSupervise); add(taskBuild) }},
 	}
 	return h
@@ -74,6 +81,9 @@ func New(dataDir string, disks hostdisk.Finder, log *slog.Logger) *Host {
 func (h *Host) Run(ctx context.Context) { h.tasks.Run(ctx) }
 
 func (h *Host) reconcile(ctx context.Context, t task) (again time.Duration, _ error) {
+	if t == taskSMART {
+		return h.assessDisks(ctx)
+	}
 	lock, do := h.building, h.build
 	if t == taskSupervise {
 		lock, do, again = h.running, h.supervise, superviseInterval
@@ -147,6 +157,9 @@ func (h *Host) ReservedMiB() (mib uint64) {
 	}
 	if m.GetMonitor() {
 		mib = monitorMiB
+	}
+	if h.gatewayAddress() != "" {
+		mib += gatewayMiB
 	}
 	osds, _ := h.osds()
 	return mib + uint64(len(osds))*m.GetOsdMemoryMib()*3/2

@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/internal/persist"
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -19,6 +20,7 @@ func (h *Host) Serve(ctx context.Context, order *berthv1.CephOrder) (*berthv1.Ce
 	result := &berthv1.CephResult{}
 	m, err := h.member()
 	ours := m != nil && m.GetFsid() == order.GetFsid()
+	_, setsGateway := order.GetAction().(*berthv1.CephOrder_Gateway)
 	switch {
 	case err != nil:
 	case order.GetListDisks():
@@ -27,7 +29,7 @@ func (h *Host) Serve(ctx context.Context, order *berthv1.CephOrder) (*berthv1.Ce
 		err = holding(ctx, h.building, func() error { return h.wipe(ctx, order.GetWipe()) })
 	case order.GetConfigure() != nil:
 		if err = holding(ctx, h.storing, func() error { return h.configure(order.GetConfigure()) }); err == nil {
-			result.Host, err = h.report(order.GetConfigure())
+			result.Host, err = h.report(ctx, order.GetConfigure())
 		}
 	case order.GetLeave() || order.GetDestroy():
 		if ours {
@@ -42,7 +44,15 @@ func (h *Host) Serve(ctx context.Context, order *berthv1.CephOrder) (*berthv1.Ce
 	case order.GetCheckEmpty():
 		err = h.client().checkEmpty(ctx)
 	case order.GetCheckStop():
-		err = h.checkStop(ctx, m)
+		if err = h.checkStop(ctx, m, "osd"); err == nil {
+			err = h.checkStop(ctx, m, "mon")
+		}
+	case slices.Contains(resource.CephDaemons, order.GetRestart()):
+		err = h.restart(ctx, m, order.GetRestart())
+	case setsGateway:
+		err = holding(ctx, h.building, func() error { return h.setGateway(ctx, m, order.GetGateway()) })
+	case order.GetBucket() != nil:
+		result.Bucket, err = h.serveBucket(ctx, order.GetBucket())
 	default:
 		err = problem.New(problem.Unsupported, "", "this agent does not know the order").WithRemedy("upgrade it")
 	}
@@ -118,14 +128,19 @@ func (h *Host) configure(next *berthv1.CephMember) error {
 }
 
 // report describes the host. Monitor is set if its monitor has a store.
-func (h *Host) report(m *berthv1.CephMember) (*berthv1.CephHostStatus, error) {
+func (h *Host) report(ctx context.Context, m *berthv1.CephMember) (*berthv1.CephHostStatus, error) {
 	if len(m.GetMonitors()) == 0 && !exists(h.path(memberFile)) {
 		return &berthv1.CephHostStatus{}, nil
 	}
 	osds, err := h.osds()
 	out := &berthv1.CephHostStatus{Monitor: exists(h.path("mon")), Problem: h.problem("monitor", "manager", "ceph-mon", "ceph-mgr")}
+	out.Version, out.Release = h.version(ctx)
+	out.Outdated, out.Gateway = h.outdatedTypes(), h.gatewayState(ctx)
 	for _, o := range osds {
-		out.Disks = append(out.Disks, &berthv1.CephDiskStatus{Name: o.Disk, Uuid: o.UUID, Osd: o.name(), Problem: h.problem("disk "+o.Disk, "ceph-"+o.name())})
+		smart := h.assessment(o)
+		out.Disks = append(out.Disks, &berthv1.CephDiskStatus{
+			Name: o.Disk, Uuid: o.UUID, Osd: o.name(), Problem: h.problem("disk "+o.Disk, "ceph-"+o.name()), Smart: smart.state, SmartReason: smart.reason,
+		})
 	}
 	for _, name := range m.GetDisks() {
 		if !slices.ContainsFunc(osds, func(o *osd) bool { return o.Disk == name }) {
@@ -135,8 +150,8 @@ func (h *Host) report(m *berthv1.CephMember) (*berthv1.CephHostStatus, error) {
 	return out, err
 }
 
-// checkStop asks Ceph whether it keeps serving without the host's daemons.
-func (h *Host) checkStop(ctx context.Context, m *berthv1.CephMember) error {
+// checkStop asks Ceph whether it keeps serving without the host's daemons of a type.
+func (h *Host) checkStop(ctx context.Context, m *berthv1.CephMember, kind string) error {
 	osds, err := h.osds()
 	if err != nil {
 		return err
@@ -147,12 +162,12 @@ func (h *Host) checkStop(ctx context.Context, m *berthv1.CephMember) error {
 			names = append(names, o.name())
 		}
 	}
-	if len(names) > 0 {
+	if kind == "osd" && len(names) > 0 {
 		if _, err := h.client().ceph(ctx, append([]string{"osd", "ok-to-stop"}, names...)...); err != nil {
 			return problem.New(problem.Conflict, "", "Ceph cannot spare %s yet: %w", strings.Join(names, ", "), err)
 		}
 	}
-	if exists(h.path("mon")) {
+	if kind == "mon" && exists(h.path("mon")) {
 		if _, err := h.client().ceph(ctx, "mon", "ok-to-stop", m.GetHost()); err != nil {
 			return problem.New(problem.Conflict, "", "Ceph cannot spare the monitor yet: %w", err)
 		}
@@ -173,6 +188,7 @@ func (h *Host) leave(ctx context.Context, withOSDs bool) error {
 				return err
 			}
 			h.problems.Clear()
+			h.gatewayAdmin.Store(nil)
 			return holding(ctx, h.storing, func() error { return persist.Delete(h.log, h.dir, persist.Requested("the host's removal from Ceph")) })
 		})
 	})

@@ -24,7 +24,7 @@ func (c client) removeOSD(ctx context.Context, o osdEntry, copies, remainingHost
 		return c.do(ctx, "osd purge "+id+" --yes-i-really-mean-it")
 	}
 	if remainingHosts < copies {
-		return fmt.Errorf("%d copies need disks on %[1]d hosts; add a disk or a host first", copies)
+		return fmt.Errorf("%d copies need disks on %[1]d hosts, or in %[1]d racks if they are spread over racks; add a disk or a host first", copies)
 	}
 	if o.In == 1 {
 		if err := c.do(ctx, "osd out "+id); err != nil {

@@ -1,5 +1,5 @@
 // Package ceph is the server's part of the Ceph cluster that Berth runs on its hosts' disks: the
-// controller of the kind "ceph", and HostDiskService.
+// controllers of the kinds "ceph" and "bucket", CephService and HostDiskService.
 //
 // Servers run no Ceph program. The leader sends each host its settings, and has one host change and
 // read the cluster. A decision, such as the cluster's ID or a host's monitor, is committed in the
@@ -9,8 +9,10 @@ package ceph
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
 	"github.com/berthd/berth/internal/controller"
@@ -34,7 +36,12 @@ var ref = resource.Ceph.Ref("", resource.Ceph.FixedName)
 // Service is the feature.
 type Service struct {
 	berthv1.UnimplementedHostDiskServiceServer
+	berthv1.UnimplementedCephServiceServer
 	h *feature.Host
+	// latest is Ceph's last report in this term, with the estimates. It is nil while Ceph does not respond.
+	latest atomic.Pointer[berthv1.CephReport]
+	// restartEnds is when Ceph will have noticed the latest restart of an upgrade.
+	restartEnds atomic.Pointer[time.Time]
 }
 
 // New returns the feature, and starts nothing.
@@ -43,21 +50,32 @@ func New(h *feature.Host) *Service { return &Service{h: h} }
 // Feature declares the feature.
 func (s *Service) Feature() feature.Feature {
 	return feature.Feature{
-		Register: func(r grpc.ServiceRegistrar) { berthv1.RegisterHostDiskServiceServer(r, s) },
-		Loops:    map[string]func(context.Context){"ceph": s.run},
+		Register: func(r grpc.ServiceRegistrar) {
+			berthv1.RegisterHostDiskServiceServer(r, s)
+			berthv1.RegisterCephServiceServer(r, s)
+		},
+		Loops: map[string]func(context.Context){"ceph": s.run, "buckets": s.runBuckets},
+		Kinds: map[string]feature.KindRules{resource.Ceph.Name: {Admit: admitRacks}, resource.Bucket.Name: {AdmitDeletion: s.admitBucketDeletion}},
+		LeaderMetrics: func(view *state.View, mayRead func(string) bool) []prometheus.Collector {
+			return []prometheus.Collector{collector{view, s.latest.Load().GetFigures(), mayRead}}
+		},
 	}
 }
 
 func (s *Service) run(ctx context.Context) {
-	l := &leader{Service: s}
+	l := &leader{Service: s, began: time.Now()}
+	defer s.latest.Store(nil)
 	c := controllers.ForKind[*berthv1.Ceph]{Kind: resource.Ceph, Name: resource.Ceph.Name, Apply: l.apply, Cleanup: s.cleanup}.Controller(s.h.Leader())
-	// Nodes that fail or return, and pools that are deleted, change the status.
+	// The status follows the nodes, and the pools and buckets that use the cluster.
 	c.Sources = append(c.Sources, controllers.FeedOf(s.h.Store, resource.Ceph.Name, []state.Table{state.TableNodes, state.TableResources},
 		func(c *state.Change, add func(controller.Key)) {
 			before, _ := c.Before().(*berthv1.Node)
 			after, _ := c.Item().(*berthv1.Node)
-			r, _ := c.Before().(*berthv1.Resource)
-			if before.GetStatus() != after.GetStatus() || r.GetKind() == resource.StoragePool.Name && s.h.Store.View().Resource(r.Ref()) == nil {
+			old, _ := c.Before().(*berthv1.Resource)
+			r, _ := c.Item().(*berthv1.Resource)
+			deleted := (old.GetKind() == resource.StoragePool.Name || old.GetKind() == resource.Bucket.Name) && s.h.Store.View().Resource(old.Ref()) == nil
+			if before.GetStatus() != after.GetStatus() || inMaintenance(before) != inMaintenance(after) || before.Rack() != after.Rack() ||
+				deleted || old == nil && r.GetKind() == resource.Bucket.Name {
 				add(controller.Key{Name: ref.GetName()})
 			}
 		}))
@@ -93,6 +111,9 @@ func (s *Service) StopRisk(ctx context.Context, node *berthv1.Node) string {
 	status := resource.CephStatus(view.Resource(ref))
 	if hostOn(status, node.GetId()) == nil || status.GetCopies() < resource.CephCopies {
 		return ""
+	}
+	if s.restarting() {
+		return "Ceph is restarting a daemon after an upgrade"
 	}
 	if !node.GetHold().Counts() { // Ceph does not know about a host that is about to stop
 		for _, h := range status.GetHosts() {

@@ -109,14 +109,21 @@ func chooseMonitors(status *berthv1.CephStatus, usable func(*host) bool) {
 	if count+len(candidates) >= 3 {
 		want = 3
 	}
-	for _, h := range candidates[:min(max(want-count, 0), len(candidates))] {
-		h.Monitor = true
+	for ; count < want && len(candidates) > 0; count++ {
+		i := max(0, slices.IndexFunc(candidates, func(h *host) bool { // prefer a rack without a monitor
+			return !slices.ContainsFunc(have, func(other *host) bool { return other.GetRack() == h.GetRack() })
+		}))
+		candidates[i].Monitor, have = true, append(have, candidates[i])
+		candidates = slices.Delete(candidates, i, i+1)
 	}
 }
 
 // mergeHost updates a host's disks from its agent's report.
 func mergeHost(h, report *host) {
-	h.Problem = clip(report.GetProblem())
+	h.Problem, h.Version, h.Release, h.Outdated = clip(report.GetProblem()), report.GetVersion(), report.GetRelease(), report.GetOutdated()
+	if h.Gateway = report.GetGateway(); h.GetGateway() != nil {
+		h.Gateway.Problem = clip(h.GetGateway().GetProblem())
+	}
 	h.Disks = slices.DeleteFunc(h.Disks, func(d *disk) bool {
 		return (d.GetState() == resource.DiskRemoved || d.GetUndeclared()) && named(report.GetDisks(), d.GetName()).GetUuid() != d.GetUuid()
 	})
@@ -128,7 +135,7 @@ func mergeHost(h, report *host) {
 		}
 		// A host that has lost an OSD's directory must not make the cluster lose track of the OSD.
 		if d.Problem = clip(r.GetProblem()); d.GetUuid() == "" || d.GetUuid() == r.GetUuid() {
-			d.Uuid, d.Osd = r.GetUuid(), r.GetOsd()
+			d.Uuid, d.Osd, d.Smart, d.SmartReason = r.GetUuid(), r.GetOsd(), r.GetSmart(), r.GetSmartReason()
 		}
 	}
 }
@@ -148,7 +155,7 @@ func wantedDisks(h *host) (disks, removed []string) {
 
 // adminOrder returns the changes that Ceph needs to match the status.
 func adminOrder(status *berthv1.CephStatus, spec *berthv1.Ceph) *berthv1.CephAdminOrder {
-	order := &berthv1.CephAdminOrder{}
+	order, domains := &berthv1.CephAdminOrder{Racks: map[string]string{}}, map[string]bool{}
 	if status.GetOsdMemoryMib() != spec.GetOsdMemoryMib() {
 		order.OsdMemoryMib = spec.GetOsdMemoryMib()
 	}
@@ -169,13 +176,19 @@ func adminOrder(status *berthv1.CephStatus, spec *berthv1.Ceph) *berthv1.CephAdm
 			}
 			cleared = false
 		}
-		if stores {
-			order.RemainingHosts++
+		if stores && h.GetRack() != "" {
+			domains["rack "+h.GetRack()] = true
+		} else if stores {
+			domains[h.GetName()] = true
+		}
+		if !cleared && h.GetRack() != "" {
+			order.Racks[h.GetName()] = h.GetRack()
 		}
 		if h.GetRemoving() && cleared && (!h.GetMonitor() || staying && !joining) {
 			order.RemoveHosts = append(order.RemoveHosts, h.GetName())
 		}
 	}
+	order.RemainingHosts = uint32(len(domains))
 	order.Copies = min(order.GetRemainingHosts(), resource.CephCopies)
 	return order
 }

@@ -26,9 +26,12 @@ func newKeys() map[string]string {
 	return map[string]string{"mon.": cephx.NewKey(), "client.admin": cephx.NewKey(), "client." + resource.CephUser: cephx.NewKey()}
 }
 
-// storeKeys writes the variable, unless it has changed since view.
 func (s *Service) storeKeys(ctx context.Context, view *state.View, fsid string, keys map[string]string) error {
-	v := &berthv1.Variable{Namespace: fsm.DefaultNamespace, Name: resource.CephKeys(fsid), Items: keys}
+	return s.storeVariable(ctx, view, &berthv1.Variable{Namespace: fsm.DefaultNamespace, Name: resource.CephKeys(fsid), Items: keys})
+}
+
+// storeVariable writes a variable, unless it has changed since view.
+func (s *Service) storeVariable(ctx context.Context, view *state.View, v *berthv1.Variable) error {
 	revision := view.Variable(v.GetNamespace(), v.GetName()).GetModifyRevision()
 	return s.h.Keyring.Write(ctx, v, func(stored *berthv1.Variable) error {
 		return controllers.Commit(ctx, s.h.Proposer, func(e *berthv1.LogEntry) {

@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// Each poll runs several of Ceph's commands, so it is fast only for a while after a change of the spec.
+	// Each poll runs several of Ceph's commands, so it is fast only for a while after a change.
 	fastPoll, slowPoll = 3 * time.Second, 30 * time.Second
 	fastPeriod         = 10 * time.Minute
 )
@@ -29,8 +29,13 @@ const (
 // leader is the controller's state in one term.
 type leader struct {
 	*Service
-	revision uint64
-	changed  time.Time
+	began time.Time
+	// goal describes what the cluster is working towards, since changed.
+	goal    string
+	changed time.Time
+	trend   trend
+	// endpointSeen is when the gateway at the S3 endpoint was last ready.
+	endpointSeen time.Time
 }
 
 // pass is one reconciliation.
@@ -41,25 +46,42 @@ type pass struct {
 	status *berthv1.CephStatus
 	// responded has the reports of the hosts that have accepted their settings.
 	responded map[string]*host
+	// administered is the order to which Ceph has responded with report.
+	administered *berthv1.CephAdminOrder
+	report       *berthv1.CephReport
+	// problems are those that Ceph itself does not report.
+	problems []string
 }
 
 func (l *leader) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.Ceph, out *berthv1.ResourceStatus) (time.Duration, error) {
 	if err := l.h.Leadership.VerifyLeader(ctx); err != nil { // a deposed leader's orders may be outdated
 		return 0, err
 	}
-	if l.revision != r.GetSpecRevision() {
-		l.revision, l.changed = r.GetSpecRevision(), time.Now()
-	}
 	p := &pass{Service: l.Service, view: l.h.Store.View(), spec: spec, status: resource.CephStatus(r), responded: map[string]*host{}}
 	err := p.run(ctx)
+	if p.report != nil {
+		l.trend.estimate(time.Now(), p.report)
+		p.placeGateways(ctx)
+		l.upgrade(ctx, p)
+		addProblems(p.status, p.problems)
+	}
+	l.latest.Store(p.report)
+	l.chooseEndpoint(time.Now(), p.status, spec)
 	if out.Reason = notReady(p.status); err != nil { // a returned error would discard the details
 		out.Reason = clip(err.Error())
+	} else if out.GetReason() == "" && resource.SpreadsOverRacks(spec) && !p.status.GetAcrossRacks() {
+		out.Reason = "waiting until every host has a rack, and three racks have disks"
 	}
 	out.Ready, out.Details = out.GetReason() == "", resource.Encode(p.status)
 	removing := slices.ContainsFunc(p.status.GetHosts(), func(h *host) bool {
 		return h.GetRemoving() || slices.ContainsFunc(h.GetDisks(), (*disk).GetRemoving)
 	})
-	if (!out.GetReady() || removing) && time.Since(l.changed) < fastPeriod {
+	buckets := hasBuckets(p.view)
+	if goal := fmt.Sprint(r.GetSpecRevision(), buckets, p.status.GetUpgrade()); goal != l.goal {
+		l.goal, l.changed = goal, time.Now()
+	}
+	opening := buckets && (!p.status.GetServesBuckets() || slices.ContainsFunc(p.status.GetHosts(), func(h *host) bool { return h.GetGateway() != nil && !h.GetGateway().GetReady() }))
+	if (!out.GetReady() || removing || opening || p.status.GetUpgrade() != "") && time.Since(l.changed) < fastPeriod {
 		return fastPoll, nil
 	}
 	return slowPoll, nil
@@ -69,6 +91,7 @@ func (p *pass) run(ctx context.Context) error {
 	s, adopt := p.status, p.spec.GetAdopt()
 	followSpec(s, p.spec)
 	p.bind()
+	p.problems = assignRacks(s, p.spec, func(h *host) string { return p.view.Node(h.GetNodeId()).Rack() })
 	if s.GetFsid() == "" || adopt != "" && adopt != s.GetFsid() && len(s.GetMonitors()) == 0 {
 		if p.view.Variable(fsm.DefaultNamespace, resource.CephKeys(s.GetFsid())) != nil { // no host has used these keys
 			if err := p.deleteKeys(ctx, s.GetFsid()); err != nil {
@@ -95,7 +118,9 @@ func (p *pass) run(ctx context.Context) error {
 // bind associates each new host with its node. A later node of the same name inherits nothing.
 func (p *pass) bind() {
 	for _, h := range p.status.GetHosts() {
-		h.Problem = ""
+		if h.Problem = ""; h.GetGateway() != nil {
+			h.Gateway.Ready = false // until the host responds
+		}
 		if h.GetNodeId() == "" {
 			node, err := rpc.FindNode(p.view, h.GetName())
 			if err != nil || node.GetName() != h.GetName() || node.IsMachine() || hostOn(p.status, node.GetId()) != nil {
@@ -161,7 +186,7 @@ func (p *pass) configure(ctx context.Context, keys map[string]string) {
 		if h.GetProblem() != "" {
 			continue
 		}
-		m := &berthv1.CephMember{Fsid: s.GetFsid(), Host: h.GetName(), Address: h.GetAddress(), OsdMemoryMib: p.spec.GetOsdMemoryMib()}
+		m := &berthv1.CephMember{Fsid: s.GetFsid(), Host: h.GetName(), Address: h.GetAddress(), Rack: h.GetRack(), OsdMemoryMib: p.spec.GetOsdMemoryMib()}
 		if s.GetCreated() || h.GetMonitor() {
 			m.Monitors, m.Keys, m.Monitor, m.Founder = slices.Sorted(maps.Values(s.GetMonitors())), keys, h.GetMonitor(), !s.GetCreated()
 		}
@@ -206,7 +231,8 @@ func (p *pass) formatting() bool {
 func (p *pass) administer(ctx context.Context) {
 	s := p.status
 	order := adminOrder(s, p.spec)
-	order.CheckData = true
+	order.CheckData, order.BucketPools = true, hasBuckets(p.view)
+	order.NooutHosts = nooutHosts(s, p.h.Store.View().Node)
 	for range p.view.ResourceUsers(ref) {
 		order.CheckData, s.HoldsData = false, true
 	}
@@ -223,6 +249,7 @@ func (p *pass) administer(ctx context.Context) {
 			tries++
 			continue
 		}
+		p.administered, p.report = order, result.GetReport()
 		mergeReport(s, order, result.GetReport())
 		for _, name := range order.GetRemoveHosts() {
 			if result.GetReport().GetWaiting()[name] == "" {

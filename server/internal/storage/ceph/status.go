@@ -24,6 +24,7 @@ const maxProblems = 16
 // mergeReport updates the status from Ceph's response to an order.
 func mergeReport(status *berthv1.CephStatus, order *berthv1.CephAdminOrder, report *berthv1.CephReport) {
 	status.Monitors, status.Copies, status.HoldsData = report.GetMonitors(), report.GetCopies(), report.GetHoldsData()
+	status.AcrossRacks = report.GetAcrossRacks()
 	status.OsdMemoryMib = cmp.Or(order.GetOsdMemoryMib(), status.GetOsdMemoryMib())
 	copies := uint64(max(report.GetCopies(), 1))
 	status.CapacityMib, status.UsedMib = report.GetRawCapacityMib()/copies, report.GetRawUsedMib()/copies
@@ -43,7 +44,7 @@ func mergeReport(status *berthv1.CephStatus, order *berthv1.CephAdminOrder, repo
 		status.Health = healthy
 	}
 	for _, h := range status.GetHosts() {
-		h.Problem = cmp.Or(clip(report.GetWaiting()[h.GetName()]), h.GetProblem())
+		h.Problem, h.Noout = cmp.Or(clip(report.GetWaiting()[h.GetName()]), h.GetProblem()), slices.Contains(report.GetNooutHosts(), h.GetName())
 		for _, d := range h.GetDisks() {
 			switch state := report.GetOsds()[d.GetUuid()]; {
 			case state != "":
@@ -54,6 +55,25 @@ func mergeReport(status *berthv1.CephStatus, order *berthv1.CephAdminOrder, repo
 			case d.GetOsd() != "":
 				d.State, d.Problem = resource.DiskDown, "Ceph no longer knows the OSD; remove the disk"
 			}
+		}
+	}
+}
+
+// addProblems adds some problems to those that Ceph reports, and then those of failing disks and gateways.
+func addProblems(status *berthv1.CephStatus, problems []string) {
+	for _, h := range status.GetHosts() {
+		if text := h.GetGateway().GetProblem(); text != "" {
+			problems = append(problems, fmt.Sprintf("the S3 gateway on %s: %s", h.GetName(), text))
+		}
+		for _, d := range h.GetDisks() {
+			if d.GetSmart() == resource.SmartFailing && d.GetState() != resource.DiskRemoved {
+				problems = append(problems, fmt.Sprintf("disk %s:%s reports that it is about to fail; replace it", h.GetName(), d.GetName()))
+			}
+		}
+	}
+	for _, text := range problems[:min(len(problems), maxProblems)] {
+		if status.Problems = append(status.Problems, clip(text)); status.GetHealth() == healthy {
+			status.Health = degraded
 		}
 	}
 }

@@ -10,6 +10,7 @@ import { jobUrl, kindUrl, resourceUrl } from "../../routes";
 import { LoadBalancer } from "../balancer/LoadBalancer";
 import { Maintenance } from "../fleet/Maintenance";
 import { Rebalancing } from "../fleet/Rebalancing";
+import { Ceph } from "../volume/Ceph";
 import { needOf, ResourceStatus, toJson, useKinds, type Kind } from "./kind";
 import { ResourceEditor } from "./ResourceEditor";
 
@@ -23,6 +24,7 @@ interface Props {
 
 /** views are the kinds that have a status page of their own. */
 const views: Record<string, ComponentType<{ resource: Api<"Resource"> }> | undefined> = {
+  ceph: Ceph,
   load_balancer: LoadBalancer,
   maintenance: Maintenance,
   rebalance_policy: Rebalancing,

@@ -1,0 +1,86 @@
+package ceph
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/internal/resource"
+)
+
+const smartInterval = time.Hour
+
+// assessment is a disk's opinion of itself. An empty state is unknown.
+type assessment struct {
+	state, reason string
+	asked         time.Time
+}
+
+// smartReport is the output of smartctl --json.
+type smartReport struct {
+	Status struct{ Passed *bool } `json:"smart_status"`
+	ATA    struct {
+		Table []struct {
+			ID  int
+			Raw struct{ Value uint64 }
+		}
+	} `json:"ata_smart_attributes"`
+	NVMe struct {
+		PercentUsed uint64 `json:"percentage_used"`
+		MediaErrors uint64 `json:"media_errors"`
+	} `json:"nvme_smart_health_information_log"`
+}
+
+// The ATA attributes that count unreadable sectors.
+const ataPending, ataUncorrectable = 197, 198
+
+// assess interprets the output of smartctl.
+func assess(output []byte) (state, reason string) {
+	var r smartReport
+	if json.Unmarshal(output, &r) != nil || r.Status.Passed == nil {
+		return "", ""
+	}
+	unreadable := false
+	for _, a := range r.ATA.Table {
+		unreadable = unreadable || (a.ID == ataPending || a.ID == ataUncorrectable) && a.Raw.Value > 0
+	}
+	switch {
+	case !*r.Status.Passed:
+		return resource.SmartFailing, "it reports that it is about to fail"
+	case unreadable || r.NVMe.MediaErrors > 0:
+		return resource.SmartWarning, "it has had unreadable sectors"
+	case r.NVMe.PercentUsed >= 90:
+		return resource.SmartWarning, fmt.Sprintf("it has used %d%% of its rated writes", r.NVMe.PercentUsed)
+	}
+	return resource.SmartPassed, ""
+}
+
+func (h *Host) assessment(o *osd) assessment {
+	stored, _ := h.assessments.Load(o.UUID)
+	a, _ := stored.(assessment)
+	return a
+}
+
+// assessDisks asks each OSD's disk at most once in smartInterval. A disk that sleeps or does not
+// respond keeps its last state.
+func (h *Host) assessDisks(ctx context.Context) (again time.Duration, _ error) {
+	osds, err := h.osds()
+	for _, o := range osds {
+		again = smartInterval
+		a := h.assessment(o)
+		if !o.Formatted || time.Since(a.asked) < smartInterval || storage.Need("smartctl") != nil {
+			continue
+		}
+		a.asked = time.Now()
+		if d, err := h.diskOf(ctx, o); err == nil {
+			out, _ := run(ctx, "smartctl", "--json", "--nocheck=standby", "--health", "--attributes", d.Path) // it also fails for a bad disk
+			if state, reason := assess(out); state != "" {
+				a.state, a.reason = state, reason
+			}
+		}
+		h.assessments.Store(o.UUID, a)
+	}
+	return again, err
+}

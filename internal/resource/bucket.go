@@ -1,0 +1,101 @@
+package resource
+
+import (
+	"fmt"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Bucket is the kind "bucket".
+var Bucket = &Kind[*berthv1.Bucket]{
+	Info: Info{
+		Name: "bucket", Description: "An S3 bucket in the Ceph cluster that Berth runs.",
+		Scope: Namespaced, Since: 4, Read: "read", Write: "storage", OperatorField: "adopt", Controllers: []string{"bucket"}, Persistent: true,
+		ValidateName: func(name string) error {
+			if bucketName.MatchString(name) {
+				return nil
+			}
+			return invalid("name", "invalid bucket name %.80q", name).WithRemedy("use 3 to 63 lower-case letters, digits and hyphens, with a letter or digit at both ends")
+		},
+		Health: func(r *berthv1.Resource) Health {
+			s := BucketStatus(r)
+			return Health{Summary: fmt.Sprintf("%s/%s, keys in variable %s", s.GetEndpoint(), r.GetName(), s.GetVariable())}
+		},
+	},
+	Example: &berthv1.Bucket{QuotaMib: 10 << 10},
+	Validate: func(b *berthv1.Bucket) error {
+		if id := b.GetAdopt(); id != "" && !bucketID.MatchString(id) {
+			return invalid("adopt", "invalid bucket ID %.80q", id).WithRemedy("use an ID that berth storage status prints")
+		}
+		return nil
+	},
+	Refs:    func(*berthv1.Bucket) []Ref { return []Ref{{Ceph.Name, Ceph.FixedName}} },
+	Admit:   admitBucket,
+	Columns: []Column[*berthv1.Bucket]{{"quota", func(b *berthv1.Bucket) string { return formatMiB(b.GetQuotaMib()) }}},
+	Details: []Detail{{"used MiB", "used_mib"}, {"endpoint", "endpoint"}},
+}
+
+var (
+	bucketName = newPattern(`^[a-z0-9][a-z0-9-]{1,61}[a-z0-9]$`)
+	bucketID   = newPattern(`^[0-9a-f]{32}$`)
+)
+
+// BucketStatus returns a copy of the details in the status of a bucket, which may be nil.
+func BucketStatus(r *berthv1.Resource) *berthv1.BucketStatus {
+	return Details(r, &berthv1.BucketStatus{})
+}
+
+func formatMiB(mib uint64) string {
+	if mib > 0 && mib%1024 == 0 {
+		return fmt.Sprintf("%d GiB", mib>>10)
+	}
+	return fmt.Sprintf("%d MiB", mib)
+}
+
+// storedBucket is Bucket.Spec, which admission cannot call without an initialization cycle.
+func storedBucket(r *berthv1.Resource) *berthv1.Bucket {
+	return (&Kind[*berthv1.Bucket]{}).Spec(r)
+}
+
+func admitBucket(a Admission, b *berthv1.Bucket) error {
+	stored := a.Resource(a.Ref)
+	if id := b.GetAdopt(); id != "" {
+		if s := BucketStatus(stored); s.GetCreated() && s.GetId() != id {
+			return conflict("adopt", "the bucket already has the data with ID %s", s.GetId()).WithRemedy("delete the bucket first, or adopt the data in another namespace")
+		}
+		for other := range a.Resources(a.Ref.GetKind(), "") {
+			if !a.admits(other) && (BucketStatus(other).GetId() == id || storedBucket(other).GetAdopt() == id) {
+				return conflict("adopt", "the data belongs to %s", a.describe(other))
+			}
+		}
+	}
+	if b.GetQuotaMib() <= storedBucket(stored).GetQuotaMib() {
+		return nil
+	}
+	return admitBucketQuota(a, b.GetQuotaMib())
+}
+
+// admitBucketQuota checks a larger quota against the namespace's limits.
+func admitBucketQuota(a Admission, quota uint64) error {
+	namespace := a.Ref.GetNamespace()
+	limits := LimitsFor(a.Resource, namespace, a.ByTenant)
+	limit := limits.GetMaxBucketStorageMib()
+	switch {
+	case limits != nil && limits.MaxBucketStorageMib != nil:
+	case limits.GetMaxSharePercent() > 0:
+		limit = CephStatus(a.Resource(Ceph.Ref("", Ceph.FixedName))).GetCapacityMib() * uint64(limits.GetMaxSharePercent()) / 100
+	default:
+		return nil
+	}
+	for other := range a.Resources(a.Ref.GetKind(), namespace) {
+		if s := BucketStatus(other); !a.admits(other) { // lowering a quota frees nothing that is in use
+			quota += max(storedBucket(other).GetQuotaMib(), s.GetQuotaMib(), s.GetUsedMib())
+		}
+	}
+	if quota > limit {
+		return problem.New(problem.Exhausted, "quota", "the buckets of namespace %q would have %s, and its limit is %s", namespace, formatMiB(quota), formatMiB(limit)).
+			WithRemedy("lower a quota, or ask an operator to raise max_bucket_storage in the namespace's limits")
+	}
+	return nil
+}
