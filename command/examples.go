@@ -52,7 +52,7 @@ var examples = map[string][]string{
 	"certificate ca": {"berth certificate ca > ca.pem"},
 	"mesh calls":     {"berth mesh calls -window 10m"},
 	"mesh bundle":    {"berth mesh bundle > bundle.pem"},
-	"volume create":  {"berth volume create -size 20GiB -pool fast -owner 999:999 pgdata", "berth volume create -node n1 -owner 999:999 postgres"},
+	"volume create":  {"berth volume create -size 20GiB -pool fast -owner 999:999 pgdata", "berth volume create -shared -size 500GiB -pool nas checkpoints", "berth volume create -node n1 -owner 999:999 postgres"},
 	"volume move":    {"berth volume move -pool fast pgdata", "berth volume move -node n2 scratch"},
 	"volume rename":  {"berth volume rename pgdata pgdata-old"},
 	"volume update":  {"berth volume update -backup-schedule '0 2 * * *' -backup-keep 14 pgdata"},

@@ -33,7 +33,8 @@ func (a *app) volumeLeaf(use, short, long string, do func(context.Context, berth
 func (a *app) volumeSnapshotCommands() *cobra.Command {
 	var created, listed cli.Output
 	var yes bool
-	create := a.volumeLeaf("create VOLUME [NAME]", "Take a snapshot of a volume", "A mounted filesystem is frozen meanwhile. The default name is the time.",
+	create := a.volumeLeaf("create VOLUME [NAME]", "Take a snapshot of a volume",
+		"A mounted filesystem is frozen meanwhile. A shared volume is not: except on CephFS and CSI, its snapshot is a copy of files that may be changing. The default name is the time.",
 		func(ctx context.Context, c berthv1.VolumeServiceClient, ref *berthv1.VolumeRef) error {
 			s, err := c.SnapshotVolume(ctx, ref)
 			if err != nil {
@@ -163,7 +164,7 @@ func (a *app) printPoolVolume(v *berthv1.Volume) {
 	line("Node", when(v.GetNodeId() != "", "%s (%s)", v.GetNodeName(), ui.ShortID(v.GetNodeId())), when(spec.GetFollow() && v.GetNodeId() != "", "follows drains"))
 	line("Data ID", when(x.GetMissing(), "%s", x.GetId()))
 	line("Size", ui.MiB(x.GetSizeMib()), when(x.GetUsedMib() > 0, "%s used", ui.MiB(x.GetUsedMib())), when(spec.GetSizeMib() > x.GetSizeMib(), "growing to %s", ui.MiB(spec.GetSizeMib())))
-	line("Content", spec.GetContent(), when(spec.GetThick(), "thick"), when(spec.GetEncrypted(), "encrypted"))
+	line("Content", spec.GetContent(), when(spec.GetShared(), "shared"), when(spec.GetThick(), "thick"), when(spec.GetEncrypted(), "encrypted"))
 	line("Renamed", when(x.GetFormerName() != "", "from %s", x.GetFormerName()))
 	line("Limits", when(spec.GetIops() > 0, "%d IOPS", spec.GetIops()), when(spec.GetBandwidthMib() > 0, "%s/s", ui.MiB(spec.GetBandwidthMib())))
 	line("Snapshot", when(spec.GetSnapshot() != nil, "%q, keep %d", spec.GetSnapshot().GetSchedule(), spec.GetSnapshot().GetKeep()), when(x.GetSnapshotError() != "", "failed: %s", x.GetSnapshotError()))

@@ -50,6 +50,9 @@ func (a *app) volumeCreate() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if warning := v.GetState().GetSizeWarning(); warning != "" {
+			a.Warn([]string{warning})
+		}
 		return a.Show(&o, v, func() error {
 			if v.GetSpec() != nil {
 				verb := map[bool]string{false: "Created", true: "Adopted"}[q.GetAdopt() != ""]
@@ -65,6 +68,7 @@ func (a *app) volumeCreate() *cobra.Command {
 	cmd.Flags().StringVar(&q.Mode, "mode", "", "`permissions` of the directory (default 0777, or 0700 with -owner)")
 	cmd.Flags().StringVar(&spec.Pool, "pool", "", "`name` of the storage pool (default \"local\")")
 	cmd.Flags().StringVar(&spec.Content, "content", "", "`kind` of content: filesystem for tasks (the default), or disk for VMs")
+	cmd.Flags().BoolVar(&spec.Shared, "shared", false, "let many nodes write the volume concurrently; needs a filesystem or CSI pool")
 	cmd.Flags().BoolVar(&spec.Thick, "thick", false, "allocate all space now")
 	cmd.Flags().BoolVar(&spec.Encrypted, "encrypted", false, "encrypt the volume with a key of its own")
 	cmd.Flags().StringVar(&spec.Clone, "clone", "", "copy this `source`: VOLUME or VOLUME@SNAPSHOT")
@@ -114,6 +118,9 @@ func (a *app) printVolumes(list []*berthv1.Volume) error {
 	t := ui.NewTable(append(columns, ui.Column{Title: "USED BY", Shrink: 10})...)
 	for _, v := range list {
 		row := []any{v.GetName(), cmp.Or(v.GetNamespace(), "*"), cmp.Or(v.GetSpec().GetContent(), v.GetType()), cmp.Or(v.GetNodeName(), "-"), ui.Status(v.GetStatus().String())}
+		if v.GetSpec().GetShared() {
+			row[2] = "shared"
+		}
 		if x, backup := v.GetState(), "-"; pools {
 			if x.GetLastBackup() != nil {
 				backup = ui.Ago(x.GetLastBackup().GetCreateTime(), time.Now())
@@ -130,6 +137,9 @@ func (a *app) printVolumes(list []*berthv1.Volume) error {
 	for _, v := range list {
 		if warning := v.GetState().GetContentWarning(); warning != "" {
 			a.Printf("\nVolume %s is suspect: %s.\n", v.GetName(), ui.OneLine(warning))
+		}
+		if x := v.GetState(); x.GetSizeWarning() != "" && x.GetUsedMib() > v.GetSpec().GetSizeMib() {
+			a.Printf("\nVolume %s exceeds its size. Delete files, or grow it.\n", v.GetName())
 		}
 	}
 	return err
@@ -159,7 +169,7 @@ func (a *app) printVolume(v *berthv1.Volume) error {
 	if v.GetStatusReason() != "" {
 		a.Printf("Reason   %s\n", ui.OneLine(v.GetStatusReason()))
 	}
-	if warning := v.GetState().GetContentWarning(); warning != "" {
+	if warning := cmp.Or(v.GetState().GetContentWarning(), v.GetState().GetSizeWarning()); warning != "" {
 		a.Printf("Warning  %s\n", ui.OneLine(warning))
 	}
 	if v.GetSpec() != nil {
@@ -184,9 +194,13 @@ func (a *app) printVolume(v *berthv1.Volume) error {
 		return nil
 	}
 	a.Printf("\n")
-	t := ui.NewTable(ui.Column{Title: "ALLOC"}, ui.Column{Title: "NAME", Shrink: 12}, ui.Column{Title: "NAMESPACE", Drop: 1}, ui.Column{Title: "ACCESS"})
+	columns := []ui.Column{{Title: "ALLOC"}, {Title: "NAME", Shrink: 12}, {Title: "NAMESPACE", Drop: 1}, {Title: "ACCESS"}}
+	if v.GetSpec().GetShared() {
+		columns = append(columns, ui.Column{Title: "NODE", Shrink: 8})
+	}
+	t := ui.NewTable(columns...)
 	for _, claim := range v.GetClaims() {
-		t.Add(ui.ShortID(claim.GetAllocId()), claim.GetAllocName(), claim.GetNamespace(), claim.GetAccess())
+		t.Add([]any{ui.ShortID(claim.GetAllocId()), claim.GetAllocName(), claim.GetNamespace(), claim.GetAccess(), claim.GetNodeName()}[:len(columns)]...)
 	}
 	return a.Table(t)
 }

@@ -101,6 +101,9 @@ type Mount struct {
 	Propagation string `json:"propagation,omitempty"`
 	// Populate copies the image's files at Destination into Source if that is an empty directory.
 	Populate bool `json:"populate,omitempty"`
+	// Shared marks a shared volume, which is the only mount that a driver with CapVolumes gives its VM. The
+	// plugin protocol does not carry it.
+	Shared bool `json:"shared,omitempty"`
 }
 
 // DeviceNode is a device file that a task may use.

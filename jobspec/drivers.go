@@ -41,5 +41,5 @@ var driverRules = map[string]configRules{
 	"container": {check: (*checker).container, warnings: commandWarnings, ownKillSignal: true},
 	"exec":      {check: (*checker).exec, warnings: commandWarnings},
 	"metal":     {check: (*checker).metal, defaults: metalDefaults, live: metalLive, volumeRemedy: "mount the storage in the installed operating system", noTaskDirs: true},
-	"qemu":      {check: (*checker).vm, expand: expandVM, obstacle: vmObstacle, volumeRemedy: "add a disk block to the VM's config", defaults: vmDefaults, warnings: vmWarnings, noTaskDirs: true},
+	"qemu":      {check: (*checker).vm, expand: expandVM, obstacle: vmObstacle, defaults: vmDefaults, warnings: vmWarnings, noTaskDirs: true},
 }

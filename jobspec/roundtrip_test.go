@@ -321,11 +321,14 @@ func validVolumes(group *berthv1.Group) {
 		}
 	}
 	for _, task := range group.Tasks {
-		if len(group.Volumes) == 0 || driverRules[task.Driver].volumeRemedy != "" {
+		if len(group.Volumes) == 0 || driverRules[task.Driver].volumeRemedy != "" || task.GetConfig().GetFields()["machine"].GetStringValue() == "microvm" {
 			task.VolumeMounts = nil
 		}
 		for i, m := range task.VolumeMounts {
 			m.Volume, m.Destination = group.Volumes[0].Name, fmt.Sprint("/mnt/", i)
+			if task.Driver == "qemu" {
+				m.Scratch = ""
+			}
 			if m.Scratch != "" {
 				m.Volume, m.Scratch = "", "tmp"
 			}
@@ -375,7 +378,7 @@ func validVolumeSpec(s *berthv1.VolumeSpec, disk bool) {
 		}
 	}
 	s.SizeMib, s.Iops, s.BandwidthMib = s.SizeMib%(1<<30)+1, s.Iops%(1<<30), s.BandwidthMib%(1<<30)
-	if !disk || s.Clone != "" {
+	if s.Shared = false; !disk || s.Clone != "" {
 		s.Image = ""
 	}
 	if s.Clone+s.Image != "" {

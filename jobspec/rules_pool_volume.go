@@ -132,6 +132,8 @@ func (c *checker) perInstance(job *berthv1.Job, g *berthv1.Group, v *berthv1.Vol
 	switch disk := spec.GetContent() == "disk" || spec.GetImage() != ""; {
 	case v.GetType() == berthv1.VolumeHost:
 		c.add(at, "remove the type", "a host volume cannot be created per instance")
+	case spec.GetShared():
+		c.add(at+".shared", "create one shared volume, and give each instance a subpath", "the volume of one instance cannot be shared")
 	case runsOnEveryNode(job.GetType()) || job.GetGang() || g.GetGang():
 		c.add(at, "use a host volume", "the instances of a gang or a system job cannot have volumes of their own")
 	case spec.GetSizeMib() == 0 && spec.GetClone() == "":

@@ -41,6 +41,7 @@ func (c *checker) vm(job *berthv1.Job, t *berthv1.Task, path string) {
 	m.arch(job)
 	m.disks()
 	m.storage(job)
+	m.mounts()
 	m.nics()
 	m.cpus()
 	m.memory()

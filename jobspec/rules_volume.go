@@ -1,6 +1,7 @@
 package jobspec
 
 import (
+	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -79,6 +80,41 @@ func (c *checker) populate(v *berthv1.VolumeRequest, t *berthv1.Task, at string)
 	case v.GetAccess() == berthv1.AccessReadOnly:
 		c.add(at, "claim the volume for writing, and set read_only on the mount", "a volume with read-only access cannot be populated")
 	}
+}
+
+// mounts checks the volumes that a VM gets through virtiofs.
+func (m *vmChecker) mounts() {
+	tags := map[string]string{}
+	for i, key := range elementKeysOf(m.task, "volume_mounts") {
+		mount, at := m.task.GetVolumeMounts()[i], m.path+".volume_mounts["+key+"]"
+		destination := path.Clean(mount.GetDestination())
+		tag := berthv1.MountTag(destination)
+		switch {
+		case mount.GetScratch() != "":
+			m.add(at+".scratch", "use a shared volume", "a VM cannot mount a scratch directory")
+		case m.config.GetMachine() == "microvm":
+			m.add(at, `use machine = "q35"`, "a microvm cannot mount volumes")
+		case isInterpolated(destination): // the driver checks the result
+		case len(tag) > berthv1.MaxMountTag:
+			m.add(at+".destination", "use a shorter path", "the virtiofs tag %q is longer than %d bytes", syntax.Clip(tag), berthv1.MaxMountTag)
+		case tags[tag] != "" && tags[tag] != destination:
+			m.add(at+".destination", "use another path", "%q and %q have the same virtiofs tag", tags[tag], destination)
+		}
+		tags[tag] = destination
+	}
+}
+
+// guestMountWarnings names the mounts of a VM that cloud-init does not perform.
+func guestMountWarnings(t *berthv1.Task) (warnings []string) {
+	config, _ := configOf(t).(*berthv1.QemuConfig)
+	if config.GetCloudInit() != nil && config.GetCloudInit().GetVendorData() == "" {
+		return nil
+	}
+	for _, m := range t.GetVolumeMounts() {
+		warnings = append(warnings, fmt.Sprintf("without Berth's cloud-init vendor data, the guest must mount volume %q itself: mount -t virtiofs %s %s",
+			m.GetVolume(), berthv1.MountTag(m.GetDestination()), m.GetDestination()))
+	}
+	return warnings
 }
 
 func volumeWarnings(job *berthv1.Job, g *berthv1.Group, where string, warn func(string, ...any)) {

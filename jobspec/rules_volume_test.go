@@ -13,11 +13,24 @@ import (
 
 func TestVolumeRules(t *testing.T) {
 	for want, change := range map[string]func(*berthv1.Group, *berthv1.Task){
-		"[] []":                               func(*berthv1.Group, *berthv1.Task) {},
-		`has no volume "data"`:                func(g *berthv1.Group, _ *berthv1.Task) { g.Volumes = nil },
-		"invalid mount point":                 func(_ *berthv1.Group, t *berthv1.Task) { t.VolumeMounts[0].Destination = "data" },
-		"two volumes":                         func(_ *berthv1.Group, t *berthv1.Task) { t.VolumeMounts = append(t.VolumeMounts, t.VolumeMounts[0]) },
-		"cannot mount volumes":                func(_ *berthv1.Group, t *berthv1.Task) { t.Driver = "qemu" },
+		"[] []":                        func(*berthv1.Group, *berthv1.Task) {},
+		`has no volume "data"`:         func(g *berthv1.Group, _ *berthv1.Task) { g.Volumes = nil },
+		"invalid mount point":          func(_ *berthv1.Group, t *berthv1.Task) { t.VolumeMounts[0].Destination = "data" },
+		"two volumes":                  func(_ *berthv1.Group, t *berthv1.Task) { t.VolumeMounts = append(t.VolumeMounts, t.VolumeMounts[0]) },
+		"cannot mount volumes":         func(_ *berthv1.Group, t *berthv1.Task) { t.Driver = "metal" },
+		"mount -t virtiofs data /data": func(_ *berthv1.Group, t *berthv1.Task) { t.Driver = "qemu" },
+		"longer than 36 bytes": func(_ *berthv1.Group, t *berthv1.Task) {
+			t.Driver, t.VolumeMounts[0].Destination = "qemu", "/"+strings.Repeat("d", 37)
+		},
+		"the same virtiofs tag": func(_ *berthv1.Group, t *berthv1.Task) {
+			t.Driver, t.VolumeMounts = "qemu", []*berthv1.VolumeMount{{Volume: "data", Destination: "/a/b"}, {Volume: "data", Destination: "/a-b"}}
+		},
+		"a VM cannot mount a scratch": func(_ *berthv1.Group, t *berthv1.Task) {
+			t.Driver, t.VolumeMounts[0].Volume, t.VolumeMounts[0].Scratch = "qemu", "", "tmp"
+		},
+		"one instance cannot be shared": func(g *berthv1.Group, _ *berthv1.Task) {
+			g.Volumes[0].PerInstance = &berthv1.VolumeSpec{SizeMib: 64, Shared: true}
+		},
 		"no task has a":                       func(_ *berthv1.Group, t *berthv1.Task) { t.VolumeMounts = nil },
 		"only 1 of 3 instances":               func(g *berthv1.Group, _ *berthv1.Task) { g.Count = proto.Uint32(3) },
 		"a canary cannot start":               func(g *berthv1.Group, _ *berthv1.Task) { g.Update = &berthv1.UpdateStrategy{Canary: "1"} },

@@ -31,5 +31,5 @@ func vmWarnings(t *berthv1.Task) (warnings []string) {
 	if signal := t.GetKillSignal(); signal != "" && signal != defaults.GetKillSignal() {
 		warnings = append(warnings, `kill_signal has no effect on a VM, which is stopped with the ACPI power button: set kill_timeout = "0s" to power it off immediately`)
 	}
-	return warnings
+	return append(warnings, guestMountWarnings(t)...)
 }

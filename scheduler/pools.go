@@ -13,6 +13,9 @@ import (
 // poolLevel is the feature level from which agents have storage pools.
 const poolLevel = 3
 
+// sharedLevel is the feature level from which agents have shared volumes.
+const sharedLevel = 4
+
 // BoundVolume is a claim on a volume in a storage pool. Such a volume can be claimed from several
 // nodes, so the caller resolves its other claims into the nodes that the instance may use.
 type BoundVolume struct {
@@ -45,14 +48,23 @@ func (g *Group) WithVolumes(bound []*BoundVolume) *Group {
 }
 
 func (b *BoundVolume) key() string {
-	return fmt.Sprintf(" %q%q", []string{b.Grant.GetName(), b.Grant.GetPool(), b.NodeID, b.Blocked}, b.Refusals)
+	return fmt.Sprintf(" %q%q%t", []string{b.Grant.GetName(), b.Grant.GetPool(), b.NodeID, b.Blocked}, b.Refusals, b.Grant.GetShared())
 }
 
 func (b *BoundVolume) refuses(n *berthv1.Node) string {
 	if b.Blocked == "" && b.NodeID != "" && b.NodeID != n.GetId() {
 		return b.Grant.Describe() + " is on node " + b.NodeName
 	}
-	return cmp.Or(b.Blocked, PoolRefuses(n, b.Grant.GetPool()), b.Refusals[n.GetId()])
+	return cmp.Or(b.Blocked, GrantRefuses(n, b.Grant), b.Refusals[n.GetId()])
+}
+
+// GrantRefuses returns the reason why a node cannot use a volume in a pool, or "" if it can.
+func GrantRefuses(n *berthv1.Node, grant *berthv1.VolumeGrant) string {
+	reason := PoolRefuses(n, grant.GetPool())
+	if reason == "" && grant.GetShared() && n.AgentFeatureLevel() < sharedLevel {
+		return "agent must be upgraded to support shared volumes"
+	}
+	return reason
 }
 
 // PoolRefuses returns the reason why a node cannot use a storage pool, or "" if it can.

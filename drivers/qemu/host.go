@@ -79,7 +79,7 @@ func (p *hostProbe) probe(ctx context.Context) *machine.Host {
 	kvm := accel.Probe(ctx, p.cache)
 	h.KVM, h.KVMReason = kvm.OK, kvm.Reason
 	_, err := exec.LookPath("swtpm")
-	h.TPM = err == nil
+	h.TPM, h.Virtiofsd = err == nil, findVirtiofsd()
 	h.NetworkROMs = p.files.hasNetworkROMs()
 	return h
 }
@@ -205,6 +205,9 @@ func attributesOf(h *machine.Host) map[string]string {
 	attrs := map[string]string{
 		"accel": "tcg", "tpm": fmt.Sprint(h.TPM),
 		"guests": strings.Join(slices.Sorted(maps.Keys(h.Guests)), ","),
+	}
+	if h.Virtiofsd != "" {
+		attrs["virtiofs"] = "true"
 	}
 	if h.KVM {
 		attrs["accel"] = "kvm"

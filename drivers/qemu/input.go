@@ -27,6 +27,9 @@ func (d *Driver) input(ctx context.Context, t *drivers.Task, c *berthv1.QemuConf
 		Resources: t.Resources, Grant: t.Grant, SharedCPUs: t.SharedCPUs, Cells: t.Cells, Host: *d.host.get(ctx),
 		SeedISO: p.Seed, Kernel: p.Kernel, Initrd: p.Initrd, Firmware: p.Firmware, Ports: t.Ports, RunAs: d.cfg.User,
 	}
+	for _, m := range guestMounts(t) {
+		in.MountTags = append(in.MountTags, berthv1.MountTag(m.Destination))
+	}
 	disks, err := disksOf(c)
 	if err != nil {
 		return nil, err

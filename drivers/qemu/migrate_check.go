@@ -77,8 +77,12 @@ func (t *task) publishMigrationBlocker() {
 }
 
 // checkStateSavable rejects a VM whose device state QEMU can neither save nor migrate: one with
-// passthrough devices or emulated NVMe drives.
+// passthrough devices, virtiofs devices or emulated NVMe drives.
 func checkStateSavable(r *record) error {
+	if r.Machine != nil && len(r.Machine.MountTags) > 0 {
+		return problem.New(problem.Unsupported, "volume_mount", "QEMU cannot save the state of the VM's virtiofs mounts").
+			WithRemedy("stop the VM to move it, and take snapshots without memory")
+	}
 	if r.Machine != nil && len(r.Machine.Passthrough) > 0 {
 		return problem.New(problem.Unsupported, "resources.devices", "cannot save the state of the VM's passthrough devices")
 	}

@@ -30,6 +30,9 @@ func (p *preparer) prepareSeed(context.Context) error {
 		in.NetworkConfig = tenantNetworkConfig(taps, p.t.Namespace, in.Datasource)
 		in.VendorData = cmp.Or(in.VendorData, configureOnEveryBoot)
 	}
+	if mounts := guestMounts(p.t); c.GetVendorData() == "" && len(mounts) > 0 {
+		in.VendorData = cmp.Or(in.VendorData, "#cloud-config\n") + mountOnEveryBoot(mounts)
+	}
 	if file := c.GetUserDataFile(); file != "" {
 		text, err := readInside(p.t.Dirs.Task, file)
 		if err != nil {

@@ -104,6 +104,9 @@ func (d *Driver) launch(ctx context.Context, t *drivers.Task, c *berthv1.QemuCon
 	if err := d.startTPM(ctx, t, c, group); err != nil {
 		return nil, err
 	}
+	if err := d.startVirtiofs(ctx, t, r.Machine, group); err != nil {
+		return nil, err
+	}
 	guard, err := leaseSpecOf(t)
 	if err != nil {
 		return nil, err

@@ -46,7 +46,7 @@ func errStopped() *problem.Error {
 func withoutGuest(t *drivers.Task, c *berthv1.QemuConfig) (*drivers.Task, *berthv1.QemuConfig) {
 	small := *t
 	small.Resources = &berthv1.Resources{CpuMilli: 1000, MemoryMib: guestlessMemoryMiB}
-	small.Grant, small.Devices, small.Ports, small.Network = &berthv1.TaskGrant{}, nil, nil, drivers.Network{}
+	small.Grant, small.Devices, small.Ports, small.Mounts, small.Network = &berthv1.TaskGrant{}, nil, nil, nil, drivers.Network{}
 	c = proto.CloneOf(c)
 	c.Nics, c.Boot, c.Cpu, c.Memory, c.EmulatorCores, c.Tpm = nil, nil, nil, nil, "", false
 	return &small, c

@@ -51,6 +51,7 @@ func (h volumes) planInPool(ctx context.Context, c *Change, p *Plan) error {
 	if old := live.GetSpec(); old != nil { // what the block omits was decided at the creation
 		m.Pool, m.SizeMib, m.Content = cmp.Or(m.GetPool(), old.GetPool()), cmp.Or(m.GetSizeMib(), old.GetSizeMib()), cmp.Or(m.GetContent(), old.GetContent())
 		m.Thick, m.Encrypted, m.Owner, m.Mode = m.GetThick() || old.GetThick(), m.GetEncrypted() || old.GetEncrypted(), cmp.Or(m.GetOwner(), old.GetOwner()), cmp.Or(m.GetMode(), old.GetMode())
+		m.Shared = m.GetShared() || old.GetShared()
 		m.Clone, m.Image, m.Restore = "", "", "" // the initial content no longer matters
 		if m.GetNode() == "" || m.GetFollow() || strings.HasPrefix(live.GetNodeId(), m.GetNode()) {
 			m.Node = live.GetNodeName()
@@ -143,7 +144,11 @@ func (h volumes) writeInPool(ctx context.Context, c *Change, dryRun bool) (err e
 	defer cancel()
 	m, live := c.spec.(*berthv1.VolumeManifest), stored[*berthv1.Volume](c.Live)
 	if live == nil {
-		_, err = h.Volumes.CreateVolume(ctx, &berthv1.CreateVolumeRequest{Namespace: c.Namespace, Name: c.Name, Node: m.GetNode(), Spec: poolSpec(m), DryRun: dryRun})
+		var v *berthv1.Volume
+		v, err = h.Volumes.CreateVolume(ctx, &berthv1.CreateVolumeRequest{Namespace: c.Namespace, Name: c.Name, Node: m.GetNode(), Spec: poolSpec(m), DryRun: dryRun})
+		if warning := v.GetState().GetSizeWarning(); warning != "" && !slices.Contains(c.Warnings, warning) {
+			c.Warnings = append(c.Warnings, warning)
+		}
 	} else {
 		q := &berthv1.UpdateVolumeRequest{Namespace: c.Namespace, Name: c.Name, Spec: poolSpec(m), Previous: live.GetSpec(), DryRun: dryRun}
 		if m.GetNode() != live.GetNodeName() {

@@ -15,6 +15,7 @@ import (
 const (
 	maxVMDisks    = 16
 	maxVMNetworks = 8
+	maxVMMounts   = 8
 	maxVMKeys     = 16
 	maxUserData   = 16 << 10
 )
@@ -97,7 +98,7 @@ func vmRefs(vm *berthv1.VM) []Ref {
 
 // validateVM leaves the settings that pass unchanged into the VM's job to the validation of jobs.
 func validateVM(vm *berthv1.VM) error {
-	var disks, networks []string
+	var disks, networks, mounts []string
 	for _, d := range vm.GetDisks() {
 		if err := CheckVMDisk(d); err != nil {
 			return err
@@ -109,6 +110,12 @@ func validateVM(vm *berthv1.VM) error {
 			return err
 		}
 		networks = append(networks, n.GetName())
+	}
+	for _, m := range vm.GetMounts() {
+		if !berthv1.ValidVolumeName(m.GetVolume()) {
+			return invalid("mounts", "invalid volume name %.80q", m.GetVolume())
+		}
+		mounts = append(mounts, m.GetVolume())
 	}
 	_, addressErr := tenantnet.ParseAddress(vm.GetPublicAddress())
 	switch root := vm.Disk(RootDisk); {
@@ -127,6 +134,7 @@ func validateVM(vm *berthv1.VM) error {
 	}
 	return cmp.Or(
 		checkList("disks", disks, maxVMDisks, "", func(string) error { return nil }), checkNames("networks", maxVMNetworks, networks...),
+		checkList("mounts", mounts, maxVMMounts, "", func(string) error { return nil }),
 		checkNames("ssh_keys", maxVMKeys, vm.GetSshKeys()...), checkOptionalName("size", vm.GetSize()), checkOptionalName("external_network", vm.GetExternalNetwork()),
 	)
 }

@@ -54,7 +54,46 @@ func CheckVolumeSpec(s *berthv1.VolumeSpec) *problem.Error {
 	case s.GetOwner()+s.GetMode() != "" && (disk || s.GetClone() != ""):
 		return invalid("owner", "only a new filesystem has an owner and a mode")
 	}
+	return checkSharedVolume(s)
+}
+
+// checkSharedVolume refuses the settings that need a block device, which a shared volume does not have.
+func checkSharedVolume(s *berthv1.VolumeSpec) *problem.Error {
+	for _, setting := range []struct {
+		field, what string
+		set         bool
+	}{
+		{"content", "be a disk", s.GetContent() == "disk"},
+		{"image", "be a disk", s.GetImage() != ""},
+		{"thick", "be thick", s.GetThick()},
+		{"encrypted", "be encrypted", s.GetEncrypted()},
+		{"iops", "have I/O limits", s.GetIops() > 0},
+		{"bandwidth_mib", "have I/O limits", s.GetBandwidthMib() > 0},
+		{"follow", "follow a drain, because it has no node", s.GetFollow()},
+	} {
+		if s.GetShared() && setting.set {
+			return problem.New(problem.Invalid, setting.field, "a shared volume cannot %s", setting.what).WithRemedy("remove that setting, or use a volume that is not shared")
+		}
+	}
 	return nil
 }
 
 var backupID = newPattern(`^[0-9a-f]{1,64}$`)
+
+// QuotaHandle is the key in VolumeState.handle that is set if the pool enforces the size of a shared volume.
+const QuotaHandle = "quota"
+
+// SizeWarning returns the warning for a new shared volume in a pool, or "" if the pool enforces its size. pool
+// is nil for storage in the agents' configuration.
+func SizeWarning(pool *berthv1.StoragePool) string {
+	const effect = "; Berth measures the usage and reports an excess"
+	switch kind := pool.GetFilesystem().GetType(); {
+	case kind == "cephfs":
+		return ""
+	case pool.GetCsi() != nil:
+		return "only the CSI plugin can enforce the size of this volume" + effect
+	case kind == "" || kind == "mounted":
+		return "the size of this volume is not enforced unless its pool is on CephFS" + effect
+	}
+	return "the size of this volume is not enforced, because its pool is not on CephFS" + effect
+}

@@ -118,6 +118,13 @@ groups:
         annotations:
           summary: The backup of volume {{ $labels.namespace }}/{{ $labels.volume }} is more than an hour late.
 
+      - alert: BerthVolumeOverSize
+        expr: berth_volume_used_bytes > berth_volume_size_bytes
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The shared volume {{ $labels.namespace }}/{{ $labels.volume }} holds more than its size.
+
       - alert: BerthBackupTargetNotReady
         expr: berth_resources{kind="backup_target", ready="false"} > 0
         for: 5m

@@ -136,7 +136,7 @@ func (a *applier) bindVolumes(alloc *berthv1.Alloc, held *berthv1.Assignment) (r
 		if b.NodeID != node.GetId() {
 			b.Float()
 		}
-		reason := cmp.Or(scheduler.PoolRefuses(node, grant.GetPool()), b.Refuses(node.GetId()))
+		reason := cmp.Or(scheduler.GrantRefuses(node, grant), b.Refuses(node.GetId()))
 		switch {
 		case b.Err != nil:
 			return nil, b.Err

@@ -39,7 +39,10 @@ func splitByVolume(view *state.View, namespace string, sets []*askSet) (out []*a
 			out = append(out, set)
 			continue
 		}
-		writes := slices.ContainsFunc(g.GetVolumes(), func(r *berthv1.VolumeRequest) bool { return r.GetAccess() != berthv1.AccessReadOnly })
+		writes := slices.ContainsFunc(g.GetVolumes(), func(r *berthv1.VolumeRequest) bool {
+			shared := volumerules.Find(view, namespace, volumerules.GrantOf(r, namespace, 0).GetName()).GetSpec().GetShared()
+			return r.GetAccess() != berthv1.AccessReadOnly && (!shared || r.GetAccess() != berthv1.AccessShared)
+		})
 		for _, ask := range set.asks {
 			for i := range ask.Count {
 				one, single := *set, ask
@@ -61,7 +64,7 @@ func bindForSystemJob(view *state.View, g *scheduler.Group, spec *berthv1.Group)
 	for i, request := range spec.GetVolumes() {
 		grant := request.Grant(g.Key.Namespace)
 		if v := volumerules.Find(view, grant.GetNamespace(), grant.GetName()); v != nil {
-			grant.Pool = v.GetState().GetPool()
+			grant.Pool, grant.Shared = v.GetState().GetPool(), v.GetSpec().GetShared()
 			bound[i] = &scheduler.BoundVolume{Grant: grant, NodeID: v.GetNodeId(), NodeName: v.GetNodeName()}
 		}
 	}

@@ -1,6 +1,6 @@
 // Package storage is the contract between the agent and the backends of storage pools.
 //
-// A backend stores raw block images and knows nothing about their content. Package stack adds
+// A backend stores raw block images, or directories for shared volumes, and knows nothing about their content. Package stack adds
 // encryption, I/O limits and a filesystem, and package manager serves the leader's orders and the
 // volume hook. Package storagetest is the suite that every backend passes.
 //
@@ -30,6 +30,8 @@ type Pool struct {
 	Dir              string
 	NodeID, NodeName string
 	Log              *slog.Logger
+	// Directories is set if the backend is for a shared volume, whose image is a directory that many nodes attach.
+	Directories bool
 }
 
 // Image identifies the data of a volume.
@@ -89,7 +91,7 @@ type Use struct {
 
 // Device is an attached image. It must survive a JSON round trip.
 type Device struct {
-	// Path is a regular file or a block device. If it is empty, only QEMU can open the image, and
+	// Path is a regular file, a block device or a shared volume's directory. If it is empty, only QEMU can open the image, and
 	// qemu-storage-daemon exports it to the host.
 	Path string
 	// Blockdev holds QEMU's options for the protocol node. Default: derived from Path.
@@ -175,6 +177,12 @@ type StoredSnapshot struct {
 	Name string
 	Usage
 	Created time.Time
+}
+
+// Limiter is a Backend of directories that may have quotas.
+type Limiter interface {
+	// EnforcesSize reports whether writes to a complete image fail at its size.
+	EnforcesSize(ctx context.Context, img Image) bool
 }
 
 // Labeler is a Backend that stores Image.Label.

@@ -65,6 +65,7 @@ func (b *builder) write(c *cpus, devices []passthroughDevice) error {
 		func() error { return b.nics(c) },
 		func() error { return b.passthrough(devices) },
 		b.spares,
+		b.mounts, // last, so that a new mount changes the address of no other device
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {

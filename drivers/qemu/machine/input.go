@@ -22,6 +22,8 @@ type Input struct {
 	// Disks and Cdroms exist already, and are in config order with any "root" disk first.
 	Disks  []Disk
 	Cdroms []Cdrom
+	// MountTags has the tag of each virtiofs device. Its socket is MountSocket of its index.
+	MountTags []string
 	// SeedISO is the path of the cloud-init seed, an ISO 9660 image, if any.
 	SeedISO string
 	// Kernel and Initrd are paths, or empty.
@@ -55,6 +57,8 @@ type Host struct {
 	NetworkROMs bool
 	// TPM reports whether swtpm is installed.
 	TPM bool
+	// Virtiofsd is the path of that program, or "".
+	Virtiofsd string
 }
 
 // Guest is a QEMU for one architecture.

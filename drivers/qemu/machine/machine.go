@@ -72,6 +72,8 @@ type Machine struct {
 	// Passthrough lists the PCI functions to bind to vfio-pci before QEMU starts: the granted ones
 	// and their companion functions.
 	Passthrough []string
+	// MountTags is as in Input.
+	MountTags []string `json:",omitempty"`
 	// VFMACs are the MAC addresses of the NICs in mode "vf", by PCI address.
 	VFMACs map[string]string `json:",omitempty"`
 	// SparePorts are the PCIe ports that are free for hotplug.

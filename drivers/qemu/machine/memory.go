@@ -112,7 +112,7 @@ func (b *builder) memory(c *cpus, pageKiB uint64) error {
 
 // backend returns the memory backend of a guest NUMA node, bound to its host cells.
 func (b *builder) backend(n node, pageKiB uint64) props {
-	shared := b.in.Config.GetMemory().GetShared()
+	shared := b.in.Config.GetMemory().GetShared() || len(b.in.MountTags) > 0
 	kind := "memory-backend-ram"
 	if pageKiB != 0 || shared {
 		kind = "memory-backend-memfd"

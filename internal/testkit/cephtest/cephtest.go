@@ -176,7 +176,7 @@ func (c *Cluster) StartFilesystem(ctx context.Context, user string) (key string,
 		return "", err
 	}
 	const authorize = `for i in $(seq 300); do ceph mds stat | grep -q up:active && break; sleep 1; done
-		ceph fs authorize fs "$1" / rw >/dev/null; ceph auth get-key "$1"`
+		ceph fs authorize fs "$1" / rwps >/dev/null; ceph auth get-key "$1"`
 	return c.Run(ctx, "sh", "-ec", authorize, "sh", "client."+user)
 }
 

@@ -2123,7 +2123,8 @@ type VolumeMount struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Label of the group's volume block. Exactly one of volume and scratch is required.
 	Volume string `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
-	// Mount point in the task.
+	// Mount point in the task. A VM gets a virtiofs device whose tag is this path without the first
+	// "/", and with "-" for the others.
 	Destination string `protobuf:"bytes,2,opt,name=destination,proto3" json:"destination,omitempty"`
 	// Mount read-only even if the claim allows writing.
 	ReadOnly bool `protobuf:"varint,3,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`

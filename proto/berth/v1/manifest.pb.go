@@ -521,7 +521,9 @@ type VolumeManifest struct {
 	Snapshot     *SnapshotPolicy `protobuf:"bytes,14,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	Backup       *BackupPolicy   `protobuf:"bytes,15,opt,name=backup,proto3" json:"backup,omitempty"`
 	// Let a drain move the volume to another node, if its pool is local.
-	Follow        bool `protobuf:"varint,16,opt,name=follow,proto3" json:"follow,omitempty"`
+	Follow bool `protobuf:"varint,16,opt,name=follow,proto3" json:"follow,omitempty"`
+	// Let many nodes write the filesystem concurrently. The pool must be of the type filesystem or csi.
+	Shared        bool `protobuf:"varint,17,opt,name=shared,proto3" json:"shared,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -664,6 +666,13 @@ func (x *VolumeManifest) GetBackup() *BackupPolicy {
 func (x *VolumeManifest) GetFollow() bool {
 	if x != nil {
 		return x.Follow
+	}
+	return false
+}
+
+func (x *VolumeManifest) GetShared() bool {
+	if x != nil {
+		return x.Shared
 	}
 	return false
 }
@@ -963,7 +972,7 @@ const file_berth_v1_manifest_proto_rawDesc = "" +
 	"\n" +
 	"ItemsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x81\x04\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x99\x04\n" +
 	"\x0eVolumeManifest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x12\n" +
@@ -984,7 +993,8 @@ const file_berth_v1_manifest_proto_rawDesc = "" +
 	"\tbandwidth\x10\x01R\fbandwidthMib\x124\n" +
 	"\bsnapshot\x18\x0e \x01(\v2\x18.berth.v1.SnapshotPolicyR\bsnapshot\x12.\n" +
 	"\x06backup\x18\x0f \x01(\v2\x16.berth.v1.BackupPolicyR\x06backup\x12\x16\n" +
-	"\x06follow\x18\x10 \x01(\bR\x06follow\"\xe0\x05\n" +
+	"\x06follow\x18\x10 \x01(\bR\x06follow\x12\x16\n" +
+	"\x06shared\x18\x11 \x01(\bR\x06shared\"\xe0\x05\n" +
 	"\x14InstallationManifest\x12\x1c\n" +
 	"\tcatalogue\x18\x01 \x01(\tR\tcatalogue\x12?\n" +
 	"\x05files\x18\x02 \x03(\v2).berth.v1.InstallationManifest.FilesEntryR\x05files\x12R\n" +

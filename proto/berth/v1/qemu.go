@@ -43,6 +43,7 @@ const (
 	qemuPageTableRatio     = 256 // MiB of guest memory per MiB of page tables
 	qemuTPMMiB             = 16  // swtpm
 	qemuPerVolumeMiB       = 32  // a Ceph client, or the buffers of a move
+	qemuPerMountMiB        = 32  // virtiofsd
 	qemuRoundMiB           = 4
 	translationMiB         = 128
 	fallbackTranslationMiB = 32
@@ -84,7 +85,7 @@ func qemuOverheadMiB(x *Task, guest uint64) uint64 {
 	vcpus = max(vcpus, number(cpu, "count"), number(cpu, "max"))
 	disks := max(uint64(len(values(config, "disks", "disk"))), 1)
 	overhead := qemuBaseMiB + vcpus*qemuPerVCPUMiB + disks*qemuPerDiskMiB + guest/qemuPageTableRatio
-	overhead += uint64(len(x.VolumeDisks())) * qemuPerVolumeMiB
+	overhead += uint64(len(x.VolumeDisks()))*qemuPerVolumeMiB + uint64(len(x.GetVolumeMounts()))*qemuPerMountMiB
 	if text(config, "accel") == "tcg" {
 		overhead += translationMiB
 	}
@@ -130,6 +131,9 @@ func (qemuTraits) constraints(x *Task) (out []*Constraint) {
 	}
 	if config.GetFields()["tpm"].GetBoolValue() {
 		add("driver.qemu.tpm", "=", "true")
+	}
+	if len(x.GetVolumeMounts()) > 0 {
+		add("driver.qemu.virtiofs", "=", "true")
 	}
 	if storage := x.SharedStorage(); storage != "" {
 		add("storage."+storage, "=", "true")

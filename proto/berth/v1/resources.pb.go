@@ -991,7 +991,9 @@ type VolumeGrant struct {
 	// "single-writer", "shared" or "read-only".
 	Access string `protobuf:"bytes,3,opt,name=access,proto3" json:"access,omitempty"`
 	// Pool of the volume. Empty: a directory on the node.
-	Pool          string `protobuf:"bytes,4,opt,name=pool,proto3" json:"pool,omitempty"`
+	Pool string `protobuf:"bytes,4,opt,name=pool,proto3" json:"pool,omitempty"`
+	// As VolumeSpec.shared.
+	Shared        bool `protobuf:"varint,5,opt,name=shared,proto3" json:"shared,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1052,6 +1054,13 @@ func (x *VolumeGrant) GetPool() string {
 		return x.Pool
 	}
 	return ""
+}
+
+func (x *VolumeGrant) GetShared() bool {
+	if x != nil {
+		return x.Shared
+	}
+	return false
 }
 
 // AttachmentGrant is an instance's port on a tenant network.
@@ -1250,12 +1259,13 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\aaddress\x18\x04 \x01(\tR\aaddress\x12 \n" +
 	"\bprotocol\x18\x05 \x01(\tB\x04\xf0\xe0\x18\x03R\bprotocol\x12'\n" +
 	"\fhost_address\x18\x06 \x01(\tB\x04\xf0\xe0\x18\x03R\vhostAddress\x12\x1a\n" +
-	"\x05count\x18\a \x01(\rB\x04\xf0\xe0\x18\x03R\x05count\"q\n" +
+	"\x05count\x18\a \x01(\rB\x04\xf0\xe0\x18\x03R\x05count\"\x8f\x01\n" +
 	"\vVolumeGrant\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
 	"\x06access\x18\x03 \x01(\tR\x06access\x12\x18\n" +
-	"\x04pool\x18\x04 \x01(\tB\x04\xf0\xe0\x18\x03R\x04pool\"\xbc\x01\n" +
+	"\x04pool\x18\x04 \x01(\tB\x04\xf0\xe0\x18\x03R\x04pool\x12\x1c\n" +
+	"\x06shared\x18\x05 \x01(\bB\x04\xf0\xe0\x18\x04R\x06shared\"\xbc\x01\n" +
 	"\x0fAttachmentGrant\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\tR\x04port\x12\x10\n" +

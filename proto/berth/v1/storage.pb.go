@@ -707,8 +707,10 @@ type VolumeSpec struct {
 	// Let a drain move the volume to another node, if its pool is local.
 	Follow bool `protobuf:"varint,13,opt,name=follow,proto3" json:"follow,omitempty"`
 	// Owner and permissions of a new filesystem's root, as in CreateVolumeRequest.
-	Owner         string `protobuf:"bytes,14,opt,name=owner,proto3" json:"owner,omitempty"`
-	Mode          string `protobuf:"bytes,15,opt,name=mode,proto3" json:"mode,omitempty"`
+	Owner string `protobuf:"bytes,14,opt,name=owner,proto3" json:"owner,omitempty"`
+	Mode  string `protobuf:"bytes,15,opt,name=mode,proto3" json:"mode,omitempty"`
+	// Let many nodes write the filesystem concurrently. The pool must be of the type filesystem or csi.
+	Shared        bool `protobuf:"varint,16,opt,name=shared,proto3" json:"shared,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -846,6 +848,13 @@ func (x *VolumeSpec) GetMode() string {
 		return x.Mode
 	}
 	return ""
+}
+
+func (x *VolumeSpec) GetShared() bool {
+	if x != nil {
+		return x.Shared
+	}
+	return false
 }
 
 // SnapshotPolicy takes snapshots on a schedule.
@@ -1087,6 +1096,8 @@ type VolumeState struct {
 	Exact bool `protobuf:"varint,61,opt,name=exact,proto3" json:"exact,omitempty"`
 	// Why the content may differ from its source. Only reads of the API set it.
 	ContentWarning string `protobuf:"bytes,62,opt,name=content_warning,json=contentWarning,proto3" json:"content_warning,omitempty"`
+	// Set if nothing enforces the size of a shared volume. Only reads of the API set it.
+	SizeWarning string `protobuf:"bytes,95,opt,name=size_warning,json=sizeWarning,proto3" json:"size_warning,omitempty"`
 	// The name before the last rename.
 	FormerName string `protobuf:"bytes,63,opt,name=former_name,json=formerName,proto3" json:"former_name,omitempty"`
 	// Space that is reserved for the temporary copy of a backup.
@@ -1221,6 +1232,13 @@ func (x *VolumeState) GetExact() bool {
 func (x *VolumeState) GetContentWarning() string {
 	if x != nil {
 		return x.ContentWarning
+	}
+	return ""
+}
+
+func (x *VolumeState) GetSizeWarning() string {
+	if x != nil {
+		return x.SizeWarning
 	}
 	return ""
 }
@@ -2012,7 +2030,7 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aproblem\x18\x02 \x01(\tR\aproblem\x12!\n" +
 	"\fcapacity_mib\x18\x03 \x01(\x04R\vcapacityMib\x12\x16\n" +
-	"\x06fences\x18\x14 \x01(\bR\x06fences\"\xe9\x03\n" +
+	"\x06fences\x18\x14 \x01(\bR\x06fences\"\x87\x04\n" +
 	"\n" +
 	"VolumeSpec\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\tR\x04pool\x12'\n" +
@@ -2033,7 +2051,8 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\x06backup\x18\f \x01(\v2\x16.berth.v1.BackupPolicyR\x06backup\x12\x16\n" +
 	"\x06follow\x18\r \x01(\bR\x06follow\x12\x14\n" +
 	"\x05owner\x18\x0e \x01(\tR\x05owner\x12\x12\n" +
-	"\x04mode\x18\x0f \x01(\tR\x04mode\"V\n" +
+	"\x04mode\x18\x0f \x01(\tR\x04mode\x12\x1c\n" +
+	"\x06shared\x18\x10 \x01(\bB\x04\xf0\xe0\x18\x04R\x06shared\"V\n" +
 	"\x0eSnapshotPolicy\x12\"\n" +
 	"\bschedule\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\bschedule\x12 \n" +
 	"\x04keep\x18\x02 \x01(\rB\f\xea\xe0\x18\b:\x017@\x01H\xc8\x01R\x04keep\"\xe2\x01\n" +
@@ -2050,7 +2069,7 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\n" +
 	"namespaces\x18\x03 \x03(\tR\n" +
 	"namespaces\x12\x1c\n" +
-	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\x8c\v\n" +
+	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\xaf\v\n" +
 	"\vVolumeState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x19\n" +
@@ -2059,7 +2078,8 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\x05blank\x18\x1e \x01(\bR\x05blank\x12*\n" +
 	"\x0eblank_in_doubt\x18< \x01(\bB\x04\xf0\xe0\x18\x04R\fblankInDoubt\x12\x1a\n" +
 	"\x05exact\x18= \x01(\bB\x04\xf0\xe0\x18\x04R\x05exact\x12'\n" +
-	"\x0fcontent_warning\x18> \x01(\tR\x0econtentWarning\x12%\n" +
+	"\x0fcontent_warning\x18> \x01(\tR\x0econtentWarning\x12!\n" +
+	"\fsize_warning\x18_ \x01(\tR\vsizeWarning\x12%\n" +
 	"\vformer_name\x18? \x01(\tB\x04\xf0\xe0\x18\x04R\n" +
 	"formerName\x12\x1f\n" +
 	"\bcopy_mib\x18@ \x01(\x04B\x04\xf0\xe0\x18\x04R\acopyMib\x12\x1e\n" +

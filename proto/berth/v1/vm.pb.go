@@ -60,6 +60,8 @@ type VM struct {
 	PublicAddress string `protobuf:"bytes,23,opt,name=public_address,json=publicAddress,proto3" json:"public_address,omitempty"`
 	// External network of the floating IP. Default: the gateway of the VM's first network.
 	ExternalNetwork string `protobuf:"bytes,24,opt,name=external_network,json=externalNetwork,proto3" json:"external_network,omitempty"`
+	// Shared volumes that the guest mounts through virtiofs. A VM with mounts cannot migrate live.
+	Mounts []*VMMount `protobuf:"bytes,25,rep,name=mounts,proto3" json:"mounts,omitempty"`
 	// Names of ssh_key resources. Like user and user_data, they apply only at the first boot.
 	SshKeys []string `protobuf:"bytes,30,rep,name=ssh_keys,json=sshKeys,proto3" json:"ssh_keys,omitempty"`
 	// User that cloud-init creates, with the keys and with sudo. Default: the image's own user.
@@ -229,6 +231,13 @@ func (x *VM) GetExternalNetwork() string {
 		return x.ExternalNetwork
 	}
 	return ""
+}
+
+func (x *VM) GetMounts() []*VMMount {
+	if x != nil {
+		return x.Mounts
+	}
+	return nil
 }
 
 func (x *VM) GetSshKeys() []string {
@@ -443,6 +452,70 @@ func (x *VMDisk) GetBus() string {
 	return ""
 }
 
+// VMMount gives a VM a shared volume. The VM's snapshots and backups do not include the volume's files.
+type VMMount struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of a shared volume in the VM's namespace.
+	Volume string `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	// Mount point in the guest.
+	Destination string `protobuf:"bytes,2,opt,name=destination,proto3" json:"destination,omitempty"`
+	// Refuse the guest's writes.
+	ReadOnly      bool `protobuf:"varint,3,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VMMount) Reset() {
+	*x = VMMount{}
+	mi := &file_berth_v1_vm_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VMMount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VMMount) ProtoMessage() {}
+
+func (x *VMMount) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_vm_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VMMount.ProtoReflect.Descriptor instead.
+func (*VMMount) Descriptor() ([]byte, []int) {
+	return file_berth_v1_vm_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *VMMount) GetVolume() string {
+	if x != nil {
+		return x.Volume
+	}
+	return ""
+}
+
+func (x *VMMount) GetDestination() string {
+	if x != nil {
+		return x.Destination
+	}
+	return ""
+}
+
+func (x *VMMount) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
+}
+
 // VMNetwork connects a VM to a tenant network.
 type VMNetwork struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -460,7 +533,7 @@ type VMNetwork struct {
 
 func (x *VMNetwork) Reset() {
 	*x = VMNetwork{}
-	mi := &file_berth_v1_vm_proto_msgTypes[2]
+	mi := &file_berth_v1_vm_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -472,7 +545,7 @@ func (x *VMNetwork) String() string {
 func (*VMNetwork) ProtoMessage() {}
 
 func (x *VMNetwork) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_vm_proto_msgTypes[2]
+	mi := &file_berth_v1_vm_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -485,7 +558,7 @@ func (x *VMNetwork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMNetwork.ProtoReflect.Descriptor instead.
 func (*VMNetwork) Descriptor() ([]byte, []int) {
-	return file_berth_v1_vm_proto_rawDescGZIP(), []int{2}
+	return file_berth_v1_vm_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *VMNetwork) GetName() string {
@@ -535,7 +608,7 @@ type VMSize struct {
 
 func (x *VMSize) Reset() {
 	*x = VMSize{}
-	mi := &file_berth_v1_vm_proto_msgTypes[3]
+	mi := &file_berth_v1_vm_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -547,7 +620,7 @@ func (x *VMSize) String() string {
 func (*VMSize) ProtoMessage() {}
 
 func (x *VMSize) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_vm_proto_msgTypes[3]
+	mi := &file_berth_v1_vm_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -560,7 +633,7 @@ func (x *VMSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMSize.ProtoReflect.Descriptor instead.
 func (*VMSize) Descriptor() ([]byte, []int) {
-	return file_berth_v1_vm_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_vm_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *VMSize) GetCpus() uint32 {
@@ -616,7 +689,7 @@ type SSHKey struct {
 
 func (x *SSHKey) Reset() {
 	*x = SSHKey{}
-	mi := &file_berth_v1_vm_proto_msgTypes[4]
+	mi := &file_berth_v1_vm_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -628,7 +701,7 @@ func (x *SSHKey) String() string {
 func (*SSHKey) ProtoMessage() {}
 
 func (x *SSHKey) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_vm_proto_msgTypes[4]
+	mi := &file_berth_v1_vm_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -641,7 +714,7 @@ func (x *SSHKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SSHKey.ProtoReflect.Descriptor instead.
 func (*SSHKey) Descriptor() ([]byte, []int) {
-	return file_berth_v1_vm_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_vm_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SSHKey) GetPublicKey() string {
@@ -693,7 +766,7 @@ type VMResolved struct {
 
 func (x *VMResolved) Reset() {
 	*x = VMResolved{}
-	mi := &file_berth_v1_vm_proto_msgTypes[5]
+	mi := &file_berth_v1_vm_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -705,7 +778,7 @@ func (x *VMResolved) String() string {
 func (*VMResolved) ProtoMessage() {}
 
 func (x *VMResolved) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_vm_proto_msgTypes[5]
+	mi := &file_berth_v1_vm_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -718,7 +791,7 @@ func (x *VMResolved) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMResolved.ProtoReflect.Descriptor instead.
 func (*VMResolved) Descriptor() ([]byte, []int) {
-	return file_berth_v1_vm_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_vm_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *VMResolved) GetId() string {
@@ -863,7 +936,7 @@ type VMOwnedDisk struct {
 
 func (x *VMOwnedDisk) Reset() {
 	*x = VMOwnedDisk{}
-	mi := &file_berth_v1_vm_proto_msgTypes[6]
+	mi := &file_berth_v1_vm_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -875,7 +948,7 @@ func (x *VMOwnedDisk) String() string {
 func (*VMOwnedDisk) ProtoMessage() {}
 
 func (x *VMOwnedDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_vm_proto_msgTypes[6]
+	mi := &file_berth_v1_vm_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -888,7 +961,7 @@ func (x *VMOwnedDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMOwnedDisk.ProtoReflect.Descriptor instead.
 func (*VMOwnedDisk) Descriptor() ([]byte, []int) {
-	return file_berth_v1_vm_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_vm_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *VMOwnedDisk) GetName() string {
@@ -937,7 +1010,7 @@ type VMStatus struct {
 
 func (x *VMStatus) Reset() {
 	*x = VMStatus{}
-	mi := &file_berth_v1_vm_proto_msgTypes[7]
+	mi := &file_berth_v1_vm_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -949,7 +1022,7 @@ func (x *VMStatus) String() string {
 func (*VMStatus) ProtoMessage() {}
 
 func (x *VMStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_vm_proto_msgTypes[7]
+	mi := &file_berth_v1_vm_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -962,7 +1035,7 @@ func (x *VMStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMStatus.ProtoReflect.Descriptor instead.
 func (*VMStatus) Descriptor() ([]byte, []int) {
-	return file_berth_v1_vm_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_vm_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *VMStatus) GetState() string {
@@ -1011,7 +1084,7 @@ var File_berth_v1_vm_proto protoreflect.FileDescriptor
 
 const file_berth_v1_vm_proto_rawDesc = "" +
 	"\n" +
-	"\x11berth/v1/vm.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/qemu.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\"\xb6\b\n" +
+	"\x11berth/v1/vm.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/qemu.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\"\xee\b\n" +
 	"\x02VM\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x10\n" +
 	"\x03iso\x18\x02 \x01(\tR\x03iso\x12\x1d\n" +
@@ -1038,7 +1111,9 @@ const file_berth_v1_vm_proto_rawDesc = "" +
 	"\anetworkR\bnetworks\x12\x1b\n" +
 	"\tpublic_ip\x18\x16 \x01(\bR\bpublicIp\x12%\n" +
 	"\x0epublic_address\x18\x17 \x01(\tR\rpublicAddress\x12)\n" +
-	"\x10external_network\x18\x18 \x01(\tR\x0fexternalNetwork\x12\x19\n" +
+	"\x10external_network\x18\x18 \x01(\tR\x0fexternalNetwork\x126\n" +
+	"\x06mounts\x18\x19 \x03(\v2\x11.berth.v1.VMMountB\v\xea\xe0\x18\a\n" +
+	"\x05mountR\x06mounts\x12\x19\n" +
 	"\bssh_keys\x18\x1e \x03(\tR\asshKeys\x12\x12\n" +
 	"\x04user\x18\x1f \x01(\tR\x04user\x12\x1b\n" +
 	"\tuser_data\x18  \x01(\tR\buserData\x12$\n" +
@@ -1067,7 +1142,11 @@ const file_berth_v1_vm_proto_rawDesc = "" +
 	"\x06volume\x18\n" +
 	" \x01(\tR\x06volume\x12\x1b\n" +
 	"\tread_only\x18\v \x01(\bR\breadOnly\x120\n" +
-	"\x03bus\x18\f \x01(\tB\x1e\xea\xe0\x18\x1a2\x06virtio2\x04scsi2\x04sata2\x04nvmeR\x03bus\"\x82\x01\n" +
+	"\x03bus\x18\f \x01(\tB\x1e\xea\xe0\x18\x1a2\x06virtio2\x04scsi2\x04sata2\x04nvmeR\x03bus\"r\n" +
+	"\aVMMount\x12 \n" +
+	"\x06volume\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x06volume\x12(\n" +
+	"\vdestination\x18\x02 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\vdestination\x12\x1b\n" +
+	"\tread_only\x18\x03 \x01(\bR\breadOnly\"\x82\x01\n" +
 	"\tVMNetwork\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12\x1c\n" +
 	"\taddresses\x18\x02 \x03(\tR\taddresses\x12\x10\n" +
@@ -1135,38 +1214,40 @@ func file_berth_v1_vm_proto_rawDescGZIP() []byte {
 	return file_berth_v1_vm_proto_rawDescData
 }
 
-var file_berth_v1_vm_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_berth_v1_vm_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_berth_v1_vm_proto_goTypes = []any{
 	(*VM)(nil),            // 0: berth.v1.VM
 	(*VMDisk)(nil),        // 1: berth.v1.VMDisk
-	(*VMNetwork)(nil),     // 2: berth.v1.VMNetwork
-	(*VMSize)(nil),        // 3: berth.v1.VMSize
-	(*SSHKey)(nil),        // 4: berth.v1.SSHKey
-	(*VMResolved)(nil),    // 5: berth.v1.VMResolved
-	(*VMOwnedDisk)(nil),   // 6: berth.v1.VMOwnedDisk
-	(*VMStatus)(nil),      // 7: berth.v1.VMStatus
-	(*Constraint)(nil),    // 8: berth.v1.Constraint
-	(*Toleration)(nil),    // 9: berth.v1.Toleration
-	(*BackupPolicy)(nil),  // 10: berth.v1.BackupPolicy
-	(*QemuCloudInit)(nil), // 11: berth.v1.QemuCloudInit
-	(*VolumeSpec)(nil),    // 12: berth.v1.VolumeSpec
+	(*VMMount)(nil),       // 2: berth.v1.VMMount
+	(*VMNetwork)(nil),     // 3: berth.v1.VMNetwork
+	(*VMSize)(nil),        // 4: berth.v1.VMSize
+	(*SSHKey)(nil),        // 5: berth.v1.SSHKey
+	(*VMResolved)(nil),    // 6: berth.v1.VMResolved
+	(*VMOwnedDisk)(nil),   // 7: berth.v1.VMOwnedDisk
+	(*VMStatus)(nil),      // 8: berth.v1.VMStatus
+	(*Constraint)(nil),    // 9: berth.v1.Constraint
+	(*Toleration)(nil),    // 10: berth.v1.Toleration
+	(*BackupPolicy)(nil),  // 11: berth.v1.BackupPolicy
+	(*QemuCloudInit)(nil), // 12: berth.v1.QemuCloudInit
+	(*VolumeSpec)(nil),    // 13: berth.v1.VolumeSpec
 }
 var file_berth_v1_vm_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.VM.disks:type_name -> berth.v1.VMDisk
-	2,  // 1: berth.v1.VM.networks:type_name -> berth.v1.VMNetwork
-	8,  // 2: berth.v1.VM.constraints:type_name -> berth.v1.Constraint
-	9,  // 3: berth.v1.VM.tolerations:type_name -> berth.v1.Toleration
-	10, // 4: berth.v1.VM.backup:type_name -> berth.v1.BackupPolicy
-	3,  // 5: berth.v1.VMResolved.size:type_name -> berth.v1.VMSize
-	11, // 6: berth.v1.VMResolved.cloud_init:type_name -> berth.v1.QemuCloudInit
-	6,  // 7: berth.v1.VMResolved.disks:type_name -> berth.v1.VMOwnedDisk
-	2,  // 8: berth.v1.VMResolved.recovered_networks:type_name -> berth.v1.VMNetwork
-	12, // 9: berth.v1.VMOwnedDisk.volume:type_name -> berth.v1.VolumeSpec
-	10, // [10:10] is the sub-list for method output_type
-	10, // [10:10] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	3,  // 1: berth.v1.VM.networks:type_name -> berth.v1.VMNetwork
+	2,  // 2: berth.v1.VM.mounts:type_name -> berth.v1.VMMount
+	9,  // 3: berth.v1.VM.constraints:type_name -> berth.v1.Constraint
+	10, // 4: berth.v1.VM.tolerations:type_name -> berth.v1.Toleration
+	11, // 5: berth.v1.VM.backup:type_name -> berth.v1.BackupPolicy
+	4,  // 6: berth.v1.VMResolved.size:type_name -> berth.v1.VMSize
+	12, // 7: berth.v1.VMResolved.cloud_init:type_name -> berth.v1.QemuCloudInit
+	7,  // 8: berth.v1.VMResolved.disks:type_name -> berth.v1.VMOwnedDisk
+	3,  // 9: berth.v1.VMResolved.recovered_networks:type_name -> berth.v1.VMNetwork
+	13, // 10: berth.v1.VMOwnedDisk.volume:type_name -> berth.v1.VolumeSpec
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_vm_proto_init() }
@@ -1184,7 +1265,7 @@ func file_berth_v1_vm_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_vm_proto_rawDesc), len(file_berth_v1_vm_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

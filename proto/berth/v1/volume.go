@@ -2,7 +2,9 @@ package berthv1
 
 import (
 	"cmp"
+	"path"
 	"regexp"
+	"strings"
 )
 
 // Volume types.
@@ -27,6 +29,14 @@ var volumeName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9
 // ValidVolumeName reports whether name is a valid volume name. Volume names are also used as
 // directory names.
 func ValidVolumeName(name string) bool { return volumeName.MatchString(name) }
+
+// MaxMountTag is the length limit of a virtiofs tag, in bytes.
+const MaxMountTag = 36
+
+// MountTag returns the virtiofs tag under which a VM finds the volume for a mount point.
+func MountTag(destination string) string {
+	return strings.ReplaceAll(strings.TrimPrefix(path.Clean(destination), "/"), "/", "-")
+}
 
 // Grant returns the claim that a job in the given namespace makes with this request.
 func (x *VolumeRequest) Grant(namespace string) *VolumeGrant {

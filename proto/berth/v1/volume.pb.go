@@ -419,7 +419,9 @@ type VolumeClaim struct {
 	AllocName string `protobuf:"bytes,2,opt,name=alloc_name,json=allocName,proto3" json:"alloc_name,omitempty"`
 	Namespace string `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// "single-writer", "shared" or "read-only".
-	Access        string `protobuf:"bytes,4,opt,name=access,proto3" json:"access,omitempty"`
+	Access string `protobuf:"bytes,4,opt,name=access,proto3" json:"access,omitempty"`
+	// Node of the allocation, for a volume in a pool.
+	NodeName      string `protobuf:"bytes,5,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -478,6 +480,13 @@ func (x *VolumeClaim) GetNamespace() string {
 func (x *VolumeClaim) GetAccess() string {
 	if x != nil {
 		return x.Access
+	}
+	return ""
+}
+
+func (x *VolumeClaim) GetNodeName() string {
+	if x != nil {
+		return x.NodeName
 	}
 	return ""
 }
@@ -1776,13 +1785,14 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\fVolumeIntent\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\tR\x04mode\x12\x1a\n" +
-	"\x05adopt\x18\x03 \x01(\bB\x04\xf0\xe0\x18\x04R\x05adopt\"}\n" +
+	"\x05adopt\x18\x03 \x01(\bB\x04\xf0\xe0\x18\x04R\x05adopt\"\x9a\x01\n" +
 	"\vVolumeClaim\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x1d\n" +
 	"\n" +
 	"alloc_name\x18\x02 \x01(\tR\tallocName\x12\x1c\n" +
 	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x16\n" +
-	"\x06access\x18\x04 \x01(\tR\x06access\"\xb9\x02\n" +
+	"\x06access\x18\x04 \x01(\tR\x06access\x12\x1b\n" +
+	"\tnode_name\x18\x05 \x01(\tR\bnodeName\"\xb9\x02\n" +
 	"\x12ListVolumesRequest\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05index\x18e \x01(\x04R\x05index\x12-\n" +

@@ -57,7 +57,7 @@ type VolumeServiceClient interface {
 	RenameVolume(ctx context.Context, in *RenameVolumeRequest, opts ...grpc.CallOption) (*RenameVolumeResponse, error)
 	// RestoreVolume takes a deleted volume out of the recycle bin.
 	RestoreVolume(ctx context.Context, in *VolumeRef, opts ...grpc.CallOption) (*Volume, error)
-	// SnapshotVolume takes a snapshot. A mounted filesystem is frozen meanwhile.
+	// SnapshotVolume takes a snapshot. A mounted filesystem is frozen meanwhile, unless it is shared.
 	SnapshotVolume(ctx context.Context, in *VolumeRef, opts ...grpc.CallOption) (*VolumeSnapshot, error)
 	// DeleteVolumeSnapshot deletes a snapshot.
 	DeleteVolumeSnapshot(ctx context.Context, in *VolumeRef, opts ...grpc.CallOption) (*Volume, error)
@@ -241,7 +241,7 @@ type VolumeServiceServer interface {
 	RenameVolume(context.Context, *RenameVolumeRequest) (*RenameVolumeResponse, error)
 	// RestoreVolume takes a deleted volume out of the recycle bin.
 	RestoreVolume(context.Context, *VolumeRef) (*Volume, error)
-	// SnapshotVolume takes a snapshot. A mounted filesystem is frozen meanwhile.
+	// SnapshotVolume takes a snapshot. A mounted filesystem is frozen meanwhile, unless it is shared.
 	SnapshotVolume(context.Context, *VolumeRef) (*VolumeSnapshot, error)
 	// DeleteVolumeSnapshot deletes a snapshot.
 	DeleteVolumeSnapshot(context.Context, *VolumeRef) (*Volume, error)

@@ -44,6 +44,7 @@ func (a *Service) Feature() feature.Feature {
 		Admission: []feature.Step{
 			{Phase: feature.Inject, On: feature.OpSubmit, Run: addStateVolumes},
 			{Phase: feature.Validate, On: feature.OpSubmit, Run: feature.Refusing(checkVolumeContents)},
+			{Phase: feature.Validate, On: feature.OpSubmit, Run: feature.Refusing(checkSharedVolumes)},
 			{Phase: feature.Limit, On: feature.OpAny, Run: checkInstanceVolumes},
 			{Phase: feature.Limit, On: feature.OpSubmit | feature.OpRevert | feature.OpLaunch | feature.OpScale, Run: checkRetainedDisks},
 		},

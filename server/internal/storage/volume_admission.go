@@ -39,6 +39,45 @@ func checkVolumeContents(view *state.View, job *berthv1.Job) error {
 	return nil
 }
 
+// checkSharedVolumes refuses a VM that mounts a volume that is not shared, a mount that populates a shared volume,
+// and a gang with more members than a shared volume can have claims.
+func checkSharedVolumes(view *state.View, job *berthv1.Job) error {
+	members := map[string]int{}
+	for _, g := range job.GetGroups() {
+		for _, request := range g.GetVolumes() {
+			name, field := volumerules.GrantOf(request, job.GetNamespace(), 0).GetName(), "groups["+g.GetName()+"].volumes["+request.GetName()+"]"
+			found := slices.Collect(view.VolumesNamed(job.GetNamespace(), name))
+			shared := request.GetType() != berthv1.VolumeHost && len(found) > 0 && found[0].GetSpec().GetShared()
+			if shared && (job.GetGang() || g.GetGang()) {
+				members[name] += scheduler.GroupSize(job, g)
+			}
+			inVM, populated := mountsOf(g, request.GetName())
+			switch mayBeCreated := len(found) == 0 && request.GetType() != berthv1.VolumeHost && request.GetPerInstance() == nil; {
+			case members[name] > volumerules.MaxClaims:
+				return problem.New(problem.Invalid, field, "a gang of %d instances exceeds the limit of %d claims on volume %s", members[name], volumerules.MaxClaims, name).
+					WithRemedy("use fewer, larger instances")
+			case populated && shared:
+				return problem.New(problem.Invalid, field, "the shared volume %s cannot be populated", name).WithRemedy("copy the files in a task")
+			case inVM && !shared && !mayBeCreated:
+				return problem.New(problem.Invalid, field, "volume %s is not shared, so a VM cannot mount it", name).WithRemedy("create a volume with -shared, or use a disk")
+			}
+		}
+	}
+	return nil
+}
+
+// mountsOf reports whether a VM of a group mounts the volume with a label, and whether a mount populates it.
+func mountsOf(g *berthv1.Group, label string) (inVM, populated bool) {
+	for _, t := range g.GetTasks() {
+		for _, m := range t.GetVolumeMounts() {
+			if m.GetVolume() == label {
+				inVM, populated = inVM || t.HasVirtualCPUs(), populated || m.GetPopulate()
+			}
+		}
+	}
+	return inVM, populated
+}
+
 // checkInstanceVolumes refuses a job whose per_instance volumes would exceed the namespace's max_count.
 // The volumes that other jobs have yet to create count too.
 func checkInstanceVolumes(ctx context.Context, s *feature.Submission) error {

@@ -88,7 +88,9 @@ func describeVolume(view *state.View, v *berthv1.Volume) *berthv1.Volume {
 		v.Claims = view.VolumeClaims(v)
 	}
 	for _, c := range volumerules.Claims(view, v) {
-		v.Claims = append(v.Claims, &berthv1.VolumeClaim{AllocId: c.Alloc.GetId(), AllocName: c.Alloc.Name(), Namespace: v.GetNamespace(), Access: c.Access})
+		v.Claims = append(v.Claims, &berthv1.VolumeClaim{
+			AllocId: c.Alloc.GetId(), AllocName: c.Alloc.Name(), Namespace: v.GetNamespace(), Access: c.Access, NodeName: view.Node(c.Alloc.GetNodeId()).GetName(),
+		})
 	}
 	for _, w := range v.GetState().GetWriters() {
 		w.NodeName = view.Node(w.GetNodeId()).GetName()

@@ -46,7 +46,7 @@ func (s *service) admit(ctx context.Context, w *feature.Write) error {
 		}
 		w.View = s.Store.View()
 	}
-	if err := cmp.Or(checkAttached(w, d), checkQuota(w, d)); err != nil {
+	if err := cmp.Or(checkAttached(w, d), checkMounts(w, d), checkQuota(w, d)); err != nil {
 		return err
 	}
 	if err := s.checkVolumes(ctx, w, d); err != nil {
@@ -139,7 +139,7 @@ func inSpec(err error) error {
 	}
 	p := problem.From(feature.FirstCause(err))
 	for _, names := range [][2]string{
-		{"disks", "disks"}, {"volumes", "disks"}, {"cdroms", "iso"}, {"network", "networks"}, {"backup", "backup"}, {"firmware", "firmware"},
+		{"volume_mounts", "mounts"}, {"disks", "disks"}, {"volumes", "disks"}, {"cdroms", "iso"}, {"network", "networks"}, {"backup", "backup"}, {"firmware", "firmware"},
 		{"constraints", "constraints"}, {"tolerations", "tolerations"}, {"node_pool", "node_pool"}, {"devices", "gpus"}, {"cloud_init", "user_data"},
 	} {
 		if strings.Contains("."+p.Field, "."+names[0]) {
@@ -162,6 +162,22 @@ func checkAttached(w *feature.Write, d definition) error {
 			w.Warn("volume %s must be created before the VM", disk.GetVolume())
 		} else if err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// checkMounts checks the volumes that the change mounts.
+func checkMounts(w *feature.Write, d definition) error {
+	old := load(w.Stored).spec.GetMounts()
+	for _, m := range d.spec.GetMounts() {
+		name := m.GetVolume()
+		switch v := volumerules.Find(w.View, d.r.GetNamespace(), name); {
+		case v.GetSpec().GetShared(), slices.ContainsFunc(old, func(o *berthv1.VMMount) bool { return o.GetVolume() == name }):
+		case v == nil && w.DryRun:
+			w.Warn("volume %s must be created before the VM", name)
+		default:
+			return problem.New(problem.Invalid, "mounts["+name+"]", "there is no shared volume %q", name).WithRemedy("create it with %s", problem.Command("berth volume create -shared"))
 		}
 	}
 	return nil
@@ -326,6 +342,7 @@ func withoutNewVolumes(view *state.View, job *berthv1.Job, group string) (_ *ber
 		return missing[r.GetName()]
 	})
 	for _, t := range g.GetTasks() {
+		t.VolumeMounts = slices.DeleteFunc(t.VolumeMounts, func(m *berthv1.VolumeMount) bool { return missing[m.GetVolume()] })
 		for _, disk := range blocks(t.GetConfig(), "disks") {
 			if missing[text(disk, "volume")] {
 				delete(disk.Fields, "volume")

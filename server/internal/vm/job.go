@@ -98,6 +98,14 @@ func (d definition) job() *berthv1.Job {
 		attach.Addresses = slices.Concat(attach.GetAddresses(), d.recovered(n.GetName()))
 		g.Network.Attachments = append(g.Network.Attachments, attach)
 	}
+	for _, m := range spec.GetMounts() {
+		request := &berthv1.VolumeRequest{Name: m.GetVolume(), Access: berthv1.AccessShared}
+		if m.GetReadOnly() {
+			request.Access = berthv1.AccessReadOnly
+		}
+		g.Volumes = append(g.Volumes, request)
+		task.VolumeMounts = append(task.VolumeMounts, &berthv1.VolumeMount{Volume: m.GetVolume(), Destination: literal(m.GetDestination())})
+	}
 	job := &berthv1.Job{Name: d.r.GetName(), Namespace: d.r.GetNamespace(), NodePool: spec.GetNodePool(), Protected: spec.GetProtected(), Groups: []*berthv1.Group{g}}
 	if arch := d.resolved.GetArch(); arch != "" {
 		job.Arch = []string{arch}

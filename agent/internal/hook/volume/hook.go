@@ -113,7 +113,7 @@ func (m *Manager) holder(except string, match func(*berthv1.VolumeGrant) bool) s
 }
 
 func (m *Manager) mount(ctx context.Context, t *hook.Task, spec *berthv1.VolumeMount, running bool) (drivers.Mount, error) {
-	if !t.Driver.Has(drivers.CapMounts) && !t.Driver.Has(drivers.CapRootFS) {
+	if !t.Driver.Has(drivers.CapMounts) && !t.Driver.Has(drivers.CapRootFS) && !t.Driver.Has(drivers.CapVolumes) {
 		return drivers.Mount{}, problem.New(problem.Unsupported, "volume_mount", "driver %q cannot mount volumes", t.Driver.Name).
 			WithRemedy("use the container or exec driver")
 	}
@@ -124,6 +124,12 @@ func (m *Manager) mount(ctx context.Context, t *hook.Task, spec *berthv1.VolumeM
 			return drivers.Mount{}, problem.New(problem.Invalid, "volume_mount.volume", "the allocation has no claim for volume %q", spec.GetVolume())
 		}
 		claim = claimsOf(t)[i]
+	}
+	if t.Driver.Has(drivers.CapVolumes) && !claim.GetShared() { // the VM's snapshots and backups would omit its own data
+		return drivers.Mount{}, problem.New(problem.Unsupported, "volume_mount", "a VM can mount only shared volumes").WithRemedy("create the volume with -shared, or use a disk")
+	}
+	if spec.GetPopulate() && claim.GetShared() { // other nodes would copy and write at the same time
+		return drivers.Mount{}, problem.New(problem.Unsupported, "volume_mount.populate", "a shared volume cannot be populated").WithRemedy("copy the files in a task")
 	}
 	destination, err := t.Expand("volume_mount.destination", spec.GetDestination())
 	if err != nil {
@@ -156,7 +162,7 @@ func (m *Manager) mount(ctx context.Context, t *hook.Task, spec *berthv1.VolumeM
 	}
 	return drivers.Mount{
 		Source: source, Destination: destination, ReadOnly: spec.GetReadOnly() || !writable,
-		Populate: spec.GetPopulate() && writable && claim.GetNamespace() != "",
+		Populate: spec.GetPopulate() && writable && claim.GetNamespace() != "", Shared: claim.GetShared(),
 	}, nil
 }
 

@@ -92,3 +92,7 @@ func testBackup(t *testing.T, pool *berthv1.PoolAccess) {
 		t.Errorf("restored %q: %v", text, err)
 	}
 }
+
+func TestShared(t *testing.T) {
+	storagetest.RunShared(t, storagetest.Pool{Access: csi.StartCephPool(t)}, suite.Full)
+}

@@ -1,6 +1,6 @@
 // Package csi is the storage backend for Container Storage Interface plugins. A job runs the plugin,
-// with its controller and node services, on every node of the pool. The backend asks it only for
-// block volumes. Every call has a timeout, so a hung plugin affects only its own volumes.
+// with its controller and node services, on every node of the pool. The backend asks it for block
+// volumes, or for mounted filesystems if a volume is shared. Every call has a timeout, so a hung plugin affects only its own volumes.
 package csi
 
 import (
@@ -59,10 +59,18 @@ func newAt(pool storage.Pool, root string) (*Backend, error) {
 // Capabilities implements storage.Backend.
 func (*Backend) Capabilities() storage.Capabilities { return storage.Capabilities{Shared: true} }
 
-// blockVolume is how Berth uses every volume.
-var blockVolume = &spec.VolumeCapability{
-	AccessType: &spec.VolumeCapability_Block{Block: &spec.VolumeCapability_BlockVolume{}},
-	AccessMode: &spec.VolumeCapability_AccessMode{Mode: spec.VolumeCapability_AccessMode_SINGLE_NODE_WRITER},
+// capability returns how Berth uses the backend's volumes.
+func (b *Backend) capability() *spec.VolumeCapability {
+	if b.pool.Directories {
+		return &spec.VolumeCapability{
+			AccessType: &spec.VolumeCapability_Mount{Mount: &spec.VolumeCapability_MountVolume{}},
+			AccessMode: &spec.VolumeCapability_AccessMode{Mode: spec.VolumeCapability_AccessMode_MULTI_NODE_MULTI_WRITER},
+		}
+	}
+	return &spec.VolumeCapability{
+		AccessType: &spec.VolumeCapability_Block{Block: &spec.VolumeCapability_BlockVolume{}},
+		AccessMode: &spec.VolumeCapability_AccessMode{Mode: spec.VolumeCapability_AccessMode_SINGLE_NODE_WRITER},
+	}
 }
 
 func volumeContext(handle map[string]string) map[string]string {
@@ -97,7 +105,7 @@ func (b *Backend) Probe(ctx context.Context) (storage.Usage, error) {
 // create creates a volume. The name makes the call idempotent.
 func (b *Backend) create(ctx context.Context, p *plugin, name string, bytes int64, source *spec.VolumeContentSource) (map[string]string, error) {
 	q := &spec.CreateVolumeRequest{
-		Name: namePrefix + name, CapacityRange: &spec.CapacityRange{RequiredBytes: bytes}, VolumeCapabilities: []*spec.VolumeCapability{blockVolume},
+		Name: namePrefix + name, CapacityRange: &spec.CapacityRange{RequiredBytes: bytes}, VolumeCapabilities: []*spec.VolumeCapability{b.capability()},
 		Parameters: b.pool.Spec.GetCsi().GetParameters(), Secrets: b.pool.Credentials, VolumeContentSource: source,
 	}
 	r, err := p.CreateVolume(ctx, q)
@@ -154,7 +162,7 @@ func (b *Backend) Stat(ctx context.Context, img storage.Image) (storage.Usage, e
 	return storage.Usage{Bytes: img.Bytes}, b.withPlugin(ctx, func(p *plugin) error {
 		validate := func(id string) (*spec.ValidateVolumeCapabilitiesResponse, error) {
 			return p.ValidateVolumeCapabilities(ctx, &spec.ValidateVolumeCapabilitiesRequest{
-				VolumeId: id, VolumeContext: volumeContext(img.Handle), VolumeCapabilities: []*spec.VolumeCapability{blockVolume}, Secrets: b.pool.Credentials,
+				VolumeId: id, VolumeContext: volumeContext(img.Handle), VolumeCapabilities: []*spec.VolumeCapability{b.capability()}, Secrets: b.pool.Credentials,
 			})
 		}
 		if _, err := validate(img.Handle[handleID]); err != nil || !p.controllerCan(spec.ControllerServiceCapability_RPC_EXPAND_VOLUME) {
@@ -172,7 +180,7 @@ func (b *Backend) Stat(ctx context.Context, img storage.Image) (storage.Usage, e
 
 func (b *Backend) expand(ctx context.Context, p *plugin, img storage.Image) error {
 	r, err := p.ControllerExpandVolume(ctx, &spec.ControllerExpandVolumeRequest{
-		VolumeId: img.Handle[handleID], CapacityRange: &spec.CapacityRange{RequiredBytes: img.Bytes}, VolumeCapability: blockVolume, Secrets: b.pool.Credentials,
+		VolumeId: img.Handle[handleID], CapacityRange: &spec.CapacityRange{RequiredBytes: img.Bytes}, VolumeCapability: b.capability(), Secrets: b.pool.Credentials,
 	})
 	if size := r.GetCapacityBytes(); size > 0 && size < img.Bytes { // 0 means unknown
 		return problem.New(problem.Exhausted, "size", "the plugin grew volume %s to %d MiB instead of %d", img.Label, size>>20, img.Bytes>>20).
@@ -187,7 +195,7 @@ func (b *Backend) Grow(ctx context.Context, img storage.Image) error {
 		if !p.controllerCan(spec.ControllerServiceCapability_RPC_EXPAND_VOLUME) {
 			return problem.New(problem.Unsupported, "size", "the plugin cannot grow volumes")
 		}
-		if err := b.expand(ctx, p, img); err != nil {
+		if err := b.expand(ctx, p, img); err != nil || b.pool.Directories {
 			return err
 		}
 		if v := b.onNode(p, img.ID, img.Handle); v.isPublished() {

@@ -29,6 +29,7 @@ type nodeVolume struct {
 	*plugin
 	id, dir          string
 	context, secrets map[string]string
+	capability       *spec.VolumeCapability
 	// sole, unless nil, reports whether no other node uses the volume. lastNode is the plugin's ID of the last node that did.
 	sole     func(context.Context) bool
 	lastNode string
@@ -37,7 +38,10 @@ type nodeVolume struct {
 func (b *Backend) volumeDir(name string) string { return filepath.Join(b.dir, "volumes", name) }
 
 func (b *Backend) onNode(p *plugin, name string, handle map[string]string) *nodeVolume {
-	return &nodeVolume{plugin: p, id: handle[handleID], dir: b.volumeDir(name), context: volumeContext(handle), secrets: b.pool.Credentials, lastNode: handle[csidir.NodeKey]}
+	return &nodeVolume{
+		plugin: p, id: handle[handleID], dir: b.volumeDir(name), context: volumeContext(handle), secrets: b.pool.Credentials,
+		capability: b.capability(), lastNode: handle[csidir.NodeKey],
+	}
 }
 
 func (v *nodeVolume) device() string { return filepath.Join(v.dir, "device") }
@@ -65,7 +69,7 @@ func (v *nodeVolume) publish(ctx context.Context) error {
 	}
 	if v.staging() != "" {
 		_, err := v.NodeStageVolume(ctx, &spec.NodeStageVolumeRequest{
-			VolumeId: v.id, PublishContext: published, StagingTargetPath: v.staging(), VolumeCapability: blockVolume, Secrets: v.secrets, VolumeContext: v.context,
+			VolumeId: v.id, PublishContext: published, StagingTargetPath: v.staging(), VolumeCapability: v.capability, Secrets: v.secrets, VolumeContext: v.context,
 		})
 		if err != nil {
 			return err
@@ -73,7 +77,7 @@ func (v *nodeVolume) publish(ctx context.Context) error {
 	}
 	_, err = v.NodePublishVolume(ctx, &spec.NodePublishVolumeRequest{
 		VolumeId: v.id, PublishContext: published, StagingTargetPath: v.staging(), TargetPath: v.device(),
-		VolumeCapability: blockVolume, Secrets: v.secrets, VolumeContext: v.context,
+		VolumeCapability: v.capability, Secrets: v.secrets, VolumeContext: v.context,
 	})
 	return err
 }
@@ -98,7 +102,7 @@ func (v *nodeVolume) expand(ctx context.Context, bytes int64) error {
 	size, err := deviceSize(v.device())
 	if err == nil && size < bytes && v.nodeCan(spec.NodeServiceCapability_RPC_EXPAND_VOLUME) {
 		_, err = v.NodeExpandVolume(ctx, &spec.NodeExpandVolumeRequest{
-			VolumeId: v.id, VolumePath: v.device(), StagingTargetPath: v.staging(), CapacityRange: &spec.CapacityRange{RequiredBytes: bytes}, VolumeCapability: blockVolume, Secrets: v.secrets,
+			VolumeId: v.id, VolumePath: v.device(), StagingTargetPath: v.staging(), CapacityRange: &spec.CapacityRange{RequiredBytes: bytes}, VolumeCapability: v.capability, Secrets: v.secrets,
 		})
 		if err == nil {
 			size, err = deviceSize(v.device())
@@ -111,6 +115,16 @@ func (v *nodeVolume) expand(ctx context.Context, bytes int64) error {
 	return err
 }
 
+// directory returns a published filesystem. Without its mount, tasks would write to the node's memory.
+func (v *nodeVolume) directory() (string, error) {
+	path, err := filepath.EvalSymlinks(v.device())
+	if err != nil || storage.MountAt(path) == nil {
+		return "", problem.New(problem.Unavailable, "", "the plugin has mounted no filesystem at %s", v.device()).
+			WithRemedy("check that the plugin's task mounts its directory with the propagation rshared")
+	}
+	return path, nil
+}
+
 func deviceSize(path string) (int64, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -118,7 +132,8 @@ func deviceSize(path string) (int64, error) {
 	}
 	defer f.Close()
 	if info, err := f.Stat(); err == nil && info.IsDir() {
-		return 0, problem.New(problem.Unsupported, "", "the plugin published a directory instead of a block device").WithRemedy("use a plugin that supports block volumes")
+		return 0, problem.New(problem.Unsupported, "", "the plugin published a directory instead of a block device").
+			WithRemedy("create a shared volume, or use a plugin that supports block volumes")
 	}
 	return f.Seek(0, io.SeekEnd)
 }
@@ -142,7 +157,7 @@ func (b *Backend) withAttachment(ctx context.Context, img storage.Image, use sto
 			}
 		}
 		v := b.onNode(p, volume, handle)
-		if use.Snapshot.Name == "" {
+		if use.Snapshot.Name == "" && !b.pool.Directories {
 			v.sole = img.Sole
 		}
 		return do(v, filepath.Join(v.dir, name+".user"))
@@ -158,7 +173,7 @@ func (b *Backend) Attach(ctx context.Context, img storage.Image, use storage.Use
 				return s.GetReadyToUse(), err
 			})
 		})
-	} else if !use.Exclusive && !use.ReadOnly {
+	} else if !use.Exclusive && !use.ReadOnly && !b.pool.Directories {
 		err = problem.New(problem.Unsupported, "", "a CSI volume can be open on only one node, so its VM cannot migrate live")
 	}
 	if err != nil {
@@ -173,6 +188,10 @@ func (b *Backend) Attach(ctx context.Context, img storage.Image, use storage.Use
 			return err
 		}
 		if err := v.publish(ctx); err != nil {
+			return err
+		}
+		if b.pool.Directories {
+			device.Path, err = v.directory()
 			return err
 		}
 		if err := v.expand(ctx, img.Bytes); err != nil {

@@ -39,7 +39,7 @@ func (v *nodeVolume) controllerPublish(ctx context.Context) (published map[strin
 	}
 	err = v.reclaiming(ctx, func() error {
 		r, err := v.ControllerPublishVolume(ctx, &spec.ControllerPublishVolumeRequest{
-			VolumeId: v.id, NodeId: node, VolumeCapability: blockVolume, Secrets: v.secrets, VolumeContext: v.context,
+			VolumeId: v.id, NodeId: node, VolumeCapability: v.capability, Secrets: v.secrets, VolumeContext: v.context,
 		})
 		published = r.GetPublishContext()
 		return err

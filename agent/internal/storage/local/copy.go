@@ -15,7 +15,7 @@ func (b *Backend) BeginCopy(ctx context.Context, img storage.Image, headerBytes 
 	if err != nil || hasReflinks(ctx, filepath.Dir(from)) {
 		return "", err
 	}
-	if err := b.reserve(ctx, usage.Used); err != nil {
+	if err := b.Reserve(ctx, usage.Used); err != nil {
 		return "", err
 	}
 	scratch := filepath.Join(filepath.Dir(from), scratchFile)
@@ -55,9 +55,9 @@ func (b *Backend) CheckRevert(ctx context.Context, img storage.Image, s storage.
 	case err != nil:
 		return err
 	case img.Thick:
-		return b.reserve(ctx, img.Bytes)
+		return b.Reserve(ctx, img.Bytes)
 	case hasReflinks(ctx, filepath.Dir(filepath.Dir(path))):
 		return nil
 	}
-	return b.reserve(ctx, usage.Used)
+	return b.Reserve(ctx, usage.Used)
 }

@@ -124,8 +124,8 @@ func (b *Backend) List(ctx context.Context) (ids []string, err error) {
 	return ids, err
 }
 
-// stage creates the directory of a new image, and returns the path for its content.
-func (b *Backend) stage(ctx context.Context, img storage.Image) (string, error) {
+// Stage creates the directory of a new image, and returns the path for its content.
+func (b *Backend) Stage(ctx context.Context, img storage.Image) (string, error) {
 	dir, err := b.Dir(ctx, img)
 	if err != nil {
 		return "", err
@@ -155,7 +155,7 @@ func (b *Backend) discardStages(parent, id string) {
 
 // Create implements storage.Backend.
 func (b *Backend) Create(ctx context.Context, img storage.Image) (map[string]string, error) {
-	path, err := b.stage(ctx, img)
+	path, err := b.Stage(ctx, img)
 	if err == nil {
 		err = os.WriteFile(path, nil, 0o600)
 	}
@@ -195,7 +195,7 @@ func (b *Backend) Grow(ctx context.Context, img storage.Image) error {
 // extend sets a file's length. For a thick image, it allocates everything after the offset from.
 func (b *Backend) extend(ctx context.Context, path string, from int64, img storage.Image) error {
 	if img.Thick {
-		if err := b.reserve(ctx, img.Bytes-from); err != nil {
+		if err := b.Reserve(ctx, img.Bytes-from); err != nil {
 			return err
 		}
 		// --posix writes to each block on filesystems that cannot allocate, such as NFS 3.
@@ -209,8 +209,8 @@ func (b *Backend) extend(ctx context.Context, path string, from int64, img stora
 	return flush(ctx, path)
 }
 
-// reserve refuses an allocation that would fill the filesystem, which other volumes share.
-func (b *Backend) reserve(ctx context.Context, bytes int64) error {
+// Reserve refuses an allocation that would fill the filesystem, which other volumes share.
+func (b *Backend) Reserve(ctx context.Context, bytes int64) error {
 	usage, err := b.Probe(ctx)
 	if free := usage.Bytes - usage.Used; err == nil && usage.Bytes > 0 && free < bytes {
 		return storage.Full(strconv.FormatInt(bytes>>20, 10) + " MiB are needed, and " + strconv.FormatInt(free>>20, 10) + " MiB are free")

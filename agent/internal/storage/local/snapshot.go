@@ -28,7 +28,7 @@ func (b *Backend) duplicate(ctx context.Context, source storage.Image, s storage
 		_, err = storage.Run(ctx, "cp", "--reflink=always", "--", from, to)
 	}
 	if img.Thick || err != nil {
-		if err = b.reserve(ctx, usage.Used); err == nil {
+		if err = b.Reserve(ctx, usage.Used); err == nil {
 			err = copySparse(ctx, from, to)
 		}
 	}
@@ -56,7 +56,7 @@ func copySparse(ctx context.Context, from, to string) error {
 
 // Clone implements storage.Cloner.
 func (b *Backend) Clone(ctx context.Context, img, source storage.Image, s storage.Snapshot) (map[string]string, error) {
-	path, err := b.stage(ctx, img)
+	path, err := b.Stage(ctx, img)
 	if err != nil {
 		return nil, err
 	}

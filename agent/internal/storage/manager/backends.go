@@ -15,15 +15,15 @@ import (
 
 func (m *Manager) poolDir(name string) string { return filepath.Join(m.cfg.RunDir, "pools", name) }
 
-// backend returns the backend of a pool without accessing it.
-func (m *Manager) backend(access *berthv1.PoolAccess) (storage.Backend, error) {
+// backend returns the backend of a pool without accessing it. directories is Pool.Directories.
+func (m *Manager) backend(access *berthv1.PoolAccess, directories bool) (storage.Backend, error) {
 	name := access.GetName()
 	if !validID.MatchString(name) && !berthv1.ValidVolumeName(name) {
 		return nil, problem.New(problem.Invalid, "pool", "invalid pool name %.80q", name)
 	}
 	p := storage.Pool{
 		Name: name, Spec: access.GetSpec(), Credentials: access.GetCredentials(), Dir: m.poolDir(name),
-		NodeID: m.cfg.NodeID, NodeName: m.cfg.NodeName, Log: m.log,
+		NodeID: m.cfg.NodeID, NodeName: m.cfg.NodeName, Log: m.log, Directories: directories,
 	}
 	if replacement := m.cfg.Backends[name]; replacement != nil {
 		return replacement(p), nil
@@ -38,6 +38,10 @@ func (m *Manager) backend(access *berthv1.PoolAccess) (storage.Backend, error) {
 		return nil, problem.New(problem.Unavailable, "pool", "the node has no storage %q", name).WithRemedy("add it to agent.storage in the agent's configuration")
 	}
 	switch {
+	case directories && p.Spec.GetFilesystem() != nil:
+		return sharedfs.NewTrees(p)
+	case directories && p.Spec.GetCsi() == nil:
+		return nil, problem.New(problem.Unsupported, "pool", "pool %q cannot hold shared volumes", name)
 	case p.Spec.GetLocal() != nil:
 		return local.New(p)
 	case p.Spec.GetRbd() != nil:

@@ -6,12 +6,14 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/stack"
 	"github.com/berthd/berth/internal/atomicfile"
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -51,7 +53,15 @@ func (m *Manager) build(ctx context.Context, v *volume, r recipe) (*berthv1.Volu
 		return nil, err
 	}
 	// An older agent may have built a volume that existed.
-	return &berthv1.VolumeResult{SizeMib: uint64(v.bytes() >> 20), Handle: v.image.Handle, Exact: !existed}, nil
+	return &berthv1.VolumeResult{SizeMib: uint64(v.bytes() >> 20), Handle: v.handle(ctx), Exact: !existed}, nil
+}
+
+// handle returns the VolumeState.handle of a complete volume.
+func (v *volume) handle(ctx context.Context) map[string]string {
+	if limiter, ok := v.backend.(storage.Limiter); ok && limiter.EnforcesSize(ctx, v.image) {
+		return map[string]string{resource.QuotaHandle: "true"}
+	}
+	return v.image.Handle
 }
 
 func (m *Manager) buildStaged(ctx context.Context, v *volume, r recipe) error {
@@ -97,6 +107,9 @@ func (m *Manager) buildInPlace(ctx context.Context, v *volume, r recipe) (err er
 		return m.withAttachment(ctx, v, v.key, storage.Use{Exclusive: true}, r.fill)
 	}
 	err = m.withAttachment(ctx, v, v.key, storage.Use{Exclusive: true}, func(a *attachment) error {
+		if v.isShared() {
+			return a.fillDirectory(progress, r.fill)
+		}
 		raw := a.rawStack()
 		path, err := raw.Open(ctx)
 		if err != nil {
@@ -116,6 +129,23 @@ func (m *Manager) buildInPlace(ctx context.Context, v *volume, r recipe) (err er
 		return err
 	}
 	return progress.write(buildDone)
+}
+
+// fillDirectory is the part of buildInPlace for a shared volume. A retry writes over the files of the first attempt.
+func (a *attachment) fillDirectory(progress progressFile, fill func(*attachment) error) error {
+	if progress.read() != buildStarted {
+		entries, err := os.ReadDir(a.Device.Path)
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.Name() != "lost+found" && e.Name() != ".snapshot" }) {
+			return problem.New(problem.Conflict, "", "the new volume already holds files").WithRemedy("check that the pool gives each volume a directory of its own")
+		}
+		if err := progress.write(buildStarted); err != nil {
+			return err
+		}
+	}
+	return fill(a)
 }
 
 func needBlank(ctx context.Context, path string) error {

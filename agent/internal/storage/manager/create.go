@@ -196,7 +196,7 @@ func (m *Manager) clone(ctx context.Context, v *volume, from *berthv1.VolumeAcce
 			zeroTail = func(a *attachment) error { return a.stack().ZeroUnwritten(ctx, end, unshared) }
 		}
 		result, err = m.build(ctx, v, recipe{cloned: true, fill: zeroTail, allocate: func() (map[string]string, error) {
-			return locked(ctx, m, source.key, func() (handle map[string]string, err error) {
+			return locked(ctx, m, source.snapshotLock(), func() (handle map[string]string, err error) {
 				do := func(ctx context.Context) (err error) {
 					handle, err = cloner.Clone(ctx, v.image, source.image, s)
 					return err
@@ -212,6 +212,9 @@ func (m *Manager) clone(ctx context.Context, v *volume, from *berthv1.VolumeAcce
 		if !errors.Is(err, errors.ErrUnsupported) {
 			return result, err
 		}
+	}
+	if v.isShared() || source.isShared() {
+		return nil, problem.New(problem.Unsupported, "clone", "the pool cannot clone volume %s", source.image.Label).WithRemedy("take a snapshot, and clone that")
 	}
 	return m.fillDevice(ctx, v, func(target string) error {
 		return m.read(ctx, source, s, func(a *attachment) error {

@@ -28,7 +28,9 @@ func (m *Manager) inspectUnknown(ctx context.Context, v *volume) (*berthv1.Volum
 	if err != nil {
 		return nil, err
 	}
-	v.image.Bytes = usage.Bytes
+	if v.image.Bytes = usage.Bytes; v.isShared() {
+		return &berthv1.VolumeResult{SizeMib: uint64(usage.Bytes >> 20), Handle: v.handle(ctx)}, nil
+	}
 	return &berthv1.VolumeResult{SizeMib: uint64(usage.Bytes >> 20)}, m.readDetached(ctx, v, func(a *attachment) error {
 		path, err := a.rawStack().Open(ctx)
 		if err != nil {

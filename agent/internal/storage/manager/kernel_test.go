@@ -34,6 +34,9 @@ func TestGuestPool(t *testing.T) {
 		t.Skip("runs in the guests of the kernel tests")
 	}
 	storagetest.Run(t, storagetest.Pool{Access: access, Snapshots: true, Lists: true, Fences: true}, suite.Full)
+	if fs := access.GetSpec().GetFilesystem(); fs != nil {
+		storagetest.RunShared(t, storagetest.Pool{Access: access, Snapshots: true, Lists: true, Quotas: fs.GetType() == "cephfs"}, suite.Full)
+	}
 }
 
 // enter runs the test on a simulated host, as netnstest.Enter does. It skips the test if a program is missing.
@@ -77,7 +80,7 @@ func TestKernelCephFS(t *testing.T) {
 	}
 	access := filesystemPool("cephfs", ceph.Monitor+":/", "ms_mode=prefer-crc", "noshare")
 	access.Credentials = map[string]string{"user": "files", "key": key}
-	inGuest(t, access, sharedCases, append(cephCrypto, "ceph")...)
+	inGuest(t, access, sharedCases+"|Writers|Quota|Copies", append(cephCrypto, "ceph")...)
 }
 
 // sharedCases are the cases for a network filesystem. The nodes of a fence run in one guest, so each
@@ -133,7 +136,9 @@ func TestKernelNFS(t *testing.T) {
 	serve(t, "ganesha", "/run/ganesha.log", "SERVER INITIALIZED",
 		"env", libraries, "ganesha.nfsd", "-F", "-f", "/run/ganesha.conf", "-L", "/run/ganesha.log", "-p", "/run/ganesha.pid")
 	source, modules := netnstest.Address+":/export", []string{"nfsv3", "nfsv4"}
-	t.Run("4.1", func(t *testing.T) { inGuest(t, filesystemPool("nfs", source, "nosharecache"), sharedCases, modules...) })
+	t.Run("4.1", func(t *testing.T) {
+		inGuest(t, filesystemPool("nfs", source, "nosharecache"), sharedCases+"|Writers|Copies", modules...)
+	})
 	t.Run("3", func(t *testing.T) {
 		inGuest(t, filesystemPool("nfs", source, "nosharecache", "vers=3", "port=2049", "mountport=20048", "mountproto=tcp"), sharedCases, modules...)
 	})

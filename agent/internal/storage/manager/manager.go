@@ -137,7 +137,7 @@ func (m *Manager) resolve(access *berthv1.VolumeAccess) (*volume, error) {
 		return nil, problem.New(problem.Invalid, "state.id", "invalid volume ID %.80q", v.state.GetId())
 	}
 	var err error
-	if v.backend, err = m.backend(access.GetPool()); err != nil {
+	if v.backend, err = m.backend(access.GetPool(), v.isShared()); err != nil {
 		return nil, err
 	}
 	v.key = access.GetPool().GetName() + "." + v.state.GetId()
@@ -182,6 +182,17 @@ func (v *volume) bytes() int64 { return v.image.Bytes - v.headerBytes() }
 
 func (v *volume) isDisk() bool {
 	return v.spec.GetContent() == "disk" || v.spec.GetContent() == "" && v.spec.GetImage() != ""
+}
+
+func (v *volume) isShared() bool { return v.spec.GetShared() }
+
+// snapshotLock returns the key of the lock for taking and deleting snapshots, and for cloning. A shared volume
+// is not quiesced, so tasks can open and close it during a long copy.
+func (v *volume) snapshotLock() string {
+	if v.isShared() {
+		return v.key + ".snapshots"
+	}
+	return v.key
 }
 
 // needKey refuses to treat an encrypted volume as plain data.

@@ -1,6 +1,7 @@
 package manager
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -176,6 +177,9 @@ func (m *Manager) choose(v *volume, c Claim) (*attachment, error) {
 	writable, err := m.load(v.key)
 	if err != nil {
 		return nil, err
+	}
+	if v.isShared() { // the drivers make the mounts of readers read-only
+		return cmp.Or(writable, m.newAttachment(v, v.key, v.key, storage.Use{})), nil
 	}
 	readOnly, err := m.load(v.key + readOnlySuffix)
 	if err != nil {

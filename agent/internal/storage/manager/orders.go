@@ -62,7 +62,9 @@ func (m *Manager) serve(ctx context.Context, order *berthv1.VolumeOrder, stream 
 		return nil, m.do(query, v.key, func() error { return relabel(query, v) })
 	case berthv1.VolumeOrder_inspect:
 		return m.inspectUnknown(query, v)
-	case berthv1.VolumeOrder_snapshot, berthv1.VolumeOrder_delete_snapshot, berthv1.VolumeOrder_revert:
+	case berthv1.VolumeOrder_snapshot, berthv1.VolumeOrder_delete_snapshot:
+		return locked(ctx, m, v.snapshotLock(), func() (*berthv1.VolumeResult, error) { return m.snapshotOrder(ctx, v, order) })
+	case berthv1.VolumeOrder_revert:
 		return locked(ctx, m, v.key, func() (*berthv1.VolumeResult, error) { return m.snapshotOrder(ctx, v, order) })
 	case berthv1.VolumeOrder_fence, berthv1.VolumeOrder_unfence:
 		return locked(ctx, m, "fence/"+v.key, func() (*berthv1.VolumeResult, error) { return fence(ctx, v, order) })
@@ -136,7 +138,7 @@ func (a *attachment) update(ctx context.Context, v *volume) error {
 		v.access = &berthv1.VolumeAccess{Volume: v.access.GetVolume(), Pool: v.access.GetPool(), Key: a.volume.access.GetKey()}
 	}
 	a.volume = v
-	if err := a.save(); err != nil || v.isDisk() {
+	if err := a.save(); err != nil || v.isDisk() || v.isShared() {
 		return err
 	}
 	if err := a.stack().Grow(ctx); err != nil {

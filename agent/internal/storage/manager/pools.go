@@ -81,7 +81,7 @@ func (m *Manager) startProbe(name string) <-chan struct{} {
 			ctx, cancel := context.WithTimeoutCause(context.Background(), probeTimeout, notResponding(name))
 			defer cancel()
 			return locked(ctx, m, "probe/"+name, func() (storage.Usage, error) {
-				backend, err := m.backend(access)
+				backend, err := m.backend(access, false)
 				if err != nil {
 					return storage.Usage{}, err
 				}
@@ -202,7 +202,7 @@ func removeMounts(dir string) error {
 // probeOrder reports a pool's capacity and the volumes in it.
 func (m *Manager) probeOrder(ctx context.Context, access *berthv1.PoolAccess) (*berthv1.VolumeResult, error) {
 	return locked(ctx, m, "probe/"+access.GetName(), func() (*berthv1.VolumeResult, error) {
-		backend, err := m.backend(access)
+		backend, err := m.backend(access, false)
 		if err != nil {
 			return nil, err
 		}

@@ -62,7 +62,7 @@ func (m *Manager) read(ctx context.Context, v *volume, s storage.Snapshot, f fun
 			return err
 		}
 		if s.Name == "" {
-			s, err = locked(ctx, m, v.key, func() (storage.Snapshot, error) {
+			s, err = locked(ctx, m, v.snapshotLock(), func() (storage.Snapshot, error) {
 				if err := backend.DeleteSnapshot(ctx, v.image, storage.Snapshot{Name: storage.TemporarySnapshot}); err != nil { // left by a crash
 					return s, err
 				}
@@ -74,7 +74,7 @@ func (m *Manager) read(ctx context.Context, v *volume, s storage.Snapshot, f fun
 			defer func() {
 				limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 				defer cancel()
-				err = errors.Join(err, m.do(limited, v.key, func() error { return backend.DeleteSnapshot(limited, v.image, s) }))
+				err = errors.Join(err, m.do(limited, v.snapshotLock(), func() error { return backend.DeleteSnapshot(limited, v.image, s) }))
 			}()
 		}
 		frozen := *v

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/agent/internal/storage/tree"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -15,16 +16,21 @@ func (m *Manager) stat(ctx context.Context, v *volume) (*berthv1.VolumeResult, e
 	if err != nil {
 		return nil, err
 	}
-	if a, _ := m.load(v.key); a != nil && a.Ready && !v.isDisk() {
+	_, measured := v.backend.(storage.Surveyor)
+	switch a, _ := m.load(v.key); {
+	case a == nil || !a.Ready || v.isDisk():
+	case !v.isShared():
 		if mounted, err := a.stack().Check(); err == nil {
 			usage.Used = mounted.Used
 		}
+	case !measured:
+		usage.Used = tree.Usage(ctx, a.stack().Mountpoint())
 	}
 	if m.readsInPlace(v) {
 		survey.CopyMib = 0
 	}
 	size := max(usage.Bytes-v.headerBytes(), 0)
-	return &berthv1.VolumeResult{SizeMib: uint64(size >> 20), UsedMib: uint64(min(usage.Used+1<<20-1, size) >> 20), Survey: survey}, nil
+	return &berthv1.VolumeResult{SizeMib: uint64(size >> 20), UsedMib: v.usedMiB(usage.Used, size), Survey: survey}, nil
 }
 
 // survey returns a volume's usage, and what its pool holds in addition to its content.
@@ -53,9 +59,17 @@ func (v *volume) survey(ctx context.Context) (storage.Usage, *berthv1.VolumeSurv
 	return found.Usage, survey, err
 }
 
-// charge returns the MiB that a copy counts as: at least 1, and at most the size of its content.
+// charge returns the MiB that a copy counts as: its used space, but at least 1.
 func (v *volume) charge(used, imageBytes int64) uint64 {
-	return uint64(max(min(used+1<<20-1, imageBytes-v.headerBytes())>>20, 1))
+	return max(v.usedMiB(used, max(imageBytes-v.headerBytes(), 0)), 1)
+}
+
+// usedMiB rounds used space up. Only a shared volume can exceed its size.
+func (v *volume) usedMiB(used, size int64) uint64 {
+	if used += 1<<20 - 1; !v.isShared() {
+		used = min(used, size)
+	}
+	return uint64(used >> 20)
 }
 
 // snapshotMiB returns the space that a snapshot counts as, or 0 if the pool does not report it.

@@ -4,6 +4,8 @@
 // The layout is that of package local. In addition, each node that writes to a volume holds the
 // lease ID/writers/NODE. A keeper process renews it, and stops the node's QEMU processes that have
 // the volume open when it cannot. A fence revokes the lease and waits for one term.
+//
+// A shared volume is a directory instead, which many nodes write at once; see Trees.
 package sharedfs
 
 import (

@@ -40,6 +40,9 @@ func Signature(ctx context.Context, path string) (string, error) {
 
 // Format creates a filesystem, unless the device has a signature. It leaves the filesystem mounted.
 func (s *Stack) Format(ctx context.Context) error {
+	if s.Directory {
+		return s.Mount(ctx)
+	}
 	path, err := s.Open(ctx)
 	if err != nil {
 		return err
@@ -71,6 +74,8 @@ func (s *Stack) Format(ctx context.Context) error {
 func (s *Stack) Mount(ctx context.Context) error {
 	if storage.MountAt(s.Mountpoint()) != nil {
 		return nil
+	} else if s.Directory {
+		return s.bindDirectory()
 	}
 	path, err := s.open(ctx, s.ReadOnly)
 	if err != nil {
@@ -89,6 +94,9 @@ func (s *Stack) Mount(ctx context.Context) error {
 
 // OpenForMount starts the layers that Mount needs, without writing to the device.
 func (s *Stack) OpenForMount(ctx context.Context) error {
+	if s.Directory {
+		return nil
+	}
 	_, err := s.open(ctx, s.ReadOnly)
 	return err
 }
@@ -158,7 +166,7 @@ func (s *Stack) unmount(ctx context.Context) error {
 	return errors.Join(errors.New("the filesystem is still mounted in another namespace, or is being written back"), ctx.Err())
 }
 
-// Check returns the filesystem's usage, or an error that wraps storage.ErrLost.
+// Check returns the filesystem's usage, which is unknown for a directory, or an error that wraps storage.ErrLost.
 func (s *Stack) Check() (storage.Usage, error) {
 	if s.exportExited() {
 		return storage.Usage{}, fmt.Errorf("%w: the export of qemu-storage-daemon has exited", storage.ErrLost)
@@ -166,6 +174,8 @@ func (s *Stack) Check() (storage.Usage, error) {
 	mount := storage.MountAt(s.Mountpoint())
 	if mount == nil {
 		return storage.Usage{}, fmt.Errorf("%w: the filesystem was unmounted", storage.ErrLost)
+	} else if s.Directory {
+		return storage.Usage{}, s.checkDirectory()
 	}
 	var st unix.Statfs_t
 	_, err := os.Stat(s.Mountpoint())

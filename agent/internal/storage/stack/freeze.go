@@ -28,9 +28,9 @@ echo; timeout -s KILL "$1" cat; status=$?
 fsfreeze --unfreeze "$0" && exit $status`
 
 // Frozen calls do while the filesystem is consistent on its device and accepts no writes. It fails
-// if the filesystem was thawed before do returned.
+// if the filesystem was thawed before do returned. A directory cannot be frozen.
 func (s *Stack) Frozen(ctx context.Context, do func(context.Context) error) error {
-	if s.ReadOnly || storage.MountAt(s.Mountpoint()) == nil {
+	if s.ReadOnly || s.Directory || storage.MountAt(s.Mountpoint()) == nil {
 		return do(ctx)
 	}
 	var stderr strings.Builder

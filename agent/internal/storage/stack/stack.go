@@ -36,6 +36,8 @@ type Stack struct {
 	Thick bool
 	// IOPS and BandwidthMiB are limits per second. 0: unlimited.
 	IOPS, BandwidthMiB uint64
+	// Directory is set for a shared volume. With Confined, its mount follows no symbolic link.
+	Directory, Confined bool
 }
 
 // private returns a path in a directory that only the agent's user can enter.
@@ -94,6 +96,9 @@ func (s *Stack) limited() bool { return s.IOPS > 0 || s.BandwidthMiB > 0 }
 // Close removes all layers. After it has succeeded, the host writes nothing more to the device. If
 // abort is set, the device is known to be lost, and data that was not synced is discarded.
 func (s *Stack) Close(ctx context.Context, abort bool) error {
+	if s.Directory {
+		return s.unbindDirectory()
+	}
 	if abort {
 		if err := s.daemon().Stop(ctx, 0); err != nil {
 			return err

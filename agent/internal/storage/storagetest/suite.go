@@ -22,6 +22,8 @@ type Pool struct {
 	Access *berthv1.PoolAccess
 	// Snapshots, Lists and Fences enable the cases for these capabilities.
 	Snapshots, Lists, Fences bool
+	// Quotas is set if the pool enforces the size of shared volumes.
+	Quotas bool
 	// OnlyThin is set if the pool refuses thick volumes.
 	OnlyThin bool
 	// NoFUSEExport is set if QEMU lacks that export.

@@ -69,10 +69,14 @@ func InPool(s State, request *berthv1.VolumeRequest, namespace string) bool {
 func Bind(s State, c *Claimant, request *berthv1.VolumeRequest) *Binding {
 	b := &Binding{s: s, Grant: GrantOf(request, c.Alloc.GetNamespace(), c.Alloc.GetIndex())}
 	b.Volume = Find(s, b.Grant.GetNamespace(), b.Grant.GetName())
+	b.Grant.Shared = b.Volume.GetSpec().GetShared()
 	var err error
 	switch {
-	case c.Gang && (b.Grant.GetAccess() != berthv1.AccessReadOnly || b.Volume == nil):
-		err = problem.New(problem.Unsupported, "", "a gang cannot write to volume %s, which is in a pool", b.Grant.GetName()).WithRemedy(`set access = "read-only"`)
+	case c.Gang && b.Grant.GetShared() && b.Grant.GetAccess() == berthv1.AccessSingleWriter:
+		err = problem.New(problem.Unsupported, "", "a gang cannot be the single writer of volume %s", b.Grant.GetName()).WithRemedy(`set access = "shared"`)
+	case c.Gang && !b.Grant.GetShared() && (b.Grant.GetAccess() != berthv1.AccessReadOnly || b.Volume == nil):
+		err = problem.New(problem.Unsupported, "", "a gang cannot write to volume %s, which is in a pool", b.Grant.GetName()).
+			WithRemedy(`set access = "read-only", or use a volume that was created with -shared`)
 	case b.Volume.GetState().GetVm() != "" && b.Volume.GetState().GetVm() != c.Alloc.GetJob():
 		err = problem.New(problem.Conflict, "", "volume %s is a disk of vm %q", b.Grant.GetName(), b.Volume.GetState().GetVm()).WithRemedy("set another source")
 	case b.Volume == nil:
@@ -101,7 +105,10 @@ func (b *Binding) create(template *berthv1.VolumeSpec) error {
 		if err != nil {
 			return err
 		}
-		b.NodeID = source.GetNodeId()
+		if b.NodeID = source.GetNodeId(); b.spec.GetShared() {
+			return problem.New(problem.Unsupported, "", "the volume of an instance cannot be a clone of the shared volume %s", source.GetName()).
+				WithRemedy("restore a backup of it instead")
+		}
 	}
 	b.spec.Pool = cmp.Or(b.spec.GetPool(), LocalPool)
 	b.Grant.Pool = b.spec.GetPool()
@@ -189,12 +196,12 @@ func (b *Binding) checkClaims(c *Claimant) error {
 		sameNode := c.Alloc.ShallowCopy()
 		sameNode.NodeId = held.Alloc.GetNodeId()
 		switch node := b.s.Node(held.Alloc.GetNodeId()); {
-		case held.Alloc.GetId() == c.Ignored || !held.Excludes(Claim{c.Alloc, b.Grant.GetAccess()}):
+		case held.Alloc.GetId() == c.Ignored || !held.excludesOn(b.Volume, Claim{c.Alloc, b.Grant.GetAccess()}):
 		case Silent(node) && b.NodeID == "":
 			if err := b.takeOver(c, held, node); err != nil {
 				return err
 			}
-		case held.Excludes(Claim{sameNode, b.Grant.GetAccess()}) || b.NodeID != "" && b.NodeID != node.GetId():
+		case held.excludesOn(b.Volume, Claim{sameNode, b.Grant.GetAccess()}) || b.NodeID != "" && b.NodeID != node.GetId():
 			return b.inUse(held)
 		default:
 			b.NodeID = node.GetId()
@@ -222,7 +229,7 @@ func (b *Binding) takeOver(c *Claimant, held Claim, node *berthv1.Node) error {
 	}
 	at, ok := StoppedBy(GroupOf(b.s, a), node)
 	event := "its agent has stopped it (on_disconnect.stop_after)"
-	if NodePool(node, b.Grant.GetPool()).GetFences() || WriterOf(b.Volume, a.GetId()) == nil {
+	if !b.Grant.GetShared() && NodePool(node, b.Grant.GetPool()).GetFences() || WriterOf(b.Volume, a.GetId()) == nil {
 		if at, ok, event = c.Silence(node).Add(SilenceMargin), true, "it is fenced"; lost {
 			return nil
 		}
@@ -230,8 +237,8 @@ func (b *Binding) takeOver(c *Claimant, held Claim, node *berthv1.Node) error {
 	err := problem.New(problem.Conflict, "", "volume %s may still be written by %s on %s, which is %s", b.Grant.GetName(), a.Name(), node.GetName(), node.GetStatus())
 	switch {
 	case !ok:
-		return err.WithRemedy("storage pool %s has no fence: reconnect %s or fence it through its BMC; if it is powered off, run berth alloc stop -force %s",
-			b.Grant.GetPool(), node.GetName(), a.GetId())
+		return err.WithRemedy("%s: reconnect %s or fence it through its BMC; if it is powered off, run berth alloc stop -force %s",
+			NoFence(b.Volume), node.GetName(), a.GetId())
 	case c.Now.Before(at):
 		b.Retry = at
 		return err.WithRemedy("wait until %s, when %s", at.UTC().Format(time.RFC3339), event)

@@ -65,10 +65,12 @@ func InheritFromClone(s State, namespace string, spec *berthv1.VolumeSpec) (*ber
 		return nil, problem.New(problem.Invalid, "size", "the clone cannot be smaller than its source, which has %d MiB", size).WithRemedy("omit the size")
 	case spec.GetContent() != from.GetContent():
 		return nil, problem.New(problem.Invalid, "content", "volume %s is a %s, and so is its clone", source.GetName(), from.GetContent()).WithRemedy("omit the content")
+	case spec.GetShared() && !from.GetShared():
+		return nil, problem.New(problem.Invalid, "shared", "volume %s is not shared, so its clone cannot be", source.GetName()).WithRemedy("restore a backup into a shared volume")
 	case spec.GetEncrypted() && !from.GetEncrypted():
 		return nil, problem.New(problem.Invalid, "encrypted", "volume %s is not encrypted, so its clone cannot be", source.GetName()).WithRemedy("restore a backup into an encrypted volume")
 	}
-	spec.Encrypted = from.GetEncrypted()
+	spec.Encrypted, spec.Shared = from.GetEncrypted(), from.GetShared()
 	return source, nil
 }
 
@@ -159,7 +161,7 @@ func CheckChange(s State, stored, next *berthv1.Volume) error {
 		}
 	}
 	growth := requested(stored, next)
-	if err := checkQuota(s, namespace, growth); err != nil {
+	if err := cmp.Or(checkShared(s, stored, next), checkQuota(s, namespace, growth)); err != nil {
 		return err
 	}
 	place, mib := PlaceOf(next), growth

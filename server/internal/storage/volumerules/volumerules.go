@@ -177,7 +177,7 @@ func Blocks(s State, v *berthv1.Volume, w *berthv1.VolumeWriter, c Claim) bool {
 	if grant := holder.Alloc.GetAssignment().Volume(v.GetNamespace(), v.GetName()); grant != nil {
 		holder.Access = grant.GetAccess()
 	}
-	return c.Excludes(holder)
+	return c.excludesOn(v, holder)
 }
 
 // Silent reports whether a node, which may be nil, is unreachable or was removed.
@@ -210,13 +210,14 @@ func GroupOf(s State, a *berthv1.Alloc) *berthv1.Group {
 }
 
 // Fences reports whether the storage can cut off an allocation from all the data that it writes.
-// That requires a pool with a fence for each volume that the allocation writes to.
+// That requires a pool with a fence for each volume that the allocation writes to, unless
+// writers on other nodes are allowed anyway.
 func Fences(s State, a *berthv1.Alloc) (fences bool) {
 	for _, grant := range a.GetAssignment().GetVolumes() {
-		if grant.GetAccess() == berthv1.AccessReadOnly {
+		if grant.GetAccess() == berthv1.AccessReadOnly || grant.GetShared() && grant.GetAccess() == berthv1.AccessShared {
 			continue
 		}
-		if fences = NodePool(s.Node(a.GetNodeId()), grant.GetPool()).GetFences(); !fences {
+		if fences = !grant.GetShared() && NodePool(s.Node(a.GetNodeId()), grant.GetPool()).GetFences(); !fences {
 			return false
 		}
 	}

@@ -52,6 +52,9 @@ func (m *Manager) Adopt(ctx context.Context, namespace, name, id string, spec *b
 		return nil, problem.From(err)
 	}
 	v.Status, v.Spec.SizeMib, v.State.SizeMib, v.State.Blank = berthv1.Volume_ready, found.GetSizeMib(), found.GetSizeMib(), false
+	if spec.GetShared() {
+		v.State.Handle = found.GetHandle()
+	}
 	if err := volumerules.CheckChange(m.cfg.Store.View(), nil, v); err != nil || dryRun {
 		return v, err
 	}
@@ -150,5 +153,5 @@ func (m *Manager) nodeWithData(ctx context.Context, pool, id string) (node *bert
 }
 
 func errNoData(pool, id string) error {
-	return problem.New(problem.NotFound, "adopt", "found no data with the ID %s in pool %s", id, pool).WithRemedy("see berth volume pools, and check -pool and -node")
+	return problem.New(problem.NotFound, "adopt", "found no data with the ID %s in pool %s", id, pool).WithRemedy("see berth volume pools, and check -pool, -node and -shared")
 }

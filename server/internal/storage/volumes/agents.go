@@ -146,7 +146,7 @@ func obstacle(view *state.View, v *berthv1.Volume, c volumerules.Claim) string {
 		return "is copying its snapshots to this node"
 	case v.GetNodeId() != "" && v.GetNodeId() != a.GetNodeId() && !incoming:
 		return "is on node " + v.GetNodeName()
-	case op != nil:
+	case op != nil && (!v.GetSpec().GetShared() || op.GetAction() == berthv1.VolumeOperation_revert):
 		return "is busy with the operation " + op.GetAction().String()
 	}
 	w := volumerules.Blocker(view, v, c)
@@ -159,10 +159,10 @@ func obstacle(view *state.View, v *berthv1.Volume, c volumerules.Claim) string {
 		return "is fenced on this node until an earlier allocation has closed it"
 	case !volumerules.Silent(node):
 		return "is still open on node " + name
-	case node == nil || volumerules.NodePool(node, x.GetPool()).GetFences():
+	case node == nil || !v.GetSpec().GetShared() && volumerules.NodePool(node, x.GetPool()).GetFences():
 		return "is waiting for its writer on node " + name + " to be fenced"
 	}
-	return "may still be written by node " + name + ", which is " + node.GetStatus().String() + ", and storage pool " + x.GetPool() + " has no fence"
+	return "may still be written by node " + name + ", which is " + node.GetStatus().String() + ", and " + volumerules.NoFence(v)
 }
 
 // CloseVolume removes an allocation from a volume's writers, or lets its fence be lifted. It runs on

@@ -110,6 +110,9 @@ func (m *Manager) order(ctx context.Context, view *state.View, v *berthv1.Volume
 // nodeFor returns the node that has a volume open, or else one that can open it.
 func nodeFor(view *state.View, v *berthv1.Volume) (string, error) {
 	place := volumerules.PlaceOf(v)
+	if v.GetSpec().GetShared() {
+		return nodeForShared(view, v)
+	}
 	for _, w := range v.GetState().GetWriters() {
 		unreachable := volumerules.Silent(view.Node(w.GetNodeId()))
 		if place.NodeID == "" && w.GetFenceTime() == nil && !(w.GetReadOnly() && unreachable) {
@@ -117,6 +120,21 @@ func nodeFor(view *state.View, v *berthv1.Volume) (string, error) {
 		}
 	}
 	return nodeIn(view, place, v.GetState().GetId(), func(*berthv1.Node) bool { return true })
+}
+
+// nodeForShared is nodeFor for a shared volume, which any upgraded node can open in addition to its writers.
+func nodeForShared(view *state.View, v *berthv1.Volume) (string, error) {
+	pool, place := volumerules.Pool{Name: v.GetState().GetPool()}, volumerules.PlaceOf(v)
+	for _, w := range v.GetState().GetWriters() {
+		if w.GetFault() == "" && pool.Serves(view.Node(w.GetNodeId())) {
+			return w.GetNodeId(), nil
+		}
+	}
+	node, err := nodeIn(view, place, v.GetState().GetId(), func(n *berthv1.Node) bool { return n.AgentFeatureLevel() >= volumerules.SharedLevel })
+	if err != nil && slices.ContainsFunc(slices.Collect(view.Nodes("")), pool.Serves) {
+		err = refused(problem.New(problem.Conflict, "pool", "no agent in storage pool %s supports shared volumes", pool.Name).WithRemedy("upgrade the agents"))
+	}
+	return node, err
 }
 
 // nodeIn returns a place's node, or for a shared pool an acceptable node that has the pool. The choice

@@ -93,7 +93,7 @@ func (m *Manager) changeSpec(view *state.View, v *berthv1.Volume, c Change) erro
 	spec := proto.CloneOf(c.Spec)
 	spec.Pool, spec.SizeMib = cmp.Or(spec.GetPool(), old.GetPool()), cmp.Or(spec.GetSizeMib(), old.GetSizeMib())
 	fields := spec.ProtoReflect().Descriptor().Fields()
-	for _, name := range []string{"content", "thick", "encrypted", "clone", "image", "restore", "owner", "mode"} {
+	for _, name := range []string{"content", "thick", "encrypted", "clone", "image", "restore", "owner", "mode", "shared"} {
 		f := fields.ByTextName(name)
 		if spec.ProtoReflect().Has(f) && !spec.ProtoReflect().Get(f).Equal(old.ProtoReflect().Get(f)) {
 			return problem.New(problem.Invalid, name, "the setting %s of volume %s cannot be changed", name, v.GetName()).WithRemedy("create a new volume from a backup, or as a clone")

@@ -116,7 +116,7 @@ func (m *Manager) cutOff(ctx context.Context, view *state.View, v *berthv1.Volum
 	if !over && !neededElsewhere(view, v, w) {
 		return nil // the usual case during an outage, which must not cost a scan of all nodes
 	}
-	if v.GetNodeId() != "" || !hasFence(view, v.GetState().GetPool(), node) {
+	if v.GetNodeId() != "" || v.GetSpec().GetShared() || !hasFence(view, v.GetState().GetPool(), node) {
 		if at, stops := volumerules.StoppedBy(volumerules.GroupOf(view, a), node); !over && !(stops && time.Now().After(at)) {
 			return nil
 		}

@@ -27,7 +27,13 @@ export function Volume({ namespace, name }: { namespace: string; name: string })
     <Load query={query}>
       {(volume) => {
         const { spec, state } = volume;
-        const warnings = [volume.status_reason, state?.content_warning, state?.snapshot_error, state?.backup_error];
+        const warnings = [
+          volume.status_reason,
+          state?.content_warning,
+          state?.size_warning,
+          state?.snapshot_error,
+          state?.backup_error,
+        ];
         const actions = (
           <>
             <Grow volume={volume} />
@@ -45,6 +51,7 @@ export function Volume({ namespace, name }: { namespace: string; name: string })
                   Pool: state?.pool,
                   Node: volume.node_id && <Link href={nodeUrl(volume.node_id)}>{volume.node_name}</Link>,
                   Content: spec?.content,
+                  Shared: spec?.shared && "many nodes can write it concurrently",
                   Encrypted: spec?.encrypted && "yes",
                   "Snapshot schedule": spec?.snapshot?.schedule,
                   "Backup schedule": spec?.backup?.schedule,
@@ -73,6 +80,7 @@ export const Claims = ({ volume }: Props) =>
   volume.claims.map((c) => (
     <p key={c.alloc_id}>
       <Link href={allocUrl(c.alloc_id)}>{c.alloc_name}</Link> ({c.access})
+      {volume.spec?.shared && ` on ${c.node_name}`}
     </p>
   ));
 

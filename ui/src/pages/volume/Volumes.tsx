@@ -7,7 +7,7 @@ import { listOptions, NamespaceFilter, Pager, Search, useList, useNamespace } fr
 import { Load } from "../../components/Load";
 import { NamespaceField } from "../../components/namespace";
 import { Table } from "../../components/Table";
-import { mib } from "../../format";
+import { mib, num } from "../../format";
 import { nodeUrl, volumeUrl } from "../../routes";
 import { DeletedVolumes } from "./DeletedVolumes";
 import { Pools } from "./Pools";
@@ -29,10 +29,9 @@ export function Volumes() {
       title="Create a volume"
       need={["storage", namespace]}
       run={(form) => {
-        const sized = form("size") || form("pool") || form("content") === "disk";
-        const spec = sized
-          ? { size_mib: form("size") || "0", pool: form("pool"), content: form("content") }
-          : undefined;
+        const sized = form("size") || form("pool") || form("content") !== "filesystem";
+        const content = form("content") === "shared" ? { shared: true } : { content: form("content") };
+        const spec = sized ? { size_mib: form("size") || "0", pool: form("pool"), ...content } : undefined;
         return api.POST("/v1/volumes", {
           body: { name: form("name"), namespace: form("namespace"), node: form("node"), spec },
         });
@@ -42,7 +41,11 @@ export function Volumes() {
       <NamespaceField capability="storage" />
       <Field label="Size in MiB" name="size" type="number" min={1} placeholder="Empty: a directory without a limit" />
       <Field label="Pool" name="pool" placeholder="local" />
-      <Choice label="Content" name="content" options={{ filesystem: "Filesystem for tasks", disk: "Disk for VMs" }} />
+      <Choice
+        label="Content"
+        name="content"
+        options={{ filesystem: "Filesystem for tasks", shared: "Filesystem for many nodes", disk: "Disk for VMs" }}
+      />
       <Field label="Node" name="node" placeholder="For a volume that is not in a shared pool" />
     </Action>
   );
@@ -62,13 +65,14 @@ export function Volumes() {
               columns={{
                 Name: (v) => (v.spec ? <Link href={volumeUrl(v.namespace, v.name)}>{v.name}</Link> : v.name),
                 Namespace: (v) => v.namespace || "all",
-                Type: (v) => v.spec?.content ?? v.type,
+                Type: (v) => (v.spec?.shared ? "shared" : (v.spec?.content ?? v.type)),
                 Pool: (v) => v.state?.pool ?? "",
                 Size: (v) => (v.spec ? mib(v.spec.size_mib) : "unlimited"),
                 Status: (v) => (
                   <>
                     <Badge status={v.status} /> {v.status_reason}
                     {v.state?.content_warning && <p>Suspect: {v.state.content_warning}</p>}
+                    {v.state && num(v.state.used_mib) > num(v.spec?.size_mib) && <p>{v.state.size_warning}</p>}
                   </>
                 ),
                 Node: (v) => v.node_id && <Link href={nodeUrl(v.node_id)}>{v.node_name}</Link>,

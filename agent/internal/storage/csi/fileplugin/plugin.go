@@ -1,5 +1,5 @@
 // Package fileplugin is a CSI plugin for tests that stores volumes in files. Like the plugins of real
-// storage, it publishes a volume by bind-mounting a block device. Package csi's tests run it in their
+// storage, it publishes a volume by bind-mounting a block device, or a directory for the access type mount. Package csi's tests run it in their
 // process, and the end-to-end tests run its command as a job.
 package fileplugin
 
@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -91,6 +92,11 @@ func (p *filePlugin) find(id string) error {
 	return nil
 }
 
+func (p *filePlugin) isDir(id string) bool {
+	info, err := os.Stat(p.path(id))
+	return err == nil && info.IsDir()
+}
+
 // property returns a volume's "state" or "node", which may be unset.
 func (p *filePlugin) property(id, name string) string {
 	text, _ := os.ReadFile(p.path(id + "." + name))
@@ -158,6 +164,9 @@ func (p *filePlugin) grow(id string, bytes int64) error {
 	if err != nil {
 		return status.Error(codes.NotFound, id)
 	}
+	if info.IsDir() {
+		return nil
+	}
 	bytes = max(info.Size(), bytes+3<<20)
 	return errors.Join(os.Truncate(p.path(id), bytes), window.Grow(window.Prefix(p.Dir, id), bytes))
 }
@@ -165,6 +174,9 @@ func (p *filePlugin) grow(id string, bytes int64) error {
 func (p *filePlugin) copy(from, to string) error {
 	if err := p.find(from); err != nil || p.find(to) == nil {
 		return err
+	}
+	if p.isDir(from) {
+		return exec.Command("cp", "-a", p.path(from), p.path(to)).Run()
 	}
 	source, err := os.Open(p.path(from))
 	if err != nil {
@@ -185,6 +197,8 @@ func (p *filePlugin) CreateVolume(_ context.Context, q *spec.CreateVolumeRequest
 	}
 	if source != nil {
 		err = p.copy(source.GetSnapshot().GetSnapshotId()+source.GetVolume().GetVolumeId(), id)
+	} else if q.GetVolumeCapabilities()[0].GetMount() != nil {
+		err = os.MkdirAll(p.path(id), 0o700)
 	} else if p.find(id) != nil {
 		err = os.WriteFile(p.path(id), nil, 0o600)
 	}
@@ -286,7 +300,15 @@ func (p *filePlugin) NodeUnstageVolume(_ context.Context, q *spec.NodeUnstageVol
 
 func (p *filePlugin) NodePublishVolume(_ context.Context, q *spec.NodePublishVolumeRequest) (*spec.NodePublishVolumeResponse, error) {
 	file, target := q.GetVolumeContext()["file"], q.GetTargetPath()
-	if info, err := os.Stat(target); err != nil || info.Mode().IsRegular() {
+	c := q.GetVolumeCapability()
+	if p.isDir(q.GetVolumeId()) != (c.GetMount() != nil && c.GetAccessMode().GetMode() == spec.VolumeCapability_AccessMode_MULTI_NODE_MULTI_WRITER) {
+		p.Violation("NodePublishVolume(%v) has another capability than the volume", q)
+	}
+	if info, err := os.Stat(target); err != nil && c.GetMount() != nil {
+		if err := errors.Join(os.Mkdir(target, 0o700), unix.Mount(file, target, "", unix.MS_BIND, "")); err != nil {
+			return nil, err
+		}
+	} else if err != nil || info.Mode().IsRegular() {
 		if err := p.bindDevice(q.GetVolumeId(), file, target); err != nil {
 			return nil, fmt.Errorf("publishing %s: %w", file, err)
 		}

@@ -1,0 +1,68 @@
+package volumerules
+
+import (
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// A shared volume is a directory of a network filesystem (docs/adr/0066). Its claims may be on any nodes,
+// and it has no fence.
+
+// SharedLevel is the feature level that introduced shared volumes.
+const SharedLevel = 4
+
+// excludesOn is Excludes for any volume. On a shared volume, only the access modes matter.
+func (c Claim) excludesOn(v *berthv1.Volume, other Claim) bool {
+	if !v.GetSpec().GetShared() {
+		return c.Excludes(other)
+	}
+	writers := c.Access != berthv1.AccessReadOnly && other.Access != berthv1.AccessReadOnly
+	return writers && (c.Access != berthv1.AccessShared || other.Access != berthv1.AccessShared)
+}
+
+// NoFence returns the clause that explains why the writer of a volume cannot be cut off.
+func NoFence(v *berthv1.Volume) string {
+	if v.GetSpec().GetShared() {
+		return "a shared volume has no fence"
+	}
+	return "storage pool " + v.GetState().GetPool() + " has no fence"
+}
+
+// checkShared returns an error if next is a shared volume whose new settings the cluster or the pool cannot provide.
+func checkShared(s State, stored, next *berthv1.Volume) error {
+	spec := next.GetSpec()
+	if !spec.GetShared() || proto.Equal(spec, stored.GetSpec()) {
+		return nil
+	}
+	if err := resource.CheckVolumeSpec(spec); err != nil {
+		return err
+	}
+	switch pool := PoolNamed(s, spec.GetPool()); {
+	case s.FeatureLevel() < SharedLevel:
+		return problem.New(problem.Unsupported, "shared", "shared volumes need feature level %d", SharedLevel).WithRemedy("upgrade all servers")
+	case stored != nil && pool.Name != stored.GetState().GetPool():
+		return problem.New(problem.Unsupported, "pool", "the shared volume %s cannot move to another pool", Name(next)).WithRemedy("restore a backup of it there")
+	case pool.Local() || pool.Spec != nil && pool.Spec.GetFilesystem() == nil && pool.Spec.GetCsi() == nil:
+		return problem.New(problem.Invalid, "pool", "storage pool %s cannot hold shared volumes", pool.Name).
+			WithRemedy("choose a pool of the type filesystem or csi; see berth volume pools")
+	}
+	return nil
+}
+
+// SizeWarning returns VolumeState.size_warning for a volume with this usage.
+func SizeWarning(s State, v *berthv1.Volume, usedMiB uint64) string {
+	switch {
+	case !v.GetSpec().GetShared():
+		return ""
+	case usedMiB > Size(v):
+		return fmt.Sprintf("the volume holds %d MiB, which exceeds its size of %d MiB; delete files, or grow it", usedMiB, Size(v))
+	case v.GetState().GetHandle()[resource.QuotaHandle] != "":
+		return ""
+	}
+	return resource.SizeWarning(PoolNamed(s, v.GetState().GetPool()).Spec)
+}
