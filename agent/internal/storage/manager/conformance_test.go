@@ -88,6 +88,7 @@ func TestLeaseExcludesAnUnknownWriter(t *testing.T) {
 
 func TestRBD(t *testing.T) {
 	suite.Full(t)
+	t.Parallel()
 	ceph := cephtest.Start(t)
 	access := ceph.Access("fast")
 	access.Spec.Rbd.Client = "userspace"

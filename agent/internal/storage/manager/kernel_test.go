@@ -39,9 +39,10 @@ func TestGuestPool(t *testing.T) {
 	}
 }
 
-// enter runs the test on a simulated host, as netnstest.Enter does. It skips the test if a program is missing.
+// enter runs the test in parallel on a simulated host, as netnstest.Enter does. It skips the test if a program is missing.
 func enter(t *testing.T, programs ...string) bool {
 	suite.Full(t)
+	t.Parallel()
 	if err := storage.Need(programs...); err != nil {
 		t.Skipf("%v: run BERTH_TEST_FULL=1 make storage", err)
 	}
@@ -180,6 +181,7 @@ func TestKernelCIFS(t *testing.T) {
 
 func TestKernelCrypt(t *testing.T) {
 	suite.Full(t)
+	t.Parallel()
 	if err := storage.Need("cryptsetup"); err != nil || os.Geteuid() != 0 {
 		t.Skip("needs root and cryptsetup: run make storage")
 	}
