@@ -3,12 +3,19 @@
 # shellcheck source=e2e/cloudlab/storage.sh
 . "$(dirname "${BASH_SOURCE[0]}")/storage.sh"
 
-# ceph_prefix holds Ceph's bin, lib and share.
-ceph_prefix=$(realpath "$(dirname "$(realpath "$(command -v ceph-osd)")")/..")
+# original PROGRAM prints the path of a program outside the lab, and prefix_of the directory with its bin and lib.
+original() { realpath "$(PATH=${PATH#"$LAB/bin:"} command -v "$1")"; }
+prefix_of() { dirname "$(dirname "$(original "$1")")"; }
+
+# lacks REGEXP COMMAND... succeeds if the command succeeds, and its output does not match.
+lacks() {
+	local out
+	out=$("${@:2}") && ! grep -E -- "$1" <<<"$out"
+}
 
 # use_gateway PROGRAM makes the agents run this radosgw. One that was only unpacked cannot find its library.
 use_gateway() {
-	printf '#!/bin/sh\nLD_LIBRARY_PATH=%s exec %s "$@"\n' "$ceph_prefix/lib/$(uname -m)-linux-gnu" "$1" >"$LAB/bin/radosgw"
+	printf '#!/bin/sh\nLD_LIBRARY_PATH=%s exec %s "$@"\n' "$(prefix_of radosgw)/lib/$(uname -m)-linux-gnu" "$1" >"$LAB/bin/radosgw"
 	chmod +x "$LAB/bin/radosgw"
 }
 

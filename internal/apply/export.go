@@ -41,6 +41,11 @@ func (c *Cluster) Export(ctx context.Context, objects []*Object, named bool) (*E
 			return nil, err
 		}
 		e.Documents = append(e.Documents, doc)
+		if def := resource.Lookup(o.Kind); def != nil && def.About().ExportNote != nil {
+			if note := def.About().ExportNote(stored[*berthv1.Resource](o)); note != "" {
+				e.Notes = append(e.Notes, note)
+			}
+		}
 	}
 	return e, nil
 }

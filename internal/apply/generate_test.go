@@ -131,6 +131,8 @@ func (g generator) fields(kind, name string) string {
 		return `"namespaces": ["shop"]`
 	case "backup_target":
 		return `"verify": "never"`
+	case "ceph": // racks need nodes
+		return `"failure_domain": "host"`
 	case "cluster_backup":
 		return fmt.Sprintf(`"target": %q`, pick(g, names...))
 	case "image_policy":

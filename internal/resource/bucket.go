@@ -13,10 +13,18 @@ var Bucket = &Kind[*berthv1.Bucket]{
 		Name: "bucket", Description: "An S3 bucket in the Ceph cluster that Berth runs.",
 		Scope: Namespaced, Since: 4, Read: "read", Write: "storage", OperatorField: "adopt", Controllers: []string{"bucket"}, Persistent: true,
 		ValidateName: func(name string) error {
-			if bucketName.MatchString(name) {
+			if name == "admin" { // the path of radosgw's admin API
+				return invalid("name", `the bucket name "admin" is reserved`).WithRemedy("choose another name")
+			} else if bucketName.MatchString(name) {
 				return nil
 			}
 			return invalid("name", "invalid bucket name %.80q", name).WithRemedy("use 3 to 63 lower-case letters, digits and hyphens, with a letter or digit at both ends")
+		},
+		ExportNote: func(r *berthv1.Resource) string {
+			if s := BucketStatus(r); s.GetCreated() {
+				return fmt.Sprintf("Bucket %s/%s starts empty in another cluster. If that has taken over this Ceph cluster, first add adopt = %q.", r.GetNamespace(), r.GetName(), s.GetId())
+			}
+			return ""
 		},
 		Health: func(r *berthv1.Resource) Health {
 			s := BucketStatus(r)

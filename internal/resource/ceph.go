@@ -25,10 +25,6 @@ var Ceph = &Kind[*berthv1.Ceph]{
 	Validate: validateCeph,
 	Admit: func(a Admission, c *berthv1.Ceph) error {
 		stored := a.Resource(a.Ref)
-		if SpreadsOverRacks(c) && len(c.GetHosts()) < CephCopies && stored.GetSpec().GetFields()["failure_domain"].GetStringValue() != CephRack {
-			return conflict("failure_domain", "%d copies need hosts in %[1]d racks, but the spec lists fewer hosts", CephCopies).
-				WithRemedy(`add hosts, or use the failure domain "host"`)
-		}
 		return admitCeph(stored.GetSpec().GetFields()["network"].GetStringValue(), CephStatus(stored), c)
 	},
 	Columns: []Column[*berthv1.Ceph]{

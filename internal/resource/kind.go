@@ -96,6 +96,8 @@ type Info struct {
 	Frontend *Frontend
 	// OneTime is set if a resource is an operation that runs once. Exports omit it.
 	OneTime bool
+	// ExportNote returns what an export of a resource cannot restore, or "". It may be nil.
+	ExportNote func(r *berthv1.Resource) string
 	// Generated returns the generated variables that the agents in a resource's status read. It may be nil.
 	Generated func(r *berthv1.Resource) []string
 }

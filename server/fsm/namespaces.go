@@ -72,6 +72,9 @@ func (a *applier) deleteNamespace(cmd *berthv1.NamespaceDeleted) error {
 		if berthv1.IsGeneratedVariable(v.GetName()) {
 			continue // its resource is reported below
 		}
+		if _, err := a.namespaceSettings(cmd.GetName()); err != nil {
+			return err // the resource may use or maintain the variable
+		}
 		return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "the namespace still has variables, including %q", v.GetName()).
 			WithRemedy("run berth var delete -namespace %s %s", cmd.GetName(), v.GetName())
 	}

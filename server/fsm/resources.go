@@ -90,21 +90,26 @@ func (a *applier) acceptSpec(r *berthv1.Resource) {
 	}
 }
 
-// deleteNamespaceResources deletes the settings of a namespace. It fails, without writing, if the
-// namespace has any other resource.
-func (a *applier) deleteNamespaceResources(namespace string) error {
-	var settings []*berthv1.Resource
+// namespaceSettings returns the resources that are deleted with a namespace. It fails if the namespace has any other.
+func (a *applier) namespaceSettings(namespace string) (settings []*berthv1.Resource, _ error) {
 	for _, kind := range resource.Kinds() {
 		for r := range a.Resources(kind.About().Name, namespace) {
 			if kind.About().Scope != resource.PerNamespace || len(r.GetFinalizers()) > 0 {
-				return problem.New(problem.Conflict, "namespace "+namespace, "the namespace still has %s %q", r.GetKind(), r.GetName()).
+				return nil, problem.New(problem.Conflict, "namespace "+namespace, "the namespace still has %s %q", r.GetKind(), r.GetName()).
 					WithRemedy("run berth delete -namespace %s %s %s", namespace, r.GetKind(), r.GetName())
 			}
 			settings = append(settings, r)
 		}
 	}
+	return settings, nil
+}
+
+// deleteNamespaceResources deletes the settings of a namespace. It fails, without writing, if the
+// namespace has any other resource.
+func (a *applier) deleteNamespaceResources(namespace string) error {
+	settings, err := a.namespaceSettings(namespace)
 	for _, r := range settings {
 		a.DeleteResource(r)
 	}
-	return nil
+	return err
 }

@@ -14,7 +14,7 @@ no_gateway() { ! cloudlab on h1 pgrep -x radosgw; }
 first() {
 	say 'One host stores a volume and a bucket'
 	refused 'not enabled' apply "$(bucket early 'quota = "1GiB"')"
-	use_gateway "$ceph_prefix/bin/radosgw"
+	use_gateway "$(original radosgw)"
 	add_disk h1 a
 	show berth storage enable -yes -osd-memory 896MiB
 	show berth volume create -pool ceph -size 16MiB data
@@ -36,10 +36,11 @@ tenants() {
 	refused 'its limit is 5 GiB' as red apply "$(bucket photos 'quota = "6GiB"')"
 	apply 'limits "red" { max_bucket_storage = "10MiB" }'
 	refused 'invalid bucket name' as red apply "$(bucket x 'quota = "8MiB"')"
+	refused reserved as red apply "$(bucket admin 'quota = "8MiB"')"
 	as red apply "$(bucket photos 'quota = "8MiB"')"
 	refused 'would have 11 MiB' as red apply "$(bucket more 'quota = "3MiB"')"
 	as red s3_login photos red
-	[ -z "$(s3 red ls s3://photos)" ] || fail "the tenant sees another namespace's bucket of the same name"
+	lacks . s3 red ls s3://photos || fail "the tenant sees another namespace's bucket of the same name"
 	refused 'TooManyBuckets' s3 red mb s3://second
 	refused 'secret-read' as blue berth var get -namespace red buckets/photos
 	refused 'cluster-write' as blue apply "$(bucket photos 'quota = "1MiB"' "adopt = \"$(bucket_item photos id)\"")"
@@ -69,6 +70,20 @@ ownership() {
 	as blue berth delete -yes bucket mine
 	[ "$(as blue bucket_item mine note)" = precious ] || fail "the tenant's variable has changed"
 
+	say 'A bucket keeps its quota, whatever its owner does to the variable and the S3 name'
+	as blue apply "$(bucket swift 'quota = "8MiB"' 'force_destroy = true')"
+	refused 'still has bucket "swift"' berth namespace delete blue
+	prints "adopt = \"$(as blue bucket_item swift id)\"" as blue berth get bucket -o hcl || fail 'the export lacks the ID'
+	as blue s3_login swift blue
+	s3 blue rb s3://swift
+	s3 blue mb s3://renamed || s3 blue ls s3://swift # the controller may have been faster
+	s3 blue put "$LAB/five" "$(s3 blue ls | awk '{ print $3 }')/a"
+	as blue berth var put buckets/swift id=other
+	as blue berth apply -detach -f - <<<"$(bucket swift 'quota = "1MiB"' 'force_destroy = true')"
+	until_true prints '^berth_bucket_used_bytes.bucket="swift".* 5.24288e\+06' metrics
+	until_true refused QuotaExceeded s3 blue put "$examples/bucket.hcl" "$(s3 blue ls | awk '{ print $3 }')/b"
+	as blue berth delete -yes bucket swift
+
 	say 'A deletion needs an explicit order, and a successor inherits nothing'
 	refused 'not empty \(objects: 2\)' as red berth delete -yes bucket photos
 	as red apply "$(bucket photos 'quota = "10MiB"' 'force_destroy = true')"
@@ -78,7 +93,7 @@ ownership() {
 	as red apply "$(bucket photos 'quota = "10MiB"')"
 	refused 'InvalidAccessKeyId' s3 red ls s3://photos
 	as red s3_login photos red
-	[ -z "$(s3 red ls s3://photos)" ] || fail 'the new bucket has objects'
+	lacks . s3 red ls s3://photos || fail 'the new bucket has objects'
 }
 
 network() {

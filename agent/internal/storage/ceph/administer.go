@@ -110,13 +110,15 @@ func (c client) ensurePool(ctx context.Context, osds *osdMap, want uint32) (uint
 		copies = want
 	case copies < want:
 		groups, err := c.placementGroups(ctx)
-		if err != nil || !mayGrow(groups, copies) {
+		if err != nil {
 			return copies, err
 		}
-		if err := c.do(ctx, resize(resource.CephPool, copies+1)); err != nil {
-			return copies, err
+		if mayGrow(groups, copies) {
+			if err := c.do(ctx, resize(resource.CephPool, copies+1)); err != nil {
+				return copies, err
+			}
+			copies++
 		}
-		copies++
 	}
 	for _, p := range osds.Pools {
 		if p.isOwn() && p.Name != resource.CephPool && copies > 0 && p.Size != copies {

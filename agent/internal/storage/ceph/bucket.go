@@ -151,18 +151,26 @@ func (h *Host) serveBucket(ctx context.Context, order *berthv1.BucketOrder) (*be
 	for _, b := range buckets {
 		report.UsedBytes, report.Objects = report.GetUsedBytes()+b.Usage.Main.Size, report.GetObjects()+b.Usage.Main.Objects
 	}
-	switch {
-	case action == berthv1.BucketOrder_inspect:
-		return report, nil
-	case action == berthv1.BucketOrder_delete:
+	switch action {
+	case berthv1.BucketOrder_inspect:
+		return report, checkName(buckets, order.GetName())
+	case berthv1.BucketOrder_delete:
 		return &berthv1.BucketReport{}, deleteEmpty(ctx, admin, owner, uid, buckets)
-	case len(buckets) > 0 && buckets[0].Name != order.GetName():
-		return nil, problem.New(problem.Conflict, "", "the S3 bucket with this ID is named %.80q", buckets[0].Name).WithRemedy("use that name, or delete that bucket with an S3 client")
 	}
-	if err := setQuota(ctx, admin, uid, user, order.GetQuotaMib()); err != nil || len(buckets) > 0 {
-		return report, err
+	if err := setQuota(ctx, admin, uid, user, order.GetQuotaMib()); err != nil {
+		return nil, err
+	} else if len(buckets) > 0 {
+		return report, checkName(buckets, order.GetName())
 	}
 	return report, owner.call(ctx, http.MethodPut, "/"+order.GetName(), nil)
+}
+
+// checkName returns a conflict if the owner's bucket has another name. An empty name matches any.
+func checkName(buckets []s3Bucket, name string) error {
+	if name == "" || len(buckets) == 0 || buckets[0].Name == name {
+		return nil
+	}
+	return problem.New(problem.Conflict, "", "the S3 bucket with this ID is named %.80q", buckets[0].Name).WithRemedy("use that name, or delete that bucket with an S3 client")
 }
 
 // setQuota limits the bucket, whose figures are the more recent, and its owner, who could race to create a second one.

@@ -3,6 +3,8 @@ package ceph
 import (
 	"encoding/json"
 	"fmt"
+	"os"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -56,5 +58,37 @@ func TestPlacementCommands(t *testing.T) {
 		if got := fmt.Sprint(strings.Join(commands, "; "), " ", acrossRacks); got != tc.want {
 			t.Errorf("%s: got %s, want %s", tc.name, got, tc.want)
 		}
+	}
+}
+
+// recordCommands replaces the program ceph with one that prints a response, and returns the commands that change something.
+func recordCommands(t *testing.T, response string) func() string {
+	dir := t.TempDir()
+	script := fmt.Sprintf("#!/bin/sh\nshift 4\ncase \"$*\" in *--format=json) echo '%s' ;; *) printf '%%s; ' \"$*\" >>%s/log ;; esac\n", response, dir)
+	if err := os.WriteFile(dir+"/ceph", []byte(script), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", dir)
+	return func() string {
+		log, _ := os.ReadFile(dir + "/log")
+		return string(log)
+	}
+}
+
+func TestInterruptedResizeIsRepaired(t *testing.T) {
+	commands := recordCommands(t, `{"pg_stats": [{"state": "active+clean", "acting": [1]}]}`)
+	osds := &osdMap{Pools: []poolEntry{{Name: "rbd", Size: 2, Applications: map[string]any{"rbd": 1}}, {Name: ".rgw.root", Size: 1}}}
+	if copies, err := (client{"conf"}).ensurePool(t.Context(), osds, 3); copies != 2 || err != nil || commands() != resize(".rgw.root", 2)+"; " {
+		t.Errorf("%d copies, %v, after %q", copies, err, commands())
+	}
+}
+
+func TestOnlyOwnFlagsAreCleared(t *testing.T) {
+	commands := recordCommands(t, `{"berth/noout/busy": "true", "berth/noout/done": "true", "berth/noout/stale": "true"}`)
+	osds := &osdMap{NodeFlags: map[string][]string{"busy": {"noout"}, "done": {"noout"}, "manual": {"noout"}}}
+	flagged, err := client{"conf"}.setNoout(t.Context(), osds, []string{"busy"})
+	want := "osd unset-group noout done; config-key rm berth/noout/done; config-key rm berth/noout/stale; "
+	if slices.Sort(flagged); err != nil || fmt.Sprint(flagged) != "[busy manual]" || commands() != want {
+		t.Errorf("flags on %v, %v, after %q", flagged, err, commands())
 	}
 }

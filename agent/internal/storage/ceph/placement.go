@@ -123,19 +123,23 @@ func (c client) setNoout(ctx context.Context, osds *osdMap, hosts []string) (fla
 			flagged = append(flagged, host)
 		}
 	}
-	if len(flagged) == len(hosts) {
-		return flagged, nil
-	}
-	var own map[string]string
-	if err := c.query(ctx, &own, "config-key", "dump", nooutKey); err != nil {
+	var marks map[string]string
+	if err := c.query(ctx, &marks, "config-key", "dump", nooutKey); err != nil {
 		return flagged, err
 	}
-	for i, host := range slices.Backward(flagged) {
-		if own[nooutKey+host] != "" && !slices.Contains(hosts, host) {
-			if err := c.do(ctx, "osd unset-group noout "+host, "config-key rm "+nooutKey+host); err != nil {
+	for _, key := range slices.Sorted(maps.Keys(marks)) { // after a crash, a mark may have no flag
+		host := strings.TrimPrefix(key, nooutKey)
+		if slices.Contains(hosts, host) {
+			continue
+		}
+		if i := slices.Index(flagged, host); i >= 0 {
+			if err := c.do(ctx, "osd unset-group noout "+host); err != nil {
 				return flagged, err
 			}
 			flagged = slices.Delete(flagged, i, i+1)
+		}
+		if err := c.do(ctx, "config-key rm "+key); err != nil {
+			return flagged, err
 		}
 	}
 	return flagged, nil

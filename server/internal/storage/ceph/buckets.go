@@ -69,38 +69,65 @@ func (s *Service) applyBucket(ctx context.Context, r *berthv1.Resource, spec *be
 	}
 	cluster, name := resource.CephStatus(view.Resource(ref)), bucketVariables+r.GetName()
 	stored, err := s.bucketVariable(view, r)
+	if err == nil && stored != nil && stored.GetItems()["id"] != order.GetId() {
+		err = controllers.Waiting(fmt.Sprintf("the variable %s exists, and is not this bucket's; delete it", name))
+	}
+	blocked := err // what a tenant does to the variable must not suspend the quota
 	switch {
-	case err != nil:
-		return 0, err
-	case stored != nil && stored.GetItems()["id"] != order.GetId():
-		return 0, controllers.Waiting(fmt.Sprintf("the variable %s exists, and is not this bucket's; delete it", name))
+	case blocked != nil && !status.GetCreated():
+		return 0, blocked
 	case cluster.GetS3Endpoint() == "":
 		return 0, errNoGateway
 	case cluster.GetHealth() == unavailable:
 		return 0, errNoIO
 	}
-	report, err := s.orderBucket(ctx, cephTimeout, order)
-	switch {
-	case err != nil:
+	report, misnamed, err := s.updateBucket(ctx, order, status.GetCreated())
+	if err != nil {
 		return 0, err
-	case report.GetAccessKey() == "" && status.GetCreated():
-		return 0, controllers.Waiting("Ceph no longer has the bucket; delete the resource, and create it again")
-	case report.GetAccessKey() == "":
-		return 0, controllers.Waiting("Ceph has no bucket with the ID " + order.GetId())
 	}
 	items := map[string]string{
 		"id": order.GetId(), "bucket": r.GetName(), "endpoint": cluster.GetS3Endpoint(), "access_key": report.GetAccessKey(), "secret_key": report.GetSecretKey(),
 	}
-	if !maps.Equal(items, stored.GetItems()) {
+	if blocked == nil && !maps.Equal(items, stored.GetItems()) {
 		if err := s.storeVariable(ctx, view, &berthv1.Variable{Namespace: r.GetNamespace(), Name: name, Items: items}); err != nil {
 			return 0, err
 		}
 	}
+	if why := cmp.Or(misnamed, blocked); why != nil {
+		out.Ready, out.Reason = false, clip(why.Error())
+	}
+	if misnamed == nil { // otherwise Ceph has not confirmed it
+		status.QuotaMib = spec.GetQuotaMib()
+	}
 	used := report.GetUsedBytes() >> 20
-	out.Details = resource.Encode(&berthv1.BucketStatus{
-		Id: order.GetId(), Created: true, Endpoint: cluster.GetS3Endpoint(), Variable: name, QuotaMib: spec.GetQuotaMib(), UsedMib: used - used%max(spec.GetQuotaMib()/100, 1),
-	})
+	status.Id, status.Created, status.Endpoint, status.Variable = order.GetId(), true, cluster.GetS3Endpoint(), name
+	status.UsedMib = used - used%max(spec.GetQuotaMib()/100, 1)
+	out.Details = resource.Encode(status)
 	return usageInterval, nil
+}
+
+// updateBucket performs an order to create, adopt or update a bucket. If the owner of a created bucket has
+// replaced it with one of another name, that gets the quota and is reported, together with misnamed.
+func (s *Service) updateBucket(ctx context.Context, order *berthv1.BucketOrder, created bool) (report *berthv1.BucketReport, misnamed, err error) {
+	inspect := &berthv1.BucketOrder{Action: berthv1.BucketOrder_inspect, Id: order.GetId()}
+	if !created && order.GetAction() == berthv1.BucketOrder_update { // an adoption under the wrong name changes nothing
+		inspect.Name = order.GetName()
+		if _, err := s.orderBucket(ctx, cephTimeout, inspect); err != nil {
+			return nil, nil, err
+		}
+	}
+	if report, err = s.orderBucket(ctx, cephTimeout, order); created && problem.Is(err, problem.Conflict) {
+		misnamed = err
+		report, err = s.orderBucket(ctx, cephTimeout, inspect)
+	}
+	switch {
+	case err != nil || report.GetAccessKey() != "":
+	case created:
+		err = controllers.Waiting("Ceph no longer has the bucket; delete the resource, and create it again")
+	default:
+		err = controllers.Waiting("Ceph has no bucket with the ID " + order.GetId())
+	}
+	return report, misnamed, err
 }
 
 // admitBucketDeletion refuses the deletion of a bucket that may have objects, unless its spec allows that.
