@@ -334,6 +334,7 @@ job "example" {
     #     iops      = 1000
     #     bandwidth = "100MiB"
     #     follow    = false           # true lets a drain move a local volume
+    #     shared    = false           # only a volume of all instances can be shared
     #     snapshot {
     #       schedule = "0 * * * *"
     #       keep     = 24

@@ -79,8 +79,7 @@ export function Volume({ namespace, name }: { namespace: string; name: string })
 export const Claims = ({ volume }: Props) =>
   volume.claims.map((c) => (
     <p key={c.alloc_id}>
-      <Link href={allocUrl(c.alloc_id)}>{c.alloc_name}</Link> ({c.access})
-      {volume.spec?.shared && ` on ${c.node_name}`}
+      <Link href={allocUrl(c.alloc_id)}>{c.alloc_name}</Link> ({c.access}){volume.spec?.shared && ` on ${c.node_name}`}
     </p>
   ));
 
