@@ -113,9 +113,12 @@ func (a *applier) placeEach(allocs []*berthv1.Alloc) {
 // placeAtomically places all of the allocations or none.
 func (a *applier) placeAtomically(allocs []*berthv1.Alloc) {
 	var reserved []*berthv1.Alloc
-	seen, addresses := map[string]bool{}, gangAddresses{}
+	seen, addresses, claims := map[string]bool{}, gangAddresses{}, map[string]int{}
 	for _, alloc := range allocs {
 		err := addresses.add(alloc)
+		if err == nil {
+			err = a.countSharedClaims(alloc, claims)
+		}
 		if err == nil {
 			err = a.reserve(alloc)
 		}

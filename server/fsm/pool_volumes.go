@@ -153,6 +153,24 @@ func (a *applier) bindVolumes(alloc *berthv1.Alloc, held *berthv1.Assignment) (r
 	return records, nil
 }
 
+// countSharedClaims adds a gang member's claims on shared volumes to counts, which is by name, and applies the limit.
+// bindVolumes sees only the members that are already stored.
+func (a *applier) countSharedClaims(alloc *berthv1.Alloc, counts map[string]int) error {
+	for _, grant := range alloc.GetAssignment().GetVolumes() {
+		name := grant.GetName()
+		if !grant.GetShared() {
+			continue
+		}
+		if counts[name] == 0 {
+			counts[name] = len(volumerules.Claims(a, volumerules.Find(a, grant.GetNamespace(), name)))
+		}
+		if counts[name]++; counts[name] > volumerules.MaxClaims {
+			return problem.New(problem.Exhausted, "assignment", "the gang would exceed the limit of %d claims on volume %s", volumerules.MaxClaims, name)
+		}
+	}
+	return nil
+}
+
 // recordClaims stores the result of bindVolumes.
 func (a *applier) recordClaims(records []*berthv1.Volume) {
 	for _, v := range records {

@@ -78,3 +78,25 @@ func TestSilentWriterOfASharedVolume(t *testing.T) {
 		})
 	}
 }
+
+func TestGangsShareTheLimitOfClaims(t *testing.T) {
+	withStorage(t, true, func(c *cluster, s *storage) {
+		for _, name := range []string{"n3", "n4", "n5", "n6", "n7", "n8"} {
+			addUpgradedNode(c, name)
+		}
+		if err := s.createShared(); err != nil {
+			t.Fatal(err)
+		}
+		for _, name := range []string{"first", "second"} {
+			c.register(newJob(name, 130, 10, claiming("named", "data", berthv1.AccessShared), func(j *berthv1.Job) { j.Groups[0].Gang = true }))
+			c.settle(3 * time.Second)
+		}
+		if c.running("first") != 130 || len(c.allocs("second")) != 0 || c.loop.Stats().Refused == 0 {
+			t.Fatalf("the gangs have %d and %d members: %s", c.running("first"), len(c.allocs("second")), explained(c, "second"))
+		}
+		c.stop("first", true)
+		if c.settle(2 * time.Minute); c.running("second") != 130 {
+			t.Errorf("the second gang has not started: %s", explained(c, "second"))
+		}
+	})
+}

@@ -74,7 +74,12 @@ func (m *Manager) read(ctx context.Context, v *volume, s storage.Snapshot, f fun
 			defer func() {
 				limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 				defer cancel()
-				err = errors.Join(err, m.do(limited, v.snapshotLock(), func() error { return backend.DeleteSnapshot(limited, v.image, s) }))
+				failure := m.do(limited, v.snapshotLock(), func() error { return backend.DeleteSnapshot(limited, v.image, s) })
+				if !v.isShared() {
+					err = errors.Join(err, failure)
+				} else if failure != nil { // the deletion of a large tree continues; otherwise the next read repeats it
+					m.log.Warn("the temporary snapshot is not deleted yet", "volume", v.image.Label, "error", failure)
+				}
 			}()
 		}
 		frozen := *v

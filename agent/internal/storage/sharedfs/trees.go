@@ -64,21 +64,31 @@ func (t Trees) content(ctx context.Context, img storage.Image, s storage.Snapsho
 	if dir, err = t.fs.Dir(ctx, img); err != nil {
 		return "", "", err
 	}
+	ceph, err := isCephFS(dir)
 	switch files = filepath.Join(dir, liveDir, filesDir); {
-	case s.Name != "" && isCephFS(dir):
+	case err != nil:
+		return "", "", err
+	case s.Name != "" && ceph:
 		files = filepath.Join(cephSnapshot(dir, s.Name), filesDir)
 	case s.Name != "":
 		files = filepath.Join(dir, snapshotsDir, s.Name, filesDir)
 	}
-	f, err := os.Open(files) // unlike a stat, this makes NFS notice that a revert has replaced the directory
-	if errors.Is(err, fs.ErrNotExist) {
+	if _, err = freshStat(files); errors.Is(err, fs.ErrNotExist) {
 		// Tenants see this message, so it has no path.
 		return "", "", problem.New(problem.NotFound, "", "the data of %s is missing from its pool", strings.TrimSuffix(img.Label+"@"+s.Name, "@")).
 			WithRemedy("see berth volume status")
-	} else if err != nil {
-		return "", "", err
 	}
-	return dir, files, f.Close()
+	return dir, files, err
+}
+
+// freshStat is os.Stat without NFS's attribute cache, which would hide that a revert has replaced a directory.
+func freshStat(path string) (fs.FileInfo, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return f.Stat()
 }
 
 // Create implements storage.Backend.
@@ -112,7 +122,7 @@ func (t Trees) Clone(ctx context.Context, img, source storage.Image, s storage.S
 
 // copy copies a tree unless that would fill the pool.
 func (t Trees) copy(ctx context.Context, from, to string) error {
-	before, err := os.Stat(from)
+	before, err := freshStat(from)
 	if err != nil {
 		return err
 	}
@@ -126,7 +136,7 @@ func (t Trees) copy(ctx context.Context, from, to string) error {
 	if err != nil {
 		return err
 	}
-	if after, err := os.Stat(from); err != nil || !os.SameFile(before, after) { // the copy would lack the files that were deleted
+	if after, err := freshStat(from); err != nil || !os.SameFile(before, after) { // the copy would lack the files that were deleted
 		return problem.New(problem.Unavailable, "", "the volume was reverted or deleted during the copy").WithRemedy("try again")
 	}
 	return nil
@@ -175,7 +185,11 @@ func (t Trees) Stat(ctx context.Context, img storage.Image) (u storage.Usage, er
 // EnforcesSize implements storage.Limiter.
 func (t Trees) EnforcesSize(ctx context.Context, img storage.Image) bool {
 	dir, err := t.fs.Dir(ctx, img)
-	return err == nil && isCephFS(dir)
+	if err != nil {
+		return false
+	}
+	ceph, _ := isCephFS(dir) // in doubt, the volume gets a warning
+	return ceph
 }
 
 // Grow implements storage.Backend.
@@ -206,6 +220,11 @@ func (t Trees) Destroy(ctx context.Context, img storage.Image) error {
 
 // Attach implements storage.Backend. The device is a directory.
 func (t Trees) Attach(ctx context.Context, img storage.Image, use storage.Use) (storage.Device, error) {
+	if img.Stage == "" && use.Snapshot.Name == "" { // the servers admit no task during a revert
+		if err := t.repair(ctx, img); err != nil {
+			return storage.Device{}, err
+		}
+	}
 	_, files, err := t.content(ctx, img, use.Snapshot)
 	return storage.Device{Path: files}, err
 }

@@ -33,6 +33,9 @@ func (t Trees) Snapshot(ctx context.Context, img storage.Image, name string) (_ 
 	if err := discard(); err != nil { // left by a crash
 		return "", err
 	}
+	if name != storage.TemporarySnapshot {
+		t.discardAbandoned(dir)
+	}
 	used, err := t.capture(ctx, dir, files, name, part)
 	if err == nil {
 		err = atomicfile.Write(filepath.Join(part, usageFile), fmt.Append(nil, img.Bytes, used), 0o600, atomicfile.SyncDir)
@@ -43,12 +46,37 @@ func (t Trees) Snapshot(ctx context.Context, img storage.Image, name string) (_ 
 	return "", persist.Move(part, done)
 }
 
+// discardAbandoned deletes the incomplete snapshots that the servers have given up: they take one at a time, apart
+// from the temporary one. A silent node may still be writing one, so the rename comes first. If that succeeds, the
+// node can no longer complete its snapshot.
+func (t Trees) discardAbandoned(dir string) {
+	const trashPrefix = ".deleting-" // as in package persist
+	all := filepath.Join(dir, snapshotsDir)
+	entries, _ := os.ReadDir(all) // missing before the first snapshot
+	for _, e := range entries {
+		part, renamed := strings.CutPrefix(e.Name(), trashPrefix)
+		name, ok := strings.CutPrefix(part, partPrefix)
+		if !ok || name == storage.TemporarySnapshot || !renamed && persist.Move(filepath.Join(all, part), filepath.Join(all, trashPrefix+part)) != nil {
+			continue
+		}
+		err := deleteCephSnapshot(dir, name)
+		if err == nil {
+			err = persist.Delete(t.fs.Log, filepath.Join(all, part), persist.Requested("a later snapshot"))
+		}
+		if err != nil {
+			t.fs.Log.Warn("cannot delete an incomplete snapshot", "error", err)
+		}
+	}
+}
+
 // capture stores the content of a new snapshot, and returns its used space.
 func (t Trees) capture(ctx context.Context, dir, files, name, part string) (int64, error) {
 	if err := atomicfile.MkdirAll(part, 0o700); err != nil {
 		return 0, err
 	}
-	if isCephFS(dir) {
+	if ceph, err := isCephFS(dir); err != nil {
+		return 0, err
+	} else if ceph {
 		if err := os.Mkdir(cephSnapshot(dir, name), 0o700); err != nil {
 			return 0, cephRefusal("create a snapshot", err)
 		}
@@ -72,34 +100,59 @@ func (t Trees) DeleteSnapshot(ctx context.Context, img storage.Image, s storage.
 	}
 	cause, all := persist.Requested("the deletion of a snapshot of volume "+img.Label), filepath.Join(dir, snapshotsDir)
 	err = errors.Join(persist.Delete(t.fs.Log, filepath.Join(all, s.Name), cause), persist.Delete(t.fs.Log, filepath.Join(all, partPrefix+s.Name), cause))
-	if err != nil || !isCephFS(dir) {
+	if err != nil {
 		return err
 	}
 	return deleteCephSnapshot(dir, s.Name)
 }
 
+// The directories of a revert, next to filesDir.
+const nextDir, oldDir = "next", "old"
+
+// repair undoes what an interrupted revert has done to a volume's content and quota. No revert may be running.
+func (t Trees) repair(ctx context.Context, img storage.Image) error {
+	dir, err := t.fs.Dir(ctx, img)
+	if err != nil {
+		return err
+	}
+	files := filepath.Join(dir, liveDir, filesDir)
+	if _, err := freshStat(files); errors.Is(err, fs.ErrNotExist) {
+		// The volume may be lost, or another node may be repairing it.
+		if err := persist.Move(filepath.Join(dir, liveDir, oldDir), files); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrExist) {
+			return err
+		}
+	} else if err != nil {
+		return err
+	}
+	return restoreQuota(dir)
+}
+
 // Revert implements storage.Snapshotter. The old content stays until its replacement is complete.
 func (t Trees) Revert(ctx context.Context, img storage.Image, s storage.Snapshot) (err error) {
+	if err := t.repair(ctx, img); err != nil {
+		return err
+	}
 	dir, from, err := t.content(ctx, img, s)
 	if err != nil {
 		return err
 	}
 	live := filepath.Join(dir, liveDir)
-	files, next, old := filepath.Join(live, filesDir), filepath.Join(live, "next"), filepath.Join(live, "old")
+	files, next, old := filepath.Join(live, filesDir), filepath.Join(live, nextDir), filepath.Join(live, oldDir)
 	tidy := func() error {
 		cause := persist.Requested("a revert of volume " + img.Label)
-		if _, err := os.Stat(files); errors.Is(err, fs.ErrNotExist) { // a crash between the renames, or a lost volume
-			if err := persist.Move(old, files); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return err
-			}
-		}
 		return errors.Join(persist.Delete(t.fs.Log, next, cause), persist.Delete(t.fs.Log, old, cause))
 	}
 	if err := tidy(); err != nil {
 		return err
 	}
 	// The quota is lifted while both copies exist. No task has the volume open.
-	defer func() { err = errors.Join(err, tidy(), setSize(dir, img.Bytes)) }()
+	defer func() {
+		if failure := t.repair(context.WithoutCancel(ctx), img); failure != nil { // old may be the only content
+			err = errors.Join(err, failure)
+		} else if failure := tidy(); failure != nil {
+			t.fs.Log.Warn("cannot delete the files that a revert has left; the next revert does", "volume", img.Label, "error", failure)
+		}
+	}()
 	if err := errors.Join(setQuota(dir, 0), os.Mkdir(next, 0o700)); err != nil {
 		return err
 	}
@@ -123,7 +176,10 @@ func (t Trees) Survey(ctx context.Context, img storage.Image) (survey storage.Su
 	if err != nil {
 		return survey, err
 	}
-	if survey.NextSnapshot, survey.SharesBlocks = survey.Used, isCephFS(dir); !survey.SharesBlocks {
+	if survey.SharesBlocks, err = isCephFS(dir); err != nil {
+		return survey, err
+	}
+	if survey.NextSnapshot = survey.Used; !survey.SharesBlocks {
 		survey.NextSnapshot = cmp.Or(survey.Used, survey.Bytes) // it may not have been measured yet
 	}
 	entries, err := os.ReadDir(filepath.Join(dir, snapshotsDir))

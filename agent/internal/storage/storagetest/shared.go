@@ -120,6 +120,9 @@ func testExcess(t *testing.T, f *fixture) {
 	f.awaitUsage(v, 10)
 	v.Volume.Spec.SizeMib = 16
 	f.Do(berthv1.VolumeOrder_update, v, "")
+	if size := f.Do(berthv1.VolumeOrder_stat, v, "").GetSizeMib(); size != 16 {
+		t.Errorf("the volume has %d MiB after its growth", size)
+	}
 }
 
 // fillUp appends to a file until a write fails or it exceeds the free MiB by 60, and returns its size in MiB. CephFS
@@ -166,6 +169,10 @@ func testQuota(t *testing.T, f *fixture) {
 	f.Do(berthv1.VolumeOrder_snapshot, v, "full")
 	f.Release("a")
 	f.Do(berthv1.VolumeOrder_revert, v, "full")
+	if source := f.Access.GetSpec().GetFilesystem(); source.GetType() == "mounted" { // as after a crash during the revert
+		live := filepath.Join(source.GetSource(), "_pools", f.Access.GetName(), v.GetVolume().GetState().GetId(), "live")
+		check(t, unix.Setxattr(live, "ceph.quota.max_bytes", []byte("0"), 0))
+	}
 	if mib, err := fillUp(t, f.share("a", v)+"/more", 0); !errors.Is(err, unix.EDQUOT) {
 		t.Fatalf("wrote %d MiB after the revert: %v", mib, err)
 	}
@@ -195,7 +202,7 @@ func oddTree(t *testing.T, dir string) (verify func(dir string)) {
 		}
 		var data, program unix.Stat_t
 		check(t, unix.Stat(dir+"/data", &data), unix.Stat(dir+"/program", &program))
-		if data.Nlink != 2 || program.Uid != 12 || program.Gid != 34 || program.Mode&0o777 != 0o755 {
+		if data.Nlink != 2 || program.Uid != 12 || program.Gid != 34 || program.Mode&0o7777 != 0o4755 {
 			t.Errorf("data has %d links, and program the owner %d:%d and the mode %o", data.Nlink, program.Uid, program.Gid, program.Mode)
 		}
 		if _, err := os.Open(dir + "/zero"); !errors.Is(err, unix.EACCES) {

@@ -70,6 +70,9 @@ func (m *Manager) begin(ctx context.Context, v *berthv1.Volume, op *berthv1.Volu
 		if err := checkOperation(view, next, op); err != nil {
 			return err
 		}
+		if err := m.checkNotBackingUp(next, op); err != nil {
+			return err
+		}
 		if s := volumerules.SnapshotOf(next, op.GetName()); op.GetAction() == berthv1.VolumeOperation_snapshot && volumerules.YieldsName(s) {
 			s.Name = s.GetId()
 		}
@@ -81,6 +84,14 @@ func (m *Manager) begin(ctx context.Context, v *berthv1.Volume, op *berthv1.Volu
 		return err
 	})
 	return begun, noSpaceFor("a snapshot", v, err)
+}
+
+// checkNotBackingUp refuses to revert a shared volume whose files another node may be copying for a backup.
+func (m *Manager) checkNotBackingUp(v *berthv1.Volume, op *berthv1.VolumeOperation) error {
+	if _, running := m.backingUp.Load(v.GetState().GetId()); running && v.GetSpec().GetShared() && op.GetAction() == berthv1.VolumeOperation_revert {
+		return problem.New(problem.Conflict, "name", "a backup of volume %s is running", v.GetName()).WithRemedy("wait until it has finished")
+	}
+	return nil
 }
 
 func errSnapshotExists(v *berthv1.Volume, name string) error {

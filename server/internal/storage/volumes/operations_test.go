@@ -50,3 +50,13 @@ func TestBeginScheduled(t *testing.T) {
 		}
 	}
 }
+
+func TestSharedVolumeIsNotRevertedDuringABackup(t *testing.T) {
+	m, revert := &Manager{}, &berthv1.VolumeOperation{Action: berthv1.VolumeOperation_revert}
+	v := &berthv1.Volume{Spec: &berthv1.VolumeSpec{Shared: true}, State: &berthv1.VolumeState{Id: "a"}}
+	before := m.checkNotBackingUp(v, revert)
+	m.backingUp.Store("a", true)
+	if during := m.checkNotBackingUp(v, revert); before != nil || !problem.Is(during, problem.Conflict) {
+		t.Errorf("before the backup: %v; during it: %v", before, during)
+	}
+}

@@ -60,6 +60,9 @@ func (m *Manager) RestoreSpec(ctx context.Context, namespace string, spec *berth
 	spec.Restore, spec.Encrypted = backup.GetVolume()+"@"+backup.GetId(), !o.Decrypt && (spec.GetEncrypted() || settings.GetEncrypted())
 	spec.SizeMib, spec.Content = cmp.Or(spec.GetSizeMib(), backup.GetSizeMib()), cmp.Or(spec.GetContent(), backup.GetContent())
 	switch {
+	case spec.GetShared() && spec.GetEncrypted():
+		return nil, problem.New(problem.Invalid, "shared", "the backup is of an encrypted volume, and a shared volume cannot be encrypted").
+			WithRemedy("restore it with %s -encrypted=false, back that volume up, and use the new backup", problem.Command("berth backup restore"))
 	case spec.GetContent() != backup.GetContent():
 		return nil, problem.New(problem.Invalid, "content", "the backup is of a %s", backup.GetContent()).WithRemedy("set the content to %q", backup.GetContent())
 	case spec.GetContent() == volumerules.Disk && spec.GetSizeMib() < backup.GetSizeMib():
