@@ -337,6 +337,7 @@ qemu:
 	@hack/need qemu-system-aarch64 qemu-system-arm
 	@hack/need /usr/share/AAVMF/AAVMF_CODE.fd qemu-efi-aarch64
 	@hack/need swtpm swtpm
+	@$(if $(BERTH_TEST_FULL),[ -e /usr/lib/qemu/virtiofsd ] || hack/need /usr/libexec/virtiofsd virtiofsd)
 
 # The real components that container, network and device tests run. Daemons are only unpacked,
 # because installing their packages starts system services.
@@ -380,7 +381,7 @@ storage:
 	@hack/need s3cmd s3cmd
 	@hack/unpack $(UNPACKED) ganesha.nfsd nfs-ganesha nfs-ganesha-vfs rpcbind
 	@hack/unpack $(UNPACKED) cryptsetup cryptsetup-bin
-	@$(if $(BERTH_TEST_FULL),hack/unpack $(UNPACKED) ceph-mds ceph-mds && hack/unpack $(UNPACKED) smartctl smartmontools && hack/unpack $(UNPACKED) smbd samba samba-libs samba-common-bin)
+	@$(if $(BERTH_TEST_FULL),hack/unpack $(UNPACKED) ceph-mds ceph-mds && hack/unpack $(UNPACKED) ceph-fuse ceph-fuse && hack/unpack $(UNPACKED) smartctl smartmontools && hack/unpack $(UNPACKED) smbd samba samba-libs samba-common-bin)
 
 .PHONY: containers
 containers:
