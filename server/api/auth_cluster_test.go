@@ -87,6 +87,8 @@ func (c *securedCluster) audited() (records []audit.Record) {
 }
 
 func (c *securedCluster) update(write func(*state.Tx)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.index++
 	for _, m := range c.members {
 		m.store.Update(c.index, time.Now(), write)

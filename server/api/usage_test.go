@@ -51,6 +51,8 @@ func putFleet(tx *state.Tx, nodes int) {
 }
 
 func (c *cluster) fill(write func(*state.Tx)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.index++
 	c.members[0].store.Update(c.index, time.Now(), write)
 }
