@@ -107,7 +107,7 @@ func (c client) spread(ctx context.Context, osds *osdMap, racks map[string]strin
 	return acrossRacks && err == nil, err
 }
 
-// setNoout gives the flag noout to some hosts, and returns all that have it. Ceph records which flags are Berth's,
+// setNoout sets the flag noout on hosts, and returns all hosts that have it. Ceph records which flags are Berth's,
 // so they are cleared after any crash or restore, and those of an administrator stay.
 func (c client) setNoout(ctx context.Context, osds *osdMap, hosts []string) (flagged []string, _ error) {
 	for host, flags := range osds.NodeFlags {
