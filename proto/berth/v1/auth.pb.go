@@ -39,14 +39,20 @@ type Token struct {
 	RevokeTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=revoke_time,json=revokeTime,proto3" json:"revoke_time,omitempty"`
 	// Requests per second on each server; 0: the server's default.
 	RateLimit uint32 `protobuf:"varint,8,opt,name=rate_limit,json=rateLimit,proto3" json:"rate_limit,omitempty"`
-	// "token:ID", "oidc:SUBJECT" or "host".
+	// "token:ID", "oidc:SUBJECT", "password" or "host".
 	CreatedBy string `protobuf:"bytes,9,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"`
 	// Deleted namespaces that the token had access to by name. It has none to their successors.
 	DeletedNamespaces []string `protobuf:"bytes,10,rep,name=deleted_namespaces,json=deletedNamespaces,proto3" json:"deleted_namespaces,omitempty"`
-	CreateRevision    uint64   `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
-	ModifyRevision    uint64   `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The user that the token belongs to. The token never allows more than the user may do at the time of a call.
+	UserId string `protobuf:"bytes,20,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
+	// The token is a login. It has no policies of its own, and allows all that its user may do.
+	Login bool `protobuf:"varint,21,opt,name=login,proto3" json:"login,omitempty"`
+	// The client address of a login.
+	Source         string `protobuf:"bytes,22,opt,name=source,proto3" json:"source,omitempty"`
+	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
+	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Token) Reset() {
@@ -147,6 +153,27 @@ func (x *Token) GetDeletedNamespaces() []string {
 		return x.DeletedNamespaces
 	}
 	return nil
+}
+
+func (x *Token) GetUserId() string {
+	if x != nil {
+		return x.UserId
+	}
+	return ""
+}
+
+func (x *Token) GetLogin() bool {
+	if x != nil {
+		return x.Login
+	}
+	return false
+}
+
+func (x *Token) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
 }
 
 func (x *Token) GetCreateRevision() uint64 {
@@ -368,9 +395,15 @@ type Caller struct {
 	Mode  string `protobuf:"bytes,3,opt,name=mode,proto3" json:"mode,omitempty"`
 	Token *Token `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
 	// The union of the caller's policies.
-	Permissions   *Policy `protobuf:"bytes,5,opt,name=permissions,proto3" json:"permissions,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Permissions *Policy `protobuf:"bytes,5,opt,name=permissions,proto3" json:"permissions,omitempty"`
+	// Namespaces that the caller is a member of, by name, with those that it owns first.
+	Projects []string `protobuf:"bytes,30,rep,name=projects,proto3" json:"projects,omitempty"`
+	// The user that the token belongs to, if any.
+	User *User `protobuf:"bytes,20,opt,name=user,proto3" json:"user,omitempty"`
+	// The user must register a second factor, and has no permissions until then.
+	NeedsSecondFactor bool `protobuf:"varint,21,opt,name=needs_second_factor,json=needsSecondFactor,proto3" json:"needs_second_factor,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Caller) Reset() {
@@ -436,6 +469,27 @@ func (x *Caller) GetPermissions() *Policy {
 		return x.Permissions
 	}
 	return nil
+}
+
+func (x *Caller) GetProjects() []string {
+	if x != nil {
+		return x.Projects
+	}
+	return nil
+}
+
+func (x *Caller) GetUser() *User {
+	if x != nil {
+		return x.User
+	}
+	return nil
+}
+
+func (x *Caller) GetNeedsSecondFactor() bool {
+	if x != nil {
+		return x.NeedsSecondFactor
+	}
+	return false
 }
 
 // StartLoginRequest begins an OIDC authorization code flow.
@@ -677,7 +731,9 @@ type CreateTokenRequest struct {
 	// Lifetime; 30 days by default, at most 10 years.
 	Ttl *durationpb.Duration `protobuf:"bytes,3,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// Requests per second on each server; 0: the server's default.
-	RateLimit     uint32 `protobuf:"varint,4,opt,name=rate_limit,json=rateLimit,proto3" json:"rate_limit,omitempty"`
+	RateLimit uint32 `protobuf:"varint,4,opt,name=rate_limit,json=rateLimit,proto3" json:"rate_limit,omitempty"`
+	// Create a token that belongs to no user, although the caller is one. It needs the admin capability.
+	Standalone    bool `protobuf:"varint,20,opt,name=standalone,proto3" json:"standalone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -740,6 +796,13 @@ func (x *CreateTokenRequest) GetRateLimit() uint32 {
 	return 0
 }
 
+func (x *CreateTokenRequest) GetStandalone() bool {
+	if x != nil {
+		return x.Standalone
+	}
+	return false
+}
+
 // IssuedToken is a new token and its secret.
 type IssuedToken struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -796,6 +859,8 @@ func (x *IssuedToken) GetSecret() string {
 // ListTokensRequest asks for a page of tokens.
 type ListTokensRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
+	// Only the logins and tokens of the user with this name or ID. Callers without the admin capability see only their own.
+	User string `protobuf:"bytes,20,opt,name=user,proto3" json:"user,omitempty"`
 	// Any server answers, from its own state.
 	Stale bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
 	// Only IDs with this prefix.
@@ -838,6 +903,13 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
 	return file_berth_v1_auth_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ListTokensRequest) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
 }
 
 func (x *ListTokensRequest) GetStale() bool {
@@ -1481,7 +1553,7 @@ var File_berth_v1_auth_proto protoreflect.FileDescriptor
 
 const file_berth_v1_auth_proto_rawDesc = "" +
 	"\n" +
-	"\x13berth/v1/auth.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xde\x03\n" +
+	"\x13berth/v1/auth.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x13berth/v1/user.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb7\x04\n" +
 	"\x05Token\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
@@ -1499,7 +1571,10 @@ const file_berth_v1_auth_proto_rawDesc = "" +
 	"\n" +
 	"created_by\x18\t \x01(\tR\tcreatedBy\x12-\n" +
 	"\x12deleted_namespaces\x18\n" +
-	" \x03(\tR\x11deletedNamespaces\x12'\n" +
+	" \x03(\tR\x11deletedNamespaces\x12\x1d\n" +
+	"\auser_id\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06userId\x12\x1a\n" +
+	"\x05login\x18\x15 \x01(\bB\x04\xf0\xe0\x18\x04R\x05login\x12\x1c\n" +
+	"\x06source\x18\x16 \x01(\tB\x04\xf0\xe0\x18\x04R\x06source\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"\xfd\x01\n" +
 	"\x06Policy\x12\x12\n" +
@@ -1516,13 +1591,16 @@ const file_berth_v1_auth_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\"\n" +
 	"\fcapabilities\x18\x02 \x03(\tR\fcapabilities\"(\n" +
 	"\x10GetCallerRequest\x12\x14\n" +
-	"\x05stale\x18g \x01(\bR\x05stale\"\x9b\x01\n" +
+	"\x05stale\x18g \x01(\bR\x05stale\"\x8b\x02\n" +
 	"\x06Caller\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
 	"\x04mode\x18\x03 \x01(\tR\x04mode\x12%\n" +
 	"\x05token\x18\x04 \x01(\v2\x0f.berth.v1.TokenR\x05token\x122\n" +
-	"\vpermissions\x18\x05 \x01(\v2\x10.berth.v1.PolicyR\vpermissions\"\x89\x01\n" +
+	"\vpermissions\x18\x05 \x01(\v2\x10.berth.v1.PolicyR\vpermissions\x12\x1a\n" +
+	"\bprojects\x18\x1e \x03(\tR\bprojects\x12\"\n" +
+	"\x04user\x18\x14 \x01(\v2\x0e.berth.v1.UserR\x04user\x12.\n" +
+	"\x13needs_second_factor\x18\x15 \x01(\bR\x11needsSecondFactor\"\x89\x01\n" +
 	"\x11StartLoginRequest\x12!\n" +
 	"\fredirect_uri\x18\x01 \x01(\tR\vredirectUri\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x14\n" +
@@ -1536,17 +1614,21 @@ const file_berth_v1_auth_proto_rawDesc = "" +
 	"\rcode_verifier\x18\x03 \x01(\tR\fcodeVerifier\x12!\n" +
 	"\fredirect_uri\x18\x04 \x01(\tR\vredirectUri\x12\x14\n" +
 	"\x05nonce\x18\x05 \x01(\tR\x05nonce\"\x0f\n" +
-	"\rLogoutRequest\"\x90\x01\n" +
+	"\rLogoutRequest\"\xb0\x01\n" +
 	"\x12CreateTokenRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bpolicies\x18\x02 \x03(\tR\bpolicies\x12+\n" +
 	"\x03ttl\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x1d\n" +
 	"\n" +
-	"rate_limit\x18\x04 \x01(\rR\trateLimit\"L\n" +
+	"rate_limit\x18\x04 \x01(\rR\trateLimit\x12\x1e\n" +
+	"\n" +
+	"standalone\x18\x14 \x01(\bR\n" +
+	"standalone\"L\n" +
 	"\vIssuedToken\x12%\n" +
 	"\x05token\x18\x01 \x01(\v2\x0f.berth.v1.TokenR\x05token\x12\x16\n" +
-	"\x06secret\x18\x02 \x01(\tR\x06secret\"\x95\x01\n" +
-	"\x11ListTokensRequest\x12\x14\n" +
+	"\x06secret\x18\x02 \x01(\tR\x06secret\"\xaf\x01\n" +
+	"\x11ListTokensRequest\x12\x18\n" +
+	"\x04user\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x04user\x12\x14\n" +
 	"\x05stale\x18g \x01(\bR\x05stale\x12\x16\n" +
 	"\x06prefix\x18o \x01(\tR\x06prefix\x12\x16\n" +
 	"\x06filter\x18p \x01(\tR\x06filter\x12\x1b\n" +
@@ -1642,7 +1724,8 @@ var file_berth_v1_auth_proto_goTypes = []any{
 	(*AllowGroupResponse)(nil),    // 21: berth.v1.AllowGroupResponse
 	(*AccessChanged)(nil),         // 22: berth.v1.AccessChanged
 	(*timestamppb.Timestamp)(nil), // 23: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 24: google.protobuf.Duration
+	(*User)(nil),                  // 24: berth.v1.User
+	(*durationpb.Duration)(nil),   // 25: google.protobuf.Duration
 }
 var file_berth_v1_auth_proto_depIdxs = []int32{
 	23, // 0: berth.v1.Token.create_time:type_name -> google.protobuf.Timestamp
@@ -1651,45 +1734,46 @@ var file_berth_v1_auth_proto_depIdxs = []int32{
 	2,  // 3: berth.v1.Policy.namespaces:type_name -> berth.v1.NamespaceRule
 	0,  // 4: berth.v1.Caller.token:type_name -> berth.v1.Token
 	1,  // 5: berth.v1.Caller.permissions:type_name -> berth.v1.Policy
-	24, // 6: berth.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	0,  // 7: berth.v1.IssuedToken.token:type_name -> berth.v1.Token
-	0,  // 8: berth.v1.ListTokensResponse.tokens:type_name -> berth.v1.Token
-	1,  // 9: berth.v1.ListPoliciesResponse.policies:type_name -> berth.v1.Policy
-	1,  // 10: berth.v1.SetPolicyRequest.policy:type_name -> berth.v1.Policy
-	0,  // 11: berth.v1.AccessChanged.create_token:type_name -> berth.v1.Token
-	1,  // 12: berth.v1.AccessChanged.set_policy:type_name -> berth.v1.Policy
-	20, // 13: berth.v1.AccessChanged.allow_group:type_name -> berth.v1.AllowGroupRequest
-	3,  // 14: berth.v1.AuthService.GetCaller:input_type -> berth.v1.GetCallerRequest
-	5,  // 15: berth.v1.AuthService.StartLogin:input_type -> berth.v1.StartLoginRequest
-	7,  // 16: berth.v1.AuthService.Login:input_type -> berth.v1.LoginRequest
-	8,  // 17: berth.v1.AuthService.Logout:input_type -> berth.v1.LogoutRequest
-	9,  // 18: berth.v1.AuthService.CreateToken:input_type -> berth.v1.CreateTokenRequest
-	11, // 19: berth.v1.AuthService.ListTokens:input_type -> berth.v1.ListTokensRequest
-	13, // 20: berth.v1.AuthService.RevokeToken:input_type -> berth.v1.RevokeTokenRequest
-	14, // 21: berth.v1.AuthService.ListPolicies:input_type -> berth.v1.ListPoliciesRequest
-	16, // 22: berth.v1.AuthService.GetPolicy:input_type -> berth.v1.GetPolicyRequest
-	17, // 23: berth.v1.AuthService.SetPolicy:input_type -> berth.v1.SetPolicyRequest
-	18, // 24: berth.v1.AuthService.DeletePolicy:input_type -> berth.v1.DeletePolicyRequest
-	20, // 25: berth.v1.AuthService.AllowGroup:input_type -> berth.v1.AllowGroupRequest
-	0,  // 26: berth.v1.AuthService.ImportToken:input_type -> berth.v1.Token
-	4,  // 27: berth.v1.AuthService.GetCaller:output_type -> berth.v1.Caller
-	6,  // 28: berth.v1.AuthService.StartLogin:output_type -> berth.v1.StartLoginResponse
-	10, // 29: berth.v1.AuthService.Login:output_type -> berth.v1.IssuedToken
-	0,  // 30: berth.v1.AuthService.Logout:output_type -> berth.v1.Token
-	10, // 31: berth.v1.AuthService.CreateToken:output_type -> berth.v1.IssuedToken
-	12, // 32: berth.v1.AuthService.ListTokens:output_type -> berth.v1.ListTokensResponse
-	0,  // 33: berth.v1.AuthService.RevokeToken:output_type -> berth.v1.Token
-	15, // 34: berth.v1.AuthService.ListPolicies:output_type -> berth.v1.ListPoliciesResponse
-	1,  // 35: berth.v1.AuthService.GetPolicy:output_type -> berth.v1.Policy
-	1,  // 36: berth.v1.AuthService.SetPolicy:output_type -> berth.v1.Policy
-	19, // 37: berth.v1.AuthService.DeletePolicy:output_type -> berth.v1.DeletePolicyResponse
-	21, // 38: berth.v1.AuthService.AllowGroup:output_type -> berth.v1.AllowGroupResponse
-	0,  // 39: berth.v1.AuthService.ImportToken:output_type -> berth.v1.Token
-	27, // [27:40] is the sub-list for method output_type
-	14, // [14:27] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	24, // 6: berth.v1.Caller.user:type_name -> berth.v1.User
+	25, // 7: berth.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	0,  // 8: berth.v1.IssuedToken.token:type_name -> berth.v1.Token
+	0,  // 9: berth.v1.ListTokensResponse.tokens:type_name -> berth.v1.Token
+	1,  // 10: berth.v1.ListPoliciesResponse.policies:type_name -> berth.v1.Policy
+	1,  // 11: berth.v1.SetPolicyRequest.policy:type_name -> berth.v1.Policy
+	0,  // 12: berth.v1.AccessChanged.create_token:type_name -> berth.v1.Token
+	1,  // 13: berth.v1.AccessChanged.set_policy:type_name -> berth.v1.Policy
+	20, // 14: berth.v1.AccessChanged.allow_group:type_name -> berth.v1.AllowGroupRequest
+	3,  // 15: berth.v1.AuthService.GetCaller:input_type -> berth.v1.GetCallerRequest
+	5,  // 16: berth.v1.AuthService.StartLogin:input_type -> berth.v1.StartLoginRequest
+	7,  // 17: berth.v1.AuthService.Login:input_type -> berth.v1.LoginRequest
+	8,  // 18: berth.v1.AuthService.Logout:input_type -> berth.v1.LogoutRequest
+	9,  // 19: berth.v1.AuthService.CreateToken:input_type -> berth.v1.CreateTokenRequest
+	11, // 20: berth.v1.AuthService.ListTokens:input_type -> berth.v1.ListTokensRequest
+	13, // 21: berth.v1.AuthService.RevokeToken:input_type -> berth.v1.RevokeTokenRequest
+	14, // 22: berth.v1.AuthService.ListPolicies:input_type -> berth.v1.ListPoliciesRequest
+	16, // 23: berth.v1.AuthService.GetPolicy:input_type -> berth.v1.GetPolicyRequest
+	17, // 24: berth.v1.AuthService.SetPolicy:input_type -> berth.v1.SetPolicyRequest
+	18, // 25: berth.v1.AuthService.DeletePolicy:input_type -> berth.v1.DeletePolicyRequest
+	20, // 26: berth.v1.AuthService.AllowGroup:input_type -> berth.v1.AllowGroupRequest
+	0,  // 27: berth.v1.AuthService.ImportToken:input_type -> berth.v1.Token
+	4,  // 28: berth.v1.AuthService.GetCaller:output_type -> berth.v1.Caller
+	6,  // 29: berth.v1.AuthService.StartLogin:output_type -> berth.v1.StartLoginResponse
+	10, // 30: berth.v1.AuthService.Login:output_type -> berth.v1.IssuedToken
+	0,  // 31: berth.v1.AuthService.Logout:output_type -> berth.v1.Token
+	10, // 32: berth.v1.AuthService.CreateToken:output_type -> berth.v1.IssuedToken
+	12, // 33: berth.v1.AuthService.ListTokens:output_type -> berth.v1.ListTokensResponse
+	0,  // 34: berth.v1.AuthService.RevokeToken:output_type -> berth.v1.Token
+	15, // 35: berth.v1.AuthService.ListPolicies:output_type -> berth.v1.ListPoliciesResponse
+	1,  // 36: berth.v1.AuthService.GetPolicy:output_type -> berth.v1.Policy
+	1,  // 37: berth.v1.AuthService.SetPolicy:output_type -> berth.v1.Policy
+	19, // 38: berth.v1.AuthService.DeletePolicy:output_type -> berth.v1.DeletePolicyResponse
+	21, // 39: berth.v1.AuthService.AllowGroup:output_type -> berth.v1.AllowGroupResponse
+	0,  // 40: berth.v1.AuthService.ImportToken:output_type -> berth.v1.Token
+	28, // [28:41] is the sub-list for method output_type
+	15, // [15:28] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_auth_proto_init() }
@@ -1698,6 +1782,7 @@ func file_berth_v1_auth_proto_init() {
 		return
 	}
 	file_berth_v1_spec_proto_init()
+	file_berth_v1_user_proto_init()
 	file_berth_v1_auth_proto_msgTypes[22].OneofWrappers = []any{
 		(*AccessChanged_CreateToken)(nil),
 		(*AccessChanged_RevokeToken)(nil),

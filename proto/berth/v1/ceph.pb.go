@@ -82,12 +82,14 @@ func (x BucketOrder_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use BucketOrder_Action.Descriptor instead.
 func (BucketOrder_Action) EnumDescriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{10, 0}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{11, 0}
 }
 
-// GetCephStatusRequest is empty.
+// GetCephStatusRequest selects optional checks.
 type GetCephStatusRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Also ask Ceph whether this node's host may stop now.
+	StopNodeId    string `protobuf:"bytes,1,opt,name=stop_node_id,json=stopNodeId,proto3" json:"stop_node_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -120,6 +122,13 @@ func (x *GetCephStatusRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use GetCephStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetCephStatusRequest) Descriptor() ([]byte, []int) {
 	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *GetCephStatusRequest) GetStopNodeId() string {
+	if x != nil {
+		return x.StopNodeId
+	}
+	return ""
 }
 
 // Ceph is a Ceph cluster that Berth runs on its hosts' disks. A storage_pool uses it through rbd.ceph.
@@ -305,7 +314,11 @@ type CephStatus struct {
 	// Only GetCephStatus sets the figures and the warnings. The figures are absent while Ceph does not respond.
 	Figures *CephFigures `protobuf:"bytes,16,opt,name=figures,proto3" json:"figures,omitempty"`
 	// Human-readable risks that do not affect the health.
-	Warnings      []string `protobuf:"bytes,17,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Warnings []string `protobuf:"bytes,17,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// Absent until the first shared volume is created.
+	Filesystem *CephFilesystem `protobuf:"bytes,40,opt,name=filesystem,proto3" json:"filesystem,omitempty"`
+	// Why the host of the request's stop_node_id must not stop now. Empty: it may.
+	StopRisk      string `protobuf:"bytes,41,opt,name=stop_risk,json=stopRisk,proto3" json:"stop_risk,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -459,6 +472,75 @@ func (x *CephStatus) GetWarnings() []string {
 	return nil
 }
 
+func (x *CephStatus) GetFilesystem() *CephFilesystem {
+	if x != nil {
+		return x.Filesystem
+	}
+	return nil
+}
+
+func (x *CephStatus) GetStopRisk() string {
+	if x != nil {
+		return x.StopRisk
+	}
+	return ""
+}
+
+// CephFilesystem is the state of the CephFS filesystem that holds shared volumes.
+type CephFilesystem struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The host whose metadata server (MDS) serves it. Empty: none does, so I/O waits.
+	Active string `protobuf:"bytes,1,opt,name=active,proto3" json:"active,omitempty"`
+	// The hosts whose metadata servers can take over.
+	Standbys      []string `protobuf:"bytes,2,rep,name=standbys,proto3" json:"standbys,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CephFilesystem) Reset() {
+	*x = CephFilesystem{}
+	mi := &file_berth_v1_ceph_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CephFilesystem) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CephFilesystem) ProtoMessage() {}
+
+func (x *CephFilesystem) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_ceph_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CephFilesystem.ProtoReflect.Descriptor instead.
+func (*CephFilesystem) Descriptor() ([]byte, []int) {
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *CephFilesystem) GetActive() string {
+	if x != nil {
+		return x.Active
+	}
+	return ""
+}
+
+func (x *CephFilesystem) GetStandbys() []string {
+	if x != nil {
+		return x.Standbys
+	}
+	return nil
+}
+
 // CephFigures are the values that change too often for the Raft log.
 type CephFigures struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -475,7 +557,7 @@ type CephFigures struct {
 
 func (x *CephFigures) Reset() {
 	*x = CephFigures{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[4]
+	mi := &file_berth_v1_ceph_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -487,7 +569,7 @@ func (x *CephFigures) String() string {
 func (*CephFigures) ProtoMessage() {}
 
 func (x *CephFigures) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[4]
+	mi := &file_berth_v1_ceph_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -500,7 +582,7 @@ func (x *CephFigures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CephFigures.ProtoReflect.Descriptor instead.
 func (*CephFigures) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *CephFigures) GetAvailableMib() uint64 {
@@ -544,7 +626,7 @@ type CephRecovery struct {
 
 func (x *CephRecovery) Reset() {
 	*x = CephRecovery{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[5]
+	mi := &file_berth_v1_ceph_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -556,7 +638,7 @@ func (x *CephRecovery) String() string {
 func (*CephRecovery) ProtoMessage() {}
 
 func (x *CephRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[5]
+	mi := &file_berth_v1_ceph_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -569,7 +651,7 @@ func (x *CephRecovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CephRecovery.ProtoReflect.Descriptor instead.
 func (*CephRecovery) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CephRecovery) GetMissing() uint64 {
@@ -635,17 +717,19 @@ type CephHostStatus struct {
 	// Version and release of the installed Ceph programs, such as "18.2.7" and "reef". Empty: unknown.
 	Version string `protobuf:"bytes,10,opt,name=version,proto3" json:"version,omitempty"`
 	Release string `protobuf:"bytes,13,opt,name=release,proto3" json:"release,omitempty"`
-	// Types of the daemons whose programs were replaced after they started: "mon", "mgr", "osd" or "rgw".
+	// Types of the daemons whose programs were replaced after they started: "mon", "mgr", "osd", "mds" or "rgw".
 	Outdated []string `protobuf:"bytes,11,rep,name=outdated,proto3" json:"outdated,omitempty"`
 	// The host's S3 gateway. Absent: it has none.
-	Gateway       *CephGateway `protobuf:"bytes,12,opt,name=gateway,proto3" json:"gateway,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Gateway *CephGateway `protobuf:"bytes,12,opt,name=gateway,proto3" json:"gateway,omitempty"`
+	// Why the host cannot run its metadata server.
+	MetadataServerProblem string `protobuf:"bytes,40,opt,name=metadata_server_problem,json=metadataServerProblem,proto3" json:"metadata_server_problem,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *CephHostStatus) Reset() {
 	*x = CephHostStatus{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[6]
+	mi := &file_berth_v1_ceph_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -657,7 +741,7 @@ func (x *CephHostStatus) String() string {
 func (*CephHostStatus) ProtoMessage() {}
 
 func (x *CephHostStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[6]
+	mi := &file_berth_v1_ceph_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -670,7 +754,7 @@ func (x *CephHostStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CephHostStatus.ProtoReflect.Descriptor instead.
 func (*CephHostStatus) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CephHostStatus) GetName() string {
@@ -764,6 +848,13 @@ func (x *CephHostStatus) GetGateway() *CephGateway {
 	return nil
 }
 
+func (x *CephHostStatus) GetMetadataServerProblem() string {
+	if x != nil {
+		return x.MetadataServerProblem
+	}
+	return ""
+}
+
 // CephGateway is the state of a host's S3 gateway (radosgw).
 type CephGateway struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -778,7 +869,7 @@ type CephGateway struct {
 
 func (x *CephGateway) Reset() {
 	*x = CephGateway{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[7]
+	mi := &file_berth_v1_ceph_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -790,7 +881,7 @@ func (x *CephGateway) String() string {
 func (*CephGateway) ProtoMessage() {}
 
 func (x *CephGateway) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[7]
+	mi := &file_berth_v1_ceph_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -803,7 +894,7 @@ func (x *CephGateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CephGateway.ProtoReflect.Descriptor instead.
 func (*CephGateway) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CephGateway) GetAddress() string {
@@ -853,7 +944,7 @@ type CephDiskStatus struct {
 
 func (x *CephDiskStatus) Reset() {
 	*x = CephDiskStatus{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[8]
+	mi := &file_berth_v1_ceph_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -865,7 +956,7 @@ func (x *CephDiskStatus) String() string {
 func (*CephDiskStatus) ProtoMessage() {}
 
 func (x *CephDiskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[8]
+	mi := &file_berth_v1_ceph_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -878,7 +969,7 @@ func (x *CephDiskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CephDiskStatus.ProtoReflect.Descriptor instead.
 func (*CephDiskStatus) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CephDiskStatus) GetName() string {
@@ -963,6 +1054,7 @@ type CephOrder struct {
 	//	*CephOrder_Restart
 	//	*CephOrder_Gateway
 	//	*CephOrder_Bucket
+	//	*CephOrder_CheckStopOf
 	Action        isCephOrder_Action `protobuf_oneof:"action"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -970,7 +1062,7 @@ type CephOrder struct {
 
 func (x *CephOrder) Reset() {
 	*x = CephOrder{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[9]
+	mi := &file_berth_v1_ceph_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -982,7 +1074,7 @@ func (x *CephOrder) String() string {
 func (*CephOrder) ProtoMessage() {}
 
 func (x *CephOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[9]
+	mi := &file_berth_v1_ceph_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -995,7 +1087,7 @@ func (x *CephOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CephOrder.ProtoReflect.Descriptor instead.
 func (*CephOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CephOrder) GetFsid() string {
@@ -1120,6 +1212,15 @@ func (x *CephOrder) GetBucket() *BucketOrder {
 	return nil
 }
 
+func (x *CephOrder) GetCheckStopOf() *CephHostStatus {
+	if x != nil {
+		if x, ok := x.Action.(*CephOrder_CheckStopOf); ok {
+			return x.CheckStopOf
+		}
+	}
+	return nil
+}
+
 type isCephOrder_Action interface {
 	isCephOrder_Action()
 }
@@ -1180,6 +1281,11 @@ type CephOrder_Bucket struct {
 	Bucket *BucketOrder `protobuf:"bytes,13,opt,name=bucket,proto3,oneof"`
 }
 
+type CephOrder_CheckStopOf struct {
+	// Fail with a conflict if Ceph uses and cannot spare this host, whose own agent is silent.
+	CheckStopOf *CephHostStatus `protobuf:"bytes,40,opt,name=check_stop_of,json=checkStopOf,proto3,oneof"`
+}
+
 func (*CephOrder_ListDisks) isCephOrder_Action() {}
 
 func (*CephOrder_Wipe) isCephOrder_Action() {}
@@ -1204,6 +1310,8 @@ func (*CephOrder_Gateway) isCephOrder_Action() {}
 
 func (*CephOrder_Bucket) isCephOrder_Action() {}
 
+func (*CephOrder_CheckStopOf) isCephOrder_Action() {}
+
 // BucketOrder has a host act on a bucket through its S3 gateway.
 type BucketOrder struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -1218,7 +1326,7 @@ type BucketOrder struct {
 
 func (x *BucketOrder) Reset() {
 	*x = BucketOrder{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[10]
+	mi := &file_berth_v1_ceph_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1230,7 +1338,7 @@ func (x *BucketOrder) String() string {
 func (*BucketOrder) ProtoMessage() {}
 
 func (x *BucketOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[10]
+	mi := &file_berth_v1_ceph_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1243,7 +1351,7 @@ func (x *BucketOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketOrder.ProtoReflect.Descriptor instead.
 func (*BucketOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *BucketOrder) GetAction() BucketOrder_Action {
@@ -1287,7 +1395,7 @@ type BucketReport struct {
 
 func (x *BucketReport) Reset() {
 	*x = BucketReport{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[11]
+	mi := &file_berth_v1_ceph_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1299,7 +1407,7 @@ func (x *BucketReport) String() string {
 func (*BucketReport) ProtoMessage() {}
 
 func (x *BucketReport) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[11]
+	mi := &file_berth_v1_ceph_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1312,7 +1420,7 @@ func (x *BucketReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketReport.ProtoReflect.Descriptor instead.
 func (*BucketReport) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *BucketReport) GetAccessKey() string {
@@ -1357,7 +1465,7 @@ type WipeOrder struct {
 
 func (x *WipeOrder) Reset() {
 	*x = WipeOrder{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[12]
+	mi := &file_berth_v1_ceph_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1369,7 +1477,7 @@ func (x *WipeOrder) String() string {
 func (*WipeOrder) ProtoMessage() {}
 
 func (x *WipeOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[12]
+	mi := &file_berth_v1_ceph_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1382,7 +1490,7 @@ func (x *WipeOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WipeOrder.ProtoReflect.Descriptor instead.
 func (*WipeOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *WipeOrder) GetDisk() string {
@@ -1426,14 +1534,16 @@ type CephMember struct {
 	RemovedOsds  []string `protobuf:"bytes,9,rep,name=removed_osds,json=removedOsds,proto3" json:"removed_osds,omitempty"`
 	OsdMemoryMib uint64   `protobuf:"varint,10,opt,name=osd_memory_mib,json=osdMemoryMib,proto3" json:"osd_memory_mib,omitempty"`
 	// As in CephHostStatus.
-	Rack          string `protobuf:"bytes,11,opt,name=rack,proto3" json:"rack,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Rack string `protobuf:"bytes,11,opt,name=rack,proto3" json:"rack,omitempty"`
+	// Run a metadata server. Its absence removes nothing.
+	MetadataServer bool `protobuf:"varint,40,opt,name=metadata_server,json=metadataServer,proto3" json:"metadata_server,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *CephMember) Reset() {
 	*x = CephMember{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[13]
+	mi := &file_berth_v1_ceph_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1445,7 +1555,7 @@ func (x *CephMember) String() string {
 func (*CephMember) ProtoMessage() {}
 
 func (x *CephMember) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[13]
+	mi := &file_berth_v1_ceph_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1458,7 +1568,7 @@ func (x *CephMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CephMember.ProtoReflect.Descriptor instead.
 func (*CephMember) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *CephMember) GetFsid() string {
@@ -1538,6 +1648,13 @@ func (x *CephMember) GetRack() string {
 	return ""
 }
 
+func (x *CephMember) GetMetadataServer() bool {
+	if x != nil {
+		return x.MetadataServer
+	}
+	return false
+}
+
 // CephAdminOrder has one host change the cluster's settings, and report its state.
 type CephAdminOrder struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1562,13 +1679,15 @@ type CephAdminOrder struct {
 	BucketPools bool `protobuf:"varint,10,opt,name=bucket_pools,json=bucketPools,proto3" json:"bucket_pools,omitempty"`
 	// Name of the release that all daemons run, to complete an upgrade.
 	RequireRelease string `protobuf:"bytes,11,opt,name=require_release,json=requireRelease,proto3" json:"require_release,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Create the filesystem for shared volumes, once a metadata server runs.
+	Filesystem    bool `protobuf:"varint,40,opt,name=filesystem,proto3" json:"filesystem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CephAdminOrder) Reset() {
 	*x = CephAdminOrder{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[14]
+	mi := &file_berth_v1_ceph_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1580,7 +1699,7 @@ func (x *CephAdminOrder) String() string {
 func (*CephAdminOrder) ProtoMessage() {}
 
 func (x *CephAdminOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[14]
+	mi := &file_berth_v1_ceph_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1593,7 +1712,7 @@ func (x *CephAdminOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CephAdminOrder.ProtoReflect.Descriptor instead.
 func (*CephAdminOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CephAdminOrder) GetCopies() uint32 {
@@ -1673,6 +1792,13 @@ func (x *CephAdminOrder) GetRequireRelease() string {
 	return ""
 }
 
+func (x *CephAdminOrder) GetFilesystem() bool {
+	if x != nil {
+		return x.Filesystem
+	}
+	return false
+}
+
 // CephResult is the response to a CephOrder.
 type CephResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1687,7 +1813,7 @@ type CephResult struct {
 
 func (x *CephResult) Reset() {
 	*x = CephResult{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[15]
+	mi := &file_berth_v1_ceph_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1699,7 +1825,7 @@ func (x *CephResult) String() string {
 func (*CephResult) ProtoMessage() {}
 
 func (x *CephResult) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[15]
+	mi := &file_berth_v1_ceph_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1712,7 +1838,7 @@ func (x *CephResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CephResult.ProtoReflect.Descriptor instead.
 func (*CephResult) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *CephResult) GetDisks() *HostDisks {
@@ -1781,15 +1907,17 @@ type CephReport struct {
 	// The pools for buckets exist.
 	BucketPools bool `protobuf:"varint,16,opt,name=bucket_pools,json=bucketPools,proto3" json:"bucket_pools,omitempty"`
 	// The buckets, as "ID/NAME". The list is complete if buckets_known is set.
-	Buckets       []string `protobuf:"bytes,17,rep,name=buckets,proto3" json:"buckets,omitempty"`
-	BucketsKnown  bool     `protobuf:"varint,18,opt,name=buckets_known,json=bucketsKnown,proto3" json:"buckets_known,omitempty"`
+	Buckets      []string `protobuf:"bytes,17,rep,name=buckets,proto3" json:"buckets,omitempty"`
+	BucketsKnown bool     `protobuf:"varint,18,opt,name=buckets_known,json=bucketsKnown,proto3" json:"buckets_known,omitempty"`
+	// Absent: Ceph has no filesystem for shared volumes.
+	Filesystem    *CephFilesystem `protobuf:"bytes,40,opt,name=filesystem,proto3" json:"filesystem,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CephReport) Reset() {
 	*x = CephReport{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[16]
+	mi := &file_berth_v1_ceph_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1801,7 +1929,7 @@ func (x *CephReport) String() string {
 func (*CephReport) ProtoMessage() {}
 
 func (x *CephReport) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[16]
+	mi := &file_berth_v1_ceph_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1814,7 +1942,7 @@ func (x *CephReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CephReport.ProtoReflect.Descriptor instead.
 func (*CephReport) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *CephReport) GetMonitors() map[string]string {
@@ -1943,12 +2071,21 @@ func (x *CephReport) GetBucketsKnown() bool {
 	return false
 }
 
+func (x *CephReport) GetFilesystem() *CephFilesystem {
+	if x != nil {
+		return x.Filesystem
+	}
+	return nil
+}
+
 var File_berth_v1_ceph_proto protoreflect.FileDescriptor
 
 const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\n" +
-	"\x13berth/v1/ceph.proto\x12\bberth.v1\x1a\x18berth/v1/host_disk.proto\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\"\x16\n" +
-	"\x14GetCephStatusRequest\"\x99\x02\n" +
+	"\x13berth/v1/ceph.proto\x12\bberth.v1\x1a\x18berth/v1/host_disk.proto\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\"8\n" +
+	"\x14GetCephStatusRequest\x12 \n" +
+	"\fstop_node_id\x18\x01 \x01(\tR\n" +
+	"stopNodeId\"\x99\x02\n" +
 	"\x04Ceph\x126\n" +
 	"\x05hosts\x18\x01 \x03(\v2\x12.berth.v1.CephHostB\f\xea\xe0\x18\b\n" +
 	"\x04host \x01R\x05hosts\x12\x18\n" +
@@ -1962,7 +2099,7 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"s3Endpoint\"F\n" +
 	"\bCephHost\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12\x1c\n" +
-	"\x05disks\x18\x02 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\x05disks\"\x88\x05\n" +
+	"\x05disks\x18\x02 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\x05disks\"\xdf\x05\n" +
 	"\n" +
 	"CephStatus\x12\x12\n" +
 	"\x04fsid\x18\x01 \x01(\tR\x04fsid\x12\x18\n" +
@@ -1984,10 +2121,17 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\vs3_endpoint\x18\x0f \x01(\tR\n" +
 	"s3Endpoint\x12/\n" +
 	"\afigures\x18\x10 \x01(\v2\x15.berth.v1.CephFiguresR\afigures\x12\x1a\n" +
-	"\bwarnings\x18\x11 \x03(\tR\bwarnings\x1a;\n" +
+	"\bwarnings\x18\x11 \x03(\tR\bwarnings\x128\n" +
+	"\n" +
+	"filesystem\x18( \x01(\v2\x18.berth.v1.CephFilesystemR\n" +
+	"filesystem\x12\x1b\n" +
+	"\tstop_risk\x18) \x01(\tR\bstopRisk\x1a;\n" +
 	"\rMonitorsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9a\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"D\n" +
+	"\x0eCephFilesystem\x12\x16\n" +
+	"\x06active\x18\x01 \x01(\tR\x06active\x12\x1a\n" +
+	"\bstandbys\x18\x02 \x03(\tR\bstandbys\"\x9a\x01\n" +
 	"\vCephFigures\x12#\n" +
 	"\ravailable_mib\x18\x01 \x01(\x04R\favailableMib\x122\n" +
 	"\afull_in\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06fullIn\x122\n" +
@@ -1998,7 +2142,7 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\x06active\x18\x03 \x01(\bR\x06active\x12\x12\n" +
 	"\x04rate\x18\x04 \x01(\x01R\x04rate\x12!\n" +
 	"\fpercent_done\x18\x05 \x01(\rR\vpercentDone\x126\n" +
-	"\ttime_left\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\btimeLeft\"\x82\x03\n" +
+	"\ttime_left\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\btimeLeft\"\xba\x03\n" +
 	"\x0eCephHostStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x18\n" +
@@ -2013,7 +2157,8 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	" \x01(\tR\aversion\x12\x18\n" +
 	"\arelease\x18\r \x01(\tR\arelease\x12\x1a\n" +
 	"\boutdated\x18\v \x03(\tR\boutdated\x12/\n" +
-	"\agateway\x18\f \x01(\v2\x15.berth.v1.CephGatewayR\agateway\"W\n" +
+	"\agateway\x18\f \x01(\v2\x15.berth.v1.CephGatewayR\agateway\x126\n" +
+	"\x17metadata_server_problem\x18( \x01(\tR\x15metadataServerProblem\"W\n" +
 	"\vCephGateway\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05ready\x18\x02 \x01(\bR\x05ready\x12\x18\n" +
@@ -2029,7 +2174,7 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"undeclared\x18\a \x01(\bR\n" +
 	"undeclared\x12\x14\n" +
 	"\x05smart\x18\b \x01(\tR\x05smart\x12!\n" +
-	"\fsmart_reason\x18\t \x01(\tR\vsmartReason\"\xeb\x03\n" +
+	"\fsmart_reason\x18\t \x01(\tR\vsmartReason\"\xab\x04\n" +
 	"\tCephOrder\x12\x12\n" +
 	"\x04fsid\x18\x01 \x01(\tR\x04fsid\x12\x1f\n" +
 	"\n" +
@@ -2050,7 +2195,8 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	" \x01(\bH\x00R\adestroy\x12\x1a\n" +
 	"\arestart\x18\v \x01(\tH\x00R\arestart\x12\x1a\n" +
 	"\agateway\x18\f \x01(\tH\x00R\agateway\x12/\n" +
-	"\x06bucket\x18\r \x01(\v2\x15.berth.v1.BucketOrderH\x00R\x06bucketB\b\n" +
+	"\x06bucket\x18\r \x01(\v2\x15.berth.v1.BucketOrderH\x00R\x06bucket\x12>\n" +
+	"\rcheck_stop_of\x18( \x01(\v2\x18.berth.v1.CephHostStatusH\x00R\vcheckStopOfB\b\n" +
 	"\x06action\"\xca\x01\n" +
 	"\vBucketOrder\x124\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x1c.berth.v1.BucketOrder.ActionR\x06action\x12\x0e\n" +
@@ -2077,7 +2223,7 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\tWipeOrder\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x18\n" +
 	"\acontent\x18\x02 \x01(\tR\acontent\x12%\n" +
-	"\x0eprotected_osds\x18\x03 \x03(\tR\rprotectedOsds\"\xfe\x02\n" +
+	"\x0eprotected_osds\x18\x03 \x03(\tR\rprotectedOsds\"\xa7\x03\n" +
 	"\n" +
 	"CephMember\x12\x12\n" +
 	"\x04fsid\x18\x01 \x01(\tR\x04fsid\x12\x12\n" +
@@ -2091,10 +2237,11 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\fremoved_osds\x18\t \x03(\tR\vremovedOsds\x12$\n" +
 	"\x0eosd_memory_mib\x18\n" +
 	" \x01(\x04R\fosdMemoryMib\x12\x12\n" +
-	"\x04rack\x18\v \x01(\tR\x04rack\x1a7\n" +
+	"\x04rack\x18\v \x01(\tR\x04rack\x12'\n" +
+	"\x0fmetadata_server\x18( \x01(\bR\x0emetadataServer\x1a7\n" +
 	"\tKeysEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xdf\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xff\x03\n" +
 	"\x0eCephAdminOrder\x12\x16\n" +
 	"\x06copies\x18\x01 \x01(\rR\x06copies\x12$\n" +
 	"\x0eosd_memory_mib\x18\x02 \x01(\x04R\fosdMemoryMib\x12\x1f\n" +
@@ -2110,7 +2257,10 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"nooutHosts\x12!\n" +
 	"\fbucket_pools\x18\n" +
 	" \x01(\bR\vbucketPools\x12'\n" +
-	"\x0frequire_release\x18\v \x01(\tR\x0erequireRelease\x1a8\n" +
+	"\x0frequire_release\x18\v \x01(\tR\x0erequireRelease\x12\x1e\n" +
+	"\n" +
+	"filesystem\x18( \x01(\bR\n" +
+	"filesystem\x1a8\n" +
 	"\n" +
 	"RacksEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -2121,7 +2271,7 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\x04host\x18\x02 \x01(\v2\x18.berth.v1.CephHostStatusR\x04host\x12,\n" +
 	"\x06member\x18\x03 \x01(\v2\x14.berth.v1.CephMemberR\x06member\x12,\n" +
 	"\x06report\x18\x04 \x01(\v2\x14.berth.v1.CephReportR\x06report\x12.\n" +
-	"\x06bucket\x18\x05 \x01(\v2\x16.berth.v1.BucketReportR\x06bucket\"\xe1\x06\n" +
+	"\x06bucket\x18\x05 \x01(\v2\x16.berth.v1.BucketReportR\x06bucket\"\x9b\a\n" +
 	"\n" +
 	"CephReport\x12>\n" +
 	"\bmonitors\x18\x01 \x03(\v2\".berth.v1.CephReport.MonitorsEntryR\bmonitors\x12\x16\n" +
@@ -2146,7 +2296,10 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\afigures\x18\x0f \x01(\v2\x15.berth.v1.CephFiguresR\afigures\x12!\n" +
 	"\fbucket_pools\x18\x10 \x01(\bR\vbucketPools\x12\x18\n" +
 	"\abuckets\x18\x11 \x03(\tR\abuckets\x12#\n" +
-	"\rbuckets_known\x18\x12 \x01(\bR\fbucketsKnown\x1a;\n" +
+	"\rbuckets_known\x18\x12 \x01(\bR\fbucketsKnown\x128\n" +
+	"\n" +
+	"filesystem\x18( \x01(\v2\x18.berth.v1.CephFilesystemR\n" +
+	"filesystem\x1a;\n" +
 	"\rMonitorsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a7\n" +
@@ -2173,68 +2326,72 @@ func file_berth_v1_ceph_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_ceph_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_berth_v1_ceph_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_berth_v1_ceph_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_berth_v1_ceph_proto_goTypes = []any{
 	(BucketOrder_Action)(0),      // 0: berth.v1.BucketOrder.Action
 	(*GetCephStatusRequest)(nil), // 1: berth.v1.GetCephStatusRequest
 	(*Ceph)(nil),                 // 2: berth.v1.Ceph
 	(*CephHost)(nil),             // 3: berth.v1.CephHost
 	(*CephStatus)(nil),           // 4: berth.v1.CephStatus
-	(*CephFigures)(nil),          // 5: berth.v1.CephFigures
-	(*CephRecovery)(nil),         // 6: berth.v1.CephRecovery
-	(*CephHostStatus)(nil),       // 7: berth.v1.CephHostStatus
-	(*CephGateway)(nil),          // 8: berth.v1.CephGateway
-	(*CephDiskStatus)(nil),       // 9: berth.v1.CephDiskStatus
-	(*CephOrder)(nil),            // 10: berth.v1.CephOrder
-	(*BucketOrder)(nil),          // 11: berth.v1.BucketOrder
-	(*BucketReport)(nil),         // 12: berth.v1.BucketReport
-	(*WipeOrder)(nil),            // 13: berth.v1.WipeOrder
-	(*CephMember)(nil),           // 14: berth.v1.CephMember
-	(*CephAdminOrder)(nil),       // 15: berth.v1.CephAdminOrder
-	(*CephResult)(nil),           // 16: berth.v1.CephResult
-	(*CephReport)(nil),           // 17: berth.v1.CephReport
-	nil,                          // 18: berth.v1.CephStatus.MonitorsEntry
-	nil,                          // 19: berth.v1.CephMember.KeysEntry
-	nil,                          // 20: berth.v1.CephAdminOrder.RacksEntry
-	nil,                          // 21: berth.v1.CephReport.MonitorsEntry
-	nil,                          // 22: berth.v1.CephReport.OsdsEntry
-	nil,                          // 23: berth.v1.CephReport.WaitingEntry
-	(*durationpb.Duration)(nil),  // 24: google.protobuf.Duration
-	(*HostDisks)(nil),            // 25: berth.v1.HostDisks
+	(*CephFilesystem)(nil),       // 5: berth.v1.CephFilesystem
+	(*CephFigures)(nil),          // 6: berth.v1.CephFigures
+	(*CephRecovery)(nil),         // 7: berth.v1.CephRecovery
+	(*CephHostStatus)(nil),       // 8: berth.v1.CephHostStatus
+	(*CephGateway)(nil),          // 9: berth.v1.CephGateway
+	(*CephDiskStatus)(nil),       // 10: berth.v1.CephDiskStatus
+	(*CephOrder)(nil),            // 11: berth.v1.CephOrder
+	(*BucketOrder)(nil),          // 12: berth.v1.BucketOrder
+	(*BucketReport)(nil),         // 13: berth.v1.BucketReport
+	(*WipeOrder)(nil),            // 14: berth.v1.WipeOrder
+	(*CephMember)(nil),           // 15: berth.v1.CephMember
+	(*CephAdminOrder)(nil),       // 16: berth.v1.CephAdminOrder
+	(*CephResult)(nil),           // 17: berth.v1.CephResult
+	(*CephReport)(nil),           // 18: berth.v1.CephReport
+	nil,                          // 19: berth.v1.CephStatus.MonitorsEntry
+	nil,                          // 20: berth.v1.CephMember.KeysEntry
+	nil,                          // 21: berth.v1.CephAdminOrder.RacksEntry
+	nil,                          // 22: berth.v1.CephReport.MonitorsEntry
+	nil,                          // 23: berth.v1.CephReport.OsdsEntry
+	nil,                          // 24: berth.v1.CephReport.WaitingEntry
+	(*durationpb.Duration)(nil),  // 25: google.protobuf.Duration
+	(*HostDisks)(nil),            // 26: berth.v1.HostDisks
 }
 var file_berth_v1_ceph_proto_depIdxs = []int32{
 	3,  // 0: berth.v1.Ceph.hosts:type_name -> berth.v1.CephHost
-	7,  // 1: berth.v1.CephStatus.hosts:type_name -> berth.v1.CephHostStatus
-	18, // 2: berth.v1.CephStatus.monitors:type_name -> berth.v1.CephStatus.MonitorsEntry
-	5,  // 3: berth.v1.CephStatus.figures:type_name -> berth.v1.CephFigures
-	24, // 4: berth.v1.CephFigures.full_in:type_name -> google.protobuf.Duration
-	6,  // 5: berth.v1.CephFigures.recovery:type_name -> berth.v1.CephRecovery
-	24, // 6: berth.v1.CephRecovery.time_left:type_name -> google.protobuf.Duration
-	9,  // 7: berth.v1.CephHostStatus.disks:type_name -> berth.v1.CephDiskStatus
-	8,  // 8: berth.v1.CephHostStatus.gateway:type_name -> berth.v1.CephGateway
-	13, // 9: berth.v1.CephOrder.wipe:type_name -> berth.v1.WipeOrder
-	14, // 10: berth.v1.CephOrder.configure:type_name -> berth.v1.CephMember
-	15, // 11: berth.v1.CephOrder.administer:type_name -> berth.v1.CephAdminOrder
-	11, // 12: berth.v1.CephOrder.bucket:type_name -> berth.v1.BucketOrder
-	0,  // 13: berth.v1.BucketOrder.action:type_name -> berth.v1.BucketOrder.Action
-	19, // 14: berth.v1.CephMember.keys:type_name -> berth.v1.CephMember.KeysEntry
-	20, // 15: berth.v1.CephAdminOrder.racks:type_name -> berth.v1.CephAdminOrder.RacksEntry
-	25, // 16: berth.v1.CephResult.disks:type_name -> berth.v1.HostDisks
-	7,  // 17: berth.v1.CephResult.host:type_name -> berth.v1.CephHostStatus
-	14, // 18: berth.v1.CephResult.member:type_name -> berth.v1.CephMember
-	17, // 19: berth.v1.CephResult.report:type_name -> berth.v1.CephReport
-	12, // 20: berth.v1.CephResult.bucket:type_name -> berth.v1.BucketReport
-	21, // 21: berth.v1.CephReport.monitors:type_name -> berth.v1.CephReport.MonitorsEntry
-	22, // 22: berth.v1.CephReport.osds:type_name -> berth.v1.CephReport.OsdsEntry
-	23, // 23: berth.v1.CephReport.waiting:type_name -> berth.v1.CephReport.WaitingEntry
-	5,  // 24: berth.v1.CephReport.figures:type_name -> berth.v1.CephFigures
-	1,  // 25: berth.v1.CephService.GetCephStatus:input_type -> berth.v1.GetCephStatusRequest
-	4,  // 26: berth.v1.CephService.GetCephStatus:output_type -> berth.v1.CephStatus
-	26, // [26:27] is the sub-list for method output_type
-	25, // [25:26] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	8,  // 1: berth.v1.CephStatus.hosts:type_name -> berth.v1.CephHostStatus
+	19, // 2: berth.v1.CephStatus.monitors:type_name -> berth.v1.CephStatus.MonitorsEntry
+	6,  // 3: berth.v1.CephStatus.figures:type_name -> berth.v1.CephFigures
+	5,  // 4: berth.v1.CephStatus.filesystem:type_name -> berth.v1.CephFilesystem
+	25, // 5: berth.v1.CephFigures.full_in:type_name -> google.protobuf.Duration
+	7,  // 6: berth.v1.CephFigures.recovery:type_name -> berth.v1.CephRecovery
+	25, // 7: berth.v1.CephRecovery.time_left:type_name -> google.protobuf.Duration
+	10, // 8: berth.v1.CephHostStatus.disks:type_name -> berth.v1.CephDiskStatus
+	9,  // 9: berth.v1.CephHostStatus.gateway:type_name -> berth.v1.CephGateway
+	14, // 10: berth.v1.CephOrder.wipe:type_name -> berth.v1.WipeOrder
+	15, // 11: berth.v1.CephOrder.configure:type_name -> berth.v1.CephMember
+	16, // 12: berth.v1.CephOrder.administer:type_name -> berth.v1.CephAdminOrder
+	12, // 13: berth.v1.CephOrder.bucket:type_name -> berth.v1.BucketOrder
+	8,  // 14: berth.v1.CephOrder.check_stop_of:type_name -> berth.v1.CephHostStatus
+	0,  // 15: berth.v1.BucketOrder.action:type_name -> berth.v1.BucketOrder.Action
+	20, // 16: berth.v1.CephMember.keys:type_name -> berth.v1.CephMember.KeysEntry
+	21, // 17: berth.v1.CephAdminOrder.racks:type_name -> berth.v1.CephAdminOrder.RacksEntry
+	26, // 18: berth.v1.CephResult.disks:type_name -> berth.v1.HostDisks
+	8,  // 19: berth.v1.CephResult.host:type_name -> berth.v1.CephHostStatus
+	15, // 20: berth.v1.CephResult.member:type_name -> berth.v1.CephMember
+	18, // 21: berth.v1.CephResult.report:type_name -> berth.v1.CephReport
+	13, // 22: berth.v1.CephResult.bucket:type_name -> berth.v1.BucketReport
+	22, // 23: berth.v1.CephReport.monitors:type_name -> berth.v1.CephReport.MonitorsEntry
+	23, // 24: berth.v1.CephReport.osds:type_name -> berth.v1.CephReport.OsdsEntry
+	24, // 25: berth.v1.CephReport.waiting:type_name -> berth.v1.CephReport.WaitingEntry
+	6,  // 26: berth.v1.CephReport.figures:type_name -> berth.v1.CephFigures
+	5,  // 27: berth.v1.CephReport.filesystem:type_name -> berth.v1.CephFilesystem
+	1,  // 28: berth.v1.CephService.GetCephStatus:input_type -> berth.v1.GetCephStatusRequest
+	4,  // 29: berth.v1.CephService.GetCephStatus:output_type -> berth.v1.CephStatus
+	29, // [29:30] is the sub-list for method output_type
+	28, // [28:29] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_ceph_proto_init() }
@@ -2244,7 +2401,7 @@ func file_berth_v1_ceph_proto_init() {
 	}
 	file_berth_v1_host_disk_proto_init()
 	file_berth_v1_spec_proto_init()
-	file_berth_v1_ceph_proto_msgTypes[9].OneofWrappers = []any{
+	file_berth_v1_ceph_proto_msgTypes[10].OneofWrappers = []any{
 		(*CephOrder_ListDisks)(nil),
 		(*CephOrder_Wipe)(nil),
 		(*CephOrder_Configure)(nil),
@@ -2257,6 +2414,7 @@ func file_berth_v1_ceph_proto_init() {
 		(*CephOrder_Restart)(nil),
 		(*CephOrder_Gateway)(nil),
 		(*CephOrder_Bucket)(nil),
+		(*CephOrder_CheckStopOf)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2264,7 +2422,7 @@ func file_berth_v1_ceph_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_ceph_proto_rawDesc), len(file_berth_v1_ceph_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   23,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

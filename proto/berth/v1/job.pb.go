@@ -239,7 +239,11 @@ type Job struct {
 	// Resource of the job's namespace or of the cluster that manages the job, as "KIND/NAME".
 	Owner string `protobuf:"bytes,81,opt,name=owner,proto3" json:"owner,omitempty"`
 	// Resource, as "KIND/NAME", that created this version to update the tasks that it injects.
-	UpdatedBy     string `protobuf:"bytes,190,opt,name=updated_by,json=updatedBy,proto3" json:"updated_by,omitempty"`
+	UpdatedBy string `protobuf:"bytes,190,opt,name=updated_by,json=updatedBy,proto3" json:"updated_by,omitempty"`
+	// Who submitted the first version. Absent if the caller was not authenticated.
+	CreatedBy *Author `protobuf:"bytes,310,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"`
+	// Who submitted this version, or stopped the job. Absent if Berth did, or the caller was not authenticated.
+	ModifiedBy    *Author `protobuf:"bytes,311,opt,name=modified_by,json=modifiedBy,proto3" json:"modified_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -622,6 +626,20 @@ func (x *Job) GetUpdatedBy() string {
 		return x.UpdatedBy
 	}
 	return ""
+}
+
+func (x *Job) GetCreatedBy() *Author {
+	if x != nil {
+		return x.CreatedBy
+	}
+	return nil
+}
+
+func (x *Job) GetModifiedBy() *Author {
+	if x != nil {
+		return x.ModifiedBy
+	}
+	return nil
 }
 
 // DiskRestore gives an instance disks from the recycle bin before its tasks first start.
@@ -3690,7 +3708,7 @@ var File_berth_v1_job_proto protoreflect.FileDescriptor
 
 const file_berth_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/mesh.proto\x1a\x14berth/v1/power.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x85\x14\n" +
+	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/mesh.proto\x1a\x14berth/v1/power.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x83\x15\n" +
 	"\x03Job\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12-\n" +
 	"\tnamespace\x18\x02 \x01(\tB\x0f\xea\xe0\x18\v:\t\"default\"R\tnamespace\x127\n" +
@@ -3766,7 +3784,13 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x03R\x05owner\x12*\n" +
 	"\n" +
 	"updated_by\x18\xbe\x01 \x01(\tB\n" +
-	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x03R\tupdatedBy\x1a7\n" +
+	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x03R\tupdatedBy\x12<\n" +
+	"\n" +
+	"created_by\x18\xb6\x02 \x01(\v2\x10.berth.v1.AuthorB\n" +
+	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x04R\tcreatedBy\x12>\n" +
+	"\vmodified_by\x18\xb7\x02 \x01(\v2\x10.berth.v1.AuthorB\n" +
+	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x04R\n" +
+	"modifiedBy\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"8\n" +
@@ -4207,18 +4231,19 @@ var file_berth_v1_job_proto_goTypes = []any{
 	(*Toleration)(nil),            // 45: berth.v1.Toleration
 	(*durationpb.Duration)(nil),   // 46: google.protobuf.Duration
 	(*timestamppb.Timestamp)(nil), // 47: google.protobuf.Timestamp
-	(*CanaryTraffic)(nil),         // 48: berth.v1.CanaryTraffic
-	(*ScalingTarget)(nil),         // 49: berth.v1.ScalingTarget
-	(*ScalingSchedule)(nil),       // 50: berth.v1.ScalingSchedule
-	(*ScalingInput)(nil),          // 51: berth.v1.ScalingInput
-	(*TopologyPolicy)(nil),        // 52: berth.v1.TopologyPolicy
-	(*Service)(nil),               // 53: berth.v1.Service
-	(*BackupPolicy)(nil),          // 54: berth.v1.BackupPolicy
-	(*Mesh)(nil),                  // 55: berth.v1.Mesh
-	(*PowerPolicy)(nil),           // 56: berth.v1.PowerPolicy
-	(*VolumeSpec)(nil),            // 57: berth.v1.VolumeSpec
-	(*structpb.Struct)(nil),       // 58: google.protobuf.Struct
-	(*Resources)(nil),             // 59: berth.v1.Resources
+	(*Author)(nil),                // 48: berth.v1.Author
+	(*CanaryTraffic)(nil),         // 49: berth.v1.CanaryTraffic
+	(*ScalingTarget)(nil),         // 50: berth.v1.ScalingTarget
+	(*ScalingSchedule)(nil),       // 51: berth.v1.ScalingSchedule
+	(*ScalingInput)(nil),          // 52: berth.v1.ScalingInput
+	(*TopologyPolicy)(nil),        // 53: berth.v1.TopologyPolicy
+	(*Service)(nil),               // 54: berth.v1.Service
+	(*BackupPolicy)(nil),          // 55: berth.v1.BackupPolicy
+	(*Mesh)(nil),                  // 56: berth.v1.Mesh
+	(*PowerPolicy)(nil),           // 57: berth.v1.PowerPolicy
+	(*VolumeSpec)(nil),            // 58: berth.v1.VolumeSpec
+	(*structpb.Struct)(nil),       // 59: google.protobuf.Struct
+	(*Resources)(nil),             // 60: berth.v1.Resources
 }
 var file_berth_v1_job_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Job.type:type_name -> berth.v1.Job.Type
@@ -4241,87 +4266,89 @@ var file_berth_v1_job_proto_depIdxs = []int32{
 	47, // 17: berth.v1.Job.last_scheduled:type_name -> google.protobuf.Timestamp
 	6,  // 18: berth.v1.Job.last_skipped:type_name -> berth.v1.SkippedRun
 	3,  // 19: berth.v1.Job.restore:type_name -> berth.v1.DiskRestore
-	46, // 20: berth.v1.Checkpoint.grace:type_name -> google.protobuf.Duration
-	47, // 21: berth.v1.SkippedRun.time:type_name -> google.protobuf.Timestamp
-	46, // 22: berth.v1.UpdateStrategy.stagger:type_name -> google.protobuf.Duration
-	46, // 23: berth.v1.UpdateStrategy.min_healthy_time:type_name -> google.protobuf.Duration
-	46, // 24: berth.v1.UpdateStrategy.healthy_deadline:type_name -> google.protobuf.Duration
-	46, // 25: berth.v1.UpdateStrategy.progress_deadline:type_name -> google.protobuf.Duration
-	46, // 26: berth.v1.UpdateStrategy.promote_after:type_name -> google.protobuf.Duration
-	48, // 27: berth.v1.UpdateStrategy.traffic:type_name -> berth.v1.CanaryTraffic
-	49, // 28: berth.v1.Scaling.targets:type_name -> berth.v1.ScalingTarget
-	50, // 29: berth.v1.Scaling.schedules:type_name -> berth.v1.ScalingSchedule
-	46, // 30: berth.v1.Scaling.stabilization:type_name -> google.protobuf.Duration
-	46, // 31: berth.v1.Scaling.idle_after:type_name -> google.protobuf.Duration
-	46, // 32: berth.v1.Scaling.stop_after:type_name -> google.protobuf.Duration
-	46, // 33: berth.v1.Scaling.warmup:type_name -> google.protobuf.Duration
-	46, // 34: berth.v1.Scaling.drain_timeout:type_name -> google.protobuf.Duration
-	47, // 35: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
-	51, // 36: berth.v1.ScalingEvent.inputs:type_name -> berth.v1.ScalingInput
-	46, // 37: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
-	35, // 38: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
-	52, // 39: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
-	42, // 40: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
-	43, // 41: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
-	44, // 42: berth.v1.Group.spreads:type_name -> berth.v1.Spread
-	26, // 43: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
-	27, // 44: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
-	28, // 45: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
-	29, // 46: berth.v1.Group.network:type_name -> berth.v1.Network
-	20, // 47: berth.v1.Group.tasks:type_name -> berth.v1.Task
-	36, // 48: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
-	45, // 49: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
-	19, // 50: berth.v1.Group.disruption:type_name -> berth.v1.Disruption
-	9,  // 51: berth.v1.Group.update:type_name -> berth.v1.UpdateStrategy
-	53, // 52: berth.v1.Group.services:type_name -> berth.v1.Service
-	12, // 53: berth.v1.Group.stateful:type_name -> berth.v1.Stateful
-	10, // 54: berth.v1.Group.scaling:type_name -> berth.v1.Scaling
-	46, // 55: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
-	17, // 56: berth.v1.Group.volumes:type_name -> berth.v1.VolumeRequest
-	16, // 57: berth.v1.Group.group_dependencies:type_name -> berth.v1.GroupDependency
-	5,  // 58: berth.v1.Group.checkpoint:type_name -> berth.v1.Checkpoint
-	54, // 59: berth.v1.Group.backup:type_name -> berth.v1.BackupPolicy
-	55, // 60: berth.v1.Group.mesh:type_name -> berth.v1.Mesh
-	56, // 61: berth.v1.Group.power:type_name -> berth.v1.PowerPolicy
-	57, // 62: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
-	58, // 63: berth.v1.Task.config:type_name -> google.protobuf.Struct
-	37, // 64: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
-	59, // 65: berth.v1.Task.resources:type_name -> berth.v1.Resources
-	42, // 66: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
-	46, // 67: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
-	26, // 68: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
-	33, // 69: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
-	38, // 70: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
-	23, // 71: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
-	46, // 72: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
-	24, // 73: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
-	25, // 74: berth.v1.Task.templates:type_name -> berth.v1.Template
-	18, // 75: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
-	22, // 76: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
-	21, // 77: berth.v1.Task.injected:type_name -> berth.v1.Injection
-	46, // 78: berth.v1.Injection.min_healthy_time:type_name -> google.protobuf.Duration
-	46, // 79: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
-	39, // 80: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
-	40, // 81: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
-	46, // 82: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
-	46, // 83: berth.v1.Template.splay:type_name -> google.protobuf.Duration
-	46, // 84: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
-	46, // 85: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
-	46, // 86: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
-	46, // 87: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
-	46, // 88: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
-	46, // 89: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
-	46, // 90: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
-	46, // 91: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
-	32, // 92: berth.v1.Network.ports:type_name -> berth.v1.Port
-	31, // 93: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
-	41, // 94: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
-	30, // 95: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
-	96, // [96:96] is the sub-list for method output_type
-	96, // [96:96] is the sub-list for method input_type
-	96, // [96:96] is the sub-list for extension type_name
-	96, // [96:96] is the sub-list for extension extendee
-	0,  // [0:96] is the sub-list for field type_name
+	48, // 20: berth.v1.Job.created_by:type_name -> berth.v1.Author
+	48, // 21: berth.v1.Job.modified_by:type_name -> berth.v1.Author
+	46, // 22: berth.v1.Checkpoint.grace:type_name -> google.protobuf.Duration
+	47, // 23: berth.v1.SkippedRun.time:type_name -> google.protobuf.Timestamp
+	46, // 24: berth.v1.UpdateStrategy.stagger:type_name -> google.protobuf.Duration
+	46, // 25: berth.v1.UpdateStrategy.min_healthy_time:type_name -> google.protobuf.Duration
+	46, // 26: berth.v1.UpdateStrategy.healthy_deadline:type_name -> google.protobuf.Duration
+	46, // 27: berth.v1.UpdateStrategy.progress_deadline:type_name -> google.protobuf.Duration
+	46, // 28: berth.v1.UpdateStrategy.promote_after:type_name -> google.protobuf.Duration
+	49, // 29: berth.v1.UpdateStrategy.traffic:type_name -> berth.v1.CanaryTraffic
+	50, // 30: berth.v1.Scaling.targets:type_name -> berth.v1.ScalingTarget
+	51, // 31: berth.v1.Scaling.schedules:type_name -> berth.v1.ScalingSchedule
+	46, // 32: berth.v1.Scaling.stabilization:type_name -> google.protobuf.Duration
+	46, // 33: berth.v1.Scaling.idle_after:type_name -> google.protobuf.Duration
+	46, // 34: berth.v1.Scaling.stop_after:type_name -> google.protobuf.Duration
+	46, // 35: berth.v1.Scaling.warmup:type_name -> google.protobuf.Duration
+	46, // 36: berth.v1.Scaling.drain_timeout:type_name -> google.protobuf.Duration
+	47, // 37: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
+	52, // 38: berth.v1.ScalingEvent.inputs:type_name -> berth.v1.ScalingInput
+	46, // 39: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
+	35, // 40: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
+	53, // 41: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
+	42, // 42: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
+	43, // 43: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
+	44, // 44: berth.v1.Group.spreads:type_name -> berth.v1.Spread
+	26, // 45: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
+	27, // 46: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
+	28, // 47: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
+	29, // 48: berth.v1.Group.network:type_name -> berth.v1.Network
+	20, // 49: berth.v1.Group.tasks:type_name -> berth.v1.Task
+	36, // 50: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
+	45, // 51: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
+	19, // 52: berth.v1.Group.disruption:type_name -> berth.v1.Disruption
+	9,  // 53: berth.v1.Group.update:type_name -> berth.v1.UpdateStrategy
+	54, // 54: berth.v1.Group.services:type_name -> berth.v1.Service
+	12, // 55: berth.v1.Group.stateful:type_name -> berth.v1.Stateful
+	10, // 56: berth.v1.Group.scaling:type_name -> berth.v1.Scaling
+	46, // 57: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
+	17, // 58: berth.v1.Group.volumes:type_name -> berth.v1.VolumeRequest
+	16, // 59: berth.v1.Group.group_dependencies:type_name -> berth.v1.GroupDependency
+	5,  // 60: berth.v1.Group.checkpoint:type_name -> berth.v1.Checkpoint
+	55, // 61: berth.v1.Group.backup:type_name -> berth.v1.BackupPolicy
+	56, // 62: berth.v1.Group.mesh:type_name -> berth.v1.Mesh
+	57, // 63: berth.v1.Group.power:type_name -> berth.v1.PowerPolicy
+	58, // 64: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
+	59, // 65: berth.v1.Task.config:type_name -> google.protobuf.Struct
+	37, // 66: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
+	60, // 67: berth.v1.Task.resources:type_name -> berth.v1.Resources
+	42, // 68: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
+	46, // 69: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
+	26, // 70: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
+	33, // 71: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
+	38, // 72: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
+	23, // 73: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
+	46, // 74: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
+	24, // 75: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
+	25, // 76: berth.v1.Task.templates:type_name -> berth.v1.Template
+	18, // 77: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
+	22, // 78: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
+	21, // 79: berth.v1.Task.injected:type_name -> berth.v1.Injection
+	46, // 80: berth.v1.Injection.min_healthy_time:type_name -> google.protobuf.Duration
+	46, // 81: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
+	39, // 82: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
+	40, // 83: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
+	46, // 84: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
+	46, // 85: berth.v1.Template.splay:type_name -> google.protobuf.Duration
+	46, // 86: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
+	46, // 87: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
+	46, // 88: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
+	46, // 89: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
+	46, // 90: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
+	46, // 91: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
+	46, // 92: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
+	46, // 93: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
+	32, // 94: berth.v1.Network.ports:type_name -> berth.v1.Port
+	31, // 95: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
+	41, // 96: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
+	30, // 97: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
+	98, // [98:98] is the sub-list for method output_type
+	98, // [98:98] is the sub-list for method input_type
+	98, // [98:98] is the sub-list for extension type_name
+	98, // [98:98] is the sub-list for extension extendee
+	0,  // [0:98] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_job_proto_init() }
@@ -4329,6 +4356,7 @@ func file_berth_v1_job_proto_init() {
 	if File_berth_v1_job_proto != nil {
 		return
 	}
+	file_berth_v1_author_proto_init()
 	file_berth_v1_constraint_proto_init()
 	file_berth_v1_mesh_proto_init()
 	file_berth_v1_power_proto_init()

@@ -24,6 +24,56 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Revoke selects tokens of the user.
+type UserChanged_Revoke int32
+
+const (
+	UserChanged_none   UserChanged_Revoke = 0
+	UserChanged_logins UserChanged_Revoke = 1
+	UserChanged_all    UserChanged_Revoke = 2
+)
+
+// Enum value maps for UserChanged_Revoke.
+var (
+	UserChanged_Revoke_name = map[int32]string{
+		0: "none",
+		1: "logins",
+		2: "all",
+	}
+	UserChanged_Revoke_value = map[string]int32{
+		"none":   0,
+		"logins": 1,
+		"all":    2,
+	}
+)
+
+func (x UserChanged_Revoke) Enum() *UserChanged_Revoke {
+	p := new(UserChanged_Revoke)
+	*p = x
+	return p
+}
+
+func (x UserChanged_Revoke) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (UserChanged_Revoke) Descriptor() protoreflect.EnumDescriptor {
+	return file_berth_v1_log_proto_enumTypes[0].Descriptor()
+}
+
+func (UserChanged_Revoke) Type() protoreflect.EnumType {
+	return &file_berth_v1_log_proto_enumTypes[0]
+}
+
+func (x UserChanged_Revoke) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use UserChanged_Revoke.Descriptor instead.
+func (UserChanged_Revoke) EnumDescriptor() ([]byte, []int) {
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{4, 0}
+}
+
 // LogEntry is a Raft command. IDs, times and version numbers are chosen before it is proposed. Its
 // encoding is at most 64 KiB, or 2 MiB with a job.
 type LogEntry struct {
@@ -65,12 +115,14 @@ type LogEntry struct {
 	//	*LogEntry_RegistryChanged
 	//	*LogEntry_VolumeChanged
 	//	*LogEntry_AccessChanged
+	//	*LogEntry_UserChanged
 	//	*LogEntry_MachineChanged
 	//	*LogEntry_ResourceChanged
 	//	*LogEntry_DefaultQuotaSet
 	//	*LogEntry_PoolVolumeChanged
 	//	*LogEntry_ResourcesChanged
 	//	*LogEntry_GroupScaled
+	//	*LogEntry_ProjectChanged
 	Fact          isLogEntry_Fact `protobuf_oneof:"fact"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -406,6 +458,15 @@ func (x *LogEntry) GetAccessChanged() *AccessChanged {
 	return nil
 }
 
+func (x *LogEntry) GetUserChanged() *UserChanged {
+	if x != nil {
+		if x, ok := x.Fact.(*LogEntry_UserChanged); ok {
+			return x.UserChanged
+		}
+	}
+	return nil
+}
+
 func (x *LogEntry) GetMachineChanged() *MachineChanged {
 	if x != nil {
 		if x, ok := x.Fact.(*LogEntry_MachineChanged); ok {
@@ -455,6 +516,15 @@ func (x *LogEntry) GetGroupScaled() *GroupScaled {
 	if x != nil {
 		if x, ok := x.Fact.(*LogEntry_GroupScaled); ok {
 			return x.GroupScaled
+		}
+	}
+	return nil
+}
+
+func (x *LogEntry) GetProjectChanged() *ProjectChanged {
+	if x != nil {
+		if x, ok := x.Fact.(*LogEntry_ProjectChanged); ok {
+			return x.ProjectChanged
 		}
 	}
 	return nil
@@ -590,6 +660,10 @@ type LogEntry_AccessChanged struct {
 	AccessChanged *AccessChanged `protobuf:"bytes,100,opt,name=access_changed,json=accessChanged,proto3,oneof"`
 }
 
+type LogEntry_UserChanged struct {
+	UserChanged *UserChanged `protobuf:"bytes,105,opt,name=user_changed,json=userChanged,proto3,oneof"`
+}
+
 type LogEntry_MachineChanged struct {
 	MachineChanged *MachineChanged `protobuf:"bytes,120,opt,name=machine_changed,json=machineChanged,proto3,oneof"`
 }
@@ -612,6 +686,10 @@ type LogEntry_ResourcesChanged struct {
 
 type LogEntry_GroupScaled struct {
 	GroupScaled *GroupScaled `protobuf:"bytes,140,opt,name=group_scaled,json=groupScaled,proto3,oneof"`
+}
+
+type LogEntry_ProjectChanged struct {
+	ProjectChanged *ProjectChanged `protobuf:"bytes,171,opt,name=project_changed,json=projectChanged,proto3,oneof"`
 }
 
 func (*LogEntry_ClusterCreated) isLogEntry_Fact() {}
@@ -676,6 +754,8 @@ func (*LogEntry_VolumeChanged) isLogEntry_Fact() {}
 
 func (*LogEntry_AccessChanged) isLogEntry_Fact() {}
 
+func (*LogEntry_UserChanged) isLogEntry_Fact() {}
+
 func (*LogEntry_MachineChanged) isLogEntry_Fact() {}
 
 func (*LogEntry_ResourceChanged) isLogEntry_Fact() {}
@@ -687,6 +767,8 @@ func (*LogEntry_PoolVolumeChanged) isLogEntry_Fact() {}
 func (*LogEntry_ResourcesChanged) isLogEntry_Fact() {}
 
 func (*LogEntry_GroupScaled) isLogEntry_Fact() {}
+
+func (*LogEntry_ProjectChanged) isLogEntry_Fact() {}
 
 // ClusterCreated is the first leader's first entry. Later ones are ignored.
 type ClusterCreated struct {
@@ -852,6 +934,86 @@ func (x *ServerRoster) GetServers() []*ServerRoster_Server {
 	return nil
 }
 
+// UserChanged stores or deletes a user. It conflicts unless record.user.modify_revision is the
+// stored one, or 0 for a new user.
+type UserChanged struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Record *UserRecord            `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`
+	Delete bool                   `protobuf:"varint,2,opt,name=delete,proto3" json:"delete,omitempty"`
+	Revoke UserChanged_Revoke     `protobuf:"varint,3,opt,name=revoke,proto3,enum=berth.v1.UserChanged_Revoke" json:"revoke,omitempty"`
+	// ID of a token that revoke spares.
+	KeepTokenId string `protobuf:"bytes,4,opt,name=keep_token_id,json=keepTokenId,proto3" json:"keep_token_id,omitempty"`
+	// A new login, which is valid only together with the change.
+	Login         *Token `protobuf:"bytes,5,opt,name=login,proto3" json:"login,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UserChanged) Reset() {
+	*x = UserChanged{}
+	mi := &file_berth_v1_log_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UserChanged) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UserChanged) ProtoMessage() {}
+
+func (x *UserChanged) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_log_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UserChanged.ProtoReflect.Descriptor instead.
+func (*UserChanged) Descriptor() ([]byte, []int) {
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *UserChanged) GetRecord() *UserRecord {
+	if x != nil {
+		return x.Record
+	}
+	return nil
+}
+
+func (x *UserChanged) GetDelete() bool {
+	if x != nil {
+		return x.Delete
+	}
+	return false
+}
+
+func (x *UserChanged) GetRevoke() UserChanged_Revoke {
+	if x != nil {
+		return x.Revoke
+	}
+	return UserChanged_none
+}
+
+func (x *UserChanged) GetKeepTokenId() string {
+	if x != nil {
+		return x.KeepTokenId
+	}
+	return ""
+}
+
+func (x *UserChanged) GetLogin() *Token {
+	if x != nil {
+		return x.Login
+	}
+	return nil
+}
+
 // JobRegistered is a new job, or a new version of one.
 type JobRegistered struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -875,7 +1037,7 @@ type JobRegistered struct {
 
 func (x *JobRegistered) Reset() {
 	*x = JobRegistered{}
-	mi := &file_berth_v1_log_proto_msgTypes[4]
+	mi := &file_berth_v1_log_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -887,7 +1049,7 @@ func (x *JobRegistered) String() string {
 func (*JobRegistered) ProtoMessage() {}
 
 func (x *JobRegistered) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[4]
+	mi := &file_berth_v1_log_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -900,7 +1062,7 @@ func (x *JobRegistered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRegistered.ProtoReflect.Descriptor instead.
 func (*JobRegistered) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *JobRegistered) GetJob() *Job {
@@ -966,7 +1128,7 @@ type GroupScaled struct {
 
 func (x *GroupScaled) Reset() {
 	*x = GroupScaled{}
-	mi := &file_berth_v1_log_proto_msgTypes[5]
+	mi := &file_berth_v1_log_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -978,7 +1140,7 @@ func (x *GroupScaled) String() string {
 func (*GroupScaled) ProtoMessage() {}
 
 func (x *GroupScaled) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[5]
+	mi := &file_berth_v1_log_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -991,7 +1153,7 @@ func (x *GroupScaled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupScaled.ProtoReflect.Descriptor instead.
 func (*GroupScaled) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *GroupScaled) GetEvent() *ScalingEvent {
@@ -1037,7 +1199,7 @@ type ScheduleRun struct {
 
 func (x *ScheduleRun) Reset() {
 	*x = ScheduleRun{}
-	mi := &file_berth_v1_log_proto_msgTypes[6]
+	mi := &file_berth_v1_log_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1049,7 +1211,7 @@ func (x *ScheduleRun) String() string {
 func (*ScheduleRun) ProtoMessage() {}
 
 func (x *ScheduleRun) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[6]
+	mi := &file_berth_v1_log_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1062,7 +1224,7 @@ func (x *ScheduleRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleRun.ProtoReflect.Descriptor instead.
 func (*ScheduleRun) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ScheduleRun) GetNamespace() string {
@@ -1133,7 +1295,7 @@ type DeploymentChanged struct {
 
 func (x *DeploymentChanged) Reset() {
 	*x = DeploymentChanged{}
-	mi := &file_berth_v1_log_proto_msgTypes[7]
+	mi := &file_berth_v1_log_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1145,7 +1307,7 @@ func (x *DeploymentChanged) String() string {
 func (*DeploymentChanged) ProtoMessage() {}
 
 func (x *DeploymentChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[7]
+	mi := &file_berth_v1_log_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1158,7 +1320,7 @@ func (x *DeploymentChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeploymentChanged.ProtoReflect.Descriptor instead.
 func (*DeploymentChanged) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DeploymentChanged) GetDeploymentId() string {
@@ -1193,7 +1355,7 @@ type AllocHealthSet struct {
 
 func (x *AllocHealthSet) Reset() {
 	*x = AllocHealthSet{}
-	mi := &file_berth_v1_log_proto_msgTypes[8]
+	mi := &file_berth_v1_log_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1205,7 +1367,7 @@ func (x *AllocHealthSet) String() string {
 func (*AllocHealthSet) ProtoMessage() {}
 
 func (x *AllocHealthSet) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[8]
+	mi := &file_berth_v1_log_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1218,7 +1380,7 @@ func (x *AllocHealthSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocHealthSet.ProtoReflect.Descriptor instead.
 func (*AllocHealthSet) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *AllocHealthSet) GetAllocIds() []string {
@@ -1248,7 +1410,7 @@ type VariableDeleted struct {
 
 func (x *VariableDeleted) Reset() {
 	*x = VariableDeleted{}
-	mi := &file_berth_v1_log_proto_msgTypes[9]
+	mi := &file_berth_v1_log_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1260,7 +1422,7 @@ func (x *VariableDeleted) String() string {
 func (*VariableDeleted) ProtoMessage() {}
 
 func (x *VariableDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[9]
+	mi := &file_berth_v1_log_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1273,7 +1435,7 @@ func (x *VariableDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariableDeleted.ProtoReflect.Descriptor instead.
 func (*VariableDeleted) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *VariableDeleted) GetNamespace() string {
@@ -1316,7 +1478,7 @@ type VariableSet struct {
 
 func (x *VariableSet) Reset() {
 	*x = VariableSet{}
-	mi := &file_berth_v1_log_proto_msgTypes[10]
+	mi := &file_berth_v1_log_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1328,7 +1490,7 @@ func (x *VariableSet) String() string {
 func (*VariableSet) ProtoMessage() {}
 
 func (x *VariableSet) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[10]
+	mi := &file_berth_v1_log_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1341,7 +1503,7 @@ func (x *VariableSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariableSet.ProtoReflect.Descriptor instead.
 func (*VariableSet) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *VariableSet) GetVariable() *Variable {
@@ -1376,14 +1538,15 @@ type JobStopped struct {
 	CheckRevision uint64      `protobuf:"varint,5,opt,name=check_revision,json=checkRevision,proto3" json:"check_revision,omitempty"`
 	Evaluation    *Evaluation `protobuf:"bytes,6,opt,name=evaluation,proto3" json:"evaluation,omitempty"`
 	// Also delete its disks.
-	Discard       bool `protobuf:"varint,7,opt,name=discard,proto3" json:"discard,omitempty"`
+	Discard       bool    `protobuf:"varint,7,opt,name=discard,proto3" json:"discard,omitempty"`
+	Author        *Author `protobuf:"bytes,310,opt,name=author,proto3" json:"author,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JobStopped) Reset() {
 	*x = JobStopped{}
-	mi := &file_berth_v1_log_proto_msgTypes[11]
+	mi := &file_berth_v1_log_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1395,7 +1558,7 @@ func (x *JobStopped) String() string {
 func (*JobStopped) ProtoMessage() {}
 
 func (x *JobStopped) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[11]
+	mi := &file_berth_v1_log_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1408,7 +1571,7 @@ func (x *JobStopped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobStopped.ProtoReflect.Descriptor instead.
 func (*JobStopped) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *JobStopped) GetNamespace() string {
@@ -1460,6 +1623,13 @@ func (x *JobStopped) GetDiscard() bool {
 	return false
 }
 
+func (x *JobStopped) GetAuthor() *Author {
+	if x != nil {
+		return x.Author
+	}
+	return nil
+}
+
 // NodeRegistered adds a node or updates the properties that its agent reports.
 type NodeRegistered struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1472,7 +1642,7 @@ type NodeRegistered struct {
 
 func (x *NodeRegistered) Reset() {
 	*x = NodeRegistered{}
-	mi := &file_berth_v1_log_proto_msgTypes[12]
+	mi := &file_berth_v1_log_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1484,7 +1654,7 @@ func (x *NodeRegistered) String() string {
 func (*NodeRegistered) ProtoMessage() {}
 
 func (x *NodeRegistered) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[12]
+	mi := &file_berth_v1_log_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1497,7 +1667,7 @@ func (x *NodeRegistered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRegistered.ProtoReflect.Descriptor instead.
 func (*NodeRegistered) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *NodeRegistered) GetNode() *Node {
@@ -1536,7 +1706,7 @@ type NodesChanged struct {
 
 func (x *NodesChanged) Reset() {
 	*x = NodesChanged{}
-	mi := &file_berth_v1_log_proto_msgTypes[13]
+	mi := &file_berth_v1_log_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1548,7 +1718,7 @@ func (x *NodesChanged) String() string {
 func (*NodesChanged) ProtoMessage() {}
 
 func (x *NodesChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[13]
+	mi := &file_berth_v1_log_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1561,7 +1731,7 @@ func (x *NodesChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodesChanged.ProtoReflect.Descriptor instead.
 func (*NodesChanged) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *NodesChanged) GetNodeIds() []string {
@@ -1661,7 +1831,7 @@ type AllocsReported struct {
 
 func (x *AllocsReported) Reset() {
 	*x = AllocsReported{}
-	mi := &file_berth_v1_log_proto_msgTypes[14]
+	mi := &file_berth_v1_log_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1673,7 +1843,7 @@ func (x *AllocsReported) String() string {
 func (*AllocsReported) ProtoMessage() {}
 
 func (x *AllocsReported) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[14]
+	mi := &file_berth_v1_log_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1686,7 +1856,7 @@ func (x *AllocsReported) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocsReported.ProtoReflect.Descriptor instead.
 func (*AllocsReported) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *AllocsReported) GetUpdates() []*AllocStatusUpdate {
@@ -1713,7 +1883,7 @@ type EvaluationsCreated struct {
 
 func (x *EvaluationsCreated) Reset() {
 	*x = EvaluationsCreated{}
-	mi := &file_berth_v1_log_proto_msgTypes[15]
+	mi := &file_berth_v1_log_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1725,7 +1895,7 @@ func (x *EvaluationsCreated) String() string {
 func (*EvaluationsCreated) ProtoMessage() {}
 
 func (x *EvaluationsCreated) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[15]
+	mi := &file_berth_v1_log_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1738,7 +1908,7 @@ func (x *EvaluationsCreated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvaluationsCreated.ProtoReflect.Descriptor instead.
 func (*EvaluationsCreated) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *EvaluationsCreated) GetEvaluations() []*Evaluation {
@@ -1760,7 +1930,7 @@ type NamespaceDeleted struct {
 
 func (x *NamespaceDeleted) Reset() {
 	*x = NamespaceDeleted{}
-	mi := &file_berth_v1_log_proto_msgTypes[16]
+	mi := &file_berth_v1_log_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1772,7 +1942,7 @@ func (x *NamespaceDeleted) String() string {
 func (*NamespaceDeleted) ProtoMessage() {}
 
 func (x *NamespaceDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[16]
+	mi := &file_berth_v1_log_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1785,7 +1955,7 @@ func (x *NamespaceDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceDeleted.ProtoReflect.Descriptor instead.
 func (*NamespaceDeleted) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *NamespaceDeleted) GetName() string {
@@ -1812,7 +1982,7 @@ type ReservationDeleted struct {
 
 func (x *ReservationDeleted) Reset() {
 	*x = ReservationDeleted{}
-	mi := &file_berth_v1_log_proto_msgTypes[17]
+	mi := &file_berth_v1_log_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1824,7 +1994,7 @@ func (x *ReservationDeleted) String() string {
 func (*ReservationDeleted) ProtoMessage() {}
 
 func (x *ReservationDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[17]
+	mi := &file_berth_v1_log_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1837,7 +2007,7 @@ func (x *ReservationDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReservationDeleted.ProtoReflect.Descriptor instead.
 func (*ReservationDeleted) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ReservationDeleted) GetName() string {
@@ -1860,7 +2030,7 @@ type Collected struct {
 
 func (x *Collected) Reset() {
 	*x = Collected{}
-	mi := &file_berth_v1_log_proto_msgTypes[18]
+	mi := &file_berth_v1_log_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1872,7 +2042,7 @@ func (x *Collected) String() string {
 func (*Collected) ProtoMessage() {}
 
 func (x *Collected) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[18]
+	mi := &file_berth_v1_log_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1885,7 +2055,7 @@ func (x *Collected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Collected.ProtoReflect.Descriptor instead.
 func (*Collected) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Collected) GetAllocIds() []string {
@@ -1932,7 +2102,7 @@ type JobRef struct {
 
 func (x *JobRef) Reset() {
 	*x = JobRef{}
-	mi := &file_berth_v1_log_proto_msgTypes[19]
+	mi := &file_berth_v1_log_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1944,7 +2114,7 @@ func (x *JobRef) String() string {
 func (*JobRef) ProtoMessage() {}
 
 func (x *JobRef) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[19]
+	mi := &file_berth_v1_log_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1957,7 +2127,7 @@ func (x *JobRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRef.ProtoReflect.Descriptor instead.
 func (*JobRef) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *JobRef) GetNamespace() string {
@@ -2005,7 +2175,7 @@ type SnapshotHeader struct {
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_berth_v1_log_proto_msgTypes[20]
+	mi := &file_berth_v1_log_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2017,7 +2187,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[20]
+	mi := &file_berth_v1_log_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2030,7 +2200,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SnapshotHeader) GetVersion() uint32 {
@@ -2094,6 +2264,7 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_Volume
 	//	*SnapshotRecord_Token
 	//	*SnapshotRecord_Policy
+	//	*SnapshotRecord_User
 	//	*SnapshotRecord_Machine
 	//	*SnapshotRecord_FencingPolicy
 	//	*SnapshotRecord_Resource
@@ -2107,7 +2278,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_berth_v1_log_proto_msgTypes[21]
+	mi := &file_berth_v1_log_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2119,7 +2290,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[21]
+	mi := &file_berth_v1_log_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2132,7 +2303,7 @@ func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecord.ProtoReflect.Descriptor instead.
 func (*SnapshotRecord) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{21}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SnapshotRecord) GetRecord() isSnapshotRecord_Record {
@@ -2385,6 +2556,15 @@ func (x *SnapshotRecord) GetPolicy() *Policy {
 	return nil
 }
 
+func (x *SnapshotRecord) GetUser() *UserRecord {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_User); ok {
+			return x.User
+		}
+	}
+	return nil
+}
+
 func (x *SnapshotRecord) GetMachine() *Machine {
 	if x != nil {
 		if x, ok := x.Record.(*SnapshotRecord_Machine); ok {
@@ -2553,6 +2733,10 @@ type SnapshotRecord_Policy struct {
 	Policy *Policy `protobuf:"bytes,41,opt,name=policy,proto3,oneof"`
 }
 
+type SnapshotRecord_User struct {
+	User *UserRecord `protobuf:"bytes,45,opt,name=user,proto3,oneof"`
+}
+
 type SnapshotRecord_Machine struct {
 	Machine *Machine `protobuf:"bytes,60,opt,name=machine,proto3,oneof"`
 }
@@ -2631,6 +2815,8 @@ func (*SnapshotRecord_Token) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Policy) isSnapshotRecord_Record() {}
 
+func (*SnapshotRecord_User) isSnapshotRecord_Record() {}
+
 func (*SnapshotRecord_Machine) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_FencingPolicy) isSnapshotRecord_Record() {}
@@ -2655,7 +2841,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_berth_v1_log_proto_msgTypes[22]
+	mi := &file_berth_v1_log_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2667,7 +2853,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[22]
+	mi := &file_berth_v1_log_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2680,7 +2866,7 @@ func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotEnd.ProtoReflect.Descriptor instead.
 func (*SnapshotEnd) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{22}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SnapshotEnd) GetRecords() uint64 {
@@ -2710,7 +2896,7 @@ type ServerRoster_Server struct {
 
 func (x *ServerRoster_Server) Reset() {
 	*x = ServerRoster_Server{}
-	mi := &file_berth_v1_log_proto_msgTypes[23]
+	mi := &file_berth_v1_log_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2722,7 +2908,7 @@ func (x *ServerRoster_Server) String() string {
 func (*ServerRoster_Server) ProtoMessage() {}
 
 func (x *ServerRoster_Server) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[23]
+	mi := &file_berth_v1_log_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2763,7 +2949,7 @@ var File_berth_v1_log_proto protoreflect.FileDescriptor
 
 const file_berth_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x16berth/v1/cluster.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x13berth/v1/port.proto\x1a\x17berth/v1/registry.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x91\x15\n" +
+	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x15berth/v1/author.proto\x1a\x16berth/v1/cluster.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x13berth/v1/port.proto\x1a\x16berth/v1/project.proto\x1a\x17berth/v1/registry.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x13berth/v1/user.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9f\x16\n" +
 	"\bLogEntry\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12C\n" +
@@ -2800,13 +2986,15 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\rimage_deleted\x18V \x01(\v2\x16.berth.v1.ImageDeletedH\x00R\fimageDeleted\x12M\n" +
 	"\x10registry_changed\x18\xaa\x01 \x01(\v2\x19.berth.v1.RegistryChangedB\x04\xf0\xe0\x18\x03H\x00R\x0fregistryChanged\x12F\n" +
 	"\x0evolume_changed\x18_ \x01(\v2\x17.berth.v1.VolumeChangedB\x04\xf0\xe0\x18\x02H\x00R\rvolumeChanged\x12F\n" +
-	"\x0eaccess_changed\x18d \x01(\v2\x17.berth.v1.AccessChangedB\x04\xf0\xe0\x18\x02H\x00R\raccessChanged\x12I\n" +
+	"\x0eaccess_changed\x18d \x01(\v2\x17.berth.v1.AccessChangedB\x04\xf0\xe0\x18\x02H\x00R\raccessChanged\x12@\n" +
+	"\fuser_changed\x18i \x01(\v2\x15.berth.v1.UserChangedB\x04\xf0\xe0\x18\x04H\x00R\vuserChanged\x12I\n" +
 	"\x0fmachine_changed\x18x \x01(\v2\x18.berth.v1.MachineChangedB\x04\xf0\xe0\x18\x02H\x00R\x0emachineChanged\x12M\n" +
 	"\x10resource_changed\x18\x82\x01 \x01(\v2\x19.berth.v1.ResourceChangedB\x04\xf0\xe0\x18\x03H\x00R\x0fresourceChanged\x12N\n" +
 	"\x11default_quota_set\x18\x83\x01 \x01(\v2\x19.berth.v1.DefaultQuotaSetB\x04\xf0\xe0\x18\x03H\x00R\x0fdefaultQuotaSet\x12T\n" +
 	"\x13pool_volume_changed\x18\x84\x01 \x01(\v2\x1b.berth.v1.PoolVolumeChangedB\x04\xf0\xe0\x18\x03H\x00R\x11poolVolumeChanged\x12P\n" +
 	"\x11resources_changed\x18\x89\x01 \x01(\v2\x1a.berth.v1.ResourcesChangedB\x04\xf0\xe0\x18\x04H\x00R\x10resourcesChanged\x12A\n" +
-	"\fgroup_scaled\x18\x8c\x01 \x01(\v2\x15.berth.v1.GroupScaledB\x04\xf0\xe0\x18\x03H\x00R\vgroupScaledB\x06\n" +
+	"\fgroup_scaled\x18\x8c\x01 \x01(\v2\x15.berth.v1.GroupScaledB\x04\xf0\xe0\x18\x03H\x00R\vgroupScaled\x12J\n" +
+	"\x0fproject_changed\x18\xab\x01 \x01(\v2\x18.berth.v1.ProjectChangedB\x04\xf0\xe0\x18\x04H\x00R\x0eprojectChangedB\x06\n" +
 	"\x04fact\"\x87\x01\n" +
 	"\x0eClusterCreated\x12\x1d\n" +
 	"\n" +
@@ -2823,7 +3011,18 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\x06Server\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
-	"\aaddress\x18\x03 \x01(\tR\aaddress\"\x9c\x02\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xfd\x01\n" +
+	"\vUserChanged\x12,\n" +
+	"\x06record\x18\x01 \x01(\v2\x14.berth.v1.UserRecordR\x06record\x12\x16\n" +
+	"\x06delete\x18\x02 \x01(\bR\x06delete\x124\n" +
+	"\x06revoke\x18\x03 \x01(\x0e2\x1c.berth.v1.UserChanged.RevokeR\x06revoke\x12\"\n" +
+	"\rkeep_token_id\x18\x04 \x01(\tR\vkeepTokenId\x12%\n" +
+	"\x05login\x18\x05 \x01(\v2\x0f.berth.v1.TokenR\x05login\"'\n" +
+	"\x06Revoke\x12\b\n" +
+	"\x04none\x10\x00\x12\n" +
+	"\n" +
+	"\x06logins\x10\x01\x12\a\n" +
+	"\x03all\x10\x02\"\x9c\x02\n" +
 	"\rJobRegistered\x12\x1f\n" +
 	"\x03job\x18\x01 \x01(\v2\r.berth.v1.JobR\x03job\x12\x14\n" +
 	"\x05check\x18\x02 \x01(\bR\x05check\x12%\n" +
@@ -2866,7 +3065,7 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\vVariableSet\x12.\n" +
 	"\bvariable\x18\x01 \x01(\v2\x12.berth.v1.VariableR\bvariable\x12\x14\n" +
 	"\x05check\x18\x02 \x01(\bR\x05check\x12%\n" +
-	"\x0echeck_revision\x18\x03 \x01(\x04R\rcheckRevision\"\xdf\x01\n" +
+	"\x0echeck_revision\x18\x03 \x01(\x04R\rcheckRevision\"\x90\x02\n" +
 	"\n" +
 	"JobStopped\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
@@ -2877,7 +3076,8 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\n" +
 	"evaluation\x18\x06 \x01(\v2\x14.berth.v1.EvaluationR\n" +
 	"evaluation\x12\x18\n" +
-	"\adiscard\x18\a \x01(\bR\adiscard\"4\n" +
+	"\adiscard\x18\a \x01(\bR\adiscard\x12/\n" +
+	"\x06author\x18\xb6\x02 \x01(\v2\x10.berth.v1.AuthorB\x04\xf0\xe0\x18\x04R\x06author\"4\n" +
 	"\x0eNodeRegistered\x12\"\n" +
 	"\x04node\x18\x01 \x01(\v2\x0e.berth.v1.NodeR\x04node\"\xc1\x04\n" +
 	"\fNodesChanged\x12\x19\n" +
@@ -2925,7 +3125,7 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x03 \x01(\tR\tclusterId\x12#\n" +
-	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\"\x83\x0e\n" +
+	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\"\xaf\x0e\n" +
 	"\x0eSnapshotRecord\x122\n" +
 	"\x06header\x18\x01 \x01(\v2\x18.berth.v1.SnapshotHeaderH\x00R\x06header\x123\n" +
 	"\tnamespace\x18\x02 \x01(\v2\x13.berth.v1.NamespaceH\x00R\tnamespace\x12F\n" +
@@ -2964,7 +3164,8 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"image_blob\x18\xab\x01 \x01(\v2\x13.berth.v1.ImageBlobH\x00R\timageBlob\x12*\n" +
 	"\x06volume\x18\x1e \x01(\v2\x10.berth.v1.VolumeH\x00R\x06volume\x12'\n" +
 	"\x05token\x18( \x01(\v2\x0f.berth.v1.TokenH\x00R\x05token\x12*\n" +
-	"\x06policy\x18) \x01(\v2\x10.berth.v1.PolicyH\x00R\x06policy\x12-\n" +
+	"\x06policy\x18) \x01(\v2\x10.berth.v1.PolicyH\x00R\x06policy\x12*\n" +
+	"\x04user\x18- \x01(\v2\x14.berth.v1.UserRecordH\x00R\x04user\x12-\n" +
 	"\amachine\x18< \x01(\v2\x11.berth.v1.MachineH\x00R\amachine\x12@\n" +
 	"\x0efencing_policy\x18= \x01(\v2\x17.berth.v1.FencingPolicyH\x00R\rfencingPolicy\x120\n" +
 	"\bresource\x18F \x01(\v2\x12.berth.v1.ResourceH\x00R\bresource\x12:\n" +
@@ -2988,189 +3189,202 @@ func file_berth_v1_log_proto_rawDescGZIP() []byte {
 	return file_berth_v1_log_proto_rawDescData
 }
 
-var file_berth_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_berth_v1_log_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_berth_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_berth_v1_log_proto_goTypes = []any{
-	(*LogEntry)(nil),                // 0: berth.v1.LogEntry
-	(*ClusterCreated)(nil),          // 1: berth.v1.ClusterCreated
-	(*FeatureLevelRaised)(nil),      // 2: berth.v1.FeatureLevelRaised
-	(*ServerRoster)(nil),            // 3: berth.v1.ServerRoster
-	(*JobRegistered)(nil),           // 4: berth.v1.JobRegistered
-	(*GroupScaled)(nil),             // 5: berth.v1.GroupScaled
-	(*ScheduleRun)(nil),             // 6: berth.v1.ScheduleRun
-	(*DeploymentChanged)(nil),       // 7: berth.v1.DeploymentChanged
-	(*AllocHealthSet)(nil),          // 8: berth.v1.AllocHealthSet
-	(*VariableDeleted)(nil),         // 9: berth.v1.VariableDeleted
-	(*VariableSet)(nil),             // 10: berth.v1.VariableSet
-	(*JobStopped)(nil),              // 11: berth.v1.JobStopped
-	(*NodeRegistered)(nil),          // 12: berth.v1.NodeRegistered
-	(*NodesChanged)(nil),            // 13: berth.v1.NodesChanged
-	(*AllocsReported)(nil),          // 14: berth.v1.AllocsReported
-	(*EvaluationsCreated)(nil),      // 15: berth.v1.EvaluationsCreated
-	(*NamespaceDeleted)(nil),        // 16: berth.v1.NamespaceDeleted
-	(*ReservationDeleted)(nil),      // 17: berth.v1.ReservationDeleted
-	(*Collected)(nil),               // 18: berth.v1.Collected
-	(*JobRef)(nil),                  // 19: berth.v1.JobRef
-	(*SnapshotHeader)(nil),          // 20: berth.v1.SnapshotHeader
-	(*SnapshotRecord)(nil),          // 21: berth.v1.SnapshotRecord
-	(*SnapshotEnd)(nil),             // 22: berth.v1.SnapshotEnd
-	(*ServerRoster_Server)(nil),     // 23: berth.v1.ServerRoster.Server
-	(*timestamppb.Timestamp)(nil),   // 24: google.protobuf.Timestamp
-	(*TrustChanged)(nil),            // 25: berth.v1.TrustChanged
-	(*Plan)(nil),                    // 26: berth.v1.Plan
-	(*Namespace)(nil),               // 27: berth.v1.Namespace
-	(*SchedulerConfig)(nil),         // 28: berth.v1.SchedulerConfig
-	(*Reservation)(nil),             // 29: berth.v1.Reservation
-	(*ReservationAdvanced)(nil),     // 30: berth.v1.ReservationAdvanced
-	(*GangsDropped)(nil),            // 31: berth.v1.GangsDropped
-	(*Keyring)(nil),                 // 32: berth.v1.Keyring
-	(*Variable)(nil),                // 33: berth.v1.Variable
-	(*ImageRegistered)(nil),         // 34: berth.v1.ImageRegistered
-	(*ImageDeleted)(nil),            // 35: berth.v1.ImageDeleted
-	(*RegistryChanged)(nil),         // 36: berth.v1.RegistryChanged
-	(*VolumeChanged)(nil),           // 37: berth.v1.VolumeChanged
-	(*AccessChanged)(nil),           // 38: berth.v1.AccessChanged
-	(*MachineChanged)(nil),          // 39: berth.v1.MachineChanged
-	(*ResourceChanged)(nil),         // 40: berth.v1.ResourceChanged
-	(*DefaultQuotaSet)(nil),         // 41: berth.v1.DefaultQuotaSet
-	(*PoolVolumeChanged)(nil),       // 42: berth.v1.PoolVolumeChanged
-	(*ResourcesChanged)(nil),        // 43: berth.v1.ResourcesChanged
-	(*Job)(nil),                     // 44: berth.v1.Job
-	(*Evaluation)(nil),              // 45: berth.v1.Evaluation
-	(*ScalingEvent)(nil),            // 46: berth.v1.ScalingEvent
-	(DeploymentAction)(0),           // 47: berth.v1.DeploymentAction
-	(Alloc_Health)(0),               // 48: berth.v1.Alloc.Health
-	(*Node)(nil),                    // 49: berth.v1.Node
-	(Node_Status)(0),                // 50: berth.v1.Node.Status
-	(Node_Eligibility)(0),           // 51: berth.v1.Node.Eligibility
-	(*Taint)(nil),                   // 52: berth.v1.Taint
-	(*Drain)(nil),                   // 53: berth.v1.Drain
-	(*HoldChange)(nil),              // 54: berth.v1.HoldChange
-	(*ServerConditions)(nil),        // 55: berth.v1.ServerConditions
-	(*BestEffortOffersChanged)(nil), // 56: berth.v1.BestEffortOffersChanged
-	(*AllocStatusUpdate)(nil),       // 57: berth.v1.AllocStatusUpdate
-	(*Alloc)(nil),                   // 58: berth.v1.Alloc
-	(*Authority)(nil),               // 59: berth.v1.Authority
-	(*JoinToken)(nil),               // 60: berth.v1.JoinToken
-	(*NodeCertificate)(nil),         // 61: berth.v1.NodeCertificate
-	(*Conductors)(nil),              // 62: berth.v1.Conductors
-	(*StagedGang)(nil),              // 63: berth.v1.StagedGang
-	(*Deployment)(nil),              // 64: berth.v1.Deployment
-	(*ServiceInstance)(nil),         // 65: berth.v1.ServiceInstance
-	(*Image)(nil),                   // 66: berth.v1.Image
-	(*ContainerImage)(nil),          // 67: berth.v1.ContainerImage
-	(*ImageBlob)(nil),               // 68: berth.v1.ImageBlob
-	(*Volume)(nil),                  // 69: berth.v1.Volume
-	(*Token)(nil),                   // 70: berth.v1.Token
-	(*Policy)(nil),                  // 71: berth.v1.Policy
-	(*Machine)(nil),                 // 72: berth.v1.Machine
-	(*FencingPolicy)(nil),           // 73: berth.v1.FencingPolicy
-	(*Resource)(nil),                // 74: berth.v1.Resource
-	(*NetworkPort)(nil),             // 75: berth.v1.NetworkPort
-	(*DeletedNamespace)(nil),        // 76: berth.v1.DeletedNamespace
+	(UserChanged_Revoke)(0),         // 0: berth.v1.UserChanged.Revoke
+	(*LogEntry)(nil),                // 1: berth.v1.LogEntry
+	(*ClusterCreated)(nil),          // 2: berth.v1.ClusterCreated
+	(*FeatureLevelRaised)(nil),      // 3: berth.v1.FeatureLevelRaised
+	(*ServerRoster)(nil),            // 4: berth.v1.ServerRoster
+	(*UserChanged)(nil),             // 5: berth.v1.UserChanged
+	(*JobRegistered)(nil),           // 6: berth.v1.JobRegistered
+	(*GroupScaled)(nil),             // 7: berth.v1.GroupScaled
+	(*ScheduleRun)(nil),             // 8: berth.v1.ScheduleRun
+	(*DeploymentChanged)(nil),       // 9: berth.v1.DeploymentChanged
+	(*AllocHealthSet)(nil),          // 10: berth.v1.AllocHealthSet
+	(*VariableDeleted)(nil),         // 11: berth.v1.VariableDeleted
+	(*VariableSet)(nil),             // 12: berth.v1.VariableSet
+	(*JobStopped)(nil),              // 13: berth.v1.JobStopped
+	(*NodeRegistered)(nil),          // 14: berth.v1.NodeRegistered
+	(*NodesChanged)(nil),            // 15: berth.v1.NodesChanged
+	(*AllocsReported)(nil),          // 16: berth.v1.AllocsReported
+	(*EvaluationsCreated)(nil),      // 17: berth.v1.EvaluationsCreated
+	(*NamespaceDeleted)(nil),        // 18: berth.v1.NamespaceDeleted
+	(*ReservationDeleted)(nil),      // 19: berth.v1.ReservationDeleted
+	(*Collected)(nil),               // 20: berth.v1.Collected
+	(*JobRef)(nil),                  // 21: berth.v1.JobRef
+	(*SnapshotHeader)(nil),          // 22: berth.v1.SnapshotHeader
+	(*SnapshotRecord)(nil),          // 23: berth.v1.SnapshotRecord
+	(*SnapshotEnd)(nil),             // 24: berth.v1.SnapshotEnd
+	(*ServerRoster_Server)(nil),     // 25: berth.v1.ServerRoster.Server
+	(*timestamppb.Timestamp)(nil),   // 26: google.protobuf.Timestamp
+	(*TrustChanged)(nil),            // 27: berth.v1.TrustChanged
+	(*Plan)(nil),                    // 28: berth.v1.Plan
+	(*Namespace)(nil),               // 29: berth.v1.Namespace
+	(*SchedulerConfig)(nil),         // 30: berth.v1.SchedulerConfig
+	(*Reservation)(nil),             // 31: berth.v1.Reservation
+	(*ReservationAdvanced)(nil),     // 32: berth.v1.ReservationAdvanced
+	(*GangsDropped)(nil),            // 33: berth.v1.GangsDropped
+	(*Keyring)(nil),                 // 34: berth.v1.Keyring
+	(*Variable)(nil),                // 35: berth.v1.Variable
+	(*ImageRegistered)(nil),         // 36: berth.v1.ImageRegistered
+	(*ImageDeleted)(nil),            // 37: berth.v1.ImageDeleted
+	(*RegistryChanged)(nil),         // 38: berth.v1.RegistryChanged
+	(*VolumeChanged)(nil),           // 39: berth.v1.VolumeChanged
+	(*AccessChanged)(nil),           // 40: berth.v1.AccessChanged
+	(*MachineChanged)(nil),          // 41: berth.v1.MachineChanged
+	(*ResourceChanged)(nil),         // 42: berth.v1.ResourceChanged
+	(*DefaultQuotaSet)(nil),         // 43: berth.v1.DefaultQuotaSet
+	(*PoolVolumeChanged)(nil),       // 44: berth.v1.PoolVolumeChanged
+	(*ResourcesChanged)(nil),        // 45: berth.v1.ResourcesChanged
+	(*ProjectChanged)(nil),          // 46: berth.v1.ProjectChanged
+	(*UserRecord)(nil),              // 47: berth.v1.UserRecord
+	(*Token)(nil),                   // 48: berth.v1.Token
+	(*Job)(nil),                     // 49: berth.v1.Job
+	(*Evaluation)(nil),              // 50: berth.v1.Evaluation
+	(*ScalingEvent)(nil),            // 51: berth.v1.ScalingEvent
+	(DeploymentAction)(0),           // 52: berth.v1.DeploymentAction
+	(Alloc_Health)(0),               // 53: berth.v1.Alloc.Health
+	(*Author)(nil),                  // 54: berth.v1.Author
+	(*Node)(nil),                    // 55: berth.v1.Node
+	(Node_Status)(0),                // 56: berth.v1.Node.Status
+	(Node_Eligibility)(0),           // 57: berth.v1.Node.Eligibility
+	(*Taint)(nil),                   // 58: berth.v1.Taint
+	(*Drain)(nil),                   // 59: berth.v1.Drain
+	(*HoldChange)(nil),              // 60: berth.v1.HoldChange
+	(*ServerConditions)(nil),        // 61: berth.v1.ServerConditions
+	(*BestEffortOffersChanged)(nil), // 62: berth.v1.BestEffortOffersChanged
+	(*AllocStatusUpdate)(nil),       // 63: berth.v1.AllocStatusUpdate
+	(*Alloc)(nil),                   // 64: berth.v1.Alloc
+	(*Authority)(nil),               // 65: berth.v1.Authority
+	(*JoinToken)(nil),               // 66: berth.v1.JoinToken
+	(*NodeCertificate)(nil),         // 67: berth.v1.NodeCertificate
+	(*Conductors)(nil),              // 68: berth.v1.Conductors
+	(*StagedGang)(nil),              // 69: berth.v1.StagedGang
+	(*Deployment)(nil),              // 70: berth.v1.Deployment
+	(*ServiceInstance)(nil),         // 71: berth.v1.ServiceInstance
+	(*Image)(nil),                   // 72: berth.v1.Image
+	(*ContainerImage)(nil),          // 73: berth.v1.ContainerImage
+	(*ImageBlob)(nil),               // 74: berth.v1.ImageBlob
+	(*Volume)(nil),                  // 75: berth.v1.Volume
+	(*Policy)(nil),                  // 76: berth.v1.Policy
+	(*Machine)(nil),                 // 77: berth.v1.Machine
+	(*FencingPolicy)(nil),           // 78: berth.v1.FencingPolicy
+	(*Resource)(nil),                // 79: berth.v1.Resource
+	(*NetworkPort)(nil),             // 80: berth.v1.NetworkPort
+	(*DeletedNamespace)(nil),        // 81: berth.v1.DeletedNamespace
 }
 var file_berth_v1_log_proto_depIdxs = []int32{
-	24, // 0: berth.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
-	1,  // 1: berth.v1.LogEntry.cluster_created:type_name -> berth.v1.ClusterCreated
-	2,  // 2: berth.v1.LogEntry.feature_level_raised:type_name -> berth.v1.FeatureLevelRaised
-	25, // 3: berth.v1.LogEntry.trust_changed:type_name -> berth.v1.TrustChanged
-	3,  // 4: berth.v1.LogEntry.server_roster_set:type_name -> berth.v1.ServerRoster
-	4,  // 5: berth.v1.LogEntry.job_registered:type_name -> berth.v1.JobRegistered
-	11, // 6: berth.v1.LogEntry.job_stopped:type_name -> berth.v1.JobStopped
-	12, // 7: berth.v1.LogEntry.node_registered:type_name -> berth.v1.NodeRegistered
-	13, // 8: berth.v1.LogEntry.nodes_changed:type_name -> berth.v1.NodesChanged
-	14, // 9: berth.v1.LogEntry.allocs_reported:type_name -> berth.v1.AllocsReported
-	26, // 10: berth.v1.LogEntry.plan:type_name -> berth.v1.Plan
-	15, // 11: berth.v1.LogEntry.evaluations_created:type_name -> berth.v1.EvaluationsCreated
-	27, // 12: berth.v1.LogEntry.namespace_set:type_name -> berth.v1.Namespace
-	16, // 13: berth.v1.LogEntry.namespace_deleted:type_name -> berth.v1.NamespaceDeleted
-	28, // 14: berth.v1.LogEntry.scheduler_config_set:type_name -> berth.v1.SchedulerConfig
-	29, // 15: berth.v1.LogEntry.reservation_set:type_name -> berth.v1.Reservation
-	17, // 16: berth.v1.LogEntry.reservation_deleted:type_name -> berth.v1.ReservationDeleted
-	30, // 17: berth.v1.LogEntry.reservation_advanced:type_name -> berth.v1.ReservationAdvanced
-	18, // 18: berth.v1.LogEntry.collected:type_name -> berth.v1.Collected
-	31, // 19: berth.v1.LogEntry.gangs_dropped:type_name -> berth.v1.GangsDropped
-	7,  // 20: berth.v1.LogEntry.deployment_changed:type_name -> berth.v1.DeploymentChanged
-	8,  // 21: berth.v1.LogEntry.alloc_health_set:type_name -> berth.v1.AllocHealthSet
-	10, // 22: berth.v1.LogEntry.variable_set:type_name -> berth.v1.VariableSet
-	9,  // 23: berth.v1.LogEntry.variable_deleted:type_name -> berth.v1.VariableDeleted
-	32, // 24: berth.v1.LogEntry.keyring_set:type_name -> berth.v1.Keyring
-	33, // 25: berth.v1.LogEntry.variable_reencrypted:type_name -> berth.v1.Variable
-	6,  // 26: berth.v1.LogEntry.schedule_run:type_name -> berth.v1.ScheduleRun
-	34, // 27: berth.v1.LogEntry.image_registered:type_name -> berth.v1.ImageRegistered
-	35, // 28: berth.v1.LogEntry.image_deleted:type_name -> berth.v1.ImageDeleted
-	36, // 29: berth.v1.LogEntry.registry_changed:type_name -> berth.v1.RegistryChanged
-	37, // 30: berth.v1.LogEntry.volume_changed:type_name -> berth.v1.VolumeChanged
-	38, // 31: berth.v1.LogEntry.access_changed:type_name -> berth.v1.AccessChanged
-	39, // 32: berth.v1.LogEntry.machine_changed:type_name -> berth.v1.MachineChanged
-	40, // 33: berth.v1.LogEntry.resource_changed:type_name -> berth.v1.ResourceChanged
-	41, // 34: berth.v1.LogEntry.default_quota_set:type_name -> berth.v1.DefaultQuotaSet
-	42, // 35: berth.v1.LogEntry.pool_volume_changed:type_name -> berth.v1.PoolVolumeChanged
-	43, // 36: berth.v1.LogEntry.resources_changed:type_name -> berth.v1.ResourcesChanged
-	5,  // 37: berth.v1.LogEntry.group_scaled:type_name -> berth.v1.GroupScaled
-	40, // 38: berth.v1.ClusterCreated.resources:type_name -> berth.v1.ResourceChanged
-	23, // 39: berth.v1.ServerRoster.servers:type_name -> berth.v1.ServerRoster.Server
-	44, // 40: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
-	45, // 41: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
-	46, // 42: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
-	26, // 43: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
-	46, // 44: berth.v1.GroupScaled.event:type_name -> berth.v1.ScalingEvent
-	45, // 45: berth.v1.GroupScaled.evaluation:type_name -> berth.v1.Evaluation
-	24, // 46: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
-	44, // 47: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
-	45, // 48: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
-	45, // 49: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
-	47, // 50: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
-	48, // 51: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
-	33, // 52: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
-	45, // 53: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
-	49, // 54: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
-	50, // 55: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
-	51, // 56: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
-	52, // 57: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
-	53, // 58: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
-	54, // 59: berth.v1.NodesChanged.hold:type_name -> berth.v1.HoldChange
-	55, // 60: berth.v1.NodesChanged.conditions:type_name -> berth.v1.ServerConditions
-	56, // 61: berth.v1.NodesChanged.best_effort:type_name -> berth.v1.BestEffortOffersChanged
-	57, // 62: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
-	45, // 63: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
-	19, // 64: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
-	20, // 65: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
-	27, // 66: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
-	28, // 67: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
-	44, // 68: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
-	44, // 69: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
-	49, // 70: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
-	45, // 71: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
-	58, // 72: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
-	29, // 73: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
-	59, // 74: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
-	60, // 75: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
-	61, // 76: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
-	62, // 77: berth.v1.SnapshotRecord.conductors:type_name -> berth.v1.Conductors
-	3,  // 78: berth.v1.SnapshotRecord.server_roster:type_name -> berth.v1.ServerRoster
-	63, // 79: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
-	64, // 80: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
-	65, // 81: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
-	33, // 82: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
-	32, // 83: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
-	46, // 84: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
-	66, // 85: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
-	67, // 86: berth.v1.SnapshotRecord.container_image:type_name -> berth.v1.ContainerImage
-	68, // 87: berth.v1.SnapshotRecord.image_blob:type_name -> berth.v1.ImageBlob
-	69, // 88: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
-	70, // 89: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
-	71, // 90: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
-	72, // 91: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
-	73, // 92: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
-	74, // 93: berth.v1.SnapshotRecord.resource:type_name -> berth.v1.Resource
-	75, // 94: berth.v1.SnapshotRecord.network_port:type_name -> berth.v1.NetworkPort
-	76, // 95: berth.v1.SnapshotRecord.deleted_namespace:type_name -> berth.v1.DeletedNamespace
-	22, // 96: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
-	97, // [97:97] is the sub-list for method output_type
-	97, // [97:97] is the sub-list for method input_type
-	97, // [97:97] is the sub-list for extension type_name
-	97, // [97:97] is the sub-list for extension extendee
-	0,  // [0:97] is the sub-list for field type_name
+	26,  // 0: berth.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	2,   // 1: berth.v1.LogEntry.cluster_created:type_name -> berth.v1.ClusterCreated
+	3,   // 2: berth.v1.LogEntry.feature_level_raised:type_name -> berth.v1.FeatureLevelRaised
+	27,  // 3: berth.v1.LogEntry.trust_changed:type_name -> berth.v1.TrustChanged
+	4,   // 4: berth.v1.LogEntry.server_roster_set:type_name -> berth.v1.ServerRoster
+	6,   // 5: berth.v1.LogEntry.job_registered:type_name -> berth.v1.JobRegistered
+	13,  // 6: berth.v1.LogEntry.job_stopped:type_name -> berth.v1.JobStopped
+	14,  // 7: berth.v1.LogEntry.node_registered:type_name -> berth.v1.NodeRegistered
+	15,  // 8: berth.v1.LogEntry.nodes_changed:type_name -> berth.v1.NodesChanged
+	16,  // 9: berth.v1.LogEntry.allocs_reported:type_name -> berth.v1.AllocsReported
+	28,  // 10: berth.v1.LogEntry.plan:type_name -> berth.v1.Plan
+	17,  // 11: berth.v1.LogEntry.evaluations_created:type_name -> berth.v1.EvaluationsCreated
+	29,  // 12: berth.v1.LogEntry.namespace_set:type_name -> berth.v1.Namespace
+	18,  // 13: berth.v1.LogEntry.namespace_deleted:type_name -> berth.v1.NamespaceDeleted
+	30,  // 14: berth.v1.LogEntry.scheduler_config_set:type_name -> berth.v1.SchedulerConfig
+	31,  // 15: berth.v1.LogEntry.reservation_set:type_name -> berth.v1.Reservation
+	19,  // 16: berth.v1.LogEntry.reservation_deleted:type_name -> berth.v1.ReservationDeleted
+	32,  // 17: berth.v1.LogEntry.reservation_advanced:type_name -> berth.v1.ReservationAdvanced
+	20,  // 18: berth.v1.LogEntry.collected:type_name -> berth.v1.Collected
+	33,  // 19: berth.v1.LogEntry.gangs_dropped:type_name -> berth.v1.GangsDropped
+	9,   // 20: berth.v1.LogEntry.deployment_changed:type_name -> berth.v1.DeploymentChanged
+	10,  // 21: berth.v1.LogEntry.alloc_health_set:type_name -> berth.v1.AllocHealthSet
+	12,  // 22: berth.v1.LogEntry.variable_set:type_name -> berth.v1.VariableSet
+	11,  // 23: berth.v1.LogEntry.variable_deleted:type_name -> berth.v1.VariableDeleted
+	34,  // 24: berth.v1.LogEntry.keyring_set:type_name -> berth.v1.Keyring
+	35,  // 25: berth.v1.LogEntry.variable_reencrypted:type_name -> berth.v1.Variable
+	8,   // 26: berth.v1.LogEntry.schedule_run:type_name -> berth.v1.ScheduleRun
+	36,  // 27: berth.v1.LogEntry.image_registered:type_name -> berth.v1.ImageRegistered
+	37,  // 28: berth.v1.LogEntry.image_deleted:type_name -> berth.v1.ImageDeleted
+	38,  // 29: berth.v1.LogEntry.registry_changed:type_name -> berth.v1.RegistryChanged
+	39,  // 30: berth.v1.LogEntry.volume_changed:type_name -> berth.v1.VolumeChanged
+	40,  // 31: berth.v1.LogEntry.access_changed:type_name -> berth.v1.AccessChanged
+	5,   // 32: berth.v1.LogEntry.user_changed:type_name -> berth.v1.UserChanged
+	41,  // 33: berth.v1.LogEntry.machine_changed:type_name -> berth.v1.MachineChanged
+	42,  // 34: berth.v1.LogEntry.resource_changed:type_name -> berth.v1.ResourceChanged
+	43,  // 35: berth.v1.LogEntry.default_quota_set:type_name -> berth.v1.DefaultQuotaSet
+	44,  // 36: berth.v1.LogEntry.pool_volume_changed:type_name -> berth.v1.PoolVolumeChanged
+	45,  // 37: berth.v1.LogEntry.resources_changed:type_name -> berth.v1.ResourcesChanged
+	7,   // 38: berth.v1.LogEntry.group_scaled:type_name -> berth.v1.GroupScaled
+	46,  // 39: berth.v1.LogEntry.project_changed:type_name -> berth.v1.ProjectChanged
+	42,  // 40: berth.v1.ClusterCreated.resources:type_name -> berth.v1.ResourceChanged
+	25,  // 41: berth.v1.ServerRoster.servers:type_name -> berth.v1.ServerRoster.Server
+	47,  // 42: berth.v1.UserChanged.record:type_name -> berth.v1.UserRecord
+	0,   // 43: berth.v1.UserChanged.revoke:type_name -> berth.v1.UserChanged.Revoke
+	48,  // 44: berth.v1.UserChanged.login:type_name -> berth.v1.Token
+	49,  // 45: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
+	50,  // 46: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
+	51,  // 47: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
+	28,  // 48: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
+	51,  // 49: berth.v1.GroupScaled.event:type_name -> berth.v1.ScalingEvent
+	50,  // 50: berth.v1.GroupScaled.evaluation:type_name -> berth.v1.Evaluation
+	26,  // 51: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
+	49,  // 52: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
+	50,  // 53: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
+	50,  // 54: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
+	52,  // 55: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
+	53,  // 56: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
+	35,  // 57: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
+	50,  // 58: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
+	54,  // 59: berth.v1.JobStopped.author:type_name -> berth.v1.Author
+	55,  // 60: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
+	56,  // 61: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
+	57,  // 62: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
+	58,  // 63: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
+	59,  // 64: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
+	60,  // 65: berth.v1.NodesChanged.hold:type_name -> berth.v1.HoldChange
+	61,  // 66: berth.v1.NodesChanged.conditions:type_name -> berth.v1.ServerConditions
+	62,  // 67: berth.v1.NodesChanged.best_effort:type_name -> berth.v1.BestEffortOffersChanged
+	63,  // 68: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
+	50,  // 69: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
+	21,  // 70: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
+	22,  // 71: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
+	29,  // 72: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
+	30,  // 73: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
+	49,  // 74: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
+	49,  // 75: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
+	55,  // 76: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
+	50,  // 77: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
+	64,  // 78: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
+	31,  // 79: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
+	65,  // 80: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
+	66,  // 81: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
+	67,  // 82: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
+	68,  // 83: berth.v1.SnapshotRecord.conductors:type_name -> berth.v1.Conductors
+	4,   // 84: berth.v1.SnapshotRecord.server_roster:type_name -> berth.v1.ServerRoster
+	69,  // 85: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
+	70,  // 86: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
+	71,  // 87: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
+	35,  // 88: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
+	34,  // 89: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
+	51,  // 90: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
+	72,  // 91: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
+	73,  // 92: berth.v1.SnapshotRecord.container_image:type_name -> berth.v1.ContainerImage
+	74,  // 93: berth.v1.SnapshotRecord.image_blob:type_name -> berth.v1.ImageBlob
+	75,  // 94: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
+	48,  // 95: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
+	76,  // 96: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
+	47,  // 97: berth.v1.SnapshotRecord.user:type_name -> berth.v1.UserRecord
+	77,  // 98: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
+	78,  // 99: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
+	79,  // 100: berth.v1.SnapshotRecord.resource:type_name -> berth.v1.Resource
+	80,  // 101: berth.v1.SnapshotRecord.network_port:type_name -> berth.v1.NetworkPort
+	81,  // 102: berth.v1.SnapshotRecord.deleted_namespace:type_name -> berth.v1.DeletedNamespace
+	24,  // 103: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
+	104, // [104:104] is the sub-list for method output_type
+	104, // [104:104] is the sub-list for method input_type
+	104, // [104:104] is the sub-list for extension type_name
+	104, // [104:104] is the sub-list for extension extendee
+	0,   // [0:104] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_log_proto_init() }
@@ -3180,6 +3394,7 @@ func file_berth_v1_log_proto_init() {
 	}
 	file_berth_v1_alloc_proto_init()
 	file_berth_v1_auth_proto_init()
+	file_berth_v1_author_proto_init()
 	file_berth_v1_cluster_proto_init()
 	file_berth_v1_condition_proto_init()
 	file_berth_v1_deployment_proto_init()
@@ -3193,10 +3408,12 @@ func file_berth_v1_log_proto_init() {
 	file_berth_v1_node_hold_proto_init()
 	file_berth_v1_node_pool_proto_init()
 	file_berth_v1_port_proto_init()
+	file_berth_v1_project_proto_init()
 	file_berth_v1_registry_proto_init()
 	file_berth_v1_resource_proto_init()
 	file_berth_v1_service_proto_init()
 	file_berth_v1_spec_proto_init()
+	file_berth_v1_user_proto_init()
 	file_berth_v1_variable_proto_init()
 	file_berth_v1_volume_proto_init()
 	file_berth_v1_log_proto_msgTypes[0].OneofWrappers = []any{
@@ -3231,15 +3448,17 @@ func file_berth_v1_log_proto_init() {
 		(*LogEntry_RegistryChanged)(nil),
 		(*LogEntry_VolumeChanged)(nil),
 		(*LogEntry_AccessChanged)(nil),
+		(*LogEntry_UserChanged)(nil),
 		(*LogEntry_MachineChanged)(nil),
 		(*LogEntry_ResourceChanged)(nil),
 		(*LogEntry_DefaultQuotaSet)(nil),
 		(*LogEntry_PoolVolumeChanged)(nil),
 		(*LogEntry_ResourcesChanged)(nil),
 		(*LogEntry_GroupScaled)(nil),
+		(*LogEntry_ProjectChanged)(nil),
 	}
-	file_berth_v1_log_proto_msgTypes[13].OneofWrappers = []any{}
-	file_berth_v1_log_proto_msgTypes[21].OneofWrappers = []any{
+	file_berth_v1_log_proto_msgTypes[14].OneofWrappers = []any{}
+	file_berth_v1_log_proto_msgTypes[22].OneofWrappers = []any{
 		(*SnapshotRecord_Header)(nil),
 		(*SnapshotRecord_Namespace)(nil),
 		(*SnapshotRecord_SchedulerConfig)(nil),
@@ -3267,6 +3486,7 @@ func file_berth_v1_log_proto_init() {
 		(*SnapshotRecord_Volume)(nil),
 		(*SnapshotRecord_Token)(nil),
 		(*SnapshotRecord_Policy)(nil),
+		(*SnapshotRecord_User)(nil),
 		(*SnapshotRecord_Machine)(nil),
 		(*SnapshotRecord_FencingPolicy)(nil),
 		(*SnapshotRecord_Resource)(nil),
@@ -3279,13 +3499,14 @@ func file_berth_v1_log_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_log_proto_rawDesc), len(file_berth_v1_log_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   24,
+			NumEnums:      1,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_berth_v1_log_proto_goTypes,
 		DependencyIndexes: file_berth_v1_log_proto_depIdxs,
+		EnumInfos:         file_berth_v1_log_proto_enumTypes,
 		MessageInfos:      file_berth_v1_log_proto_msgTypes,
 	}.Build()
 	File_berth_v1_log_proto = out.File

@@ -67,7 +67,7 @@ func (x SchedulerConfig_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SchedulerConfig_Strategy.Descriptor instead.
 func (SchedulerConfig_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{10, 0}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{11, 0}
 }
 
 // Namespace is a scope for job names.
@@ -89,7 +89,11 @@ type Namespace struct {
 	DefaultQuota *Quota `protobuf:"bytes,8,opt,name=default_quota,json=defaultQuota,proto3" json:"default_quota,omitempty"`
 	// Permanent ID, which distinguishes the namespace from others that had its name. Servers assign it. It
 	// is empty for "default" and for a namespace that was created before feature level 4.
-	Id             string `protobuf:"bytes,9,opt,name=id,proto3" json:"id,omitempty"`
+	Id string `protobuf:"bytes,9,opt,name=id,proto3" json:"id,omitempty"`
+	// Members by kind and ID. Only ProjectService changes them.
+	Members []*NamespaceMember `protobuf:"bytes,10,rep,name=members,proto3" json:"members,omitempty"`
+	// Name of the template that CreateProject created the namespace from, or empty. Servers set it.
+	Template       string `protobuf:"bytes,11,opt,name=template,proto3" json:"template,omitempty"`
 	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
 	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
@@ -189,6 +193,20 @@ func (x *Namespace) GetId() string {
 	return ""
 }
 
+func (x *Namespace) GetMembers() []*NamespaceMember {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
+func (x *Namespace) GetTemplate() string {
+	if x != nil {
+		return x.Template
+	}
+	return ""
+}
+
 func (x *Namespace) GetCreateRevision() uint64 {
 	if x != nil {
 		return x.CreateRevision
@@ -201,6 +219,88 @@ func (x *Namespace) GetModifyRevision() uint64 {
 		return x.ModifyRevision
 	}
 	return 0
+}
+
+// NamespaceMember has a role in a namespace.
+type NamespaceMember struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the user or of the service account's token, or the name of the group.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// "user", "group" or "service_account".
+	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	// "owner", "developer" or "viewer".
+	Role string `protobuf:"bytes,3,opt,name=role,proto3" json:"role,omitempty"`
+	// Name of a service account.
+	Name string `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
+	// Who last set the role.
+	AddedBy       *Author `protobuf:"bytes,5,opt,name=added_by,json=addedBy,proto3" json:"added_by,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NamespaceMember) Reset() {
+	*x = NamespaceMember{}
+	mi := &file_berth_v1_namespace_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NamespaceMember) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NamespaceMember) ProtoMessage() {}
+
+func (x *NamespaceMember) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_namespace_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NamespaceMember.ProtoReflect.Descriptor instead.
+func (*NamespaceMember) Descriptor() ([]byte, []int) {
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *NamespaceMember) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *NamespaceMember) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *NamespaceMember) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *NamespaceMember) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *NamespaceMember) GetAddedBy() *Author {
+	if x != nil {
+		return x.AddedBy
+	}
+	return nil
 }
 
 // DeletedNamespace records that a name was in use, so that its next namespace inherits nothing.
@@ -217,7 +317,7 @@ type DeletedNamespace struct {
 
 func (x *DeletedNamespace) Reset() {
 	*x = DeletedNamespace{}
-	mi := &file_berth_v1_namespace_proto_msgTypes[1]
+	mi := &file_berth_v1_namespace_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -229,7 +329,7 @@ func (x *DeletedNamespace) String() string {
 func (*DeletedNamespace) ProtoMessage() {}
 
 func (x *DeletedNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_namespace_proto_msgTypes[1]
+	mi := &file_berth_v1_namespace_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -242,7 +342,7 @@ func (x *DeletedNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletedNamespace.ProtoReflect.Descriptor instead.
 func (*DeletedNamespace) Descriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{1}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *DeletedNamespace) GetName() string {
@@ -285,7 +385,7 @@ type NamespaceRemnant struct {
 
 func (x *NamespaceRemnant) Reset() {
 	*x = NamespaceRemnant{}
-	mi := &file_berth_v1_namespace_proto_msgTypes[2]
+	mi := &file_berth_v1_namespace_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -297,7 +397,7 @@ func (x *NamespaceRemnant) String() string {
 func (*NamespaceRemnant) ProtoMessage() {}
 
 func (x *NamespaceRemnant) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_namespace_proto_msgTypes[2]
+	mi := &file_berth_v1_namespace_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -310,7 +410,7 @@ func (x *NamespaceRemnant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceRemnant.ProtoReflect.Descriptor instead.
 func (*NamespaceRemnant) Descriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{2}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *NamespaceRemnant) GetKind() string {
@@ -370,7 +470,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_berth_v1_namespace_proto_msgTypes[3]
+	mi := &file_berth_v1_namespace_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -382,7 +482,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_namespace_proto_msgTypes[3]
+	mi := &file_berth_v1_namespace_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -395,7 +495,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Quota) GetCpuMilli() uint64 {
@@ -465,7 +565,7 @@ type DefaultQuotaSet struct {
 
 func (x *DefaultQuotaSet) Reset() {
 	*x = DefaultQuotaSet{}
-	mi := &file_berth_v1_namespace_proto_msgTypes[4]
+	mi := &file_berth_v1_namespace_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -477,7 +577,7 @@ func (x *DefaultQuotaSet) String() string {
 func (*DefaultQuotaSet) ProtoMessage() {}
 
 func (x *DefaultQuotaSet) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_namespace_proto_msgTypes[4]
+	mi := &file_berth_v1_namespace_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -490,7 +590,7 @@ func (x *DefaultQuotaSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DefaultQuotaSet.ProtoReflect.Descriptor instead.
 func (*DefaultQuotaSet) Descriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *DefaultQuotaSet) GetNamespace() string {
@@ -532,7 +632,7 @@ type Reservation struct {
 
 func (x *Reservation) Reset() {
 	*x = Reservation{}
-	mi := &file_berth_v1_namespace_proto_msgTypes[5]
+	mi := &file_berth_v1_namespace_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -544,7 +644,7 @@ func (x *Reservation) String() string {
 func (*Reservation) ProtoMessage() {}
 
 func (x *Reservation) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_namespace_proto_msgTypes[5]
+	mi := &file_berth_v1_namespace_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -557,7 +657,7 @@ func (x *Reservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
 func (*Reservation) Descriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Reservation) GetName() string {
@@ -656,7 +756,7 @@ type ReservationSchedule struct {
 
 func (x *ReservationSchedule) Reset() {
 	*x = ReservationSchedule{}
-	mi := &file_berth_v1_namespace_proto_msgTypes[6]
+	mi := &file_berth_v1_namespace_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -668,7 +768,7 @@ func (x *ReservationSchedule) String() string {
 func (*ReservationSchedule) ProtoMessage() {}
 
 func (x *ReservationSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_namespace_proto_msgTypes[6]
+	mi := &file_berth_v1_namespace_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -681,7 +781,7 @@ func (x *ReservationSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReservationSchedule.ProtoReflect.Descriptor instead.
 func (*ReservationSchedule) Descriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ReservationSchedule) GetBegin() string {
@@ -725,7 +825,7 @@ type ReservationPeriods struct {
 
 func (x *ReservationPeriods) Reset() {
 	*x = ReservationPeriods{}
-	mi := &file_berth_v1_namespace_proto_msgTypes[7]
+	mi := &file_berth_v1_namespace_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -737,7 +837,7 @@ func (x *ReservationPeriods) String() string {
 func (*ReservationPeriods) ProtoMessage() {}
 
 func (x *ReservationPeriods) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_namespace_proto_msgTypes[7]
+	mi := &file_berth_v1_namespace_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -750,7 +850,7 @@ func (x *ReservationPeriods) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReservationPeriods.ProtoReflect.Descriptor instead.
 func (*ReservationPeriods) Descriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ReservationPeriods) GetPeriods() []*ReservationPeriod {
@@ -778,7 +878,7 @@ type ReservationPeriod struct {
 
 func (x *ReservationPeriod) Reset() {
 	*x = ReservationPeriod{}
-	mi := &file_berth_v1_namespace_proto_msgTypes[8]
+	mi := &file_berth_v1_namespace_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -790,7 +890,7 @@ func (x *ReservationPeriod) String() string {
 func (*ReservationPeriod) ProtoMessage() {}
 
 func (x *ReservationPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_namespace_proto_msgTypes[8]
+	mi := &file_berth_v1_namespace_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -803,7 +903,7 @@ func (x *ReservationPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReservationPeriod.ProtoReflect.Descriptor instead.
 func (*ReservationPeriod) Descriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ReservationPeriod) GetStartTime() *timestamppb.Timestamp {
@@ -833,7 +933,7 @@ type ReservationAdvanced struct {
 
 func (x *ReservationAdvanced) Reset() {
 	*x = ReservationAdvanced{}
-	mi := &file_berth_v1_namespace_proto_msgTypes[9]
+	mi := &file_berth_v1_namespace_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -845,7 +945,7 @@ func (x *ReservationAdvanced) String() string {
 func (*ReservationAdvanced) ProtoMessage() {}
 
 func (x *ReservationAdvanced) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_namespace_proto_msgTypes[9]
+	mi := &file_berth_v1_namespace_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -858,7 +958,7 @@ func (x *ReservationAdvanced) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReservationAdvanced.ProtoReflect.Descriptor instead.
 func (*ReservationAdvanced) Descriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ReservationAdvanced) GetName() string {
@@ -900,7 +1000,7 @@ type SchedulerConfig struct {
 
 func (x *SchedulerConfig) Reset() {
 	*x = SchedulerConfig{}
-	mi := &file_berth_v1_namespace_proto_msgTypes[10]
+	mi := &file_berth_v1_namespace_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -912,7 +1012,7 @@ func (x *SchedulerConfig) String() string {
 func (*SchedulerConfig) ProtoMessage() {}
 
 func (x *SchedulerConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_namespace_proto_msgTypes[10]
+	mi := &file_berth_v1_namespace_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -925,7 +1025,7 @@ func (x *SchedulerConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SchedulerConfig.ProtoReflect.Descriptor instead.
 func (*SchedulerConfig) Descriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SchedulerConfig) GetStrategy() SchedulerConfig_Strategy {
@@ -967,7 +1067,7 @@ var File_berth_v1_namespace_proto protoreflect.FileDescriptor
 
 const file_berth_v1_namespace_proto_rawDesc = "" +
 	"\n" +
-	"\x18berth/v1/namespace.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd1\x03\n" +
+	"\x18berth/v1/namespace.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x13berth/v1/spec.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa2\x04\n" +
 	"\tNamespace\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x121\n" +
@@ -977,12 +1077,21 @@ const file_berth_v1_namespace_proto_rawDesc = "" +
 	"\x06weight\x18\x06 \x01(\rB\x04\xf0\xe0\x18\x02R\x06weight\x12\x1c\n" +
 	"\x06borrow\x18\a \x01(\bB\x04\xf0\xe0\x18\x02R\x06borrow\x124\n" +
 	"\rdefault_quota\x18\b \x01(\v2\x0f.berth.v1.QuotaR\fdefaultQuota\x12\x0e\n" +
-	"\x02id\x18\t \x01(\tR\x02id\x12'\n" +
+	"\x02id\x18\t \x01(\tR\x02id\x123\n" +
+	"\amembers\x18\n" +
+	" \x03(\v2\x19.berth.v1.NamespaceMemberR\amembers\x12\x1a\n" +
+	"\btemplate\x18\v \x01(\tR\btemplate\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x84\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8a\x01\n" +
+	"\x0fNamespaceMember\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04role\x18\x03 \x01(\tR\x04role\x12\x12\n" +
+	"\x04name\x18\x04 \x01(\tR\x04name\x12+\n" +
+	"\badded_by\x18\x05 \x01(\v2\x10.berth.v1.AuthorR\aaddedBy\"\x84\x01\n" +
 	"\x10DeletedNamespace\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12;\n" +
 	"\vdelete_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
@@ -1068,45 +1177,49 @@ func file_berth_v1_namespace_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_namespace_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_berth_v1_namespace_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_berth_v1_namespace_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_berth_v1_namespace_proto_goTypes = []any{
 	(SchedulerConfig_Strategy)(0), // 0: berth.v1.SchedulerConfig.Strategy
 	(*Namespace)(nil),             // 1: berth.v1.Namespace
-	(*DeletedNamespace)(nil),      // 2: berth.v1.DeletedNamespace
-	(*NamespaceRemnant)(nil),      // 3: berth.v1.NamespaceRemnant
-	(*Quota)(nil),                 // 4: berth.v1.Quota
-	(*DefaultQuotaSet)(nil),       // 5: berth.v1.DefaultQuotaSet
-	(*Reservation)(nil),           // 6: berth.v1.Reservation
-	(*ReservationSchedule)(nil),   // 7: berth.v1.ReservationSchedule
-	(*ReservationPeriods)(nil),    // 8: berth.v1.ReservationPeriods
-	(*ReservationPeriod)(nil),     // 9: berth.v1.ReservationPeriod
-	(*ReservationAdvanced)(nil),   // 10: berth.v1.ReservationAdvanced
-	(*SchedulerConfig)(nil),       // 11: berth.v1.SchedulerConfig
-	nil,                           // 12: berth.v1.Namespace.MetaEntry
-	nil,                           // 13: berth.v1.Quota.DevicesMilliEntry
-	(*timestamppb.Timestamp)(nil), // 14: google.protobuf.Timestamp
+	(*NamespaceMember)(nil),       // 2: berth.v1.NamespaceMember
+	(*DeletedNamespace)(nil),      // 3: berth.v1.DeletedNamespace
+	(*NamespaceRemnant)(nil),      // 4: berth.v1.NamespaceRemnant
+	(*Quota)(nil),                 // 5: berth.v1.Quota
+	(*DefaultQuotaSet)(nil),       // 6: berth.v1.DefaultQuotaSet
+	(*Reservation)(nil),           // 7: berth.v1.Reservation
+	(*ReservationSchedule)(nil),   // 8: berth.v1.ReservationSchedule
+	(*ReservationPeriods)(nil),    // 9: berth.v1.ReservationPeriods
+	(*ReservationPeriod)(nil),     // 10: berth.v1.ReservationPeriod
+	(*ReservationAdvanced)(nil),   // 11: berth.v1.ReservationAdvanced
+	(*SchedulerConfig)(nil),       // 12: berth.v1.SchedulerConfig
+	nil,                           // 13: berth.v1.Namespace.MetaEntry
+	nil,                           // 14: berth.v1.Quota.DevicesMilliEntry
+	(*Author)(nil),                // 15: berth.v1.Author
+	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
 }
 var file_berth_v1_namespace_proto_depIdxs = []int32{
-	12, // 0: berth.v1.Namespace.meta:type_name -> berth.v1.Namespace.MetaEntry
-	4,  // 1: berth.v1.Namespace.quota:type_name -> berth.v1.Quota
-	4,  // 2: berth.v1.Namespace.default_quota:type_name -> berth.v1.Quota
-	14, // 3: berth.v1.DeletedNamespace.delete_time:type_name -> google.protobuf.Timestamp
-	13, // 4: berth.v1.Quota.devices_milli:type_name -> berth.v1.Quota.DevicesMilliEntry
-	4,  // 5: berth.v1.DefaultQuotaSet.quota:type_name -> berth.v1.Quota
-	14, // 6: berth.v1.Reservation.start_time:type_name -> google.protobuf.Timestamp
-	14, // 7: berth.v1.Reservation.end_time:type_name -> google.protobuf.Timestamp
-	7,  // 8: berth.v1.Reservation.schedule:type_name -> berth.v1.ReservationSchedule
-	8,  // 9: berth.v1.Reservation.upcoming:type_name -> berth.v1.ReservationPeriods
-	9,  // 10: berth.v1.ReservationPeriods.periods:type_name -> berth.v1.ReservationPeriod
-	14, // 11: berth.v1.ReservationPeriod.start_time:type_name -> google.protobuf.Timestamp
-	14, // 12: berth.v1.ReservationPeriod.end_time:type_name -> google.protobuf.Timestamp
-	8,  // 13: berth.v1.ReservationAdvanced.upcoming:type_name -> berth.v1.ReservationPeriods
-	0,  // 14: berth.v1.SchedulerConfig.strategy:type_name -> berth.v1.SchedulerConfig.Strategy
-	15, // [15:15] is the sub-list for method output_type
-	15, // [15:15] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	13, // 0: berth.v1.Namespace.meta:type_name -> berth.v1.Namespace.MetaEntry
+	5,  // 1: berth.v1.Namespace.quota:type_name -> berth.v1.Quota
+	5,  // 2: berth.v1.Namespace.default_quota:type_name -> berth.v1.Quota
+	2,  // 3: berth.v1.Namespace.members:type_name -> berth.v1.NamespaceMember
+	15, // 4: berth.v1.NamespaceMember.added_by:type_name -> berth.v1.Author
+	16, // 5: berth.v1.DeletedNamespace.delete_time:type_name -> google.protobuf.Timestamp
+	14, // 6: berth.v1.Quota.devices_milli:type_name -> berth.v1.Quota.DevicesMilliEntry
+	5,  // 7: berth.v1.DefaultQuotaSet.quota:type_name -> berth.v1.Quota
+	16, // 8: berth.v1.Reservation.start_time:type_name -> google.protobuf.Timestamp
+	16, // 9: berth.v1.Reservation.end_time:type_name -> google.protobuf.Timestamp
+	8,  // 10: berth.v1.Reservation.schedule:type_name -> berth.v1.ReservationSchedule
+	9,  // 11: berth.v1.Reservation.upcoming:type_name -> berth.v1.ReservationPeriods
+	10, // 12: berth.v1.ReservationPeriods.periods:type_name -> berth.v1.ReservationPeriod
+	16, // 13: berth.v1.ReservationPeriod.start_time:type_name -> google.protobuf.Timestamp
+	16, // 14: berth.v1.ReservationPeriod.end_time:type_name -> google.protobuf.Timestamp
+	9,  // 15: berth.v1.ReservationAdvanced.upcoming:type_name -> berth.v1.ReservationPeriods
+	0,  // 16: berth.v1.SchedulerConfig.strategy:type_name -> berth.v1.SchedulerConfig.Strategy
+	17, // [17:17] is the sub-list for method output_type
+	17, // [17:17] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_namespace_proto_init() }
@@ -1114,6 +1227,7 @@ func file_berth_v1_namespace_proto_init() {
 	if File_berth_v1_namespace_proto != nil {
 		return
 	}
+	file_berth_v1_author_proto_init()
 	file_berth_v1_spec_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -1121,7 +1235,7 @@ func file_berth_v1_namespace_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_namespace_proto_rawDesc), len(file_berth_v1_namespace_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   13,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -37,6 +37,8 @@ type LinkMessage struct {
 	//	*LinkMessage_Ping
 	//	*LinkMessage_Pong
 	//	*LinkMessage_End
+	//	*LinkMessage_Call
+	//	*LinkMessage_Answer
 	Body          isLinkMessage_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -133,6 +135,24 @@ func (x *LinkMessage) GetEnd() bool {
 	return false
 }
 
+func (x *LinkMessage) GetCall() *LinkCall {
+	if x != nil {
+		if x, ok := x.Body.(*LinkMessage_Call); ok {
+			return x.Call
+		}
+	}
+	return nil
+}
+
+func (x *LinkMessage) GetAnswer() *LinkAnswer {
+	if x != nil {
+		if x, ok := x.Body.(*LinkMessage_Answer); ok {
+			return x.Answer
+		}
+	}
+	return nil
+}
+
 type isLinkMessage_Body interface {
 	isLinkMessage_Body()
 }
@@ -163,6 +183,14 @@ type LinkMessage_End struct {
 	End bool `protobuf:"varint,6,opt,name=end,proto3,oneof"`
 }
 
+type LinkMessage_Call struct {
+	Call *LinkCall `protobuf:"bytes,7,opt,name=call,proto3,oneof"`
+}
+
+type LinkMessage_Answer struct {
+	Answer *LinkAnswer `protobuf:"bytes,8,opt,name=answer,proto3,oneof"`
+}
+
 func (*LinkMessage_Hello) isLinkMessage_Body() {}
 
 func (*LinkMessage_Info) isLinkMessage_Body() {}
@@ -174,6 +202,124 @@ func (*LinkMessage_Ping) isLinkMessage_Body() {}
 func (*LinkMessage_Pong) isLinkMessage_Body() {}
 
 func (*LinkMessage_End) isLinkMessage_Body() {}
+
+func (*LinkMessage_Call) isLinkMessage_Body() {}
+
+func (*LinkMessage_Answer) isLinkMessage_Body() {}
+
+// LinkCall is a request of the feature replication.
+type LinkCall struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Replication   *ReplicationCall       `protobuf:"bytes,2,opt,name=replication,proto3" json:"replication,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LinkCall) Reset() {
+	*x = LinkCall{}
+	mi := &file_berth_v1_peering_link_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LinkCall) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LinkCall) ProtoMessage() {}
+
+func (x *LinkCall) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_peering_link_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LinkCall.ProtoReflect.Descriptor instead.
+func (*LinkCall) Descriptor() ([]byte, []int) {
+	return file_berth_v1_peering_link_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *LinkCall) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *LinkCall) GetReplication() *ReplicationCall {
+	if x != nil {
+		return x.Replication
+	}
+	return nil
+}
+
+// LinkAnswer answers the call with this ID.
+type LinkAnswer struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Replication   *ReplicationAnswer     `protobuf:"bytes,2,opt,name=replication,proto3" json:"replication,omitempty"`
+	Problem       *Problem               `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LinkAnswer) Reset() {
+	*x = LinkAnswer{}
+	mi := &file_berth_v1_peering_link_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LinkAnswer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LinkAnswer) ProtoMessage() {}
+
+func (x *LinkAnswer) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_peering_link_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LinkAnswer.ProtoReflect.Descriptor instead.
+func (*LinkAnswer) Descriptor() ([]byte, []int) {
+	return file_berth_v1_peering_link_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *LinkAnswer) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *LinkAnswer) GetReplication() *ReplicationAnswer {
+	if x != nil {
+		return x.Replication
+	}
+	return nil
+}
+
+func (x *LinkAnswer) GetProblem() *Problem {
+	if x != nil {
+		return x.Problem
+	}
+	return nil
+}
 
 // LinkHello opens a link.
 type LinkHello struct {
@@ -194,7 +340,7 @@ type LinkHello struct {
 
 func (x *LinkHello) Reset() {
 	*x = LinkHello{}
-	mi := &file_berth_v1_peering_link_proto_msgTypes[1]
+	mi := &file_berth_v1_peering_link_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -206,7 +352,7 @@ func (x *LinkHello) String() string {
 func (*LinkHello) ProtoMessage() {}
 
 func (x *LinkHello) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_peering_link_proto_msgTypes[1]
+	mi := &file_berth_v1_peering_link_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -219,7 +365,7 @@ func (x *LinkHello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkHello.ProtoReflect.Descriptor instead.
 func (*LinkHello) Descriptor() ([]byte, []int) {
-	return file_berth_v1_peering_link_proto_rawDescGZIP(), []int{1}
+	return file_berth_v1_peering_link_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *LinkHello) GetRegion() string {
@@ -285,7 +431,7 @@ type LinkServices struct {
 
 func (x *LinkServices) Reset() {
 	*x = LinkServices{}
-	mi := &file_berth_v1_peering_link_proto_msgTypes[2]
+	mi := &file_berth_v1_peering_link_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -297,7 +443,7 @@ func (x *LinkServices) String() string {
 func (*LinkServices) ProtoMessage() {}
 
 func (x *LinkServices) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_peering_link_proto_msgTypes[2]
+	mi := &file_berth_v1_peering_link_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -310,7 +456,7 @@ func (x *LinkServices) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkServices.ProtoReflect.Descriptor instead.
 func (*LinkServices) Descriptor() ([]byte, []int) {
-	return file_berth_v1_peering_link_proto_rawDescGZIP(), []int{2}
+	return file_berth_v1_peering_link_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *LinkServices) GetComplete() bool {
@@ -346,7 +492,7 @@ type LinkPing struct {
 
 func (x *LinkPing) Reset() {
 	*x = LinkPing{}
-	mi := &file_berth_v1_peering_link_proto_msgTypes[3]
+	mi := &file_berth_v1_peering_link_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -358,7 +504,7 @@ func (x *LinkPing) String() string {
 func (*LinkPing) ProtoMessage() {}
 
 func (x *LinkPing) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_peering_link_proto_msgTypes[3]
+	mi := &file_berth_v1_peering_link_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -371,7 +517,7 @@ func (x *LinkPing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkPing.ProtoReflect.Descriptor instead.
 func (*LinkPing) Descriptor() ([]byte, []int) {
-	return file_berth_v1_peering_link_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_peering_link_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *LinkPing) GetId() uint64 {
@@ -405,7 +551,7 @@ type PeeringToken struct {
 
 func (x *PeeringToken) Reset() {
 	*x = PeeringToken{}
-	mi := &file_berth_v1_peering_link_proto_msgTypes[4]
+	mi := &file_berth_v1_peering_link_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -417,7 +563,7 @@ func (x *PeeringToken) String() string {
 func (*PeeringToken) ProtoMessage() {}
 
 func (x *PeeringToken) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_peering_link_proto_msgTypes[4]
+	mi := &file_berth_v1_peering_link_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -430,7 +576,7 @@ func (x *PeeringToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeeringToken.ProtoReflect.Descriptor instead.
 func (*PeeringToken) Descriptor() ([]byte, []int) {
-	return file_berth_v1_peering_link_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_peering_link_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *PeeringToken) GetIssuer() string {
@@ -479,15 +625,25 @@ var File_berth_v1_peering_link_proto protoreflect.FileDescriptor
 
 const file_berth_v1_peering_link_proto_rawDesc = "" +
 	"\n" +
-	"\x1bberth/v1/peering_link.proto\x12\bberth.v1\x1a\x16berth/v1/peering.proto\x1a\x1aberth/v1/peering_api.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf6\x01\n" +
+	"\x1bberth/v1/peering_link.proto\x12\bberth.v1\x1a\x16berth/v1/peering.proto\x1a\x1aberth/v1/peering_api.proto\x1a\x16berth/v1/problem.proto\x1a\x1aberth/v1/replication.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd0\x02\n" +
 	"\vLinkMessage\x12+\n" +
 	"\x05hello\x18\x01 \x01(\v2\x13.berth.v1.LinkHelloH\x00R\x05hello\x12(\n" +
 	"\x04info\x18\x02 \x01(\v2\x12.berth.v1.PeerInfoH\x00R\x04info\x124\n" +
 	"\bservices\x18\x03 \x01(\v2\x16.berth.v1.LinkServicesH\x00R\bservices\x12(\n" +
 	"\x04ping\x18\x04 \x01(\v2\x12.berth.v1.LinkPingH\x00R\x04ping\x12\x14\n" +
 	"\x04pong\x18\x05 \x01(\x04H\x00R\x04pong\x12\x12\n" +
-	"\x03end\x18\x06 \x01(\bH\x00R\x03endB\x06\n" +
-	"\x04body\"\xcd\x01\n" +
+	"\x03end\x18\x06 \x01(\bH\x00R\x03end\x12(\n" +
+	"\x04call\x18\a \x01(\v2\x12.berth.v1.LinkCallH\x00R\x04call\x12.\n" +
+	"\x06answer\x18\b \x01(\v2\x14.berth.v1.LinkAnswerH\x00R\x06answerB\x06\n" +
+	"\x04body\"W\n" +
+	"\bLinkCall\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12;\n" +
+	"\vreplication\x18\x02 \x01(\v2\x19.berth.v1.ReplicationCallR\vreplication\"\x88\x01\n" +
+	"\n" +
+	"LinkAnswer\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12=\n" +
+	"\vreplication\x18\x02 \x01(\v2\x1b.berth.v1.ReplicationAnswerR\vreplication\x12+\n" +
+	"\aproblem\x18\x03 \x01(\v2\x11.berth.v1.ProblemR\aproblem\"\xcd\x01\n" +
 	"\tLinkHello\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12!\n" +
 	"\fmin_protocol\x18\x02 \x01(\rR\vminProtocol\x12!\n" +
@@ -524,31 +680,41 @@ func file_berth_v1_peering_link_proto_rawDescGZIP() []byte {
 	return file_berth_v1_peering_link_proto_rawDescData
 }
 
-var file_berth_v1_peering_link_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_berth_v1_peering_link_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_berth_v1_peering_link_proto_goTypes = []any{
 	(*LinkMessage)(nil),           // 0: berth.v1.LinkMessage
-	(*LinkHello)(nil),             // 1: berth.v1.LinkHello
-	(*LinkServices)(nil),          // 2: berth.v1.LinkServices
-	(*LinkPing)(nil),              // 3: berth.v1.LinkPing
-	(*PeeringToken)(nil),          // 4: berth.v1.PeeringToken
-	(*PeerInfo)(nil),              // 5: berth.v1.PeerInfo
-	(*PeerService)(nil),           // 6: berth.v1.PeerService
-	(*ClusterHealth)(nil),         // 7: berth.v1.ClusterHealth
-	(*timestamppb.Timestamp)(nil), // 8: google.protobuf.Timestamp
+	(*LinkCall)(nil),              // 1: berth.v1.LinkCall
+	(*LinkAnswer)(nil),            // 2: berth.v1.LinkAnswer
+	(*LinkHello)(nil),             // 3: berth.v1.LinkHello
+	(*LinkServices)(nil),          // 4: berth.v1.LinkServices
+	(*LinkPing)(nil),              // 5: berth.v1.LinkPing
+	(*PeeringToken)(nil),          // 6: berth.v1.PeeringToken
+	(*PeerInfo)(nil),              // 7: berth.v1.PeerInfo
+	(*ReplicationCall)(nil),       // 8: berth.v1.ReplicationCall
+	(*ReplicationAnswer)(nil),     // 9: berth.v1.ReplicationAnswer
+	(*Problem)(nil),               // 10: berth.v1.Problem
+	(*PeerService)(nil),           // 11: berth.v1.PeerService
+	(*ClusterHealth)(nil),         // 12: berth.v1.ClusterHealth
+	(*timestamppb.Timestamp)(nil), // 13: google.protobuf.Timestamp
 }
 var file_berth_v1_peering_link_proto_depIdxs = []int32{
-	1, // 0: berth.v1.LinkMessage.hello:type_name -> berth.v1.LinkHello
-	5, // 1: berth.v1.LinkMessage.info:type_name -> berth.v1.PeerInfo
-	2, // 2: berth.v1.LinkMessage.services:type_name -> berth.v1.LinkServices
-	3, // 3: berth.v1.LinkMessage.ping:type_name -> berth.v1.LinkPing
-	6, // 4: berth.v1.LinkServices.changed:type_name -> berth.v1.PeerService
-	7, // 5: berth.v1.LinkPing.health:type_name -> berth.v1.ClusterHealth
-	8, // 6: berth.v1.PeeringToken.expire_time:type_name -> google.protobuf.Timestamp
-	7, // [7:7] is the sub-list for method output_type
-	7, // [7:7] is the sub-list for method input_type
-	7, // [7:7] is the sub-list for extension type_name
-	7, // [7:7] is the sub-list for extension extendee
-	0, // [0:7] is the sub-list for field type_name
+	3,  // 0: berth.v1.LinkMessage.hello:type_name -> berth.v1.LinkHello
+	7,  // 1: berth.v1.LinkMessage.info:type_name -> berth.v1.PeerInfo
+	4,  // 2: berth.v1.LinkMessage.services:type_name -> berth.v1.LinkServices
+	5,  // 3: berth.v1.LinkMessage.ping:type_name -> berth.v1.LinkPing
+	1,  // 4: berth.v1.LinkMessage.call:type_name -> berth.v1.LinkCall
+	2,  // 5: berth.v1.LinkMessage.answer:type_name -> berth.v1.LinkAnswer
+	8,  // 6: berth.v1.LinkCall.replication:type_name -> berth.v1.ReplicationCall
+	9,  // 7: berth.v1.LinkAnswer.replication:type_name -> berth.v1.ReplicationAnswer
+	10, // 8: berth.v1.LinkAnswer.problem:type_name -> berth.v1.Problem
+	11, // 9: berth.v1.LinkServices.changed:type_name -> berth.v1.PeerService
+	12, // 10: berth.v1.LinkPing.health:type_name -> berth.v1.ClusterHealth
+	13, // 11: berth.v1.PeeringToken.expire_time:type_name -> google.protobuf.Timestamp
+	12, // [12:12] is the sub-list for method output_type
+	12, // [12:12] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_peering_link_proto_init() }
@@ -558,6 +724,8 @@ func file_berth_v1_peering_link_proto_init() {
 	}
 	file_berth_v1_peering_proto_init()
 	file_berth_v1_peering_api_proto_init()
+	file_berth_v1_problem_proto_init()
+	file_berth_v1_replication_proto_init()
 	file_berth_v1_peering_link_proto_msgTypes[0].OneofWrappers = []any{
 		(*LinkMessage_Hello)(nil),
 		(*LinkMessage_Info)(nil),
@@ -565,6 +733,8 @@ func file_berth_v1_peering_link_proto_init() {
 		(*LinkMessage_Ping)(nil),
 		(*LinkMessage_Pong)(nil),
 		(*LinkMessage_End)(nil),
+		(*LinkMessage_Call)(nil),
+		(*LinkMessage_Answer)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -572,7 +742,7 @@ func file_berth_v1_peering_link_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_peering_link_proto_rawDesc), len(file_berth_v1_peering_link_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

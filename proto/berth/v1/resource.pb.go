@@ -59,9 +59,13 @@ type Resource struct {
 	Owner string `protobuf:"bytes,14,opt,name=owner,proto3" json:"owner,omitempty"`
 	// What the servers looked up and chose when the spec was written, if the kind needs that, in the JSON
 	// form of the kind's message for it.
-	Resolved       *structpb.Struct `protobuf:"bytes,85,opt,name=resolved,proto3" json:"resolved,omitempty"`
-	CreateRevision uint64           `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
-	ModifyRevision uint64           `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
+	Resolved *structpb.Struct `protobuf:"bytes,85,opt,name=resolved,proto3" json:"resolved,omitempty"`
+	// Who created the resource, and who last changed its spec. Absent if Berth did, or the caller was not
+	// authenticated.
+	CreatedBy      *Author `protobuf:"bytes,310,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"`
+	ModifiedBy     *Author `protobuf:"bytes,311,opt,name=modified_by,json=modifiedBy,proto3" json:"modified_by,omitempty"`
+	CreateRevision uint64  `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
+	ModifyRevision uint64  `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	// Revision of the last change of the spec: the value for check-and-set.
 	SpecRevision  uint64 `protobuf:"varint,52,opt,name=spec_revision,json=specRevision,proto3" json:"spec_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -199,6 +203,20 @@ func (x *Resource) GetOwner() string {
 func (x *Resource) GetResolved() *structpb.Struct {
 	if x != nil {
 		return x.Resolved
+	}
+	return nil
+}
+
+func (x *Resource) GetCreatedBy() *Author {
+	if x != nil {
+		return x.CreatedBy
+	}
+	return nil
+}
+
+func (x *Resource) GetModifiedBy() *Author {
+	if x != nil {
+		return x.ModifiedBy
 	}
 	return nil
 }
@@ -573,6 +591,7 @@ type ResourceSpecSet struct {
 	MaxCount *uint32 `protobuf:"varint,4,opt,name=max_count,json=maxCount,proto3,oneof" json:"max_count,omitempty"`
 	// The caller lacks the capability cluster-write.
 	ByTenant      bool             `protobuf:"varint,5,opt,name=by_tenant,json=byTenant,proto3" json:"by_tenant,omitempty"`
+	Author        *Author          `protobuf:"bytes,310,opt,name=author,proto3" json:"author,omitempty"`
 	Resolved      *structpb.Struct `protobuf:"bytes,85,opt,name=resolved,proto3" json:"resolved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -641,6 +660,13 @@ func (x *ResourceSpecSet) GetByTenant() bool {
 		return x.ByTenant
 	}
 	return false
+}
+
+func (x *ResourceSpecSet) GetAuthor() *Author {
+	if x != nil {
+		return x.Author
+	}
+	return nil
 }
 
 func (x *ResourceSpecSet) GetResolved() *structpb.Struct {
@@ -1732,7 +1758,7 @@ var File_berth_v1_resource_proto protoreflect.FileDescriptor
 
 const file_berth_v1_resource_proto_rawDesc = "" +
 	"\n" +
-	"\x17berth/v1/resource.proto\x12\bberth.v1\x1a\x16berth/v1/problem.proto\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb8\x05\n" +
+	"\x17berth/v1/resource.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x16berth/v1/problem.proto\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9e\x06\n" +
 	"\bResource\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
@@ -1757,7 +1783,11 @@ const file_berth_v1_resource_proto_rawDesc = "" +
 	"\aused_by\x18\f \x03(\tR\x06usedBy\x12\x1b\n" +
 	"\tby_tenant\x18\r \x01(\bR\bbyTenant\x12\x14\n" +
 	"\x05owner\x18\x0e \x01(\tR\x05owner\x129\n" +
-	"\bresolved\x18U \x01(\v2\x17.google.protobuf.StructB\x04\xf0\xe0\x18\x04R\bresolved\x12'\n" +
+	"\bresolved\x18U \x01(\v2\x17.google.protobuf.StructB\x04\xf0\xe0\x18\x04R\bresolved\x120\n" +
+	"\n" +
+	"created_by\x18\xb6\x02 \x01(\v2\x10.berth.v1.AuthorR\tcreatedBy\x122\n" +
+	"\vmodified_by\x18\xb7\x02 \x01(\v2\x10.berth.v1.AuthorR\n" +
+	"modifiedBy\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x12#\n" +
 	"\rspec_revision\x184 \x01(\x04R\fspecRevision\"\xbd\x01\n" +
@@ -1782,7 +1812,7 @@ const file_berth_v1_resource_proto_rawDesc = "" +
 	"\x05owner\x18\b \x01(\tR\x05ownerB\b\n" +
 	"\x06change\"G\n" +
 	"\x10ResourcesChanged\x123\n" +
-	"\achanges\x18\x01 \x03(\v2\x19.berth.v1.ResourceChangedR\achanges\"\x9d\x02\n" +
+	"\achanges\x18\x01 \x03(\v2\x19.berth.v1.ResourceChangedR\achanges\"\xce\x02\n" +
 	"\x0fResourceSpecSet\x12+\n" +
 	"\x04spec\x18\x01 \x01(\v2\x17.google.protobuf.StructR\x04spec\x125\n" +
 	"\n" +
@@ -1792,7 +1822,8 @@ const file_berth_v1_resource_proto_rawDesc = "" +
 	"finalizers\x18\x03 \x03(\tR\n" +
 	"finalizers\x12 \n" +
 	"\tmax_count\x18\x04 \x01(\rH\x00R\bmaxCount\x88\x01\x01\x12\x1b\n" +
-	"\tby_tenant\x18\x05 \x01(\bR\bbyTenant\x129\n" +
+	"\tby_tenant\x18\x05 \x01(\bR\bbyTenant\x12/\n" +
+	"\x06author\x18\xb6\x02 \x01(\v2\x10.berth.v1.AuthorB\x04\xf0\xe0\x18\x04R\x06author\x129\n" +
 	"\bresolved\x18U \x01(\v2\x17.google.protobuf.StructB\x04\xf0\xe0\x18\x04R\bresolvedB\f\n" +
 	"\n" +
 	"_max_count\"\xf4\x02\n" +
@@ -1931,8 +1962,9 @@ var file_berth_v1_resource_proto_goTypes = []any{
 	nil,                             // 21: berth.v1.PlanResourcesResponse.ProblemsEntry
 	(*structpb.Struct)(nil),         // 22: google.protobuf.Struct
 	(*timestamppb.Timestamp)(nil),   // 23: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),     // 24: google.protobuf.Duration
-	(*Problem)(nil),                 // 25: berth.v1.Problem
+	(*Author)(nil),                  // 24: berth.v1.Author
+	(*durationpb.Duration)(nil),     // 25: google.protobuf.Duration
+	(*Problem)(nil),                 // 26: berth.v1.Problem
 }
 var file_berth_v1_resource_proto_depIdxs = []int32{
 	22, // 0: berth.v1.Resource.spec:type_name -> google.protobuf.Struct
@@ -1941,50 +1973,53 @@ var file_berth_v1_resource_proto_depIdxs = []int32{
 	1,  // 3: berth.v1.Resource.status:type_name -> berth.v1.ResourceStatus
 	23, // 4: berth.v1.Resource.create_time:type_name -> google.protobuf.Timestamp
 	22, // 5: berth.v1.Resource.resolved:type_name -> google.protobuf.Struct
-	22, // 6: berth.v1.ResourceStatus.details:type_name -> google.protobuf.Struct
-	2,  // 7: berth.v1.ResourceChanged.ref:type_name -> berth.v1.ResourceRef
-	5,  // 8: berth.v1.ResourceChanged.set:type_name -> berth.v1.ResourceSpecSet
-	1,  // 9: berth.v1.ResourceChanged.status:type_name -> berth.v1.ResourceStatus
-	3,  // 10: berth.v1.ResourcesChanged.changes:type_name -> berth.v1.ResourceChanged
-	22, // 11: berth.v1.ResourceSpecSet.spec:type_name -> google.protobuf.Struct
-	2,  // 12: berth.v1.ResourceSpecSet.references:type_name -> berth.v1.ResourceRef
-	22, // 13: berth.v1.ResourceSpecSet.resolved:type_name -> google.protobuf.Struct
-	22, // 14: berth.v1.ResourceKind.example:type_name -> google.protobuf.Struct
-	6,  // 15: berth.v1.ListKindsResponse.kinds:type_name -> berth.v1.ResourceKind
-	24, // 16: berth.v1.ListResourcesRequest.wait:type_name -> google.protobuf.Duration
-	0,  // 17: berth.v1.ListResourcesResponse.resources:type_name -> berth.v1.Resource
-	24, // 18: berth.v1.GetResourceRequest.wait:type_name -> google.protobuf.Duration
-	22, // 19: berth.v1.SetResourceRequest.spec:type_name -> google.protobuf.Struct
-	2,  // 20: berth.v1.SetResourceRequest.planned:type_name -> berth.v1.ResourceRef
-	0,  // 21: berth.v1.SetResourceResponse.resource:type_name -> berth.v1.Resource
-	0,  // 22: berth.v1.SetResourceResponse.previous:type_name -> berth.v1.Resource
-	0,  // 23: berth.v1.DeleteResourceResponse.pending:type_name -> berth.v1.Resource
-	12, // 24: berth.v1.PlanResourcesRequest.sets:type_name -> berth.v1.SetResourceRequest
-	2,  // 25: berth.v1.PlanResourcesRequest.obsolete:type_name -> berth.v1.ResourceRef
-	21, // 26: berth.v1.PlanResourcesResponse.problems:type_name -> berth.v1.PlanResourcesResponse.ProblemsEntry
-	18, // 27: berth.v1.PlanResourcesResponse.steps:type_name -> berth.v1.ResourceStep
-	12, // 28: berth.v1.ChangeResourcesRequest.sets:type_name -> berth.v1.SetResourceRequest
-	14, // 29: berth.v1.ChangeResourcesRequest.deletions:type_name -> berth.v1.DeleteResourceRequest
-	25, // 30: berth.v1.PlanResourcesResponse.ProblemsEntry.value:type_name -> berth.v1.Problem
-	7,  // 31: berth.v1.ResourceService.ListKinds:input_type -> berth.v1.ListKindsRequest
-	9,  // 32: berth.v1.ResourceService.ListResources:input_type -> berth.v1.ListResourcesRequest
-	11, // 33: berth.v1.ResourceService.GetResource:input_type -> berth.v1.GetResourceRequest
-	12, // 34: berth.v1.ResourceService.SetResource:input_type -> berth.v1.SetResourceRequest
-	14, // 35: berth.v1.ResourceService.DeleteResource:input_type -> berth.v1.DeleteResourceRequest
-	16, // 36: berth.v1.ResourceService.PlanResources:input_type -> berth.v1.PlanResourcesRequest
-	19, // 37: berth.v1.ResourceService.ChangeResources:input_type -> berth.v1.ChangeResourcesRequest
-	8,  // 38: berth.v1.ResourceService.ListKinds:output_type -> berth.v1.ListKindsResponse
-	10, // 39: berth.v1.ResourceService.ListResources:output_type -> berth.v1.ListResourcesResponse
-	0,  // 40: berth.v1.ResourceService.GetResource:output_type -> berth.v1.Resource
-	13, // 41: berth.v1.ResourceService.SetResource:output_type -> berth.v1.SetResourceResponse
-	15, // 42: berth.v1.ResourceService.DeleteResource:output_type -> berth.v1.DeleteResourceResponse
-	17, // 43: berth.v1.ResourceService.PlanResources:output_type -> berth.v1.PlanResourcesResponse
-	20, // 44: berth.v1.ResourceService.ChangeResources:output_type -> berth.v1.ChangeResourcesResponse
-	38, // [38:45] is the sub-list for method output_type
-	31, // [31:38] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	24, // 6: berth.v1.Resource.created_by:type_name -> berth.v1.Author
+	24, // 7: berth.v1.Resource.modified_by:type_name -> berth.v1.Author
+	22, // 8: berth.v1.ResourceStatus.details:type_name -> google.protobuf.Struct
+	2,  // 9: berth.v1.ResourceChanged.ref:type_name -> berth.v1.ResourceRef
+	5,  // 10: berth.v1.ResourceChanged.set:type_name -> berth.v1.ResourceSpecSet
+	1,  // 11: berth.v1.ResourceChanged.status:type_name -> berth.v1.ResourceStatus
+	3,  // 12: berth.v1.ResourcesChanged.changes:type_name -> berth.v1.ResourceChanged
+	22, // 13: berth.v1.ResourceSpecSet.spec:type_name -> google.protobuf.Struct
+	2,  // 14: berth.v1.ResourceSpecSet.references:type_name -> berth.v1.ResourceRef
+	24, // 15: berth.v1.ResourceSpecSet.author:type_name -> berth.v1.Author
+	22, // 16: berth.v1.ResourceSpecSet.resolved:type_name -> google.protobuf.Struct
+	22, // 17: berth.v1.ResourceKind.example:type_name -> google.protobuf.Struct
+	6,  // 18: berth.v1.ListKindsResponse.kinds:type_name -> berth.v1.ResourceKind
+	25, // 19: berth.v1.ListResourcesRequest.wait:type_name -> google.protobuf.Duration
+	0,  // 20: berth.v1.ListResourcesResponse.resources:type_name -> berth.v1.Resource
+	25, // 21: berth.v1.GetResourceRequest.wait:type_name -> google.protobuf.Duration
+	22, // 22: berth.v1.SetResourceRequest.spec:type_name -> google.protobuf.Struct
+	2,  // 23: berth.v1.SetResourceRequest.planned:type_name -> berth.v1.ResourceRef
+	0,  // 24: berth.v1.SetResourceResponse.resource:type_name -> berth.v1.Resource
+	0,  // 25: berth.v1.SetResourceResponse.previous:type_name -> berth.v1.Resource
+	0,  // 26: berth.v1.DeleteResourceResponse.pending:type_name -> berth.v1.Resource
+	12, // 27: berth.v1.PlanResourcesRequest.sets:type_name -> berth.v1.SetResourceRequest
+	2,  // 28: berth.v1.PlanResourcesRequest.obsolete:type_name -> berth.v1.ResourceRef
+	21, // 29: berth.v1.PlanResourcesResponse.problems:type_name -> berth.v1.PlanResourcesResponse.ProblemsEntry
+	18, // 30: berth.v1.PlanResourcesResponse.steps:type_name -> berth.v1.ResourceStep
+	12, // 31: berth.v1.ChangeResourcesRequest.sets:type_name -> berth.v1.SetResourceRequest
+	14, // 32: berth.v1.ChangeResourcesRequest.deletions:type_name -> berth.v1.DeleteResourceRequest
+	26, // 33: berth.v1.PlanResourcesResponse.ProblemsEntry.value:type_name -> berth.v1.Problem
+	7,  // 34: berth.v1.ResourceService.ListKinds:input_type -> berth.v1.ListKindsRequest
+	9,  // 35: berth.v1.ResourceService.ListResources:input_type -> berth.v1.ListResourcesRequest
+	11, // 36: berth.v1.ResourceService.GetResource:input_type -> berth.v1.GetResourceRequest
+	12, // 37: berth.v1.ResourceService.SetResource:input_type -> berth.v1.SetResourceRequest
+	14, // 38: berth.v1.ResourceService.DeleteResource:input_type -> berth.v1.DeleteResourceRequest
+	16, // 39: berth.v1.ResourceService.PlanResources:input_type -> berth.v1.PlanResourcesRequest
+	19, // 40: berth.v1.ResourceService.ChangeResources:input_type -> berth.v1.ChangeResourcesRequest
+	8,  // 41: berth.v1.ResourceService.ListKinds:output_type -> berth.v1.ListKindsResponse
+	10, // 42: berth.v1.ResourceService.ListResources:output_type -> berth.v1.ListResourcesResponse
+	0,  // 43: berth.v1.ResourceService.GetResource:output_type -> berth.v1.Resource
+	13, // 44: berth.v1.ResourceService.SetResource:output_type -> berth.v1.SetResourceResponse
+	15, // 45: berth.v1.ResourceService.DeleteResource:output_type -> berth.v1.DeleteResourceResponse
+	17, // 46: berth.v1.ResourceService.PlanResources:output_type -> berth.v1.PlanResourcesResponse
+	20, // 47: berth.v1.ResourceService.ChangeResources:output_type -> berth.v1.ChangeResourcesResponse
+	41, // [41:48] is the sub-list for method output_type
+	34, // [34:41] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_resource_proto_init() }
@@ -1992,6 +2027,7 @@ func file_berth_v1_resource_proto_init() {
 	if File_berth_v1_resource_proto != nil {
 		return
 	}
+	file_berth_v1_author_proto_init()
 	file_berth_v1_problem_proto_init()
 	file_berth_v1_spec_proto_init()
 	file_berth_v1_resource_proto_msgTypes[3].OneofWrappers = []any{

@@ -73,7 +73,7 @@ func (x VolumeOperation_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use VolumeOperation_Action.Descriptor instead.
 func (VolumeOperation_Action) EnumDescriptor() ([]byte, []int) {
-	return file_berth_v1_storage_proto_rawDescGZIP(), []int{13, 0}
+	return file_berth_v1_storage_proto_rawDescGZIP(), []int{14, 0}
 }
 
 type VolumeCopy_Method int32
@@ -125,11 +125,11 @@ func (x VolumeCopy_Method) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use VolumeCopy_Method.Descriptor instead.
 func (VolumeCopy_Method) EnumDescriptor() ([]byte, []int) {
-	return file_berth_v1_storage_proto_rawDescGZIP(), []int{14, 0}
+	return file_berth_v1_storage_proto_rawDescGZIP(), []int{15, 0}
 }
 
 // StoragePool is storage in which volumes are created. It has exactly one of the blocks local,
-// rbd, filesystem, lun and csi. The pool "local" exists on every node without being declared.
+// rbd, filesystem, lun, lvm and csi. The pool "local" exists on every node without being declared.
 type StoragePool struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Local      *LocalPool             `protobuf:"bytes,1,opt,name=local,proto3" json:"local,omitempty"`
@@ -137,6 +137,7 @@ type StoragePool struct {
 	Filesystem *FilesystemPool        `protobuf:"bytes,3,opt,name=filesystem,proto3" json:"filesystem,omitempty"`
 	Lun        *LUNPool               `protobuf:"bytes,4,opt,name=lun,proto3" json:"lun,omitempty"`
 	Csi        *CSIPool               `protobuf:"bytes,5,opt,name=csi,proto3" json:"csi,omitempty"`
+	Lvm        *LVMPool               `protobuf:"bytes,6,opt,name=lvm,proto3" json:"lvm,omitempty"`
 	// Variable, as "NAMESPACE/NAME", that holds the pool's credentials.
 	Credentials string `protobuf:"bytes,10,opt,name=credentials,proto3" json:"credentials,omitempty"`
 	// Total size of thin volumes, as a percentage of the capacity.
@@ -210,6 +211,13 @@ func (x *StoragePool) GetLun() *LUNPool {
 func (x *StoragePool) GetCsi() *CSIPool {
 	if x != nil {
 		return x.Csi
+	}
+	return nil
+}
+
+func (x *StoragePool) GetLvm() *LVMPool {
+	if x != nil {
+		return x.Lvm
 	}
 	return nil
 }
@@ -489,6 +497,62 @@ func (x *LUNPool) GetTargets() []string {
 	return nil
 }
 
+// LVMPool is one LUN that the nodes share, and that LVM divides into volumes.
+type LVMPool struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// WWID of the LUN.
+	Wwid string `protobuf:"bytes,1,opt,name=wwid,proto3" json:"wwid,omitempty"`
+	// Targets to connect to, as "iscsi://HOST:PORT/IQN" or "nvme+tcp://HOST:PORT/NQN". Empty: the
+	// operator connects the LUN, as with Fibre Channel.
+	Targets       []string `protobuf:"bytes,2,rep,name=targets,proto3" json:"targets,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LVMPool) Reset() {
+	*x = LVMPool{}
+	mi := &file_berth_v1_storage_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LVMPool) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LVMPool) ProtoMessage() {}
+
+func (x *LVMPool) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_storage_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LVMPool.ProtoReflect.Descriptor instead.
+func (*LVMPool) Descriptor() ([]byte, []int) {
+	return file_berth_v1_storage_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *LVMPool) GetWwid() string {
+	if x != nil {
+		return x.Wwid
+	}
+	return ""
+}
+
+func (x *LVMPool) GetTargets() []string {
+	if x != nil {
+		return x.Targets
+	}
+	return nil
+}
+
 // CSIPool is storage that a CSI plugin provides.
 type CSIPool struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -502,7 +566,7 @@ type CSIPool struct {
 
 func (x *CSIPool) Reset() {
 	*x = CSIPool{}
-	mi := &file_berth_v1_storage_proto_msgTypes[5]
+	mi := &file_berth_v1_storage_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -514,7 +578,7 @@ func (x *CSIPool) String() string {
 func (*CSIPool) ProtoMessage() {}
 
 func (x *CSIPool) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_storage_proto_msgTypes[5]
+	mi := &file_berth_v1_storage_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -527,7 +591,7 @@ func (x *CSIPool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CSIPool.ProtoReflect.Descriptor instead.
 func (*CSIPool) Descriptor() ([]byte, []int) {
-	return file_berth_v1_storage_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_storage_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CSIPool) GetPlugin() string {
@@ -551,13 +615,15 @@ type StoragePoolStatus struct {
 	UsedMib     uint64                 `protobuf:"varint,2,opt,name=used_mib,json=usedMib,proto3" json:"used_mib,omitempty"`
 	// Space that is promised to volumes, snapshots and temporary copies, including the recycle bin.
 	ProvisionedMib uint64 `protobuf:"varint,3,opt,name=provisioned_mib,json=provisionedMib,proto3" json:"provisioned_mib,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// For a pool of the type lvm: sanlock's host ID of each node, by node ID.
+	HostIds       map[string]uint32 `protobuf:"bytes,67,rep,name=host_ids,json=hostIds,proto3" json:"host_ids,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StoragePoolStatus) Reset() {
 	*x = StoragePoolStatus{}
-	mi := &file_berth_v1_storage_proto_msgTypes[6]
+	mi := &file_berth_v1_storage_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -569,7 +635,7 @@ func (x *StoragePoolStatus) String() string {
 func (*StoragePoolStatus) ProtoMessage() {}
 
 func (x *StoragePoolStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_storage_proto_msgTypes[6]
+	mi := &file_berth_v1_storage_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -582,7 +648,7 @@ func (x *StoragePoolStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoragePoolStatus.ProtoReflect.Descriptor instead.
 func (*StoragePoolStatus) Descriptor() ([]byte, []int) {
-	return file_berth_v1_storage_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_storage_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *StoragePoolStatus) GetCapacityMib() uint64 {
@@ -606,6 +672,13 @@ func (x *StoragePoolStatus) GetProvisionedMib() uint64 {
 	return 0
 }
 
+func (x *StoragePoolStatus) GetHostIds() map[string]uint32 {
+	if x != nil {
+		return x.HostIds
+	}
+	return nil
+}
+
 // NodePool is a storage pool as one node sees it.
 type NodePool struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -615,14 +688,16 @@ type NodePool struct {
 	// 0: unknown.
 	CapacityMib uint64 `protobuf:"varint,3,opt,name=capacity_mib,json=capacityMib,proto3" json:"capacity_mib,omitempty"`
 	// The node can cut off another node's writer at the storage.
-	Fences        bool `protobuf:"varint,20,opt,name=fences,proto3" json:"fences,omitempty"`
+	Fences bool `protobuf:"varint,20,opt,name=fences,proto3" json:"fences,omitempty"`
+	// A fault that leaves the pool usable, such as a failed path.
+	Warning       string `protobuf:"bytes,67,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodePool) Reset() {
 	*x = NodePool{}
-	mi := &file_berth_v1_storage_proto_msgTypes[7]
+	mi := &file_berth_v1_storage_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -634,7 +709,7 @@ func (x *NodePool) String() string {
 func (*NodePool) ProtoMessage() {}
 
 func (x *NodePool) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_storage_proto_msgTypes[7]
+	mi := &file_berth_v1_storage_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -647,7 +722,7 @@ func (x *NodePool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePool.ProtoReflect.Descriptor instead.
 func (*NodePool) Descriptor() ([]byte, []int) {
-	return file_berth_v1_storage_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_storage_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *NodePool) GetName() string {
@@ -676,6 +751,13 @@ func (x *NodePool) GetFences() bool {
 		return x.Fences
 	}
 	return false
+}
+
+func (x *NodePool) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
 }
 
 // VolumeSpec is the desired state of a volume in a pool.
@@ -709,7 +791,7 @@ type VolumeSpec struct {
 	// Owner and permissions of a new filesystem's root, as in CreateVolumeRequest.
 	Owner string `protobuf:"bytes,14,opt,name=owner,proto3" json:"owner,omitempty"`
 	Mode  string `protobuf:"bytes,15,opt,name=mode,proto3" json:"mode,omitempty"`
-	// Let many nodes write the filesystem concurrently. The pool must be of the type filesystem or csi.
+	// Let many nodes write the filesystem concurrently. The pool must be of the type filesystem or csi, or in the Ceph cluster that Berth runs.
 	Shared        bool `protobuf:"varint,16,opt,name=shared,proto3" json:"shared,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -717,7 +799,7 @@ type VolumeSpec struct {
 
 func (x *VolumeSpec) Reset() {
 	*x = VolumeSpec{}
-	mi := &file_berth_v1_storage_proto_msgTypes[8]
+	mi := &file_berth_v1_storage_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -729,7 +811,7 @@ func (x *VolumeSpec) String() string {
 func (*VolumeSpec) ProtoMessage() {}
 
 func (x *VolumeSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_storage_proto_msgTypes[8]
+	mi := &file_berth_v1_storage_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -742,7 +824,7 @@ func (x *VolumeSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeSpec.ProtoReflect.Descriptor instead.
 func (*VolumeSpec) Descriptor() ([]byte, []int) {
-	return file_berth_v1_storage_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_storage_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *VolumeSpec) GetPool() string {
@@ -870,7 +952,7 @@ type SnapshotPolicy struct {
 
 func (x *SnapshotPolicy) Reset() {
 	*x = SnapshotPolicy{}
-	mi := &file_berth_v1_storage_proto_msgTypes[9]
+	mi := &file_berth_v1_storage_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -882,7 +964,7 @@ func (x *SnapshotPolicy) String() string {
 func (*SnapshotPolicy) ProtoMessage() {}
 
 func (x *SnapshotPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_storage_proto_msgTypes[9]
+	mi := &file_berth_v1_storage_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -895,7 +977,7 @@ func (x *SnapshotPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotPolicy.ProtoReflect.Descriptor instead.
 func (*SnapshotPolicy) Descriptor() ([]byte, []int) {
-	return file_berth_v1_storage_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_storage_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SnapshotPolicy) GetSchedule() string {
@@ -933,7 +1015,7 @@ type BackupPolicy struct {
 
 func (x *BackupPolicy) Reset() {
 	*x = BackupPolicy{}
-	mi := &file_berth_v1_storage_proto_msgTypes[10]
+	mi := &file_berth_v1_storage_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -945,7 +1027,7 @@ func (x *BackupPolicy) String() string {
 func (*BackupPolicy) ProtoMessage() {}
 
 func (x *BackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_storage_proto_msgTypes[10]
+	mi := &file_berth_v1_storage_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -958,7 +1040,7 @@ func (x *BackupPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupPolicy.ProtoReflect.Descriptor instead.
 func (*BackupPolicy) Descriptor() ([]byte, []int) {
-	return file_berth_v1_storage_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_storage_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *BackupPolicy) GetTarget() string {
@@ -1022,7 +1104,7 @@ type BackupTarget struct {
 
 func (x *BackupTarget) Reset() {
 	*x = BackupTarget{}
-	mi := &file_berth_v1_storage_proto_msgTypes[11]
+	mi := &file_berth_v1_storage_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1034,7 +1116,7 @@ func (x *BackupTarget) String() string {
 func (*BackupTarget) ProtoMessage() {}
 
 func (x *BackupTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_storage_proto_msgTypes[11]
+	mi := &file_berth_v1_storage_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1047,7 +1129,7 @@ func (x *BackupTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupTarget.ProtoReflect.Descriptor instead.
 func (*BackupTarget) Descriptor() ([]byte, []int) {
-	return file_berth_v1_storage_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_storage_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *BackupTarget) GetLocation() string {
@@ -1116,6 +1198,11 @@ type VolumeState struct {
 	VmId string `protobuf:"bytes,86,opt,name=vm_id,json=vmId,proto3" json:"vm_id,omitempty"`
 	// The deleted vm Resource, encoded, on the first of its volumes. The API omits it.
 	DeletedVm []byte `protobuf:"bytes,90,opt,name=deleted_vm,json=deletedVm,proto3" json:"deleted_vm,omitempty"`
+	// Name and ID of the replication that includes the volume. Such a volume cannot be deleted, renamed or moved.
+	Replication   string `protobuf:"bytes,168,opt,name=replication,proto3" json:"replication,omitempty"`
+	ReplicationId string `protobuf:"bytes,169,opt,name=replication_id,json=replicationId,proto3" json:"replication_id,omitempty"`
+	// The volume is the copy of one at another site, and cannot be opened or changed.
+	Standby bool `protobuf:"varint,170,opt,name=standby,proto3" json:"standby,omitempty"`
 	// Oldest first.
 	Snapshots []*VolumeSnapshot `protobuf:"bytes,5,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
 	// Nodes that may have the volume open.
@@ -1152,7 +1239,7 @@ type VolumeState struct {
 
 func (x *VolumeState) Reset() {
 	*x = VolumeState{}
-	mi := &file_berth_v1_storage_proto_msgTypes[12]
+	mi := &file_berth_v1_storage_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1164,7 +1251,7 @@ func (x *VolumeState) String() string {
 func (*VolumeState) ProtoMessage() {}
 
 func (x *VolumeState) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_storage_proto_msgTypes[12]
+	mi := &file_berth_v1_storage_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1177,7 +1264,7 @@ func (x *VolumeState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeState.ProtoReflect.Descriptor instead.
 func (*VolumeState) Descriptor() ([]byte, []int) {
-	return file_berth_v1_storage_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_storage_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *VolumeState) GetId() string {
@@ -1304,6 +1391,27 @@ func (x *VolumeState) GetDeletedVm() []byte {
 		return x.DeletedVm
 	}
 	return nil
+}
+
+func (x *VolumeState) GetReplication() string {
+	if x != nil {
+		return x.Replication
+	}
+	return ""
+}
+
+func (x *VolumeState) GetReplicationId() string {
+	if x != nil {
+		return x.ReplicationId
+	}
+	return ""
+}
+
+func (x *VolumeState) GetStandby() bool {
+	if x != nil {
+		return x.Standby
+	}
+	return false
 }
 
 func (x *VolumeState) GetSnapshots() []*VolumeSnapshot {
@@ -1438,7 +1546,7 @@ type VolumeOperation struct {
 
 func (x *VolumeOperation) Reset() {
 	*x = VolumeOperation{}
-	mi := &file_berth_v1_storage_proto_msgTypes[13]
+	mi := &file_berth_v1_storage_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1450,7 +1558,7 @@ func (x *VolumeOperation) String() string {
 func (*VolumeOperation) ProtoMessage() {}
 
 func (x *VolumeOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_storage_proto_msgTypes[13]
+	mi := &file_berth_v1_storage_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1463,7 +1571,7 @@ func (x *VolumeOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeOperation.ProtoReflect.Descriptor instead.
 func (*VolumeOperation) Descriptor() ([]byte, []int) {
-	return file_berth_v1_storage_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_storage_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *VolumeOperation) GetAction() VolumeOperation_Action {
@@ -1538,7 +1646,7 @@ type VolumeCopy struct {
 
 func (x *VolumeCopy) Reset() {
 	*x = VolumeCopy{}
-	mi := &file_berth_v1_storage_proto_msgTypes[14]
+	mi := &file_berth_v1_storage_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1550,7 +1658,7 @@ func (x *VolumeCopy) String() string {
 func (*VolumeCopy) ProtoMessage() {}
 
 func (x *VolumeCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_storage_proto_msgTypes[14]
+	mi := &file_berth_v1_storage_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1563,7 +1671,7 @@ func (x *VolumeCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeCopy.ProtoReflect.Descriptor instead.
 func (*VolumeCopy) Descriptor() ([]byte, []int) {
-	return file_berth_v1_storage_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_storage_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *VolumeCopy) GetMethod() VolumeCopy_Method {
@@ -1645,7 +1753,7 @@ type VolumeWriter struct {
 
 func (x *VolumeWriter) Reset() {
 	*x = VolumeWriter{}
-	mi := &file_berth_v1_storage_proto_msgTypes[15]
+	mi := &file_berth_v1_storage_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1657,7 +1765,7 @@ func (x *VolumeWriter) String() string {
 func (*VolumeWriter) ProtoMessage() {}
 
 func (x *VolumeWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_storage_proto_msgTypes[15]
+	mi := &file_berth_v1_storage_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1670,7 +1778,7 @@ func (x *VolumeWriter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeWriter.ProtoReflect.Descriptor instead.
 func (*VolumeWriter) Descriptor() ([]byte, []int) {
-	return file_berth_v1_storage_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_storage_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *VolumeWriter) GetNodeId() string {
@@ -1754,7 +1862,7 @@ type VolumeSnapshot struct {
 
 func (x *VolumeSnapshot) Reset() {
 	*x = VolumeSnapshot{}
-	mi := &file_berth_v1_storage_proto_msgTypes[16]
+	mi := &file_berth_v1_storage_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1766,7 +1874,7 @@ func (x *VolumeSnapshot) String() string {
 func (*VolumeSnapshot) ProtoMessage() {}
 
 func (x *VolumeSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_storage_proto_msgTypes[16]
+	mi := &file_berth_v1_storage_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1779,7 +1887,7 @@ func (x *VolumeSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeSnapshot.ProtoReflect.Descriptor instead.
 func (*VolumeSnapshot) Descriptor() ([]byte, []int) {
-	return file_berth_v1_storage_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_storage_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *VolumeSnapshot) GetName() string {
@@ -1878,7 +1986,7 @@ type VolumeBackup struct {
 
 func (x *VolumeBackup) Reset() {
 	*x = VolumeBackup{}
-	mi := &file_berth_v1_storage_proto_msgTypes[17]
+	mi := &file_berth_v1_storage_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1890,7 +1998,7 @@ func (x *VolumeBackup) String() string {
 func (*VolumeBackup) ProtoMessage() {}
 
 func (x *VolumeBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_storage_proto_msgTypes[17]
+	mi := &file_berth_v1_storage_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1903,7 +2011,7 @@ func (x *VolumeBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeBackup.ProtoReflect.Descriptor instead.
 func (*VolumeBackup) Descriptor() ([]byte, []int) {
-	return file_berth_v1_storage_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_storage_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *VolumeBackup) GetId() string {
@@ -1980,7 +2088,7 @@ var File_berth_v1_storage_proto protoreflect.FileDescriptor
 
 const file_berth_v1_storage_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/storage.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/spec.proto\x1a\x1aberth/v1/vm_snapshot.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xac\x03\n" +
+	"\x16berth/v1/storage.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/spec.proto\x1a\x1aberth/v1/vm_snapshot.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd7\x03\n" +
 	"\vStoragePool\x12)\n" +
 	"\x05local\x18\x01 \x01(\v2\x13.berth.v1.LocalPoolR\x05local\x12#\n" +
 	"\x03rbd\x18\x02 \x01(\v2\x11.berth.v1.RBDPoolR\x03rbd\x128\n" +
@@ -1988,7 +2096,8 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"filesystem\x18\x03 \x01(\v2\x18.berth.v1.FilesystemPoolR\n" +
 	"filesystem\x12#\n" +
 	"\x03lun\x18\x04 \x01(\v2\x11.berth.v1.LUNPoolR\x03lun\x12#\n" +
-	"\x03csi\x18\x05 \x01(\v2\x11.berth.v1.CSIPoolR\x03csi\x12 \n" +
+	"\x03csi\x18\x05 \x01(\v2\x11.berth.v1.CSIPoolR\x03csi\x12)\n" +
+	"\x03lvm\x18\x06 \x01(\v2\x11.berth.v1.LVMPoolB\x04\xf0\xe0\x18\x04R\x03lvm\x12 \n" +
 	"\vcredentials\x18\n" +
 	" \x01(\tR\vcredentials\x12=\n" +
 	"\x12overcommit_percent\x18\v \x01(\rB\x0e\xea\xe0\x18\n" +
@@ -2013,6 +2122,9 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\aoptions\x18\x03 \x03(\tR\aoptions\"A\n" +
 	"\aLUNPool\x12\x1c\n" +
 	"\x05wwids\x18\x01 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\x05wwids\x12\x18\n" +
+	"\atargets\x18\x02 \x03(\tR\atargets\"?\n" +
+	"\aLVMPool\x12\x1a\n" +
+	"\x04wwid\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x04wwid\x12\x18\n" +
 	"\atargets\x18\x02 \x03(\tR\atargets\"\xab\x01\n" +
 	"\aCSIPool\x12\x1e\n" +
 	"\x06plugin\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x06plugin\x12A\n" +
@@ -2021,16 +2133,21 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"parameters\x1a=\n" +
 	"\x0fParametersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"z\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x81\x02\n" +
 	"\x11StoragePoolStatus\x12!\n" +
 	"\fcapacity_mib\x18\x01 \x01(\x04R\vcapacityMib\x12\x19\n" +
 	"\bused_mib\x18\x02 \x01(\x04R\ausedMib\x12'\n" +
-	"\x0fprovisioned_mib\x18\x03 \x01(\x04R\x0eprovisionedMib\"s\n" +
+	"\x0fprovisioned_mib\x18\x03 \x01(\x04R\x0eprovisionedMib\x12I\n" +
+	"\bhost_ids\x18C \x03(\v2(.berth.v1.StoragePoolStatus.HostIdsEntryB\x04\xf0\xe0\x18\x04R\ahostIds\x1a:\n" +
+	"\fHostIdsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\x8d\x01\n" +
 	"\bNodePool\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aproblem\x18\x02 \x01(\tR\aproblem\x12!\n" +
 	"\fcapacity_mib\x18\x03 \x01(\x04R\vcapacityMib\x12\x16\n" +
-	"\x06fences\x18\x14 \x01(\bR\x06fences\"\x87\x04\n" +
+	"\x06fences\x18\x14 \x01(\bR\x06fences\x12\x18\n" +
+	"\awarning\x18C \x01(\tR\awarning\"\x87\x04\n" +
 	"\n" +
 	"VolumeSpec\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\tR\x04pool\x12'\n" +
@@ -2069,7 +2186,7 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\n" +
 	"namespaces\x18\x03 \x03(\tR\n" +
 	"namespaces\x12\x1c\n" +
-	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\xaf\v\n" +
+	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\xa7\f\n" +
 	"\vVolumeState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x19\n" +
@@ -2090,7 +2207,10 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\x02vm\x18U \x01(\tB\x04\xf0\xe0\x18\x04R\x02vm\x12\x19\n" +
 	"\x05vm_id\x18V \x01(\tB\x04\xf0\xe0\x18\x04R\x04vmId\x12#\n" +
 	"\n" +
-	"deleted_vm\x18Z \x01(\fB\x04\xf0\xe0\x18\x04R\tdeletedVm\x126\n" +
+	"deleted_vm\x18Z \x01(\fB\x04\xf0\xe0\x18\x04R\tdeletedVm\x12'\n" +
+	"\vreplication\x18\xa8\x01 \x01(\tB\x04\xf0\xe0\x18\x04R\vreplication\x12,\n" +
+	"\x0ereplication_id\x18\xa9\x01 \x01(\tB\x04\xf0\xe0\x18\x04R\rreplicationId\x12\x1f\n" +
+	"\astandby\x18\xaa\x01 \x01(\bB\x04\xf0\xe0\x18\x04R\astandby\x126\n" +
 	"\tsnapshots\x18\x05 \x03(\v2\x18.berth.v1.VolumeSnapshotR\tsnapshots\x120\n" +
 	"\awriters\x18\x06 \x03(\v2\x16.berth.v1.VolumeWriterR\awriters\x12\x1d\n" +
 	"\n" +
@@ -2198,7 +2318,7 @@ func file_berth_v1_storage_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_storage_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_berth_v1_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_berth_v1_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_berth_v1_storage_proto_goTypes = []any{
 	(VolumeOperation_Action)(0),   // 0: berth.v1.VolumeOperation.Action
 	(VolumeCopy_Method)(0),        // 1: berth.v1.VolumeCopy.Method
@@ -2207,63 +2327,67 @@ var file_berth_v1_storage_proto_goTypes = []any{
 	(*RBDPool)(nil),               // 4: berth.v1.RBDPool
 	(*FilesystemPool)(nil),        // 5: berth.v1.FilesystemPool
 	(*LUNPool)(nil),               // 6: berth.v1.LUNPool
-	(*CSIPool)(nil),               // 7: berth.v1.CSIPool
-	(*StoragePoolStatus)(nil),     // 8: berth.v1.StoragePoolStatus
-	(*NodePool)(nil),              // 9: berth.v1.NodePool
-	(*VolumeSpec)(nil),            // 10: berth.v1.VolumeSpec
-	(*SnapshotPolicy)(nil),        // 11: berth.v1.SnapshotPolicy
-	(*BackupPolicy)(nil),          // 12: berth.v1.BackupPolicy
-	(*BackupTarget)(nil),          // 13: berth.v1.BackupTarget
-	(*VolumeState)(nil),           // 14: berth.v1.VolumeState
-	(*VolumeOperation)(nil),       // 15: berth.v1.VolumeOperation
-	(*VolumeCopy)(nil),            // 16: berth.v1.VolumeCopy
-	(*VolumeWriter)(nil),          // 17: berth.v1.VolumeWriter
-	(*VolumeSnapshot)(nil),        // 18: berth.v1.VolumeSnapshot
-	(*VolumeBackup)(nil),          // 19: berth.v1.VolumeBackup
-	nil,                           // 20: berth.v1.CSIPool.ParametersEntry
-	nil,                           // 21: berth.v1.VolumeState.HandleEntry
-	nil,                           // 22: berth.v1.VolumeCopy.HandleEntry
-	(*Constraint)(nil),            // 23: berth.v1.Constraint
-	(*timestamppb.Timestamp)(nil), // 24: google.protobuf.Timestamp
-	(*VMOperation)(nil),           // 25: berth.v1.VMOperation
-	(*VMSnapshot)(nil),            // 26: berth.v1.VMSnapshot
+	(*LVMPool)(nil),               // 7: berth.v1.LVMPool
+	(*CSIPool)(nil),               // 8: berth.v1.CSIPool
+	(*StoragePoolStatus)(nil),     // 9: berth.v1.StoragePoolStatus
+	(*NodePool)(nil),              // 10: berth.v1.NodePool
+	(*VolumeSpec)(nil),            // 11: berth.v1.VolumeSpec
+	(*SnapshotPolicy)(nil),        // 12: berth.v1.SnapshotPolicy
+	(*BackupPolicy)(nil),          // 13: berth.v1.BackupPolicy
+	(*BackupTarget)(nil),          // 14: berth.v1.BackupTarget
+	(*VolumeState)(nil),           // 15: berth.v1.VolumeState
+	(*VolumeOperation)(nil),       // 16: berth.v1.VolumeOperation
+	(*VolumeCopy)(nil),            // 17: berth.v1.VolumeCopy
+	(*VolumeWriter)(nil),          // 18: berth.v1.VolumeWriter
+	(*VolumeSnapshot)(nil),        // 19: berth.v1.VolumeSnapshot
+	(*VolumeBackup)(nil),          // 20: berth.v1.VolumeBackup
+	nil,                           // 21: berth.v1.CSIPool.ParametersEntry
+	nil,                           // 22: berth.v1.StoragePoolStatus.HostIdsEntry
+	nil,                           // 23: berth.v1.VolumeState.HandleEntry
+	nil,                           // 24: berth.v1.VolumeCopy.HandleEntry
+	(*Constraint)(nil),            // 25: berth.v1.Constraint
+	(*timestamppb.Timestamp)(nil), // 26: google.protobuf.Timestamp
+	(*VMOperation)(nil),           // 27: berth.v1.VMOperation
+	(*VMSnapshot)(nil),            // 28: berth.v1.VMSnapshot
 }
 var file_berth_v1_storage_proto_depIdxs = []int32{
 	3,  // 0: berth.v1.StoragePool.local:type_name -> berth.v1.LocalPool
 	4,  // 1: berth.v1.StoragePool.rbd:type_name -> berth.v1.RBDPool
 	5,  // 2: berth.v1.StoragePool.filesystem:type_name -> berth.v1.FilesystemPool
 	6,  // 3: berth.v1.StoragePool.lun:type_name -> berth.v1.LUNPool
-	7,  // 4: berth.v1.StoragePool.csi:type_name -> berth.v1.CSIPool
-	23, // 5: berth.v1.StoragePool.constraints:type_name -> berth.v1.Constraint
-	20, // 6: berth.v1.CSIPool.parameters:type_name -> berth.v1.CSIPool.ParametersEntry
-	11, // 7: berth.v1.VolumeSpec.snapshot:type_name -> berth.v1.SnapshotPolicy
-	12, // 8: berth.v1.VolumeSpec.backup:type_name -> berth.v1.BackupPolicy
-	21, // 9: berth.v1.VolumeState.handle:type_name -> berth.v1.VolumeState.HandleEntry
-	18, // 10: berth.v1.VolumeState.snapshots:type_name -> berth.v1.VolumeSnapshot
-	17, // 11: berth.v1.VolumeState.writers:type_name -> berth.v1.VolumeWriter
-	24, // 12: berth.v1.VolumeState.delete_time:type_name -> google.protobuf.Timestamp
-	19, // 13: berth.v1.VolumeState.last_backup:type_name -> berth.v1.VolumeBackup
-	24, // 14: berth.v1.VolumeState.expire_time:type_name -> google.protobuf.Timestamp
-	15, // 15: berth.v1.VolumeState.operation:type_name -> berth.v1.VolumeOperation
-	16, // 16: berth.v1.VolumeState.move:type_name -> berth.v1.VolumeCopy
-	16, // 17: berth.v1.VolumeState.leftovers:type_name -> berth.v1.VolumeCopy
-	24, // 18: berth.v1.VolumeState.snapshot_time:type_name -> google.protobuf.Timestamp
-	24, // 19: berth.v1.VolumeState.backup_due_time:type_name -> google.protobuf.Timestamp
-	0,  // 20: berth.v1.VolumeOperation.action:type_name -> berth.v1.VolumeOperation.Action
-	25, // 21: berth.v1.VolumeOperation.vm:type_name -> berth.v1.VMOperation
-	1,  // 22: berth.v1.VolumeCopy.method:type_name -> berth.v1.VolumeCopy.Method
-	22, // 23: berth.v1.VolumeCopy.handle:type_name -> berth.v1.VolumeCopy.HandleEntry
-	18, // 24: berth.v1.VolumeCopy.snapshots:type_name -> berth.v1.VolumeSnapshot
-	24, // 25: berth.v1.VolumeWriter.fence_time:type_name -> google.protobuf.Timestamp
-	24, // 26: berth.v1.VolumeSnapshot.create_time:type_name -> google.protobuf.Timestamp
-	26, // 27: berth.v1.VolumeSnapshot.vm:type_name -> berth.v1.VMSnapshot
-	24, // 28: berth.v1.VolumeBackup.create_time:type_name -> google.protobuf.Timestamp
-	10, // 29: berth.v1.VolumeBackup.settings:type_name -> berth.v1.VolumeSpec
-	30, // [30:30] is the sub-list for method output_type
-	30, // [30:30] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	8,  // 4: berth.v1.StoragePool.csi:type_name -> berth.v1.CSIPool
+	7,  // 5: berth.v1.StoragePool.lvm:type_name -> berth.v1.LVMPool
+	25, // 6: berth.v1.StoragePool.constraints:type_name -> berth.v1.Constraint
+	21, // 7: berth.v1.CSIPool.parameters:type_name -> berth.v1.CSIPool.ParametersEntry
+	22, // 8: berth.v1.StoragePoolStatus.host_ids:type_name -> berth.v1.StoragePoolStatus.HostIdsEntry
+	12, // 9: berth.v1.VolumeSpec.snapshot:type_name -> berth.v1.SnapshotPolicy
+	13, // 10: berth.v1.VolumeSpec.backup:type_name -> berth.v1.BackupPolicy
+	23, // 11: berth.v1.VolumeState.handle:type_name -> berth.v1.VolumeState.HandleEntry
+	19, // 12: berth.v1.VolumeState.snapshots:type_name -> berth.v1.VolumeSnapshot
+	18, // 13: berth.v1.VolumeState.writers:type_name -> berth.v1.VolumeWriter
+	26, // 14: berth.v1.VolumeState.delete_time:type_name -> google.protobuf.Timestamp
+	20, // 15: berth.v1.VolumeState.last_backup:type_name -> berth.v1.VolumeBackup
+	26, // 16: berth.v1.VolumeState.expire_time:type_name -> google.protobuf.Timestamp
+	16, // 17: berth.v1.VolumeState.operation:type_name -> berth.v1.VolumeOperation
+	17, // 18: berth.v1.VolumeState.move:type_name -> berth.v1.VolumeCopy
+	17, // 19: berth.v1.VolumeState.leftovers:type_name -> berth.v1.VolumeCopy
+	26, // 20: berth.v1.VolumeState.snapshot_time:type_name -> google.protobuf.Timestamp
+	26, // 21: berth.v1.VolumeState.backup_due_time:type_name -> google.protobuf.Timestamp
+	0,  // 22: berth.v1.VolumeOperation.action:type_name -> berth.v1.VolumeOperation.Action
+	27, // 23: berth.v1.VolumeOperation.vm:type_name -> berth.v1.VMOperation
+	1,  // 24: berth.v1.VolumeCopy.method:type_name -> berth.v1.VolumeCopy.Method
+	24, // 25: berth.v1.VolumeCopy.handle:type_name -> berth.v1.VolumeCopy.HandleEntry
+	19, // 26: berth.v1.VolumeCopy.snapshots:type_name -> berth.v1.VolumeSnapshot
+	26, // 27: berth.v1.VolumeWriter.fence_time:type_name -> google.protobuf.Timestamp
+	26, // 28: berth.v1.VolumeSnapshot.create_time:type_name -> google.protobuf.Timestamp
+	28, // 29: berth.v1.VolumeSnapshot.vm:type_name -> berth.v1.VMSnapshot
+	26, // 30: berth.v1.VolumeBackup.create_time:type_name -> google.protobuf.Timestamp
+	11, // 31: berth.v1.VolumeBackup.settings:type_name -> berth.v1.VolumeSpec
+	32, // [32:32] is the sub-list for method output_type
+	32, // [32:32] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_storage_proto_init() }
@@ -2280,7 +2404,7 @@ func file_berth_v1_storage_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_storage_proto_rawDesc), len(file_berth_v1_storage_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   21,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -51,8 +51,8 @@ type VM struct {
 	GpuModel string `protobuf:"bytes,16,opt,name=gpu_model,json=gpuModel,proto3" json:"gpu_model,omitempty"`
 	// Disks. The disk "root" always exists, and a block of that name configures it.
 	Disks []*VMDisk `protobuf:"bytes,20,rep,name=disks,proto3" json:"disks,omitempty"`
-	// Tenant networks. The first provides the default route. Default: the namespace's network "default"
-	// if it exists when the VM is created, and otherwise NAT behind the host's address.
+	// Tenant networks. The first provides the default route. Default: the network of the namespace's
+	// workload_defaults or its network "default" when the VM is created, and otherwise NAT behind the host's address.
 	Networks []*VMNetwork `protobuf:"bytes,21,rep,name=networks,proto3" json:"networks,omitempty"`
 	// Give the VM a floating IP on its first network.
 	PublicIp bool `protobuf:"varint,22,opt,name=public_ip,json=publicIp,proto3" json:"public_ip,omitempty"`
@@ -80,7 +80,7 @@ type VM struct {
 	Constraints []*Constraint `protobuf:"bytes,51,rep,name=constraints,proto3" json:"constraints,omitempty"`
 	// Node taints that the VM tolerates.
 	Tolerations []*Toleration `protobuf:"bytes,52,rep,name=tolerations,proto3" json:"tolerations,omitempty"`
-	// Backups of the whole VM.
+	// Backups of the whole VM. Default: the policy of the namespace's workload_defaults when the VM is created.
 	Backup *BackupPolicy `protobuf:"bytes,60,opt,name=backup,proto3" json:"backup,omitempty"`
 	// Refuse to delete the VM, to remove its disks and to replace their content.
 	Protected bool `protobuf:"varint,61,opt,name=protected,proto3" json:"protected,omitempty"`
@@ -760,8 +760,14 @@ type VMResolved struct {
 	// The addresses that a recovered VM has taken back. They are fixed in the job and not in the spec,
 	// so that applying the VM's declaration changes nothing.
 	RecoveredNetworks []*VMNetwork `protobuf:"bytes,93,rep,name=recovered_networks,json=recoveredNetworks,proto3" json:"recovered_networks,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The VM is a rehearsal of a failover. Without a tenant network, its link is down.
+	Isolated bool `protobuf:"varint,168,opt,name=isolated,proto3" json:"isolated,omitempty"`
+	// The security groups on default_network, from the namespace's workload_defaults.
+	DefaultSecurityGroups []string `protobuf:"bytes,100,rep,name=default_security_groups,json=defaultSecurityGroups,proto3" json:"default_security_groups,omitempty"`
+	// The backup policy of a VM without a backup block, from the namespace's workload_defaults.
+	DefaultBackup *BackupPolicy `protobuf:"bytes,101,opt,name=default_backup,json=defaultBackup,proto3" json:"default_backup,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *VMResolved) Reset() {
@@ -916,6 +922,27 @@ func (x *VMResolved) GetCreatedStopped() bool {
 func (x *VMResolved) GetRecoveredNetworks() []*VMNetwork {
 	if x != nil {
 		return x.RecoveredNetworks
+	}
+	return nil
+}
+
+func (x *VMResolved) GetIsolated() bool {
+	if x != nil {
+		return x.Isolated
+	}
+	return false
+}
+
+func (x *VMResolved) GetDefaultSecurityGroups() []string {
+	if x != nil {
+		return x.DefaultSecurityGroups
+	}
+	return nil
+}
+
+func (x *VMResolved) GetDefaultBackup() *BackupPolicy {
+	if x != nil {
+		return x.DefaultBackup
 	}
 	return nil
 }
@@ -1164,7 +1191,7 @@ const file_berth_v1_vm_proto_rawDesc = "" +
 	"\vdescription\x18\x06 \x01(\tR\vdescription\"/\n" +
 	"\x06SSHKey\x12%\n" +
 	"\n" +
-	"public_key\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\tpublicKey\"\xd2\x04\n" +
+	"public_key\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\tpublicKey\"\xe6\x05\n" +
 	"\n" +
 	"VMResolved\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -1187,7 +1214,10 @@ const file_berth_v1_vm_proto_rawDesc = "" +
 	"\x03tpm\x18Z \x01(\bR\x03tpm\x12\x10\n" +
 	"\x03bus\x18[ \x01(\tR\x03bus\x12'\n" +
 	"\x0fcreated_stopped\x18\\ \x01(\bR\x0ecreatedStopped\x12B\n" +
-	"\x12recovered_networks\x18] \x03(\v2\x13.berth.v1.VMNetworkR\x11recoveredNetworks\"\x8a\x01\n" +
+	"\x12recovered_networks\x18] \x03(\v2\x13.berth.v1.VMNetworkR\x11recoveredNetworks\x12\x1b\n" +
+	"\bisolated\x18\xa8\x01 \x01(\bR\bisolated\x126\n" +
+	"\x17default_security_groups\x18d \x03(\tR\x15defaultSecurityGroups\x12=\n" +
+	"\x0edefault_backup\x18e \x01(\v2\x16.berth.v1.BackupPolicyR\rdefaultBackup\"\x8a\x01\n" +
 	"\vVMOwnedDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x06volume\x18\x02 \x01(\v2\x14.berth.v1.VolumeSpecR\x06volume\x12\x18\n" +
@@ -1242,12 +1272,13 @@ var file_berth_v1_vm_proto_depIdxs = []int32{
 	12, // 7: berth.v1.VMResolved.cloud_init:type_name -> berth.v1.QemuCloudInit
 	7,  // 8: berth.v1.VMResolved.disks:type_name -> berth.v1.VMOwnedDisk
 	3,  // 9: berth.v1.VMResolved.recovered_networks:type_name -> berth.v1.VMNetwork
-	13, // 10: berth.v1.VMOwnedDisk.volume:type_name -> berth.v1.VolumeSpec
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	11, // 10: berth.v1.VMResolved.default_backup:type_name -> berth.v1.BackupPolicy
+	13, // 11: berth.v1.VMOwnedDisk.volume:type_name -> berth.v1.VolumeSpec
+	12, // [12:12] is the sub-list for method output_type
+	12, // [12:12] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_vm_proto_init() }

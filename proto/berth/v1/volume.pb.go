@@ -1628,7 +1628,7 @@ func (x *ListPoolsResponse) GetPools() []*PoolUsage {
 type PoolUsage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// "local", "rbd", "filesystem", "lun" or "csi".
+	// "local", "rbd", "filesystem", "lun", "lvm" or "csi".
 	Type string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
 	// Empty for a shared pool.
 	NodeName string `protobuf:"bytes,3,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
@@ -1643,7 +1643,9 @@ type PoolUsage struct {
 	// Why a node cannot use the pool.
 	Problem string `protobuf:"bytes,9,opt,name=problem,proto3" json:"problem,omitempty"`
 	// IDs of volumes in the pool that the cluster has no record of. They are never deleted.
-	UnknownIds    []string `protobuf:"bytes,10,rep,name=unknown_ids,json=unknownIds,proto3" json:"unknown_ids,omitempty"`
+	UnknownIds []string `protobuf:"bytes,10,rep,name=unknown_ids,json=unknownIds,proto3" json:"unknown_ids,omitempty"`
+	// A node's fault that leaves the pool usable, such as a failed path.
+	Warning       string `protobuf:"bytes,67,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1746,6 +1748,122 @@ func (x *PoolUsage) GetUnknownIds() []string {
 		return x.UnknownIds
 	}
 	return nil
+}
+
+func (x *PoolUsage) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
+}
+
+// FormatPoolRequest names a pool of the type lvm.
+type FormatPoolRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Erase the LUN if it holds exactly this, as reported in FormatPoolResponse.content.
+	Wipe          string `protobuf:"bytes,2,opt,name=wipe,proto3" json:"wipe,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FormatPoolRequest) Reset() {
+	*x = FormatPoolRequest{}
+	mi := &file_berth_v1_volume_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FormatPoolRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FormatPoolRequest) ProtoMessage() {}
+
+func (x *FormatPoolRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_volume_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FormatPoolRequest.ProtoReflect.Descriptor instead.
+func (*FormatPoolRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *FormatPoolRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *FormatPoolRequest) GetWipe() string {
+	if x != nil {
+		return x.Wipe
+	}
+	return ""
+}
+
+// FormatPoolResponse is the state of the pool's LUN.
+type FormatPoolResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The foreign data that prevented the formatting. Empty: the LUN is formatted for the pool.
+	Content string `protobuf:"bytes,1,opt,name=content,proto3" json:"content,omitempty"`
+	// The node that has accessed the LUN.
+	NodeName      string `protobuf:"bytes,2,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FormatPoolResponse) Reset() {
+	*x = FormatPoolResponse{}
+	mi := &file_berth_v1_volume_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FormatPoolResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FormatPoolResponse) ProtoMessage() {}
+
+func (x *FormatPoolResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_volume_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FormatPoolResponse.ProtoReflect.Descriptor instead.
+func (*FormatPoolResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *FormatPoolResponse) GetContent() string {
+	if x != nil {
+		return x.Content
+	}
+	return ""
+}
+
+func (x *FormatPoolResponse) GetNodeName() string {
+	if x != nil {
+		return x.NodeName
+	}
+	return ""
 }
 
 var File_berth_v1_volume_proto protoreflect.FileDescriptor
@@ -1886,7 +2004,7 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\x10ListPoolsRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\">\n" +
 	"\x11ListPoolsResponse\x12)\n" +
-	"\x05pools\x18\x01 \x03(\v2\x13.berth.v1.PoolUsageR\x05pools\"\xb7\x02\n" +
+	"\x05pools\x18\x01 \x03(\v2\x13.berth.v1.PoolUsageR\x05pools\"\xd1\x02\n" +
 	"\tPoolUsage\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\x1b\n" +
@@ -1899,13 +2017,22 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\aproblem\x18\t \x01(\tR\aproblem\x12\x1f\n" +
 	"\vunknown_ids\x18\n" +
 	" \x03(\tR\n" +
-	"unknownIds2\xb3\v\n" +
+	"unknownIds\x12\x18\n" +
+	"\awarning\x18C \x01(\tR\awarning\";\n" +
+	"\x11FormatPoolRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04wipe\x18\x02 \x01(\tR\x04wipe\"K\n" +
+	"\x12FormatPoolResponse\x12\x18\n" +
+	"\acontent\x18\x01 \x01(\tR\acontent\x12\x1b\n" +
+	"\tnode_name\x18\x02 \x01(\tR\bnodeName2\xa8\f\n" +
 	"\rVolumeService\x12_\n" +
 	"\vListVolumes\x12\x1c.berth.v1.ListVolumesRequest\x1a\x1d.berth.v1.ListVolumesResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/volumes\x12U\n" +
 	"\tGetVolume\x12\x1a.berth.v1.GetVolumeRequest\x1a\x10.berth.v1.Volume\"\x1a\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/volumes/{name}\x12W\n" +
 	"\fCreateVolume\x12\x1d.berth.v1.CreateVolumeRequest\x1a\x10.berth.v1.Volume\"\x16\x82\xd3\xe4\x93\x02\x10:\x01*\"\v/v1/volumes\x12i\n" +
 	"\fDeleteVolume\x12\x1d.berth.v1.DeleteVolumeRequest\x1a\x1e.berth.v1.DeleteVolumeResponse\"\x1a\x82\xd3\xe4\x93\x02\x14*\x12/v1/volumes/{name}\x12_\n" +
-	"\tListPools\x12\x1a.berth.v1.ListPoolsRequest\x1a\x1b.berth.v1.ListPoolsResponse\"\x19\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/storage-pools\x12^\n" +
+	"\tListPools\x12\x1a.berth.v1.ListPoolsRequest\x1a\x1b.berth.v1.ListPoolsResponse\"\x19\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/storage-pools\x12s\n" +
+	"\n" +
+	"FormatPool\x12\x1b.berth.v1.FormatPoolRequest\x1a\x1c.berth.v1.FormatPoolResponse\"*\x82\xd3\xe4\x93\x02$:\x01*\"\x1f/v1/storage-pools/{name}/format\x12^\n" +
 	"\fUpdateVolume\x12\x1d.berth.v1.UpdateVolumeRequest\x1a\x10.berth.v1.Volume\"\x1d\x82\xd3\xe4\x93\x02\x17:\x01*\x1a\x12/v1/volumes/{name}\x12s\n" +
 	"\fRenameVolume\x12\x1d.berth.v1.RenameVolumeRequest\x1a\x1e.berth.v1.RenameVolumeResponse\"$\x82\xd3\xe4\x93\x02\x1e:\x01*\"\x19/v1/volumes/{name}/rename\x12]\n" +
 	"\rRestoreVolume\x12\x13.berth.v1.VolumeRef\x1a\x10.berth.v1.Volume\"%\x82\xd3\xe4\x93\x02\x1f:\x01*\"\x1a/v1/volumes/{name}/restore\x12h\n" +
@@ -1929,7 +2056,7 @@ func file_berth_v1_volume_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_volume_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_berth_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_berth_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_berth_v1_volume_proto_goTypes = []any{
 	(Volume_Status)(0),                // 0: berth.v1.Volume.Status
 	(VolumeChanged_Action)(0),         // 1: berth.v1.VolumeChanged.Action
@@ -1952,30 +2079,32 @@ var file_berth_v1_volume_proto_goTypes = []any{
 	(*ListPoolsRequest)(nil),          // 18: berth.v1.ListPoolsRequest
 	(*ListPoolsResponse)(nil),         // 19: berth.v1.ListPoolsResponse
 	(*PoolUsage)(nil),                 // 20: berth.v1.PoolUsage
-	(*timestamppb.Timestamp)(nil),     // 21: google.protobuf.Timestamp
-	(*VolumeSpec)(nil),                // 22: berth.v1.VolumeSpec
-	(*VolumeState)(nil),               // 23: berth.v1.VolumeState
-	(*durationpb.Duration)(nil),       // 24: google.protobuf.Duration
-	(*VolumeBackup)(nil),              // 25: berth.v1.VolumeBackup
-	(*VolumeSnapshot)(nil),            // 26: berth.v1.VolumeSnapshot
+	(*FormatPoolRequest)(nil),         // 21: berth.v1.FormatPoolRequest
+	(*FormatPoolResponse)(nil),        // 22: berth.v1.FormatPoolResponse
+	(*timestamppb.Timestamp)(nil),     // 23: google.protobuf.Timestamp
+	(*VolumeSpec)(nil),                // 24: berth.v1.VolumeSpec
+	(*VolumeState)(nil),               // 25: berth.v1.VolumeState
+	(*durationpb.Duration)(nil),       // 26: google.protobuf.Duration
+	(*VolumeBackup)(nil),              // 27: berth.v1.VolumeBackup
+	(*VolumeSnapshot)(nil),            // 28: berth.v1.VolumeSnapshot
 }
 var file_berth_v1_volume_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Volume.status:type_name -> berth.v1.Volume.Status
-	21, // 1: berth.v1.Volume.create_time:type_name -> google.protobuf.Timestamp
+	23, // 1: berth.v1.Volume.create_time:type_name -> google.protobuf.Timestamp
 	4,  // 2: berth.v1.Volume.claims:type_name -> berth.v1.VolumeClaim
 	3,  // 3: berth.v1.Volume.intent:type_name -> berth.v1.VolumeIntent
-	22, // 4: berth.v1.Volume.spec:type_name -> berth.v1.VolumeSpec
-	23, // 5: berth.v1.Volume.state:type_name -> berth.v1.VolumeState
-	24, // 6: berth.v1.ListVolumesRequest.wait:type_name -> google.protobuf.Duration
+	24, // 4: berth.v1.Volume.spec:type_name -> berth.v1.VolumeSpec
+	25, // 5: berth.v1.Volume.state:type_name -> berth.v1.VolumeState
+	26, // 6: berth.v1.ListVolumesRequest.wait:type_name -> google.protobuf.Duration
 	2,  // 7: berth.v1.ListVolumesResponse.volumes:type_name -> berth.v1.Volume
-	24, // 8: berth.v1.GetVolumeRequest.wait:type_name -> google.protobuf.Duration
-	22, // 9: berth.v1.CreateVolumeRequest.spec:type_name -> berth.v1.VolumeSpec
+	26, // 8: berth.v1.GetVolumeRequest.wait:type_name -> google.protobuf.Duration
+	24, // 9: berth.v1.CreateVolumeRequest.spec:type_name -> berth.v1.VolumeSpec
 	1,  // 10: berth.v1.VolumeChanged.action:type_name -> berth.v1.VolumeChanged.Action
 	3,  // 11: berth.v1.VolumeChanged.intent:type_name -> berth.v1.VolumeIntent
-	22, // 12: berth.v1.UpdateVolumeRequest.spec:type_name -> berth.v1.VolumeSpec
-	22, // 13: berth.v1.UpdateVolumeRequest.previous:type_name -> berth.v1.VolumeSpec
+	24, // 12: berth.v1.UpdateVolumeRequest.spec:type_name -> berth.v1.VolumeSpec
+	24, // 13: berth.v1.UpdateVolumeRequest.previous:type_name -> berth.v1.VolumeSpec
 	2,  // 14: berth.v1.RenameVolumeResponse.volume:type_name -> berth.v1.Volume
-	25, // 15: berth.v1.ListVolumeBackupsResponse.backups:type_name -> berth.v1.VolumeBackup
+	27, // 15: berth.v1.ListVolumeBackupsResponse.backups:type_name -> berth.v1.VolumeBackup
 	2,  // 16: berth.v1.PoolVolumeChanged.volume:type_name -> berth.v1.Volume
 	17, // 17: berth.v1.PoolVolumeChanged.also:type_name -> berth.v1.PoolVolumeChanged
 	20, // 18: berth.v1.ListPoolsResponse.pools:type_name -> berth.v1.PoolUsage
@@ -1984,31 +2113,33 @@ var file_berth_v1_volume_proto_depIdxs = []int32{
 	8,  // 21: berth.v1.VolumeService.CreateVolume:input_type -> berth.v1.CreateVolumeRequest
 	9,  // 22: berth.v1.VolumeService.DeleteVolume:input_type -> berth.v1.DeleteVolumeRequest
 	18, // 23: berth.v1.VolumeService.ListPools:input_type -> berth.v1.ListPoolsRequest
-	12, // 24: berth.v1.VolumeService.UpdateVolume:input_type -> berth.v1.UpdateVolumeRequest
-	13, // 25: berth.v1.VolumeService.RenameVolume:input_type -> berth.v1.RenameVolumeRequest
-	15, // 26: berth.v1.VolumeService.RestoreVolume:input_type -> berth.v1.VolumeRef
-	15, // 27: berth.v1.VolumeService.SnapshotVolume:input_type -> berth.v1.VolumeRef
-	15, // 28: berth.v1.VolumeService.DeleteVolumeSnapshot:input_type -> berth.v1.VolumeRef
-	15, // 29: berth.v1.VolumeService.RevertVolume:input_type -> berth.v1.VolumeRef
-	15, // 30: berth.v1.VolumeService.BackupVolume:input_type -> berth.v1.VolumeRef
-	15, // 31: berth.v1.VolumeService.ListVolumeBackups:input_type -> berth.v1.VolumeRef
-	15, // 32: berth.v1.VolumeService.VerifyVolumeBackup:input_type -> berth.v1.VolumeRef
-	6,  // 33: berth.v1.VolumeService.ListVolumes:output_type -> berth.v1.ListVolumesResponse
-	2,  // 34: berth.v1.VolumeService.GetVolume:output_type -> berth.v1.Volume
-	2,  // 35: berth.v1.VolumeService.CreateVolume:output_type -> berth.v1.Volume
-	10, // 36: berth.v1.VolumeService.DeleteVolume:output_type -> berth.v1.DeleteVolumeResponse
-	19, // 37: berth.v1.VolumeService.ListPools:output_type -> berth.v1.ListPoolsResponse
-	2,  // 38: berth.v1.VolumeService.UpdateVolume:output_type -> berth.v1.Volume
-	14, // 39: berth.v1.VolumeService.RenameVolume:output_type -> berth.v1.RenameVolumeResponse
-	2,  // 40: berth.v1.VolumeService.RestoreVolume:output_type -> berth.v1.Volume
-	26, // 41: berth.v1.VolumeService.SnapshotVolume:output_type -> berth.v1.VolumeSnapshot
-	2,  // 42: berth.v1.VolumeService.DeleteVolumeSnapshot:output_type -> berth.v1.Volume
-	2,  // 43: berth.v1.VolumeService.RevertVolume:output_type -> berth.v1.Volume
-	25, // 44: berth.v1.VolumeService.BackupVolume:output_type -> berth.v1.VolumeBackup
-	16, // 45: berth.v1.VolumeService.ListVolumeBackups:output_type -> berth.v1.ListVolumeBackupsResponse
-	25, // 46: berth.v1.VolumeService.VerifyVolumeBackup:output_type -> berth.v1.VolumeBackup
-	33, // [33:47] is the sub-list for method output_type
-	19, // [19:33] is the sub-list for method input_type
+	21, // 24: berth.v1.VolumeService.FormatPool:input_type -> berth.v1.FormatPoolRequest
+	12, // 25: berth.v1.VolumeService.UpdateVolume:input_type -> berth.v1.UpdateVolumeRequest
+	13, // 26: berth.v1.VolumeService.RenameVolume:input_type -> berth.v1.RenameVolumeRequest
+	15, // 27: berth.v1.VolumeService.RestoreVolume:input_type -> berth.v1.VolumeRef
+	15, // 28: berth.v1.VolumeService.SnapshotVolume:input_type -> berth.v1.VolumeRef
+	15, // 29: berth.v1.VolumeService.DeleteVolumeSnapshot:input_type -> berth.v1.VolumeRef
+	15, // 30: berth.v1.VolumeService.RevertVolume:input_type -> berth.v1.VolumeRef
+	15, // 31: berth.v1.VolumeService.BackupVolume:input_type -> berth.v1.VolumeRef
+	15, // 32: berth.v1.VolumeService.ListVolumeBackups:input_type -> berth.v1.VolumeRef
+	15, // 33: berth.v1.VolumeService.VerifyVolumeBackup:input_type -> berth.v1.VolumeRef
+	6,  // 34: berth.v1.VolumeService.ListVolumes:output_type -> berth.v1.ListVolumesResponse
+	2,  // 35: berth.v1.VolumeService.GetVolume:output_type -> berth.v1.Volume
+	2,  // 36: berth.v1.VolumeService.CreateVolume:output_type -> berth.v1.Volume
+	10, // 37: berth.v1.VolumeService.DeleteVolume:output_type -> berth.v1.DeleteVolumeResponse
+	19, // 38: berth.v1.VolumeService.ListPools:output_type -> berth.v1.ListPoolsResponse
+	22, // 39: berth.v1.VolumeService.FormatPool:output_type -> berth.v1.FormatPoolResponse
+	2,  // 40: berth.v1.VolumeService.UpdateVolume:output_type -> berth.v1.Volume
+	14, // 41: berth.v1.VolumeService.RenameVolume:output_type -> berth.v1.RenameVolumeResponse
+	2,  // 42: berth.v1.VolumeService.RestoreVolume:output_type -> berth.v1.Volume
+	28, // 43: berth.v1.VolumeService.SnapshotVolume:output_type -> berth.v1.VolumeSnapshot
+	2,  // 44: berth.v1.VolumeService.DeleteVolumeSnapshot:output_type -> berth.v1.Volume
+	2,  // 45: berth.v1.VolumeService.RevertVolume:output_type -> berth.v1.Volume
+	27, // 46: berth.v1.VolumeService.BackupVolume:output_type -> berth.v1.VolumeBackup
+	16, // 47: berth.v1.VolumeService.ListVolumeBackups:output_type -> berth.v1.ListVolumeBackupsResponse
+	27, // 48: berth.v1.VolumeService.VerifyVolumeBackup:output_type -> berth.v1.VolumeBackup
+	34, // [34:49] is the sub-list for method output_type
+	19, // [19:34] is the sub-list for method input_type
 	19, // [19:19] is the sub-list for extension type_name
 	19, // [19:19] is the sub-list for extension extendee
 	0,  // [0:19] is the sub-list for field type_name
@@ -2027,7 +2158,7 @@ func file_berth_v1_volume_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_volume_proto_rawDesc), len(file_berth_v1_volume_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   19,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

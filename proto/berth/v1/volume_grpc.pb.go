@@ -24,6 +24,7 @@ const (
 	VolumeService_CreateVolume_FullMethodName         = "/berth.v1.VolumeService/CreateVolume"
 	VolumeService_DeleteVolume_FullMethodName         = "/berth.v1.VolumeService/DeleteVolume"
 	VolumeService_ListPools_FullMethodName            = "/berth.v1.VolumeService/ListPools"
+	VolumeService_FormatPool_FullMethodName           = "/berth.v1.VolumeService/FormatPool"
 	VolumeService_UpdateVolume_FullMethodName         = "/berth.v1.VolumeService/UpdateVolume"
 	VolumeService_RenameVolume_FullMethodName         = "/berth.v1.VolumeService/RenameVolume"
 	VolumeService_RestoreVolume_FullMethodName        = "/berth.v1.VolumeService/RestoreVolume"
@@ -51,6 +52,8 @@ type VolumeServiceClient interface {
 	DeleteVolume(ctx context.Context, in *DeleteVolumeRequest, opts ...grpc.CallOption) (*DeleteVolumeResponse, error)
 	// ListPools lists the storage pools with their current usage. A local pool has one entry per node.
 	ListPools(ctx context.Context, in *ListPoolsRequest, opts ...grpc.CallOption) (*ListPoolsResponse, error)
+	// FormatPool prepares the LUN of a pool of the type lvm. It never changes a LUN that is formatted for that pool.
+	FormatPool(ctx context.Context, in *FormatPoolRequest, opts ...grpc.CallOption) (*FormatPoolResponse, error)
 	// UpdateVolume changes the settings of a volume in a pool. A new pool or node moves the volume.
 	UpdateVolume(ctx context.Context, in *UpdateVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
 	// RenameVolume renames a volume that no job uses. Its data, snapshots and backups stay with it.
@@ -123,6 +126,16 @@ func (c *volumeServiceClient) ListPools(ctx context.Context, in *ListPoolsReques
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListPoolsResponse)
 	err := c.cc.Invoke(ctx, VolumeService_ListPools_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *volumeServiceClient) FormatPool(ctx context.Context, in *FormatPoolRequest, opts ...grpc.CallOption) (*FormatPoolResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FormatPoolResponse)
+	err := c.cc.Invoke(ctx, VolumeService_FormatPool_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -235,6 +248,8 @@ type VolumeServiceServer interface {
 	DeleteVolume(context.Context, *DeleteVolumeRequest) (*DeleteVolumeResponse, error)
 	// ListPools lists the storage pools with their current usage. A local pool has one entry per node.
 	ListPools(context.Context, *ListPoolsRequest) (*ListPoolsResponse, error)
+	// FormatPool prepares the LUN of a pool of the type lvm. It never changes a LUN that is formatted for that pool.
+	FormatPool(context.Context, *FormatPoolRequest) (*FormatPoolResponse, error)
 	// UpdateVolume changes the settings of a volume in a pool. A new pool or node moves the volume.
 	UpdateVolume(context.Context, *UpdateVolumeRequest) (*Volume, error)
 	// RenameVolume renames a volume that no job uses. Its data, snapshots and backups stay with it.
@@ -277,6 +292,9 @@ func (UnimplementedVolumeServiceServer) DeleteVolume(context.Context, *DeleteVol
 }
 func (UnimplementedVolumeServiceServer) ListPools(context.Context, *ListPoolsRequest) (*ListPoolsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListPools not implemented")
+}
+func (UnimplementedVolumeServiceServer) FormatPool(context.Context, *FormatPoolRequest) (*FormatPoolResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method FormatPool not implemented")
 }
 func (UnimplementedVolumeServiceServer) UpdateVolume(context.Context, *UpdateVolumeRequest) (*Volume, error) {
 	return nil, status.Error(codes.Unimplemented, "method UpdateVolume not implemented")
@@ -412,6 +430,24 @@ func _VolumeService_ListPools_Handler(srv interface{}, ctx context.Context, dec 
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(VolumeServiceServer).ListPools(ctx, req.(*ListPoolsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _VolumeService_FormatPool_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FormatPoolRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(VolumeServiceServer).FormatPool(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: VolumeService_FormatPool_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(VolumeServiceServer).FormatPool(ctx, req.(*FormatPoolRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -604,6 +640,10 @@ var VolumeService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListPools",
 			Handler:    _VolumeService_ListPools_Handler,
+		},
+		{
+			MethodName: "FormatPool",
+			Handler:    _VolumeService_FormatPool_Handler,
 		},
 		{
 			MethodName: "UpdateVolume",

@@ -75,37 +75,43 @@ const (
 	// Replace the content of a move's copy with the chunks that follow the order, creating the copy if
 	// necessary. With a name, then take that snapshot. Finally grow the copy to the size in its spec.
 	VolumeOrder_overwrite VolumeOrder_Action = 67
+	// Perform the step in replication.
+	VolumeOrder_replicate VolumeOrder_Action = 168
+	// Prepare the pool's LUN. Only access.pool is set, and name is FormatPoolRequest.wipe.
+	VolumeOrder_format VolumeOrder_Action = 167
 )
 
 // Enum value maps for VolumeOrder_Action.
 var (
 	VolumeOrder_Action_name = map[int32]string{
-		0:  "probe",
-		1:  "create",
-		2:  "destroy",
-		3:  "update",
-		4:  "stat",
-		60: "relabel",
-		30: "mirror",
-		31: "pivot",
-		5:  "snapshot",
-		6:  "delete_snapshot",
-		7:  "revert",
-		8:  "fence",
-		9:  "unfence",
-		10: "backup",
-		11: "list_backups",
-		12: "verify_backup",
-		40: "list_repositories",
-		41: "list_stored",
-		42: "verify_repository",
-		43: "adopt_backups",
-		13: "send",
-		14: "receive",
-		15: "inspect",
-		65: "snapshot_vm",
-		66: "revert_vm",
-		67: "overwrite",
+		0:   "probe",
+		1:   "create",
+		2:   "destroy",
+		3:   "update",
+		4:   "stat",
+		60:  "relabel",
+		30:  "mirror",
+		31:  "pivot",
+		5:   "snapshot",
+		6:   "delete_snapshot",
+		7:   "revert",
+		8:   "fence",
+		9:   "unfence",
+		10:  "backup",
+		11:  "list_backups",
+		12:  "verify_backup",
+		40:  "list_repositories",
+		41:  "list_stored",
+		42:  "verify_repository",
+		43:  "adopt_backups",
+		13:  "send",
+		14:  "receive",
+		15:  "inspect",
+		65:  "snapshot_vm",
+		66:  "revert_vm",
+		67:  "overwrite",
+		168: "replicate",
+		167: "format",
 	}
 	VolumeOrder_Action_value = map[string]int32{
 		"probe":             0,
@@ -134,6 +140,8 @@ var (
 		"snapshot_vm":       65,
 		"revert_vm":         66,
 		"overwrite":         67,
+		"replicate":         168,
+		"format":            167,
 	}
 )
 
@@ -171,7 +179,11 @@ type PoolAccess struct {
 	// Absent for the built-in pool "local" and for storage in the agent's configuration.
 	Spec *StoragePool `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`
 	// The items of the credentials.
-	Credentials   map[string]string `protobuf:"bytes,3,rep,name=credentials,proto3" json:"credentials,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Credentials map[string]string `protobuf:"bytes,3,rep,name=credentials,proto3" json:"credentials,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// For a pool of the type rbd: the CephFS filesystem of the same cluster and user that holds its shared volumes.
+	Cephfs string `protobuf:"bytes,40,opt,name=cephfs,proto3" json:"cephfs,omitempty"`
+	// For a pool of the type lvm: the node's entry in StoragePoolStatus.host_ids. Only OpenPool sets it.
+	HostId        uint32 `protobuf:"varint,67,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -225,6 +237,20 @@ func (x *PoolAccess) GetCredentials() map[string]string {
 		return x.Credentials
 	}
 	return nil
+}
+
+func (x *PoolAccess) GetCephfs() string {
+	if x != nil {
+		return x.Cephfs
+	}
+	return ""
+}
+
+func (x *PoolAccess) GetHostId() uint32 {
+	if x != nil {
+		return x.HostId
+	}
+	return 0
 }
 
 // VolumeAccess is what a node needs to use a volume.
@@ -306,7 +332,8 @@ type VolumeOrder struct {
 	// In the order of vm.snapshot.volumes.
 	Volumes []*VolumeAccess `protobuf:"bytes,66,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	// For backup: omit the zeros from a full backup of a disk. Agents below feature level 4 cannot restore that format.
-	Sparse        bool `protobuf:"varint,67,opt,name=sparse,proto3" json:"sparse,omitempty"`
+	Sparse        bool         `protobuf:"varint,67,opt,name=sparse,proto3" json:"sparse,omitempty"`
+	Replication   *MirrorOrder `protobuf:"bytes,168,opt,name=replication,proto3" json:"replication,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -418,6 +445,13 @@ func (x *VolumeOrder) GetSparse() bool {
 	return false
 }
 
+func (x *VolumeOrder) GetReplication() *MirrorOrder {
+	if x != nil {
+		return x.Replication
+	}
+	return nil
+}
+
 // VolumeResult is the outcome of a VolumeOrder.
 type VolumeResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -443,7 +477,10 @@ type VolumeResult struct {
 	// For snapshot_vm: VMSnapshot.own_disks.
 	OwnDisks bool `protobuf:"varint,66,opt,name=own_disks,json=ownDisks,proto3" json:"own_disks,omitempty"`
 	// For revert_vm: why the order must be repeated.
-	Unfinished    string `protobuf:"bytes,67,opt,name=unfinished,proto3" json:"unfinished,omitempty"`
+	Unfinished  string        `protobuf:"bytes,67,opt,name=unfinished,proto3" json:"unfinished,omitempty"`
+	Replication *MirrorResult `protobuf:"bytes,168,opt,name=replication,proto3" json:"replication,omitempty"`
+	// For format: FormatPoolResponse.content.
+	Content       string `protobuf:"bytes,167,opt,name=content,proto3" json:"content,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -572,6 +609,20 @@ func (x *VolumeResult) GetOwnDisks() bool {
 func (x *VolumeResult) GetUnfinished() string {
 	if x != nil {
 		return x.Unfinished
+	}
+	return ""
+}
+
+func (x *VolumeResult) GetReplication() *MirrorResult {
+	if x != nil {
+		return x.Replication
+	}
+	return nil
+}
+
+func (x *VolumeResult) GetContent() string {
+	if x != nil {
+		return x.Content
 	}
 	return ""
 }
@@ -904,19 +955,21 @@ var File_berth_v1_volume_order_proto protoreflect.FileDescriptor
 
 const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\n" +
-	"\x1bberth/v1/volume_order.proto\x12\bberth.v1\x1a\x1cberth/v1/backup_target.proto\x1a\x16berth/v1/storage.proto\x1a\x1aberth/v1/vm_snapshot.proto\x1a\x15berth/v1/volume.proto\"\xd4\x01\n" +
+	"\x1bberth/v1/volume_order.proto\x12\bberth.v1\x1a\x1cberth/v1/backup_target.proto\x1a\x1aberth/v1/replication.proto\x1a\x16berth/v1/storage.proto\x1a\x1aberth/v1/vm_snapshot.proto\x1a\x15berth/v1/volume.proto\"\x85\x02\n" +
 	"\n" +
 	"PoolAccess\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12)\n" +
 	"\x04spec\x18\x02 \x01(\v2\x15.berth.v1.StoragePoolR\x04spec\x12G\n" +
-	"\vcredentials\x18\x03 \x03(\v2%.berth.v1.PoolAccess.CredentialsEntryR\vcredentials\x1a>\n" +
+	"\vcredentials\x18\x03 \x03(\v2%.berth.v1.PoolAccess.CredentialsEntryR\vcredentials\x12\x16\n" +
+	"\x06cephfs\x18( \x01(\tR\x06cephfs\x12\x17\n" +
+	"\ahost_id\x18C \x01(\rR\x06hostId\x1a>\n" +
 	"\x10CredentialsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"t\n" +
 	"\fVolumeAccess\x12(\n" +
 	"\x06volume\x18\x01 \x01(\v2\x10.berth.v1.VolumeR\x06volume\x12(\n" +
 	"\x04pool\x18\x02 \x01(\v2\x14.berth.v1.PoolAccessR\x04pool\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\"\xf8\a\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\"\xcf\b\n" +
 	"\vVolumeOrder\x124\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x1c.berth.v1.VolumeOrder.ActionR\x06action\x12.\n" +
 	"\x06access\x18\x02 \x01(\v2\x16.berth.v1.VolumeAccessR\x06access\x12\x12\n" +
@@ -928,10 +981,11 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\fbackup_scope\x18( \x01(\v2\x15.berth.v1.BackupScopeR\vbackupScope\x12%\n" +
 	"\x02vm\x18A \x01(\v2\x15.berth.v1.VMOperationR\x02vm\x120\n" +
 	"\avolumes\x18B \x03(\v2\x16.berth.v1.VolumeAccessR\avolumes\x12\x16\n" +
-	"\x06sparse\x18C \x01(\bR\x06sparse\x1aD\n" +
+	"\x06sparse\x18C \x01(\bR\x06sparse\x128\n" +
+	"\vreplication\x18\xa8\x01 \x01(\v2\x15.berth.v1.MirrorOrderR\vreplication\x1aD\n" +
 	"\x16BackupCredentialsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x83\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa0\x03\n" +
 	"\x06Action\x12\t\n" +
 	"\x05probe\x10\x00\x12\n" +
 	"\n" +
@@ -964,7 +1018,9 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\ainspect\x10\x0f\x12\x0f\n" +
 	"\vsnapshot_vm\x10A\x12\r\n" +
 	"\trevert_vm\x10B\x12\r\n" +
-	"\toverwrite\x10C\"\x87\x05\n" +
+	"\toverwrite\x10C\x12\x0e\n" +
+	"\treplicate\x10\xa8\x01\x12\v\n" +
+	"\x06format\x10\xa7\x01\"\xdd\x05\n" +
 	"\fVolumeResult\x12\x19\n" +
 	"\bsize_mib\x18\x01 \x01(\x04R\asizeMib\x12\x19\n" +
 	"\bused_mib\x18\x02 \x01(\x04R\ausedMib\x12:\n" +
@@ -982,7 +1038,9 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\town_disks\x18B \x01(\bR\bownDisks\x12\x1e\n" +
 	"\n" +
 	"unfinished\x18C \x01(\tR\n" +
-	"unfinished\x1a9\n" +
+	"unfinished\x129\n" +
+	"\vreplication\x18\xa8\x01 \x01(\v2\x16.berth.v1.MirrorResultR\vreplication\x12\x19\n" +
+	"\acontent\x18\xa7\x01 \x01(\tR\acontent\x1a9\n" +
 	"\vHandleEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb7\x01\n" +
@@ -1046,10 +1104,12 @@ var file_berth_v1_volume_order_proto_goTypes = []any{
 	(*BackupTarget)(nil),        // 17: berth.v1.BackupTarget
 	(*BackupScope)(nil),         // 18: berth.v1.BackupScope
 	(*VMOperation)(nil),         // 19: berth.v1.VMOperation
-	(*VolumeSnapshot)(nil),      // 20: berth.v1.VolumeSnapshot
-	(*VolumeBackup)(nil),        // 21: berth.v1.VolumeBackup
-	(*StoredBackup)(nil),        // 22: berth.v1.StoredBackup
-	(*BackupRepository)(nil),    // 23: berth.v1.BackupRepository
+	(*MirrorOrder)(nil),         // 20: berth.v1.MirrorOrder
+	(*VolumeSnapshot)(nil),      // 21: berth.v1.VolumeSnapshot
+	(*VolumeBackup)(nil),        // 22: berth.v1.VolumeBackup
+	(*StoredBackup)(nil),        // 23: berth.v1.StoredBackup
+	(*BackupRepository)(nil),    // 24: berth.v1.BackupRepository
+	(*MirrorResult)(nil),        // 25: berth.v1.MirrorResult
 }
 var file_berth_v1_volume_order_proto_depIdxs = []int32{
 	14, // 0: berth.v1.PoolAccess.spec:type_name -> berth.v1.StoragePool
@@ -1065,22 +1125,24 @@ var file_berth_v1_volume_order_proto_depIdxs = []int32{
 	18, // 10: berth.v1.VolumeOrder.backup_scope:type_name -> berth.v1.BackupScope
 	19, // 11: berth.v1.VolumeOrder.vm:type_name -> berth.v1.VMOperation
 	2,  // 12: berth.v1.VolumeOrder.volumes:type_name -> berth.v1.VolumeAccess
-	12, // 13: berth.v1.VolumeResult.handle:type_name -> berth.v1.VolumeResult.HandleEntry
-	20, // 14: berth.v1.VolumeResult.snapshot:type_name -> berth.v1.VolumeSnapshot
-	5,  // 15: berth.v1.VolumeResult.survey:type_name -> berth.v1.VolumeSurvey
-	21, // 16: berth.v1.VolumeResult.backups:type_name -> berth.v1.VolumeBackup
-	22, // 17: berth.v1.VolumeResult.stored:type_name -> berth.v1.StoredBackup
-	23, // 18: berth.v1.VolumeResult.repositories:type_name -> berth.v1.BackupRepository
-	20, // 19: berth.v1.VolumeResult.snapshots:type_name -> berth.v1.VolumeSnapshot
-	20, // 20: berth.v1.VolumeSurvey.snapshots:type_name -> berth.v1.VolumeSnapshot
-	17, // 21: berth.v1.BackupAccess.target:type_name -> berth.v1.BackupTarget
-	18, // 22: berth.v1.BackupAccess.scope:type_name -> berth.v1.BackupScope
-	13, // 23: berth.v1.BackupAccess.credentials:type_name -> berth.v1.BackupAccess.CredentialsEntry
-	24, // [24:24] is the sub-list for method output_type
-	24, // [24:24] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	20, // 13: berth.v1.VolumeOrder.replication:type_name -> berth.v1.MirrorOrder
+	12, // 14: berth.v1.VolumeResult.handle:type_name -> berth.v1.VolumeResult.HandleEntry
+	21, // 15: berth.v1.VolumeResult.snapshot:type_name -> berth.v1.VolumeSnapshot
+	5,  // 16: berth.v1.VolumeResult.survey:type_name -> berth.v1.VolumeSurvey
+	22, // 17: berth.v1.VolumeResult.backups:type_name -> berth.v1.VolumeBackup
+	23, // 18: berth.v1.VolumeResult.stored:type_name -> berth.v1.StoredBackup
+	24, // 19: berth.v1.VolumeResult.repositories:type_name -> berth.v1.BackupRepository
+	21, // 20: berth.v1.VolumeResult.snapshots:type_name -> berth.v1.VolumeSnapshot
+	25, // 21: berth.v1.VolumeResult.replication:type_name -> berth.v1.MirrorResult
+	21, // 22: berth.v1.VolumeSurvey.snapshots:type_name -> berth.v1.VolumeSnapshot
+	17, // 23: berth.v1.BackupAccess.target:type_name -> berth.v1.BackupTarget
+	18, // 24: berth.v1.BackupAccess.scope:type_name -> berth.v1.BackupScope
+	13, // 25: berth.v1.BackupAccess.credentials:type_name -> berth.v1.BackupAccess.CredentialsEntry
+	26, // [26:26] is the sub-list for method output_type
+	26, // [26:26] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_volume_order_proto_init() }
@@ -1089,6 +1151,7 @@ func file_berth_v1_volume_order_proto_init() {
 		return
 	}
 	file_berth_v1_backup_target_proto_init()
+	file_berth_v1_replication_proto_init()
 	file_berth_v1_storage_proto_init()
 	file_berth_v1_vm_snapshot_proto_init()
 	file_berth_v1_volume_proto_init()
