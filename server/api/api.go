@@ -42,6 +42,7 @@ import (
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
 	"github.com/berthd/berth/server/internal/fleet/usage"
 	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/rpc/fair"
 	"github.com/berthd/berth/server/internal/security/keyring"
 	"github.com/berthd/berth/server/internal/security/spiffe"
 	"github.com/berthd/berth/server/internal/security/trust"
@@ -155,6 +156,7 @@ type API struct {
 	admission []feature.Step
 
 	auth        *accessControl
+	fair        *fair.Limiter
 	usage       usage.Cache
 	health      healthCache
 	peers       *peers.Pool
@@ -187,6 +189,7 @@ func New(c Config) (*API, error) {
 		process:    cmp.Or(c.Process, &Process{}),
 		peers:      peers.New(c.ClientTLS, c.DialOptions),
 		pipe:       bufconn.Listen(pipeBuffer),
+		fair:       newFairLimiter(tenantCores()),
 		configLock: make(chan struct{}, 1),
 	}
 	a.ctx, a.cancel = context.WithCancelCause(context.Background())

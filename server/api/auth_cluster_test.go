@@ -42,7 +42,7 @@ func noError(t testing.TB, err error) {
 	}
 }
 
-func newSecuredCluster(t *testing.T, change ...func(*Config)) *securedCluster {
+func newSecuredCluster(t testing.TB, change ...func(*Config)) *securedCluster {
 	roots := x509.NewCertPool()
 	certify := func(kind identity.Kind) *tls.Config {
 		public, private, err := ed25519.GenerateKey(nil)

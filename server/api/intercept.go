@@ -79,7 +79,7 @@ func (a *API) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServe
 		ctx, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
 	}
-	return a.routeUnary(ctx, m, req.(proto.Message), c.guardUnary(handler))
+	return a.routeFairly(ctx, c, m, req.(proto.Message), c.guardUnary(handler))
 }
 
 // interceptStream admits, validates and routes a streaming call.
@@ -98,6 +98,15 @@ func (a *API) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamSe
 		c.auditStart()
 		return handler(srv, contextStream{ss, ctx})
 	}
+	turn, err := c.awaitTurn(ctx)
+	if err != nil {
+		return err
+	}
+	defer turn.Done()
+	if turn != nil && paced[m.short] {
+		ss = pacedStream{ss, a, turn}
+	}
+	err = errPanicked
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stop := context.AfterFunc(a.ctx, func() { cancel(peers.ShuttingDown()) })

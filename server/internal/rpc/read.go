@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/problem"
+	"github.com/berthd/berth/server/internal/rpc/fair"
 	"github.com/berthd/berth/server/peers"
 	"github.com/berthd/berth/server/state"
 )
@@ -38,6 +39,15 @@ func Read[T any](ctx context.Context, b *Backend, q Blocking, topics []state.Top
 		return none, err
 	}
 	SetHeader(ctx, HeaderIndex, strconv.FormatUint(revision, 10))
+	turn := fair.FromContext(ctx)
+	if q.GetIndex() > 0 { // one change can wake all the watches of a tenant
+		if err := turn.Yield(ctx); err != nil {
+			var none T
+			return none, err
+		}
+	}
+	began := time.Now()
+	defer func() { turn.Charge(time.Since(began)) }()
 	return query(view)
 }
 

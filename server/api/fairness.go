@@ -1,0 +1,107 @@
+package api
+
+import (
+	"context"
+	"runtime"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/problem"
+	"github.com/berthd/berth/server/api/internal/gateway"
+	"github.com/berthd/berth/server/internal/rpc/fair"
+)
+
+// tenantCores returns the CPU time that the calls of one tenant may use.
+func tenantCores() float64 { return float64(runtime.GOMAXPROCS(0)) / 4 }
+
+// Estimated costs. Encoding happens outside the handlers, and a write's work outside its call.
+const (
+	costPerByte     = 10 * time.Nanosecond
+	costPerJSONByte = 50 * time.Nanosecond
+	costPerWrite    = time.Millisecond
+)
+
+// computing lists the methods whose duration is CPU time. rpc.Read measures the queries.
+var computing = map[string]bool{
+	"JobService/ParseJob":           true,
+	"JobService/ValidateJob":        true,
+	"JobService/PlanJob":            true,
+	"ResourceService/PlanResources": true,
+}
+
+// paced lists the streams whose messages count against the share. Transfers of disks, images and
+// files do not, nor do terminals and tunnels.
+var paced = map[string]bool{
+	"AllocService/Logs":          true,
+	"StatusService/StreamEvents": true,
+}
+
+func newFairLimiter(cores float64) *fair.Limiter {
+	return fair.New(cores, func(tenant, cause string) error {
+		return problem.New(problem.Exhausted, gateway.RateLimitField, "tenant %q %s", tenant, cause).WithRemedy("retry in a second")
+	})
+}
+
+// awaitTurn delays or refuses the call of a tenant that exceeds its share. It returns a nil call for
+// operators, nodes and servers.
+func (c *call) awaitTurn(ctx context.Context) (*fair.Call, error) {
+	tenant, limited := c.permissions.Tenant()
+	if c.token == nil || !limited {
+		return nil, nil
+	}
+	turn, err := c.api.fair.Admit(ctx, tenant)
+	c.decided = err != nil
+	return turn, err
+}
+
+// encodingCost estimates the time to encode or decode a message of a call.
+func (a *API) encodingCost(ctx context.Context, message any) time.Duration {
+	m, _ := message.(proto.Message)
+	if p, ok := peer.FromContext(ctx); ok && p.Addr == a.pipe.Addr() {
+		return time.Duration(proto.Size(m)) * costPerJSONByte
+	}
+	return time.Duration(proto.Size(m)) * costPerByte
+}
+
+// routeFairly is routeUnary within the caller's share.
+func (a *API) routeFairly(ctx context.Context, c *call, m *method, req proto.Message, handler grpc.UnaryHandler) (any, error) {
+	turn, err := c.awaitTurn(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if turn == nil {
+		return a.routeUnary(ctx, m, req, handler)
+	}
+	defer turn.Done()
+	resp, err := a.routeUnary(fair.NewContext(ctx, turn), m, req, func(ctx context.Context, req any) (any, error) {
+		began := time.Now()
+		resp, err := handler(ctx, req)
+		switch {
+		case computing[m.short]:
+			turn.Charge(time.Since(began))
+		case c.rule.audit:
+			turn.Charge(costPerWrite)
+		}
+		return resp, err
+	})
+	turn.Charge(a.encodingCost(ctx, req) + a.encodingCost(ctx, resp))
+	return resp, err
+}
+
+// pacedStream sends messages within the caller's share.
+type pacedStream struct {
+	grpc.ServerStream
+	api  *API
+	turn *fair.Call
+}
+
+func (s pacedStream) SendMsg(m any) error {
+	s.turn.Charge(s.api.encodingCost(s.Context(), m))
+	if err := s.turn.Yield(s.Context()); err != nil {
+		return err
+	}
+	return s.ServerStream.SendMsg(m)
+}

@@ -1,0 +1,131 @@
+package fair
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"pgregory.net/rapid"
+
+	"github.com/berthd/berth/problem"
+)
+
+var errRefused = errors.New("refused")
+
+func newLimiter() *Limiter { return New(0.5, func(string, string) error { return errRefused }) }
+
+func admit(t *testing.T, l *Limiter, tenant string) *Call {
+	t.Helper()
+	c, err := l.Admit(t.Context(), tenant)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+func TestFloodGetsItsShareAndDelaysNoOtherTenant(t *testing.T) {
+	rapid.Check(t, func(r *rapid.T) {
+		cost := time.Duration(rapid.IntRange(20, 200).Draw(r, "milliseconds")) * time.Millisecond
+		const duration = 20 * time.Second
+		var used, refused atomic.Int64
+		var otherWaited time.Duration
+		synctest.Test(t, func(t *testing.T) {
+			l := newLimiter()
+			var calls sync.WaitGroup
+			for end := time.Now().Add(duration); time.Now().Before(end); time.Sleep(cost / 5) {
+				calls.Go(func() {
+					c, err := l.Admit(t.Context(), "flood")
+					if err != nil {
+						refused.Add(1)
+						return
+					}
+					c.Charge(cost)
+					used.Add(int64(cost))
+					c.Done()
+				})
+			}
+			began := time.Now()
+			admit(t, l, "other").Done()
+			otherWaited = time.Since(began)
+			calls.Wait()
+		})
+		share := time.Duration(used.Load()).Seconds() / duration.Seconds()
+		if share < 0.45 || share > 0.6 || refused.Load() == 0 || otherWaited != 0 {
+			r.Fatalf("the flood used %.2f cores, %d calls were refused, and the other tenant waited %v", share, refused.Load(), otherWaited)
+		}
+	})
+}
+
+func TestOrdinaryUseNeverWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLimiter()
+		for range 10 {
+			began := time.Now()
+			for range 40 {
+				c := admit(t, l, "shop")
+				c.Charge(10 * time.Millisecond)
+				c.Done()
+			}
+			if waited := time.Since(began); waited != 0 {
+				t.Fatalf("a burst waited %v", waited)
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}
+
+func TestOpenCallsAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLimiter()
+		var last *Call
+		for range MaxOpen {
+			last = admit(t, l, "shop")
+		}
+		time.Sleep(time.Hour) // an account with open calls is never pruned
+		if _, err := l.Admit(t.Context(), "shop"); !errors.Is(err, errRefused) {
+			t.Fatalf("call %d: %v", MaxOpen+1, err)
+		}
+		admit(t, l, "other").Done()
+		last.Done()
+		admit(t, l, "shop")
+	})
+}
+
+func TestStreamsArePacedButNotRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, began := admit(t, newLimiter(), "shop"), time.Now()
+		for range 1000 {
+			c.Charge(10 * time.Millisecond)
+			if err := c.Yield(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if took := time.Since(began); took < 19*time.Second || took > 21*time.Second {
+			t.Errorf("10 s of work on half a core took %v", took)
+		}
+	})
+}
+
+func TestCancelledCallReleasesItsPlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLimiter()
+		stalled := admit(t, l, "shop")
+		stalled.Charge(time.Hour)
+		stalled.Done()
+		time.Sleep(time.Millisecond)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		if _, err := l.Admit(ctx, "shop"); !problem.Is(err, problem.Timeout) {
+			t.Errorf("got %v, want a timeout", err)
+		}
+		time.Sleep(2 * time.Minute)
+		admit(t, l, "other").Done()
+		if l.accounts["shop"] != nil {
+			t.Errorf("the idle account remains: %+v", l.accounts["shop"])
+		}
+	})
+}
