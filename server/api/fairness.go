@@ -17,10 +17,10 @@ import (
 // tenantCores returns the CPU time that the calls of one tenant may use.
 func tenantCores() float64 { return float64(runtime.GOMAXPROCS(0)) / 4 }
 
-// Estimated costs. Encoding happens outside the handlers, and a write's work outside its call.
+// Estimated costs. Redaction and encoding happen outside the handlers, and a write's work outside its call.
 const (
-	costPerByte     = 10 * time.Nanosecond
-	costPerJSONByte = 50 * time.Nanosecond
+	costPerByte     = 30 * time.Nanosecond
+	costPerJSONByte = 80 * time.Nanosecond
 	costPerWrite    = time.Millisecond
 )
 
@@ -77,15 +77,13 @@ func (a *API) routeFairly(ctx context.Context, c *call, m *method, req proto.Mes
 	}
 	defer turn.Done()
 	resp, err := a.routeUnary(fair.NewContext(ctx, turn), m, req, func(ctx context.Context, req any) (any, error) {
-		began := time.Now()
-		resp, err := handler(ctx, req)
-		switch {
-		case computing[m.short]:
-			turn.Charge(time.Since(began))
-		case c.rule.audit:
+		if computing[m.short] {
+			return fair.Compute(ctx, func() (any, error) { return handler(ctx, req) })
+		}
+		if c.rule.audit {
 			turn.Charge(costPerWrite)
 		}
-		return resp, err
+		return handler(ctx, req)
 	})
 	turn.Charge(a.encodingCost(ctx, req) + a.encodingCost(ctx, resp))
 	return resp, err

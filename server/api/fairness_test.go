@@ -54,7 +54,7 @@ func TestFloodIsRefusedForItsTenantOnly(t *testing.T) {
 		if waited := time.Since(began); waited != 0 {
 			t.Errorf("other callers waited %v", waited)
 		}
-		time.Sleep(3 * time.Second)
+		time.Sleep(5 * time.Second)
 		c.rest(c.token("developer:rival"), "GET", "/v1/jobs?namespace=rival", "").want(t, 200)
 	})
 }

@@ -39,16 +39,13 @@ func Read[T any](ctx context.Context, b *Backend, q Blocking, topics []state.Top
 		return none, err
 	}
 	SetHeader(ctx, HeaderIndex, strconv.FormatUint(revision, 10))
-	turn := fair.FromContext(ctx)
 	if q.GetIndex() > 0 { // one change can wake all the watches of a tenant
-		if err := turn.Yield(ctx); err != nil {
+		if err := fair.FromContext(ctx).Yield(ctx); err != nil {
 			var none T
 			return none, err
 		}
 	}
-	began := time.Now()
-	defer func() { turn.Charge(time.Since(began)) }()
-	return query(view)
+	return fair.Compute(ctx, func() (T, error) { return query(view) })
 }
 
 // Wait returns a view, and the revision of the topics in it.

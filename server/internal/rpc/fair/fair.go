@@ -8,6 +8,7 @@ package fair
 import (
 	"context"
 	"maps"
+	"math"
 	"sync"
 	"time"
 
@@ -25,6 +26,8 @@ const (
 	minCost = 100 * time.Microsecond
 	// maxCost bounds one charge, so that a stalled server does not lock a tenant out.
 	maxCost = time.Second
+	// maxHold is how long Compute excludes other calls, in case the work waits for something.
+	maxHold = 250 * time.Millisecond
 )
 
 // Limiter holds the accounts of the tenants that have called recently.
@@ -41,6 +44,7 @@ type account struct {
 	paidAt  time.Time     // when the tenant's share will have covered all charges
 	average time.Duration // of recent costs
 	open    int
+	running chan struct{} // a semaphore for Compute
 }
 
 // New returns a Limiter that allows each tenant the time of that many cores. refuse returns the error
@@ -88,7 +92,7 @@ func (l *Limiter) accountOf(tenant string) *account {
 		maps.DeleteFunc(l.accounts, func(_ string, a *account) bool { return a.open == 0 && a.paidAt.Before(now) })
 	}
 	if l.accounts[tenant] == nil {
-		l.accounts[tenant] = &account{paidAt: time.Now(), average: minCost}
+		l.accounts[tenant] = &account{paidAt: time.Now(), average: minCost, running: make(chan struct{}, int(math.Ceil(l.cores)))}
 	}
 	return l.accounts[tenant]
 }
@@ -101,6 +105,29 @@ func (c *Call) Charge(cost time.Duration) {
 	c.limiter.mu.Lock()
 	defer c.limiter.mu.Unlock()
 	c.spent += cost
+}
+
+// Compute runs work and charges its duration. A tenant computes on no more cores than its share, which
+// leaves the others free during a burst, and keeps the duration close to the CPU time.
+func Compute[T any](ctx context.Context, work func() (T, error)) (result T, err error) {
+	c := FromContext(ctx)
+	if c == nil {
+		return work()
+	}
+	select {
+	case c.account.running <- struct{}{}:
+	case <-ctx.Done():
+		return result, problem.From(context.Cause(ctx))
+	}
+	release := func() { <-c.account.running }
+	began, overdue := time.Now(), time.AfterFunc(maxHold, release)
+	defer func() {
+		if overdue.Stop() {
+			release()
+		}
+		c.Charge(time.Since(began))
+	}()
+	return work()
 }
 
 // Yield settles the cost so far, and waits for the tenant's next turn. Watches and streams call it

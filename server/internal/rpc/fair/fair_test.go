@@ -3,6 +3,7 @@ package fair
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -106,6 +107,31 @@ func TestStreamsArePacedButNotRefused(t *testing.T) {
 		}
 		if took := time.Since(began); took < 19*time.Second || took > 21*time.Second {
 			t.Errorf("10 s of work on half a core took %v", took)
+		}
+	})
+}
+
+func TestComputeIsSerialButWorkThatWaitsDoesNotBlockIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, began := newLimiter(), time.Now()
+		var calls sync.WaitGroup
+		var started []time.Duration
+		for _, d := range []time.Duration{10 * time.Millisecond, time.Hour, 0} {
+			c := admit(t, l, "shop")
+			calls.Go(func() {
+				_, _ = Compute(NewContext(t.Context(), c), func() (bool, error) {
+					l.mu.Lock()
+					started = append(started, time.Since(began))
+					l.mu.Unlock()
+					time.Sleep(d)
+					return true, nil
+				})
+			})
+			synctest.Wait()
+		}
+		calls.Wait()
+		if want := []time.Duration{0, 10 * time.Millisecond, 10*time.Millisecond + maxHold}; !slices.Equal(started, want) {
+			t.Errorf("started at %v, want %v", started, want)
 		}
 	})
 }
