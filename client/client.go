@@ -61,6 +61,7 @@ type Config struct {
 // Client is a connection to the servers, with a client for each service.
 type Client struct {
 	Auth         berthv1.AuthServiceClient
+	Users        berthv1.UserServiceClient
 	Jobs         berthv1.JobServiceClient
 	Allocs       berthv1.AllocServiceClient
 	Cluster      berthv1.ClusterServiceClient
@@ -134,6 +135,7 @@ func New(cfg Config) (*Client, error) {
 func withServices(conn *grpc.ClientConn, cfg Config) *Client {
 	return &Client{
 		Auth:         berthv1.NewAuthServiceClient(conn),
+		Users:        berthv1.NewUserServiceClient(conn),
 		Jobs:         berthv1.NewJobServiceClient(conn),
 		Allocs:       berthv1.NewAllocServiceClient(conn),
 		Cluster:      berthv1.NewClusterServiceClient(conn),

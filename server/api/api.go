@@ -196,7 +196,6 @@ func New(c Config) (*API, error) {
 	if a.cluster = c.Cluster; a.cluster == nil {
 		a.cluster = &trust.Service{Store: c.Store}
 	}
-	a.initFeatures(c)
 	if a.leaderWait == 0 {
 		a.leaderWait = defaultLeaderWait
 	}
@@ -204,6 +203,7 @@ func New(c Config) (*API, error) {
 	if a.auth, err = newAccessControl(c); err != nil {
 		return nil, err
 	}
+	a.initFeatures(c)
 	if a.metrics, err = newMetrics(c.Metrics, a); err != nil {
 		return nil, fmt.Errorf("creating the API: %w", err)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/security/audit"
+	"github.com/berthd/berth/server/internal/security/people"
 )
 
 // call is the access control state of one request.
@@ -26,6 +27,7 @@ type call struct {
 
 	principal   identity.Principal
 	token       *berthv1.Token
+	rights      people.Rights // of token
 	permissions acl.Permissions
 	source      string // the client's address
 	relayed     bool   // forwarded by an authenticated server
@@ -141,7 +143,7 @@ func (c *call) finish(err error) {
 
 func (c *call) record(result string) audit.Record {
 	r := audit.Record{
-		Principal: c.principal.String(), Name: c.principal.Name, Source: c.source, Method: c.method,
+		Principal: c.principal.String(), Name: c.principal.Name, User: c.User().GetName(), Source: c.source, Method: c.method,
 		Namespace: c.namespace, Target: audit.Target(c.request), Result: result, WouldDeny: c.wouldDeny,
 	}
 	if q, ok := c.request.(rpc.Namespaced); ok && r.Namespace == "" {
@@ -151,6 +153,7 @@ func (c *call) record(result string) audit.Record {
 		r.Target = tokenTarget(t)
 	}
 	c.addJoinToken(r.Target)
+	c.addUser(r.Target)
 	addResources(r.Target, c.request)
 	return r
 }

@@ -3,11 +3,15 @@ package api
 import (
 	"cmp"
 	"io"
+	"net/url"
+	"strings"
 
 	"github.com/berthd/berth/internal/identity"
 	"github.com/berthd/berth/problem"
 	"github.com/berthd/berth/server/internal/security/audit"
 	"github.com/berthd/berth/server/internal/security/oidc"
+	"github.com/berthd/berth/server/internal/security/people"
+	"github.com/berthd/berth/server/internal/security/people/directory"
 )
 
 // AuthMode selects how a server treats credentials.
@@ -26,6 +30,9 @@ const (
 // OIDCConfig describes an OpenID Connect provider and the permissions of its users.
 type OIDCConfig = oidc.Config
 
+// LDAPConfig describes an LDAP directory and the permissions of its users.
+type LDAPConfig = directory.Config
+
 // AuthConfig configures access control. The zero value turns it off.
 type AuthConfig struct {
 	Mode AuthMode
@@ -39,6 +46,12 @@ type AuthConfig struct {
 	RateLimit uint32
 	// OIDC may be nil.
 	OIDC *OIDCConfig
+	// LDAP may be nil.
+	LDAP *LDAPConfig
+	// RequireSecondFactor denies local and directory users everything until they have registered one.
+	RequireSecondFactor bool
+	// ConsoleURL is the address of the console in invitations. The default is the leader's.
+	ConsoleURL string
 	// VerifyPeer rejects a server or node whose certificate was revoked. May be nil.
 	VerifyPeer func(identity.Principal) error
 }
@@ -54,9 +67,11 @@ func (c AuthConfig) EffectiveMode() AuthMode {
 // accessControl is the state that all calls share.
 type accessControl struct {
 	AuthConfig
-	log      *audit.Log
-	provider *oidc.Client
-	limiters limiters
+	log       *audit.Log
+	provider  *oidc.Client
+	directory *directory.Client
+	rules     people.Rules
+	limiters  limiters
 }
 
 func newAccessControl(c Config) (_ *accessControl, err error) {
@@ -71,7 +86,19 @@ func newAccessControl(c Config) (_ *accessControl, err error) {
 	default:
 		return nil, problem.New(problem.Invalid, "auth.mode", "unknown mode %q", ac.Mode).WithRemedy("use off, permissive or enforce")
 	}
+	if u, err := url.Parse(ac.ConsoleURL); ac.ConsoleURL != "" && (err != nil || u.Scheme != "https" || u.Host == "" || !strings.HasPrefix("/ui/", u.Path)) {
+		return nil, problem.New(problem.Invalid, "auth.console_url", "invalid console URL %q", ac.ConsoleURL).
+			WithRemedy(`use a URL such as "https://berth.example.org:7460/ui/"`)
+	}
+	ac.rules.RequireSecondFactor = ac.RequireSecondFactor
+	if ac.LDAP != nil {
+		if ac.directory, err = directory.New(*ac.LDAP); err != nil {
+			return nil, err
+		}
+		ac.rules.HasDirectory, ac.rules.LDAPGroups = true, ac.LDAP.Groups
+	}
 	if ac.OIDC != nil {
+		ac.rules.OIDCGroups = ac.OIDC.Groups
 		ac.provider, err = oidc.New(*ac.OIDC)
 	}
 	return ac, err

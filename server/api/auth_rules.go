@@ -34,6 +34,10 @@ type rule struct {
 	notPermissive bool
 	// scrapers accepts workload identities as well as tokens.
 	scrapers bool
+	// logins admits a user's login without needs, and onlyLogins admits nothing else.
+	logins, onlyLogins bool
+	// enrolling admits a user who has yet to register a required second factor.
+	enrolling bool
 }
 
 type requestCheck func(ctx context.Context, c *call, req proto.Message) error

@@ -11,13 +11,12 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/problem"
-	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/internal/security/people"
 	"github.com/berthd/berth/server/peers"
-	"github.com/berthd/berth/server/state"
 )
 
 // whileAuthorized returns a context that is cancelled when the caller's token expires, is revoked
-// or loses a permission. stop stops watching the token and does not cancel the context.
+// or loses a permission, or its user is disabled. stop stops watching the token and does not cancel the context.
 func (c *call) whileAuthorized(parent context.Context) (ctx context.Context, stop func()) {
 	if c.token == nil {
 		return parent, func() {}
@@ -26,13 +25,14 @@ func (c *call) whileAuthorized(parent context.Context) (ctx context.Context, sto
 	watching, stop := context.WithCancel(ctx)
 	c.api.start(func() {
 		for watching.Err() == nil && c.api.ctx.Err() == nil {
-			watch := c.api.store.Watch(state.Topic{Table: state.TableTokens, Key: c.token.GetId()}, state.Topic{Table: state.TablePolicies})
-			if err := c.recheck(); err != nil {
+			watch := c.api.store.Watch(people.Topics(c.token)...)
+			until, err := c.recheck()
+			if err != nil {
 				cancel(err)
 			}
 			select {
 			case <-watch.C:
-			case <-time.After(time.Until(c.token.EndTime())):
+			case <-time.After(time.Until(until)):
 			case <-watching.Done():
 			case <-c.api.ctx.Done():
 			}
@@ -42,16 +42,13 @@ func (c *call) whileAuthorized(parent context.Context) (ctx context.Context, sto
 	return ctx, stop
 }
 
-func (c *call) recheck() error {
-	view := c.api.store.View()
-	token := view.Token(c.token.GetId())
-	if err := checkActive(token); err != nil {
-		return err
+// recheck returns an error if the caller has lost a permission, and otherwise when its rights end.
+func (c *call) recheck() (until time.Time, err error) {
+	rights, err := c.api.resolve(c.token.GetId())
+	if err == nil && !rights.Permissions.Includes(c.permissions) {
+		err = problem.New(problem.Denied, "", "the permissions of token %q were reduced", c.token.GetName()).WithRemedy("repeat the request")
 	}
-	if !acl.ForToken(token, view.Policy).Includes(c.permissions) {
-		return problem.New(problem.Denied, "", "the permissions of token %q were reduced", c.token.GetName()).WithRemedy("repeat the request")
-	}
-	return nil
+	return rights.Until, err
 }
 
 // lostAccess returns the cause if whileAuthorized cancelled ctx, and otherwise nil.

@@ -16,7 +16,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/api/internal/gateway"
-	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/internal/security/people"
 )
 
 // Metadata that describes the original caller.
@@ -101,8 +101,24 @@ func (c *call) authenticate(ctx context.Context) error {
 		return err
 	}
 	c.token, c.principal = token, identity.Principal{Kind: identity.Token, ID: token.GetId(), Name: token.GetName()}
-	c.permissions = acl.ForToken(token, c.api.store.View().Policy)
-	return checkActive(token)
+	c.rights, err = c.api.resolve(token.GetId())
+	c.permissions = c.rights.Permissions
+	return err
+}
+
+// resolve returns what a token allows now.
+func (a *API) resolve(tokenID string) (people.Rights, error) {
+	view := a.store.View()
+	token := view.Token(tokenID)
+	if token == nil {
+		return people.Rights{}, errUnknownToken()
+	}
+	// The user's error comes first, because it explains a revocation.
+	rights, err := a.auth.rules.Resolve(view, token)
+	if err = cmp.Or(err, checkActive(token)); err != nil {
+		return people.Rights{User: rights.User}, err
+	}
+	return rights, nil
 }
 
 // findSecret returns the token that a secret belongs to.
@@ -157,8 +173,6 @@ func errUnknownToken() error {
 func checkActive(t *berthv1.Token) error {
 	cause := "expired"
 	switch {
-	case t == nil:
-		return errUnknownToken()
 	case t.ActiveAt(time.Now()):
 		return nil
 	case t.GetRevokeTime() != nil:
@@ -167,6 +181,9 @@ func checkActive(t *berthv1.Token) error {
 	cause += " at " + t.EndTime().Format(time.RFC3339)
 	if deleted := t.GetDeletedNamespaces(); len(deleted) > 0 {
 		cause += "; its namespace " + strings.Join(deleted, ", ") + " was deleted"
+	}
+	if t.GetLogin() {
+		return problem.New(problem.Unauthenticated, "", "the login of user %q %s", t.GetName(), cause).WithRemedy("log in again")
 	}
 	return problem.New(problem.Unauthenticated, "", "token %q %s", t.GetName(), cause).
 		WithRemedy("run `berth login`, or ask an administrator for a new token")

@@ -32,6 +32,11 @@ func (c *call) authorizeMethod() error {
 			WithRemedy("run `berth login`, set BERTH_TOKEN, or send the header `Authorization: Bearer TOKEN`")
 	case c.rule.peer != identity.Anonymous && kind != c.rule.peer:
 		return problem.New(problem.Denied, "", "permission denied: only a %s may call %s", c.rule.peer, c.method)
+	case c.rights.NeedsSecondFactor && !c.rule.enrolling:
+		return c.errNeedsSecondFactor()
+	case c.rule.logins && c.token.GetLogin():
+	case c.rule.onlyLogins:
+		return problem.New(problem.Denied, "", "permission denied: %s %q is not a user's login", kind, c.principal.Name).WithRemedy("run `berth login`")
 	case c.permissions.Holds(c.rule.instead, ""):
 	case c.permissions.Missing(c.rule.needs) != 0:
 		return c.Denied("", c.permissions.Missing(c.rule.needs), "")
@@ -67,7 +72,11 @@ func (c *call) Denied(field string, missing acl.Capability, where string) error 
 			remedy = "select your namespace with -n " + name + ", or " + remedy
 		}
 	}
-	return c.explainLostAccess(problem.New(problem.Denied, field, "permission denied: %s %q needs capability %q%s", c.principal.Kind, c.principal.Name, missing, where).
+	kind := c.principal.Kind.String()
+	if c.token.GetLogin() {
+		kind = "user"
+	}
+	return c.explainLostAccess(problem.New(problem.Denied, field, "permission denied: %s %q needs capability %q%s", kind, c.principal.Name, missing, where).
 		WithRemedy("%s", remedy))
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/server/internal/features"
 	"github.com/berthd/berth/server/internal/image"
 	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/security/people"
 	"github.com/berthd/berth/server/internal/security/spiffe"
 	"github.com/berthd/berth/server/internal/storage/clusterbackup"
 	"github.com/berthd/berth/server/internal/storage/lineage"
@@ -35,6 +36,7 @@ func (a *API) initFeatures(c Config) {
 	a.features = features.New(host, features.Config{
 		Images:  image.Config{Files: c.Images, Keeper: c.ImageKeeper, Builder: c.ImageBuilder},
 		Traffic: traffic.Config{SPIFFE: authority, Peering: c.Peering},
+		People:  people.Config{Rules: a.auth.rules, Directory: a.auth.directory, ConsoleURL: c.Auth.ConsoleURL, TLS: c.ServerTLS != nil},
 		Cluster: a.cluster, Leader: c.Leader, OnDemandOVN: c.OnDemandOVN,
 
 		ClusterBackup: clusterbackup.Config{SaveState: a.raft.Save, Keys: a.serverKeys, Images: c.ImageKeeper},

@@ -101,11 +101,11 @@ func (s namespaceService) DeleteNamespace(ctx context.Context, q *berthv1.Delete
 		return nil, err
 	}
 	if view.FeatureLevel() >= tenancy.Level {
-		deleted.OidcGroups = s.a.oidcGroups().Naming(view, q.GetName())
+		deleted.OidcGroups = s.a.mappedGroups().Naming(view, q.GetName())
 	}
 	if _, err := s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_NamespaceDeleted{NamespaceDeleted: deleted} }); err != nil {
 		return nil, err
 	}
 	admin := rpc.PermissionsOf(ctx).Missing(acl.Admin) == 0
-	return &berthv1.DeleteNamespaceResponse{Remnants: ownership.Remnants(view, q.GetName(), s.a.oidcGroups(), lineage.Retained(view), admin)}, nil
+	return &berthv1.DeleteNamespaceResponse{Remnants: ownership.Remnants(view, q.GetName(), s.a.mappedGroups(), lineage.Retained(view), admin)}, nil
 }

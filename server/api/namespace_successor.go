@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 
@@ -9,15 +10,21 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/security/ownership"
+	"github.com/berthd/berth/server/internal/security/people"
 	"github.com/berthd/berth/server/state"
 )
 
-// oidcGroups returns the configured roles of OIDC groups.
-func (a *API) oidcGroups() ownership.Groups {
-	if a.auth.OIDC == nil {
-		return nil
+// mappedGroups returns the configured roles of OIDC and directory groups together. It tells which
+// groups name a namespace, and must not be used to grant roles.
+func (a *API) mappedGroups() ownership.Groups {
+	all := ownership.Groups{}
+	maps.Copy(all, a.auth.rules.LDAPGroups)
+	if a.auth.OIDC != nil {
+		for group, bindings := range a.auth.OIDC.Groups {
+			all[group] = slices.Concat(all[group], bindings)
+		}
 	}
-	return a.auth.OIDC.Groups
+	return all
 }
 
 func (s authService) AllowGroup(ctx context.Context, q *berthv1.AllowGroupRequest) (*berthv1.AllowGroupResponse, error) {
@@ -29,7 +36,7 @@ func (s authService) AllowGroup(ctx context.Context, q *berthv1.AllowGroupReques
 
 // explainLostAccess replaces the remedy of a denial that the deletion of a namespace may have caused.
 func (c *call) explainLostAccess(denied *problem.Error) *problem.Error {
-	lost := c.token.GetDeletedNamespaces()
+	lost := c.rights.Lost
 	switch {
 	case slices.Contains(lost, c.namespace):
 		lost = []string{c.namespace}
@@ -37,7 +44,7 @@ func (c *call) explainLostAccess(denied *problem.Error) *problem.Error {
 		return denied
 	}
 	remedy := "ask an administrator for a new token"
-	if strings.HasPrefix(c.token.GetCreatedBy(), oidcCreator) {
+	if c.token.GetLogin() || strings.HasPrefix(c.token.GetCreatedBy(), people.OIDCCreator) {
 		remedy = "log in again after an administrator has run berth namespace allow-group NAMESPACE GROUP"
 	}
 	return denied.WithRemedy("the token's access to namespace %s ended when that was deleted; %s", strings.Join(lost, ", "), remedy)

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -14,16 +15,15 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/internal/security/people"
 	"github.com/berthd/berth/server/state"
 )
 
 const (
 	defaultTokenTTL = 30 * 24 * time.Hour
 	maxTokenName    = 256 // bytes
-	// maxLogins bounds the active tokens of one OIDC user.
+	// maxLogins bounds the active logins of an OIDC user while the cluster has no users.
 	maxLogins = 100
-	// oidcCreator starts Token.created_by of a login.
-	oidcCreator = "oidc:"
 )
 
 type authService struct {
@@ -48,7 +48,7 @@ func (s authService) GetCaller(ctx context.Context, _ *berthv1.GetCallerRequest)
 	c := callFrom(ctx)
 	return &berthv1.Caller{
 		Kind: c.principal.Kind.String(), Id: c.principal.ID, Mode: string(c.mode),
-		Token: withoutHash(c.token), Permissions: c.permissions.Policy(),
+		Token: c.effectiveToken(), Permissions: c.permissions.Policy(), User: c.User(), NeedsSecondFactor: c.rights.NeedsSecondFactor,
 	}, nil
 }
 
@@ -57,10 +57,35 @@ func (s authService) CreateToken(ctx context.Context, q *berthv1.CreateTokenRequ
 	if q.GetTtl() != nil {
 		ttl = q.GetTtl().AsDuration()
 	}
-	return s.issue(ctx, q, ttl, identity.FromContext(ctx).String(), nil)
+	c := callFrom(ctx)
+	if err := c.authorizeToken(q); err != nil {
+		return nil, err
+	}
+	origin := &berthv1.Token{CreatedBy: c.principal.String()}
+	if !q.GetStandalone() {
+		origin.UserId = c.User().GetId()
+	}
+	return s.issue(ctx, q, ttl, origin)
 }
 
-func (s authService) issue(ctx context.Context, q *berthv1.CreateTokenRequest, ttl time.Duration, creator string, lost []string) (*berthv1.IssuedToken, error) {
+// authorizeToken refuses a token that is stronger than its user. Later losses of the user limit the
+// token too; see people.Rules.Resolve.
+func (c *call) authorizeToken(q *berthv1.CreateTokenRequest) error {
+	switch limit := c.api.auth.RateLimit; {
+	case c.isAdmin():
+	case q.GetStandalone():
+		return c.Denied("standalone", acl.Admin, "")
+	case limit > 0 && q.GetRateLimit() > limit:
+		return c.Denied("rate_limit", acl.Admin, fmt.Sprintf(" to exceed %d requests per second", limit))
+	case !c.permissions.MayDelegate(acl.Compile(q.GetPolicies(), c.api.store.View().Policy)):
+		return problem.New(problem.Denied, "policies", "permission denied: the token would allow more than user %q may do", c.User().GetName()).
+			WithRemedy("limit a role to a namespace, as in developer:NAMESPACE; see `berth whoami`")
+	}
+	return nil
+}
+
+// issue stores a new token. origin holds its creator, user and deleted namespaces.
+func (s authService) issue(ctx context.Context, q *berthv1.CreateTokenRequest, ttl time.Duration, origin *berthv1.Token) (*berthv1.IssuedToken, error) {
 	if name := q.GetName(); name == "" || len(name) > maxTokenName || strings.ContainsFunc(name, unicode.IsControl) {
 		return nil, problem.New(problem.Invalid, "name", "invalid token name").WithRemedy("use 1 to %d bytes of printable text", maxTokenName)
 	}
@@ -71,7 +96,8 @@ func (s authService) issue(ctx context.Context, q *berthv1.CreateTokenRequest, t
 	if err != nil {
 		return nil, err
 	}
-	token.RateLimit, token.CreatedBy, token.DeletedNamespaces = q.GetRateLimit(), creator, lost
+	token.RateLimit = q.GetRateLimit()
+	proto.Merge(token, origin)
 	callFrom(ctx).changed = token
 	if err := s.change(ctx, &berthv1.AccessChanged{Change: &berthv1.AccessChanged_CreateToken{CreateToken: token}}); err != nil {
 		return nil, err
@@ -84,9 +110,19 @@ func (s authService) ListTokens(ctx context.Context, q *berthv1.ListTokensReques
 	if err != nil {
 		return nil, err
 	}
+	view, c := s.a.store.View(), callFrom(ctx)
+	var owner *berthv1.User
+	if q.GetUser() != "" {
+		if own := c.User(); !c.isAdmin() && q.GetUser() != own.GetName() && q.GetUser() != own.GetId() {
+			return nil, c.Denied("user", acl.Admin, "")
+		}
+		if owner, err = people.Find(view, q.GetUser()); err != nil {
+			return nil, err
+		}
+	}
 	page, next, err := p.Page(ctx, func(yield func(*berthv1.Token) bool) {
-		for token := range rpc.WithPrefix(s.a.store.View().Tokens(p.Start()), p.Prefix, (*berthv1.Token).GetId, true) {
-			if !yield(withoutHash(token)) {
+		for token := range rpc.WithPrefix(view.Tokens(p.Start()), p.Prefix, (*berthv1.Token).GetId, true) {
+			if c.manages(token) && (owner == nil || token.GetUserId() == owner.GetId()) && !yield(withoutHash(token)) {
 				return
 			}
 		}
@@ -94,8 +130,13 @@ func (s authService) ListTokens(ctx context.Context, q *berthv1.ListTokensReques
 	return &berthv1.ListTokensResponse{Tokens: page, NextPageToken: next}, err
 }
 
+// manages reports whether the caller may list and revoke a token.
+func (c *call) manages(t *berthv1.Token) bool {
+	return c.isAdmin() || t.GetId() == c.token.GetId() || c.token.GetLogin() && t.GetUserId() == c.token.GetUserId()
+}
+
 func (s authService) RevokeToken(ctx context.Context, q *berthv1.RevokeTokenRequest) (*berthv1.Token, error) {
-	token, err := findToken(s.a.store.View(), q.GetTokenId())
+	token, err := findToken(s.a.store.View(), q.GetTokenId(), callFrom(ctx).manages)
 	if err != nil {
 		return nil, err
 	}
@@ -106,12 +147,12 @@ func (s authService) RevokeToken(ctx context.Context, q *berthv1.RevokeTokenRequ
 
 // findToken resolves an ID, an ID prefix or the name of an active token. Its errors do not quote
 // the argument, which may be a secret passed by mistake.
-func findToken(view *state.View, nameOrID string) (*berthv1.Token, error) {
-	if token := view.Token(nameOrID); token != nil {
+func findToken(view *state.View, nameOrID string, among func(*berthv1.Token) bool) (*berthv1.Token, error) {
+	if token := view.Token(nameOrID); token != nil && among(token) {
 		return token, nil
 	}
 	found := slices.Collect(rpc.FilterSeq(view.Tokens(""), func(t *berthv1.Token) bool {
-		return t.GetName() == nameOrID && t.ActiveAt(time.Now()) || len(nameOrID) >= rpc.MinPrefix && strings.HasPrefix(t.GetId(), nameOrID)
+		return among(t) && (t.GetName() == nameOrID && t.ActiveAt(time.Now()) || len(nameOrID) >= rpc.MinPrefix && strings.HasPrefix(t.GetId(), nameOrID))
 	}))
 	switch len(found) {
 	case 0:
@@ -137,10 +178,16 @@ func (s authService) StartLogin(ctx context.Context, q *berthv1.StartLoginReques
 
 func (s authService) Login(ctx context.Context, q *berthv1.LoginRequest) (*berthv1.IssuedToken, error) {
 	user, err := s.a.auth.provider.Login(ctx, q)
+	if user.Subject != "" && s.a.store.FeatureLevel() >= berthv1.UsersLevel {
+		issued, err := s.a.features.People.OIDCLogin(ctx, user, err)
+		callFrom(ctx).changed = issued.GetToken()
+		return issued, err
+	}
 	if err != nil {
 		return nil, err
 	}
-	creator := oidcCreator + user.Subject
+	// Until every server supports users, a login is a token with the policies of the groups.
+	creator := people.OIDCCreator + user.Subject
 	active := slices.Collect(rpc.FilterSeq(s.a.store.View().Tokens(""), func(t *berthv1.Token) bool {
 		return t.GetCreatedBy() == creator && t.ActiveAt(time.Now())
 	}))
@@ -148,9 +195,9 @@ func (s authService) Login(ctx context.Context, q *berthv1.LoginRequest) (*berth
 		return nil, problem.New(problem.Exhausted, "", "user %q has %d active logins", user.Name, len(active)).
 			WithRemedy("run `berth logout` after each use, or wait for a login to expire")
 	}
-	bindings, lost, err := s.a.oidcGroups().Bindings(s.a.store.View(), user.Groups)
+	bindings, lost, err := s.a.auth.rules.OIDCGroups.Bindings(s.a.store.View(), user.Groups)
 	if err != nil {
 		return nil, err
 	}
-	return s.issue(ctx, &berthv1.CreateTokenRequest{Name: user.Name, Policies: bindings}, user.TTL, creator, lost)
+	return s.issue(ctx, &berthv1.CreateTokenRequest{Name: user.Name, Policies: bindings}, user.TTL, &berthv1.Token{CreatedBy: creator, DeletedNamespaces: lost})
 }

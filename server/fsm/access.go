@@ -32,10 +32,23 @@ func (a *applier) changeAccess(cmd *berthv1.AccessChanged) error {
 	return problem.New(problem.Invalid, "change", "the log entry changes no token or policy")
 }
 
-// createToken stores a token and garbage-collects those past their retention.
 func (a *applier) createToken(token *berthv1.Token) error {
 	if a.Token(token.GetId()) != nil {
 		return problem.New(problem.Exists, "token", "token %s already exists", token.GetId())
+	}
+	if id := token.GetUserId(); id != "" {
+		if err := a.checkUserToken(a.User(id), token); err != nil {
+			return err
+		}
+	}
+	a.putNewToken(token)
+	return nil
+}
+
+// putNewToken stores a token and garbage-collects those past their retention.
+func (a *applier) putNewToken(token *berthv1.Token) {
+	if id := token.GetUserId(); id != "" {
+		a.pruneTokensOf(id)
 	}
 	for _, old := range slices.Collect(a.Tokens("")) {
 		if a.timestamp.AsTime().Sub(old.EndTime()) > tokenRetention {
@@ -43,7 +56,6 @@ func (a *applier) createToken(token *berthv1.Token) error {
 		}
 	}
 	a.PutToken(cloneWith(token, func(t *berthv1.Token) { t.CreateRevision, t.ModifyRevision = a.Revision(), a.Revision() }))
-	return nil
 }
 
 func (a *applier) revokeToken(id string) error {
@@ -57,7 +69,7 @@ func (a *applier) revokeToken(id string) error {
 	return nil
 }
 
-// deletePolicy deletes a policy, unless an active token uses it. Such a token would inherit any
+// deletePolicy deletes a policy, unless a user or an active token has it. Either would inherit any
 // later policy with the same name.
 func (a *applier) deletePolicy(name string) error {
 	if a.Policy(name) == nil {
@@ -68,6 +80,12 @@ func (a *applier) deletePolicy(name string) error {
 		if token.ActiveAt(a.timestamp.AsTime()) && slices.ContainsFunc(token.GetPolicies(), binds) {
 			return problem.New(problem.Conflict, "name", "policy %q is used by token %s (%s)", name, token.GetId(), token.GetName()).
 				WithRemedy("revoke the token first")
+		}
+	}
+	for user := range a.Users("") {
+		if slices.ContainsFunc(user.GetPolicies(), binds) {
+			return problem.New(problem.Conflict, "name", "policy %q is granted to user %q", name, user.GetName()).
+				WithRemedy("change the user's roles first, with berth user update")
 		}
 	}
 	a.DeletePolicy(name)

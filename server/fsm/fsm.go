@@ -248,6 +248,8 @@ func (a *applier) applySecurity(entry *berthv1.LogEntry) error {
 	switch f := entry.GetFact().(type) {
 	case *berthv1.LogEntry_AccessChanged:
 		return a.changeAccess(f.AccessChanged)
+	case *berthv1.LogEntry_UserChanged:
+		return a.changeUser(f.UserChanged)
 	case *berthv1.LogEntry_TrustChanged:
 		return a.changeTrust(f.TrustChanged)
 	case *berthv1.LogEntry_MachineChanged:

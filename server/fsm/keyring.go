@@ -33,6 +33,11 @@ func (a *applier) setKeyring(next *berthv1.Keyring) error {
 			return err
 		}
 	}
+	for r := range a.UserRecords() {
+		if err := checkUserKey(next, r); err != nil {
+			return err
+		}
+	}
 	a.PutKeyring(next)
 	return nil
 }

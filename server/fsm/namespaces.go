@@ -124,6 +124,10 @@ func (a *applier) retireName(cmd *berthv1.NamespaceDeleted) {
 		t.ModifyRevision = a.Revision()
 		a.PutToken(t)
 	}
+	for _, u := range release.Users {
+		u.ModifyRevision = a.Revision()
+		a.PutUser(&berthv1.UserRecord{User: u, Secrets: a.UserRecord(u.GetId()).GetSecrets()})
+	}
 	for _, p := range release.Policies {
 		p.ModifyRevision = a.Revision()
 		a.PutPolicy(p)

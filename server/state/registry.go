@@ -32,6 +32,7 @@ const (
 	TablePorts
 	TableContainerImages
 	TableImageBlobs
+	TableUsers
 	tableCount
 )
 
@@ -51,4 +52,5 @@ var registry = []*schema{
 	containerImageSchema, imageBlobSchema,
 	deletedNamespaceSchema,
 	rosterSchema,
+	userSchema,
 }

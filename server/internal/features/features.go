@@ -19,6 +19,7 @@ import (
 	"github.com/berthd/berth/server/internal/network/northbound"
 	"github.com/berthd/berth/server/internal/network/ovndb"
 	"github.com/berthd/berth/server/internal/packs"
+	"github.com/berthd/berth/server/internal/security/people"
 	"github.com/berthd/berth/server/internal/storage"
 	"github.com/berthd/berth/server/internal/storage/backup"
 	"github.com/berthd/berth/server/internal/storage/ceph"
@@ -34,6 +35,7 @@ import (
 type Config struct {
 	ClusterBackup clusterbackup.Config
 	Images        image.Config
+	People        people.Config
 	Traffic       traffic.Config
 	Cluster       berthv1.ClusterServiceServer
 	OnDemandOVN   func() error
@@ -58,6 +60,7 @@ type Set struct {
 	Fleet         *fleet.Service
 	Image         *image.Service
 	OnDemandOVN   network.OnDemand
+	People        *people.Service
 	Storage       *storage.Service
 	Workload      *workload.Service
 }
@@ -66,6 +69,7 @@ type Set struct {
 func New(h *feature.Host, c Config) *Set {
 	machines := metal.NewService(h, c.Cluster)
 	s := &Set{Fleet: fleet.New(h, machines.Controller, c.Plan), Image: image.New(h, c.Images), Storage: storage.New(h), Workload: workload.New(h)}
+	s.People = people.New(h, c.People)
 	hostStorage := ceph.New(h)
 	s.Fleet.StorageRisk = hostStorage.StopRisk
 	settings := vm.Settings{Host: h}
@@ -79,6 +83,7 @@ func New(h *feature.Host, c Config) *Set {
 		return err
 	}
 	s.All = []feature.Feature{
+		s.People.Feature(),
 		s.Workload.Feature(),
 		network.Feature(h, c.OVN),
 		traffic.Feature(h, c.Traffic),

@@ -14,6 +14,12 @@ import (
 // Caller is the access control state of a call.
 type Caller interface {
 	Permissions() acl.Permissions
+	// Token returns the call's token, or nil.
+	Token() *berthv1.Token
+	// User returns the user that the token belongs to, or nil.
+	User() *berthv1.User
+	// Source returns the client's address.
+	Source() string
 	// Visible reports whether an item may appear in a list.
 	Visible(item proto.Message) bool
 	// Redacted returns an item without its references to namespaces that the caller cannot read.
@@ -43,6 +49,31 @@ func PermissionsOf(ctx context.Context) acl.Permissions {
 		return c.Permissions()
 	}
 	return acl.All()
+}
+
+// TokenOf returns the caller's token, or nil.
+func TokenOf(ctx context.Context) *berthv1.Token {
+	if c := CallerOf(ctx); c != nil {
+		return c.Token()
+	}
+	return nil
+}
+
+// UserOf returns the user that the caller's token belongs to, or nil. It says nothing about the
+// caller's permissions, because a token may allow less than its user may do.
+func UserOf(ctx context.Context) *berthv1.User {
+	if c := CallerOf(ctx); c != nil {
+		return c.User()
+	}
+	return nil
+}
+
+// SourceOf returns the client's address, or "" outside a call.
+func SourceOf(ctx context.Context) string {
+	if c := CallerOf(ctx); c != nil {
+		return c.Source()
+	}
+	return ""
 }
 
 // Hidden replaces a name from a namespace that the caller cannot read.

@@ -27,6 +27,7 @@ type Record struct {
 	Time      time.Time         `json:"time"`
 	Principal string            `json:"principal"`
 	Name      string            `json:"name,omitempty"`
+	User      string            `json:"user,omitempty"`
 	Source    string            `json:"source,omitempty"`
 	Method    string            `json:"method"`
 	Namespace string            `json:"namespace,omitempty"`
@@ -91,7 +92,7 @@ var identifiers = map[protoreflect.Name]bool{
 }
 
 // switches are the options that change what a privileged call does.
-var switches = map[protoreflect.Name]bool{"finish": true, "force": true, "revoke": true, "replace_keys": true}
+var switches = map[protoreflect.Name]bool{"finish": true, "force": true, "revoke": true, "replace_keys": true, "second_factors": true, "standalone": true}
 
 // Target returns the names and IDs in a request, which may be nil, and in its direct children.
 func Target(req proto.Message) map[string]string {

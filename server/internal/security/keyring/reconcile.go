@@ -43,7 +43,7 @@ func (k *Keyring) reconcile(ctx context.Context) error {
 	return cmp.Or(encryptErr, pruneErr)
 }
 
-// reencrypt encrypts every variable, BMC password and volume key with the active key.
+// reencrypt encrypts every variable, BMC password, volume key and user's secrets with the active key.
 func (k *Keyring) reencrypt(ctx context.Context) error {
 	view := k.cfg.Store.View()
 	ring := view.Keyring()
@@ -77,6 +77,11 @@ func (k *Keyring) reencrypt(ctx context.Context) error {
 	for v := range view.Volumes("") {
 		if c := volumerules.Key(v); c != nil && c.GetKeyId() != ring.Active().GetId() && ctx.Err() == nil {
 			group.Go(func() error { return k.reencryptVolume(ctx, view, v) })
+		}
+	}
+	for r := range view.UserRecords() {
+		if c := r.GetSecrets(); c != nil && c.GetKeyId() != ring.Active().GetId() && ctx.Err() == nil {
+			group.Go(func() error { return k.reencryptUser(ctx, view, r) })
 		}
 	}
 	return cmp.Or(group.Wait(), ctx.Err())

@@ -98,6 +98,11 @@ func usage(view *state.View) map[string]uint32 {
 			counts[c.GetKeyId()]++
 		}
 	}
+	for r := range view.UserRecords() {
+		if c := r.GetSecrets(); c != nil {
+			counts[c.GetKeyId()]++
+		}
+	}
 	return counts
 }
 

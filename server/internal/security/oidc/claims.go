@@ -51,7 +51,8 @@ func (c *Client) checkParty(id claims, audience []string) error {
 	return nil
 }
 
-// user returns the user that an ID token names, with the groups in source.
+// user returns the user that an ID token names, with the groups in source. A user without a mapped
+// group is returned together with an error.
 func (c *Client) user(subject string, id, source claims) (User, error) {
 	email, _ := id["email"].(string)
 	username, _ := id["preferred_username"].(string)
@@ -59,7 +60,8 @@ func (c *Client) user(subject string, id, source claims) (User, error) {
 	if unverified {
 		email = "" // the name appears in the audit log
 	}
-	u := User{Subject: subject, Name: cmp.Or(email, username, subject), TTL: c.config.TTL}
+	displayName, _ := id["name"].(string)
+	u := User{Issuer: c.config.Issuer, DisplayName: displayName, Subject: subject, Name: cmp.Or(email, username, subject), TTL: c.config.TTL}
 	claim := c.config.GroupsClaim
 	value := source.lookup(claim)
 	switch {
@@ -70,7 +72,7 @@ func (c *Client) user(subject string, id, source claims) (User, error) {
 		return User{}, problem.New(problem.Denied, "", "the OIDC provider omitted claim %q, because user %q has too many groups", claim, u.Name).
 			WithRemedy("send only the groups that are assigned to the application, or use app roles")
 	case value == nil:
-		return User{}, problem.New(problem.Denied, "", "the token of user %q has no claim %q, so no group is mapped to a role", u.Name, claim).
+		return u, problem.New(problem.Denied, "", "the token of user %q has no claim %q, so no group is mapped to a role", u.Name, claim).
 			WithRemedy("ask an administrator to set auth.oidc.groups_claim, or to add the claim at the provider; see docs/security/access.md")
 	}
 	groups, isList := value.([]any)
@@ -81,7 +83,7 @@ func (c *Client) user(subject string, id, source claims) (User, error) {
 		u.Groups = append(u.Groups, fmt.Sprint(group))
 	}
 	if !slices.ContainsFunc(u.Groups, func(group string) bool { return len(c.config.Groups[group]) > 0 }) {
-		return User{}, problem.New(problem.Denied, "", "no group of user %q is mapped to a role: claim %q is %v", u.Name, claim, groups).
+		return u, problem.New(problem.Denied, "", "no group of user %q is mapped to a role: claim %q is %v", u.Name, claim, groups).
 			WithRemedy("ask an administrator to add a group to auth.oidc.groups")
 	}
 	return u, nil

@@ -34,7 +34,8 @@ type Client struct {
 
 // User is the result of a login.
 type User struct {
-	Subject, Name string
+	Issuer, Subject   string
+	Name, DisplayName string
 	// Groups are the user's groups, whether or not they are mapped to policies.
 	Groups []string
 	TTL    time.Duration
@@ -55,7 +56,7 @@ func New(c Config) (*Client, error) {
 func (c *Client) discover(ctx context.Context) (*gooidc.Provider, error) {
 	if c == nil {
 		return nil, problem.New(problem.Conflict, "", "OIDC login is not configured").
-			WithRemedy("log in with a token, or set auth.oidc on every server")
+			WithRemedy("log in with `berth login -user NAME` or a token, or set auth.oidc on every server")
 	}
 	if p := c.provider.Load(); p != nil {
 		return p, nil
@@ -111,7 +112,8 @@ func (c *Client) AuthURL(ctx context.Context, q *berthv1.StartLoginRequest) (str
 		oauth2.SetAuthURLParam("code_challenge", q.GetCodeChallenge()), oauth2.SetAuthURLParam("code_challenge_method", "S256")), nil
 }
 
-// Login verifies an ID token or redeems an authorization code.
+// Login verifies an ID token or redeems an authorization code. If only a mapped group is missing,
+// it returns the user together with the error, because the user may have roles of another origin.
 func (c *Client) Login(ctx context.Context, q *berthv1.LoginRequest) (User, error) {
 	p, err := c.discover(ctx)
 	if err != nil {

@@ -21,6 +21,7 @@ import (
 // State is the part of the replicated state that can name a namespace.
 type State interface {
 	Tokens(start string) iter.Seq[*berthv1.Token]
+	Users(start string) iter.Seq[*berthv1.User]
 	Policy(name string) *berthv1.Policy
 	Policies() iter.Seq[*berthv1.Policy]
 	Resources(kind, namespace string) iter.Seq[*berthv1.Resource]
@@ -31,6 +32,7 @@ type State interface {
 // Release holds changed copies of the objects that name a namespace, as they are after its deletion.
 type Release struct {
 	Tokens       []*berthv1.Token
+	Users        []*berthv1.User
 	Policies     []*berthv1.Policy
 	Resources    []*berthv1.Resource
 	Reservations []*berthv1.Reservation
@@ -43,6 +45,12 @@ func ReleaseOf(s State, namespace string, now time.Time) Release {
 		Tokens: changed(s.Tokens(""), func(t *berthv1.Token) {
 			if t.ActiveAt(now) && acl.ForToken(t, s.Policy).Names(namespace) {
 				endAccess(t, namespace, now)
+			}
+		}),
+		Users: changed(s.Users(""), func(u *berthv1.User) {
+			u.Policies = slices.DeleteFunc(u.Policies, func(binding string) bool { return scopeOf(binding) == namespace })
+			if acl.ForUser(u, s.Policy).Names(namespace) {
+				u.DeletedNamespaces = append(u.DeletedNamespaces, namespace)
 			}
 		}),
 		Policies: changed(s.Policies(), func(p *berthv1.Policy) {

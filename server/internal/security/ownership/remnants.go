@@ -79,6 +79,9 @@ func (r *report) grants(release Release, groups Groups) {
 	for _, p := range release.Policies {
 		r.add("policy", p.GetName(), "", renamed, "berth policy status "+p.GetName())
 	}
+	for _, u := range release.Users {
+		r.add("user", u.GetName(), "", "lost the roles in the namespace", "berth user status "+u.GetName())
+	}
 	for _, group := range groups.Naming(r.view, r.namespace) {
 		r.add("oidc_group", group, "", r.effect("lost its roles in the namespace"), fmt.Sprintf("berth namespace allow-group %s %q", r.namespace, group))
 	}
