@@ -85,6 +85,8 @@ var examples = map[string][]string{
 	"sidecar revert":        {"berth sidecar revert logs"},
 
 	"login":        {"berth login -addr https://berth.example.org:7460 -ca-cert cluster-ca.pem"},
+	"user create":  {"berth user create alice -role developer:shop", "berth user create root -role admin -display-name 'Site admin'"},
+	"user update":  {"berth user update alice -group design -unix 1001:1001"},
 	"token create": {"berth token create -ttl 720h ci developer:shop"},
 	"policy apply": {"berth policy apply -allow shop=submit,logs -cluster cluster-read deploy"},
 

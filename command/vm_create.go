@@ -118,6 +118,7 @@ func (a *app) createVM(ctx context.Context, f *vmCreateFlags, name string) error
 		return err
 	}
 	f.keys.none = f.keys.none || spec.GetImage() == "" && len(f.keys.names)+len(f.keys.files) == 0 // an installer asks for the accounts
+	a.useAccountKeys(ctx, &f.keys)
 	if err := a.readKeys(&f.keys, spec.GetUserData() == "" && spec.GetOs() != "windows"); err != nil {
 		return err
 	}

@@ -188,12 +188,27 @@ func (f *keyFlags) register(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&f.none, "no-ssh-key", false, "authorize no key")
 }
 
+// useAccountKeys selects the SSH keys of the caller's user, if no flag and no file in ~/.ssh selects one.
+func (a *app) useAccountKeys(ctx context.Context, f *keyFlags) {
+	if f.none || len(f.names)+len(f.files) > 0 || a.defaultKeyFile() != "" {
+		return
+	}
+	c, err := a.API()
+	if err != nil {
+		return // the next call reports it
+	}
+	caller, _ := c.Auth.GetCaller(ctx, &berthv1.GetCallerRequest{})
+	if f.lines = slices.Concat(caller.GetUser().GetSshKeys(), caller.GetUser().GetDirectorySshKeys()); len(f.lines) > 0 {
+		a.Note("Using the SSH keys of user %s.", caller.GetUser().GetName())
+	}
+}
+
 // readKeys reads the key files. If no flag is set, it uses the user's default key, which must exist if needed is set.
 func (a *app) readKeys(f *keyFlags, needed bool) error {
 	switch given, own := len(f.names)+len(f.files) > 0, a.defaultKeyFile(); {
 	case given && f.none:
 		return problem.New(problem.Invalid, "-no-ssh-key", "the flag excludes -ssh-key and -ssh-key-file")
-	case given || f.none:
+	case given || f.none || len(f.lines) > 0:
 	case own != "":
 		f.files = []string{own}
 		a.Note("Using your SSH key %s.", own)

@@ -8,6 +8,24 @@ type Auth struct {
 	AuditFile string `cfg:"audit_file" check:"path" doc:"JSON audit log, rotated at 100 MiB with 10 old files kept. Default: server/audit.log in data_dir. The packaged unit can also write to /var/log/berth."`
 	RateLimit int    `cfg:"rate_limit" check:"between 0 and 1000000" doc:"Maximum requests per second for each token that does not set its own limit. Default 0: unlimited."`
 	OIDC      OIDC   `cfg:"oidc" doc:"Login through an OpenID Connect provider."`
+
+	LDAP                LDAP   `cfg:"ldap" doc:"Login with the passwords of an LDAP directory or Active Directory."`
+	RequireSecondFactor bool   `cfg:"require_second_factor" doc:"Deny local and directory users everything until they have registered an authenticator app or a passkey."`
+	ConsoleURL          string `cfg:"console_url" doc:"Address of the web console in invitations, such as https://berth.example.org:7460/ui/. Default: the leader's HTTP address."`
+}
+
+// LDAP configures login through a directory.
+type LDAP struct {
+	URLs             []string          `cfg:"urls" doc:"Replicas of the directory, which are tried in order: ldaps://HOST, or ldap://HOST for StartTLS."`
+	CAFile           string            `cfg:"ca_file" check:"path" doc:"CA certificates of the directory. Default: the host's root CAs."`
+	BindDN           string            `cfg:"bind_dn" doc:"Account that searches for users and groups. It needs only read access."`
+	BindPasswordFile string            `cfg:"bind_password_file" check:"path" doc:"File with the password of bind_dn."`
+	ActiveDirectory  bool              `cfg:"active_directory" doc:"Use sAMAccountName, objectGUID and nested groups instead of uid, entryUUID and direct groups."`
+	UserBase         string            `cfg:"user_base" doc:"DN of the subtree with the users."`
+	UserFilter       string            `cfg:"user_filter" doc:"LDAP filter that limits who may log in, such as (employeeType=staff)."`
+	GroupBase        string            `cfg:"group_base" doc:"DN of the subtree with the groups. Without it, users have no groups."`
+	Groups           map[string]string `cfg:"groups" doc:"Maps the cn of each group to comma-separated roles and policies: { sre = \"operator\" }."`
+	RecheckInterval  time.Duration     `cfg:"recheck_interval" doc:"How often the leader looks up the known users and their groups again. Default 5m."`
 }
 
 // OIDC configures login through an OpenID Connect provider.

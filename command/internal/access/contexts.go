@@ -16,7 +16,7 @@ import (
 
 // ContextCommands returns `berth context`.
 func ContextCommands(core *cli.App) *cobra.Command {
-	a := &app{core}
+	a := &app{App: core}
 	return a.Group("context", "Manage saved logins, and switch among clusters",
 		"A context is a saved login with a name. `berth login -context NAME` creates one, and a login without a name is the context \"default\". "+
 			"The flag -context overrides BERTH_CONTEXT, which overrides `berth context use`. The flag also overrides BERTH_ADDR, BERTH_TOKEN and the TLS variables.",

@@ -21,18 +21,23 @@ const maxCredential = 64 << 10
 
 type loginFlags struct {
 	tokenFile, idTokenFile string
+	user, invitation       string
 	callbackPort           uint16
 }
 
 // LoginCommand returns `berth login`.
 func LoginCommand(core *cli.App) *cobra.Command {
-	a := &app{core}
+	a := &app{App: core}
 	var f loginFlags
-	cmd := a.Leaf("login", "Log in with OIDC or a token, and save the login",
-		"Without a token, prints the login URL of the cluster's OIDC provider, which you open in a browser. The address, CA certificate, namespace and token are saved in "+
+	cmd := a.Leaf("login", "Log in with a password, OIDC or a token, and save the login",
+		"With -user or -invitation, asks for a password and any second factor. "+promptHelp+" "+
+			"Without these flags or a token, prints the login URL of the cluster's OIDC provider, which you open in a browser, or asks for a user name if there is none. The address, CA certificate, namespace and token are saved in "+
 			"BERTH_LOGIN_FILE (default ~/.config/berth/login.json). Flags and environment variables override them. "+
 			"With -context, the login is saved under that name; see `berth context`.",
 		func(ctx context.Context, _ []string) error {
+			if saved, _ := cli.LoadLogin(a.Getenv); a.Flags.Address+a.Getenv(cli.Environment["addr"])+saved.Address == "" {
+				a.Flags.Address, _, _ = strings.Cut(f.invitation[:max(strings.IndexByte(f.invitation, '#'), 0)], "/ui/")
+			}
 			// A token in the environment must not be sent to the address that the context has saved.
 			a.Flags.Saving = a.Flags.Address != ""
 			secret, err := a.obtainToken(ctx, f)
@@ -49,19 +54,24 @@ func LoginCommand(core *cli.App) *cobra.Command {
 				return problem.New(problem.Unsupported, "", "access control is off on this server, so no login is needed")
 			}
 			l, err := a.newLogin(caller.GetPermissions())
-			if err == nil {
+			if l.DeviceKey = cmp.Or(a.deviceKey, l.DeviceKey); err == nil {
 				err = a.SaveLogin(l)
 			}
 			if err == nil {
 				a.Printf("Logged in to %s as %s, namespace %s. The login %s.\n",
 					l.Address, caller.GetToken().GetName(), cmp.Or(l.Namespace, "default"), tokenStatus(caller.GetToken()))
 			}
+			if caller.GetNeedsSecondFactor() {
+				a.Note("This cluster requires a second factor. Add one with: berth account totp")
+			}
 			return err
 		})
 	cmd.Flags().StringVar(&f.tokenFile, "token-file", "", "read an API token from `file`; use - for standard input")
 	cmd.Flags().StringVar(&f.idTokenFile, "id-token-file", "", "exchange the OIDC ID token in `file` for an API token; use - for standard input")
 	cmd.Flags().Uint16Var(&f.callbackPort, "callback-port", defaultCallbackPort, "loopback `port` that the provider redirects the browser to; 0 picks a free port")
-	cmd.MarkFlagsMutuallyExclusive("token-file", "id-token-file")
+	cmd.Flags().StringVar(&f.user, "user", "", "log in with the password of the local or directory user with this `name`")
+	cmd.Flags().StringVar(&f.invitation, "invitation", "", "accept the invitation with this `link`: choose a password, and log in")
+	cmd.MarkFlagsMutuallyExclusive("token-file", "id-token-file", "user", "invitation")
 	return cmd
 }
 
@@ -70,7 +80,7 @@ func (a *app) obtainToken(ctx context.Context, f loginFlags) (string, error) {
 	if f.tokenFile != "" {
 		return a.readCredential(f.tokenFile)
 	}
-	if secret := cmp.Or(a.Flags.Token, a.Getenv(cli.Environment["token"])); secret != "" && f.idTokenFile == "" {
+	if secret := cmp.Or(a.Flags.Token, a.Getenv(cli.Environment["token"])); secret != "" && f.idTokenFile+f.user+f.invitation == "" {
 		return secret, nil
 	}
 	c, err := a.API()
@@ -78,10 +88,20 @@ func (a *app) obtainToken(ctx context.Context, f loginFlags) (string, error) {
 		return "", err
 	}
 	q := &berthv1.LoginRequest{}
-	if f.idTokenFile != "" {
+	switch {
+	case f.invitation != "":
+		return a.acceptInvitation(ctx, c, f.invitation)
+	case f.user != "":
+		return a.logInAs(ctx, c, f.user)
+	case f.idTokenFile != "":
 		q.IdToken, err = a.readCredential(f.idTokenFile)
-	} else {
+	default:
 		q, err = a.authorizeInBrowser(ctx, c.Auth, f.callbackPort)
+	}
+	if noProvider := problem.Is(err, problem.Conflict) && problem.From(err).Field == ""; noProvider && a.Term.In {
+		if f.user, err = a.ask("User name", false); err == nil {
+			return a.logInAs(ctx, c, f.user)
+		}
 	}
 	if err != nil {
 		return "", err
@@ -140,7 +160,7 @@ func (a *app) newLogin(permissions *berthv1.Policy) (cli.Login, error) {
 
 // LogoutCommand returns `berth logout`.
 func LogoutCommand(core *cli.App) *cobra.Command {
-	a := &app{core}
+	a := &app{App: core}
 	var keep bool
 	cmd := a.Leaf("logout", "Log out, revoking and deleting the saved token", "The address and CA certificate stay saved for the next login.",
 		func(ctx context.Context, _ []string) error {
@@ -189,7 +209,7 @@ func (a *app) caller(ctx context.Context) (*berthv1.Caller, error) {
 
 // WhoamiCommand returns `berth whoami`.
 func WhoamiCommand(core *cli.App) *cobra.Command {
-	a := &app{core}
+	a := &app{App: core}
 	var o cli.Output
 	cmd := a.Leaf("whoami", "Show your identity and permissions", "", func(ctx context.Context, _ []string) error {
 		caller, err := a.caller(ctx)
@@ -198,7 +218,10 @@ func WhoamiCommand(core *cli.App) *cobra.Command {
 		}
 		return a.Show(&o, caller, func() error {
 			if t := caller.GetToken(); t != nil {
-				a.Printf("%s (token %s, %s)\nPolicies: %s\n", t.GetName(), t.GetId(), tokenStatus(t), strings.Join(t.GetPolicies(), ", "))
+				a.Printf("%s (token %s, %s)\nPolicies: %s\n", t.GetName(), t.GetId(), tokenStatus(t), cmp.Or(strings.Join(t.GetPolicies(), ", "), "none"))
+				if u := caller.GetUser(); u != nil {
+					a.Printf("User: %s (%s)\n", u.GetName(), u.GetSource())
+				}
 			} else {
 				a.Printf("%s (auth mode %s)\n", strings.TrimSpace(caller.GetKind()+" "+caller.GetId()), caller.GetMode())
 			}

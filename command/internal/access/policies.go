@@ -15,7 +15,7 @@ import (
 
 // PolicyCommands returns `berth policy`.
 func PolicyCommands(core *cli.App) *cobra.Command {
-	a := &app{core}
+	a := &app{App: core}
 	return a.Group("policy", "Manage access policies", "A policy grants capabilities in namespaces and in the cluster. To list all capabilities, run `berth policy status admin`.",
 		a.policyApply(), a.policyList(), a.policyStatus(), a.policyDelete())
 }

@@ -21,8 +21,8 @@ import (
 
 // TokenCommands returns `berth token`.
 func TokenCommands(core *cli.App) *cobra.Command {
-	a := &app{core}
-	return a.Group("token", "Manage API tokens", "", a.tokenCreate(), a.tokenList(), a.tokenRevoke(), a.tokenRecover())
+	a := &app{App: core}
+	return a.Group("token", "Manage API tokens and logins", "Without the admin capability, a user who has logged in manages only the user's own.", a.tokenCreate(), a.tokenList(), a.tokenRevoke(), a.tokenRecover())
 }
 
 func (a *app) tokenCreate() *cobra.Command {
@@ -31,7 +31,8 @@ func (a *app) tokenCreate() *cobra.Command {
 	var ttl time.Duration
 	cmd := a.Leaf("create NAME POLICY...", "Create a token and print its secret",
 		"POLICY is a built-in role (admin, operator, developer, viewer, scheduler) or a custom policy. "+
-			"POLICY:NAMESPACE limits the policy to a namespace, as in `berth token create alice developer:shop`.",
+			"POLICY:NAMESPACE limits the policy to a namespace, as in `berth token create alice developer:shop`. "+
+			"A token that a user creates never allows more than that user may do, and ends when the user is disabled.",
 		func(ctx context.Context, args []string) error {
 			if a.Flags.Namespace != "" {
 				return problem.New(problem.Invalid, "-namespace", "this flag does not limit a token").WithRemedy("use POLICY:%s", a.Flags.Namespace)
@@ -53,6 +54,7 @@ func (a *app) tokenCreate() *cobra.Command {
 		})
 	cmd.Flags().DurationVar(&ttl, "ttl", 30*24*time.Hour, "lifetime of the token")
 	cmd.Flags().Uint32Var(&q.RateLimit, "rate-limit", 0, "maximum `requests` per second (default: the servers' auth.rate_limit)")
+	cmd.Flags().BoolVar(&q.Standalone, "standalone", false, "create a token that does not depend on your user; needs the admin capability")
 	o.Register(cmd)
 	return cmd
 }
@@ -64,18 +66,19 @@ func tokenStatus(t *berthv1.Token) string {
 	case !t.ActiveAt(now):
 		return "expired " + ui.Ago(t.GetExpireTime(), now)
 	}
-	return "expires " + t.EndTime().Local().Format("2006-01-02 15:04 MST")
+	return "expires " + t.EndTime().Local().Format(timeFormat)
 }
 
 func (a *app) tokenList() *cobra.Command {
 	var o cli.Output
-	cmd := a.Leaf("list", "List tokens", "Expired and revoked tokens are listed for at least 7 days.", func(ctx context.Context, _ []string) error {
+	var user string
+	cmd := a.Leaf("list", "List tokens and logins", "Expired and revoked tokens are listed for at least 7 days, up to 100 for each user.", func(ctx context.Context, _ []string) error {
 		c, err := a.API()
 		if err != nil {
 			return err
 		}
 		tokens, err := cli.Collect(func(page string) ([]*berthv1.Token, string, error) {
-			r, err := c.Auth.ListTokens(ctx, &berthv1.ListTokensRequest{PageToken: page})
+			r, err := c.Auth.ListTokens(ctx, &berthv1.ListTokensRequest{PageToken: page, User: user})
 			return r.GetTokens(), r.GetNextPageToken(), err
 		})
 		if err != nil {
@@ -86,6 +89,9 @@ func (a *app) tokenList() *cobra.Command {
 				ui.Column{Title: "STATUS"}, ui.Column{Title: "CREATED BY", Drop: 1})
 			for _, token := range tokens {
 				policies := strings.Join(token.GetPolicies(), ",")
+				if token.GetLogin() {
+					policies = "(login from " + ui.OneLine(token.GetSource()) + ")"
+				}
 				if deleted := token.GetDeletedNamespaces(); len(deleted) > 0 {
 					policies += " (deleted: " + strings.Join(deleted, ",") + ")"
 				}
@@ -94,6 +100,7 @@ func (a *app) tokenList() *cobra.Command {
 			return a.Table(t)
 		})
 	})
+	cmd.Flags().StringVar(&user, "user", "", "list only the logins and tokens of the user with this `name`")
 	o.Register(cmd)
 	return cmd
 }

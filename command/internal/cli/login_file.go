@@ -19,6 +19,8 @@ type Login struct {
 	ServerName string `json:"tls_server_name,omitempty"`
 	Namespace  string `json:"namespace,omitempty"`
 	Token      string `json:"token,omitempty"`
+	// DeviceKey exempts this client from the delays that failed logins of other clients cause.
+	DeviceKey string `json:"device_key,omitempty"`
 	// ClientCert and ClientKey are absolute paths.
 	ClientCert string `json:"client_cert,omitempty"`
 	ClientKey  string `json:"client_key,omitempty"`

@@ -22,7 +22,7 @@ func (d *daemon) authConfig(clusterEnforces bool) (auth api.AuthConfig, err erro
 		}
 		return auth, nil
 	}
-	auth = api.AuthConfig{Mode: api.AuthMode(cfg.Mode), RateLimit: uint32(cfg.RateLimit)}
+	auth = api.AuthConfig{Mode: api.AuthMode(cfg.Mode), RateLimit: uint32(cfg.RateLimit), RequireSecondFactor: cfg.RequireSecondFactor, ConsoleURL: cfg.ConsoleURL}
 	if auth.Mode == api.AuthPermissive && clusterEnforces {
 		d.log.Warn(`auth.mode "permissive" has no effect, because the cluster enforces authentication`)
 	} else if auth.Mode == api.AuthPermissive {
@@ -30,6 +30,11 @@ func (d *daemon) authConfig(clusterEnforces bool) (auth api.AuthConfig, err erro
 	}
 	if !reflect.ValueOf(cfg.OIDC).IsZero() {
 		if auth.OIDC, err = oidcConfig(cfg.OIDC); err != nil {
+			return auth, err
+		}
+	}
+	if !reflect.ValueOf(cfg.LDAP).IsZero() {
+		if auth.LDAP, err = ldapConfig(cfg.LDAP); err != nil {
 			return auth, err
 		}
 	}
@@ -42,29 +47,62 @@ func (d *daemon) authConfig(clusterEnforces bool) (auth api.AuthConfig, err erro
 	return auth, nil
 }
 
-func oidcConfig(cfg config.OIDC) (*api.OIDCConfig, error) {
-	c := &api.OIDCConfig{
+func oidcConfig(cfg config.OIDC) (c *api.OIDCConfig, err error) {
+	c = &api.OIDCConfig{
 		Issuer: cfg.Issuer, ClientID: cfg.ClientID, Scopes: cfg.Scopes, GroupsClaim: cfg.GroupsClaim, TTL: cfg.TTL,
-		Groups: map[string][]string{}, ConsoleURLs: cfg.ConsoleURLs, AuthorizedParties: cfg.AuthorizedParties,
+		Groups: groupBindings(cfg.Groups), ConsoleURLs: cfg.ConsoleURLs, AuthorizedParties: cfg.AuthorizedParties,
 	}
-	for group, policies := range cfg.Groups {
-		c.Groups[group] = strings.Fields(strings.ReplaceAll(policies, ",", " "))
+	if c.ClientSecret, err = readAuthSecret("auth.oidc.client_secret_file", cfg.ClientSecretFile); err != nil {
+		return nil, err
 	}
-	if cfg.ClientSecretFile != "" {
-		secret, err := os.ReadFile(cfg.ClientSecretFile)
-		if err != nil {
-			return nil, problem.New(problem.Invalid, "auth.oidc.client_secret_file", "%w", err)
-		}
-		c.ClientSecret = strings.TrimSpace(string(secret))
+	c.RootCAs, err = readAuthCAs("auth.oidc.ca_file", cfg.CAFile)
+	return c, err
+}
+
+func ldapConfig(cfg config.LDAP) (c *api.LDAPConfig, err error) {
+	c = &api.LDAPConfig{
+		URLs: cfg.URLs, BindDN: cfg.BindDN, ActiveDirectory: cfg.ActiveDirectory, UserBase: cfg.UserBase, UserFilter: cfg.UserFilter,
+		GroupBase: cfg.GroupBase, Groups: groupBindings(cfg.Groups), Recheck: cfg.RecheckInterval,
 	}
-	if cfg.CAFile != "" {
-		pem, err := os.ReadFile(cfg.CAFile)
-		if err != nil {
-			return nil, problem.New(problem.Invalid, "auth.oidc.ca_file", "%w", err)
-		}
-		if c.RootCAs = x509.NewCertPool(); !c.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, problem.New(problem.Invalid, "auth.oidc.ca_file", "%s has no PEM certificate", cfg.CAFile)
-		}
+	if c.BindPassword, err = readAuthSecret("auth.ldap.bind_password_file", cfg.BindPasswordFile); err != nil {
+		return nil, err
 	}
-	return c, nil
+	c.RootCAs, err = readAuthCAs("auth.ldap.ca_file", cfg.CAFile)
+	return c, err
+}
+
+func groupBindings(groups map[string]string) map[string][]string {
+	bindings := map[string][]string{}
+	for group, policies := range groups {
+		bindings[group] = strings.Fields(strings.ReplaceAll(policies, ",", " "))
+	}
+	return bindings
+}
+
+// readAuthSecret returns "" if the setting is empty.
+func readAuthSecret(setting, file string) (string, error) {
+	if file == "" {
+		return "", nil
+	}
+	secret, err := os.ReadFile(file)
+	if err != nil {
+		return "", problem.New(problem.Invalid, setting, "%w", err)
+	}
+	return strings.TrimSpace(string(secret)), nil
+}
+
+// readAuthCAs returns nil if the setting is empty.
+func readAuthCAs(setting, file string) (*x509.CertPool, error) {
+	if file == "" {
+		return nil, nil
+	}
+	pem, err := os.ReadFile(file)
+	if err != nil {
+		return nil, problem.New(problem.Invalid, setting, "%w", err)
+	}
+	pool := x509.NewCertPool()
+	if !pool.AppendCertsFromPEM(pem) {
+		return nil, problem.New(problem.Invalid, setting, "%s has no PEM certificate", file)
+	}
+	return pool, nil
 }

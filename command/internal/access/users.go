@@ -1,0 +1,258 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// UserCommands returns `berth user`.
+func UserCommands(core *cli.App) *cobra.Command {
+	a := &app{App: core}
+	return a.Group("user", "Manage users", "These commands need the admin capability. Users manage their own credentials with `berth account`.",
+		a.userCreate(), a.userList(), a.userStatus(), a.userUpdate(), a.userSetDisabled(true), a.userSetDisabled(false), a.userReset(), a.userDelete())
+}
+
+// userLeaf is like Leaf for a command that calls UserService.
+func (a *app) userLeaf(use, short, long string, do func(context.Context, berthv1.UserServiceClient, []string) error) *cobra.Command {
+	return a.Leaf(use, short, long, func(ctx context.Context, args []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		return do(ctx, c.Users, args)
+	})
+}
+
+func (a *app) userCreate() *cobra.Command {
+	var o cli.Output
+	var f userFlags
+	var local bool
+	var cmd *cobra.Command
+	cmd = a.userLeaf("create NAME", "Create a user and print an invitation",
+		"The user opens the invitation's link and chooses a password. If the LDAP directory has a user of this name, that user is added instead, without an invitation.",
+		func(ctx context.Context, users berthv1.UserServiceClient, args []string) error {
+			fields, err := f.changes(a, cmd)
+			if err != nil {
+				return err
+			}
+			created, err := users.CreateUser(ctx, &berthv1.CreateUserRequest{
+				Name: args[0], DisplayName: f.displayName, Groups: fields.GetGroups().GetValues(), Policies: fields.GetPolicies().GetValues(), Unix: fields.GetUnix(), Local: local,
+			})
+			if err != nil {
+				return err
+			}
+			return a.Show(&o, created, func() error {
+				if created.GetInvitation() == nil {
+					a.Printf("Added user %s from the directory.\n", created.GetUser().GetName())
+					return nil
+				}
+				a.printInvitation("Created", created)
+				return nil
+			})
+		})
+	f.register(cmd)
+	cmd.Flags().BoolVar(&local, "local", false, "create a local user even if the directory has this name or is unreachable")
+	o.Register(cmd)
+	return cmd
+}
+
+// printInvitation writes only the link to standard output.
+func (a *app) printInvitation(verb string, invited *berthv1.InvitedUser) {
+	a.Note("%s user %s. Send this link only to that person: it sets the password once, until %s.",
+		verb, invited.GetUser().GetName(), invited.GetInvitation().GetExpireTime().AsTime().Local().Format(timeFormat))
+	a.Printf("%s\n", invited.GetInvitation().GetUrl())
+}
+
+func userState(u *berthv1.User) string {
+	switch {
+	case u.GetDisabled():
+		return "disabled"
+	case u.GetRemovedFromDirectory():
+		return "removed from the directory"
+	case u.GetSource() != berthv1.User_local || u.GetHasPassword():
+		return "active"
+	case time.Now().Before(u.GetInvitationExpireTime().AsTime()):
+		return "invited"
+	}
+	return "needs a new invitation"
+}
+
+func lastLogin(u *berthv1.User) string {
+	if u.GetLastLoginTime() == nil {
+		return "never"
+	}
+	return ui.Ago(u.GetLastLoginTime(), time.Now())
+}
+
+func factorNames(u *berthv1.User) string {
+	var names []string
+	for _, f := range u.GetSecondFactors() {
+		names = append(names, f.GetName())
+	}
+	return strings.Join(names, ", ")
+}
+
+func (a *app) userList() *cobra.Command {
+	var o cli.Output
+	var filter string
+	cmd := a.userLeaf("list", "List users", "Directory and OIDC users appear after their first login.", func(ctx context.Context, users berthv1.UserServiceClient, _ []string) error {
+		all, err := cli.Collect(func(page string) ([]*berthv1.User, string, error) {
+			r, err := users.ListUsers(ctx, &berthv1.ListUsersRequest{PageToken: page, Filter: filter})
+			return r.GetUsers(), r.GetNextPageToken(), err
+		})
+		if err != nil {
+			return err
+		}
+		return cli.ShowList(a.App, &o, all, func() error {
+			t := ui.NewTable(ui.Column{Title: "NAME"}, ui.Column{Title: "SOURCE"}, ui.Column{Title: "STATUS"}, ui.Column{Title: "ROLES", Shrink: 12},
+				ui.Column{Title: "GROUPS", Shrink: 12}, ui.Column{Title: "SECOND FACTORS", Drop: 1}, ui.Column{Title: "LAST LOGIN", Drop: 2})
+			for _, u := range all {
+				t.Add(u.GetName(), u.GetSource().String(), userState(u), strings.Join(u.GetPolicies(), ","), strings.Join(u.GetGroups(), ","), factorNames(u), lastLogin(u))
+			}
+			return a.Table(t)
+		})
+	})
+	cli.RegisterFilter(cmd, &filter, `source == "ldap"`)
+	o.Register(cmd)
+	return cmd
+}
+
+func (a *app) userStatus() *cobra.Command {
+	var o cli.Output
+	cmd := a.userLeaf("status USER", "Show a user", "`berth token list -user USER` lists the user's logins and tokens.",
+		func(ctx context.Context, users berthv1.UserServiceClient, args []string) error {
+			user, err := users.GetUser(ctx, &berthv1.GetUserRequest{Name: args[0]})
+			if err != nil {
+				return err
+			}
+			return a.showUser(&o, user)
+		})
+	o.Register(cmd)
+	return cmd
+}
+
+func (a *app) showUser(o *cli.Output, u *berthv1.User) error {
+	return a.Show(o, u, func() error {
+		line := func(name, value string) {
+			if value != "" {
+				a.Printf("%-16s%s\n", name, ui.OneLine(value))
+			}
+		}
+		line("Name", u.GetName())
+		line("Display name", u.GetDisplayName())
+		line("ID", u.GetId())
+		line("Source", u.GetSource().String())
+		line("Status", userState(u))
+		line("Created by", u.GetCreatedBy())
+		line("Roles", strings.Join(u.GetPolicies(), ", "))
+		line("Lost access to", strings.Join(u.GetDeletedNamespaces(), ", "))
+		line("Groups", strings.Join(u.GetGroups(), ", "))
+		if id := u.GetUnix(); id != nil {
+			line("Unix IDs", fmt.Sprintf("%d:%d", id.GetUid(), id.GetGid()))
+		}
+		line("Second factors", cmp.Or(factorNames(u), "none"))
+		if len(u.GetSecondFactors()) > 0 {
+			line("Recovery codes", fmt.Sprintf("%d left", u.GetRecoveryCodesLeft()))
+		}
+		line("Last login", lastLogin(u))
+		for _, key := range slices.Concat(u.GetSshKeys(), u.GetDirectorySshKeys()) {
+			line("SSH key", key)
+		}
+		return nil
+	})
+}
+
+func (a *app) userUpdate() *cobra.Command {
+	var o cli.Output
+	var f userFlags
+	var cmd *cobra.Command
+	cmd = a.userLeaf("update USER", "Change a user's roles, groups, keys or Unix IDs",
+		"Each flag replaces the current value, and an empty one removes it, as in -role ''. Changes apply to the user's logins, tokens and open streams immediately.",
+		func(ctx context.Context, users berthv1.UserServiceClient, args []string) error {
+			q, err := f.changes(a, cmd)
+			if err != nil {
+				return err
+			}
+			q.Name = args[0]
+			user, err := users.UpdateUser(ctx, q)
+			if err != nil {
+				return err
+			}
+			return a.showUser(&o, user)
+		})
+	f.register(cmd)
+	f.registerKeys(cmd)
+	o.Register(cmd)
+	return cmd
+}
+
+func (a *app) userSetDisabled(disabled bool) *cobra.Command {
+	use, short, long, done := "enable USER", "Let a disabled user log in again", "The user's earlier tokens stay revoked.", "Enabled user %s.\n"
+	if disabled {
+		use, short, done = "disable USER", "Disable a user, and end the user's logins, tokens and streams", "Disabled user %s, and revoked the user's logins and tokens.\n"
+		long = "The user keeps roles and memberships, and the user's workloads keep running."
+	}
+	return a.userLeaf(use, short, long, func(ctx context.Context, users berthv1.UserServiceClient, args []string) error {
+		user, err := users.UpdateUser(ctx, &berthv1.UpdateUserRequest{Name: args[0], Disabled: &disabled})
+		if err == nil {
+			a.Printf(done, user.GetName())
+		}
+		return err
+	})
+}
+
+func (a *app) userReset() *cobra.Command {
+	var o cli.Output
+	var q berthv1.ResetUserRequest
+	cmd := a.userLeaf("reset USER", "Revoke a user's logins and tokens, and replace the password with an invitation",
+		"The passwords of directory and OIDC users stay as they are.",
+		func(ctx context.Context, users berthv1.UserServiceClient, args []string) error {
+			q.Name = args[0]
+			reset, err := users.ResetUser(ctx, &q)
+			if err != nil {
+				return err
+			}
+			return a.Show(&o, reset, func() error {
+				if reset.GetInvitation() == nil {
+					a.Printf("Reset user %s. The directory or OIDC provider still has the same password.\n", reset.GetUser().GetName())
+					return nil
+				}
+				a.printInvitation("Reset", reset)
+				return nil
+			})
+		})
+	cmd.Flags().BoolVar(&q.SecondFactors, "second-factors", false, "also remove the authenticator apps, passkeys and recovery codes")
+	o.Register(cmd)
+	return cmd
+}
+
+func (a *app) userDelete() *cobra.Command {
+	var yes bool
+	cmd := a.userLeaf("delete USER", "Delete a user, with the user's roles, logins and tokens",
+		"The user's workloads keep running. A directory or OIDC user can log in again, as a new user; `berth user disable` prevents that.",
+		func(ctx context.Context, users berthv1.UserServiceClient, args []string) error {
+			user, err := users.GetUser(ctx, &berthv1.GetUserRequest{Name: args[0]})
+			if err != nil {
+				return err
+			}
+			if err := a.Confirm(yes, "Delete user %s permanently?", user.GetName()); err != nil {
+				return err
+			}
+			if _, err = users.DeleteUser(ctx, &berthv1.DeleteUserRequest{Name: user.GetId()}); err == nil {
+				a.Printf("Deleted user %s.\n", user.GetName())
+			}
+			return err
+		})
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	return cmd
+}
