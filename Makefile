@@ -205,7 +205,7 @@ test: ## Run the CI suite (STAGES="unit e2e" selects stages)
 AREA :=
 AREAS := core cluster scheduler workload container vm vm-driver hosts network traffic storage backup image fleet fleet-faults \
 	security metal metal-boot packs packs-postgresql packs-stores packs-kubernetes console combinations
-needs_core := utilities qemu containers ovn lab opentofu terraform $(call tool,protoc-gen-openapiv3) releases
+needs_core := utilities qemu containers directory ovn lab opentofu terraform $(call tool,protoc-gen-openapiv3) releases
 needs_cluster := utilities lab qemu releases
 needs_scheduler := utilities lab mpi
 needs_workload := utilities qemu containers prometheus releases
@@ -220,7 +220,7 @@ needs_backup := utilities qemu containers ovn lab storage releases
 needs_image := utilities qemu containers browser skopeo cosign $(call tool,conformance)
 needs_fleet := utilities containers ovn lab haproxy prometheus releases
 needs_fleet-faults := utilities qemu containers lab
-needs_security := utilities containers
+needs_security := utilities containers directory
 needs_metal := utilities qemu containers browser
 needs_metal-boot := utilities qemu containers debian
 needs_packs := utilities containers ovn lab storage haproxy java releases
@@ -409,6 +409,10 @@ haproxy:
 	@hack/need /usr/sbin/dnsmasq dnsmasq-base
 	@hack/need dig bind9-dnsutils
 
+.PHONY: directory
+directory:
+	@hack/unpack $(UNPACKED) slapd slapd
+
 .PHONY: prometheus
 prometheus:
 	@hack/unpack $(UNPACKED) prometheus prometheus
@@ -426,7 +430,7 @@ utilities:
 
 # The dependencies of make test, other than QEMU.
 .PHONY: components
-components: utilities containers ovn lab sites storage haproxy prometheus browser skopeo $(call tool,protoc-gen-openapiv3)
+components: utilities containers ovn lab sites storage haproxy directory prometheus browser skopeo $(call tool,protoc-gen-openapiv3)
 
 .PHONY: race
 race: testsum needs
