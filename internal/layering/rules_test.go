@@ -150,6 +150,8 @@ var rules = []rule{
 		why: "one package serves DNS, and one updates it"},
 	{but: []string{"agent/internal/metal/bmc", "internal/testkit/bmcsim"}, forbid: []string{"lib:github.com/bougou/go-ipmi"},
 		why: "every BMC command goes through one serialized, rate-limited client"},
+	{but: []string{"server/internal/security/people/directory", "internal/testkit/slapdtest"}, forbid: []string{"lib:github.com/go-ldap/ldap"},
+		why: "one package queries directories, always over TLS"},
 	{but: []string{"agent/internal/metal/netboot"}, forbid: []string{"lib:github.com/pin/tftp"},
 		why: "boot files are served only through the netboot gate"},
 	{but: []string{"cmd/berth-device-nvidia"}, forbid: []string{"lib:github.com/NVIDIA/go-nvml"},

@@ -64,12 +64,15 @@ access to * by users read by * none
 type Server struct {
 	// URL uses TLS from the start, and StartTLSURL does not.
 	URL, StartTLSURL string
-	RootCAs          *x509.CertPool
+	// RootCAs and CAPEM hold the server's certificate.
+	RootCAs *x509.CertPool
+	CAPEM   []byte
 
-	t    testing.TB
-	dir  string
-	cmd  *exec.Cmd
-	root *ldap.Conn
+	t      testing.TB
+	dir    string
+	prefix string // where the package was unpacked or installed
+	cmd    *exec.Cmd
+	root   *ldap.Conn
 }
 
 // Start serves a tree without users until the test ends, or skips the test.
@@ -79,10 +82,10 @@ func Start(t testing.TB) *Server {
 	if err != nil {
 		t.Skip("needs slapd (make directory)")
 	}
-	s := &Server{t: t, dir: t.TempDir(), RootCAs: x509.NewCertPool()}
+	s := &Server{t: t, prefix: filepath.Join(filepath.Dir(program), "../.."), dir: t.TempDir(), RootCAs: x509.NewCertPool()}
 	s.URL, s.StartTLSURL = s.freeURLs()
 	s.certify()
-	s.write("slapd.conf", fmt.Appendf(nil, config, filepath.Join(filepath.Dir(program), "../../etc/ldap/schema"), s.dir))
+	s.write("slapd.conf", fmt.Appendf(nil, config, filepath.Join(s.prefix, "etc/ldap/schema"), s.dir))
 	t.Cleanup(s.Stop)
 	s.Resume()
 	s.Add(suffix, "objectClass: dcObject", "objectClass: organization", "o: Example", "dc: example")
@@ -122,9 +125,9 @@ func (s *Server) certify() {
 	s.must(err)
 	private, err := x509.MarshalPKCS8PrivateKey(key)
 	s.must(err)
-	cert := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
-	s.RootCAs.AppendCertsFromPEM(cert)
-	s.write("cert.pem", cert)
+	s.CAPEM = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+	s.RootCAs.AppendCertsFromPEM(s.CAPEM)
+	s.write("cert.pem", s.CAPEM)
 	s.write("key.pem", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private}))
 }
 
@@ -132,6 +135,8 @@ func (s *Server) certify() {
 func (s *Server) Resume() {
 	s.cmd = exec.Command("slapd", "-d", "none", "-f", filepath.Join(s.dir, "slapd.conf"), "-h", s.URL+" "+s.StartTLSURL)
 	s.cmd.Stderr, s.cmd.SysProcAttr = s.t.Output(), &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	libraries, _ := filepath.Glob(filepath.Join(s.prefix, "usr/lib/*-linux-*"))
+	s.cmd.Env = append(os.Environ(), "LD_LIBRARY_PATH="+strings.Join(libraries, ":"))
 	s.must(s.cmd.Start())
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
 		conn, err := ldap.DialURL(s.URL, ldap.DialWithTLSConfig(&tls.Config{RootCAs: s.RootCAs}))

@@ -106,7 +106,7 @@ func (s *Service) OIDCLogin(ctx context.Context, u oidc.User, unmapped error) (i
 // unreachable logs why the directory gave no answer. Its error omits the cause, because anonymous
 // callers receive it.
 func (s *Service) unreachable(err error) error {
-	s.host.Log.Warn("cannot query the directory", "error", err)
+	s.warnings.Do(func() { s.host.Log.Warn("cannot query the directory", "error", err) })
 	return problem.New(problem.Unavailable, "", "the directory did not answer").WithRemedy("retry later; the leader's log has the cause")
 }
 

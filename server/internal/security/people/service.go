@@ -12,8 +12,10 @@ import (
 	"cmp"
 	"context"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/semaphore"
+	"golang.org/x/time/rate"
 	"google.golang.org/grpc"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -42,6 +44,7 @@ type Service struct {
 
 	changing *semaphore.Weighted // serializes this server's changes to users
 	guesses  throttle
+	warnings rate.Sometimes // limits what anonymous calls can log
 	// Strangers have a hasher of their own, so that a flood delays no client that has logged in before.
 	hasher, strangersHasher *password.Hasher
 
@@ -51,7 +54,10 @@ type Service struct {
 
 // New returns a Service, and starts nothing.
 func New(h *feature.Host, c Config) *Service {
-	return &Service{host: h, config: c, changing: semaphore.NewWeighted(1), hasher: password.NewHasher(), strangersHasher: password.NewHasher()}
+	return &Service{
+		host: h, config: c, changing: semaphore.NewWeighted(1), warnings: rate.Sometimes{Interval: 10 * time.Second},
+		hasher: password.NewHasher(), strangersHasher: password.NewHasher(),
+	}
 }
 
 // Feature returns the service and, if there is a directory, the loop that rechecks its users.
