@@ -24,6 +24,7 @@ import (
 var commands = map[string]func(*testscript.TestScript, bool, []string){
 	"oidc-provider":  cmdOIDCProvider,
 	"otlp-collector": cmdOTLPCollector,
+	"directory":      cmdDirectory,
 	"key-service":    cmdKeyService,
 
 	"ports":    cmdPorts,

@@ -110,6 +110,7 @@ var callRules = map[string]callRule{
 	"ImageService/PrefetchImage":         {harmless: "only fills the image caches"},
 	"ImageService/DeleteImage":           {harmless: "existing disks do not need their images"},
 
+	"UserService": otherObjects,
 	"AuthService": otherObjects, "ClusterService": otherObjects, "DeviceService": otherObjects, "KeyringService": otherObjects,
 	"MachineService": otherObjects, "NamespaceService": otherObjects, "ReservationService": otherObjects, "SchedulerService": otherObjects,
 	"MeshService": otherObjects, "RegistryService": otherObjects,

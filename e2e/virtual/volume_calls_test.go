@@ -86,6 +86,7 @@ var volumeRules = map[string]volumeRule{
 	"OperatorService/RestoreSnapshot": modelledBy(volumeOperation{"restore a cluster snapshot", (*volumeModel).restoreCluster}),
 	"OperatorService/CollectGarbage":  {harmless: "exercised while a node is partitioned"},
 
+	"UserService": noVolumes,
 	"AuthService": noVolumes, "ClusterService": noVolumes, "DeploymentService": noVolumes, "DeviceService": noVolumes, "ImageService": noVolumes,
 	"IncidentService": noVolumes, "KeyringService": noVolumes, "MachineService": noVolumes, "MeshService": noVolumes, "OperatorService": noVolumes,
 	"PackService": noVolumes, "PeeringService": noVolumes, "RegistryService": noVolumes, "ReservationService": noVolumes, "ResourceService": noVolumes,

@@ -1,16 +1,20 @@
 import { useContext, useEffect, useLayoutEffect, useState } from "react";
 import { Link, Redirect, Route, Switch, useLocation } from "wouter";
-import { api, kindOf, polled, token, useQuery } from "./api/client";
+import { kindOf, polled, token, useQuery } from "./api/client";
 import { useLiveUpdates } from "./api/events";
+import { Invitation } from "./auth/Invitation";
 import { Login } from "./auth/Login";
 import { CallerContext, useCan } from "./auth/session";
-import { discardDrafts } from "./components/draft";
+import { signOut } from "./auth/signOut";
 import { Page } from "./components/layout";
 import { Empty, Load } from "./components/Load";
 import logo from "./logo.svg";
+import { Account } from "./pages/account/Account";
+import { Enrolment } from "./pages/account/Factors";
 import { Namespaces } from "./pages/admin/Namespaces";
 import { Policies } from "./pages/admin/Policies";
 import { Tokens } from "./pages/admin/Tokens";
+import { Users } from "./pages/admin/Users";
 import { Alloc } from "./pages/alloc/Alloc";
 import { Allocs } from "./pages/alloc/Allocs";
 import { Events } from "./pages/Events";
@@ -81,8 +85,10 @@ const menu: Record<string, [path: string, name: string, capability?: string][]> 
   Configuration: [
     ["/resources", "Resources"],
     ["/namespaces", "Namespaces"],
+    ["/users", "Users", "admin"],
     ["/tokens", "Tokens", "admin"],
     ["/policies", "Policies", "admin"],
+    ["/account", "My account"],
   ],
 };
 
@@ -98,17 +104,20 @@ export function App({ loginError }: { loginError: unknown }) {
       refetchInterval: ({ state }) => (state.data || kindOf(state.error) === "unauthenticated" ? 30_000 : 2000),
     },
   );
+  if (location.pathname === "/ui/invitation") return <Invitation />;
   if (kindOf(caller.error) === "unauthenticated") return <Login reason={loginError ?? (token.get() && caller.error)} />;
   if (!caller.data) return <Load query={caller}>{() => null}</Load>;
   return (
     <CallerContext value={caller.data}>
-      <div className="app">
-        <a className="skip" href="#content">
-          Skip to content
-        </a>
-        <Sidebar {...theme} />
-        <Content />
-      </div>
+      <Enrolment>
+        <div className="app">
+          <a className="skip" href="#content">
+            Skip to content
+          </a>
+          <Sidebar {...theme} />
+          <Content />
+        </div>
+      </Enrolment>
     </CallerContext>
   );
 }
@@ -132,13 +141,6 @@ function Sidebar({ other, toggle }: ReturnType<typeof useTheme>) {
   const current = Object.values(menu)
     .flat()
     .find(([href]) => `${path}/`.startsWith(`${href}/`))?.[0];
-  const signOut = async () => {
-    // A token from an OIDC login exists only in this browser. Any other may be in use elsewhere.
-    if (account?.created_by.startsWith("oidc:")) await api.POST("/v1/auth/logout", { body: {} }).catch(() => undefined);
-    token.clear();
-    discardDrafts();
-    location.assign("/ui/");
-  };
   return (
     <aside>
       <Link href="/" className="brand">
@@ -146,7 +148,9 @@ function Sidebar({ other, toggle }: ReturnType<typeof useTheme>) {
       </Link>
       <nav aria-label="Main">
         {Object.entries(menu).map(([section, pages]) => {
-          const allowed = pages.filter(([, , capability]) => !capability || can(capability));
+          const allowed = pages.filter(([href, , capability]) =>
+            href === "/account" ? account?.login : !capability || can(capability),
+          );
           return (
             allowed.length > 0 && (
               <div key={section}>
@@ -164,7 +168,7 @@ function Sidebar({ other, toggle }: ReturnType<typeof useTheme>) {
       <footer className="stack">
         <small>{account ? `Signed in as ${account.name}` : "Not authenticated"}</small>
         <button onClick={toggle}>Use {other} theme</button>
-        {account && <button onClick={() => void signOut()}>Sign out</button>}
+        {account && <button onClick={() => void signOut(account)}>Sign out</button>}
       </footer>
     </aside>
   );
@@ -177,13 +181,15 @@ function Content() {
   useEffect(() => void scrollTo(0, 0), [path]);
   return (
     <main id="content" className="stack">
-      {!live && (
+      {!live && can("read", "*") && (
         <p className="notice warn" role="status">
           Live updates are interrupted. Reconnecting…
         </p>
       )}
       <Switch>
-        <Route path="/">{can("cluster-read") ? <Overview /> : <Redirect to="/jobs" replace />}</Route>
+        <Route path="/">
+          {can("cluster-read") ? <Overview /> : <Redirect to={can("read", "*") ? "/jobs" : "/account"} replace />}
+        </Route>
         <Route path="/nodes" component={Nodes} />
         <Route path="/nodes/:id">{({ id }) => <Node key={id} id={id} />}</Route>
         <Route path="/peers" component={Peers} />
@@ -245,6 +251,8 @@ function Content() {
           )}
         </Route>
         <Route path="/namespaces" component={Namespaces} />
+        <Route path="/account" component={Account} />
+        <Route path="/users" component={Users} />
         <Route path="/tokens" component={Tokens} />
         <Route path="/policies" component={Policies} />
         <Route path="/queue" component={Queue} />

@@ -36,7 +36,7 @@ test("a wrong token is refused with the reason", async ({ page }) => {
   const response = await page.goto("");
   expect(response.headers()["content-security-policy"]).toContain("default-src 'none'; script-src 'self';");
   await page.getByLabel("Token").fill("wrong");
-  await button(page, "Sign in").click();
+  await button(page, "Sign in with a token").click();
   await expect(page.getByRole("alert")).toContainText("malformed token");
   await shot(page, "login");
 });
@@ -275,7 +275,7 @@ test("an OIDC login returns to the requested page, and signing out revokes it", 
   expect(page.url()).toMatch(/\/ui\/jobs\?type=service$/);
   await button(page, "Sign out").click();
   await expect(page.getByLabel("Token")).toBeVisible();
-  expect(berth("token", "list")).toMatch(/developer +revoked/);
+  expect(berth("token", "list")).toMatch(/\(login from .*\) +revoked/);
 });
 
 test("a drain shows its progress after the leader has changed", async ({ page }) => {

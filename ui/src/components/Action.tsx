@@ -23,7 +23,8 @@ export class Caution {
 
 export interface ActionProps {
   label: string;
-  need: Need;
+  /** need is absent if every user may act. */
+  need?: Need;
   /** run receives the warnings of its previous Caution, which the user has accepted. */
   run: (form: Form, accepted: string[]) => Promise<unknown>;
   /** obstacle disables the action, and explains why. */
@@ -36,7 +37,8 @@ export interface ActionProps {
 
 /** Action is a button that changes the cluster. It is disabled without the needed capability. */
 export function Action({ label, need, run, obstacle, title, children, tone }: ActionProps) {
-  const allowed = useCan()(...need);
+  const can = useCan();
+  const allowed = !need || can(...need);
   const [open, setOpen] = useState(false);
   const action = useMutation({
     mutationFn: (input: Parameters<typeof run>) => run(...input),
@@ -56,7 +58,7 @@ export function Action({ label, need, run, obstacle, title, children, tone }: Ac
       <button
         className={tone}
         disabled={!allowed || Boolean(obstacle) || (action.isPending && !open)}
-        title={allowed ? obstacle || undefined : `Requires the ${need[0]} capability`}
+        title={allowed ? obstacle || undefined : `Requires the ${need?.[0]} capability`}
         onClick={start}
       >
         {label}

@@ -1,7 +1,7 @@
 import { useContext, useState } from "react";
 import { api, result, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
-import { CallerContext } from "../../auth/session";
+import { CallerContext, useCan } from "../../auth/session";
 import { Action, Field, listOf, type Form } from "../../components/Action";
 import { Badge, Page } from "../../components/layout";
 import { listOptions, Pager, Search, useList } from "../../components/lists";
@@ -11,13 +11,16 @@ import { instant, time } from "../../format";
 
 type Token = Api<"Token">;
 
-const need = ["admin"] as const;
+/** useNeed returns what managing the listed tokens needs. Users manage their own. */
+const useNeed = () => (useContext(CallerContext)?.token?.login ? undefined : (["admin"] as const));
 
-const stateOf = (t: Token) =>
+export const stateOf = (t: Token) =>
   t.revoke_time ? "revoked" : t.expire_time && instant(t.expire_time) < Date.now() ? "expired" : "active";
 
 const policiesOf = (t: Token) =>
-  t.policies.join(", ") + (t.deleted_namespaces.length > 0 ? ` (deleted: ${t.deleted_namespaces.join(", ")})` : "");
+  t.login
+    ? `login from ${t.source}`
+    : t.policies.join(", ") + (t.deleted_namespaces.length > 0 ? ` (deleted: ${t.deleted_namespaces.join(", ")})` : "");
 
 export function Tokens() {
   const tokens = useQuery("get", "/v1/tokens", { params: { query: useList(["name", "id"]) } }, listOptions);
@@ -25,38 +28,16 @@ export function Tokens() {
   const actions = (
     <>
       <Search label="Search tokens" />
-      <Create onIssue={setIssued} />
+      <CreateToken onIssue={setIssued} />
     </>
   );
   return (
     <Page title="Tokens" actions={actions}>
-      {issued && (
-        <section className="notice good" aria-label="New token">
-          <p>Copy the secret of token {issued.token?.name} now. It cannot be shown again.</p>
-          <input aria-label="Secret" readOnly value={issued.secret} onFocus={(e) => e.target.select()} />
-          <div className="row">
-            <button onClick={() => setIssued(undefined)}>Hide</button>
-          </div>
-        </section>
-      )}
+      {issued && <IssuedToken issued={issued} onHide={() => setIssued(undefined)} />}
       <Load query={tokens}>
         {(page) => (
           <div className="card stack">
-            <Table
-              rows={page.tokens}
-              id={byId}
-              empty="No tokens match."
-              columns={{
-                Name: (t) => t.name,
-                ID: (t) => <code>{t.id}</code>,
-                Policies: policiesOf,
-                Status: (t) => <Badge status={stateOf(t)} />,
-                "Created by": (t) => t.created_by,
-                Expires: (t) => time(t.expire_time),
-                Actions: (t) => stateOf(t) === "active" && <Revoke token={t} />,
-              }}
-              sortBy={{ Status: stateOf, Expires: (t) => instant(t.expire_time) }}
-            />
+            <TokenTable tokens={page.tokens} />
             <Pager next={page.next_page_token} />
           </div>
         )}
@@ -65,14 +46,50 @@ export function Tokens() {
   );
 }
 
-function Create({ onIssue }: { onIssue: (token: Api<"IssuedToken">) => void }) {
-  const policies = useQuery("get", "/v1/policies").data?.policies.map((p) => p.name) ?? [];
+export function IssuedToken({ issued, onHide }: { issued: Api<"IssuedToken">; onHide: () => void }) {
+  return (
+    <section className="notice good" aria-label="New token">
+      <p>Copy the secret of token {issued.token?.name} now. It cannot be shown again.</p>
+      <input aria-label="Secret" readOnly value={issued.secret} onFocus={(e) => e.target.select()} />
+      <div className="row">
+        <button onClick={onHide}>Hide</button>
+      </div>
+    </section>
+  );
+}
+
+export function TokenTable({ tokens }: { tokens: Token[] }) {
+  const own = useContext(CallerContext)?.token?.id;
+  return (
+    <Table
+      rows={tokens}
+      id={byId}
+      empty="No tokens match."
+      columns={{
+        Name: (t) => (t.id === own ? `${t.name} (this browser)` : t.name),
+        ID: (t) => <code>{t.id}</code>,
+        Policies: policiesOf,
+        Status: (t) => <Badge status={stateOf(t)} />,
+        "Created by": (t) => t.created_by,
+        Expires: (t) => time(t.expire_time),
+        Actions: (t) => stateOf(t) === "active" && <Revoke token={t} />,
+      }}
+      sortBy={{ Status: stateOf, Expires: (t) => instant(t.expire_time) }}
+    />
+  );
+}
+
+export function CreateToken({ onIssue }: { onIssue: (token: Api<"IssuedToken">) => void }) {
+  const [need, user, admin] = [useNeed(), useContext(CallerContext)?.user, useCan()("admin")];
+  const all = useQuery("get", "/v1/policies", {}, { enabled: admin });
+  const policies = all.data?.policies.map((p) => p.name) ?? ["developer", "viewer"];
   const create = async (form: Form) => {
     const body = {
       name: form("name"),
       policies: listOf(form("policies")),
       ttl: `${Number(form("days")) * 86400}s`,
       rate_limit: Number(form("rate")),
+      standalone: Boolean(form("standalone")),
     };
     onIssue(await result(api.POST("/v1/tokens", { body })));
   };
@@ -85,12 +102,15 @@ function Create({ onIssue }: { onIssue: (token: Api<"IssuedToken">) => void }) {
         <Field label="Lifetime (days)" name="days" type="number" min={1} max={3650} required defaultValue={30} />
         <Field label="Requests per second" name="rate" type="number" min={1} placeholder="The server's default" />
       </div>
+      {user && <small>The token never allows more than you may do, and ends when your user is disabled.</small>}
+      {user && admin && <Field label="Standalone: independent of your user" name="standalone" type="checkbox" />}
     </Action>
   );
 }
 
 function Revoke({ token }: { token: Token }) {
   const own = useContext(CallerContext)?.token?.id === token.id;
+  const need = useNeed();
   const revoke = () => api.DELETE("/v1/tokens/{token_id}", { params: { path: { token_id: token.id } } });
   return (
     <Action label="Revoke" tone="danger" title={`Revoke token ${token.name}?`} need={need} run={revoke}>

@@ -1,7 +1,7 @@
 import { useMutation } from "@tanstack/react-query";
-import { useState, type ReactNode } from "react";
+import { useContext, useState, type ReactNode } from "react";
 import { Link, useLocation } from "wouter";
-import { useCan } from "../../auth/session";
+import { CallerContext, useCan } from "../../auth/session";
 import { Checks, Choice, Field, formOf, optionsOf, type Form } from "../../components/Action";
 import { Card, Page } from "../../components/layout";
 import { Empty, ErrorBox, Load } from "../../components/Load";
@@ -256,6 +256,7 @@ function Networks({ namespace }: { namespace: string }) {
 }
 
 function Login({ namespace }: { namespace: string }) {
+  const user = useContext(CallerContext)?.user;
   return (
     <Card title="Login">
       <Checks
@@ -264,7 +265,13 @@ function Login({ namespace }: { namespace: string }) {
         values={useNames("ssh_key", namespace)}
         empty="The namespace has no saved keys."
       />
-      <Field label="New public key" name="key" placeholder="The content of ~/.ssh/id_ed25519.pub" spellCheck={false} />
+      <Field
+        label="New public key"
+        name="key"
+        placeholder="The content of ~/.ssh/id_ed25519.pub"
+        defaultValue={user?.ssh_keys[0] ?? user?.directory_ssh_keys[0]}
+        spellCheck={false}
+      />
       <div className="tiles">
         <Field label="Save the new key as" name="key_name" placeholder="The VM's name" />
         <Field label="User" name="user" placeholder="The image's own user" />

@@ -1,0 +1,177 @@
+import { useContext, useState } from "react";
+import { api, result, useQuery } from "../../api/client";
+import type { Api } from "../../api/types";
+import { CallerContext } from "../../auth/session";
+import { Action, Field, listOf, type Form } from "../../components/Action";
+import { Badge, Page } from "../../components/layout";
+import { listOptions, Pager, Search, useList } from "../../components/lists";
+import { Load } from "../../components/Load";
+import { byId, Table } from "../../components/Table";
+import { instant, time } from "../../format";
+
+type User = Api<"User">;
+type OnInvite = (invited: Api<"InvitedUser">) => void;
+
+const need = ["admin"] as const;
+
+export const linesOf = (text: string) =>
+  text
+    .split("\n")
+    .map((line) => line.trim())
+    .filter(Boolean);
+
+export const unixOf = (u: User) => (u.unix ? `${u.unix.uid}:${u.unix.gid}` : "");
+
+function stateOf(u: User) {
+  if (u.disabled) return "disabled";
+  if (u.removed_from_directory) return "removed from directory";
+  if (u.source !== "local" || u.has_password) return "active";
+  return instant(u.invitation_expire_time) > Date.now() ? "invited" : "needs a reset";
+}
+
+export function Users() {
+  const users = useQuery("get", "/v1/users", { params: { query: useList(["name", "display_name"]) } }, listOptions);
+  const [invited, setInvited] = useState<Api<"InvitedUser">>();
+  const actions = (
+    <>
+      <Search label="Search users" />
+      <Invite onInvite={setInvited} />
+    </>
+  );
+  return (
+    <Page title="Users" actions={actions}>
+      {invited?.invitation && (
+        <section className="notice good" aria-label="New invitation">
+          <p>
+            Send this link only to {invited.user?.name}. It sets the password once, until{" "}
+            {time(invited.invitation.expire_time)}, and cannot be shown again.
+          </p>
+          <input aria-label="Link" readOnly value={invited.invitation.url} onFocus={(e) => e.target.select()} />
+          <div className="row">
+            <button onClick={() => setInvited(undefined)}>Hide</button>
+          </div>
+        </section>
+      )}
+      <Load query={users}>
+        {(page) => (
+          <div className="card stack">
+            <Table
+              rows={page.users}
+              id={byId}
+              empty="No users match."
+              columns={{
+                Name: (u) => (u.display_name ? `${u.name} (${u.display_name})` : u.name),
+                Source: (u) => u.source,
+                Status: (u) => <Badge status={stateOf(u)} />,
+                Roles: (u) => u.policies.join(", "),
+                Groups: (u) => u.groups.join(", "),
+                "Second factors": (u) => u.second_factors.length,
+                "Last login": (u) => time(u.last_login_time),
+                Actions: (u) => <Actions user={u} onInvite={setInvited} />,
+              }}
+              sortBy={{ Status: stateOf, "Last login": (u) => instant(u.last_login_time) }}
+            />
+            <Pager next={page.next_page_token} />
+          </div>
+        )}
+      </Load>
+    </Page>
+  );
+}
+
+function UserFields({ user }: { user?: User }) {
+  const local = !user || user.source === "local";
+  return (
+    <>
+      {local && <Field label="Display name" name="display_name" defaultValue={user?.display_name} />}
+      <Field label="Roles" name="policies" placeholder="developer:shop" defaultValue={user?.policies.join(", ")} />
+      {local && (
+        <label>
+          Groups, one per line
+          <textarea name="groups" rows={2} defaultValue={user?.groups.join("\n")} />
+        </label>
+      )}
+      {!user?.unix?.from_directory && (
+        <Field
+          label="Unix IDs"
+          name="unix"
+          placeholder="UID:GID"
+          pattern="\d+:\d+"
+          defaultValue={user && unixOf(user)}
+        />
+      )}
+    </>
+  );
+}
+
+function unixFrom(form: Form) {
+  const [uid = 0, gid = 0] = form("unix").split(":").map(Number);
+  return { uid, gid };
+}
+
+function Invite({ onInvite }: { onInvite: OnInvite }) {
+  const create = async (form: Form) => {
+    const body = {
+      name: form("name"),
+      display_name: form("display_name"),
+      policies: listOf(form("policies")),
+      groups: linesOf(form("groups")),
+      unix: form("unix") ? unixFrom(form) : undefined,
+    };
+    onInvite(await result(api.POST("/v1/users", { body })));
+  };
+  return (
+    <Action label="Invite" tone="primary" title="Invite a user" need={need} run={create}>
+      <Field label="User name" name="name" required autoCapitalize="none" />
+      <UserFields />
+      <small>If the directory has a user of this name, that user is added instead.</small>
+    </Action>
+  );
+}
+
+function Actions({ user, onInvite }: { user: User; onInvite: OnInvite }) {
+  const own = useContext(CallerContext)?.user?.id === user.id && "This is your own user";
+  const params = { path: { name: user.id } };
+  const local = user.source === "local";
+  const edit = (form: Form) => {
+    const policies = listOf(form("policies"));
+    const body = {
+      // Setting the roles again would restore access to a namespace that was deleted.
+      policies: String(policies) === String(user.policies) ? undefined : { values: policies },
+      display_name: local ? form("display_name") : undefined,
+      groups: local ? { values: linesOf(form("groups")) } : undefined,
+      unix: user.unix?.from_directory ? undefined : unixFrom(form),
+    };
+    return api.POST("/v1/users/{name}/update", { params, body });
+  };
+  const reset = async (form: Form) => {
+    const body = { second_factors: Boolean(form("factors")) };
+    onInvite(await result(api.POST("/v1/users/{name}/reset", { params, body })));
+  };
+  const toggle = () => api.POST("/v1/users/{name}/update", { params, body: { disabled: !user.disabled } });
+  const remove = () => api.DELETE("/v1/users/{name}", { params });
+  return (
+    <div className="row tight">
+      <Action label="Edit" title={`Edit user ${user.name}`} need={need} run={edit}>
+        <UserFields user={user} />
+      </Action>
+      <Action label="Reset" title={`Reset user ${user.name}?`} need={need} obstacle={own} run={reset}>
+        <p>All of the user's logins and tokens end.{local && " A new invitation replaces the password."}</p>
+        <Field label="Also remove the second factors" name="factors" type="checkbox" />
+      </Action>
+      {user.disabled ? (
+        <Action label="Enable" need={need} run={toggle} />
+      ) : (
+        <Action label="Disable" tone="danger" title={`Disable ${user.name}?`} need={need} obstacle={own} run={toggle}>
+          <p>All of the user's logins, tokens and open sessions end. The user's workloads keep running.</p>
+        </Action>
+      )}
+      <Action label="Delete" tone="danger" title={`Delete ${user.name}?`} need={need} obstacle={own} run={remove}>
+        <p>
+          The user permanently loses all roles, logins and tokens.
+          {!local && " The person can sign in again as a new user, which Disable prevents."}
+        </p>
+      </Action>
+    </div>
+  );
+}
