@@ -68,6 +68,7 @@ type Client struct {
 	Nodes        berthv1.NodeServiceClient
 	Evaluations  berthv1.EvaluationServiceClient
 	Namespaces   berthv1.NamespaceServiceClient
+	Projects     berthv1.ProjectServiceClient
 	Peering      berthv1.PeeringServiceClient
 	Recycle      berthv1.RecycleServiceClient
 	Keyring      berthv1.KeyringServiceClient
@@ -142,6 +143,7 @@ func withServices(conn *grpc.ClientConn, cfg Config) *Client {
 		Nodes:        berthv1.NewNodeServiceClient(conn),
 		Evaluations:  berthv1.NewEvaluationServiceClient(conn),
 		Namespaces:   berthv1.NewNamespaceServiceClient(conn),
+		Projects:     berthv1.NewProjectServiceClient(conn),
 		Peering:      berthv1.NewPeeringServiceClient(conn),
 		Recycle:      berthv1.NewRecycleServiceClient(conn),
 		Keyring:      berthv1.NewKeyringServiceClient(conn),

@@ -36,6 +36,13 @@ var optionalBlocks = map[protoreflect.FullName]bool{
 
 	"berth.v1.VM.backup": true, // no scheduled backups
 
+	"berth.v1.ProjectTemplate.quota":          true, // the built-in one
+	"berth.v1.ProjectTemplate.limits":         true,
+	"berth.v1.ProjectTemplate.network":        true,
+	"berth.v1.ProjectTemplate.security_group": true,
+	"berth.v1.ProjectTemplate.backup":         true,
+	"berth.v1.WorkloadDefaults.backup":        true, // no default policy
+
 	"berth.v1.BGP.physical": true, // the neighbors are on the external network
 
 	"berth.v1.UpdateStrategy.traffic": true, // canaries get no traffic

@@ -104,6 +104,10 @@ func (h jobs) list(ctx context.Context, namespace string) (objects []*Object, _ 
 
 func (h jobs) plan(ctx context.Context, c *Change, p *Plan) error {
 	job, live := c.spec.(*berthv1.Job), stored[*berthv1.Job](c.Live)
+	if defaults := p.pending(ID{resource.WorkloadDefaults.Name, c.Namespace, resource.WorkloadDefaults.FixedName}); defaults != nil {
+		job, _ = resource.CompleteJob(defaults.spec.(*berthv1.WorkloadDefaults), job, live) // the servers do not know them yet
+		c.spec = job
+	}
 	limits := p.limits(c.Namespace)
 	admitted := resource.LimitPreemption(limits, resource.LimitDefaultPriority(limits, jobspec.Canonicalize(job), job))
 	newLimits := p.pending(ID{Kind: resource.Limits.Name, Name: c.Namespace}) != nil

@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"math"
 	"slices"
 	"strconv"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -50,18 +50,11 @@ func namespaceOf(c *Change) (*berthv1.Namespace, error) {
 	ns := &berthv1.Namespace{
 		Name: c.Name, Description: m.GetDescription(), Meta: m.GetMeta(), AllowedDrivers: m.GetAllowedDrivers(), Weight: m.GetWeight(), Borrow: m.GetBorrow(),
 	}
-	if q := m.GetQuota(); proto.Size(q) > 0 {
-		ns.Quota = &berthv1.Quota{CpuMilli: q.GetCpuMilli(), MemoryMib: q.GetMemoryMib(), DiskMib: q.GetDiskMib(), StorageMib: q.GetStorageMib(), Allocs: q.GetAllocs(), DevicesMilli: map[string]uint64{},
-			BestEffortCpuMilli: q.GetBestEffortCpuMilli(), BestEffortMemoryMib: q.GetBestEffortMemoryMib()}
-		for kind, text := range q.GetDevices() {
-			n, err := strconv.ParseFloat(text, 64)
-			if err != nil || !(n >= 0 && n < 1e12) {
-				return nil, problem.New(problem.Invalid, "quota.devices["+kind+"]", "invalid number of devices %q", text)
-			}
-			ns.Quota.DevicesMilli[kind] = uint64(math.Round(n * 1000))
-		}
+	var err error
+	if proto.Size(m.GetQuota()) > 0 {
+		ns.Quota, err = resource.QuotaOf(m.GetQuota())
 	}
-	return ns, nil
+	return ns, err
 }
 
 // checkZeroQuota refuses an amount of 0. It reads as "allow none", but is stored as unlimited.

@@ -40,9 +40,11 @@ func (h resources) completed(ctx context.Context, o *Object) (proto.Message, err
 	if spec.GetPublicIp() {
 		spec.PublicAddress = cmp.Or(spec.GetPublicAddress(), info.GetPublicAddress())
 	}
+	resolved := resource.VMResolved(stored[*berthv1.Resource](o))
+	spec.Backup = cmp.Or(spec.GetBackup(), resolved.GetDefaultBackup())
 	for _, n := range info.GetNetworks() {
-		if len(spec.GetNetworks()) == 0 && n.GetName() == resource.DefaultVMNetwork {
-			spec.Networks = []*berthv1.VMNetwork{{Name: n.GetName()}}
+		if len(spec.GetNetworks()) == 0 && n.GetName() == resolved.GetDefaultNetwork() {
+			spec.Networks = []*berthv1.VMNetwork{{Name: n.GetName(), SecurityGroups: resolved.GetDefaultSecurityGroups()}}
 		}
 		for _, block := range spec.GetNetworks() {
 			kept := !slices.ContainsFunc(block.GetAddresses(), func(a string) bool { return !slices.Contains(n.GetAddresses(), a) })
@@ -51,7 +53,7 @@ func (h resources) completed(ctx context.Context, o *Object) (proto.Message, err
 			}
 		}
 	}
-	for _, d := range resource.VMResolved(stored[*berthv1.Resource](o)).GetDisks() {
+	for _, d := range resolved.GetDisks() {
 		block := &berthv1.VMDisk{Name: d.GetName(), SizeMib: d.GetVolume().GetSizeMib(), Encrypted: d.GetVolume().GetEncrypted()}
 		if declared := spec.Disk(d.GetName()); declared != nil {
 			declared.SizeMib = block.GetSizeMib()

@@ -56,6 +56,13 @@ func (h volumes) planInPool(ctx context.Context, c *Change, p *Plan) error {
 		if m.GetNode() == "" || m.GetFollow() || strings.HasPrefix(live.GetNodeId(), m.GetNode()) {
 			m.Node = live.GetNodeName()
 		}
+		if m.GetBackup() == nil && old.GetBackup() != nil {
+			defaults, err := h.defaults(ctx, c.Namespace)
+			if err != nil {
+				return err
+			}
+			m.Backup = defaults.GetBackup()
+		}
 	}
 	c.compare()
 	spec := poolSpec(m)
@@ -86,6 +93,16 @@ func (h volumes) planInPool(ctx context.Context, c *Change, p *Plan) error {
 		return nil // the variable may be among those that this plan has yet to write
 	}
 	return err
+}
+
+// defaults returns the workload defaults of a namespace, or nil.
+func (h volumes) defaults(ctx context.Context, namespace string) (*berthv1.WorkloadDefaults, error) {
+	kind := resource.WorkloadDefaults
+	r, err := h.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: kind.Name, Namespace: namespace, Name: kind.FixedName})
+	if problem.Is(err, problem.NotFound) || problem.Is(err, problem.Invalid) { // older servers do not know the kind
+		return nil, nil
+	}
+	return kind.Spec(r), err
 }
 
 // renamedFrom warns that the data that had a new volume's name is now under another name.

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"path"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
@@ -20,6 +21,12 @@ func CheckEmptyLists(spec proto.Message, fields []string) error {
 		switch spec.(type) {
 		case *berthv1.Limits:
 			return problem.New(problem.Invalid, field, "%s is empty, which would set no limit", field).WithRemedy(`omit it, or use ["none"] to allow nothing`)
+		case *berthv1.ProjectTemplate:
+			block, _, _ := strings.Cut(field, ".")
+			inner := map[string]proto.Message{"limits": &berthv1.Limits{}, "security_group": &berthv1.SecurityGroup{}, "securityGroup": &berthv1.SecurityGroup{}}[block]
+			if err := CheckEmptyLists(inner, []string{field}); err != nil {
+				return err
+			}
 		case *berthv1.Sidecar, *berthv1.AdmissionWebhook:
 			if slices.Contains([]string{"namespaces", "jobs", "types", "drivers", "operations"}, field) {
 				return problem.New(problem.Invalid, field, "%s is empty, which would select all", field).WithRemedy("omit it to select all")

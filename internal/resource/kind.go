@@ -35,7 +35,7 @@ type Info struct {
 	// Description is one sentence.
 	Description string
 	Scope       Scope
-	// FixedName is the only allowed name, for a cluster-wide setting.
+	// FixedName is the only allowed name, for a setting of the cluster or of a namespace.
 	FixedName string
 	// ValidateName replaces the usual rule for names, for a kind that is named after something else.
 	// It may be nil.

@@ -44,6 +44,7 @@ func init() {
 		PackArchive,
 		PeerGateway,
 		Peering,
+		ProjectTemplate,
 		RebalancePolicy,
 		Remediation,
 		Router,
@@ -58,6 +59,7 @@ func init() {
 		VM,
 		VMSize,
 		VPN,
+		WorkloadDefaults,
 	)
 }
 
@@ -106,7 +108,7 @@ var validName = newPattern(`^[a-z0-9-]{1,64}$`)
 // CheckName validates the name of a new resource.
 func (k *Info) CheckName(name string) error {
 	if k.FixedName != "" && name != k.FixedName {
-		return problem.New(problem.Invalid, "name", "a cluster has only one %s resource", k.Name).WithRemedy("name it %q", k.FixedName)
+		return problem.New(problem.Invalid, "name", "a %s has only one %s resource", k.Scope, k.Name).WithRemedy("name it %q", k.FixedName)
 	}
 	if k.ValidateName != nil {
 		return k.ValidateName(name)

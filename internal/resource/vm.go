@@ -40,7 +40,7 @@ var VM = &Kind[*berthv1.VM]{
 		Name: "vm", Description: "A virtual machine with its disks and addresses.",
 		Scope: Namespaced, Since: 4, Read: "read", Write: "submit", Controllers: []string{"vm"},
 		Persistent: true, Settles: true, ProtectedField: "protected",
-		Order: AfterJobs, Implicit: []Ref{{"network", DefaultVMNetwork}}, // it may attach volumes
+		Order: AfterJobs, Implicit: []Ref{{"network", DefaultVMNetwork}, {"workload_defaults", "default"}}, // it may attach volumes
 		ValidateName: func(name string) error {
 			if vmName.MatchString(name) {
 				return nil

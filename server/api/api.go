@@ -248,6 +248,7 @@ func (a *API) Register(r grpc.ServiceRegistrar) {
 	berthv1.RegisterNodeServiceServer(r, nodeService{a: a})
 	berthv1.RegisterEvaluationServiceServer(r, evaluationService{a: a})
 	berthv1.RegisterNamespaceServiceServer(r, namespaceService{a: a})
+	berthv1.RegisterProjectServiceServer(r, projectService{a: a})
 	berthv1.RegisterDeploymentServiceServer(r, deploymentService{a: a})
 	berthv1.RegisterReservationServiceServer(r, reservationService{a: a})
 	berthv1.RegisterResourceServiceServer(r, resourceService{a: a})

@@ -63,6 +63,9 @@ func checked(needs acl.Capability, check requestCheck) rule {
 	return rule{needs: needs, check: check, audit: needs&^(acl.Read|acl.Logs|acl.ClusterRead) != 0}
 }
 
+// forTenants is the rule of what a project's members need to know of the cluster, such as its images.
+func forTenants() rule { return inCluster(acl.Read).or(acl.ClusterRead) }
+
 // everywhere requires needs and read access to every namespace. It is for results that cannot be
 // filtered.
 func everywhere(needs acl.Capability) rule {

@@ -69,7 +69,7 @@ func (c core) UpdateJob(ctx context.Context, job, stored *berthv1.Job, updatedBy
 }
 
 func (c core) SubmitJob(ctx context.Context, sent, stored *berthv1.Job, dryRun bool) (*berthv1.Job, []string, error) {
-	job, err := c.a.acceptJob(sent)
+	job, _, err := c.a.acceptJob(ctx, sent)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -148,7 +148,7 @@ func (c core) WriteResource(ctx context.Context, ref *berthv1.ResourceRef, spec 
 		if err != nil {
 			return 0, err
 		}
-		set.MaxCount = maxCount
+		set.MaxCount, set.Author = maxCount, c.a.author(ctx)
 		change.Change = &berthv1.ResourceChanged_Set{Set: set}
 	}
 	r, err := service.change(ctx, kind, change)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/jobspec"
@@ -67,8 +68,12 @@ func (s jobService) DispatchJob(ctx context.Context, q *berthv1.DispatchJobReque
 // admitChild returns a child job as the cluster would store it.
 func (s jobService) admitChild(ctx context.Context, view *state.View, child *berthv1.Job) (*berthv1.Job, error) {
 	sub := &feature.Submission{Op: feature.OpLaunch, View: view, Job: child}
-	err := s.a.admit(ctx, sub)
-	return sub.Job, err
+	if err := s.a.admit(ctx, sub); err != nil {
+		return nil, err
+	}
+	child = proto.CloneOf(sub.Job)
+	child.ModifiedBy = s.a.author(ctx)
+	return child, nil
 }
 
 // checkDispatch validates a dispatch request.

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -17,12 +18,12 @@ import (
 )
 
 func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*berthv1.PlanJobResponse, error) {
-	job, err := s.a.acceptJob(q.GetJob())
+	job, warnings, err := s.a.acceptJob(ctx, q.GetJob())
 	if err != nil {
 		return nil, err
 	}
 	view := s.a.store.View()
-	sub := &feature.Submission{Op: feature.OpSubmit, DryRun: true, View: view, Job: job, Sent: q.GetJob()}
+	sub := &feature.Submission{Op: feature.OpSubmit, DryRun: true, View: view, Job: job, Sent: q.GetJob(), Warnings: warnings}
 	if err := s.a.admit(ctx, sub); err != nil {
 		return nil, err
 	}
@@ -70,8 +71,8 @@ func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*be
 	return resp, nil
 }
 
-func (s jobService) ValidateJob(_ context.Context, q *berthv1.ValidateJobRequest) (*berthv1.ValidateJobResponse, error) {
-	job, err := s.a.acceptJob(q.GetJob())
+func (s jobService) ValidateJob(ctx context.Context, q *berthv1.ValidateJobRequest) (*berthv1.ValidateJobResponse, error) {
+	job, warnings, err := s.a.acceptJob(ctx, q.GetJob())
 	if err != nil {
 		p := problem.From(err)
 		problems := p.Causes
@@ -84,7 +85,7 @@ func (s jobService) ValidateJob(_ context.Context, q *berthv1.ValidateJobRequest
 		}
 		return resp, nil
 	}
-	return &berthv1.ValidateJobResponse{Warnings: append(jobspec.Warnings(job), missingDrivers(s.a.store.View(), job)...)}, nil
+	return &berthv1.ValidateJobResponse{Warnings: slices.Concat(jobspec.Warnings(job), warnings, missingDrivers(s.a.store.View(), job))}, nil
 }
 
 // ParseJob parses a spec without access to files or the environment.

@@ -26,7 +26,7 @@ import (
 const registerAttempts = 10
 
 func (s jobService) RegisterJob(ctx context.Context, q *berthv1.RegisterJobRequest) (*berthv1.RegisterJobResponse, error) {
-	job, err := s.a.acceptJob(q.GetJob())
+	job, warnings, err := s.a.acceptJob(ctx, q.GetJob())
 	if err != nil {
 		return nil, err
 	}
@@ -46,7 +46,7 @@ func (s jobService) RegisterJob(ctx context.Context, q *berthv1.RegisterJobReque
 	if err != nil {
 		return nil, err
 	}
-	resp.Warnings = append(jobspec.Warnings(job), resp.GetWarnings()...)
+	resp.Warnings = slices.Concat(jobspec.Warnings(job), warnings, resp.GetWarnings())
 	return resp, nil
 }
 
@@ -128,7 +128,7 @@ func (s jobService) proposeJob(ctx context.Context, r registration, check bool, 
 	clearServerSet(job)
 	job.Source, job.Restore, job.UpdatedBy = r.job.GetSource(), r.restore, r.updatedBy
 	job.Version, job.RevertedTo = r.stored.GetVersion()+1, r.revertedTo
-	job.SubmitTime = timestamppb.New(now)
+	job.SubmitTime, job.ModifiedBy = timestamppb.New(now), s.a.author(ctx)
 	if job.GetSchedule() != nil {
 		job.LastScheduled = timestamppb.New(schedule.Begin(job, r.stored, now))
 	}
@@ -192,6 +192,7 @@ func (s jobService) StopJob(ctx context.Context, q *berthv1.StopJobRequest) (*be
 }
 
 func (a *API) stop(ctx context.Context, f *berthv1.JobStopped) error {
+	f.Author = a.author(ctx)
 	_, err := a.backend.Propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_JobStopped{JobStopped: f} })
 	return err
 }

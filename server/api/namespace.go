@@ -82,6 +82,7 @@ func (s namespaceService) SetNamespace(ctx context.Context, q *berthv1.SetNamesp
 	}
 	ns := proto.CloneOf(q.GetNamespace())
 	ns.Id, ns.CreateRevision, ns.ModifyRevision, ns.DefaultQuota = "", 0, 0, nil
+	ns.Members, ns.Template = nil, "" // the FSM keeps the stored ones
 	if q.GetDryRun() {
 		return ns, nil
 	}
@@ -98,6 +99,9 @@ func (s namespaceService) DeleteNamespace(ctx context.Context, q *berthv1.Delete
 	}
 	view, deleted := s.a.store.View(), &berthv1.NamespaceDeleted{Name: q.GetName()}
 	if _, err := rpc.FindNamespace(view, q.GetName()); err != nil {
+		return nil, err
+	}
+	if err := s.a.dismantleProject(ctx, view.Namespace(q.GetName())); err != nil {
 		return nil, err
 	}
 	if view.FeatureLevel() >= tenancy.Level {

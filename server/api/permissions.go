@@ -78,7 +78,7 @@ var permissions = map[string]rule{
 	"CephService/GetCephStatus":     inCluster(acl.ClusterRead),
 
 	"VolumeService/ListVolumes":          listing(acl.Read),
-	"VolumeService/ListPools":            inCluster(acl.ClusterRead),
+	"VolumeService/ListPools":            forTenants(),
 	"VolumeService/GetVolume":            inNamespace(acl.Read),
 	"VolumeService/CreateVolume":         creatingVolume(),
 	"VolumeService/DeleteVolume":         deletingVolume(),
@@ -97,7 +97,7 @@ var permissions = map[string]rule{
 	"VMService/EditVM":      inNamespace(acl.Submit),
 	"VMService/CloneVM":     inNamespace(acl.Submit | acl.Storage),
 	"VMService/RestoreVM":   restoringVM(),
-	"VMService/ListVMSizes": inCluster(acl.ClusterRead),
+	"VMService/ListVMSizes": forTenants(),
 
 	"NetworkService/ListAttachments": listing(acl.Read),
 	"NetworkService/TraceConnection": inNamespace(acl.Read),
@@ -138,8 +138,8 @@ var permissions = map[string]rule{
 
 	// The handlers omit the images of namespaces that the caller cannot read. They require image-write
 	// to change a shared image, and image-push to change one of a namespace.
-	"ImageService/ListImages":      inCluster(acl.ClusterRead),
-	"ImageService/GetImage":        inCluster(acl.ClusterRead),
+	"ImageService/ListImages":      forTenants(),
+	"ImageService/GetImage":        forTenants(),
 	"ImageService/ListCloudImages": authenticated(),
 	"ImageService/ImportImage":     inNamespace(acl.ImagePush).or(acl.ImageWrite),
 	"ImageService/DownloadImage":   inNamespace(acl.ImagePush).or(acl.ImageWrite),
@@ -168,6 +168,13 @@ var permissions = map[string]rule{
 	"NamespaceService/GetNamespaceUsage": onNamespace(acl.Read),
 	"NamespaceService/SetNamespace":      inCluster(acl.ClusterWrite),
 	"NamespaceService/DeleteNamespace":   inCluster(acl.ClusterWrite),
+
+	// The handlers also require the capabilities of the role that they grant.
+	"ProjectService/CreateProject":        inCluster(acl.ClusterWrite).strictIfOn(),
+	"ProjectService/ListProjectMembers":   inNamespace(acl.Read),
+	"ProjectService/SetProjectMember":     inNamespace(acl.Members).strict(),
+	"ProjectService/RemoveProjectMember":  inNamespace(acl.Members).strict(),
+	"ProjectService/CreateServiceAccount": inNamespace(acl.Members).strict(),
 
 	"NodeService/ListNodes":          inCluster(acl.ClusterRead),
 	"NodeService/GetNode":            inCluster(acl.ClusterRead),

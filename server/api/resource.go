@@ -119,7 +119,7 @@ func (s resourceService) prepare(ctx context.Context, q *berthv1.SetResourceRequ
 			return nil, nil, err
 		}
 	}
-	set.ByTenant = rpc.PermissionsOf(ctx).Missing(acl.ClusterWrite) != 0
+	set.ByTenant, set.Author = rpc.PermissionsOf(ctx).Missing(acl.ClusterWrite) != 0, s.a.author(ctx)
 	return kind, &berthv1.ResourceChanged{Ref: ref, Check: q.GetCheck(), CheckRevision: q.GetCheckRevision(), Change: &berthv1.ResourceChanged_Set{Set: set}}, nil
 }
 

@@ -81,8 +81,8 @@ func (a *applier) checkParent(cmd *berthv1.JobRegistered) error {
 func (a *applier) putVersion(job, stored *berthv1.Job) {
 	a.PutJob(cloneWith(job, func(j *berthv1.Job) {
 		j.CreateRevision, j.Status = a.Revision(), berthv1.Job_pending
-		if stored != nil {
-			j.CreateRevision = stored.GetCreateRevision()
+		if j.CreatedBy = j.GetModifiedBy(); stored != nil {
+			j.CreateRevision, j.CreatedBy = stored.GetCreateRevision(), stored.GetCreatedBy()
 			j.Parent, j.ScheduledTime = stored.GetParent(), stored.GetScheduledTime()
 			j.Payload, j.DispatchToken = stored.GetPayload(), stored.GetDispatchToken()
 			if stored.GetStatus() != berthv1.Job_dead {

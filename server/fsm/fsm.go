@@ -246,6 +246,8 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 // applySecurity applies the entries for credentials, keys, variables, images, machines and resources.
 func (a *applier) applySecurity(entry *berthv1.LogEntry) error {
 	switch f := entry.GetFact().(type) {
+	case *berthv1.LogEntry_ProjectChanged:
+		return a.changeProject(f.ProjectChanged)
 	case *berthv1.LogEntry_AccessChanged:
 		return a.changeAccess(f.AccessChanged)
 	case *berthv1.LogEntry_UserChanged:

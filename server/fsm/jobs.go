@@ -93,7 +93,7 @@ func (a *applier) applyJobStop(cmd *berthv1.JobStopped) error {
 	if cmd.GetPurge() && cmd.GetDiscard() {
 		a.discardMachines(stored)
 	}
-	a.stopJob(stored, cmd.GetPurge())
+	a.stopJob(cloneWith(stored, func(j *berthv1.Job) { j.ModifiedBy = cmd.GetAuthor() }), cmd.GetPurge())
 	a.putEvaluation(cmd.GetEvaluation())
 	return nil
 }

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -18,14 +19,19 @@ func (a *applier) setNamespace(ns *berthv1.Namespace) error {
 	if ns.GetName() == "" {
 		return problem.New(problem.Invalid, "name", "the namespace has no name")
 	}
-	stored := a.Namespace(ns.GetName())
-	a.putNamespace(cloneWith(ns, func(n *berthv1.Namespace) {
-		n.Id, n.CreateRevision, n.DefaultQuota = stored.GetId(), stored.GetCreateRevision(), stored.GetDefaultQuota()
-		if stored == nil {
-			n.Id, n.CreateRevision = a.newNamespaceID(ns.GetName()), a.Revision()
-		}
-	}))
+	a.putNamespace(a.withServerFields(ns, ns.GetName()))
 	return nil
+}
+
+// withServerFields returns a copy of a namespace's settings with the fields that clients cannot set.
+func (a *applier) withServerFields(settings *berthv1.Namespace, name string) *berthv1.Namespace {
+	stored := a.Namespace(name)
+	return cloneWith(settings, func(n *berthv1.Namespace) {
+		n.Name, n.Id, n.CreateRevision, n.DefaultQuota = name, stored.GetId(), stored.GetCreateRevision(), stored.GetDefaultQuota()
+		if n.Members, n.Template = stored.GetMembers(), stored.GetTemplate(); stored == nil {
+			n.Id, n.CreateRevision = a.newNamespaceID(name), a.Revision()
+		}
+	})
 }
 
 // newNamespaceID derives an ID from the log entry. The entry's time is part of it, because a
@@ -61,36 +67,12 @@ func (a *applier) deleteNamespace(cmd *berthv1.NamespaceDeleted) error {
 	if a.Namespace(cmd.GetName()) == nil {
 		return problem.New(problem.NotFound, "namespace", "namespace %q not found", cmd.GetName())
 	}
-	for job := range a.Jobs(cmd.GetName(), "") {
-		if err := resourcerules.CheckUnowned(job); err != nil && !job.GetPurge() {
-			return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "the namespace still has %s", job.GetOwner()).WithRemedy("%s", problem.From(err).Remedy)
-		}
-		return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "the namespace still has jobs, including %q", job.GetName()).
-			WithRemedy("run berth job stop -purge -namespace %s %s", cmd.GetName(), job.GetName())
-	}
-	for v := range a.Variables(cmd.GetName(), "") {
-		if berthv1.IsGeneratedVariable(v.GetName()) {
-			continue // its resource is reported below
-		}
-		if _, err := a.namespaceSettings(cmd.GetName()); err != nil {
-			return err // the resource may use or maintain the variable
-		}
-		return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "the namespace still has variables, including %q", v.GetName()).
-			WithRemedy("run berth var delete -namespace %s %s", cmd.GetName(), v.GetName())
-	}
-	for v := range a.Volumes(cmd.GetName()) {
-		if volumerules.Deleted(v) {
-			return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "the namespace still has volume %q in the recycle bin", volumerules.Name(v)).
-				WithRemedy("run berth recycle delete -namespace %s %s", cmd.GetName(), v.GetState().GetId())
-		}
-		return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "the namespace still has volume %q", v.GetName()).
-			WithRemedy("run berth volume delete -namespace %s %s", cmd.GetName(), v.GetName())
-	}
-	if err := a.checkNoImages(cmd.GetName()); err != nil {
+	if err := a.checkNamespaceEmpty(cmd.GetName(), nil); err != nil {
 		return err
 	}
-	if err := a.deleteNamespaceResources(cmd.GetName()); err != nil {
-		return err
+	settings, _ := a.namespaceSettings(cmd.GetName(), nil) // checked above
+	for _, r := range settings {
+		a.DeleteResource(r)
 	}
 	a.deleteLeftoverBlobs(cmd.GetName())
 	if a.FeatureLevel() >= tenancy.Level {
@@ -100,6 +82,38 @@ func (a *applier) deleteNamespace(cmd *berthv1.NamespaceDeleted) error {
 	a.DeleteNamespace(cmd.GetName())
 	a.grants.quotas.Open(cmd.GetName(), nil, nil)
 	return nil
+}
+
+// checkNamespaceEmpty returns an error if a namespace has anything that prevents its deletion, other than
+// the resources in except.
+func (a *applier) checkNamespaceEmpty(name string, except []*berthv1.Resource) error {
+	for job := range a.Jobs(name, "") {
+		if err := resourcerules.CheckUnowned(job); err != nil && !job.GetPurge() {
+			return problem.New(problem.Conflict, "namespace "+name, "the namespace still has %s", job.GetOwner()).WithRemedy("%s", problem.From(err).Remedy)
+		}
+		return problem.New(problem.Conflict, "namespace "+name, "the namespace still has jobs, including %q", job.GetName()).
+			WithRemedy("run berth job stop -purge -namespace %s %s", name, job.GetName())
+	}
+	for v := range a.Variables(name, "") {
+		if berthv1.IsGeneratedVariable(v.GetName()) {
+			continue // its resource is reported below
+		}
+		if _, err := a.namespaceSettings(name, except); err != nil {
+			return err // the resource may use or maintain the variable
+		}
+		return problem.New(problem.Conflict, "namespace "+name, "the namespace still has variables, including %q", v.GetName()).
+			WithRemedy("run berth var delete -namespace %s %s", name, v.GetName())
+	}
+	for v := range a.Volumes(name) {
+		if volumerules.Deleted(v) {
+			return problem.New(problem.Conflict, "namespace "+name, "the namespace still has volume %q in the recycle bin", volumerules.Name(v)).
+				WithRemedy("run berth recycle delete -namespace %s %s", name, v.GetState().GetId())
+		}
+		return problem.New(problem.Conflict, "namespace "+name, "the namespace still has volume %q", v.GetName()).
+			WithRemedy("run berth volume delete -namespace %s %s", name, v.GetName())
+	}
+	_, err := a.namespaceSettings(name, except)
+	return cmp.Or(a.checkNoImages(name), err)
 }
 
 // deleteLeftovers deletes the records of a namespace that do not prevent its deletion.

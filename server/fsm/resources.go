@@ -46,7 +46,7 @@ func (a *applier) writeResource(cmd *berthv1.ResourceChanged) {
 	stored := a.Resource(cmd.GetRef())
 	next := &berthv1.Resource{
 		Kind: cmd.GetRef().GetKind(), Namespace: cmd.GetRef().GetNamespace(), Name: cmd.GetRef().GetName(),
-		CreateRevision: a.Revision(), CreateTime: a.timestamp, Owner: cmd.GetOwner(),
+		CreateRevision: a.Revision(), CreateTime: a.timestamp, Owner: cmd.GetOwner(), CreatedBy: cmd.GetSet().GetAuthor(),
 	}
 	if stored != nil {
 		next = cloneWith(stored, func(*berthv1.Resource) {})
@@ -56,7 +56,7 @@ func (a *applier) writeResource(cmd *berthv1.ResourceChanged) {
 	case *berthv1.ResourceChanged_Set:
 		next.Spec, next.References, next.Finalizers = change.Set.GetSpec(), change.Set.GetReferences(), change.Set.GetFinalizers()
 		next.Generation, next.SpecRevision, next.ByTenant = next.GetGeneration()+1, a.Revision(), change.Set.GetByTenant()
-		next.Resolved = change.Set.GetResolved()
+		next.Resolved, next.ModifiedBy = change.Set.GetResolved(), change.Set.GetAuthor()
 		a.acceptSpec(next)
 	case *berthv1.ResourceChanged_Status:
 		next.Status = change.Status
@@ -90,10 +90,14 @@ func (a *applier) acceptSpec(r *berthv1.Resource) {
 	}
 }
 
-// namespaceSettings returns the resources that are deleted with a namespace. It fails if the namespace has any other.
-func (a *applier) namespaceSettings(namespace string) (settings []*berthv1.Resource, _ error) {
+// namespaceSettings returns the resources that are deleted with a namespace. It fails if the namespace has any other
+// that is not in except.
+func (a *applier) namespaceSettings(namespace string, except []*berthv1.Resource) (settings []*berthv1.Resource, _ error) {
 	for _, kind := range resource.Kinds() {
 		for r := range a.Resources(kind.About().Name, namespace) {
+			if slices.Contains(except, r) {
+				continue
+			}
 			if kind.About().Scope != resource.PerNamespace || len(r.GetFinalizers()) > 0 {
 				return nil, problem.New(problem.Conflict, "namespace "+namespace, "the namespace still has %s %q", r.GetKind(), r.GetName()).
 					WithRemedy("run berth delete -namespace %s %s %s", namespace, r.GetKind(), r.GetName())
@@ -102,14 +106,4 @@ func (a *applier) namespaceSettings(namespace string) (settings []*berthv1.Resou
 		}
 	}
 	return settings, nil
-}
-
-// deleteNamespaceResources deletes the settings of a namespace. It fails, without writing, if the
-// namespace has any other resource.
-func (a *applier) deleteNamespaceResources(namespace string) error {
-	settings, err := a.namespaceSettings(namespace)
-	for _, r := range settings {
-		a.DeleteResource(r)
-	}
-	return err
 }

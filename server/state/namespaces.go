@@ -40,12 +40,14 @@ func (t *tables) Namespaces() iter.Seq[*berthv1.Namespace] {
 // PutNamespace stores a namespace.
 func (tx *Tx) PutNamespace(ns *berthv1.Namespace) {
 	before, replaced := namespacesByName.in(tx.tables).Set(ns)
+	tx.indexMembers(before, ns)
 	tx.recordChange(change{table: TableNamespaces, key: ns.GetName(), after: ns, before: orNil(before, replaced)})
 }
 
 // DeleteNamespace deletes a namespace.
 func (tx *Tx) DeleteNamespace(name string) {
 	if before, ok := namespacesByName.in(tx.tables).Delete(&berthv1.Namespace{Name: name}); ok {
+		tx.indexMembers(before, nil)
 		tx.recordChange(change{table: TableNamespaces, key: name, before: before})
 	}
 }

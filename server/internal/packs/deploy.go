@@ -134,7 +134,7 @@ func (d *deployment) prepare(ctx context.Context) error {
 
 // plan renders the pack and compares its objects with the cluster's.
 func (d *deployment) plan(ctx context.Context, unbuilt bool) (err error) {
-	if d.result, err = d.pack.Render(d.input); err != nil {
+	if d.result, err = d.render(ctx, d.pack, d.input); err != nil {
 		return err
 	}
 	if err := d.planSizes(ctx); err != nil {

@@ -157,7 +157,7 @@ func (s *session) renderRevision(ctx context.Context, revision *berthv1.PackRevi
 	if err != nil {
 		return nil, err
 	}
-	return p.Render(pack.Input{Name: s.name, Namespace: s.namespace, Image: content.GetImage(), Ports: s.record.GetPorts(), Stored: content.GetValues()})
+	return s.render(ctx, p, pack.Input{Name: s.name, Namespace: s.namespace, Image: content.GetImage(), Ports: s.record.GetPorts(), Stored: content.GetValues()})
 }
 
 // deleteArchives deletes the installation's archives that belong to none of the given revisions.

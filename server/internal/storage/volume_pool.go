@@ -7,9 +7,11 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/storage/volumes"
 	"github.com/berthd/berth/server/state"
@@ -67,6 +69,7 @@ func (s volumeService) createInPool(ctx context.Context, view *state.View, q *be
 			return nil, err
 		}
 	}
+	spec.Backup = cmp.Or(spec.GetBackup(), resource.DefaultsOf(view.Resource, q.GetNamespace()).GetBackup())
 	return s.describe(s.a.Volumes.Create(ctx, q.GetNamespace(), q.GetName(), spec, node, q.GetDryRun()))
 }
 
@@ -168,5 +171,8 @@ func (s volumeService) VerifyVolumeBackup(ctx context.Context, q *berthv1.Volume
 }
 
 func (s volumeService) ListPools(ctx context.Context, q *berthv1.ListPoolsRequest) (*berthv1.ListPoolsResponse, error) {
+	if p := rpc.PermissionsOf(ctx); p.Missing(acl.ClusterRead) != 0 {
+		return &berthv1.ListPoolsResponse{Pools: s.a.Volumes.OpenPools(q.GetName(), func(namespace string) bool { return p.Allows(acl.Read, namespace) })}, nil
+	}
 	return &berthv1.ListPoolsResponse{Pools: s.a.Volumes.Pools(ctx, q.GetName())}, nil
 }

@@ -73,7 +73,7 @@ func (d definition) resources() *berthv1.VMSize {
 
 func (d definition) networks() []*berthv1.VMNetwork {
 	if name := d.resolved.GetDefaultNetwork(); name != "" {
-		return []*berthv1.VMNetwork{{Name: name}}
+		return []*berthv1.VMNetwork{{Name: name, SecurityGroups: d.resolved.GetDefaultSecurityGroups()}}
 	}
 	return d.spec.GetNetworks()
 }
@@ -86,8 +86,8 @@ func (d definition) job() *berthv1.Job {
 		Resources: &berthv1.Resources{CpuMilli: size.GetReservedCpuMilli(), MemoryMib: size.GetMemoryMib(), Devices: gpusOf(size)},
 	}
 	g := &berthv1.Group{
-		Name: groupName, Tasks: []*berthv1.Task{task}, Constraints: spec.GetConstraints(), Tolerations: spec.GetTolerations(), Backup: spec.GetBackup(),
-		Power: &berthv1.PowerPolicy{OnGuestShutdown: "stop"},
+		Name: groupName, Tasks: []*berthv1.Task{task}, Constraints: spec.GetConstraints(), Tolerations: spec.GetTolerations(),
+		Backup: cmp.Or(spec.GetBackup(), d.resolved.GetDefaultBackup()), Power: &berthv1.PowerPolicy{OnGuestShutdown: "stop"},
 	}
 	if d.startsStopped() {
 		g.Power.Initial = berthv1.VMStopped

@@ -62,7 +62,7 @@ func newResolver(w *feature.Write, old definition) resolver {
 }
 
 func (x resolver) run() (definition, error) {
-	for _, step := range []func() error{x.media, x.guest, x.size, x.network, x.disks} {
+	for _, step := range []func() error{x.media, x.guest, x.size, x.network, x.backup, x.disks} {
 		if err := step(); err != nil {
 			return x.definition, err
 		}
@@ -199,10 +199,21 @@ func (x resolver) size() error {
 	return nil
 }
 
+func (x resolver) backup() error {
+	if x.spec.GetBackup() != nil {
+		x.resolved.DefaultBackup = nil
+	} else if x.isNew() {
+		x.resolved.DefaultBackup = resource.DefaultsOf(x.View.Resource, x.r.GetNamespace()).GetBackup()
+	}
+	return nil
+}
+
 func (x resolver) network() error {
 	namespace := x.r.GetNamespace()
 	if len(x.spec.GetNetworks()) > 0 {
-		x.resolved.DefaultNetwork = ""
+		x.resolved.DefaultNetwork, x.resolved.DefaultSecurityGroups = "", nil
+	} else if d := resource.DefaultsOf(x.View.Resource, namespace); x.isNew() && d.GetNetwork() != "" {
+		x.resolved.DefaultNetwork, x.resolved.DefaultSecurityGroups = d.GetNetwork(), d.GetSecurityGroups()
 	} else if ref := resource.Network.Ref(namespace, resource.DefaultVMNetwork); x.isNew() && (x.View.Resource(ref) != nil || x.IsPlanned(ref)) {
 		x.resolved.DefaultNetwork = ref.GetName()
 	}

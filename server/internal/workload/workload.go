@@ -53,6 +53,9 @@ func (a *Service) Feature() feature.Feature {
 		Kinds: map[string]feature.KindRules{
 			resource.ApplySet.Name: {Authorize: a.authorizeSet},
 			resource.Sidecar.Name:  {Authorize: a.authorizeSidecar},
+
+			resource.ProjectTemplate.Name:  {Authorize: checkBackupSchedule},
+			resource.WorkloadDefaults.Name: {Authorize: checkBackupSchedule},
 		},
 		Metrics: []prometheus.Collector{a.Autoscaler, recurring.Metrics{Store: a.Store}, sidecar.Collector{Store: a.Store}},
 	}

@@ -93,6 +93,7 @@ func New(c Config) (*Gateway, error) {
 		berthv1.RegisterRegistryServiceHandler,
 		berthv1.RegisterImageUseServiceHandler,
 		berthv1.RegisterPackServiceHandler,
+		berthv1.RegisterProjectServiceHandler,
 		berthv1.RegisterVMServiceHandler,
 		berthv1.RegisterNetworkServiceHandler, berthv1.RegisterCertificateServiceHandler, berthv1.RegisterIncidentServiceHandler,
 		berthv1.RegisterServiceServiceHandler, berthv1.RegisterVariableServiceHandler, berthv1.RegisterImageServiceHandler, berthv1.RegisterBackupServiceHandler,

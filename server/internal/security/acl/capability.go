@@ -28,6 +28,7 @@ const (
 	Network
 	ImagePull
 	ImagePush
+	Members
 
 	ClusterRead
 	ClusterWrite
@@ -45,7 +46,7 @@ const (
 
 var capabilityNames = []string{
 	"read", "logs", "files", "submit", "lifecycle", "storage", "exec", "console", "host-mount", "privileged", "secret-read", "secret-write",
-	"network", "image-pull", "image-push",
+	"network", "image-pull", "image-push", "members",
 	"cluster-read", "cluster-write", "node-write", "image-write", "schedule", "admin", "backup",
 }
 

@@ -23,7 +23,7 @@ var (
 	roles = []*berthv1.Policy{
 		role("admin", "Everything, including tokens, keys and snapshots", allCluster, allNamespaced),
 		role("operator", "Manage nodes, namespaces, images and all workloads", allCluster&^(Admin|Schedule|Backup), allNamespaced),
-		role("developer", "Run and debug unprivileged jobs, and manage their secrets", ClusterRead, allNamespaced&^(HostMount|Privileged)),
+		role("developer", "Run and debug unprivileged jobs, and manage their secrets", ClusterRead, unprivileged),
 		role("viewer", "Read job specs, status and nodes", ClusterRead, Read),
 		role("scheduler", "Act as an external scheduler", ClusterRead|Schedule, Read),
 	}

@@ -20,6 +20,7 @@ import (
 
 // State is the part of the replicated state that can name a namespace.
 type State interface {
+	Namespace(name string) *berthv1.Namespace
 	Tokens(start string) iter.Seq[*berthv1.Token]
 	Users(start string) iter.Seq[*berthv1.User]
 	Policy(name string) *berthv1.Policy
@@ -43,7 +44,8 @@ type Release struct {
 func ReleaseOf(s State, namespace string, now time.Time) Release {
 	r := Release{
 		Tokens: changed(s.Tokens(""), func(t *berthv1.Token) {
-			if t.ActiveAt(now) && acl.ForToken(t, s.Policy).Names(namespace) {
+			serves := tenancy.Member(s.Namespace(namespace), tenancy.ServiceAccount, t.GetId()) != nil
+			if t.ActiveAt(now) && (serves || acl.ForToken(t, s.Policy).Names(namespace)) {
 				endAccess(t, namespace, now)
 			}
 		}),

@@ -73,7 +73,7 @@ func Sync(ctx context.Context, l controllers.Leader, r *berthv1.Resource, job *b
 		}
 	}
 	job = proto.CloneOf(job)
-	job.Version = stored.GetVersion() + 1
+	job.Version, job.ModifiedBy = stored.GetVersion()+1, r.GetModifiedBy()
 	return controllers.Commit(ctx, l.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_JobRegistered{JobRegistered: &berthv1.JobRegistered{
 			Job: job, Check: true, CheckRevision: stored.GetSpecRevision(), Evaluation: evaluation(namespace, name, job.GetVersion()),

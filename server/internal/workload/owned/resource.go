@@ -44,7 +44,7 @@ func CheckResource(view *state.View, r *berthv1.Resource, kind resource.Definiti
 func changeOf(view *state.View, r *berthv1.Resource, kind resource.Definition, name string, spec proto.Message) (*berthv1.ResourceChanged, error) {
 	info := kind.About()
 	set := &berthv1.ResourceSpecSet{
-		Spec: resource.Encode(spec), Finalizers: info.Controllers, ByTenant: r.GetByTenant(),
+		Spec: resource.Encode(spec), Finalizers: info.Controllers, ByTenant: r.GetByTenant(), Author: r.GetModifiedBy(),
 		MaxCount: resource.MaxCount(resource.LimitsFor(view.Resource, r.GetNamespace(), r.GetByTenant()), info.Name),
 	}
 	if stored := Resource(view, r, kind, name); stored != nil && proto.Equal(stored.GetSpec(), set.GetSpec()) {

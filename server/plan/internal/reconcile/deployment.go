@@ -382,6 +382,7 @@ func durationOr(d *durationpb.Duration, def time.Duration) time.Duration {
 func Revert(newest, to *berthv1.Job) *berthv1.Job {
 	reverted := proto.CloneOf(to)
 	reverted.Version, reverted.RevertedTo = newest.GetVersion()+1, to.GetVersion()
+	reverted.ModifiedBy = nil
 	reverted.Protected = reverted.GetProtected() || newest.GetProtected() // a revert never removes protection
 	reverted.Stable, reverted.Stopped, reverted.Purge, reverted.StatusReason, reverted.UpdatedBy = false, false, false, "", ""
 	return reverted

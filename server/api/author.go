@@ -1,0 +1,23 @@
+package api
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/berthd/berth/internal/tenancy"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
+)
+
+// author returns the caller as the author of a change. It returns nil without a token, and while older
+// servers, which would drop it, may be running.
+func (a *API) author(ctx context.Context) *berthv1.Author {
+	token, user := rpc.TokenOf(ctx), rpc.UserOf(ctx)
+	switch {
+	case token == nil || a.store.FeatureLevel() < tenancy.Level:
+		return nil
+	case user != nil:
+		return &berthv1.Author{Id: "user:" + user.GetId(), Name: user.GetName()}
+	}
+	return &berthv1.Author{Id: "token:" + token.GetId(), Name: fmt.Sprintf("%.130s", token.GetName())}
+}

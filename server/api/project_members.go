@@ -1,0 +1,233 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/internal/tenancy"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/state"
+)
+
+const (
+	maxMembers          = 1000
+	maxGroupName        = 256 // bytes
+	defaultServiceTTL   = 90 * 24 * time.Hour
+	memberWriteAttempts = 5
+)
+
+func isOwner(m *berthv1.NamespaceMember) bool { return m.GetRole() == tenancy.Owner }
+
+func (s projectService) ListProjectMembers(_ context.Context, q *berthv1.ListProjectMembersRequest) (*berthv1.ListProjectMembersResponse, error) {
+	view, resp := s.a.store.View(), &berthv1.ListProjectMembersResponse{}
+	ns, err := rpc.FindNamespace(view, rpc.NamespaceOf(q))
+	for _, m := range ns.GetMembers() {
+		resp.Members = append(resp.Members, describeMember(view, m))
+	}
+	slices.SortFunc(resp.Members, func(a, b *berthv1.ProjectMember) int {
+		return cmp.Or(cmp.Compare(b.GetKind(), a.GetKind()), cmp.Compare(a.GetName(), b.GetName()))
+	})
+	return resp, err
+}
+
+func describeMember(view *state.View, m *berthv1.NamespaceMember) *berthv1.ProjectMember {
+	d := &berthv1.ProjectMember{Id: m.GetId(), Kind: m.GetKind(), Role: m.GetRole(), Name: m.GetId(), Status: "active", AddedBy: m.GetAddedBy().GetName()}
+	switch m.GetKind() {
+	case tenancy.User:
+		u := view.User(m.GetId())
+		switch d.Name = u.GetName(); {
+		case u == nil:
+			d.Status = "deleted"
+		case !u.Active():
+			d.Status = "disabled"
+		case u.Invited():
+			d.Status = "invited"
+		}
+	case tenancy.ServiceAccount:
+		token := view.Token(m.GetId())
+		switch d.Name, d.ExpireTime = m.GetName(), token.GetExpireTime(); {
+		case token.GetRevokeTime() != nil:
+			d.Status = "revoked"
+		case token == nil || !token.ActiveAt(time.Now()):
+			d.Status = "expired"
+		}
+	}
+	return d
+}
+
+// findSubject returns the member that a request describes, and its user. Both lack an ID for an unknown user.
+func findSubject(view *state.View, q *berthv1.SetProjectMemberRequest) (*berthv1.NamespaceMember, *berthv1.User, error) {
+	switch group := q.GetGroup(); {
+	case acl.MemberRole(q.GetRole()) == 0:
+		return nil, nil, problem.New(problem.Invalid, "role", "unknown role %.80q", q.GetRole()).WithRemedy("use owner, developer or viewer")
+	case (q.GetUser() == "") == (group == ""):
+		return nil, nil, problem.New(problem.Invalid, "user", "name either a user or a group")
+	case len(group) > maxGroupName || strings.ContainsFunc(group, unicode.IsControl):
+		return nil, nil, problem.New(problem.Invalid, "group", "invalid group name").WithRemedy("use 1 to %d bytes of printable text", maxGroupName)
+	case group != "" && q.GetInvite():
+		return nil, nil, problem.New(problem.Invalid, "invite", "only a user can be invited")
+	case group != "":
+		return &berthv1.NamespaceMember{Kind: tenancy.Group, Id: group, Role: q.GetRole()}, nil, nil
+	}
+	user := view.UserNamed(strings.ToLower(q.GetUser()))
+	return &berthv1.NamespaceMember{Kind: tenancy.User, Id: user.GetId(), Role: q.GetRole()}, user, nil
+}
+
+func (s projectService) SetProjectMember(ctx context.Context, q *berthv1.SetProjectMemberRequest) (*berthv1.SetProjectMemberResponse, error) {
+	view, resp := s.a.store.View(), &berthv1.SetProjectMemberResponse{}
+	m, user, err := findSubject(view, q)
+	if err != nil {
+		return nil, err
+	}
+	ns, err := rpc.FindNamespace(view, rpc.NamespaceOf(q))
+	if err != nil {
+		return nil, err
+	}
+	old := tenancy.Member(ns, m.GetKind(), m.GetId())
+	if err := checkMemberChange(callFrom(ctx), ns, old, m); err != nil { // before a user is created
+		return nil, err
+	}
+	if m.GetKind() == tenancy.User {
+		if user, resp.Invitation, err = s.invite(ctx, q, user); err != nil {
+			return nil, err
+		}
+		if m.Id = user.GetId(); resp.GetInvitation() == nil && old == nil && user.GetCreatedBy() != "" {
+			resp.Warnings = append(resp.Warnings, fmt.Sprintf("%s is an existing user, whom %s invited; check that this is the person you mean", user.GetName(), user.GetCreatedBy()))
+		}
+	}
+	m.AddedBy = s.a.author(ctx)
+	err = s.changeMembers(ctx, ns, func(ns *berthv1.Namespace) (*berthv1.ProjectChanged, error) {
+		if old = tenancy.Member(ns, m.GetKind(), m.GetId()); old.GetRole() == m.GetRole() {
+			m = old
+			return nil, nil
+		}
+		return &berthv1.ProjectChanged{SetMember: m}, checkMemberChange(callFrom(ctx), ns, old, m)
+	})
+	resp.Member = describeMember(s.a.store.View(), m)
+	return resp, err
+}
+
+// checkMemberChange refuses to replace a member, or nil, with another, or nil. A caller neither grants nor
+// takes away a role that exceeds its own capabilities.
+func checkMemberChange(c *call, ns *berthv1.Namespace, old, next *berthv1.NamespaceMember) error {
+	if err := c.require(acl.Members|acl.MemberRole(old.GetRole())|acl.MemberRole(next.GetRole()), ns.GetName(), "role"); err != nil {
+		return err
+	}
+	otherOwner := slices.ContainsFunc(ns.GetMembers(), func(m *berthv1.NamespaceMember) bool { return isOwner(m) && m != old })
+	switch {
+	case old == nil && len(ns.GetMembers()) >= maxMembers:
+		return problem.New(problem.Exhausted, "", "project %q has %d members, which is the limit", ns.GetName(), maxMembers).WithRemedy("add a group instead")
+	case isOwner(old) && !isOwner(next) && !otherOwner && c.permissions.Missing(acl.ClusterWrite) != 0:
+		return problem.New(problem.Conflict, "role", "project %q would have no owner", ns.GetName()).WithRemedy("add another owner first")
+	}
+	return nil
+}
+
+// changeMembers commits the change that choose returns for the latest version of a namespace, unless that is nil.
+// The entry fails if the members have changed meanwhile, so a caller who was just removed cannot act once more.
+func (s projectService) changeMembers(ctx context.Context, ns *berthv1.Namespace, choose func(*berthv1.Namespace) (*berthv1.ProjectChanged, error)) error {
+	for try := 1; ; try++ {
+		latest := s.a.store.View().Namespace(ns.GetName())
+		if latest == nil || latest.GetCreateRevision() != ns.GetCreateRevision() {
+			return problem.New(problem.NotFound, "namespace", "namespace %q was deleted meanwhile", ns.GetName())
+		}
+		if c := callFrom(ctx); c.token != nil {
+			if err := c.recheck(); err != nil {
+				return err
+			}
+		}
+		change, err := choose(latest)
+		if err != nil || change == nil {
+			return err
+		}
+		change.Namespace, change.CheckRevision = latest.GetName(), latest.GetModifyRevision()
+		if err = s.a.changeProject(ctx, change); !problem.Is(err, problem.Conflict) || try == memberWriteAttempts {
+			return err
+		}
+	}
+}
+
+func (s projectService) RemoveProjectMember(ctx context.Context, q *berthv1.RemoveProjectMemberRequest) (*berthv1.RemoveProjectMemberResponse, error) {
+	ns, err := rpc.FindNamespace(s.a.store.View(), rpc.NamespaceOf(q))
+	if err != nil {
+		return nil, err
+	}
+	err = s.changeMembers(ctx, ns, func(ns *berthv1.Namespace) (*berthv1.ProjectChanged, error) {
+		m := tenancy.Member(ns, q.GetKind(), q.GetMemberId())
+		if m == nil {
+			return nil, problem.New(problem.NotFound, "member_id", "project %q has no such member", ns.GetName()).WithRemedy("see %s", problem.Command("berth project member list"))
+		}
+		return &berthv1.ProjectChanged{RemoveMember: m}, checkMemberChange(callFrom(ctx), ns, m, nil)
+	})
+	if err != nil || q.GetKind() != tenancy.User {
+		return &berthv1.RemoveProjectMemberResponse{}, err
+	}
+	return &berthv1.RemoveProjectMemberResponse{Warnings: remainingAccess(s.a.store.View(), ns, q.GetMemberId())}, nil
+}
+
+// remainingAccess describes the members through which a removed user may still reach a namespace.
+func remainingAccess(view *state.View, ns *berthv1.Namespace, userID string) (warnings []string) {
+	user := view.User(userID)
+	for _, m := range ns.GetMembers() {
+		switch {
+		case m.GetKind() == tenancy.Group && slices.Contains(user.GetGroups(), m.GetId()):
+			warnings = append(warnings, fmt.Sprintf("%s keeps the role %s through the group %q", user.GetName(), m.GetRole(), m.GetId()))
+		case m.GetKind() == tenancy.ServiceAccount && m.GetAddedBy().GetId() == "user:"+userID:
+			warnings = append(warnings, fmt.Sprintf("%s created the service account %q, and may know its secret; replace it", user.GetName(), m.GetName()))
+		case m.GetKind() == tenancy.User && m.GetId() != userID && view.User(m.GetId()).Invited() && m.GetAddedBy().GetId() == "user:"+userID:
+			warnings = append(warnings, fmt.Sprintf("%s added %s, and may have that user's invitation", user.GetName(), view.User(m.GetId()).GetName()))
+		}
+	}
+	return warnings
+}
+
+func (s projectService) CreateServiceAccount(ctx context.Context, q *berthv1.CreateServiceAccountRequest) (*berthv1.IssuedToken, error) {
+	ns, err := rpc.FindNamespace(s.a.store.View(), rpc.NamespaceOf(q))
+	switch role := q.GetRole(); {
+	case err != nil:
+		return nil, err
+	case !namePattern.MatchString(q.GetName()):
+		return nil, problem.New(problem.Invalid, "name", "invalid service account name %.80q", q.GetName()).WithRemedy("use 1 to 64 lower-case letters, digits and hyphens")
+	case role != "" && role != tenancy.Developer && role != tenancy.Viewer: // an owner's token could renew itself
+		return nil, problem.New(problem.Invalid, "role", "a service account cannot have the role %.80q", role).WithRemedy("use developer or viewer")
+	}
+	ttl := defaultServiceTTL
+	if q.GetTtl() != nil {
+		ttl = q.GetTtl().AsDuration()
+	}
+	token, secret, err := identity.NewToken(ns.GetName()+"/"+q.GetName(), nil, ttl)
+	if err != nil {
+		return nil, err
+	}
+	c := callFrom(ctx)
+	token.CreatedBy, token.RateLimit, c.changed = c.principal.String(), c.token.GetRateLimit(), token
+	err = s.changeMembers(ctx, ns, func(ns *berthv1.Namespace) (*berthv1.ProjectChanged, error) {
+		var old *berthv1.NamespaceMember
+		if i := slices.IndexFunc(ns.GetMembers(), func(m *berthv1.NamespaceMember) bool { return m.GetName() == q.GetName() }); i >= 0 {
+			old = ns.GetMembers()[i]
+		}
+		switch {
+		case old != nil && !q.GetReplace():
+			return nil, problem.New(problem.Exists, "name", "service account %q already exists", q.GetName()).WithRemedy("choose another name, or replace its token")
+		case old == nil && q.GetReplace():
+			return nil, problem.New(problem.NotFound, "name", "service account %q not found", q.GetName())
+		}
+		m := &berthv1.NamespaceMember{
+			Kind: tenancy.ServiceAccount, Id: token.GetId(), Name: q.GetName(), Role: cmp.Or(q.GetRole(), old.GetRole(), tenancy.Developer), AddedBy: s.a.author(ctx),
+		}
+		return &berthv1.ProjectChanged{RemoveMember: old, SetMember: m, Token: token}, checkMemberChange(c, ns, old, m)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &berthv1.IssuedToken{Token: withoutHash(token), Secret: secret}, nil
+}
