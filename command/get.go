@@ -169,7 +169,8 @@ func (a *app) describeCommand() *cobra.Command {
 		field("Reason", o.Reason)
 		if r, ok := o.Stored.(*berthv1.Resource); ok {
 			a.Printf("Generation  %d (observed: %d), revision %d\n", r.GetGeneration(), r.GetStatus().GetObservedGeneration(), r.GetSpecRevision())
-			field("Created", ui.Ago(r.GetCreateTime(), time.Now()))
+			field("Created", ui.Ago(r.GetCreateTime(), time.Now())+byAuthor(r.GetCreatedBy()))
+			field("Changed by", r.GetModifiedBy().GetName())
 			for _, ref := range r.GetReferences() {
 				field("Refers to", ref.Key())
 			}

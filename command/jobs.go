@@ -160,6 +160,9 @@ func (a *app) printJob(s *berthv1.JobStatus) {
 	a.printHealth(s.GetHealth())
 	a.Printf("namespace %s  priority %d  pool %s  submitted %s\n",
 		cmp.Or(j.GetNamespace(), "default"), j.GetPriority(), cmp.Or(j.GetNodePool(), "default"), ui.Ago(j.GetSubmitTime(), time.Now()))
+	if j.GetCreatedBy() != nil || j.GetModifiedBy() != nil {
+		a.Printf("created by %s  last changed by %s\n", ui.OneLine(cmp.Or(j.GetCreatedBy().GetName(), "-")), ui.OneLine(cmp.Or(j.GetModifiedBy().GetName(), "-")))
+	}
 	if j.GetProtected() {
 		a.Printf("protected: submit a version without protection before stopping it\n")
 	}
@@ -217,7 +220,7 @@ func (a *app) jobHistory() *cobra.Command {
 			}
 			return cli.ShowList(a.App, &o, r.GetVersions(), func() error {
 				for _, v := range r.GetVersions() {
-					a.Printf("v%d  %s\n", v.GetJob().GetVersion(), ui.Ago(v.GetJob().GetSubmitTime(), time.Now()))
+					a.Printf("v%d  %s%s\n", v.GetJob().GetVersion(), ui.Ago(v.GetJob().GetSubmitTime(), time.Now()), byAuthor(v.GetJob().GetModifiedBy()))
 					a.PrintDiff(v.GetDiff())
 				}
 				return nil

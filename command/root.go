@@ -30,7 +30,7 @@ func (a *app) sections() []section {
 		{"Declared configuration", list(a.applyCommand(), a.getCommand(), a.describeCommand(), a.deleteCommand(), packs.Commands(a.App))},
 		{"Workloads", list(a.vmCommands(), a.jobCommands(), a.allocCommands(), a.deploymentCommands(), a.sidecarCommands(), a.serviceCommands(), a.meshCommands(), network.Commands(a.App))},
 		{"Data", list(a.varCommands(), a.certificateCommands(), a.volumeCommands(), storage.Commands(a.App), a.backupCommands(), a.imageCommands(), a.recycleCommands())},
-		{"Capacity and scheduling", list(node.Commands(a.App), node.IncidentCommands(a.App), machine.Commands(a.App), a.namespaceCommands(), a.reservationCommands(), a.queueCommand(), a.evalCommands(), a.schedulerCommands())},
+		{"Capacity and scheduling", list(node.Commands(a.App), node.IncidentCommands(a.App), machine.Commands(a.App), a.projectCommands(), a.namespaceCommands(), a.reservationCommands(), a.queueCommand(), a.evalCommands(), a.schedulerCommands())},
 		{"Access control", list(access.LoginCommand(a.App), access.LogoutCommand(a.App), access.WhoamiCommand(a.App), access.AccountCommands(a.App), access.ContextCommands(a.App), access.UserCommands(a.App), access.TokenCommands(a.App), access.PolicyCommands(a.App))},
 		{"Cluster administration", list(a.agentCommand(), a.serverCommands(), cluster.Commands(a.App), peer.Commands(a.App), a.configCommands(), hostsetup.Commands(a.App), a.doctorCommand(),
 			operator.Commands(a.App), operator.SystemCommands(a.App), operator.EventsCommand(a.App))},

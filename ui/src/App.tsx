@@ -30,6 +30,8 @@ import { Catalogue } from "./pages/pack/Catalogue";
 import { Pack } from "./pages/pack/Pack";
 import { Packs } from "./pages/pack/Packs";
 import { Peers } from "./pages/Peers";
+import { Project } from "./pages/project/Project";
+import { Projects } from "./pages/project/Projects";
 import { Queue } from "./pages/Queue";
 import { Quotas } from "./pages/Quotas";
 import { Recycle } from "./pages/Recycle";
@@ -45,6 +47,7 @@ import { Vms } from "./pages/vm/Vms";
 import { Backups } from "./pages/volume/Backups";
 import { Volume } from "./pages/volume/Volume";
 import { Volumes } from "./pages/volume/Volumes";
+import { projectUrl } from "./routes";
 
 /** menu lists the pages by section. Some need a cluster capability. */
 const menu: Record<string, [path: string, name: string, capability?: string][]> = {
@@ -59,6 +62,7 @@ const menu: Record<string, [path: string, name: string, capability?: string][]> 
     ["/events", "Events"],
   ],
   Workloads: [
+    ["/projects", "Projects"],
     ["/vms", "VMs"],
     ["/jobs", "Jobs"],
     ["/packs", "Packs"],
@@ -70,7 +74,7 @@ const menu: Record<string, [path: string, name: string, capability?: string][]> 
     ["/quotas", "Quotas"],
   ],
   Data: [
-    ["/images", "Images", "cluster-read"],
+    ["/images", "Images"],
     ["/volumes", "Volumes"],
     ["/resources/bucket", "Buckets"],
     ["/resources/ceph", "Ceph", "cluster-read"],
@@ -172,6 +176,7 @@ function Sidebar({ other, toggle }: ReturnType<typeof useTheme>) {
 
 function Content() {
   const live = useLiveUpdates();
+  const project = useContext(CallerContext)?.projects[0];
   const can = useCan();
   const [path] = useLocation();
   useEffect(() => void scrollTo(0, 0), [path]);
@@ -183,7 +188,9 @@ function Content() {
         </p>
       )}
       <Switch>
-        <Route path="/">{can("cluster-read") ? <Overview /> : <Redirect to="/jobs" replace />}</Route>
+        <Route path="/">{can("cluster-read") ? <Overview /> : <Redirect to={project ? projectUrl(project) : "/jobs"} replace />}</Route>
+        <Route path="/projects" component={Projects} />
+        <Route path="/projects/:name">{({ name }) => <Project key={name} name={name} />}</Route>
         <Route path="/nodes" component={Nodes} />
         <Route path="/nodes/:id">{({ id }) => <Node key={id} id={id} />}</Route>
         <Route path="/peers" component={Peers} />

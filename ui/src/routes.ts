@@ -10,6 +10,7 @@ export const machineUrl = (name: string) => `/machines/${segment(name)}`;
 export const serviceUrl = (namespace: string, name: string) => `/services/${segment(namespace)}/${segment(name)}`;
 export const volumeUrl = (namespace: string, name: string) => `/volumes/${segment(namespace)}/${segment(name)}`;
 export const packUrl = (namespace: string, name: string) => `/packs/${segment(namespace)}/${segment(name)}`;
+export const projectUrl = (name: string) => `/projects/${segment(name)}`;
 export const kindUrl = (kind: string) => `/resources/${segment(kind)}`;
 export const resourceUrl = (r: { kind: string; namespace: string; name: string }) =>
   `${kindUrl(r.kind)}/${segment(r.namespace || "-")}/${segment(r.name)}`;

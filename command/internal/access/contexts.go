@@ -108,6 +108,7 @@ func (a *app) contextAdd() *cobra.Command {
 			if slices.Contains(cli.Contexts(a.Getenv), name) {
 				return problem.New(problem.Conflict, "context", "context %q already exists", name).WithRemedy("delete it first, or replace it with berth login -context %s", name)
 			}
+			a.Flags.Offline = true
 			if _, err := a.API(); err != nil { // it validates the address
 				return err
 			}

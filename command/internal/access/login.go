@@ -53,7 +53,7 @@ func LoginCommand(core *cli.App) *cobra.Command {
 			if caller.GetToken() == nil {
 				return problem.New(problem.Unsupported, "", "access control is off on this server, so no login is needed")
 			}
-			l, err := a.newLogin(caller.GetPermissions())
+			l, err := a.newLogin(caller)
 			if l.DeviceKey = cmp.Or(a.deviceKey, l.DeviceKey); err == nil {
 				err = a.SaveLogin(l)
 			}
@@ -130,17 +130,17 @@ func (a *app) readCredential(path string) (string, error) {
 	return token, err
 }
 
-// newLogin returns the current connection settings as a login. If the token has access to only one
-// namespace, that namespace becomes the default.
-func (a *app) newLogin(permissions *berthv1.Policy) (cli.Login, error) {
+// newLogin returns the current connection settings as a login. The caller's project becomes the default
+// namespace, or else the only one that the token has access to.
+func (a *app) newLogin(caller *berthv1.Caller) (cli.Login, error) {
 	cfg, err := a.Flags.Config(a.Getenv)
 	if err != nil {
 		return cli.Login{}, err
 	}
 	l, err := a.Flags.SavedLogin(a.Getenv)
 	l.Address, l.Token = cmp.Or(cfg.Address, client.DefaultAddress), cfg.Token
-	l.Namespace = cmp.Or(a.Flags.Namespace, a.Getenv(cli.Environment["namespace"]))
-	if rules := permissions.GetNamespaces(); len(rules) == 1 && !strings.HasSuffix(rules[0].GetName(), "*") {
+	l.Namespace = cmp.Or(a.Flags.Namespace, a.Getenv(cli.Environment["namespace"]), cli.OwnProject(caller))
+	if rules := caller.GetPermissions().GetNamespaces(); len(rules) == 1 && !strings.HasSuffix(rules[0].GetName(), "*") {
 		l.Namespace = cmp.Or(l.Namespace, rules[0].GetName())
 	}
 	if cfg.TLS != nil {

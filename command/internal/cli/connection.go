@@ -23,6 +23,10 @@ type connectionFlags struct {
 	Context, Pinned string
 	// Saving is set by commands that save the connection settings. They read the environment despite -context.
 	Saving bool
+	// Offline is set by commands that must not contact the cluster.
+	Offline bool
+	// projects caches the result of ownProject by address and token.
+	projects map[string]string
 	// resolved caches the gRPC address of each HTTP URL.
 	resolved map[string]string
 }
@@ -45,7 +49,7 @@ var Environment = map[string]string{
 func (f *connectionFlags) Register(flags *pflag.FlagSet) {
 	flags.StringVar(&f.Address, "addr", "", "server `address`: host:port of the gRPC API, or its HTTP URL; a comma-separated list is tried in order (default "+client.DefaultAddress+")")
 	flags.StringVar(&f.Context, "context", "", "`name` of the saved login to use; lists and apply accept a comma-separated list, and lists \"*\"")
-	flags.StringVar(&f.Namespace, "namespace", "", "`namespace` to use (default \"default\"); \"*\" lists all namespaces")
+	flags.StringVar(&f.Namespace, "namespace", "", "`namespace` to use (default: your project, or \"default\"); \"*\" lists all namespaces")
 	flags.StringVar(&f.Token, "token", "", "API `token` (default: from the saved login)")
 	flags.StringVar(&f.CACert, "ca-cert", "", "`file` with CA certificates for verifying servers; enables TLS")
 	flags.StringVar(&f.cert, "client-cert", "", "`file` with the client certificate")
@@ -81,6 +85,9 @@ func (f *connectionFlags) Config(getenv func(string) string) (client.Config, err
 		return cfg, problem.New(problem.Invalid, "-token", "malformed token: it contains characters that are not printable ASCII")
 	}
 	cfg.TLS, err = f.tlsConfig(getenv, saved, wantsTLS)
+	if err == nil && cfg.Namespace == "" {
+		cfg.Namespace = f.ownProject(getenv, cfg)
+	}
 	return cfg, err
 }
 
@@ -129,8 +136,13 @@ func (f *connectionFlags) ClientFiles(getenv func(string) string) (cert, key str
 	return cmp.Or(f.cert, getenv(Environment["client-cert"])), cmp.Or(f.key, getenv(Environment["client-key"]))
 }
 
-// CurrentNamespace returns the namespace from the flag, the environment or the saved login, or "".
+// CurrentNamespace returns the namespace from the flag, the environment, the saved login or the token's project, or "".
 func (f *connectionFlags) CurrentNamespace(getenv func(string) string) string {
 	saved, _ := f.SavedLogin(getenv) // Config reports an unreadable login
-	return cmp.Or(f.Namespace, cmp.Or(getenv(Environment["namespace"]), saved.Namespace))
+	namespace := cmp.Or(f.Namespace, getenv(Environment["namespace"]), saved.Namespace)
+	if namespace == "" && cmp.Or(f.Token, getenv(Environment["token"])) != "" {
+		cfg, _ := f.Config(getenv)
+		return cfg.Namespace
+	}
+	return namespace
 }

@@ -8,7 +8,7 @@ export type Need = readonly [capability: string, namespace?: string];
 
 export const clusterCapabilities = "cluster-read cluster-write node-write image-write schedule backup admin".split(" ");
 export const namespaceCapabilities =
-  "read logs files submit lifecycle storage exec console host-mount privileged secret-read secret-write network image-pull image-push".split(
+  "read logs files submit lifecycle storage exec console host-mount privileged secret-read secret-write network image-pull image-push members".split(
     " ",
   );
 

@@ -6,7 +6,7 @@ import { useNamespace } from "./lists";
 
 /**
  * useNamespaceChoice holds the namespace of a form, which is one in which the user has a capability. It prefers the
- * namespace of the page's filter, and then "default". It is empty if no namespace is usable.
+ * namespace of the page's filter, then "default", and then the user's project. It is empty if no namespace is usable.
  */
 export function useNamespaceChoice(capability: string) {
   const [can, listed] = [useCan(), useNamespace()];
@@ -15,10 +15,11 @@ export function useNamespaceChoice(capability: string) {
   const allowed = (name: string) =>
     clusterCapabilities.includes(capability) ? can(capability) : can(capability, name);
   // Until the list has loaded, use the names that are known without it.
-  const rules = useContext(CallerContext)?.permissions?.namespaces ?? [];
+  const caller = useContext(CallerContext);
+  const rules = caller?.permissions?.namespaces ?? [];
   const known = [listed, "default", ...rules.map((rule) => rule.name)].filter((name) => !name.endsWith("*"));
   const usable = (query.data?.namespaces.map((n) => n.name) ?? [...new Set(known)]).filter(allowed);
-  const namespace = [chosen, listed, "default"].find((name) => usable.includes(name)) ?? usable[0] ?? "";
+  const namespace = [chosen, listed, "default", ...(caller?.projects ?? [])].find((name) => usable.includes(name)) ?? usable[0] ?? "";
   return { namespace, usable, choose, query };
 }
 
@@ -39,3 +40,15 @@ export const NamespaceChoice = ({ choice: { namespace, usable, choose } }: { cho
 export const NamespaceField = ({ capability }: { capability: string }) => (
   <NamespaceChoice choice={useNamespaceChoice(capability)} />
 );
+
+interface WorkloadDefaults {
+  network?: string;
+  security_groups?: string[];
+  backup?: { target: string; schedule?: string };
+}
+
+/** useWorkloadDefaults returns what the namespace's new workloads get. It is empty until that has loaded. */
+export function useWorkloadDefaults(namespace: string): WorkloadDefaults {
+  const params = { path: { kind: "workload_defaults" }, query: { namespace } };
+  return useQuery("get", "/v1/resources/{kind}", { params }).data?.resources[0]?.spec ?? {};
+}

@@ -27,7 +27,7 @@ export function Quotas() {
   );
 }
 
-function Quota({ name }: { name: string }) {
+export function Quota({ name }: { name: string }) {
   const usage = useQuery("get", "/v1/namespaces/{name}/usage", { params: { path: { name } } });
   const meter = (title: string, format: (n?: string) => string, used?: string, limit?: string) => (
     <div key={title}>

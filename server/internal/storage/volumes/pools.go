@@ -35,15 +35,19 @@ func (m *Manager) Pools(ctx context.Context, name string) (all []*berthv1.PoolUs
 	return all
 }
 
-// OpenPools is like Pools for a tenant. It returns only the names and types of the pools that are open to a
-// namespace which mayRead accepts.
+// OpenPools is like Pools for a tenant. It returns only the names, types and numbers of nodes of the pools that
+// are open to a namespace which mayRead accepts.
 func (m *Manager) OpenPools(name string, mayRead func(namespace string) bool) (all []*berthv1.PoolUsage) {
 	view := m.cfg.Store.View()
 	for _, e := range m.survey(view, name) {
 		allowed := volumerules.PoolNamed(view, e.GetName()).Spec.GetNamespaces()
-		if (len(allowed) == 0 || slices.ContainsFunc(allowed, mayRead)) && (len(all) == 0 || all[len(all)-1].GetName() != e.GetName()) {
+		if len(allowed) > 0 && !slices.ContainsFunc(allowed, mayRead) {
+			continue
+		}
+		if len(all) == 0 || all[len(all)-1].GetName() != e.GetName() {
 			all = append(all, &berthv1.PoolUsage{Name: e.GetName(), Type: e.GetType()})
 		}
+		all[len(all)-1].Nodes += e.GetNodes()
 	}
 	return all
 }

@@ -48,6 +48,8 @@ export function Job({ namespace, name, tab }: { namespace: string; name: string;
                 Version: job.version,
                 Priority: job.priority,
                 Submitted: time(job.submit_time),
+                "Created by": job.created_by?.name,
+                "Changed by": job.modified_by?.name,
                 "Next run": time(status.next_scheduled),
                 Owner: job.owner && <Link href={ownerUrl(job.namespace, job.owner)}>{job.owner}</Link>,
                 Parent: job.parent && <Link href={jobUrl(job.namespace, job.parent)}>{job.parent}</Link>,

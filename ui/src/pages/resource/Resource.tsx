@@ -66,6 +66,8 @@ export function Resource({ kind, namespace, name, tab }: Props) {
               "Managed by": kind.managed_by,
               Generation: r.generation,
               Created: time(r.create_time),
+              "Created by": r.created_by?.name,
+              "Changed by": r.modified_by?.name,
               "Deletion requested": time(r.delete_time),
               "Deletion waits for": r.delete_time && r.finalizers.join(", "),
             }}

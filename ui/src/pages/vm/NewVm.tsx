@@ -5,7 +5,7 @@ import { useCan } from "../../auth/session";
 import { Checks, Choice, Field, formOf, optionsOf, type Form } from "../../components/Action";
 import { Card, Page } from "../../components/layout";
 import { Empty, ErrorBox, Load } from "../../components/Load";
-import { NamespaceChoice, useNamespaceChoice, type Namespaces } from "../../components/namespace";
+import { NamespaceChoice, useNamespaceChoice, useWorkloadDefaults, type Namespaces } from "../../components/namespace";
 import { useProgress } from "../../components/progress";
 import { vmUrl } from "../../routes";
 import { useCloudImages } from "../CloudImages";
@@ -228,10 +228,11 @@ function Rows({ name, noun, initial, children }: RowsProps) {
 }
 
 function Networks({ namespace }: { namespace: string }) {
-  const networks = useNames("network", namespace).toSorted((a, b) => Number(b === "default") - Number(a === "default"));
+  const { network: preferred = "default", security_groups } = useWorkloadDefaults(namespace);
+  const networks = useNames("network", namespace).toSorted((a, b) => Number(b === preferred) - Number(a === preferred));
   const mayExpose = useCan()("network", namespace);
-  // A VM without connections joins the network "default", so the form shows that one.
-  const initial = networks[0] === "default" ? 1 : 0;
+  // A VM without connections joins the default network, so the form shows that one.
+  const initial = networks[0] === preferred ? 1 : 0;
   return (
     <Card title="Networks">
       {networks.length === 0 ? (
@@ -245,8 +246,8 @@ function Networks({ namespace }: { namespace: string }) {
             The first connection provides the default route.
             {initial === 0 && " Without one, the VM uses NAT behind its host's address."}
           </small>
-          <Rows key={initial} name="network" noun="Connection" initial={initial}>
-            {(at) => <NetworkFields namespace={namespace} networks={networks} at={at} />}
+          <Rows key={[initial, preferred, security_groups].join()} name="network" noun="Connection" initial={initial}>
+            {(at) => <NetworkFields namespace={namespace} networks={networks} at={at} current={{ security_groups }} />}
           </Rows>
           <Field label="Give the VM a public address" name="public_ip" type="checkbox" disabled={!mayExpose} />
         </>

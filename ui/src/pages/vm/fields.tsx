@@ -1,7 +1,6 @@
 // Fields that the creation form shares with the dialogs of a VM's page.
 import { useState } from "react";
 import { useQuery } from "../../api/client";
-import { useCan } from "../../auth/session";
 import {
   Action,
   Caution,
@@ -102,7 +101,7 @@ export function sizeFrom(form: Form, vm?: VmInfo) {
 }
 
 export function PoolField({ label = "Pool", name, fallback }: { label?: string; name: string; fallback: string }) {
-  const { data } = useQuery("get", "/v1/storage-pools", {}, { enabled: useCan()("cluster-read") });
+  const { data } = useQuery("get", "/v1/storage-pools");
   return (
     <Choice label={label} name={name} options={{ "": fallback, ...optionsOf(data?.pools.map((p) => p.name) ?? []) }} />
   );
