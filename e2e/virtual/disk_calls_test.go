@@ -112,7 +112,7 @@ var callRules = map[string]callRule{
 
 	"AuthService": otherObjects, "ClusterService": otherObjects, "DeviceService": otherObjects, "KeyringService": otherObjects,
 	"MachineService": otherObjects, "NamespaceService": otherObjects, "ReservationService": otherObjects, "SchedulerService": otherObjects,
-	"MeshService": otherObjects, "RegistryService": otherObjects,
+	"MeshService": otherObjects, "ProjectService": otherObjects, "RegistryService": otherObjects,
 	"ResourceService": otherObjects, "StatusService": otherObjects, "VariableService": otherObjects, "VolumeService": otherObjects,
 }
 

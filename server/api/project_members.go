@@ -141,7 +141,7 @@ func (s projectService) changeMembers(ctx context.Context, ns *berthv1.Namespace
 			return problem.New(problem.NotFound, "namespace", "namespace %q was deleted meanwhile", ns.GetName())
 		}
 		if c := callFrom(ctx); c.token != nil {
-			if err := c.recheck(); err != nil {
+			if _, err := c.recheck(); err != nil {
 				return err
 			}
 		}

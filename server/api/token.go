@@ -49,6 +49,7 @@ func (s authService) GetCaller(ctx context.Context, _ *berthv1.GetCallerRequest)
 	return &berthv1.Caller{
 		Kind: c.principal.Kind.String(), Id: c.principal.ID, Mode: string(c.mode),
 		Token: c.effectiveToken(), Permissions: c.permissions.Policy(), User: c.User(), NeedsSecondFactor: c.rights.NeedsSecondFactor,
+		Projects: c.rights.Projects(),
 	}, nil
 }
 

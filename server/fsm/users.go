@@ -24,6 +24,7 @@ func (a *applier) changeUser(cmd *berthv1.UserChanged) error {
 	user := cmd.GetRecord().GetUser() // decoded from the entry, so it is not shared
 	a.revokeTokensOf(user.GetId(), cmd)
 	if cmd.GetDelete() {
+		a.removeMemberships(user.GetId())
 		a.DeleteUser(user.GetId())
 		return nil
 	}

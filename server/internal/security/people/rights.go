@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/berthd/berth/internal/tenancy"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/security/acl"
@@ -36,6 +37,8 @@ type Rights struct {
 	NeedsSecondFactor bool
 	// Until is when the rights end without a change of the state.
 	Until time.Time
+
+	memberships []state.Membership
 }
 
 // Topics returns the topics whose changes can reduce the rights of a token.
@@ -53,7 +56,7 @@ func (r Rules) Resolve(view *state.View, token *berthv1.Token) (Rights, error) {
 	own := Rights{Permissions: acl.ForToken(token, view.Policy), Policies: token.GetPolicies(), Lost: token.GetDeletedNamespaces(), Until: token.EndTime()}
 	userID := token.GetUserId()
 	if userID == "" {
-		return own, nil
+		return own.with(slices.Collect(view.Memberships(tenancy.ServiceAccount, token.GetId()))), nil
 	}
 	user := view.User(userID)
 	if err := r.checkUser(user); err != nil {
@@ -84,7 +87,7 @@ func (r Rules) ofUser(view *state.View, user *berthv1.User) Rights {
 	return Rights{
 		User: user, Permissions: acl.ForUser(user, view.Policy).Union(ofGroups),
 		Policies: sortedSet(slices.Concat(user.GetPolicies(), bindings)), Lost: lost,
-	}
+	}.with(Memberships(view, user))
 }
 
 func (r Rules) needsSecondFactor(user *berthv1.User) bool {
