@@ -225,7 +225,11 @@ func (g generator) choose() (refs []*berthv1.ResourceRef) {
 		}
 		for _, name := range some {
 			if g.IntN(100) < percent || kind == resource.OVN {
-				refs = append(refs, info.Ref(pick(g, "default", "default", "default", "default", "team"), name))
+				namespace := pick(g, "default", "default", "default", "default", "team")
+				if kind == resource.WorkloadDefaults { // a rebuilt cluster would apply them to older jobs too
+					namespace = "team"
+				}
+				refs = append(refs, info.Ref(namespace, name))
 			}
 		}
 	}

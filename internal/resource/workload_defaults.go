@@ -118,7 +118,9 @@ func addBackups(policy *berthv1.BackupPolicy, g, old *berthv1.Group, service boo
 		return
 	}
 	for _, v := range g.GetVolumes() {
-		without := func(o *berthv1.VolumeRequest) bool { return o.GetName() == v.GetName() && o.GetPerInstance().GetBackup() == nil }
+		without := func(o *berthv1.VolumeRequest) bool {
+			return o.GetName() == v.GetName() && o.GetPerInstance().GetBackup() == nil
+		}
 		if spec := v.GetPerInstance(); spec != nil && spec.GetBackup() == nil && !slices.ContainsFunc(old.GetVolumes(), without) {
 			spec.Backup = proto.CloneOf(policy)
 		}

@@ -25,10 +25,13 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
+	"github.com/berthd/berth/internal/tenancy"
 	"github.com/berthd/berth/internal/testkit/suite"
 	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/api/internal/gateway"
 	"github.com/berthd/berth/server/internal/security/audit"
+	"github.com/berthd/berth/server/state"
 )
 
 var updateMatrix = flag.Bool("update-permissions", false, "rewrite testdata/permissions.txt")
@@ -163,6 +166,16 @@ func (c *securedCluster) admitted(status int) bool {
 	return status != http.StatusUnauthorized && status != http.StatusForbidden && (status != http.StatusNotFound || !denied)
 }
 
+// ownerOf returns the secret of a login of a new user, who is a namespace's only member.
+func (c *securedCluster) ownerOf(namespace string) string {
+	user := &berthv1.User{Id: namespace + "-owner", Name: namespace + "-owner", Source: berthv1.User_local}
+	c.update(func(tx *state.Tx) {
+		tx.PutUser(&berthv1.UserRecord{User: user})
+		tx.PutNamespace(&berthv1.Namespace{Name: namespace, Members: []*berthv1.NamespaceMember{{Kind: tenancy.User, Id: user.GetId(), Role: tenancy.Owner}}})
+	})
+	return c.loginOf(user.GetId())
+}
+
 // TestPermissionMatrix calls every RPC and route as every kind of caller, on the leader and through
 // the follower. All paths must agree with testdata/permissions.txt.
 func TestPermissionMatrix(t *testing.T) {
@@ -176,9 +189,11 @@ func TestPermissionMatrix(t *testing.T) {
 	for _, h := range c.follower.api.gateway.Handwritten {
 		all[h.Verb+" "+h.Path] = &method{route: gateway.Route{Verb: h.Verb, Path: h.Path}}
 	}
-	for _, who := range []string{"admin", "operator", "developer", "developer:shop", "viewer", "scheduler", "backups", "admin:rival", "node", "server", "anonymous"} {
+	for _, who := range []string{"admin", "operator", "developer", "developer:shop", "viewer", "scheduler", "backups", "admin:rival", "shop-owner", "rival-owner", "node", "server", "anonymous"} {
 		secret, config := "", map[string]*tls.Config{"node": c.asNode, "server": c.asServer, "anonymous": c.asUser}[who]
-		if config == nil {
+		if project, ok := strings.CutSuffix(who, "-owner"); ok {
+			secret, config = c.ownerOf(project), c.asUser
+		} else if config == nil {
 			secret, config = c.token(who), c.asUser
 		}
 		results := map[string][]bool{}

@@ -15,6 +15,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/internal/security/people"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -79,6 +80,9 @@ func findSubject(view *state.View, q *berthv1.SetProjectMemberRequest) (*berthv1
 		return &berthv1.NamespaceMember{Kind: tenancy.Group, Id: group, Role: q.GetRole()}, nil, nil
 	}
 	user := view.UserNamed(strings.ToLower(q.GetUser()))
+	if err := people.CheckName("user", q.GetUser()); user == nil && err != nil {
+		return nil, nil, err
+	}
 	return &berthv1.NamespaceMember{Kind: tenancy.User, Id: user.GetId(), Role: q.GetRole()}, user, nil
 }
 

@@ -9,6 +9,12 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
+// CheckName returns an error unless a new user can have a name.
+func CheckName(field, name string) error {
+	_, err := canonicalName(field, name)
+	return err
+}
+
 // Memberships returns the roles that a user has in namespaces, directly and through groups.
 func Memberships(view *state.View, user *berthv1.User) []state.Membership {
 	all := slices.Collect(view.Memberships(tenancy.User, user.GetId()))

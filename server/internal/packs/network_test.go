@@ -1,0 +1,58 @@
+package packs
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/berthd/berth/internal/pack"
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/jobspec"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// TestCatalogueInProjects checks that the limits of a project accept the built-in packs, and that their members stay apart.
+func TestCatalogueInProjects(t *testing.T) {
+	limits, defaults := &berthv1.Limits{HostNetwork: new(false)}, &berthv1.WorkloadDefaults{Network: "default"}
+	for _, name := range pack.Catalogue() {
+		p, err := pack.Builtin(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		described, err := p.Describe(pack.Input{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		in := pack.Input{Values: map[string]string{}}
+		for _, v := range described.Info.GetVariables() {
+			if v.GetRequired() {
+				in.Values[v.GetName()] = "example"
+			}
+		}
+		r, err := p.Render(in)
+		if err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		leaveHostNetwork(r, limits, defaults)
+		refused := false
+		for _, doc := range r.Documents {
+			job, ok := doc.Spec.(*berthv1.Job)
+			if !ok {
+				continue
+			}
+			job, _ = resource.CompleteJob(defaults, job, nil)
+			if problems := jobspec.Validate(job); len(problems) > 0 {
+				t.Errorf("%s: %v", name, problems)
+			}
+			refused = refused || resource.CheckJob(limits, job) != nil
+			for _, g := range job.GetGroups() {
+				apart := slices.ContainsFunc(g.GetConstraints(), func(c *berthv1.Constraint) bool { return c.GetOperator() == "distinct_hosts" })
+				if name == "redis" && (!apart || g.NetworkMode() != berthv1.NetworkTenant) {
+					t.Errorf("%s: got %v and %v", name, g.GetNetwork(), g.GetConstraints())
+				}
+			}
+		}
+		if refused != (name == "kubernetes" || name == "monitoring") {
+			t.Errorf("%s: refused by the limits: %t", name, refused)
+		}
+	}
+}
