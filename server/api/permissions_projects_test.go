@@ -285,6 +285,9 @@ func TestNoRoleLeavesItsProject(t *testing.T) {
 			callers = append(callers, binding)
 		}
 	}
+	if !suite.IsFull() { // the other roles have fewer capabilities than these
+		callers = []string{"user owner", "inviter:shop", "admin:shop"}
+	}
 	synctest.Test(t, func(t *testing.T) {
 		p := newProof(t)
 		p.update(func(tx *state.Tx) {

@@ -299,8 +299,8 @@ func TestAuthors(t *testing.T) {
 	check(c.create("db", debianVM), "alice alice")
 
 	// Older servers would refuse the fields.
-	c.update(func(tx *state.Tx) { tx.SetFeatureLevel(3) })
-	if job := c.submit("operator", "early", "", 200, ""); job.GetCreatedBy() != nil {
+	old := projectCluster{newVMCluster(t)}
+	if job := old.submit("shop", "early", "", 200, ""); job.GetCreatedBy() != nil {
 		t.Errorf("got %v below feature level 4", job.GetCreatedBy())
 	}
 }
