@@ -79,7 +79,7 @@ func New(c Config) (*Gateway, error) {
 		runtime.WithWriteContentLength(),
 	)
 	for _, register := range []func(context.Context, *runtime.ServeMux, *grpc.ClientConn) error{
-		berthv1.RegisterAuthServiceHandler,
+		berthv1.RegisterAuthServiceHandler, berthv1.RegisterUserServiceHandler,
 		berthv1.RegisterJobServiceHandler, berthv1.RegisterAllocServiceHandler, berthv1.RegisterNodeServiceHandler,
 		berthv1.RegisterDeploymentServiceHandler, berthv1.RegisterClusterServiceHandler,
 		berthv1.RegisterResourceServiceHandler,
