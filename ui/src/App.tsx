@@ -34,6 +34,8 @@ import { Catalogue } from "./pages/pack/Catalogue";
 import { Pack } from "./pages/pack/Pack";
 import { Packs } from "./pages/pack/Packs";
 import { Peers } from "./pages/Peers";
+import { Project } from "./pages/project/Project";
+import { Projects } from "./pages/project/Projects";
 import { Queue } from "./pages/Queue";
 import { Quotas } from "./pages/Quotas";
 import { Recycle } from "./pages/Recycle";
@@ -49,6 +51,7 @@ import { Vms } from "./pages/vm/Vms";
 import { Backups } from "./pages/volume/Backups";
 import { Volume } from "./pages/volume/Volume";
 import { Volumes } from "./pages/volume/Volumes";
+import { projectUrl } from "./routes";
 
 /** menu lists the pages by section. Some need a cluster capability. */
 const menu: Record<string, [path: string, name: string, capability?: string][]> = {
@@ -63,6 +66,7 @@ const menu: Record<string, [path: string, name: string, capability?: string][]> 
     ["/events", "Events"],
   ],
   Workloads: [
+    ["/projects", "Projects"],
     ["/vms", "VMs"],
     ["/jobs", "Jobs"],
     ["/packs", "Packs"],
@@ -74,7 +78,7 @@ const menu: Record<string, [path: string, name: string, capability?: string][]> 
     ["/quotas", "Quotas"],
   ],
   Data: [
-    ["/images", "Images", "cluster-read"],
+    ["/images", "Images"],
     ["/volumes", "Volumes"],
     ["/resources/bucket", "Buckets"],
     ["/resources/ceph", "Ceph", "cluster-read"],
@@ -176,6 +180,7 @@ function Sidebar({ other, toggle }: ReturnType<typeof useTheme>) {
 
 function Content() {
   const live = useLiveUpdates();
+  const project = useContext(CallerContext)?.projects[0];
   const can = useCan();
   const [path] = useLocation();
   useEffect(() => void scrollTo(0, 0), [path]);
@@ -188,8 +193,10 @@ function Content() {
       )}
       <Switch>
         <Route path="/">
-          {can("cluster-read") ? <Overview /> : <Redirect to={can("read", "*") ? "/jobs" : "/account"} replace />}
+          {can("cluster-read") ? <Overview /> : <Redirect to={project ? projectUrl(project) : can("read", "*") ? "/jobs" : "/account"} replace />}
         </Route>
+        <Route path="/projects" component={Projects} />
+        <Route path="/projects/:name">{({ name }) => <Project key={name} name={name} />}</Route>
         <Route path="/nodes" component={Nodes} />
         <Route path="/nodes/:id">{({ id }) => <Node key={id} id={id} />}</Route>
         <Route path="/peers" component={Peers} />
