@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/rpc/fair"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/security/audit"
 	"github.com/berthd/berth/server/internal/security/people"
@@ -29,8 +30,9 @@ type call struct {
 	token       *berthv1.Token
 	rights      people.Rights // of token
 	permissions acl.Permissions
-	source      string // the client's address
-	relayed     bool   // forwarded by an authenticated server
+	source      string     // the client's address
+	turn        *fair.Call // nil if the caller has no share
+	relayed     bool       // forwarded by an authenticated server
 
 	// For the audit log.
 	request   proto.Message
@@ -90,6 +92,9 @@ func (c *call) admit(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := c.awaitTurn(ctx); err != nil {
+		return err
+	}
 	return c.authorizeMethod()
 }
 
@@ -116,8 +121,9 @@ func (c *call) guardUnary(handler grpc.UnaryHandler) grpc.UnaryHandler {
 	}
 }
 
-// finish writes the audit record of a call that returned err.
+// finish settles the cost of a call that returned err, and writes its audit record.
 func (c *call) finish(err error) {
+	c.turn.Done()
 	if c.mode == AuthOff || !c.decided {
 		return
 	}

@@ -41,20 +41,29 @@ var paced = map[string]bool{
 
 func newFairLimiter(cores float64) *fair.Limiter {
 	return fair.New(cores, func(tenant, cause string) error {
-		return problem.New(problem.Exhausted, gateway.RateLimitField, "tenant %q %s", tenant, cause).WithRemedy("retry in a second")
+		return problem.New(problem.Exhausted, gateway.RateLimitField, "%s %s", tenant, cause).WithRemedy("retry in a second")
 	})
 }
 
-// awaitTurn delays or refuses the call of a tenant that exceeds its share. It returns a nil call for
-// operators, nodes and servers.
-func (c *call) awaitTurn(ctx context.Context) (*fair.Call, error) {
-	tenant, limited := c.permissions.Tenant()
-	if c.token == nil || !limited {
-		return nil, nil
+// awaitTurn delays or refuses the call of a tenant that exceeds its share. It precedes authorization, so
+// that denied calls count too.
+func (c *call) awaitTurn(ctx context.Context) (err error) {
+	if c.token != nil && !c.permissions.Operates() {
+		c.turn, err = c.api.fair.Admit(ctx, c.tenant())
 	}
-	turn, err := c.api.fair.Admit(ctx, tenant)
-	c.decided = err != nil
-	return turn, err
+	return err
+}
+
+// tenant returns the holder of the caller's share. A user gets no further share by creating tokens, and
+// no other user can move the user's calls to a share that is used up.
+func (c *call) tenant() string {
+	if user := c.User(); user != nil {
+		return "user " + user.GetName()
+	}
+	if namespace := c.permissions.MainNamespace(); namespace != "" {
+		return "namespace " + namespace
+	}
+	return "token " + c.token.GetId()
 }
 
 // encodingCost estimates the time to encode or decode a message of a call.
@@ -68,14 +77,10 @@ func (a *API) encodingCost(ctx context.Context, message any) time.Duration {
 
 // routeFairly is routeUnary within the caller's share.
 func (a *API) routeFairly(ctx context.Context, c *call, m *method, req proto.Message, handler grpc.UnaryHandler) (any, error) {
-	turn, err := c.awaitTurn(ctx)
-	if err != nil {
-		return nil, err
-	}
+	turn := c.turn
 	if turn == nil {
 		return a.routeUnary(ctx, m, req, handler)
 	}
-	defer turn.Done()
 	resp, err := a.routeUnary(fair.NewContext(ctx, turn), m, req, func(ctx context.Context, req any) (any, error) {
 		if computing[m.short] {
 			return fair.Compute(ctx, func() (any, error) { return handler(ctx, req) })

@@ -41,12 +41,13 @@ func TestFloodIsRefusedForItsTenantOnly(t *testing.T) {
 		c.rest(c.token("developer:rival"), "GET", large, "").want(t, 200)
 
 		refusal := c.rest(c.token("viewer:rival"), "GET", "/v1/jobs?namespace=rival", "")
-		refusal.contains(t, 429, `tenant "rival" is using more than its share`)
+		refusal.contains(t, 429, "namespace rival is using more than its share")
 		if refusal.header.Get("Retry-After") == "" {
 			t.Error("the refusal has no Retry-After")
 		}
 		began := time.Now()
 		c.rest(c.token("developer:shop"), "GET", "/v1/jobs?namespace=shop", "").want(t, 200)
+		c.rest(c.token("viewer"), "GET", "/v1/jobs?namespace=rival", "").want(t, 200)
 		admin := c.token("admin")
 		for range 3 {
 			c.rest(admin, "GET", large, "").want(t, 200)
@@ -59,12 +60,22 @@ func TestFloodIsRefusedForItsTenantOnly(t *testing.T) {
 	})
 }
 
+func TestDeniedCallsUseTheShare(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSecuredCluster(t)
+		c.follower.api.fair = newFairLimiter(0.00001)
+		viewer := c.token("viewer:shop")
+		c.rest(viewer, "GET", "/v1/users", "").want(t, 403)
+		c.rest(viewer, "GET", "/v1/users", "").want(t, 429)
+	})
+}
+
 func TestOpenStreamsCountAgainstTheTenant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSecuredCluster(t)
 		c.addTenants()
 		for range fair.MaxOpen - 1 {
-			_, err := c.follower.api.fair.Admit(t.Context(), "rival")
+			_, err := c.follower.api.fair.Admit(t.Context(), "namespace rival")
 			noError(t, err)
 		}
 		status, rival := berthv1.NewStatusServiceClient(c.connect(c.follower, c.asUser)), c.token("developer:rival")

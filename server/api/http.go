@@ -64,6 +64,7 @@ func (a *API) guardRoute(route string, next http.HandlerFunc) http.HandlerFunc {
 			gateway.WriteProblem(w, err)
 			return
 		}
+		defer c.turn.Done()
 		if c.wouldDeny {
 			a.auth.log.Sample(c.record("started"))
 		}

@@ -98,15 +98,9 @@ func (a *API) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamSe
 		c.auditStart()
 		return handler(srv, contextStream{ss, ctx})
 	}
-	turn, err := c.awaitTurn(ctx)
-	if err != nil {
-		return err
+	if c.turn != nil && paced[m.short] {
+		ss = pacedStream{ss, a, c.turn}
 	}
-	defer turn.Done()
-	if turn != nil && paced[m.short] {
-		ss = pacedStream{ss, a, turn}
-	}
-	err = errPanicked
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stop := context.AfterFunc(a.ctx, func() { cancel(peers.ShuttingDown()) })

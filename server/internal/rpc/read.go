@@ -39,12 +39,6 @@ func Read[T any](ctx context.Context, b *Backend, q Blocking, topics []state.Top
 		return none, err
 	}
 	SetHeader(ctx, HeaderIndex, strconv.FormatUint(revision, 10))
-	if q.GetIndex() > 0 { // one change can wake all the watches of a tenant
-		if err := fair.FromContext(ctx).Yield(ctx); err != nil {
-			var none T
-			return none, err
-		}
-	}
 	return fair.Compute(ctx, func() (T, error) { return query(view) })
 }
 
@@ -67,6 +61,10 @@ func (b *Backend) Wait(ctx context.Context, q Blocking, topics []state.Topic) (*
 		select {
 		case <-watch.C:
 			watch.Close()
+			// One change can wake all the watches of a tenant.
+			if err := fair.FromContext(ctx).Yield(ctx); err != nil {
+				return nil, 0, err
+			}
 		case <-timeout:
 			watch.Close()
 			return view, revision, nil

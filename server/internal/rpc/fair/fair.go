@@ -25,9 +25,9 @@ const (
 	// minCost is the cost of receiving, authenticating and answering any call or message.
 	minCost = 100 * time.Microsecond
 	// maxCost bounds one charge, so that a stalled server does not lock a tenant out.
-	maxCost = time.Second
+	maxCost = 10 * time.Second
 	// maxHold is how long Compute excludes other calls, in case the work waits for something.
-	maxHold = 250 * time.Millisecond
+	maxHold = 2 * time.Second
 )
 
 // Limiter holds the accounts of the tenants that have called recently.

@@ -136,11 +136,22 @@ func TestComputeIsSerialButWorkThatWaitsDoesNotBlockIt(t *testing.T) {
 	})
 }
 
-func TestCancelledCallReleasesItsPlace(t *testing.T) {
+func TestStallDoesNotLockATenantOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLimiter()
 		stalled := admit(t, l, "shop")
 		stalled.Charge(time.Hour)
+		stalled.Done()
+		time.Sleep(2 * maxCost)
+		admit(t, l, "shop").Done()
+	})
+}
+
+func TestCancelledCallReleasesItsPlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLimiter()
+		stalled := admit(t, l, "shop")
+		stalled.Charge(900 * time.Millisecond)
 		stalled.Done()
 		time.Sleep(time.Millisecond)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)

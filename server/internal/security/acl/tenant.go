@@ -1,18 +1,21 @@
 package acl
 
-// Tenant returns the name under which the holder's API calls are accounted: the first namespace
-// pattern in which it may submit work, or else the first that it may read. More tokens for the same
-// namespace therefore get no larger share. limited is false for operators and external schedulers.
-func (p Permissions) Tenant() (name string, limited bool) {
-	if p.cluster&(Admin|ClusterWrite|NodeWrite|Schedule|Backup) != 0 {
-		return "", false
-	}
+import "strings"
+
+// Operates reports whether p belongs to an operator or an external scheduler, as opposed to a tenant.
+func (p Permissions) Operates() bool {
+	return p.cluster&(Admin|ClusterWrite|NodeWrite|Schedule|Backup) != 0
+}
+
+// MainNamespace returns the first namespace that p names exactly, preferring those in which it may
+// submit jobs, or "" if p has only patterns.
+func (p Permissions) MainNamespace() (name string) {
 	submits := false
 	for pattern, c := range p.namespaces {
 		s := c&Submit != 0
-		if name == "" || s && !submits || s == submits && pattern < name {
+		if !strings.HasSuffix(pattern, "*") && (name == "" || s && !submits || s == submits && pattern < name) {
 			name, submits = pattern, s
 		}
 	}
-	return name, true
+	return name
 }
