@@ -412,6 +412,7 @@ haproxy:
 .PHONY: prometheus
 prometheus:
 	@hack/unpack $(UNPACKED) prometheus prometheus
+	@hack/unpack $(UNPACKED) prometheus-alertmanager prometheus-alertmanager
 
 .PHONY: browser
 browser:

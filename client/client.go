@@ -76,6 +76,7 @@ type Client struct {
 	HostDisks    berthv1.HostDiskServiceClient
 	Ceph         berthv1.CephServiceClient
 	Networks     berthv1.NetworkServiceClient
+	Health       berthv1.HealthServiceClient
 	Certificates berthv1.CertificateServiceClient
 	Mesh         berthv1.MeshServiceClient
 	ImageUses    berthv1.ImageUseServiceClient
@@ -149,6 +150,7 @@ func withServices(conn *grpc.ClientConn, cfg Config) *Client {
 		HostDisks:    berthv1.NewHostDiskServiceClient(conn),
 		Ceph:         berthv1.NewCephServiceClient(conn),
 		Networks:     berthv1.NewNetworkServiceClient(conn),
+		Health:       berthv1.NewHealthServiceClient(conn),
 		Certificates: berthv1.NewCertificateServiceClient(conn),
 		Mesh:         berthv1.NewMeshServiceClient(conn),
 		ImageUses:    berthv1.NewImageUseServiceClient(conn),

@@ -47,6 +47,10 @@ var examples = map[string][]string{
 	"backup restore":        {"berth backup restore -to pgdata-old -pool fast volume/pgdata"},
 	"deployment promote":    {"berth deployment promote 51c2"},
 
+	"health":            {"berth health", "berth health -n shop -json"},
+	"notification test": {"berth notification test ops"},
+	"silence":           {"berth silence -cluster -for 4h -comment 'new power supply' n1 'node//n1/*'", "berth silence -n shop migration 'job/shop/db/*'"},
+
 	"var put":        {"berth var put shop/db user=shop password=@password.txt"},
 	"var get":        {"berth var get -key password shop/db"},
 	"certificate ca": {"berth certificate ca > ca.pem"},

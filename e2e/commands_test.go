@@ -25,6 +25,7 @@ var commands = map[string]func(*testscript.TestScript, bool, []string){
 	"oidc-provider":  cmdOIDCProvider,
 	"otlp-collector": cmdOTLPCollector,
 	"key-service":    cmdKeyService,
+	"inbox":          cmdInbox,
 
 	"ports":    cmdPorts,
 	"dev":      cmdDev,

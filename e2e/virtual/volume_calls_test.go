@@ -69,6 +69,8 @@ var volumeRules = map[string]volumeRule{
 	"BackupService/BackupAlloc":        vmDisks, "BackupService/RestoreAlloc": vmDisks, "BackupService/StageBackup": vmDisks,
 	"BackupService/VerifyBackup": vmDisks, "BackupService/CaptureImages": vmDisks, "BackupService/RestoreBackupVolumes": vmDisks,
 
+	"HealthService": noVolumes,
+
 	"VMService": {harmless: "exercised by TestVMsMatchTheirModel"},
 
 	"HostDiskService": {harmless: "exercised by TestStorageOnHosts"},

@@ -22,7 +22,7 @@ var pure = []string{
 }
 
 var (
-	serverFeatures = below("server/internal", "network", "traffic", "storage", "image", "fleet", "workload", "security", "metal", "packs", "vm")
+	serverFeatures = below("server/internal", "network", "traffic", "storage", "image", "fleet", "workload", "security", "metal", "packs", "vm", "health")
 	agentFeatures  = below("agent/internal", "network", "traffic", "storage", "image", "fleet", "workload", "metal", "device")
 
 	// sharedByFeatures holds what a server's feature may import from the others, and the core packages that do.
@@ -156,6 +156,8 @@ var rules = []rule{
 		why: "go-nvml needs cgo, and berth is a static binary"},
 	{but: []string{"agent/internal/network/sites"}, forbid: []string{"lib:github.com/strongswan/govici"},
 		why: "one package controls strongSwan"},
+	{but: []string{"server/internal/health/deliver"}, forbid: []string{"lib:github.com/wneessen/go-mail"},
+		why: "one package sends mail, under the URL policy"},
 	{but: []string{"jobspec/cron"}, forbid: []string{"lib:github.com/robfig/cron"},
 		why: "one package defines cron behavior across clock changes"},
 	{but: []string{"agent", "drivers", "command/internal/doctor"}, forbid: []string{"lib:github.com/vishvananda/netlink", "lib:github.com/shirou/gopsutil"},

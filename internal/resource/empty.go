@@ -24,6 +24,10 @@ func CheckEmptyLists(spec proto.Message, fields []string) error {
 			if slices.Contains([]string{"namespaces", "jobs", "types", "drivers", "operations"}, field) {
 				return problem.New(problem.Invalid, field, "%s is empty, which would select all", field).WithRemedy("omit it to select all")
 			}
+		case *berthv1.Notification:
+			if field == "jobs" {
+				return problem.New(problem.Invalid, field, "%s is empty, which would select all", field).WithRemedy("omit it to select all")
+			}
 		case *berthv1.SecurityGroup:
 			if all := map[string]string{".ports": "ports", ".from": "sources", ".to": "destinations"}[path.Ext(field)]; all != "" {
 				return problem.New(problem.Invalid, field, "%s is empty, which would allow all %s", field, all).WithRemedy("remove the rule, or omit the list to allow all")

@@ -88,6 +88,8 @@ type Info struct {
 	// PrivateStatus is set if the details and the reason in a status name namespaces. Only callers who can
 	// read every namespace see them.
 	PrivateStatus bool
+	// PrivateDetail is like PrivateStatus for one field of the details.
+	PrivateDetail string
 	// Settles is set if a changed resource can be ready for a moment before it fails.
 	Settles bool
 	// Addressing describes the addresses that the cluster assigns. It may be nil.

@@ -36,6 +36,7 @@ func (a *API) initFeatures(c Config) {
 		Images:  image.Config{Files: c.Images, Keeper: c.ImageKeeper, Builder: c.ImageBuilder},
 		Traffic: traffic.Config{SPIFFE: authority, Peering: c.Peering},
 		Cluster: a.cluster, Leader: c.Leader, OnDemandOVN: c.OnDemandOVN,
+		Health: feature.HealthSource{Find: a.findProblems},
 
 		ClusterBackup: clusterbackup.Config{SaveState: a.raft.Save, Keys: a.serverKeys, Images: c.ImageKeeper},
 	})

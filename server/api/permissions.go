@@ -190,6 +190,9 @@ var permissions = map[string]rule{
 	"IncidentService/GetIncident":   inCluster(acl.ClusterRead),
 	"IncidentService/CloseIncident": inCluster(acl.NodeWrite),
 
+	"HealthService/ListProblems":     authenticated(), // the handler selects those that the caller may see
+	"HealthService/TestNotification": inNamespace(acl.Submit),
+
 	"ImageUseService/ListImageUses": listing(acl.Read),
 
 	"DeviceService/GetDeviceStats":  inCluster(acl.ClusterRead),

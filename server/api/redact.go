@@ -168,9 +168,13 @@ func isHiddenImage(p acl.Permissions, view *state.View, ref string) (hidden bool
 	return hidden
 }
 
-// redactStatus removes the details and the reason from a private status.
+// redactStatus removes the private parts of a status.
 func redactStatus(r *berthv1.Resource) {
-	if kind := resource.Lookup(r.GetKind()); kind == nil || !kind.About().PrivateStatus || r.GetStatus() == nil {
+	kind := resource.Lookup(r.GetKind())
+	if kind == nil || r.GetStatus() == nil {
+		return
+	}
+	if delete(r.GetStatus().GetDetails().GetFields(), kind.About().PrivateDetail); !kind.About().PrivateStatus {
 		return
 	}
 	if r.Status.Details = nil; r.GetStatus().GetReason() != "" {

@@ -8,8 +8,9 @@ const firstColumn = (page) => page.locator("tbody tr td:first-child a");
 
 test("a failing check and a crash loop are visible", async ({ page }) => {
   await signIn(page, ADMIN);
-  await expect(row(card(page, "Failing"), "api")).toContainText("0 of 1 ready");
-  await expect(row(card(page, "Failing"), /^db/)).toContainText("crash-looping");
+  await expect(row(card(page, "Problems"), "job default/db")).toContainText("crash-looping");
+  // A new instance may fail its checks for a minute.
+  await expect(row(card(page, "Problems"), "job default/api")).toContainText("0 of 1 ready", { timeout: 120_000 });
   await shot(page, "overview-health");
   await card(page, "Jobs").getByRole("link", { name: "1 crash-looping" }).click();
   await expect(firstColumn(page)).toHaveText(["db"]);

@@ -32,6 +32,8 @@ type Feature struct {
 	Admission []Step
 	// Kinds has the server's part of the rules for the feature's kinds of resources, by name.
 	Kinds map[string]KindRules
+	// Health finds the feature's current problems.
+	Health HealthSource
 	// Metrics are served by every server.
 	Metrics []prometheus.Collector
 	// LeaderMetrics returns the collectors for one scrape of the leader. They name only the namespaces

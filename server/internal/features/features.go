@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/server/internal/feature"
 	"github.com/berthd/berth/server/internal/fleet"
 	"github.com/berthd/berth/server/internal/fleet/rebalancer"
+	"github.com/berthd/berth/server/internal/health"
 	"github.com/berthd/berth/server/internal/image"
 	"github.com/berthd/berth/server/internal/metal"
 	"github.com/berthd/berth/server/internal/network"
@@ -37,6 +38,8 @@ type Config struct {
 	Traffic       traffic.Config
 	Cluster       berthv1.ClusterServiceServer
 	OnDemandOVN   func() error
+	// Health finds the problems of the servers themselves.
+	Health feature.HealthSource
 	Leader
 }
 
@@ -112,6 +115,7 @@ func New(h *feature.Host, c Config) *Set {
 			LastBackup:        s.Backup.Newest,
 		}),
 	}
+	s.All = append(s.All, health.Feature(h, s.All, c.Health))
 	return s
 }
 

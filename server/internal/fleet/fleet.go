@@ -46,6 +46,8 @@ func New(h *feature.Host, machines *metal.Controller, plan func() rebalancer.Loo
 // Feature declares the feature.
 func (a *Service) Feature() feature.Feature {
 	return feature.Feature{
+		Health: a.health(),
+
 		Register: func(r grpc.ServiceRegistrar) { berthv1.RegisterIncidentServiceServer(r, incidentService{a: a}) },
 		Loops: map[string]func(context.Context){
 			"maintenance": func(ctx context.Context) {

@@ -29,6 +29,8 @@ func NewService(h *feature.Host, cluster berthv1.ClusterServiceServer) *Service 
 // Feature declares the feature.
 func (a *Service) Feature() feature.Feature {
 	return feature.Feature{
+		Health: health,
+
 		Register: func(r grpc.ServiceRegistrar) {
 			berthv1.RegisterMachineServiceServer(r, machineService{a: a})
 			berthv1.RegisterConductorServiceServer(r, conductorService{a: a})

@@ -24,6 +24,8 @@ type networkService struct {
 // Feature declares the feature. Only its loops use ovn.
 func Feature(h *feature.Host, ovn *ovndb.Service) feature.Feature {
 	return feature.Feature{
+		Health: health,
+
 		Register: func(r grpc.ServiceRegistrar) { berthv1.RegisterNetworkServiceServer(r, networkService{a: h}) },
 		Loops: map[string]func(context.Context){
 			"ovn":       ovn.Lead,

@@ -39,6 +39,8 @@ func Feature(h *feature.Host, c Config) feature.Feature {
 	}
 	m := New(c)
 	return feature.Feature{
+		Health: m.health(),
+
 		Register:      func(r grpc.ServiceRegistrar) { berthv1.RegisterPackServiceServer(r, packService{a: h, manager: m}) },
 		Metrics:       []prometheus.Collector{m.Operations},
 		LeaderMetrics: func(*state.View, func(string) bool) []prometheus.Collector { return []prometheus.Collector{m} },

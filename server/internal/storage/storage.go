@@ -36,6 +36,8 @@ func New(h *feature.Host) *Service {
 // Feature declares the feature.
 func (a *Service) Feature() feature.Feature {
 	return feature.Feature{
+		Health: a.health(),
+
 		Register: func(r grpc.ServiceRegistrar) {
 			berthv1.RegisterVolumeServiceServer(r, a.VolumeServer())
 			berthv1.RegisterRecycleServiceServer(r, recycleService{a: a})

@@ -39,6 +39,8 @@ type service struct {
 func Feature(h *feature.Host, c Config) feature.Feature {
 	a, certs := &service{h, c}, certificates.New(h.Leader(), h.Keyring)
 	return feature.Feature{
+		Health: health,
+
 		Register: func(r grpc.ServiceRegistrar) {
 			berthv1.RegisterCertificateServiceServer(r, certificateService{a: a})
 			berthv1.RegisterMeshServiceServer(r, meshService{a: a})

@@ -54,6 +54,8 @@ type service struct {
 func Feature(h *feature.Host, c Config) feature.Feature {
 	s := &service{Host: h, Config: c}
 	return feature.Feature{
+		Health: health,
+
 		Register:  func(r grpc.ServiceRegistrar) { berthv1.RegisterVMServiceServer(r, s) },
 		Loops:     map[string]func(context.Context){"vms": func(ctx context.Context) { s.controller().Run(ctx) }},
 		Kinds:     map[string]feature.KindRules{resource.VM.Name: {Resolve: s.admit}},

@@ -38,6 +38,8 @@ func New(h *feature.Host) *Service {
 // Feature declares the feature.
 func (a *Service) Feature() feature.Feature {
 	return feature.Feature{
+		Health: a.health(),
+
 		Loops: map[string]func(context.Context){
 			"autoscaler":     a.Autoscaler.Run,
 			"default-quotas": func(ctx context.Context) { share.Controller(a.Leader()).Run(ctx) },

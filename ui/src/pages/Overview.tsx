@@ -6,8 +6,9 @@ import { Empty, Load } from "../components/Load";
 import { byId, Table } from "../components/Table";
 import { count, num, percent, plural, ratio, resources } from "../format";
 import { jobUrl, nodeUrl, useParam } from "../routes";
-import { Ready, Reason, states } from "./job/Health";
+import { states } from "./job/Health";
 import { healthOptions } from "./job/Jobs";
+import { Problems } from "./Problems";
 
 type Fleet = Api<"FleetUsage">;
 
@@ -15,32 +16,20 @@ export function Overview() {
   const fleet = useQuery("get", "/v1/fleet", {}, healthOptions);
   return (
     <Page title="Overview">
-      <Warnings />
+      <Problems />
       <Load query={fleet}>
         {(data) => (
           <>
             <Capacity fleet={data} />
             <HeatMap fleet={data} />
             <JobStates fleet={data} />
-            <div className="columns">
-              <Failing fleet={data} />
-              <Waiting />
-            </div>
+            <Waiting />
           </>
         )}
       </Load>
       <Servers />
     </Page>
   );
-}
-
-function Warnings() {
-  const health = useQuery("get", "/v1/health", {}, polled(10_000));
-  return health.data?.warnings.map((warning) => (
-    <p key={warning} className="notice warn">
-      Warning: {warning}
-    </p>
-  ));
 }
 
 function Capacity({ fleet }: { fleet: Fleet }) {
@@ -122,35 +111,6 @@ function JobStates({ fleet: { jobs } }: { fleet: Fleet }) {
   );
 }
 
-function Failing({ fleet }: { fleet: Fleet }) {
-  const down = (fleet.nodes.down ?? 0) + (fleet.nodes.disconnected ?? 0);
-  return (
-    <Card title="Failing">
-      {down > 0 && (
-        <Link className="notice bad" href={`/nodes?status=${fleet.nodes.down ? "down" : "disconnected"}`}>
-          {plural(down, "unreachable node")}
-        </Link>
-      )}
-      {fleet.unhealthy_devices > 0 && (
-        <Link className="notice bad" href="/nodes?devices=unhealthy">
-          {plural(fleet.unhealthy_devices, "unhealthy device")}
-        </Link>
-      )}
-      <Table
-        rows={fleet.unhealthy_jobs}
-        id={(f) => `${f.namespace}/${f.job}`}
-        empty="No job is failing."
-        columns={{
-          Job: (f) => <Link href={jobUrl(f.namespace, f.job)}>{f.job}</Link>,
-          Status: (f) => <Badge status={f.health?.state ?? ""} />,
-          Ready: (f) => <Ready health={f.health} />,
-          Reason: (f) => <Reason health={f.health} />,
-        }}
-      />
-    </Card>
-  );
-}
-
 function Waiting() {
   const queue = useQuery(
     "get",
@@ -184,17 +144,7 @@ function Servers() {
   return (
     <Card title="Servers">
       <Load query={raft}>
-        {({ peers, absent }) => (
-          <>
-            {!peers.some((p) => p.leader) && (
-              <p className="notice bad">The cluster has no leader. Running tasks are unaffected.</p>
-            )}
-            {absent?.map((p) => (
-              <p key={p.id} className="notice bad">
-                Server {p.name || p.id} is missing. Start or replace it, or run{" "}
-                <code>berth server forget {p.name || p.id}</code>.
-              </p>
-            ))}
+        {({ peers }) => (
             <Table
               rows={peers}
               id={byId}
@@ -208,7 +158,6 @@ function Servers() {
                 Authentication: (p) => members?.find((m) => m.id === p.id)?.auth_mode,
               }}
             />
-          </>
         )}
       </Load>
     </Card>

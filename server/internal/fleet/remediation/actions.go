@@ -4,19 +4,16 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"net"
 	"net/http"
-	"net/netip"
 	"strings"
-	"syscall"
 	"time"
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/berthd/berth/internal/linklocal"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/fleet/nodeops"
+	"github.com/berthd/berth/server/internal/outbound"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -74,15 +71,6 @@ func (t *term) token(view *state.View, credentials string) (string, error) {
 	return token, err
 }
 
-// checkAddress applies the URL policy to the address that is about to be dialed.
-func checkAddress(_, address string, _ syscall.RawConn) error {
-	target, err := netip.ParseAddrPort(address)
-	if linklocal.Contains(target.Addr()) {
-		return problem.New(problem.Invalid, "", "%s is a link-local or metadata address", target.Addr())
-	}
-	return err
-}
-
 // callWebhook posts an incident. It follows no redirect, and never reads the response's body.
 func callWebhook(ctx context.Context, url, token, key string, in *berthv1.Incident) error {
 	body, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(in)
@@ -100,7 +88,7 @@ func callWebhook(ctx context.Context, url, token, key string, in *berthv1.Incide
 	if token != "" {
 		request.Header.Set("Authorization", "Bearer "+token)
 	}
-	transport := &http.Transport{DialContext: (&net.Dialer{Control: checkAddress}).DialContext, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10}
+	transport := &http.Transport{DialContext: outbound.Dial, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10}
 	response, err := transport.RoundTrip(request)
 	if err != nil {
 		return err

@@ -16,6 +16,7 @@ import (
 	"github.com/berthd/berth/internal/testkit/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/fleet/nodeops"
+	"github.com/berthd/berth/server/internal/outbound"
 )
 
 func TestEscalation(t *testing.T) {
@@ -243,10 +244,10 @@ func TestWebhook(t *testing.T) {
 	}
 }
 
-// checkAddress only compares text; the test opens no connection.
+// CheckAddress only compares text; the test opens no connection.
 func TestURLPolicy(t *testing.T) {
 	for address, blocked := range map[string]bool{"169.254.7.7:80": true, "[::ffff:169.254.7.7]:80": true, "[fe80::7%x]:80": true, "192.0.2.1:80": false} {
-		if err := checkAddress("tcp", address, nil); nodeops.Permanent(err) != blocked {
+		if err := outbound.CheckAddress(address); nodeops.Permanent(err) != blocked {
 			t.Errorf("%s: %v", address, err)
 		}
 	}

@@ -39,6 +39,8 @@ func New(h *feature.Host, volumes *volumes.Manager, images *image.Service, clust
 // Feature declares the feature.
 func (a *Service) Feature() feature.Feature {
 	return feature.Feature{
+		Health: a.health(),
+
 		Register: func(r grpc.ServiceRegistrar) { berthv1.RegisterBackupServiceServer(r, backupService{a: a}) },
 		Loops:    map[string]func(context.Context){"vm-backups": a.RunBackups},
 		Kinds:    map[string]feature.KindRules{resource.BackupTarget.Name: {Admit: AdmitTarget}},

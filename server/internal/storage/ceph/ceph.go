@@ -50,6 +50,8 @@ func New(h *feature.Host) *Service { return &Service{h: h} }
 // Feature declares the feature.
 func (s *Service) Feature() feature.Feature {
 	return feature.Feature{
+		Health: s.health(),
+
 		Register: func(r grpc.ServiceRegistrar) {
 			berthv1.RegisterHostDiskServiceServer(r, s)
 			berthv1.RegisterCephServiceServer(r, s)

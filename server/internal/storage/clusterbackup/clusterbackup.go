@@ -57,6 +57,8 @@ func New(h *feature.Host, c Config) *Service {
 // Feature declares the feature.
 func (s *Service) Feature() feature.Feature {
 	return feature.Feature{
+		Health: health,
+
 		Loops: map[string]func(context.Context){"cluster-backup": s.run},
 		Kinds: map[string]feature.KindRules{resource.ClusterBackup.Name: {Authorize: s.authorize}},
 	}

@@ -37,6 +37,8 @@ type probed struct {
 	usedMiB uint64
 	unknown []string
 	problem string
+	// history is the usage of the last day.
+	history []usageSample
 }
 
 func (c *usageCache) pool(place volumerules.Place) *probed {
@@ -113,6 +115,7 @@ func (m *Manager) probe(ctx context.Context, places []volumerules.Place) {
 			ids := slices.Sorted(slices.Values(known[places[i]]))
 			p.unknown = slices.DeleteFunc(p.unknown, func(id string) bool { _, found := slices.BinarySearch(ids, id); return found })
 			p.unknown = p.unknown[:min(len(p.unknown), maxUnknown)]
+			p.continueHistory(m.usage.pool(places[i]), time.Now())
 			m.usage.pools.Store(places[i], p)
 		}
 	}

@@ -12,6 +12,7 @@ import { Maintenance } from "../fleet/Maintenance";
 import { Rebalancing } from "../fleet/Rebalancing";
 import { Ceph } from "../volume/Ceph";
 import { needOf, ResourceStatus, toJson, useKinds, type Kind } from "./kind";
+import { Notification } from "./Notification";
 import { ResourceEditor } from "./ResourceEditor";
 
 interface Props {
@@ -27,6 +28,7 @@ const views: Record<string, ComponentType<{ resource: Api<"Resource"> }> | undef
   ceph: Ceph,
   load_balancer: LoadBalancer,
   maintenance: Maintenance,
+  notification: Notification,
   rebalance_policy: Rebalancing,
 };
 

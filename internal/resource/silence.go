@@ -1,0 +1,52 @@
+package resource
+
+import (
+	"cmp"
+	"strings"
+	"time"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Silence is the kind "silence". The servers check its schedule.
+var Silence = &Kind[*berthv1.Silence]{
+	Info: Info{
+		Name: "silence", Description: "Keeps notifications from sending problems, once or in a recurring maintenance window.",
+		Scope: Namespaced, Since: 4, Read: "read", Write: "submit", OperatorField: "scope",
+	},
+	Example:  &berthv1.Silence{Match: []string{"job/*"}, Until: "2030-01-31T22:00:00Z", Comment: "database upgrade"},
+	Validate: validateSilence,
+	Columns: []Column[*berthv1.Silence]{
+		{"match", func(s *berthv1.Silence) string { return join(s.GetMatch()) }},
+		{"scope", func(s *berthv1.Silence) string { return cmp.Or(s.GetScope(), "namespace") }},
+		{"until", (*berthv1.Silence).GetUntil},
+		{"schedule", (*berthv1.Silence).GetSchedule},
+	},
+}
+
+func validateSilence(s *berthv1.Silence) error {
+	var bounds [2]time.Time
+	for i, f := range [][2]string{{"from", s.GetFrom()}, {"until", s.GetUntil()}} {
+		var err error
+		if bounds[i], err = time.Parse(time.RFC3339, f[1]); err != nil && f[1] != "" {
+			return invalid(f[0], "invalid time %.80q", f[1]).WithRemedy(`use RFC 3339, such as "2030-01-31T22:00:00Z"`)
+		}
+	}
+	for _, pattern := range s.GetMatch() {
+		if !strings.Contains(pattern, "*") && strings.Count(pattern, "/") < 3 {
+			return invalid("match", "%.80q matches no problem", pattern).WithRemedy(`use "KIND/NAMESPACE/NAME/CHECK" with "*" for any text, such as "node//n1/*"`)
+		}
+	}
+	switch recurring := s.GetSchedule() != ""; {
+	case !recurring && s.GetUntil() == "":
+		return invalid("until", "the silence has no end").WithRemedy("set until, or schedule and duration")
+	case s.GetUntil() != "" && !bounds[0].Before(bounds[1]):
+		return invalid("until", "until must be after from")
+	case recurring != (s.GetDuration() != nil):
+		return invalid("duration", "schedule and duration must be set together")
+	case !recurring && s.GetTimeZone() != "":
+		return invalid("time_zone", "time_zone has no effect without a schedule")
+	}
+	return cmp.Or(checkLength("match", len(s.GetMatch()), maxPatterns), matchAll("match", wildcard, "node//n1/*", s.GetMatch()...),
+		checkPeriod("duration", s.GetDuration(), time.Minute, 7*24*time.Hour))
+}

@@ -1,0 +1,107 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/berthd/berth/internal/diagnostics"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
+	"github.com/berthd/berth/server/internal/security/trust"
+)
+
+// findProblems reports the problems of the servers and of the cluster's own certificates.
+func (a *API) findProblems(ctx context.Context, r *feature.Report) {
+	if !a.leadership.IsLeader() {
+		p := feature.Problem{
+			Kind: "cluster", Check: feature.CheckLeader, Summary: "has an unknown state", Cause: "a follower has answered, and lacks the leader's measurements",
+			NextStep: "ask again without -stale",
+		}
+		if h, _ := (statusService{a: a}).GetHealth(ctx, nil); !h.GetHealthy() {
+			p.Critical, p.Summary, p.Cause = true, "has no leader", h.GetReason()+"; running tasks are unaffected"
+			p.NextStep = "see berth server list, and start the missing servers"
+		}
+		r.Add(p)
+	}
+	raft, err := a.raft.Status(ctx)
+	if err != nil {
+		r.Add(feature.Problem{Kind: "cluster", Check: "servers", Summary: "has servers in an unknown state", Cause: err.Error(), NextStep: "berth operator raft list"})
+	}
+	addVoters(r, upgradecheck.VotersOf(raft), raft.GetAbsent())
+	if i := slices.IndexFunc(raft.GetPeers(), (*berthv1.RaftPeer).GetLeader); i >= 0 && a.leadership.IsLeader() {
+		a.addOwnProblems(r, raft.GetPeers()[i].GetName())
+	}
+	a.addCertificates(r)
+}
+
+func addVoters(r *feature.Report, voters upgradecheck.Voters, absent []*berthv1.RaftPeer) {
+	missing := slices.DeleteFunc(slices.Clone(voters), func(p *berthv1.RaftPeer) bool { return p.GetAlive() && !p.GetUnresponsive() })
+	if len(missing) == 0 {
+		return
+	}
+	maintained, spare := voters.Maintained(r.View.Nodes("")), len(voters)-len(missing)-(len(voters)/2+1)
+	for _, peer := range missing {
+		name, silence := cmp.Or(peer.GetName(), peer.GetId()), r.Leading
+		if peer.GetLastContact() != nil {
+			silence = peer.GetLastContact().AsDuration()
+		}
+		p := feature.Problem{
+			Kind: "server", Name: name, Check: "down", Critical: spare < 1, Summary: "is unreachable",
+			Cause:    fmt.Sprintf("%d of %d servers respond, and the quorum is %d", len(voters)-len(missing), len(voters), len(voters)/2+1),
+			NextStep: "start or replace it, or run berth server forget " + name,
+			Settling: slices.Contains(maintained, peer) || peer.GetAlive() && silence < maxContactAge,
+		}
+		if slices.Contains(absent, peer) {
+			p.Summary = "is missing"
+		}
+		r.Add(p)
+	}
+}
+
+// addOwnProblems reports what only this server knows about itself.
+func (a *API) addOwnProblems(r *feature.Report, name string) {
+	d := diagnostics.Collect(a.process.DataDir, nil, false)
+	const lowBytes = 10 << 30 // more is plenty, however large the disk
+	if free, total := d.GetDiskFreeBytes(), d.GetDiskTotalBytes(); free < lowBytes {
+		r.Full(feature.Problem{
+			Kind: "server", Name: name, Check: "disk", Critical: true, Summary: "has a disk that is %d%% full",
+			Cause: fmt.Sprintf("its data directory has %d MiB free", free>>20), NextStep: "free space in " + a.process.DataDir,
+		}, float64(total-free), float64(total))
+	}
+	if cert, err := x509.ParseCertificate(a.process.Certificate); err == nil {
+		r.Expiring(feature.Problem{Kind: "server", Name: name, Check: "certificate", Cause: "an operator has configured it", NextStep: "replace its tls.cert_file"},
+			cert.NotAfter, defaultMinCertificateLifetime)
+	}
+	if k := a.features.Image.Keeper; k != nil && k.Missing() > 0 {
+		r.Add(feature.Problem{
+			Kind: "cluster", Check: "images", Summary: "lacks the files of images", Cause: fmt.Sprintf("the leader cannot fetch %d files from any server", k.Missing()),
+			NextStep: "berth operator upgrade check",
+		})
+	}
+}
+
+func (a *API) addCertificates(r *feature.Report) {
+	if roots := r.View.Authority().GetRoots(); len(roots) > 0 {
+		if ca, err := x509.ParseCertificate(roots[0]); err == nil {
+			r.Expiring(feature.Problem{Kind: "cluster", Check: "ca", Cause: "the cluster's CA is not renewed automatically", NextStep: "berth cluster ca rotate"},
+				ca.NotAfter, 90*24*time.Hour)
+		}
+	}
+	notice := defaultMinCertificateLifetime
+	if s, ok := a.cluster.(*trust.Service); ok && s.CertificateTTL > 0 {
+		notice = min(notice, s.CertificateTTL/3) // a renewal is due after the first third
+	}
+	for c := range r.View.NodeCertificates() {
+		if n := r.View.Node(c.GetNodeId()); n != nil && !c.GetRevoked() && c.GetExpireTime() != nil {
+			r.Expiring(feature.Problem{
+				Kind: "node", Name: n.GetName(), Check: "certificate", Cause: "its agent has not renewed the certificate",
+				NextStep: "connect the agent; after the expiry, rejoin with berth cluster token create -node " + n.GetName(),
+			}, c.GetExpireTime().AsTime(), notice)
+		}
+	}
+}

@@ -1,0 +1,206 @@
+package health
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/health/deliver"
+	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/security/acl"
+)
+
+const (
+	// poll is the time between two readings of the problems.
+	poll = 5 * time.Second
+	// maxRetry limits the delay after a failed delivery, which doubles from poll.
+	maxRetry         = 2 * time.Minute
+	defaultHeartbeat = time.Minute
+	// workers is high, so that slow destinations do not delay the others.
+	workers = 256
+)
+
+// notifier is the leader's memory of one version of a notification.
+type notifier struct {
+	specRevision uint64
+	tracker
+	// delivered is the ID of the last delivered message, in case the status that records it was not written.
+	delivered string
+	// failure is why the last call has failed, and next is the earliest time for another.
+	failure error
+	next    time.Time
+	retry   time.Duration
+	// repeatAt is when a heartbeat, or an Alertmanager's active alerts, are due again.
+	repeatAt time.Time
+}
+
+func (s *service) runNotifications(ctx context.Context) {
+	var notifiers sync.Map // by controller.Key
+	keyOf := func(r *berthv1.Resource) controller.Key {
+		return controller.Key{Namespace: r.GetNamespace(), Name: r.GetName()}
+	}
+	warmAt := time.Now().Add(warmUp)
+	c := controllers.ForKind[*berthv1.Notification]{
+		Kind: resource.Notification, Name: resource.Notification.Name,
+		Apply: func(ctx context.Context, r *berthv1.Resource, spec *berthv1.Notification, status *berthv1.ResourceStatus) (time.Duration, error) {
+			stored, _ := notifiers.LoadOrStore(keyOf(r), &notifier{tracker: tracker{ref: r.Ref(), warmAt: warmAt}})
+			return s.notify(ctx, stored.(*notifier), r, spec, status), nil
+		},
+		Cleanup: func(_ context.Context, r *berthv1.Resource, _ *berthv1.Notification) error {
+			notifiers.Delete(keyOf(r))
+			return nil
+		},
+	}.Controller(s.Leader())
+	c.Resync, c.Workers = 0, workers // each notification schedules its own next run
+	c.Run(ctx)
+}
+
+// notify takes one step. A message is committed in the status before it is sent, and removed afterwards.
+func (s *service) notify(ctx context.Context, n *notifier, r *berthv1.Resource, spec *berthv1.Notification, status *berthv1.ResourceStatus) (again time.Duration) {
+	if n.specRevision != r.GetSpecRevision() {
+		n.specRevision, n.failure, n.next, n.retry, n.repeatAt = r.GetSpecRevision(), nil, time.Time{}, 0, time.Time{}
+	}
+	record := resource.Details(r, &berthv1.NotificationStatus{})
+	record.Outbox = cmp.Or(record.GetOutbox(), &berthv1.NotificationOutbox{})
+	to, err := s.destination(r, spec)
+	again = poll
+	switch pending := record.GetOutbox().GetPending(); {
+	case spec.GetType() == resource.NotifyHeartbeat:
+		interval := cmp.Or(spec.GetInterval().AsDuration(), defaultHeartbeat)
+		if record.Outbox = nil; err == nil && !time.Now().Before(n.repeatAt) && s.call(ctx, n, to, nil) {
+			n.repeatAt = time.Now().Add(interval)
+		}
+		again = max(time.Until(n.repeatAt), poll)
+	case pending != nil:
+		s.observe(ctx, n, r, spec, record) // the problems age meanwhile
+		if to.Active = n.active(record); pending.GetId() == n.delivered || err == nil && s.call(ctx, n, to, pending) {
+			n.delivered, record.Outbox.Pending, record.SentTime = pending.GetId(), nil, timestamppb.Now()
+		}
+	case s.compose(ctx, n, r, spec, record):
+		again = time.Millisecond
+	case spec.GetType() == resource.NotifyAlertmanager && err == nil && !time.Now().Before(n.repeatAt):
+		if to.Active = n.active(record); len(to.Active) > 0 && s.call(ctx, n, to, newMessage(s.Store.View(), r)) {
+			n.repeatAt = time.Now().Add(deliver.RefreshInterval)
+		}
+	}
+	if status.Details = resource.Encode(record); cmp.Or(err, n.failure) != nil {
+		status.Ready, status.Reason = false, oneLine(cmp.Or(err, n.failure).Error())
+	}
+	return again
+}
+
+// call sends a message unless a failure is recent, and reports whether it was delivered.
+func (s *service) call(ctx context.Context, n *notifier, to deliver.Destination, m *berthv1.NotificationMessage) bool {
+	if time.Now().Before(n.next) || s.Leadership.VerifyLeader(ctx) != nil { // a deposed leader must stay silent
+		return false
+	}
+	if n.failure = to.Send(ctx, m); n.failure != nil {
+		n.retry = min(max(2*n.retry, poll), maxRetry)
+		n.next = time.Now().Add(n.retry)
+		return false
+	}
+	n.retry = 0
+	return true
+}
+
+func (s *service) observe(ctx context.Context, n *notifier, r *berthv1.Resource, spec *berthv1.Notification, record *berthv1.NotificationStatus) (problems, recoveries []*berthv1.HealthProblem) {
+	a := audience{permissions: acl.All()}
+	if spec.GetScope() != resource.ScopeCluster {
+		a = audience{acl.Compile([]string{"viewer:" + r.GetNamespace()}, nil), r.GetNamespace()}
+	}
+	current := s.survey(ctx)
+	return n.observe(time.Now(), spec, current.of(a), current.incomplete, record.GetOutbox().GetAnnounced())
+}
+
+// compose records a pending message if anything is due, and reports whether it has.
+func (s *service) compose(ctx context.Context, n *notifier, r *berthv1.Resource, spec *berthv1.Notification, record *berthv1.NotificationStatus) bool {
+	problems, recoveries := s.observe(ctx, n, r, spec, record)
+	view := s.Store.View()
+	if len(problems)+len(recoveries) == 0 && time.Since(record.GetSentTime().AsTime()) < spec.GetDelay().AsDuration() {
+		return false // job events cause at most one message per delay
+	}
+	events := jobEvents(view, r, spec, max(record.GetEventRevision(), r.GetSpecRevision()))
+	if len(problems)+len(recoveries)+len(events) == 0 {
+		return false
+	}
+	box := record.GetOutbox()
+	if box.Announced == nil {
+		box.Announced = map[string]string{}
+	}
+	for _, p := range problems {
+		box.Announced[p.GetId()] = p.GetSeverity()
+	}
+	for _, p := range recoveries {
+		delete(box.Announced, p.GetId())
+	}
+	box.Pending, record.Sequence, record.EventRevision = newMessage(view, r), record.GetSequence()+1, view.Revision()
+	fill(box.GetPending(), problems, recoveries, events)
+	return true
+}
+
+// active returns the announced problems with their announced severities.
+func (n *notifier) active(record *berthv1.NotificationStatus) (all []*berthv1.HealthProblem) {
+	for id, severity := range record.GetOutbox().GetAnnounced() {
+		p := resolved(id, severity)
+		if now := n.present[id]; now != nil {
+			p.Summary, p.Cause, p.NextStep, p.Group, p.Since = now.GetSummary(), now.GetCause(), now.GetNextStep(), now.GetGroup(), now.GetSince()
+		}
+		all = append(all, p)
+	}
+	return all
+}
+
+// destination returns where a notification sends its messages, with its secrets.
+func (s *service) destination(r *berthv1.Resource, spec *berthv1.Notification) (deliver.Destination, error) {
+	to := deliver.Destination{Spec: spec}
+	if name := spec.GetCredentials(); name != "" {
+		view := s.Store.View()
+		v, err := s.Keyring.Decrypt(view, view.Variable(r.GetNamespace(), name))
+		if err != nil {
+			return to, fmt.Errorf("reading variable %s: %w", name, err)
+		} else if v == nil {
+			return to, fmt.Errorf("variable %s does not exist; create it with berth var put", name)
+		}
+		to.Credentials = v.GetItems()
+	}
+	return to, to.Check()
+}
+
+func (s *service) TestNotification(ctx context.Context, q *berthv1.TestNotificationRequest) (*berthv1.TestNotificationResponse, error) {
+	view := s.Store.View()
+	r := view.Resource(resource.Notification.Ref(rpc.NamespaceOf(q), q.GetName()))
+	if r == nil {
+		return nil, problem.New(problem.NotFound, "name", "notification %.80q not found", q.GetName()).WithRemedy("list them with %s", problem.Command("berth get notification"))
+	}
+	spec := resource.Notification.Spec(r)
+	if spec.GetScope() == resource.ScopeCluster && rpc.PermissionsOf(ctx).Missing(acl.ClusterWrite) != 0 {
+		return nil, rpc.CallerOf(ctx).Denied("name", acl.ClusterWrite, "")
+	}
+	m := newMessage(view, r)
+	m.Test, m.Title = true, "test of notification "+m.GetNotification()
+	to, err := s.destination(r, spec)
+	if err == nil {
+		err = to.Send(ctx, m)
+	}
+	if err != nil { // not Unavailable, which clients retry
+		return nil, problem.New(problem.Conflict, "", "the test of notification %q has failed: %s", q.GetName(), oneLine(err.Error()))
+	}
+	return &berthv1.TestNotificationResponse{}, nil
+}
+
+// authorize keeps the problems of all namespaces from an operator who may not read them.
+func authorize(ctx context.Context, _ *berthv1.ResourceRef, set *berthv1.ResourceSpecSet) error {
+	if resource.Notification.Spec(&berthv1.Resource{Spec: set.GetSpec()}).GetScope() == resource.ScopeCluster && !rpc.PermissionsOf(ctx).Allows(acl.Read, rpc.AnyNamespace) {
+		return rpc.CallerOf(ctx).Denied("scope", acl.Read, " in every namespace")
+	}
+	return nil
+}

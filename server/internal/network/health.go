@@ -1,0 +1,35 @@
+package network
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/berthd/berth/internal/resource"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/network/ipam"
+)
+
+// sharedKinds are those on which the traffic of all tenants depends.
+var sharedKinds = []string{resource.OVN.Name, resource.ExternalNetwork.Name, resource.BGP.Name}
+
+var health = feature.HealthSource{Kinds: sharedKinds, Find: func(_ context.Context, r *feature.Report) {
+	for _, kind := range sharedKinds {
+		r.Unready(resource.Lookup(kind).About(), func(_ *berthv1.Resource, p *feature.Problem) { p.Critical = true })
+	}
+	for res := range r.View.Resources(resource.OVN.Name, "") {
+		for server, cause := range resource.Details(res, &berthv1.OVNStatus{}).GetProblems() {
+			r.Add(feature.Problem{
+				Kind: "server", Name: server, Check: "ovn", Summary: "does not serve OVN's databases", Cause: cause,
+				NextStep: "berth describe ovn " + res.GetName(), Settling: r.Changing(res),
+			})
+		}
+	}
+	for res := range r.View.Resources(resource.Network.Name, "") {
+		for _, u := range ipam.UsageOf(r.View, res) {
+			p := feature.About(res, "addresses-"+u.Subnet.Addr().String(), "has %d%% of a subnet's addresses in use", fmt.Sprintf("%s has %.0f free addresses", u.Subnet, u.Free))
+			p.NextStep = feature.Command("network status", p.Namespace, p.Name)
+			r.Full(p, u.Used, u.Used+u.Free)
+		}
+	}
+}}

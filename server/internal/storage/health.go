@@ -1,0 +1,77 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/berthd/berth/internal/resource"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/internal/storage/volumes"
+)
+
+func (a *Service) health() feature.HealthSource {
+	return feature.HealthSource{Kinds: []string{resource.StoragePool.Name}, Find: func(_ context.Context, r *feature.Report) {
+		r.Unready(resource.StoragePool.About(), func(_ *berthv1.Resource, p *feature.Problem) { p.Critical = true })
+		for _, f := range a.Volumes.Forecasts(r.View) {
+			if f.GetName() != volumerules.LocalPool || f.GetProvisionedMib() > 0 {
+				addPool(r, f)
+			}
+		}
+		for v := range volumerules.Live(r.View, "") {
+			addVolume(r, v, a.Volumes.UsedMiB(v))
+		}
+	}}
+}
+
+func addPool(r *feature.Report, f volumes.Forecast) {
+	p := feature.Problem{Kind: resource.StoragePool.Name, Name: strings.TrimSuffix(f.GetName()+"@"+f.GetNodeName(), "@"), NextStep: "berth volume pools"}
+	if f.GetProblem() != "" {
+		// A silent node, and a pool that no node can use, are problems of their own.
+		res := r.View.Resource(resource.StoragePool.Ref("", f.GetName()))
+		p.Settling = r.Changing(res) || res != nil && !res.Ready() || f.NodeID != "" && r.View.Node(f.NodeID).GetStatus() != berthv1.Node_ready
+		p.Check, p.Summary, p.Cause = "access", "is unusable on a node", f.GetProblem()
+		r.Add(p)
+		for _, p.Check = range []string{"full", "filling"} { // the usage is unknown
+			p.Settling = true
+			r.Add(p)
+		}
+		return
+	}
+	p.Cause = fmt.Sprintf("%.1f of %.1f GiB are in use", float64(f.GetUsedMib())/1024, float64(f.GetCapacityMib())/1024)
+	r.Filling(p, f.FullIn)
+	p.Check, p.Summary, p.Critical = "full", "is %d%% full", true
+	r.Full(p, float64(f.GetUsedMib()), float64(f.GetCapacityMib()))
+}
+
+func addVolume(r *feature.Report, v *berthv1.Volume, usedMiB uint64) {
+	add := func(check, summary, cause string, critical bool) {
+		r.Add(feature.Problem{
+			Kind: "volume", Namespace: v.GetNamespace(), Name: v.GetName(), Check: check, Summary: summary, Cause: cause, Critical: critical,
+			NextStep: feature.Command("volume status", v.GetNamespace(), v.GetName()),
+		})
+	}
+	x := v.GetState()
+	switch status := v.GetStatus(); {
+	case x.GetMissing():
+		add("data", "has lost its data", cmp.Or(v.GetStatusReason(), "pool "+x.GetPool()+" does not have it"), true)
+	case status == berthv1.Volume_unavailable:
+		add("data", "is unavailable", v.GetStatusReason(), true)
+	case status == berthv1.Volume_conflict:
+		add("conflict", "has a namesake on another node", v.GetStatusReason(), false)
+	}
+	for _, w := range x.GetWriters() {
+		if w.GetFault() != "" {
+			add("filesystem", "has a faulty filesystem", w.GetFault(), true)
+		}
+	}
+	if x.GetSnapshotError() != "" {
+		add("snapshot", "has missed a scheduled snapshot", x.GetSnapshotError(), false)
+	}
+	if size := x.GetSizeMib(); v.GetSpec().GetShared() && size > 0 && usedMiB > size {
+		add("size", "holds more than its size", fmt.Sprintf("%d of %d MiB are in use", usedMiB, size), false)
+	}
+}

@@ -1,0 +1,53 @@
+package traffic
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/berthd/berth/internal/resource"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/feature"
+)
+
+// A user must replace a certificate in a secret. The others are renewed long before their notice.
+const secretNotice, renewedNotice = 14 * 24 * time.Hour, 24 * time.Hour
+
+var health = feature.HealthSource{Kinds: []string{resource.LoadBalancer.Name, resource.Peering.Name}, Find: func(_ context.Context, r *feature.Report) {
+	r.Unready(resource.LoadBalancer.About(), func(res *berthv1.Resource, p *feature.Problem) {
+		p.Critical = resource.LoadBalancerStatus(res).GetReadyReplicas() == 0
+	})
+	for res := range r.View.Resources(resource.LoadBalancer.Name, "") {
+		if res.GetStatus().GetDetails().GetFields()["certificates"] != nil {
+			addCertificates(r, res)
+		}
+	}
+	r.Unready(resource.Peering.About(), func(res *berthv1.Resource, p *feature.Problem) {
+		s := resource.PeeringStatus(res)
+		p.Summary, p.NextStep = "is not connected", "berth peer list"
+		p.Settling = p.Settling || s.GetEstablishTime() == nil && r.Now.Before(s.GetTokenExpireTime().AsTime()) // the peer may still join
+	})
+}}
+
+func addCertificates(r *feature.Report, res *berthv1.Resource) {
+	for _, c := range resource.LoadBalancerStatus(res).GetCertificates() {
+		subject := strings.TrimSpace(fmt.Sprintf("listener %s, %s %s", c.GetListener(), c.GetSource(), c.GetName()))
+		check := strings.ReplaceAll("certificate:"+c.GetListener()+":"+c.GetName(), "/", ":")
+		p := feature.About(res, check, "has a certificate that is missing, invalid or not renewed", subject)
+		p.NextStep = "berth certificate list -n " + p.Namespace
+		notice := renewedNotice
+		if c.GetSource() == "secret" {
+			notice = secretNotice
+		}
+		if c.GetProblem() != "" {
+			p.Cause += ": " + c.GetProblem()
+		}
+		if expiry := c.GetExpireTime(); expiry != nil && expiry.AsTime().Sub(r.Now) < notice {
+			r.Expiring(p, expiry.AsTime(), notice)
+		} else if c.GetProblem() != "" {
+			p.Critical, p.Settling = c.GetVariable() == "", r.Changing(res)
+			r.Add(p)
+		}
+	}
+}

@@ -1,0 +1,73 @@
+package workload
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/berthd/berth/internal/resource"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/feature"
+)
+
+const (
+	// checkGrace is how long a new instance may fail its checks, and startGrace how long it may take to start.
+	checkGrace = time.Minute
+	startGrace = 15 * time.Minute
+	// placeGrace is how long a new version may wait for nodes.
+	placeGrace = 30 * time.Second
+)
+
+func (a *Service) health() feature.HealthSource {
+	return feature.HealthSource{Kinds: []string{resource.Sidecar.Name}, Find: func(_ context.Context, r *feature.Report) {
+		for job := range r.View.Jobs("", "") {
+			// A parent reports the latest result of its runs.
+			if !job.GetStopped() && (job.GetStatus() != berthv1.Job_dead || job.Failed() && job.GetParent() == "") {
+				addJob(r, job, a.Core.JobHealth(r.View, job))
+			}
+		}
+		r.Unready(resource.Sidecar.About(), func(res *berthv1.Resource, p *feature.Problem) {
+			p.Critical, p.NextStep = false, "berth sidecar status "+res.GetName()
+			p.Settling = p.Settling || res.GetStatus().GetObservedGeneration() == res.GetGeneration() && resource.SidecarStatus(res).GetState() == resource.SidecarUpdating
+		})
+	}}
+}
+
+func addJob(r *feature.Report, job *berthv1.Job, h *berthv1.JobHealth) {
+	batch := job.GetType() == berthv1.Job_batch || job.GetType() == berthv1.Job_sysbatch
+	if s := h.GetState(); s == berthv1.JobHealthy || s == berthv1.JobComplete || s == berthv1.JobWaiting && batch { // a queue is normal
+		return
+	}
+	p := feature.Problem{
+		Kind: "job", Namespace: job.GetNamespace(), Name: job.GetName(), Check: "health", Owner: job.GetOwner(),
+		Critical: !batch && h.GetReady() == 0 && h.GetDesired() > 0, Summary: "is " + h.GetState(),
+		Cause: cmp.Or(h.GetReasonMention().GetAnonymous(), h.GetReason()), NextStep: feature.Command("status", job.GetNamespace(), job.GetName()),
+	}
+	alloc := r.View.Alloc(h.GetAllocId())
+	switch h.GetState() {
+	case berthv1.JobFailed:
+		p.Summary = "has failed"
+	case berthv1.JobStarting:
+		p.Summary, p.Settling = "does not become ready", alloc == nil || r.Within(lastStart(alloc), startGrace)
+	case berthv1.JobWaiting:
+		p.NextStep, p.Settling = feature.Command("explain", job.GetNamespace(), job.GetName()), r.Within(job.GetSubmitTime().AsTime(), placeGrace)
+	case berthv1.JobDegraded:
+		crashed := slices.ContainsFunc(alloc.GetTasks(), func(t *berthv1.TaskState) bool { return t.RecentCrashes().GetCount() > 0 })
+		p.Settling = alloc.GetStatus() == berthv1.Alloc_running && !crashed && r.Within(lastStart(alloc), checkGrace)
+	}
+	if h.GetDesired() > 0 && !batch {
+		p.Summary += fmt.Sprintf(", with %d of %d ready", h.GetReady(), h.GetDesired())
+	}
+	r.Add(p)
+}
+
+// lastStart returns when an allocation was created, or one of its tasks last started or began to stop.
+func lastStart(a *berthv1.Alloc) time.Time {
+	times := []time.Time{a.GetCreateTime().AsTime(), a.GetStatusTime().AsTime()}
+	for _, t := range a.GetTasks() {
+		times = append(times, t.GetStartTime().AsTime(), t.GetFinishTime().AsTime())
+	}
+	return slices.MaxFunc(times, time.Time.Compare)
+}

@@ -1,0 +1,72 @@
+import { Link } from "wouter";
+import { polled, useQuery } from "../api/client";
+import type { Api } from "../api/types";
+import { Badge, Card } from "../components/layout";
+import { Load } from "../components/Load";
+import { byId, Table } from "../components/Table";
+import { count, time } from "../format";
+import { jobUrl, kindUrl, machineUrl, packUrl, resourceUrl, vmUrl, volumeUrl } from "../routes";
+import { useKinds } from "./resource/kind";
+
+type Problem = Api<"HealthProblem">;
+
+const shown = 50;
+
+/** pages has the objects whose page is not that of a resource. */
+const pages: Record<string, ((p: Problem) => string) | undefined> = {
+  job: (p) => jobUrl(p.namespace, p.name),
+  machine: (p) => machineUrl(p.name),
+  node: (p) => `/nodes?${new URLSearchParams({ from: p.name })}`,
+  node_pool: () => "/nodes",
+  pack: (p) => packUrl(p.namespace, p.name),
+  storage_pool: () => "/volumes",
+  vm: (p) => (p.name.includes("/") ? "/backups" : vmUrl(p.namespace, p.name)),
+  volume: (p) => volumeUrl(p.namespace, p.name),
+};
+
+/** Problems lists what `berth health` does. */
+export function Problems() {
+  // Without a leader, only a stale read is answered.
+  const server = useQuery("get", "/v1/health", {}, { ...polled(5000), retry: false });
+  const stale = server.isError || server.data?.healthy === false;
+  const query = useQuery("get", "/v1/problems", { params: { query: { namespace: "*", stale } } }, polled(5000));
+  const kinds = useKinds().data?.kinds ?? [];
+  const hrefOf = (p: Problem) => pages[p.kind]?.(p) ?? (kinds.some((k) => k.name === p.kind) && resourceUrl(p));
+  const actions = (
+    <>
+      <Link href={kindUrl("notification")}>Notifications</Link>
+      <Link href={kindUrl("silence")}>Silences</Link>
+    </>
+  );
+  return (
+    <Card title="Problems" actions={actions}>
+      <Load query={query}>
+        {({ problems, critical, warnings, silenced, cluster }) => (
+          <>
+            <Table
+              rows={problems.slice(0, shown)}
+              id={byId}
+              empty={cluster ? "No problems." : "No problems in your namespaces."}
+              columns={{
+                Severity: (p) => <Badge status={p.silenced_by ? "silenced" : p.severity} />,
+                Problem: (p) => {
+                  const href = hrefOf(p);
+                  return href ? <Link href={href}>{p.summary}</Link> : p.summary;
+                },
+                Cause: (p) => p.cause,
+                "Next step": (p) => (p.next_step.startsWith("berth ") ? <code>{p.next_step}</code> : p.next_step),
+                Since: (p) => time(p.since),
+              }}
+            />
+            {problems.length > shown && (
+              <small>
+                These are the worst {shown} of {count(critical + warnings + silenced)} problems. List more with{" "}
+                <code>berth health</code>.
+              </small>
+            )}
+          </>
+        )}
+      </Load>
+    </Card>
+  );
+}
