@@ -59,9 +59,8 @@ var Notification = &Kind[*berthv1.Notification]{
 }
 
 var (
-	variableName = newPattern(`^[A-Za-z0-9][A-Za-z0-9._/-]{0,255}$`)
-	mailAddress  = newPattern(`^[A-Za-z0-9_][A-Za-z0-9._+=%'-]{0,63}@[A-Za-z0-9][A-Za-z0-9.-]{0,252}$`)
-	wildcard     = newPattern(`^[[:graph:]]{1,256}$`)
+	mailAddress = newPattern(`^[A-Za-z0-9_][A-Za-z0-9._+=%'-]{0,63}@[A-Za-z0-9][A-Za-z0-9.-]{0,252}$`)
+	wildcard    = newPattern(`^[[:graph:]]{1,256}$`)
 )
 
 func validateNotification(n *berthv1.Notification) error {

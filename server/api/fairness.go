@@ -26,6 +26,7 @@ const (
 
 // computing lists the methods whose duration is CPU time. rpc.Read measures the queries.
 var computing = map[string]bool{
+	"HealthService/ListProblems":    true,
 	"JobService/ParseJob":           true,
 	"JobService/ValidateJob":        true,
 	"JobService/PlanJob":            true,

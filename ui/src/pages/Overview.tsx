@@ -145,19 +145,19 @@ function Servers() {
     <Card title="Servers">
       <Load query={raft}>
         {({ peers }) => (
-            <Table
-              rows={peers}
-              id={byId}
-              empty="The server has not joined a cluster."
-              columns={{
-                Name: (p) => p.name,
-                Address: (p) => p.address,
-                Role: (p) => (p.leader ? "leader" : p.voter ? "follower" : "non-voter"),
-                Health: (p) => <Badge status={p.alive && !p.unresponsive ? "healthy" : "unreachable"} />,
-                "Entries behind": (p) => (p.unresponsive ? "unknown" : count(p.behind)),
-                Authentication: (p) => members?.find((m) => m.id === p.id)?.auth_mode,
-              }}
-            />
+          <Table
+            rows={peers}
+            id={byId}
+            empty="The server has not joined a cluster."
+            columns={{
+              Name: (p) => p.name,
+              Address: (p) => p.address,
+              Role: (p) => (p.leader ? "leader" : p.voter ? "follower" : "non-voter"),
+              Health: (p) => <Badge status={p.alive && !p.unresponsive ? "healthy" : "unreachable"} />,
+              "Entries behind": (p) => (p.unresponsive ? "unknown" : count(p.behind)),
+              Authentication: (p) => members?.find((m) => m.id === p.id)?.auth_mode,
+            }}
+          />
         )}
       </Load>
     </Card>
