@@ -52,6 +52,7 @@ var optionalBlocks = map[protoreflect.FullName]bool{
 	"berth.v1.Route.check":       true, // no checks
 
 	"berth.v1.VolumeRequest.per_instance": true, // the volume must exist
+	"berth.v1.Notification.mail":          true, // the notification has another type
 	"berth.v1.VolumeSpec.snapshot":        true, // no scheduled snapshots
 	"berth.v1.VolumeSpec.backup":          true, // no scheduled backups
 	"berth.v1.VolumeManifest.snapshot":    true,
@@ -60,6 +61,7 @@ var optionalBlocks = map[protoreflect.FullName]bool{
 	"berth.v1.StoragePool.rbd":            true,
 	"berth.v1.StoragePool.filesystem":     true,
 	"berth.v1.StoragePool.lun":            true,
+	"berth.v1.StoragePool.lvm":            true,
 	"berth.v1.StoragePool.csi":            true,
 }
 

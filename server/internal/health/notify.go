@@ -26,7 +26,7 @@ const (
 	maxRetry         = 2 * time.Minute
 	defaultHeartbeat = time.Minute
 	// workers is high, so that slow destinations do not delay the others.
-	workers = 256
+	workers = 64
 )
 
 // notifier is the leader's memory of one version of a notification.

@@ -50,7 +50,7 @@ func addJob(r *feature.Report, job *berthv1.Job, h *berthv1.JobHealth) {
 	case berthv1.JobFailed:
 		p.Summary = "has failed"
 	case berthv1.JobStarting:
-		p.Summary, p.Settling = "does not become ready", alloc == nil || r.Within(lastStart(alloc), startGrace)
+		p.Summary, p.Settling = "does not become ready", r.Within(lastStart(alloc), startGrace) || alloc == nil && (batch || beingScheduled(r, job))
 	case berthv1.JobWaiting:
 		p.NextStep, p.Settling = feature.Command("explain", job.GetNamespace(), job.GetName()), r.Within(job.GetSubmitTime().AsTime(), placeGrace)
 	case berthv1.JobDegraded:
@@ -63,7 +63,17 @@ func addJob(r *feature.Report, job *berthv1.Job, h *berthv1.JobHealth) {
 	r.Add(p)
 }
 
-// lastStart returns when an allocation was created, or one of its tasks last started or began to stop.
+// beingScheduled reports whether a job has been submitted or evaluated recently.
+func beingScheduled(r *feature.Report, job *berthv1.Job) bool {
+	for e := range r.View.EvaluationsByJob(job.GetNamespace(), job.GetName()) {
+		if r.Within(e.GetCreateTime().AsTime(), startGrace) {
+			return true
+		}
+	}
+	return r.Within(job.GetSubmitTime().AsTime(), startGrace)
+}
+
+// lastStart returns when an allocation was created, or one of its tasks last started or exited.
 func lastStart(a *berthv1.Alloc) time.Time {
 	times := []time.Time{a.GetCreateTime().AsTime(), a.GetStatusTime().AsTime()}
 	for _, t := range a.GetTasks() {

@@ -147,16 +147,21 @@ func TestURLPolicy(t *testing.T) {
 }
 
 func TestAlertmanager(t *testing.T) {
-	if _, err := exec.LookPath("prometheus-alertmanager"); err != nil {
+	program, err := exec.LookPath("prometheus-alertmanager")
+	if err != nil {
 		t.Skip("needs prometheus-alertmanager")
 	}
 	if !netnstest.Enter(t) {
 		return
 	}
+	// Debian's build reads its templates from /usr/share, where an unpacked package does not have them.
+	if share := filepath.Join(program, "../../share"); share != "/usr/share" {
+		netnstest.Shell(t, fmt.Sprintf("mount --bind %q /usr/share", share))
+	}
 	const url = "http://127.0.0.1:9093"
 	dir := t.TempDir()
 	os.WriteFile(filepath.Join(dir, "alertmanager.yml"), []byte("route: {receiver: none}\nreceivers: [name: none]\n"), 0o600)
-	cmd := exec.Command("prometheus-alertmanager", "--config.file=alertmanager.yml", "--storage.path=.", "--web.listen-address=127.0.0.1:9093", "--cluster.listen-address=")
+	cmd := exec.Command(program, "--config.file=alertmanager.yml", "--storage.path=.", "--web.listen-address=127.0.0.1:9093", "--cluster.listen-address=")
 	cmd.Dir, cmd.Stderr = dir, t.Output()
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
