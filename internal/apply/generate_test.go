@@ -135,6 +135,8 @@ func (g generator) fields(kind, name string) string {
 		return `"failure_domain": "host"`
 	case "cluster_backup":
 		return fmt.Sprintf(`"target": %q`, pick(g, names...))
+	case "notification": // no job has that name, so nothing is sent
+		return `"type": "mail", "severity": "none", "job_events": ["failed"], "jobs": ["none"]`
 	case "image_policy":
 		return `"exempt_drivers": ["mock"]`
 	case "external_network":

@@ -118,6 +118,9 @@ func TestStatusAndLogsAreScrubbed(t *testing.T) {
 		&berthv1.Job{Name: "shop", Meta: map[string]string{"a": "PLANTED-in-a-spec", "b": "first line\n  PLANTED-second-line\n"}},
 		&berthv1.Alloc{StatusReason: secret, Tasks: []*berthv1.TaskState{{Events: []*berthv1.TaskEvent{{Type: "unhealthy", Message: secret}, {Type: "started", Message: "pid 7"}}}}},
 		&berthv1.CheckState{Output: secret},
+		&berthv1.Resource{Kind: resource.Notification.Name, Status: &berthv1.ResourceStatus{Details: resource.Encode(&berthv1.NotificationStatus{
+			Outbox: &berthv1.NotificationOutbox{Pending: &berthv1.NotificationMessage{Problems: []*berthv1.HealthProblem{{Cause: secret}}}},
+		})}},
 		&berthv1.JobHealth{AllocId: "a", Reason: secret},
 		&berthv1.Evaluation{StatusReason: "cannot use PLANTED-in-a-spec"},
 		&berthv1.Namespace{Description: secret, Meta: map[string]string{"a": secret}},

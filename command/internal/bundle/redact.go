@@ -65,6 +65,9 @@ func (r *redactor) message(m protoreflect.Message, spec bool) {
 		}
 	case *berthv1.Resource:
 		clean := r.resourceSpec(x)
+		if kind := resource.Lookup(x.GetKind()); kind != nil { // it may quote the output of tasks
+			delete(x.GetStatus().GetDetails().GetFields(), kind.About().PrivateDetail)
+		}
 		x.Spec, x.Resolved = nil, nil // the resolved values repeat parts of the spec
 		defer func() { x.Spec = clean }()
 	default:
