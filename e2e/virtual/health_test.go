@@ -25,6 +25,7 @@ import (
 	"github.com/berthd/berth/agent"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/internal/testkit/inbox"
+	"github.com/berthd/berth/internal/testkit/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -277,6 +278,7 @@ func TestHealthReportsEachFaultOnce(t *testing.T) {
 }
 
 func TestHealthyClusterHasNoProblems(t *testing.T) {
+	suite.Full(t)
 	inHealthLab(t, func(l *healthLab) {
 		changes := map[int]func(){
 			5:  func() { l.register(withConfig(service("web", 4), map[string]any{"start_delay": "20s"})) },
@@ -353,7 +355,7 @@ func TestNotificationsSurviveLeaderChanges(t *testing.T) {
 		events := map[string]int{}
 		for _, m := range l.messages("/events") {
 			for _, e := range m.GetEvents() {
-				parent, _, _ := strings.Cut(e.GetJob(), "/")
+				parent, _, _ := strings.Cut(e.GetJob(), ".")
 				events[parent+" "+e.GetType()]++
 			}
 		}
