@@ -35,11 +35,15 @@ func addPool(r *feature.Report, f volumes.Forecast) {
 		p.Settling = r.Changing(res) || res != nil && !res.Ready() || f.NodeID != "" && r.View.Node(f.NodeID).GetStatus() != berthv1.Node_ready
 		p.Check, p.Summary, p.Cause = "access", "is unusable on a node", f.GetProblem()
 		r.Add(p)
-		for _, p.Check = range []string{"full", "filling"} { // the usage is unknown
+		for _, p.Check = range []string{"degraded", "full", "filling"} { // these are unknown
 			p.Settling = true
 			r.Add(p)
 		}
 		return
+	}
+	if f.GetWarning() != "" {
+		p.Check, p.Summary, p.Cause = "degraded", "is degraded", f.GetWarning()
+		r.Add(p)
 	}
 	p.Cause = fmt.Sprintf("%.1f of %.1f GiB are in use", float64(f.GetUsedMib())/1024, float64(f.GetCapacityMib())/1024)
 	r.Filling(p, f.FullIn)
