@@ -416,6 +416,7 @@ directory:
 .PHONY: prometheus
 prometheus:
 	@hack/unpack $(UNPACKED) prometheus prometheus
+	@hack/unpack $(UNPACKED) prometheus-alertmanager prometheus-alertmanager
 
 .PHONY: browser
 browser:

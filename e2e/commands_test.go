@@ -26,6 +26,7 @@ var commands = map[string]func(*testscript.TestScript, bool, []string){
 	"otlp-collector": cmdOTLPCollector,
 	"directory":      cmdDirectory,
 	"key-service":    cmdKeyService,
+	"inbox":          cmdInbox,
 
 	"ports":    cmdPorts,
 	"dev":      cmdDev,
