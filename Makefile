@@ -215,7 +215,7 @@ needs_vm-driver := utilities qemu containers
 needs_hosts := utilities qemu containers ovn mmdebstrap deb signing releases
 needs_network := utilities qemu containers ovn lab faketime firewalls sites haproxy
 needs_traffic := utilities containers ovn lab haproxy prometheus
-needs_storage := utilities qemu containers ovn lab storage haproxy $(call tool,mock-driver) releases
+needs_storage := utilities qemu containers ovn lab storage faketime haproxy $(call tool,mock-driver) releases
 needs_backup := utilities qemu containers ovn lab storage releases
 needs_image := utilities qemu containers browser skopeo cosign $(call tool,conformance)
 needs_fleet := utilities containers ovn lab haproxy prometheus releases
@@ -381,7 +381,9 @@ storage:
 	@hack/need s3cmd s3cmd
 	@hack/unpack $(UNPACKED) ganesha.nfsd nfs-ganesha nfs-ganesha-vfs rpcbind
 	@hack/unpack $(UNPACKED) cryptsetup cryptsetup-bin
-	@$(if $(BERTH_TEST_FULL),hack/unpack $(UNPACKED) ceph-mds ceph-mds && hack/unpack $(UNPACKED) ceph-fuse ceph-fuse && hack/unpack $(UNPACKED) smartctl smartmontools && hack/unpack $(UNPACKED) smbd samba samba-libs samba-common-bin)
+	@hack/unpack $(UNPACKED) ceph-mds ceph-mds
+	@hack/unpack $(UNPACKED) ceph-fuse ceph-fuse
+	@$(if $(BERTH_TEST_FULL),hack/unpack $(UNPACKED) smartctl smartmontools && hack/unpack $(UNPACKED) smbd samba samba-libs samba-common-bin)
 
 .PHONY: containers
 containers:
@@ -486,7 +488,7 @@ bench: build needs ## Run the benchmarks and print their goals (BENCH=regexp, BE
 ##### Lint and generate
 
 SCRIPTS = hack/dist hack/sign examples/networks/ovs-switch-hook.sh $(wildcard packaging/scripts/*.sh e2e/testdata/systemd/*.sh e2e/testdata/package/*.sh) \
-	hack/bench-first-packet hack/bench-standby hack/bench-clone hack/bench-best-effort e2e/testdata/tenant/vm.sh hack/compat hack/unpack hack/qemu-igb hack/released e2e/demo/workloads.sh e2e/demo/metal.sh e2e/demo/cloud.sh e2e/cloudlab/cloudlab e2e/demo/storage.sh $(wildcard e2e/cloudlab/*.sh e2e/testdata/cloud/*.sh e2e/testdata/storage/*.sh) \
+	hack/bench-first-packet hack/bench-standby hack/bench-clone hack/bench-ceph hack/bench-best-effort e2e/testdata/tenant/vm.sh hack/compat hack/unpack hack/qemu-igb hack/released e2e/demo/workloads.sh e2e/demo/metal.sh e2e/demo/cloud.sh e2e/cloudlab/cloudlab e2e/demo/storage.sh $(wildcard e2e/cloudlab/*.sh e2e/testdata/cloud/*.sh e2e/testdata/storage/*.sh) \
 	e2e/cloudlab/packtest e2e/demo/postgresql.sh hack/bench-postgresql $(wildcard e2e/testdata/packs/*.sh internal/pack/catalogue/*/files/*.sh) \
 	e2e/demo/training.sh e2e/testdata/mpi/run.sh $(wildcard e2e/testdata/combinations/*.sh e2e/testdata/hosts/*.sh e2e/testdata/faults/*.sh)
 

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/berthd/berth/agent/internal/storage/ceph"
@@ -69,6 +70,11 @@ func ShutDownHost(ctx context.Context, cfg ShutdownConfig) (int, error) {
 		defer cancel()
 		return pools.Close(ctx, alloc)
 	}
+	watching, stopWatching := context.WithCancel(ctx)
+	var watcher sync.WaitGroup
+	watcher.Go(func() { pools.AbortHungMounts(watching) })
+	defer watcher.Wait()
+	defer stopWatching()
 	stopped, err := m.ShutDown(ctx, runner.Shutdown{Stop: cfg.Stop, Release: release, StorageJobs: pools.PluginJobs()})
 	releasing, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()

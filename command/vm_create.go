@@ -28,6 +28,7 @@ type vmCreateFlags struct {
 	memory, maxMemory               string
 	pool, userData                  string
 	disks, networks, securityGroups []string
+	mounts                          []string
 	encrypted                       bool
 }
 
@@ -52,6 +53,7 @@ func (a *app) vmCreate() *cobra.Command {
 	flags.StringArrayVar(&f.disks, "disk", nil, "`size` of the root disk, or NAME=SIZE for another disk; repeatable")
 	flags.StringVar(&f.pool, "pool", "", "storage `pool` of the disks (default: local)")
 	flags.BoolVar(&f.encrypted, "encrypted", false, "encrypt the disks")
+	flags.StringArrayVar(&f.mounts, "mount", nil, "shared volume for the guest to mount, as `VOLUME:PATH`, or VOLUME:PATH:ro; repeatable")
 	flags.StringArrayVar(&f.networks, "network", nil, "`name` of a network, or NAME=ADDRESS; repeatable (default: the network \"default\", or else NAT)")
 	flags.StringArrayVar(&f.securityGroups, "security-group", nil, "`name` of a security group for each network; repeatable")
 	flags.BoolVar(&spec.PublicIp, "public-ip", false, "give the VM a public address on its first network")
@@ -90,6 +92,14 @@ func (f *vmCreateFlags) complete() (err error) {
 	}
 	if spec.Disk(resource.RootDisk) == nil && (f.pool != "" || f.encrypted) {
 		spec.Disks = slices.Insert(spec.Disks, 0, &berthv1.VMDisk{Name: resource.RootDisk, Pool: f.pool, Encrypted: f.encrypted})
+	}
+	for _, text := range f.mounts {
+		rest, readOnly := strings.CutSuffix(text, ":ro")
+		parts := strings.Split(rest, ":")
+		if len(parts) != 2 {
+			return problem.New(problem.Invalid, "-mount", "invalid mount %.80q", text).WithRemedy("use a value such as datasets:/mnt/datasets, with :ro at the end for a read-only one")
+		}
+		spec.Mounts = append(spec.Mounts, &berthv1.VMMount{Volume: parts[0], Destination: parts[1], ReadOnly: readOnly})
 	}
 	if len(f.networks) == 0 && len(f.securityGroups) > 0 {
 		f.networks = []string{resource.DefaultVMNetwork}

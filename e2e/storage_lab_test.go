@@ -45,10 +45,11 @@ func TestStorageDemo(t *testing.T) {
 }
 
 // TestStorageOnHosts takes the Ceph cluster that Berth runs from one host to three, through faults, a
-// lost state and removals, to its deletion.
+// lost state and removals, to its deletion. Tasks write numbered records to RBD and to CephFS during the faults.
 func TestStorageOnHosts(t *testing.T) {
 	suite.Full(t)
-	needHostCeph(t, "losetup")
+	needHostCeph(t, "losetup", "ceph-mds", "ceph-fuse", "faketime")
+	t.Setenv("CLOUDLAB_STORAGE", "1")
 	runLabScript(t, "testdata/storage/hosts.sh")
 }
 

@@ -29,7 +29,7 @@ type Release struct {
 	Family Family
 	// Name is the human-readable name, with the version.
 	Name string
-	// Major is the major version of Enterprise Linux, or 0.
+	// Major is the major version of Debian, Ubuntu or Enterprise Linux, or 0.
 	Major int
 	// Arch is Go's name of the architecture.
 	Arch string
@@ -53,13 +53,16 @@ func Detect(root fs.FS) Release {
 	}
 	kernel, _ := fs.ReadFile(root, "proc/sys/kernel/osrelease")
 	r := Release{Name: cmp.Or(fields["PRETTY_NAME"], fields["ID"], "Linux"), Arch: runtime.GOARCH, Kernel: strings.TrimSpace(string(kernel))}
+	major, _, _ := strings.Cut(fields["VERSION_ID"], ".")
+	if fields["ID"] == "debian" || fields["ID"] == "ubuntu" { // derivatives have their own numbers
+		r.Major, _ = strconv.Atoi(major)
+	}
 	switch ids := strings.Fields(fields["ID"] + " " + fields["ID_LIKE"]); {
 	case slices.Contains(ids, "ubuntu"):
 		r.Family = Ubuntu
 	case slices.Contains(ids, "debian"):
 		r.Family = Debian
 	case slices.Contains(ids, "rhel"), slices.Contains(ids, "ol"):
-		major, _, _ := strings.Cut(fields["VERSION_ID"], ".")
 		r.Family = RHEL
 		r.Major, _ = strconv.Atoi(major)
 	case fields["ID"] == "fedora":

@@ -46,3 +46,14 @@ func TestComponentsFollowTheArchitecture(t *testing.T) {
 		t.Errorf("got %s", r.Remedy(got...))
 	}
 }
+
+func TestVirtiofsdFollowsTheVersion(t *testing.T) {
+	for osRelease, want := range map[string]string{
+		"ID=debian\nVERSION_ID=12": "qemu-system-common", "ID=debian\nVERSION_ID=13": "virtiofsd", "ID=raspbian\nID_LIKE=debian\nVERSION_ID=40": "qemu-system-common",
+		"ID=ubuntu\nVERSION_ID=22.04": "qemu-system-common", "ID=ubuntu\nVERSION_ID=24.04": "virtiofsd", "ID=rhel\nVERSION_ID=9.4": "virtiofsd",
+	} {
+		if got := Detect(fstest.MapFS{"etc/os-release": {Data: []byte(osRelease)}}).Source(Virtiofsd).Packages; !slices.Equal(got, []string{want}) {
+			t.Errorf("%q: got %s, want %s", osRelease, got, want)
+		}
+	}
+}

@@ -17,10 +17,12 @@ const (
 	Storage       Feature = "storage"
 	LoadBalancers Feature = "load-balancers"
 	Sites         Feature = "sites"
+	// CephHost is for the hosts that store Ceph's data. It is never a default.
+	CephHost Feature = "ceph"
 )
 
 // Features lists the features that an operator can choose.
-var Features = []Feature{Containers, VMs, Networks, Storage, LoadBalancers, Sites}
+var Features = []Feature{Containers, VMs, Networks, Storage, LoadBalancers, Sites, CephHost}
 
 // Role is a set of the daemons that a host runs.
 type Role int
@@ -67,6 +69,9 @@ const (
 	Busybox
 	CephDaemons
 	CephGateway
+	CephMDS
+	CephFUSE
+	Virtiofsd
 )
 
 // The repositories that a default installation may lack.
@@ -120,8 +125,11 @@ var table = [...]row{
 	ISCSI:         {"", Agent, "", "open-iscsi", "", "iscsi-initiator-utils", ""},
 	Multipath:     {"", Agent, "", "multipath-tools", "", "device-mapper-multipath", ""},
 	Busybox:       {"", Agent, "", "busybox-static", "", "busybox", epel},
-	CephDaemons:   {"", Agent, "", "ceph-mon ceph-mgr ceph-osd ceph-common", "", "ceph-mon ceph-mgr ceph-osd ceph-common", cephRepo},
-	CephGateway:   {"", Agent, "", "radosgw", "", "ceph-radosgw", cephRepo},
+	CephDaemons:   {CephHost, Agent, "", "ceph-mon ceph-mgr ceph-osd ceph-common", "", "ceph-mon ceph-mgr ceph-osd ceph-common", cephRepo},
+	CephGateway:   {CephHost, Agent, "", "radosgw", "", "ceph-radosgw", cephRepo},
+	CephMDS:       {CephHost, Agent, "", "ceph-mds", "", "ceph-mds", cephRepo},
+	CephFUSE:      {Storage, Agent, "", "ceph-fuse", universe, "ceph-fuse", cephRepo},
+	Virtiofsd:     {VMs, Agent, "", "virtiofsd", universe, "virtiofsd", ""},
 }
 
 // Source describes where a release gets a component.
@@ -142,6 +150,8 @@ var CNIDirs = []string{"/opt/cni/bin", "/usr/lib/cni", "/usr/libexec/cni"}
 func (r Release) Source(c Component) Source {
 	t := table[c]
 	switch {
+	case c == Virtiofsd && (r.Family == Debian && r.Major <= 12 || r.Family == Ubuntu && r.Major <= 22): // QEMU 7 includes it; the package exists in any release
+		return Source{Packages: []string{"qemu-system-common"}}
 	case r.Family == Ubuntu:
 		return Source{Packages: strings.Fields(t.debian), Repository: t.ubuntuRepository}
 	case r.Family != RHEL:

@@ -37,7 +37,11 @@ var Ceph = &Kind[*berthv1.Ceph]{
 const (
 	// CephPool is the Ceph pool that holds volumes.
 	CephPool = "rbd"
-	// CephUser is the user with which nodes access that pool.
+	// CephFS is the filesystem that holds shared volumes.
+	CephFS = "berth"
+	// CephFilesPool is the Ceph pool that holds the contents of its files.
+	CephFilesPool = "cephfs." + CephFS + ".data"
+	// CephUser is the user with which nodes access that pool and that filesystem.
 	CephUser = "berth"
 	// CephCopies is the number of copies in a cluster with enough hosts.
 	CephCopies = 3
@@ -65,7 +69,7 @@ const (
 )
 
 // CephDaemons lists the types of daemons in the order in which an upgrade restarts them.
-var CephDaemons = []string{"mon", "mgr", "osd", "rgw"}
+var CephDaemons = []string{"mon", "mgr", "osd", "mds", "rgw"}
 
 var (
 	s3Endpoint = newPattern(`^(https?://` + hostPattern + portPattern + `)?$`)

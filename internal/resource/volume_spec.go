@@ -88,7 +88,7 @@ const QuotaHandle = "quota"
 func SizeWarning(pool *berthv1.StoragePool) string {
 	const effect = "; Berth measures the usage and reports an excess"
 	switch kind := pool.GetFilesystem().GetType(); {
-	case kind == "cephfs":
+	case kind == "cephfs" || pool.GetRbd().GetCeph() != "":
 		return ""
 	case pool.GetCsi() != nil:
 		return "only the CSI plugin can enforce the size of this volume" + effect

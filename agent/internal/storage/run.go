@@ -21,7 +21,7 @@ var components = map[string]distro.Component{
 	"qemu-storage-daemon": distro.StorageDaemon, "iscsiadm": distro.ISCSI, "cryptsetup": distro.Cryptsetup, "modprobe": distro.Kmod,
 	"mkfs.xfs": distro.Filesystems, "xfs_growfs": distro.Filesystems, "mkfs.ext4": distro.Filesystems, "resize2fs": distro.Filesystems, "e2fsck": distro.Filesystems,
 	"ceph-mon": distro.CephDaemons, "ceph-mgr": distro.CephDaemons, "ceph-osd": distro.CephDaemons, "monmaptool": distro.CephDaemons, "wipefs": distro.Filesystems,
-	"radosgw": distro.CephGateway, "radosgw-admin": distro.Ceph,
+	"ceph-mds": distro.CephMDS, "ceph-fuse": distro.CephFUSE, "radosgw": distro.CephGateway, "radosgw-admin": distro.Ceph,
 }
 
 // Need returns an error that names the package to install, unless all programs are in PATH.

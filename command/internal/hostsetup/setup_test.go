@@ -150,6 +150,12 @@ func TestRoles(t *testing.T) {
 	f.want(f.setup(options{dryRun: true, roles: distro.Agent}), "!ovn-central", "ovn-host")
 }
 
+func TestCephDaemonsAreNoDefault(t *testing.T) {
+	f := newFixture(t, distro.Debian, 0)
+	f.want(f.setup(options{dryRun: true}), "ceph-fuse", "!ceph-osd", "!ceph-mds")
+	f.want(f.setup(options{dryRun: true}, "ceph"), "ceph-fuse", "ceph-osd", "ceph-mds", "radosgw", "!haproxy")
+}
+
 func TestUbuntuConfinesSWTPM(t *testing.T) {
 	f := newFixture(t, distro.Ubuntu, 0)
 	f.want(f.setup(options{dryRun: true}, "vms"), swtpmLocal, "universe")

@@ -30,7 +30,8 @@ func (a *app) nodeDrain() *cobra.Command {
 	cmd := a.Leaf("drain NODE", "Move all allocations off a node",
 		"Marks the node ineligible and moves its allocations, within each group's disruption budget. An allocation is stopped only after its "+
 			"replacement is placed, so the drain waits if no other node has capacity. Batch jobs run to completion, and system jobs stop last. At the deadline, all remaining allocations "+
-			"are stopped. The node stays ineligible until you run `berth node drain -disable` or `berth node eligibility -enable`.\n\n"+
+			"are stopped. The node stays ineligible until you run `berth node drain -disable` or `berth node eligibility -enable`. "+
+			"If the host runs Berth's Ceph, the command also waits until Ceph can spare it, and fails at the deadline.\n\n"+
 			"Exit codes: 0 if the node is empty, 1 on error, 2 if some replacements are not placed yet, 130 if interrupted (the drain continues).", nil)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if conflict := f.conflict(cmd); conflict != "" {

@@ -87,7 +87,11 @@ func (w *drainWatch) run(ctx context.Context, n *berthv1.Node) (*berthv1.Node, e
 		case n.GetDrain() == nil:
 			return n, problem.New(problem.Conflict, name, "the drain was cancelled with %s left on the node", ui.Count(len(w.remaining), "allocation"))
 		case n.GetDrain().GetDoneTime() != nil:
-			return n, w.finish(ctx, n)
+			err := w.finish(ctx, n)
+			if unsafe := w.awaitCeph(ctx, n); unsafe != nil {
+				return n, unsafe
+			}
+			return n, err
 		case w.isStranded(allocs):
 			w.progressf("%s is not drained: it holds the disks of instances that fit on no other node. The drain continues.\n", name)
 			return n, &cli.ExitStatus{Code: cli.ExitNotPlaced}

@@ -13,7 +13,6 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/distro"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
@@ -35,7 +34,7 @@ func (a *app) enableCommand() *cobra.Command {
 	cmd := a.Leaf("enable [HOST[:DISK]...]", "Build a Ceph cluster from the hosts' empty disks, or add disks to it",
 		"Lists the disks, asks, and then updates the ceph resource and declares a storage pool in it. Without arguments, it uses every empty disk. "+
 			"A disk with any data is used only if -wipe names it. Run the command again to add hosts and disks. "+
-			"To prepare a host, "+distro.Release{Family: distro.Debian}.Remedy(distro.CephDaemons, distro.Ceph)+".",
+			"To prepare a host, run berth host setup ceph on it.",
 		r.run)
 	f := cmd.Flags()
 	f.StringArrayVar(&r.wipes, "wipe", nil, "erase and use this `HOST:DISK`; repeatable")

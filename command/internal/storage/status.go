@@ -57,6 +57,7 @@ func (a *app) printStatus(r *berthv1.Resource, s *berthv1.CephStatus) error {
 	line("Data", resource.CephRedundancy(s.GetCopies(), s.GetAcrossRacks()))
 	line("Capacity", formatCapacity(s))
 	line("Monitors", strings.Join(slices.Sorted(maps.Keys(s.GetMonitors())), ", "))
+	line("Files", formatFilesystem(s.GetFilesystem()))
 	line("S3", formatGateways(s))
 	var versions []string
 	for _, h := range s.GetHosts() {
@@ -105,6 +106,13 @@ func roughly(d time.Duration) string {
 		return "about " + ui.Count(int(d/time.Hour), "hour")
 	}
 	return "about " + ui.Count(max(int(d/time.Minute), 1), "minute")
+}
+
+func formatFilesystem(fs *berthv1.CephFilesystem) string {
+	if fs == nil {
+		return ""
+	}
+	return "metadata server: " + cmp.Or(fs.GetActive(), "none is active") + "; standby: " + cmp.Or(strings.Join(fs.GetStandbys(), ", "), "none")
 }
 
 func formatGateways(s *berthv1.CephStatus) string {

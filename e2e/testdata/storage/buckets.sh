@@ -128,7 +128,8 @@ backups() {
 	apply "backup_target \"default\" {
 	  location    = \"$location/berth\"
 	  credentials = \"default/backups\"
-	}"
+	}" 2>&1 | tee "$LAB/out"
+	grep -q 'shares its disks' "$LAB/out" || fail 'apply gives no warning'
 	show berth backup create volume/data
 	show berth backup verify volume/data
 	prints 'backup target default shares its disks with the pool ceph' berth storage status || fail 'there is no warning'

@@ -1,12 +1,14 @@
 # The life of the Ceph cluster that Berth runs: one host, three hosts, faults, a lost state, removals and
-# its deletion. An image with random data must be intact after every step.
-# Usage: cloudlab run bash hosts.sh [STEP...]
+# its deletion. An image with random data must be intact after every step, and no acknowledged record may be lost.
+# Usage: CLOUDLAB_STORAGE=1 cloudlab run bash hosts.sh [STEP...]
 # shellcheck shell=bash source=e2e/cloudlab/ceph.sh
 . cloudlab/ceph.sh
-LIMIT=900 INTERVAL=2
+# shellcheck source=e2e/testdata/storage/records.sh
+. testdata/storage/records.sh
+LIMIT=${LIMIT:-900} INTERVAL=2
 
 intact() { admin h1 rbd export --no-progress witness - | cmp - "$LAB/witness" || fail 'the data has changed'; }
-daemons() { for host in "$@"; do cloudlab on "$host" pgrep '^ceph-' || true; done; }
+daemons() { for host in "$@"; do cloudlab on "$host" pgrep -x 'ceph-(mon|mgr|osd|mds)' || true; done; }
 checksum() { head -c 16M "$LAB/$1/disks/$2" | sha256sum; }
 
 guards() {
@@ -37,7 +39,7 @@ guards() {
 one_host() {
 	say 'One host works, although its agent is killed while it formats the disk'
 	printf bluestore >"$LAB/label"
-	show berth storage enable -yes -detach -osd-memory 896MiB -network 192.0.2.0/24 -wipe h1:old
+	show berth storage enable -yes -detach -osd-memory 896MiB -network 198.51.100.0/24 -wipe h1:old
 	INTERVAL=0.1 until_true cmp -n 9 "$LAB/h1/disks/old" "$LAB/label"
 	SIGNAL=KILL cloudlab stop h1 agent
 	cloudlab start h1 agent
@@ -50,6 +52,15 @@ one_host() {
 	show berth volume create -pool ceph -size 16MiB -content disk data
 }
 
+files() {
+	say 'The first shared volume starts a metadata server'
+	[ ! -e "$LAB/h1/agent/ceph/mds" ] || fail 'a metadata server exists before it is needed'
+	berth volume create -pool ceph -size 16MiB -shared files 2>&1 | tee "$LAB/out"
+	! grep -i warning "$LAB/out" || fail 'the size is not enforced'
+	prints '^Files +metadata server: h1; standby: none' berth storage status || fail 'the status lacks the metadata server'
+	show berth volume snapshot create files first
+}
+
 grow() {
 	say 'Two more hosts join'
 	add_disk h2 a
@@ -57,13 +68,13 @@ grow() {
 	show berth storage enable -yes
 	[ "$(storage copies) $(berth storage status -t '{{len .monitors}}')" = '3 3' ] || fail 'there are not three copies and three monitors'
 	until_true disks_up 3
-	show berth storage status
+	output_of prints 'standby: h2, h3' berth storage status
 	intact
-	until_true prints '^3392$' berth node status -t '{{range .hardware.cells}}{{.reserved_memory_mib}}{{end}}' h2
+	until_true prints '^4288$' berth node status -t '{{range .hardware.cells}}{{.reserved_memory_mib}}{{end}}' h2
 
 	say 'The agent refuses a declared disk that has data'
 	berth get ceph default -o hcl >"$LAB/ceph.hcl"
-	berth apply -detach -f "$examples/hosts.hcl" -var osd_memory=896MiB -var network=192.0.2.0/24 -var 'disks={h1=["old"],h2=["a","raw"],h3=["a"]}'
+	berth apply -detach -f "$examples/hosts.hcl" -var osd_memory=896MiB -var network=198.51.100.0/24 -var 'disks={h1=["old"],h2=["a","raw"],h3=["a"]}'
 	until_true prints 'h2:raw: the disk is not empty' berth storage status
 	show berth apply -f "$LAB/ceph.hcl"
 	checksum h2 raw | cmp - "$LAB/raw.sum"
@@ -78,19 +89,6 @@ grow() {
 	! grep -lFf "$LAB/keys" "$LAB/visible" "$LAB"/h*/{agent,server}.log "$LAB"/h*/agent/ceph/log/* || fail 'a key is visible'
 }
 
-power_cut() {
-	say 'After a power cut of the site, Ceph starts without a server and finds a renamed disk'
-	for host in h1 h2 h3; do cloudlab poweroff $host; done
-	mv "$LAB/h2/disks/a" "$LAB/h2/disks/renamed"
-	for host in h1 h2 h3; do cloudlab boot $host && cloudlab start $host agent; done
-	until_true prints '3 up' admin h2 ceph osd stat
-	until_true cloudlab on h2 pgrep ceph-osd
-	intact
-	for host in h1 h2 h3; do cloudlab start $host server; done
-	until_true prints 'renamed .*used by Ceph' berth storage disks h2
-	until_true disks_up 3
-}
-
 restart_host() {
 	say 'At a shutdown, the daemons announce that they stop'
 	cloudlab shutdown h2
@@ -103,7 +101,8 @@ restart_host() {
 
 lost_state() {
 	say 'A state without the resource stops nothing, and adopts the cluster on request'
-	local fsid before id
+	local fsid before id files
+	files=$(berth volume status -t '{{.state.id}}' files)
 	fsid=$(storage fsid) before=$(daemons h1 h2 h3) id=$(berth volume status -t '{{.state.id}}' data)
 	berth operator snapshot restore -yes "$LAB/before.snap"
 	cloudlab stop h1 agent
@@ -113,6 +112,8 @@ lost_state() {
 	intact
 	show berth storage enable -yes -adopt "$fsid" -osd-memory 896MiB
 	show berth volume create -pool ceph -content disk -adopt "$id" data
+	until_true prints "$files" berth volume pools
+	show berth volume create -pool ceph -shared -adopt "$files" files
 	[ "$(daemons h1 h2 h3)" = "$before" ] || fail 'a daemon was restarted'
 	until_true disks_up 3
 }
@@ -124,6 +125,7 @@ lost_disk() {
 	until_true prints 'h3 .* down .*the disk is missing' berth storage status
 	show berth storage status
 	intact
+	no_loss
 }
 
 replace() {
@@ -157,6 +159,7 @@ replace() {
 	until_true disks_up 3
 	prints 'b .*has data \(Ceph OSD' berth storage disks h3 || fail 'the removed disk has lost its label'
 	intact
+	no_loss
 }
 
 lost_host() {
@@ -177,17 +180,26 @@ lost_host() {
 delete() {
 	say 'The cluster is deleted only once it is empty'
 	berth volume delete -yes -purge data
+	berth volume delete -yes -purge files
+	mkdir -p "$LAB/files"
+	admin h1 ceph-fuse "$LAB/files"
+	echo precious | dd of="$LAB/files/foreign" conv=fsync status=none
 	berth delete -yes storage_pool ceph
 	sleep 30 # the leader looks for data
 	refused 'holds data' berth delete -yes ceph default
 	intact
 	admin h1 rbd rm --no-progress witness
+	sleep 45 # the leader looks again
+	refused 'holds data' berth delete -yes ceph default
+	rm "$LAB/files/foreign"
+	umount "$LAB/files"
 	until_true berth delete -yes ceph default
 	until_true prints 'not enabled' berth storage status
 	[ -z "$(daemons h1 h2 h3)" ] || fail 'Ceph is still running'
 	show berth storage disks
 }
 
-[ $# -gt 0 ] || set -- guards one_host grow power_cut restart_host lost_state lost_disk replace lost_host delete
+[ $# -gt 0 ] || set -- guards one_host files grow lost_state start_writers dead_mount host_power_cut site_power_cut restart_host rolling_maintenance drain \
+	full_disk clock_skew lost_monitor storage_network site_shutdown lost_disk replace lost_host reinstall stop_writers delete
 for step; do "$step"; done
 say 'Done'

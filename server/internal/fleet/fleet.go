@@ -26,7 +26,7 @@ type Service struct {
 	*feature.Host
 	// Ops holds the operations with which the leader's controllers act on nodes.
 	Ops nodeops.Ops
-	// StorageRisk is maintenance.Config.StorageRisk. It must be set before the loops run.
+	// StorageRisk is that of maintenance and remediation. It must be set before the loops run.
 	StorageRisk func(context.Context, *berthv1.Node) string
 	Rebalancer  *rebalancer.Controller
 	plan        func() rebalancer.Loop
@@ -40,6 +40,7 @@ func New(h *feature.Host, machines *metal.Controller, plan func() rebalancer.Loo
 	a.Ops = nodeops.Ops{Store: h.Store, Propose: h.Proposer, Send: a.sendHostAction}
 	a.Rebalancer, a.incidents = rebalancer.New(a.Ops, h.Log), &remediation.Records{Ops: a.Ops}
 	a.repairs = &remediation.Controller{Records: a.incidents, Machines: machines, Decrypt: h.Keyring.Decrypt, Raft: h.Core.RaftStatus, Log: h.Log}
+	a.repairs.StorageRisk = func(ctx context.Context, n *berthv1.Node) string { return a.StorageRisk(ctx, n) }
 	return a
 }
 

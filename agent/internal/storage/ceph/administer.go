@@ -3,6 +3,7 @@ package ceph
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -42,11 +43,14 @@ func (c client) administer(ctx context.Context, order *berthv1.CephAdminOrder) (
 		}
 	}
 	for _, host := range order.GetRemoveHosts() {
-		if err := c.do(ctx, "mon ok-to-rm "+host, "mon rm "+host, "auth rm mgr."+host, "auth rm "+gatewayUser(host), "osd crush rm "+host); err != nil {
+		if err := c.do(ctx, "mon ok-to-rm "+host, "mon rm "+host, "auth rm mgr."+host, "auth rm mds."+host, "auth rm "+gatewayUser(host), "osd crush rm "+host); err != nil {
 			report.Waiting[host] = err.Error()
 		}
 	}
 	c.configureCluster(ctx, &osds, order, report)
+	if err := c.ensureFilesystem(ctx, &osds, order.GetFilesystem(), report); err != nil {
+		return nil, err
+	}
 	if err := c.readState(ctx, report); err != nil {
 		return nil, err
 	}
@@ -164,25 +168,14 @@ func (c client) readState(ctx context.Context, report *berthv1.CephReport) error
 		}
 		report.Monitors[m.Name] = at.Addr().String()
 	}
-	report.Problems, report.Serving, report.Quorum = append(state.problems(), report.GetProblems()...), state.serving(), uint32(len(state.Quorum))
+	problems := state.problems(c.monitorProblems(ctx, &state, slices.Sorted(maps.Keys(report.GetMonitors()))))
+	report.Problems, report.Serving, report.Quorum = append(problems, report.GetProblems()...), state.serving(), uint32(len(state.Quorum))
 	report.RawCapacityMib, report.RawUsedMib, report.StoredMib = state.PGMap.Total>>20, state.PGMap.Used>>20, state.PGMap.Stored>>20
-	var usage struct {
-		Pools []struct {
-			Name  string
-			Stats struct {
-				Available uint64 `json:"max_avail"`
-			}
-		}
+	pools, err := c.usage(ctx)
+	if p, found := pools[resource.CephPool]; found && state.PGMap.Total > 0 { // without a manager, all figures are 0
+		// While copies are missing, Ceph assumes that new data will lack them too.
+		free := (state.PGMap.Total - min(state.PGMap.Used, state.PGMap.Total)) / uint64(max(report.GetCopies(), 1))
+		report.Figures = &berthv1.CephFigures{AvailableMib: min(p.Available, free) >> 20, Recovery: state.recovery()}
 	}
-	if err := c.query(ctx, &usage, "df"); err != nil {
-		return err
-	}
-	for _, p := range usage.Pools {
-		if p.Name == resource.CephPool && state.PGMap.Total > 0 { // without a manager, all figures are 0
-			// While copies are missing, Ceph assumes that new data will lack them too.
-			free := (state.PGMap.Total - min(state.PGMap.Used, state.PGMap.Total)) / uint64(max(report.GetCopies(), 1))
-			report.Figures = &berthv1.CephFigures{AvailableMib: min(p.Stats.Available, free) >> 20, Recovery: state.recovery()}
-		}
-	}
-	return nil
+	return err
 }

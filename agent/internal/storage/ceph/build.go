@@ -29,6 +29,7 @@ func (h *Host) build(ctx context.Context, m *berthv1.CephMember) error {
 			return err
 		}))
 	}
+	step("metadata server", h.createMetadataServer(ctx, m))
 	osds, err := h.osds()
 	if err != nil {
 		return err

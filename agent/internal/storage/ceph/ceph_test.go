@@ -57,8 +57,8 @@ func TestHealth(t *testing.T) {
 		if err := json.Unmarshal([]byte(`{"health": {"checks": {`+tc.checks+`}}, "pgmap": {"pgs_by_state": [{"state_name": "`+tc.state+`"}]}}`), &s); err != nil {
 			t.Fatal(err)
 		}
-		if s.serving() != tc.serving || !slices.Equal(s.problems(), tc.problems) {
-			t.Errorf("%s, %s: serving %t, problems %q", tc.checks, tc.state, s.serving(), s.problems())
+		if s.serving() != tc.serving || !slices.Equal(s.problems(nil), tc.problems) {
+			t.Errorf("%s, %s: serving %t, problems %q", tc.checks, tc.state, s.serving(), s.problems(nil))
 		}
 	}
 }

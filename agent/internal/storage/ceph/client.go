@@ -84,7 +84,7 @@ type poolEntry struct {
 
 // isOwn reports whether Berth, or a daemon that it runs, creates the pool.
 func (p poolEntry) isOwn() bool {
-	return p.Name == resource.CephPool || slices.Contains(managerPools, p.Name) || p.holdsBuckets()
+	return p.Name == resource.CephPool || slices.Contains(managerPools, p.Name) || p.holdsBuckets() || p.holdsFiles()
 }
 
 // copies returns the size of the pool for volumes, or 0 until its creation is complete.
@@ -111,7 +111,29 @@ func (c client) placementGroups(ctx context.Context) ([]placementGroup, error) {
 	return out.Stats, err
 }
 
-// checkEmpty returns an error unless Ceph confirms that it has no images, buckets or other pools.
+// poolUsage is a pool's entry in the output of ceph df.
+type poolUsage struct {
+	Available uint64 `json:"max_avail"`
+	Objects   uint64
+}
+
+// usage returns the statistics of each pool, by its name.
+func (c client) usage(ctx context.Context) (map[string]poolUsage, error) {
+	var out struct {
+		Pools []struct {
+			Name  string
+			Stats poolUsage
+		}
+	}
+	err := c.query(ctx, &out, "df")
+	pools := map[string]poolUsage{}
+	for _, p := range out.Pools {
+		pools[p.Name] = p.Stats
+	}
+	return pools, err
+}
+
+// checkEmpty returns an error unless Ceph confirms that it has no images, files, buckets or other pools.
 func (c client) checkEmpty(ctx context.Context) error {
 	var osds osdMap
 	if err := c.query(ctx, &osds, "osd", "dump"); err != nil {
@@ -127,6 +149,11 @@ func (c client) checkEmpty(ctx context.Context) error {
 			return err
 		} else if len(buckets) > 0 {
 			return problem.New(problem.Conflict, "", "Ceph still has the bucket %s", buckets[0]).WithRemedy("adopt and delete it")
+		}
+	}
+	if slices.ContainsFunc(osds.Pools, func(p poolEntry) bool { return p.Name == filesPool }) {
+		if err := c.checkNoFiles(ctx); err != nil {
+			return err
 		}
 	}
 	if osds.copies() == 0 {

@@ -77,7 +77,7 @@ func (h *Host) configuration(m *berthv1.CephMember) string {
 	global := map[string]string{
 		"fsid": m.GetFsid(), "mon_host": strings.Join(monitors, " "), "run_dir": h.path("run"), "crash_dir": h.path("crash"),
 		"log_file": h.path("log", "$name.log"), "mon_cluster_log_file": h.path("log", "cluster.log"), "mon_cluster_log_file_level": "info",
-		"mon_data": h.path("mon"), "mgr_data": h.path("mgr"), "mgr_module_path": h.path(modulesDir),
+		"mon_data": h.path("mon"), "mgr_data": h.path("mgr"), "mds_data": h.path("mds"), "mgr_module_path": h.path(modulesDir),
 		"auth_allow_insecure_global_id_reclaim": "false", "ms_bind_port_max": "7300",
 		// Berth sets the number of copies, and reports a lack of redundancy.
 		"mon_allow_pool_size_one": "true", "mon_warn_on_pool_no_redundancy": "false", "mon_warn_on_too_few_osds": "false",
@@ -100,11 +100,14 @@ public_addr = %[1]s
 public_addr = %[1]s
 cluster_addr = %[1]s
 crush_location = %[2]s
+[mds]
+public_addr = %[1]s
+mds_cache_memory_limit = %[4]d
 [client]
 keyring = %[3]s
 log_file =
 admin_socket =
-`, m.GetAddress(), rackLocation(m.GetRack())+" host="+m.GetHost(), h.path("admin.keyring"))
+`, m.GetAddress(), rackLocation(m.GetRack())+" host="+m.GetHost(), h.path("admin.keyring"), m.GetOsdMemoryMib()<<20/2)
 }
 
 func (h *Host) writeConfiguration(m *berthv1.CephMember) error {

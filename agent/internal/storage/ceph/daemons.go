@@ -35,6 +35,10 @@ func (h *Host) supervise(ctx context.Context, m *berthv1.CephMember) error {
 	errs := []error{err}
 	if exists(h.path("mon")) {
 		errs = append(errs, h.ensure(ctx, "ceph-mon", h.process("mon"), func() error { return nil }, "ceph-mon", "-i", m.GetHost()))
+	} else if m.GetMonitor() && h.process("mon").Started() { // its store was deleted
+		errs = append(errs, stop(ctx, h.process("mon")))
+		h.problems.Delete("ceph-mon")
+		h.tasks.Add(taskBuild)
 	}
 	if exists(h.path("mgr")) {
 		errs = append(errs, h.ensure(ctx, "ceph-mgr", h.process("mgr"), h.linkModules, "ceph-mgr", "-i", m.GetHost()))
@@ -51,6 +55,9 @@ func (h *Host) supervise(ctx context.Context, m *berthv1.CephMember) error {
 			}
 			return link(data, d)
 		}, "ceph-osd", "-i", strconv.Itoa(o.ID), "--osd-data", data))
+	}
+	if exists(h.path("mds")) {
+		errs = append(errs, h.ensure(ctx, "ceph-mds", h.process("mds"), func() error { return nil }, "ceph-mds", "-i", m.GetHost()))
 	}
 	if address := h.gatewayAddress(); address != "" {
 		errs = append(errs, h.ensure(ctx, "radosgw", h.process("rgw"), func() error { return nil }, h.gatewayCommand(m, address)...))

@@ -2,9 +2,11 @@ package ceph
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -17,7 +19,7 @@ type clusterState struct {
 			Summary struct{ Message string }
 		}
 	}
-	Quorum []int
+	Quorum []string `json:"quorum_names"`
 	PGMap  struct {
 		States []struct {
 			Name string `json:"state_name"`
@@ -52,19 +54,46 @@ var explanations = map[string]string{
 	"MON_CLOCK_SKEW":   "the monitors' clocks differ; synchronize them with NTP",
 	"MON_DISK_LOW":     "the filesystem of a monitor's data_dir is running out of space",
 	"MON_DISK_CRIT":    "the filesystem of a monitor's data_dir is almost full, and the monitor will stop",
+
+	"MDS_ALL_DOWN":             "no metadata server is running, so shared volumes wait",
+	"FS_DEGRADED":              "the metadata server is being replaced, so shared volumes wait",
+	"FS_WITH_FAILED_MDS":       "the metadata server has failed, and no other can take over",
+	"MDS_INSUFFICIENT_STANDBY": "no second metadata server is ready to take over",
+	"MDS_DAMAGE":               "the metadata of shared volumes is damaged",
+	"MDS_SLOW_REQUEST":         "some requests to shared volumes take more than 30 s",
+	"MDS_SLOW_METADATA_IO":     "the metadata server is waiting for the disks",
+	"MDS_CLIENT_LATE_RELEASE":  "a node does not release files of a shared volume, so other nodes wait",
 }
 
 // blocking lists the checks that mean that I/O waits.
 var blocking = []string{"PG_AVAILABILITY", "OBJECT_UNFOUND", "OSD_FULL", "POOL_FULL"}
 
-// problems returns the health checks, each with Ceph's code.
-func (s *clusterState) problems() (all []string) {
+// problems returns the health checks, each with Ceph's code. specific replaces their explanations, by code.
+func (s *clusterState) problems(specific map[string]string) (all []string) {
 	for _, code := range slices.Sorted(maps.Keys(s.Health.Checks)) {
 		if check := s.Health.Checks[code]; !check.Muted {
-			all = append(all, fmt.Sprintf("%s (%s)", cmp.Or(explanations[code], check.Summary.Message), code))
+			all = append(all, fmt.Sprintf("%s (%s)", cmp.Or(specific[code], explanations[code], check.Summary.Message), code))
 		}
 	}
 	return all
+}
+
+// monitorProblems returns explanations that name the monitors that are down, or whose clocks are off.
+func (c client) monitorProblems(ctx context.Context, s *clusterState, monitors []string) map[string]string {
+	texts := map[string]string{}
+	if down := slices.DeleteFunc(slices.Clone(monitors), func(name string) bool { return slices.Contains(s.Quorum, name) }); len(down) > 0 {
+		texts["MON_DOWN"] = "the monitor on " + strings.Join(down, " and ") + " is down"
+	}
+	var clocks struct {
+		Status map[string]struct{ Health string } `json:"time_skew_status"`
+	}
+	if _, skewed := s.Health.Checks["MON_CLOCK_SKEW"]; !skewed || c.query(ctx, &clocks, "time-sync-status") != nil {
+		return texts
+	}
+	if off := slices.DeleteFunc(monitors, func(name string) bool { return cmp.Or(clocks.Status[name].Health, "HEALTH_OK") == "HEALTH_OK" }); len(off) > 0 {
+		texts["MON_CLOCK_SKEW"] = "the clock of " + strings.Join(off, " and ") + " differs from that of the leading monitor; synchronize the hosts with NTP"
+	}
+	return texts
 }
 
 // recovery returns the backlog of copies, or nil if there is none.

@@ -1,5 +1,5 @@
 // Package ceph runs a host's part of the Ceph cluster that Berth builds: a monitor, a manager, an
-// OSD for each disk and an S3 gateway. It uses the distribution's programs.
+// OSD for each disk, a metadata server and an S3 gateway. It uses the distribution's programs.
 //
 // The leader sends the host's settings in an order. Everything else follows from the files in the
 // directory "ceph", so the daemons start without a server, and only an order stops them. A host
@@ -157,6 +157,9 @@ func (h *Host) ReservedMiB() (mib uint64) {
 	}
 	if m.GetMonitor() {
 		mib = monitorMiB
+	}
+	if exists(h.path("mds")) { // twice its cache
+		mib += m.GetOsdMemoryMib()
 	}
 	if h.gatewayAddress() != "" {
 		mib += gatewayMiB

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -44,9 +43,9 @@ func (h *Host) Serve(ctx context.Context, order *berthv1.CephOrder) (*berthv1.Ce
 	case order.GetCheckEmpty():
 		err = h.client().checkEmpty(ctx)
 	case order.GetCheckStop():
-		if err = h.checkStop(ctx, m, "osd"); err == nil {
-			err = h.checkStop(ctx, m, "mon")
-		}
+		err = h.checkStop(ctx, m, "osd", "mon", "mds")
+	case order.GetCheckStopOf() != nil:
+		err = h.client().checkStopOf(ctx, order.GetCheckStopOf())
 	case slices.Contains(resource.CephDaemons, order.GetRestart()):
 		err = h.restart(ctx, m, order.GetRestart())
 	case setsGateway:
@@ -136,6 +135,9 @@ func (h *Host) report(ctx context.Context, m *berthv1.CephMember) (*berthv1.Ceph
 	out := &berthv1.CephHostStatus{Monitor: exists(h.path("mon")), Problem: h.problem("monitor", "manager", "ceph-mon", "ceph-mgr")}
 	out.Version, out.Release = h.version(ctx)
 	out.Outdated, out.Gateway = h.outdatedTypes(), h.gatewayState(ctx)
+	if m.GetMetadataServer() {
+		out.MetadataServerProblem = h.problem("metadata server", "ceph-mds")
+	}
 	for _, o := range osds {
 		smart := h.assessment(o)
 		out.Disks = append(out.Disks, &berthv1.CephDiskStatus{
@@ -148,31 +150,6 @@ func (h *Host) report(ctx context.Context, m *berthv1.CephMember) (*berthv1.Ceph
 		}
 	}
 	return out, err
-}
-
-// checkStop asks Ceph whether it keeps serving without the host's daemons of a type.
-func (h *Host) checkStop(ctx context.Context, m *berthv1.CephMember, kind string) error {
-	osds, err := h.osds()
-	if err != nil {
-		return err
-	}
-	var names []string
-	for _, o := range osds {
-		if o.Formatted {
-			names = append(names, o.name())
-		}
-	}
-	if kind == "osd" && len(names) > 0 {
-		if _, err := h.client().ceph(ctx, append([]string{"osd", "ok-to-stop"}, names...)...); err != nil {
-			return problem.New(problem.Conflict, "", "Ceph cannot spare %s yet: %w", strings.Join(names, ", "), err)
-		}
-	}
-	if kind == "mon" && exists(h.path("mon")) {
-		if _, err := h.client().ceph(ctx, "mon", "ok-to-stop", m.GetHost()); err != nil {
-			return problem.New(problem.Conflict, "", "Ceph cannot spare the monitor yet: %w", err)
-		}
-	}
-	return nil
 }
 
 // leave stops the daemons and deletes their files.

@@ -40,6 +40,8 @@ func (m *Manager) backend(access *berthv1.PoolAccess, directories bool) (storage
 	switch {
 	case directories && p.Spec.GetFilesystem() != nil:
 		return sharedfs.NewTrees(p)
+	case directories && access.GetCephfs() != "":
+		return sharedfs.NewCephTrees(p, access.GetCephfs())
 	case directories && p.Spec.GetCsi() == nil:
 		return nil, problem.New(problem.Unsupported, "pool", "pool %q cannot hold shared volumes", name)
 	case p.Spec.GetLocal() != nil:

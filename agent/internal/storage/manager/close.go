@@ -7,10 +7,17 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/agent/internal/storage/sharedfs"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
+
+// hangInterval is the pause between the checks of AbortHungMounts.
+const hangInterval = 5 * time.Second
 
 // Close releases an allocation's volumes, except those named in keep. After it has succeeded, the
 // allocation can write nothing more to them.
@@ -86,13 +93,28 @@ func (m *Manager) Stop(ctx context.Context) error {
 	for _, a := range all {
 		err = errors.Join(err, m.do(ctx, a.Lock, func() error { return a.detach(ctx) }))
 	}
-	for _, p := range m.Pools() {
-		err = errors.Join(err, m.do(ctx, "probe/"+p.GetName(), func() error { return removeMounts(m.poolDir(p.GetName())) }))
+	entries, _ := os.ReadDir(m.poolDir("")) // usually missing
+	for _, e := range entries {
+		dir := m.poolDir(e.Name())
+		err = errors.Join(err, m.do(ctx, "probe/"+e.Name(), func() error {
+			return errors.Join(storage.DetachMounts(dir), sharedfs.StopClients(ctx, dir), storage.RemoveDir(dir))
+		}))
 	}
 	if err != nil {
 		return err
 	}
 	return removeMounts(m.cfg.RunDir)
+}
+
+// AbortHungMounts aborts the mounts of Berth's CephFS that stop responding, until ctx is cancelled. It is for a
+// host shutdown, during which Ceph's other hosts may have stopped for good.
+func (m *Manager) AbortHungMounts(ctx context.Context) {
+	for ctx.Err() == nil {
+		for _, dir := range sharedfs.AbortHung(ctx, m.poolDir("")) {
+			m.log.Warn("aborted a CephFS mount that does not respond; writes that were not synced are lost", "path", dir)
+		}
+		delay.Sleep(ctx, hangInterval)
+	}
 }
 
 // PluginJobs returns the jobs, as NAMESPACE/NAME, that run the CSI plugins of attached volumes.

@@ -201,7 +201,7 @@ func removeMounts(dir string) error {
 
 // probeOrder reports a pool's capacity and the volumes in it.
 func (m *Manager) probeOrder(ctx context.Context, access *berthv1.PoolAccess) (*berthv1.VolumeResult, error) {
-	return locked(ctx, m, "probe/"+access.GetName(), func() (*berthv1.VolumeResult, error) {
+	result, err := locked(ctx, m, "probe/"+access.GetName(), func() (*berthv1.VolumeResult, error) {
 		backend, err := m.backend(access, false)
 		if err != nil {
 			return nil, err
@@ -213,4 +213,17 @@ func (m *Manager) probeOrder(ctx context.Context, access *berthv1.PoolAccess) (*
 		}
 		return result, err
 	})
+	if err != nil || access.GetCephfs() == "" {
+		return result, err
+	}
+	// The filesystem may hang while the images work, so it must not keep the lock of the node's own probes.
+	shared, err := locked(ctx, m, "list/"+access.GetName(), func() ([]string, error) {
+		backend, err := m.backend(access, true)
+		if lister, ok := backend.(storage.Lister); ok && err == nil {
+			return lister.List(context.WithoutCancel(ctx)) // a mount that takes longer serves the next order
+		}
+		return nil, err
+	})
+	result.VolumeIds = append(result.VolumeIds, shared...)
+	return result, err
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 )
 
@@ -48,9 +49,15 @@ func (b *Backend) Probe(ctx context.Context) (storage.Usage, error) {
 		b.pool.Log.Debug("cannot read the capacity of a Ceph pool", "pool", b.pool.Name, "error", err)
 	}
 	var usage storage.Usage
+	var shared int64 // the pool's shared volumes
+	for _, p := range df.Pools {
+		if p.Name == resource.CephFilesPool {
+			shared = p.Stats.Stored
+		}
+	}
 	for _, p := range df.Pools {
 		if p.Name == b.cephPool {
-			usage = storage.Usage{Bytes: p.Stats.Stored + p.Stats.MaxAvail, Used: p.Stats.Stored}
+			usage = storage.Usage{Bytes: p.Stats.Stored + shared + p.Stats.MaxAvail, Used: p.Stats.Stored + shared}
 			if quota := p.Stats.QuotaBytes; quota > 0 && (usage.Bytes == 0 || quota < usage.Bytes) {
 				usage.Bytes = quota
 			}

@@ -68,24 +68,33 @@ func (b *Backend) root(ctx context.Context) (string, error) {
 	// Changed settings get a new mount, while open volumes keep the old one.
 	sum := sha256.Sum256(fmt.Append(nil, b.spec.GetType(), b.spec.GetSource(), b.spec.GetOptions(), b.pool.Credentials))
 	dir := filepath.Join(b.pool.Dir, fmt.Sprintf("mount-%x", sum[:8]))
-	mu, _ := mounting.LoadOrStore(dir, new(sync.Mutex))
-	mu.(*sync.Mutex).Lock()
-	defer mu.(*sync.Mutex).Unlock()
+	defer lockMount(dir)()
 	if storage.MountAt(dir) != nil {
 		return dir, nil
 	}
+	return dir, b.mount(ctx, dir)
+}
+
+func lockMount(dir string) (unlock func()) {
+	mu, _ := mounting.LoadOrStore(dir, new(sync.Mutex))
+	mu.(*sync.Mutex).Lock()
+	return mu.(*sync.Mutex).Unlock
+}
+
+// mount mounts the filesystem with the kernel's client.
+func (b *Backend) mount(ctx context.Context, dir string) error {
 	kind, source, options, err := b.mountArguments(ctx)
 	if err == nil {
 		err = os.MkdirAll(dir, 0o700)
 	}
 	if err != nil {
-		return "", err
+		return err
 	}
 	// Unlike a mount helper, the system call keeps the credentials off command lines.
 	if err := unix.Mount(source, dir, kind, unix.MS_NODEV|unix.MS_NOSUID|unix.MS_NOEXEC|unix.MS_NOATIME, strings.Join(options, ",")); err != nil {
-		return "", b.mountError(err)
+		return b.mountError(err)
 	}
-	return dir, nil
+	return nil
 }
 
 func (b *Backend) mountError(err error) error {

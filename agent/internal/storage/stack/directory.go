@@ -1,13 +1,6 @@
 package stack
 
 import (
-	"errors"
-	"fmt"
-	"os"
-	"slices"
-
-	"golang.org/x/sys/unix"
-
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/tree"
 )
@@ -31,15 +24,4 @@ func (s *Stack) unbindDirectory() error {
 		return err
 	}
 	return storage.RemoveDir(s.private(""))
-}
-
-// deadMount holds the errors of a deleted NFS directory, a FUSE client that has exited, and an evicted CephFS client.
-var deadMount = []error{unix.ESTALE, unix.ENOTCONN, unix.ESHUTDOWN}
-
-func (s *Stack) checkDirectory() error {
-	_, err := os.Stat(s.Mountpoint())
-	if slices.Contains(deadMount, errors.Unwrap(err)) {
-		return fmt.Errorf("%w: the shared filesystem reports: %w", storage.ErrLost, errors.Unwrap(err))
-	}
-	return err
 }

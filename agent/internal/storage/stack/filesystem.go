@@ -175,7 +175,7 @@ func (s *Stack) Check() (storage.Usage, error) {
 	if mount == nil {
 		return storage.Usage{}, fmt.Errorf("%w: the filesystem was unmounted", storage.ErrLost)
 	} else if s.Directory {
-		return storage.Usage{}, s.checkDirectory()
+		return storage.Usage{}, storage.CheckMount(mount)
 	}
 	var st unix.Statfs_t
 	_, err := os.Stat(s.Mountpoint())

@@ -27,6 +27,8 @@ const (
 	// deliveryWorkers is the number of requests in flight, and deliveryRetry the delay between attempts.
 	deliveryWorkers = 8
 	deliveryRetry   = 5 * time.Second
+	// storageRetry is the delay between questions to Ceph.
+	storageRetry = 10 * time.Second
 )
 
 // Machines restarts and reinstalls the machines that agents run on.
@@ -41,7 +43,9 @@ type Controller struct {
 	Decrypt  func(*state.View, *berthv1.Variable) (*berthv1.Variable, error)
 	// Raft returns the servers and their replication progress.
 	Raft func(context.Context) (*berthv1.GetRaftResponse, error)
-	Log  *slog.Logger
+	// StorageRisk returns why the storage daemons on a node's host must not stop now, or "".
+	StorageRisk func(context.Context, *berthv1.Node) string
+	Log         *slog.Logger
 
 	latest atomic.Pointer[Decision] // nil on followers
 }
@@ -52,6 +56,8 @@ type term struct {
 	since      time.Time
 	deliveries *controller.Controller[uint32]
 	queued     []uint32
+	// storageRisks holds the latest answer of StorageRisk that keeps a step from being sent, by the incident's ID.
+	storageRisks sync.Map
 }
 
 // Run records incidents and repairs nodes until ctx is cancelled. Only the leader calls it.
@@ -96,6 +102,10 @@ func (t *term) input(ctx context.Context, view *state.View) (Input, error) {
 		}
 		return n
 	}}
+	in.StorageRisks = map[uint32]string{}
+	for id, why := range t.storageRisks.Range {
+		in.StorageRisks[id.(uint32)] = why.(string)
+	}
 	for n := range view.Nodes("") {
 		if !n.IsMachine() {
 			in.Nodes = append(in.Nodes, n)
@@ -176,24 +186,56 @@ func (t *term) apply(ctx context.Context, d Decision) error {
 	return errors.Join(errs...)
 }
 
+// due returns an incident if the request of its running step must be sent now, or else nil.
+func (t *term) due(ctx context.Context, view *state.View, id uint32) (*berthv1.Incident, error) {
+	input, err := t.input(ctx, view)
+	if err != nil {
+		return nil, err
+	}
+	for _, in := range Decide(input).Deliver {
+		if in.GetId() == id {
+			return in, nil
+		}
+	}
+	return nil, nil
+}
+
+// storageAllows asks whether the host may go down, and records a refusal. It also reports false for the first consent
+// after a refusal, so that the step's timeout can start again.
+func (t *term) storageAllows(ctx context.Context, view *state.View, in *berthv1.Incident) bool {
+	if why := t.StorageRisk(ctx, view.Node(in.GetNodeId())); why != "" {
+		t.storageRisks.Store(in.GetId(), why)
+		return false
+	}
+	_, waited := t.storageRisks.LoadAndDelete(in.GetId())
+	return !waited
+}
+
 // deliver sends the request of an incident's running step, and records the result.
 func (t *term) deliver(ctx context.Context, id uint32) (time.Duration, error) {
 	view := t.Records.Ops.Store.View()
-	// A retry must not act on a decision that is no longer true.
-	input, err := t.input(ctx, view)
+	in, err := t.due(ctx, view, id) // a retry must not act on a decision that is no longer true
+	if number := len(in.GetSteps()); in != nil && takesHostDown(lastStep(in).GetStep().GetAction()) {
+		if !t.storageAllows(ctx, view, in) {
+			return storageRetry, nil
+		}
+		view = t.Records.Ops.Store.View() // the answer may have taken a while
+		if in, err = t.due(ctx, view, id); len(in.GetSteps()) != number {
+			in = nil
+		}
+	}
 	if err != nil {
 		return 0, err
 	}
-	due := Decide(input).Deliver
-	i := slices.IndexFunc(due, func(in *berthv1.Incident) bool { return in.GetId() == id })
-	if i < 0 {
+	if in == nil {
 		if in, err := Find(view, id); err != nil || in.Ended() || lastStep(in).GetDelivered() || lastStep(in).GetFinishTime() != nil {
+			t.storageRisks.Delete(id)
 			return 0, nil
 		}
 		return tick, nil
 	}
-	number := len(due[i].GetSteps())
-	failure := t.send(ctx, view, due[i], fmt.Sprintf("%s/incident/%d/step/%d", view.ClusterID(), id, number))
+	number := len(in.GetSteps())
+	failure := t.send(ctx, view, in, fmt.Sprintf("%s/incident/%d/step/%d", view.ClusterID(), id, number))
 	if ctx.Err() != nil {
 		return 0, nil
 	}

@@ -49,6 +49,7 @@ type host struct {
 	busy           bool // its drain never completes
 	server         bool
 	serverDown     bool
+	needed         bool // the storage cannot spare it
 	unreachable    bool // requests to its agent and BMC fail
 	keys           map[string]bool
 	actions        []string
@@ -104,7 +105,7 @@ func (f *fleet) elect() {
 	f.stop()
 	ctx, cancel := context.WithCancel(f.t.Context())
 	f.records = &Records{Ops: nodeops.Ops{Store: f.store, Propose: f.propose, Send: f.send}}
-	c := &Controller{Records: f.records, Machines: f, Raft: f.raft, Log: slog.New(slog.DiscardHandler)}
+	c := &Controller{Records: f.records, Machines: f, Raft: f.raft, StorageRisk: f.storageRisk, Log: slog.New(slog.DiscardHandler)}
 	f.controller = c
 	var wg sync.WaitGroup
 	wg.Go(func() { c.Run(ctx) })

@@ -1,6 +1,7 @@
 package remediation
 
 import (
+	"cmp"
 	"slices"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -29,7 +30,7 @@ func (c *incident) quorumRisk() string {
 	return clip(c.Voters.Risk(c.node, leaving))
 }
 
-// trackDisruption is track for a step that waits for the quorum. The timeout of an unsent step starts
+// trackDisruption is track for a step that waits for the quorum or for Ceph. The timeout of an unsent step starts
 // again after the wait, so that the wait does not escalate the incident.
 func (c *incident) trackDisruption(step *berthv1.IncidentStep) {
 	waited := c.in.GetReason() != ""
@@ -37,6 +38,9 @@ func (c *incident) trackDisruption(step *berthv1.IncidentStep) {
 	// A BMC's conductor retries automatically, and package metal holds it back.
 	if action := step.GetStep().GetAction(); !step.GetDelivered() || (action == powerCycle || action == reinstall) && !nodeops.Rebooted(c.node, step.GetBootId()) {
 		c.in.Reason = c.quorumRisk()
+	}
+	if !step.GetDelivered() && takesHostDown(step.GetStep().GetAction()) {
+		c.in.Reason = cmp.Or(c.in.GetReason(), clip(c.StorageRisks[c.in.GetId()]))
 	}
 	switch {
 	case step.GetDelivered():

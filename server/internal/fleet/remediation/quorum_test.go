@@ -78,3 +78,31 @@ func TestRetriesKeepTheQuorum(t *testing.T) {
 		})
 	}
 }
+
+func (f *fleet) storageRisk(_ context.Context, n *berthv1.Node) string {
+	f.hostsMu.Lock()
+	defer f.hostsMu.Unlock()
+	for _, h := range f.hosts {
+		if h.name == n.GetName() && h.needed {
+			return "Ceph needs the host"
+		}
+	}
+	return ""
+}
+
+func TestStepsWaitForTheStorage(t *testing.T) {
+	for _, action := range []string{reboot, powerCycle} {
+		inFleet(t, 7, `after {seconds: 5} rules {conditions: "disk-broken" steps {action: "`+action+`" timeout {seconds: 60}} steps {action: "quarantine"}}`, func(f *fleet) {
+			f.set(0, func(h *host) { h.needed = true })
+			f.set(0, broken(action))
+			f.pass(100) // longer than the step's timeout
+			f.elect()
+			f.pass(100)
+			f.equal([]any{f.hosts[0].actions, f.incident(1).GetReason()}, "[[] Ceph needs the host]")
+
+			f.set(0, func(h *host) { h.needed = false })
+			f.pass(2 * bootTime)
+			f.equal([]any{f.hosts[0].actions, lastStep(f.incident(1)).GetError(), f.incident(1).GetReason()}, "[["+action+"]  ]")
+		})
+	}
+}

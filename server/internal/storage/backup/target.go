@@ -1,10 +1,14 @@
 package backup
 
 import (
+	"context"
+
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/jobspec/cron"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -16,6 +20,13 @@ func AdmitTarget(_ *state.View, r *berthv1.Resource, _ []*berthv1.ResourceRef) e
 	}
 	if err := cron.Check(schedule); err != nil {
 		return problem.New(problem.Invalid, "spec.verify", "invalid schedule %.80q: %w", schedule, err).WithRemedy(`use a cron expression such as "0 3 * * 0", or "never"`)
+	}
+	return nil
+}
+
+func warnOfSharedDisks(_ context.Context, w *feature.Write) error {
+	if text := volumerules.SharedDisksWarning(w.View, w.Next); text != "" {
+		w.Warn("%s", text)
 	}
 	return nil
 }

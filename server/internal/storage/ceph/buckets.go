@@ -78,7 +78,7 @@ func (s *Service) applyBucket(ctx context.Context, r *berthv1.Resource, spec *be
 		return 0, blocked
 	case cluster.GetS3Endpoint() == "":
 		return 0, errNoGateway
-	case cluster.GetHealth() == unavailable:
+	case cluster.GetHealth() == unavailable && !s.latest.Load().GetServing(): // buckets need no metadata server
 		return 0, errNoIO
 	}
 	report, misnamed, err := s.updateBucket(ctx, order, status.GetCreated())

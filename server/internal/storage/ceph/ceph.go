@@ -66,16 +66,18 @@ func (s *Service) run(ctx context.Context) {
 	l := &leader{Service: s, began: time.Now()}
 	defer s.latest.Store(nil)
 	c := controllers.ForKind[*berthv1.Ceph]{Kind: resource.Ceph, Name: resource.Ceph.Name, Apply: l.apply, Cleanup: s.cleanup}.Controller(s.h.Leader())
-	// The status follows the nodes, and the pools and buckets that use the cluster.
-	c.Sources = append(c.Sources, controllers.FeedOf(s.h.Store, resource.Ceph.Name, []state.Table{state.TableNodes, state.TableResources},
+	// The status follows the nodes, and the pools, shared volumes and buckets that use the cluster.
+	c.Sources = append(c.Sources, controllers.FeedOf(s.h.Store, resource.Ceph.Name, []state.Table{state.TableNodes, state.TableResources, state.TableVolumes},
 		func(c *state.Change, add func(controller.Key)) {
 			before, _ := c.Before().(*berthv1.Node)
 			after, _ := c.Item().(*berthv1.Node)
 			old, _ := c.Before().(*berthv1.Resource)
 			r, _ := c.Item().(*berthv1.Resource)
 			deleted := (old.GetKind() == resource.StoragePool.Name || old.GetKind() == resource.Bucket.Name) && s.h.Store.View().Resource(old.Ref()) == nil
-			if before.GetStatus() != after.GetStatus() || inMaintenance(before) != inMaintenance(after) || before.Rack() != after.Rack() ||
-				deleted || old == nil && r.GetKind() == resource.Bucket.Name {
+			v, _ := c.Item().(*berthv1.Volume)
+			was, _ := c.Before().(*berthv1.Volume)
+			if before.GetStatus() != after.GetStatus() || willReturn(time.Now(), before) != willReturn(time.Now(), after) || before.Rack() != after.Rack() ||
+				was == nil && v.GetSpec().GetShared() || deleted || old == nil && r.GetKind() == resource.Bucket.Name {
 				add(controller.Key{Name: ref.GetName()})
 			}
 		}))
@@ -102,30 +104,6 @@ func (s *Service) send(ctx context.Context, node *berthv1.Node, timeout time.Dur
 		return nil, err
 	}
 	return rpc.CheckResponse(result)
-}
-
-// StopRisk returns why Ceph cannot spare a node's host now, or "". A cluster with fewer than three copies
-// never can, so it holds nothing up.
-func (s *Service) StopRisk(ctx context.Context, node *berthv1.Node) string {
-	view := s.h.Store.View()
-	status := resource.CephStatus(view.Resource(ref))
-	if hostOn(status, node.GetId()) == nil || status.GetCopies() < resource.CephCopies {
-		return ""
-	}
-	if s.restarting() {
-		return "Ceph is restarting a daemon after an upgrade"
-	}
-	if !node.GetHold().Counts() { // Ceph does not know about a host that is about to stop
-		for _, h := range status.GetHosts() {
-			if hold := view.Node(h.GetNodeId()).GetHold(); hold.Counts() {
-				return fmt.Sprintf("node %s, which also runs Ceph, is held by %s", h.GetName(), hold.GetOwner())
-			}
-		}
-	}
-	if _, err := s.send(ctx, node, hostTimeout, &berthv1.CephOrder{Fsid: status.GetFsid(), Action: &berthv1.CephOrder_CheckStop{CheckStop: true}}); err != nil {
-		return clip("waiting for Ceph: " + err.Error())
-	}
-	return ""
 }
 
 // clip shortens a message for the status.

@@ -14,6 +14,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -73,15 +74,22 @@ func (t *trend) estimate(now time.Time, report *berthv1.CephReport) {
 }
 
 // GetCephStatus implements CephService.
-func (s *Service) GetCephStatus(ctx context.Context, _ *berthv1.GetCephStatusRequest) (*berthv1.CephStatus, error) {
+func (s *Service) GetCephStatus(ctx context.Context, q *berthv1.GetCephStatusRequest) (*berthv1.CephStatus, error) {
 	view, report := s.h.Store.View(), s.latest.Load()
 	if view.Resource(ref) == nil {
 		return nil, problem.New(problem.NotFound, "", "storage on the hosts' disks is not enabled").WithRemedy("run %s", resource.Ceph.EnabledBy)
 	}
 	status := resource.CephStatus(view.Resource(ref))
-	status.Figures, status.Warnings = report.GetFigures(), append(sharedRacks(status), sharedDisks(view, status)...)
+	status.Figures, status.Warnings = report.GetFigures(), append(sharedRacks(status), sharedDisks(view)...)
 	if rpc.PermissionsOf(ctx).Allows(acl.Read, rpc.AnyNamespace) { // the names are those of tenants' buckets
 		status.Warnings = append(status.Warnings, orphans(view, report.GetBuckets())...)
+	}
+	if q.GetStopNodeId() != "" {
+		node, err := rpc.FindNode(view, q.GetStopNodeId())
+		if err != nil {
+			return nil, err
+		}
+		status.StopRisk = s.StopRisk(ctx, node)
 	}
 	return status, nil
 }
@@ -99,22 +107,11 @@ func sharedRacks(status *berthv1.CephStatus) (warnings []string) {
 	return warnings
 }
 
-// sharedDisks warns about the backup targets that are buckets of this cluster, while that also has a pool for volumes.
-func sharedDisks(view *state.View, status *berthv1.CephStatus) (warnings []string) {
-	endpoints, pools := []string{status.GetS3Endpoint()}, []string(nil)
-	for _, h := range status.GetHosts() {
-		endpoints = append(endpoints, gatewayURL(h))
-	}
-	for r := range view.Resources(resource.StoragePool.Name, "") {
-		if resource.StoragePool.Spec(r).GetRbd().GetCeph() != "" {
-			pools = append(pools, r.GetName())
-		}
-	}
+// sharedDisks warns about the backup targets that are buckets of this cluster.
+func sharedDisks(view *state.View) (warnings []string) {
 	for r := range view.Resources(resource.BackupTarget.Name, "") {
-		location := resource.BackupTarget.Spec(r).GetLocation()
-		if len(pools) > 0 && slices.ContainsFunc(endpoints, func(url string) bool { return strings.HasPrefix(location, "s3:"+url+"/") }) {
-			warnings = append(warnings, fmt.Sprintf("backup target %s shares its disks with the pool %s, so the loss of this cluster loses those volumes and their backups",
-				r.GetName(), strings.Join(pools, ", ")))
+		if text := volumerules.SharedDisksWarning(view, r); text != "" {
+			warnings = append(warnings, text)
 		}
 	}
 	return warnings

@@ -121,6 +121,7 @@ func chooseMonitors(status *berthv1.CephStatus, usable func(*host) bool) {
 // mergeHost updates a host's disks from its agent's report.
 func mergeHost(h, report *host) {
 	h.Problem, h.Version, h.Release, h.Outdated = clip(report.GetProblem()), report.GetVersion(), report.GetRelease(), report.GetOutdated()
+	h.MetadataServerProblem = clip(report.GetMetadataServerProblem())
 	if h.Gateway = report.GetGateway(); h.GetGateway() != nil {
 		h.Gateway.Problem = clip(h.GetGateway().GetProblem())
 	}

@@ -27,6 +27,7 @@ func available(*host) string { return "" }
 
 func TestUpgradeOrder(t *testing.T) {
 	s, report := upgraded("a:1", "b:1", "c:1", "d:1")
+	s.Filesystem = &berthv1.CephFilesystem{Active: "a"}
 	var steps []string
 	for range 20 {
 		switch step := planUpgrade(s, report, available); {
@@ -38,7 +39,7 @@ func TestUpgradeOrder(t *testing.T) {
 			t.Fatal(step.text)
 		}
 	}
-	if got, want := strings.Join(steps, " "), "mon.a mon.b mon.c mgr.a mgr.b mgr.c osd.a osd.b osd.c osd.d rgw.a rgw.b rgw.c reef"; got != want {
+	if got, want := strings.Join(steps, " "), "mon.a mon.b mon.c mgr.a mgr.b mgr.c osd.a osd.b osd.c osd.d mds.b mds.c mds.a rgw.a rgw.b rgw.c reef"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
@@ -60,6 +61,7 @@ func TestUpgradeWaits(t *testing.T) {
 		"data has its copies":      func(_ *status, _ *host, r *report) { r.Figures.Recovery = &berthv1.CephRecovery{Missing: 1} },
 		"has its copies":           func(_ *status, _ *host, r *report) { r.Figures = nil },
 		"its copies":               func(_ *status, _ *host, r *report) { r.Serving = false },
+		"a metadata server":        func(_ *status, _ *host, r *report) { r.Filesystem = &berthv1.CephFilesystem{} },
 		"you reboot a":             func(s *status, _ *host, _ *report) { s.Monitors = map[string]string{"a": "1"} },
 	} {
 		s, r := upgraded("a:1", "b:1", "c:1")
@@ -107,16 +109,6 @@ func TestMonitorsPreferNewRacks(t *testing.T) {
 	}
 	if s.GetHosts()[2].Rack = "x"; len(sharedRacks(s)) != 1 {
 		t.Errorf("warnings %q", sharedRacks(s))
-	}
-}
-
-func TestNooutHosts(t *testing.T) {
-	s := running("a:1", "b:1", "c:1", "d:1", "e:1")
-	s.GetHosts()[3].Removing = true
-	patch := &berthv1.NodeHold{Owner: "maintenance/patch"}
-	holds := map[string]*berthv1.NodeHold{"id-a": patch, "id-b": {Owner: "incident/1"}, "id-c": {Owner: patch.GetOwner(), Parked: true}, "id-d": patch}
-	if got := nooutHosts(s, func(id string) *berthv1.Node { return &berthv1.Node{Hold: holds[id]} }); !slices.Equal(got, []string{"a"}) {
-		t.Errorf("got %q", got)
 	}
 }
 

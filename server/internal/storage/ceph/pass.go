@@ -17,6 +17,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -49,6 +50,8 @@ type pass struct {
 	// administered is the order to which Ceph has responded with report.
 	administered *berthv1.CephAdminOrder
 	report       *berthv1.CephReport
+	// sharesFiles is set if the cluster has or needs its filesystem.
+	sharesFiles bool
 	// problems are those that Ceph itself does not report.
 	problems []string
 }
@@ -58,6 +61,7 @@ func (l *leader) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.C
 		return 0, err
 	}
 	p := &pass{Service: l.Service, view: l.h.Store.View(), spec: spec, status: resource.CephStatus(r), responded: map[string]*host{}}
+	p.sharesFiles = p.status.GetFilesystem() != nil || hasSharedVolumes(p.view)
 	err := p.run(ctx)
 	if p.report != nil {
 		l.trend.estimate(time.Now(), p.report)
@@ -77,10 +81,11 @@ func (l *leader) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.C
 		return h.GetRemoving() || slices.ContainsFunc(h.GetDisks(), (*disk).GetRemoving)
 	})
 	buckets := hasBuckets(p.view)
-	if goal := fmt.Sprint(r.GetSpecRevision(), buckets, p.status.GetUpgrade()); goal != l.goal {
+	if goal := fmt.Sprint(r.GetSpecRevision(), buckets, p.sharesFiles, p.status.GetUpgrade()); goal != l.goal {
 		l.goal, l.changed = goal, time.Now()
 	}
 	opening := buckets && (!p.status.GetServesBuckets() || slices.ContainsFunc(p.status.GetHosts(), func(h *host) bool { return h.GetGateway() != nil && !h.GetGateway().GetReady() }))
+	opening = opening || p.sharesFiles && p.status.GetFilesystem().GetActive() == ""
 	if (!out.GetReady() || removing || opening || p.status.GetUpgrade() != "") && time.Since(l.changed) < fastPeriod {
 		return fastPoll, nil
 	}
@@ -115,6 +120,15 @@ func (p *pass) run(ctx context.Context) error {
 	return nil
 }
 
+func hasSharedVolumes(view *state.View) bool {
+	for v := range view.Volumes("") {
+		if volumerules.OnCephFS(view, v) {
+			return true
+		}
+	}
+	return false
+}
+
 // bind associates each new host with its node. A later node of the same name inherits nothing.
 func (p *pass) bind() {
 	for _, h := range p.status.GetHosts() {
@@ -131,6 +145,8 @@ func (p *pass) bind() {
 		}
 		if node := p.view.Node(h.GetNodeId()); node == nil {
 			h.Problem = "its node was removed; run berth storage remove " + h.GetName()
+		} else if p.reinstalled(node) {
+			h.Problem = fmt.Sprintf("the host was reinstalled; run berth node remove %.8s and berth storage remove %s, then add its disks with -wipe", node.GetId(), h.GetName())
 		} else if joined := p.status.GetMonitors()[h.GetName()]; joined != "" {
 			h.Address = joined // a monitor keeps its address
 		} else if address, err := addressOf(node, p.spec.GetNetwork()); err != nil {
@@ -139,6 +155,19 @@ func (p *pass) bind() {
 			h.Address = address
 		}
 	}
+}
+
+// reinstalled reports whether a newer node has taken the name of a silent one.
+func (p *pass) reinstalled(node *berthv1.Node) bool {
+	if !volumerules.Silent(node) {
+		return false
+	}
+	for other := range p.view.Nodes("") {
+		if other.GetName() == node.GetName() && other.GetCreateRevision() > node.GetCreateRevision() && !other.IsMachine() {
+			return true
+		}
+	}
+	return false
 }
 
 func (p *pass) order(ctx context.Context, h *host, timeout time.Duration, order *berthv1.CephOrder) (*berthv1.CephResult, error) {
@@ -192,6 +221,7 @@ func (p *pass) configure(ctx context.Context, keys map[string]string) {
 		}
 		if s.GetCreated() {
 			m.Disks, m.RemovedOsds = wantedDisks(h)
+			m.MetadataServer = p.sharesFiles && h.GetMonitor()
 		}
 		wg.Go(func() {
 			result, err := p.order(ctx, h, hostTimeout, &berthv1.CephOrder{Action: &berthv1.CephOrder_Configure{Configure: m}})
@@ -232,7 +262,7 @@ func (p *pass) administer(ctx context.Context) {
 	s := p.status
 	order := adminOrder(s, p.spec)
 	order.CheckData, order.BucketPools = true, hasBuckets(p.view)
-	order.NooutHosts = nooutHosts(s, p.h.Store.View().Node)
+	order.NooutHosts, order.Filesystem = nooutHosts(time.Now(), s, p.h.Store.View().Node), p.sharesFiles
 	for range p.view.ResourceUsers(ref) {
 		order.CheckData, s.HoldsData = false, true
 	}

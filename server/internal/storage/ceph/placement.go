@@ -75,22 +75,6 @@ func assignRacks(status *berthv1.CephStatus, spec *berthv1.Ceph, label func(*hos
 	return problems
 }
 
-// inMaintenance reports whether a maintenance is working on a node. One that has failed there leaves the
-// node to an operator, for an unknown time.
-func inMaintenance(node *berthv1.Node) bool {
-	return node.GetHold().Counts() && strings.HasPrefix(node.GetHold().GetOwner(), berthv1.MaintenanceOwner)
-}
-
-// nooutHosts returns the hosts whose data stays in place while they are down, because they will return.
-func nooutHosts(status *berthv1.CephStatus, node func(id string) *berthv1.Node) (names []string) {
-	for _, h := range status.GetHosts() {
-		if !h.GetRemoving() && inMaintenance(node(h.GetNodeId())) && slices.ContainsFunc(h.GetDisks(), hasRun) {
-			names = append(names, h.GetName())
-		}
-	}
-	return names
-}
-
 // hasRun reports whether a disk's OSD has started, and is still in the cluster.
 func hasRun(d *disk) bool {
 	return d.GetOsd() != "" && d.GetState() != resource.DiskPending && d.GetState() != resource.DiskRemoved

@@ -24,7 +24,7 @@ const maxProblems = 16
 // mergeReport updates the status from Ceph's response to an order.
 func mergeReport(status *berthv1.CephStatus, order *berthv1.CephAdminOrder, report *berthv1.CephReport) {
 	status.Monitors, status.Copies, status.HoldsData = report.GetMonitors(), report.GetCopies(), report.GetHoldsData()
-	status.AcrossRacks = report.GetAcrossRacks()
+	status.AcrossRacks, status.Filesystem = report.GetAcrossRacks(), report.GetFilesystem()
 	status.OsdMemoryMib = cmp.Or(order.GetOsdMemoryMib(), status.GetOsdMemoryMib())
 	copies := uint64(max(report.GetCopies(), 1))
 	status.CapacityMib, status.UsedMib = report.GetRawCapacityMib()/copies, report.GetRawUsedMib()/copies
@@ -36,7 +36,7 @@ func mergeReport(status *berthv1.CephStatus, order *berthv1.CephAdminOrder, repo
 	switch {
 	case report.GetCopies() == 0:
 		status.Health = starting
-	case !report.GetServing():
+	case !report.GetServing() || report.GetFilesystem() != nil && report.GetFilesystem().GetActive() == "":
 		status.Health = unavailable
 	case len(report.GetProblems()) > 0:
 		status.Health = degraded
@@ -59,9 +59,12 @@ func mergeReport(status *berthv1.CephStatus, order *berthv1.CephAdminOrder, repo
 	}
 }
 
-// addProblems adds some problems to those that Ceph reports, and then those of failing disks and gateways.
+// addProblems adds some problems to those that Ceph reports, and then those of failing disks and daemons.
 func addProblems(status *berthv1.CephStatus, problems []string) {
 	for _, h := range status.GetHosts() {
+		if text := h.GetMetadataServerProblem(); text != "" {
+			problems = append(problems, fmt.Sprintf("the metadata server on %s: %s", h.GetName(), text))
+		}
 		if text := h.GetGateway().GetProblem(); text != "" {
 			problems = append(problems, fmt.Sprintf("the S3 gateway on %s: %s", h.GetName(), text))
 		}

@@ -18,7 +18,7 @@ const (
 	maxReleases = 2
 )
 
-var daemonTitles = map[string]string{"mon": "monitor", "mgr": "manager", "osd": "OSDs", "rgw": "S3 gateway"}
+var daemonTitles = map[string]string{"mon": "monitor", "mgr": "manager", "osd": "OSDs", "mds": "metadata server", "rgw": "S3 gateway"}
 
 // upgradeStep is the next step of an upgrade. Without a host or a release, it only waits.
 type upgradeStep struct {
@@ -64,7 +64,10 @@ func planUpgrade(status *berthv1.CephStatus, report *berthv1.CephReport, unavail
 		for _, h := range hosts {
 			switch {
 			case !slices.Contains(h.GetOutdated(), daemon):
-			case daemon == "mon" && len(status.GetMonitors()) < 3, daemon == "osd" && status.GetCopies() < resource.CephCopies:
+			case daemon == "mds" && h.GetName() == status.GetFilesystem().GetActive() && slices.ContainsFunc(hosts, func(other *host) bool {
+				return other != h && slices.Contains(other.GetOutdated(), daemon)
+			}): // the standbys go first, so that there is one failover, and it is to the new version
+			case (daemon == "mon" || daemon == "mds") && len(status.GetMonitors()) < 3, daemon == "osd" && status.GetCopies() < resource.CephCopies:
 				return waitUntil("you reboot %s: with fewer than three hosts, a restart of its %s pauses all I/O", h.GetName(), daemonTitles[daemon])
 			default:
 				return upgradeStep{text: fmt.Sprintf("restarting the %s on %s", daemonTitles[daemon], h.GetName()), host: h, daemon: daemon}
@@ -86,6 +89,9 @@ func awaitHealth(status *berthv1.CephStatus, report *berthv1.CephReport) upgrade
 		if g := h.GetGateway(); g.GetAddress() != "" && !g.GetReady() && !slices.Contains(h.GetOutdated(), "rgw") {
 			return waitUntil("the S3 gateway on %s is ready", h.GetName())
 		}
+	}
+	if fs := report.GetFilesystem(); fs != nil && fs.GetActive() == "" {
+		return waitUntil("a metadata server is active")
 	}
 	if !report.GetServing() || report.GetFigures() == nil || report.GetFigures().GetRecovery().GetMissing() > 0 {
 		return waitUntil("all data has its copies")

@@ -47,9 +47,9 @@ func checkShared(s State, stored, next *berthv1.Volume) error {
 		return problem.New(problem.Unsupported, "shared", "shared volumes need feature level %d", SharedLevel).WithRemedy("upgrade all servers")
 	case stored != nil && pool.Name != stored.GetState().GetPool():
 		return problem.New(problem.Unsupported, "pool", "the shared volume %s cannot move to another pool", Name(next)).WithRemedy("restore a backup of it there")
-	case pool.Local() || pool.Spec != nil && pool.Spec.GetFilesystem() == nil && pool.Spec.GetCsi() == nil:
+	case pool.Local() || pool.Spec != nil && pool.Spec.GetFilesystem() == nil && pool.Spec.GetCsi() == nil && pool.Spec.GetRbd().GetCeph() == "":
 		return problem.New(problem.Invalid, "pool", "storage pool %s cannot hold shared volumes", pool.Name).
-			WithRemedy("choose a pool of the type filesystem or csi; see berth volume pools")
+			WithRemedy("choose a pool of the type filesystem or csi, or that of berth storage enable; see berth volume pools")
 	}
 	return nil
 }

@@ -205,7 +205,11 @@ func (m *Manager) cephAccess(view *state.View, name string, spec *berthv1.Storag
 	spec.Rbd = &berthv1.RBDPool{
 		Monitors: slices.Sorted(maps.Values(status.GetMonitors())), Pool: resource.CephPool, User: resource.CephUser, Client: spec.GetRbd().GetClient(),
 	}
-	return &berthv1.PoolAccess{Name: name, Spec: spec, Credentials: map[string]string{"key": keys["client."+resource.CephUser]}}, err
+	access := &berthv1.PoolAccess{Name: name, Spec: spec, Credentials: map[string]string{"key": keys["client."+resource.CephUser]}}
+	if status.GetFilesystem() != nil {
+		access.Cephfs = resource.CephFS
+	}
+	return access, err
 }
 
 // access returns what a node needs to use a volume.

@@ -59,6 +59,11 @@ func (m *Manager) nextStep(ctx context.Context, view *state.View, v *berthv1.Vol
 	case volumerules.Deleted(v):
 		return m.expire(ctx, v)
 	case v.GetStatus() == berthv1.Volume_creating:
+		if wait, err := awaitsFilesystem(view, v); err != nil {
+			return m.failed(ctx, v, stepCreate, err)
+		} else if wait {
+			return recheck, m.set(ctx, v, func(next *berthv1.Volume) { next.StatusReason = awaitingFilesystem })
+		}
 		return m.attempt(ctx, view, v, stepCreate, m.create)
 	case x.GetOperation() != nil:
 		return m.perform(ctx, view, v)
@@ -213,9 +218,9 @@ func (m *Manager) destroy(ctx context.Context, view *state.View, v *berthv1.Volu
 	return m.forget(ctx, v)
 }
 
-// destroyAt destroys the data that v describes, unless its node was removed.
+// destroyAt destroys the data that v describes, unless its node was removed or its filesystem was never created.
 func (m *Manager) destroyAt(ctx context.Context, view *state.View, v *berthv1.Volume) error {
-	if v.GetNodeId() != "" && view.Node(v.GetNodeId()) == nil {
+	if ceph := cephOf(view, v); ceph != nil && ceph.GetFilesystem() == nil || v.GetNodeId() != "" && view.Node(v.GetNodeId()) == nil {
 		return nil
 	}
 	_, err := m.order(ctx, view, v, "", &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_destroy})

@@ -1,6 +1,7 @@
 import { useMutation } from "@tanstack/react-query";
 import { useState, type ReactNode } from "react";
 import { Link, useLocation } from "wouter";
+import { useQuery } from "../../api/client";
 import { useCan } from "../../auth/session";
 import { Checks, Choice, Field, formOf, optionsOf, type Form } from "../../components/Action";
 import { Card, Page } from "../../components/layout";
@@ -16,6 +17,7 @@ import {
   NameField,
   NetworkFields,
   networkFrom,
+  page_size,
   PoolField,
   SizeFields,
   sizeFrom,
@@ -66,6 +68,11 @@ function specOf(form: Form, keys: string[]) {
       ...(Object.values(root).some(Boolean) ? [{ name: "root", ...root }] : []),
       ...form.all("disk").map((at) => diskFrom(form, at)),
     ],
+    mounts: form.all("mount").map((at) => ({
+      volume: form(`${at}volume`),
+      destination: form(`${at}destination`),
+      read_only: Boolean(form(`${at}read_only`)),
+    })),
     networks: form.all("network").map((at) => networkFrom(form, at)),
     ssh_keys: keys,
   });
@@ -118,6 +125,7 @@ function VmForm({ choice }: { choice: Namespaces }) {
           {(at) => <DiskFields at={at} />}
         </Rows>
       </Card>
+      <Mounts key={`mounts/${namespace}`} namespace={namespace} />
       <Networks key={`networks/${namespace}`} namespace={namespace} />
       <Login key={`login/${namespace}`} namespace={namespace} />
       <details className="card">
@@ -224,6 +232,28 @@ function Rows({ name, noun, initial, children }: RowsProps) {
         </button>
       </div>
     </>
+  );
+}
+
+function Mounts({ namespace }: { namespace: string }) {
+  const { data } = useQuery("get", "/v1/volumes", { params: { query: { namespace, page_size } } });
+  const shared = data?.volumes.filter((v) => v.spec?.shared).map((v) => v.name) ?? [];
+  if (shared.length === 0) return null;
+  return (
+    <Card title="Shared volumes">
+      <small>A VM that mounts a shared volume cannot migrate live.</small>
+      <Rows name="mount" noun="Mount" initial={0}>
+        {(at) => (
+          <>
+            <div className="tiles">
+              <Choice label="Volume" name={`${at}volume`} required options={optionsOf(shared)} />
+              <Field label="Mount point" name={`${at}destination`} required placeholder="/mnt/data" />
+            </div>
+            <Field label="Read-only" name={`${at}read_only`} type="checkbox" />
+          </>
+        )}
+      </Rows>
+    </Card>
   );
 }
 

@@ -50,6 +50,8 @@ function Summary({ status: s }: { status: Api<"CephStatus"> }) {
           Available: s.figures && mib(s.figures.available_mib),
           "Full in": s.figures?.full_in && `${roughly(s.figures.full_in)} at the recent growth`,
           Upgrade: s.upgrade,
+          "Metadata server": s.filesystem && (s.filesystem.active || "None is active"),
+          Standby: s.filesystem && (s.filesystem.standbys.join(", ") || "None"),
           "S3 endpoint": s.s3_endpoint,
           ID: s.fsid,
         }}
