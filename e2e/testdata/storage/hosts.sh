@@ -110,7 +110,7 @@ lost_state() {
 	for host in h1 h2 h3; do until_true prints "adopt $fsid" berth storage disks $host; done
 	refused 'no host has an empty disk' berth storage enable -yes
 	intact
-	show berth storage enable -yes -adopt "$fsid" -osd-memory 896MiB
+	show berth storage enable -yes -adopt "$fsid" -osd-memory 896MiB -network 198.51.100.0/24
 	show berth volume create -pool ceph -content disk -adopt "$id" data
 	until_true prints "$files" berth volume pools
 	show berth volume create -pool ceph -shared -adopt "$files" files
@@ -181,8 +181,7 @@ delete() {
 	say 'The cluster is deleted only once it is empty'
 	berth volume delete -yes -purge data
 	berth volume delete -yes -purge files
-	mkdir -p "$LAB/files"
-	admin h1 ceph-fuse "$LAB/files"
+	until_true mount_files
 	echo precious | dd of="$LAB/files/foreign" conv=fsync status=none
 	berth delete -yes storage_pool ceph
 	sleep 30 # the leader looks for data

@@ -7,10 +7,12 @@ collect() { records 'h?' "$1" acknowledged | sort -u -o "$LAB/$1.acknowledged" -
 # progress HOST TASK waits for more acknowledgments. HOST may be a pattern.
 progress() { until_true has_acknowledged "$1" "$2" $(($(records "$1" "$2" acknowledged | wc -l) + 3)); }
 running() { berth alloc status -filter "job == \"$1\" and status == \"running\"" -t "{{range .}}{{.$2}} {{end}}" | xargs -rn 1; }
-stored() { berth alloc exec "$(running "$1" id | head -n 1)" sh -c 'cat /data/*-*'; }
+stored() { berth alloc exec "$(running "$1" id | sed -n 1p)" sh -c 'cat /data/*-*'; }
 metadata_server() { storage filesystem.active | grep -x 'h[123]'; }
 writers_on() { records "$1" cephfs acknowledged | cut -d' ' -f2 | sort -u; }
 has_new_writer() { writers_on "$1" | grep -vxF "$2"; }
+# mount_files mounts the whole filesystem as the administrator.
+mount_files() { mkdir -p "$LAB/files" && admin h1 ceph-fuse "$LAB/files" >&2; }
 fuse_of() { cloudlab on "$1" pgrep -x ceph-fuse; }
 
 # no_loss waits until the writers work, and fails if an acknowledged record is missing.
@@ -37,7 +39,7 @@ start_writers() {
 	show berth apply -wait 10m -f testdata/storage/records.hcl
 	for host in h1 h2 h3; do progress $host cephfs; done
 	no_loss
-	berth alloc exec "$(running cephfs id | head -n 1)" sh -c 'cat /proc/mounts; env' >"$LAB/visible"
+	berth alloc exec "$(running cephfs id | sed -n 1p)" sh -c 'cat /proc/mounts; env' >"$LAB/visible"
 	! grep -Ff "$LAB/keys" "$LAB/visible" || fail 'a task sees a key'
 	! cloudlab on h1 pgrep -af ceph | grep -Ff "$LAB/keys" || fail 'a command line has a key'
 }
@@ -119,8 +121,7 @@ site_power_cut() {
 	for host in h1 h2 h3; do cloudlab boot $host && cloudlab start $host agent; done
 	until_true cloudlab on h2 pgrep ceph-osd
 	intact
-	mkdir -p "$LAB/files"
-	admin h1 ceph-fuse "$LAB/files"
+	until_true mount_files
 	find "$LAB/files" -path '*/live/files/*-*' -exec cat {} + >"$LAB/stored"
 	umount "$LAB/files"
 	none_lost 'cephfs, without a server' "$LAB/cephfs.acknowledged" "$LAB/stored"
