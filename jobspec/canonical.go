@@ -60,6 +60,7 @@ var optionalBlocks = map[protoreflect.FullName]bool{
 	"berth.v1.StoragePool.rbd":            true,
 	"berth.v1.StoragePool.filesystem":     true,
 	"berth.v1.StoragePool.lun":            true,
+	"berth.v1.StoragePool.lvm":            true,
 	"berth.v1.StoragePool.csi":            true,
 }
 

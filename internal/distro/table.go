@@ -17,10 +17,11 @@ const (
 	Storage       Feature = "storage"
 	LoadBalancers Feature = "load-balancers"
 	Sites         Feature = "sites"
+	SAN           Feature = "san"
 )
 
 // Features lists the features that an operator can choose.
-var Features = []Feature{Containers, VMs, Networks, Storage, LoadBalancers, Sites}
+var Features = []Feature{Containers, VMs, Networks, Storage, LoadBalancers, Sites, SAN}
 
 // Role is a set of the daemons that a host runs.
 type Role int
@@ -67,6 +68,7 @@ const (
 	Busybox
 	CephDaemons
 	CephGateway
+	SharedLVM
 )
 
 // The repositories that a default installation may lack.
@@ -117,11 +119,12 @@ var table = [...]row{
 	Tayga:         {Sites, Agent, "", "tayga", universe, "tayga", epel},
 	Git:           {"", Agent, "", "git", "", "git-core", ""},
 	LXCFS:         {"", Agent, "", "lxcfs", universe, "lxcfs", epel},
-	ISCSI:         {"", Agent, "", "open-iscsi", "", "iscsi-initiator-utils", ""},
-	Multipath:     {"", Agent, "", "multipath-tools", "", "device-mapper-multipath", ""},
+	ISCSI:         {SAN, Agent, "", "open-iscsi", "", "iscsi-initiator-utils", ""},
+	Multipath:     {SAN, Agent, "", "multipath-tools", "", "device-mapper-multipath", ""},
 	Busybox:       {"", Agent, "", "busybox-static", "", "busybox", epel},
 	CephDaemons:   {"", Agent, "", "ceph-mon ceph-mgr ceph-osd ceph-common", "", "ceph-mon ceph-mgr ceph-osd ceph-common", cephRepo},
 	CephGateway:   {"", Agent, "", "radosgw", "", "ceph-radosgw", cephRepo},
+	SharedLVM:     {SAN, Agent, "", "sanlock lvm2 lvm2-lockd", universe, "sanlock lvm2 lvm2-lockd", ""},
 }
 
 // Source describes where a release gets a component.

@@ -27,7 +27,8 @@ var StoragePool = &Kind[*berthv1.StoragePool]{
 	Columns: []Column[*berthv1.StoragePool]{
 		{"type", PoolType},
 		{"storage", func(p *berthv1.StoragePool) string {
-			return cmp.Or(p.GetLocal().GetPath(), p.GetRbd().GetPool(), p.GetFilesystem().GetSource(), p.GetCsi().GetPlugin(), strconv.Itoa(len(p.GetLun().GetWwids()))+" LUNs")
+			return cmp.Or(p.GetLocal().GetPath(), p.GetRbd().GetPool(), p.GetFilesystem().GetSource(), p.GetCsi().GetPlugin(), p.GetLvm().GetWwid(),
+				strconv.Itoa(len(p.GetLun().GetWwids()))+" LUNs")
 		}},
 	},
 }
@@ -39,6 +40,9 @@ const (
 	hostPattern = `([A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?|\[[0-9A-Fa-f:.]{2,45}\])`
 	portPattern = `(:[0-9]{1,5})?`
 	pathPattern = `/[A-Za-z0-9._+@/-]{0,512}`
+
+	exampleWWID   = "36001405a1b2c3d4e5f60718293a4b5c6"
+	exampleTarget = "iscsi://192.0.2.21:3260/iqn.2020-01.com.example:disks"
 )
 
 var (
@@ -71,6 +75,7 @@ func PoolType(p *berthv1.StoragePool) string { return strings.Join(poolTypes(p),
 func poolTypes(p *berthv1.StoragePool) (types []string) {
 	for name, set := range map[string]bool{
 		"local": p.GetLocal() != nil, "rbd": p.GetRbd() != nil, "filesystem": p.GetFilesystem() != nil, "lun": p.GetLun() != nil, "csi": p.GetCsi() != nil,
+		"lvm": p.GetLvm() != nil,
 	} {
 		if set {
 			types = append(types, name)
@@ -110,7 +115,7 @@ func checkDirectory(field, dir string) error {
 
 func validatePool(p *berthv1.StoragePool) (err error) {
 	if types := poolTypes(p); len(types) != 1 {
-		return problem.New(problem.Invalid, "spec", "the pool has %d of the blocks local, rbd, filesystem, lun and csi", len(types)).WithRemedy("give it exactly one")
+		return problem.New(problem.Invalid, "spec", "the pool has %d of the blocks local, rbd, filesystem, lun, lvm and csi", len(types)).WithRemedy("give it exactly one")
 	}
 	switch {
 	case p.GetLocal() != nil:
@@ -128,8 +133,9 @@ func validatePool(p *berthv1.StoragePool) (err error) {
 	case p.GetFilesystem() != nil:
 		err = validateFilesystem(p.GetFilesystem())
 	case p.GetLun() != nil:
-		err = cmp.Or(matchAll("lun.wwids", lunWWID, "36001405a1b2c3d4e5f60718293a4b5c6", p.GetLun().GetWwids()...),
-			matchAll("lun.targets", lunTarget, "iscsi://192.0.2.21:3260/iqn.2020-01.com.example:disks", p.GetLun().GetTargets()...))
+		err = cmp.Or(matchAll("lun.wwids", lunWWID, exampleWWID, p.GetLun().GetWwids()...), matchAll("lun.targets", lunTarget, exampleTarget, p.GetLun().GetTargets()...))
+	case p.GetLvm() != nil:
+		err = validateLVM(p)
 	default:
 		err = cmp.Or(matchAll("csi.plugin", objectRef, "default/plugin", p.GetCsi().GetPlugin()),
 			matchAll("csi.parameters", csiParameter, "fstype", slices.Sorted(maps.Keys(p.GetCsi().GetParameters()))...))
@@ -138,6 +144,41 @@ func validatePool(p *berthv1.StoragePool) (err error) {
 		err = matchAll("credentials", objectRef, "default/ceph", p.GetCredentials())
 	}
 	return cmp.Or(err, matchAll("namespaces", trustedNamespace, "default", p.GetNamespaces()...))
+}
+
+func validateLVM(p *berthv1.StoragePool) error {
+	switch {
+	case p.GetCredentials() != "":
+		return invalid("credentials", "a pool of the type lvm has no credentials").WithRemedy("set CHAP secrets in /etc/iscsi/iscsid.conf on each node")
+	case p.GetOvercommitPercent() > 100:
+		return invalid("overcommit_percent", "the volumes of a pool of the type lvm take their whole size").WithRemedy("use at most 100, and a thin LUN on the array")
+	}
+	return cmp.Or(matchAll("lvm.wwid", lunWWID, exampleWWID, p.GetLvm().GetWwid()), matchAll("lvm.targets", lunTarget, exampleTarget, p.GetLvm().GetTargets()...))
+}
+
+// NormalWWID reduces the spellings of a WWID in sysfs, udev and multipath to one.
+func NormalWWID(wwid string) string {
+	id := strings.Join(strings.Fields(strings.ToLower(wwid)), "_")
+	for _, prefix := range []string{"wwn-", "0x", "naa.", "eui.", "uuid."} {
+		id = strings.TrimPrefix(id, prefix)
+	}
+	hex := strings.ReplaceAll(id, "-", "")
+	if strings.Trim(hex, "0123456789abcdef") != "" {
+		return id
+	}
+	if n := len(hex); (n == 17 || n == 25 || n == 33) && (hex[0] == '2' || hex[0] == '3') { // scsi_id's type digit
+		return hex[1:]
+	}
+	return hex
+}
+
+// PoolStatus returns the details of a pool's status. r may be nil.
+func PoolStatus(r *berthv1.Resource) *berthv1.StoragePoolStatus {
+	status := &berthv1.StoragePoolStatus{}
+	if details := r.GetStatus().GetDetails(); details != nil {
+		_ = decode(details, status, true) // a server wrote it
+	}
+	return status
 }
 
 // checkPorts checks the ports of values that match cephMonitor.

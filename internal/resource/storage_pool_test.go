@@ -28,6 +28,11 @@ func TestStorageValidation(t *testing.T) {
 			`{"filesystem": {"type": "nfs", "source": "-o:/x"}}`:                             false,
 			`{"filesystem": {"type": "nfs", "source": "a:/x", "options": ["vers=3,suid"]}}`:  false,
 			`{"filesystem": {"type": "cifs", "source": "//a/x", "options": ["password=x"]}}`: false,
+			`{"lvm": {"wwid": "naa.6001", "targets": ["iscsi://192.0.2.1/iqn.a:b"]}}`:        true,
+			`{"lvm": {"wwid": "../sda"}}`:                                                    false,
+			`{"lvm": {"wwid": "a", "targets": ["iscsi://h/-o"]}}`:                            false,
+			`{"lvm": {"wwid": "a"}, "overcommit_percent": 200}`:                              false,
+			`{"lvm": {"wwid": "a"}, "credentials": "default/chap"}`:                          false,
 			`{"lun": {"wwids": ["a", "a"]}}`:                                                 false,
 		},
 		Ceph: {

@@ -30,6 +30,8 @@ type Pool struct {
 	Dir              string
 	NodeID, NodeName string
 	Log              *slog.Logger
+	// HostID is PoolAccess.host_id.
+	HostID uint32
 	// Directories is set if the backend is for a shared volume, whose image is a directory that many nodes attach.
 	Directories bool
 }
@@ -155,6 +157,13 @@ type Copier interface {
 	CheckRevert(ctx context.Context, img Image, s Snapshot) error
 }
 
+// Preparer is a Snapshotter that does most of a snapshot's work while the image is still being written.
+type Preparer interface {
+	Snapshotter
+	// PrepareSnapshot makes the following Snapshot quick. Call finish afterwards, or after any error.
+	PrepareSnapshot(ctx context.Context, img Image, name string) (finish func(), err error)
+}
+
 // Surveyor is a Snapshotter that can list and measure its snapshots.
 type Surveyor interface {
 	// Survey is like Stat, and also describes the image's snapshots.
@@ -218,6 +227,20 @@ type ClientLister interface {
 type Publisher interface {
 	// NodeID returns the storage's name for this node, or "" if none is needed.
 	NodeID(ctx context.Context) (string, error)
+}
+
+// Formatter is a Backend whose storage an operator has to format.
+type Formatter interface {
+	// Format changes nothing if the storage is formatted for the pool. It also changes nothing, and describes the
+	// data, if the storage holds foreign data that wipe does not describe. An error of the kind NotFound means
+	// that another node may succeed.
+	Format(ctx context.Context, wipe string) (content string, err error)
+}
+
+// Warner is a Backend that can be usable in spite of a fault.
+type Warner interface {
+	// Warning returns the fault that Probe has found, or "".
+	Warning() string
 }
 
 // Checker is a Backend whose attachments can be lost.

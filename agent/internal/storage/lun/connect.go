@@ -43,27 +43,27 @@ func parseTarget(text string) (target, error) {
 		t = target{u.Scheme, u.Hostname(), cmp.Or(u.Port(), defaultPorts[u.Scheme]), strings.TrimPrefix(u.Path, "/")}
 	}
 	if defaultPorts[t.scheme] == "" || !targetWord.MatchString(t.host) || !targetWord.MatchString(t.name) {
-		return t, problem.New(problem.Invalid, "lun.targets", "invalid target %q", text).WithRemedy("use iscsi://HOST:PORT/IQN or nvme+tcp://HOST:PORT/NQN")
+		return t, problem.New(problem.Invalid, "targets", "invalid target %q", text).WithRemedy("use iscsi://HOST:PORT/IQN or nvme+tcp://HOST:PORT/NQN")
 	}
 	return t, nil
 }
 
-// connect logs in to the targets that are not connected, and reports whether there were any. A
+// Connect logs in to the targets that are not connected, and reports whether there were any. A
 // connection is never closed, because other users of the host may share it.
-func (b *Backend) connect(ctx context.Context) (added bool, err error) {
+func (f *Fabric) Connect(ctx context.Context) (added bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
-	fresh, errs := make([]bool, len(b.targets)), make([]error, len(b.targets))
-	for i, t := range b.targets {
+	fresh, errs := make([]bool, len(f.targets)), make([]error, len(f.targets))
+	for i, t := range f.targets {
 		wg.Go(func() {
 			addresses, err := net.DefaultResolver.LookupHost(ctx, t.host)
 			switch {
 			case err != nil:
 			case t.scheme == "iscsi":
-				fresh[i], err = b.connectISCSI(ctx, t, addresses)
+				fresh[i], err = f.connectISCSI(ctx, t, addresses)
 			default:
-				fresh[i], err = b.connectNVMe(ctx, t, addresses)
+				fresh[i], err = f.connectNVMe(ctx, t, addresses)
 			}
 			if err != nil {
 				errs[i] = fmt.Errorf("connecting to %s at %s: %w", t.name, t.host, err)
@@ -74,11 +74,11 @@ func (b *Backend) connect(ctx context.Context) (added bool, err error) {
 	return slices.Contains(fresh, true), errors.Join(errs...)
 }
 
-func (b *Backend) connectISCSI(ctx context.Context, t target, addresses []string) (bool, error) {
-	connections, _ := filepath.Glob(filepath.Join(b.sys, "class", "iscsi_connection", "connection*"))
+func (f *Fabric) connectISCSI(ctx context.Context, t target, addresses []string) (bool, error) {
+	connections, _ := filepath.Glob(filepath.Join(f.sys, "class", "iscsi_connection", "connection*"))
 	for _, dir := range connections {
 		session, _, _ := strings.Cut(strings.TrimPrefix(filepath.Base(dir), "connection"), ":")
-		if readLine(b.sys, "class", "iscsi_session", "session"+session, "targetname") == t.name &&
+		if readLine(f.sys, "class", "iscsi_session", "session"+session, "targetname") == t.name &&
 			slices.Contains(addresses, readLine(dir, "persistent_address")) && readLine(dir, "persistent_port") == t.port {
 			return false, nil
 		}
@@ -98,8 +98,8 @@ func (b *Backend) connectISCSI(ctx context.Context, t target, addresses []string
 	return true, nil
 }
 
-func (b *Backend) connectNVMe(ctx context.Context, t target, addresses []string) (bool, error) {
-	controllers, _ := filepath.Glob(filepath.Join(b.sys, "class", "nvme", "*"))
+func (f *Fabric) connectNVMe(ctx context.Context, t target, addresses []string) (bool, error) {
+	controllers, _ := filepath.Glob(filepath.Join(f.sys, "class", "nvme", "*"))
 	for _, dir := range controllers {
 		parts := strings.Split(readLine(dir, "address"), ",")
 		reaches := func(address string) bool { return slices.Contains(parts, "traddr="+address) }
@@ -115,14 +115,14 @@ func (b *Backend) connectNVMe(ctx context.Context, t target, addresses []string)
 		}
 	}
 	err := storage.Abandonable(ctx, func() error {
-		f, err := os.OpenFile(filepath.Join(b.dev, "nvme-fabrics"), os.O_RDWR, 0)
+		control, err := os.OpenFile(filepath.Join(f.dev, "nvme-fabrics"), os.O_RDWR, 0)
 		if errors.Is(err, os.ErrNotExist) {
 			return problem.New(problem.Unavailable, "", "the kernel has no NVMe/TCP client").WithRemedy("run modprobe nvme-tcp")
 		} else if err != nil {
 			return err
 		}
-		defer f.Close()
-		_, err = f.WriteString(options)
+		defer control.Close()
+		_, err = control.WriteString(options)
 		return err
 	})
 	return err == nil, err

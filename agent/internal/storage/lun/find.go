@@ -1,28 +1,36 @@
 package lun
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/berthd/berth/internal/distro"
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 )
 
-// normalize reduces the spellings of a WWID in sysfs, udev and multipath to one.
-func normalize(wwid string) string {
-	id := strings.Join(strings.Fields(strings.ToLower(wwid)), "_")
-	for _, prefix := range []string{"wwn-", "0x", "naa.", "eui.", "uuid."} {
-		id = strings.TrimPrefix(id, prefix)
+// Fabric is a node's access to LUNs. Package lvm uses it too.
+type Fabric struct {
+	targets  []target
+	sys, dev string
+}
+
+// NewFabric returns the access through the given targets, without connecting to them.
+func NewFabric(targets []string) (*Fabric, error) { return newFabric(targets, sysDir, devDir) }
+
+func newFabric(targets []string, sys, dev string) (*Fabric, error) {
+	f := &Fabric{sys: sys, dev: dev}
+	for _, text := range targets {
+		t, err := parseTarget(text)
+		if err != nil {
+			return nil, err
+		}
+		f.targets = append(f.targets, t)
 	}
-	hex := strings.ReplaceAll(id, "-", "")
-	if strings.Trim(hex, "0123456789abcdef") != "" {
-		return id
-	}
-	if n := len(hex); (n == 17 || n == 25 || n == 33) && (hex[0] == '2' || hex[0] == '3') { // scsi_id's type digit
-		return hex[1:]
-	}
-	return hex
+	return f, nil
 }
 
 func readLine(path ...string) string {
@@ -31,49 +39,68 @@ func readLine(path ...string) string {
 }
 
 // paths returns the sysfs directories of the block devices that have a WWID.
-func (b *Backend) paths(wwid string) (dirs []string) {
-	all, _ := filepath.Glob(filepath.Join(b.sys, "block", "*"))
+func (f *Fabric) paths(wwid string) (dirs []string) {
+	all, _ := filepath.Glob(filepath.Join(f.sys, "block", "*"))
 	for _, dir := range all {
 		id := readLine(dir, "wwid")
 		if id == "" {
 			id = readLine(dir, "device", "wwid")
 		}
-		// NVMe hides the paths of a device that has several.
-		if id != "" && normalize(id) == normalize(wwid) && readLine(dir, "hidden") != "1" {
+		if id != "" && resource.NormalWWID(id) == resource.NormalWWID(wwid) {
 			dirs = append(dirs, dir)
 		}
 	}
 	return dirs
 }
 
-// device returns the block device of a LUN. That is its multipath device, if it has one.
-func (b *Backend) device(wwid string) (string, error) {
-	paths := b.paths(wwid)
+// Device returns the block device of a LUN. That is its multipath device, if it has one.
+func (f *Fabric) Device(wwid string) (string, error) {
+	// NVMe hides the paths of a device that has several.
+	paths := slices.DeleteFunc(f.paths(wwid), func(dir string) bool { return readLine(dir, "hidden") == "1" })
 	for _, dir := range paths {
 		holders, _ := os.ReadDir(filepath.Join(dir, "holders"))
 		for _, h := range holders {
-			if strings.HasPrefix(readLine(b.sys, "block", h.Name(), "dm", "uuid"), "mpath-") {
-				return filepath.Join(b.dev, h.Name()), nil
+			if strings.HasPrefix(readLine(f.sys, "block", h.Name(), "dm", "uuid"), "mpath-") {
+				return filepath.Join(f.dev, h.Name()), nil
 			}
 		}
 	}
 	switch len(paths) {
 	case 0:
-		return "", problem.New(problem.Unavailable, "lun.wwids", "this node has no LUN %s", wwid).WithRemedy("map it to the node, and check its WWID")
+		return "", problem.New(problem.Unavailable, "", "this node has no LUN %s", wwid).WithRemedy("map it to the node, and check its WWID")
 	case 1:
-		return filepath.Join(b.dev, filepath.Base(paths[0])), nil
+		return filepath.Join(f.dev, filepath.Base(paths[0])), nil
 	}
-	return "", problem.New(problem.Unavailable, "lun.wwids", "LUN %s has %d paths, but no multipath device", wwid, len(paths)).
+	return "", problem.New(problem.Unavailable, "", "LUN %s has %d paths, but no multipath device", wwid, len(paths)).
 		WithRemedy("install and start multipathd (%s)", distro.Remedy(distro.Multipath))
 }
 
-// rescan makes the kernel read a SCSI LUN's size again. NVMe targets announce a new size, and
+// Rescan makes the kernel read a SCSI LUN's size again. NVMe targets announce a new size, and
 // multipathd follows its paths.
-func (b *Backend) rescan(wwid string) {
-	for _, dir := range b.paths(wwid) {
-		if f, err := os.OpenFile(filepath.Join(dir, "device", "rescan"), os.O_WRONLY, 0); err == nil {
-			_, _ = f.WriteString("1") // the caller checks the size
-			f.Close()
+func (f *Fabric) Rescan(wwid string) {
+	for _, dir := range f.paths(wwid) {
+		if file, err := os.OpenFile(filepath.Join(dir, "device", "rescan"), os.O_WRONLY, 0); err == nil {
+			_, _ = file.WriteString("1") // the caller checks the size
+			file.Close()
 		}
 	}
+}
+
+// FailedPaths describes the paths to a LUN that carry no I/O, or returns "".
+func (f *Fabric) FailedPaths(wwid string) string {
+	var failed []string
+	total := 0
+	for _, dir := range f.paths(wwid) {
+		state := readLine(dir, "device", "state")
+		if state == "" { // the device above the paths of NVMe
+			continue
+		}
+		if total++; state != "running" && state != "live" {
+			failed = append(failed, filepath.Base(dir)+" is "+state)
+		}
+	}
+	if len(failed) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("LUN %s has lost %d of %d paths: %s", wwid, len(failed), total, strings.Join(failed, ", "))
 }

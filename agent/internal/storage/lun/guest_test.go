@@ -74,7 +74,7 @@ func TestKernelClients(t *testing.T) {
 			b, err := New(storage.Pool{Spec: &berthv1.StoragePool{Lun: pool}})
 			must(t, err)
 			useVolume(t, b)
-			if added, err := b.connect(t.Context()); added || err != nil {
+			if added, err := b.Connect(t.Context()); added || err != nil {
 				t.Errorf("connecting again: %v, %v", added, err)
 			}
 		})

@@ -140,18 +140,26 @@ func (d *disk) isBlank() (blank bool, err error) {
 	return blank, err
 }
 
-// erase zeroes a range of the volume's data. It unmaps the range if the LUN can, unless thick is set.
+// erase zeroes a range of the volume's data.
 func (d *disk) erase(ctx context.Context, from, to int64, thick bool) error {
+	if err := Zero(ctx, d.File, dataOffset+from, dataOffset+to, thick); err != nil {
+		return fmt.Errorf("erasing LUN %s: %w", d.wwid, err)
+	}
+	return nil
+}
+
+// Zero zeroes a range of a device. It unmaps the range if the LUN can, unless thick is set.
+func Zero(ctx context.Context, f *os.File, from, to int64, thick bool) error {
 	const step = 1 << 30
 	for ; from < to && ctx.Err() == nil; from += step {
 		zero := func(mode uint32) error {
-			return unix.Fallocate(int(d.Fd()), mode|unix.FALLOC_FL_KEEP_SIZE, dataOffset+from, min(step, to-from))
+			return unix.Fallocate(int(f.Fd()), mode|unix.FALLOC_FL_KEEP_SIZE, from, min(step, to-from))
 		}
 		if thick || zero(unix.FALLOC_FL_PUNCH_HOLE) != nil {
 			if err := zero(unix.FALLOC_FL_ZERO_RANGE); err != nil {
-				return fmt.Errorf("erasing LUN %s: %w", d.wwid, err)
+				return err
 			}
 		}
 	}
-	return errors.Join(context.Cause(ctx), d.Sync())
+	return errors.Join(context.Cause(ctx), f.Sync())
 }

@@ -22,9 +22,8 @@ const handleWWID = "wwid"
 
 // Backend implements storage.Backend.
 type Backend struct {
-	pool     storage.Pool
-	targets  []target
-	sys, dev string
+	*Fabric
+	pool storage.Pool
 }
 
 var (
@@ -45,15 +44,11 @@ func newAt(pool storage.Pool, sys, dev string) (*Backend, error) {
 	if len(pool.Credentials) > 0 {
 		return nil, problem.New(problem.Invalid, "credentials", "a pool of LUNs takes no credentials").WithRemedy("set CHAP secrets in /etc/iscsi/iscsid.conf on each node")
 	}
-	b := &Backend{pool: pool, sys: sys, dev: dev}
-	for _, text := range pool.Spec.GetLun().GetTargets() {
-		t, err := parseTarget(text)
-		if err != nil {
-			return nil, err
-		}
-		b.targets = append(b.targets, t)
+	fabric, err := newFabric(pool.Spec.GetLun().GetTargets(), sys, dev)
+	if err != nil {
+		return nil, err
 	}
-	return b, nil
+	return &Backend{fabric, pool}, nil
 }
 
 // Capabilities implements storage.Backend.
@@ -67,14 +62,14 @@ var errStop = errors.New("stop")
 // scan calls visit with each of the LUNs and its labels. It continues after a LUN that cannot be
 // read, and returns that error unless visit returns one.
 func (b *Backend) scan(ctx context.Context, wwids []string, visit func(*disk, []label) error) (unread error) {
-	added, connectErr := b.connect(ctx) // one path is enough
+	added, connectErr := b.Connect(ctx) // one path is enough
 	if added {
 		delay.Poll(ctx, scanTimeout, func() bool {
-			return !slices.ContainsFunc(wwids, func(wwid string) bool { _, err := b.device(wwid); return err != nil })
+			return !slices.ContainsFunc(wwids, func(wwid string) bool { _, err := b.Device(wwid); return err != nil })
 		})
 	}
 	for _, wwid := range wwids {
-		path, err := b.device(wwid)
+		path, err := b.Device(wwid)
 		var d *disk
 		if err == nil {
 			d, err = openDisk(path, wwid)
@@ -283,7 +278,7 @@ func (b *Backend) Stat(ctx context.Context, img storage.Image) (usage storage.Us
 // Grow implements storage.Backend. A volume grows up to the size of its LUN.
 func (b *Backend) Grow(ctx context.Context, img storage.Image) error {
 	for _, wwid := range b.candidates(img) {
-		b.rescan(wwid)
+		b.Rescan(wwid)
 	}
 	return b.withImage(ctx, img, func(d *disk, l label) error {
 		if img.Bytes > d.capacity() {
@@ -340,7 +335,7 @@ func (b *Backend) Attach(ctx context.Context, img storage.Image, use storage.Use
 		}
 		w := window.Window{Name: window.Name(b.pool.NodeID, img.ID, use.Dir), Device: d.Name(), Offset: dataOffset, Bytes: l.Bytes, ReadOnly: use.ReadOnly || use.Snapshot.Name != ""}
 		if l.Bytes > d.capacity() {
-			b.rescan(d.wwid) // another node has grown the volume
+			b.Rescan(d.wwid) // another node has grown the volume
 			return problem.New(problem.Unavailable, "", "LUN %s is smaller than its volume on this node", d.wwid)
 		}
 		device.Path, err = w.Open()

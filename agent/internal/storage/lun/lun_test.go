@@ -120,13 +120,19 @@ func TestMultipath(t *testing.T) {
 	a := newArray(t, 4)
 	b, wwid := a.backend(t), "3"+strings.ToUpper(a.wwids[0])
 	a.set(t, "block/sdz/device/wwid", "naa."+a.wwids[0])
-	if _, err := b.device(wwid); err == nil || !strings.Contains(err.Error(), "2 paths") {
+	if _, err := b.Device(wwid); err == nil || !strings.Contains(err.Error(), "2 paths") {
 		t.Errorf("two paths without multipathd: %v", err)
 	}
 	a.set(t, "block/sdz/holders/dm-3", "")
 	a.set(t, "block/dm-3/dm/uuid", "mpath-3"+a.wwids[0])
-	if path, err := b.device(wwid); err != nil || path != a.dev+"/dm-3" {
+	if path, err := b.Device(wwid); err != nil || path != a.dev+"/dm-3" {
 		t.Errorf("got %s, %v", path, err)
+	}
+	a.set(t, "block/sd0/device/state", "running")
+	for state, want := range map[string]string{"running": "", "transport-offline": "LUN " + wwid + " has lost 1 of 2 paths: sdz is transport-offline"} {
+		if a.set(t, "block/sdz/device/state", state); b.FailedPaths(wwid) != want {
+			t.Errorf("with a path that is %s: %q", state, b.FailedPaths(wwid))
+		}
 	}
 }
 

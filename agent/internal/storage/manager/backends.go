@@ -7,6 +7,7 @@ import (
 	"github.com/berthd/berth/agent/internal/storage/csi"
 	"github.com/berthd/berth/agent/internal/storage/local"
 	"github.com/berthd/berth/agent/internal/storage/lun"
+	"github.com/berthd/berth/agent/internal/storage/lvm"
 	"github.com/berthd/berth/agent/internal/storage/rbd"
 	"github.com/berthd/berth/agent/internal/storage/sharedfs"
 	"github.com/berthd/berth/problem"
@@ -23,7 +24,7 @@ func (m *Manager) backend(access *berthv1.PoolAccess, directories bool) (storage
 	}
 	p := storage.Pool{
 		Name: name, Spec: access.GetSpec(), Credentials: access.GetCredentials(), Dir: m.poolDir(name),
-		NodeID: m.cfg.NodeID, NodeName: m.cfg.NodeName, Log: m.log, Directories: directories,
+		NodeID: m.cfg.NodeID, NodeName: m.cfg.NodeName, Log: m.log, Directories: directories, HostID: access.GetHostId(),
 	}
 	if replacement := m.cfg.Backends[name]; replacement != nil {
 		return replacement(p), nil
@@ -50,6 +51,8 @@ func (m *Manager) backend(access *berthv1.PoolAccess, directories bool) (storage
 		return sharedfs.New(p)
 	case p.Spec.GetLun() != nil:
 		return lun.New(p)
+	case p.Spec.GetLvm() != nil:
+		return lvm.New(p)
 	case p.Spec.GetCsi() != nil:
 		return csi.New(p)
 	}

@@ -86,8 +86,9 @@ func (m *Manager) Stop(ctx context.Context) error {
 	for _, a := range all {
 		err = errors.Join(err, m.do(ctx, a.Lock, func() error { return a.detach(ctx) }))
 	}
-	for _, p := range m.Pools() {
-		err = errors.Join(err, m.do(ctx, "probe/"+p.GetName(), func() error { return removeMounts(m.poolDir(p.GetName())) }))
+	pools, _ := os.ReadDir(m.poolDir("")) // at a shutdown, the manager does not know the declared pools
+	for _, p := range pools {
+		err = errors.Join(err, m.leavePool(ctx, p.Name()))
 	}
 	if err != nil {
 		return err

@@ -39,6 +39,9 @@ func (m *Manager) serve(ctx context.Context, order *berthv1.VolumeOrder, stream 
 	if order.GetAction() == berthv1.VolumeOrder_probe {
 		return m.probeOrder(query, order.GetAccess().GetPool())
 	}
+	if order.GetAction() == berthv1.VolumeOrder_format {
+		return m.formatOrder(ctx, order.GetAccess().GetPool(), order.GetName())
+	}
 	if order.GetVm() != nil {
 		return m.serveVM(ctx, order, stream)
 	}
@@ -179,11 +182,24 @@ func (m *Manager) snapshotOrder(ctx context.Context, v *volume, order *berthv1.V
 // takeSnapshot takes a consistent snapshot. The caller holds the volume's lock.
 func (m *Manager) takeSnapshot(ctx context.Context, v *volume, backend storage.Snapshotter, name string) (storage.Snapshot, error) {
 	s := storage.Snapshot{Name: name}
-	err := m.quiesced(ctx, v, func(ctx context.Context) (err error) {
+	finish, err := v.prepareSnapshot(ctx, name)
+	defer finish()
+	if err != nil {
+		return s, err
+	}
+	err = m.quiesced(ctx, v, func(ctx context.Context) (err error) {
 		s.Handle, err = backend.Snapshot(ctx, v.image, name)
 		return err
 	})
 	return s, err
+}
+
+// prepareSnapshot is storage.Preparer's method for any backend.
+func (v *volume) prepareSnapshot(ctx context.Context, name string) (finish func(), err error) {
+	if preparer, ok := v.backend.(storage.Preparer); ok {
+		return preparer.PrepareSnapshot(ctx, v.image, name)
+	}
+	return func() {}, nil
 }
 
 // quiesced calls do while this node's tasks do not change the volume. The caller holds its lock.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/resources"
 	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/agent/internal/storage/lvm"
 	"github.com/berthd/berth/internal/controller"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/internal/startup"
@@ -30,8 +31,9 @@ const (
 // poolState is guarded by Manager.mu.
 type poolState struct {
 	access *berthv1.PoolAccess // nil until the servers have sent it
-	// problem, capacityMiB and fences are published with the node.
+	// problem, warning, capacityMiB and fences are published with the node.
 	problem     string
+	warning     string
 	capacityMiB uint64
 	fences      bool
 	usage       storage.Usage
@@ -44,7 +46,7 @@ func (m *Manager) Pools() (all []*berthv1.NodePool) {
 	defer m.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(m.pools)) {
 		p := m.pools[name]
-		all = append(all, &berthv1.NodePool{Name: name, Problem: p.problem, CapacityMib: p.capacityMiB, Fences: p.fences})
+		all = append(all, &berthv1.NodePool{Name: name, Problem: p.problem, Warning: p.warning, CapacityMib: p.capacityMiB, Fences: p.fences})
 	}
 	return all
 }
@@ -77,17 +79,17 @@ func (m *Manager) startProbe(name string) <-chan struct{} {
 	go func() {
 		defer close(done)
 		var fences atomic.Bool // a probe that has timed out is still running
-		probe := func() (storage.Usage, error) {
+		probe := func() (probed, error) {
 			ctx, cancel := context.WithTimeoutCause(context.Background(), probeTimeout, notResponding(name))
 			defer cancel()
-			return locked(ctx, m, "probe/"+name, func() (storage.Usage, error) {
+			return locked(ctx, m, "probe/"+name, func() (probed, error) {
 				backend, err := m.backend(access, false)
 				if err != nil {
-					return storage.Usage{}, err
+					return probed{}, err
 				}
 				_, ok := backend.(storage.Fencer)
 				fences.Store(ok)
-				return backend.Probe(ctx)
+				return probeBackend(ctx, backend)
 			})
 		}
 		usage, err := probe()
@@ -95,13 +97,13 @@ func (m *Manager) startProbe(name string) <-chan struct{} {
 			usage, err = probe()
 		}
 		m.changePool(name, func() {
-			if p.probing, p.problem = false, ""; err != nil {
+			if p.probing, p.problem, p.warning = false, "", usage.warning; err != nil {
 				// The servers release a writer unfenced if no node reports a fence.
 				p.fences = p.fences || fences.Load()
 				p.problem = err.Error()
 				return
 			}
-			p.usage, p.fences = usage, fences.Load()
+			p.usage, p.fences = usage.Usage, fences.Load()
 			// A change of the node is written to the log, so small fluctuations are not published.
 			if mib := uint64(usage.Bytes >> 20); max(mib, p.capacityMiB)-min(mib, p.capacityMiB) > p.capacityMiB/100 {
 				p.capacityMiB = mib
@@ -109,6 +111,20 @@ func (m *Manager) startProbe(name string) <-chan struct{} {
 		})
 	}()
 	return done
+}
+
+// probed is the result of a probe.
+type probed struct {
+	storage.Usage
+	warning string
+}
+
+func probeBackend(ctx context.Context, backend storage.Backend) (p probed, err error) {
+	p.Usage, err = backend.Probe(ctx)
+	if warner, ok := backend.(storage.Warner); ok {
+		p.warning = warner.Warning()
+	}
+	return p, err
 }
 
 func notResponding(pool string) error {
@@ -189,7 +205,16 @@ func (m *Manager) removePool(ctx context.Context, key controller.Key) error {
 			m.pools[key.Name].access = &berthv1.PoolAccess{Name: key.Name}
 		}
 	})
-	return m.do(ctx, "probe/"+key.Name, func() error { return removeMounts(m.poolDir(key.Name)) })
+	return m.leavePool(ctx, key.Name)
+}
+
+func (m *Manager) leavePool(ctx context.Context, name string) error {
+	return m.do(ctx, "probe/"+name, func() error {
+		if err := lvm.Leave(ctx, m.poolDir(name)); err != nil {
+			return err
+		}
+		return removeMounts(m.poolDir(name))
+	})
 }
 
 func removeMounts(dir string) error {
@@ -212,5 +237,22 @@ func (m *Manager) probeOrder(ctx context.Context, access *berthv1.PoolAccess) (*
 			result.VolumeIds, err = lister.List(ctx)
 		}
 		return result, err
+	})
+}
+
+// formatOrder formats a pool's storage, and probes the pool.
+func (m *Manager) formatOrder(ctx context.Context, access *berthv1.PoolAccess, wipe string) (*berthv1.VolumeResult, error) {
+	defer m.startProbe(access.GetName())
+	return locked(ctx, m, "probe/"+access.GetName(), func() (*berthv1.VolumeResult, error) {
+		backend, err := m.backend(access, false)
+		if err != nil {
+			return nil, err
+		}
+		formatter, ok := backend.(storage.Formatter)
+		if !ok {
+			return nil, problem.New(problem.Unsupported, "", "pool %q needs no formatting", access.GetName())
+		}
+		content, err := formatter.Format(ctx, wipe)
+		return &berthv1.VolumeResult{Content: content}, err
 	})
 }

@@ -129,6 +129,11 @@ func (m *Manager) snapshotVM(ctx context.Context, order *berthv1.VolumeOrder, me
 		if x.attached == nil || !x.attached.Ready || x.attached.Lost != "" {
 			return nil, problem.New(problem.Conflict, "", "the VM does not have volume %s open", x.image.Label).WithRemedy("see the allocation's events")
 		}
+		finish, err := x.prepareSnapshot(ctx, x.snapshot.Name)
+		defer finish()
+		if err != nil {
+			return nil, err
+		}
 		target, err := x.beginCopy(ctx, x.attached.Users[order.GetVm().GetAllocId()])
 		if err != nil {
 			return nil, err

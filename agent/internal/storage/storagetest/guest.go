@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -33,6 +34,29 @@ exec chroot /mnt /usr/bin/env TMPDIR=/var/tmp BERTH_TEST_FULL=1 %s
 // and reaches the addresses of the caller's network namespace. env holds NAME=VALUE pairs.
 func InGuest(t *testing.T, pattern string, modules []string, env ...string) {
 	t.Helper()
+	if console, err := (Guest{Pattern: pattern, Modules: modules, Env: env}).Start(t)(); err != nil || !Passed(console) {
+		t.Fatalf("the tests in the guest did not pass (QEMU: %v)", err)
+	}
+}
+
+// Passed reports whether a guest's console shows that its tests ran and passed.
+func Passed(console string) bool {
+	return strings.Contains(console, "\nGUEST TESTS PASSED") && !strings.Contains(console, "--- SKIP") && strings.Contains(console, "--- PASS")
+}
+
+// Guest is a guest of InGuest.
+type Guest struct {
+	Pattern      string
+	Modules, Env []string
+	// Devices are further arguments of QEMU.
+	Devices []string
+	// RealTime gives the guest the host's clock, as it needs to share leases with another.
+	RealTime bool
+}
+
+// Start boots the guest. wait returns its console once it has powered off or was reset.
+func (x Guest) Start(t *testing.T) (wait func() (console string, err error)) {
+	t.Helper()
 	if testing.Short() {
 		t.Skip("emulating the instrumented binary takes too long for -short")
 	}
@@ -41,25 +65,37 @@ func InGuest(t *testing.T, pattern string, modules []string, env ...string) {
 		t.Skip("needs qemu-system-x86_64 on amd64")
 	}
 	var line []string
-	for _, word := range append(env, "PATH="+os.Getenv("PATH"), self, "-test.v", "-test.run="+pattern) {
+	for _, word := range append(slices.Clone(x.Env), "PATH="+os.Getenv("PATH"), self, "-test.v", "-test.run="+x.Pattern) {
 		line = append(line, "'"+strings.ReplaceAll(word, "'", `'\''`)+"'")
 	}
 	script := filepath.Join(t.TempDir(), "test.sh")
 	must(t, os.WriteFile(script, fmt.Appendf(nil, guestScript, strings.Join(line, " ")), 0o600))
-	modules = append(modules, "virtio_pci", "virtio_net", "virtio_rng", "9pnet_virtio", "9p", "loop", "fuse", "xfs", "ext4")
+	modules := append(slices.Clone(x.Modules), "virtio_pci", "virtio_net", "virtio_rng", "9pnet_virtio", "9p", "loop", "fuse", "xfs", "ext4")
 	g := guest.For(t, "amd64").WithFullKernel(t, modules...).WithFiles(t, map[string]string{"test.sh": script})
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
-	defer cancel()
-	// With -icount, time in the guest follows its instructions, so a busy host causes no timeouts there.
-	cmd := exec.CommandContext(ctx, "qemu-system-x86_64", "-M", "q35", "-cpu", "Westmere", "-m", "3G", "-accel", "tcg", "-icount", "shift=1",
-		"-nodefaults", "-display", "none", "-serial", "stdio", "-no-reboot", "-device", "virtio-rng-pci",
+	args := append([]string{
+		"-M", "q35", "-cpu", "Westmere", "-m", "3G", "-accel", "tcg", "-nodefaults", "-display", "none", "-serial", "stdio", "-no-reboot", "-device", "virtio-rng-pci",
 		"-netdev", "user,id=net,ipv6=off", "-device", "virtio-net-pci,netdev=net,romfile=",
 		"-fsdev", "local,id=host,path=/,security_model=none,readonly=on,multidevs=remap", "-device", "virtio-9p-pci,fsdev=host,mount_tag=host",
 		"-kernel", g.Kernel, "-initrd", g.Initrd,
-		"-append", "panic=-1 "+g.Cmdline("sh /test.sh && echo GUEST TESTS PASSED || dmesg | tail", "poweroff -f"))
+		// With norandmaps, QEMU need not translate a program again for each start.
+		"-append", "panic=-1 norandmaps " + g.Cmdline("sh /test.sh && echo GUEST TESTS PASSED || dmesg | tail", "poweroff -f"),
+	}, x.Devices...)
+	if !x.RealTime { // time in the guest follows its instructions, so a busy host causes no timeouts there
+		args = append(args, "-icount", "shift=1")
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+	cmd := exec.CommandContext(ctx, "qemu-system-x86_64", args...)
 	var console strings.Builder
 	cmd.Stdout = io.MultiWriter(&console, t.Output())
-	if err := storage.Wait(ctx, cmd); err != nil || !strings.Contains(console.String(), "\nGUEST TESTS PASSED") || strings.Contains(console.String(), "--- SKIP") || !strings.Contains(console.String(), "--- PASS") {
-		t.Fatalf("the tests in the guest did not pass (QEMU: %v)", err)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		defer cancel()
+		err = storage.Wait(ctx, cmd)
+	}()
+	t.Cleanup(func() { <-done })
+	return func() (string, error) {
+		<-done
+		return console.String(), err
 	}
 }

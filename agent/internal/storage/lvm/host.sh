@@ -1,0 +1,71 @@
+#!/bin/sh
+# The steps that must complete without the agent. The arguments are an action and a volume group.
+dir=${0%/*} action=$1 vg=$2
+shift 2
+export LVM_SYSTEM_DIR="$dir" LVM_SUPPRESS_FD_WARNINGS=1 LC_ALL=C PATH="$PATH:/usr/sbin:/usr/bin:/sbin:/bin"
+
+exists() { grep -qsxF "$1" /sys/block/dm-*/dm/name; }
+# cut_off makes a device fail all I/O. It returns when the requests in flight have completed.
+cut_off() { dmsetup wipe_table --force --nolockfs --noflush "$1"; }
+lvm() {
+	sub=$1
+	shift
+	command lvm "$sub" --config "devices{filter=[\"a|^$(cat "$dir/$vg/device")\$|\",\"r|.*|\"]}" "$@"
+}
+
+# load WINDOW TABLE [--readonly] creates a window, or replaces its table and prints the old one's last status.
+load() {
+	window=$1 table=$2 key=${1#"$vg".}
+	shift 2
+	if [ "${key%%.*}" = w ] && [ ! -e "/dev/$vg/$key" ]; then
+		echo 'the node was fenced' >&2
+		return 1
+	fi
+	if ! exists "$window"; then
+		# LVM never scans a device with this prefix, whatever the host's configuration.
+		dmsetup create --verifyudev "$@" "$window" --uuid "CRYPT-TEMP-$window" --table "$table"
+		return
+	fi
+	case $(dmsetup table "$window") in
+	*' linear '* | *' mirror '*) ;;
+	*) echo 'the volume was cut off' >&2 && return 1 ;;
+	esac
+	dmsetup reload "$@" "$window" --table "$table" || return
+	dmsetup suspend --nolockfs --noflush "$window"
+	dmsetup status --noflush "$window"
+	dmsetup resume "$window"
+}
+
+# obey releases the lock of a fenced writer, once its window can write no more.
+obey() {
+	[ -e "/dev/$vg/$1" ] || return
+	! exists "$vg.$1" || cut_off "$vg.$1" || return
+	lvm lvchange -an "$vg/$1" || return
+	id=${1#w.}
+	lvm lvchange -an "$vg/c.${id%.*}" "$vg/v.${id%.*}" 2>/dev/null # the copy is usually missing
+}
+
+case $action in
+load) { flock 9 && load "$@"; } 9>"$dir/$vg/windows" ;;
+keep)
+	while sleep 5; do
+		set -- "/dev/$vg"/w.*
+		[ -e "$1" ] || continue
+		for writer in $(lvm lvs --nolocking --noheadings --options lv_name --select 'lv_tags={"state=fenced"}' "$vg"); do
+			{ flock 9 && obey "$writer"; } 9>"$dir/$vg/windows"
+		done
+	done
+	;;
+kill)
+	# sanlock runs this when it cannot renew the lease. Unless it succeeds in time, the watchdog resets the host.
+	: >"$dir/$vg/killed" || exit
+	names=$(dmsetup info --columns --noheadings --options name) || exit
+	for name in $names; do
+		case $name in
+		"$vg-lvmlock") ;;
+		"$vg".*) cut_off "$name" || ! exists "$name" || exit ;;
+		"$vg"-*) { cut_off "$name" && dmsetup remove --verifyudev --deferred "$name"; } || ! exists "$name" || exit ;;
+		esac
+	done
+	;;
+esac
