@@ -121,6 +121,8 @@ func (a *app) volumePools() *cobra.Command {
 				status := "ready"
 				if p.GetNodes() == 0 || p.GetProblem() != "" {
 					status = ui.OneLine(cmp.Or(p.GetProblem(), "no node can use it"))
+				} else if p.GetWarning() != "" {
+					status = "degraded: " + ui.OneLine(p.GetWarning())
 				}
 				t.Add(p.GetName(), p.GetType(), cmp.Or(p.GetNodeName(), ui.Count(p.GetNodes(), "node")), optionalMiB(p.GetCapacityMib()), optionalMiB(p.GetUsedMib()),
 					optionalMiB(p.GetProvisionedMib()), status)

@@ -23,7 +23,7 @@ func (a *app) volumeCommands() *cobra.Command {
 	return a.Group("volume", "Manage volumes (filesystems and disks that outlive jobs)",
 		"A volume with a size is in a storage pool. One without is a directory on a node. Jobs run where their volumes are. Host volumes are declared in an agent's configuration.",
 		a.volumeCreate(), a.volumeList(), a.volumeStatus(), a.volumeUpdate(), a.volumeResize(), a.volumeMove(), a.volumeRename(), a.volumeSnapshotCommands(),
-		a.volumeDelete(), a.volumeRestore(), a.volumePools())
+		a.volumeDelete(), a.volumeRestore(), a.volumePools(), a.volumeFormatPool())
 }
 
 func (a *app) volumeCreate() *cobra.Command {

@@ -55,6 +55,7 @@ var volumeRules = map[string]volumeRule{
 	"VolumeService/RestoreVolume": modelledBy(volumeOperation{"undelete", (*volumeModel).undelete}),
 	"VolumeService/UpdateVolume": modelledBy(volumeOperation{"grow", (*volumeModel).grow}, volumeOperation{"move", (*volumeModel).move},
 		volumeOperation{"run schedules", (*volumeModel).runSchedules}),
+	"VolumeService/FormatPool":           {harmless: "never changes a formatted LUN, and wipes none that should hold volumes; see TestFormatPool"},
 	"VolumeService/SnapshotVolume":       modelledBy(opSnapshot),
 	"VolumeService/RevertVolume":         modelledBy(opRevert),
 	"VolumeService/DeleteVolumeSnapshot": modelledBy(opDeleteSnapshot),

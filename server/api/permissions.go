@@ -79,6 +79,7 @@ var permissions = map[string]rule{
 
 	"VolumeService/ListVolumes":          listing(acl.Read),
 	"VolumeService/ListPools":            inCluster(acl.ClusterRead),
+	"VolumeService/FormatPool":           inCluster(acl.ClusterWrite),
 	"VolumeService/GetVolume":            inNamespace(acl.Read),
 	"VolumeService/CreateVolume":         creatingVolume(),
 	"VolumeService/DeleteVolume":         deletingVolume(),

@@ -36,7 +36,7 @@ func Commands(a *cli.App) *cobra.Command {
 		names = append(names, string(f))
 	}
 	cmd = a.Leaf("setup [FEATURE...]", "Install the packages and settings that features need",
-		"Lists the changes, and asks before making them. The features are "+strings.Join(names, ", ")+"; the default is all of them. "+
+		"Lists the changes, and asks before making them. The features are "+strings.Join(names, ", ")+"; the default is all but san. "+
 			"Supports Debian, Ubuntu and the RHEL family. The command can be repeated, and does not need a cluster.",
 		func(ctx context.Context, args []string) error {
 			o.roles = map[string]distro.Role{"": distro.Agent | distro.Server, "agent": distro.Agent, "server": distro.Server}[role]
@@ -69,7 +69,8 @@ func parseFeatures(args []string) ([]distro.Feature, error) {
 		}
 	}
 	chosen[distro.Networks] = chosen[distro.Networks] || chosen[distro.Sites]
-	return slices.DeleteFunc(slices.Clone(distro.Features), func(f distro.Feature) bool { return len(args) > 0 && !chosen[f] }), nil
+	// multipathd and LVM change how a host treats its disks, so they are installed only on request.
+	return slices.DeleteFunc(slices.Clone(distro.Features), func(f distro.Feature) bool { return !chosen[f] && (len(args) > 0 || f == distro.SAN) }), nil
 }
 
 func setUp(ctx context.Context, a *cli.App, h *host, o options) error {

@@ -19,13 +19,15 @@ const (
 )
 
 // unusedUnits lists the services that Debian's packages start, although Berth runs its own instances.
-// They would run with sample configurations, and strongSwan's would listen on the host's addresses.
+// They would run with sample configurations, strongSwan's would listen on the host's addresses, and sanlock
+// would use no watchdog.
 var unusedUnits = map[distro.Component][]string{
 	distro.OVNCentral: {"ovn-central.service", "ovn-ovsdb-server-nb.service", "ovn-ovsdb-server-sb.service"},
 	distro.HAProxy:    {"haproxy.service"},
 	distro.GoBGP:      {"gobgpd.service"},
 	distro.StrongSwan: {"strongswan.service"},
 	distro.Tayga:      {"tayga.service"},
+	distro.SharedLVM:  {"sanlock.service", "wdmd.service", "lvmlockd.service", "lvmlocks.service"},
 }
 
 // planPresets keeps new packages from starting their services. A preset applies only when a package is

@@ -177,6 +177,13 @@ func TestRHEL(t *testing.T) {
 	f.want(f.setup(confirmed, "containers"), "Nothing to change", "!error")
 }
 
+func TestSANOnlyOnRequest(t *testing.T) {
+	f := newFixture(t, distro.Debian, 0)
+	f.want(f.setup(options{dryRun: true}), "haproxy", "!multipath-tools", "!lvm2")
+	f.want(f.setup(confirmed, "san"), "open-iscsi multipath-tools sanlock lvm2 lvm2-lockd", "!error")
+	f.want(f.read(presetFile), "disable sanlock.service")
+}
+
 func TestOtherDistribution(t *testing.T) {
 	f := newFixture(t, distro.Other, 0)
 	f.want(f.setup(confirmed, "load-balancers"), "package names of Test OS are unknown", "haproxy")

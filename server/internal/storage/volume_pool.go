@@ -170,3 +170,7 @@ func (s volumeService) VerifyVolumeBackup(ctx context.Context, q *berthv1.Volume
 func (s volumeService) ListPools(ctx context.Context, q *berthv1.ListPoolsRequest) (*berthv1.ListPoolsResponse, error) {
 	return &berthv1.ListPoolsResponse{Pools: s.a.Volumes.Pools(ctx, q.GetName())}, nil
 }
+
+func (s volumeService) FormatPool(ctx context.Context, q *berthv1.FormatPoolRequest) (*berthv1.FormatPoolResponse, error) {
+	return s.a.Volumes.FormatPool(ctx, q)
+}

@@ -216,6 +216,8 @@ func sameStorage(old, next *berthv1.StoragePool) bool {
 		return old.GetFilesystem().GetType() == next.GetFilesystem().GetType() && old.GetFilesystem().GetSource() == next.GetFilesystem().GetSource()
 	case old.GetLun() != nil:
 		return !slices.ContainsFunc(old.GetLun().GetWwids(), func(wwid string) bool { return !slices.Contains(next.GetLun().GetWwids(), wwid) })
+	case old.GetLvm() != nil:
+		return resource.NormalWWID(old.GetLvm().GetWwid()) == resource.NormalWWID(next.GetLvm().GetWwid())
 	case old.GetCsi() != nil:
 		return old.GetCsi().GetPlugin() == next.GetCsi().GetPlugin()
 	}

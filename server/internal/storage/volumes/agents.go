@@ -36,6 +36,9 @@ func (m *Manager) OpenPool(q *berthv1.OpenPoolRequest) (*berthv1.PoolAccess, err
 	if err != nil {
 		return nil, err
 	}
+	if pool.Spec.GetLvm() != nil {
+		access.HostId = hostIDs(view, q.GetName())[q.GetNodeId()]
+	}
 	return access, nil
 }
 

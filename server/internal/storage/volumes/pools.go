@@ -86,7 +86,9 @@ func entriesOf(pool volumerules.Pool, nodes []*berthv1.Node) (all []poolEntry) {
 		}
 		switch e, reported := all[len(all)-1], volumerules.NodePool(n, pool.Name).GetProblem(); {
 		case pool.Serves(n):
-			e.Nodes++
+			if e.Nodes++; e.GetWarning() == "" && volumerules.NodePool(n, pool.Name).GetWarning() != "" {
+				e.Warning = n.GetName() + ": " + volumerules.NodePool(n, pool.Name).GetWarning()
+			}
 		case pool.Local() && n.GetStatus() != berthv1.Node_ready:
 			e.Problem = "the node is " + n.GetStatus().String()
 		case pool.Local():
@@ -120,6 +122,9 @@ func (m *Manager) poolStatus(_ context.Context, r *berthv1.Resource, spec *berth
 		}
 	}
 	total.UsedMib -= total.GetUsedMib() % max(total.GetCapacityMib()/100, 1)
+	if spec.GetLvm() != nil {
+		total.HostIds = assignHostIDs(view, volumerules.Pool{Name: r.GetName(), Spec: spec}, resource.PoolStatus(r).GetHostIds())
+	}
 	status.NodeIds, status.Details = []string{berthv1.EveryNode}, resource.Encode(total)
 	if _, err := m.credentials(view, spec.GetCredentials(), "the pool"); err != nil {
 		status.Ready, status.Reason = false, reasonOf(err)

@@ -55,6 +55,7 @@ type Manager struct {
 	temporary    sync.Map // names of the temporary snapshots that calls are using
 	restores     sync.Map // a channel for the progress of a VM's restore, by allocation
 	repositories sync.Map // *timedLock of targets and repositories
+	formatting   sync.Map // set while a pool is being formatted, by name
 	backupTurns  sync.Map // *turns of repositories
 }
 
