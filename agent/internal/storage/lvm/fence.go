@@ -64,7 +64,7 @@ func (b *Backend) evict(ctx context.Context, l *lv) error {
 	return b.lvm(ctx, "lvremove", b.ref(l.name))
 }
 
-// asWriter calls do, which writes to a volume's LV and not through a window. The keeper cannot release a writer
+// asWriter calls do, which uses a volume's LV and not a window. The keeper cannot release a writer
 // LV that is open, so a fence waits for do.
 func (b *Backend) asWriter(ctx context.Context, g *group, id string, do func() error) error {
 	name := b.writer(id)

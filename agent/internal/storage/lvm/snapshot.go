@@ -146,7 +146,7 @@ func (b *Backend) copyVolume(ctx context.Context, g *group, l *lv, name string) 
 			if err := b.activate(ctx, l, shared); err != nil {
 				return err
 			}
-			return b.copyData(ctx, l, copyName(l.id()))
+			return b.asWriter(ctx, g, l.id(), func() error { return b.copyData(ctx, l, copyName(l.id())) })
 		}
 		if err := b.mirror(ctx, l, window); err != nil {
 			return err

@@ -77,12 +77,12 @@ func (b *Backend) windowName(key string) string { return b.vg + "." + key }
 // writer returns the name of this node's writer LV.
 func (b *Backend) writer(id string) string { return writerName(id, b.pool.NodeID) }
 
-// attachment returns the LV that an attachment shows, its window, and its writer LV or "". Readers cannot
-// damage a volume, and no other attempt uses a staged image, so they are not fenced.
+// attachment returns the LV that an attachment shows, its window, and its writer LV or "". No other attempt
+// uses a staged image, so it needs none. An exclusive reader has one to keep writers out.
 func (b *Backend) attachment(img storage.Image, use storage.Use) (name, window, writer string) {
 	if name = imageName(img); use.Snapshot.Name != "" {
 		name = snapshotName(img.ID, use.Snapshot.Name)
-	} else if !use.ReadOnly && img.Stage == "" {
+	} else if (!use.ReadOnly || use.Exclusive) && img.Stage == "" {
 		return name, b.windowName(b.writer(img.ID)), b.writer(img.ID)
 	}
 	return name, b.windowName("x." + img.ID + "." + shortHash(use.Dir)), ""

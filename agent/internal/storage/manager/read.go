@@ -103,6 +103,7 @@ func (m *Manager) readDetached(ctx context.Context, v *volume, f func(*attachmen
 		if err := m.needDetached(ctx, v); err != nil {
 			return err
 		}
-		return m.withAttachment(ctx, v, v.key, storage.Use{ReadOnly: true}, f)
+		// Where this read replaces a snapshot, the backend also keeps other nodes out if it can.
+		return m.withAttachment(ctx, v, v.key, storage.Use{ReadOnly: true, Exclusive: v.backend.Capabilities().ScarceSnapshots}, f)
 	})
 }

@@ -1,8 +1,31 @@
-import { polled, useQuery } from "../../api/client";
+import { api, polled, result, useQuery } from "../../api/client";
+import { Action, Caution } from "../../components/Action";
 import { Badge, Card, Meter } from "../../components/layout";
 import { Load } from "../../components/Load";
 import { Table } from "../../components/Table";
 import { mib, num } from "../../format";
+
+/** Format erases data only after the user has seen and accepted its description. */
+function Format({ name }: { name: string }) {
+  const warning = (content: string) => `The LUN holds ${content}. Confirm to erase it.`;
+  const format = (wipe: string) =>
+    result(api.POST("/v1/storage-pools/{name}/format", { params: { path: { name } }, body: { wipe } }));
+  return (
+    <Action
+      label="Format"
+      title={`Format the LUN of pool ${name}`}
+      tone="danger"
+      need={["cluster-write"]}
+      run={async (_, accepted) => {
+        let { content } = await format("");
+        if (content && accepted.includes(warning(content))) ({ content } = await format(content));
+        return content && new Caution([warning(content)]);
+      }}
+    >
+      <p>A LUN that is already formatted for this pool is not changed. Other data is shown before it is erased.</p>
+    </Action>
+  );
+}
 
 export function Pools() {
   const pools = useQuery("get", "/v1/storage-pools", {}, polled(15_000));
@@ -20,7 +43,8 @@ export function Pools() {
               Nodes: (p) => p.node_name || p.nodes,
               Status: (p) => (
                 <>
-                  <Badge status={p.nodes === 0 ? "unavailable" : p.problem ? "degraded" : "ready"} /> {p.problem}
+                  <Badge status={p.nodes === 0 ? "unavailable" : p.problem || p.warning ? "degraded" : "ready"} />{" "}
+                  {p.problem || p.warning} {p.type === "lvm" && p.nodes === 0 && <Format name={p.name} />}
                 </>
               ),
               Used: (p) =>
