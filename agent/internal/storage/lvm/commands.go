@@ -121,8 +121,10 @@ func (b *Backend) create(ctx context.Context, name string, bytes int64, tags ...
 
 // remove deletes an LV, unless any host uses it.
 func (b *Backend) remove(ctx context.Context, name string) error {
-	if strings.HasPrefix(name, kindWriter+".") && findDevice(b.windowName(name)) != "" {
-		return problem.New(problem.Unavailable, "", "the volume is open on this host") // its window does not hold the LV open
+	if !strings.HasPrefix(name, kindWriter+".") {
+		b.release(ctx, name) // a shared lock that a crash has left would conflict
+	} else if findDevice(b.windowName(name)) != "" { // a window does not hold its writer open
+		return problem.New(problem.Unavailable, "", "the volume is open on this host")
 	}
 	return b.lvm(ctx, "lvremove", "--yes", b.ref(name))
 }

@@ -167,7 +167,7 @@ func (g *group) usage() storage.Usage {
 			u.Bytes, u.Used = u.Bytes-l.bytes, u.Used-l.bytes
 		case l.kind() == kindWriter:
 			u.Used -= l.bytes
-		case l.kind() == kindVolume:
+		case l.kind() == kindVolume && l.id() != "":
 			u.Bytes -= reservePerVolume
 		}
 	}

@@ -99,7 +99,7 @@ func (b *Backend) file(name string) string { return filepath.Join(hostDir, b.vg,
 // writeFiles creates or repairs the host's files.
 func (b *Backend) writeFiles(ctx context.Context, device string) error {
 	for path, text := range map[string]string{
-		hostDir + "/lvm.conf": lvmConfig, scriptFile: script, rulesFile: udevRules, b.file(deviceFile): device, filepath.Join(b.pool.Dir, groupFile): b.vg,
+		hostDir + "/lvm.conf": lvmConfig, scriptFile: script, rulesFile: udevRules, b.file(deviceFile): device + "\n", filepath.Join(b.pool.Dir, groupFile): b.vg,
 	} {
 		if old, _ := os.ReadFile(path); string(old) == text {
 			continue

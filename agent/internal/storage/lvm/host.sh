@@ -10,7 +10,7 @@ cut_off() { dmsetup wipe_table --force --nolockfs --noflush "$1"; }
 lvm() {
 	sub=$1
 	shift
-	command lvm "$sub" --config "devices{filter=[\"a|^$(cat "$dir/$vg/device")\$|\",\"r|.*|\"]}" "$@"
+	command lvm "$sub" --config "devices{filter=[\"a|^${device}\$|\",\"r|.*|\"]}" "$@"
 }
 
 # load WINDOW TABLE [--readonly] creates a window, or replaces its table and prints the old one's last status.
@@ -38,21 +38,28 @@ load() {
 
 # obey releases the lock of a fenced writer, once its window can write no more.
 obey() {
-	[ -e "/dev/$vg/$1" ] || return
+	[ -e "/dev/$vg/$1" ] || return 0
 	! exists "$vg.$1" || cut_off "$vg.$1" || return
 	lvm lvchange -an "$vg/$1" || return
 	id=${1#w.}
-	lvm lvchange -an "$vg/c.${id%.*}" "$vg/v.${id%.*}" 2>/dev/null # the copy is usually missing
+	lvm lvchange -an "$vg/c.${id%.*}" "$vg/v.${id%.*}" 2>/dev/null || : # the copy is usually missing
 }
 
 case $action in
 load) { flock 9 && load "$@"; } 9>"$dir/$vg/windows" ;;
 keep)
+	seen=
 	while sleep 5; do
 		set -- "/dev/$vg"/w.*
 		[ -e "$1" ] || continue
-		for writer in $(lvm lvs --nolocking --noheadings --options lv_name --select 'lv_tags={"state=fenced"}' "$vg"); do
-			{ flock 9 && obey "$writer"; } 9>"$dir/$vg/windows"
+		# Each change of the metadata rewrites its header, which is in the LUN's second page.
+		read -r device <"$dir/$vg/device"
+		header=$(dd if="$device" iflag=direct bs=128K count=1 status=none | cksum)
+		[ "$header" != "$seen" ] || continue
+		fenced=$(lvm lvs --nolocking --noheadings --options lv_name --select 'lv_tags={"state=fenced"}' "$vg") || continue
+		seen=$header
+		for writer in $fenced; do
+			{ flock 9 && obey "$writer"; } 9>"$dir/$vg/windows" || seen=
 		done
 	done
 	;;

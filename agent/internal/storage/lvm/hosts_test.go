@@ -143,7 +143,8 @@ func count(t *testing.T, path string) (acknowledged *atomic.Uint64, stop func() 
 
 func hostA(t *testing.T) {
 	ctx := t.Context()
-	shell(t, `P=$`+packagesEnv+`; mount -t overlay rules -o lowerdir=$P/lib:/usr/lib /usr/lib; ln -s $P/bin/udevadm /run/systemd-udevd; /run/systemd-udevd --daemon >/dev/null 2>&1`)
+	t.Setenv("SYSTEMD_IGNORE_CHROOT", "1")
+	shell(t, `P=$`+packagesEnv+`; mount -t overlay rules -o lowerdir=$P/lib:$P/usr/lib:/usr/lib /usr/lib; ln -s $P/bin/udevadm /run/systemd-udevd; /run/systemd-udevd --daemon >/dev/null 2>&1`)
 	t.Setenv("PATH", os.Getenv("PATH")+":"+os.Getenv(packagesEnv)+"/bin")
 	b, _ := backend(t, "san", "a", 1)
 	_, err := b.Probe(ctx)
@@ -185,6 +186,9 @@ func hostA(t *testing.T) {
 	img = create(t, b, "hung", 1)
 	count(t, attach(t, b, img, writer))
 	shell(t, `kill -STOP $(cat /run/sanlock/sanlock.pid) $(cat /run/berth-lvm/*/keeper.pid)`)
+	if t.Failed() { // the reset would hide it
+		return
+	}
 	t.Log("sanlock hangs")
 	meet(t, "/hung")
 	time.Sleep(10 * time.Minute)
