@@ -19,10 +19,11 @@ const (
 	Sites         Feature = "sites"
 	// CephHost is for the hosts that store Ceph's data. It is never a default.
 	CephHost Feature = "ceph"
+	SAN           Feature = "san"
 )
 
 // Features lists the features that an operator can choose.
-var Features = []Feature{Containers, VMs, Networks, Storage, LoadBalancers, Sites, CephHost}
+var Features = []Feature{Containers, VMs, Networks, Storage, LoadBalancers, Sites, CephHost, SAN}
 
 // Role is a set of the daemons that a host runs.
 type Role int
@@ -72,6 +73,7 @@ const (
 	CephMDS
 	CephFUSE
 	Virtiofsd
+	SharedLVM
 )
 
 // The repositories that a default installation may lack.
@@ -122,14 +124,15 @@ var table = [...]row{
 	Tayga:         {Sites, Agent, "", "tayga", universe, "tayga", epel},
 	Git:           {"", Agent, "", "git", "", "git-core", ""},
 	LXCFS:         {"", Agent, "", "lxcfs", universe, "lxcfs", epel},
-	ISCSI:         {"", Agent, "", "open-iscsi", "", "iscsi-initiator-utils", ""},
-	Multipath:     {"", Agent, "", "multipath-tools", "", "device-mapper-multipath", ""},
+	ISCSI:         {SAN, Agent, "", "open-iscsi", "", "iscsi-initiator-utils", ""},
+	Multipath:     {SAN, Agent, "", "multipath-tools", "", "device-mapper-multipath", ""},
 	Busybox:       {"", Agent, "", "busybox-static", "", "busybox", epel},
 	CephDaemons:   {CephHost, Agent, "", "ceph-mon ceph-mgr ceph-osd ceph-common", "", "ceph-mon ceph-mgr ceph-osd ceph-common", cephRepo},
 	CephGateway:   {CephHost, Agent, "", "radosgw", "", "ceph-radosgw", cephRepo},
 	CephMDS:       {CephHost, Agent, "", "ceph-mds", "", "ceph-mds", cephRepo},
 	CephFUSE:      {Storage, Agent, "", "ceph-fuse", universe, "ceph-fuse", cephRepo},
 	Virtiofsd:     {VMs, Agent, "", "virtiofsd", universe, "virtiofsd", ""},
+	SharedLVM:     {SAN, Agent, "", "sanlock lvm2 lvm2-lockd", universe, "sanlock lvm2 lvm2-lockd", ""},
 }
 
 // Source describes where a release gets a component.

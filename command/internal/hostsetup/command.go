@@ -36,7 +36,7 @@ func Commands(a *cli.App) *cobra.Command {
 		names = append(names, string(f))
 	}
 	cmd = a.Leaf("setup [FEATURE...]", "Install the packages and settings that features need",
-		"Lists the changes, and asks before making them. The features are "+strings.Join(names, ", ")+"; the default is all but ceph, which is for the hosts that store Ceph's data. "+
+		"Lists the changes, and asks before making them. The features are "+strings.Join(names, ", ")+"; the default is all but ceph, which is for the hosts that store Ceph's data, and san. "+
 			"Supports Debian, Ubuntu and the RHEL family. The command can be repeated, and does not need a cluster.",
 		func(ctx context.Context, args []string) error {
 			o.roles = map[string]distro.Role{"": distro.Agent | distro.Server, "agent": distro.Agent, "server": distro.Server}[role]
@@ -70,7 +70,10 @@ func parseFeatures(args []string) ([]distro.Feature, error) {
 	}
 	chosen[distro.Networks] = chosen[distro.Networks] || chosen[distro.Sites]
 	chosen[distro.Storage] = chosen[distro.Storage] || chosen[distro.CephHost]
-	return slices.DeleteFunc(slices.Clone(distro.Features), func(f distro.Feature) bool { return !chosen[f] && (len(args) > 0 || f == distro.CephHost) }), nil
+	// multipathd and LVM change how a host treats its disks, so they are installed only on request.
+	return slices.DeleteFunc(slices.Clone(distro.Features), func(f distro.Feature) bool {
+		return !chosen[f] && (len(args) > 0 || f == distro.CephHost || f == distro.SAN)
+	}), nil
 }
 
 func setUp(ctx context.Context, a *cli.App, h *host, o options) error {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/agent/internal/storage/lvm"
 	"github.com/berthd/berth/agent/internal/storage/sharedfs"
 	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
@@ -93,10 +94,13 @@ func (m *Manager) Stop(ctx context.Context) error {
 	for _, a := range all {
 		err = errors.Join(err, m.do(ctx, a.Lock, func() error { return a.detach(ctx) }))
 	}
-	entries, _ := os.ReadDir(m.poolDir("")) // usually missing
-	for _, e := range entries {
-		dir := m.poolDir(e.Name())
-		err = errors.Join(err, m.do(ctx, "probe/"+e.Name(), func() error {
+	pools, _ := os.ReadDir(m.poolDir("")) // at a shutdown, the manager does not know the declared pools
+	for _, p := range pools {
+		dir := m.poolDir(p.Name())
+		err = errors.Join(err, m.do(ctx, "probe/"+p.Name(), func() error {
+			if err := lvm.Leave(ctx, dir); err != nil {
+				return err
+			}
 			return errors.Join(storage.DetachMounts(dir), sharedfs.StopClients(ctx, dir), storage.RemoveDir(dir))
 		}))
 	}
