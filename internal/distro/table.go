@@ -67,6 +67,7 @@ const (
 	Busybox
 	CephDaemons
 	CephGateway
+	CephMirror
 )
 
 // The repositories that a default installation may lack.
@@ -122,6 +123,7 @@ var table = [...]row{
 	Busybox:       {"", Agent, "", "busybox-static", "", "busybox", epel},
 	CephDaemons:   {"", Agent, "", "ceph-mon ceph-mgr ceph-osd ceph-common", "", "ceph-mon ceph-mgr ceph-osd ceph-common", cephRepo},
 	CephGateway:   {"", Agent, "", "radosgw", "", "ceph-radosgw", cephRepo},
+	CephMirror:    {"", Agent, "", "rbd-mirror", "", "rbd-mirror", cephRepo},
 }
 
 // Source describes where a release gets a component.

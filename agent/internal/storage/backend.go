@@ -134,6 +134,12 @@ type Lister interface {
 	List(ctx context.Context) ([]string, error)
 }
 
+// HandleFinder is a Lister whose images may need a handle.
+type HandleFinder interface {
+	// FindHandle returns the handle of an image that has no record.
+	FindHandle(ctx context.Context, id string) (map[string]string, error)
+}
+
 // Snapshotter is a Backend with snapshots.
 type Snapshotter interface {
 	// Snapshot takes a snapshot, unless one of that name exists. The servers never use a name twice.

@@ -15,6 +15,14 @@ func (m *Manager) inspectUnknown(ctx context.Context, v *volume) (*berthv1.Volum
 	if _, err := capability[storage.Lister](v, "adopting data"); err != nil {
 		return nil, err
 	}
+	var handle map[string]string
+	if finder, ok := v.backend.(storage.HandleFinder); ok {
+		var err error
+		if handle, err = finder.FindHandle(ctx, v.image.ID); err != nil {
+			return nil, err
+		}
+		v.image.Handle = handle
+	}
 	usage, err := locked(ctx, m, v.key, func() (storage.Usage, error) {
 		usage, err := v.backend.Stat(ctx, v.image)
 		if lister, ok := v.backend.(storage.ClientLister); ok && err == nil {
@@ -31,7 +39,7 @@ func (m *Manager) inspectUnknown(ctx context.Context, v *volume) (*berthv1.Volum
 	if v.image.Bytes = usage.Bytes; v.isShared() {
 		return &berthv1.VolumeResult{SizeMib: uint64(usage.Bytes >> 20), Handle: v.handle(ctx)}, nil
 	}
-	return &berthv1.VolumeResult{SizeMib: uint64(usage.Bytes >> 20)}, m.readDetached(ctx, v, func(a *attachment) error {
+	return &berthv1.VolumeResult{SizeMib: uint64(usage.Bytes >> 20), Handle: handle}, m.readDetached(ctx, v, func(a *attachment) error {
 		path, err := a.rawStack().Open(ctx)
 		if err != nil {
 			return err

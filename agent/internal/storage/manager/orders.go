@@ -39,6 +39,9 @@ func (m *Manager) serve(ctx context.Context, order *berthv1.VolumeOrder, stream 
 	if order.GetAction() == berthv1.VolumeOrder_probe {
 		return m.probeOrder(query, order.GetAccess().GetPool())
 	}
+	if order.GetAction() == berthv1.VolumeOrder_replicate {
+		return m.replicate(ctx, order, stream)
+	}
 	if order.GetVm() != nil {
 		return m.serveVM(ctx, order, stream)
 	}

@@ -1,7 +1,8 @@
 // Package rbd stores volumes as images in a pool of an existing Ceph cluster. It runs the programs
 // rbd, rados and ceph, and passes the key in a file.
 //
-// A volume is the image berth.POOL.ID. The object berth.POOL.ID.marks lists its fenced allocations
+// A volume is the image berth.POOL.ID, or berth.POOL.ID+N after N failovers from another site.
+// The object berth.POOL.ID.marks lists its fenced allocations
 // and an unfinished revert. RBD's exclusive lock is no fence, because clients hand it to each other,
 // so writers are blocklisted.
 package rbd
@@ -75,7 +76,7 @@ func (*Backend) Capabilities() storage.Capabilities {
 
 // name returns the image's name in the Ceph pool.
 func (b *Backend) name(img storage.Image) string {
-	return strings.TrimSuffix(b.prefix()+img.ID+"."+img.Stage, ".")
+	return strings.TrimSuffix(b.prefix()+baseName(img)+"."+img.Stage, ".")
 }
 
 func (b *Backend) prefix() string { return "berth." + b.pool.Name + "." }

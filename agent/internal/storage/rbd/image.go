@@ -3,6 +3,7 @@ package rbd
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -80,11 +81,11 @@ func (b *Backend) names(ctx context.Context) (names []string, err error) {
 func (b *Backend) List(ctx context.Context) (ids []string, err error) {
 	names, err := b.names(ctx)
 	for _, name := range names {
-		if !strings.Contains(name, ".") {
-			ids = append(ids, name)
+		if id, _, _ := strings.Cut(name, "+"); !strings.Contains(name, ".") {
+			ids = append(ids, id)
 		}
 	}
-	return ids, err
+	return slices.Compact(slices.Sorted(slices.Values(ids))), err
 }
 
 // discardStages deletes the incomplete attempts to create a volume. An attempt that is still open
@@ -105,7 +106,7 @@ func sizeFlag(img storage.Image) string { return "--size=" + strconv.FormatInt(i
 
 // Create implements storage.Backend.
 func (b *Backend) Create(ctx context.Context, img storage.Image) (map[string]string, error) {
-	if err := b.discardStages(ctx, img.ID); err != nil {
+	if err := b.discardStages(ctx, baseName(img)); err != nil {
 		return nil, err
 	}
 	args := []string{"create", "--no-progress", features, sizeFlag(img), b.spec(img, "")}
@@ -127,7 +128,7 @@ func (b *Backend) Commit(ctx context.Context, img storage.Image) error {
 	if err := b.Relabel(ctx, img); err != nil {
 		return err
 	}
-	return b.rbd(ctx, "rename", b.spec(img, ""), b.spec(storage.Image{ID: img.ID}, ""))
+	return b.rbd(ctx, "rename", b.spec(img, ""), b.spec(storage.Image{ID: img.ID, Handle: img.Handle}, ""))
 }
 
 // Relabel implements storage.Labeler.
@@ -136,8 +137,9 @@ func (b *Backend) Relabel(ctx context.Context, img storage.Image) error {
 }
 
 type imageInfo struct {
-	Size   int64
-	Parent *struct{ Pool, Image string }
+	Size      int64
+	Parent    *struct{ Pool, Image string }
+	Mirroring *struct{ Primary bool }
 }
 
 // Grow implements storage.Backend. The added space is thin.
@@ -152,7 +154,7 @@ func (b *Backend) Grow(ctx context.Context, img storage.Image) error {
 // Destroy implements storage.Backend. It first copies the data that clones still share.
 func (b *Backend) Destroy(ctx context.Context, img storage.Image) error {
 	if img.Stage == "" {
-		if err := b.discardStages(ctx, img.ID); err != nil {
+		if err := b.discardStages(ctx, baseName(img)); err != nil {
 			return err
 		}
 		// Purging the snapshots would succeed although the image is in use.

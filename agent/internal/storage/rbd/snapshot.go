@@ -58,6 +58,14 @@ func (b *Backend) finishRevert(ctx context.Context, img storage.Image) error {
 	if err := b.Grow(ctx, img); err != nil {
 		return err
 	}
+	// The restored object map hides the changes of the rollback from rbd-mirror, whose copy would be corrupt.
+	var info imageInfo
+	if err = b.query(ctx, &info, "rbd", "info", b.spec(img, "")); err == nil && info.Mirroring != nil {
+		err = b.rbd(ctx, "object-map", "rebuild", "--no-progress", b.spec(img, ""))
+	}
+	if err != nil {
+		return err
+	}
 	return b.unmark(ctx, img, marks[i])
 }
 
@@ -67,7 +75,7 @@ func (b *Backend) Clone(ctx context.Context, img, source storage.Image, s storag
 	if img.Thick || b.ancestors(ctx, source) >= maxAncestors {
 		return nil, errors.ErrUnsupported
 	}
-	if err := b.discardStages(ctx, img.ID); err != nil {
+	if err := b.discardStages(ctx, baseName(img)); err != nil {
 		return nil, err
 	}
 	if s.Name == "" {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/agent/internal/storage"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // measure returns an image's usage, and that of its snapshots by name, where "" is the current content.
@@ -44,6 +45,9 @@ func (b *Backend) Survey(ctx context.Context, img storage.Image) (storage.Survey
 	var listed []struct{ Name, Timestamp string }
 	err = b.query(ctx, &listed, "rbd", "snap", "ls", b.spec(img, ""))
 	for _, s := range listed {
+		if berthv1.IsRound(s.Name) {
+			continue
+		}
 		created, _ := time.ParseInLocation(time.ANSIC, s.Timestamp, time.Local) // only for display
 		survey.Snapshots = append(survey.Snapshots, storage.StoredSnapshot{Name: s.Name, Usage: parts[s.Name], Created: created})
 	}

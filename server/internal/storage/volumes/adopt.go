@@ -52,9 +52,7 @@ func (m *Manager) Adopt(ctx context.Context, namespace, name, id string, spec *b
 		return nil, problem.From(err)
 	}
 	v.Status, v.Spec.SizeMib, v.State.SizeMib, v.State.Blank = berthv1.Volume_ready, found.GetSizeMib(), found.GetSizeMib(), false
-	if spec.GetShared() {
-		v.State.Handle = found.GetHandle()
-	}
+	v.State.Handle = found.GetHandle()
 	if err := volumerules.CheckChange(m.cfg.Store.View(), nil, v); err != nil || dryRun {
 		return v, err
 	}
