@@ -378,6 +378,7 @@ storage:
 	@hack/need /usr/lib/python3/dist-packages/ceph/__init__.py python3-ceph-common python3-cephfs python3-rbd python3-dateutil python3-openssl python3-requests python3-yaml
 	@hack/unpack $(UNPACKED) ceph-mgr ceph-mgr ceph-mgr-modules-core
 	@hack/unpack $(UNPACKED) radosgw radosgw
+	@$(if $(BERTH_TEST_FULL),hack/unpack $(UNPACKED) rbd-mirror rbd-mirror)
 	@hack/need s3cmd s3cmd
 	@hack/unpack $(UNPACKED) ganesha.nfsd nfs-ganesha nfs-ganesha-vfs rpcbind
 	@hack/unpack $(UNPACKED) cryptsetup cryptsetup-bin

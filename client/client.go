@@ -75,6 +75,7 @@ type Client struct {
 	Volumes      berthv1.VolumeServiceClient
 	HostDisks    berthv1.HostDiskServiceClient
 	Ceph         berthv1.CephServiceClient
+	Replications berthv1.ReplicationServiceClient
 	Networks     berthv1.NetworkServiceClient
 	Certificates berthv1.CertificateServiceClient
 	Mesh         berthv1.MeshServiceClient
@@ -148,6 +149,7 @@ func withServices(conn *grpc.ClientConn, cfg Config) *Client {
 		Volumes:      berthv1.NewVolumeServiceClient(conn),
 		HostDisks:    berthv1.NewHostDiskServiceClient(conn),
 		Ceph:         berthv1.NewCephServiceClient(conn),
+		Replications: berthv1.NewReplicationServiceClient(conn),
 		Networks:     berthv1.NewNetworkServiceClient(conn),
 		Certificates: berthv1.NewCertificateServiceClient(conn),
 		Mesh:         berthv1.NewMeshServiceClient(conn),

@@ -62,6 +62,9 @@ var examples = map[string][]string{
 	"image build":    {"berth image build curl jq", "berth image build -tag tools:1 -refresh curl jq"},
 	"image search":   {"berth image search -A -version '< 2.17.1' log4j-core"},
 
+	"replication switchover": {"berth replication switchover -context us db"},
+	"replication rehearse":   {"berth replication rehearse -context us db", "berth replication rehearse -context us -network drill -name db-drill db"},
+
 	"storage enable": {"berth storage enable", "berth storage enable -network 10.0.9.0/24 h1 h2 h3", "berth storage enable -wipe h1:/dev/sdb h1"},
 	"storage remove": {"berth storage remove h1:wwn-0x5000c500a1b2c3d4", "berth storage remove h4"},
 

@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/command/internal/operator"
 	"github.com/berthd/berth/command/internal/packs"
 	"github.com/berthd/berth/command/internal/peer"
+	"github.com/berthd/berth/command/internal/replication"
 	"github.com/berthd/berth/command/internal/storage"
 )
 
@@ -29,7 +30,7 @@ func (a *app) sections() []section {
 		{"Common commands", list(a.jobRun(), a.statusCommand(), a.psCommand(), a.topCommand(), a.jobLogs(), a.jobExec(), a.sshCommand(), a.portForwardCommand(), a.jobRestart(), a.jobStop(), a.explainCommand())},
 		{"Declared configuration", list(a.applyCommand(), a.getCommand(), a.describeCommand(), a.deleteCommand(), packs.Commands(a.App))},
 		{"Workloads", list(a.vmCommands(), a.jobCommands(), a.allocCommands(), a.deploymentCommands(), a.sidecarCommands(), a.serviceCommands(), a.meshCommands(), network.Commands(a.App))},
-		{"Data", list(a.varCommands(), a.certificateCommands(), a.volumeCommands(), storage.Commands(a.App), a.backupCommands(), a.imageCommands(), a.recycleCommands())},
+		{"Data", list(a.varCommands(), a.certificateCommands(), a.volumeCommands(), storage.Commands(a.App), replication.Commands(a.App), a.backupCommands(), a.imageCommands(), a.recycleCommands())},
 		{"Capacity and scheduling", list(node.Commands(a.App), node.IncidentCommands(a.App), machine.Commands(a.App), a.namespaceCommands(), a.reservationCommands(), a.queueCommand(), a.evalCommands(), a.schedulerCommands())},
 		{"Access control", list(access.LoginCommand(a.App), access.LogoutCommand(a.App), access.WhoamiCommand(a.App), access.ContextCommands(a.App), access.TokenCommands(a.App), access.PolicyCommands(a.App))},
 		{"Cluster administration", list(a.agentCommand(), a.serverCommands(), cluster.Commands(a.App), peer.Commands(a.App), a.configCommands(), hostsetup.Commands(a.App), a.doctorCommand(),

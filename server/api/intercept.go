@@ -21,7 +21,7 @@ import (
 // for a leader.
 const defaultTimeout = time.Minute
 
-// transferTimeout replaces defaultTimeout for the transfers, which read or write whole backups.
+// transferTimeout replaces defaultTimeout for the transfers, which read or write whole backups or volumes.
 const transferTimeout = 24 * time.Hour
 
 var transfers = map[string]bool{
@@ -29,6 +29,12 @@ var transfers = map[string]bool{
 	"BackupService/VerifyBackupTarget": true,
 	"VolumeService/BackupVolume":       true,
 	"VolumeService/VerifyVolumeBackup": true,
+
+	"ReplicationService/SyncReplication":       true,
+	"ReplicationService/SwitchoverReplication": true,
+	"ReplicationService/FailoverReplication":   true,
+	"ReplicationService/DiscardReplication":    true,
+	"ReplicationService/RehearseReplication":   true,
 }
 
 // errPanicked is the result that the audit log records for a call that panicked.

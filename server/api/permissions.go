@@ -92,6 +92,12 @@ var permissions = map[string]rule{
 	"VolumeService/ListVolumeBackups":    inNamespace(acl.Read),
 	"VolumeService/VerifyVolumeBackup":   inNamespace(acl.Storage),
 
+	"ReplicationService/SyncReplication":       inNamespace(acl.Storage),
+	"ReplicationService/SwitchoverReplication": inNamespace(acl.Submit | acl.Storage),
+	"ReplicationService/FailoverReplication":   inNamespace(acl.Submit | acl.Storage),
+	"ReplicationService/DiscardReplication":    inNamespace(acl.Submit | acl.Storage),
+	"ReplicationService/RehearseReplication":   inNamespace(acl.Submit | acl.Storage),
+
 	"VMService/ListVMs":     listing(acl.Read),
 	"VMService/GetVM":       inNamespace(acl.Read),
 	"VMService/EditVM":      inNamespace(acl.Submit),

@@ -25,7 +25,7 @@ var watchable = []string{"list", "status", "info", "members", "queue", "explain"
 var namespacedLists = []string{
 	"status", "ps", "top", "queue", "events", "job list", "job status", "job periodic list", "alloc list", "alloc status",
 	"deployment list", "eval list", "service list", "var list", "volume list", "recycle list", "network list", "network status",
-	"image list", "image search", "image check", "pack list", "peer service list", "backup list", "vm list", "vm key list", "vm template list",
+	"image list", "image search", "image check", "pack list", "peer service list", "replication list", "backup list", "vm list", "vm key list", "vm template list",
 }
 
 // AddAllNamespacesFlag adds -A to a command that lists namespaced objects.

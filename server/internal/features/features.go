@@ -24,6 +24,7 @@ import (
 	"github.com/berthd/berth/server/internal/storage/ceph"
 	"github.com/berthd/berth/server/internal/storage/clusterbackup"
 	"github.com/berthd/berth/server/internal/storage/lineage"
+	"github.com/berthd/berth/server/internal/storage/replication"
 	"github.com/berthd/berth/server/internal/storage/volumes"
 	"github.com/berthd/berth/server/internal/traffic"
 	"github.com/berthd/berth/server/internal/vm"
@@ -85,6 +86,7 @@ func New(h *feature.Host, c Config) *Set {
 		s.Image.Feature(),
 		s.Storage.Feature(),
 		hostStorage.Feature(),
+		newReplication(h, s.Storage.Volumes, c.Traffic).Feature(),
 		s.Backup.Feature(),
 		s.ClusterBackup.Feature(),
 		s.Fleet.Feature(),
@@ -111,6 +113,15 @@ func New(h *feature.Host, c Config) *Set {
 			CheckBackupTarget: checkBackupTarget,
 			LastBackup:        s.Backup.Newest,
 		}),
+	}
+	return s
+}
+
+// newReplication connects replication to the link between peers.
+func newReplication(h *feature.Host, v *volumes.Manager, c traffic.Config) *replication.Service {
+	s := replication.New(h, replication.Config{Volumes: v, VMs: vm.Replicas{Host: h}, Call: c.Peering.Call})
+	if c.Peering != nil {
+		c.Peering.Handle(s.Answer)
 	}
 	return s
 }

@@ -40,7 +40,7 @@ type origin struct {
 // creation is a request for a new VM.
 type creation struct {
 	*service
-	stream          copyFrames
+	stream          copyFrames // nil for a replica
 	namespace, name string
 	stopped         bool
 }
@@ -286,6 +286,9 @@ func (c creation) finish(ctx context.Context, o *origin) error {
 }
 
 func (c creation) progress(step string, done, total uint64) error {
+	if c.stream == nil {
+		return nil
+	}
 	return c.stream.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Progress{Progress: &berthv1.CopyProgress{Step: step, Done: done, Total: total}}})
 }
 

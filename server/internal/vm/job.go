@@ -151,6 +151,9 @@ func (d definition) config(size *berthv1.VMSize) *berthv1.QemuConfig {
 	if resolved.Disk(stateDisk) != nil {
 		c.StateVolume = d.volumeName(stateDisk)
 	}
+	if resolved.GetIsolated() && len(d.networks()) == 0 {
+		c.Nics = []*berthv1.QemuNic{{Name: "isolated", Link: new(false)}}
+	}
 	if spec.GetMaxCpus() > 0 {
 		c.Cpu.Max = max(spec.GetMaxCpus(), size.GetCpus())
 	}

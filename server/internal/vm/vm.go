@@ -56,7 +56,7 @@ func Feature(h *feature.Host, c Config) feature.Feature {
 	return feature.Feature{
 		Register:  func(r grpc.ServiceRegistrar) { berthv1.RegisterVMServiceServer(r, s) },
 		Loops:     map[string]func(context.Context){"vms": func(ctx context.Context) { s.controller().Run(ctx) }},
-		Kinds:     map[string]feature.KindRules{resource.VM.Name: {Resolve: s.admit}},
+		Kinds:     map[string]feature.KindRules{resource.VM.Name: {Resolve: s.admit, AdmitDeletion: s.admitDeletion}},
 		Admission: []feature.Step{{Phase: feature.Validate, On: feature.OpSubmit | feature.OpRevert, Run: checkForeignJob}},
 	}
 }

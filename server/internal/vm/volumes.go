@@ -85,10 +85,11 @@ func (d definition) recycled(view *state.View, disk *berthv1.VMOwnedDisk) *berth
 	return v
 }
 
-// ownedVolumes returns the volumes that the VM owns, including those of removed disks.
+// ownedVolumes returns the volumes that the VM owns, including those of removed disks. Standby copies belong to
+// the VM at another site.
 func (d definition) ownedVolumes(view *state.View) []*berthv1.Volume {
 	return slices.DeleteFunc(slices.Collect(view.VolumesWithPrefix(d.r.GetNamespace(), d.volumeName(""))), func(v *berthv1.Volume) bool {
-		return v.GetState().GetVmId() == "" || v.GetState().GetVmId() != d.resolved.GetId()
+		return v.GetState().GetVmId() == "" || v.GetState().GetVmId() != d.resolved.GetId() || v.GetState().GetStandby()
 	})
 }
 
@@ -275,7 +276,7 @@ func (s *service) discardFailed(ctx context.Context, d definition) error {
 	for _, disk := range d.resolved.GetDisks() {
 		view := s.Store.View()
 		v := d.volume(view, disk.GetName())
-		if v == nil || disk.GetRecycledId() != "" || !d.reproducible(view, v) {
+		if v == nil || v.GetState().GetStandby() || disk.GetRecycledId() != "" || !d.reproducible(view, v) {
 			continue
 		}
 		brief, cancel := context.WithTimeout(ctx, changeWait)
@@ -302,7 +303,7 @@ func (s *service) keepDefinition(ctx context.Context, d definition) error {
 		return nil
 	}
 	first := d.volume(view, resolved.GetDisks()[0].GetName())
-	if first == nil || first.GetStatus() != berthv1.Volume_ready || first.GetState().GetDeletedVm() != nil {
+	if first == nil || first.GetStatus() != berthv1.Volume_ready || first.GetState().GetDeletedVm() != nil || first.GetState().GetStandby() {
 		return nil
 	}
 	resolved.Disks = slices.DeleteFunc(resolved.Disks, func(disk *berthv1.VMOwnedDisk) bool {

@@ -89,7 +89,7 @@ func New(c Config) (*Gateway, error) {
 		berthv1.RegisterMachineServiceHandler,
 		berthv1.RegisterRecycleServiceHandler,
 		berthv1.RegisterVolumeServiceHandler, berthv1.RegisterHostDiskServiceHandler, berthv1.RegisterCephServiceHandler,
-		berthv1.RegisterPeeringServiceHandler,
+		berthv1.RegisterPeeringServiceHandler, berthv1.RegisterReplicationServiceHandler,
 		berthv1.RegisterRegistryServiceHandler,
 		berthv1.RegisterImageUseServiceHandler,
 		berthv1.RegisterPackServiceHandler,

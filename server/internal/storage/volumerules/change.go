@@ -42,6 +42,9 @@ func CloneSource(s State, namespace string, spec *berthv1.VolumeSpec) (*berthv1.
 	switch {
 	case source == nil || source.GetStatus() != berthv1.Volume_ready:
 		return nil, "", problem.New(problem.NotFound, "clone", "volume %q does not exist in a pool, or is not ready", name).WithRemedy("see %s", problem.Command("berth volume list"))
+	case snapshot == "" && source.GetState().GetStandby():
+		return nil, "", problem.New(problem.Conflict, "clone", "volume %s is a standby copy, which may be incomplete", name).
+			WithRemedy("clone a snapshot, or run %s %s", problem.Command("berth replication rehearse"), source.GetState().GetReplication())
 	case snapshot != "":
 		if err := CheckSnapshot(source, snapshot); err != nil {
 			return nil, "", err
@@ -108,6 +111,9 @@ func NoSnapshot(v *berthv1.Volume, name string) error {
 func Busy(v *berthv1.Volume) *problem.Error {
 	var activity string
 	switch x := v.GetState(); {
+	case x.GetStandby():
+		return problem.New(problem.Conflict, "name", "volume %s is the standby copy of replication %q", v.GetName(), x.GetReplication()).
+			WithRemedy("use the volume at the primary site; see %s", problem.Command("berth replication list"))
 	case v.GetStatus() != berthv1.Volume_ready:
 		activity = "is " + v.GetStatus().String()
 	case x.GetMove() != nil || slices.ContainsFunc(x.GetLeftovers(), func(c *berthv1.VolumeCopy) bool { return c.GetMethod() == berthv1.VolumeCopy_mirror }):
@@ -125,6 +131,15 @@ func Immovable(s State, v *berthv1.Volume) *problem.Error {
 	if n := len(v.GetState().GetSnapshots()); n > 0 && s.FeatureLevel() < VMSnapshotLevel {
 		return problem.New(problem.Conflict, "name", "volume %s cannot move, because it would lose its snapshots (%d)", v.GetName(), n).
 			WithRemedy("delete them with %s %s SNAPSHOT", problem.Command("berth volume snapshot delete"), v.GetName())
+	}
+	return Pinned(v)
+}
+
+// Pinned returns why a volume must keep its name and its place now, or nil.
+func Pinned(v *berthv1.Volume) *problem.Error {
+	if x := v.GetState(); x.GetReplication() != "" && !x.GetStandby() {
+		return problem.New(problem.Conflict, "name", "volume %s is replicated to another site", v.GetName()).
+			WithRemedy("delete its copy first, with %s %s", problem.Command("berth delete replication"), x.GetReplication())
 	}
 	return Busy(v)
 }

@@ -140,6 +140,8 @@ func obstacle(view *state.View, v *berthv1.Volume, c volumerules.Claim) string {
 		return "is not opened for an allocation that has been stopped"
 	case v.GetStatus() != berthv1.Volume_ready:
 		return "is being created"
+	case x.GetStandby():
+		return "is a standby copy until a switchover or a failover"
 	case x.GetMove() != nil && !incoming:
 		return "is being moved"
 	case len(volumerules.Uncopied(v)) > 0:

@@ -23,7 +23,7 @@ func targetOf(spec *berthv1.VolumeSpec) string {
 
 // BackupDue returns when a volume's next scheduled backup is due, or the zero time.
 func BackupDue(v *berthv1.Volume) time.Time {
-	if volumerules.Deleted(v) {
+	if volumerules.Deleted(v) || v.GetState().GetStandby() {
 		return time.Time{}
 	}
 	return nextRun(v.GetSpec().GetBackup().GetSchedule(), cmp.Or(v.GetState().GetLastBackup().GetCreateTime(), v.GetCreateTime()))

@@ -216,7 +216,7 @@ func checkDeletable(view *state.View, v *berthv1.Volume, purge, force bool) erro
 	if err := checkUnused(view, v, force); err != nil {
 		return err
 	}
-	if err := volumerules.Busy(v); err != nil && v.GetStatus() == berthv1.Volume_ready {
+	if err := volumerules.Pinned(v); err != nil && v.GetStatus() == berthv1.Volume_ready {
 		return err
 	}
 	if !purge && len(Bin(view, v.GetNamespace())) >= maxDeleted {

@@ -52,7 +52,7 @@ func (m *Manager) Reconcile(ctx context.Context, namespace, name string) (again 
 
 func (m *Manager) nextStep(ctx context.Context, view *state.View, v *berthv1.Volume) (time.Duration, error) {
 	switch x := v.GetState(); {
-	case v == nil:
+	case v == nil, x.GetStandby():
 		return 0, nil
 	case v.GetStatus() == berthv1.Volume_deleting:
 		return m.attempt(ctx, view, v, stepDestroy, m.destroy)

@@ -30,7 +30,7 @@ func (m *Manager) Rename(ctx context.Context, v *berthv1.Volume, name string) (*
 		if next.GetName() != old {
 			return errNotFound(next.GetNamespace(), old)
 		}
-		if err := volumerules.Busy(next); err != nil {
+		if err := volumerules.Pinned(next); err != nil {
 			return err
 		}
 		if err := checkUnused(view, next, false); err != nil {

@@ -85,6 +85,8 @@ func (m *Manager) changeSpec(view *state.View, v *berthv1.Volume, c Change) erro
 	switch {
 	case volumerules.Deleted(v):
 		return errNotFound(v.GetNamespace(), volumerules.Name(v))
+	case v.GetState().GetStandby():
+		return volumerules.Busy(v)
 	case c.Previous != nil && !proto.Equal(c.Previous, old):
 		return problem.New(problem.Conflict, "previous", "volume %q was changed concurrently", v.GetName()).WithRemedy("try again")
 	case c.Spec == nil:

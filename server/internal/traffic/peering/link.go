@@ -28,6 +28,7 @@ type link struct {
 
 	changed, goodbye chan struct{} // capacity 1
 	pongs            chan uint64
+	calls            calls
 	// synced is set once the peer's services are stored. Manager.mu guards it.
 	synced bool
 
@@ -40,6 +41,7 @@ type link struct {
 // serve runs a link until it fails or ctx is cancelled.
 func (t *term) serve(ctx context.Context, region string, w *wire) {
 	l := &link{term: t, wire: w, began: time.Now(), changed: make(chan struct{}, 1), goodbye: make(chan struct{}, 1), pongs: make(chan uint64, 16)}
+	l.calls.outbox, l.calls.serving = make(chan *berthv1.LinkMessage), make(chan struct{}, maxCalls)
 	l.ctx, l.cancel = context.WithCancelCause(ctx)
 	context.AfterFunc(l.ctx, func() { w.NetConn().Close() })
 	t.withPeer(region, func(p *peer) {
@@ -55,6 +57,7 @@ func (t *term) serve(ctx context.Context, region string, w *wire) {
 	}()
 	l.guard(l.receiveAll)
 	<-sent
+	l.calls.served.Wait()
 	t.mu.Lock()
 	current := l.peer.link == l && t.peers[region] == l.peer
 	if current {
@@ -89,6 +92,8 @@ func (l *link) sendAll() error {
 			err = l.ping()
 		case id := <-l.pongs:
 			_, err = l.send(&berthv1.LinkMessage{Body: &berthv1.LinkMessage_Pong{Pong: id}})
+		case m := <-l.calls.outbox:
+			_, err = l.send(m)
 		case <-l.goodbye: // the peer then closes the link
 			_, err = l.send(&berthv1.LinkMessage{Body: &berthv1.LinkMessage_End{End: true}})
 		}
@@ -168,6 +173,10 @@ func (l *link) receiveAll() error {
 			case l.pongs <- body.Ping.GetId():
 			default: // the sender is blocked, and a later ping measures that
 			}
+		case *berthv1.LinkMessage_Call:
+			l.receiveCall(body.Call)
+		case *berthv1.LinkMessage_Answer:
+			l.receiveAnswer(body.Answer)
 		case *berthv1.LinkMessage_End:
 			return &failure{state: stateEnded}
 		}

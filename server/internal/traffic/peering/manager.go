@@ -2,14 +2,15 @@
 // the kinds peering, exported_service and peer_gateway.
 //
 // The leaders of two peers keep one link, on a port of its own, on which each side authenticates with a key
-// of that peering. The link carries trust bundles, exported services and health. It has no requests, so a
-// peer can change only its own records, within limits of size and rate. While a link is down, those
+// of that peering. The link carries trust bundles, exported services and health. A peer can change only its own
+// records, within limits of size and rate. The only requests are those of replication, which has its own rules. While a link is down, those
 // records stay as they are, and the gateways decide by their own checks where calls go.
 package peering
 
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -50,6 +51,8 @@ type Manager struct {
 	timing   timing
 	protocol versions
 	metrics  metrics
+	handler  Handler
+	lastCall atomic.Uint64
 	// writing serializes the changes of peerings and imports, and tokens the calls that create peerings.
 	writing, tokens *semaphore.Weighted
 
