@@ -77,6 +77,20 @@ func TestStorageOperations(t *testing.T) {
 	runLabScript(t, "testdata/storage/operations.sh")
 }
 
+// TestStorageSecondSite replicates a VM and a volume between two clusters, through a rehearsal, a switchover with
+// crashes, the way back, a failover and a diverged copy.
+func TestStorageSecondSite(t *testing.T) {
+	suite.Full(t)
+	needHostCeph(t, "rbd-mirror", "swtpm")
+	program, image := buildStorageLab(t), filepath.Join(t.TempDir(), "twin.img")
+	if out, err := exec.CommandContext(t.Context(), program, "twin", image).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	t.Setenv("CLOUDLAB_HOSTS", "2")
+	t.Setenv("CLOUDLAB_EMPTY", "1")
+	runLabScript(t, "testdata/storage/second_site.sh", program, image)
+}
+
 // TestStorageFaults kills, pauses and partitions the host of an RBD volume's writer. BERTH_TEST_SEED
 // selects the order and timing of the faults, and BERTH_TEST_ROUNDS their number. Outside the full suite,
 // there is one fault, in which only the fence stops the writer.

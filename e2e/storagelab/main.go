@@ -1,6 +1,7 @@
 // Command storagelab provides the inputs of the storage scripts that run in e2e/cloudlab.
 //
 //	storagelab images DIR        writes postgres.tar and ledger.img
+//	storagelab twin FILE         writes a VM image that keeps its records on two disks
 //	storagelab ceph DIR ADDRESS  starts Ceph, prints its monitor and key, and runs until it is signaled
 package main
 
@@ -29,6 +30,13 @@ var ledger = []string{
 	`while echo $n $id | dd of=/dev/vdb bs=512 seek=$n conv=sync,fsync status=none; do echo acknowledged $n $id; n=$((n + 1)); sleep 0.5; done`,
 }
 
+// twin is like ledger, but writes each record to the second disk and then to the third. It first prints how many each has.
+var twin = []string{
+	`tr -d '\0' </dev/vdc >/found; sed 's/^/found /' /found; n=$(wc -l </found); id=$(cut -c1-8 /proc/sys/kernel/random/boot_id)`,
+	`echo counts $(tr -d '\0' </dev/vdb | wc -l) $n; put() { echo $n $id | dd of=/dev/$1 bs=512 seek=$n conv=sync,fsync status=none; }`,
+	`while put vdb && sleep 0.4 && put vdc; do echo acknowledged $n $id; n=$((n + 1)); sleep 0.4; done`,
+}
+
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := run(ctx, os.Args[1:])
@@ -43,10 +51,16 @@ func run(ctx context.Context, args []string) error {
 	switch {
 	case len(args) == 2 && args[0] == "images":
 		return writeImages(ctx, args[1])
+	case len(args) == 2 && args[0] == "twin":
+		g, err := guest.Build(ctx, runtime.GOARCH)
+		if err != nil {
+			return err
+		}
+		return g.Disk(ctx, args[1], twin...)
 	case len(args) == 3 && args[0] == "ceph":
 		return runCeph(ctx, args[1], args[2])
 	}
-	return errors.New("usage: storagelab images DIR | ceph DIR ADDRESS")
+	return errors.New("usage: storagelab images DIR | twin FILE | ceph DIR ADDRESS")
 }
 
 func runCeph(ctx context.Context, dir, address string) error {

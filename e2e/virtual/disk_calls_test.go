@@ -76,6 +76,8 @@ var callRules = map[string]callRule{
 
 	"HostDiskService/WipeHostDisk": {harmless: "refuses a disk that is in use or part of the Ceph cluster; see TestStorageOnHosts"},
 
+	"ReplicationService": {harmless: "needs a second site; see TestStorageSecondSite"},
+
 	"PeeringService/CreatePeeringToken": {harmless: "affects no allocation"},
 	"PeeringService/JoinPeering":        {harmless: "affects no allocation"},
 

@@ -73,6 +73,8 @@ var volumeRules = map[string]volumeRule{
 
 	"HostDiskService": {harmless: "exercised by TestStorageOnHosts"},
 
+	"ReplicationService": {harmless: "exercised by TestStorageSecondSite"},
+
 	"NamespaceService/DeleteNamespace": modelledBy(opReplaceTenant),
 	"NamespaceService/SetNamespace":    {harmless: "exercised with DeleteNamespace"},
 

@@ -75,6 +75,7 @@ const menu: Record<string, [path: string, name: string, capability?: string][]> 
     ["/resources/bucket", "Buckets"],
     ["/resources/ceph", "Ceph", "cluster-read"],
     ["/backups", "Backups"],
+    ["/resources/replication", "Replication"],
     ["/recycle", "Recycle bin"],
     ["/variables", "Variables"],
   ],

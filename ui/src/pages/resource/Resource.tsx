@@ -11,6 +11,7 @@ import { LoadBalancer } from "../balancer/LoadBalancer";
 import { Maintenance } from "../fleet/Maintenance";
 import { Rebalancing } from "../fleet/Rebalancing";
 import { Ceph } from "../volume/Ceph";
+import { Replication } from "../volume/Replication";
 import { needOf, ResourceStatus, toJson, useKinds, type Kind } from "./kind";
 import { ResourceEditor } from "./ResourceEditor";
 
@@ -28,6 +29,7 @@ const views: Record<string, ComponentType<{ resource: Api<"Resource"> }> | undef
   load_balancer: LoadBalancer,
   maintenance: Maintenance,
   rebalance_policy: Rebalancing,
+  replication: Replication,
 };
 
 export function Resource({ kind, namespace, name, tab }: Props) {

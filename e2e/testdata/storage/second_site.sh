@@ -1,0 +1,217 @@
+# Two clusters with one host and one OSD each: eu on h1 runs its own Ceph, and us on h2 uses an external one.
+# A VM writes numbered records to two disks, of which the second is encrypted.
+# Usage: CLOUDLAB_HOSTS=2 CLOUDLAB_EMPTY=1 cloudlab run bash second_site.sh STORAGELAB IMAGE [STEP...]
+# shellcheck shell=bash source=e2e/cloudlab/ceph.sh
+. cloudlab/ceph.sh
+unset BERTH_ADDR BERTH_TOKEN BERTH_CACERT
+LIMIT=900 INTERVAL=1 storagelab=$1 image=$2
+shift 2
+declare -A hosts=([eu]=h1 [us]=h2)
+
+eu() { cloudlab on h1 berth -context eu "$@"; }
+us() { cloudlab on h2 berth -context us "$@"; }
+# field REGION REPLICATION FIELD prints a field of a replication's status.
+field() { $1 replication list -t "{{range .}}{{if eq .name \"$2\"}}{{.status.details.$3}}{{end}}{{end}}"; }
+has_copy() { prints '^berth-round-' field "$1" "$2" copy_id; }
+
+create_cluster() {
+	local region=$1 host=${hosts[$1]} token
+	mkdir -p "$LAB/$host"/{server,agent}.d
+	echo "region = \"$region\"" | tee "$LAB/$host"/{server,agent}.d/region.hcl >/dev/null
+	$region cluster init -name "$host" -config-dir "$LAB/$host/server.d" -data-dir "$LAB/$host/server" >/dev/null
+	cloudlab start "$host" server
+	token=$(output_of "$region" cluster token create -t '{{.secret}}')
+	$region cluster join -name "$host" -config-dir "$LAB/$host/agent.d" -data-dir "$LAB/$host/agent" "$token" >/dev/null
+	cloudlab start "$host" agent
+	until_true prints '^ready$' "$region" node status -t '{{range .}}{{.status}}{{end}}'
+}
+
+# follow REGION VM NAME waits until a VM has written records, and keeps its console as $LAB/NAME.
+follow() {
+	local alloc
+	alloc=$(output_of prints '^[0-9a-f-]{36}$' "$1" vm status -t '{{.alloc_id}}' "$2")
+	until_true grep -q acknowledged "$LAB/${hosts[$1]}/agent/allocs/$alloc/logs" -r
+	ln -f "$LAB/${hosts[$1]}/agent/allocs/$alloc"/logs/vm-*.stdout.0 "$LAB/$3"
+}
+# lines NAME WORD prints the records that a console has as "WORD NUMBER WRITER".
+lines() { tr -d '\r' <"$LAB/$1" | awk -v word="$2" '$1 == word && NF == 3 && length($3) == 8 { print $2, $3 }'; }
+
+# checkpoint REGION NAME copies the VM, and saves the records that the console NAME had acknowledged before.
+checkpoint() {
+	lines "$2" acknowledged >"$LAB/copied"
+	show "$1" replication sync db
+}
+
+# has_all NAME FILE fails unless a VM has found the records in a file, on disks that are of one instant.
+has_all() {
+	local log data
+	read -r _ log data < <(tr -d '\r' <"$LAB/$1" | grep '^counts ')
+	((log == data || log == data + 1)) || fail "the disks of $1 are out of step: $log and $data records"
+	lines "$1" found >"$LAB/found"
+	none_lost "$1" "$2" "$LAB/found"
+}
+
+pair() {
+	local monitor key
+	say 'Two sites pair their pools'
+	create_cluster eu
+	create_cluster us
+	add_disk h1 a
+	mkdir "$LAB/ceph"
+	read -r monitor key < <("$storagelab" ceph "$LAB/ceph" 192.0.2.254) || fail 'Ceph did not start'
+	us var put ceph key="$key"
+	us apply -f "$examples/ceph.hcl" -var monitor="$monitor"
+	us var put ceph-peer user=peer key="$(ceph -c "$LAB/ceph/ceph.conf" auth get-or-create-key client.peer mon 'profile rbd-mirror-peer' osd 'profile rbd pool=rbd')"
+	eu storage enable -yes -osd-memory 896MiB
+	us peer join "$(eu peer token us)"
+	eu apply -detach -f "$examples/mirror.hcl" -var peer=us
+	until_true prints 'us refuses: storage pool "ceph" is not mirrored' eu describe pool_mirror ceph
+	show us apply -wait 10m -f "$examples/mirror.hcl" -var peer=eu -var credentials=default/ceph-peer
+}
+
+replicate() {
+	say 'A VM is copied on a schedule'
+	eu image import records "$image"
+	show eu apply -wait 15m -f "$examples/replication.hcl" -var image=records -var root=64MiB -var data=8MiB -var schedule='@every 20s'
+	follow eu db first
+	local copy
+	copy=$(output_of has_copy us db)
+	until_true lacks "$copy" has_copy us db
+	show us replication list
+	prints '^db\._state ' us volume list || fail "us lacks the VM's TPM state"
+	prints 'not found|no VM' us vm status db || fail 'the VM exists at the standby site'
+	refused 'standby copy' us volume snapshot create db.data
+	refused 'standby copy' us volume create -clone db.data torn
+	refused 'is replicated' eu vm delete -yes db
+	refused 'has data' us delete -yes replication db
+	refused 'has not diverged' us replication discard -yes db
+}
+
+rehearse() {
+	say 'A rehearsal starts from the copy, while the original keeps running'
+	checkpoint eu first
+	show us replication rehearse db
+	follow us db-rehearsal rehearsal
+	has_all rehearsal "$LAB/copied"
+	checkpoint eu first
+	us vm delete -yes db-rehearsal
+}
+
+# switch FROM TO OLD NEW moves the VM, whose consoles are OLD and NEW.
+switch() {
+	show "$2" replication switchover -yes db
+	follow "$2" db "$4"
+	lines "$3" acknowledged >"$LAB/acknowledged"
+	has_all "$4" "$LAB/acknowledged"
+	prints 'not found|no VM' "$1" vm status db || fail "$1 still has the VM"
+	checkpoint "$2" "$4"
+}
+
+switchover() {
+	say 'A switchover loses nothing, even if both servers crash during it'
+	us replication switchover -yes db &
+	until_true prints 'demoting|standby' field eu db role
+	for host in h1 h2; do SIGNAL=KILL cloudlab stop $host server; done
+	for host in h1 h2; do cloudlab start $host server; done
+	wait $! || true
+	until_true prints '^(connected|slow)$' us peer list -t '{{range .}}{{.state}}{{end}}'
+	switch eu us first second
+}
+
+back() {
+	say 'The way back'
+	switch us eu second third
+}
+
+failover() {
+	say 'eu loses power, and us takes over only on command'
+	checkpoint eu third
+	cloudlab poweroff h1
+	until_true prints 'not connected' us replication list
+	[ "$(field us db role)" = standby ] || fail 'us has failed over by itself'
+	refused 'not connected' us replication switchover -yes db
+	show us replication failover -yes db
+	us replication failover -yes db
+	follow us db fourth
+	has_all fourth "$LAB/copied"
+}
+
+diverge() {
+	say 'eu returns. Both sites keep their data until one discards it'
+	cloudlab poweron h1
+	for region in eu us; do until_true prints true field $region db diverged; done
+	show eu replication list
+	refused 'diverged' us replication sync db
+	until_true prints '^running$' eu vm status -t '{{.state}}' db
+	show eu replication discard -yes db
+	until_true has_copy eu db
+	switch us eu fourth fifth
+	until_true prints '^4$' count_images
+}
+# count_images counts the images at us that are not rehearsals.
+count_images() {
+	for name in root log data _state; do
+		rbd -c "$LAB/ceph/ceph.conf" ls | grep "$(us volume status -t '{{.state.id}}' db.$name)" | grep -v '\.branch$'
+	done | wc -l
+}
+
+# notes REGION COMMAND runs a command in a job that has the volume "notes" at /data, and prints its output.
+notes() {
+	local name=notes-$RANDOM
+	$1 apply -f - >&2 <<-END
+		job "$name" {
+		  type = "batch"
+		  group "g" {
+		    volume "notes" {}
+		    task "t" {
+		      driver = "exec"
+		      config {
+		        command = "/bin/sh"
+		        args    = ["-ec", "cd /data; $2; echo done"]
+		      }
+		      volume_mount {
+		        volume      = "notes"
+		        destination = "/data"
+		      }
+		    }
+		  }
+		}
+	END
+	output_of prints 'done' "$1" job logs "$name" >/dev/null
+	$1 job logs "$name"
+	$1 job stop -yes -purge "$name" >&2
+}
+
+volume() {
+	say 'A volume replicates only into an allowed namespace, and a revert reaches its copy'
+	local spec='replication "notes" { volume = "notes" }'
+	eu namespace apply red
+	eu volume create -n red -pool ceph -size 300MiB notes
+	eu apply -n red -detach -f - <<<"$spec"
+	until_true prints 'does not allow namespace "red"' eu replication list -n red
+
+	eu volume create -pool ceph -size 300MiB notes
+	notes eu 'echo kept >note'
+	eu volume snapshot create notes good
+	eu apply -wait 15m -f - <<<"$spec"
+	notes eu 'echo wrong >note'
+	eu replication sync notes
+	until_true eu volume snapshot revert -yes notes good
+	refused 'is replicated' eu volume delete -yes notes
+	show us replication switchover -yes notes
+	prints '^kept$' notes us 'cat note' || fail 'us does not have the reverted content'
+	prints good us volume status notes || fail 'the snapshot was lost'
+
+	say 'Deleting a replication at the primary deletes only the copy'
+	us replication sync notes
+	us delete -yes replication notes
+	until_true lacks notes eu volume list
+	until_true lacks notes eu replication list
+	prints '^kept$' notes us 'cat note' || fail 'the primary has lost its data'
+	eu delete -yes pool_mirror ceph
+	until_true lacks berth-peer admin h1 ceph auth ls
+}
+
+[ $# -gt 0 ] || set -- pair replicate rehearse switchover back failover diverge volume
+for step; do "$step"; done
+say 'Done'
