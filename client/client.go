@@ -77,6 +77,7 @@ type Client struct {
 	Volumes      berthv1.VolumeServiceClient
 	HostDisks    berthv1.HostDiskServiceClient
 	Ceph         berthv1.CephServiceClient
+	Replications berthv1.ReplicationServiceClient
 	Networks     berthv1.NetworkServiceClient
 	Health       berthv1.HealthServiceClient
 	Certificates berthv1.CertificateServiceClient
@@ -153,6 +154,7 @@ func withServices(conn *grpc.ClientConn, cfg Config) *Client {
 		Volumes:      berthv1.NewVolumeServiceClient(conn),
 		HostDisks:    berthv1.NewHostDiskServiceClient(conn),
 		Ceph:         berthv1.NewCephServiceClient(conn),
+		Replications: berthv1.NewReplicationServiceClient(conn),
 		Networks:     berthv1.NewNetworkServiceClient(conn),
 		Health:       berthv1.NewHealthServiceClient(conn),
 		Certificates: berthv1.NewCertificateServiceClient(conn),

@@ -78,6 +78,8 @@ var callRules = map[string]callRule{
 
 	"HealthService": otherObjects,
 
+	"ReplicationService": {harmless: "needs a second site; see TestStorageSecondSite"},
+
 	"PeeringService/CreatePeeringToken": {harmless: "affects no allocation"},
 	"PeeringService/JoinPeering":        {harmless: "affects no allocation"},
 

@@ -76,6 +76,8 @@ var volumeRules = map[string]volumeRule{
 
 	"HostDiskService": {harmless: "exercised by TestStorageOnHosts"},
 
+	"ReplicationService": {harmless: "exercised by TestStorageSecondSite"},
+
 	"NamespaceService/DeleteNamespace": modelledBy(opReplaceTenant),
 	"NamespaceService/SetNamespace":    {harmless: "exercised with DeleteNamespace"},
 

@@ -74,6 +74,7 @@ const (
 	CephFUSE
 	Virtiofsd
 	SharedLVM
+	CephMirror
 )
 
 // The repositories that a default installation may lack.
@@ -133,6 +134,7 @@ var table = [...]row{
 	CephFUSE:      {Storage, Agent, "", "ceph-fuse", universe, "ceph-fuse", cephRepo},
 	Virtiofsd:     {VMs, Agent, "", "virtiofsd", universe, "virtiofsd", ""},
 	SharedLVM:     {SAN, Agent, "", "sanlock lvm2 lvm2-lockd", universe, "sanlock lvm2 lvm2-lockd", ""},
+	CephMirror:    {"", Agent, "", "rbd-mirror", "", "rbd-mirror", cephRepo},
 }
 
 // Source describes where a release gets a component.

@@ -23,6 +23,7 @@ var components = map[string]distro.Component{
 	"ceph-mon": distro.CephDaemons, "ceph-mgr": distro.CephDaemons, "ceph-osd": distro.CephDaemons, "monmaptool": distro.CephDaemons, "wipefs": distro.Filesystems,
 	"ceph-mds": distro.CephMDS, "ceph-fuse": distro.CephFUSE, "radosgw": distro.CephGateway, "radosgw-admin": distro.Ceph,
 	"lvm": distro.SharedLVM, "dmsetup": distro.SharedLVM, "lvmlockd": distro.SharedLVM, "sanlock": distro.SharedLVM, "wdmd": distro.SharedLVM,
+	"rbd-mirror": distro.CephMirror,
 }
 
 // Need returns an error that names the package to install, unless all programs are in PATH.

@@ -11,6 +11,7 @@ import { LoadBalancer } from "../balancer/LoadBalancer";
 import { Maintenance } from "../fleet/Maintenance";
 import { Rebalancing } from "../fleet/Rebalancing";
 import { Ceph } from "../volume/Ceph";
+import { Replication } from "../volume/Replication";
 import { needOf, ResourceStatus, toJson, useKinds, type Kind } from "./kind";
 import { Notification } from "./Notification";
 import { ResourceEditor } from "./ResourceEditor";
@@ -30,6 +31,7 @@ const views: Record<string, ComponentType<{ resource: Api<"Resource"> }> | undef
   maintenance: Maintenance,
   notification: Notification,
   rebalance_policy: Rebalancing,
+  replication: Replication,
 };
 
 export function Resource({ kind, namespace, name, tab }: Props) {
