@@ -15,7 +15,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-const expiryLayout = "2006-01-02 15:04 MST"
+const (
+	expiryLayout      = "2006-01-02 15:04 MST"
+	confirmMemberHelp = "accept a user whom another tenant invited, or invite a local user although the cluster has an OIDC provider"
+)
 
 func (a *app) memberCommands() *cobra.Command {
 	return a.Group("member", "Manage the users and groups of a project",
@@ -96,7 +99,8 @@ func (a *app) memberAdd() *cobra.Command {
 		return a.Show(&o, r, func() error { a.printMember(a.currentProject(), r); return nil })
 	})
 	cmd.Example = "  berth project member add bob -invite\n  berth project member add auditors -group -role viewer"
-	cmd.Flags().StringVar(&q.Role, "role", tenancy.Developer, "`role`: owner, developer or viewer")
+	cmd.Flags().StringVar(&q.Role, "role", "", "`role`: owner, developer or viewer (default: the member's, or developer)")
+	cmd.Flags().BoolVar(&q.Confirm, "confirm", false, confirmMemberHelp)
 	cmd.Flags().BoolVar(&group, "group", false, "NAME is a group of users")
 	cmd.Flags().BoolVar(&q.Invite, "invite", false, "create the user if there is none of this name, or replace an invitation that was not accepted")
 	cmd.MarkFlagsMutuallyExclusive("group", "invite")
@@ -110,7 +114,9 @@ func (a *app) printMember(project string, r *berthv1.SetProjectMemberResponse) {
 	if i := r.GetInvitation(); i != nil {
 		a.Printf("Send this invitation to %s only. It works once, until %s:\n\n  %s\n", name, i.GetExpireTime().AsTime().Local().Format(expiryLayout), i.GetUrl())
 	} else if m.GetStatus() == "invited" {
-		a.Printf("The invitation has not been accepted. To replace it, run: berth project member add -n %s %s -role %s -invite\n", project, name, m.GetRole())
+		a.Printf("The invitation has not been accepted. To replace it, run: berth project member add -n %s %s -invite\n", project, name)
+	} else if m.GetStatus() == "pending" {
+		a.Printf("No invitation is needed: the user joins at the first OIDC login with this verified email address.\n")
 	}
 	a.Warn(r.GetWarnings())
 }

@@ -36,7 +36,7 @@ func (a *app) projectCreate() *cobra.Command {
 	q := &berthv1.CreateProjectRequest{Quota: &berthv1.Quota{}}
 	cmd = a.Leaf("create NAME", "Create a project from a template, and invite its owner",
 		"The project gets a quota, limits, a private network with outside access, a security group and a backup policy, as far as the cluster provides them. "+
-			"Repeat the command to add the parts that were left out. It changes no existing part, except for the amounts in its flags.",
+			"Repeat the command to add the parts that were skipped. It changes no existing part, except for the amounts in its flags.",
 		func(ctx context.Context, args []string) error {
 			for _, flag := range quotaFlags {
 				if !cmd.Flags().Changed(flag[0]) {
@@ -69,6 +69,7 @@ func (a *app) projectCreate() *cobra.Command {
 	for _, flag := range quotaFlags {
 		cmd.Flags().String(flag[0], "", flag[1]+" (default: the template's)")
 	}
+	cmd.Flags().BoolVar(&q.Confirm, "confirm", false, confirmMemberHelp)
 	cmd.MarkFlagsMutuallyExclusive("owner", "owner-group")
 	o.Register(cmd)
 	return cmd
@@ -81,21 +82,21 @@ func (a *app) printCreatedProject(r *berthv1.CreateProjectResponse) {
 	} else {
 		a.Printf("Project %s exists.\n", name)
 	}
-	var leftOut []*berthv1.ProjectPart
+	var skipped []*berthv1.ProjectPart
 	for _, p := range r.GetParts() {
 		switch label := strings.ReplaceAll(p.GetName(), "_", " "); {
-		case p.GetOutcome() == "left out":
-			leftOut = append(leftOut, p)
+		case p.GetOutcome() == "skipped":
+			skipped = append(skipped, p)
 		case r.GetCreated():
 			a.Printf("  %-15s %s\n", label, ui.OneLine(p.GetDetail()))
 		default:
 			a.Printf("  %-15s %s: %s\n", label, p.GetOutcome(), ui.OneLine(p.GetDetail()))
 		}
 	}
-	if len(leftOut) > 0 {
-		a.Printf("\nLeft out:\n")
+	if len(skipped) > 0 {
+		a.Printf("\nSkipped:\n")
 	}
-	for _, p := range leftOut {
+	for _, p := range skipped {
 		a.Printf("  %-15s %s\n", p.GetName(), ui.OneLine(p.GetDetail()))
 		if p.GetRemedy() != "" {
 			a.Printf("  %-15s To add it, %s, and repeat this command.\n", "", ui.OneLine(p.GetRemedy()))

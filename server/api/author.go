@@ -7,6 +7,7 @@ import (
 	"github.com/berthd/berth/internal/tenancy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/security/people"
 )
 
 // author returns the caller as the author of a change. It returns nil without a token, and while older
@@ -17,7 +18,7 @@ func (a *API) author(ctx context.Context) *berthv1.Author {
 	case token == nil || a.store.FeatureLevel() < tenancy.Level:
 		return nil
 	case user != nil:
-		return &berthv1.Author{Id: "user:" + user.GetId(), Name: user.GetName()}
+		return &berthv1.Author{Id: people.CallerID(ctx), Name: user.GetName()}
 	}
-	return &berthv1.Author{Id: "token:" + token.GetId(), Name: fmt.Sprintf("%.130s", token.GetName())}
+	return &berthv1.Author{Id: people.CallerID(ctx), Name: fmt.Sprintf("%.130s", token.GetName())}
 }

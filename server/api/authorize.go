@@ -72,6 +72,9 @@ func (c *call) Denied(field string, missing acl.Capability, where string) error 
 			remedy = "select your namespace with -n " + name + ", or " + remedy
 		}
 	}
+	if projects := c.rights.Projects(); c.namespace == "default" && len(projects) > 1 {
+		remedy = "select one of your projects (" + strings.Join(projects, ", ") + ") with -n NAME or berth project use NAME"
+	}
 	kind := c.principal.Kind.String()
 	if c.token.GetLogin() {
 		kind = "user"

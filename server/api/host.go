@@ -36,7 +36,7 @@ func (a *API) initFeatures(c Config) {
 	a.features = features.New(host, features.Config{
 		Images:  image.Config{Files: c.Images, Keeper: c.ImageKeeper, Builder: c.ImageBuilder},
 		Traffic: traffic.Config{SPIFFE: authority, Peering: c.Peering},
-		People:  people.Config{Rules: a.auth.rules, Directory: a.auth.directory, ConsoleURL: c.Auth.ConsoleURL, TLS: c.ServerTLS != nil},
+		People:  people.Config{Rules: a.auth.rules, Directory: a.auth.directory, HasOIDC: c.Auth.OIDC != nil, ConsoleURL: c.Auth.ConsoleURL, TLS: c.ServerTLS != nil},
 		Cluster: a.cluster, Leader: c.Leader, OnDemandOVN: c.OnDemandOVN,
 		Health: feature.HealthSource{Find: a.findProblems},
 

@@ -105,7 +105,7 @@ func aimedAt(project, id string, more ...string) map[string]string {
 	values := map[string]string{
 		"namespace": project, "name": project, "job": project, "service": project, "node_id": "node-1",
 		"alloc_id": id, "evaluation_id": id, "deployment_id": id, "disk_id": id, "token_id": project + "-account",
-		"user": "mallory", "role": tenancy.Owner, "CreateServiceAccountRequest.role": tenancy.Developer,
+		"user": "mallory", "confirm": "yes", "role": tenancy.Owner, "CreateServiceAccountRequest.role": tenancy.Developer,
 		"member_id": project + "-account", "RemoveProjectMemberRequest.kind": tenancy.ServiceAccount,
 	}
 	for pair := range slices.Chunk(more, 2) {
@@ -147,8 +147,8 @@ func (p *proof) reset(who string) string {
 		for _, u := range []*berthv1.User{
 			{Name: "mallory", HasPassword: true, Groups: []string{"staff"}},
 			// The caller has invited these two, who have since been given more rights than it has.
-			{Name: "rita", DisplayName: rivalSecret, CreatedBy: p.inviter()}, {Name: "root", Policies: []string{"admin"}, CreatedBy: p.inviter()},
-			{Name: "newcomer", CreatedBy: "root"},
+			{Name: "rita", DisplayName: rivalSecret, InvitedById: p.inviter()}, {Name: "root", Policies: []string{"admin"}, InvitedById: p.inviter()},
+			{Name: "newcomer", InvitedById: "user:root-id"},
 		} {
 			u.Id, u.Source = u.GetName()+"-id", berthv1.User_local
 			tx.PutUser(&berthv1.UserRecord{User: u})
@@ -165,9 +165,9 @@ func (p *proof) reset(who string) string {
 
 func (p *proof) inviter() string {
 	if p.token.GetLogin() {
-		return "mallory"
+		return "user:mallory-id"
 	}
-	return p.token.GetName()
+	return "token:" + p.token.GetId()
 }
 
 func newProof(t *testing.T) *proof {
@@ -208,7 +208,7 @@ func (p *proof) gains(had acl.Permissions, before *state.View, resp proto.Messag
 		if (held || user.GetName() == "mallory") && !had.Includes(rights) {
 			found = append(found, fmt.Sprintf("the caller can log in as %s, who has %v", user.GetName(), rights.Policy()))
 		}
-		if old := before.User(user.GetId()); held && old != nil && old.GetCreatedBy() != p.inviter() {
+		if old := before.User(user.GetId()); held && old != nil && old.GetInvitedById() != p.inviter() {
 			found = append(found, "the caller has taken the invitation of "+user.GetName())
 		}
 	}

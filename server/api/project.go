@@ -47,16 +47,22 @@ func (s projectService) CreateProject(ctx context.Context, q *berthv1.CreateProj
 	if err != nil {
 		return nil, err
 	}
+	var ownerPlan memberPlan
+	if owner != nil && c.mode != AuthOff {
+		if ownerPlan, err = s.planMember(ctx, stored, owner); err != nil {
+			return nil, err
+		}
+	}
 	if err := s.carryOut(ctx, plan, name, stored); err != nil {
 		return nil, err
 	}
 	resp := &berthv1.CreateProjectResponse{Created: stored == nil, Parts: plan.Parts}
 	if owner != nil && c.mode == AuthOff {
 		resp.Parts = append(resp.Parts, &berthv1.ProjectPart{
-			Name: "owner", Outcome: project.LeftOut, Detail: "access control is off, so every caller has all rights", Remedy: problem.From(errAuthOff()).Remedy,
+			Name: "owner", Outcome: project.Skipped, Detail: "access control is off, so every caller has all rights", Remedy: problem.From(errAuthOff()).Remedy,
 		})
 	} else if owner != nil {
-		if resp.Owner, err = s.SetProjectMember(ctx, owner); err != nil {
+		if resp.Owner, err = s.setMember(ctx, s.a.store.View().Namespace(name), ownerPlan); err != nil {
 			return nil, incomplete(name, err)
 		}
 	}
@@ -70,7 +76,7 @@ func ownerRequest(view *state.View, q *berthv1.CreateProjectRequest) (*berthv1.S
 	if q.GetOwner()+q.GetOwnerGroup() == "" {
 		return nil, nil
 	}
-	owner := &berthv1.SetProjectMemberRequest{Namespace: q.GetName(), User: q.GetOwner(), Group: q.GetOwnerGroup(), Role: tenancy.Owner}
+	owner := &berthv1.SetProjectMemberRequest{Namespace: q.GetName(), User: q.GetOwner(), Group: q.GetOwnerGroup(), Role: tenancy.Owner, Confirm: q.GetConfirm()}
 	m, user, err := findSubject(view, owner)
 	if err != nil {
 		return nil, err

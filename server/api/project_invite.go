@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
@@ -12,55 +11,36 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// maxInvitees bounds the users that one tenant creates.
-const maxInvitees = 200
+// userSource returns the user of a request for a member, and any new invitation. It may create the user.
+type userSource func(*berthv1.Namespace) (*berthv1.InvitedUser, error)
 
-// invite returns the user that a request names, and an invitation if it has issued one. user is nil if there is
-// no such user yet.
-func (s projectService) invite(ctx context.Context, q *berthv1.SetProjectMemberRequest, user *berthv1.User) (*berthv1.User, *berthv1.UserInvitation, error) {
-	c, view := callFrom(ctx), s.a.store.View()
-	var invited *berthv1.InvitedUser
-	var err error
+// planUser checks that the caller may add the user that a request names, and changes nothing. user is nil if
+// there is no such user yet. isMember is true if the request only changes a role or renews an invitation.
+func (s projectService) planUser(ctx context.Context, q *berthv1.SetProjectMemberRequest, user *berthv1.User, isMember bool) (userSource, error) {
+	users := s.a.features.People
 	switch {
-	case user == nil && !q.GetInvite():
-		err = problem.New(problem.NotFound, "user", "user %.80q not found", q.GetUser()).WithRemedy("check the name, or invite a new user with -invite")
 	case user == nil:
-		if err = c.checkInvitees(view); err == nil {
-			invited, err = s.a.features.People.FindOrInvite(ctx, q.GetUser())
-		}
+		newcomer, err := users.PlanNewcomer(ctx, q)
+		return func(ns *berthv1.Namespace) (*berthv1.InvitedUser, error) { return users.AddNewcomer(ctx, newcomer, ns) }, err
+	case !isMember && !q.GetConfirm() && people.Unverified(user) && user.GetCreatedById() != people.CallerID(ctx):
+		return nil, problem.New(problem.Conflict, "confirm", "user %q was invited by the tenant %q, who may control that user", user.GetName(), user.GetCreatedBy()).
+			WithRemedy("check that the person you mean can log in as this user, and repeat the command with -confirm; otherwise invite another name")
 	case !q.GetInvite() || !user.Invited():
-		return user, nil, nil
-	case !c.mayBecome(view, user):
-		err = problem.New(problem.Denied, "invite", "permission denied: user %q was invited by someone else, or has rights that you lack", user.GetName()).
-			WithRemedy("add the user without -invite, or ask an administrator for a new invitation")
-	default:
-		invited, err = s.a.features.People.RenewInvitation(ctx, user.GetId())
+		return func(*berthv1.Namespace) (*berthv1.InvitedUser, error) { return &berthv1.InvitedUser{User: user}, nil }, nil
 	}
-	return invited.GetUser(), invited.GetInvitation(), err
+	mayRenew := func(view *state.View, user *berthv1.User) error { return checkRenewal(ctx, view, user) }
+	return func(*berthv1.Namespace) (*berthv1.InvitedUser, error) {
+		return users.RenewInvitation(ctx, user.GetId(), mayRenew)
+	}, mayRenew(s.a.store.View(), user)
 }
 
-// inviter returns the caller as in User.created_by.
-func (c *call) inviter() string { return cmp.Or(c.User().GetName(), c.token.GetName()) }
-
-func (c *call) checkInvitees(view *state.View) error {
-	if c.permissions.Missing(acl.ClusterWrite) == 0 {
+// checkRenewal refuses a new invitation to a caller who would gain rights with it, or who did not send the last one.
+func checkRenewal(ctx context.Context, view *state.View, user *berthv1.User) error {
+	c := callFrom(ctx)
+	exceeds := func(m state.Membership) bool { return !c.permissions.Allows(acl.MemberRole(m.Role), m.Namespace) }
+	if c.isAdmin() || user.GetInvitedById() == people.CallerID(ctx) && !people.HasGrants(user) && !slices.ContainsFunc(people.Memberships(view, user), exceeds) {
 		return nil
 	}
-	n := 0
-	for user := range view.Users("") {
-		if user.GetCreatedBy() == c.inviter() {
-			n++
-		}
-	}
-	if n >= maxInvitees {
-		return problem.New(problem.Exhausted, "user", "%s has created %d users, which is the limit", c.inviter(), n).WithRemedy("ask an administrator to create the user")
-	}
-	return nil
-}
-
-// mayBecome reports whether the caller may hold a user's invitation, with which it could log in as that user.
-func (c *call) mayBecome(view *state.View, user *berthv1.User) bool {
-	exceeds := func(m state.Membership) bool { return !c.permissions.Allows(acl.MemberRole(m.Role), m.Namespace) }
-	return c.isAdmin() || user.GetCreatedBy() == c.inviter() && len(user.GetPolicies())+len(user.GetGroups()) == 0 && user.GetUnix() == nil &&
-		!slices.ContainsFunc(people.Memberships(view, user), exceeds)
+	return problem.New(problem.Denied, "invite", "permission denied: user %q was invited by someone else, or has rights that you lack", user.GetName()).
+		WithRemedy("add the user without -invite, or ask an administrator for a new invitation")
 }

@@ -52,6 +52,8 @@ func describeMember(view *state.View, m *berthv1.NamespaceMember) *berthv1.Proje
 			d.Status = "disabled"
 		case u.Invited():
 			d.Status = "invited"
+		case people.Pending(u):
+			d.Status = "pending"
 		}
 	case tenancy.ServiceAccount:
 		token := view.Token(m.GetId())
@@ -68,7 +70,7 @@ func describeMember(view *state.View, m *berthv1.NamespaceMember) *berthv1.Proje
 // findSubject returns the member that a request describes, and its user. Both lack an ID for an unknown user.
 func findSubject(view *state.View, q *berthv1.SetProjectMemberRequest) (*berthv1.NamespaceMember, *berthv1.User, error) {
 	switch group := q.GetGroup(); {
-	case acl.MemberRole(q.GetRole()) == 0:
+	case q.GetRole() != "" && acl.MemberRole(q.GetRole()) == 0:
 		return nil, nil, problem.New(problem.Invalid, "role", "unknown role %.80q", q.GetRole()).WithRemedy("use owner, developer or viewer")
 	case (q.GetUser() == "") == (group == ""):
 		return nil, nil, problem.New(problem.Invalid, "user", "name either a user or a group")
@@ -86,31 +88,74 @@ func findSubject(view *state.View, q *berthv1.SetProjectMemberRequest) (*berthv1
 	return &berthv1.NamespaceMember{Kind: tenancy.User, Id: user.GetId(), Role: q.GetRole()}, user, nil
 }
 
-func (s projectService) SetProjectMember(ctx context.Context, q *berthv1.SetProjectMemberRequest) (*berthv1.SetProjectMemberResponse, error) {
-	view, resp := s.a.store.View(), &berthv1.SetProjectMemberResponse{}
+// memberPlan is a request for a member that has passed all checks.
+type memberPlan struct {
+	member   *berthv1.NamespaceMember
+	user     userSource // nil for a group
+	warnings []string
+}
+
+// planMember checks a request, and changes nothing. ns is nil for a project that is about to be created.
+func (s projectService) planMember(ctx context.Context, ns *berthv1.Namespace, q *berthv1.SetProjectMemberRequest) (p memberPlan, err error) {
+	view := s.a.store.View()
 	m, user, err := findSubject(view, q)
 	if err != nil {
-		return nil, err
+		return p, err
 	}
-	ns, err := rpc.FindNamespace(view, rpc.NamespaceOf(q))
+	old := tenancy.Member(ns, m.GetKind(), m.GetId())
+	m.Role, p.member = cmp.Or(m.GetRole(), old.GetRole(), tenancy.Developer), m
+	if ns != nil {
+		if err := checkMemberChange(callFrom(ctx), ns, old, m); err != nil {
+			return p, err
+		}
+	}
+	switch {
+	case m.GetKind() == tenancy.User:
+		p.user, err = s.planUser(ctx, q, user, old != nil)
+	case old != nil:
+	case s.a.auth.OIDC != nil && s.a.auth.LDAP != nil && !people.IsQualified(m.GetId()):
+		err = problem.New(problem.Invalid, "group", "both the directory and the OIDC provider can have a group %q", m.GetId()).
+			WithRemedy("put ldap:, oidc: or local: before its name")
+	case !groupHasUsers(view, m.GetId()):
+		p.warnings = []string{fmt.Sprintf("no known user is in the group %q; names are case-sensitive, and users become known at their first login", m.GetId())}
+	}
+	return p, err
+}
+
+func groupHasUsers(view *state.View, group string) bool {
+	for user := range view.Users("") {
+		if slices.Contains(people.GroupNames(user), group) {
+			return true
+		}
+	}
+	return false
+}
+
+func (s projectService) SetProjectMember(ctx context.Context, q *berthv1.SetProjectMemberRequest) (*berthv1.SetProjectMemberResponse, error) {
+	ns, err := rpc.FindNamespace(s.a.store.View(), rpc.NamespaceOf(q))
 	if err != nil {
 		return nil, err
 	}
-	old := tenancy.Member(ns, m.GetKind(), m.GetId())
-	if err := checkMemberChange(callFrom(ctx), ns, old, m); err != nil { // before a user is created
+	plan, err := s.planMember(ctx, ns, q)
+	if err != nil {
 		return nil, err
 	}
-	if m.GetKind() == tenancy.User {
-		if user, resp.Invitation, err = s.invite(ctx, q, user); err != nil {
+	return s.setMember(ctx, ns, plan)
+}
+
+func (s projectService) setMember(ctx context.Context, ns *berthv1.Namespace, p memberPlan) (*berthv1.SetProjectMemberResponse, error) {
+	m, resp := p.member, &berthv1.SetProjectMemberResponse{Warnings: p.warnings}
+	if p.user != nil {
+		invited, err := p.user(ns)
+		if err != nil {
 			return nil, err
 		}
-		if m.Id = user.GetId(); resp.GetInvitation() == nil && old == nil && user.GetCreatedBy() != "" {
-			resp.Warnings = append(resp.Warnings, fmt.Sprintf("%s is an existing user, whom %s invited; check that this is the person you mean", user.GetName(), user.GetCreatedBy()))
-		}
+		m.Id, resp.Invitation = invited.GetUser().GetId(), invited.GetInvitation()
 	}
 	m.AddedBy = s.a.author(ctx)
-	err = s.changeMembers(ctx, ns, func(ns *berthv1.Namespace) (*berthv1.ProjectChanged, error) {
-		if old = tenancy.Member(ns, m.GetKind(), m.GetId()); old.GetRole() == m.GetRole() {
+	err := s.changeMembers(ctx, ns, func(ns *berthv1.Namespace) (*berthv1.ProjectChanged, error) {
+		old := tenancy.Member(ns, m.GetKind(), m.GetId())
+		if old.GetRole() == m.GetRole() {
 			m = old
 			return nil, nil
 		}
@@ -175,20 +220,27 @@ func (s projectService) RemoveProjectMember(ctx context.Context, q *berthv1.Remo
 	if err != nil || q.GetKind() != tenancy.User {
 		return &berthv1.RemoveProjectMemberResponse{}, err
 	}
-	return &berthv1.RemoveProjectMemberResponse{Warnings: remainingAccess(s.a.store.View(), ns, q.GetMemberId())}, nil
+	warnings := remainingAccess(s.a.store.View(), ns, q.GetMemberId())
+	if err := s.a.features.People.Withdraw(ctx, q.GetMemberId(), ns); err != nil {
+		warnings = append(warnings, "the user's invitation could not be withdrawn: "+problem.From(err).Reason)
+	}
+	return &berthv1.RemoveProjectMemberResponse{Warnings: warnings}, nil
 }
 
 // remainingAccess describes the members through which a removed user may still reach a namespace.
 func remainingAccess(view *state.View, ns *berthv1.Namespace, userID string) (warnings []string) {
 	user := view.User(userID)
+	if acl.ForUser(user, view.Policy).In(ns.GetName()) != 0 {
+		warnings = append(warnings, user.GetName()+" keeps access through a role from an administrator")
+	}
 	for _, m := range ns.GetMembers() {
 		switch {
-		case m.GetKind() == tenancy.Group && slices.Contains(user.GetGroups(), m.GetId()):
+		case m.GetKind() == tenancy.Group && slices.Contains(people.GroupNames(user), m.GetId()):
 			warnings = append(warnings, fmt.Sprintf("%s keeps the role %s through the group %q", user.GetName(), m.GetRole(), m.GetId()))
 		case m.GetKind() == tenancy.ServiceAccount && m.GetAddedBy().GetId() == "user:"+userID:
 			warnings = append(warnings, fmt.Sprintf("%s created the service account %q, and may know its secret; replace it", user.GetName(), m.GetName()))
-		case m.GetKind() == tenancy.User && m.GetId() != userID && view.User(m.GetId()).Invited() && m.GetAddedBy().GetId() == "user:"+userID:
-			warnings = append(warnings, fmt.Sprintf("%s added %s, and may have that user's invitation", user.GetName(), view.User(m.GetId()).GetName()))
+		case m.GetKind() == tenancy.User && view.User(m.GetId()).GetInvitedById() == "user:"+userID:
+			warnings = append(warnings, fmt.Sprintf("%s invited the member %s, and may control that user", user.GetName(), view.User(m.GetId()).GetName()))
 		}
 	}
 	return warnings

@@ -90,19 +90,19 @@ func TestCreateProjectConverges(t *testing.T) {
 		}
 		return resp
 	}
-	first := step(`, "quota": {"cpu_milli": 64000}`, "quota created, network left out, limits created, backup left out")
+	first := step(`, "quota": {"cpu_milli": 64000}`, "quota created, network skipped, limits created, backup skipped")
 	if q := first.GetNamespace().GetQuota(); !first.GetCreated() || q.GetCpuMilli() != 64000 || q.GetMemoryMib() != 64<<10 || first.GetOwner().GetInvitation().GetUrl() == "" {
 		t.Errorf("got %v", first)
 	}
 	before := c.leader.store.Revision()
-	if again := step("", "quota unchanged, network left out, limits unchanged, backup left out"); again.GetOwner().GetInvitation() != nil || c.leader.store.Revision() != before {
+	if again := step("", "quota unchanged, network skipped, limits unchanged, backup skipped"); again.GetOwner().GetInvitation() != nil || c.leader.store.Revision() != before {
 		t.Errorf("a repeat wrote %d entries, and returned %v", c.leader.store.Revision()-before, again.GetOwner())
 	}
 
 	// A job on the nodes' network keeps working when the project gets its own.
 	c.submit("shop", "old", "", 200, "")
 	c.put("operator", "ovn/default", ``, 200, "")
-	step("", "quota unchanged, network created, gateway left out, security_group created, limits unchanged, backup left out")
+	step("", "quota unchanged, network created, gateway skipped, security_group created, limits unchanged, backup skipped")
 	c.submit("shop", "old", "", 200, "stays outside the default network")
 	c.call("shop", "DELETE", "jobs/old?namespace=shop&purge=true", 200, "")
 	c.put("operator", "external_network/public", publicNetwork, 200, "")
@@ -146,6 +146,7 @@ func TestProjectMembers(t *testing.T) {
 		c.send("shop", members, `"user": "bob", "role": "owner", "invite": true`, 200, "berthinvite_")
 		c.send("shop", members, `"user": "bob", "role": "owner", "invite": true`, 200, "berthinvite_")
 		alice, bob := c.view().UserNamed("alice").GetId(), c.view().UserNamed("bob").GetId()
+		c.send("admin", "users/bob/reset", "", 200, "")
 		c.tokens["bob"] = c.loginOf(bob)
 		c.tokens["ci"] = c.send("bob", "namespaces/shop/service-accounts", `"name": "ci"`, 200, "").want(t, 200)["secret"].(string)
 		c.send("bob", "namespaces/shop/service-accounts", `"name": "ci"`, 409, "already exists")
@@ -176,7 +177,7 @@ func TestProjectMembers(t *testing.T) {
 		c.call("bob", "GET", jobs, 403, "")
 		c.call("ci", "GET", jobs, 200, "")
 
-		c.send("admin", "users/bob/update", `"groups": {"values": ["auditors"]}`, 200, "")
+		c.send("admin", "users/bob/update", `"groups": {"values": ["auditors"]}, "confirm": true`, 200, "")
 		c.send("shop", members, `"group": "auditors", "role": "viewer"`, 200, "")
 		c.call("bob", "GET", jobs, 200, "")
 		c.submit("bob", "web", "", 403, "submit")
@@ -188,7 +189,7 @@ func TestProjectMembers(t *testing.T) {
 
 		remove("shop", "user", alice, 409, "would have no owner")
 		c.send("shop", members, `"user": "alice", "role": "viewer"`, 409, "would have no owner")
-		c.send("shop", members, `"user": "bob", "role": "viewer"`, 200, "whom alice invited")
+		c.send("shop", members, `"user": "bob", "role": "viewer"`, 200, "")
 		c.call("admin", "DELETE", "users/bob", 200, "")
 		if got := c.call("shop", "GET", members, 200, `"added_by":"alice"`).body; strings.Contains(got, bob) {
 			t.Errorf("a deleted user is still a member: %s", got)

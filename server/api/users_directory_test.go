@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/testkit/slapdtest"
+	"github.com/berthd/berth/server/internal/feature"
 )
 
 // recheckFailures counts the failed passes in a log.
@@ -64,9 +65,27 @@ func TestDirectoryUser(t *testing.T) {
 
 	// An invitation cannot take the name of a directory user, and a local group has no directory group's roles.
 	ldap.AddPerson("bob")
-	if bob, err := c.leader.api.features.People.FindOrInvite(t.Context(), "bob"); err != nil || bob.GetInvitation() != nil {
-		t.Errorf("got %v, %v", bob, err)
+	owner := c.addProject("lab", "olga")
+	if bob := c.addMember(owner, "lab", object{"user": "bob", "invite": true}).want(t, 200); bob["invitation"] != nil {
+		t.Errorf("got %v", bob)
 	}
+	ldap.AddPerson("erin")
+	c.addMember(owner, "lab", object{"user": "erin"}).want(t, 200)
+	c.rest(c.login("erin", object{"password": "erin-secret"}), "GET", "/v1/jobs?namespace=lab", "").want(t, 200)
+
+	// A name that a tenant took earlier does not keep the directory's user out.
+	c.accept(c.invite(owner, "lab", "dave")).want(t, 200)
+	ldap.AddPerson("dave")
+	c.rest(c.login("dave", object{"password": "dave-secret"}), "GET", "/v1/jobs?namespace=lab", "").want(t, 403)
+	c.rest(c.login("dave", nil), "GET", "/v1/jobs?namespace=lab", "").want(t, 200)
+
+	// A directory's names can have any characters, but each has only one spelling.
+	ldap.Add("cn=unix,"+slapdtest.Groups, "objectClass: groupOfNames", "cn: unix", "member: "+ldap.AddPerson("Jörg (qa) Lee"))
+	c.rest(c.login("jörg (QA) lee", object{"password": "Jörg (qa) Lee-secret"}), "GET", "/v1/auth/caller", "").contains(t, 200, `"groups":["unix"]`)
+	for _, name := range []string{"jörg  (qa) lee", "j*", "*)(uid=*"} {
+		c.attempt(name, object{"password": "Jörg (qa) Lee-secret"}).want(t, 401)
+	}
+
 	c.addUser("carol")
 	c.manage("users/carol/update", object{"groups": values("shop")})
 	c.rest(c.login("carol", nil), "GET", shopJobs, "").want(t, 403)
@@ -76,6 +95,10 @@ func TestDirectoryUser(t *testing.T) {
 	await("a failed recheck", func() bool { return failures.Load() > 0 })
 	c.rest(login, "GET", shopJobs, "").want(t, 200)
 	c.attempt("alice", password).contains(t, 503, "did not answer")
+	report := &feature.Report{Now: time.Now().Add(time.Hour)}
+	if c.leader.api.features.People.Feature().Health.Find(t.Context(), report); len(report.Problems) != 1 || report.Problems[0].Settling {
+		t.Errorf("got the problems %v", report.Problems)
+	}
 	c.login("carol", nil)
 	ldap.Resume()
 

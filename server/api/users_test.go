@@ -104,7 +104,8 @@ func TestInvitation(t *testing.T) {
 		time.Sleep(7 * 24 * time.Hour)
 		accept(first, goodPassword).contains(t, 401, "expired")
 		service, id := c.leader.api.features.People, c.leader.store.View().UserNamed("alice").GetId()
-		renewed, err := service.RenewInvitation(t.Context(), id)
+		permit := func(*state.View, *berthv1.User) error { return nil }
+		renewed, err := service.RenewInvitation(t.Context(), id, permit)
 		noError(t, err)
 		accept(first, goodPassword).contains(t, 401, "not valid")
 		accept(renewed.GetInvitation().GetSecret(), goodPassword).want(t, 200)
@@ -116,11 +117,8 @@ func TestInvitation(t *testing.T) {
 		// Only an administrator's reset opens the account again.
 		personal := c.personalToken(login, "viewer:shop")
 		reset := invitationOf(c.manage("users/alice/reset", object{}))
-		_, err = service.RenewInvitation(t.Context(), id)
+		_, err = service.RenewInvitation(t.Context(), id, permit)
 		wantRefusal(t, err, problem.Conflict, "not waiting")
-		if found, err := service.FindOrInvite(t.Context(), "Alice"); err != nil || found.GetInvitation() != nil || found.GetUser().GetId() != id {
-			t.Errorf("got %v, %v", found, err)
-		}
 		c.rest(login, "GET", shopJobs, "").contains(t, 401, "revoked")
 		c.rest(personal, "GET", shopJobs, "").contains(t, 401, "revoked")
 		c.attempt("alice", nil).want(t, 401)
@@ -306,6 +304,17 @@ func TestGuessingLocksOutOnlyTheGuesser(t *testing.T) {
 		c.attempt("alice", object{"device_key": device}).want(t, 429)
 		time.Sleep(time.Minute)
 		c.login("alice", nil)
+
+		// Collecting device keys yields no more guesses.
+		time.Sleep(time.Hour)
+		var keys []any
+		for range 5 {
+			keys = append(keys, c.attempt("alice", nil).want(t, 200)["device_key"])
+		}
+		for i := range 20 {
+			c.attempt("alice", object{"password": "guess", "device_key": keys[i%4]}).want(t, 401)
+		}
+		c.attempt("alice", object{"password": "guess", "device_key": keys[4]}).want(t, 429)
 	})
 }
 

@@ -22,7 +22,7 @@ func (a *applier) changeUser(cmd *berthv1.UserChanged) error {
 		return err
 	}
 	user := cmd.GetRecord().GetUser() // decoded from the entry, so it is not shared
-	a.revokeTokensOf(user.GetId(), cmd)
+	a.revokeTokensOf(user, cmd)
 	if cmd.GetDelete() {
 		a.removeMemberships(user.GetId())
 		a.DeleteUser(user.GetId())
@@ -95,13 +95,16 @@ func (a *applier) tokensOf(userID string) (tokens []*berthv1.Token) {
 	return tokens
 }
 
-func (a *applier) revokeTokensOf(userID string, cmd *berthv1.UserChanged) {
+func (a *applier) revokeTokensOf(user *berthv1.User, cmd *berthv1.UserChanged) {
 	all := cmd.GetDelete() || cmd.GetRevoke() == berthv1.UserChanged_all
 	if !all && cmd.GetRevoke() != berthv1.UserChanged_logins {
 		return
 	}
-	for _, t := range a.tokensOf(userID) {
-		if (all || t.GetLogin()) && t.ActiveAt(a.Time()) && t.GetId() != cmd.GetKeepTokenId() {
+	_, subject, _ := strings.Cut(user.GetExternalId(), " ")
+	for _, t := range slices.Collect(a.Tokens("")) {
+		// A login from before the cluster had users names only its subject.
+		earlierLogin := user.GetSource() == berthv1.User_oidc && t.GetUserId() == "" && t.GetCreatedBy() == "oidc:"+subject
+		if (earlierLogin || t.GetUserId() == user.GetId() && (all || t.GetLogin())) && t.ActiveAt(a.Time()) && t.GetId() != cmd.GetKeepTokenId() {
 			a.PutToken(cloneWith(t, func(t *berthv1.Token) { t.RevokeTime, t.ModifyRevision = a.timestamp, a.Revision() }))
 		}
 	}

@@ -28,7 +28,7 @@ test("an invited owner starts workloads, and adds and removes a member", async (
   const operator = await other();
   await signIn(operator, OPERATOR, "projects");
   await act(operator, operator, "Create", { Name: "shop", Owner: "alice", "CPU threads": "4" });
-  await expect(card(operator, "New project")).toContainText(/gateway created.*backup left out/);
+  await expect(card(operator, "New project")).toContainText(/gateway created.*backup skipped/);
   await shot(operator, "project-created");
   await accept(page, await operator.getByLabel("Invitation").inputValue());
   await operator.close();

@@ -79,7 +79,7 @@ func (a *app) accountPassword() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			a.Printf("Changed the password, and ended your other logins.\n")
+			a.Printf("Changed the password, and ended your other logins. Your tokens stay valid; see: berth token list\n")
 			saved, err := a.Flags.SavedLogin(a.Getenv)
 			if err != nil || saved.DeviceKey == "" {
 				return err

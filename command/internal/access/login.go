@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -60,6 +61,9 @@ func LoginCommand(core *cli.App) *cobra.Command {
 			if err == nil {
 				a.Printf("Logged in to %s as %s, namespace %s. The login %s.\n",
 					l.Address, caller.GetToken().GetName(), cmp.Or(l.Namespace, "default"), tokenStatus(caller.GetToken()))
+			}
+			if projects := caller.GetProjects(); l.Namespace == "" && len(projects) > 0 {
+				a.Note("You are a member of: %s. Select a project with: berth project use NAME", strings.Join(projects, ", "))
 			}
 			if caller.GetNeedsSecondFactor() {
 				a.Note("This cluster requires a second factor. Add one with: berth account totp")
@@ -130,8 +134,8 @@ func (a *app) readCredential(path string) (string, error) {
 	return token, err
 }
 
-// newLogin returns the current connection settings as a login. The caller's project becomes the default
-// namespace, or else the only one that the token has access to.
+// newLogin returns the current connection settings as a login. Its namespace is the saved project, or
+// else the caller's own, or else the only one that the token has access to.
 func (a *app) newLogin(caller *berthv1.Caller) (cli.Login, error) {
 	cfg, err := a.Flags.Config(a.Getenv)
 	if err != nil {
@@ -139,8 +143,12 @@ func (a *app) newLogin(caller *berthv1.Caller) (cli.Login, error) {
 	}
 	l, err := a.Flags.SavedLogin(a.Getenv)
 	l.Address, l.Token = cmp.Or(cfg.Address, client.DefaultAddress), cfg.Token
-	l.Namespace = cmp.Or(a.Flags.Namespace, a.Getenv(cli.Environment["namespace"]), cli.OwnProject(caller))
-	if rules := caller.GetPermissions().GetNamespaces(); len(rules) == 1 && !strings.HasSuffix(rules[0].GetName(), "*") {
+	rules := caller.GetPermissions().GetNamespaces()
+	if len(caller.GetProjects()) == 0 || !slices.ContainsFunc(rules, func(r *berthv1.NamespaceRule) bool { return r.GetName() == l.Namespace }) {
+		l.Namespace = cli.OwnProject(caller)
+	}
+	l.Namespace = cmp.Or(a.Flags.Namespace, a.Getenv(cli.Environment["namespace"]), l.Namespace)
+	if len(rules) == 1 && !strings.HasSuffix(rules[0].GetName(), "*") {
 		l.Namespace = cmp.Or(l.Namespace, rules[0].GetName())
 	}
 	if cfg.TLS != nil {

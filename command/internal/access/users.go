@@ -79,6 +79,8 @@ func userState(u *berthv1.User) string {
 		return "disabled"
 	case u.GetRemovedFromDirectory():
 		return "removed from the directory"
+	case u.GetSource() == berthv1.User_oidc && u.GetExternalId() == "":
+		return "pending"
 	case u.GetSource() != berthv1.User_local || u.GetHasPassword():
 		return "active"
 	case time.Now().Before(u.GetInvitationExpireTime().AsTime()):
@@ -154,6 +156,9 @@ func (a *app) showUser(o *cli.Output, u *berthv1.User) error {
 		line("Source", u.GetSource().String())
 		line("Status", userState(u))
 		line("Created by", u.GetCreatedBy())
+		if project, _, _ := strings.Cut(u.GetInvitingProject(), "/"); project != "" {
+			line("Invited by", "project "+project)
+		}
 		line("Roles", strings.Join(u.GetPolicies(), ", "))
 		line("Lost access to", strings.Join(u.GetDeletedNamespaces(), ", "))
 		line("Groups", strings.Join(u.GetGroups(), ", "))
@@ -175,6 +180,7 @@ func (a *app) showUser(o *cli.Output, u *berthv1.User) error {
 func (a *app) userUpdate() *cobra.Command {
 	var o cli.Output
 	var f userFlags
+	var confirm bool
 	var cmd *cobra.Command
 	cmd = a.userLeaf("update USER", "Change a user's roles, groups, keys or Unix IDs",
 		"Each flag replaces the current value, and an empty one removes it, as in -role ''. Changes apply to the user's logins, tokens and open streams immediately.",
@@ -183,7 +189,7 @@ func (a *app) userUpdate() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			q.Name = args[0]
+			q.Name, q.Confirm = args[0], confirm
 			user, err := users.UpdateUser(ctx, q)
 			if err != nil {
 				return err
@@ -192,6 +198,7 @@ func (a *app) userUpdate() *cobra.Command {
 		})
 	f.register(cmd)
 	f.registerKeys(cmd)
+	cmd.Flags().BoolVar(&confirm, "confirm", false, "vouch for a user whom a tenant invited; needed once, before that user gets roles, groups or Unix IDs")
 	o.Register(cmd)
 	return cmd
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/berthd/berth/client"
@@ -14,16 +13,16 @@ import (
 // ownProjectTimeout limits the delay of a command whose server does not answer.
 const ownProjectTimeout = 2 * time.Second
 
-// OwnProject returns the project in which a caller's commands start. It returns "" for a caller that has
-// none, or that can run jobs in the namespace "default".
+// OwnProject returns the project in which a caller's commands start. It returns "" unless the caller has exactly one,
+// and can at most read elsewhere. Any owner can add a user to a project, which must not redirect that user's secrets.
 func OwnProject(caller *berthv1.Caller) string {
-	for _, rule := range caller.GetPermissions().GetNamespaces() {
-		prefix, wildcard := strings.CutSuffix(rule.GetName(), "*")
-		if (prefix == "default" || wildcard && strings.HasPrefix("default", prefix)) && slices.Contains(rule.GetCapabilities(), "submit") {
-			return ""
-		}
+	projects := caller.GetProjects()
+	if len(projects) != 1 || slices.ContainsFunc(caller.GetPermissions().GetNamespaces(), func(rule *berthv1.NamespaceRule) bool {
+		return rule.GetName() != projects[0] && !slices.Equal(rule.GetCapabilities(), []string{"read"})
+	}) {
+		return ""
 	}
-	return cmp.Or(caller.GetProjects()...)
+	return projects[0]
 }
 
 // ownProject asks the cluster for the project of a token from the flags or the environment. A saved login has its

@@ -62,6 +62,9 @@ func (c *Client) user(subject string, id, source claims) (User, error) {
 	}
 	displayName, _ := id["name"].(string)
 	u := User{Issuer: c.config.Issuer, DisplayName: displayName, Subject: subject, Name: cmp.Or(email, username, subject), TTL: c.config.TTL}
+	if id["email_verified"] != nil || id["xms_edov"] != nil {
+		u.VerifiedEmail = email
+	}
 	claim := c.config.GroupsClaim
 	value := source.lookup(claim)
 	switch {

@@ -56,6 +56,18 @@ func (p *strictProvider) client(claim string) *Client {
 	}))
 }
 
+func TestVerifiedEmail(t *testing.T) {
+	p := newStrictProvider(t, "[]")
+	for claim, verified := range map[string]bool{
+		`"name":"A"`: false, `"email_verified":false`: false, `"email_verified":true`: true, `"xms_edov":"1"`: true, `"email_verified":true,"xms_edov":false`: false,
+	} {
+		user, err := p.client("groups").Login(t.Context(), &berthv1.LoginRequest{IdToken: p.sign(`"groups":["sre"],"email":"a@example.com",` + claim)})
+		if err != nil || (user.VerifiedEmail == "a@example.com") != verified {
+			t.Errorf("%s: got %+v, %v", claim, user, err)
+		}
+	}
+}
+
 func TestDefaultScopes(t *testing.T) {
 	for supported, want := range map[string]string{
 		`["openid","email","profile"]`:          "openid profile email",

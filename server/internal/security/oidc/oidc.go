@@ -36,6 +36,8 @@ type Client struct {
 type User struct {
 	Issuer, Subject   string
 	Name, DisplayName string
+	// VerifiedEmail is empty unless the provider states that it has verified the address.
+	VerifiedEmail string
 	// Groups are the user's groups, whether or not they are mapped to policies.
 	Groups []string
 	TTL    time.Duration

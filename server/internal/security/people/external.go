@@ -35,11 +35,12 @@ func (s *Service) external(view *state.View, source berthv1.User_Source, id stri
 }
 
 // describe copies what every external source reports. If another user has the name, the account
-// keeps its own, or gets one with a suffix.
-func (a *account) describe(view *state.View, name, displayName string, groups []string) {
+// keeps its own, or gets one with a suffix. So does a name with other characters, which could otherwise
+// turn into somebody else's.
+func (a *account) describe(view *state.View, reported, displayName string, groups []string) {
 	const suffixLen = 8
-	name = strings.TrimLeft(invalidInNames.ReplaceAllString(strings.ToLower(name), "-"), ".@+-")
-	if isName(name) && view.UserNamed(name) == nil {
+	name := strings.TrimLeft(invalidInNames.ReplaceAllString(lowerASCII(reported), "-"), ".@+-")
+	if name == lowerASCII(reported) && isName(name) && view.UserNamed(name) == nil {
 		a.Name = name
 	}
 	a.Name = cmp.Or(a.GetName(), cmp.Or(name[:min(len(name), maxName-suffixLen-1)], "user")+"-"+a.GetId()[:suffixLen])
@@ -71,13 +72,26 @@ func (a *account) follow(view *state.View, entry *directory.Entry) {
 	}
 }
 
+// oidcAccount is like external. A first login claims the pending user of its verified email address.
+func (s *Service) oidcAccount(view *state.View, u oidc.User) (*account, error) {
+	id, pending := u.Issuer+" "+u.Subject, view.UserNamed(lowerASCII(u.VerifiedEmail))
+	if !Pending(pending) || view.ExternalUser(berthv1.User_oidc, id) != nil {
+		return s.external(view, berthv1.User_oidc, id)
+	}
+	a, err := s.load(view, pending.GetId())
+	if err == nil {
+		a.ExternalId, a.InvitingProject = id, ""
+	}
+	return a, err
+}
+
 // OIDCLogin updates and logs in a user whom the provider has authenticated. unmapped is the error
 // for a user without a mapped group, or nil. A user without any permission is refused, and is not
 // created, because a public provider authenticates everyone.
 func (s *Service) OIDCLogin(ctx context.Context, u oidc.User, unmapped error) (issued *berthv1.IssuedToken, err error) {
 	var refusal error
 	_, err = s.write(ctx, func(view *state.View) (*account, error) {
-		a, err := s.external(view, berthv1.User_oidc, u.Issuer+" "+u.Subject)
+		a, err := s.oidcAccount(view, u)
 		if err != nil {
 			return nil, err
 		}
@@ -92,7 +106,7 @@ func (s *Service) OIDCLogin(ctx context.Context, u oidc.User, unmapped error) (i
 		_, _, lost := s.config.Rules.OIDCGroups.Bindings(view, a.GetGroups())
 		refusal = cmp.Or(unmapped, lost, error(problem.New(problem.Denied, "", "the roles of user %q grant nothing", a.GetName()).
 			WithRemedy("ask an administrator to check auth.oidc.groups")))
-		if stored := view.User(a.GetId()); stored == nil || proto.Equal(stored, a.User) {
+		if stored := view.User(a.GetId()); stored == nil || Pending(stored) || proto.Equal(stored, a.User) {
 			return nil, refusal
 		}
 		return a, nil // the user's other tokens lose the groups too
@@ -116,13 +130,16 @@ func (s *Service) recheckDirectory(ctx context.Context) {
 	c := controller.Controller[struct{}]{
 		Name: "directory", Log: s.host.Log, MaxBackoff: min(interval, time.Minute), Sources: []controller.Source[struct{}]{controller.Once},
 		Reconcile: func(ctx context.Context, _ struct{}) (time.Duration, error) {
-			if err := s.config.Directory.Connect(ctx, func(session *directory.Session) error { return s.recheck(ctx, session) }); err != nil {
+			err := s.config.Directory.Connect(ctx, func(session *directory.Session) error { return s.recheck(ctx, session) })
+			if err != nil {
+				s.recordOutage(err)
 				return 0, fmt.Errorf("cannot recheck the directory's users, who keep their access: %w", err)
 			}
 			return interval, nil
 		},
 	}
 	c.Run(ctx)
+	s.outage.Store(nil)
 }
 
 // recheck fails only if the session does. A user whose lookup fails stays unchanged until the next pass.
@@ -143,7 +160,7 @@ func (s *Service) recheck(ctx context.Context, session *directory.Session) error
 			failed, last = failed+1, err
 		}
 	}
-	if failed > 0 {
+	if s.recordOutage(last); failed > 0 {
 		s.host.Log.Warn("cannot recheck some directory users, who keep their access", "users", failed, "error", last)
 	}
 	return nil

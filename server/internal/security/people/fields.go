@@ -34,6 +34,16 @@ func isName(name string) bool {
 	return len(name) <= maxName && validName.MatchString(name) && uuid.Validate(name) != nil
 }
 
+// lowerASCII is like strings.ToLower, but turns no other letter into an ASCII one.
+func lowerASCII(name string) string {
+	return strings.Map(func(r rune) rune {
+		if r > unicode.MaxASCII {
+			return r
+		}
+		return unicode.ToLower(r)
+	}, name)
+}
+
 // canonicalName returns a name in lower case.
 func canonicalName(field, name string) (string, error) {
 	if name = strings.ToLower(strings.TrimSpace(name)); isName(name) {

@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/security/people/password"
+	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -27,23 +28,27 @@ func digest(secret string) []byte {
 }
 
 // invite replaces the user's invitation. The secret is in the URL's fragment, which browsers do not send.
-func (a *account) invite(consoleURL string) *berthv1.UserInvitation {
+func (a *account) invite(ctx context.Context, consoleURL string) *berthv1.UserInvitation {
 	secret := invitationPrefix + a.GetId() + "_" + rand.Text()
 	a.secrets.InvitationHash, a.InvitationExpireTime = digest(secret), timestamppb.New(time.Now().Add(invitationTTL))
+	a.InvitedById = CallerID(ctx)
 	return &berthv1.UserInvitation{Url: consoleURL + "invitation#" + secret, Secret: secret, ExpireTime: a.GetInvitationExpireTime()}
 }
 
 func (a *account) closeInvitation() { a.secrets.InvitationHash, a.InvitationExpireTime = nil, nil }
 
-// RenewInvitation replaces the invitation of a user who has never accepted one. It checks no permission.
-func (s *Service) RenewInvitation(ctx context.Context, userID string) (*berthv1.InvitedUser, error) {
+// RenewInvitation replaces the invitation of a user who has never accepted one, if authorize permits that.
+func (s *Service) RenewInvitation(ctx context.Context, userID string, authorize func(*state.View, *berthv1.User) error) (*berthv1.InvitedUser, error) {
 	var invitation *berthv1.UserInvitation
 	user, err := s.update(ctx, userID, func(a *account) error {
 		if !a.Invited() || !a.Active() {
 			return problem.New(problem.Conflict, "name", "user %q is not waiting for a first invitation", a.GetName()).
 				WithRemedy("an administrator resets a password with berth user reset")
 		}
-		invitation = a.invite(s.consoleURL())
+		if err := authorize(s.host.Store.View(), a.User); err != nil {
+			return err
+		}
+		invitation = a.invite(ctx, s.consoleURL())
 		return nil
 	})
 	if err != nil {
@@ -70,6 +75,9 @@ func (s *Service) invited(invitation string) (*account, error) {
 		return nil, err
 	case subtle.ConstantTimeCompare(digest(secret), a.secrets.GetInvitationHash()) != 1:
 		return nil, invalid
+	case !s.config.Rules.senderStands(s.host.Store.View(), a.User):
+		return nil, problem.New(problem.Unauthenticated, "", "the invitation is not valid: its sender has lost access").
+			WithRemedy("ask an owner of the project or an administrator for a new one")
 	case !time.Now().Before(a.GetInvitationExpireTime().AsTime()):
 		return nil, problem.New(problem.Unauthenticated, "", "the invitation expired at %s", a.GetInvitationExpireTime().AsTime().Format(time.RFC3339)).WithRemedy(remedy)
 	}

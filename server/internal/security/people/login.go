@@ -3,6 +3,7 @@ package people
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/berthd/berth/problem"
@@ -72,6 +73,9 @@ func (s *Service) PasswordLogin(ctx context.Context, q *berthv1.PasswordLoginReq
 // identify checks the name and password of a login.
 func (s *Service) identify(ctx context.Context, q *berthv1.PasswordLoginRequest) (*proof, error) {
 	name, err := canonicalName("username", q.GetUsername())
+	if typed := strings.TrimSpace(q.GetUsername()); err != nil && s.config.Directory != nil && typed != "" && isText(typed) {
+		name, err = strings.ToLower(typed), nil // a directory's names may have any characters
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +87,7 @@ func (s *Service) identify(ctx context.Context, q *berthv1.PasswordLoginRequest)
 	}
 	hasher, charges := s.strangersHasher, strangerCharges(name, rpc.SourceOf(ctx))
 	if a.knowsDevice(q.GetDeviceKey()) {
-		hasher, charges = s.hasher, []charge{{perClient, "device " + q.GetDeviceKey()}}
+		hasher, charges = s.hasher, knownCharges(a.GetId(), "device "+q.GetDeviceKey())
 	}
 	p, err := s.guess(ctx, a, directory.Query{Name: name}, q.GetPassword(), hasher, charges)
 	if err == nil && p == nil {
@@ -92,8 +96,8 @@ func (s *Service) identify(ctx context.Context, q *berthv1.PasswordLoginRequest)
 	return p, err
 }
 
-// guess checks a password within the limits, and returns nil if it is wrong. The password of a
-// local user is never sent to the directory. The account is empty if no user has the name.
+// guess checks a password within the limits, and returns nil if it is wrong. The account is empty if no
+// user has the name. A local user hides the directory's user of the same name, unless a tenant chose that name.
 func (s *Service) guess(ctx context.Context, a *account, q directory.Query, secret string, hasher *password.Hasher, charges []charge) (p *proof, err error) {
 	if secret == "" || len(secret) > password.MaxBytes {
 		return nil, problem.New(problem.Invalid, "password", "a password of 1 to %d bytes is required", password.MaxBytes)
@@ -107,13 +111,17 @@ func (s *Service) guess(ctx context.Context, a *account, q directory.Query, secr
 		if ok || err != nil {
 			refund()
 		}
-		if !ok {
+		if ok {
+			return &proof{userID: a.GetId(), hash: a.secrets.GetPasswordHash()}, nil
+		}
+		if err != nil || s.config.Directory == nil || q.Name == "" || !Unverified(a.User) {
 			return nil, err
 		}
-		return &proof{userID: a.GetId(), hash: a.secrets.GetPasswordHash()}, nil
 	}
 	entry, err := s.config.Directory.Authenticate(ctx, q, secret)
 	switch {
+	case err != nil && a.GetSource() == berthv1.User_local: // the guess of the local password counts
+		return nil, nil
 	case err != nil:
 		if ctx.Err() == nil { // a client that hangs up may have caused a bind
 			refund()

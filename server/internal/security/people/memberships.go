@@ -1,8 +1,8 @@
 package people
 
 import (
-	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/berthd/berth/internal/tenancy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -15,10 +15,27 @@ func CheckName(field, name string) error {
 	return err
 }
 
+// IsQualified reports whether the name of a group starts with a source, as in "ldap:sre".
+func IsQualified(group string) bool {
+	source, _, ok := strings.Cut(group, ":")
+	return ok && berthv1.User_Source_value[source] != 0
+}
+
+// GroupNames returns the names under which a user's groups can be members: with and without the user's
+// source. A group whose own name looks qualified cannot pose as another source's.
+func GroupNames(user *berthv1.User) (names []string) {
+	for _, group := range user.GetGroups() {
+		if names = append(names, user.GetSource().String()+":"+group); !IsQualified(group) {
+			names = append(names, group)
+		}
+	}
+	return names
+}
+
 // Memberships returns the roles that a user has in namespaces, directly and through groups.
 func Memberships(view *state.View, user *berthv1.User) []state.Membership {
 	all := slices.Collect(view.Memberships(tenancy.User, user.GetId()))
-	for _, group := range user.GetGroups() {
+	for _, group := range GroupNames(user) {
 		all = slices.AppendSeq(all, view.Memberships(tenancy.Group, group))
 	}
 	return all
@@ -33,15 +50,12 @@ func (r Rights) with(memberships []state.Membership) Rights {
 	return r
 }
 
-// Projects returns the namespaces in which the token can use a membership, by name, with the owned ones first.
+// Projects returns the sorted namespaces in which the token can use a membership.
 func (r Rights) Projects() (names []string) {
-	rank := func(m state.Membership) int { return map[bool]int{true: 0, false: 1}[m.Role == tenancy.Owner] }
-	for _, m := range slices.SortedFunc(slices.Values(r.memberships), func(a, b state.Membership) int {
-		return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Namespace, b.Namespace))
-	}) {
-		if r.Permissions.In(m.Namespace) != 0 && !slices.Contains(names, m.Namespace) {
+	for _, m := range r.memberships {
+		if r.Permissions.In(m.Namespace) != 0 {
 			names = append(names, m.Namespace)
 		}
 	}
-	return names
+	return sortedSet(names)
 }

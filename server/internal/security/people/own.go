@@ -26,7 +26,7 @@ func (s *Service) confirm(ctx context.Context, secret string) (*account, error) 
 	if a.GetSource() == berthv1.User_oidc {
 		return nil, problem.New(problem.Conflict, "", "the OIDC provider manages the credentials of user %q", a.GetName()).WithRemedy("change them there")
 	}
-	charges := []charge{{perClient, "login " + rpc.TokenOf(ctx).GetId()}}
+	charges := knownCharges(a.GetId(), "login "+rpc.TokenOf(ctx).GetId())
 	p, err := s.guess(ctx, a, directory.Query{ID: a.GetExternalId()}, secret, s.hasher, charges)
 	if err == nil && p == nil {
 		err = problem.New(problem.Denied, "password", "the current password is wrong")

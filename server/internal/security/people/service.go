@@ -12,6 +12,7 @@ import (
 	"cmp"
 	"context"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -30,6 +31,8 @@ type Config struct {
 	Rules Rules
 	// Directory may be nil.
 	Directory *directory.Client
+	// HasOIDC is true if the cluster has an OIDC provider.
+	HasOIDC bool
 	// ConsoleURL is the address of the console in invitations. The default is the leader's.
 	ConsoleURL string
 	// TLS is true if the servers' HTTP port uses it.
@@ -48,6 +51,8 @@ type Service struct {
 	// Strangers have a hasher of their own, so that a flood delays no client that has logged in before.
 	hasher, strangersHasher *password.Hasher
 
+	outage atomic.Pointer[outage] // nil if the last recheck has succeeded
+
 	enrolments expiring[enrolment]      // by the ID of the login
 	challenges expiring[passkeySession] // by the ID of the user
 }
@@ -65,6 +70,7 @@ func (s *Service) Feature() feature.Feature {
 	f := feature.Feature{Register: func(r grpc.ServiceRegistrar) { berthv1.RegisterUserServiceServer(r, s) }}
 	if s.config.Directory != nil {
 		f.Loops = map[string]func(context.Context){"directory": s.recheckDirectory}
+		f.Health.Find = s.findProblems
 	}
 	return f
 }

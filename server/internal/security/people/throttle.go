@@ -23,6 +23,9 @@ var (
 	// perUser applies to one user from all networks, without a device key. It is looser than
 	// perClient, so that a few networks cannot exhaust it.
 	perUser = limit{100, 6 * time.Second}
+	// perKnown applies to all of a user's device keys and logins together, because a user can collect any
+	// number of them. It also keeps one user from filling the queue of the hasher.
+	perKnown = limit{20, 30 * time.Second}
 	// perTOTP applies to one user's TOTP codes. Only a caller who knows the password can exhaust it.
 	perTOTP = limit{10, 15 * time.Minute}
 )
@@ -83,6 +86,11 @@ func (t *throttle) refund(charges []charge) {
 func strangerCharges(name, source string) []charge {
 	network := networkOf(source)
 	return []charge{{perClient, "network " + network + " " + name}, {perNetwork, "network " + network}, {perUser, "user " + name}}
+}
+
+// knownCharges returns the charges of a client that has proven an earlier login.
+func knownCharges(userID, client string) []charge {
+	return []charge{{perClient, client}, {perKnown, userID}}
 }
 
 // networkOf returns the IPv4 address or the IPv6 site of a client's address, which may have a port.

@@ -3,7 +3,6 @@ package people
 import (
 	"cmp"
 	"context"
-	"strings"
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -12,17 +11,56 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// CreateUser implements UserService.
-func (s *Service) CreateUser(ctx context.Context, q *berthv1.CreateUserRequest) (*berthv1.InvitedUser, error) {
-	name, err := canonicalName("name", q.GetName())
+// draft describes a new user.
+type draft struct {
+	name   string
+	source berthv1.User_Source
+	entry  *directory.Entry // of a directory user
+}
+
+// newDraft returns the directory's user of a name, or else a local one. With local, it does not ask the directory.
+func (s *Service) newDraft(ctx context.Context, field, name string, local bool) (d draft, err error) {
+	d.source = berthv1.User_local
+	if d.name, err = canonicalName(field, name); err != nil || local || s.config.Directory == nil {
+		return d, err
+	}
+	if d.entry, err = s.config.Directory.Find(ctx, directory.Query{Name: d.name}); err != nil {
+		return d, s.unreachable(err)
+	}
+	if d.entry != nil {
+		d.source = berthv1.User_ldap
+	}
+	return d, nil
+}
+
+// create stores a new user after the changes of edit. A local user gets an invitation.
+func (s *Service) create(ctx context.Context, d draft, edit func(*state.View, *account) error) (_ *berthv1.InvitedUser, err error) {
+	result := &berthv1.InvitedUser{}
+	result.User, err = s.write(ctx, func(view *state.View) (*account, error) {
+		a := newAccount(d.name, d.source)
+		switch d.source {
+		case berthv1.User_local:
+			result.Invitation = a.invite(ctx, s.consoleURL())
+		case berthv1.User_ldap:
+			a.follow(view, d.entry)
+		}
+		if existing := cmp.Or(view.UserNamed(d.name), view.ExternalUser(a.GetSource(), a.GetExternalId())); existing != nil {
+			return nil, problem.New(problem.Exists, "name", "user %q already exists", existing.GetName()).WithRemedy("use that user, or choose another name")
+		}
+		a.CreatedBy, a.CreatedById = cmp.Or(rpc.UserOf(ctx).GetName(), rpc.TokenOf(ctx).GetName()), CallerID(ctx)
+		return a, edit(view, a)
+	})
 	if err != nil {
 		return nil, err
 	}
-	var entry *directory.Entry
-	if s.config.Directory != nil && !q.GetLocal() {
-		if entry, err = s.config.Directory.Find(ctx, directory.Query{Name: name}); err != nil {
-			return nil, s.unreachable(err)
-		}
+	return result, nil
+}
+
+// CreateUser implements UserService.
+func (s *Service) CreateUser(ctx context.Context, q *berthv1.CreateUserRequest) (*berthv1.InvitedUser, error) {
+	d, err := s.newDraft(ctx, "name", q.GetName(), q.GetLocal())
+	if err != nil {
+		return nil, err
 	}
 	fields := &berthv1.UpdateUserRequest{Policies: &berthv1.UserValues{Values: q.GetPolicies()}, Unix: q.GetUnix()}
 	if q.GetDisplayName() != "" {
@@ -31,34 +69,7 @@ func (s *Service) CreateUser(ctx context.Context, q *berthv1.CreateUserRequest) 
 	if len(q.GetGroups()) > 0 {
 		fields.Groups = &berthv1.UserValues{Values: q.GetGroups()}
 	}
-	result := &berthv1.InvitedUser{}
-	result.User, err = s.write(ctx, func(view *state.View) (*account, error) {
-		a := newAccount(name, berthv1.User_local)
-		if entry == nil {
-			result.Invitation = a.invite(s.consoleURL())
-		} else {
-			a.Source = berthv1.User_ldap
-			a.follow(view, entry)
-		}
-		if existing := cmp.Or(view.UserNamed(name), view.ExternalUser(a.GetSource(), a.GetExternalId())); existing != nil {
-			return nil, problem.New(problem.Exists, "name", "user %q already exists", existing.GetName()).WithRemedy("see `berth user status %s`", existing.GetName())
-		}
-		a.CreatedBy = cmp.Or(rpc.UserOf(ctx).GetName(), rpc.TokenOf(ctx).GetName())
-		return a, a.set(view, fields)
-	})
-	if err != nil {
-		return nil, err
-	}
-	return result, nil
-}
-
-// FindOrInvite returns the user with a name, adding the directory's user if necessary. Otherwise it
-// creates a local user without permissions, and an invitation. It checks no permission.
-func (s *Service) FindOrInvite(ctx context.Context, name string) (*berthv1.InvitedUser, error) {
-	if user := s.host.Store.View().UserNamed(strings.ToLower(name)); user != nil {
-		return &berthv1.InvitedUser{User: user}, nil
-	}
-	return s.CreateUser(ctx, &berthv1.CreateUserRequest{Name: name})
+	return s.create(ctx, d, func(view *state.View, a *account) error { return a.set(view, fields) })
 }
 
 // ListUsers implements UserService.
@@ -90,7 +101,10 @@ func (s *Service) UpdateUser(ctx context.Context, q *berthv1.UpdateUserRequest) 
 			a.change.Revoke = berthv1.UserChanged_all
 			a.closeInvitation()
 		}
-		return a.set(s.host.Store.View(), q)
+		if err := a.set(s.host.Store.View(), q); err != nil {
+			return err
+		}
+		return a.vouch(q.GetConfirm())
 	})
 }
 
@@ -103,7 +117,7 @@ func (s *Service) ResetUser(ctx context.Context, q *berthv1.ResetUserRequest) (*
 			a.SecondFactors, a.secrets.SecondFactors, a.secrets.RecoveryHashes = nil, nil, nil
 		}
 		if a.GetSource() == berthv1.User_local {
-			a.secrets.PasswordHash, invitation = "", a.invite(s.consoleURL())
+			a.secrets.PasswordHash, invitation = "", a.invite(ctx, s.consoleURL())
 		}
 		return nil
 	})

@@ -19,10 +19,10 @@ func (p *planner) network() bool {
 	switch ovn := p.View.Resource(resource.OVN.Ref("", resource.OVN.FixedName)); {
 	case stored != nil:
 	case p.omits("network"):
-		p.leaveOut("network", "the template omits it"+effect, "")
+		p.skip("network", "the template omits it"+effect, "")
 		return false
 	case ovn == nil && !p.StartsOVN || ovn.GetDeleteTime() != nil:
-		p.leaveOut("network", "tenant networks are not enabled"+effect, "run "+resource.OVN.EnabledBy)
+		p.skip("network", "tenant networks are not enabled"+effect, "run "+resource.OVN.EnabledBy)
 		return false
 	}
 	n := proto.CloneOf(cmp.Or(resource.Network.Spec(stored), p.template.GetNetwork(), resource.BuiltinProjectTemplate.GetNetwork()))
@@ -50,7 +50,7 @@ func (p *planner) network() bool {
 // gateway sets the gateway in n, unless the stored network, which may be nil, has a gateway or a router.
 func (p *planner) gateway(stored *berthv1.Resource, n *berthv1.TenantNetwork) *berthv1.ProjectPart {
 	part := func(outcome, detail, remedy string) *berthv1.ProjectPart {
-		if outcome == LeftOut {
+		if outcome == Skipped {
 			detail += ", so workloads have no outside access and no public IPs"
 		}
 		return &berthv1.ProjectPart{Name: "gateway", Outcome: outcome, Detail: detail, Remedy: remedy}
@@ -76,13 +76,13 @@ func (p *planner) gateway(stored *berthv1.Resource, n *berthv1.TenantNetwork) *b
 	}
 	switch n.Gateway = ""; {
 	case p.omits("gateway"):
-		return part(LeftOut, "the template omits it", "")
+		return part(Skipped, "the template omits it", "")
 	case len(open) == 0 && wanted != "":
-		return part(LeftOut, fmt.Sprintf("external_network %q does not exist or is closed to the project", wanted), "declare it, or add the project to its namespaces")
+		return part(Skipped, fmt.Sprintf("external_network %q does not exist or is closed to the project", wanted), "declare it, or add the project to its namespaces")
 	case len(open) == 0:
-		return part(LeftOut, "no external_network is open to the project", "declare one with berth apply")
+		return part(Skipped, "no external_network is open to the project", "declare one with berth apply")
 	case len(open) > 1:
-		return part(LeftOut, "the template does not choose among the external networks "+strings.Join(open, ", "), "set gateway in the network of the project_template")
+		return part(Skipped, "the template does not choose among the external networks "+strings.Join(open, ", "), "set gateway in the network of the project_template")
 	}
 	n.Gateway = open[0]
 	return part(Created, fmt.Sprintf(through, n.GetGateway()), "")

@@ -24,7 +24,7 @@ const (
 	Created   = "created"
 	Changed   = "changed"
 	Unchanged = "unchanged"
-	LeftOut   = "left out"
+	Skipped   = "skipped"
 )
 
 // Cluster is what a plan depends on.
@@ -84,8 +84,8 @@ func (p *planner) part(name, outcome, format string, args ...any) {
 	p.Parts = append(p.Parts, &berthv1.ProjectPart{Name: name, Outcome: outcome, Detail: fmt.Sprintf(format, args...)})
 }
 
-func (p *planner) leaveOut(name, detail, remedy string) {
-	p.Parts = append(p.Parts, &berthv1.ProjectPart{Name: name, Outcome: LeftOut, Detail: detail, Remedy: remedy})
+func (p *planner) skip(name, detail, remedy string) {
+	p.Parts = append(p.Parts, &berthv1.ProjectPart{Name: name, Outcome: Skipped, Detail: detail, Remedy: remedy})
 }
 
 func (p *planner) omits(part string) bool { return slices.Contains(p.template.GetOmit(), part) }
@@ -181,15 +181,15 @@ func (p *planner) backup() {
 	if p.defaults.GetBackup() == nil {
 		policy := cmp.Or(p.template.GetBackup(), resource.BuiltinProjectTemplate.GetBackup())
 		if p.omits("backup") {
-			p.leaveOut("backup", "the template omits it"+effect, "")
+			p.skip("backup", "the template omits it"+effect, "")
 			return
 		}
 		if p.View.Resource(resource.BackupTarget.Ref("", policy.GetTarget())) == nil {
-			p.leaveOut("backup", fmt.Sprintf("the cluster has no backup_target %q", policy.GetTarget())+effect, "declare the backup_target with berth apply")
+			p.skip("backup", fmt.Sprintf("the cluster has no backup_target %q", policy.GetTarget())+effect, "declare the backup_target with berth apply")
 			return
 		}
 		if err := p.CheckBackupTarget(p.name, policy.GetTarget()); err != nil {
-			p.leaveOut("backup", problem.From(err).Reason+effect, fmt.Sprintf("correct backup_target %q", policy.GetTarget()))
+			p.skip("backup", problem.From(err).Reason+effect, fmt.Sprintf("correct backup_target %q", policy.GetTarget()))
 			return
 		}
 		p.defaults.Backup, outcome = policy, Created

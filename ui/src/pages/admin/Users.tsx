@@ -1,6 +1,7 @@
 import { useContext, useState } from "react";
 import { api, result, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
+import { confirmable } from "../../auth/confirm";
 import { CallerContext } from "../../auth/session";
 import { Action, Field, listOf, type Form } from "../../components/Action";
 import { Badge, Page } from "../../components/layout";
@@ -25,6 +26,7 @@ export const unixOf = (u: User) => (u.unix ? `${u.unix.uid}:${u.unix.gid}` : "")
 function stateOf(u: User) {
   if (u.disabled) return "disabled";
   if (u.removed_from_directory) return "removed from directory";
+  if (u.source === "oidc" && !u.external_id) return "pending";
   if (u.source !== "local" || u.has_password) return "active";
   return instant(u.invitation_expire_time) > Date.now() ? "invited" : "needs a reset";
 }
@@ -61,7 +63,7 @@ export function Users() {
               empty="No users match."
               columns={{
                 Name: (u) => (u.display_name ? `${u.name} (${u.display_name})` : u.name),
-                Source: (u) => u.source,
+                Source: (u) => (u.inviting_project ? `${u.source}, invited by ${u.inviting_project.split("/")[0]}` : u.source),
                 Status: (u) => <Badge status={stateOf(u)} />,
                 Roles: (u) => u.policies.join(", "),
                 Groups: (u) => u.groups.join(", "),
@@ -133,7 +135,7 @@ function Actions({ user, onInvite }: { user: User; onInvite: OnInvite }) {
   const own = useContext(CallerContext)?.user?.id === user.id && "This is your own user";
   const params = { path: { name: user.id } };
   const local = user.source === "local";
-  const edit = (form: Form) => {
+  const edit = (form: Form, accepted: string[]) => {
     const policies = listOf(form("policies"));
     const body = {
       // Setting the roles again would restore access to a namespace that was deleted.
@@ -142,7 +144,7 @@ function Actions({ user, onInvite }: { user: User; onInvite: OnInvite }) {
       groups: local ? { values: linesOf(form("groups")) } : undefined,
       unix: user.unix?.from_directory ? undefined : unixFrom(form),
     };
-    return api.POST("/v1/users/{name}/update", { params, body });
+    return confirmable(accepted, (confirm) => api.POST("/v1/users/{name}/update", { params, body: { ...body, confirm } }));
   };
   const reset = async (form: Form) => {
     const body = { second_factors: Boolean(form("factors")) };

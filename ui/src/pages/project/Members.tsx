@@ -1,6 +1,7 @@
 import { useState, type ReactNode } from "react";
 import { api, result, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
+import { confirmable } from "../../auth/confirm";
 import { Action, Choice, Field, type Form } from "../../components/Action";
 import { Badge, Card } from "../../components/layout";
 import { Load, Warnings } from "../../components/Load";
@@ -25,6 +26,7 @@ export const Added = ({ added: { member, invitation, warnings } }: { added: Api<
     <p>
       {member?.name} has the role {member?.role}.{" "}
       {invitation && `Send this invitation to ${member?.name} only. It works once, and cannot be shown again.`}
+      {member?.status === "pending" && "The user joins at the first single sign-on with this verified email address."}
     </p>
     {invitation && <Secret label="Invitation" value={invitation.url} />}
     <Warnings warnings={warnings} />
@@ -36,12 +38,12 @@ export function Members({ namespace }: { namespace: string }) {
   const need = ["members", namespace] as const;
   const list = useQuery("get", "/v1/namespaces/{namespace}/members", { params });
   const [notice, setNotice] = useState<ReactNode>();
-  const set = async (kind: string, name: string, role: string, invite = false) => {
-    const body = { ...(kind === "group" ? { group: name } : { user: name }), role, invite };
+  const set = async (kind: string, name: string, role: string, invite = false, confirm = false) => {
+    const body = { ...(kind === "group" ? { group: name } : { user: name }), role, invite, confirm };
     setNotice(<Added added={await result(api.POST("/v1/namespaces/{namespace}/members", { params, body }))} />);
   };
-  const add = (form: Form) =>
-    set(form("kind") === "group" ? "group" : "user", form("name"), form("role"), form("kind") === "new");
+  const add = (form: Form, accepted: string[]) =>
+    confirmable(accepted, (confirm) => set(form("kind"), form("name"), form("role"), form("kind") === "new", confirm));
   const issue = async (form: Form, replaced?: Member) => {
     const name = replaced?.name ?? form("name");
     const body = { name, role: form("role"), ttl: `${Number(form("days")) * 86400}s`, replace: Boolean(replaced) };

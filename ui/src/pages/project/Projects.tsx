@@ -2,6 +2,7 @@ import { useState } from "react";
 import { Link } from "wouter";
 import { api, result, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
+import { confirmable } from "../../auth/confirm";
 import { Action, Choice, Field, optionsOf, type Form } from "../../components/Action";
 import { Badge, Page } from "../../components/layout";
 import { listOptions, Pager, Search, useList } from "../../components/lists";
@@ -16,7 +17,7 @@ export function Projects() {
   const query = useList(["name", "description"]);
   const namespaces = useQuery("get", "/v1/namespaces", { params: { query } }, listOptions);
   const [created, setCreated] = useState<Created>();
-  const create = async (form: Form) => {
+  const create = (form: Form, accepted: string[]) => {
     const amount = (name: string, scale: number) => String(Math.round(Number(form(name)) * scale));
     const body = {
       name: form("name"),
@@ -25,7 +26,9 @@ export function Projects() {
       template: form("template"),
       quota: { cpu_milli: amount("cpu", 1000), memory_mib: amount("memory", 1024), storage_mib: amount("storage", 1024) },
     };
-    setCreated(await result(api.POST("/v1/projects", { body })));
+    return confirmable(accepted, async (confirm) => {
+      setCreated(await result(api.POST("/v1/projects", { body: { ...body, confirm } })));
+    });
   };
   const actions = (
     <>

@@ -150,7 +150,7 @@ func Broken(err error) bool { return ldap.IsErrorWithCode(err, ldap.ErrorNetwork
 func (s *Session) Find(q Query) (*Entry, error) {
 	config, schema := s.client.config, s.client.schema
 	found, err := s.search(config.UserBase, "(&"+schema.userClass+schema.match(q)+config.UserFilter+")", schema.attributes()...)
-	found = slices.DeleteFunc(found, func(e *ldap.Entry) bool { return isDisabled(e, time.Now()) })
+	found = slices.DeleteFunc(found, func(e *ldap.Entry) bool { return isDisabled(e, time.Now()) || q.ID == "" && !schema.isNamed(e, q.Name) })
 	switch {
 	case err != nil || len(found) == 0:
 		return nil, err

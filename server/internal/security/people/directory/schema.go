@@ -62,6 +62,18 @@ func (s schema) match(q Query) string {
 	return "(" + s.id + "=" + ldap.EscapeFilter(id) + ")"
 }
 
+// isNamed reports whether an entry has a name, ignoring only case. Servers also match other spellings, each of
+// which would have its own limit of failed logins.
+func (s schema) isNamed(e *ldap.Entry, name string) bool {
+	name = strings.ToLower(name)
+	for _, value := range e.GetEqualFoldAttributeValues(s.name) {
+		if value = strings.ToLower(value); value == name {
+			return true
+		}
+	}
+	return false
+}
+
 // entry converts a search result, without its groups.
 func (s schema) entry(e *ldap.Entry) (*Entry, error) {
 	value := func(name string) string { return strings.ToValidUTF8(e.GetEqualFoldAttributeValue(name), "") }
