@@ -86,6 +86,7 @@ func TestInvitationEndsWithItsSender(t *testing.T) {
 	alice := c.addProject("lab", "alice")
 	c.addMember(alice, "lab", object{"user": "bob", "role": "owner", "invite": true}).want(t, 200)
 	c.addMember(alice, "lab", object{"user": "bob", "invite": true}).contains(t, 200, `"role":"owner"`)
+	c.removeMember(alice, "lab", "alice").contains(t, 409, "would have no owner")
 	bob := c.loginOf(c.userID("bob"))
 	kept := c.invite(bob, "lab", "carol")
 	check := func(status int, want string) {

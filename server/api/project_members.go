@@ -171,12 +171,14 @@ func checkMemberChange(c *call, ns *berthv1.Namespace, old, next *berthv1.Namesp
 	if err := c.require(acl.Members|acl.MemberRole(old.GetRole())|acl.MemberRole(next.GetRole()), ns.GetName(), "role"); err != nil {
 		return err
 	}
-	otherOwner := slices.ContainsFunc(ns.GetMembers(), func(m *berthv1.NamespaceMember) bool { return isOwner(m) && m != old })
+	otherOwner := slices.ContainsFunc(ns.GetMembers(), func(m *berthv1.NamespaceMember) bool {
+		return isOwner(m) && m != old && (m.GetId() == c.User().GetId() || describeMember(c.api.store.View(), m).GetStatus() == "active")
+	})
 	switch {
 	case old == nil && len(ns.GetMembers()) >= maxMembers:
 		return problem.New(problem.Exhausted, "", "project %q has %d members, which is the limit", ns.GetName(), maxMembers).WithRemedy("add a group instead")
 	case isOwner(old) && !isOwner(next) && !otherOwner && c.permissions.Missing(acl.ClusterWrite) != 0:
-		return problem.New(problem.Conflict, "role", "project %q would have no owner", ns.GetName()).WithRemedy("add another owner first")
+		return problem.New(problem.Conflict, "role", "project %q would have no owner", ns.GetName()).WithRemedy("add another owner first, and wait until that user has accepted")
 	}
 	return nil
 }

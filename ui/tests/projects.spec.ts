@@ -66,7 +66,19 @@ test("an invited owner starts workloads, and adds and removes a member", async (
   await act(page, card(page, "Service accounts"), "Create", { Name: "ci" });
   expect(berth("job", "status", "-token", await page.getByLabel("Secret").inputValue(), "web")).toContain("alice");
   await shot(page, "project");
+
+  // Another project needs a confirmation for the user whom alice has invited.
+  const admin = await other();
+  await signIn(admin, OPERATOR, "projects");
+  await button(admin, "Create").click();
+  await fill(admin.getByRole("dialog"), { Name: "lab", Owner: "bob" });
+  await button(admin.getByRole("dialog"), "Create").click();
+  await expect(admin.getByRole("dialog")).toContainText('invited by the tenant "alice"');
+  await button(admin.getByRole("dialog"), "Confirm").click();
+  await expect(card(admin, "New project")).toContainText("bob has the role owner");
+  await admin.close();
+
   await confirm(page, row(card(page, "Members"), /^bob/), "Remove", "loses its role");
-  await bob.reload();
+  await bob.goto("projects/shop");
   await expect(bob.getByRole("alert")).toContainText("permission denied");
 });
