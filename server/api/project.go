@@ -128,7 +128,7 @@ func (a *API) dismantleProject(ctx context.Context, ns *berthv1.Namespace) error
 	if len(resource.ProjectParts(a.store.View(), ns)) == 0 {
 		return nil
 	}
-	if err := a.changeProject(ctx, &berthv1.ProjectChanged{Namespace: ns.GetName(), CheckRevision: ns.GetModifyRevision(), Dismantle: true}); err != nil {
+	if err := a.changeProject(ctx, &berthv1.ProjectChanged{Namespace: ns.GetName(), CheckRevision: ns.GetModifyRevision(), DeleteParts: true}); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, dismantleTimeout)

@@ -15,9 +15,9 @@ func (a *applier) changeProject(cmd *berthv1.ProjectChanged) error {
 	switch {
 	case stored.GetModifyRevision() != cmd.GetCheckRevision():
 		return revisionConflict("namespace "+cmd.GetNamespace(), cmd.GetCheckRevision(), stored.GetModifyRevision())
-	case stored == nil && (cmd.GetSettings() == nil || cmd.GetDismantle() || cmd.GetNamespace() == ""):
+	case stored == nil && (cmd.GetSettings() == nil || cmd.GetDeleteParts() || cmd.GetNamespace() == ""):
 		return problem.New(problem.NotFound, "namespace", "namespace %q not found", cmd.GetNamespace())
-	case cmd.GetDismantle():
+	case cmd.GetDeleteParts():
 		return a.dismantleProject(stored)
 	}
 	if token := cmd.GetToken(); token != nil {
