@@ -43,6 +43,7 @@ var commands = map[string]func(*testscript.TestScript, bool, []string){
 	"tty":      cmdTTY,
 	"tmpfs":    cmdTmpfs,
 	"fill":     cmdFill,
+	"flood":    cmdFlood,
 	"corrupt":  cmdCorrupt,
 	"build":    cmdBuild,
 	"ask":      cmdAsk,

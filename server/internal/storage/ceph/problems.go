@@ -49,7 +49,7 @@ func addHealth(r *feature.Report, res *berthv1.Resource, status *berthv1.CephSta
 	p.NextStep, p.Settling = statusCommand, !status.GetHoldsData() && r.Within(res.GetCreateTime().AsTime(), joinGrace)
 	switch status.GetHealth() {
 	case degraded:
-		maintained := func(h *berthv1.CephHostStatus) bool { return inMaintenance(r.View.Node(h.GetNodeId())) }
+		maintained := func(h *berthv1.CephHostStatus) bool { return willReturn(r.Now, r.View.Node(h.GetNodeId())) }
 		p.Settling = p.Settling || r.Changing(res) || slices.ContainsFunc(status.GetHosts(), maintained)
 	case unavailable:
 		p.Critical = true
