@@ -308,14 +308,15 @@ var File_berth_v1_admission_proto protoreflect.FileDescriptor
 
 const file_berth_v1_admission_proto_rawDesc = "" +
 	"\n" +
-	"\x18berth/v1/admission.proto\x12\bberth.v1\x1a\x12berth/v1/job.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\"\x8d\x03\n" +
+	"\x18berth/v1/admission.proto\x12\bberth.v1\x1a\x12berth/v1/job.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\"\xc4\x03\n" +
 	"\x10AdmissionWebhook\x12\x18\n" +
-	"\x03url\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x03url\x12 \n" +
-	"\vcredentials\x18\x02 \x01(\tR\vcredentials\x12\x1e\n" +
+	"\x03url\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x03url\x123\n" +
+	"\vcredentials\x18\x02 \x01(\tB\x11\xea\xe0\x18\r\xd2\x05\n" +
+	"*/variableR\vcredentials\x120\n" +
 	"\n" +
-	"namespaces\x18\x03 \x03(\tR\n" +
-	"namespaces\x12'\n" +
-	"\x0fskip_namespaces\x18\x04 \x03(\tR\x0eskipNamespaces\x12E\n" +
+	"namespaces\x18\x03 \x03(\tB\x10\xea\xe0\x18\f\xd2\x05\tnamespaceR\n" +
+	"namespaces\x129\n" +
+	"\x0fskip_namespaces\x18\x04 \x03(\tB\x10\xea\xe0\x18\f\xd2\x05\tnamespaceR\x0eskipNamespaces\x12E\n" +
 	"\n" +
 	"operations\x18\x05 \x03(\tB%\xea\xe0\x18!2\x06submit2\x06revert2\x05scale2\bdispatchR\n" +
 	"operations\x12?\n" +

@@ -396,7 +396,7 @@ type Caller struct {
 	Token *Token `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
 	// The union of the caller's policies.
 	Permissions *Policy `protobuf:"bytes,5,opt,name=permissions,proto3" json:"permissions,omitempty"`
-	// Namespaces that the caller is a member of, by name, with those that it owns first.
+	// Namespaces that the caller is a member of, by name.
 	Projects []string `protobuf:"bytes,30,rep,name=projects,proto3" json:"projects,omitempty"`
 	// The user that the token belongs to, if any.
 	User *User `protobuf:"bytes,20,opt,name=user,proto3" json:"user,omitempty"`

@@ -1253,7 +1253,7 @@ type CephOrder_CheckEmpty struct {
 }
 
 type CephOrder_CheckStop struct {
-	// Fail if Ceph cannot spare the host's daemons now.
+	// Unused: check_stop_of has replaced it.
 	CheckStop bool `protobuf:"varint,8,opt,name=check_stop,json=checkStop,proto3,oneof"`
 }
 
@@ -1282,7 +1282,7 @@ type CephOrder_Bucket struct {
 }
 
 type CephOrder_CheckStopOf struct {
-	// Fail with a conflict if Ceph uses and cannot spare this host, whose own agent is silent.
+	// Ask Ceph whether it can spare this host, which may be another one.
 	CheckStopOf *CephHostStatus `protobuf:"bytes,40,opt,name=check_stop_of,json=checkStopOf,proto3,oneof"`
 }
 
@@ -1317,9 +1317,11 @@ type BucketOrder struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Action BucketOrder_Action     `protobuf:"varint,1,opt,name=action,proto3,enum=berth.v1.BucketOrder_Action" json:"action,omitempty"`
 	// As in BucketStatus.
-	Id            string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
-	Name          string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	QuotaMib      uint64 `protobuf:"varint,4,opt,name=quota_mib,json=quotaMib,proto3" json:"quota_mib,omitempty"`
+	Id       string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Name     string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	QuotaMib uint64 `protobuf:"varint,4,opt,name=quota_mib,json=quotaMib,proto3" json:"quota_mib,omitempty"`
+	// As in Bucket. 0: keep the owner's keys.
+	KeyVersion    uint32 `protobuf:"varint,5,opt,name=key_version,json=keyVersion,proto3" json:"key_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1378,6 +1380,13 @@ func (x *BucketOrder) GetName() string {
 func (x *BucketOrder) GetQuotaMib() uint64 {
 	if x != nil {
 		return x.QuotaMib
+	}
+	return 0
+}
+
+func (x *BucketOrder) GetKeyVersion() uint32 {
+	if x != nil {
+		return x.KeyVersion
 	}
 	return 0
 }
@@ -1807,6 +1816,7 @@ type CephResult struct {
 	Member        *CephMember            `protobuf:"bytes,3,opt,name=member,proto3" json:"member,omitempty"`
 	Report        *CephReport            `protobuf:"bytes,4,opt,name=report,proto3" json:"report,omitempty"`
 	Bucket        *BucketReport          `protobuf:"bytes,5,opt,name=bucket,proto3" json:"bucket,omitempty"`
+	Stop          *CephStopCheck         `protobuf:"bytes,40,opt,name=stop,proto3" json:"stop,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1876,6 +1886,68 @@ func (x *CephResult) GetBucket() *BucketReport {
 	return nil
 }
 
+func (x *CephResult) GetStop() *CephStopCheck {
+	if x != nil {
+		return x.Stop
+	}
+	return nil
+}
+
+// CephStopCheck is Ceph's answer to check_stop_of.
+type CephStopCheck struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Ceph uses none of the host's daemons.
+	Idle bool `protobuf:"varint,1,opt,name=idle,proto3" json:"idle,omitempty"`
+	// Why the host must not stop now. Empty: it may.
+	Refusal       string `protobuf:"bytes,2,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CephStopCheck) Reset() {
+	*x = CephStopCheck{}
+	mi := &file_berth_v1_ceph_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CephStopCheck) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CephStopCheck) ProtoMessage() {}
+
+func (x *CephStopCheck) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_ceph_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CephStopCheck.ProtoReflect.Descriptor instead.
+func (*CephStopCheck) Descriptor() ([]byte, []int) {
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *CephStopCheck) GetIdle() bool {
+	if x != nil {
+		return x.Idle
+	}
+	return false
+}
+
+func (x *CephStopCheck) GetRefusal() string {
+	if x != nil {
+		return x.Refusal
+	}
+	return ""
+}
+
 // CephReport is the state of the cluster as Ceph reports it.
 type CephReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1917,7 +1989,7 @@ type CephReport struct {
 
 func (x *CephReport) Reset() {
 	*x = CephReport{}
-	mi := &file_berth_v1_ceph_proto_msgTypes[17]
+	mi := &file_berth_v1_ceph_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1929,7 +2001,7 @@ func (x *CephReport) String() string {
 func (*CephReport) ProtoMessage() {}
 
 func (x *CephReport) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_ceph_proto_msgTypes[17]
+	mi := &file_berth_v1_ceph_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1942,7 +2014,7 @@ func (x *CephReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CephReport.ProtoReflect.Descriptor instead.
 func (*CephReport) Descriptor() ([]byte, []int) {
-	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_ceph_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *CephReport) GetMonitors() map[string]string {
@@ -2096,9 +2168,9 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\x05adopt\x18\x04 \x01(\tR\x05adopt\x12?\n" +
 	"\x0efailure_domain\x18\x05 \x01(\tB\x18\xea\xe0\x18\x142\x04host2\x04rack:\x06\"host\"R\rfailureDomain\x12\x1f\n" +
 	"\vs3_endpoint\x18\x06 \x01(\tR\n" +
-	"s3Endpoint\"F\n" +
-	"\bCephHost\x12\x1c\n" +
-	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12\x1c\n" +
+	"s3Endpoint\"M\n" +
+	"\bCephHost\x12#\n" +
+	"\x04name\x18\x01 \x01(\tB\x0f\xea\xe0\x18\v\x18\x01 \x01\xd2\x05\x04nodeR\x04name\x12\x1c\n" +
 	"\x05disks\x18\x02 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\x05disks\"\xdf\x05\n" +
 	"\n" +
 	"CephStatus\x12\x12\n" +
@@ -2197,12 +2269,14 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\agateway\x18\f \x01(\tH\x00R\agateway\x12/\n" +
 	"\x06bucket\x18\r \x01(\v2\x15.berth.v1.BucketOrderH\x00R\x06bucket\x12>\n" +
 	"\rcheck_stop_of\x18( \x01(\v2\x18.berth.v1.CephHostStatusH\x00R\vcheckStopOfB\b\n" +
-	"\x06action\"\xca\x01\n" +
+	"\x06action\"\xeb\x01\n" +
 	"\vBucketOrder\x124\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x1c.berth.v1.BucketOrder.ActionR\x06action\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x1b\n" +
-	"\tquota_mib\x18\x04 \x01(\x04R\bquotaMib\"D\n" +
+	"\tquota_mib\x18\x04 \x01(\x04R\bquotaMib\x12\x1f\n" +
+	"\vkey_version\x18\x05 \x01(\rR\n" +
+	"keyVersion\"D\n" +
 	"\x06Action\x12\v\n" +
 	"\ainspect\x10\x00\x12\n" +
 	"\n" +
@@ -2264,14 +2338,18 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\n" +
 	"RacksEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf1\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9e\x02\n" +
 	"\n" +
 	"CephResult\x12)\n" +
 	"\x05disks\x18\x01 \x01(\v2\x13.berth.v1.HostDisksR\x05disks\x12,\n" +
 	"\x04host\x18\x02 \x01(\v2\x18.berth.v1.CephHostStatusR\x04host\x12,\n" +
 	"\x06member\x18\x03 \x01(\v2\x14.berth.v1.CephMemberR\x06member\x12,\n" +
 	"\x06report\x18\x04 \x01(\v2\x14.berth.v1.CephReportR\x06report\x12.\n" +
-	"\x06bucket\x18\x05 \x01(\v2\x16.berth.v1.BucketReportR\x06bucket\"\x9b\a\n" +
+	"\x06bucket\x18\x05 \x01(\v2\x16.berth.v1.BucketReportR\x06bucket\x12+\n" +
+	"\x04stop\x18( \x01(\v2\x17.berth.v1.CephStopCheckR\x04stop\"=\n" +
+	"\rCephStopCheck\x12\x12\n" +
+	"\x04idle\x18\x01 \x01(\bR\x04idle\x12\x18\n" +
+	"\arefusal\x18\x02 \x01(\tR\arefusal\"\x9b\a\n" +
 	"\n" +
 	"CephReport\x12>\n" +
 	"\bmonitors\x18\x01 \x03(\v2\".berth.v1.CephReport.MonitorsEntryR\bmonitors\x12\x16\n" +
@@ -2326,7 +2404,7 @@ func file_berth_v1_ceph_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_ceph_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_berth_v1_ceph_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_berth_v1_ceph_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_berth_v1_ceph_proto_goTypes = []any{
 	(BucketOrder_Action)(0),      // 0: berth.v1.BucketOrder.Action
 	(*GetCephStatusRequest)(nil), // 1: berth.v1.GetCephStatusRequest
@@ -2346,25 +2424,26 @@ var file_berth_v1_ceph_proto_goTypes = []any{
 	(*CephMember)(nil),           // 15: berth.v1.CephMember
 	(*CephAdminOrder)(nil),       // 16: berth.v1.CephAdminOrder
 	(*CephResult)(nil),           // 17: berth.v1.CephResult
-	(*CephReport)(nil),           // 18: berth.v1.CephReport
-	nil,                          // 19: berth.v1.CephStatus.MonitorsEntry
-	nil,                          // 20: berth.v1.CephMember.KeysEntry
-	nil,                          // 21: berth.v1.CephAdminOrder.RacksEntry
-	nil,                          // 22: berth.v1.CephReport.MonitorsEntry
-	nil,                          // 23: berth.v1.CephReport.OsdsEntry
-	nil,                          // 24: berth.v1.CephReport.WaitingEntry
-	(*durationpb.Duration)(nil),  // 25: google.protobuf.Duration
-	(*HostDisks)(nil),            // 26: berth.v1.HostDisks
+	(*CephStopCheck)(nil),        // 18: berth.v1.CephStopCheck
+	(*CephReport)(nil),           // 19: berth.v1.CephReport
+	nil,                          // 20: berth.v1.CephStatus.MonitorsEntry
+	nil,                          // 21: berth.v1.CephMember.KeysEntry
+	nil,                          // 22: berth.v1.CephAdminOrder.RacksEntry
+	nil,                          // 23: berth.v1.CephReport.MonitorsEntry
+	nil,                          // 24: berth.v1.CephReport.OsdsEntry
+	nil,                          // 25: berth.v1.CephReport.WaitingEntry
+	(*durationpb.Duration)(nil),  // 26: google.protobuf.Duration
+	(*HostDisks)(nil),            // 27: berth.v1.HostDisks
 }
 var file_berth_v1_ceph_proto_depIdxs = []int32{
 	3,  // 0: berth.v1.Ceph.hosts:type_name -> berth.v1.CephHost
 	8,  // 1: berth.v1.CephStatus.hosts:type_name -> berth.v1.CephHostStatus
-	19, // 2: berth.v1.CephStatus.monitors:type_name -> berth.v1.CephStatus.MonitorsEntry
+	20, // 2: berth.v1.CephStatus.monitors:type_name -> berth.v1.CephStatus.MonitorsEntry
 	6,  // 3: berth.v1.CephStatus.figures:type_name -> berth.v1.CephFigures
 	5,  // 4: berth.v1.CephStatus.filesystem:type_name -> berth.v1.CephFilesystem
-	25, // 5: berth.v1.CephFigures.full_in:type_name -> google.protobuf.Duration
+	26, // 5: berth.v1.CephFigures.full_in:type_name -> google.protobuf.Duration
 	7,  // 6: berth.v1.CephFigures.recovery:type_name -> berth.v1.CephRecovery
-	25, // 7: berth.v1.CephRecovery.time_left:type_name -> google.protobuf.Duration
+	26, // 7: berth.v1.CephRecovery.time_left:type_name -> google.protobuf.Duration
 	10, // 8: berth.v1.CephHostStatus.disks:type_name -> berth.v1.CephDiskStatus
 	9,  // 9: berth.v1.CephHostStatus.gateway:type_name -> berth.v1.CephGateway
 	14, // 10: berth.v1.CephOrder.wipe:type_name -> berth.v1.WipeOrder
@@ -2373,25 +2452,26 @@ var file_berth_v1_ceph_proto_depIdxs = []int32{
 	12, // 13: berth.v1.CephOrder.bucket:type_name -> berth.v1.BucketOrder
 	8,  // 14: berth.v1.CephOrder.check_stop_of:type_name -> berth.v1.CephHostStatus
 	0,  // 15: berth.v1.BucketOrder.action:type_name -> berth.v1.BucketOrder.Action
-	20, // 16: berth.v1.CephMember.keys:type_name -> berth.v1.CephMember.KeysEntry
-	21, // 17: berth.v1.CephAdminOrder.racks:type_name -> berth.v1.CephAdminOrder.RacksEntry
-	26, // 18: berth.v1.CephResult.disks:type_name -> berth.v1.HostDisks
+	21, // 16: berth.v1.CephMember.keys:type_name -> berth.v1.CephMember.KeysEntry
+	22, // 17: berth.v1.CephAdminOrder.racks:type_name -> berth.v1.CephAdminOrder.RacksEntry
+	27, // 18: berth.v1.CephResult.disks:type_name -> berth.v1.HostDisks
 	8,  // 19: berth.v1.CephResult.host:type_name -> berth.v1.CephHostStatus
 	15, // 20: berth.v1.CephResult.member:type_name -> berth.v1.CephMember
-	18, // 21: berth.v1.CephResult.report:type_name -> berth.v1.CephReport
+	19, // 21: berth.v1.CephResult.report:type_name -> berth.v1.CephReport
 	13, // 22: berth.v1.CephResult.bucket:type_name -> berth.v1.BucketReport
-	22, // 23: berth.v1.CephReport.monitors:type_name -> berth.v1.CephReport.MonitorsEntry
-	23, // 24: berth.v1.CephReport.osds:type_name -> berth.v1.CephReport.OsdsEntry
-	24, // 25: berth.v1.CephReport.waiting:type_name -> berth.v1.CephReport.WaitingEntry
-	6,  // 26: berth.v1.CephReport.figures:type_name -> berth.v1.CephFigures
-	5,  // 27: berth.v1.CephReport.filesystem:type_name -> berth.v1.CephFilesystem
-	1,  // 28: berth.v1.CephService.GetCephStatus:input_type -> berth.v1.GetCephStatusRequest
-	4,  // 29: berth.v1.CephService.GetCephStatus:output_type -> berth.v1.CephStatus
-	29, // [29:30] is the sub-list for method output_type
-	28, // [28:29] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	18, // 23: berth.v1.CephResult.stop:type_name -> berth.v1.CephStopCheck
+	23, // 24: berth.v1.CephReport.monitors:type_name -> berth.v1.CephReport.MonitorsEntry
+	24, // 25: berth.v1.CephReport.osds:type_name -> berth.v1.CephReport.OsdsEntry
+	25, // 26: berth.v1.CephReport.waiting:type_name -> berth.v1.CephReport.WaitingEntry
+	6,  // 27: berth.v1.CephReport.figures:type_name -> berth.v1.CephFigures
+	5,  // 28: berth.v1.CephReport.filesystem:type_name -> berth.v1.CephFilesystem
+	1,  // 29: berth.v1.CephService.GetCephStatus:input_type -> berth.v1.GetCephStatusRequest
+	4,  // 30: berth.v1.CephService.GetCephStatus:output_type -> berth.v1.CephStatus
+	30, // [30:31] is the sub-list for method output_type
+	29, // [29:30] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_ceph_proto_init() }
@@ -2422,7 +2502,7 @@ func file_berth_v1_ceph_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_ceph_proto_rawDesc), len(file_berth_v1_ceph_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   24,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -483,10 +483,11 @@ var File_berth_v1_cluster_backup_proto protoreflect.FileDescriptor
 
 const file_berth_v1_cluster_backup_proto_rawDesc = "" +
 	"\n" +
-	"\x1dberth/v1/cluster_backup.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb1\x01\n" +
-	"\x13ClusterBackupPolicy\x12'\n" +
-	"\x06target\x18\x01 \x01(\tB\x0f\xea\xe0\x18\v:\t\"default\"R\x06target\x12 \n" +
-	"\vcredentials\x18\x02 \x01(\tR\vcredentials\x12-\n" +
+	"\x1dberth/v1/cluster_backup.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd4\x01\n" +
+	"\x13ClusterBackupPolicy\x127\n" +
+	"\x06target\x18\x01 \x01(\tB\x1f\xea\xe0\x18\x1b:\t\"default\"\xd2\x05\rbackup_targetR\x06target\x123\n" +
+	"\vcredentials\x18\x02 \x01(\tB\x11\xea\xe0\x18\r\xd2\x05\n" +
+	"*/variableR\vcredentials\x12-\n" +
 	"\bschedule\x18\x03 \x01(\tB\x11\xea\xe0\x18\r:\v\"0 3 * * *\"R\bschedule\x12 \n" +
 	"\x04keep\x18\x04 \x01(\rB\f\xea\xe0\x18\b:\x017@\x01H\x90NR\x04keep\"\xdf\x01\n" +
 	"\x13ClusterBackupStatus\x128\n" +

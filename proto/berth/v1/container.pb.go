@@ -79,7 +79,8 @@ type ContainerConfig struct {
 	Interactive bool `protobuf:"varint,32,opt,name=interactive,proto3" json:"interactive,omitempty"`
 	// Host devices, as "HOST_PATH[:PATH[:PERMISSIONS]]". The agent must allow them.
 	Devices []string `protobuf:"bytes,33,rep,name=devices,proto3" json:"devices,omitempty"`
-	// PID namespace. Default: "private". "host" needs an agent that allows privileged containers.
+	// PID namespace. Default: "private". The group's containers with "group" share one. "host" needs an
+	// agent that allows privileged containers.
 	PidMode string `protobuf:"bytes,34,opt,name=pid_mode,json=pidMode,proto3" json:"pid_mode,omitempty"`
 	// IPC namespace and /dev/shm. Default: "private". "host" needs an agent that allows privileged containers.
 	IpcMode string `protobuf:"bytes,35,opt,name=ipc_mode,json=ipcMode,proto3" json:"ipc_mode,omitempty"`
@@ -484,7 +485,8 @@ var File_berth_v1_container_proto protoreflect.FileDescriptor
 
 const file_berth_v1_container_proto_rawDesc = "" +
 	"\n" +
-	"\x18berth/v1/container.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\xff\t\n" +
+	"\x18berth/v1/container.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\x86\n" +
+	"\n" +
 	"\x0fContainerConfig\x12\x1c\n" +
 	"\x05image\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x05image\x12H\n" +
 	"\vpull_policy\x18\x02 \x01(\tB'\xea\xe0\x18#2\amissing2\x06always2\x05never:\t\"missing\"R\n" +
@@ -519,8 +521,8 @@ const file_berth_v1_container_proto_rawDesc = "" +
 	"\rauth_variable\x18\x1e \x01(\tR\fauthVariable\x12\x16\n" +
 	"\x03tty\x18\x1f \x01(\bB\x04\xf0\xe0\x18\x03R\x03tty\x12&\n" +
 	"\vinteractive\x18  \x01(\bB\x04\xf0\xe0\x18\x03R\vinteractive\x12\x1e\n" +
-	"\adevices\x18! \x03(\tB\x04\xf0\xe0\x18\x03R\adevices\x122\n" +
-	"\bpid_mode\x18\" \x01(\tB\x17\xea\xe0\x18\x0f2\aprivate2\x04host\xf0\xe0\x18\x03R\apidMode\x122\n" +
+	"\adevices\x18! \x03(\tB\x04\xf0\xe0\x18\x03R\adevices\x129\n" +
+	"\bpid_mode\x18\" \x01(\tB\x1e\xea\xe0\x18\x162\aprivate2\x05group2\x04host\xf0\xe0\x18\x03R\apidMode\x122\n" +
 	"\bipc_mode\x18# \x01(\tB\x17\xea\xe0\x18\x0f2\aprivate2\x04host\xf0\xe0\x18\x03R\aipcMode\x127\n" +
 	"\rcpu_max_milli\x18$ \x01(\rB\x13\xea\xe0\x18\v\n" +
 	"\acpu_max\x10\x02\xf0\xe0\x18\x03R\vcpuMaxMilli\x12\x1b\n" +

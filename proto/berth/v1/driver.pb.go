@@ -709,8 +709,9 @@ type DriverTask struct {
 	Standby         *DriverStandby       `protobuf:"bytes,29,opt,name=standby,proto3" json:"standby,omitempty"`
 	BestEffort      *DriverBestEffort    `protobuf:"bytes,140,opt,name=best_effort,json=bestEffort,proto3" json:"best_effort,omitempty"`
 	// As Job.namespace_id.
-	NamespaceId   string `protobuf:"bytes,300,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
-	Stopped       bool   `protobuf:"varint,60,opt,name=stopped,proto3" json:"stopped,omitempty"`
+	NamespaceId   string               `protobuf:"bytes,300,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
+	Stopped       bool                 `protobuf:"varint,60,opt,name=stopped,proto3" json:"stopped,omitempty"`
+	UserNamespace *DriverUserNamespace `protobuf:"bytes,61,opt,name=user_namespace,json=userNamespace,proto3" json:"user_namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -969,6 +970,66 @@ func (x *DriverTask) GetStopped() bool {
 	return false
 }
 
+func (x *DriverTask) GetUserNamespace() *DriverUserNamespace {
+	if x != nil {
+		return x.UserNamespace
+	}
+	return nil
+}
+
+// DriverUserNamespace is drivers.UserNamespace.
+type DriverUserNamespace struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	HostId        uint32                 `protobuf:"varint,2,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DriverUserNamespace) Reset() {
+	*x = DriverUserNamespace{}
+	mi := &file_berth_v1_driver_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DriverUserNamespace) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DriverUserNamespace) ProtoMessage() {}
+
+func (x *DriverUserNamespace) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_driver_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DriverUserNamespace.ProtoReflect.Descriptor instead.
+func (*DriverUserNamespace) Descriptor() ([]byte, []int) {
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *DriverUserNamespace) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *DriverUserNamespace) GetHostId() uint32 {
+	if x != nil {
+		return x.HostId
+	}
+	return 0
+}
+
 // DriverBestEffort is drivers.BestEffort.
 type DriverBestEffort struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -979,7 +1040,7 @@ type DriverBestEffort struct {
 
 func (x *DriverBestEffort) Reset() {
 	*x = DriverBestEffort{}
-	mi := &file_berth_v1_driver_proto_msgTypes[8]
+	mi := &file_berth_v1_driver_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -991,7 +1052,7 @@ func (x *DriverBestEffort) String() string {
 func (*DriverBestEffort) ProtoMessage() {}
 
 func (x *DriverBestEffort) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[8]
+	mi := &file_berth_v1_driver_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1004,7 +1065,7 @@ func (x *DriverBestEffort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverBestEffort.ProtoReflect.Descriptor instead.
 func (*DriverBestEffort) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DriverBestEffort) GetCpuMaxMilli() uint32 {
@@ -1027,7 +1088,7 @@ type DriverStandby struct {
 
 func (x *DriverStandby) Reset() {
 	*x = DriverStandby{}
-	mi := &file_berth_v1_driver_proto_msgTypes[9]
+	mi := &file_berth_v1_driver_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1039,7 +1100,7 @@ func (x *DriverStandby) String() string {
 func (*DriverStandby) ProtoMessage() {}
 
 func (x *DriverStandby) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[9]
+	mi := &file_berth_v1_driver_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1052,7 +1113,7 @@ func (x *DriverStandby) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverStandby.ProtoReflect.Descriptor instead.
 func (*DriverStandby) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *DriverStandby) GetCpus() string {
@@ -1094,7 +1155,7 @@ type PageOutTaskRequest struct {
 
 func (x *PageOutTaskRequest) Reset() {
 	*x = PageOutTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[10]
+	mi := &file_berth_v1_driver_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1106,7 +1167,7 @@ func (x *PageOutTaskRequest) String() string {
 func (*PageOutTaskRequest) ProtoMessage() {}
 
 func (x *PageOutTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[10]
+	mi := &file_berth_v1_driver_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1119,7 +1180,7 @@ func (x *PageOutTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PageOutTaskRequest.ProtoReflect.Descriptor instead.
 func (*PageOutTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PageOutTaskRequest) GetId() string {
@@ -1147,7 +1208,7 @@ type DriverResidency struct {
 
 func (x *DriverResidency) Reset() {
 	*x = DriverResidency{}
-	mi := &file_berth_v1_driver_proto_msgTypes[11]
+	mi := &file_berth_v1_driver_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1159,7 +1220,7 @@ func (x *DriverResidency) String() string {
 func (*DriverResidency) ProtoMessage() {}
 
 func (x *DriverResidency) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[11]
+	mi := &file_berth_v1_driver_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1172,7 +1233,7 @@ func (x *DriverResidency) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverResidency.ProtoReflect.Descriptor instead.
 func (*DriverResidency) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DriverResidency) GetResidentBytes() uint64 {
@@ -1201,7 +1262,7 @@ type DriverOwnedFile struct {
 
 func (x *DriverOwnedFile) Reset() {
 	*x = DriverOwnedFile{}
-	mi := &file_berth_v1_driver_proto_msgTypes[12]
+	mi := &file_berth_v1_driver_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1213,7 +1274,7 @@ func (x *DriverOwnedFile) String() string {
 func (*DriverOwnedFile) ProtoMessage() {}
 
 func (x *DriverOwnedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[12]
+	mi := &file_berth_v1_driver_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1226,7 +1287,7 @@ func (x *DriverOwnedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverOwnedFile.ProtoReflect.Descriptor instead.
 func (*DriverOwnedFile) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DriverOwnedFile) GetDir() string {
@@ -1266,7 +1327,7 @@ type DriverNetwork struct {
 
 func (x *DriverNetwork) Reset() {
 	*x = DriverNetwork{}
-	mi := &file_berth_v1_driver_proto_msgTypes[13]
+	mi := &file_berth_v1_driver_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1278,7 +1339,7 @@ func (x *DriverNetwork) String() string {
 func (*DriverNetwork) ProtoMessage() {}
 
 func (x *DriverNetwork) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[13]
+	mi := &file_berth_v1_driver_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1291,7 +1352,7 @@ func (x *DriverNetwork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverNetwork.ProtoReflect.Descriptor instead.
 func (*DriverNetwork) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DriverNetwork) GetNamespace() string {
@@ -1353,7 +1414,7 @@ type DriverTap struct {
 
 func (x *DriverTap) Reset() {
 	*x = DriverTap{}
-	mi := &file_berth_v1_driver_proto_msgTypes[14]
+	mi := &file_berth_v1_driver_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1365,7 +1426,7 @@ func (x *DriverTap) String() string {
 func (*DriverTap) ProtoMessage() {}
 
 func (x *DriverTap) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[14]
+	mi := &file_berth_v1_driver_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1378,7 +1439,7 @@ func (x *DriverTap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverTap.ProtoReflect.Descriptor instead.
 func (*DriverTap) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DriverTap) GetNetwork() string {
@@ -1457,7 +1518,7 @@ type DriverVolume struct {
 
 func (x *DriverVolume) Reset() {
 	*x = DriverVolume{}
-	mi := &file_berth_v1_driver_proto_msgTypes[15]
+	mi := &file_berth_v1_driver_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1469,7 +1530,7 @@ func (x *DriverVolume) String() string {
 func (*DriverVolume) ProtoMessage() {}
 
 func (x *DriverVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[15]
+	mi := &file_berth_v1_driver_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1482,7 +1543,7 @@ func (x *DriverVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverVolume.ProtoReflect.Descriptor instead.
 func (*DriverVolume) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *DriverVolume) GetName() string {
@@ -1576,7 +1637,7 @@ type DriverMount struct {
 
 func (x *DriverMount) Reset() {
 	*x = DriverMount{}
-	mi := &file_berth_v1_driver_proto_msgTypes[16]
+	mi := &file_berth_v1_driver_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1588,7 +1649,7 @@ func (x *DriverMount) String() string {
 func (*DriverMount) ProtoMessage() {}
 
 func (x *DriverMount) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[16]
+	mi := &file_berth_v1_driver_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1601,7 +1662,7 @@ func (x *DriverMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverMount.ProtoReflect.Descriptor instead.
 func (*DriverMount) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DriverMount) GetSource() string {
@@ -1654,7 +1715,7 @@ type DriverDeviceNode struct {
 
 func (x *DriverDeviceNode) Reset() {
 	*x = DriverDeviceNode{}
-	mi := &file_berth_v1_driver_proto_msgTypes[17]
+	mi := &file_berth_v1_driver_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1666,7 +1727,7 @@ func (x *DriverDeviceNode) String() string {
 func (*DriverDeviceNode) ProtoMessage() {}
 
 func (x *DriverDeviceNode) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[17]
+	mi := &file_berth_v1_driver_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1679,7 +1740,7 @@ func (x *DriverDeviceNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverDeviceNode.ProtoReflect.Descriptor instead.
 func (*DriverDeviceNode) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DriverDeviceNode) GetHostPath() string {
@@ -1738,7 +1799,7 @@ type DriverOCIHook struct {
 
 func (x *DriverOCIHook) Reset() {
 	*x = DriverOCIHook{}
-	mi := &file_berth_v1_driver_proto_msgTypes[18]
+	mi := &file_berth_v1_driver_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1750,7 +1811,7 @@ func (x *DriverOCIHook) String() string {
 func (*DriverOCIHook) ProtoMessage() {}
 
 func (x *DriverOCIHook) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[18]
+	mi := &file_berth_v1_driver_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1763,7 +1824,7 @@ func (x *DriverOCIHook) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverOCIHook.ProtoReflect.Descriptor instead.
 func (*DriverOCIHook) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DriverOCIHook) GetStage() string {
@@ -1818,7 +1879,7 @@ type DriverDirs struct {
 
 func (x *DriverDirs) Reset() {
 	*x = DriverDirs{}
-	mi := &file_berth_v1_driver_proto_msgTypes[19]
+	mi := &file_berth_v1_driver_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1830,7 +1891,7 @@ func (x *DriverDirs) String() string {
 func (*DriverDirs) ProtoMessage() {}
 
 func (x *DriverDirs) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[19]
+	mi := &file_berth_v1_driver_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1843,7 +1904,7 @@ func (x *DriverDirs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverDirs.ProtoReflect.Descriptor instead.
 func (*DriverDirs) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DriverDirs) GetAlloc() string {
@@ -1912,13 +1973,14 @@ type DriverHandle struct {
 	State         []byte                 `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`
 	ImageDigest   string                 `protobuf:"bytes,6,opt,name=image_digest,json=imageDigest,proto3" json:"image_digest,omitempty"`
 	ImageCheck    *Check                 `protobuf:"bytes,7,opt,name=image_check,json=imageCheck,proto3" json:"image_check,omitempty"`
+	LayerDir      string                 `protobuf:"bytes,60,opt,name=layer_dir,json=layerDir,proto3" json:"layer_dir,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DriverHandle) Reset() {
 	*x = DriverHandle{}
-	mi := &file_berth_v1_driver_proto_msgTypes[20]
+	mi := &file_berth_v1_driver_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1930,7 +1992,7 @@ func (x *DriverHandle) String() string {
 func (*DriverHandle) ProtoMessage() {}
 
 func (x *DriverHandle) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[20]
+	mi := &file_berth_v1_driver_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1943,7 +2005,7 @@ func (x *DriverHandle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverHandle.ProtoReflect.Descriptor instead.
 func (*DriverHandle) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *DriverHandle) GetDriver() string {
@@ -1995,6 +2057,13 @@ func (x *DriverHandle) GetImageCheck() *Check {
 	return nil
 }
 
+func (x *DriverHandle) GetLayerDir() string {
+	if x != nil {
+		return x.LayerDir
+	}
+	return ""
+}
+
 // DriverExit is drivers.Exit.
 type DriverExit struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2009,7 +2078,7 @@ type DriverExit struct {
 
 func (x *DriverExit) Reset() {
 	*x = DriverExit{}
-	mi := &file_berth_v1_driver_proto_msgTypes[21]
+	mi := &file_berth_v1_driver_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2021,7 +2090,7 @@ func (x *DriverExit) String() string {
 func (*DriverExit) ProtoMessage() {}
 
 func (x *DriverExit) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[21]
+	mi := &file_berth_v1_driver_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2034,7 +2103,7 @@ func (x *DriverExit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverExit.ProtoReflect.Descriptor instead.
 func (*DriverExit) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{21}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *DriverExit) GetCode() int32 {
@@ -2085,7 +2154,7 @@ type DriverStats struct {
 
 func (x *DriverStats) Reset() {
 	*x = DriverStats{}
-	mi := &file_berth_v1_driver_proto_msgTypes[22]
+	mi := &file_berth_v1_driver_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2097,7 +2166,7 @@ func (x *DriverStats) String() string {
 func (*DriverStats) ProtoMessage() {}
 
 func (x *DriverStats) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[22]
+	mi := &file_berth_v1_driver_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2110,7 +2179,7 @@ func (x *DriverStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverStats.ProtoReflect.Descriptor instead.
 func (*DriverStats) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{22}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *DriverStats) GetTime() *timestamppb.Timestamp {
@@ -2150,7 +2219,7 @@ type PrepareProgress struct {
 
 func (x *PrepareProgress) Reset() {
 	*x = PrepareProgress{}
-	mi := &file_berth_v1_driver_proto_msgTypes[23]
+	mi := &file_berth_v1_driver_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2162,7 +2231,7 @@ func (x *PrepareProgress) String() string {
 func (*PrepareProgress) ProtoMessage() {}
 
 func (x *PrepareProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[23]
+	mi := &file_berth_v1_driver_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2175,7 +2244,7 @@ func (x *PrepareProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareProgress.ProtoReflect.Descriptor instead.
 func (*PrepareProgress) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{23}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PrepareProgress) GetMessage() string {
@@ -2194,7 +2263,7 @@ type TaskRef struct {
 
 func (x *TaskRef) Reset() {
 	*x = TaskRef{}
-	mi := &file_berth_v1_driver_proto_msgTypes[24]
+	mi := &file_berth_v1_driver_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2206,7 +2275,7 @@ func (x *TaskRef) String() string {
 func (*TaskRef) ProtoMessage() {}
 
 func (x *TaskRef) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[24]
+	mi := &file_berth_v1_driver_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2219,7 +2288,7 @@ func (x *TaskRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskRef.ProtoReflect.Descriptor instead.
 func (*TaskRef) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{24}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TaskRef) GetId() string {
@@ -2240,7 +2309,7 @@ type TaskAndHandle struct {
 
 func (x *TaskAndHandle) Reset() {
 	*x = TaskAndHandle{}
-	mi := &file_berth_v1_driver_proto_msgTypes[25]
+	mi := &file_berth_v1_driver_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2252,7 +2321,7 @@ func (x *TaskAndHandle) String() string {
 func (*TaskAndHandle) ProtoMessage() {}
 
 func (x *TaskAndHandle) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[25]
+	mi := &file_berth_v1_driver_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2265,7 +2334,7 @@ func (x *TaskAndHandle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskAndHandle.ProtoReflect.Descriptor instead.
 func (*TaskAndHandle) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{25}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TaskAndHandle) GetTask() *DriverTask {
@@ -2290,7 +2359,7 @@ type DriverTaskDone struct {
 
 func (x *DriverTaskDone) Reset() {
 	*x = DriverTaskDone{}
-	mi := &file_berth_v1_driver_proto_msgTypes[26]
+	mi := &file_berth_v1_driver_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2302,7 +2371,7 @@ func (x *DriverTaskDone) String() string {
 func (*DriverTaskDone) ProtoMessage() {}
 
 func (x *DriverTaskDone) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[26]
+	mi := &file_berth_v1_driver_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2315,7 +2384,7 @@ func (x *DriverTaskDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverTaskDone.ProtoReflect.Descriptor instead.
 func (*DriverTaskDone) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{26}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{27}
 }
 
 type StopTaskRequest struct {
@@ -2329,7 +2398,7 @@ type StopTaskRequest struct {
 
 func (x *StopTaskRequest) Reset() {
 	*x = StopTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[27]
+	mi := &file_berth_v1_driver_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2341,7 +2410,7 @@ func (x *StopTaskRequest) String() string {
 func (*StopTaskRequest) ProtoMessage() {}
 
 func (x *StopTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[27]
+	mi := &file_berth_v1_driver_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2354,7 +2423,7 @@ func (x *StopTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopTaskRequest.ProtoReflect.Descriptor instead.
 func (*StopTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{27}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *StopTaskRequest) GetId() string {
@@ -2388,7 +2457,7 @@ type SignalTaskRequest struct {
 
 func (x *SignalTaskRequest) Reset() {
 	*x = SignalTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[28]
+	mi := &file_berth_v1_driver_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2400,7 +2469,7 @@ func (x *SignalTaskRequest) String() string {
 func (*SignalTaskRequest) ProtoMessage() {}
 
 func (x *SignalTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[28]
+	mi := &file_berth_v1_driver_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2413,7 +2482,7 @@ func (x *SignalTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalTaskRequest.ProtoReflect.Descriptor instead.
 func (*SignalTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{28}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *SignalTaskRequest) GetId() string {
@@ -2450,7 +2519,7 @@ type ExecTaskFrame struct {
 
 func (x *ExecTaskFrame) Reset() {
 	*x = ExecTaskFrame{}
-	mi := &file_berth_v1_driver_proto_msgTypes[29]
+	mi := &file_berth_v1_driver_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2462,7 +2531,7 @@ func (x *ExecTaskFrame) String() string {
 func (*ExecTaskFrame) ProtoMessage() {}
 
 func (x *ExecTaskFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[29]
+	mi := &file_berth_v1_driver_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2475,7 +2544,7 @@ func (x *ExecTaskFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecTaskFrame.ProtoReflect.Descriptor instead.
 func (*ExecTaskFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{29}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ExecTaskFrame) GetFrame() isExecTaskFrame_Frame {
@@ -2610,7 +2679,7 @@ type ExecTaskStart struct {
 
 func (x *ExecTaskStart) Reset() {
 	*x = ExecTaskStart{}
-	mi := &file_berth_v1_driver_proto_msgTypes[30]
+	mi := &file_berth_v1_driver_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2622,7 +2691,7 @@ func (x *ExecTaskStart) String() string {
 func (*ExecTaskStart) ProtoMessage() {}
 
 func (x *ExecTaskStart) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[30]
+	mi := &file_berth_v1_driver_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2635,7 +2704,7 @@ func (x *ExecTaskStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecTaskStart.ProtoReflect.Descriptor instead.
 func (*ExecTaskStart) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{30}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ExecTaskStart) GetId() string {
@@ -2700,7 +2769,7 @@ type AttachTaskFrame struct {
 
 func (x *AttachTaskFrame) Reset() {
 	*x = AttachTaskFrame{}
-	mi := &file_berth_v1_driver_proto_msgTypes[31]
+	mi := &file_berth_v1_driver_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2712,7 +2781,7 @@ func (x *AttachTaskFrame) String() string {
 func (*AttachTaskFrame) ProtoMessage() {}
 
 func (x *AttachTaskFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[31]
+	mi := &file_berth_v1_driver_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2725,7 +2794,7 @@ func (x *AttachTaskFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachTaskFrame.ProtoReflect.Descriptor instead.
 func (*AttachTaskFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{31}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *AttachTaskFrame) GetFrame() isAttachTaskFrame_Frame {
@@ -2779,7 +2848,7 @@ type AttachTaskStart struct {
 
 func (x *AttachTaskStart) Reset() {
 	*x = AttachTaskStart{}
-	mi := &file_berth_v1_driver_proto_msgTypes[32]
+	mi := &file_berth_v1_driver_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2791,7 +2860,7 @@ func (x *AttachTaskStart) String() string {
 func (*AttachTaskStart) ProtoMessage() {}
 
 func (x *AttachTaskStart) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[32]
+	mi := &file_berth_v1_driver_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2804,7 +2873,7 @@ func (x *AttachTaskStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachTaskStart.ProtoReflect.Descriptor instead.
 func (*AttachTaskStart) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{32}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AttachTaskStart) GetId() string {
@@ -2831,7 +2900,7 @@ type ControlTaskRequest struct {
 
 func (x *ControlTaskRequest) Reset() {
 	*x = ControlTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[33]
+	mi := &file_berth_v1_driver_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2843,7 +2912,7 @@ func (x *ControlTaskRequest) String() string {
 func (*ControlTaskRequest) ProtoMessage() {}
 
 func (x *ControlTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[33]
+	mi := &file_berth_v1_driver_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2856,7 +2925,7 @@ func (x *ControlTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlTaskRequest.ProtoReflect.Descriptor instead.
 func (*ControlTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{33}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ControlTaskRequest) GetId() string {
@@ -2882,7 +2951,7 @@ type DriverScreenshot struct {
 
 func (x *DriverScreenshot) Reset() {
 	*x = DriverScreenshot{}
-	mi := &file_berth_v1_driver_proto_msgTypes[34]
+	mi := &file_berth_v1_driver_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2894,7 +2963,7 @@ func (x *DriverScreenshot) String() string {
 func (*DriverScreenshot) ProtoMessage() {}
 
 func (x *DriverScreenshot) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[34]
+	mi := &file_berth_v1_driver_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2907,7 +2976,7 @@ func (x *DriverScreenshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverScreenshot.ProtoReflect.Descriptor instead.
 func (*DriverScreenshot) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{34}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *DriverScreenshot) GetPng() []byte {
@@ -2927,7 +2996,7 @@ type TaskDescription struct {
 
 func (x *TaskDescription) Reset() {
 	*x = TaskDescription{}
-	mi := &file_berth_v1_driver_proto_msgTypes[35]
+	mi := &file_berth_v1_driver_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2939,7 +3008,7 @@ func (x *TaskDescription) String() string {
 func (*TaskDescription) ProtoMessage() {}
 
 func (x *TaskDescription) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[35]
+	mi := &file_berth_v1_driver_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2952,7 +3021,7 @@ func (x *TaskDescription) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskDescription.ProtoReflect.Descriptor instead.
 func (*TaskDescription) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{35}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *TaskDescription) GetDescription() []byte {
@@ -2974,7 +3043,7 @@ type ReceiveTaskRequest struct {
 
 func (x *ReceiveTaskRequest) Reset() {
 	*x = ReceiveTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[36]
+	mi := &file_berth_v1_driver_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2986,7 +3055,7 @@ func (x *ReceiveTaskRequest) String() string {
 func (*ReceiveTaskRequest) ProtoMessage() {}
 
 func (x *ReceiveTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[36]
+	mi := &file_berth_v1_driver_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2999,7 +3068,7 @@ func (x *ReceiveTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveTaskRequest.ProtoReflect.Descriptor instead.
 func (*ReceiveTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{36}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ReceiveTaskRequest) GetTask() *DriverTask {
@@ -3033,7 +3102,7 @@ type TaskOffer struct {
 
 func (x *TaskOffer) Reset() {
 	*x = TaskOffer{}
-	mi := &file_berth_v1_driver_proto_msgTypes[37]
+	mi := &file_berth_v1_driver_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3045,7 +3114,7 @@ func (x *TaskOffer) String() string {
 func (*TaskOffer) ProtoMessage() {}
 
 func (x *TaskOffer) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[37]
+	mi := &file_berth_v1_driver_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3058,7 +3127,7 @@ func (x *TaskOffer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskOffer.ProtoReflect.Descriptor instead.
 func (*TaskOffer) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{37}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *TaskOffer) GetOffer() []byte {
@@ -3078,7 +3147,7 @@ type SendTaskRequest struct {
 
 func (x *SendTaskRequest) Reset() {
 	*x = SendTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[38]
+	mi := &file_berth_v1_driver_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3090,7 +3159,7 @@ func (x *SendTaskRequest) String() string {
 func (*SendTaskRequest) ProtoMessage() {}
 
 func (x *SendTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[38]
+	mi := &file_berth_v1_driver_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3103,7 +3172,7 @@ func (x *SendTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendTaskRequest.ProtoReflect.Descriptor instead.
 func (*SendTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{38}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *SendTaskRequest) GetId() string {
@@ -3134,7 +3203,7 @@ type SnapshotTaskRequest struct {
 
 func (x *SnapshotTaskRequest) Reset() {
 	*x = SnapshotTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[39]
+	mi := &file_berth_v1_driver_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3146,7 +3215,7 @@ func (x *SnapshotTaskRequest) String() string {
 func (*SnapshotTaskRequest) ProtoMessage() {}
 
 func (x *SnapshotTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[39]
+	mi := &file_berth_v1_driver_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3159,7 +3228,7 @@ func (x *SnapshotTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotTaskRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{39}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SnapshotTaskRequest) GetId() string {
@@ -3207,7 +3276,7 @@ type TaskSnapshotRef struct {
 
 func (x *TaskSnapshotRef) Reset() {
 	*x = TaskSnapshotRef{}
-	mi := &file_berth_v1_driver_proto_msgTypes[40]
+	mi := &file_berth_v1_driver_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3219,7 +3288,7 @@ func (x *TaskSnapshotRef) String() string {
 func (*TaskSnapshotRef) ProtoMessage() {}
 
 func (x *TaskSnapshotRef) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[40]
+	mi := &file_berth_v1_driver_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3232,7 +3301,7 @@ func (x *TaskSnapshotRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskSnapshotRef.ProtoReflect.Descriptor instead.
 func (*TaskSnapshotRef) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{40}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *TaskSnapshotRef) GetId() string {
@@ -3264,7 +3333,7 @@ type DriverSnapshot struct {
 
 func (x *DriverSnapshot) Reset() {
 	*x = DriverSnapshot{}
-	mi := &file_berth_v1_driver_proto_msgTypes[41]
+	mi := &file_berth_v1_driver_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3276,7 +3345,7 @@ func (x *DriverSnapshot) String() string {
 func (*DriverSnapshot) ProtoMessage() {}
 
 func (x *DriverSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[41]
+	mi := &file_berth_v1_driver_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3289,7 +3358,7 @@ func (x *DriverSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverSnapshot.ProtoReflect.Descriptor instead.
 func (*DriverSnapshot) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{41}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DriverSnapshot) GetName() string {
@@ -3343,7 +3412,7 @@ type DriverSnapshots struct {
 
 func (x *DriverSnapshots) Reset() {
 	*x = DriverSnapshots{}
-	mi := &file_berth_v1_driver_proto_msgTypes[42]
+	mi := &file_berth_v1_driver_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3355,7 +3424,7 @@ func (x *DriverSnapshots) String() string {
 func (*DriverSnapshots) ProtoMessage() {}
 
 func (x *DriverSnapshots) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[42]
+	mi := &file_berth_v1_driver_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3368,7 +3437,7 @@ func (x *DriverSnapshots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverSnapshots.ProtoReflect.Descriptor instead.
 func (*DriverSnapshots) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{42}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *DriverSnapshots) GetSnapshots() []*DriverSnapshot {
@@ -3394,7 +3463,7 @@ type DriverCondition struct {
 
 func (x *DriverCondition) Reset() {
 	*x = DriverCondition{}
-	mi := &file_berth_v1_driver_proto_msgTypes[43]
+	mi := &file_berth_v1_driver_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3406,7 +3475,7 @@ func (x *DriverCondition) String() string {
 func (*DriverCondition) ProtoMessage() {}
 
 func (x *DriverCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[43]
+	mi := &file_berth_v1_driver_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3419,7 +3488,7 @@ func (x *DriverCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverCondition.ProtoReflect.Descriptor instead.
 func (*DriverCondition) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{43}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *DriverCondition) GetState() string {
@@ -3493,7 +3562,7 @@ type CopyTaskDisksRequest struct {
 
 func (x *CopyTaskDisksRequest) Reset() {
 	*x = CopyTaskDisksRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[44]
+	mi := &file_berth_v1_driver_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3505,7 +3574,7 @@ func (x *CopyTaskDisksRequest) String() string {
 func (*CopyTaskDisksRequest) ProtoMessage() {}
 
 func (x *CopyTaskDisksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[44]
+	mi := &file_berth_v1_driver_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3518,7 +3587,7 @@ func (x *CopyTaskDisksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyTaskDisksRequest.ProtoReflect.Descriptor instead.
 func (*CopyTaskDisksRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{44}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *CopyTaskDisksRequest) GetId() string {
@@ -3618,7 +3687,7 @@ type CopyTaskDisksFrame struct {
 
 func (x *CopyTaskDisksFrame) Reset() {
 	*x = CopyTaskDisksFrame{}
-	mi := &file_berth_v1_driver_proto_msgTypes[45]
+	mi := &file_berth_v1_driver_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3630,7 +3699,7 @@ func (x *CopyTaskDisksFrame) String() string {
 func (*CopyTaskDisksFrame) ProtoMessage() {}
 
 func (x *CopyTaskDisksFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[45]
+	mi := &file_berth_v1_driver_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3643,7 +3712,7 @@ func (x *CopyTaskDisksFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyTaskDisksFrame.ProtoReflect.Descriptor instead.
 func (*CopyTaskDisksFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{45}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *CopyTaskDisksFrame) GetFrame() isCopyTaskDisksFrame_Frame {
@@ -3700,7 +3769,7 @@ type DriverCopy struct {
 
 func (x *DriverCopy) Reset() {
 	*x = DriverCopy{}
-	mi := &file_berth_v1_driver_proto_msgTypes[46]
+	mi := &file_berth_v1_driver_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3712,7 +3781,7 @@ func (x *DriverCopy) String() string {
 func (*DriverCopy) ProtoMessage() {}
 
 func (x *DriverCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[46]
+	mi := &file_berth_v1_driver_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3725,7 +3794,7 @@ func (x *DriverCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverCopy.ProtoReflect.Descriptor instead.
 func (*DriverCopy) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{46}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *DriverCopy) GetAt() *timestamppb.Timestamp {
@@ -3769,7 +3838,7 @@ type DriverDiskFile struct {
 
 func (x *DriverDiskFile) Reset() {
 	*x = DriverDiskFile{}
-	mi := &file_berth_v1_driver_proto_msgTypes[47]
+	mi := &file_berth_v1_driver_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3781,7 +3850,7 @@ func (x *DriverDiskFile) String() string {
 func (*DriverDiskFile) ProtoMessage() {}
 
 func (x *DriverDiskFile) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[47]
+	mi := &file_berth_v1_driver_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3794,7 +3863,7 @@ func (x *DriverDiskFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverDiskFile.ProtoReflect.Descriptor instead.
 func (*DriverDiskFile) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{47}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *DriverDiskFile) GetDisk() string {
@@ -3835,7 +3904,7 @@ type RestoreTaskDisksRequest struct {
 
 func (x *RestoreTaskDisksRequest) Reset() {
 	*x = RestoreTaskDisksRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[48]
+	mi := &file_berth_v1_driver_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3847,7 +3916,7 @@ func (x *RestoreTaskDisksRequest) String() string {
 func (*RestoreTaskDisksRequest) ProtoMessage() {}
 
 func (x *RestoreTaskDisksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[48]
+	mi := &file_berth_v1_driver_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3860,7 +3929,7 @@ func (x *RestoreTaskDisksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTaskDisksRequest.ProtoReflect.Descriptor instead.
 func (*RestoreTaskDisksRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{48}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RestoreTaskDisksRequest) GetId() string {
@@ -3889,7 +3958,7 @@ type DriverDiskLayers struct {
 
 func (x *DriverDiskLayers) Reset() {
 	*x = DriverDiskLayers{}
-	mi := &file_berth_v1_driver_proto_msgTypes[49]
+	mi := &file_berth_v1_driver_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3901,7 +3970,7 @@ func (x *DriverDiskLayers) String() string {
 func (*DriverDiskLayers) ProtoMessage() {}
 
 func (x *DriverDiskLayers) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[49]
+	mi := &file_berth_v1_driver_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3914,7 +3983,7 @@ func (x *DriverDiskLayers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverDiskLayers.ProtoReflect.Descriptor instead.
 func (*DriverDiskLayers) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{49}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *DriverDiskLayers) GetDisk() string {
@@ -3948,7 +4017,7 @@ type JoinDiskRequest struct {
 
 func (x *JoinDiskRequest) Reset() {
 	*x = JoinDiskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[50]
+	mi := &file_berth_v1_driver_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3960,7 +4029,7 @@ func (x *JoinDiskRequest) String() string {
 func (*JoinDiskRequest) ProtoMessage() {}
 
 func (x *JoinDiskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[50]
+	mi := &file_berth_v1_driver_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3973,7 +4042,7 @@ func (x *JoinDiskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinDiskRequest.ProtoReflect.Descriptor instead.
 func (*JoinDiskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{50}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *JoinDiskRequest) GetFiles() []string {
@@ -4069,8 +4138,7 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\"\n" +
 	"\fcapabilities\x18\x03 \x03(\tR\fcapabilities\"\x14\n" +
-	"\x12ProbeDriverRequest\"\xc0\n" +
-	"\n" +
+	"\x12ProbeDriverRequest\"\x86\v\n" +
 	"\n" +
 	"DriverTask\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
@@ -4109,10 +4177,14 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"\vbest_effort\x18\x8c\x01 \x01(\v2\x1a.berth.v1.DriverBestEffortR\n" +
 	"bestEffort\x12\"\n" +
 	"\fnamespace_id\x18\xac\x02 \x01(\tR\vnamespaceId\x12\x18\n" +
-	"\astopped\x18< \x01(\bR\astopped\x1a6\n" +
+	"\astopped\x18< \x01(\bR\astopped\x12D\n" +
+	"\x0euser_namespace\x18= \x01(\v2\x1d.berth.v1.DriverUserNamespaceR\ruserNamespace\x1a6\n" +
 	"\bEnvEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"6\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"B\n" +
+	"\x13DriverUserNamespace\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x17\n" +
+	"\ahost_id\x18\x02 \x01(\rR\x06hostId\"6\n" +
 	"\x10DriverBestEffort\x12\"\n" +
 	"\rcpu_max_milli\x18\x01 \x01(\rR\vcpuMaxMilli\"\x82\x01\n" +
 	"\rDriverStandby\x12\x12\n" +
@@ -4197,7 +4269,7 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"\x05place\x18\b \x01(\tR\x05place\x1a:\n" +
 	"\fStorageEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf8\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x95\x02\n" +
 	"\fDriverHandle\x12\x16\n" +
 	"\x06driver\x18\x01 \x01(\tR\x06driver\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x12\x10\n" +
@@ -4207,7 +4279,8 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"\x05state\x18\x05 \x01(\fR\x05state\x12!\n" +
 	"\fimage_digest\x18\x06 \x01(\tR\vimageDigest\x120\n" +
 	"\vimage_check\x18\a \x01(\v2\x0f.berth.v1.CheckR\n" +
-	"imageCheck\"\x95\x01\n" +
+	"imageCheck\x12\x1b\n" +
+	"\tlayer_dir\x18< \x01(\tR\blayerDir\"\x95\x01\n" +
 	"\n" +
 	"DriverExit\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\x05R\x04code\x12\x16\n" +
@@ -4397,7 +4470,7 @@ func file_berth_v1_driver_proto_rawDescGZIP() []byte {
 	return file_berth_v1_driver_proto_rawDescData
 }
 
-var file_berth_v1_driver_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
+var file_berth_v1_driver_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
 var file_berth_v1_driver_proto_goTypes = []any{
 	(*ExecConfig)(nil),              // 0: berth.v1.ExecConfig
 	(*ExecMount)(nil),               // 1: berth.v1.ExecMount
@@ -4407,180 +4480,182 @@ var file_berth_v1_driver_proto_goTypes = []any{
 	(*GetDriverResponse)(nil),       // 5: berth.v1.GetDriverResponse
 	(*ProbeDriverRequest)(nil),      // 6: berth.v1.ProbeDriverRequest
 	(*DriverTask)(nil),              // 7: berth.v1.DriverTask
-	(*DriverBestEffort)(nil),        // 8: berth.v1.DriverBestEffort
-	(*DriverStandby)(nil),           // 9: berth.v1.DriverStandby
-	(*PageOutTaskRequest)(nil),      // 10: berth.v1.PageOutTaskRequest
-	(*DriverResidency)(nil),         // 11: berth.v1.DriverResidency
-	(*DriverOwnedFile)(nil),         // 12: berth.v1.DriverOwnedFile
-	(*DriverNetwork)(nil),           // 13: berth.v1.DriverNetwork
-	(*DriverTap)(nil),               // 14: berth.v1.DriverTap
-	(*DriverVolume)(nil),            // 15: berth.v1.DriverVolume
-	(*DriverMount)(nil),             // 16: berth.v1.DriverMount
-	(*DriverDeviceNode)(nil),        // 17: berth.v1.DriverDeviceNode
-	(*DriverOCIHook)(nil),           // 18: berth.v1.DriverOCIHook
-	(*DriverDirs)(nil),              // 19: berth.v1.DriverDirs
-	(*DriverHandle)(nil),            // 20: berth.v1.DriverHandle
-	(*DriverExit)(nil),              // 21: berth.v1.DriverExit
-	(*DriverStats)(nil),             // 22: berth.v1.DriverStats
-	(*PrepareProgress)(nil),         // 23: berth.v1.PrepareProgress
-	(*TaskRef)(nil),                 // 24: berth.v1.TaskRef
-	(*TaskAndHandle)(nil),           // 25: berth.v1.TaskAndHandle
-	(*DriverTaskDone)(nil),          // 26: berth.v1.DriverTaskDone
-	(*StopTaskRequest)(nil),         // 27: berth.v1.StopTaskRequest
-	(*SignalTaskRequest)(nil),       // 28: berth.v1.SignalTaskRequest
-	(*ExecTaskFrame)(nil),           // 29: berth.v1.ExecTaskFrame
-	(*ExecTaskStart)(nil),           // 30: berth.v1.ExecTaskStart
-	(*AttachTaskFrame)(nil),         // 31: berth.v1.AttachTaskFrame
-	(*AttachTaskStart)(nil),         // 32: berth.v1.AttachTaskStart
-	(*ControlTaskRequest)(nil),      // 33: berth.v1.ControlTaskRequest
-	(*DriverScreenshot)(nil),        // 34: berth.v1.DriverScreenshot
-	(*TaskDescription)(nil),         // 35: berth.v1.TaskDescription
-	(*ReceiveTaskRequest)(nil),      // 36: berth.v1.ReceiveTaskRequest
-	(*TaskOffer)(nil),               // 37: berth.v1.TaskOffer
-	(*SendTaskRequest)(nil),         // 38: berth.v1.SendTaskRequest
-	(*SnapshotTaskRequest)(nil),     // 39: berth.v1.SnapshotTaskRequest
-	(*TaskSnapshotRef)(nil),         // 40: berth.v1.TaskSnapshotRef
-	(*DriverSnapshot)(nil),          // 41: berth.v1.DriverSnapshot
-	(*DriverSnapshots)(nil),         // 42: berth.v1.DriverSnapshots
-	(*DriverCondition)(nil),         // 43: berth.v1.DriverCondition
-	(*CopyTaskDisksRequest)(nil),    // 44: berth.v1.CopyTaskDisksRequest
-	(*CopyTaskDisksFrame)(nil),      // 45: berth.v1.CopyTaskDisksFrame
-	(*DriverCopy)(nil),              // 46: berth.v1.DriverCopy
-	(*DriverDiskFile)(nil),          // 47: berth.v1.DriverDiskFile
-	(*RestoreTaskDisksRequest)(nil), // 48: berth.v1.RestoreTaskDisksRequest
-	(*DriverDiskLayers)(nil),        // 49: berth.v1.DriverDiskLayers
-	(*JoinDiskRequest)(nil),         // 50: berth.v1.JoinDiskRequest
-	nil,                             // 51: berth.v1.DriverTask.EnvEntry
-	nil,                             // 52: berth.v1.DriverVolume.SecretsEntry
-	nil,                             // 53: berth.v1.DriverDirs.StorageEntry
-	nil,                             // 54: berth.v1.ExecTaskStart.EnvEntry
-	(*durationpb.Duration)(nil),     // 55: google.protobuf.Duration
-	(*structpb.Struct)(nil),         // 56: google.protobuf.Struct
-	(*Resources)(nil),               // 57: berth.v1.Resources
-	(*TaskGrant)(nil),               // 58: berth.v1.TaskGrant
-	(*PortGrant)(nil),               // 59: berth.v1.PortGrant
-	(*Device)(nil),                  // 60: berth.v1.Device
-	(*Cell)(nil),                    // 61: berth.v1.Cell
-	(*timestamppb.Timestamp)(nil),   // 62: google.protobuf.Timestamp
-	(*Check)(nil),                   // 63: berth.v1.Check
-	(*TerminalSize)(nil),            // 64: berth.v1.TerminalSize
-	(*Problem)(nil),                 // 65: berth.v1.Problem
-	(*CopyProgress)(nil),            // 66: berth.v1.CopyProgress
-	(*DriverInfo)(nil),              // 67: berth.v1.DriverInfo
-	(*Migration)(nil),               // 68: berth.v1.Migration
+	(*DriverUserNamespace)(nil),     // 8: berth.v1.DriverUserNamespace
+	(*DriverBestEffort)(nil),        // 9: berth.v1.DriverBestEffort
+	(*DriverStandby)(nil),           // 10: berth.v1.DriverStandby
+	(*PageOutTaskRequest)(nil),      // 11: berth.v1.PageOutTaskRequest
+	(*DriverResidency)(nil),         // 12: berth.v1.DriverResidency
+	(*DriverOwnedFile)(nil),         // 13: berth.v1.DriverOwnedFile
+	(*DriverNetwork)(nil),           // 14: berth.v1.DriverNetwork
+	(*DriverTap)(nil),               // 15: berth.v1.DriverTap
+	(*DriverVolume)(nil),            // 16: berth.v1.DriverVolume
+	(*DriverMount)(nil),             // 17: berth.v1.DriverMount
+	(*DriverDeviceNode)(nil),        // 18: berth.v1.DriverDeviceNode
+	(*DriverOCIHook)(nil),           // 19: berth.v1.DriverOCIHook
+	(*DriverDirs)(nil),              // 20: berth.v1.DriverDirs
+	(*DriverHandle)(nil),            // 21: berth.v1.DriverHandle
+	(*DriverExit)(nil),              // 22: berth.v1.DriverExit
+	(*DriverStats)(nil),             // 23: berth.v1.DriverStats
+	(*PrepareProgress)(nil),         // 24: berth.v1.PrepareProgress
+	(*TaskRef)(nil),                 // 25: berth.v1.TaskRef
+	(*TaskAndHandle)(nil),           // 26: berth.v1.TaskAndHandle
+	(*DriverTaskDone)(nil),          // 27: berth.v1.DriverTaskDone
+	(*StopTaskRequest)(nil),         // 28: berth.v1.StopTaskRequest
+	(*SignalTaskRequest)(nil),       // 29: berth.v1.SignalTaskRequest
+	(*ExecTaskFrame)(nil),           // 30: berth.v1.ExecTaskFrame
+	(*ExecTaskStart)(nil),           // 31: berth.v1.ExecTaskStart
+	(*AttachTaskFrame)(nil),         // 32: berth.v1.AttachTaskFrame
+	(*AttachTaskStart)(nil),         // 33: berth.v1.AttachTaskStart
+	(*ControlTaskRequest)(nil),      // 34: berth.v1.ControlTaskRequest
+	(*DriverScreenshot)(nil),        // 35: berth.v1.DriverScreenshot
+	(*TaskDescription)(nil),         // 36: berth.v1.TaskDescription
+	(*ReceiveTaskRequest)(nil),      // 37: berth.v1.ReceiveTaskRequest
+	(*TaskOffer)(nil),               // 38: berth.v1.TaskOffer
+	(*SendTaskRequest)(nil),         // 39: berth.v1.SendTaskRequest
+	(*SnapshotTaskRequest)(nil),     // 40: berth.v1.SnapshotTaskRequest
+	(*TaskSnapshotRef)(nil),         // 41: berth.v1.TaskSnapshotRef
+	(*DriverSnapshot)(nil),          // 42: berth.v1.DriverSnapshot
+	(*DriverSnapshots)(nil),         // 43: berth.v1.DriverSnapshots
+	(*DriverCondition)(nil),         // 44: berth.v1.DriverCondition
+	(*CopyTaskDisksRequest)(nil),    // 45: berth.v1.CopyTaskDisksRequest
+	(*CopyTaskDisksFrame)(nil),      // 46: berth.v1.CopyTaskDisksFrame
+	(*DriverCopy)(nil),              // 47: berth.v1.DriverCopy
+	(*DriverDiskFile)(nil),          // 48: berth.v1.DriverDiskFile
+	(*RestoreTaskDisksRequest)(nil), // 49: berth.v1.RestoreTaskDisksRequest
+	(*DriverDiskLayers)(nil),        // 50: berth.v1.DriverDiskLayers
+	(*JoinDiskRequest)(nil),         // 51: berth.v1.JoinDiskRequest
+	nil,                             // 52: berth.v1.DriverTask.EnvEntry
+	nil,                             // 53: berth.v1.DriverVolume.SecretsEntry
+	nil,                             // 54: berth.v1.DriverDirs.StorageEntry
+	nil,                             // 55: berth.v1.ExecTaskStart.EnvEntry
+	(*durationpb.Duration)(nil),     // 56: google.protobuf.Duration
+	(*structpb.Struct)(nil),         // 57: google.protobuf.Struct
+	(*Resources)(nil),               // 58: berth.v1.Resources
+	(*TaskGrant)(nil),               // 59: berth.v1.TaskGrant
+	(*PortGrant)(nil),               // 60: berth.v1.PortGrant
+	(*Device)(nil),                  // 61: berth.v1.Device
+	(*Cell)(nil),                    // 62: berth.v1.Cell
+	(*timestamppb.Timestamp)(nil),   // 63: google.protobuf.Timestamp
+	(*Check)(nil),                   // 64: berth.v1.Check
+	(*TerminalSize)(nil),            // 65: berth.v1.TerminalSize
+	(*Problem)(nil),                 // 66: berth.v1.Problem
+	(*CopyProgress)(nil),            // 67: berth.v1.CopyProgress
+	(*DriverInfo)(nil),              // 68: berth.v1.DriverInfo
+	(*Migration)(nil),               // 69: berth.v1.Migration
 }
 var file_berth_v1_driver_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.ExecConfig.mounts:type_name -> berth.v1.ExecMount
 	2,  // 1: berth.v1.ExecConfig.rlimits:type_name -> berth.v1.ExecRlimits
-	55, // 2: berth.v1.MockConfig.run_for:type_name -> google.protobuf.Duration
-	55, // 3: berth.v1.MockConfig.start_delay:type_name -> google.protobuf.Duration
-	55, // 4: berth.v1.MockConfig.prepare_delay:type_name -> google.protobuf.Duration
-	55, // 5: berth.v1.MockConfig.stop_delay:type_name -> google.protobuf.Duration
-	56, // 6: berth.v1.DriverTask.config:type_name -> google.protobuf.Struct
-	51, // 7: berth.v1.DriverTask.env:type_name -> berth.v1.DriverTask.EnvEntry
-	57, // 8: berth.v1.DriverTask.resources:type_name -> berth.v1.Resources
-	58, // 9: berth.v1.DriverTask.grant:type_name -> berth.v1.TaskGrant
-	19, // 10: berth.v1.DriverTask.dirs:type_name -> berth.v1.DriverDirs
-	55, // 11: berth.v1.DriverTask.kill_timeout:type_name -> google.protobuf.Duration
-	59, // 12: berth.v1.DriverTask.ports:type_name -> berth.v1.PortGrant
-	60, // 13: berth.v1.DriverTask.devices:type_name -> berth.v1.Device
-	61, // 14: berth.v1.DriverTask.cells:type_name -> berth.v1.Cell
-	13, // 15: berth.v1.DriverTask.network:type_name -> berth.v1.DriverNetwork
-	16, // 16: berth.v1.DriverTask.mounts:type_name -> berth.v1.DriverMount
-	17, // 17: berth.v1.DriverTask.device_nodes:type_name -> berth.v1.DriverDeviceNode
-	18, // 18: berth.v1.DriverTask.oci_hooks:type_name -> berth.v1.DriverOCIHook
-	12, // 19: berth.v1.DriverTask.owned_files:type_name -> berth.v1.DriverOwnedFile
-	15, // 20: berth.v1.DriverTask.volumes:type_name -> berth.v1.DriverVolume
-	9,  // 21: berth.v1.DriverTask.standby:type_name -> berth.v1.DriverStandby
-	8,  // 22: berth.v1.DriverTask.best_effort:type_name -> berth.v1.DriverBestEffort
-	14, // 23: berth.v1.DriverNetwork.taps:type_name -> berth.v1.DriverTap
-	52, // 24: berth.v1.DriverVolume.secrets:type_name -> berth.v1.DriverVolume.SecretsEntry
-	55, // 25: berth.v1.DriverOCIHook.timeout:type_name -> google.protobuf.Duration
-	53, // 26: berth.v1.DriverDirs.storage:type_name -> berth.v1.DriverDirs.StorageEntry
-	62, // 27: berth.v1.DriverHandle.started_at:type_name -> google.protobuf.Timestamp
-	63, // 28: berth.v1.DriverHandle.image_check:type_name -> berth.v1.Check
-	62, // 29: berth.v1.DriverExit.at:type_name -> google.protobuf.Timestamp
-	62, // 30: berth.v1.DriverStats.time:type_name -> google.protobuf.Timestamp
-	55, // 31: berth.v1.DriverStats.cpu_time:type_name -> google.protobuf.Duration
-	7,  // 32: berth.v1.TaskAndHandle.task:type_name -> berth.v1.DriverTask
-	20, // 33: berth.v1.TaskAndHandle.handle:type_name -> berth.v1.DriverHandle
-	55, // 34: berth.v1.StopTaskRequest.timeout:type_name -> google.protobuf.Duration
-	30, // 35: berth.v1.ExecTaskFrame.start:type_name -> berth.v1.ExecTaskStart
-	64, // 36: berth.v1.ExecTaskFrame.resize:type_name -> berth.v1.TerminalSize
-	21, // 37: berth.v1.ExecTaskFrame.exit:type_name -> berth.v1.DriverExit
-	54, // 38: berth.v1.ExecTaskStart.env:type_name -> berth.v1.ExecTaskStart.EnvEntry
-	64, // 39: berth.v1.ExecTaskStart.size:type_name -> berth.v1.TerminalSize
-	32, // 40: berth.v1.AttachTaskFrame.start:type_name -> berth.v1.AttachTaskStart
-	7,  // 41: berth.v1.ReceiveTaskRequest.task:type_name -> berth.v1.DriverTask
-	62, // 42: berth.v1.DriverSnapshot.at:type_name -> google.protobuf.Timestamp
-	41, // 43: berth.v1.DriverSnapshots.snapshots:type_name -> berth.v1.DriverSnapshot
-	65, // 44: berth.v1.DriverCondition.stays:type_name -> berth.v1.Problem
-	66, // 45: berth.v1.CopyTaskDisksFrame.progress:type_name -> berth.v1.CopyProgress
-	46, // 46: berth.v1.CopyTaskDisksFrame.copy:type_name -> berth.v1.DriverCopy
-	62, // 47: berth.v1.DriverCopy.at:type_name -> google.protobuf.Timestamp
-	47, // 48: berth.v1.DriverCopy.files:type_name -> berth.v1.DriverDiskFile
-	49, // 49: berth.v1.RestoreTaskDisksRequest.disks:type_name -> berth.v1.DriverDiskLayers
-	4,  // 50: berth.v1.DriverService.GetDriver:input_type -> berth.v1.GetDriverRequest
-	6,  // 51: berth.v1.DriverService.ProbeDriver:input_type -> berth.v1.ProbeDriverRequest
-	7,  // 52: berth.v1.DriverService.PrepareTask:input_type -> berth.v1.DriverTask
-	7,  // 53: berth.v1.DriverService.PrefetchTask:input_type -> berth.v1.DriverTask
-	7,  // 54: berth.v1.DriverService.StartTask:input_type -> berth.v1.DriverTask
-	25, // 55: berth.v1.DriverService.RecoverTask:input_type -> berth.v1.TaskAndHandle
-	24, // 56: berth.v1.DriverService.WaitTask:input_type -> berth.v1.TaskRef
-	27, // 57: berth.v1.DriverService.StopTask:input_type -> berth.v1.StopTaskRequest
-	25, // 58: berth.v1.DriverService.RemoveTask:input_type -> berth.v1.TaskAndHandle
-	28, // 59: berth.v1.DriverService.SignalTask:input_type -> berth.v1.SignalTaskRequest
-	29, // 60: berth.v1.DriverService.ExecTask:input_type -> berth.v1.ExecTaskFrame
-	24, // 61: berth.v1.DriverService.GetTaskStats:input_type -> berth.v1.TaskRef
-	7,  // 62: berth.v1.DriverService.UpdateTask:input_type -> berth.v1.DriverTask
-	10, // 63: berth.v1.DriverService.PageOutTask:input_type -> berth.v1.PageOutTaskRequest
-	31, // 64: berth.v1.DriverService.AttachTask:input_type -> berth.v1.AttachTaskFrame
-	33, // 65: berth.v1.DriverService.ControlTask:input_type -> berth.v1.ControlTaskRequest
-	24, // 66: berth.v1.DriverService.ScreenshotTask:input_type -> berth.v1.TaskRef
-	39, // 67: berth.v1.DriverService.SnapshotTask:input_type -> berth.v1.SnapshotTaskRequest
-	24, // 68: berth.v1.DriverService.ListTaskSnapshots:input_type -> berth.v1.TaskRef
-	40, // 69: berth.v1.DriverService.RevertTask:input_type -> berth.v1.TaskSnapshotRef
-	40, // 70: berth.v1.DriverService.DeleteTaskSnapshot:input_type -> berth.v1.TaskSnapshotRef
-	24, // 71: berth.v1.DriverService.ObserveTask:input_type -> berth.v1.TaskRef
-	24, // 72: berth.v1.DriverService.DescribeTask:input_type -> berth.v1.TaskRef
-	36, // 73: berth.v1.DriverService.ReceiveTask:input_type -> berth.v1.ReceiveTaskRequest
-	38, // 74: berth.v1.DriverService.SendTask:input_type -> berth.v1.SendTaskRequest
-	44, // 75: berth.v1.DriverService.CopyTaskDisks:input_type -> berth.v1.CopyTaskDisksRequest
-	48, // 76: berth.v1.DriverService.RestoreTaskDisks:input_type -> berth.v1.RestoreTaskDisksRequest
-	50, // 77: berth.v1.DriverService.JoinDisk:input_type -> berth.v1.JoinDiskRequest
-	5,  // 78: berth.v1.DriverService.GetDriver:output_type -> berth.v1.GetDriverResponse
-	67, // 79: berth.v1.DriverService.ProbeDriver:output_type -> berth.v1.DriverInfo
-	23, // 80: berth.v1.DriverService.PrepareTask:output_type -> berth.v1.PrepareProgress
-	23, // 81: berth.v1.DriverService.PrefetchTask:output_type -> berth.v1.PrepareProgress
-	20, // 82: berth.v1.DriverService.StartTask:output_type -> berth.v1.DriverHandle
-	26, // 83: berth.v1.DriverService.RecoverTask:output_type -> berth.v1.DriverTaskDone
-	21, // 84: berth.v1.DriverService.WaitTask:output_type -> berth.v1.DriverExit
-	26, // 85: berth.v1.DriverService.StopTask:output_type -> berth.v1.DriverTaskDone
-	26, // 86: berth.v1.DriverService.RemoveTask:output_type -> berth.v1.DriverTaskDone
-	26, // 87: berth.v1.DriverService.SignalTask:output_type -> berth.v1.DriverTaskDone
-	29, // 88: berth.v1.DriverService.ExecTask:output_type -> berth.v1.ExecTaskFrame
-	22, // 89: berth.v1.DriverService.GetTaskStats:output_type -> berth.v1.DriverStats
-	26, // 90: berth.v1.DriverService.UpdateTask:output_type -> berth.v1.DriverTaskDone
-	11, // 91: berth.v1.DriverService.PageOutTask:output_type -> berth.v1.DriverResidency
-	31, // 92: berth.v1.DriverService.AttachTask:output_type -> berth.v1.AttachTaskFrame
-	26, // 93: berth.v1.DriverService.ControlTask:output_type -> berth.v1.DriverTaskDone
-	34, // 94: berth.v1.DriverService.ScreenshotTask:output_type -> berth.v1.DriverScreenshot
-	41, // 95: berth.v1.DriverService.SnapshotTask:output_type -> berth.v1.DriverSnapshot
-	42, // 96: berth.v1.DriverService.ListTaskSnapshots:output_type -> berth.v1.DriverSnapshots
-	26, // 97: berth.v1.DriverService.RevertTask:output_type -> berth.v1.DriverTaskDone
-	26, // 98: berth.v1.DriverService.DeleteTaskSnapshot:output_type -> berth.v1.DriverTaskDone
-	43, // 99: berth.v1.DriverService.ObserveTask:output_type -> berth.v1.DriverCondition
-	35, // 100: berth.v1.DriverService.DescribeTask:output_type -> berth.v1.TaskDescription
-	37, // 101: berth.v1.DriverService.ReceiveTask:output_type -> berth.v1.TaskOffer
-	68, // 102: berth.v1.DriverService.SendTask:output_type -> berth.v1.Migration
-	45, // 103: berth.v1.DriverService.CopyTaskDisks:output_type -> berth.v1.CopyTaskDisksFrame
-	26, // 104: berth.v1.DriverService.RestoreTaskDisks:output_type -> berth.v1.DriverTaskDone
-	26, // 105: berth.v1.DriverService.JoinDisk:output_type -> berth.v1.DriverTaskDone
-	78, // [78:106] is the sub-list for method output_type
-	50, // [50:78] is the sub-list for method input_type
-	50, // [50:50] is the sub-list for extension type_name
-	50, // [50:50] is the sub-list for extension extendee
-	0,  // [0:50] is the sub-list for field type_name
+	56, // 2: berth.v1.MockConfig.run_for:type_name -> google.protobuf.Duration
+	56, // 3: berth.v1.MockConfig.start_delay:type_name -> google.protobuf.Duration
+	56, // 4: berth.v1.MockConfig.prepare_delay:type_name -> google.protobuf.Duration
+	56, // 5: berth.v1.MockConfig.stop_delay:type_name -> google.protobuf.Duration
+	57, // 6: berth.v1.DriverTask.config:type_name -> google.protobuf.Struct
+	52, // 7: berth.v1.DriverTask.env:type_name -> berth.v1.DriverTask.EnvEntry
+	58, // 8: berth.v1.DriverTask.resources:type_name -> berth.v1.Resources
+	59, // 9: berth.v1.DriverTask.grant:type_name -> berth.v1.TaskGrant
+	20, // 10: berth.v1.DriverTask.dirs:type_name -> berth.v1.DriverDirs
+	56, // 11: berth.v1.DriverTask.kill_timeout:type_name -> google.protobuf.Duration
+	60, // 12: berth.v1.DriverTask.ports:type_name -> berth.v1.PortGrant
+	61, // 13: berth.v1.DriverTask.devices:type_name -> berth.v1.Device
+	62, // 14: berth.v1.DriverTask.cells:type_name -> berth.v1.Cell
+	14, // 15: berth.v1.DriverTask.network:type_name -> berth.v1.DriverNetwork
+	17, // 16: berth.v1.DriverTask.mounts:type_name -> berth.v1.DriverMount
+	18, // 17: berth.v1.DriverTask.device_nodes:type_name -> berth.v1.DriverDeviceNode
+	19, // 18: berth.v1.DriverTask.oci_hooks:type_name -> berth.v1.DriverOCIHook
+	13, // 19: berth.v1.DriverTask.owned_files:type_name -> berth.v1.DriverOwnedFile
+	16, // 20: berth.v1.DriverTask.volumes:type_name -> berth.v1.DriverVolume
+	10, // 21: berth.v1.DriverTask.standby:type_name -> berth.v1.DriverStandby
+	9,  // 22: berth.v1.DriverTask.best_effort:type_name -> berth.v1.DriverBestEffort
+	8,  // 23: berth.v1.DriverTask.user_namespace:type_name -> berth.v1.DriverUserNamespace
+	15, // 24: berth.v1.DriverNetwork.taps:type_name -> berth.v1.DriverTap
+	53, // 25: berth.v1.DriverVolume.secrets:type_name -> berth.v1.DriverVolume.SecretsEntry
+	56, // 26: berth.v1.DriverOCIHook.timeout:type_name -> google.protobuf.Duration
+	54, // 27: berth.v1.DriverDirs.storage:type_name -> berth.v1.DriverDirs.StorageEntry
+	63, // 28: berth.v1.DriverHandle.started_at:type_name -> google.protobuf.Timestamp
+	64, // 29: berth.v1.DriverHandle.image_check:type_name -> berth.v1.Check
+	63, // 30: berth.v1.DriverExit.at:type_name -> google.protobuf.Timestamp
+	63, // 31: berth.v1.DriverStats.time:type_name -> google.protobuf.Timestamp
+	56, // 32: berth.v1.DriverStats.cpu_time:type_name -> google.protobuf.Duration
+	7,  // 33: berth.v1.TaskAndHandle.task:type_name -> berth.v1.DriverTask
+	21, // 34: berth.v1.TaskAndHandle.handle:type_name -> berth.v1.DriverHandle
+	56, // 35: berth.v1.StopTaskRequest.timeout:type_name -> google.protobuf.Duration
+	31, // 36: berth.v1.ExecTaskFrame.start:type_name -> berth.v1.ExecTaskStart
+	65, // 37: berth.v1.ExecTaskFrame.resize:type_name -> berth.v1.TerminalSize
+	22, // 38: berth.v1.ExecTaskFrame.exit:type_name -> berth.v1.DriverExit
+	55, // 39: berth.v1.ExecTaskStart.env:type_name -> berth.v1.ExecTaskStart.EnvEntry
+	65, // 40: berth.v1.ExecTaskStart.size:type_name -> berth.v1.TerminalSize
+	33, // 41: berth.v1.AttachTaskFrame.start:type_name -> berth.v1.AttachTaskStart
+	7,  // 42: berth.v1.ReceiveTaskRequest.task:type_name -> berth.v1.DriverTask
+	63, // 43: berth.v1.DriverSnapshot.at:type_name -> google.protobuf.Timestamp
+	42, // 44: berth.v1.DriverSnapshots.snapshots:type_name -> berth.v1.DriverSnapshot
+	66, // 45: berth.v1.DriverCondition.stays:type_name -> berth.v1.Problem
+	67, // 46: berth.v1.CopyTaskDisksFrame.progress:type_name -> berth.v1.CopyProgress
+	47, // 47: berth.v1.CopyTaskDisksFrame.copy:type_name -> berth.v1.DriverCopy
+	63, // 48: berth.v1.DriverCopy.at:type_name -> google.protobuf.Timestamp
+	48, // 49: berth.v1.DriverCopy.files:type_name -> berth.v1.DriverDiskFile
+	50, // 50: berth.v1.RestoreTaskDisksRequest.disks:type_name -> berth.v1.DriverDiskLayers
+	4,  // 51: berth.v1.DriverService.GetDriver:input_type -> berth.v1.GetDriverRequest
+	6,  // 52: berth.v1.DriverService.ProbeDriver:input_type -> berth.v1.ProbeDriverRequest
+	7,  // 53: berth.v1.DriverService.PrepareTask:input_type -> berth.v1.DriverTask
+	7,  // 54: berth.v1.DriverService.PrefetchTask:input_type -> berth.v1.DriverTask
+	7,  // 55: berth.v1.DriverService.StartTask:input_type -> berth.v1.DriverTask
+	26, // 56: berth.v1.DriverService.RecoverTask:input_type -> berth.v1.TaskAndHandle
+	25, // 57: berth.v1.DriverService.WaitTask:input_type -> berth.v1.TaskRef
+	28, // 58: berth.v1.DriverService.StopTask:input_type -> berth.v1.StopTaskRequest
+	26, // 59: berth.v1.DriverService.RemoveTask:input_type -> berth.v1.TaskAndHandle
+	29, // 60: berth.v1.DriverService.SignalTask:input_type -> berth.v1.SignalTaskRequest
+	30, // 61: berth.v1.DriverService.ExecTask:input_type -> berth.v1.ExecTaskFrame
+	25, // 62: berth.v1.DriverService.GetTaskStats:input_type -> berth.v1.TaskRef
+	7,  // 63: berth.v1.DriverService.UpdateTask:input_type -> berth.v1.DriverTask
+	11, // 64: berth.v1.DriverService.PageOutTask:input_type -> berth.v1.PageOutTaskRequest
+	32, // 65: berth.v1.DriverService.AttachTask:input_type -> berth.v1.AttachTaskFrame
+	34, // 66: berth.v1.DriverService.ControlTask:input_type -> berth.v1.ControlTaskRequest
+	25, // 67: berth.v1.DriverService.ScreenshotTask:input_type -> berth.v1.TaskRef
+	40, // 68: berth.v1.DriverService.SnapshotTask:input_type -> berth.v1.SnapshotTaskRequest
+	25, // 69: berth.v1.DriverService.ListTaskSnapshots:input_type -> berth.v1.TaskRef
+	41, // 70: berth.v1.DriverService.RevertTask:input_type -> berth.v1.TaskSnapshotRef
+	41, // 71: berth.v1.DriverService.DeleteTaskSnapshot:input_type -> berth.v1.TaskSnapshotRef
+	25, // 72: berth.v1.DriverService.ObserveTask:input_type -> berth.v1.TaskRef
+	25, // 73: berth.v1.DriverService.DescribeTask:input_type -> berth.v1.TaskRef
+	37, // 74: berth.v1.DriverService.ReceiveTask:input_type -> berth.v1.ReceiveTaskRequest
+	39, // 75: berth.v1.DriverService.SendTask:input_type -> berth.v1.SendTaskRequest
+	45, // 76: berth.v1.DriverService.CopyTaskDisks:input_type -> berth.v1.CopyTaskDisksRequest
+	49, // 77: berth.v1.DriverService.RestoreTaskDisks:input_type -> berth.v1.RestoreTaskDisksRequest
+	51, // 78: berth.v1.DriverService.JoinDisk:input_type -> berth.v1.JoinDiskRequest
+	5,  // 79: berth.v1.DriverService.GetDriver:output_type -> berth.v1.GetDriverResponse
+	68, // 80: berth.v1.DriverService.ProbeDriver:output_type -> berth.v1.DriverInfo
+	24, // 81: berth.v1.DriverService.PrepareTask:output_type -> berth.v1.PrepareProgress
+	24, // 82: berth.v1.DriverService.PrefetchTask:output_type -> berth.v1.PrepareProgress
+	21, // 83: berth.v1.DriverService.StartTask:output_type -> berth.v1.DriverHandle
+	27, // 84: berth.v1.DriverService.RecoverTask:output_type -> berth.v1.DriverTaskDone
+	22, // 85: berth.v1.DriverService.WaitTask:output_type -> berth.v1.DriverExit
+	27, // 86: berth.v1.DriverService.StopTask:output_type -> berth.v1.DriverTaskDone
+	27, // 87: berth.v1.DriverService.RemoveTask:output_type -> berth.v1.DriverTaskDone
+	27, // 88: berth.v1.DriverService.SignalTask:output_type -> berth.v1.DriverTaskDone
+	30, // 89: berth.v1.DriverService.ExecTask:output_type -> berth.v1.ExecTaskFrame
+	23, // 90: berth.v1.DriverService.GetTaskStats:output_type -> berth.v1.DriverStats
+	27, // 91: berth.v1.DriverService.UpdateTask:output_type -> berth.v1.DriverTaskDone
+	12, // 92: berth.v1.DriverService.PageOutTask:output_type -> berth.v1.DriverResidency
+	32, // 93: berth.v1.DriverService.AttachTask:output_type -> berth.v1.AttachTaskFrame
+	27, // 94: berth.v1.DriverService.ControlTask:output_type -> berth.v1.DriverTaskDone
+	35, // 95: berth.v1.DriverService.ScreenshotTask:output_type -> berth.v1.DriverScreenshot
+	42, // 96: berth.v1.DriverService.SnapshotTask:output_type -> berth.v1.DriverSnapshot
+	43, // 97: berth.v1.DriverService.ListTaskSnapshots:output_type -> berth.v1.DriverSnapshots
+	27, // 98: berth.v1.DriverService.RevertTask:output_type -> berth.v1.DriverTaskDone
+	27, // 99: berth.v1.DriverService.DeleteTaskSnapshot:output_type -> berth.v1.DriverTaskDone
+	44, // 100: berth.v1.DriverService.ObserveTask:output_type -> berth.v1.DriverCondition
+	36, // 101: berth.v1.DriverService.DescribeTask:output_type -> berth.v1.TaskDescription
+	38, // 102: berth.v1.DriverService.ReceiveTask:output_type -> berth.v1.TaskOffer
+	69, // 103: berth.v1.DriverService.SendTask:output_type -> berth.v1.Migration
+	46, // 104: berth.v1.DriverService.CopyTaskDisks:output_type -> berth.v1.CopyTaskDisksFrame
+	27, // 105: berth.v1.DriverService.RestoreTaskDisks:output_type -> berth.v1.DriverTaskDone
+	27, // 106: berth.v1.DriverService.JoinDisk:output_type -> berth.v1.DriverTaskDone
+	79, // [79:107] is the sub-list for method output_type
+	51, // [51:79] is the sub-list for method input_type
+	51, // [51:51] is the sub-list for extension type_name
+	51, // [51:51] is the sub-list for extension extendee
+	0,  // [0:51] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_driver_proto_init() }
@@ -4597,7 +4672,7 @@ func file_berth_v1_driver_proto_init() {
 	file_berth_v1_spec_proto_init()
 	file_berth_v1_driver_proto_msgTypes[0].OneofWrappers = []any{}
 	file_berth_v1_driver_proto_msgTypes[2].OneofWrappers = []any{}
-	file_berth_v1_driver_proto_msgTypes[29].OneofWrappers = []any{
+	file_berth_v1_driver_proto_msgTypes[30].OneofWrappers = []any{
 		(*ExecTaskFrame_Start)(nil),
 		(*ExecTaskFrame_Stdin)(nil),
 		(*ExecTaskFrame_StdinEof)(nil),
@@ -4606,11 +4681,11 @@ func file_berth_v1_driver_proto_init() {
 		(*ExecTaskFrame_Stderr)(nil),
 		(*ExecTaskFrame_Exit)(nil),
 	}
-	file_berth_v1_driver_proto_msgTypes[31].OneofWrappers = []any{
+	file_berth_v1_driver_proto_msgTypes[32].OneofWrappers = []any{
 		(*AttachTaskFrame_Start)(nil),
 		(*AttachTaskFrame_Data)(nil),
 	}
-	file_berth_v1_driver_proto_msgTypes[45].OneofWrappers = []any{
+	file_berth_v1_driver_proto_msgTypes[46].OneofWrappers = []any{
 		(*CopyTaskDisksFrame_Progress)(nil),
 		(*CopyTaskDisksFrame_Copy)(nil),
 	}
@@ -4620,7 +4695,7 @@ func file_berth_v1_driver_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_driver_proto_rawDesc), len(file_berth_v1_driver_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   55,
+			NumMessages:   56,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1018,10 +1018,10 @@ var File_berth_v1_image_policy_proto protoreflect.FileDescriptor
 
 const file_berth_v1_image_policy_proto_rawDesc = "" +
 	"\n" +
-	"\x1bberth/v1/image_policy.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\"\xce\x03\n" +
-	"\vImagePolicy\x12\x1e\n" +
+	"\x1bberth/v1/image_policy.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\"\xe0\x03\n" +
+	"\vImagePolicy\x120\n" +
 	"\n" +
-	"namespaces\x18\x01 \x03(\tR\n" +
+	"namespaces\x18\x01 \x03(\tB\x10\xea\xe0\x18\f\xd2\x05\tnamespaceR\n" +
 	"namespaces\x129\n" +
 	"\x04mode\x18\x02 \x01(\tB%\xea\xe0\x18!2\x05audit2\x04warn2\aenforce:\t\"enforce\"R\x04mode\x12\x1e\n" +
 	"\n" +
@@ -1035,11 +1035,11 @@ const file_berth_v1_image_policy_proto_rawDesc = "" +
 	"\x04sbom\x18\b \x01(\v2\x12.berth.v1.SBOMRuleR\x04sbom\x12E\n" +
 	"\x0fvulnerabilities\x18\t \x01(\v2\x1b.berth.v1.VulnerabilityRuleR\x0fvulnerabilities\x12%\n" +
 	"\x0eexempt_drivers\x18\n" +
-	" \x03(\tR\rexemptDrivers\"O\n" +
+	" \x03(\tR\rexemptDrivers\"R\n" +
 	"\bImageKey\x12\x1c\n" +
-	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12%\n" +
+	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12(\n" +
 	"\n" +
-	"public_key\x18\x02 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\tpublicKey\"L\n" +
+	"public_key\x18\x02 \x01(\tB\t\xea\xe0\x18\x05 \x01\xd8\x05\x01R\tpublicKey\"L\n" +
 	"\rSignatureRule\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\tR\x04keys\x12'\n" +
 	"\tthreshold\x18\x02 \x01(\rB\t\xea\xe0\x18\x05:\x011H\x10R\tthreshold\"\x1e\n" +

@@ -1681,7 +1681,7 @@ type Group struct {
 	Tasks   []*Task  `protobuf:"bytes,12,rep,name=tasks,proto3" json:"tasks,omitempty"`
 	// Key/value metadata, passed to tasks as BERTH_META_<KEY>. Overrides the job's.
 	Meta map[string]string `protobuf:"bytes,13,rep,name=meta,proto3" json:"meta,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Disk space for the allocation directory.
+	// Disk space for the allocation directory and the writable layers of containers.
 	DiskMib uint64 `protobuf:"varint,14,opt,name=disk_mib,json=diskMib,proto3" json:"disk_mib,omitempty"`
 	// Place each instance on an empty node, and reserve that node for it.
 	WholeNode bool `protobuf:"varint,15,opt,name=whole_node,json=wholeNode,proto3" json:"whole_node,omitempty"`
@@ -1724,7 +1724,12 @@ type Group struct {
 	// Join the service mesh. The group needs a network namespace; the default mode is then "bridge".
 	Mesh *Mesh `protobuf:"bytes,250,opt,name=mesh,proto3" json:"mesh,omitempty"`
 	// When the group's VMs are stopped without a request.
-	Power         *PowerPolicy `protobuf:"bytes,61,opt,name=power,proto3" json:"power,omitempty"`
+	Power *PowerPolicy `protobuf:"bytes,61,opt,name=power,proto3" json:"power,omitempty"`
+	// Run the group's containers in a user namespace, so that their root is not root on the node. Files on
+	// volumes keep their owners. The group needs a network mode other than "host".
+	UserNamespace bool `protobuf:"varint,62,opt,name=user_namespace,json=userNamespace,proto3" json:"user_namespace,omitempty"`
+	// Enforce disk at all times, not only when the node is low on space.
+	EnforceDisk   bool `protobuf:"varint,63,opt,name=enforce_disk,json=enforceDisk,proto3" json:"enforce_disk,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1995,6 +2000,20 @@ func (x *Group) GetPower() *PowerPolicy {
 		return x.Power
 	}
 	return nil
+}
+
+func (x *Group) GetUserNamespace() bool {
+	if x != nil {
+		return x.UserNamespace
+	}
+	return false
+}
+
+func (x *Group) GetEnforceDisk() bool {
+	if x != nil {
+		return x.EnforceDisk
+	}
+	return false
 }
 
 // GroupDependency delays a group until another group of its job has started or completed.
@@ -3910,7 +3929,7 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\tvariables\x18\x04 \x03(\v2\".berth.v1.JobSource.VariablesEntryR\tvariables\x1a<\n" +
 	"\x0eVariablesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xdc\x0e\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb2\x0f\n" +
 	"\x05Group\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12&\n" +
 	"\x05count\x18\x02 \x01(\rB\v\xea\xe0\x18\a:\x011H\xc0\x84=H\x00R\x05count\x88\x01\x01\x12\x12\n" +
@@ -3971,7 +3990,9 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\vbest_effort\x18\x8c\x01 \x01(\bB\x04\xf0\xe0\x18\x03R\n" +
 	"bestEffort\x12)\n" +
 	"\x04mesh\x18\xfa\x01 \x01(\v2\x0e.berth.v1.MeshB\x04\xf0\xe0\x18\x03R\x04mesh\x121\n" +
-	"\x05power\x18= \x01(\v2\x15.berth.v1.PowerPolicyB\x04\xf0\xe0\x18\x04R\x05power\x1a7\n" +
+	"\x05power\x18= \x01(\v2\x15.berth.v1.PowerPolicyB\x04\xf0\xe0\x18\x04R\x05power\x12+\n" +
+	"\x0euser_namespace\x18> \x01(\bB\x04\xf0\xe0\x18\x04R\ruserNamespace\x12'\n" +
+	"\fenforce_disk\x18? \x01(\bB\x04\xf0\xe0\x18\x04R\venforceDisk\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\b\n" +
@@ -4065,9 +4086,9 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
 	"\fOptionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9a\x04\n" +
-	"\bTemplate\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\tR\x04data\x12\x16\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa3\x04\n" +
+	"\bTemplate\x12\x1b\n" +
+	"\x04data\x18\x01 \x01(\tB\a\xea\xe0\x18\x03\xd8\x05\x01R\x04data\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\tR\x06source\x12(\n" +
 	"\vdestination\x18\x03 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\vdestination\x12O\n" +
 	"\vchange_mode\x18\x04 \x01(\tB.\xea\xe0\x18*2\arestart2\x06signal2\x06script2\x04none:\t\"restart\"R\n" +

@@ -59,6 +59,13 @@ type Limits struct {
 	UnsizedVolumes *bool `protobuf:"varint,14,opt,name=unsized_volumes,json=unsizedVolumes,proto3,oneof" json:"unsized_volumes,omitempty"`
 	// Domains whose names load balancers may route, such as "shop.example.com", or "all".
 	Domains []string `protobuf:"bytes,15,rep,name=domains,proto3" json:"domains,omitempty"`
+	// Whether groups with containers are submitted with user_namespace = true. Tasks that would have the
+	// node's user IDs, such as exec tasks, and mounts of the node's files are then refused.
+	RequireUserNamespace *bool `protobuf:"varint,60,opt,name=require_user_namespace,json=requireUserNamespace,proto3,oneof" json:"require_user_namespace,omitempty"`
+	// Runtimes that containers may use, such as "runsc". A container that names none gets the first. "all" allows any.
+	Runtimes []string `protobuf:"bytes,61,rep,name=runtimes,proto3" json:"runtimes,omitempty"`
+	// Whether groups with containers are submitted with enforce_disk = true.
+	EnforceDisk *bool `protobuf:"varint,62,opt,name=enforce_disk,json=enforceDisk,proto3,oneof" json:"enforce_disk,omitempty"`
 	// Whether groups may run as best-effort work.
 	BestEffort *bool `protobuf:"varint,140,opt,name=best_effort,json=bestEffort,proto3,oneof" json:"best_effort,omitempty"`
 	// Total size of the namespace's container and VM images. A layer counts once.
@@ -204,6 +211,27 @@ func (x *Limits) GetDomains() []string {
 	return nil
 }
 
+func (x *Limits) GetRequireUserNamespace() bool {
+	if x != nil && x.RequireUserNamespace != nil {
+		return *x.RequireUserNamespace
+	}
+	return false
+}
+
+func (x *Limits) GetRuntimes() []string {
+	if x != nil {
+		return x.Runtimes
+	}
+	return nil
+}
+
+func (x *Limits) GetEnforceDisk() bool {
+	if x != nil && x.EnforceDisk != nil {
+		return *x.EnforceDisk
+	}
+	return false
+}
+
 func (x *Limits) GetBestEffort() bool {
 	if x != nil && x.BestEffort != nil {
 		return *x.BestEffort
@@ -229,12 +257,13 @@ var File_berth_v1_limits_proto protoreflect.FileDescriptor
 
 const file_berth_v1_limits_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/limits.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\xfe\b\n" +
+	"\x15berth/v1/limits.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\xcd\n" +
+	"\n" +
 	"\x06Limits\x120\n" +
 	"\fmax_priority\x18\x01 \x01(\rB\b\xea\xe0\x18\x04@\x01HdH\x00R\vmaxPriority\x88\x01\x01\x12\x1d\n" +
-	"\apreempt\x18\x02 \x01(\bH\x01R\apreempt\x88\x01\x01\x12\x1d\n" +
+	"\apreempt\x18\x02 \x01(\bH\x01R\apreempt\x88\x01\x01\x12/\n" +
 	"\n" +
-	"node_pools\x18\x03 \x03(\tR\tnodePools\x12\x18\n" +
+	"node_pools\x18\x03 \x03(\tB\x10\xea\xe0\x18\f\xd2\x05\tnode_poolR\tnodePools\x12\x18\n" +
 	"\adrivers\x18\x04 \x03(\tR\adrivers\x12&\n" +
 	"\fhost_network\x18\x05 \x01(\bH\x02R\vhostNetwork\x88\x01\x01\x12!\n" +
 	"\fstatic_ports\x18\x06 \x03(\tR\vstaticPorts\x129\n" +
@@ -248,14 +277,17 @@ const file_berth_v1_limits_proto_rawDesc = "" +
 	"\vtolerations\x18\f \x03(\tR\vtolerations\x12 \n" +
 	"\tmax_ports\x18\r \x01(\rH\aR\bmaxPorts\x88\x01\x01\x12,\n" +
 	"\x0funsized_volumes\x18\x0e \x01(\bH\bR\x0eunsizedVolumes\x88\x01\x01\x12\x18\n" +
-	"\adomains\x18\x0f \x03(\tR\adomains\x12%\n" +
-	"\vbest_effort\x18\x8c\x01 \x01(\bH\tR\n" +
+	"\adomains\x18\x0f \x03(\tR\adomains\x12?\n" +
+	"\x16require_user_namespace\x18< \x01(\bB\x04\xf0\xe0\x18\x04H\tR\x14requireUserNamespace\x88\x01\x01\x12 \n" +
+	"\bruntimes\x18= \x03(\tB\x04\xf0\xe0\x18\x04R\bruntimes\x12,\n" +
+	"\fenforce_disk\x18> \x01(\bB\x04\xf0\xe0\x18\x04H\n" +
+	"R\venforceDisk\x88\x01\x01\x12%\n" +
+	"\vbest_effort\x18\x8c\x01 \x01(\bH\vR\n" +
 	"bestEffort\x88\x01\x01\x12R\n" +
 	"\x15max_image_storage_mib\x18\xaa\x01 \x01(\x04B\x19\xea\xe0\x18\x15\n" +
-	"\x11max_image_storage\x10\x01H\n" +
-	"R\x12maxImageStorageMib\x88\x01\x01\x12Y\n" +
+	"\x11max_image_storage\x10\x01H\fR\x12maxImageStorageMib\x88\x01\x01\x12Y\n" +
 	"\x16max_bucket_storage_mib\x18\xb4\x01 \x01(\x04B\x1e\xea\xe0\x18\x16\n" +
-	"\x12max_bucket_storage\x10\x01\xf0\xe0\x18\x04H\vR\x13maxBucketStorageMib\x88\x01\x01\x1a;\n" +
+	"\x12max_bucket_storage\x10\x01\xf0\xe0\x18\x04H\rR\x13maxBucketStorageMib\x88\x01\x01\x1a;\n" +
 	"\rMaxCountEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -269,7 +301,9 @@ const file_berth_v1_limits_proto_rawDesc = "" +
 	"\v_whole_nodeB\f\n" +
 	"\n" +
 	"_max_portsB\x12\n" +
-	"\x10_unsized_volumesB\x0e\n" +
+	"\x10_unsized_volumesB\x19\n" +
+	"\x17_require_user_namespaceB\x0f\n" +
+	"\r_enforce_diskB\x0e\n" +
 	"\f_best_effortB\x18\n" +
 	"\x16_max_image_storage_mibB\x19\n" +
 	"\x17_max_bucket_storage_mibB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"

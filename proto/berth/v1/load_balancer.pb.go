@@ -1703,16 +1703,17 @@ var File_berth_v1_load_balancer_proto protoreflect.FileDescriptor
 
 const file_berth_v1_load_balancer_proto_rawDesc = "" +
 	"\n" +
-	"\x1cberth/v1/load_balancer.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa9\x05\n" +
+	"\x1cberth/v1/load_balancer.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf3\x05\n" +
 	"\fLoadBalancer\x12B\n" +
 	"\tlisteners\x18\x01 \x03(\v2\x12.berth.v1.ListenerB\x10\xea\xe0\x18\f\n" +
 	"\blistener \x01R\tlisteners\x12\"\n" +
-	"\breplicas\x18\x02 \x01(\rB\x06\xea\xe0\x18\x02H@R\breplicas\x12\x18\n" +
-	"\anetwork\x18\x03 \x01(\tR\anetwork\x12)\n" +
-	"\x10external_network\x18\x04 \x01(\tR\x0fexternalNetwork\x12!\n" +
-	"\faddress_pool\x18\x05 \x01(\tR\vaddressPool\x12\x18\n" +
-	"\aaddress\x18\x06 \x01(\tR\aaddress\x12,\n" +
-	"\tnode_pool\x18\a \x01(\tB\x0f\xea\xe0\x18\v:\t\"default\"R\bnodePool\x120\n" +
+	"\breplicas\x18\x02 \x01(\rB\x06\xea\xe0\x18\x02H@R\breplicas\x12(\n" +
+	"\anetwork\x18\x03 \x01(\tB\x0e\xea\xe0\x18\n" +
+	"\xd2\x05\anetworkR\anetwork\x12B\n" +
+	"\x10external_network\x18\x04 \x01(\tB\x17\xea\xe0\x18\x13\xd2\x05\x10external_networkR\x0fexternalNetwork\x126\n" +
+	"\faddress_pool\x18\x05 \x01(\tB\x13\xea\xe0\x18\x0f\xd2\x05\faddress_poolR\vaddressPool\x12\x18\n" +
+	"\aaddress\x18\x06 \x01(\tR\aaddress\x128\n" +
+	"\tnode_pool\x18\a \x01(\tB\x1b\xea\xe0\x18\x17:\t\"default\"\xd2\x05\tnode_poolR\bnodePool\x120\n" +
 	"\tcpu_milli\x18\b \x01(\rB\x13\xea\xe0\x18\x0f\n" +
 	"\x03cpu\x10\x02:\x06\"250m\"R\bcpuMilli\x127\n" +
 	"\n" +
@@ -1744,18 +1745,19 @@ const file_berth_v1_load_balancer_proto_rawDesc = "" +
 	"\fmesh_service\x18\xfa\x01 \x01(\tR\vmeshService\x12\x1e\n" +
 	"\n" +
 	"allow_from\x18\xfb\x01 \x03(\tR\tallowFrom\x12-\n" +
-	"\x0ftrusted_proxies\x18( \x03(\tB\x04\xf0\xe0\x18\x04R\x0etrustedProxies\"\xa5\x01\n" +
-	"\vListenerTLS\x12\x18\n" +
-	"\asecrets\x18\x01 \x03(\tR\asecrets\x12\x12\n" +
-	"\x04acme\x18\x02 \x01(\bR\x04acme\x12\x16\n" +
-	"\x06issuer\x18\x03 \x01(\tR\x06issuer\x12!\n" +
-	"\tclient_ca\x18( \x01(\tB\x04\xf0\xe0\x18\x04R\bclientCa\x12-\n" +
-	"\x0fclient_optional\x18) \x01(\bB\x04\xf0\xe0\x18\x04R\x0eclientOptional\"\x8a\f\n" +
+	"\x0ftrusted_proxies\x18( \x03(\tB\x04\xf0\xe0\x18\x04R\x0etrustedProxies\"\xd1\x01\n" +
+	"\vListenerTLS\x12)\n" +
+	"\asecrets\x18\x01 \x03(\tB\x0f\xea\xe0\x18\v\xd2\x05\bvariableR\asecrets\x12\x12\n" +
+	"\x04acme\x18\x02 \x01(\bR\x04acme\x12*\n" +
+	"\x06issuer\x18\x03 \x01(\tB\x12\xea\xe0\x18\x0e\xd2\x05\vacme_issuerR\x06issuer\x12(\n" +
+	"\tclient_ca\x18( \x01(\tB\v\xea\xe0\x18\x03\xd8\x05\x01\xf0\xe0\x18\x04R\bclientCa\x12-\n" +
+	"\x0fclient_optional\x18) \x01(\bB\x04\xf0\xe0\x18\x04R\x0eclientOptional\"\x9a\f\n" +
 	"\x05Route\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x126\n" +
-	"\aheaders\x18\x03 \x03(\v2\x1c.berth.v1.Route.HeadersEntryR\aheaders\x12\x18\n" +
-	"\aservice\x18\x04 \x01(\tR\aservice\x12A\n" +
+	"\aheaders\x18\x03 \x03(\v2\x1c.berth.v1.Route.HeadersEntryR\aheaders\x12(\n" +
+	"\aservice\x18\x04 \x01(\tB\x0e\xea\xe0\x18\n" +
+	"\xd2\x05\aserviceR\aservice\x12A\n" +
 	"\bbackends\x18\x05 \x03(\v2\x16.berth.v1.RouteBackendB\r\xea\xe0\x18\t\n" +
 	"\abackendR\bbackends\x123\n" +
 	"\bredirect\x18\x06 \x01(\v2\x17.berth.v1.RouteRedirectR\bredirect\x120\n" +
@@ -1795,13 +1797,13 @@ const file_berth_v1_load_balancer_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01B\n" +
 	"\n" +
 	"\b_retriesB\v\n" +
-	"\t_max_held\"]\n" +
+	"\t_max_held\"w\n" +
 	"\n" +
 	"BackendTLS\x12'\n" +
 	"\vserver_name\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\n" +
-	"serverName\x12\x0e\n" +
-	"\x02ca\x18\x02 \x01(\tR\x02ca\x12\x16\n" +
-	"\x06secret\x18\x03 \x01(\tR\x06secret\"\xce\x02\n" +
+	"serverName\x12\x17\n" +
+	"\x02ca\x18\x02 \x01(\tB\a\xea\xe0\x18\x03\xd8\x05\x01R\x02ca\x12'\n" +
+	"\x06secret\x18\x03 \x01(\tB\x0f\xea\xe0\x18\v\xd2\x05\bvariableR\x06secret\"\xce\x02\n" +
 	"\fAddressCheck\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x1c\n" +
@@ -1811,9 +1813,10 @@ const file_berth_v1_load_balancer_proto_rawDesc = "" +
 	"\atimeout\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\n" +
 	"\xea\xe0\x18\x06:\x04\"3s\"R\atimeout\x129\n" +
 	"\x11success_threshold\x18\x06 \x01(\rB\f\xea\xe0\x18\b:\x011@\x01H\xe8\aR\x10successThreshold\x129\n" +
-	"\x11failure_threshold\x18\a \x01(\rB\f\xea\xe0\x18\b:\x013@\x01H\xe8\aR\x10failureThreshold\"\x8c\x01\n" +
-	"\fRouteBackend\x12\x18\n" +
-	"\aservice\x18\x01 \x01(\tR\aservice\x12\x10\n" +
+	"\x11failure_threshold\x18\a \x01(\rB\f\xea\xe0\x18\b:\x013@\x01H\xe8\aR\x10failureThreshold\"\x9c\x01\n" +
+	"\fRouteBackend\x12(\n" +
+	"\aservice\x18\x01 \x01(\tB\x0e\xea\xe0\x18\n" +
+	"\xd2\x05\aserviceR\aservice\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\tR\x03tag\x12\x1c\n" +
 	"\taddresses\x18\x03 \x03(\tR\taddresses\x12'\n" +
 	"\x06weight\x18\x04 \x01(\rB\n" +
@@ -1867,33 +1870,34 @@ const file_berth_v1_load_balancer_proto_rawDesc = "" +
 	"\x04name\x18\a \x01(\tR\x04name\x129\n" +
 	"\n" +
 	"renew_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\trenewTime\x12\x1c\n" +
-	"\tchallenge\x18\t \x01(\tR\tchallenge\"\x8c\x01\n" +
+	"\tchallenge\x18\t \x01(\tR\tchallenge\"\x9e\x01\n" +
 	"\vAddressPool\x12\x1e\n" +
 	"\x06ranges\x18\x01 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\x06ranges\x12\x1c\n" +
-	"\tinterface\x18\x02 \x01(\tR\tinterface\x12\x1e\n" +
+	"\tinterface\x18\x02 \x01(\tR\tinterface\x120\n" +
 	"\n" +
-	"namespaces\x18\x03 \x03(\tR\n" +
+	"namespaces\x18\x03 \x03(\tB\x10\xea\xe0\x18\f\xd2\x05\tnamespaceR\n" +
 	"namespaces\x12\x1f\n" +
-	"\x05quota\x18\x04 \x01(\rB\t\xea\xe0\x18\x05:\x018@\x01R\x05quota\"\xb7\x01\n" +
+	"\x05quota\x18\x04 \x01(\rB\t\xea\xe0\x18\x05:\x018@\x01R\x05quota\"\xd2\x01\n" +
 	"\n" +
 	"ACMEIssuer\x12$\n" +
 	"\tdirectory\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\tdirectory\x12\x14\n" +
-	"\x05email\x18\x02 \x01(\tR\x05email\x12\x0e\n" +
-	"\x02ca\x18\x03 \x01(\tR\x02ca\x12\x1e\n" +
+	"\x05email\x18\x02 \x01(\tR\x05email\x12\x17\n" +
+	"\x02ca\x18\x03 \x01(\tB\a\xea\xe0\x18\x03\xd8\x05\x01R\x02ca\x120\n" +
 	"\n" +
-	"namespaces\x18\x04 \x03(\tR\n" +
+	"namespaces\x18\x04 \x03(\tB\x10\xea\xe0\x18\f\xd2\x05\tnamespaceR\n" +
 	"namespaces\x12=\n" +
 	"\adomains\x18\x05 \x03(\v2\x14.berth.v1.ACMEDomainB\r\xea\xe0\x18\x05\n" +
-	"\x03dns\xf0\xe0\x18\x04R\adomains\"\xdd\x02\n" +
+	"\x03dns\xf0\xe0\x18\x04R\adomains\"\xfc\x02\n" +
 	"\n" +
 	"ACMEDomain\x12\x1c\n" +
-	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12&\n" +
+	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x122\n" +
 	"\n" +
-	"namespaces\x18\x02 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\n" +
+	"namespaces\x18\x02 \x03(\tB\x12\xea\xe0\x18\x0e \x01\xd2\x05\tnamespaceR\n" +
 	"namespaces\x12\x18\n" +
 	"\arfc2136\x18\x03 \x01(\tR\arfc2136\x12\x12\n" +
-	"\x04hook\x18\x04 \x01(\tR\x04hook\x12 \n" +
-	"\vcredentials\x18\x05 \x01(\tR\vcredentials\x12!\n" +
+	"\x04hook\x18\x04 \x01(\tR\x04hook\x123\n" +
+	"\vcredentials\x18\x05 \x01(\tB\x11\xea\xe0\x18\r\xd2\x05\n" +
+	"*/variableR\vcredentials\x12!\n" +
 	"\fdelegated_to\x18\x06 \x01(\tR\vdelegatedTo\x12\x1c\n" +
 	"\tresolvers\x18\a \x03(\tR\tresolvers\x12 \n" +
 	"\vnameservers\x18\b \x03(\tR\vnameservers\x12V\n" +

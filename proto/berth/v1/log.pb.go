@@ -82,6 +82,8 @@ type LogEntry struct {
 	Version uint32 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
 	// When it was proposed, by the proposer's clock.
 	Time *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
+	// The caller whose request caused the entry. Absent if Berth proposed it on its own.
+	Actor *Actor `protobuf:"bytes,71,opt,name=actor,proto3" json:"actor,omitempty"`
 	// Types that are valid to be assigned to Fact:
 	//
 	//	*LogEntry_ClusterCreated
@@ -123,6 +125,7 @@ type LogEntry struct {
 	//	*LogEntry_ResourcesChanged
 	//	*LogEntry_GroupScaled
 	//	*LogEntry_ProjectChanged
+	//	*LogEntry_HistoryNote
 	Fact          isLogEntry_Fact `protobuf_oneof:"fact"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -168,6 +171,13 @@ func (x *LogEntry) GetVersion() uint32 {
 func (x *LogEntry) GetTime() *timestamppb.Timestamp {
 	if x != nil {
 		return x.Time
+	}
+	return nil
+}
+
+func (x *LogEntry) GetActor() *Actor {
+	if x != nil {
+		return x.Actor
 	}
 	return nil
 }
@@ -530,6 +540,15 @@ func (x *LogEntry) GetProjectChanged() *ProjectChanged {
 	return nil
 }
 
+func (x *LogEntry) GetHistoryNote() *HistoryNote {
+	if x != nil {
+		if x, ok := x.Fact.(*LogEntry_HistoryNote); ok {
+			return x.HistoryNote
+		}
+	}
+	return nil
+}
+
 type isLogEntry_Fact interface {
 	isLogEntry_Fact()
 }
@@ -692,6 +711,10 @@ type LogEntry_ProjectChanged struct {
 	ProjectChanged *ProjectChanged `protobuf:"bytes,171,opt,name=project_changed,json=projectChanged,proto3,oneof"`
 }
 
+type LogEntry_HistoryNote struct {
+	HistoryNote *HistoryNote `protobuf:"bytes,72,opt,name=history_note,json=historyNote,proto3,oneof"`
+}
+
 func (*LogEntry_ClusterCreated) isLogEntry_Fact() {}
 
 func (*LogEntry_FeatureLevelRaised) isLogEntry_Fact() {}
@@ -769,6 +792,8 @@ func (*LogEntry_ResourcesChanged) isLogEntry_Fact() {}
 func (*LogEntry_GroupScaled) isLogEntry_Fact() {}
 
 func (*LogEntry_ProjectChanged) isLogEntry_Fact() {}
+
+func (*LogEntry_HistoryNote) isLogEntry_Fact() {}
 
 // ClusterCreated is the first leader's first entry. Later ones are ignored.
 type ClusterCreated struct {
@@ -2949,10 +2974,11 @@ var File_berth_v1_log_proto protoreflect.FileDescriptor
 
 const file_berth_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x15berth/v1/author.proto\x1a\x16berth/v1/cluster.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x13berth/v1/port.proto\x1a\x16berth/v1/project.proto\x1a\x17berth/v1/registry.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x13berth/v1/user.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9f\x16\n" +
+	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x15berth/v1/author.proto\x1a\x16berth/v1/cluster.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x16berth/v1/history.proto\x1a\x1bberth/v1/history_peer.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x13berth/v1/port.proto\x1a\x16berth/v1/project.proto\x1a\x17berth/v1/registry.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x13berth/v1/user.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8e\x17\n" +
 	"\bLogEntry\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12.\n" +
-	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12C\n" +
+	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12+\n" +
+	"\x05actor\x18G \x01(\v2\x0f.berth.v1.ActorB\x04\xf0\xe0\x18\x04R\x05actor\x12C\n" +
 	"\x0fcluster_created\x18\x05 \x01(\v2\x18.berth.v1.ClusterCreatedH\x00R\x0eclusterCreated\x12P\n" +
 	"\x14feature_level_raised\x18\x06 \x01(\v2\x1c.berth.v1.FeatureLevelRaisedH\x00R\x12featureLevelRaised\x12C\n" +
 	"\rtrust_changed\x18\a \x01(\v2\x16.berth.v1.TrustChangedB\x04\xf0\xe0\x18\x02H\x00R\ftrustChanged\x12J\n" +
@@ -2994,7 +3020,8 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\x13pool_volume_changed\x18\x84\x01 \x01(\v2\x1b.berth.v1.PoolVolumeChangedB\x04\xf0\xe0\x18\x03H\x00R\x11poolVolumeChanged\x12P\n" +
 	"\x11resources_changed\x18\x89\x01 \x01(\v2\x1a.berth.v1.ResourcesChangedB\x04\xf0\xe0\x18\x04H\x00R\x10resourcesChanged\x12A\n" +
 	"\fgroup_scaled\x18\x8c\x01 \x01(\v2\x15.berth.v1.GroupScaledB\x04\xf0\xe0\x18\x03H\x00R\vgroupScaled\x12J\n" +
-	"\x0fproject_changed\x18\xab\x01 \x01(\v2\x18.berth.v1.ProjectChangedB\x04\xf0\xe0\x18\x04H\x00R\x0eprojectChangedB\x06\n" +
+	"\x0fproject_changed\x18\xab\x01 \x01(\v2\x18.berth.v1.ProjectChangedB\x04\xf0\xe0\x18\x04H\x00R\x0eprojectChanged\x12@\n" +
+	"\fhistory_note\x18H \x01(\v2\x15.berth.v1.HistoryNoteB\x04\xf0\xe0\x18\x04H\x00R\vhistoryNoteB\x06\n" +
 	"\x04fact\"\x87\x01\n" +
 	"\x0eClusterCreated\x12\x1d\n" +
 	"\n" +
@@ -3219,172 +3246,176 @@ var file_berth_v1_log_proto_goTypes = []any{
 	(*SnapshotEnd)(nil),             // 24: berth.v1.SnapshotEnd
 	(*ServerRoster_Server)(nil),     // 25: berth.v1.ServerRoster.Server
 	(*timestamppb.Timestamp)(nil),   // 26: google.protobuf.Timestamp
-	(*TrustChanged)(nil),            // 27: berth.v1.TrustChanged
-	(*Plan)(nil),                    // 28: berth.v1.Plan
-	(*Namespace)(nil),               // 29: berth.v1.Namespace
-	(*SchedulerConfig)(nil),         // 30: berth.v1.SchedulerConfig
-	(*Reservation)(nil),             // 31: berth.v1.Reservation
-	(*ReservationAdvanced)(nil),     // 32: berth.v1.ReservationAdvanced
-	(*GangsDropped)(nil),            // 33: berth.v1.GangsDropped
-	(*Keyring)(nil),                 // 34: berth.v1.Keyring
-	(*Variable)(nil),                // 35: berth.v1.Variable
-	(*ImageRegistered)(nil),         // 36: berth.v1.ImageRegistered
-	(*ImageDeleted)(nil),            // 37: berth.v1.ImageDeleted
-	(*RegistryChanged)(nil),         // 38: berth.v1.RegistryChanged
-	(*VolumeChanged)(nil),           // 39: berth.v1.VolumeChanged
-	(*AccessChanged)(nil),           // 40: berth.v1.AccessChanged
-	(*MachineChanged)(nil),          // 41: berth.v1.MachineChanged
-	(*ResourceChanged)(nil),         // 42: berth.v1.ResourceChanged
-	(*DefaultQuotaSet)(nil),         // 43: berth.v1.DefaultQuotaSet
-	(*PoolVolumeChanged)(nil),       // 44: berth.v1.PoolVolumeChanged
-	(*ResourcesChanged)(nil),        // 45: berth.v1.ResourcesChanged
-	(*ProjectChanged)(nil),          // 46: berth.v1.ProjectChanged
-	(*UserRecord)(nil),              // 47: berth.v1.UserRecord
-	(*Token)(nil),                   // 48: berth.v1.Token
-	(*Job)(nil),                     // 49: berth.v1.Job
-	(*Evaluation)(nil),              // 50: berth.v1.Evaluation
-	(*ScalingEvent)(nil),            // 51: berth.v1.ScalingEvent
-	(DeploymentAction)(0),           // 52: berth.v1.DeploymentAction
-	(Alloc_Health)(0),               // 53: berth.v1.Alloc.Health
-	(*Author)(nil),                  // 54: berth.v1.Author
-	(*Node)(nil),                    // 55: berth.v1.Node
-	(Node_Status)(0),                // 56: berth.v1.Node.Status
-	(Node_Eligibility)(0),           // 57: berth.v1.Node.Eligibility
-	(*Taint)(nil),                   // 58: berth.v1.Taint
-	(*Drain)(nil),                   // 59: berth.v1.Drain
-	(*HoldChange)(nil),              // 60: berth.v1.HoldChange
-	(*ServerConditions)(nil),        // 61: berth.v1.ServerConditions
-	(*BestEffortOffersChanged)(nil), // 62: berth.v1.BestEffortOffersChanged
-	(*AllocStatusUpdate)(nil),       // 63: berth.v1.AllocStatusUpdate
-	(*Alloc)(nil),                   // 64: berth.v1.Alloc
-	(*Authority)(nil),               // 65: berth.v1.Authority
-	(*JoinToken)(nil),               // 66: berth.v1.JoinToken
-	(*NodeCertificate)(nil),         // 67: berth.v1.NodeCertificate
-	(*Conductors)(nil),              // 68: berth.v1.Conductors
-	(*StagedGang)(nil),              // 69: berth.v1.StagedGang
-	(*Deployment)(nil),              // 70: berth.v1.Deployment
-	(*ServiceInstance)(nil),         // 71: berth.v1.ServiceInstance
-	(*Image)(nil),                   // 72: berth.v1.Image
-	(*ContainerImage)(nil),          // 73: berth.v1.ContainerImage
-	(*ImageBlob)(nil),               // 74: berth.v1.ImageBlob
-	(*Volume)(nil),                  // 75: berth.v1.Volume
-	(*Policy)(nil),                  // 76: berth.v1.Policy
-	(*Machine)(nil),                 // 77: berth.v1.Machine
-	(*FencingPolicy)(nil),           // 78: berth.v1.FencingPolicy
-	(*Resource)(nil),                // 79: berth.v1.Resource
-	(*NetworkPort)(nil),             // 80: berth.v1.NetworkPort
-	(*DeletedNamespace)(nil),        // 81: berth.v1.DeletedNamespace
+	(*Actor)(nil),                   // 27: berth.v1.Actor
+	(*TrustChanged)(nil),            // 28: berth.v1.TrustChanged
+	(*Plan)(nil),                    // 29: berth.v1.Plan
+	(*Namespace)(nil),               // 30: berth.v1.Namespace
+	(*SchedulerConfig)(nil),         // 31: berth.v1.SchedulerConfig
+	(*Reservation)(nil),             // 32: berth.v1.Reservation
+	(*ReservationAdvanced)(nil),     // 33: berth.v1.ReservationAdvanced
+	(*GangsDropped)(nil),            // 34: berth.v1.GangsDropped
+	(*Keyring)(nil),                 // 35: berth.v1.Keyring
+	(*Variable)(nil),                // 36: berth.v1.Variable
+	(*ImageRegistered)(nil),         // 37: berth.v1.ImageRegistered
+	(*ImageDeleted)(nil),            // 38: berth.v1.ImageDeleted
+	(*RegistryChanged)(nil),         // 39: berth.v1.RegistryChanged
+	(*VolumeChanged)(nil),           // 40: berth.v1.VolumeChanged
+	(*AccessChanged)(nil),           // 41: berth.v1.AccessChanged
+	(*MachineChanged)(nil),          // 42: berth.v1.MachineChanged
+	(*ResourceChanged)(nil),         // 43: berth.v1.ResourceChanged
+	(*DefaultQuotaSet)(nil),         // 44: berth.v1.DefaultQuotaSet
+	(*PoolVolumeChanged)(nil),       // 45: berth.v1.PoolVolumeChanged
+	(*ResourcesChanged)(nil),        // 46: berth.v1.ResourcesChanged
+	(*ProjectChanged)(nil),          // 47: berth.v1.ProjectChanged
+	(*HistoryNote)(nil),             // 48: berth.v1.HistoryNote
+	(*UserRecord)(nil),              // 49: berth.v1.UserRecord
+	(*Token)(nil),                   // 50: berth.v1.Token
+	(*Job)(nil),                     // 51: berth.v1.Job
+	(*Evaluation)(nil),              // 52: berth.v1.Evaluation
+	(*ScalingEvent)(nil),            // 53: berth.v1.ScalingEvent
+	(DeploymentAction)(0),           // 54: berth.v1.DeploymentAction
+	(Alloc_Health)(0),               // 55: berth.v1.Alloc.Health
+	(*Author)(nil),                  // 56: berth.v1.Author
+	(*Node)(nil),                    // 57: berth.v1.Node
+	(Node_Status)(0),                // 58: berth.v1.Node.Status
+	(Node_Eligibility)(0),           // 59: berth.v1.Node.Eligibility
+	(*Taint)(nil),                   // 60: berth.v1.Taint
+	(*Drain)(nil),                   // 61: berth.v1.Drain
+	(*HoldChange)(nil),              // 62: berth.v1.HoldChange
+	(*ServerConditions)(nil),        // 63: berth.v1.ServerConditions
+	(*BestEffortOffersChanged)(nil), // 64: berth.v1.BestEffortOffersChanged
+	(*AllocStatusUpdate)(nil),       // 65: berth.v1.AllocStatusUpdate
+	(*Alloc)(nil),                   // 66: berth.v1.Alloc
+	(*Authority)(nil),               // 67: berth.v1.Authority
+	(*JoinToken)(nil),               // 68: berth.v1.JoinToken
+	(*NodeCertificate)(nil),         // 69: berth.v1.NodeCertificate
+	(*Conductors)(nil),              // 70: berth.v1.Conductors
+	(*StagedGang)(nil),              // 71: berth.v1.StagedGang
+	(*Deployment)(nil),              // 72: berth.v1.Deployment
+	(*ServiceInstance)(nil),         // 73: berth.v1.ServiceInstance
+	(*Image)(nil),                   // 74: berth.v1.Image
+	(*ContainerImage)(nil),          // 75: berth.v1.ContainerImage
+	(*ImageBlob)(nil),               // 76: berth.v1.ImageBlob
+	(*Volume)(nil),                  // 77: berth.v1.Volume
+	(*Policy)(nil),                  // 78: berth.v1.Policy
+	(*Machine)(nil),                 // 79: berth.v1.Machine
+	(*FencingPolicy)(nil),           // 80: berth.v1.FencingPolicy
+	(*Resource)(nil),                // 81: berth.v1.Resource
+	(*NetworkPort)(nil),             // 82: berth.v1.NetworkPort
+	(*DeletedNamespace)(nil),        // 83: berth.v1.DeletedNamespace
 }
 var file_berth_v1_log_proto_depIdxs = []int32{
 	26,  // 0: berth.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
-	2,   // 1: berth.v1.LogEntry.cluster_created:type_name -> berth.v1.ClusterCreated
-	3,   // 2: berth.v1.LogEntry.feature_level_raised:type_name -> berth.v1.FeatureLevelRaised
-	27,  // 3: berth.v1.LogEntry.trust_changed:type_name -> berth.v1.TrustChanged
-	4,   // 4: berth.v1.LogEntry.server_roster_set:type_name -> berth.v1.ServerRoster
-	6,   // 5: berth.v1.LogEntry.job_registered:type_name -> berth.v1.JobRegistered
-	13,  // 6: berth.v1.LogEntry.job_stopped:type_name -> berth.v1.JobStopped
-	14,  // 7: berth.v1.LogEntry.node_registered:type_name -> berth.v1.NodeRegistered
-	15,  // 8: berth.v1.LogEntry.nodes_changed:type_name -> berth.v1.NodesChanged
-	16,  // 9: berth.v1.LogEntry.allocs_reported:type_name -> berth.v1.AllocsReported
-	28,  // 10: berth.v1.LogEntry.plan:type_name -> berth.v1.Plan
-	17,  // 11: berth.v1.LogEntry.evaluations_created:type_name -> berth.v1.EvaluationsCreated
-	29,  // 12: berth.v1.LogEntry.namespace_set:type_name -> berth.v1.Namespace
-	18,  // 13: berth.v1.LogEntry.namespace_deleted:type_name -> berth.v1.NamespaceDeleted
-	30,  // 14: berth.v1.LogEntry.scheduler_config_set:type_name -> berth.v1.SchedulerConfig
-	31,  // 15: berth.v1.LogEntry.reservation_set:type_name -> berth.v1.Reservation
-	19,  // 16: berth.v1.LogEntry.reservation_deleted:type_name -> berth.v1.ReservationDeleted
-	32,  // 17: berth.v1.LogEntry.reservation_advanced:type_name -> berth.v1.ReservationAdvanced
-	20,  // 18: berth.v1.LogEntry.collected:type_name -> berth.v1.Collected
-	33,  // 19: berth.v1.LogEntry.gangs_dropped:type_name -> berth.v1.GangsDropped
-	9,   // 20: berth.v1.LogEntry.deployment_changed:type_name -> berth.v1.DeploymentChanged
-	10,  // 21: berth.v1.LogEntry.alloc_health_set:type_name -> berth.v1.AllocHealthSet
-	12,  // 22: berth.v1.LogEntry.variable_set:type_name -> berth.v1.VariableSet
-	11,  // 23: berth.v1.LogEntry.variable_deleted:type_name -> berth.v1.VariableDeleted
-	34,  // 24: berth.v1.LogEntry.keyring_set:type_name -> berth.v1.Keyring
-	35,  // 25: berth.v1.LogEntry.variable_reencrypted:type_name -> berth.v1.Variable
-	8,   // 26: berth.v1.LogEntry.schedule_run:type_name -> berth.v1.ScheduleRun
-	36,  // 27: berth.v1.LogEntry.image_registered:type_name -> berth.v1.ImageRegistered
-	37,  // 28: berth.v1.LogEntry.image_deleted:type_name -> berth.v1.ImageDeleted
-	38,  // 29: berth.v1.LogEntry.registry_changed:type_name -> berth.v1.RegistryChanged
-	39,  // 30: berth.v1.LogEntry.volume_changed:type_name -> berth.v1.VolumeChanged
-	40,  // 31: berth.v1.LogEntry.access_changed:type_name -> berth.v1.AccessChanged
-	5,   // 32: berth.v1.LogEntry.user_changed:type_name -> berth.v1.UserChanged
-	41,  // 33: berth.v1.LogEntry.machine_changed:type_name -> berth.v1.MachineChanged
-	42,  // 34: berth.v1.LogEntry.resource_changed:type_name -> berth.v1.ResourceChanged
-	43,  // 35: berth.v1.LogEntry.default_quota_set:type_name -> berth.v1.DefaultQuotaSet
-	44,  // 36: berth.v1.LogEntry.pool_volume_changed:type_name -> berth.v1.PoolVolumeChanged
-	45,  // 37: berth.v1.LogEntry.resources_changed:type_name -> berth.v1.ResourcesChanged
-	7,   // 38: berth.v1.LogEntry.group_scaled:type_name -> berth.v1.GroupScaled
-	46,  // 39: berth.v1.LogEntry.project_changed:type_name -> berth.v1.ProjectChanged
-	42,  // 40: berth.v1.ClusterCreated.resources:type_name -> berth.v1.ResourceChanged
-	25,  // 41: berth.v1.ServerRoster.servers:type_name -> berth.v1.ServerRoster.Server
-	47,  // 42: berth.v1.UserChanged.record:type_name -> berth.v1.UserRecord
-	0,   // 43: berth.v1.UserChanged.revoke:type_name -> berth.v1.UserChanged.Revoke
-	48,  // 44: berth.v1.UserChanged.login:type_name -> berth.v1.Token
-	49,  // 45: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
-	50,  // 46: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
-	51,  // 47: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
-	28,  // 48: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
-	51,  // 49: berth.v1.GroupScaled.event:type_name -> berth.v1.ScalingEvent
-	50,  // 50: berth.v1.GroupScaled.evaluation:type_name -> berth.v1.Evaluation
-	26,  // 51: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
-	49,  // 52: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
-	50,  // 53: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
-	50,  // 54: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
-	52,  // 55: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
-	53,  // 56: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
-	35,  // 57: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
-	50,  // 58: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
-	54,  // 59: berth.v1.JobStopped.author:type_name -> berth.v1.Author
-	55,  // 60: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
-	56,  // 61: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
-	57,  // 62: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
-	58,  // 63: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
-	59,  // 64: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
-	60,  // 65: berth.v1.NodesChanged.hold:type_name -> berth.v1.HoldChange
-	61,  // 66: berth.v1.NodesChanged.conditions:type_name -> berth.v1.ServerConditions
-	62,  // 67: berth.v1.NodesChanged.best_effort:type_name -> berth.v1.BestEffortOffersChanged
-	63,  // 68: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
-	50,  // 69: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
-	21,  // 70: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
-	22,  // 71: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
-	29,  // 72: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
-	30,  // 73: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
-	49,  // 74: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
-	49,  // 75: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
-	55,  // 76: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
-	50,  // 77: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
-	64,  // 78: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
-	31,  // 79: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
-	65,  // 80: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
-	66,  // 81: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
-	67,  // 82: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
-	68,  // 83: berth.v1.SnapshotRecord.conductors:type_name -> berth.v1.Conductors
-	4,   // 84: berth.v1.SnapshotRecord.server_roster:type_name -> berth.v1.ServerRoster
-	69,  // 85: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
-	70,  // 86: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
-	71,  // 87: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
-	35,  // 88: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
-	34,  // 89: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
-	51,  // 90: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
-	72,  // 91: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
-	73,  // 92: berth.v1.SnapshotRecord.container_image:type_name -> berth.v1.ContainerImage
-	74,  // 93: berth.v1.SnapshotRecord.image_blob:type_name -> berth.v1.ImageBlob
-	75,  // 94: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
-	48,  // 95: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
-	76,  // 96: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
-	47,  // 97: berth.v1.SnapshotRecord.user:type_name -> berth.v1.UserRecord
-	77,  // 98: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
-	78,  // 99: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
-	79,  // 100: berth.v1.SnapshotRecord.resource:type_name -> berth.v1.Resource
-	80,  // 101: berth.v1.SnapshotRecord.network_port:type_name -> berth.v1.NetworkPort
-	81,  // 102: berth.v1.SnapshotRecord.deleted_namespace:type_name -> berth.v1.DeletedNamespace
-	24,  // 103: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
-	104, // [104:104] is the sub-list for method output_type
-	104, // [104:104] is the sub-list for method input_type
-	104, // [104:104] is the sub-list for extension type_name
-	104, // [104:104] is the sub-list for extension extendee
-	0,   // [0:104] is the sub-list for field type_name
+	27,  // 1: berth.v1.LogEntry.actor:type_name -> berth.v1.Actor
+	2,   // 2: berth.v1.LogEntry.cluster_created:type_name -> berth.v1.ClusterCreated
+	3,   // 3: berth.v1.LogEntry.feature_level_raised:type_name -> berth.v1.FeatureLevelRaised
+	28,  // 4: berth.v1.LogEntry.trust_changed:type_name -> berth.v1.TrustChanged
+	4,   // 5: berth.v1.LogEntry.server_roster_set:type_name -> berth.v1.ServerRoster
+	6,   // 6: berth.v1.LogEntry.job_registered:type_name -> berth.v1.JobRegistered
+	13,  // 7: berth.v1.LogEntry.job_stopped:type_name -> berth.v1.JobStopped
+	14,  // 8: berth.v1.LogEntry.node_registered:type_name -> berth.v1.NodeRegistered
+	15,  // 9: berth.v1.LogEntry.nodes_changed:type_name -> berth.v1.NodesChanged
+	16,  // 10: berth.v1.LogEntry.allocs_reported:type_name -> berth.v1.AllocsReported
+	29,  // 11: berth.v1.LogEntry.plan:type_name -> berth.v1.Plan
+	17,  // 12: berth.v1.LogEntry.evaluations_created:type_name -> berth.v1.EvaluationsCreated
+	30,  // 13: berth.v1.LogEntry.namespace_set:type_name -> berth.v1.Namespace
+	18,  // 14: berth.v1.LogEntry.namespace_deleted:type_name -> berth.v1.NamespaceDeleted
+	31,  // 15: berth.v1.LogEntry.scheduler_config_set:type_name -> berth.v1.SchedulerConfig
+	32,  // 16: berth.v1.LogEntry.reservation_set:type_name -> berth.v1.Reservation
+	19,  // 17: berth.v1.LogEntry.reservation_deleted:type_name -> berth.v1.ReservationDeleted
+	33,  // 18: berth.v1.LogEntry.reservation_advanced:type_name -> berth.v1.ReservationAdvanced
+	20,  // 19: berth.v1.LogEntry.collected:type_name -> berth.v1.Collected
+	34,  // 20: berth.v1.LogEntry.gangs_dropped:type_name -> berth.v1.GangsDropped
+	9,   // 21: berth.v1.LogEntry.deployment_changed:type_name -> berth.v1.DeploymentChanged
+	10,  // 22: berth.v1.LogEntry.alloc_health_set:type_name -> berth.v1.AllocHealthSet
+	12,  // 23: berth.v1.LogEntry.variable_set:type_name -> berth.v1.VariableSet
+	11,  // 24: berth.v1.LogEntry.variable_deleted:type_name -> berth.v1.VariableDeleted
+	35,  // 25: berth.v1.LogEntry.keyring_set:type_name -> berth.v1.Keyring
+	36,  // 26: berth.v1.LogEntry.variable_reencrypted:type_name -> berth.v1.Variable
+	8,   // 27: berth.v1.LogEntry.schedule_run:type_name -> berth.v1.ScheduleRun
+	37,  // 28: berth.v1.LogEntry.image_registered:type_name -> berth.v1.ImageRegistered
+	38,  // 29: berth.v1.LogEntry.image_deleted:type_name -> berth.v1.ImageDeleted
+	39,  // 30: berth.v1.LogEntry.registry_changed:type_name -> berth.v1.RegistryChanged
+	40,  // 31: berth.v1.LogEntry.volume_changed:type_name -> berth.v1.VolumeChanged
+	41,  // 32: berth.v1.LogEntry.access_changed:type_name -> berth.v1.AccessChanged
+	5,   // 33: berth.v1.LogEntry.user_changed:type_name -> berth.v1.UserChanged
+	42,  // 34: berth.v1.LogEntry.machine_changed:type_name -> berth.v1.MachineChanged
+	43,  // 35: berth.v1.LogEntry.resource_changed:type_name -> berth.v1.ResourceChanged
+	44,  // 36: berth.v1.LogEntry.default_quota_set:type_name -> berth.v1.DefaultQuotaSet
+	45,  // 37: berth.v1.LogEntry.pool_volume_changed:type_name -> berth.v1.PoolVolumeChanged
+	46,  // 38: berth.v1.LogEntry.resources_changed:type_name -> berth.v1.ResourcesChanged
+	7,   // 39: berth.v1.LogEntry.group_scaled:type_name -> berth.v1.GroupScaled
+	47,  // 40: berth.v1.LogEntry.project_changed:type_name -> berth.v1.ProjectChanged
+	48,  // 41: berth.v1.LogEntry.history_note:type_name -> berth.v1.HistoryNote
+	43,  // 42: berth.v1.ClusterCreated.resources:type_name -> berth.v1.ResourceChanged
+	25,  // 43: berth.v1.ServerRoster.servers:type_name -> berth.v1.ServerRoster.Server
+	49,  // 44: berth.v1.UserChanged.record:type_name -> berth.v1.UserRecord
+	0,   // 45: berth.v1.UserChanged.revoke:type_name -> berth.v1.UserChanged.Revoke
+	50,  // 46: berth.v1.UserChanged.login:type_name -> berth.v1.Token
+	51,  // 47: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
+	52,  // 48: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
+	53,  // 49: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
+	29,  // 50: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
+	53,  // 51: berth.v1.GroupScaled.event:type_name -> berth.v1.ScalingEvent
+	52,  // 52: berth.v1.GroupScaled.evaluation:type_name -> berth.v1.Evaluation
+	26,  // 53: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
+	51,  // 54: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
+	52,  // 55: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
+	52,  // 56: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
+	54,  // 57: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
+	55,  // 58: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
+	36,  // 59: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
+	52,  // 60: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
+	56,  // 61: berth.v1.JobStopped.author:type_name -> berth.v1.Author
+	57,  // 62: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
+	58,  // 63: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
+	59,  // 64: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
+	60,  // 65: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
+	61,  // 66: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
+	62,  // 67: berth.v1.NodesChanged.hold:type_name -> berth.v1.HoldChange
+	63,  // 68: berth.v1.NodesChanged.conditions:type_name -> berth.v1.ServerConditions
+	64,  // 69: berth.v1.NodesChanged.best_effort:type_name -> berth.v1.BestEffortOffersChanged
+	65,  // 70: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
+	52,  // 71: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
+	21,  // 72: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
+	22,  // 73: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
+	30,  // 74: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
+	31,  // 75: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
+	51,  // 76: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
+	51,  // 77: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
+	57,  // 78: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
+	52,  // 79: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
+	66,  // 80: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
+	32,  // 81: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
+	67,  // 82: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
+	68,  // 83: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
+	69,  // 84: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
+	70,  // 85: berth.v1.SnapshotRecord.conductors:type_name -> berth.v1.Conductors
+	4,   // 86: berth.v1.SnapshotRecord.server_roster:type_name -> berth.v1.ServerRoster
+	71,  // 87: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
+	72,  // 88: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
+	73,  // 89: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
+	36,  // 90: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
+	35,  // 91: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
+	53,  // 92: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
+	74,  // 93: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
+	75,  // 94: berth.v1.SnapshotRecord.container_image:type_name -> berth.v1.ContainerImage
+	76,  // 95: berth.v1.SnapshotRecord.image_blob:type_name -> berth.v1.ImageBlob
+	77,  // 96: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
+	50,  // 97: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
+	78,  // 98: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
+	49,  // 99: berth.v1.SnapshotRecord.user:type_name -> berth.v1.UserRecord
+	79,  // 100: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
+	80,  // 101: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
+	81,  // 102: berth.v1.SnapshotRecord.resource:type_name -> berth.v1.Resource
+	82,  // 103: berth.v1.SnapshotRecord.network_port:type_name -> berth.v1.NetworkPort
+	83,  // 104: berth.v1.SnapshotRecord.deleted_namespace:type_name -> berth.v1.DeletedNamespace
+	24,  // 105: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
+	106, // [106:106] is the sub-list for method output_type
+	106, // [106:106] is the sub-list for method input_type
+	106, // [106:106] is the sub-list for extension type_name
+	106, // [106:106] is the sub-list for extension extendee
+	0,   // [0:106] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_log_proto_init() }
@@ -3399,6 +3430,8 @@ func file_berth_v1_log_proto_init() {
 	file_berth_v1_condition_proto_init()
 	file_berth_v1_deployment_proto_init()
 	file_berth_v1_evaluation_proto_init()
+	file_berth_v1_history_proto_init()
+	file_berth_v1_history_peer_proto_init()
 	file_berth_v1_image_proto_init()
 	file_berth_v1_job_proto_init()
 	file_berth_v1_keyring_proto_init()
@@ -3456,6 +3489,7 @@ func file_berth_v1_log_proto_init() {
 		(*LogEntry_ResourcesChanged)(nil),
 		(*LogEntry_GroupScaled)(nil),
 		(*LogEntry_ProjectChanged)(nil),
+		(*LogEntry_HistoryNote)(nil),
 	}
 	file_berth_v1_log_proto_msgTypes[14].OneofWrappers = []any{}
 	file_berth_v1_log_proto_msgTypes[22].OneofWrappers = []any{

@@ -555,17 +555,17 @@ var File_berth_v1_maintenance_proto protoreflect.FileDescriptor
 
 const file_berth_v1_maintenance_proto_rawDesc = "" +
 	"\n" +
-	"\x1aberth/v1/maintenance.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe4\x05\n" +
-	"\vMaintenance\x12\x14\n" +
-	"\x05nodes\x18\x01 \x03(\tR\x05nodes\x12\x12\n" +
-	"\x04pool\x18\x02 \x01(\tR\x04pool\x12H\n" +
+	"\x1aberth/v1/maintenance.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xac\x06\n" +
+	"\vMaintenance\x12!\n" +
+	"\x05nodes\x18\x01 \x03(\tB\v\xea\xe0\x18\a\xd2\x05\x04nodeR\x05nodes\x12$\n" +
+	"\x04pool\x18\x02 \x01(\tB\x10\xea\xe0\x18\f\xd2\x05\tnode_poolR\x04pool\x12H\n" +
 	"\vconstraints\x18\x03 \x03(\v2\x14.berth.v1.ConstraintB\x10\xea\xe0\x18\f\n" +
 	"\n" +
-	"constraintR\vconstraints\x12\x10\n" +
-	"\x03job\x18\x04 \x01(\tR\x03job\x12\x16\n" +
-	"\x06reboot\x18\x05 \x01(\bR\x06reboot\x12\x1d\n" +
+	"constraintR\vconstraints\x12\x1e\n" +
+	"\x03job\x18\x04 \x01(\tB\f\xea\xe0\x18\b\xd2\x05\x05*/jobR\x03job\x12\x16\n" +
+	"\x06reboot\x18\x05 \x01(\bR\x06reboot\x12+\n" +
 	"\n" +
-	"verify_job\x18\x06 \x01(\tR\tverifyJob\x12&\n" +
+	"verify_job\x18\x06 \x01(\tB\f\xea\xe0\x18\b\xd2\x05\x05*/jobR\tverifyJob\x12&\n" +
 	"\tmax_nodes\x18\a \x01(\rB\t\xea\xe0\x18\x05:\x011H2R\bmaxNodes\x12J\n" +
 	"\rdrain_timeout\x18\b \x01(\v2\x19.google.protobuf.DurationB\n" +
 	"\xea\xe0\x18\x06:\x04\"1h\"R\fdrainTimeout\x12\x14\n" +
@@ -579,8 +579,8 @@ const file_berth_v1_maintenance_proto_rawDesc = "" +
 	"\n" +
 	"stable_for\x18\r \x01(\v2\x19.google.protobuf.DurationB\v\xea\xe0\x18\a:\x05\"30s\"R\tstableFor\x12\x16\n" +
 	"\x06paused\x18\x0e \x01(\bR\x06paused\x12\x1c\n" +
-	"\tcancelled\x18\x0f \x01(\bR\tcancelled\x12\x12\n" +
-	"\x04skip\x18\x10 \x03(\tR\x04skip\x12\x14\n" +
+	"\tcancelled\x18\x0f \x01(\bR\tcancelled\x12\x1f\n" +
+	"\x04skip\x18\x10 \x03(\tB\v\xea\xe0\x18\a\xd2\x05\x04nodeR\x04skip\x12\x14\n" +
 	"\x05retry\x18\x11 \x01(\rR\x05retry\x12+\n" +
 	"\x0estop_unmovable\x18\x12 \x01(\bB\x04\xf0\xe0\x18\x04R\rstopUnmovable\"\xd8\x03\n" +
 	"\x11MaintenanceStatus\x12\x14\n" +

@@ -674,7 +674,10 @@ type ExternalNetworkStatus struct {
 	// Names of the nodes that can act as gateways.
 	Gateways []string `protobuf:"bytes,1,rep,name=gateways,proto3" json:"gateways,omitempty"`
 	// Use of the ranges in each subnet and routed block, such as "3 of 90 addresses used".
-	Blocks        map[string]string `protobuf:"bytes,2,rep,name=blocks,proto3" json:"blocks,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Blocks map[string]string `protobuf:"bytes,2,rep,name=blocks,proto3" json:"blocks,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Numbers of the addresses in all ranges, and of those that are assigned, by family: "ipv4" or "ipv6".
+	Size          map[string]float64 `protobuf:"bytes,80,rep,name=size,proto3" json:"size,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
+	Used          map[string]float64 `protobuf:"bytes,81,rep,name=used,proto3" json:"used,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -719,6 +722,20 @@ func (x *ExternalNetworkStatus) GetGateways() []string {
 func (x *ExternalNetworkStatus) GetBlocks() map[string]string {
 	if x != nil {
 		return x.Blocks
+	}
+	return nil
+}
+
+func (x *ExternalNetworkStatus) GetSize() map[string]float64 {
+	if x != nil {
+		return x.Size
+	}
+	return nil
+}
+
+func (x *ExternalNetworkStatus) GetUsed() map[string]float64 {
+	if x != nil {
+		return x.Used
 	}
 	return nil
 }
@@ -1638,12 +1655,13 @@ const file_berth_v1_network_proto_rawDesc = "" +
 	"\funderlay_mtu\x18\x02 \x01(\rB\x11\xea\xe0\x18\r:\x041500@\xf8\n" +
 	"H\xe8\xfb\x03R\vunderlayMtu\x12A\n" +
 	"\bdatapath\x18\x03 \x01(\tB%\xea\xe0\x18!2\x04auto2\x06kernel2\tuserspace:\x06\"auto\"R\bdatapath\x12%\n" +
-	"\x04port\x18\x04 \x01(\rB\x11\xea\xe0\x18\r:\x046642@\x80\bH\xfb\xff\x03R\x04port\"W\n" +
+	"\x04port\x18\x04 \x01(\rB\x11\xea\xe0\x18\r:\x046642@\x80\bH\xfb\xff\x03R\x04port\"j\n" +
 	"\vOVNExternal\x12&\n" +
 	"\n" +
 	"northbound\x18\x01 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\n" +
-	"northbound\x12 \n" +
-	"\vcredentials\x18\x03 \x01(\tR\vcredentials\"\x81\x03\n" +
+	"northbound\x123\n" +
+	"\vcredentials\x18\x03 \x01(\tB\x11\xea\xe0\x18\r\xd2\x05\n" +
+	"*/variableR\vcredentials\"\x81\x03\n" +
 	"\tOVNStatus\x12\x1e\n" +
 	"\n" +
 	"southbound\x18\x01 \x03(\tR\n" +
@@ -1659,10 +1677,10 @@ const file_berth_v1_network_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a;\n" +
 	"\rProblemsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb7\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd0\x02\n" +
 	"\rTenantNetwork\x12 \n" +
-	"\asubnets\x18\x01 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\asubnets\x12\x18\n" +
-	"\agateway\x18\x02 \x01(\tR\agateway\x12\x16\n" +
+	"\asubnets\x18\x01 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\asubnets\x121\n" +
+	"\agateway\x18\x02 \x01(\tB\x17\xea\xe0\x18\x13\xd2\x05\x10external_networkR\agateway\x12\x16\n" +
 	"\x06ranges\x18\x03 \x03(\tR\x06ranges\x12\x1a\n" +
 	"\x03mtu\x18\x04 \x01(\rB\b\xea\xe0\x18\x04H\xe8\xfb\x03R\x03mtu\x125\n" +
 	"\bphysical\x18\x05 \x01(\v2\x19.berth.v1.PhysicalNetworkR\bphysical\x12)\n" +
@@ -1681,34 +1699,43 @@ const file_berth_v1_network_proto_rawDesc = "" +
 	"\vmachine_dns\x18\n" +
 	" \x01(\tR\n" +
 	"machineDns\x12-\n" +
-	"\x13machine_dns_node_id\x18\v \x01(\tR\x10machineDnsNodeId\"\xb3\x02\n" +
+	"\x13machine_dns_node_id\x18\v \x01(\tR\x10machineDnsNodeId\"\xc5\x02\n" +
 	"\x0fExternalNetwork\x12=\n" +
 	"\bphysical\x18\x01 \x01(\v2\x19.berth.v1.PhysicalNetworkB\x06\xea\xe0\x18\x02 \x01R\bphysical\x12 \n" +
 	"\asubnets\x18\x02 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\asubnets\x12)\n" +
 	"\x10router_addresses\x18\x03 \x03(\tR\x0frouterAddresses\x12\x1e\n" +
-	"\x06ranges\x18\x04 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\x06ranges\x12\x1e\n" +
+	"\x06ranges\x18\x04 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\x06ranges\x120\n" +
 	"\n" +
-	"namespaces\x18\x05 \x03(\tR\n" +
+	"namespaces\x18\x05 \x03(\tB\x10\xea\xe0\x18\f\xd2\x05\tnamespaceR\n" +
 	"namespaces\x12\x1f\n" +
 	"\x05quota\x18\x06 \x01(\rB\t\xea\xe0\x18\x05:\x018@\x01R\x05quota\x123\n" +
 	"\x06routed\x18\a \x03(\v2\x15.berth.v1.RoutedBlockB\x04\xf0\xe0\x18\x04R\x06routed\"?\n" +
 	"\vRoutedBlock\x12\x1e\n" +
 	"\x06subnet\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x06subnet\x12\x10\n" +
-	"\x03via\x18\x02 \x01(\tR\x03via\"\xb3\x01\n" +
+	"\x03via\x18\x02 \x01(\tR\x03via\"\xa3\x03\n" +
 	"\x15ExternalNetworkStatus\x12\x1a\n" +
 	"\bgateways\x18\x01 \x03(\tR\bgateways\x12C\n" +
-	"\x06blocks\x18\x02 \x03(\v2+.berth.v1.ExternalNetworkStatus.BlocksEntryR\x06blocks\x1a9\n" +
+	"\x06blocks\x18\x02 \x03(\v2+.berth.v1.ExternalNetworkStatus.BlocksEntryR\x06blocks\x12=\n" +
+	"\x04size\x18P \x03(\v2).berth.v1.ExternalNetworkStatus.SizeEntryR\x04size\x12=\n" +
+	"\x04used\x18Q \x03(\v2).berth.v1.ExternalNetworkStatus.UsedEntryR\x04used\x1a9\n" +
 	"\vBlocksEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf3\x01\n" +
-	"\x06Router\x12\x1a\n" +
-	"\bnetworks\x18\x01 \x03(\tR\bnetworks\x12\x18\n" +
-	"\agateway\x18\x02 \x01(\tR\agateway\x12#\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a7\n" +
+	"\tSizeEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\x1a7\n" +
+	"\tUsedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\"\xab\x02\n" +
+	"\x06Router\x12*\n" +
+	"\bnetworks\x18\x01 \x03(\tB\x0e\xea\xe0\x18\n" +
+	"\xd2\x05\anetworkR\bnetworks\x121\n" +
+	"\agateway\x18\x02 \x01(\tB\x17\xea\xe0\x18\x13\xd2\x05\x10external_networkR\agateway\x12#\n" +
 	"\x04snat\x18\x03 \x01(\bB\n" +
 	"\xea\xe0\x18\x06:\x04trueH\x00R\x04snat\x88\x01\x01\x12:\n" +
 	"\x06routes\x18\x04 \x03(\v2\x15.berth.v1.StaticRouteB\v\xea\xe0\x18\a\n" +
-	"\x05routeR\x06routes\x12\x14\n" +
-	"\x05peers\x18\x05 \x03(\tR\x05peers\x123\n" +
+	"\x05routeR\x06routes\x12#\n" +
+	"\x05peers\x18\x05 \x03(\tB\r\xea\xe0\x18\t\xd2\x05\x06routerR\x05peers\x123\n" +
 	"\x12external_addresses\x18\x14 \x03(\tB\x04\xf0\xe0\x18\x04R\x11externalAddressesB\a\n" +
 	"\x05_snat\"?\n" +
 	"\vStaticRoute\x12\x16\n" +
@@ -1727,13 +1754,14 @@ const file_berth_v1_network_proto_rawDesc = "" +
 	"\fSecurityRule\x12\x14\n" +
 	"\x05ports\x18\x01 \x03(\tR\x05ports\x12\x12\n" +
 	"\x04from\x18\x02 \x03(\tR\x04from\x12\x0e\n" +
-	"\x02to\x18\x03 \x03(\tR\x02to\"\x9b\x02\n" +
+	"\x02to\x18\x03 \x03(\tR\x02to\"\xbe\x02\n" +
 	"\n" +
-	"FloatingIP\x121\n" +
-	"\x10external_network\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x0fexternalNetwork\x12\x18\n" +
+	"FloatingIP\x12D\n" +
+	"\x10external_network\x18\x01 \x01(\tB\x19\xea\xe0\x18\x15 \x01\xd2\x05\x10external_networkR\x0fexternalNetwork\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
-	"\x04ipv6\x18\x1e \x01(\bB\x04\xf0\xe0\x18\x04R\x04ipv6\x12\x18\n" +
-	"\anetwork\x18\x03 \x01(\tR\anetwork\x12\x16\n" +
+	"\x04ipv6\x18\x1e \x01(\bB\x04\xf0\xe0\x18\x04R\x04ipv6\x12(\n" +
+	"\anetwork\x18\x03 \x01(\tB\x0e\xea\xe0\x18\n" +
+	"\xd2\x05\anetworkR\anetwork\x12\x16\n" +
 	"\x06target\x18\x04 \x01(\tR\x06target\x12@\n" +
 	"\bforwards\x18\x05 \x03(\v2\x15.berth.v1.PortForwardB\r\xea\xe0\x18\t\n" +
 	"\aforwardR\bforwards\x122\n" +
@@ -1748,27 +1776,28 @@ const file_berth_v1_network_proto_rawDesc = "" +
 	"\x06router\x18\x03 \x01(\tR\x06router\x1a:\n" +
 	"\fTargetsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"i\n" +
-	"\tVirtualIP\x12 \n" +
-	"\anetwork\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\anetwork\x12\x1c\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"s\n" +
+	"\tVirtualIP\x12*\n" +
+	"\anetwork\x18\x01 \x01(\tB\x10\xea\xe0\x18\f \x01\xd2\x05\anetworkR\anetwork\x12\x1c\n" +
 	"\x05ports\x18\x02 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\x05ports\x12\x1c\n" +
 	"\taddresses\x18\x03 \x03(\tR\taddresses\"I\n" +
 	"\x0fVirtualIPStatus\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x1c\n" +
-	"\taddresses\x18\x02 \x03(\tR\taddresses\"\x8a\x01\n" +
+	"\taddresses\x18\x02 \x03(\tR\taddresses\"\x94\x01\n" +
 	"\aDNSZone\x12\x1e\n" +
-	"\x06domain\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x06domain\x12\"\n" +
-	"\bnetworks\x18\x02 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\bnetworks\x12;\n" +
+	"\x06domain\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x06domain\x12,\n" +
+	"\bnetworks\x18\x02 \x03(\tB\x10\xea\xe0\x18\f \x01\xd2\x05\anetworkR\bnetworks\x12;\n" +
 	"\arecords\x18\x03 \x03(\v2\x13.berth.v1.DNSRecordB\f\xea\xe0\x18\b\n" +
 	"\x06recordR\arecords\"\xae\x01\n" +
 	"\tDNSRecord\x12\x1a\n" +
 	"\x04name\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x04name\x12E\n" +
 	"\x04type\x18\x02 \x01(\tB1\xea\xe0\x18-2\x01A2\x04AAAA2\x03CAA2\x05CNAME2\x02MX2\x03PTR2\x03SRV2\x03TXT:\x03\"A\"R\x04type\x12\x1e\n" +
 	"\x06values\x18\x03 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\x06values\x12\x1e\n" +
-	"\x03ttl\x18\x04 \x01(\rB\f\xea\xe0\x18\b:\x0260H\x80\xf5$R\x03ttl\"\x9c\x02\n" +
-	"\rTrafficMirror\x12 \n" +
-	"\anetwork\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\anetwork\x12\x18\n" +
-	"\asources\x18\x02 \x03(\tR\asources\x12\x1c\n" +
+	"\x03ttl\x18\x04 \x01(\rB\f\xea\xe0\x18\b:\x0260H\x80\xf5$R\x03ttl\"\xb2\x02\n" +
+	"\rTrafficMirror\x12*\n" +
+	"\anetwork\x18\x01 \x01(\tB\x10\xea\xe0\x18\f \x01\xd2\x05\anetworkR\anetwork\x12$\n" +
+	"\asources\x18\x02 \x03(\tB\n" +
+	"\xea\xe0\x18\x06\xd2\x05\x03jobR\asources\x12\x1c\n" +
 	"\x06target\x18\a \x01(\tB\x04\xf0\xe0\x18\x04R\x06target\x12\x1c\n" +
 	"\tcollector\x18\x03 \x01(\tR\tcollector\x12>\n" +
 	"\rencapsulation\x18\x04 \x01(\tB\x18\xea\xe0\x18\x142\x03gre2\x06erspan:\x05\"gre\"R\rencapsulation\x12\x10\n" +
@@ -1787,7 +1816,7 @@ func file_berth_v1_network_proto_rawDescGZIP() []byte {
 	return file_berth_v1_network_proto_rawDescData
 }
 
-var file_berth_v1_network_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_berth_v1_network_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_berth_v1_network_proto_goTypes = []any{
 	(*OVN)(nil),                   // 0: berth.v1.OVN
 	(*OVNExternal)(nil),           // 1: berth.v1.OVNExternal
@@ -1814,8 +1843,10 @@ var file_berth_v1_network_proto_goTypes = []any{
 	nil,                           // 22: berth.v1.OVNStatus.MembersEntry
 	nil,                           // 23: berth.v1.OVNStatus.ProblemsEntry
 	nil,                           // 24: berth.v1.ExternalNetworkStatus.BlocksEntry
-	nil,                           // 25: berth.v1.RouterStatus.PeersEntry
-	nil,                           // 26: berth.v1.FloatingIPStatus.TargetsEntry
+	nil,                           // 25: berth.v1.ExternalNetworkStatus.SizeEntry
+	nil,                           // 26: berth.v1.ExternalNetworkStatus.UsedEntry
+	nil,                           // 27: berth.v1.RouterStatus.PeersEntry
+	nil,                           // 28: berth.v1.FloatingIPStatus.TargetsEntry
 }
 var file_berth_v1_network_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.OVN.external:type_name -> berth.v1.OVNExternal
@@ -1825,18 +1856,20 @@ var file_berth_v1_network_proto_depIdxs = []int32{
 	4,  // 4: berth.v1.ExternalNetwork.physical:type_name -> berth.v1.PhysicalNetwork
 	7,  // 5: berth.v1.ExternalNetwork.routed:type_name -> berth.v1.RoutedBlock
 	24, // 6: berth.v1.ExternalNetworkStatus.blocks:type_name -> berth.v1.ExternalNetworkStatus.BlocksEntry
-	10, // 7: berth.v1.Router.routes:type_name -> berth.v1.StaticRoute
-	25, // 8: berth.v1.RouterStatus.peers:type_name -> berth.v1.RouterStatus.PeersEntry
-	13, // 9: berth.v1.SecurityGroup.ingress:type_name -> berth.v1.SecurityRule
-	13, // 10: berth.v1.SecurityGroup.egress:type_name -> berth.v1.SecurityRule
-	15, // 11: berth.v1.FloatingIP.forwards:type_name -> berth.v1.PortForward
-	26, // 12: berth.v1.FloatingIPStatus.targets:type_name -> berth.v1.FloatingIPStatus.TargetsEntry
-	20, // 13: berth.v1.DNSZone.records:type_name -> berth.v1.DNSRecord
-	14, // [14:14] is the sub-list for method output_type
-	14, // [14:14] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	25, // 7: berth.v1.ExternalNetworkStatus.size:type_name -> berth.v1.ExternalNetworkStatus.SizeEntry
+	26, // 8: berth.v1.ExternalNetworkStatus.used:type_name -> berth.v1.ExternalNetworkStatus.UsedEntry
+	10, // 9: berth.v1.Router.routes:type_name -> berth.v1.StaticRoute
+	27, // 10: berth.v1.RouterStatus.peers:type_name -> berth.v1.RouterStatus.PeersEntry
+	13, // 11: berth.v1.SecurityGroup.ingress:type_name -> berth.v1.SecurityRule
+	13, // 12: berth.v1.SecurityGroup.egress:type_name -> berth.v1.SecurityRule
+	15, // 13: berth.v1.FloatingIP.forwards:type_name -> berth.v1.PortForward
+	28, // 14: berth.v1.FloatingIPStatus.targets:type_name -> berth.v1.FloatingIPStatus.TargetsEntry
+	20, // 15: berth.v1.DNSZone.records:type_name -> berth.v1.DNSRecord
+	16, // [16:16] is the sub-list for method output_type
+	16, // [16:16] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_network_proto_init() }
@@ -1852,7 +1885,7 @@ func file_berth_v1_network_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_network_proto_rawDesc), len(file_berth_v1_network_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   27,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

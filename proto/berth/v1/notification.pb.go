@@ -307,7 +307,12 @@ type NotificationOutbox struct {
 	// Severities of the problems that have been announced and not resolved, by ID.
 	Announced map[string]string `protobuf:"bytes,1,rep,name=announced,proto3" json:"announced,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The message that is being delivered.
-	Pending       *NotificationMessage `protobuf:"bytes,2,opt,name=pending,proto3" json:"pending,omitempty"`
+	Pending *NotificationMessage `protobuf:"bytes,2,opt,name=pending,proto3" json:"pending,omitempty"`
+	// The notification's scope when these were recorded. They are discarded if it changes.
+	Scope string `protobuf:"bytes,80,opt,name=scope,proto3" json:"scope,omitempty"`
+	// Job events that wait for the next message, and the number of those that did not fit.
+	Events        []*JobEvent `protobuf:"bytes,81,rep,name=events,proto3" json:"events,omitempty"`
+	OmittedEvents uint32      `protobuf:"varint,82,opt,name=omitted_events,json=omittedEvents,proto3" json:"omitted_events,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -354,6 +359,27 @@ func (x *NotificationOutbox) GetPending() *NotificationMessage {
 		return x.Pending
 	}
 	return nil
+}
+
+func (x *NotificationOutbox) GetScope() string {
+	if x != nil {
+		return x.Scope
+	}
+	return ""
+}
+
+func (x *NotificationOutbox) GetEvents() []*JobEvent {
+	if x != nil {
+		return x.Events
+	}
+	return nil
+}
+
+func (x *NotificationOutbox) GetOmittedEvents() uint32 {
+	if x != nil {
+		return x.OmittedEvents
+	}
+	return 0
 }
 
 // NotificationMessage is the JSON body that a webhook receives.
@@ -675,19 +701,20 @@ var File_berth_v1_notification_proto protoreflect.FileDescriptor
 
 const file_berth_v1_notification_proto_rawDesc = "" +
 	"\n" +
-	"\x1bberth/v1/notification.proto\x12\bberth.v1\x1a\x15berth/v1/health.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x83\x04\n" +
+	"\x1bberth/v1/notification.proto\x12\bberth.v1\x1a\x15berth/v1/health.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa0\x04\n" +
 	"\fNotification\x12H\n" +
 	"\x04type\x18\x01 \x01(\tB4\xea\xe0\x180 \x012\x04mail2\awebhook2\x04chat2\falertmanager2\theartbeatR\x04type\x12\x10\n" +
 	"\x03url\x18\x02 \x01(\tR\x03url\x12-\n" +
-	"\x04mail\x18\x03 \x01(\v2\x19.berth.v1.MailDestinationR\x04mail\x12 \n" +
-	"\vcredentials\x18\x04 \x01(\tR\vcredentials\x12#\n" +
+	"\x04mail\x18\x03 \x01(\v2\x19.berth.v1.MailDestinationR\x04mail\x121\n" +
+	"\vcredentials\x18\x04 \x01(\tB\x0f\xea\xe0\x18\v\xd2\x05\bvariableR\vcredentials\x12#\n" +
 	"\x05scope\x18\x05 \x01(\tB\r\xea\xe0\x18\t2\aclusterR\x05scope\x12D\n" +
 	"\bseverity\x18\x06 \x01(\tB(\xea\xe0\x18$2\awarning2\bcritical2\x04none:\t\"warning\"R\bseverity\x12;\n" +
 	"\x05delay\x18\a \x01(\v2\x19.google.protobuf.DurationB\n" +
 	"\xea\xe0\x18\x06:\x04\"1m\"R\x05delay\x12S\n" +
 	"\n" +
-	"job_events\x18\b \x03(\tB4\xea\xe0\x1802\tcompleted2\x06failed2\bdeployed2\x11deployment-failedR\tjobEvents\x12\x12\n" +
-	"\x04jobs\x18\t \x03(\tR\x04jobs\x125\n" +
+	"job_events\x18\b \x03(\tB4\xea\xe0\x1802\tcompleted2\x06failed2\bdeployed2\x11deployment-failedR\tjobEvents\x12\x1e\n" +
+	"\x04jobs\x18\t \x03(\tB\n" +
+	"\xea\xe0\x18\x06\xd2\x05\x03jobR\x04jobs\x125\n" +
 	"\binterval\x18\n" +
 	" \x01(\v2\x19.google.protobuf.DurationR\binterval\"\xa3\x01\n" +
 	"\x0fMailDestination\x12\x1e\n" +
@@ -700,10 +727,13 @@ const file_berth_v1_notification_proto_rawDesc = "" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x127\n" +
 	"\tsent_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\bsentTime\x12%\n" +
 	"\x0eevent_revision\x18\x03 \x01(\x04R\reventRevision\x124\n" +
-	"\x06outbox\x18\x04 \x01(\v2\x1c.berth.v1.NotificationOutboxR\x06outbox\"\xd6\x01\n" +
+	"\x06outbox\x18\x04 \x01(\v2\x1c.berth.v1.NotificationOutboxR\x06outbox\"\xbf\x02\n" +
 	"\x12NotificationOutbox\x12I\n" +
 	"\tannounced\x18\x01 \x03(\v2+.berth.v1.NotificationOutbox.AnnouncedEntryR\tannounced\x127\n" +
-	"\apending\x18\x02 \x01(\v2\x1d.berth.v1.NotificationMessageR\apending\x1a<\n" +
+	"\apending\x18\x02 \x01(\v2\x1d.berth.v1.NotificationMessageR\apending\x12\x14\n" +
+	"\x05scope\x18P \x01(\tR\x05scope\x12*\n" +
+	"\x06events\x18Q \x03(\v2\x12.berth.v1.JobEventR\x06events\x12%\n" +
+	"\x0eomitted_events\x18R \x01(\rR\romittedEvents\x1a<\n" +
 	"\x0eAnnouncedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf2\x02\n" +
@@ -770,16 +800,17 @@ var file_berth_v1_notification_proto_depIdxs = []int32{
 	3,  // 4: berth.v1.NotificationStatus.outbox:type_name -> berth.v1.NotificationOutbox
 	7,  // 5: berth.v1.NotificationOutbox.announced:type_name -> berth.v1.NotificationOutbox.AnnouncedEntry
 	4,  // 6: berth.v1.NotificationOutbox.pending:type_name -> berth.v1.NotificationMessage
-	9,  // 7: berth.v1.NotificationMessage.time:type_name -> google.protobuf.Timestamp
-	10, // 8: berth.v1.NotificationMessage.problems:type_name -> berth.v1.HealthProblem
-	10, // 9: berth.v1.NotificationMessage.resolved:type_name -> berth.v1.HealthProblem
-	5,  // 10: berth.v1.NotificationMessage.events:type_name -> berth.v1.JobEvent
-	8,  // 11: berth.v1.Silence.duration:type_name -> google.protobuf.Duration
-	12, // [12:12] is the sub-list for method output_type
-	12, // [12:12] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	5,  // 7: berth.v1.NotificationOutbox.events:type_name -> berth.v1.JobEvent
+	9,  // 8: berth.v1.NotificationMessage.time:type_name -> google.protobuf.Timestamp
+	10, // 9: berth.v1.NotificationMessage.problems:type_name -> berth.v1.HealthProblem
+	10, // 10: berth.v1.NotificationMessage.resolved:type_name -> berth.v1.HealthProblem
+	5,  // 11: berth.v1.NotificationMessage.events:type_name -> berth.v1.JobEvent
+	8,  // 12: berth.v1.Silence.duration:type_name -> google.protobuf.Duration
+	13, // [13:13] is the sub-list for method output_type
+	13, // [13:13] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_notification_proto_init() }

@@ -571,7 +571,9 @@ type PackVariable struct {
 	// Allowed values, in the same form. Empty: any.
 	Options []string `protobuf:"bytes,6,rep,name=options,proto3" json:"options,omitempty"`
 	// The value cannot change after the installation.
-	Immutable     bool `protobuf:"varint,7,opt,name=immutable,proto3" json:"immutable,omitempty"`
+	Immutable bool `protobuf:"varint,7,opt,name=immutable,proto3" json:"immutable,omitempty"`
+	// The value is an uploaded file: the pack uses it as the overlay of its image.
+	File          bool `protobuf:"varint,90,opt,name=file,proto3" json:"file,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -651,6 +653,13 @@ func (x *PackVariable) GetOptions() []string {
 func (x *PackVariable) GetImmutable() bool {
 	if x != nil {
 		return x.Immutable
+	}
+	return false
+}
+
+func (x *PackVariable) GetFile() bool {
+	if x != nil {
+		return x.File
 	}
 	return false
 }
@@ -1206,6 +1215,51 @@ func (x *ListCatalogueResponse) GetPacks() []*PackInfo {
 	return nil
 }
 
+// InspectPackRequest holds the files of a pack.
+type InspectPackRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Files         []*PackFile            `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InspectPackRequest) Reset() {
+	*x = InspectPackRequest{}
+	mi := &file_berth_v1_pack_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InspectPackRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InspectPackRequest) ProtoMessage() {}
+
+func (x *InspectPackRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_pack_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InspectPackRequest.ProtoReflect.Descriptor instead.
+func (*InspectPackRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_pack_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *InspectPackRequest) GetFiles() []*PackFile {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
 // ListPacksRequest selects installed packs.
 type ListPacksRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1219,7 +1273,7 @@ type ListPacksRequest struct {
 
 func (x *ListPacksRequest) Reset() {
 	*x = ListPacksRequest{}
-	mi := &file_berth_v1_pack_proto_msgTypes[15]
+	mi := &file_berth_v1_pack_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1231,7 +1285,7 @@ func (x *ListPacksRequest) String() string {
 func (*ListPacksRequest) ProtoMessage() {}
 
 func (x *ListPacksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_pack_proto_msgTypes[15]
+	mi := &file_berth_v1_pack_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1244,7 +1298,7 @@ func (x *ListPacksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPacksRequest.ProtoReflect.Descriptor instead.
 func (*ListPacksRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_pack_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_pack_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListPacksRequest) GetNamespace() string {
@@ -1271,7 +1325,7 @@ type ListPacksResponse struct {
 
 func (x *ListPacksResponse) Reset() {
 	*x = ListPacksResponse{}
-	mi := &file_berth_v1_pack_proto_msgTypes[16]
+	mi := &file_berth_v1_pack_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1283,7 +1337,7 @@ func (x *ListPacksResponse) String() string {
 func (*ListPacksResponse) ProtoMessage() {}
 
 func (x *ListPacksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_pack_proto_msgTypes[16]
+	mi := &file_berth_v1_pack_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1296,7 +1350,7 @@ func (x *ListPacksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPacksResponse.ProtoReflect.Descriptor instead.
 func (*ListPacksResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_pack_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_pack_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListPacksResponse) GetPacks() []*PackSummary {
@@ -1330,7 +1384,7 @@ type PackSummary struct {
 
 func (x *PackSummary) Reset() {
 	*x = PackSummary{}
-	mi := &file_berth_v1_pack_proto_msgTypes[17]
+	mi := &file_berth_v1_pack_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1342,7 +1396,7 @@ func (x *PackSummary) String() string {
 func (*PackSummary) ProtoMessage() {}
 
 func (x *PackSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_pack_proto_msgTypes[17]
+	mi := &file_berth_v1_pack_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1355,7 +1409,7 @@ func (x *PackSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackSummary.ProtoReflect.Descriptor instead.
 func (*PackSummary) Descriptor() ([]byte, []int) {
-	return file_berth_v1_pack_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_pack_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PackSummary) GetNamespace() string {
@@ -1440,7 +1494,7 @@ type GetPackRequest struct {
 
 func (x *GetPackRequest) Reset() {
 	*x = GetPackRequest{}
-	mi := &file_berth_v1_pack_proto_msgTypes[18]
+	mi := &file_berth_v1_pack_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1452,7 +1506,7 @@ func (x *GetPackRequest) String() string {
 func (*GetPackRequest) ProtoMessage() {}
 
 func (x *GetPackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_pack_proto_msgTypes[18]
+	mi := &file_berth_v1_pack_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1465,7 +1519,7 @@ func (x *GetPackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPackRequest.ProtoReflect.Descriptor instead.
 func (*GetPackRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_pack_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_pack_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GetPackRequest) GetNamespace() string {
@@ -1499,7 +1553,7 @@ type PackStatus struct {
 
 func (x *PackStatus) Reset() {
 	*x = PackStatus{}
-	mi := &file_berth_v1_pack_proto_msgTypes[19]
+	mi := &file_berth_v1_pack_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1511,7 +1565,7 @@ func (x *PackStatus) String() string {
 func (*PackStatus) ProtoMessage() {}
 
 func (x *PackStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_pack_proto_msgTypes[19]
+	mi := &file_berth_v1_pack_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1524,7 +1578,7 @@ func (x *PackStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackStatus.ProtoReflect.Descriptor instead.
 func (*PackStatus) Descriptor() ([]byte, []int) {
-	return file_berth_v1_pack_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_pack_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PackStatus) GetSummary() *PackSummary {
@@ -1583,7 +1637,7 @@ type PackObject struct {
 
 func (x *PackObject) Reset() {
 	*x = PackObject{}
-	mi := &file_berth_v1_pack_proto_msgTypes[20]
+	mi := &file_berth_v1_pack_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1595,7 +1649,7 @@ func (x *PackObject) String() string {
 func (*PackObject) ProtoMessage() {}
 
 func (x *PackObject) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_pack_proto_msgTypes[20]
+	mi := &file_berth_v1_pack_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1608,7 +1662,7 @@ func (x *PackObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackObject.ProtoReflect.Descriptor instead.
 func (*PackObject) Descriptor() ([]byte, []int) {
-	return file_berth_v1_pack_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_pack_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PackObject) GetKind() string {
@@ -1708,7 +1762,7 @@ type ChangePackRequest struct {
 
 func (x *ChangePackRequest) Reset() {
 	*x = ChangePackRequest{}
-	mi := &file_berth_v1_pack_proto_msgTypes[21]
+	mi := &file_berth_v1_pack_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1720,7 +1774,7 @@ func (x *ChangePackRequest) String() string {
 func (*ChangePackRequest) ProtoMessage() {}
 
 func (x *ChangePackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_pack_proto_msgTypes[21]
+	mi := &file_berth_v1_pack_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1733,7 +1787,7 @@ func (x *ChangePackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangePackRequest.ProtoReflect.Descriptor instead.
 func (*ChangePackRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_pack_proto_rawDescGZIP(), []int{21}
+	return file_berth_v1_pack_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ChangePackRequest) GetNamespace() string {
@@ -1888,7 +1942,7 @@ type RunPackActionRequest struct {
 
 func (x *RunPackActionRequest) Reset() {
 	*x = RunPackActionRequest{}
-	mi := &file_berth_v1_pack_proto_msgTypes[22]
+	mi := &file_berth_v1_pack_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1900,7 +1954,7 @@ func (x *RunPackActionRequest) String() string {
 func (*RunPackActionRequest) ProtoMessage() {}
 
 func (x *RunPackActionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_pack_proto_msgTypes[22]
+	mi := &file_berth_v1_pack_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1913,7 +1967,7 @@ func (x *RunPackActionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunPackActionRequest.ProtoReflect.Descriptor instead.
 func (*RunPackActionRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_pack_proto_rawDescGZIP(), []int{22}
+	return file_berth_v1_pack_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RunPackActionRequest) GetNamespace() string {
@@ -1980,7 +2034,7 @@ type PackProgress struct {
 
 func (x *PackProgress) Reset() {
 	*x = PackProgress{}
-	mi := &file_berth_v1_pack_proto_msgTypes[23]
+	mi := &file_berth_v1_pack_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1992,7 +2046,7 @@ func (x *PackProgress) String() string {
 func (*PackProgress) ProtoMessage() {}
 
 func (x *PackProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_pack_proto_msgTypes[23]
+	mi := &file_berth_v1_pack_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2005,7 +2059,7 @@ func (x *PackProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackProgress.ProtoReflect.Descriptor instead.
 func (*PackProgress) Descriptor() ([]byte, []int) {
-	return file_berth_v1_pack_proto_rawDescGZIP(), []int{23}
+	return file_berth_v1_pack_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PackProgress) GetStep() string {
@@ -2117,7 +2171,7 @@ const file_berth_v1_pack_proto_rawDesc = "" +
 	"\adefault\x18\x03 \x01(\tH\x00R\adefault\x88\x01\x01\x12\x18\n" +
 	"\apattern\x18\x04 \x01(\tR\apatternB\n" +
 	"\n" +
-	"\b_default\"\xc6\x01\n" +
+	"\b_default\"\xda\x01\n" +
 	"\fPackVariable\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12 \n" +
@@ -2125,7 +2179,8 @@ const file_berth_v1_pack_proto_rawDesc = "" +
 	"\adefault\x18\x04 \x01(\tR\adefault\x12\x1a\n" +
 	"\brequired\x18\x05 \x01(\bR\brequired\x12\x18\n" +
 	"\aoptions\x18\x06 \x03(\tR\aoptions\x12\x1c\n" +
-	"\timmutable\x18\a \x01(\bR\timmutable\"\xa0\x01\n" +
+	"\timmutable\x18\a \x01(\bR\timmutable\x12\x12\n" +
+	"\x04file\x18Z \x01(\bR\x04file\"\xa0\x01\n" +
 	"\bPackInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x122\n" +
 	"\bmanifest\x18\x02 \x01(\v2\x16.berth.v1.PackManifestR\bmanifest\x124\n" +
@@ -2171,7 +2226,9 @@ const file_berth_v1_pack_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x16\n" +
 	"\x14ListCatalogueRequest\"A\n" +
 	"\x15ListCatalogueResponse\x12(\n" +
-	"\x05packs\x18\x01 \x03(\v2\x12.berth.v1.PackInfoR\x05packs\"B\n" +
+	"\x05packs\x18\x01 \x03(\v2\x12.berth.v1.PackInfoR\x05packs\">\n" +
+	"\x12InspectPackRequest\x12(\n" +
+	"\x05files\x18\x01 \x03(\v2\x12.berth.v1.PackFileR\x05files\"B\n" +
 	"\x10ListPacksRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03all\x18\x02 \x01(\bR\x03all\"@\n" +
@@ -2268,9 +2325,10 @@ const file_berth_v1_pack_proto_rawDesc = "" +
 	"\x04diff\x18\x04 \x03(\v2\x13.berth.v1.FieldDiffR\x04diff\x12\x16\n" +
 	"\x06stdout\x18\x05 \x01(\fR\x06stdout\x12\x16\n" +
 	"\x06stderr\x18\x06 \x01(\fR\x06stderr\x12\x14\n" +
-	"\x05notes\x18\a \x01(\tR\x05notes2\x86\x04\n" +
+	"\x05notes\x18\a \x01(\tR\x05notes2\xe8\x04\n" +
 	"\vPackService\x12g\n" +
-	"\rListCatalogue\x12\x1e.berth.v1.ListCatalogueRequest\x1a\x1f.berth.v1.ListCatalogueResponse\"\x15\x82\xd3\xe4\x93\x02\x0f\x12\r/v1/catalogue\x12W\n" +
+	"\rListCatalogue\x12\x1e.berth.v1.ListCatalogueRequest\x1a\x1f.berth.v1.ListCatalogueResponse\"\x15\x82\xd3\xe4\x93\x02\x0f\x12\r/v1/catalogue\x12`\n" +
+	"\vInspectPack\x12\x1c.berth.v1.InspectPackRequest\x1a\x12.berth.v1.PackInfo\"\x1f\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/pack-inspections\x12W\n" +
 	"\tListPacks\x12\x1a.berth.v1.ListPacksRequest\x1a\x1b.berth.v1.ListPacksResponse\"\x11\x82\xd3\xe4\x93\x02\v\x12\t/v1/packs\x12S\n" +
 	"\aGetPack\x12\x18.berth.v1.GetPackRequest\x1a\x14.berth.v1.PackStatus\"\x18\x82\xd3\xe4\x93\x02\x12\x12\x10/v1/packs/{name}\x12g\n" +
 	"\n" +
@@ -2289,7 +2347,7 @@ func file_berth_v1_pack_proto_rawDescGZIP() []byte {
 	return file_berth_v1_pack_proto_rawDescData
 }
 
-var file_berth_v1_pack_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_berth_v1_pack_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_berth_v1_pack_proto_goTypes = []any{
 	(*PackManifest)(nil),          // 0: berth.v1.PackManifest
 	(*PackPort)(nil),              // 1: berth.v1.PackPort
@@ -2306,26 +2364,27 @@ var file_berth_v1_pack_proto_goTypes = []any{
 	(*PackContent)(nil),           // 12: berth.v1.PackContent
 	(*ListCatalogueRequest)(nil),  // 13: berth.v1.ListCatalogueRequest
 	(*ListCatalogueResponse)(nil), // 14: berth.v1.ListCatalogueResponse
-	(*ListPacksRequest)(nil),      // 15: berth.v1.ListPacksRequest
-	(*ListPacksResponse)(nil),     // 16: berth.v1.ListPacksResponse
-	(*PackSummary)(nil),           // 17: berth.v1.PackSummary
-	(*GetPackRequest)(nil),        // 18: berth.v1.GetPackRequest
-	(*PackStatus)(nil),            // 19: berth.v1.PackStatus
-	(*PackObject)(nil),            // 20: berth.v1.PackObject
-	(*ChangePackRequest)(nil),     // 21: berth.v1.ChangePackRequest
-	(*RunPackActionRequest)(nil),  // 22: berth.v1.RunPackActionRequest
-	(*PackProgress)(nil),          // 23: berth.v1.PackProgress
-	nil,                           // 24: berth.v1.InstalledPack.PortsEntry
-	nil,                           // 25: berth.v1.PackContent.ValuesEntry
-	nil,                           // 26: berth.v1.PackStatus.ValuesEntry
-	nil,                           // 27: berth.v1.ChangePackRequest.ValuesEntry
-	nil,                           // 28: berth.v1.ChangePackRequest.SecretsEntry
-	nil,                           // 29: berth.v1.ChangePackRequest.PortsEntry
-	nil,                           // 30: berth.v1.ChangePackRequest.AddressesEntry
-	nil,                           // 31: berth.v1.RunPackActionRequest.ParametersEntry
-	(*durationpb.Duration)(nil),   // 32: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 33: google.protobuf.Timestamp
-	(*FieldDiff)(nil),             // 34: berth.v1.FieldDiff
+	(*InspectPackRequest)(nil),    // 15: berth.v1.InspectPackRequest
+	(*ListPacksRequest)(nil),      // 16: berth.v1.ListPacksRequest
+	(*ListPacksResponse)(nil),     // 17: berth.v1.ListPacksResponse
+	(*PackSummary)(nil),           // 18: berth.v1.PackSummary
+	(*GetPackRequest)(nil),        // 19: berth.v1.GetPackRequest
+	(*PackStatus)(nil),            // 20: berth.v1.PackStatus
+	(*PackObject)(nil),            // 21: berth.v1.PackObject
+	(*ChangePackRequest)(nil),     // 22: berth.v1.ChangePackRequest
+	(*RunPackActionRequest)(nil),  // 23: berth.v1.RunPackActionRequest
+	(*PackProgress)(nil),          // 24: berth.v1.PackProgress
+	nil,                           // 25: berth.v1.InstalledPack.PortsEntry
+	nil,                           // 26: berth.v1.PackContent.ValuesEntry
+	nil,                           // 27: berth.v1.PackStatus.ValuesEntry
+	nil,                           // 28: berth.v1.ChangePackRequest.ValuesEntry
+	nil,                           // 29: berth.v1.ChangePackRequest.SecretsEntry
+	nil,                           // 30: berth.v1.ChangePackRequest.PortsEntry
+	nil,                           // 31: berth.v1.ChangePackRequest.AddressesEntry
+	nil,                           // 32: berth.v1.RunPackActionRequest.ParametersEntry
+	(*durationpb.Duration)(nil),   // 33: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 34: google.protobuf.Timestamp
+	(*FieldDiff)(nil),             // 35: berth.v1.FieldDiff
 }
 var file_berth_v1_pack_proto_depIdxs = []int32{
 	2,  // 0: berth.v1.PackManifest.image:type_name -> berth.v1.PackImage
@@ -2333,45 +2392,48 @@ var file_berth_v1_pack_proto_depIdxs = []int32{
 	4,  // 2: berth.v1.PackManifest.actions:type_name -> berth.v1.PackAction
 	1,  // 3: berth.v1.PackManifest.ports:type_name -> berth.v1.PackPort
 	5,  // 4: berth.v1.PackAction.parameters:type_name -> berth.v1.PackParameter
-	32, // 5: berth.v1.PackAction.timeout:type_name -> google.protobuf.Duration
+	33, // 5: berth.v1.PackAction.timeout:type_name -> google.protobuf.Duration
 	0,  // 6: berth.v1.PackInfo.manifest:type_name -> berth.v1.PackManifest
 	6,  // 7: berth.v1.PackInfo.variables:type_name -> berth.v1.PackVariable
 	10, // 8: berth.v1.InstalledPack.history:type_name -> berth.v1.PackRevision
-	24, // 9: berth.v1.InstalledPack.ports:type_name -> berth.v1.InstalledPack.PortsEntry
+	25, // 9: berth.v1.InstalledPack.ports:type_name -> berth.v1.InstalledPack.PortsEntry
 	8,  // 10: berth.v1.PackContent.files:type_name -> berth.v1.PackFile
-	25, // 11: berth.v1.PackContent.values:type_name -> berth.v1.PackContent.ValuesEntry
+	26, // 11: berth.v1.PackContent.values:type_name -> berth.v1.PackContent.ValuesEntry
 	7,  // 12: berth.v1.ListCatalogueResponse.packs:type_name -> berth.v1.PackInfo
-	17, // 13: berth.v1.ListPacksResponse.packs:type_name -> berth.v1.PackSummary
-	33, // 14: berth.v1.PackSummary.update_time:type_name -> google.protobuf.Timestamp
-	17, // 15: berth.v1.PackStatus.summary:type_name -> berth.v1.PackSummary
-	7,  // 16: berth.v1.PackStatus.info:type_name -> berth.v1.PackInfo
-	26, // 17: berth.v1.PackStatus.values:type_name -> berth.v1.PackStatus.ValuesEntry
-	10, // 18: berth.v1.PackStatus.history:type_name -> berth.v1.PackRevision
-	20, // 19: berth.v1.PackStatus.objects:type_name -> berth.v1.PackObject
-	8,  // 20: berth.v1.ChangePackRequest.files:type_name -> berth.v1.PackFile
-	27, // 21: berth.v1.ChangePackRequest.values:type_name -> berth.v1.ChangePackRequest.ValuesEntry
-	8,  // 22: berth.v1.ChangePackRequest.value_files:type_name -> berth.v1.PackFile
-	28, // 23: berth.v1.ChangePackRequest.secrets:type_name -> berth.v1.ChangePackRequest.SecretsEntry
-	32, // 24: berth.v1.ChangePackRequest.timeout:type_name -> google.protobuf.Duration
-	29, // 25: berth.v1.ChangePackRequest.ports:type_name -> berth.v1.ChangePackRequest.PortsEntry
-	30, // 26: berth.v1.ChangePackRequest.addresses:type_name -> berth.v1.ChangePackRequest.AddressesEntry
-	31, // 27: berth.v1.RunPackActionRequest.parameters:type_name -> berth.v1.RunPackActionRequest.ParametersEntry
-	34, // 28: berth.v1.PackProgress.diff:type_name -> berth.v1.FieldDiff
-	13, // 29: berth.v1.PackService.ListCatalogue:input_type -> berth.v1.ListCatalogueRequest
-	15, // 30: berth.v1.PackService.ListPacks:input_type -> berth.v1.ListPacksRequest
-	18, // 31: berth.v1.PackService.GetPack:input_type -> berth.v1.GetPackRequest
-	21, // 32: berth.v1.PackService.ChangePack:input_type -> berth.v1.ChangePackRequest
-	22, // 33: berth.v1.PackService.RunPackAction:input_type -> berth.v1.RunPackActionRequest
-	14, // 34: berth.v1.PackService.ListCatalogue:output_type -> berth.v1.ListCatalogueResponse
-	16, // 35: berth.v1.PackService.ListPacks:output_type -> berth.v1.ListPacksResponse
-	19, // 36: berth.v1.PackService.GetPack:output_type -> berth.v1.PackStatus
-	23, // 37: berth.v1.PackService.ChangePack:output_type -> berth.v1.PackProgress
-	23, // 38: berth.v1.PackService.RunPackAction:output_type -> berth.v1.PackProgress
-	34, // [34:39] is the sub-list for method output_type
-	29, // [29:34] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	8,  // 13: berth.v1.InspectPackRequest.files:type_name -> berth.v1.PackFile
+	18, // 14: berth.v1.ListPacksResponse.packs:type_name -> berth.v1.PackSummary
+	34, // 15: berth.v1.PackSummary.update_time:type_name -> google.protobuf.Timestamp
+	18, // 16: berth.v1.PackStatus.summary:type_name -> berth.v1.PackSummary
+	7,  // 17: berth.v1.PackStatus.info:type_name -> berth.v1.PackInfo
+	27, // 18: berth.v1.PackStatus.values:type_name -> berth.v1.PackStatus.ValuesEntry
+	10, // 19: berth.v1.PackStatus.history:type_name -> berth.v1.PackRevision
+	21, // 20: berth.v1.PackStatus.objects:type_name -> berth.v1.PackObject
+	8,  // 21: berth.v1.ChangePackRequest.files:type_name -> berth.v1.PackFile
+	28, // 22: berth.v1.ChangePackRequest.values:type_name -> berth.v1.ChangePackRequest.ValuesEntry
+	8,  // 23: berth.v1.ChangePackRequest.value_files:type_name -> berth.v1.PackFile
+	29, // 24: berth.v1.ChangePackRequest.secrets:type_name -> berth.v1.ChangePackRequest.SecretsEntry
+	33, // 25: berth.v1.ChangePackRequest.timeout:type_name -> google.protobuf.Duration
+	30, // 26: berth.v1.ChangePackRequest.ports:type_name -> berth.v1.ChangePackRequest.PortsEntry
+	31, // 27: berth.v1.ChangePackRequest.addresses:type_name -> berth.v1.ChangePackRequest.AddressesEntry
+	32, // 28: berth.v1.RunPackActionRequest.parameters:type_name -> berth.v1.RunPackActionRequest.ParametersEntry
+	35, // 29: berth.v1.PackProgress.diff:type_name -> berth.v1.FieldDiff
+	13, // 30: berth.v1.PackService.ListCatalogue:input_type -> berth.v1.ListCatalogueRequest
+	15, // 31: berth.v1.PackService.InspectPack:input_type -> berth.v1.InspectPackRequest
+	16, // 32: berth.v1.PackService.ListPacks:input_type -> berth.v1.ListPacksRequest
+	19, // 33: berth.v1.PackService.GetPack:input_type -> berth.v1.GetPackRequest
+	22, // 34: berth.v1.PackService.ChangePack:input_type -> berth.v1.ChangePackRequest
+	23, // 35: berth.v1.PackService.RunPackAction:input_type -> berth.v1.RunPackActionRequest
+	14, // 36: berth.v1.PackService.ListCatalogue:output_type -> berth.v1.ListCatalogueResponse
+	7,  // 37: berth.v1.PackService.InspectPack:output_type -> berth.v1.PackInfo
+	17, // 38: berth.v1.PackService.ListPacks:output_type -> berth.v1.ListPacksResponse
+	20, // 39: berth.v1.PackService.GetPack:output_type -> berth.v1.PackStatus
+	24, // 40: berth.v1.PackService.ChangePack:output_type -> berth.v1.PackProgress
+	24, // 41: berth.v1.PackService.RunPackAction:output_type -> berth.v1.PackProgress
+	36, // [36:42] is the sub-list for method output_type
+	30, // [30:36] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_pack_proto_init() }
@@ -2382,14 +2444,14 @@ func file_berth_v1_pack_proto_init() {
 	file_berth_v1_api_proto_init()
 	file_berth_v1_spec_proto_init()
 	file_berth_v1_pack_proto_msgTypes[5].OneofWrappers = []any{}
-	file_berth_v1_pack_proto_msgTypes[22].OneofWrappers = []any{}
+	file_berth_v1_pack_proto_msgTypes[23].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_pack_proto_rawDesc), len(file_berth_v1_pack_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   32,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -22,6 +22,7 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	PackService_ListCatalogue_FullMethodName = "/berth.v1.PackService/ListCatalogue"
+	PackService_InspectPack_FullMethodName   = "/berth.v1.PackService/InspectPack"
 	PackService_ListPacks_FullMethodName     = "/berth.v1.PackService/ListPacks"
 	PackService_GetPack_FullMethodName       = "/berth.v1.PackService/GetPack"
 	PackService_ChangePack_FullMethodName    = "/berth.v1.PackService/ChangePack"
@@ -36,6 +37,8 @@ const (
 type PackServiceClient interface {
 	// ListCatalogue lists the built-in packs.
 	ListCatalogue(ctx context.Context, in *ListCatalogueRequest, opts ...grpc.CallOption) (*ListCatalogueResponse, error)
+	// InspectPack describes the pack in a set of files.
+	InspectPack(ctx context.Context, in *InspectPackRequest, opts ...grpc.CallOption) (*PackInfo, error)
 	// ListPacks lists the installed packs.
 	ListPacks(ctx context.Context, in *ListPacksRequest, opts ...grpc.CallOption) (*ListPacksResponse, error)
 	// GetPack returns an installed pack with its values, actions and objects.
@@ -59,6 +62,16 @@ func (c *packServiceClient) ListCatalogue(ctx context.Context, in *ListCatalogue
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListCatalogueResponse)
 	err := c.cc.Invoke(ctx, PackService_ListCatalogue_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *packServiceClient) InspectPack(ctx context.Context, in *InspectPackRequest, opts ...grpc.CallOption) (*PackInfo, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PackInfo)
+	err := c.cc.Invoke(ctx, PackService_InspectPack_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -131,6 +144,8 @@ type PackService_RunPackActionClient = grpc.ServerStreamingClient[PackProgress]
 type PackServiceServer interface {
 	// ListCatalogue lists the built-in packs.
 	ListCatalogue(context.Context, *ListCatalogueRequest) (*ListCatalogueResponse, error)
+	// InspectPack describes the pack in a set of files.
+	InspectPack(context.Context, *InspectPackRequest) (*PackInfo, error)
 	// ListPacks lists the installed packs.
 	ListPacks(context.Context, *ListPacksRequest) (*ListPacksResponse, error)
 	// GetPack returns an installed pack with its values, actions and objects.
@@ -152,6 +167,9 @@ type UnimplementedPackServiceServer struct{}
 
 func (UnimplementedPackServiceServer) ListCatalogue(context.Context, *ListCatalogueRequest) (*ListCatalogueResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListCatalogue not implemented")
+}
+func (UnimplementedPackServiceServer) InspectPack(context.Context, *InspectPackRequest) (*PackInfo, error) {
+	return nil, status.Error(codes.Unimplemented, "method InspectPack not implemented")
 }
 func (UnimplementedPackServiceServer) ListPacks(context.Context, *ListPacksRequest) (*ListPacksResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListPacks not implemented")
@@ -200,6 +218,24 @@ func _PackService_ListCatalogue_Handler(srv interface{}, ctx context.Context, de
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(PackServiceServer).ListCatalogue(ctx, req.(*ListCatalogueRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _PackService_InspectPack_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(InspectPackRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PackServiceServer).InspectPack(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: PackService_InspectPack_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PackServiceServer).InspectPack(ctx, req.(*InspectPackRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -272,6 +308,10 @@ var PackService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListCatalogue",
 			Handler:    _PackService_ListCatalogue_Handler,
+		},
+		{
+			MethodName: "InspectPack",
+			Handler:    _PackService_InspectPack_Handler,
 		},
 		{
 			MethodName: "ListPacks",

@@ -1019,10 +1019,10 @@ var File_berth_v1_peering_proto protoreflect.FileDescriptor
 
 const file_berth_v1_peering_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/peering.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"e\n" +
-	"\aPeering\x12\x1e\n" +
+	"\x16berth/v1/peering.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"w\n" +
+	"\aPeering\x120\n" +
 	"\n" +
-	"namespaces\x18\x01 \x03(\tR\n" +
+	"namespaces\x18\x01 \x03(\tB\x10\xea\xe0\x18\f\xd2\x05\tnamespaceR\n" +
 	"namespaces\x12\x1c\n" +
 	"\tadvertise\x18\x02 \x03(\tR\tadvertise\x12\x1c\n" +
 	"\taddresses\x18\x03 \x03(\tR\taddresses\"\xd1\x02\n" +
@@ -1044,11 +1044,12 @@ const file_berth_v1_peering_proto_rawDesc = "" +
 	"\vGatewayInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\bR\x06tenant\x12\x1c\n" +
-	"\tendpoints\x18\x03 \x03(\tR\tendpoints\"\x80\x01\n" +
-	"\x0fExportedService\x12\x1c\n" +
-	"\x05peers\x18\x01 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\x05peers\x123\n" +
-	"\bprotocol\x18\x02 \x01(\tB\x17\xea\xe0\x18\x132\x04http2\x03tcp:\x06\"http\"R\bprotocol\x12\x1a\n" +
-	"\bfailover\x18\x03 \x03(\tR\bfailover\"j\n" +
+	"\tendpoints\x18\x03 \x03(\tR\tendpoints\"\x9a\x01\n" +
+	"\x0fExportedService\x12&\n" +
+	"\x05peers\x18\x01 \x03(\tB\x10\xea\xe0\x18\f \x01\xd2\x05\apeeringR\x05peers\x123\n" +
+	"\bprotocol\x18\x02 \x01(\tB\x17\xea\xe0\x18\x132\x04http2\x03tcp:\x06\"http\"R\bprotocol\x12*\n" +
+	"\bfailover\x18\x03 \x03(\tB\x0e\xea\xe0\x18\n" +
+	"\xd2\x05\apeeringR\bfailover\"j\n" +
 	"\x15ExportedServiceStatus\x12\x19\n" +
 	"\bdns_name\x18\x01 \x01(\tR\adnsName\x12\x18\n" +
 	"\agateway\x18\x02 \x01(\tR\agateway\x12\x1c\n" +
@@ -1064,15 +1065,16 @@ const file_berth_v1_peering_proto_rawDesc = "" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12/\n" +
 	"\aservice\x18\x02 \x01(\v2\x15.berth.v1.PeerServiceR\aservice\x12\x1f\n" +
 	"\vport_offset\x18\x03 \x01(\rR\n" +
-	"portOffset\"\xc4\x03\n" +
-	"\vPeerGateway\x12\x18\n" +
-	"\anetwork\x18\x01 \x01(\tR\anetwork\x12'\n" +
+	"portOffset\"\xe0\x03\n" +
+	"\vPeerGateway\x12(\n" +
+	"\anetwork\x18\x01 \x01(\tB\x0e\xea\xe0\x18\n" +
+	"\xd2\x05\anetworkR\anetwork\x12'\n" +
 	"\breplicas\x18\x02 \x01(\rB\v\xea\xe0\x18\a:\x011@\x01H\bR\breplicas\x12$\n" +
 	"\x04port\x18\x03 \x01(\rB\x10\xea\xe0\x18\f:\x047466@\x01H\xff\xff\x03R\x04port\x12\x1c\n" +
 	"\tadvertise\x18\x04 \x03(\tR\tadvertise\x12-\n" +
 	"\thttp_port\x18\x05 \x01(\rB\x10\xea\xe0\x18\f:\x047467@\x01H\xff\xff\x03R\bhttpPort\x12,\n" +
-	"\btcp_port\x18\x06 \x01(\rB\x11\xea\xe0\x18\r:\x0517000@\x01H\x80\xf8\x03R\atcpPort\x12,\n" +
-	"\tnode_pool\x18\a \x01(\tB\x0f\xea\xe0\x18\v:\t\"default\"R\bnodePool\x120\n" +
+	"\btcp_port\x18\x06 \x01(\rB\x11\xea\xe0\x18\r:\x0517000@\x01H\x80\xf8\x03R\atcpPort\x128\n" +
+	"\tnode_pool\x18\a \x01(\tB\x1b\xea\xe0\x18\x17:\t\"default\"\xd2\x05\tnode_poolR\bnodePool\x120\n" +
 	"\tcpu_milli\x18\b \x01(\rB\x13\xea\xe0\x18\x0f\n" +
 	"\x03cpu\x10\x02:\x06\"250m\"R\bcpuMilli\x127\n" +
 	"\n" +

@@ -192,7 +192,9 @@ type CreateProjectRequest struct {
 	// Name of the user who owns the project. An unknown user is created and invited.
 	Owner string `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`
 	// Name of the group that owns the project, instead of a user.
-	OwnerGroup    string `protobuf:"bytes,6,opt,name=owner_group,json=ownerGroup,proto3" json:"owner_group,omitempty"`
+	OwnerGroup string `protobuf:"bytes,6,opt,name=owner_group,json=ownerGroup,proto3" json:"owner_group,omitempty"`
+	// As SetProjectMemberRequest.confirm.
+	Confirm       bool `protobuf:"varint,7,opt,name=confirm,proto3" json:"confirm,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -267,6 +269,13 @@ func (x *CreateProjectRequest) GetOwnerGroup() string {
 		return x.OwnerGroup
 	}
 	return ""
+}
+
+func (x *CreateProjectRequest) GetConfirm() bool {
+	if x != nil {
+		return x.Confirm
+	}
+	return false
 }
 
 // CreateProjectResponse describes what the project has.
@@ -344,11 +353,11 @@ type ProjectPart struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "quota", "limits", "network", "gateway", "security_group" or "backup".
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// "created", "changed", "unchanged" or "left out".
+	// "created", "changed", "unchanged" or "skipped".
 	Outcome string `protobuf:"bytes,2,opt,name=outcome,proto3" json:"outcome,omitempty"`
 	// Human-readable summary of the part, or the cause and effect of its absence.
 	Detail string `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`
-	// For a part that was left out: what an operator does before repeating the request.
+	// For a part that was skipped: what an operator does before repeating the request.
 	Remedy        string `protobuf:"bytes,4,opt,name=remedy,proto3" json:"remedy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -421,7 +430,7 @@ type ProjectMember struct {
 	Role string `protobuf:"bytes,3,opt,name=role,proto3" json:"role,omitempty"`
 	// Current name of the user, group or service account.
 	Name string `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
-	// "active", "invited", "disabled", "expired", "revoked" or "deleted".
+	// "active", "invited", "pending" (before an OIDC user's first login), "disabled", "expired", "revoked" or "deleted".
 	Status string `protobuf:"bytes,5,opt,name=status,proto3" json:"status,omitempty"`
 	// Name of the caller that last set the role.
 	AddedBy string `protobuf:"bytes,6,opt,name=added_by,json=addedBy,proto3" json:"added_by,omitempty"`
@@ -604,11 +613,14 @@ func (x *ListProjectMembersResponse) GetMembers() []*ProjectMember {
 type SetProjectMemberRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	User  string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
-	Group string                 `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
-	// "owner", "developer" or "viewer".
+	// The prefix "local:", "ldap:" or "oidc:" limits a group to the users of that source.
+	Group string `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
+	// "owner", "developer" or "viewer". Default: the member's current role, or "developer".
 	Role string `protobuf:"bytes,3,opt,name=role,proto3" json:"role,omitempty"`
 	// Create and invite the user if there is none of this name, or renew an invitation that was not accepted.
-	Invite        bool   `protobuf:"varint,4,opt,name=invite,proto3" json:"invite,omitempty"`
+	Invite bool `protobuf:"varint,4,opt,name=invite,proto3" json:"invite,omitempty"`
+	// Add a local user whom another tenant invited, or invite a local user although the cluster has an OIDC provider.
+	Confirm       bool   `protobuf:"varint,5,opt,name=confirm,proto3" json:"confirm,omitempty"`
 	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -668,6 +680,13 @@ func (x *SetProjectMemberRequest) GetRole() string {
 func (x *SetProjectMemberRequest) GetInvite() bool {
 	if x != nil {
 		return x.Invite
+	}
+	return false
+}
+
+func (x *SetProjectMemberRequest) GetConfirm() bool {
+	if x != nil {
+		return x.Confirm
 	}
 	return false
 }
@@ -945,7 +964,7 @@ type ProjectChanged struct {
 	Token *Token `protobuf:"bytes,6,opt,name=token,proto3" json:"token,omitempty"`
 	// Delete the resources that the template created, unless the namespace holds anything else. If set,
 	// no other change is.
-	Dismantle     bool `protobuf:"varint,7,opt,name=dismantle,proto3" json:"dismantle,omitempty"`
+	DeleteParts   bool `protobuf:"varint,7,opt,name=delete_parts,json=deleteParts,proto3" json:"delete_parts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1022,9 +1041,9 @@ func (x *ProjectChanged) GetToken() *Token {
 	return nil
 }
 
-func (x *ProjectChanged) GetDismantle() bool {
+func (x *ProjectChanged) GetDeleteParts() bool {
 	if x != nil {
-		return x.Dismantle
+		return x.DeleteParts
 	}
 	return false
 }
@@ -1040,11 +1059,12 @@ const file_berth_v1_project_proto_rawDesc = "" +
 	"\anetwork\x18\x03 \x01(\v2\x17.berth.v1.TenantNetworkR\anetwork\x12>\n" +
 	"\x0esecurity_group\x18\x04 \x01(\v2\x17.berth.v1.SecurityGroupR\rsecurityGroup\x12.\n" +
 	"\x06backup\x18\x05 \x01(\v2\x16.berth.v1.BackupPolicyR\x06backup\x122\n" +
-	"\x04omit\x18\x06 \x03(\tB\x1e\xea\xe0\x18\x1a2\anetwork2\agateway2\x06backupR\x04omit\"\x85\x01\n" +
-	"\x10WorkloadDefaults\x12\x18\n" +
-	"\anetwork\x18\x01 \x01(\tR\anetwork\x12'\n" +
-	"\x0fsecurity_groups\x18\x02 \x03(\tR\x0esecurityGroups\x12.\n" +
-	"\x06backup\x18\x03 \x01(\v2\x16.berth.v1.BackupPolicyR\x06backup\"\xcc\x01\n" +
+	"\x04omit\x18\x06 \x03(\tB\x1e\xea\xe0\x18\x1a2\anetwork2\agateway2\x06backupR\x04omit\"\xac\x01\n" +
+	"\x10WorkloadDefaults\x12(\n" +
+	"\anetwork\x18\x01 \x01(\tB\x0e\xea\xe0\x18\n" +
+	"\xd2\x05\anetworkR\anetwork\x12>\n" +
+	"\x0fsecurity_groups\x18\x02 \x03(\tB\x15\xea\xe0\x18\x11\xd2\x05\x0esecurity_groupR\x0esecurityGroups\x12.\n" +
+	"\x06backup\x18\x03 \x01(\v2\x16.berth.v1.BackupPolicyR\x06backup\"\xe6\x01\n" +
 	"\x14CreateProjectRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xf0\xe0\x18\x04R\x04name\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x12\x1a\n" +
@@ -1052,7 +1072,8 @@ const file_berth_v1_project_proto_rawDesc = "" +
 	"\x05quota\x18\x04 \x01(\v2\x0f.berth.v1.QuotaR\x05quota\x12\x14\n" +
 	"\x05owner\x18\x05 \x01(\tR\x05owner\x12\x1f\n" +
 	"\vowner_group\x18\x06 \x01(\tR\n" +
-	"ownerGroup\"\xcb\x01\n" +
+	"ownerGroup\x12\x18\n" +
+	"\aconfirm\x18\a \x01(\bR\aconfirm\"\xcb\x01\n" +
 	"\x15CreateProjectResponse\x121\n" +
 	"\tnamespace\x18\x01 \x01(\v2\x13.berth.v1.NamespaceR\tnamespace\x12\x18\n" +
 	"\acreated\x18\x02 \x01(\bR\acreated\x12+\n" +
@@ -1075,12 +1096,13 @@ const file_berth_v1_project_proto_rawDesc = "" +
 	"\x19ListProjectMembersRequest\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\"O\n" +
 	"\x1aListProjectMembersResponse\x121\n" +
-	"\amembers\x18\x01 \x03(\v2\x17.berth.v1.ProjectMemberR\amembers\"\x93\x01\n" +
+	"\amembers\x18\x01 \x03(\v2\x17.berth.v1.ProjectMemberR\amembers\"\xad\x01\n" +
 	"\x17SetProjectMemberRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x18\n" +
 	"\x04role\x18\x03 \x01(\tB\x04\xf0\xe0\x18\x04R\x04role\x12\x16\n" +
-	"\x06invite\x18\x04 \x01(\bR\x06invite\x12\x1c\n" +
+	"\x06invite\x18\x04 \x01(\bR\x06invite\x12\x18\n" +
+	"\aconfirm\x18\x05 \x01(\bR\aconfirm\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\"\xa1\x01\n" +
 	"\x18SetProjectMemberResponse\x12/\n" +
 	"\x06member\x18\x01 \x01(\v2\x17.berth.v1.ProjectMemberR\x06member\x128\n" +
@@ -1099,7 +1121,7 @@ const file_berth_v1_project_proto_rawDesc = "" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12+\n" +
 	"\x03ttl\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x18\n" +
 	"\areplace\x18\x04 \x01(\bR\areplace\x12\x1c\n" +
-	"\tnamespace\x18d \x01(\tR\tnamespace\"\xc5\x02\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\"\xca\x02\n" +
 	"\x0eProjectChanged\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12%\n" +
 	"\x0echeck_revision\x18\x02 \x01(\x04R\rcheckRevision\x12/\n" +
@@ -1107,8 +1129,8 @@ const file_berth_v1_project_proto_rawDesc = "" +
 	"\rremove_member\x18\x04 \x01(\v2\x19.berth.v1.NamespaceMemberR\fremoveMember\x128\n" +
 	"\n" +
 	"set_member\x18\x05 \x01(\v2\x19.berth.v1.NamespaceMemberR\tsetMember\x12%\n" +
-	"\x05token\x18\x06 \x01(\v2\x0f.berth.v1.TokenR\x05token\x12\x1c\n" +
-	"\tdismantle\x18\a \x01(\bR\tdismantle2\xb4\x05\n" +
+	"\x05token\x18\x06 \x01(\v2\x0f.berth.v1.TokenR\x05token\x12!\n" +
+	"\fdelete_parts\x18\a \x01(\bR\vdeleteParts2\xb4\x05\n" +
 	"\x0eProjectService\x12i\n" +
 	"\rCreateProject\x12\x1e.berth.v1.CreateProjectRequest\x1a\x1f.berth.v1.CreateProjectResponse\"\x17\x82\xd3\xe4\x93\x02\x11:\x01*\"\f/v1/projects\x12\x8b\x01\n" +
 	"\x12ListProjectMembers\x12#.berth.v1.ListProjectMembersRequest\x1a$.berth.v1.ListProjectMembersResponse\"*\x82\xd3\xe4\x93\x02$\x12\"/v1/namespaces/{namespace}/members\x12\x88\x01\n" +

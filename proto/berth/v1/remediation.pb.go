@@ -328,9 +328,9 @@ var File_berth_v1_remediation_proto protoreflect.FileDescriptor
 
 const file_berth_v1_remediation_proto_rawDesc = "" +
 	"\n" +
-	"\x1aberth/v1/remediation.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\"\xe8\x04\n" +
-	"\vRemediation\x12\x12\n" +
-	"\x04pool\x18\x01 \x01(\tR\x04pool\x12H\n" +
+	"\x1aberth/v1/remediation.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\"\xfa\x04\n" +
+	"\vRemediation\x12$\n" +
+	"\x04pool\x18\x01 \x01(\tB\x10\xea\xe0\x18\f\xd2\x05\tnode_poolR\x04pool\x12H\n" +
 	"\vconstraints\x18\x02 \x03(\v2\x14.berth.v1.ConstraintB\x10\xea\xe0\x18\f\n" +
 	"\n" +
 	"constraintR\vconstraints\x12;\n" +
@@ -363,13 +363,14 @@ const file_berth_v1_remediation_proto_rawDesc = "" +
 	"conditions\x12;\n" +
 	"\x05steps\x18\x02 \x03(\v2\x19.berth.v1.RemediationStepB\n" +
 	"\xea\xe0\x18\x06\n" +
-	"\x04stepR\x05steps\"\xc4\x02\n" +
+	"\x04stepR\x05steps\"\xd7\x02\n" +
 	"\x0fRemediationStep\x12e\n" +
 	"\x06action\x18\x01 \x01(\tBM\xea\xe0\x18I\x18\x01 \x012\arestart2\x05drain2\x06reboot2\vpower-cycle2\treinstall2\n" +
 	"quarantine2\awebhookR\x06action\x12\x1c\n" +
 	"\tcomponent\x18\x02 \x01(\tR\tcomponent\x12\x10\n" +
-	"\x03url\x18\x03 \x01(\tR\x03url\x12 \n" +
-	"\vcredentials\x18\x04 \x01(\tR\vcredentials\x123\n" +
+	"\x03url\x18\x03 \x01(\tR\x03url\x123\n" +
+	"\vcredentials\x18\x04 \x01(\tB\x11\xea\xe0\x18\r\xd2\x05\n" +
+	"*/variableR\vcredentials\x123\n" +
 	"\atimeout\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12-\n" +
 	"\x04wait\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12\x14\n" +
 	"\x05force\x18\a \x01(\bR\x05forceB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"

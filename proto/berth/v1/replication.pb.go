@@ -49,21 +49,24 @@ const (
 	MirrorOrder_discard MirrorOrder_Step = 8
 	// Create the next generation of each image, as a clone of the round.
 	MirrorOrder_branch MirrorOrder_Step = 9
+	// Report the primary's images with the peer's errors. Offer them to a peer that was added after the round.
+	MirrorOrder_resend MirrorOrder_Step = 10
 )
 
 // Enum value maps for MirrorOrder_Step.
 var (
 	MirrorOrder_Step_name = map[int32]string{
-		0: "inspect",
-		1: "prepare",
-		2: "pair",
-		3: "run",
-		4: "take",
-		5: "demote",
-		6: "promote",
-		7: "detach",
-		8: "discard",
-		9: "branch",
+		0:  "inspect",
+		1:  "prepare",
+		2:  "pair",
+		3:  "run",
+		4:  "take",
+		5:  "demote",
+		6:  "promote",
+		7:  "detach",
+		8:  "discard",
+		9:  "branch",
+		10: "resend",
 	}
 	MirrorOrder_Step_value = map[string]int32{
 		"inspect": 0,
@@ -76,6 +79,7 @@ var (
 		"detach":  7,
 		"discard": 8,
 		"branch":  9,
+		"resend":  10,
 	}
 )
 
@@ -594,7 +598,9 @@ type ReplicationStatus struct {
 	// The standby's copy has missed the schedule.
 	Late bool `protobuf:"varint,13,opt,name=late,proto3" json:"late,omitempty"`
 	// What a failover to this site would lack.
-	Warnings      []string `protobuf:"bytes,14,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Warnings []string `protobuf:"bytes,14,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// The standby has no copy yet, and no step has failed.
+	FirstCopy     bool `protobuf:"varint,15,opt,name=first_copy,json=firstCopy,proto3" json:"first_copy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -725,6 +731,13 @@ func (x *ReplicationStatus) GetWarnings() []string {
 		return x.Warnings
 	}
 	return nil
+}
+
+func (x *ReplicationStatus) GetFirstCopy() bool {
+	if x != nil {
+		return x.FirstCopy
+	}
+	return false
 }
 
 // ReplicationRound is a VM or a volume at one instant.
@@ -1548,7 +1561,9 @@ type MirrorImage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	State MirrorImage_State      `protobuf:"varint,1,opt,name=state,proto3,enum=berth.v1.MirrorImage_State" json:"state,omitempty"`
 	// The image has all data of the round.
-	HasRound      bool `protobuf:"varint,2,opt,name=has_round,json=hasRound,proto3" json:"has_round,omitempty"`
+	HasRound bool `protobuf:"varint,2,opt,name=has_round,json=hasRound,proto3" json:"has_round,omitempty"`
+	// For resend: why the peer's rbd-mirror cannot copy the image.
+	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1597,6 +1612,13 @@ func (x *MirrorImage) GetHasRound() bool {
 	return false
 }
 
+func (x *MirrorImage) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 var File_berth_v1_replication_proto protoreflect.FileDescriptor
 
 const file_berth_v1_replication_proto_rawDesc = "" +
@@ -1616,24 +1638,25 @@ const file_berth_v1_replication_proto_rawDesc = "" +
 	"\x04peer\x18\x02 \x01(\tR\x04peer\x12\x0e\n" +
 	"\x02vm\x18\x03 \x01(\tR\x02vm\x12\x16\n" +
 	"\x06volume\x18\x04 \x01(\tR\x06volume\x12\x1a\n" +
-	"\bwarnings\x18\x05 \x03(\tR\bwarnings\"r\n" +
+	"\bwarnings\x18\x05 \x03(\tR\bwarnings\"\x9b\x01\n" +
 	"\n" +
-	"PoolMirror\x12\x1a\n" +
-	"\x04peer\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x04peer\x12&\n" +
+	"PoolMirror\x12$\n" +
+	"\x04peer\x18\x01 \x01(\tB\x10\xea\xe0\x18\f \x01\xd2\x05\apeeringR\x04peer\x122\n" +
 	"\n" +
-	"namespaces\x18\x02 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\n" +
-	"namespaces\x12 \n" +
-	"\vcredentials\x18\x03 \x01(\tR\vcredentials\"I\n" +
+	"namespaces\x18\x02 \x03(\tB\x12\xea\xe0\x18\x0e \x01\xd2\x05\tnamespaceR\n" +
+	"namespaces\x123\n" +
+	"\vcredentials\x18\x03 \x01(\tB\x11\xea\xe0\x18\r\xd2\x05\n" +
+	"*/variableR\vcredentials\"I\n" +
 	"\x10PoolMirrorStatus\x12!\n" +
 	"\ftrust_domain\x18\x01 \x01(\tR\vtrustDomain\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\tR\x04node\"\x84\x01\n" +
-	"\vReplication\x12\x0e\n" +
-	"\x02vm\x18\x01 \x01(\tR\x02vm\x12\x16\n" +
-	"\x06volume\x18\x02 \x01(\tR\x06volume\x12-\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\"\x9e\x01\n" +
+	"\vReplication\x12\x19\n" +
+	"\x02vm\x18\x01 \x01(\tB\t\xea\xe0\x18\x05\xd2\x05\x02vmR\x02vm\x12%\n" +
+	"\x06volume\x18\x02 \x01(\tB\r\xea\xe0\x18\t\xd2\x05\x06volumeR\x06volume\x12-\n" +
 	"\bschedule\x18\x03 \x01(\tB\x11\xea\xe0\x18\r:\v\"@every 5m\"R\bschedule\x12\x1e\n" +
 	"\n" +
 	"consistent\x18\x04 \x01(\bR\n" +
-	"consistent\"\x9a\x03\n" +
+	"consistent\"\xb9\x03\n" +
 	"\x11ReplicationStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x12\n" +
@@ -1650,7 +1673,9 @@ const file_berth_v1_replication_proto_rawDesc = "" +
 	"\breleased\x18\v \x01(\bR\breleased\x12\x16\n" +
 	"\x06branch\x18\f \x01(\bR\x06branch\x12\x12\n" +
 	"\x04late\x18\r \x01(\bR\x04late\x12\x1a\n" +
-	"\bwarnings\x18\x0e \x03(\tR\bwarnings\"\xf1\x01\n" +
+	"\bwarnings\x18\x0e \x03(\tR\bwarnings\x12\x1d\n" +
+	"\n" +
+	"first_copy\x18\x0f \x01(\bR\tfirstCopy\"\xf1\x01\n" +
 	"\x10ReplicationRound\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12/\n" +
@@ -1710,14 +1735,14 @@ const file_berth_v1_replication_proto_rawDesc = "" +
 	"\bmonitors\x18\x02 \x03(\tR\bmonitors\x12\x12\n" +
 	"\x04pool\x18\x03 \x01(\tR\x04pool\x12\x12\n" +
 	"\x04user\x18\x04 \x01(\tR\x04user\x12\x10\n" +
-	"\x03key\x18\x05 \x01(\tR\x03key\"\xaf\x02\n" +
+	"\x03key\x18\x05 \x01(\tR\x03key\"\xbc\x02\n" +
 	"\vMirrorOrder\x12.\n" +
 	"\x04step\x18\x01 \x01(\x0e2\x1a.berth.v1.MirrorOrder.StepR\x04step\x12\x14\n" +
 	"\x05round\x18\x02 \x01(\tR\x05round\x12\x12\n" +
 	"\x04keep\x18\x03 \x03(\tR\x04keep\x12(\n" +
 	"\x04peer\x18\x04 \x01(\v2\x14.berth.v1.MirrorSiteR\x04peer\x12\x1f\n" +
 	"\vcreate_user\x18\x05 \x01(\bR\n" +
-	"createUser\"{\n" +
+	"createUser\"\x87\x01\n" +
 	"\x04Step\x12\v\n" +
 	"\ainspect\x10\x00\x12\v\n" +
 	"\aprepare\x10\x01\x12\b\n" +
@@ -1731,13 +1756,17 @@ const file_berth_v1_replication_proto_rawDesc = "" +
 	"\x06detach\x10\a\x12\v\n" +
 	"\adiscard\x10\b\x12\n" +
 	"\n" +
-	"\x06branch\x10\t\"g\n" +
+	"\x06branch\x10\t\x12\n" +
+	"\n" +
+	"\x06resend\x10\n" +
+	"\"g\n" +
 	"\fMirrorResult\x12(\n" +
 	"\x04site\x18\x01 \x01(\v2\x14.berth.v1.MirrorSiteR\x04site\x12-\n" +
-	"\x06images\x18\x02 \x03(\v2\x15.berth.v1.MirrorImageR\x06images\"\xaa\x01\n" +
+	"\x06images\x18\x02 \x03(\v2\x15.berth.v1.MirrorImageR\x06images\"\xc0\x01\n" +
 	"\vMirrorImage\x121\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1b.berth.v1.MirrorImage.StateR\x05state\x12\x1b\n" +
-	"\thas_round\x18\x02 \x01(\bR\bhasRound\"K\n" +
+	"\thas_round\x18\x02 \x01(\bR\bhasRound\x12\x14\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"K\n" +
 	"\x05State\x12\v\n" +
 	"\amissing\x10\x00\x12\f\n" +
 	"\bwritable\x10\x01\x12\r\n" +

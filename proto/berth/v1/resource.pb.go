@@ -1754,6 +1754,372 @@ func (*ChangeResourcesResponse) Descriptor() ([]byte, []int) {
 	return file_berth_v1_resource_proto_rawDescGZIP(), []int{20}
 }
 
+// ConvertResourceRequest holds a resource as text, or else as a namespace, a name and a spec.
+type ConvertResourceRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Kind  string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// One block of the kind in HCL.
+	Text          string           `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
+	Namespace     string           `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Name          string           `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
+	Spec          *structpb.Struct `protobuf:"bytes,5,opt,name=spec,proto3" json:"spec,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConvertResourceRequest) Reset() {
+	*x = ConvertResourceRequest{}
+	mi := &file_berth_v1_resource_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConvertResourceRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConvertResourceRequest) ProtoMessage() {}
+
+func (x *ConvertResourceRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_resource_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConvertResourceRequest.ProtoReflect.Descriptor instead.
+func (*ConvertResourceRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_resource_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *ConvertResourceRequest) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *ConvertResourceRequest) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *ConvertResourceRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ConvertResourceRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ConvertResourceRequest) GetSpec() *structpb.Struct {
+	if x != nil {
+		return x.Spec
+	}
+	return nil
+}
+
+// ConvertResourceResponse holds a resource in both forms.
+type ConvertResourceResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Text  string                 `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
+	// Empty unless the request has one.
+	Namespace string           `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Name      string           `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	Spec      *structpb.Struct `protobuf:"bytes,4,opt,name=spec,proto3" json:"spec,omitempty"`
+	// Errors in the request's text. If there are any, the other fields are empty.
+	Problems      []*Problem `protobuf:"bytes,5,rep,name=problems,proto3" json:"problems,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConvertResourceResponse) Reset() {
+	*x = ConvertResourceResponse{}
+	mi := &file_berth_v1_resource_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConvertResourceResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConvertResourceResponse) ProtoMessage() {}
+
+func (x *ConvertResourceResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_resource_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConvertResourceResponse.ProtoReflect.Descriptor instead.
+func (*ConvertResourceResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_resource_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *ConvertResourceResponse) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *ConvertResourceResponse) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ConvertResourceResponse) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ConvertResourceResponse) GetSpec() *structpb.Struct {
+	if x != nil {
+		return x.Spec
+	}
+	return nil
+}
+
+func (x *ConvertResourceResponse) GetProblems() []*Problem {
+	if x != nil {
+		return x.Problems
+	}
+	return nil
+}
+
+// SearchRequest selects objects.
+type SearchRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Part of a name, or the start of an ID. Case is ignored. Empty: all objects.
+	Query string `protobuf:"bytes,1,opt,name=query,proto3" json:"query,omitempty"`
+	// Only objects of this kind. Empty: all kinds.
+	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	// Only objects of this namespace, and those without one. Empty or "*": all namespaces.
+	Namespace string `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// Number of results, at most 1000. 0: 50.
+	Limit uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
+	// Let any server answer from its local state.
+	Stale         bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SearchRequest) Reset() {
+	*x = SearchRequest{}
+	mi := &file_berth_v1_resource_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SearchRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SearchRequest) ProtoMessage() {}
+
+func (x *SearchRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_resource_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SearchRequest.ProtoReflect.Descriptor instead.
+func (*SearchRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_resource_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *SearchRequest) GetQuery() string {
+	if x != nil {
+		return x.Query
+	}
+	return ""
+}
+
+func (x *SearchRequest) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *SearchRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *SearchRequest) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *SearchRequest) GetStale() bool {
+	if x != nil {
+		return x.Stale
+	}
+	return false
+}
+
+// SearchResponse lists exact matches first, then names that start with the query, and then the rest.
+type SearchResponse struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Results []*SearchResult        `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
+	// More objects match.
+	Truncated     bool `protobuf:"varint,2,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SearchResponse) Reset() {
+	*x = SearchResponse{}
+	mi := &file_berth_v1_resource_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SearchResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SearchResponse) ProtoMessage() {}
+
+func (x *SearchResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_resource_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SearchResponse.ProtoReflect.Descriptor instead.
+func (*SearchResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_resource_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *SearchResponse) GetResults() []*SearchResult {
+	if x != nil {
+		return x.Results
+	}
+	return nil
+}
+
+func (x *SearchResponse) GetTruncated() bool {
+	if x != nil {
+		return x.Truncated
+	}
+	return false
+}
+
+// SearchResult names an object.
+type SearchResult struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A kind of resource, or "alloc", "container_image", "image", "job", "machine", "namespace", "node",
+	// "policy", "service", "token", "user", "variable" or "volume".
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// Empty for an object of the cluster.
+	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Name      string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	// Set for allocations and nodes.
+	Id            string `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SearchResult) Reset() {
+	*x = SearchResult{}
+	mi := &file_berth_v1_resource_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SearchResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SearchResult) ProtoMessage() {}
+
+func (x *SearchResult) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_resource_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SearchResult.ProtoReflect.Descriptor instead.
+func (*SearchResult) Descriptor() ([]byte, []int) {
+	return file_berth_v1_resource_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *SearchResult) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *SearchResult) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *SearchResult) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SearchResult) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
 var File_berth_v1_resource_proto protoreflect.FileDescriptor
 
 const file_berth_v1_resource_proto_rawDesc = "" +
@@ -1914,7 +2280,33 @@ const file_berth_v1_resource_proto_rawDesc = "" +
 	"\x16ChangeResourcesRequest\x120\n" +
 	"\x04sets\x18\x01 \x03(\v2\x1c.berth.v1.SetResourceRequestR\x04sets\x12=\n" +
 	"\tdeletions\x18\x02 \x03(\v2\x1f.berth.v1.DeleteResourceRequestR\tdeletions\"\x19\n" +
-	"\x17ChangeResourcesResponse2\x9c\x06\n" +
+	"\x17ChangeResourcesResponse\"\x9f\x01\n" +
+	"\x16ConvertResourceRequest\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\x12\x1c\n" +
+	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x04 \x01(\tR\x04name\x12+\n" +
+	"\x04spec\x18\x05 \x01(\v2\x17.google.protobuf.StructR\x04spec\"\xbb\x01\n" +
+	"\x17ConvertResourceResponse\x12\x12\n" +
+	"\x04text\x18\x01 \x01(\tR\x04text\x12\x1c\n" +
+	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12+\n" +
+	"\x04spec\x18\x04 \x01(\v2\x17.google.protobuf.StructR\x04spec\x12-\n" +
+	"\bproblems\x18\x05 \x03(\v2\x11.berth.v1.ProblemR\bproblems\"\x83\x01\n" +
+	"\rSearchRequest\x12\x14\n" +
+	"\x05query\x18\x01 \x01(\tR\x05query\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x1c\n" +
+	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x14\n" +
+	"\x05limit\x18\x04 \x01(\rR\x05limit\x12\x14\n" +
+	"\x05stale\x18g \x01(\bR\x05stale\"`\n" +
+	"\x0eSearchResponse\x120\n" +
+	"\aresults\x18\x01 \x03(\v2\x16.berth.v1.SearchResultR\aresults\x12\x1c\n" +
+	"\ttruncated\x18\x02 \x01(\bR\ttruncated\"d\n" +
+	"\fSearchResult\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
+	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x04 \x01(\tR\x02id2\xea\a\n" +
 	"\x0fResourceService\x12[\n" +
 	"\tListKinds\x12\x1a.berth.v1.ListKindsRequest\x1a\x1b.berth.v1.ListKindsResponse\"\x15\x82\xd3\xe4\x93\x02\x0f\x12\r/v1/resources\x12n\n" +
 	"\rListResources\x12\x1e.berth.v1.ListResourcesRequest\x1a\x1f.berth.v1.ListResourcesResponse\"\x1c\x82\xd3\xe4\x93\x02\x16\x12\x14/v1/resources/{kind}\x12d\n" +
@@ -1922,7 +2314,10 @@ const file_berth_v1_resource_proto_rawDesc = "" +
 	"\vSetResource\x12\x1c.berth.v1.SetResourceRequest\x1a\x1d.berth.v1.SetResourceResponse\"&\x82\xd3\xe4\x93\x02 :\x01*\x1a\x1b/v1/resources/{kind}/{name}\x12x\n" +
 	"\x0eDeleteResource\x12\x1f.berth.v1.DeleteResourceRequest\x1a .berth.v1.DeleteResourceResponse\"#\x82\xd3\xe4\x93\x02\x1d*\x1b/v1/resources/{kind}/{name}\x12o\n" +
 	"\rPlanResources\x12\x1e.berth.v1.PlanResourcesRequest\x1a\x1f.berth.v1.PlanResourcesResponse\"\x1d\x82\xd3\xe4\x93\x02\x17:\x01*\"\x12/v1/resource-plans\x12w\n" +
-	"\x0fChangeResources\x12 .berth.v1.ChangeResourcesRequest\x1a!.berth.v1.ChangeResourcesResponse\"\x1f\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/resource-changesB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\x0fChangeResources\x12 .berth.v1.ChangeResourcesRequest\x1a!.berth.v1.ChangeResourcesResponse\"\x1f\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/resource-changes\x12{\n" +
+	"\x0fConvertResource\x12 .berth.v1.ConvertResourceRequest\x1a!.berth.v1.ConvertResourceResponse\"#\x82\xd3\xe4\x93\x02\x1d:\x01*\"\x18/v1/resource-conversions\x12O\n" +
+	"\x06Search\x12\x17.berth.v1.SearchRequest\x1a\x18.berth.v1.SearchResponse\"\x12\x82\xd3\xe4\x93\x02\f\x12\n" +
+	"/v1/searchB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_resource_proto_rawDescOnce sync.Once
@@ -1936,7 +2331,7 @@ func file_berth_v1_resource_proto_rawDescGZIP() []byte {
 	return file_berth_v1_resource_proto_rawDescData
 }
 
-var file_berth_v1_resource_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_berth_v1_resource_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_berth_v1_resource_proto_goTypes = []any{
 	(*Resource)(nil),                // 0: berth.v1.Resource
 	(*ResourceStatus)(nil),          // 1: berth.v1.ResourceStatus
@@ -1959,67 +2354,80 @@ var file_berth_v1_resource_proto_goTypes = []any{
 	(*ResourceStep)(nil),            // 18: berth.v1.ResourceStep
 	(*ChangeResourcesRequest)(nil),  // 19: berth.v1.ChangeResourcesRequest
 	(*ChangeResourcesResponse)(nil), // 20: berth.v1.ChangeResourcesResponse
-	nil,                             // 21: berth.v1.PlanResourcesResponse.ProblemsEntry
-	(*structpb.Struct)(nil),         // 22: google.protobuf.Struct
-	(*timestamppb.Timestamp)(nil),   // 23: google.protobuf.Timestamp
-	(*Author)(nil),                  // 24: berth.v1.Author
-	(*durationpb.Duration)(nil),     // 25: google.protobuf.Duration
-	(*Problem)(nil),                 // 26: berth.v1.Problem
+	(*ConvertResourceRequest)(nil),  // 21: berth.v1.ConvertResourceRequest
+	(*ConvertResourceResponse)(nil), // 22: berth.v1.ConvertResourceResponse
+	(*SearchRequest)(nil),           // 23: berth.v1.SearchRequest
+	(*SearchResponse)(nil),          // 24: berth.v1.SearchResponse
+	(*SearchResult)(nil),            // 25: berth.v1.SearchResult
+	nil,                             // 26: berth.v1.PlanResourcesResponse.ProblemsEntry
+	(*structpb.Struct)(nil),         // 27: google.protobuf.Struct
+	(*timestamppb.Timestamp)(nil),   // 28: google.protobuf.Timestamp
+	(*Author)(nil),                  // 29: berth.v1.Author
+	(*durationpb.Duration)(nil),     // 30: google.protobuf.Duration
+	(*Problem)(nil),                 // 31: berth.v1.Problem
 }
 var file_berth_v1_resource_proto_depIdxs = []int32{
-	22, // 0: berth.v1.Resource.spec:type_name -> google.protobuf.Struct
+	27, // 0: berth.v1.Resource.spec:type_name -> google.protobuf.Struct
 	2,  // 1: berth.v1.Resource.references:type_name -> berth.v1.ResourceRef
-	23, // 2: berth.v1.Resource.delete_time:type_name -> google.protobuf.Timestamp
+	28, // 2: berth.v1.Resource.delete_time:type_name -> google.protobuf.Timestamp
 	1,  // 3: berth.v1.Resource.status:type_name -> berth.v1.ResourceStatus
-	23, // 4: berth.v1.Resource.create_time:type_name -> google.protobuf.Timestamp
-	22, // 5: berth.v1.Resource.resolved:type_name -> google.protobuf.Struct
-	24, // 6: berth.v1.Resource.created_by:type_name -> berth.v1.Author
-	24, // 7: berth.v1.Resource.modified_by:type_name -> berth.v1.Author
-	22, // 8: berth.v1.ResourceStatus.details:type_name -> google.protobuf.Struct
+	28, // 4: berth.v1.Resource.create_time:type_name -> google.protobuf.Timestamp
+	27, // 5: berth.v1.Resource.resolved:type_name -> google.protobuf.Struct
+	29, // 6: berth.v1.Resource.created_by:type_name -> berth.v1.Author
+	29, // 7: berth.v1.Resource.modified_by:type_name -> berth.v1.Author
+	27, // 8: berth.v1.ResourceStatus.details:type_name -> google.protobuf.Struct
 	2,  // 9: berth.v1.ResourceChanged.ref:type_name -> berth.v1.ResourceRef
 	5,  // 10: berth.v1.ResourceChanged.set:type_name -> berth.v1.ResourceSpecSet
 	1,  // 11: berth.v1.ResourceChanged.status:type_name -> berth.v1.ResourceStatus
 	3,  // 12: berth.v1.ResourcesChanged.changes:type_name -> berth.v1.ResourceChanged
-	22, // 13: berth.v1.ResourceSpecSet.spec:type_name -> google.protobuf.Struct
+	27, // 13: berth.v1.ResourceSpecSet.spec:type_name -> google.protobuf.Struct
 	2,  // 14: berth.v1.ResourceSpecSet.references:type_name -> berth.v1.ResourceRef
-	24, // 15: berth.v1.ResourceSpecSet.author:type_name -> berth.v1.Author
-	22, // 16: berth.v1.ResourceSpecSet.resolved:type_name -> google.protobuf.Struct
-	22, // 17: berth.v1.ResourceKind.example:type_name -> google.protobuf.Struct
+	29, // 15: berth.v1.ResourceSpecSet.author:type_name -> berth.v1.Author
+	27, // 16: berth.v1.ResourceSpecSet.resolved:type_name -> google.protobuf.Struct
+	27, // 17: berth.v1.ResourceKind.example:type_name -> google.protobuf.Struct
 	6,  // 18: berth.v1.ListKindsResponse.kinds:type_name -> berth.v1.ResourceKind
-	25, // 19: berth.v1.ListResourcesRequest.wait:type_name -> google.protobuf.Duration
+	30, // 19: berth.v1.ListResourcesRequest.wait:type_name -> google.protobuf.Duration
 	0,  // 20: berth.v1.ListResourcesResponse.resources:type_name -> berth.v1.Resource
-	25, // 21: berth.v1.GetResourceRequest.wait:type_name -> google.protobuf.Duration
-	22, // 22: berth.v1.SetResourceRequest.spec:type_name -> google.protobuf.Struct
+	30, // 21: berth.v1.GetResourceRequest.wait:type_name -> google.protobuf.Duration
+	27, // 22: berth.v1.SetResourceRequest.spec:type_name -> google.protobuf.Struct
 	2,  // 23: berth.v1.SetResourceRequest.planned:type_name -> berth.v1.ResourceRef
 	0,  // 24: berth.v1.SetResourceResponse.resource:type_name -> berth.v1.Resource
 	0,  // 25: berth.v1.SetResourceResponse.previous:type_name -> berth.v1.Resource
 	0,  // 26: berth.v1.DeleteResourceResponse.pending:type_name -> berth.v1.Resource
 	12, // 27: berth.v1.PlanResourcesRequest.sets:type_name -> berth.v1.SetResourceRequest
 	2,  // 28: berth.v1.PlanResourcesRequest.obsolete:type_name -> berth.v1.ResourceRef
-	21, // 29: berth.v1.PlanResourcesResponse.problems:type_name -> berth.v1.PlanResourcesResponse.ProblemsEntry
+	26, // 29: berth.v1.PlanResourcesResponse.problems:type_name -> berth.v1.PlanResourcesResponse.ProblemsEntry
 	18, // 30: berth.v1.PlanResourcesResponse.steps:type_name -> berth.v1.ResourceStep
 	12, // 31: berth.v1.ChangeResourcesRequest.sets:type_name -> berth.v1.SetResourceRequest
 	14, // 32: berth.v1.ChangeResourcesRequest.deletions:type_name -> berth.v1.DeleteResourceRequest
-	26, // 33: berth.v1.PlanResourcesResponse.ProblemsEntry.value:type_name -> berth.v1.Problem
-	7,  // 34: berth.v1.ResourceService.ListKinds:input_type -> berth.v1.ListKindsRequest
-	9,  // 35: berth.v1.ResourceService.ListResources:input_type -> berth.v1.ListResourcesRequest
-	11, // 36: berth.v1.ResourceService.GetResource:input_type -> berth.v1.GetResourceRequest
-	12, // 37: berth.v1.ResourceService.SetResource:input_type -> berth.v1.SetResourceRequest
-	14, // 38: berth.v1.ResourceService.DeleteResource:input_type -> berth.v1.DeleteResourceRequest
-	16, // 39: berth.v1.ResourceService.PlanResources:input_type -> berth.v1.PlanResourcesRequest
-	19, // 40: berth.v1.ResourceService.ChangeResources:input_type -> berth.v1.ChangeResourcesRequest
-	8,  // 41: berth.v1.ResourceService.ListKinds:output_type -> berth.v1.ListKindsResponse
-	10, // 42: berth.v1.ResourceService.ListResources:output_type -> berth.v1.ListResourcesResponse
-	0,  // 43: berth.v1.ResourceService.GetResource:output_type -> berth.v1.Resource
-	13, // 44: berth.v1.ResourceService.SetResource:output_type -> berth.v1.SetResourceResponse
-	15, // 45: berth.v1.ResourceService.DeleteResource:output_type -> berth.v1.DeleteResourceResponse
-	17, // 46: berth.v1.ResourceService.PlanResources:output_type -> berth.v1.PlanResourcesResponse
-	20, // 47: berth.v1.ResourceService.ChangeResources:output_type -> berth.v1.ChangeResourcesResponse
-	41, // [41:48] is the sub-list for method output_type
-	34, // [34:41] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	27, // 33: berth.v1.ConvertResourceRequest.spec:type_name -> google.protobuf.Struct
+	27, // 34: berth.v1.ConvertResourceResponse.spec:type_name -> google.protobuf.Struct
+	31, // 35: berth.v1.ConvertResourceResponse.problems:type_name -> berth.v1.Problem
+	25, // 36: berth.v1.SearchResponse.results:type_name -> berth.v1.SearchResult
+	31, // 37: berth.v1.PlanResourcesResponse.ProblemsEntry.value:type_name -> berth.v1.Problem
+	7,  // 38: berth.v1.ResourceService.ListKinds:input_type -> berth.v1.ListKindsRequest
+	9,  // 39: berth.v1.ResourceService.ListResources:input_type -> berth.v1.ListResourcesRequest
+	11, // 40: berth.v1.ResourceService.GetResource:input_type -> berth.v1.GetResourceRequest
+	12, // 41: berth.v1.ResourceService.SetResource:input_type -> berth.v1.SetResourceRequest
+	14, // 42: berth.v1.ResourceService.DeleteResource:input_type -> berth.v1.DeleteResourceRequest
+	16, // 43: berth.v1.ResourceService.PlanResources:input_type -> berth.v1.PlanResourcesRequest
+	19, // 44: berth.v1.ResourceService.ChangeResources:input_type -> berth.v1.ChangeResourcesRequest
+	21, // 45: berth.v1.ResourceService.ConvertResource:input_type -> berth.v1.ConvertResourceRequest
+	23, // 46: berth.v1.ResourceService.Search:input_type -> berth.v1.SearchRequest
+	8,  // 47: berth.v1.ResourceService.ListKinds:output_type -> berth.v1.ListKindsResponse
+	10, // 48: berth.v1.ResourceService.ListResources:output_type -> berth.v1.ListResourcesResponse
+	0,  // 49: berth.v1.ResourceService.GetResource:output_type -> berth.v1.Resource
+	13, // 50: berth.v1.ResourceService.SetResource:output_type -> berth.v1.SetResourceResponse
+	15, // 51: berth.v1.ResourceService.DeleteResource:output_type -> berth.v1.DeleteResourceResponse
+	17, // 52: berth.v1.ResourceService.PlanResources:output_type -> berth.v1.PlanResourcesResponse
+	20, // 53: berth.v1.ResourceService.ChangeResources:output_type -> berth.v1.ChangeResourcesResponse
+	22, // 54: berth.v1.ResourceService.ConvertResource:output_type -> berth.v1.ConvertResourceResponse
+	24, // 55: berth.v1.ResourceService.Search:output_type -> berth.v1.SearchResponse
+	47, // [47:56] is the sub-list for method output_type
+	38, // [38:47] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_resource_proto_init() }
@@ -2043,7 +2451,7 @@ func file_berth_v1_resource_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_resource_proto_rawDesc), len(file_berth_v1_resource_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   22,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -28,6 +28,8 @@ const (
 	ResourceService_DeleteResource_FullMethodName  = "/berth.v1.ResourceService/DeleteResource"
 	ResourceService_PlanResources_FullMethodName   = "/berth.v1.ResourceService/PlanResources"
 	ResourceService_ChangeResources_FullMethodName = "/berth.v1.ResourceService/ChangeResources"
+	ResourceService_ConvertResource_FullMethodName = "/berth.v1.ResourceService/ConvertResource"
+	ResourceService_Search_FullMethodName          = "/berth.v1.ResourceService/Search"
 )
 
 // ResourceServiceClient is the client API for ResourceService service.
@@ -53,6 +55,11 @@ type ResourceServiceClient interface {
 	// ChangeResources makes several changes atomically, such as an exchange of addresses. Only the
 	// resulting state must be valid. The changes can have 64 KiB in total.
 	ChangeResources(ctx context.Context, in *ChangeResourcesRequest, opts ...grpc.CallOption) (*ChangeResourcesResponse, error)
+	// ConvertResource converts a resource between HCL and the JSON form of its spec. It applies no
+	// defaults, and reads no state.
+	ConvertResource(ctx context.Context, in *ConvertResourceRequest, opts ...grpc.CallOption) (*ConvertResourceResponse, error)
+	// Search finds objects of every kind by name. It returns only those that the caller may read.
+	Search(ctx context.Context, in *SearchRequest, opts ...grpc.CallOption) (*SearchResponse, error)
 }
 
 type resourceServiceClient struct {
@@ -133,6 +140,26 @@ func (c *resourceServiceClient) ChangeResources(ctx context.Context, in *ChangeR
 	return out, nil
 }
 
+func (c *resourceServiceClient) ConvertResource(ctx context.Context, in *ConvertResourceRequest, opts ...grpc.CallOption) (*ConvertResourceResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ConvertResourceResponse)
+	err := c.cc.Invoke(ctx, ResourceService_ConvertResource_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *resourceServiceClient) Search(ctx context.Context, in *SearchRequest, opts ...grpc.CallOption) (*SearchResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SearchResponse)
+	err := c.cc.Invoke(ctx, ResourceService_Search_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ResourceServiceServer is the server API for ResourceService service.
 // All implementations must embed UnimplementedResourceServiceServer
 // for forward compatibility.
@@ -156,6 +183,11 @@ type ResourceServiceServer interface {
 	// ChangeResources makes several changes atomically, such as an exchange of addresses. Only the
 	// resulting state must be valid. The changes can have 64 KiB in total.
 	ChangeResources(context.Context, *ChangeResourcesRequest) (*ChangeResourcesResponse, error)
+	// ConvertResource converts a resource between HCL and the JSON form of its spec. It applies no
+	// defaults, and reads no state.
+	ConvertResource(context.Context, *ConvertResourceRequest) (*ConvertResourceResponse, error)
+	// Search finds objects of every kind by name. It returns only those that the caller may read.
+	Search(context.Context, *SearchRequest) (*SearchResponse, error)
 	mustEmbedUnimplementedResourceServiceServer()
 }
 
@@ -186,6 +218,12 @@ func (UnimplementedResourceServiceServer) PlanResources(context.Context, *PlanRe
 }
 func (UnimplementedResourceServiceServer) ChangeResources(context.Context, *ChangeResourcesRequest) (*ChangeResourcesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ChangeResources not implemented")
+}
+func (UnimplementedResourceServiceServer) ConvertResource(context.Context, *ConvertResourceRequest) (*ConvertResourceResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ConvertResource not implemented")
+}
+func (UnimplementedResourceServiceServer) Search(context.Context, *SearchRequest) (*SearchResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Search not implemented")
 }
 func (UnimplementedResourceServiceServer) mustEmbedUnimplementedResourceServiceServer() {}
 func (UnimplementedResourceServiceServer) testEmbeddedByValue()                         {}
@@ -334,6 +372,42 @@ func _ResourceService_ChangeResources_Handler(srv interface{}, ctx context.Conte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ResourceService_ConvertResource_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ConvertResourceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ResourceServiceServer).ConvertResource(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ResourceService_ConvertResource_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ResourceServiceServer).ConvertResource(ctx, req.(*ConvertResourceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ResourceService_Search_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SearchRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ResourceServiceServer).Search(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ResourceService_Search_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ResourceServiceServer).Search(ctx, req.(*SearchRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // ResourceService_ServiceDesc is the grpc.ServiceDesc for ResourceService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -368,6 +442,14 @@ var ResourceService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ChangeResources",
 			Handler:    _ResourceService_ChangeResources_Handler,
+		},
+		{
+			MethodName: "ConvertResource",
+			Handler:    _ResourceService_ConvertResource_Handler,
+		},
+		{
+			MethodName: "Search",
+			Handler:    _ResourceService_Search_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -622,12 +622,13 @@ const file_berth_v1_scaling_proto_rawDesc = "" +
 	"\x06at_max\x18\n" +
 	" \x01(\bR\x05atMax\x12'\n" +
 	"\x0fmetrics_missing\x18\v \x01(\bR\x0emetricsMissing\x12\x18\n" +
-	"\arefused\x18\f \x01(\tR\arefused\"k\n" +
+	"\arefused\x18\f \x01(\tR\arefused\"\x90\x01\n" +
 	"\rMetricsSource\x12\x18\n" +
-	"\x03url\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x03url\x12 \n" +
-	"\vcredentials\x18\x02 \x01(\tR\vcredentials\x12\x1e\n" +
+	"\x03url\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x03url\x123\n" +
+	"\vcredentials\x18\x02 \x01(\tB\x11\xea\xe0\x18\r\xd2\x05\n" +
+	"*/variableR\vcredentials\x120\n" +
 	"\n" +
-	"namespaces\x18\x03 \x03(\tR\n" +
+	"namespaces\x18\x03 \x03(\tB\x10\xea\xe0\x18\f\xd2\x05\tnamespaceR\n" +
 	"namespaces\"\xa9\x02\n" +
 	"\rCanaryTraffic\x12\x1c\n" +
 	"\x05steps\x18\x01 \x03(\rB\x06\xea\xe0\x18\x02 \x01R\x05steps\x12A\n" +

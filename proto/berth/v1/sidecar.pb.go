@@ -379,10 +379,10 @@ var File_berth_v1_sidecar_proto protoreflect.FileDescriptor
 
 const file_berth_v1_sidecar_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/sidecar.proto\x12\bberth.v1\x1a\x12berth/v1/job.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe2\x05\n" +
-	"\aSidecar\x12\x1e\n" +
+	"\x16berth/v1/sidecar.proto\x12\bberth.v1\x1a\x12berth/v1/job.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf4\x05\n" +
+	"\aSidecar\x120\n" +
 	"\n" +
-	"namespaces\x18\x01 \x03(\tR\n" +
+	"namespaces\x18\x01 \x03(\tB\x10\xea\xe0\x18\f\xd2\x05\tnamespaceR\n" +
 	"namespaces\x12\x12\n" +
 	"\x04jobs\x18\x02 \x03(\tR\x04jobs\x12<\n" +
 	"\x05types\x18\x03 \x03(\tB&\xea\xe0\x18\"2\aservice2\x05batch2\x06system2\bsysbatchR\x05types\x12\x18\n" +

@@ -104,7 +104,12 @@ type SpecOptions struct {
 	Max int64 `protobuf:"varint,9,opt,name=max,proto3" json:"max,omitempty"`
 	// For a driver config field: it can change while the task runs, and labelled blocks can be added
 	// and removed. The driver must have the "update" capability.
-	Live          bool `protobuf:"varint,10,opt,name=live,proto3" json:"live,omitempty"`
+	Live bool `protobuf:"varint,10,opt,name=live,proto3" json:"live,omitempty"`
+	// Kind of object that a string names, for pickers in forms: a kind of SearchResult. With the prefix
+	// "*/", the value is "NAMESPACE/NAME". The field may accept other values too.
+	Ref string `protobuf:"bytes,90,opt,name=ref,proto3" json:"ref,omitempty"`
+	// Forms edit the string in a text area.
+	Multiline     bool `protobuf:"varint,91,opt,name=multiline,proto3" json:"multiline,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -209,6 +214,20 @@ func (x *SpecOptions) GetLive() bool {
 	return false
 }
 
+func (x *SpecOptions) GetRef() string {
+	if x != nil {
+		return x.Ref
+	}
+	return ""
+}
+
+func (x *SpecOptions) GetMultiline() bool {
+	if x != nil {
+		return x.Multiline
+	}
+	return false
+}
+
 var file_berth_v1_spec_proto_extTypes = []protoimpl.ExtensionInfo{
 	{
 		ExtendedType:  (*descriptorpb.FieldOptions)(nil),
@@ -255,7 +274,7 @@ var File_berth_v1_spec_proto protoreflect.FileDescriptor
 
 const file_berth_v1_spec_proto_rawDesc = "" +
 	"\n" +
-	"\x13berth/v1/spec.proto\x12\bberth.v1\x1a google/protobuf/descriptor.proto\"\x80\x02\n" +
+	"\x13berth/v1/spec.proto\x12\bberth.v1\x1a google/protobuf/descriptor.proto\"\xb0\x02\n" +
 	"\vSpecOptions\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\"\n" +
 	"\x04unit\x18\x02 \x01(\x0e2\x0e.berth.v1.UnitR\x04unit\x12\x14\n" +
@@ -268,7 +287,9 @@ const file_berth_v1_spec_proto_rawDesc = "" +
 	"\x03min\x18\b \x01(\x03R\x03min\x12\x10\n" +
 	"\x03max\x18\t \x01(\x03R\x03max\x12\x12\n" +
 	"\x04live\x18\n" +
-	" \x01(\bR\x04live*A\n" +
+	" \x01(\bR\x04live\x12\x10\n" +
+	"\x03ref\x18Z \x01(\tR\x03ref\x12\x1c\n" +
+	"\tmultiline\x18[ \x01(\bR\tmultiline*A\n" +
 	"\x04Unit\x12\r\n" +
 	"\tUNIT_NONE\x10\x00\x12\f\n" +
 	"\bUNIT_MIB\x10\x01\x12\x0e\n" +

@@ -914,7 +914,7 @@ type GetNodeUsageHistoryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// ID, unique ID prefix or name of the node.
 	NodeId string `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// How far back to go, at most 24h. Default: 1h.
+	// How far back to go, at most 366 days. Default: 1h.
 	Window        *durationpb.Duration `protobuf:"bytes,2,opt,name=window,proto3" json:"window,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -968,7 +968,7 @@ func (x *GetNodeUsageHistoryRequest) GetWindow() *durationpb.Duration {
 type GetJobUsageHistoryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Job   string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// How far back to go, at most 24h. Default: 1h.
+	// How far back to go, at most 366 days. Default: 1h.
 	Window *durationpb.Duration `protobuf:"bytes,2,opt,name=window,proto3" json:"window,omitempty"`
 	// Namespace. Empty: "default".
 	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -1030,7 +1030,7 @@ func (x *GetJobUsageHistoryRequest) GetNamespace() string {
 // UsageHistory holds time series. A step without measurements has no point.
 type UsageHistory struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1m for a window of up to 1h, otherwise 30m.
+	// 1m for a window of up to 1h, 30m up to 7 days, 4h up to 31 days, otherwise 24h.
 	Step *durationpb.Duration `protobuf:"bytes,1,opt,name=step,proto3" json:"step,omitempty"`
 	// One series for the node, or one per group.
 	Usage []*UsageSeries `protobuf:"bytes,2,rep,name=usage,proto3" json:"usage,omitempty"`

@@ -38,10 +38,9 @@ type UsageServiceClient interface {
 	ListNodeSummaries(ctx context.Context, in *ListNodeSummariesRequest, opts ...grpc.CallOption) (*ListNodeSummariesResponse, error)
 	// GetAllocStats measures the running tasks of an allocation.
 	GetAllocStats(ctx context.Context, in *GetAllocStatsRequest, opts ...grpc.CallOption) (*AllocStats, error)
-	// GetNodeUsageHistory returns the measured use of a node since the leader was elected.
+	// GetNodeUsageHistory returns the measured use of a node.
 	GetNodeUsageHistory(ctx context.Context, in *GetNodeUsageHistoryRequest, opts ...grpc.CallOption) (*UsageHistory, error)
-	// GetJobUsageHistory returns the measured use of a job's groups, and the traffic to its services,
-	// since the leader was elected.
+	// GetJobUsageHistory returns the measured use of a job's groups, and the traffic to its services.
 	GetJobUsageHistory(ctx context.Context, in *GetJobUsageHistoryRequest, opts ...grpc.CallOption) (*UsageHistory, error)
 }
 
@@ -115,10 +114,9 @@ type UsageServiceServer interface {
 	ListNodeSummaries(context.Context, *ListNodeSummariesRequest) (*ListNodeSummariesResponse, error)
 	// GetAllocStats measures the running tasks of an allocation.
 	GetAllocStats(context.Context, *GetAllocStatsRequest) (*AllocStats, error)
-	// GetNodeUsageHistory returns the measured use of a node since the leader was elected.
+	// GetNodeUsageHistory returns the measured use of a node.
 	GetNodeUsageHistory(context.Context, *GetNodeUsageHistoryRequest) (*UsageHistory, error)
-	// GetJobUsageHistory returns the measured use of a job's groups, and the traffic to its services,
-	// since the leader was elected.
+	// GetJobUsageHistory returns the measured use of a job's groups, and the traffic to its services.
 	GetJobUsageHistory(context.Context, *GetJobUsageHistoryRequest) (*UsageHistory, error)
 	mustEmbedUnimplementedUsageServiceServer()
 }

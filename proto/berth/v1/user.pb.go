@@ -159,12 +159,18 @@ type User struct {
 	RecoveryCodesLeft uint32                 `protobuf:"varint,17,opt,name=recovery_codes_left,json=recoveryCodesLeft,proto3" json:"recovery_codes_left,omitempty"`
 	CreateTime        *timestamppb.Timestamp `protobuf:"bytes,18,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
 	// Name of the user or token that created the user. Empty if a login did.
-	CreatedBy      string                 `protobuf:"bytes,19,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"`
-	LastLoginTime  *timestamppb.Timestamp `protobuf:"bytes,20,opt,name=last_login_time,json=lastLoginTime,proto3" json:"last_login_time,omitempty"`
-	CreateRevision uint64                 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
-	ModifyRevision uint64                 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	CreatedBy     string                 `protobuf:"bytes,19,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"`
+	LastLoginTime *timestamppb.Timestamp `protobuf:"bytes,20,opt,name=last_login_time,json=lastLoginTime,proto3" json:"last_login_time,omitempty"`
+	// The caller that created the user, as Author.id.
+	CreatedById string `protobuf:"bytes,41,opt,name=created_by_id,json=createdById,proto3" json:"created_by_id,omitempty"`
+	// The caller that issued the latest invitation, as Author.id.
+	InvitedById string `protobuf:"bytes,42,opt,name=invited_by_id,json=invitedById,proto3" json:"invited_by_id,omitempty"`
+	// The project whose member invited the user without the capability cluster-write, as "NAME/ID".
+	InvitingProject string `protobuf:"bytes,40,opt,name=inviting_project,json=invitingProject,proto3" json:"inviting_project,omitempty"`
+	CreateRevision  uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
+	ModifyRevision  uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *User) Reset() {
@@ -335,6 +341,27 @@ func (x *User) GetLastLoginTime() *timestamppb.Timestamp {
 		return x.LastLoginTime
 	}
 	return nil
+}
+
+func (x *User) GetCreatedById() string {
+	if x != nil {
+		return x.CreatedById
+	}
+	return ""
+}
+
+func (x *User) GetInvitedById() string {
+	if x != nil {
+		return x.InvitedById
+	}
+	return ""
+}
+
+func (x *User) GetInvitingProject() string {
+	if x != nil {
+		return x.InvitingProject
+	}
+	return ""
 }
 
 func (x *User) GetCreateRevision() uint64 {
@@ -750,7 +777,7 @@ var File_berth_v1_user_proto protoreflect.FileDescriptor
 
 const file_berth_v1_user_proto_rawDesc = "" +
 	"\n" +
-	"\x13berth/v1/user.proto\x12\bberth.v1\x1a\x17berth/v1/variable.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xde\a\n" +
+	"\x13berth/v1/user.proto\x12\bberth.v1\x1a\x17berth/v1/variable.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd1\b\n" +
 	"\x04User\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12!\n" +
@@ -775,7 +802,10 @@ const file_berth_v1_user_proto_rawDesc = "" +
 	"createTime\x12\x1d\n" +
 	"\n" +
 	"created_by\x18\x13 \x01(\tR\tcreatedBy\x12B\n" +
-	"\x0flast_login_time\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampR\rlastLoginTime\x12'\n" +
+	"\x0flast_login_time\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampR\rlastLoginTime\x12\"\n" +
+	"\rcreated_by_id\x18) \x01(\tR\vcreatedById\x12\"\n" +
+	"\rinvited_by_id\x18* \x01(\tR\vinvitedById\x12)\n" +
+	"\x10inviting_project\x18( \x01(\tR\x0finvitingProject\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"?\n" +
 	"\x06Source\x12\x16\n" +

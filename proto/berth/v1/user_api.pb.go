@@ -408,8 +408,11 @@ type UpdateUserRequest struct {
 	Policies *UserValues `protobuf:"bytes,4,opt,name=policies,proto3" json:"policies,omitempty"`
 	SshKeys  *UserValues `protobuf:"bytes,5,opt,name=ssh_keys,json=sshKeys,proto3" json:"ssh_keys,omitempty"`
 	// A uid and gid of 0 remove the identity.
-	Unix          *UnixIdentity `protobuf:"bytes,6,opt,name=unix,proto3" json:"unix,omitempty"`
-	Disabled      *bool         `protobuf:"varint,7,opt,name=disabled,proto3,oneof" json:"disabled,omitempty"`
+	Unix     *UnixIdentity `protobuf:"bytes,6,opt,name=unix,proto3" json:"unix,omitempty"`
+	Disabled *bool         `protobuf:"varint,7,opt,name=disabled,proto3,oneof" json:"disabled,omitempty"`
+	// Vouch for a user whom a project invited, which clears User.inviting_project. Such a user gets no role,
+	// group or Unix identity without it.
+	Confirm       bool `protobuf:"varint,8,opt,name=confirm,proto3" json:"confirm,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -489,6 +492,13 @@ func (x *UpdateUserRequest) GetUnix() *UnixIdentity {
 func (x *UpdateUserRequest) GetDisabled() bool {
 	if x != nil && x.Disabled != nil {
 		return *x.Disabled
+	}
+	return false
+}
+
+func (x *UpdateUserRequest) GetConfirm() bool {
+	if x != nil {
+		return x.Confirm
 	}
 	return false
 }
@@ -1564,7 +1574,7 @@ const file_berth_v1_user_api_proto_rawDesc = "" +
 	"\x05stale\x18g \x01(\bR\x05stale\"$\n" +
 	"\n" +
 	"UserValues\x12\x16\n" +
-	"\x06values\x18\x01 \x03(\tR\x06values\"\xcb\x02\n" +
+	"\x06values\x18\x01 \x03(\tR\x06values\"\xe5\x02\n" +
 	"\x11UpdateUserRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12&\n" +
 	"\fdisplay_name\x18\x02 \x01(\tH\x00R\vdisplayName\x88\x01\x01\x12,\n" +
@@ -1572,7 +1582,8 @@ const file_berth_v1_user_api_proto_rawDesc = "" +
 	"\bpolicies\x18\x04 \x01(\v2\x14.berth.v1.UserValuesR\bpolicies\x12/\n" +
 	"\bssh_keys\x18\x05 \x01(\v2\x14.berth.v1.UserValuesR\asshKeys\x12*\n" +
 	"\x04unix\x18\x06 \x01(\v2\x16.berth.v1.UnixIdentityR\x04unix\x12\x1f\n" +
-	"\bdisabled\x18\a \x01(\bH\x01R\bdisabled\x88\x01\x01B\x0f\n" +
+	"\bdisabled\x18\a \x01(\bH\x01R\bdisabled\x88\x01\x01\x12\x18\n" +
+	"\aconfirm\x18\b \x01(\bR\aconfirmB\x0f\n" +
 	"\r_display_nameB\v\n" +
 	"\t_disabled\"M\n" +
 	"\x10ResetUserRequest\x12\x12\n" +

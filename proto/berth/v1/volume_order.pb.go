@@ -182,7 +182,7 @@ type PoolAccess struct {
 	Credentials map[string]string `protobuf:"bytes,3,rep,name=credentials,proto3" json:"credentials,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// For a pool of the type rbd: the CephFS filesystem of the same cluster and user that holds its shared volumes.
 	Cephfs string `protobuf:"bytes,40,opt,name=cephfs,proto3" json:"cephfs,omitempty"`
-	// For a pool of the type lvm: the node's entry in StoragePoolStatus.host_ids. Only OpenPool sets it.
+	// For a pool of the type lvm: the node's entry in StoragePoolStatus.host_ids. Only OpenPool and the order format set it.
 	HostId        uint32 `protobuf:"varint,67,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
