@@ -94,6 +94,7 @@ func TestCreateProjectConverges(t *testing.T) {
 	if q := first.GetNamespace().GetQuota(); !first.GetCreated() || q.GetCpuMilli() != 64000 || q.GetMemoryMib() != 64<<10 || first.GetOwner().GetInvitation().GetUrl() == "" {
 		t.Errorf("got %v", first)
 	}
+	c.call("shop", "GET", "resources/limits/shop", 200, `"enforce_disk":true`)
 	before := c.leader.store.Revision()
 	if again := step("", "quota unchanged, network skipped, limits unchanged, backup skipped"); again.GetOwner().GetInvitation() != nil || c.leader.store.Revision() != before {
 		t.Errorf("a repeat wrote %d entries, and returned %v", c.leader.store.Revision()-before, again.GetOwner())

@@ -151,6 +151,9 @@ func (p *planner) limits(isolated bool) {
 	default:
 		limits, detail = proto.CloneOf(resource.DefaultLimits.Example), "the built-in limits"
 	}
+	if stored == nil && limits.EnforceDisk == nil {
+		limits.EnforceDisk = new(true) // so that a container cannot fill its node's disk
+	}
 	if isolated && limits.HostNetwork == nil {
 		if job := p.jobOnHostNetwork(); job != "" {
 			detail += fmt.Sprintf("; the nodes' network stays allowed, because %q uses it", job)

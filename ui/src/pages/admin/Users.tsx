@@ -63,7 +63,8 @@ export function Users() {
               empty="No users match."
               columns={{
                 Name: (u) => (u.display_name ? `${u.name} (${u.display_name})` : u.name),
-                Source: (u) => (u.inviting_project ? `${u.source}, invited by ${u.inviting_project.split("/")[0]}` : u.source),
+                Source: (u) =>
+                  u.inviting_project ? `${u.source}, invited by ${u.inviting_project.split("/")[0]}` : u.source,
                 Status: (u) => <Badge status={stateOf(u)} />,
                 Roles: (u) => u.policies.join(", "),
                 Groups: (u) => u.groups.join(", "),
@@ -144,7 +145,9 @@ function Actions({ user, onInvite }: { user: User; onInvite: OnInvite }) {
       groups: local ? { values: linesOf(form("groups")) } : undefined,
       unix: user.unix?.from_directory ? undefined : unixFrom(form),
     };
-    return confirmable(accepted, (confirm) => api.POST("/v1/users/{name}/update", { params, body: { ...body, confirm } }));
+    return confirmable(accepted, (confirm) =>
+      api.POST("/v1/users/{name}/update", { params, body: { ...body, confirm } }),
+    );
   };
   const reset = async (form: Form) => {
     const body = { second_factors: Boolean(form("factors")) };
