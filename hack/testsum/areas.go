@@ -46,7 +46,7 @@ var areas = []area{
 	{"image", "internal/debimage internal/ocirepo server/images", "registry"},
 	{"fleet", "server/internal/health", "alerts conditions drain health maint otlp prometheus rebalance remediation"},
 	{"fleet-faults", "", "faults"},
-	{"security", "internal/identity internal/pki", "access key_service secrets secure users"},
+	{"security", "internal/identity internal/pki", "access key_service project secrets secure users"},
 	{"metal", "", "machines"},
 	{"metal-boot", "", "metal_arm64 metal_debian metal_installer metal_media metal_uefi"},
 	{"packs", "internal/pack", "pack"},
