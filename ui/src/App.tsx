@@ -194,7 +194,11 @@ function Content() {
       )}
       <Switch>
         <Route path="/">
-          {can("cluster-read") ? <Overview /> : <Redirect to={project ? projectUrl(project) : can("read", "*") ? "/jobs" : "/account"} replace />}
+          {can("cluster-read") ? (
+            <Overview />
+          ) : (
+            <Redirect to={project ? projectUrl(project) : can("read", "*") ? "/jobs" : "/account"} replace />
+          )}
         </Route>
         <Route path="/projects" component={Projects} />
         <Route path="/projects/:name">{({ name }) => <Project key={name} name={name} />}</Route>

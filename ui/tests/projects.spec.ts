@@ -54,7 +54,8 @@ test("an invited owner starts workloads, and adds and removes a member", async (
   await expect(card(page, "Plan for new job shop/web")).toBeVisible();
   await button(page, "Run").click();
   await expect(page.getByRole("main")).toContainText(/Created by\s*alice/);
-  const running = () => berth("alloc", "status", "-n", "shop", "-json", "-filter", 'job == "web" and status == "running"');
+  const running = () =>
+    berth("alloc", "status", "-n", "shop", "-json", "-filter", 'job == "web" and status == "running"');
   await expect.poll(running, { timeout: 120_000 }).toContain("10.64.");
 
   await open(page, "Projects");

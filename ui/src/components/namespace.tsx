@@ -19,7 +19,8 @@ export function useNamespaceChoice(capability: string) {
   const rules = caller?.permissions?.namespaces ?? [];
   const known = [listed, "default", ...rules.map((rule) => rule.name)].filter((name) => !name.endsWith("*"));
   const usable = (query.data?.namespaces.map((n) => n.name) ?? [...new Set(known)]).filter(allowed);
-  const namespace = [chosen, listed, "default", ...(caller?.projects ?? [])].find((name) => usable.includes(name)) ?? usable[0] ?? "";
+  const namespace =
+    [chosen, listed, "default", ...(caller?.projects ?? [])].find((name) => usable.includes(name)) ?? usable[0] ?? "";
   return { namespace, usable, choose, query };
 }
 

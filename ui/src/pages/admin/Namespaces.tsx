@@ -150,8 +150,9 @@ function Actions({ namespace, onDelete }: { namespace: Namespace; onDelete: (del
       {name !== "default" && (
         <Action label="Delete" tone="danger" title={`Delete namespace ${name}?`} need={need} run={remove}>
           <p>
-            The namespace, its quota, its limits and a project's default network are deleted. This fails while it has jobs, data or other resources.
-            Tokens and policies lose their access to it, and a new namespace of this name inherits nothing.
+            The namespace, its quota, its limits and a project's default network are deleted. This fails while it has
+            jobs, data or other resources. Tokens and policies lose their access to it, and a new namespace of this name
+            inherits nothing.
           </p>
         </Action>
       )}

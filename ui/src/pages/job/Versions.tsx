@@ -20,7 +20,10 @@ export function Versions({ job: current }: { job: Api<"Job"> }) {
                 title={`Version ${job.version}`}
                 actions={
                   <>
-                    <small>{time(job.submit_time)}{job.modified_by && ` by ${job.modified_by.name}`}</small>
+                    <small>
+                      {time(job.submit_time)}
+                      {job.modified_by && ` by ${job.modified_by.name}`}
+                    </small>
                     {job.stable && <Badge status="stable" />}
                     {job.version === current.version ? (
                       <Badge status="current" />

@@ -69,11 +69,21 @@ export function Members({ namespace }: { namespace: string }) {
   };
   const memberActions = (m: Member) => (
     <div className="row">
-      <Action label="Edit" title={`Change the role of ${m.name}`} need={need} run={(f) => set(m.kind, m.name, f("role"))}>
+      <Action
+        label="Edit"
+        title={`Change the role of ${m.name}`}
+        need={need}
+        run={(f) => set(m.kind, m.name, f("role"))}
+      >
         <Choice label="Role" name="role" options={roles} defaultValue={m.role} />
       </Action>
       {m.status === "invited" && (
-        <Action label="Invite again" title={`Invite ${m.name} again?`} need={need} run={() => set(m.kind, m.name, m.role, true)}>
+        <Action
+          label="Invite again"
+          title={`Invite ${m.name} again?`}
+          need={need}
+          run={() => set(m.kind, m.name, m.role, true)}
+        >
           <p>The earlier invitation stops working.</p>
         </Action>
       )}

@@ -23,7 +23,11 @@ export function Projects() {
       description: form("description"),
       owner: form("owner"),
       template: form("template"),
-      quota: { cpu_milli: amount("cpu", 1000), memory_mib: amount("memory", 1024), storage_mib: amount("storage", 1024) },
+      quota: {
+        cpu_milli: amount("cpu", 1000),
+        memory_mib: amount("memory", 1024),
+        storage_mib: amount("storage", 1024),
+      },
     };
     setCreated(await result(api.POST("/v1/projects", { body })));
   };

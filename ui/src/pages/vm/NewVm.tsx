@@ -1,8 +1,8 @@
 import { useMutation } from "@tanstack/react-query";
 import { useContext, useState, type ReactNode } from "react";
 import { Link, useLocation } from "wouter";
-import { CallerContext, useQuery } from "../../api/client";
-import { useCan } from "../../auth/session";
+import { useQuery } from "../../api/client";
+import { CallerContext, useCan } from "../../auth/session";
 import { Checks, Choice, Field, formOf, optionsOf, type Form } from "../../components/Action";
 import { Card, Page } from "../../components/layout";
 import { Empty, ErrorBox, Load } from "../../components/Load";

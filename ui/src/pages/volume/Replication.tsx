@@ -26,7 +26,8 @@ interface Status {
 
 type Props = { resource: Api<"Resource"> };
 
-const partsOf = ({ spec, status }: Api<"Resource">) => [(spec ?? {}) as Spec, (status?.details ?? {}) as Status] as const;
+const partsOf = ({ spec, status }: Api<"Resource">) =>
+  [(spec ?? {}) as Spec, (status?.details ?? {}) as Status] as const;
 
 export function Replication({ resource: r }: Props) {
   const [spec, s] = partsOf(r);
@@ -43,7 +44,9 @@ export function Replication({ resource: r }: Props) {
             "Other site": s.peer,
             Pool: s.pool,
             Schedule: spec.schedule,
-            "Standby's copy": s.copy_time ? `${time(s.copy_time)} (${age(s.copy_time)}${s.late ? ", late" : ""})` : "None",
+            "Standby's copy": s.copy_time
+              ? `${time(s.copy_time)} (${age(s.copy_time)}${s.late ? ", late" : ""})`
+              : "None",
           }}
         />
       </Card>
@@ -71,7 +74,13 @@ function Actions({ resource: r }: Props) {
       )}
       {s.role === "standby" && !s.diverged && (
         <>
-          <Action label="Rehearse" title="Start an isolated clone?" need={["submit", r.namespace]} obstacle={noCopy} run={rehearse}>
+          <Action
+            label="Rehearse"
+            title="Start an isolated clone?"
+            need={["submit", r.namespace]}
+            obstacle={noCopy}
+            run={rehearse}
+          >
             <Field label="Name" name="name" placeholder={`${spec.vm ?? spec.volume ?? ""}-rehearsal`} />
             {spec.vm && <Field label="Isolated network" name="network" placeholder="None: the link is down" />}
           </Action>
