@@ -91,7 +91,7 @@ func TestCreateProjectConverges(t *testing.T) {
 		return resp
 	}
 	first := step(`, "quota": {"cpu_milli": 64000}`, "quota created, network skipped, limits created, backup skipped")
-	if q := first.GetNamespace().GetQuota(); !first.GetCreated() || q.GetCpuMilli() != 64000 || q.GetMemoryMib() != 64<<10 || first.GetOwner().GetInvitation().GetUrl() == "" {
+	if q := first.GetNamespace().GetQuota(); !first.GetCreated() || q.GetCpuMilli() != 64000 || q.GetMemoryMib() != 64<<10 || !strings.HasPrefix(first.GetOwner().GetInvitation().GetUrl(), "https://") {
 		t.Errorf("got %v", first)
 	}
 	c.call("shop", "GET", "resources/limits/shop", 200, `"enforce_disk":true`)

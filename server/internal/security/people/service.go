@@ -86,6 +86,6 @@ func (s *Service) consoleURL() string {
 			address = cmp.Or(m.GetHttpAddress(), address)
 		}
 	}
-	origin := strings.TrimSuffix(strings.TrimSuffix(s.config.ConsoleURL, "/")+"/", console.Prefix)
-	return strings.TrimSuffix(cmp.Or(origin, scheme+address), "/") + console.Prefix
+	base := strings.TrimSuffix(cmp.Or(s.config.ConsoleURL, scheme+address), "/") + "/"
+	return strings.TrimSuffix(strings.TrimSuffix(base, console.Prefix), "/") + console.Prefix
 }
