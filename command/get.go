@@ -83,17 +83,21 @@ func (a *app) listKinds(cluster *apply.Cluster) error {
 // findObjects returns the objects that KIND [NAME...] selects, and the titles of their own columns.
 func (a *app) findObjects(ctx context.Context, cluster *apply.Cluster, namespace string, args []string) (objects []*apply.Object, columns []string, _ error) {
 	if args[0] == "all" {
+		var denied []string
 		for _, kind := range cluster.Kinds {
 			some, err := kind.List(ctx, namespace)
 			switch problem.KindOf(err) {
 			case problem.Denied:
-				a.Note("Omitted the kind %s: %s", kind.Name, problem.From(err).Reason)
+				denied = append(denied, kind.Name)
 			case problem.Unsupported: // such as policies without access control
 			default:
 				if objects = append(objects, some...); err != nil {
 					return nil, nil, err
 				}
 			}
+		}
+		if len(denied) > 0 {
+			a.Note("Omitted the kinds that you may not read: %s.", strings.Join(denied, ", "))
 		}
 		return objects, nil, nil
 	}

@@ -230,6 +230,9 @@ func WhoamiCommand(core *cli.App) *cobra.Command {
 				if u := caller.GetUser(); u != nil {
 					a.Printf("User: %s (%s)\n", u.GetName(), u.GetSource())
 				}
+				if projects := caller.GetProjects(); len(projects) > 0 {
+					a.Printf("Projects: %s\n", strings.Join(projects, ", "))
+				}
 			} else {
 				a.Printf("%s (auth mode %s)\n", strings.TrimSpace(caller.GetKind()+" "+caller.GetId()), caller.GetMode())
 			}
