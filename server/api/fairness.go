@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"runtime"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -55,9 +56,12 @@ func (c *call) awaitTurn(ctx context.Context) (err error) {
 	return err
 }
 
-// tenant returns the holder of the caller's share. A user gets no further share by creating tokens, and
-// no other user can move the user's calls to a share that is used up.
+// tenant returns the holder of the caller's share. A user gets no further share by creating tokens or
+// inviting users, and no other user can move the user's calls to a share that is used up.
 func (c *call) tenant() string {
+	if project, _, _ := strings.Cut(c.User().GetInvitingProject(), "/"); project != "" {
+		return "namespace " + project
+	}
 	if user := c.User(); user != nil {
 		return "user " + user.GetName()
 	}

@@ -70,6 +70,22 @@ func TestDeniedCallsUseTheShare(t *testing.T) {
 	})
 }
 
+func TestInvitedUsersUseTheirProjectsShare(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSecuredCluster(t)
+		c.follower.api.fair = newFairLimiter(0.00001)
+		c.update(func(tx *state.Tx) {
+			for name, project := range map[string]string{"ann": "rival/1", "bob": "rival/1", "eve": ""} {
+				tx.PutUser(&berthv1.UserRecord{User: &berthv1.User{Id: name, Name: name, InvitingProject: project}})
+			}
+		})
+		ann, bob, eve := c.loginOf("ann"), c.loginOf("bob"), c.loginOf("eve")
+		c.rest(ann, "GET", "/v1/users", "").want(t, 403)
+		c.rest(bob, "GET", "/v1/users", "").contains(t, 429, "namespace rival")
+		c.rest(eve, "GET", "/v1/users", "").want(t, 403)
+	})
+}
+
 func TestOpenStreamsCountAgainstTheTenant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSecuredCluster(t)
