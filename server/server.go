@@ -160,6 +160,7 @@ func (s *Server) newAPI() (err error) {
 	s.api.Register(s.grpc)
 	s.dispatch.Register(s.grpc)
 	berthv1.RegisterKeyringPeerServiceServer(s.grpc, keyringPeer{server: s})
+	berthv1.RegisterUsagePeerServiceServer(s.grpc, telemetry.PeerService{Store: s.telemetry})
 	return nil
 }
 
@@ -222,6 +223,10 @@ func (s *Server) Run(ctx context.Context) error {
 	if s.images != nil {
 		group.Go(func() error { return ignoreShutdown(s.images.Run(serving)) })
 	}
+	group.Go(func() error {
+		s.telemetry.Run(serving, telemetry.Config{DataDir: s.cfg.Consensus.DataDir, Peers: s.cluster.usagePeers, Log: s.log.With("part", "telemetry")})
+		return nil
+	})
 	group.Go(func() error { return s.runTrust(serving) })
 	group.Go(func() error { s.ovn.Run(serving); return nil })
 	group.Go(func() error { return s.api.Run(serving) })

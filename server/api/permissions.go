@@ -159,6 +159,8 @@ var permissions = map[string]rule{
 	"InternalService/JoinSwarm":   peerOnly(identity.Server),
 	"InternalService/RecordBlobs": peerOnly(identity.Server),
 
+	"UsagePeerService/ReadUsageSteps": peerOnly(identity.Server),
+
 	"RegistryService/ListContainerImages":  listing(acl.Read),
 	"RegistryService/GetContainerImage":    inNamespace(acl.Read),
 	"RegistryService/GetManifest":          inNamespace(acl.ImagePull),

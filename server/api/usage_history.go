@@ -20,7 +20,7 @@ func (s usageService) GetNodeUsageHistory(_ context.Context, q *berthv1.GetNodeU
 	if err = cmp.Or(invalidWindow, err); err != nil {
 		return nil, err
 	}
-	return s.a.telemetry.NodeHistory(node, time.Now(), window), nil
+	return s.a.telemetry.NodeHistory(node, time.Now(), window)
 }
 
 func (s usageService) GetJobUsageHistory(_ context.Context, q *berthv1.GetJobUsageHistoryRequest) (*berthv1.UsageHistory, error) {
@@ -29,7 +29,10 @@ func (s usageService) GetJobUsageHistory(_ context.Context, q *berthv1.GetJobUsa
 	if err = cmp.Or(invalidWindow, err); err != nil {
 		return nil, err
 	}
-	history := s.a.telemetry.JobHistory(job, time.Now(), window)
+	history, err := s.a.telemetry.JobHistory(job, time.Now(), window)
+	if err != nil {
+		return nil, err
+	}
 	if deleted := s.a.store.View().DeletedNamespace(job.GetNamespace()); deleted != nil {
 		for _, series := range history.GetTraffic() { // which is kept by the service's name
 			series.Points = slices.DeleteFunc(series.Points, func(p *berthv1.TrafficPoint) bool {
@@ -42,8 +45,8 @@ func (s usageService) GetJobUsageHistory(_ context.Context, q *berthv1.GetJobUsa
 
 func historyWindow(d *durationpb.Duration) (time.Duration, error) {
 	window := cmp.Or(d.AsDuration(), time.Hour)
-	if window < 0 || window > telemetry.Retention {
-		return 0, problem.New(problem.Invalid, "window", "invalid window %s", window).WithRemedy("use a positive duration of at most 24h")
+	if window < 0 || window > telemetry.MaxWindow {
+		return 0, problem.New(problem.Invalid, "window", "invalid window %s", window).WithRemedy("use a positive duration of at most 366 days")
 	}
 	return window, nil
 }

@@ -1,17 +1,12 @@
 package telemetry
 
 import (
+	"iter"
 	"time"
 )
 
-// Retention is how far back the history goes.
-const Retention = 24 * time.Hour
-
-// tiers lists the resolutions of a history, finest first.
-var tiers = [...]struct {
-	step    time.Duration
-	buckets int
-}{{time.Minute, 60}, {30 * time.Minute, 48}}
+// ringMinutes is how far back a ring goes.
+const ringMinutes = 60
 
 // The sums of a node or a group.
 const (
@@ -33,76 +28,100 @@ const (
 
 // bucket holds the integrals of rates and levels over one step, in units times seconds.
 type bucket struct {
-	sums       [sumCount]float32
+	sums [sumCount]float32
+	// seconds is the part of the step that has measurements.
+	seconds    float32
 	peakMemory uint32 // of one instance, in MiB
 }
 
-// ring holds consecutive buckets. It grows on demand, because most batch jobs are short.
+func (b bucket) plus(o bucket) bucket {
+	for i, v := range o.sums {
+		b.sums[i] += v
+	}
+	b.seconds, b.peakMemory = b.seconds+o.seconds, max(b.peakMemory, o.peakMemory)
+	return b
+}
+
+// mean returns a sum per reporter.
+func (b bucket) mean(sum int) float64 { return float64(b.sums[sum] / b.sums[sumReporters]) }
+
+// ring holds the buckets of consecutive minutes. It grows on demand.
 type ring struct {
-	newest  int64 // number of the last bucket, in steps since the epoch
+	newest  int64 // number of the last bucket, in minutes since the epoch
 	buckets []bucket
 }
 
-// at returns a bucket, or nil if it has been evicted.
-func (r *ring) at(number int64, limit int) *bucket {
-	if len(r.buckets) == 0 || number-r.newest >= int64(limit) {
+// at returns a bucket, or nil if it is too old.
+func (r *ring) at(number int64) *bucket {
+	if len(r.buckets) == 0 || number-r.newest >= ringMinutes {
 		r.newest, r.buckets = number-1, nil
 	}
 	for ; r.newest < number; r.newest++ {
-		if len(r.buckets) == limit {
+		if len(r.buckets) == ringMinutes {
 			r.buckets = r.buckets[:copy(r.buckets, r.buckets[1:])]
 		}
 		r.buckets = append(r.buckets, bucket{})
 	}
-	if i := int64(len(r.buckets)) - 1 - (r.newest - number); i >= 0 {
-		return &r.buckets[i]
+	age := r.newest - number
+	if age >= ringMinutes {
+		return nil
 	}
-	return nil
+	for age >= int64(len(r.buckets)) { // another node has already reported on a later minute
+		r.buckets = append([]bucket{{}}, r.buckets...)
+	}
+	return &r.buckets[int64(len(r.buckets))-1-age]
 }
 
-// history is a time series of at most 3 KiB.
+// add records values that held for the period before now, and splits them among the buckets. Earlier
+// reports have covered the time until last.
+func (r *ring) add(now, last time.Time, period time.Duration, values bucket) {
+	const step = int64(time.Minute)
+	end := now.UnixNano()
+	uncovered := end - int64(min(now.Sub(last), period))
+	for from := end - int64(period); from < end; {
+		to := min(end, (from/step+1)*step)
+		if b := r.at(from / step); b != nil {
+			seconds := float32(to-from) / float32(time.Second)
+			for i, v := range values.sums {
+				b.sums[i] += v * seconds
+			}
+			b.seconds += float32(max(0, to-max(from, uncovered))) / float32(time.Second)
+			b.peakMemory = max(b.peakMemory, values.peakMemory)
+		}
+		from = to
+	}
+}
+
+// all returns the buckets that have data, oldest first, with their starts.
+func (r ring) all() iter.Seq2[time.Time, bucket] {
+	return func(yield func(time.Time, bucket) bool) {
+		for i, b := range r.buckets {
+			if b.sums[sumReporters] > 0 && !yield(time.Unix((r.newest-int64(len(r.buckets)-1-i))*60, 0), b) {
+				return
+			}
+		}
+	}
+}
+
+// history is the part of a time series that is not yet in the archive.
 type history struct {
-	jobCreated  uint64 // create_revision of a group's job
-	first, last time.Time
-	rings       [len(tiers)]ring
-	// latest is a node's last sample, which is current until expires.
+	jobCreated uint64 // create_revision of a group's job
+	last       time.Time
+	unsaved    ring
+}
+
+// add records values that held for the period before now.
+func (h *history) add(now time.Time, period time.Duration, values bucket) {
+	h.unsaved.add(now, h.last, period, values)
+	h.last = now
+}
+
+// nodeHistory adds a node's use in this term, on which the scheduler relies.
+type nodeHistory struct {
+	history
+	first  time.Time
+	recent ring
+	// latest is the last sample, which is current until expires.
 	latest  Use
 	expires time.Time
-}
-
-// add records values that held for the period before now, and splits them among the buckets.
-func (h *history) add(now time.Time, period time.Duration, values bucket) {
-	if h.last = now; h.first.IsZero() {
-		h.first = now.Add(-period)
-	}
-	for t, tier := range tiers {
-		step, end := int64(tier.step), now.UnixNano()
-		for from := end - int64(period); from < end; {
-			to := min(end, (from/step+1)*step)
-			if b := h.rings[t].at(from/step, tier.buckets); b != nil {
-				seconds := float32(to-from) / float32(time.Second)
-				for i, v := range values.sums {
-					b.sums[i] += v * seconds
-				}
-				b.peakMemory = max(b.peakMemory, values.peakMemory)
-			}
-			from = to
-		}
-	}
-}
-
-// each visits the buckets of a tier that have data and overlap the window before now, oldest first.
-// seconds is the part of the step in which the series was observed.
-func (h *history) each(t int, now time.Time, window time.Duration, visit func(start time.Time, seconds float64, b *bucket)) {
-	if h == nil {
-		return
-	}
-	r, step := &h.rings[t], tiers[t].step
-	for i := range r.buckets {
-		start := time.Unix(0, (r.newest-int64(len(r.buckets)-1-i))*int64(step))
-		observed := step - max(0, h.first.Sub(start)) - max(0, start.Add(step).Sub(h.last))
-		if b := &r.buckets[i]; b.sums[sumReporters] > 0 && observed > 0 && now.Sub(start.Add(step)) < window {
-			visit(start, observed.Seconds(), b)
-		}
-	}
 }

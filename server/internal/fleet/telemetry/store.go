@@ -1,7 +1,8 @@
-// Package telemetry is the leader's memory of measured usage: the latest sample of each allocation,
-// recent traffic through load balancers and sidecars, and a day of history per node, group and service.
+// Package telemetry holds measured usage. The leader's memory has the latest sample of each allocation and the
+// recent traffic through load balancers and sidecars. Every server's archive has a year of history per node,
+// group and service (docs/adr/0074).
 //
-// Nothing is replicated, so a new leader starts empty, and callers must treat missing data as
+// Only the archive is replicated, so a new leader has no current values, and callers must treat missing data as
 // unknown. Reports are dated by their arrival, so the nodes' clocks do not matter. A node can report
 // only on allocations that it runs. Package dispatch writes; the autoscaler, the canary analysis and
 // the API read.
@@ -11,6 +12,7 @@ import (
 	"context"
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -26,6 +28,8 @@ const (
 	maxGroups = 20_000
 	// pruneInterval is how often expired data is deleted.
 	pruneInterval = time.Minute
+	// idleRetention is how long a series stays in memory after its last report.
+	idleRetention = day
 )
 
 // Group identifies a group of a job.
@@ -45,9 +49,17 @@ type Sample struct {
 
 // Store holds the measurements. It is safe for concurrent use.
 type Store struct {
+	// archiveMu guards archive, which is nil unless Run has opened it. It is locked before mu. A save holds it
+	// exclusively, so that readers see each measurement once.
+	archiveMu  sync.RWMutex
+	archive    *archive
+	archiveErr atomic.Pointer[error]
+	// elected wakes Run when this server becomes the leader.
+	elected chan struct{}
+
 	mu       sync.RWMutex
 	allocs   map[state.AllocID]Sample
-	nodes    map[string]*history
+	nodes    map[string]*nodeHistory
 	groups   map[Group]*history
 	services map[Service]*service
 	calls    map[edge]*calls
@@ -57,7 +69,7 @@ type Store struct {
 
 // New returns an empty store.
 func New() *Store {
-	s := &Store{}
+	s := &Store{elected: make(chan struct{}, 1)}
 	s.reset()
 	return s
 }
@@ -65,19 +77,24 @@ func New() *Store {
 func (s *Store) reset() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.allocs, s.nodes = map[state.AllocID]Sample{}, map[string]*history{}
+	s.allocs, s.nodes = map[state.AllocID]Sample{}, map[string]*nodeHistory{}
 	s.groups, s.services = map[Group]*history{}, map[Service]*service{}
 	s.offers, s.calls = map[string]offer{}, map[edge]*calls{}
 }
 
-// Lead deletes expired data until ctx is cancelled, and then all data.
+// Lead deletes expired data until ctx is cancelled, and then saves the history and empties the memory.
 func (s *Store) Lead(ctx context.Context) {
 	defer s.reset()
+	select {
+	case s.elected <- struct{}{}:
+	default:
+	}
 	tick := time.NewTicker(pruneInterval)
 	defer tick.Stop()
 	for {
 		select {
 		case <-ctx.Done():
+			_ = s.save(time.Now()) // a failure leaves a gap of at most a minute
 			return
 		case now := <-tick.C:
 			s.prune(now)
@@ -89,8 +106,8 @@ func (s *Store) prune(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.allocs, func(_ state.AllocID, a Sample) bool { return a.expires < now.UnixNano() })
-	maps.DeleteFunc(s.nodes, func(_ string, h *history) bool { return now.Sub(h.last) > Retention })
-	keep := Retention
+	maps.DeleteFunc(s.nodes, func(_ string, h *nodeHistory) bool { return now.Sub(h.last) > idleRetention })
+	keep := idleRetention
 	if len(s.groups) > maxGroups*9/10 { // finished jobs yield to running ones
 		keep = maxPeriod
 	}
@@ -129,11 +146,13 @@ func (s *Store) recordNode(r *berthv1.UsageReport, now time.Time, period time.Du
 	}
 	h := s.nodes[r.GetNodeId()]
 	if h == nil {
-		h = &history{}
+		h = &nodeHistory{first: now.Add(-period)}
 		s.nodes[r.GetNodeId()] = h
 	}
 	h.latest, h.expires = Use{float64(n.GetCpuMilli()), float64(n.GetMemoryMib())}, now.Add(stalePeriods*period)
-	h.add(now, period, bucket{sums: [sumCount]float32{sumReporters: 1, sumCPU: float32(n.GetCpuMilli()), sumMemory: float32(n.GetMemoryMib())}})
+	values := bucket{sums: [sumCount]float32{sumReporters: 1, sumCPU: float32(n.GetCpuMilli()), sumMemory: float32(n.GetMemoryMib())}}
+	h.recent.add(now, h.last, period, values)
+	h.add(now, period, values)
 }
 
 // recordAllocs walks the node's allocations, which is several times faster than finding each by its ID.

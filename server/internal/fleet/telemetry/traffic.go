@@ -39,7 +39,7 @@ type service struct {
 func (v *service) prune(now time.Time) bool {
 	maps.DeleteFunc(v.replicas, func(_ state.AllocID, r *replica) bool { return r.age(now) > silenceRetention })
 	maps.DeleteFunc(v.instances, func(_ string, c *counter) bool { return now.Sub(c.last) > instanceRetention })
-	return now.Sub(v.history.last) > Retention
+	return now.Sub(v.history.last) > idleRetention
 }
 
 // runsReplica reports whether a node runs the replica that a report names.

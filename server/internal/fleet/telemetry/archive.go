@@ -1,0 +1,188 @@
+package telemetry
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"runtime/debug"
+	"time"
+
+	"go.etcd.io/bbolt"
+	bolterrors "go.etcd.io/bbolt/errors"
+)
+
+const (
+	day = 24 * time.Hour
+	// MaxWindow is how far back a history goes.
+	MaxWindow = 366 * day
+	// tierBytes limits the steps of each tier. The oldest are deleted first.
+	tierBytes = 256 << 20
+	// stepOverhead is bbolt's header for each key.
+	stepOverhead = 16
+	// keyPrefix is the length of a key's tier and step number.
+	keyPrefix  = 5
+	valueBytes = 4 * (sumCount + 2)
+)
+
+// tiers lists the archive's resolutions, finest first, with the longest window that each serves and its retention.
+var tiers = [...]struct{ step, window, keep time.Duration }{
+	{time.Minute, time.Hour, 2 * time.Hour},
+	{30 * time.Minute, 7 * day, 8 * day},
+	{4 * time.Hour, 31 * day, 35 * day},
+	{day, MaxWindow, 400 * day},
+}
+
+// errDamaged marks a file that bbolt cannot read.
+var errDamaged = errors.New("the file is damaged")
+
+// archive is a server's copy of the history, in a bbolt file. Each tier has a table, whose sequence number is
+// its size in bytes. A key is the tier, the step number and the series, so that writes append, retention deletes
+// a prefix, and a peer reads a suffix.
+type archive struct {
+	db        *bbolt.DB
+	tierBytes uint64
+}
+
+// openArchive opens a file. Without a path, it uses a temporary file that has no name.
+func openArchive(path string) (_ *archive, err error) {
+	options := &bbolt.Options{Timeout: time.Second, FreelistType: bbolt.FreelistMapType}
+	if path == "" {
+		options.NoSync, options.NoGrowSync = true, true
+		options.OpenFile = func(string, int, os.FileMode) (*os.File, error) {
+			f, err := os.CreateTemp("", "berth-usage-")
+			if err != nil {
+				return nil, err
+			}
+			return f, os.Remove(f.Name())
+		}
+	}
+	a := &archive{tierBytes: tierBytes}
+	if err := guard(func() (err error) { a.db, err = bbolt.Open(path, 0o600, options); return err }); err != nil {
+		return nil, err
+	}
+	return a, nil
+}
+
+// guard reports bbolt's panics and memory faults, which a damaged file causes, as errDamaged.
+func guard(f func() error) (err error) {
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer func() {
+		if value := recover(); value != nil {
+			err = fmt.Errorf("%w: %v", errDamaged, value)
+		}
+	}()
+	if err = f(); errors.Is(err, bolterrors.ErrInvalid) || errors.Is(err, bolterrors.ErrChecksum) {
+		return fmt.Errorf("%w: %w", errDamaged, err)
+	}
+	return err
+}
+
+// view reads the archive, which may be nil.
+func (a *archive) view(read func(*bbolt.Tx)) error {
+	if a == nil {
+		return nil
+	}
+	return guard(func() error { return a.db.View(func(tx *bbolt.Tx) error { read(tx); return nil }) })
+}
+
+// update writes to the archive, and then enforces the retention and the size limit.
+func (a *archive) update(now time.Time, write func(*bbolt.Tx) error) error {
+	return guard(func() error {
+		return a.db.Update(func(tx *bbolt.Tx) error {
+			for t := range tiers {
+				table, err := tx.CreateBucketIfNotExists([]byte{byte(t)})
+				if err != nil {
+					return err
+				}
+				table.FillPercent = 0.9
+			}
+			if err := write(tx); err != nil {
+				return err
+			}
+			return a.trim(tx, now)
+		})
+	})
+}
+
+func (a *archive) trim(tx *bbolt.Tx, now time.Time) error {
+	for t, tier := range tiers {
+		table, oldest := tx.Bucket([]byte{byte(t)}), stepKey(t, now.Add(-tier.keep), "")
+		var doomed [][]byte // a cursor skips keys after a deletion
+		size, c := table.Sequence(), table.Cursor()
+		for key, _ := c.First(); key != nil && (size > a.tierBytes || bytes.Compare(key, oldest) < 0); key, _ = c.Next() {
+			doomed, size = append(doomed, key), size-sizeOf(key)
+		}
+		for _, key := range doomed {
+			if err := table.Delete(key); err != nil {
+				return err
+			}
+		}
+		if err := table.SetSequence(size); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func sizeOf(key []byte) uint64 { return uint64(len(key) + valueBytes + stepOverhead) }
+
+// stepKey returns the key of the step that contains a time.
+func stepKey(tier int, at time.Time, series string) []byte {
+	number := min(max(at.Unix(), 0)/int64(tiers[tier].step/time.Second), math.MaxUint32)
+	return append(binary.BigEndian.AppendUint32([]byte{byte(tier)}, uint32(number)), series...)
+}
+
+// startOf returns when the step of a key begins.
+func startOf(key []byte) time.Time {
+	return time.Unix(int64(binary.BigEndian.Uint32(key[1:]))*int64(tiers[key[0]].step/time.Second), 0)
+}
+
+// getStep returns a step, which is zero if it is absent.
+func getStep(tx *bbolt.Tx, key []byte) bucket {
+	if table := tx.Bucket(key[:1]); table != nil {
+		return decodeStep(table.Get(key))
+	}
+	return bucket{}
+}
+
+func putStep(tx *bbolt.Tx, key []byte, b bucket) error {
+	table := tx.Bucket(key[:1])
+	if table.Get(key) == nil {
+		if err := table.SetSequence(table.Sequence() + sizeOf(key)); err != nil {
+			return err
+		}
+	}
+	value := make([]byte, 0, valueBytes)
+	for _, v := range b.sums {
+		value = binary.BigEndian.AppendUint32(value, math.Float32bits(v))
+	}
+	value = binary.BigEndian.AppendUint32(value, math.Float32bits(b.seconds))
+	return table.Put(key, binary.BigEndian.AppendUint32(value, b.peakMemory))
+}
+
+func decodeStep(value []byte) (b bucket) {
+	if len(value) < valueBytes {
+		return b
+	}
+	word := func(i int) uint32 { return binary.BigEndian.Uint32(value[4*i:]) }
+	for i := range b.sums {
+		b.sums[i] = math.Float32frombits(word(i))
+	}
+	b.seconds, b.peakMemory = math.Float32frombits(word(sumCount)), word(sumCount+1)
+	return b
+}
+
+// scan visits a tier's steps from a key on, while visit returns true. Keys and values are valid only during tx.
+func scan(tx *bbolt.Tx, from []byte, visit func(key, value []byte) bool) {
+	table := tx.Bucket(from[:1])
+	if table == nil {
+		return
+	}
+	c := table.Cursor()
+	for key, value := c.Seek(from); key != nil && visit(key, value); {
+		key, value = c.Next()
+	}
+}

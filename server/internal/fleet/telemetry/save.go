@@ -1,0 +1,139 @@
+package telemetry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"go.etcd.io/bbolt"
+)
+
+// saveInterval is how often the leader saves its measurements, and how often a follower copies them.
+const saveInterval = time.Minute
+
+// Config is what a server needs to keep the archive.
+type Config struct {
+	// DataDir may be empty. The archive then lasts only until Run returns.
+	DataDir string
+	// Peers returns the other servers that are alive.
+	Peers func() []Peer
+	Log   *slog.Logger
+}
+
+// Run keeps this server's archive until ctx is cancelled. A damaged file is replaced, and copied from the other servers.
+func (s *Store) Run(ctx context.Context, c Config) {
+	var path string
+	if c.DataDir != "" {
+		path = filepath.Join(c.DataDir, "usage.db")
+	}
+	defer s.setArchive(nil)
+	tick := time.NewTicker(saveInterval)
+	defer tick.Stop()
+	for peers := (copier{}); ; {
+		err := s.ensureArchive(path)
+		if err == nil {
+			err = errors.Join(peers.copy(ctx, s, c), s.save(time.Now()))
+		}
+		if err != nil && s.ArchiveError() == nil {
+			c.Log.Error("cannot save the usage history", "file", path, "error", err)
+		}
+		s.archiveErr.Store(&err)
+		if errors.Is(err, errDamaged) {
+			s.setArchive(nil)
+			peers, _ = copier{}, os.Rename(path, path+".damaged")
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		case <-s.elected:
+		}
+	}
+}
+
+// ArchiveError returns why this server cannot save the history, or nil.
+func (s *Store) ArchiveError() error {
+	if err := s.archiveErr.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+func (s *Store) ensureArchive(path string) error {
+	if s.archive != nil { // only Run changes it
+		return nil
+	}
+	a, err := openArchive(path)
+	s.setArchive(a)
+	return err
+}
+
+func (s *Store) setArchive(a *archive) {
+	s.archiveMu.Lock()
+	defer s.archiveMu.Unlock()
+	if s.archive != nil {
+		_ = s.archive.db.Close()
+	}
+	s.archive = a
+}
+
+// save adds the unsaved measurements to every tier. If that fails, they become a gap.
+func (s *Store) save(now time.Time) error {
+	s.archiveMu.Lock()
+	defer s.archiveMu.Unlock()
+	if s.archive == nil {
+		return nil
+	}
+	steps := map[string]bucket{}
+	for series, unsaved := range s.takeUnsaved() {
+		for start, b := range unsaved.all() {
+			for t := range tiers {
+				key := string(stepKey(t, start, series))
+				steps[key] = steps[key].plus(b)
+			}
+		}
+	}
+	if len(steps) == 0 {
+		return nil
+	}
+	return s.archive.update(now, func(tx *bbolt.Tx) error {
+		for _, key := range slices.Sorted(maps.Keys(steps)) { // bbolt inserts sorted keys much faster
+			if err := putStep(tx, []byte(key), getStep(tx, []byte(key)).plus(steps[key])); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// takeUnsaved removes and returns the unsaved measurements, by series.
+func (s *Store) takeUnsaved() map[string]ring {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := map[string]ring{}
+	take := func(series string, h *history) { all[series], h.unsaved = h.unsaved, ring{} }
+	for id, n := range s.nodes {
+		take(nodeSeries(id), &n.history)
+	}
+	for key, h := range s.groups {
+		take(groupSeries(key, h.jobCreated), h)
+	}
+	for key, v := range s.services {
+		take(serviceSeries(key), &v.history)
+	}
+	return all
+}
+
+func nodeSeries(id string) string { return "n" + id }
+
+func serviceSeries(key Service) string { return "s" + key.Namespace + "\x00" + key.Name }
+
+func groupSeries(key Group, jobCreated uint64) string {
+	return fmt.Sprintf("g%s\x00%s\x00%s\x00%d", key.Namespace, key.Job, key.Name, jobCreated)
+}
