@@ -130,6 +130,8 @@ type Config struct {
 
 // API serves the public services.
 type API struct {
+	peerDiagnostics peerDiagnostics
+
 	store      *state.Store
 	leadership Leadership
 	raft       Raft

@@ -32,6 +32,8 @@ type rule struct {
 	needsCredentials bool
 	// notPermissive refuses anonymous calls unless access control is off.
 	notPermissive bool
+	// servers admits the other servers without needs.
+	servers bool
 	// scrapers accepts workload identities as well as tokens.
 	scrapers bool
 	// logins admits a user's login without needs, and onlyLogins admits nothing else.
@@ -46,6 +48,8 @@ func (r rule) audited() rule   { r.audit = true; return r }
 func (r rule) unaudited() rule { r.audit = false; return r }
 
 func (r rule) or(instead acl.Capability) rule { r.instead = instead; return r }
+
+func (r rule) orServers() rule { r.servers = true; return r }
 
 // strict refuses anonymous calls even in permissive mode. It is for methods that issue
 // credentials, which would remain valid after the switch to enforce mode.

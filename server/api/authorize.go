@@ -32,6 +32,7 @@ func (c *call) authorizeMethod() error {
 			WithRemedy("run `berth login`, set BERTH_TOKEN, or send the header `Authorization: Bearer TOKEN`")
 	case c.rule.peer != identity.Anonymous && kind != c.rule.peer:
 		return problem.New(problem.Denied, "", "permission denied: only a %s may call %s", c.rule.peer, c.method)
+	case c.rule.servers && kind == identity.Server:
 	case c.rights.NeedsSecondFactor && !c.rule.enrolling:
 		return c.errNeedsSecondFactor()
 	case c.rule.logins && c.token.GetLogin():

@@ -74,12 +74,18 @@ func (s operatorService) GetDiagnostics(ctx context.Context, q *berthv1.GetDiagn
 	return d, nil
 }
 
-// diagnose describes this server.
-func (a *API) diagnose(details bool) *berthv1.Diagnostics {
+// diagnoseHost describes this server's process, disk and certificate.
+func (a *API) diagnoseHost(details bool) *berthv1.Diagnostics {
 	d := diagnostics.Collect(a.process.DataDir, a.process.RecentLog, details)
 	if cert, err := x509.ParseCertificate(a.process.Certificate); err == nil {
 		d.CertificateExpireTime = timestamppb.New(cert.NotAfter)
 	}
+	return d
+}
+
+// diagnose describes this server.
+func (a *API) diagnose(details bool) *berthv1.Diagnostics {
+	d := a.diagnoseHost(details)
 	if dir := a.process.DataDir; dir != "" {
 		_ = filepath.WalkDir(filepath.Join(dir, "raft"), func(_ string, entry fs.DirEntry, err error) error {
 			if err == nil && !entry.IsDir() {

@@ -249,7 +249,7 @@ var permissions = map[string]rule{
 	"OperatorService/GetSchedulerConfig":    inCluster(acl.ClusterRead),
 	"OperatorService/PlanRebalance":         everywhere(acl.ClusterRead),
 	"OperatorService/CheckUpgrade":          everywhere(acl.ClusterRead),
-	"OperatorService/GetDiagnostics":        inCluster(acl.ClusterRead), // details need admin
+	"OperatorService/GetDiagnostics":        inCluster(acl.ClusterRead).orServers(), // details need admin
 	"OperatorService/SetSchedulerConfig":    inCluster(acl.ClusterWrite),
 	"OperatorService/CollectGarbage":        inCluster(acl.ClusterWrite),
 	"OperatorService/TransferLeadership":    inCluster(acl.ClusterWrite),

@@ -22,6 +22,9 @@ const (
 // user sees that problem.
 const CheckLeader = "leader"
 
+// CheckReady is the check of a resource that is not ready.
+const CheckReady = "ready"
+
 // HealthSource finds a feature's problems.
 type HealthSource struct {
 	// Kinds lists the kinds whose readiness Find reports. All others get Report.Unready.
@@ -42,7 +45,7 @@ type Problem struct {
 	Since time.Time
 	// Group is what related problems have in common, such as "rack r1".
 	Group string
-	// Owner is a resource of the namespace, as "KIND/NAME", whose own problem replaces this one.
+	// Owner is a resource of the namespace, as "KIND/NAME", whose check CheckReady replaces this problem.
 	Owner string
 	// Settling marks a normal transition, or a value near a threshold. The problem is not shown, but
 	// if it has been announced, it is not resolved either.
@@ -60,6 +63,8 @@ type Report struct {
 	Leading  time.Duration
 	Times    func(*berthv1.Resource) ResourceTimes
 	Problems []Problem
+	// Incomplete is set if a source could not look, so that the absence of a problem proves nothing.
+	Incomplete bool
 }
 
 // Add adds a problem.
@@ -88,7 +93,7 @@ func (r *Report) Unready(kind *resource.Info, adjust func(*berthv1.Resource, *Pr
 			continue
 		}
 		status, times := res.GetStatus(), r.Times(res)
-		p := About(res, "ready", "is not ready", cmp.Or(status.GetReason(), "its controller gives no reason"))
+		p := About(res, CheckReady, "is not ready", cmp.Or(status.GetReason(), "its controller gives no reason"))
 		p.Since, p.Settling = times.Unready, r.Changing(res) || r.Within(times.Unready, afterReady)
 		switch {
 		case res.GetDeleteTime() != nil:

@@ -27,6 +27,7 @@ type service struct {
 	*feature.Host
 	sources []feature.HealthSource
 	changes changes
+	calls   callCounts
 
 	mu     sync.Mutex // held during a survey, so that concurrent callers share it
 	latest *survey

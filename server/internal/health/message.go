@@ -8,14 +8,13 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/state"
 )
 
 const (
-	// maxMessage bounds the bytes of a message's lists, which share a log entry with the announced IDs.
-	maxMessage = 26 << 10
+	// maxMessage bounds the bytes of a message's lists, which share a log entry with the announced IDs and the queued events.
+	maxMessage = 22 << 10
 	// itemBytes is what the names of an item's fields add in the entry.
 	itemBytes = 220
 )
@@ -25,16 +24,16 @@ func newMessage(view *state.View, r *berthv1.Resource) *berthv1.NotificationMess
 }
 
 // fill sets a message's title, and as much of the lists as fits. At least one list must have an item.
-func fill(m *berthv1.NotificationMessage, problems, recoveries []*berthv1.HealthProblem, events []*berthv1.JobEvent) {
-	m.Title = title(problems, recoveries, events)
+func fill(m *berthv1.NotificationMessage, problems, recoveries []*berthv1.HealthProblem, events []*berthv1.JobEvent, omitted uint32) {
+	m.Title = title(problems, recoveries, events, int(omitted))
 	space := maxMessage
-	m.Problems, m.Events, m.Resolved = fitting(problems, &space), fitting(events, &space), fitting(recoveries, &space)
-	m.Omitted = uint32(len(problems) + len(recoveries) + len(events) - len(m.GetProblems()) - len(m.GetResolved()) - len(m.GetEvents()))
+	m.Problems, m.Events, m.Resolved = fitting(problems, itemBytes, &space), fitting(events, eventBytes, &space), fitting(recoveries, itemBytes, &space)
+	m.Omitted = omitted + uint32(len(problems)+len(recoveries)+len(events)-len(m.GetProblems())-len(m.GetResolved())-len(m.GetEvents()))
 }
 
-func fitting[M proto.Message](items []M, space *int) []M {
+func fitting[M proto.Message](items []M, overhead int, space *int) []M {
 	for i, item := range items {
-		if *space -= proto.Size(item) + itemBytes; *space < 0 {
+		if *space -= proto.Size(item) + overhead; *space < 0 {
 			return items[:i]
 		}
 	}
@@ -42,11 +41,13 @@ func fitting[M proto.Message](items []M, space *int) []M {
 }
 
 // title names the worst item, or its group, and counts the others.
-func title(problems, recoveries []*berthv1.HealthProblem, events []*berthv1.JobEvent) (text string) {
+func title(problems, recoveries []*berthv1.HealthProblem, events []*berthv1.JobEvent, omitted int) (text string) {
 	named := 1
 	switch {
 	case len(problems) > 0:
-		first := problems[0]
+		// A rack explains the loss of the servers and the storage in it, which may sort first.
+		worst := slices.DeleteFunc(slices.Clone(problems), func(p *berthv1.HealthProblem) bool { return p.GetSeverity() != problems[0].GetSeverity() })
+		first := worst[max(0, slices.IndexFunc(worst, func(p *berthv1.HealthProblem) bool { return p.GetGroup() != "" }))]
 		text = first.GetSeverity() + ": " + first.GetSummary()
 		related := slices.DeleteFunc(slices.Clone(problems), func(p *berthv1.HealthProblem) bool { return p.GetGroup() != first.GetGroup() })
 		if first.GetGroup() != "" && len(related) > 1 {
@@ -57,46 +58,8 @@ func title(problems, recoveries []*berthv1.HealthProblem, events []*berthv1.JobE
 	default:
 		text = fmt.Sprintf("%s: job %s/%s", events[0].GetType(), events[0].GetNamespace(), events[0].GetJob())
 	}
-	if more := len(problems) + len(recoveries) + len(events) - named; more > 0 {
+	if more := len(problems) + len(recoveries) + len(events) + omitted - named; more > 0 {
 		text += fmt.Sprintf(", and %d more", more)
 	}
 	return text
-}
-
-// jobEvents returns the events after a revision that a notification has chosen.
-func jobEvents(view *state.View, r *berthv1.Resource, spec *berthv1.Notification, after uint64) (events []*berthv1.JobEvent) {
-	if len(spec.GetJobEvents()) == 0 {
-		return nil
-	}
-	namespace := r.GetNamespace()
-	if spec.GetScope() == resource.ScopeCluster {
-		namespace = ""
-	}
-	for job := range view.Jobs(namespace, "") {
-		add := func(event string, version uint64, reason string) {
-			if slices.Contains(spec.GetJobEvents(), event) {
-				events = append(events, &berthv1.JobEvent{Type: event, Namespace: job.GetNamespace(), Job: job.GetName(), Version: version, Reason: oneLine(reason)})
-			}
-		}
-		if len(spec.GetJobs()) > 0 && !matchesAny(spec.GetJobs(), job.GetName()) && (job.GetParent() == "" || !matchesAny(spec.GetJobs(), job.GetParent())) {
-			continue
-		}
-		switch {
-		case job.GetModifyRevision() <= after || job.GetStatus() != berthv1.Job_dead || job.GetStopped():
-		case job.Failed():
-			add("failed", job.GetVersion(), job.GetStatusReason())
-		default:
-			add("completed", job.GetVersion(), "")
-		}
-		for d := range view.DeploymentsByJob(job.GetNamespace(), job.GetName()) {
-			switch {
-			case d.GetModifyRevision() <= after:
-			case d.GetStatus() == berthv1.Deployment_failed:
-				add("deployment-failed", d.GetJobVersion(), d.GetStatusReason())
-			case d.GetStatus() == berthv1.Deployment_successful:
-				add("deployed", d.GetJobVersion(), "")
-			}
-		}
-	}
-	return events
 }

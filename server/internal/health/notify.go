@@ -3,6 +3,7 @@ package health
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -20,13 +21,16 @@ import (
 )
 
 const (
-	// poll is the time between two readings of the problems.
-	poll = 5 * time.Second
+	// poll is the time between two readings of the problems while a change is waiting. Otherwise it is a quarter of the
+	// notification's delay, between poll and maxPoll.
+	poll, maxPoll = 5 * time.Second, 30 * time.Second
 	// maxRetry limits the delay after a failed delivery, which doubles from poll.
 	maxRetry         = 2 * time.Minute
 	defaultHeartbeat = time.Minute
 	// workers is high, so that slow destinations do not delay the others.
 	workers = 64
+	// tenantCalls limits the concurrent calls of one namespace, so that a tenant cannot occupy all workers.
+	tenantCalls = 4
 )
 
 // notifier is the leader's memory of one version of a notification.
@@ -41,6 +45,8 @@ type notifier struct {
 	retry   time.Duration
 	// repeatAt is when a heartbeat, or an Alertmanager's active alerts, are due again.
 	repeatAt time.Time
+	// quietUntil is the revision up to which there are no job events that the status lacks.
+	quietUntil uint64
 }
 
 func (s *service) runNotifications(ctx context.Context) {
@@ -66,31 +72,40 @@ func (s *service) runNotifications(ctx context.Context) {
 
 // notify takes one step. A message is committed in the status before it is sent, and removed afterwards.
 func (s *service) notify(ctx context.Context, n *notifier, r *berthv1.Resource, spec *berthv1.Notification, status *berthv1.ResourceStatus) (again time.Duration) {
+	record := resource.Details(r, &berthv1.NotificationStatus{})
 	if n.specRevision != r.GetSpecRevision() {
 		n.specRevision, n.failure, n.next, n.retry, n.repeatAt = r.GetSpecRevision(), nil, time.Time{}, 0, time.Time{}
+		record.EventRevision = max(record.GetEventRevision(), n.quietUntil) // the new spec does not apply to earlier events
 	}
-	record := resource.Details(r, &berthv1.NotificationStatus{})
-	record.Outbox = cmp.Or(record.GetOutbox(), &berthv1.NotificationOutbox{})
+	// A record of the whole cluster must not reach a tenant, and is not resolved by a narrower view either.
+	if box := record.GetOutbox(); box == nil || box.GetScope() == resource.ScopeCluster && spec.GetScope() != box.GetScope() {
+		record.Outbox = &berthv1.NotificationOutbox{}
+	}
+	record.Outbox.Scope = spec.GetScope()
+	n.queueEvents(s.Store, r, spec, record)
 	to, err := s.destination(r, spec)
 	again = poll
 	switch pending := record.GetOutbox().GetPending(); {
 	case spec.GetType() == resource.NotifyHeartbeat:
 		interval := cmp.Or(spec.GetInterval().AsDuration(), defaultHeartbeat)
-		if record.Outbox = nil; err == nil && !time.Now().Before(n.repeatAt) && s.call(ctx, n, to, nil) {
+		if record.Outbox = nil; err == nil && !time.Now().Before(n.repeatAt) && s.call(ctx, n, r, to, nil) {
 			n.repeatAt = time.Now().Add(interval)
 		}
 		again = max(time.Until(n.repeatAt), poll)
 	case pending != nil:
 		s.observe(ctx, n, r, spec, record) // the problems age meanwhile
-		if to.Active = n.active(record); pending.GetId() == n.delivered || err == nil && s.call(ctx, n, to, pending) {
+		if to.Active = n.active(record); pending.GetId() == n.delivered || err == nil && s.call(ctx, n, r, to, pending) {
 			n.delivered, record.Outbox.Pending, record.SentTime = pending.GetId(), nil, timestamppb.Now()
 		}
 	case s.compose(ctx, n, r, spec, record):
 		again = time.Millisecond
 	case spec.GetType() == resource.NotifyAlertmanager && err == nil && !time.Now().Before(n.repeatAt):
-		if to.Active = n.active(record); len(to.Active) > 0 && s.call(ctx, n, to, newMessage(s.Store.View(), r)) {
+		if to.Active = n.active(record); len(to.Active) > 0 && s.call(ctx, n, r, to, newMessage(s.Store.View(), r)) {
 			n.repeatAt = time.Now().Add(deliver.RefreshInterval)
 		}
+	}
+	if again == poll && record.GetOutbox() != nil && record.GetOutbox().GetPending() == nil && n.failure == nil && len(n.raised)+len(n.gone) == 0 {
+		again = min(max(spec.GetDelay().AsDuration()/4, poll), maxPoll)
 	}
 	if status.Details = resource.Encode(record); cmp.Or(err, n.failure) != nil {
 		status.Ready, status.Reason = false, oneLine(cmp.Or(err, n.failure).Error())
@@ -99,11 +114,21 @@ func (s *service) notify(ctx context.Context, n *notifier, r *berthv1.Resource, 
 }
 
 // call sends a message unless a failure is recent, and reports whether it was delivered.
-func (s *service) call(ctx context.Context, n *notifier, to deliver.Destination, m *berthv1.NotificationMessage) bool {
-	if time.Now().Before(n.next) || s.Leadership.VerifyLeader(ctx) != nil { // a deposed leader must stay silent
+func (s *service) call(ctx context.Context, n *notifier, r *berthv1.Resource, to deliver.Destination, m *berthv1.NotificationMessage) bool {
+	if time.Now().Before(n.next) {
 		return false
 	}
-	if n.failure = to.Send(ctx, m); n.failure != nil {
+	if to.Spec.GetScope() != resource.ScopeCluster {
+		release, ok := s.calls.acquire(r.GetNamespace())
+		if !ok {
+			return false
+		}
+		defer release()
+	}
+	if s.Leadership.VerifyLeader(ctx) != nil { // a deposed leader must stay silent
+		return false
+	}
+	if n.failure = to.Send(ctx, m); n.failure != nil && !errors.Is(n.failure, deliver.ErrPartial) {
 		n.retry = min(max(2*n.retry, poll), maxRetry)
 		n.next = time.Now().Add(n.retry)
 		return false
@@ -112,7 +137,36 @@ func (s *service) call(ctx context.Context, n *notifier, to deliver.Destination,
 	return true
 }
 
+// callCounts holds the number of calls in flight by namespace.
+type callCounts struct {
+	mu sync.Mutex
+	of map[string]int
+}
+
+// acquire counts a call, unless the namespace has tenantCalls in flight.
+func (c *callCounts) acquire(namespace string) (release func(), ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.of[namespace] >= tenantCalls {
+		return nil, false
+	} else if c.of == nil {
+		c.of = map[string]int{}
+	}
+	c.of[namespace]++
+	return func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if c.of[namespace]--; c.of[namespace] == 0 {
+			delete(c.of, namespace)
+		}
+	}, true
+}
+
 func (s *service) observe(ctx context.Context, n *notifier, r *berthv1.Resource, spec *berthv1.Notification, record *berthv1.NotificationStatus) (problems, recoveries []*berthv1.HealthProblem) {
+	if spec.GetSeverity() == "none" && len(record.GetOutbox().GetAnnounced()) == 0 {
+		n.raised, n.gone = nil, nil
+		return nil, nil
+	}
 	a := audience{permissions: acl.All()}
 	if spec.GetScope() != resource.ScopeCluster {
 		a = audience{acl.Compile([]string{"viewer:" + r.GetNamespace()}, nil), r.GetNamespace()}
@@ -124,15 +178,11 @@ func (s *service) observe(ctx context.Context, n *notifier, r *berthv1.Resource,
 // compose records a pending message if anything is due, and reports whether it has.
 func (s *service) compose(ctx context.Context, n *notifier, r *berthv1.Resource, spec *berthv1.Notification, record *berthv1.NotificationStatus) bool {
 	problems, recoveries := s.observe(ctx, n, r, spec, record)
-	view := s.Store.View()
-	if len(problems)+len(recoveries) == 0 && time.Since(record.GetSentTime().AsTime()) < spec.GetDelay().AsDuration() {
-		return false // job events cause at most one message per delay
-	}
-	events := jobEvents(view, r, spec, max(record.GetEventRevision(), r.GetSpecRevision()))
-	if len(problems)+len(recoveries)+len(events) == 0 {
+	box := record.GetOutbox()
+	// Job events cause at most one message per delay.
+	if len(problems)+len(recoveries) == 0 && (len(box.GetEvents()) == 0 || time.Since(record.GetSentTime().AsTime()) < spec.GetDelay().AsDuration()) {
 		return false
 	}
-	box := record.GetOutbox()
 	if box.Announced == nil {
 		box.Announced = map[string]string{}
 	}
@@ -142,8 +192,9 @@ func (s *service) compose(ctx context.Context, n *notifier, r *berthv1.Resource,
 	for _, p := range recoveries {
 		delete(box.Announced, p.GetId())
 	}
-	box.Pending, record.Sequence, record.EventRevision = newMessage(view, r), record.GetSequence()+1, view.Revision()
-	fill(box.GetPending(), problems, recoveries, events)
+	box.Pending, record.Sequence = newMessage(s.Store.View(), r), record.GetSequence()+1
+	fill(box.GetPending(), problems, recoveries, box.GetEvents(), box.GetOmittedEvents())
+	box.Events, box.OmittedEvents = nil, 0
 	return true
 }
 

@@ -76,5 +76,30 @@ func admitSilence(_ *state.View, r *berthv1.Resource, _ []*berthv1.ResourceRef) 
 	if _, err := scheduleOf(s); s.GetSchedule() != "" && err != nil {
 		return problem.New(problem.Invalid, "spec.schedule", "invalid schedule or time zone: %w", err).WithRemedy(`use a cron expression such as "0 22 * * 6"`)
 	}
+	for _, pattern := range s.GetMatch() {
+		if err := checkPattern(pattern, r.GetNamespace(), s.GetScope() == resource.ScopeCluster); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// clusterKinds lists the kinds of problems that have no namespace and are not kinds of resources.
+var clusterKinds = []string{"cluster", "server", "node", "node_pool", "machine"}
+
+// checkPattern refuses a pattern whose kind or namespace shows that the silence could never match.
+func checkPattern(pattern, own string, cluster bool) error {
+	literal, _, _ := strings.Cut(pattern, "*")
+	parts := strings.SplitN(literal, "/", 3)
+	k := resource.Lookup(parts[0])
+	ofCluster := len(parts) > 1 && (slices.Contains(clusterKinds, parts[0]) || k != nil && k.About().Scope != resource.Namespaced)
+	switch {
+	case ofCluster && parts[1] != "":
+		return problem.New(problem.Invalid, "spec.match", "%.80q matches no problem, because a %s has no namespace", pattern, parts[0]).
+			WithRemedy(`use two slashes, as in "%s//NAME/*"`, parts[0])
+	case !cluster && (ofCluster || len(parts) == 3 && parts[1] != own):
+		return problem.New(problem.Invalid, "spec.match", "%.80q matches no problem of namespace %s", pattern, own).
+			WithRemedy(`select the problem's namespace with -n; to silence the cluster's notifications, pass -cluster or set scope = "cluster"`)
+	}
 	return nil
 }

@@ -21,6 +21,8 @@ import (
 const (
 	// costShare limits the time that surveys take to one part in this many.
 	costShare = 20
+	// maxReuse limits the age of a result, if a survey was slow because it waited.
+	maxReuse = 30 * time.Second
 	// maxText bounds the characters of each text of a problem.
 	maxText = 400
 )
@@ -51,11 +53,12 @@ func (s *service) survey(ctx context.Context) *survey {
 	next := &survey{silences: activeSilences(r.View, r.Now)}
 	for _, find := range s.finders() {
 		if err := panics.Catch(s.Log, panics.Controller, func() { find(context.WithoutCancel(ctx), r) }); err != nil {
-			next.incomplete = true
+			r.Incomplete = true
 			r.Add(feature.Problem{Kind: "cluster", Check: "checks", Summary: "has an unknown state, because a check has failed", Cause: err.Error(), NextStep: "see the leader's log"})
 		}
 	}
-	next.findings, next.expires = findingsOf(r.Problems), time.Now().Add(costShare*time.Since(r.Now))
+	next.incomplete = r.Incomplete
+	next.findings, next.expires = findingsOf(r.Problems), time.Now().Add(min(costShare*time.Since(r.Now), maxReuse))
 	s.latest = next
 	return next
 }
@@ -80,7 +83,7 @@ func (s *service) finders() (all []func(context.Context, *feature.Report)) {
 func findingsOf(problems []feature.Problem) (all []finding) {
 	shown := map[[2]string]bool{}
 	for _, p := range problems {
-		if !p.Settling {
+		if !p.Settling && p.Check == feature.CheckReady {
 			shown[[2]string{p.Namespace, p.Kind + "/" + p.Name}] = true
 		}
 	}

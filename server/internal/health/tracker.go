@@ -17,8 +17,12 @@ const (
 	warmUp = 3 * time.Minute
 	// maxAnnounced bounds the bytes of the announced IDs, which share a log entry with a message. Warnings
 	// may use two thirds.
-	maxAnnounced = 30 << 10
+	maxAnnounced = 27 << 10
 	entryBytes   = 32 // in addition to the ID
+	// A problem that returns within flapWindow of its recovery is flapping. Its next recovery must last flapHold
+	// times the delay, up to flapWindow.
+	flapWindow = time.Hour
+	flapHold   = 15
 )
 
 // tracker decides when the problems of one notification are sent. It lives for one term.
@@ -28,28 +32,43 @@ type tracker struct {
 	// warmAt is when the absence of an inherited problem starts to count.
 	warmAt time.Time
 	// raised has the unannounced problems, and gone the announced ones that are absent, each with the time since when.
-	raised, gone map[string]time.Time
-	// present has the problems of the last observation.
-	present map[string]*berthv1.HealthProblem
+	raised map[string]occurrence
+	gone   map[string]time.Time
+	// recovered has the times of recent recoveries. An entry stays while its problem is announced again.
+	recovered map[string]time.Time
+	// present has the problems of the last observation, each as it was last shown. One that has only been settling is nil.
+	present  map[string]*berthv1.HealthProblem
+	observed time.Time
+}
+
+// occurrence is when a problem was first and last observed, and its announced severity meanwhile.
+type occurrence struct {
+	first, last time.Time
+	announced   string
 }
 
 // observe returns the problems and recoveries that are due, given the severities of the announced problems.
 func (t *tracker) observe(now time.Time, spec *berthv1.Notification, findings []finding, incomplete bool, announced map[string]string) (problems, recoveries []*berthv1.HealthProblem) {
+	delay := spec.GetDelay().AsDuration()
 	present, wanted := t.selectNew(spec, findings, announced)
-	raised, gone := map[string]time.Time{}, map[string]time.Time{}
-	for _, p := range wanted {
-		raised[p.GetId()] = cmp.Or(t.raised[p.GetId()], now)
-	}
+	raised, gone := t.raise(now, delay, wanted, announced), map[string]time.Time{}
+	t.noteRecoveries(now, announced)
 	for id := range announced {
-		if present[id] != nil || incomplete {
+		if _, ok := present[id]; ok || incomplete {
 			continue
 		}
-		if gone[id] = cmp.Or(t.gone[id], now); t.present[id] == nil && t.gone[id].IsZero() && now.Before(t.warmAt) {
+		_, seen := t.present[id]
+		switch gone[id] = now; {
+		case !t.gone[id].IsZero():
+			gone[id] = t.gone[id]
+		case !seen && now.Before(t.warmAt):
 			gone[id] = t.warmAt
+		case !t.recovered[id].IsZero():
+			gone[id] = now.Add(min(flapHold*delay, flapWindow) - delay)
 		}
 	}
-	t.raised, t.gone, t.present = raised, gone, present
-	raisedDue, goneDue := due(raised, now, spec.GetDelay().AsDuration()), due(gone, now, spec.GetDelay().AsDuration())
+	t.gone, t.present = gone, present
+	raisedDue, goneDue := due(raised, now, delay), due(gone, now, delay)
 	for _, p := range wanted {
 		if raisedDue(p.GetId()) {
 			problems = append(problems, p)
@@ -61,6 +80,37 @@ func (t *tracker) observe(now time.Time, spec *berthv1.Notification, findings []
 		}
 	}
 	return problems, recoveries
+}
+
+// raise returns since when each wanted problem has lasted. An absence that is shorter than delay does not
+// interrupt a problem, or a fault that keeps flapping would never be sent.
+func (t *tracker) raise(now time.Time, delay time.Duration, wanted []*berthv1.HealthProblem, announced map[string]string) map[string]time.Time {
+	since, next := map[string]time.Time{}, map[string]occurrence{}
+	for id, o := range t.raised {
+		if o.announced == announced[id] && (o.last.Equal(t.observed) || now.Sub(o.last) < delay) {
+			next[id] = o
+		}
+	}
+	for _, p := range wanted {
+		id := p.GetId()
+		since[id] = cmp.Or(next[id].first, now)
+		next[id] = occurrence{since[id], now, announced[id]}
+	}
+	t.raised, t.observed = next, now
+	return since
+}
+
+// noteRecoveries records the recoveries that have been sent since the last observation, and deletes old ones.
+func (t *tracker) noteRecoveries(now time.Time, announced map[string]string) {
+	if t.recovered == nil {
+		t.recovered = map[string]time.Time{}
+	}
+	for id := range t.gone {
+		if announced[id] == "" {
+			t.recovered[id] = now
+		}
+	}
+	maps.DeleteFunc(t.recovered, func(id string, at time.Time) bool { return announced[id] == "" && now.Sub(at) > flapWindow })
 }
 
 // selectNew returns all problems by ID, and those that are to be announced. One problem stands for all for
@@ -76,8 +126,11 @@ func (t *tracker) selectNew(spec *berthv1.Notification, findings []finding, anno
 	}
 	for _, f := range findings {
 		critical, size := f.GetSeverity() == resource.Critical, len(f.GetId())+entryBytes
-		switch present[f.GetId()] = f.HealthProblem; {
-		case f.settling, f.GetSilencedBy() != "", !isNew(f.HealthProblem), f.GetId() == t.ref.Key()+"/ready":
+		if present[f.GetId()] = f.HealthProblem; f.settling {
+			present[f.GetId()] = t.present[f.GetId()]
+		}
+		switch {
+		case f.settling, f.GetSilencedBy() != "", !isNew(f.HealthProblem), f.GetId() == t.ref.Key()+"/"+feature.CheckReady, f.GetKind() == "cluster" && f.GetCheck() == feature.CheckLeader:
 		case spec.GetSeverity() != resource.Warning && spec.GetSeverity() != f.GetSeverity():
 		case announced[f.GetId()] != "":
 			wanted = append(wanted, f.HealthProblem)

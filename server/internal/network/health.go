@@ -25,6 +25,15 @@ var health = feature.HealthSource{Kinds: sharedKinds, Find: func(_ context.Conte
 			})
 		}
 	}
+	for res := range r.View.Resources(resource.ExternalNetwork.Name, "") {
+		status := resource.Details(res, &berthv1.ExternalNetworkStatus{})
+		for family, size := range status.GetSize() {
+			used := status.GetUsed()[family]
+			p := feature.About(res, "addresses-"+family, "has %d%% of its addresses in use", fmt.Sprintf("%.0f %s addresses are free", size-used, family))
+			p.NextStep = "add a range, or delete unused floating IPs"
+			r.Full(p, used, size)
+		}
+	}
 	for res := range r.View.Resources(resource.Network.Name, "") {
 		for _, u := range ipam.UsageOf(r.View, res) {
 			p := feature.About(res, "addresses-"+u.Subnet.Addr().String(), "has %d%% of a subnet's addresses in use", fmt.Sprintf("%s has %.0f free addresses", u.Subnet, u.Free))

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -12,6 +13,9 @@ import (
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/storage/volumes"
 )
+
+// measureGrace is how long a new leader may need to measure every volume.
+const measureGrace = 30 * time.Minute
 
 func (a *Service) health() feature.HealthSource {
 	return feature.HealthSource{Kinds: []string{resource.StoragePool.Name}, Find: func(_ context.Context, r *feature.Report) {
@@ -29,21 +33,27 @@ func (a *Service) health() feature.HealthSource {
 
 func addPool(r *feature.Report, f volumes.Forecast) {
 	p := feature.Problem{Kind: resource.StoragePool.Name, Name: strings.TrimSuffix(f.GetName()+"@"+f.GetNodeName(), "@"), NextStep: "berth volume pools"}
+	unknown := func(checks ...string) {
+		for _, check := range checks {
+			r.Add(feature.Problem{Kind: p.Kind, Name: p.Name, Check: check, Settling: true})
+		}
+	}
 	if f.GetProblem() != "" {
 		// A silent node, and a pool that no node can use, are problems of their own.
-		res := r.View.Resource(resource.StoragePool.Ref("", f.GetName()))
-		p.Settling = r.Changing(res) || res != nil && !res.Ready() || f.NodeID != "" && r.View.Node(f.NodeID).GetStatus() != berthv1.Node_ready
-		p.Check, p.Summary, p.Cause = "access", "is unusable on a node", f.GetProblem()
-		r.Add(p)
-		for _, p.Check = range []string{"degraded", "full", "filling"} { // these are unknown
-			p.Settling = true
-			r.Add(p)
-		}
-		return
+		res, access := r.View.Resource(resource.StoragePool.Ref("", f.GetName())), p
+		access.Settling = r.Changing(res) || res != nil && !res.Ready() || f.NodeID != "" && r.View.Node(f.NodeID).GetStatus() != berthv1.Node_ready
+		access.Check, access.Summary, access.Cause = "access", "is unusable on a node", f.GetProblem()
+		r.Add(access)
+		unknown("degraded")
 	}
 	if f.GetWarning() != "" {
 		p.Check, p.Summary, p.Cause = "degraded", "is degraded", f.GetWarning()
 		r.Add(p)
+	}
+	// A shared pool fills up although one node cannot use it.
+	if !f.Measured || f.GetProblem() != "" && f.NodeID != "" {
+		unknown("full", "filling")
+		return
 	}
 	p.Cause = fmt.Sprintf("%.1f of %.1f GiB are in use", float64(f.GetUsedMib())/1024, float64(f.GetCapacityMib())/1024)
 	r.Filling(p, f.FullIn)
@@ -77,5 +87,7 @@ func addVolume(r *feature.Report, v *berthv1.Volume, usedMiB uint64) {
 	}
 	if size := x.GetSizeMib(); v.GetSpec().GetShared() && size > 0 && usedMiB > size {
 		add("size", "holds more than its size", fmt.Sprintf("%d of %d MiB are in use", usedMiB, size), false)
+	} else if v.GetSpec().GetShared() && usedMiB == 0 && r.Leading < measureGrace {
+		r.Add(feature.Problem{Kind: "volume", Namespace: v.GetNamespace(), Name: v.GetName(), Check: "size", Settling: true})
 	}
 }

@@ -7,8 +7,10 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
@@ -50,24 +52,62 @@ func (d Destination) url() (*url.URL, error) {
 	return u, nil
 }
 
+// ErrPartial matches the error of a mail that has reached only some recipients. It must not be sent again.
+var ErrPartial = errors.New("some recipients have not received the last message")
+
+// refusal is a destination's objection to the content of a message.
+type refusal struct{ error }
+
 // Send makes one attempt to deliver a message. A heartbeat needs none.
-func (d Destination) Send(ctx context.Context, m *berthv1.NotificationMessage) (err error) {
+func (d Destination) Send(ctx context.Context, m *berthv1.NotificationMessage) error {
+	err := d.send(ctx, m)
+	// A filter or a size limit would refuse the message forever, and all later ones would wait for it.
+	if n := len(m.GetProblems()) + len(m.GetResolved()) + len(m.GetEvents()); n > 0 && errors.As(err, new(refusal)) && d.Spec.GetType() != resource.NotifyAlertmanager {
+		brief := &berthv1.NotificationMessage{
+			Id: m.GetId(), ClusterId: m.GetClusterId(), Notification: m.GetNotification(), Time: m.GetTime(), Omitted: m.GetOmitted() + uint32(n),
+			Title: fmt.Sprintf("the destination has refused the text of a message (problems: %d, recoveries: %d, events: %d)", len(m.GetProblems()), len(m.GetResolved()), len(m.GetEvents())),
+		}
+		if d.send(ctx, brief) == nil {
+			return nil
+		}
+	}
+	return err
+}
+
+func (d Destination) send(ctx context.Context, m *berthv1.NotificationMessage) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	if password := d.Credentials["password"]; password != "" { // a file that it was read from ends with a newline
+		d.Credentials = maps.Clone(d.Credentials)
+		d.Credentials["password"] = strings.TrimRight(password, "\r\n")
+	}
 	if d.Spec.GetType() == resource.NotifyMail {
 		err = d.mail(ctx, m)
 	} else {
 		err = d.request(ctx, m)
 	}
-	// A URL may be a secret, and the local port would make each failure differ from the last.
-	if e, ok := errors.AsType[*url.Error](err); ok {
-		err = e.Err
-	}
-	if e, ok := errors.AsType[*net.OpError](err); ok {
-		err = fmt.Errorf("cannot reach the destination: %w", e.Err)
-	}
-	if err != nil && ctx.Err() != nil {
+	// A URL and its host may be secrets, and a local port or the time would make each failure differ from the last.
+	dns, unresolved := errors.AsType[*net.DNSError](err)
+	untrusted, isTLS := errors.AsType[*tls.CertificateVerificationError](err)
+	network, unreachable := errors.AsType[*net.OpError](err)
+	switch spec := d.Spec.GetMail(); {
+	case err == nil || errors.Is(err, ErrPartial):
+	case ctx.Err() != nil && strings.HasSuffix(spec.GetServer(), ":465") && spec.GetTls() != "implicit":
+		return fmt.Errorf(`the destination did not respond within %s; port 465 usually needs tls = "implicit"`, timeout)
+	case ctx.Err() != nil:
 		return fmt.Errorf("the destination did not respond within %s", timeout)
+	case unresolved && dns.IsNotFound:
+		return errors.New("the destination's host name does not exist")
+	case unresolved:
+		return errors.New("cannot resolve the destination's host name")
+	case isTLS && errors.As(untrusted.Err, new(x509.UnknownAuthorityError)):
+		return errors.New("the destination's certificate has an unknown issuer; store its CA as the item ca of the credentials")
+	case isTLS && errors.As(untrusted.Err, new(x509.HostnameError)):
+		return errors.New("the destination's certificate is not valid for its host name")
+	case isTLS:
+		return errors.New("the destination's certificate has expired, or is invalid")
+	case unreachable:
+		return fmt.Errorf("cannot reach the destination: %w", network.Err)
 	}
 	return err
 }
@@ -84,7 +124,9 @@ func (d Destination) request(ctx context.Context, m *berthv1.NotificationMessage
 	case resource.NotifyChat:
 		body, err = chatBody(m)
 	case resource.NotifyAlertmanager:
-		u = u.JoinPath("api/v2/alerts")
+		if !strings.HasSuffix(u.Path, alertsPath) {
+			u = u.JoinPath(alertsPath)
+		}
 		body, err = alertsBody(m, d.Active, time.Now())
 	default:
 		body, err = protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}.Marshal(m)
@@ -93,8 +135,8 @@ func (d Destination) request(ctx context.Context, m *berthv1.NotificationMessage
 		return err
 	}
 	req, err := http.NewRequestWithContext(ctx, method, u.String(), bytes.NewReader(body))
-	if err != nil {
-		return err
+	if err != nil { // it would quote the URL
+		return errors.New("the destination's URL is invalid")
 	}
 	if method == http.MethodPost {
 		req.Header.Set("Content-Type", "application/json")
@@ -112,8 +154,13 @@ func (d Destination) request(ctx context.Context, m *berthv1.NotificationMessage
 		return errors.New("the destination sent no valid HTTP response")
 	}
 	defer resp.Body.Close()
-	if resp.StatusCode/100 != 2 {
-		return fmt.Errorf("the destination responded with HTTP status %d", resp.StatusCode)
+	if resp.StatusCode/100 == 2 {
+		return nil
 	}
-	return nil
+	err = fmt.Errorf("the destination responded with HTTP status %d", resp.StatusCode)
+	switch resp.StatusCode {
+	case http.StatusBadRequest, http.StatusForbidden, http.StatusRequestEntityTooLarge, http.StatusUnprocessableEntity:
+		return refusal{err}
+	}
+	return err
 }

@@ -6,6 +6,9 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -14,6 +17,7 @@ const (
 	RefreshInterval = time.Minute
 	// alertLifetime outlasts an election, and ends the alerts of a cluster that is gone.
 	alertLifetime = 10 * RefreshInterval
+	alertsPath    = "/api/v2/alerts"
 	// maxChat keeps a message below the size at which Slack splits it, which would end the code block.
 	maxChat = 3500
 )
@@ -80,6 +84,13 @@ func alertsBody(m *berthv1.NotificationMessage, active []*berthv1.HealthProblem,
 			a.StartsAt = since.AsTime()
 		}
 		alerts = append(alerts, a)
+	}
+	for _, p := range m.GetProblems() {
+		if p.GetSeverity() == resource.Critical { // the severity is a label, so an earlier warning is another alert
+			warning := proto.CloneOf(p)
+			warning.Severity = resource.Warning
+			add("BerthProblem", warning, 0)
+		}
 	}
 	for _, p := range active {
 		add("BerthProblem", p, alertLifetime)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/berthd/berth/internal/tenantnet"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // A floating IP can be in another block than its router. That block's upstream router may accept only the
@@ -108,8 +109,8 @@ func (p *projection) routeBySource(f *floatingIP, b *binding, public netip.Addr)
 	}
 }
 
-// usageOf describes the use of the ranges in each block.
-func (l *ledger) usageOf(e *external) map[string]string {
+// usageOf describes the use of the ranges in each block, and counts it by family.
+func (l *ledger) usageOf(e *external) *berthv1.ExternalNetworkStatus {
 	size, used := map[netip.Prefix]float64{}, map[netip.Prefix]int{}
 	for _, text := range e.spec.GetRanges() {
 		low, high, _ := tenantnet.ParseRange(text)
@@ -123,10 +124,17 @@ func (l *ledger) usageOf(e *external) map[string]string {
 		}
 	}
 	usage := map[string]string{}
+	status := &berthv1.ExternalNetworkStatus{Blocks: usage, Size: map[string]float64{}, Used: map[string]float64{}}
 	for _, block := range prefixesOf(e.subnets) {
 		if usage[block.String()] = "no range"; size[block] > 0 {
 			usage[block.String()] = fmt.Sprintf("%d of %.8g addresses used", used[block], size[block])
+			family := "ipv6"
+			if block.Addr().Is4() {
+				family = "ipv4"
+			}
+			status.Size[family] += size[block]
+			status.Used[family] += float64(used[block])
 		}
 	}
-	return usage
+	return status
 }

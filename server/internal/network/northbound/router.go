@@ -134,7 +134,7 @@ func (p *projection) externalNetwork(e *external) {
 		p.acl(sw, d, priorityInfrastructure, "allow", "nd") // its hop limit of 255 shows that it was not routed
 	}
 	p.nextHops(e, sw)
-	status, physical := &berthv1.ExternalNetworkStatus{Blocks: p.ledger.usageOf(e)}, e.spec.GetPhysical().GetName()
+	status, physical := p.ledger.usageOf(e), e.spec.GetPhysical().GetName()
 	for _, node := range p.nodesOn(physical) {
 		if working(node, physical) {
 			status.Gateways = append(status.Gateways, node.GetName())

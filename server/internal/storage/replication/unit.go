@@ -128,7 +128,7 @@ func (u *unit) reason(outcome error) string {
 	case s.GetRole() != berthv1.RolePrimary && s.GetRole() != berthv1.RoleStandby:
 		return s.GetRole()
 	case s.GetCopyId() == "":
-		return "waiting for the first complete copy"
+		return reasonFirstCopy
 	case s.GetLate():
 		return "the copy is from " + s.GetCopyTime().AsTime().Format(time.RFC3339) + ", and has missed the schedule"
 	}

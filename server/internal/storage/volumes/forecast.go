@@ -42,6 +42,8 @@ func (p *probed) fullIn(capacityMiB uint64, now time.Time) time.Duration {
 type Forecast struct {
 	*berthv1.PoolUsage
 	NodeID string
+	// Measured reports whether the usage is known.
+	Measured bool
 	// FullIn is the time until the pool is full, or 0.
 	FullIn time.Duration
 }
@@ -49,7 +51,8 @@ type Forecast struct {
 // Forecasts describes all pools without asking any node.
 func (m *Manager) Forecasts(view *state.View) (all []Forecast) {
 	for _, e := range m.survey(view, "") {
-		all = append(all, Forecast{e.PoolUsage, e.place.NodeID, m.usage.pool(e.place).fullIn(e.GetCapacityMib(), time.Now())})
+		p := m.usage.pool(e.place)
+		all = append(all, Forecast{e.PoolUsage, e.place.NodeID, p != nil && p.problem == "", p.fullIn(e.GetCapacityMib(), time.Now())})
 	}
 	return all
 }
