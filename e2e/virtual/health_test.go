@@ -390,3 +390,48 @@ func (l *healthLab) checkHeartbeat() {
 		l.t.Errorf("without a leader: %v, %v", resp, err)
 	}
 }
+
+// A tenant who edits a notification that no longer has a scope must not get what it had recorded of the cluster.
+func TestNarrowedNotificationForgetsTheCluster(t *testing.T) {
+	inHealthLab(t, func(l *healthLab) {
+		l.set("notification", "team", &berthv1.Notification{Type: "webhook", Scope: "cluster", Credentials: "missing"})
+		l.setUplink("down")
+		time.Sleep(4 * time.Minute)
+		l.set("notification", "team", &berthv1.Notification{Type: "webhook", Url: l.in.URL + "/team"})
+		time.Sleep(5 * time.Minute)
+		if got := l.messages("/team"); len(got) > 0 || len(l.messages("/hook")) == 0 {
+			l.t.Errorf("the namespace got %v", got)
+		}
+	})
+}
+
+func TestUsageHistorySurvivesElections(t *testing.T) {
+	inHealthLab(t, func(l *healthLab) {
+		minutes := func() (n int) {
+			h, err := berthv1.NewUsageServiceClient(l.conn()).GetJobUsageHistory(l.t.Context(), &berthv1.GetJobUsageHistoryRequest{Job: "web"})
+			l.must(nil, err)
+			return len(h.GetUsage()[0].GetPoints())
+		}
+		time.Sleep(6 * time.Minute)
+		before := minutes()
+		first := l.leader()
+		first.crash()
+		time.Sleep(time.Minute)
+		if after := minutes(); before < 5 || after < before-1 {
+			l.t.Fatalf("%d minutes before the loss of the leader, and %d after", before, after)
+		}
+		first.start()
+		time.Sleep(3 * time.Minute)
+		before = minutes()
+		for _, s := range l.servers {
+			s.crash()
+		}
+		for _, s := range l.servers {
+			s.start()
+		}
+		time.Sleep(time.Minute)
+		if after := minutes(); after < before-1 {
+			l.t.Errorf("%d minutes before a restart of all servers, and %d after", before, after)
+		}
+	})
+}

@@ -60,6 +60,32 @@ refused 'could not parse expression' berth pack upgrade prom -set 'rules=groups:
 returns 7 'sum(orders_total)'
 show berth pack rollback prom
 
+say 'Two Alertmanagers send an alert once'
+mkdir -p "$LAB/hook/cgi-bin"
+printf '#!/bin/sh\nhead -c "$CONTENT_LENGTH" >>%s\necho >>%s\nprintf "Content-Type: text/plain\\r\\n\\r\\n"\n' "$LAB/hook/log" "$LAB/hook/log" >"$LAB/hook/cgi-bin/hook"
+chmod +x "$LAB/hook/cgi-bin/hook"
+nsenter --net=/run/netns/h1 busybox httpd -f -p 192.0.2.1:8099 -h "$LAB/hook" &
+hook=$!
+route() {
+	berth var put alerts/alertmanager config="route: {receiver: none, group_by: [alertname], group_wait: 1s, routes: [{receiver: hook, matchers: [alertname=$1]}]}
+receivers: [{name: none}, {name: hook, webhook_configs: [url: 'http://192.0.2.1:8099/cgi-bin/hook']}]"
+}
+amtool() { berth job exec prom-alertmanager -- sh /local/amtool.sh "$@"; }
+route Other
+show berth pack upgrade prom -set alertmanager_config=alerts/alertmanager -set replicas=2
+address=$(address_of prom | tr ' ' :)
+prints Unauthorized curl -s --noproxy '*' "http://$(address_of prom-alertmanager | tr ' ' :)/api/v2/alerts"
+until_true prints Orders berth pack run prom alerts
+joined() { [ "$(amtool cluster show -o json | grep -o '"address"' | wc -l)" -eq 2 ]; }
+until_true joined
+route Orders
+until_true grep -q '7 orders' "$LAB/hook/log"
+sleep 25 # the second member would send after 15 s
+[ "$(wc -l <"$LAB/hook/log")" -eq 1 ] || fail "the alert was repeated: $(cat "$LAB/hook/log")"
+kill $hook
+show berth pack upgrade prom -set alertmanager_config= -set replicas=1
+address=$(address_of prom | tr ' ' :)
+
 say 'The identity reads nothing but metrics'
 prints '^berth_leader' with_identity /v1/metrics
 prints unauthenticated with_identity /v1/jobs

@@ -26,6 +26,10 @@ import (
 // The credentials that the SMTP server accepts. It also accepts mail without any.
 const Username, Password = "berth", "open-sesame"
 
+// The SMTP server refuses the recipient Closed permanently and Full temporarily, a client whose name is not fully
+// qualified, and a mail that contains Spam. The HTTP server refuses a body that contains Spam.
+const Closed, Full, Spam = "closed@example.com", "full@example.com", "cheap-pills"
+
 // Item is a mail or a request.
 type Item struct {
 	// Path is "mail" for a mail.
@@ -71,13 +75,20 @@ func Start(received func(Item)) (*Inbox, error) {
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if body, _ := io.ReadAll(r.Body); in.Refuse.Load() {
 			w.WriteHeader(http.StatusServiceUnavailable)
+		} else if bytes.Contains(body, []byte(Spam)) {
+			w.WriteHeader(http.StatusBadRequest)
 		} else {
 			add(Item{Path: r.URL.Path, Header: r.Header, Body: string(body)})
 		}
 	}))
 	lender := httptest.NewTLSServer(nil) // its certificate is valid for 127.0.0.1
 	lender.Close()
-	server := smtp.NewServer(smtp.BackendFunc(func(*smtp.Conn) (smtp.Session, error) { return &session{in: in, add: add}, nil }))
+	server := smtp.NewServer(smtp.BackendFunc(func(c *smtp.Conn) (smtp.Session, error) {
+		if !strings.Contains(c.Hostname(), ".") {
+			return nil, &smtp.SMTPError{Code: 504, Message: "need a fully qualified host name"}
+		}
+		return &session{in: in, add: add, implicit: c.Conn().LocalAddr().String() == secure.Addr().String()}, nil
+	}))
 	server.Domain, server.TLSConfig = "inbox.test", &tls.Config{Certificates: lender.TLS.Certificates}
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = server.Serve(plain) })
@@ -103,22 +114,53 @@ func (in *Inbox) Items(path string) []Item {
 }
 
 type session struct {
-	in   *Inbox
-	add  func(Item)
-	to   []string
-	user string
+	in       *Inbox
+	add      func(Item)
+	to       []string
+	user     string
+	implicit bool
 }
 
-func (s *session) AuthMechanisms() []string { return []string{sasl.Plain} }
+// AuthMechanisms advertises, as many servers do, mechanisms that the account cannot use. With implicit TLS, only LOGIN works.
+func (s *session) AuthMechanisms() []string {
+	if s.implicit {
+		return []string{"NTLM", sasl.Login}
+	}
+	return []string{"CRAM-MD5", "NTLM", sasl.Plain}
+}
 
-func (s *session) Auth(string) (sasl.Server, error) {
-	return sasl.NewPlainServer(func(_, user, password string) error {
+func (s *session) Auth(mechanism string) (sasl.Server, error) {
+	check := func(_, user, password string) error {
 		if user != Username || password != Password {
 			return smtp.ErrAuthFailed
 		}
 		s.user = user
 		return nil
-	}), nil
+	}
+	switch {
+	case mechanism == sasl.Plain && !s.implicit:
+		return sasl.NewPlainServer(check), nil
+	case mechanism == sasl.Login && s.implicit:
+		return &login{check: check}, nil
+	}
+	return nil, smtp.ErrAuthFailed
+}
+
+// login is the server of the mechanism LOGIN.
+type login struct {
+	check sasl.PlainAuthenticator
+	user  string
+}
+
+func (l *login) Next(response []byte) (challenge []byte, done bool, err error) {
+	switch {
+	case len(response) == 0:
+		return []byte("Username:"), false, nil
+	case l.user == "":
+		l.user = string(response)
+		return []byte("Password:"), false, nil
+	}
+	return nil, true, l.check("", l.user, string(response))
 }
 
 func (s *session) Mail(string, *smtp.MailOptions) error {
@@ -129,6 +171,9 @@ func (s *session) Mail(string, *smtp.MailOptions) error {
 }
 
 func (s *session) Rcpt(to string, _ *smtp.RcptOptions) error {
+	if code := map[string]int{Closed: 550, Full: 452}[to]; code != 0 {
+		return &smtp.SMTPError{Code: code, Message: "mailbox unavailable"}
+	}
 	s.to = append(s.to, to)
 	return nil
 }
@@ -137,6 +182,9 @@ func (s *session) Data(r io.Reader) error {
 	raw, err := io.ReadAll(r)
 	if err != nil {
 		return err
+	}
+	if bytes.Contains(raw, []byte(Spam)) {
+		return &smtp.SMTPError{Code: 550, Message: "spam"}
 	}
 	m, err := mail.ReadMessage(bytes.NewReader(raw))
 	if err != nil {

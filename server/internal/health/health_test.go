@@ -15,16 +15,17 @@ import (
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/internal/feature"
 	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/state"
 )
 
 var epoch = time.Date(2030, 1, 5, 0, 0, 0, 0, time.UTC) // a Saturday
 
-// play observes problems every 5 s for 10 minutes with a delay of a minute, and returns the messages.
+// play observes problems every 5 s for 30 minutes with a delay of a minute, and returns the messages.
 // problems returns names: "a" is a warning, "A" is the same problem when critical, and "a?" when settling.
 func play(announced map[string]string, problems func(second int) string) (messages []string) {
 	t := &tracker{ref: resource.Notification.Ref("default", "ops"), warmAt: epoch.Add(warmUp)}
 	spec := &berthv1.Notification{Severity: resource.Warning, Delay: durationpb.New(time.Minute)}
-	for second := 0; second < 600; second += 5 {
+	for second := 0; second < 1800; second += 5 {
 		var all []feature.Problem
 		for _, name := range strings.Fields(problems(second)) {
 			all = append(all, feature.Problem{Kind: "node", Name: strings.ToLower(name[:1]), Check: "down", Critical: name < "a", Settling: len(name) > 1})
@@ -56,6 +57,9 @@ func TestTracker(t *testing.T) {
 		"related faults are one message":    {from: map[int]string{0: "a", 20: "a b", 50: "a b c", 200: "c", 220: ""}, want: "80 +a +b +c, 260 -a -b -c"},
 		"a stream of faults ends the wait":  {from: map[int]string{0: "a", 50: "a b", 75: "a b c", 100: "a b c d"}, want: "120 +a +b +c, 160 +d"},
 		"a flap is not a recovery":          {from: map[int]string{0: "a", 100: "", 150: "a"}, want: "60 +a"},
+		"a fast flap is sent, once":         {from: map[int]string{0: "a", 40: "", 50: "a", 90: "", 100: "a", 140: ""}, want: "60 +a, 200 -a"},
+		"separate short faults are not":     {from: map[int]string{0: "a", 40: "", 200: "a", 240: ""}},
+		"a slow flap is held":               {from: map[int]string{0: "a", 120: "", 240: "a", 360: "", 480: "a", 600: ""}, want: "60 +a, 180 -a, 300 +a, 1500 -a"},
 		"a transition changes nothing":      {from: map[int]string{0: "a b?", 100: "a? b?", 400: "a"}, want: "60 +a"},
 		"only an escalation is sent again":  {from: map[int]string{0: "a", 100: "A", 200: "a", 300: "A"}, want: "60 +a, 160 +a"},
 		"a new leader repeats nothing":      {inherited: true, from: map[int]string{0: "", 120: "a"}},
@@ -81,6 +85,8 @@ func TestTracker(t *testing.T) {
 func TestRecordIsBounded(t *testing.T) {
 	tr, spec := &tracker{ref: resource.Notification.Ref("default", "ops")}, &berthv1.Notification{Severity: resource.Warning}
 	box := &berthv1.NotificationOutbox{Announced: map[string]string{}}
+	space := maxQueued
+	box.Events = fitting(slices.Repeat([]*berthv1.JobEvent{{Type: "failed", Namespace: "a", Job: "j", Version: 1, Reason: "r"}}, 1000), eventBytes, &space)
 	var all []feature.Problem
 	add := func(n int, critical bool, text string) *berthv1.NotificationMessage {
 		for range n {
@@ -91,7 +97,7 @@ func TestRecordIsBounded(t *testing.T) {
 			box.Announced[p.GetId()] = p.GetSeverity()
 		}
 		box.Pending = &berthv1.NotificationMessage{}
-		fill(box.GetPending(), raised, nil, nil)
+		fill(box.GetPending(), raised, nil, nil, 0)
 		if size := proto.Size(resource.Encode(&berthv1.NotificationStatus{Outbox: box})); size > fsm.MaxEntry-4<<10 {
 			t.Errorf("the status has %d bytes", size)
 		}
@@ -155,4 +161,112 @@ func TestUsersTextIsOneLine(t *testing.T) {
 	if got := p.GetId() + "|" + p.GetSummary() + "|" + p.GetCause(); got != "node//n  1/a:b|node n  1 is [2J down|x y\ufffd" {
 		t.Errorf("%q", got)
 	}
+}
+
+// An Alertmanager keeps the last real text of an alert whose problem is settling.
+func TestSettlingTextIsNotSent(t *testing.T) {
+	n, spec := &notifier{tracker: tracker{ref: resource.Notification.Ref("default", "ops")}}, &berthv1.Notification{Severity: resource.Warning}
+	record := &berthv1.NotificationStatus{Outbox: &berthv1.NotificationOutbox{Announced: map[string]string{"ceph//default/filling": resource.Warning}}}
+	for _, step := range []struct{ summary, want string }{{"0 min", "ceph default (filling)"}, {"3 days", "ceph default 3 days"}, {"0 min", "ceph default 3 days"}} {
+		p := feature.Problem{Kind: "ceph", Name: "default", Check: "filling", Summary: step.summary, Settling: step.summary == "0 min"}
+		_, gone := n.observe(epoch, spec, findingsOf([]feature.Problem{p}), false, record.GetOutbox().GetAnnounced())
+		if got := n.active(record)[0].GetSummary(); got != step.want || len(gone) > 0 {
+			t.Errorf("got %q and %v, want %q", got, gone, step.want)
+		}
+	}
+}
+
+func TestOwnersWarningDoesNotHideItsJob(t *testing.T) {
+	all := findingsOf([]feature.Problem{
+		{Kind: "vm", Namespace: "shop", Name: "db", Check: "backup"}, {Kind: "job", Namespace: "shop", Name: "db", Check: "health", Critical: true, Owner: "vm/db"},
+	})
+	if all[0].GetKind() != "job" || all[0].settling {
+		t.Errorf("%v", all)
+	}
+}
+
+func TestTitleNamesTheRack(t *testing.T) {
+	var problems []*berthv1.HealthProblem
+	for _, f := range findingsOf([]feature.Problem{
+		{Kind: "ceph", Name: "default", Critical: true}, {Kind: "node", Name: "a", Critical: true, Group: "rack r1"}, {Kind: "node", Name: "b", Critical: true, Group: "rack r1"},
+	}) {
+		problems = append(problems, f.HealthProblem)
+	}
+	if got := title(problems, nil, nil, 0); got != "critical: 2 problems in rack r1, and 1 more" {
+		t.Error(got)
+	}
+}
+
+func TestPatternsThatCannotMatch(t *testing.T) {
+	for pattern, want := range map[string]string{ // as the silence of namespace shop, and of the cluster
+		"*": "ok ok", "job/*": "ok ok", "job/shop/*": "ok ok", "job/sh*": "ok ok", "*//n1/*": "ok ok",
+		"job/lab/*": "no ok", "node//n1/*": "no ok", "node/*": "no ok", "storage_pool//fast/full": "no ok", "node/n1/*": "no no", "ceph/default*": "no no",
+	} {
+		word := map[bool]string{true: "ok", false: "no"}
+		if got := word[checkPattern(pattern, "shop", false) == nil] + " " + word[checkPattern(pattern, "shop", true) == nil]; got != want {
+			t.Errorf("%s: %s, want %s", pattern, got, want)
+		}
+	}
+}
+
+func TestOneTenantCannotOccupyAllWorkers(t *testing.T) {
+	var c callCounts
+	var release func()
+	for range tenantCalls {
+		release, _ = c.acquire("shop")
+	}
+	_, more := c.acquire("shop")
+	_, other := c.acquire("lab")
+	release()
+	if _, again := c.acquire("shop"); more || !other || !again {
+		t.Error(more, other, again)
+	}
+}
+
+func TestJobEvents(t *testing.T) {
+	store, revision := state.NewSized(512), uint64(1)
+	put := func(namespace, name string, status berthv1.Job_Status, reason string) {
+		revision++
+		store.Update(revision, epoch, func(tx *state.Tx) {
+			tx.PutJob(&berthv1.Job{Namespace: namespace, Name: name, Version: 1, Status: status, StatusReason: reason, ModifyRevision: revision})
+		})
+	}
+	r, spec := &berthv1.Resource{Namespace: "shop", SpecRevision: 1}, &berthv1.Notification{JobEvents: []string{"failed", "completed"}}
+	n, record := &notifier{}, &berthv1.NotificationStatus{}
+	take := func() (got []string) {
+		record.Outbox = &berthv1.NotificationOutbox{}
+		n.queueEvents(store, r, spec, record)
+		for _, e := range record.GetOutbox().GetEvents() {
+			got = append(got, e.GetJob()+" "+e.GetType())
+		}
+		return got
+	}
+	expect := func(step string, want ...string) {
+		t.Helper()
+		if got := take(); !slices.Equal(got, want) {
+			t.Errorf("%s: got %q, want %q", step, got, want)
+		}
+	}
+	put("shop", "a", berthv1.Job_dead, "1 instance failed")
+	put("shop", "a", berthv1.Job_pending, "")
+	put("lab", "other", berthv1.Job_dead, "1 instance failed")
+	expect("resubmitted", "a failed")
+	put("shop", "a", berthv1.Job_dead, berthv1.JobStatusComplete)
+	r.SpecRevision = revision + 1
+	expect("the notification is edited", "a completed")
+	put("shop", "a", berthv1.Job_dead, berthv1.JobStatusComplete)
+	before := record.GetEventRevision()
+	if expect("a finished job changes"); record.GetEventRevision() != before {
+		t.Error("the record changes without an event")
+	}
+	n = &notifier{}
+	expect("a new leader")
+	for i := range 1000 { // more than the store remembers
+		put("shop", fmt.Sprint("b", i), berthv1.Job_dead, berthv1.JobStatusComplete)
+	}
+	put("shop", "z", berthv1.Job_dead, "1 instance failed")
+	if got := take(); got[0] != "z failed" || len(got)+int(record.GetOutbox().GetOmittedEvents()) < 1001 || len(got) > 100 {
+		t.Errorf("a burst: %q, and %d more", got, record.GetOutbox().GetOmittedEvents())
+	}
+	expect("after the burst")
 }

@@ -6,12 +6,19 @@ import { useParam } from "../routes";
 import { Chart, type Point } from "./Chart";
 import { Empty, Load } from "./Load";
 
-const periods = { "1h": "3600s", "24h": "86400s" };
+const day = 86400;
+/** periods are in seconds. */
+const periods: Record<string, number> = { "1h": 3600, "24h": day, "7d": 7 * day, "30d": 30 * day, "1y": 365 * day };
 const options = polled(10_000);
 /** minSteps is the width of a chart whose history has just begun. */
 const minSteps = 10;
 
-const usePeriod = () => (useParam("period")[0] === "24h" ? "24h" : "1h");
+function usePeriod() {
+  const [period] = useParam("period");
+  return Object.hasOwn(periods, period) ? period : "1h";
+}
+
+const useWindow = () => `${periods[usePeriod()]}s`;
 
 function Period() {
   const [current, [, set]] = [usePeriod(), useParam("period", "1h")];
@@ -67,10 +74,20 @@ function Series<P extends { time: string }>({ title, step, points, value, format
 function UsageCharts({ prefix, step, points }: { prefix: string; step: string; points: Api<"UsagePoint">[] }) {
   if (points.length === 0) return null;
   const series = { step, points };
+  const gpu = points.filter((p) => p.gpu_percent !== undefined);
   return (
     <div className="columns">
       <Series {...series} title={`${prefix}CPU use`} value={(p) => p.cpu_milli} format={(n) => `${milli(n)} cores`} />
       <Series {...series} title={`${prefix}Memory use`} value={(p) => p.memory_mib} format={mib} />
+      {gpu.length > 0 && (
+        <Series
+          step={step}
+          points={gpu}
+          title={`${prefix}GPU use`}
+          value={(p) => p.gpu_percent ?? 0}
+          format={(n) => `${Math.round(n)}%`}
+        />
+      )}
     </div>
   );
 }
@@ -87,13 +104,12 @@ function TrafficCharts({ step, series: { service, points } }: { step: string; se
 }
 
 function History(props: { series: { points: unknown[] }[]; children: ReactNode }) {
-  if (props.series.every((s) => s.points.length === 0))
-    return <Empty>There are no measurements yet. The history starts again after a leader election.</Empty>;
+  if (props.series.every((s) => s.points.length === 0)) return <Empty>There are no measurements in this period.</Empty>;
   return props.children;
 }
 
 function useJobHistory(namespace: string, job: string) {
-  const params = { path: { job }, query: { namespace, window: periods[usePeriod()] } };
+  const params = { path: { job }, query: { namespace, window: useWindow() } };
   return useQuery("get", "/v1/jobs/{job}/usage/history", { params }, options);
 }
 
@@ -119,7 +135,7 @@ export function JobHistory({ namespace, job }: { namespace: string; job: string 
 }
 
 export function NodeHistory({ id }: { id: string }) {
-  const params = { path: { node_id: id }, query: { window: periods[usePeriod()] } };
+  const params = { path: { node_id: id }, query: { window: useWindow() } };
   const history = useQuery("get", "/v1/nodes/{node_id}/usage/history", { params }, options);
   return (
     <>

@@ -1,5 +1,9 @@
 locals {
   port = var.port != 0 ? var.port : pack.ports.http
+  password_files = {
+    for name, text in { password = "%s", curlrc = "silent\nshow-error\nuser = admin:%s\n" } :
+    name => format(text, "{{ (var \"${pack.name}/password\").value }}")
+  }
 }
 
 job {
@@ -53,6 +57,7 @@ job {
         entrypoint = ["tini", "--", "sh", "/local/start.sh"]
       }
       env {
+        OWN_ALERTS    = var.alertmanager_config != "" ? "${pack.name}-alertmanager" : ""
         ALERTMANAGERS = jsonencode(var.alertmanagers)
         INTERVAL      = var.interval
         RETENTION     = var.retention
@@ -88,11 +93,11 @@ job {
         }
       }
       dynamic "template" {
-        for_each = { password = "%s", curlrc = "silent\nshow-error\nuser = admin:%s\n" }
+        for_each = local.password_files
         content {
           destination = "$${BERTH_SECRETS_DIR}/${template.key}"
           perms       = "0400"
-          data        = format(template.value, "{{ (var \"${pack.name}/password\").value }}")
+          data        = template.value
         }
       }
     }

@@ -1,13 +1,15 @@
 pack "monitoring" {
-  version     = "1.0.0"
-  description = "Prometheus 2.42, scraping Berth and evaluating its alerting rules"
+  version     = "1.1.0"
+  description = "Prometheus 2.42 and Alertmanager 0.25, scraping Berth and evaluating its alerting rules"
   category    = "Monitoring"
   immutable   = ["pool"]
   clone_data  = true
 
-  image { packages = ["prometheus", "apache2-utils", "curl"] }
+  image { packages = ["prometheus", "prometheus-alertmanager", "apache2-utils", "curl"] }
 
   port "http" { prefer = 9090 }
+  port "alertmanager" { prefer = 9093 }
+  port "gossip" { prefer = 9094 }
 
   secret "password" { description = "Password of the user admin" }
 
@@ -18,6 +20,16 @@ pack "monitoring" {
     parameter "expr" {
       description = "The expression. By default, the firing alerts"
       default     = "ALERTS{alertstate=\"firing\"}"
+    }
+  }
+
+  dynamic "action" {
+    when   = var.alertmanager_config != ""
+    labels = ["alerts"]
+    content {
+      description = "List the alerts that Alertmanager has received"
+      job         = "${pack.name}-alertmanager"
+      command     = ["sh", "/local/amtool.sh", "alert", "query"]
     }
   }
 
@@ -43,7 +55,7 @@ pack "monitoring" {
 
 variable "replicas" {
   type        = number
-  description = "Number of Prometheus servers. Each needs its own node, and scrapes all targets"
+  description = "Number of Prometheus servers, and of Alertmanagers. Each server needs its own node, and scrapes all targets"
   default     = 1
   options     = [1, 2, 3]
 }
@@ -75,9 +87,19 @@ variable "retention" {
   }
 }
 
+variable "alertmanager_config" {
+  type        = string
+  description = "Berth variable whose item config is an Alertmanager configuration. If set, the pack runs Alertmanager"
+  default     = ""
+  validation {
+    condition     = can(regex("^[A-Za-z0-9/._-]*$", var.alertmanager_config))
+    error_message = "use the name of a variable, such as alerts/alertmanager"
+  }
+}
+
 variable "alertmanagers" {
   type        = list(string)
-  description = "Alertmanagers that receive the alerts, as HOST:PORT"
+  description = "Other Alertmanagers that receive the alerts, as HOST:PORT"
   default     = []
   validation {
     condition     = length([for a in var.alertmanagers : a if !can(regex("^[][A-Za-z0-9.:-]+:[0-9]+$", a))]) == 0

@@ -8,6 +8,7 @@ import (
 	"math"
 	"os"
 	"runtime/debug"
+	"syscall"
 	"time"
 
 	"go.etcd.io/bbolt"
@@ -47,7 +48,7 @@ type archive struct {
 }
 
 // openArchive opens a file. Without a path, it uses a temporary file that has no name.
-func openArchive(path string) (_ *archive, err error) {
+func openArchive(path string) (*archive, error) {
 	options := &bbolt.Options{Timeout: time.Second, FreelistType: bbolt.FreelistMapType}
 	if path == "" {
 		options.NoSync, options.NoGrowSync = true, true
@@ -60,10 +61,14 @@ func openArchive(path string) (_ *archive, err error) {
 		}
 	}
 	a := &archive{tierBytes: tierBytes}
-	if err := guard(func() (err error) { a.db, err = bbolt.Open(path, 0o600, options); return err }); err != nil {
+	switch err := guard(func() (err error) { a.db, err = bbolt.Open(path, 0o600, options); return err }); {
+	case err == nil:
+		return a, nil
+	case errors.As(err, new(syscall.Errno)), errors.Is(err, bolterrors.ErrTimeout), errors.Is(err, errDamaged):
 		return nil, err
+	default: // bbolt has refused the contents
+		return nil, fmt.Errorf("%w: %w", errDamaged, err)
 	}
-	return a, nil
 }
 
 // guard reports bbolt's panics and memory faults, which a damaged file causes, as errDamaged.
@@ -74,10 +79,7 @@ func guard(f func() error) (err error) {
 			err = fmt.Errorf("%w: %v", errDamaged, value)
 		}
 	}()
-	if err = f(); errors.Is(err, bolterrors.ErrInvalid) || errors.Is(err, bolterrors.ErrChecksum) {
-		return fmt.Errorf("%w: %w", errDamaged, err)
-	}
-	return err
+	return f()
 }
 
 // view reads the archive, which may be nil.

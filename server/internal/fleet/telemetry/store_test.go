@@ -70,8 +70,8 @@ func TestNodesReportOnlyTheirOwnAllocations(t *testing.T) {
 func near(got, want float64) bool { return math.Abs(got-want) <= want/100 }
 
 func TestHistory(t *testing.T) {
-	s, view, now := New(), testView(), epoch.Add(25*time.Second)
-	for range 30 * time.Hour / (7 * time.Second) { // the period does not divide a step
+	s, view, now := archived(t), testView(), epoch.Add(25*time.Second)
+	for i := range 30 * time.Hour / (7 * time.Second) { // the period does not divide a step
 		now = now.Add(7 * time.Second)
 		requests := traffic("n2", 2, "a", "www")
 		requests.Traffic[0].Period, requests.Traffic[0].Requests = durationpb.New(7*time.Second), 70
@@ -79,9 +79,12 @@ func TestHistory(t *testing.T) {
 			NodeId: "n1", Period: durationpb.New(7 * time.Second), Node: &berthv1.NodeSample{CpuMilli: 900, MemoryMib: 4000},
 			Allocs: []*berthv1.AllocSample{{AllocId: id(0), CpuMilli: 100, MemoryMib: 10, GpuPercent: new(uint32(40))}, {AllocId: id(1), CpuMilli: 300, MemoryMib: 30}},
 		})
+		if i%100 == 0 { // the last minutes stay unsaved
+			s.save(now)
+		}
 	}
-	for window, points := range map[time.Duration]int{10 * time.Minute: 11, time.Hour: 60, Retention: 48} {
-		job, node := s.JobHistory(web, now, window), s.NodeHistory(&berthv1.Node{Id: "n1"}, now, window)
+	for window, points := range map[time.Duration]int{10 * time.Minute: 11, time.Hour: 61, day: 49} {
+		job, node := must(s.JobHistory(web, now, window)), must(s.NodeHistory(n1, now, window))
 		if got := [3]int{len(job.Usage[0].Points), len(job.Traffic[0].Points), len(node.Usage[0].Points)}; got != [3]int{points, points, points} {
 			t.Fatalf("%s: %v points, want %d", window, got, points)
 		}
@@ -93,10 +96,10 @@ func TestHistory(t *testing.T) {
 			}
 		}
 	}
-	if h := s.JobHistory(&berthv1.Job{Namespace: "a", Name: "web", CreateRevision: 9, Groups: web.Groups}, now, time.Hour); len(h.Usage[0].Points) > 0 {
+	if h := must(s.JobHistory(&berthv1.Job{Namespace: "a", Name: "web", CreateRevision: 9, Groups: web.Groups}, now, time.Hour)); len(h.Usage[0].Points) > 0 {
 		t.Error("a new job has the history of a purged one")
 	}
-	s.prune(now.Add(Retention + time.Minute))
+	s.prune(now.Add(idleRetention + time.Minute))
 	if len(s.allocs)+len(s.nodes)+len(s.groups)+len(s.services) > 0 {
 		t.Error("data outlives the retention")
 	}
@@ -151,4 +154,20 @@ func BenchmarkRecord(b *testing.B) {
 		s.Record(view, now, reports...)
 	}
 	b.ReportMetric(used, "MiB")
+}
+
+// BenchmarkSave saves one minute of 20,000 series.
+func BenchmarkSave(b *testing.B) {
+	s, view, now := archived(b), testView(), epoch
+	for b.Loop() {
+		b.StopTimer()
+		now = now.Add(time.Minute)
+		for n := range 20_000 {
+			s.Record(view, now, &berthv1.UsageReport{NodeId: id(n), Period: durationpb.New(time.Minute), Node: &berthv1.NodeSample{}})
+		}
+		b.StartTimer()
+		if err := s.save(now); err != nil {
+			b.Fatal(err)
+		}
+	}
 }

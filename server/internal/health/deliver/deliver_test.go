@@ -2,6 +2,7 @@ package deliver
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -59,6 +60,7 @@ func TestMail(t *testing.T) {
 		"starttls":       {to: mailTo(in.SMTP, "starttls", login), user: inbox.Username},
 		"implicit":       {to: mailTo(in.SMTPS, "implicit", login), user: inbox.Username},
 		"relay":          {to: mailTo(in.SMTP, "none", nil)},
+		"password file":  {to: mailTo(in.SMTP, "starttls", map[string]string{"username": inbox.Username, "password": inbox.Password + "\n", "ca": in.CA}), user: inbox.Username},
 		"unknown CA":     {to: mailTo(in.SMTP, "starttls", nil), err: "certificate"},
 		"wrong password": {to: mailTo(in.SMTP, "starttls", map[string]string{"username": inbox.Username, "password": "no", "ca": in.CA}), err: "535"},
 	} {
@@ -76,8 +78,35 @@ func TestMail(t *testing.T) {
 		}
 		m := got[0]
 		if m.User != c.user || len(m.To) != 2 || m.Header.Get("Bcc") != "" || m.Header.Get("Subject") != "[Berth] "+text ||
-			m.Header.Get("Message-Id") != "<m1@berth.invalid>" || !strings.Contains(m.Body, "Next:  berth node status n1") {
+			m.Header.Get("Message-Id") != "<m1@example.com>" || !strings.Contains(m.Body, "Next:  berth node status n1") {
 			t.Errorf("%s: %+v", name, m)
+		}
+	}
+}
+
+func TestRefusedRecipient(t *testing.T) {
+	in := start(t)
+	for _, c := range []struct {
+		bad  string
+		age  time.Duration
+		sent bool
+	}{{inbox.Closed, 0, true}, {inbox.Full, 0, false}, {inbox.Full, greylisting, true}} {
+		to, m, before := mailTo(in.SMTP, "none", nil), message("x"), len(in.Items("mail"))
+		to.Spec.Mail.To, m.Time = []string{c.bad, "a@example.com"}, timestamppb.New(time.Now().Add(-c.age))
+		err := to.Send(t.Context(), m)
+		got := in.Items("mail")[before:]
+		if errors.Is(err, ErrPartial) != c.sent || !strings.Contains(fmt.Sprint(err), c.bad) || (len(got) == 1) != c.sent {
+			t.Errorf("%+v: %v, and the mails %v", c, err, got)
+		}
+	}
+}
+
+func TestRefusedTextDoesNotBlock(t *testing.T) {
+	in := start(t)
+	for path, to := range map[string]Destination{"mail": mailTo(in.SMTP, "none", nil), "/hook": at("webhook", in.URL+"/hook"), "/chat": at("chat", in.URL+"/chat")} {
+		err := to.Send(t.Context(), message(inbox.Spam))
+		if got := in.Items(path); err != nil || len(got) != 1 || !strings.Contains(got[0].Header.Get("Subject")+got[0].Body, "problems: 1") {
+			t.Errorf("%s: %v, %v", path, err, got)
 		}
 	}
 }
@@ -106,10 +135,13 @@ func TestErrorsRevealNothing(t *testing.T) {
 	in := start(t)
 	redirect := httptest.NewServer(http.RedirectHandler(in.URL+"/moved", http.StatusTemporaryRedirect))
 	defer redirect.Close()
+	untrusted := httptest.NewTLSServer(nil)
+	defer untrusted.Close()
 	closed := httptest.NewServer(nil)
 	closed.Close()
 	for url, want := range map[string]string{
 		redirect.URL:        "the destination responded with HTTP status 307",
+		untrusted.URL:       "the destination's certificate has an unknown issuer; store its CA as the item ca of the credentials",
 		closed.URL:          "cannot reach the destination: connect: connection refused",
 		"http://" + in.SMTP: "the destination sent no valid HTTP response",
 		"ftp://" + in.SMTP:  "the item url of variable hook is missing, or is not an HTTP or HTTPS URL",
@@ -194,6 +226,10 @@ func TestAlertmanager(t *testing.T) {
 		}
 	}
 	to, m := at("alertmanager", url), message("x")
+	warning := message("x")
+	warning.Problems[0].Severity, to.Active = "warning", warning.GetProblems()
+	expect(to, warning, "BerthProblem n1")
+	to = at("alertmanager", url+alertsPath) // an escalation replaces the warning
 	to.Active = m.GetProblems()
 	expect(to, m, "BerthProblem n1")
 	expect(to, &berthv1.NotificationMessage{ClusterId: "c1"}, "BerthProblem n1")

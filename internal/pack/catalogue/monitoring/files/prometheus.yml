@@ -14,7 +14,12 @@ global:
   evaluation_interval: {{ env "INTERVAL" }}
 rule_files: [/local/alerts.yml, /local/rules.yml]
 alerting:
-  alertmanagers: [static_configs: [targets: {{ env "ALERTMANAGERS" }}]]
+  alertmanagers:
+    - static_configs: [targets: {{ env "ALERTMANAGERS" }}]
+{{- with env "OWN_ALERTS" }}
+    - basic_auth: {username: admin, password_file: /secrets/password}
+      static_configs: [targets: [{{ range tryService . }}"{{ if contains ":" .address }}[{{ .address }}]{{ else }}{{ .address }}{{ end }}:{{ .port }}", {{ end }}]]
+{{- end }}
 scrape_configs:
   - {
       job_name: berth-servers, scheme: {{ (api).scheme }}, metrics_path: /v1/metrics, {{ template "credentials" }},
