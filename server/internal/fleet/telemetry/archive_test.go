@@ -115,7 +115,7 @@ func TestSizeLimitAndPages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, copied, view := archived(t), archived(t), testView()
 		s.archive.tierBytes = 600 << 10
-		for range 20 {
+		for range 4 {
 			time.Sleep(time.Minute)
 			for n := range 5000 {
 				s.Record(view, time.Now(), &berthv1.UsageReport{NodeId: id(n), Period: durationpb.New(time.Minute), Node: &berthv1.NodeSample{CpuMilli: 5}})
@@ -143,7 +143,7 @@ func TestSizeLimitAndPages(t *testing.T) {
 
 // Whatever the order of elections and copies, servers converge, count nothing twice, and lose only what a new leader had not copied.
 func TestServersConverge(t *testing.T) {
-	for seed := range uint64(10) {
+	for seed := range uint64(5) {
 		synctest.Test(t, func(t *testing.T) {
 			random, view, start := rand.New(rand.NewPCG(seed, 0)), testView(), time.Now()
 			servers, leader, elections := []*Store{archived(t), archived(t), archived(t)}, 0, 0

@@ -81,11 +81,11 @@ func (r *ring) add(now, last time.Time, period time.Duration, values bucket) {
 	for from := end - int64(period); from < end; {
 		to := min(end, (from/step+1)*step)
 		if b := r.at(from / step); b != nil {
-			seconds := float32(to-from) / float32(time.Second)
+			seconds := float32(time.Duration(to - from).Seconds())
 			for i, v := range values.sums {
 				b.sums[i] += v * seconds
 			}
-			b.seconds += float32(max(0, to-max(from, uncovered))) / float32(time.Second)
+			b.seconds += float32(time.Duration(max(0, to-max(from, uncovered))).Seconds())
 			b.peakMemory = max(b.peakMemory, values.peakMemory)
 		}
 		from = to
