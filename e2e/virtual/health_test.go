@@ -393,6 +393,7 @@ func (l *healthLab) checkHeartbeat() {
 
 // A tenant who edits a notification that no longer has a scope must not get what it had recorded of the cluster.
 func TestNarrowedNotificationForgetsTheCluster(t *testing.T) {
+	suite.Full(t)
 	inHealthLab(t, func(l *healthLab) {
 		l.set("notification", "team", &berthv1.Notification{Type: "webhook", Scope: "cluster", Credentials: "missing"})
 		l.setUplink("down")
@@ -412,26 +413,17 @@ func TestUsageHistorySurvivesElections(t *testing.T) {
 			l.must(nil, err)
 			return len(h.GetUsage()[0].GetPoints())
 		}
-		time.Sleep(6 * time.Minute)
-		before := minutes()
-		first := l.leader()
-		first.crash()
-		time.Sleep(time.Minute)
-		if after := minutes(); before < 5 || after < before-1 {
-			l.t.Fatalf("%d minutes before the loss of the leader, and %d after", before, after)
-		}
-		first.start()
-		time.Sleep(3 * time.Minute)
-		before = minutes()
-		for _, s := range l.servers {
+		time.Sleep(4 * time.Minute)
+		// These servers have no data directory, so each restarts with an empty archive.
+		for _, s := range slices.Concat([]*serverHost{l.leader()}, l.servers) {
+			before := minutes()
 			s.crash()
-		}
-		for _, s := range l.servers {
+			time.Sleep(20 * time.Second)
 			s.start()
-		}
-		time.Sleep(time.Minute)
-		if after := minutes(); after < before-1 {
-			l.t.Errorf("%d minutes before a restart of all servers, and %d after", before, after)
+			time.Sleep(80 * time.Second)
+			if after := minutes(); before < 3 || after < max(before-1, 3) {
+				l.t.Fatalf("%d minutes before the loss of %s, and %d after", before, s.name, after)
+			}
 		}
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/berthd/berth/internal/resource"
@@ -56,6 +57,11 @@ func addJob(r *feature.Report, job *berthv1.Job, h *berthv1.JobHealth) {
 	case berthv1.JobDegraded:
 		crashed := slices.ContainsFunc(alloc.GetTasks(), func(t *berthv1.TaskState) bool { return t.RecentCrashes().GetCount() > 0 })
 		p.Settling = alloc.GetStatus() == berthv1.Alloc_running && !crashed && r.Within(lastStart(alloc), checkGrace)
+	}
+	// An owner that has just changed is not listed yet. If it stays unready, its problem replaces this one.
+	if kind, name, ok := strings.Cut(job.GetOwner(), "/"); ok {
+		owner := r.View.Resource(&berthv1.ResourceRef{Kind: kind, Namespace: job.GetNamespace(), Name: name})
+		p.Settling = p.Settling || r.Changing(owner) && !owner.Ready()
 	}
 	if h.GetDesired() > 0 && !batch {
 		p.Summary += fmt.Sprintf(", with %d of %d ready", h.GetReady(), h.GetDesired())
