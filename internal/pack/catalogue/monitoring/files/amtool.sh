@@ -1,7 +1,5 @@
 #!/bin/sh
-# Runs amtool against this member. Its configuration file keeps the password out of the arguments.
+# Runs amtool against this member.
 set -eu
-export HOME=/secrets
-mkdir -p /secrets/.config/amtool
-echo "alertmanager.url: http://admin:$(cat /secrets/password)@127.0.0.1:$BERTH_PORT_HTTP" >/secrets/.config/amtool/config.yml
-exec amtool "$@"
+echo 'basic_auth: {username: admin, password_file: /secrets/password}' >/secrets/amtool.yml
+exec amtool --alertmanager.url "http://127.0.0.1:$BERTH_PORT_HTTP" --http.config.file /secrets/amtool.yml "$@"
