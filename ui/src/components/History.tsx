@@ -74,7 +74,7 @@ function Series<P extends { time: string }>({ title, step, points, value, format
 function UsageCharts({ prefix, step, points }: { prefix: string; step: string; points: Api<"UsagePoint">[] }) {
   if (points.length === 0) return null;
   const series = { step, points };
-  const gpu = points.filter((p) => p.gpu_percent !== undefined);
+  const gpu = points.filter((p) => Object.hasOwn(p, "gpu_percent"));
   return (
     <div className="columns">
       <Series {...series} title={`${prefix}CPU use`} value={(p) => p.cpu_milli} format={(n) => `${milli(n)} cores`} />
@@ -84,7 +84,7 @@ function UsageCharts({ prefix, step, points }: { prefix: string; step: string; p
           step={step}
           points={gpu}
           title={`${prefix}GPU use`}
-          value={(p) => p.gpu_percent ?? 0}
+          value={(p) => p.gpu_percent}
           format={(n) => `${Math.round(n)}%`}
         />
       )}
