@@ -390,3 +390,40 @@ func (l *healthLab) checkHeartbeat() {
 		l.t.Errorf("without a leader: %v, %v", resp, err)
 	}
 }
+
+// A tenant who edits a notification that no longer has a scope must not get what it had recorded of the cluster.
+func TestNarrowedNotificationForgetsTheCluster(t *testing.T) {
+	suite.Full(t)
+	inHealthLab(t, func(l *healthLab) {
+		l.set("notification", "team", &berthv1.Notification{Type: "webhook", Scope: "cluster", Credentials: "missing"})
+		l.setUplink("down")
+		time.Sleep(4 * time.Minute)
+		l.set("notification", "team", &berthv1.Notification{Type: "webhook", Url: l.in.URL + "/team"})
+		time.Sleep(5 * time.Minute)
+		if got := l.messages("/team"); len(got) > 0 || len(l.messages("/hook")) == 0 {
+			l.t.Errorf("the namespace got %v", got)
+		}
+	})
+}
+
+func TestUsageHistorySurvivesElections(t *testing.T) {
+	inHealthLab(t, func(l *healthLab) {
+		minutes := func() (n int) {
+			h, err := berthv1.NewUsageServiceClient(l.conn()).GetJobUsageHistory(l.t.Context(), &berthv1.GetJobUsageHistoryRequest{Job: "web"})
+			l.must(nil, err)
+			return len(h.GetUsage()[0].GetPoints())
+		}
+		time.Sleep(4 * time.Minute)
+		// These servers have no data directory, so each restarts with an empty archive.
+		for _, s := range slices.Concat([]*serverHost{l.leader()}, l.servers) {
+			before := minutes()
+			s.crash()
+			time.Sleep(20 * time.Second)
+			s.start()
+			time.Sleep(80 * time.Second)
+			if after := minutes(); before < 3 || after < max(before-1, 3) {
+				l.t.Fatalf("%d minutes before the loss of %s, and %d after", before, s.name, after)
+			}
+		}
+	})
+}

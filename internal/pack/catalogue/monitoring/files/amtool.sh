@@ -1,0 +1,5 @@
+#!/bin/sh
+# Runs amtool against this member.
+set -eu
+echo 'basic_auth: {username: admin, password_file: /secrets/password}' >/secrets/amtool.yml
+exec amtool --alertmanager.url "http://127.0.0.1:$BERTH_PORT_HTTP" --http.config.file /secrets/amtool.yml "$@"
