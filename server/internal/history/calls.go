@@ -1,0 +1,171 @@
+package history
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/history/actor"
+	"github.com/berthd/berth/server/internal/history/recorder"
+	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/security/audit"
+)
+
+const (
+	maxQueuedCalls = 1000
+	// callDelay is how long a call waits to be batched, and callTimeout how long its note is retried.
+	callDelay   = 100 * time.Millisecond
+	callTimeout = time.Minute
+)
+
+// notedCall is a call whose log entries, if it has any, do not show what the caller did.
+type notedCall struct {
+	action string
+	// summary has a %s for the allocation, if the call names one. Other calls concern the cluster.
+	summary string
+}
+
+var notedCalls = map[string]notedCall{
+	"AllocService/Exec":                {"exec", "ran a command in %s"},
+	"AllocService/Attach":              {"console", "opened the console of %s"},
+	"AllocService/Tunnel":              {"tunnel", "opened a tunnel to %s"},
+	"AllocService/ReadFile":            {"read", "read a file of %s"},
+	"AllocService/SetGuestLogin":       {"updated", "changed a guest login of %s"},
+	"AllocService/RestartAlloc":        {"restarted", "restarted %s"},
+	"AllocService/SignalAlloc":         {"signalled", "sent a signal to %s"},
+	"AllocService/ControlAlloc":        {"controlled", "controlled the VM in %s"},
+	"AllocService/MigrateAlloc":        {"requested", "requested the live migration of %s"},
+	"AllocService/SetAllocHealth":      {"updated", "set the health of %s"},
+	"AllocService/SnapshotAlloc":       {"snapshot", "took a snapshot of %s"},
+	"AllocService/DeleteAllocSnapshot": {"snapshot", "deleted a snapshot of %s"},
+	"AllocService/RevertAlloc":         {"reverted", "reverted %s to a snapshot"},
+	"NetworkService/CapturePackets":    {"read", "captured the packets of %s"},
+	"BackupService/ExportAlloc":        {"read", "exported the disks of %s"},
+	"BackupService/BackupAlloc":        {"backup", "backed up %s"},
+	"BackupService/RestoreAlloc":       {"restored", "restored %s from a backup"},
+	"RecycleService/StartEmpty":        {"started", "started %s without its disks"},
+
+	"RecycleService/DeleteRetainedDisk":  {"purged", "deleted a retained disk"},
+	"HostDiskService/WipeHostDisk":       {"deleted", "wiped a disk of a node"},
+	"VolumeService/FormatPool":           {"updated", "formatted a storage pool"},
+	"DeviceService/PartitionDevice":      {"updated", "partitioned a device"},
+	"MachineService/AttachMachine":       {"console", "opened the console of a machine"},
+	"OperatorService/SaveSnapshot":       {"backup", "saved a snapshot of the cluster"},
+	"OperatorService/TransferLeadership": {"updated", "transferred the leadership"},
+	"OperatorService/RemoveRaftPeer":     {"deleted", "removed a server"},
+	"ClusterService/ForgetServer":        {"deleted", "removed a server"},
+	"ClusterService/RevokeServer":        {"revoked", "revoked a server"},
+	"ClusterService/RevokeCertificate":   {"revoked", "revoked the certificate of a node"},
+	"ClusterService/CreateJoinToken":     {"created", "created a join token"},
+	"ClusterService/RotateCA":            {"rotated", "rotated the cluster's CA"},
+	"ClusterService/RotateSecret":        {"rotated", "rotated the cluster's secret"},
+	"ClusterService/SetAuthMode":         {"updated", "changed the mode of access control"},
+	"KeyringService/RotateKeyring":       {"rotated", "rotated the keyring"},
+	"KeyringService/ExportServerKeys":    {"read", "exported the server keys"},
+}
+
+// Notes reports whether calls of a method, such as "AllocService/Exec", are passed to Called.
+func Notes(method string) bool { return notedCalls[method].action != "" }
+
+// Called records a call that has succeeded, or a stream that has been authorized. It never waits.
+func (s *Service) Called(ctx context.Context, req proto.Message) {
+	by := actor.Of(ctx)
+	call, noted := notedCalls[by.GetMethod()]
+	if !noted || s.cfg.Journal == nil {
+		return
+	}
+	e := &berthv1.HistoryEvent{Actor: by, Action: call.action, Kind: recorder.KindCluster, Summary: call.summary}
+	var allocID string
+	var details []string
+	target := audit.Target(req) // names and IDs, never a command line
+	for _, key := range slices.Sorted(maps.Keys(target)) {
+		if field := key[strings.LastIndexByte(key, '.')+1:]; field == "alloc_id" {
+			allocID = target[key]
+		} else {
+			details = append(details, fmt.Sprintf("%s %.60s", field, target[key]))
+		}
+	}
+	e.Detail = strings.ToValidUTF8(strings.Join(details, ", "), "?")
+	if strings.Contains(call.summary, "%s") && !s.aboutAlloc(e, allocID) {
+		return
+	}
+	select {
+	case s.calls <- e:
+	default: // the audit log has it
+	}
+}
+
+// aboutAlloc makes an allocation's job the object of an event, and reports whether the allocation exists.
+func (s *Service) aboutAlloc(e *berthv1.HistoryEvent, id string) bool {
+	view := s.Store.View()
+	a, err := rpc.Allocs.Find(view, id)
+	if err != nil {
+		return false
+	}
+	e.Kind, e.Namespace, e.NamespaceId, e.Name = recorder.KindJob, a.GetNamespace(), view.NamespaceID(a.GetNamespace()), a.GetJob()
+	e.Summary = fmt.Sprintf(e.GetSummary(), fmt.Sprintf("%s[%d] of job %s/%s", a.GetGroup(), a.GetIndex(), a.GetNamespace(), a.GetJob()))
+	e.Related = []string{recorder.KindAlloc + "/" + a.GetId()}
+	if owner := view.Job(a.GetNamespace(), a.GetJob()).GetOwner(); owner != "" {
+		e.Related = append(e.Related, owner)
+	}
+	return true
+}
+
+// commitCalls has the leader commit the queued calls.
+func (s *Service) commitCalls(ctx context.Context) {
+	for {
+		var events []*berthv1.HistoryEvent
+		select {
+		case <-ctx.Done():
+			return
+		case e := <-s.calls:
+			events = append(events, e)
+		}
+		for delay.Sleep(ctx, callDelay); len(s.calls) > 0 && len(events) < maxQueuedCalls; {
+			events = append(events, <-s.calls)
+		}
+		limited, cancel := context.WithTimeout(ctx, callTimeout)
+		for len(events) > 0 {
+			note := &berthv1.HistoryNote{}
+			note.Events, events = fitting(events)
+			err := s.sendNote(limited, note)
+			for err != nil && delay.Sleep(limited, time.Second) == nil { // an attempt with an unknown outcome may repeat events
+				err = s.sendNote(limited, note)
+			}
+			if err != nil && ctx.Err() == nil {
+				s.log.Warn("cannot add calls to the history", "calls", len(note.GetEvents()), "error", err)
+			}
+		}
+		cancel()
+	}
+}
+
+func (s *Service) sendNote(ctx context.Context, note *berthv1.HistoryNote) error {
+	address, _ := s.Leadership.Leader()
+	if s.Leadership.IsLeader() || address == "" {
+		_, err := s.NoteHistory(ctx, note)
+		return err
+	}
+	conn, err := s.cfg.Dial(address)
+	if err == nil {
+		_, err = berthv1.NewHistoryPeerServiceClient(conn).NoteHistory(ctx, note)
+	}
+	return err
+}
+
+// NoteHistory implements berthv1.HistoryPeerServiceServer.
+func (s *Service) NoteHistory(ctx context.Context, note *berthv1.HistoryNote) (*berthv1.NoteHistoryResponse, error) {
+	if !s.Leadership.IsLeader() {
+		return nil, problem.New(problem.Unavailable, "", "this server is not the leader")
+	}
+	_, err := s.Propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_HistoryNote{HistoryNote: note} })
+	return &berthv1.NoteHistoryResponse{}, err
+}

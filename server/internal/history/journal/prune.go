@@ -1,0 +1,132 @@
+package journal
+
+import (
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+)
+
+// shares divides the size limit among the streams when the file is full, in percent, so that a flood of one class
+// of records does not displace the others. Baselines count as Changes. A stream may use what the others leave.
+var shares = [Baselines]int64{Events: 35, Jobs: 10, Specs: 10, Outputs: 10, Changes: 35}
+
+// expire deletes the records whose retention has ended. It measures their age from the newest log entry if that is
+// earlier than now, so that a wrong clock on this server deletes nothing.
+func (j *Journal) expire(now time.Time) error {
+	spans := j.meta.Spans
+	if len(spans) == 0 {
+		return nil
+	}
+	end := min(now.UnixNano(), spans[len(spans)-1].LastTime)
+	for s := range Baselines {
+		keep := j.cfg.Retention
+		if s == Changes {
+			keep = max(keep, UsageRetention)
+		}
+		for deleted := true; deleted; {
+			var err error
+			if deleted, err = j.deleteOldest(s, end-int64(keep)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// evict deletes the oldest records of the streams that most exceed their shares, until the file has room for
+// the next transactions.
+func (j *Journal) evict() error {
+	var exhausted [Baselines]bool
+	for {
+		size, err := j.file.inUse()
+		if err != nil || size <= j.cfg.MaxSize-j.cfg.MaxSize/8 {
+			return err
+		}
+		worst, most := Baselines, int64(0)
+		for s, bytes := range j.meta.Bytes[:Baselines] {
+			if Stream(s) == Changes {
+				bytes += j.meta.Bytes[Baselines]
+			}
+			if load := bytes / shares[s]; load > most && !exhausted[s] {
+				worst, most = Stream(s), load
+			}
+		}
+		if worst == Baselines {
+			return nil
+		}
+		deleted, err := j.deleteOldest(worst, 1<<63-1)
+		if err != nil {
+			return err
+		}
+		if exhausted[worst] = !deleted; deleted && worst != Specs && worst != Outputs {
+			j.meta.Evicted = time.Now()
+		}
+	}
+}
+
+// deleteOldest deletes some of a stream's oldest records from before a time, and reports whether there were any.
+// Usage is deleted up to its second baseline, from which the remaining records are complete.
+func (j *Journal) deleteOldest(s Stream, before int64) (bool, error) {
+	var doomed []Record
+	next := j.meta
+	err := guard(func() error {
+		return j.file.db.View(func(tx *bolt.Tx) (err error) {
+			if s == Changes {
+				doomed, err = oldestUsage(tx, &next, before)
+				return err
+			}
+			var size int64
+			return walk(tx, s, ID{}, false, func(r Record) bool {
+				if r.Time >= before || size >= j.step() {
+					return false
+				}
+				doomed, size = append(doomed, next.drop(r)), size+r.size()
+				next.Expired[s] = max(next.Expired[s], min(r.Time, time.Now().UnixNano()))
+				return true
+			})
+		})
+	})
+	if err != nil || len(doomed) == 0 {
+		return false, err
+	}
+	err = j.file.update(&next, func(tx *bolt.Tx) error {
+		for _, r := range doomed {
+			if err := tx.Bucket(bucketNames[r.Stream]).Delete(r.key()); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err == nil {
+		j.meta = next
+	}
+	return err == nil, err
+}
+
+// oldestUsage returns the records before the second baseline, if that is before a time.
+func oldestUsage(tx *bolt.Tx, m *meta, before int64) (doomed []Record, err error) {
+	first, err := baselines(tx, 2)
+	if err != nil || len(first) < 2 || first[1].Time >= before {
+		return nil, err
+	}
+	m.Expired[Changes] = max(m.Expired[Changes], min(first[1].Time, time.Now().UnixNano()))
+	for _, s := range []Stream{Changes, Baselines} {
+		err := walk(tx, s, ID{}, false, func(r Record) bool {
+			if r.Revision < first[1].Revision {
+				doomed = append(doomed, m.drop(r))
+			}
+			return r.Revision < first[1].Revision
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return doomed, nil
+}
+
+// drop subtracts a record from its stream's size, and returns it without its value.
+func (m *meta) drop(r Record) Record {
+	m.Bytes[r.Stream] -= r.size()
+	r.Value = nil
+	return r
+}
