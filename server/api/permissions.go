@@ -159,6 +159,8 @@ var permissions = map[string]rule{
 	"InternalService/JoinSwarm":   peerOnly(identity.Server),
 	"InternalService/RecordBlobs": peerOnly(identity.Server),
 
+	"UsagePeerService/ReadUsageSteps": peerOnly(identity.Server),
+
 	"RegistryService/ListContainerImages":  listing(acl.Read),
 	"RegistryService/GetContainerImage":    inNamespace(acl.Read),
 	"RegistryService/GetManifest":          inNamespace(acl.ImagePull),
@@ -247,7 +249,7 @@ var permissions = map[string]rule{
 	"OperatorService/GetSchedulerConfig":    inCluster(acl.ClusterRead),
 	"OperatorService/PlanRebalance":         everywhere(acl.ClusterRead),
 	"OperatorService/CheckUpgrade":          everywhere(acl.ClusterRead),
-	"OperatorService/GetDiagnostics":        inCluster(acl.ClusterRead), // details need admin
+	"OperatorService/GetDiagnostics":        inCluster(acl.ClusterRead).orServers(), // details need admin
 	"OperatorService/SetSchedulerConfig":    inCluster(acl.ClusterWrite),
 	"OperatorService/CollectGarbage":        inCluster(acl.ClusterWrite),
 	"OperatorService/TransferLeadership":    inCluster(acl.ClusterWrite),
