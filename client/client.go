@@ -80,6 +80,7 @@ type Client struct {
 	Replications berthv1.ReplicationServiceClient
 	Networks     berthv1.NetworkServiceClient
 	Health       berthv1.HealthServiceClient
+	History      berthv1.HistoryServiceClient
 	Certificates berthv1.CertificateServiceClient
 	Mesh         berthv1.MeshServiceClient
 	ImageUses    berthv1.ImageUseServiceClient
@@ -157,6 +158,7 @@ func withServices(conn *grpc.ClientConn, cfg Config) *Client {
 		Replications: berthv1.NewReplicationServiceClient(conn),
 		Networks:     berthv1.NewNetworkServiceClient(conn),
 		Health:       berthv1.NewHealthServiceClient(conn),
+		History:      berthv1.NewHistoryServiceClient(conn),
 		Certificates: berthv1.NewCertificateServiceClient(conn),
 		Mesh:         berthv1.NewMeshServiceClient(conn),
 		ImageUses:    berthv1.NewImageUseServiceClient(conn),

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/keepalive"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/internal/flowcontrol"
@@ -22,6 +23,7 @@ import (
 	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/fleet/roster"
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
+	"github.com/berthd/berth/server/internal/history/actor"
 	"github.com/berthd/berth/server/peers"
 )
 
@@ -146,6 +148,11 @@ func (c *cluster) Propose(ctx context.Context, entry *berthv1.LogEntry) (fsm.Res
 
 // Enqueue implements plan.Proposer.
 func (c *cluster) Enqueue(ctx context.Context, entry *berthv1.LogEntry) (outcome func() (fsm.Result, error)) {
+	if by := actor.Of(ctx); by != nil {
+		if entry.Actor = by; proto.Size(entry) > fsm.SizeLimit(entry) { // the history must not make a change too large
+			entry.Actor = nil
+		}
+	}
 	data, err := fsm.Encode(entry)
 	if err == nil {
 		err = c.features.checkEntry(ctx, entry)
@@ -259,13 +266,16 @@ func (c *cluster) Save(ctx context.Context, w io.Writer) error {
 
 // Restore replaces the whole state with a snapshot file.
 func (c *cluster) Restore(ctx context.Context, r io.Reader) error {
+	before := c.features.store.Revision()
 	if _, err := c.RestoreSnapshot(ctx, r); err != nil {
 		return err
 	}
-	// An empty entry moves the revision past every earlier one, which wakes blocking queries. If it
+	// An entry without changes moves the revision past every earlier one, which wakes blocking queries. If it
 	// fails, the restore has still succeeded and the next entry has the same effect.
 	_ = controllers.Commit(ctx, c.Propose, func(e *berthv1.LogEntry) {
-		e.Fact = &berthv1.LogEntry_NodesChanged{NodesChanged: &berthv1.NodesChanged{}}
+		if e.Fact = (&berthv1.LogEntry_NodesChanged{NodesChanged: &berthv1.NodesChanged{}}); c.features.store.FeatureLevel() >= actor.Level {
+			e.Fact = &berthv1.LogEntry_HistoryNote{HistoryNote: &berthv1.HistoryNote{RestoredAfter: before}}
+		}
 	})
 	return nil
 }

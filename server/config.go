@@ -45,6 +45,10 @@ type Config struct {
 	PeeringPort int
 	// TraceCollector, if set, receives a trace for each allocation while this server is the leader.
 	TraceCollector *otlp.Collector
+	// HistoryRetention is how long events and finished jobs are kept, by default 90 days. HistoryMaxSize limits their
+	// file in bytes, by default to 2 GiB. A negative size disables the history, for benchmarks.
+	HistoryRetention time.Duration
+	HistoryMaxSize   int64
 	// Dispatch sets the timing of agent heartbeats.
 	Dispatch dispatch.Timing
 	// Development enables tenant networks on first use, and stops OVN's daemons when Run returns. By

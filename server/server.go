@@ -31,6 +31,7 @@ import (
 	"github.com/berthd/berth/server/internal/fleet/rebalancer"
 	"github.com/berthd/berth/server/internal/fleet/roster"
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
+	"github.com/berthd/berth/server/internal/history"
 	"github.com/berthd/berth/server/internal/network/ovndb"
 	"github.com/berthd/berth/server/internal/security/keyring"
 	"github.com/berthd/berth/server/internal/security/spiffe"
@@ -53,6 +54,7 @@ type Server struct {
 
 	peering *peering.Manager
 
+	history   history.Config
 	ovn       *ovndb.Service
 	leader    *leader
 	images    *images.Keeper // nil if this server has no data directory
@@ -78,7 +80,8 @@ func New(cfg Config) (*Server, error) {
 	}
 	s.secure()
 	raftConfig := s.cfg.Consensus
-	raftConfig.FSM = fsm.New(s.store, s.fail)
+	machine := fsm.New(s.store, s.fail)
+	raftConfig.FSM = machine
 	raftConfig.NewFSM = newEmptyFSM
 	raftConfig.Logger = cfg.Logger.With("part", "consensus")
 	raftConfig.CheckSnapshot, raftConfig.AmendSnapshot = s.checkSnapshot, amendSnapshot
@@ -101,8 +104,9 @@ func New(cfg Config) (*Server, error) {
 	s.peering = s.newPeering()
 	s.leader = newLeader(s)
 	s.consensus.OnLeadership(s.leader.runTerm)
+	s.openHistory(machine)
 	if err := s.newAPI(); err != nil {
-		return nil, errors.Join(err, s.consensus.Close())
+		return nil, errors.Join(err, s.Close())
 	}
 	registerMetrics(s)
 	return s, nil
@@ -149,7 +153,7 @@ func (s *Server) newAPI() (err error) {
 		Planner: s.leader, Streams: streams{s.dispatch, s.store}, Logger: s.cfg.Logger.With("part", "api"),
 		Version: s.cfg.Version, Desk: s.leader.broker, Metrics: s.metrics, ServerTLS: s.cfg.ServerTLS, ClientTLS: s.cfg.ClientTLS,
 		DialOptions: s.cfg.PeerOptions, Images: files, ImageKeeper: s.images, ImageBuilder: builder, Cluster: s.trust, CheckFeature: s.cluster.features.checkRequest,
-		OnDemandOVN: s.onDemandOVN(), Process: s.process(), Peering: s.peering,
+		OnDemandOVN: s.onDemandOVN(), Process: s.process(), Peering: s.peering, History: s.history,
 		Leader: features.Leader{OVN: s.ovn, Commit: s.cluster.Propose, Plan: func() rebalancer.Loop { return s.leader.loop.Load() }},
 	})
 	if err != nil {
@@ -202,7 +206,12 @@ func (s *Server) Join(ctx context.Context, addresses []string) error {
 func (s *Server) Stats() consensus.Stats { return s.consensus.Stats() }
 
 // Close closes the stores of a server that was never run.
-func (s *Server) Close() error { return s.consensus.Close() }
+func (s *Server) Close() error {
+	if j := s.history.Journal; j != nil {
+		j.Close()
+	}
+	return s.consensus.Close()
+}
 
 // Run serves until ctx is cancelled or this server has left the cluster. It then transfers
 // leadership, gives calls time to finish, closes everything and returns nil. Otherwise it returns
@@ -227,6 +236,9 @@ func (s *Server) Run(ctx context.Context) error {
 		s.telemetry.Run(serving, telemetry.Config{DataDir: s.cfg.Consensus.DataDir, Peers: s.cluster.usagePeers, Log: s.log.With("part", "telemetry")})
 		return nil
 	})
+	if j := s.history.Journal; j != nil {
+		group.Go(func() error { j.Run(serving); return nil })
+	}
 	group.Go(func() error { return s.runTrust(serving) })
 	group.Go(func() error { s.ovn.Run(serving); return nil })
 	group.Go(func() error { return s.api.Run(serving) })

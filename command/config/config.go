@@ -45,9 +45,17 @@ type Server struct {
 	AgentRestartTimeout time.Duration `cfg:"agent_restart_timeout" doc:"Time that an agent has to restart after SIGTERM or SIGINT before its node is marked down. If heartbeat_ttl is longer, it applies instead. Default 20s."`
 	DeadServerGrace     time.Duration `cfg:"dead_server_grace" doc:"Time after which the leader removes a dead server from the Raft configuration, if the remaining servers form a quorum. Default 1m."`
 
+	History History `cfg:"history" doc:"Events, finished jobs and usage; see [history.md](../operate/history.md)."`
+
 	KeysFile         string        `cfg:"keys_file" check:"path" doc:"Key file written by berth cluster init or berth cluster join. Turns on mTLS and gossip encryption. Its directory must be writable. The packaged unit can write to data_dir and /etc/berth.d/keys."`
 	CertificateHosts []string      `cfg:"certificate_hosts" doc:"DNS names and IP addresses for this server's certificate, in addition to the advertised addresses and localhost."`
 	CertificateTTL   time.Duration `cfg:"certificate_ttl" doc:"Lifetime of node certificates. A certificate is renewed after a third of its lifetime. Default 2160h (90 days)."`
+}
+
+// History configures a server's history.
+type History struct {
+	Retention time.Duration `cfg:"retention" doc:"Time for which events and finished jobs are kept. Usage is kept for at least 400 days. Default 2160h (90 days)."`
+	MaxSize   Size          `cfg:"max_size" doc:"Limit on the history's file, at least 16MiB. When it is reached, the oldest records are deleted. Default 2GiB."`
 }
 
 // Agent configures the agent.

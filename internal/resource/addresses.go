@@ -29,6 +29,22 @@ type Addressing struct {
 	Keeps bool
 }
 
+// PublicIPv4 returns the number of IPv4 addresses that a resource itself holds on external networks and in address
+// pools. a may be nil.
+func (a *Addressing) PublicIPv4(r *berthv1.Resource) (n int) {
+	if a == nil || !slices.ContainsFunc(a.Sources, func(field string) bool { return field != "network" }) {
+		return 0
+	}
+	for _, list := range a.Held(r, func(*berthv1.ResourceRef) *berthv1.Resource { return nil }) {
+		for _, address := range parseAll(list) {
+			if address.Is4() {
+				n++
+			}
+		}
+	}
+	return n
+}
+
 // Releases reports whether a new spec releases an address of a stored resource. a may be nil.
 func (a *Addressing) Releases(stored *berthv1.Resource, spec *structpb.Struct, get Getter) bool {
 	if a == nil || stored == nil {

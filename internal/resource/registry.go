@@ -45,6 +45,7 @@ func init() {
 		PackArchive,
 		PeerGateway,
 		Peering,
+		Prices,
 		ProjectTemplate,
 		PoolMirror,
 		RebalancePolicy,

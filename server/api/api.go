@@ -41,6 +41,7 @@ import (
 	"github.com/berthd/berth/server/internal/features"
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
 	"github.com/berthd/berth/server/internal/fleet/usage"
+	"github.com/berthd/berth/server/internal/history"
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/rpc/fair"
 	"github.com/berthd/berth/server/internal/security/keyring"
@@ -109,6 +110,9 @@ type Config struct {
 
 	// Peering maintains the connections to other clusters. May be nil.
 	Peering *peering.Manager
+
+	// History holds the server's history. If it is empty, the server keeps none.
+	History history.Config
 
 	// Leader holds what LeaderLoops need. It may be empty if they never run.
 	Leader features.Leader
@@ -273,6 +277,7 @@ func (a *API) Run(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, a.Close)
 	defer stop()
 	a.start(func() { a.watchAdminTokens(ctx) })
+	a.start(func() { a.features.History.Run(ctx) })
 	err := a.inner.Serve(a.pipe)
 	if ctx.Err() == nil {
 		return fmt.Errorf("serving the HTTP gateway: %w", err)

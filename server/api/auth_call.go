@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/internal/pki"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/history/actor"
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/rpc/fair"
 	"github.com/berthd/berth/server/internal/security/acl"
@@ -63,7 +64,7 @@ func (c *call) Redacted(item proto.Message) proto.Message { return redacted(c, i
 func (a *API) admitCall(ctx context.Context, method string, req proto.Message) (context.Context, *call, error) {
 	c := &call{api: a, method: strings.TrimPrefix(method, "/berth.v1."), mode: a.auth.EffectiveMode(), request: req}
 	c.identifyPeer(ctx)
-	ctx = rpc.WithCaller(ctx, c)
+	ctx = actor.NewContext(rpc.WithCaller(ctx, c), c)
 	if err := c.admit(ctx); err != nil {
 		c.decided = true
 		c.finish(err)

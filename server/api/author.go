@@ -12,9 +12,15 @@ import (
 // author returns the caller as the author of a change. It returns nil without a token, and while older
 // servers, which would drop it, may be running.
 func (a *API) author(ctx context.Context) *berthv1.Author {
-	token, user := rpc.TokenOf(ctx), rpc.UserOf(ctx)
+	if a.store.FeatureLevel() < tenancy.Level {
+		return nil
+	}
+	return authorOf(rpc.TokenOf(ctx), rpc.UserOf(ctx))
+}
+
+func authorOf(token *berthv1.Token, user *berthv1.User) *berthv1.Author {
 	switch {
-	case token == nil || a.store.FeatureLevel() < tenancy.Level:
+	case token == nil:
 		return nil
 	case user != nil:
 		return &berthv1.Author{Id: "user:" + user.GetId(), Name: user.GetName()}

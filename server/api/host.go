@@ -37,7 +37,7 @@ func (a *API) initFeatures(c Config) {
 		Images:  image.Config{Files: c.Images, Keeper: c.ImageKeeper, Builder: c.ImageBuilder},
 		Traffic: traffic.Config{SPIFFE: authority, Peering: c.Peering},
 		People:  people.Config{Rules: a.auth.rules, Directory: a.auth.directory, ConsoleURL: c.Auth.ConsoleURL, TLS: c.ServerTLS != nil},
-		Cluster: a.cluster, Leader: c.Leader, OnDemandOVN: c.OnDemandOVN,
+		Cluster: a.cluster, History: c.History, Leader: c.Leader, OnDemandOVN: c.OnDemandOVN,
 		Health: feature.HealthSource{Find: a.findProblems},
 
 		ClusterBackup: clusterbackup.Config{SaveState: a.raft.Save, Keys: a.serverKeys, Images: c.ImageKeeper},

@@ -85,7 +85,7 @@ func (a *API) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServe
 		ctx, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
 	}
-	return a.routeFairly(ctx, c, m, req.(proto.Message), c.guardUnary(handler))
+	return a.routeFairly(ctx, c, m, req.(proto.Message), c.guardUnary(c.noteUnary(handler)))
 }
 
 // interceptStream admits, validates and routes a streaming call.
@@ -111,7 +111,7 @@ func (a *API) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamSe
 	defer cancel(nil)
 	stop := context.AfterFunc(a.ctx, func() { cancel(peers.ShuttingDown()) })
 	defer stop()
-	return a.routeStream(srv, &checkedStream{ServerStream: ss, ctx: ctx}, m, c.guardStream(m, handler))
+	return a.routeStream(srv, &checkedStream{ServerStream: ss, ctx: ctx}, m, c.guardStream(m, c.noteStream(handler)))
 }
 
 // begin records the start of a call. When the call returns, pass its panic value and error to the

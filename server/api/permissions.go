@@ -209,6 +209,15 @@ var permissions = map[string]rule{
 	"HealthService/ListProblems":     authenticated(), // the handler selects those that the caller may see
 	"HealthService/TestNotification": inNamespace(acl.Submit),
 
+	// The handlers select the records that the caller may see.
+	"HistoryService/ListHistory":      authenticated(),
+	"HistoryService/ListFinishedJobs": authenticated(),
+	"HistoryService/GetFinishedJob":   authenticated(),
+	"HistoryService/GetUsageReport":   authenticated(),
+	"HistoryPeerService/CopyHistory":  peerOnly(identity.Server),
+	"HistoryPeerService/NoteHistory":  peerOnly(identity.Server),
+	"HistoryPeerService/CheckHistory": peerOnly(identity.Server),
+
 	"ImageUseService/ListImageUses": listing(acl.Read),
 
 	"DeviceService/GetDeviceStats":  inCluster(acl.ClusterRead),

@@ -55,7 +55,25 @@ type FSM struct {
 	fatal  func(error)
 	// halted is set when this server is too old to apply an entry. Later entries are not applied
 	// and no snapshots are taken, so that the server resumes at that entry after an upgrade.
-	halted error
+	halted   error
+	observer Observer // may be nil
+}
+
+// Observer follows the entries that an FSM applies. It cannot affect the state.
+type Observer interface {
+	// Changed is called for each change of an entry, and then Applied. The store is locked, so they must not block.
+	Changed(*state.Change)
+	Applied(*state.Tx, *berthv1.LogEntry)
+	// Restored is called with the initial state, and whenever a snapshot replaces the state.
+	Restored(*state.View)
+	// Sync is called from another goroutine before a snapshot is written.
+	Sync()
+}
+
+// Observe sets the observer. It must be called before Raft starts.
+func (f *FSM) Observe(o Observer) {
+	f.observer = o
+	o.Restored(f.store.View())
 }
 
 // New returns an FSM that owns store, which must be empty. fatal is called for an entry that this
@@ -92,6 +110,10 @@ func (f *FSM) apply(index uint64, data []byte) Result {
 	}
 	result := Result{Revision: index}
 	f.store.Update(index, entry.GetTime().AsTime(), func(tx *state.Tx) {
+		if f.observer != nil {
+			tx.OnChange(f.observer.Changed)
+			defer f.observer.Applied(tx, entry)
+		}
 		a := applier{Tx: tx, grants: f.grants, placer: &f.placer, timestamp: entry.GetTime()}
 		result.Err = a.apply(entry)
 		result.Refused = a.refused
@@ -137,7 +159,7 @@ func (f *FSM) Snapshot() (raft.FSMSnapshot, error) {
 	if f.halted != nil {
 		return nil, f.halted
 	}
-	return snapshot{f.store.View()}, nil
+	return snapshot{f.store.View(), f.observer}, nil
 }
 
 // Restore replaces the state with a snapshot. On error, the state is unchanged.
@@ -151,13 +173,22 @@ func (f *FSM) Restore(r io.ReadCloser) error {
 	grants.rebuild(restored.View())
 	f.store.Replace(restored)
 	f.grants, f.placer = grants, rowPlacer{}
+	if f.observer != nil {
+		f.observer.Restored(f.store.View())
+	}
 	return nil
 }
 
-type snapshot struct{ view *state.View }
+type snapshot struct {
+	view     *state.View
+	observer Observer
+}
 
 // Persist writes the snapshot to the sink.
 func (s snapshot) Persist(sink raft.SnapshotSink) error {
+	if s.observer != nil {
+		s.observer.Sync()
+	}
 	if err := s.view.Write(sink); err != nil {
 		_ = sink.Cancel() // report the first error
 		return err
@@ -275,6 +306,8 @@ func (a *applier) applySecurity(entry *berthv1.LogEntry) error {
 		return a.reencryptVariable(f.VariableReencrypted)
 	case *berthv1.LogEntry_VariableDeleted:
 		return a.deleteVariable(f.VariableDeleted)
+	case *berthv1.LogEntry_HistoryNote: // only for the observer
+		return nil
 	}
 	return problem.New(problem.Invalid, "", "unknown type of log entry")
 }

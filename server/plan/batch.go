@@ -36,7 +36,7 @@ func (e *entry) setCommand(le *berthv1.LogEntry) {
 	le.Fact = &berthv1.LogEntry_Plan{Plan: &e.plan}
 	if r := e.registers; r != nil {
 		r.registers.Plan, r.registers.Evaluation = &e.plan, nil // the plan carries the finished evaluation
-		le.Fact = &berthv1.LogEntry_JobRegistered{JobRegistered: r.registers}
+		le.Fact, le.Actor = &berthv1.LogEntry_JobRegistered{JobRegistered: r.registers}, r.actor
 	}
 }
 

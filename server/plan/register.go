@@ -11,6 +11,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/history/actor"
 )
 
 // A new job usually fits immediately. In that case, its registration entry also carries its
@@ -53,7 +54,7 @@ func (l *Loop) Register(ctx context.Context, command *berthv1.JobRegistered) (fs
 // has been proposed.
 func (in *inbox) registerPlaced(ctx context.Context, command *berthv1.JobRegistered) (fsm.Result, error) {
 	reply := make(chan error, 1)
-	r := &request{namespace: command.GetJob().GetNamespace(), job: command.GetJob().GetName(), registers: command, reply: reply}
+	r := &request{namespace: command.GetJob().GetNamespace(), job: command.GetJob().GetName(), registers: command, actor: actor.Of(ctx), reply: reply}
 	timeout := time.NewTimer(registerTimeout)
 	defer timeout.Stop()
 	select {

@@ -22,6 +22,7 @@ type request struct {
 	why            *whyRequest
 	run            func(now time.Time) // called by the loop
 	registers      *berthv1.JobRegistered
+	actor          *berthv1.Actor // of a registration
 	reply          chan error
 	outcome        *Outcome
 	result         fsm.Result // of a registration

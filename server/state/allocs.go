@@ -151,6 +151,9 @@ func (tx *Tx) recordAllocChange(before, after *AllocRow) {
 	c.Revision, c.Time, c.Table, c.Kind = tx.revision, tx.time, TableAllocs, kindOf(before.Exists(), after.Exists())
 	c.Namespace, c.rowBefore, c.row = row.Namespace(), *before, *after
 	c.key, c.item, c.before = "", nil, nil
+	if tx.onChange != nil {
+		tx.onChange(c)
+	}
 	tx.store.watchers.markAlloc(row)
 	tx.syncServices(before, after)
 	tx.syncPorts(before, after)

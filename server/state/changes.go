@@ -94,9 +94,13 @@ func (tx *Tx) recordChange(c change) {
 	if tx.store == nil { // see Draft
 		return
 	}
-	*tx.store.history.next() = Change{
+	next := tx.store.history.next()
+	*next = Change{
 		Revision: tx.revision, Time: tx.time, Table: c.table, Kind: kindOf(c.before != nil, c.after != nil),
 		Namespace: c.namespace, key: c.key, item: c.after, before: c.before,
+	}
+	if tx.onChange != nil {
+		tx.onChange(next)
 	}
 	tx.revised.record(tx.revision, c)
 	tx.store.watchers.markChange(c)

@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/server/internal/fleet"
 	"github.com/berthd/berth/server/internal/fleet/rebalancer"
 	"github.com/berthd/berth/server/internal/health"
+	"github.com/berthd/berth/server/internal/history"
 	"github.com/berthd/berth/server/internal/image"
 	"github.com/berthd/berth/server/internal/metal"
 	"github.com/berthd/berth/server/internal/network"
@@ -36,6 +37,7 @@ import (
 // Config holds the components that features share with the rest of the server.
 type Config struct {
 	ClusterBackup clusterbackup.Config
+	History       history.Config
 	Images        image.Config
 	People        people.Config
 	Traffic       traffic.Config
@@ -62,6 +64,7 @@ type Set struct {
 	Backup        *backup.Service
 	ClusterBackup *clusterbackup.Service
 	Fleet         *fleet.Service
+	History       *history.Service
 	Image         *image.Service
 	OnDemandOVN   network.OnDemand
 	People        *people.Service
@@ -73,7 +76,7 @@ type Set struct {
 func New(h *feature.Host, c Config) *Set {
 	machines := metal.NewService(h, c.Cluster)
 	s := &Set{Fleet: fleet.New(h, machines.Controller, c.Plan), Image: image.New(h, c.Images), Storage: storage.New(h), Workload: workload.New(h)}
-	s.People = people.New(h, c.People)
+	s.People, s.History = people.New(h, c.People), history.New(h, c.History)
 	hostStorage := ceph.New(h)
 	s.Fleet.StorageRisk = hostStorage.StopRisk
 	settings := vm.Settings{Host: h}
@@ -97,7 +100,7 @@ func New(h *feature.Host, c Config) *Set {
 		newReplication(h, s.Storage.Volumes, c.Traffic).Feature(),
 		s.Backup.Feature(),
 		s.ClusterBackup.Feature(),
-		s.Fleet.Feature(),
+		s.Fleet.Feature(), s.History.Feature(),
 		machines.Feature(),
 		packs.Feature(h, packs.Config{CheckSource: s.Image.CheckPackSource, CheckBackupTarget: checkBackupTarget}),
 		vm.Feature(h, vm.Config{

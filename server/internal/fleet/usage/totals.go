@@ -22,8 +22,8 @@ func CapacityOf(hw *berthv1.Hardware) *berthv1.ResourceTotals {
 	return t
 }
 
-// totalsOf returns the total resources that an allocation was granted.
-func totalsOf(a *berthv1.Assignment) *berthv1.ResourceTotals {
+// TotalsOf returns the total resources that an allocation was granted.
+func TotalsOf(a *berthv1.Assignment) *berthv1.ResourceTotals {
 	t := &berthv1.ResourceTotals{}
 	for _, task := range a.GetTasks() {
 		for _, cell := range task.GetCells() {

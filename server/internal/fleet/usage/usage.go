@@ -90,7 +90,7 @@ func addAllocs(view *state.View, nodes map[string]*berthv1.NodeSummary) []*berth
 		}
 		granted := grants[assignment]
 		if granted == nil {
-			granted = totalsOf(assignment)
+			granted = TotalsOf(assignment)
 			grants[assignment] = granted
 		}
 		node.Allocs++
