@@ -23,7 +23,7 @@ func (a *app) benchCommands() *cobra.Command {
 
 func (a *app) benchPlane() *cobra.Command {
 	p := bench.Plane{Apart: true}
-	var asJSON, verbose, compare, compareUsage bool
+	var asJSON, verbose, compare, compareUsage, compareHistory bool
 	cmd := a.Leaf("plane", "Benchmark the control plane: placement, Raft and dispatch",
 		"Starts servers in this process and simulated agents in a subprocess, submits jobs through the API, and waits until every allocation is durable and acknowledged. Put -dir on the same kind of disk as the servers will use.\n"+
 			"Rates are measured from the first submission until the last allocation is durable. The idle latencies (one_submit_* in JSON) are measured afterwards, with one job at a time.",
@@ -37,6 +37,13 @@ func (a *app) benchPlane() *cobra.Command {
 			}
 			if compare {
 				cost, err := p.CompareSecured(ctx)
+				if err != nil {
+					return err
+				}
+				return a.printBench(cost, asJSON)
+			}
+			if compareHistory {
+				cost, err := p.CompareHistory(ctx)
 				if err != nil {
 					return err
 				}
@@ -66,7 +73,8 @@ func (a *app) benchPlane() *cobra.Command {
 	f.BoolVar(&p.Secured, "secured", false, "use mTLS with one connection per node, tokens and the audit log")
 	f.BoolVar(&compare, "compare-secured", false, "run the benchmark with and without -secured, and compare the results")
 	f.BoolVar(&compareUsage, "compare-usage", false, "run the benchmark with and without usage reports from the agents, three times, and compare the results")
-	cmd.MarkFlagsMutuallyExclusive("compare-secured", "compare-usage")
+	f.BoolVar(&compareHistory, "compare-history", false, "run the benchmark with and without the history, five times, and compare the results")
+	cmd.MarkFlagsMutuallyExclusive("compare-secured", "compare-usage", "compare-history")
 	f.BoolVar(&verbose, "verbose", false, "print server logs to standard error")
 	f.BoolVar(&asJSON, "json", false, "print the results as JSON")
 	return cmd

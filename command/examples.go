@@ -47,6 +47,10 @@ var examples = map[string][]string{
 	"backup restore":        {"berth backup restore -to pgdata-old -pool fast volume/pgdata"},
 	"deployment promote":    {"berth deployment promote 51c2"},
 
+	"history":           {"berth history -since 12h", "berth history -n shop volume/pgdata", "berth history -user bob -action deleted"},
+	"history jobs":      {"berth history jobs -result failed -since 7d", "berth history jobs train"},
+	"history result":    {"berth history result train", "berth history result -spec 4182-0 > train.hcl"},
+	"usage":             {"berth usage -since 30d -by user", "berth usage -month 2026-11 -by job -csv > november.csv", "berth usage -since 1d -idle-gpus"},
 	"health":            {"berth health", "berth health -n shop -json"},
 	"notification test": {"berth notification test ops"},
 	"silence":           {"berth silence -cluster -for 4h -comment 'new power supply' n1 'node//n1/*'", "berth silence -n shop migration 'job/shop/db/*'"},

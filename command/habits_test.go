@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -68,7 +69,7 @@ func TestParseSince(t *testing.T) {
 		"2d": "11:00:00", "1767340801": "08:00:01", "d": "", "1767340801000": "",
 		"-5m": "", "5": "", "yesterday": "", "0000-01-01": "",
 	} {
-		at, err := parseSince(text, now)
+		at, err := cli.ParseTime(text, now)
 		if got := at.UTC().Format(time.TimeOnly); (err != nil) != (want == "") || err == nil && got != want {
 			t.Errorf("%q: %s, %v, want %q", text, got, err, want)
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/cluster"
 	"github.com/berthd/berth/command/internal/health"
+	"github.com/berthd/berth/command/internal/history"
 	"github.com/berthd/berth/command/internal/hostsetup"
 	"github.com/berthd/berth/command/internal/machine"
 	"github.com/berthd/berth/command/internal/network"
@@ -33,7 +34,7 @@ func (a *app) sections() []section {
 		{"Workloads", list(a.vmCommands(), a.jobCommands(), a.allocCommands(), a.deploymentCommands(), a.sidecarCommands(), a.serviceCommands(), a.meshCommands(), network.Commands(a.App))},
 		{"Data", list(a.varCommands(), a.certificateCommands(), a.volumeCommands(), storage.Commands(a.App), replication.Commands(a.App), a.backupCommands(), a.imageCommands(), a.recycleCommands())},
 		{"Capacity and scheduling", list(node.Commands(a.App), node.IncidentCommands(a.App), machine.Commands(a.App), a.projectCommands(), a.namespaceCommands(), a.reservationCommands(), a.queueCommand(), a.evalCommands(), a.schedulerCommands())},
-		{"Monitoring", list(health.Command(a.App), health.NotificationCommands(a.App), health.SilenceCommand(a.App))},
+		{"Monitoring", list(health.Command(a.App), history.Command(a.App), history.UsageCommand(a.App), health.NotificationCommands(a.App), health.SilenceCommand(a.App))},
 		{"Access control", list(access.LoginCommand(a.App), access.LogoutCommand(a.App), access.WhoamiCommand(a.App), access.AccountCommands(a.App), access.ContextCommands(a.App), access.UserCommands(a.App), access.TokenCommands(a.App), access.PolicyCommands(a.App))},
 		{"Cluster administration", list(a.agentCommand(), a.serverCommands(), cluster.Commands(a.App), peer.Commands(a.App), a.configCommands(), hostsetup.Commands(a.App), a.doctorCommand(),
 			operator.Commands(a.App), operator.SystemCommands(a.App), operator.EventsCommand(a.App))},

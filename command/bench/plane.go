@@ -46,6 +46,8 @@ type Plane struct {
 	Secured bool
 
 	usage    bool // agents report usage
+	noRecord bool // servers keep no history
+	loadOnly bool // end when all allocations run
 	rateOnly bool // end with measureUsage instead of latencies and restarts
 	ownConns bool // each agent has its own connection; implied by Secured
 }
@@ -198,7 +200,10 @@ func (r *run) measure(ctx context.Context, group *errgroup.Group) error {
 	if err != nil {
 		return err
 	}
-	result.Opening = opening
+	if result.Opening = opening; r.plane.loadOnly {
+		r.result = result
+		return nil
+	}
 	if r.plane.rateOnly { // also without reports, so that every run starts after the same pause
 		if err := r.measureUsage(ctx, leader, result); err != nil {
 			return err

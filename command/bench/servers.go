@@ -74,6 +74,9 @@ func (p *Plane) newServer(dir string, addrs []string, join string) (*server.Serv
 	if p.Nodes > smallFleetSize { // the servers share one process and one garbage collector, with a large heap
 		cfg.Consensus.Timing.Heartbeat = 2 * time.Second
 	}
+	if p.noRecord {
+		cfg.HistoryMaxSize = -1
+	}
 	if join != "" {
 		cfg.Consensus.Join = []string{join}
 	}

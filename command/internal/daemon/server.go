@@ -67,9 +67,9 @@ func (d *daemon) newServer(ctx context.Context) error {
 		GRPCListener: listeners["grpc"], HTTPListener: listeners["http"],
 		ServerTLS: serverTLS, ClientTLS: clientTLS,
 		Keys: keys, CertificateHosts: cfg.Server.CertificateHosts, CertificateTTL: cfg.Server.CertificateTTL,
-		Dispatch: dispatch.Timing{TTL: cfg.Server.HeartbeatTTL, Restart: cfg.Server.AgentRestartTimeout},
+		Dispatch:         dispatch.Timing{TTL: cfg.Server.HeartbeatTTL, Restart: cfg.Server.AgentRestartTimeout},
 		HistoryRetention: cfg.Server.History.Retention, HistoryMaxSize: int64(min(cfg.Server.History.MaxSize, 1<<30)) << 20,
-		Version:  version, Logger: d.log, RecentLog: d.recent.String, Auth: auth, Development: d.opts.Dev,
+		Version: version, Logger: d.log, RecentLog: d.recent.String, Auth: auth, Development: d.opts.Dev,
 	})
 	if err != nil {
 		return err

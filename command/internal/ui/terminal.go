@@ -53,7 +53,7 @@ const (
 // StatusStyle returns the style of a status word.
 func StatusStyle(status string) Style {
 	switch status {
-	case "running", "ready", "complete", "alive", "healthy", "eligible", "started", "passing", "successful", "placed", "deployed", "connected":
+	case "running", "ready", "complete", "alive", "healthy", "eligible", "started", "passing", "successful", "succeeded", "placed", "deployed", "connected":
 		return Good
 	case "pending", "blocked", "initializing", "disconnected", "unknown", "canary", "not ready", "ineligible", "suspect", "waiting", "preparing", "paused", "suspended", "not placed",
 		"starting", "degraded", "restarting", "stopping", "joining", "slow":

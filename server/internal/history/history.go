@@ -81,7 +81,9 @@ func (s *Service) Run(ctx context.Context) {
 	}
 	var wg sync.WaitGroup
 	for name, run := range map[string]func(context.Context){"history-copy": s.fillGaps, "history-calls": s.commitCalls} {
-		wg.Go(func() { controller.Supervise(ctx, s.log, name, func(ctx context.Context) error { run(ctx); return nil }) })
+		wg.Go(func() {
+			controller.Supervise(ctx, s.log, name, func(ctx context.Context) error { run(ctx); return nil })
+		})
 	}
 	wg.Wait()
 }

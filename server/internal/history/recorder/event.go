@@ -11,10 +11,10 @@ import (
 
 // The kinds of objects that are not resources.
 const (
-	KindJob    = "job"
-	KindVolume = "volume"
-	KindNode   = "node"
-	KindAlloc  = "alloc"
+	KindJob       = "job"
+	KindVolume    = "volume"
+	KindNode      = "node"
+	KindAlloc     = "alloc"
 	KindNamespace = "namespace"
 	KindVariable  = "variable"
 	KindMachine   = "machine"

@@ -76,7 +76,9 @@ func both[T proto.Message](c itemChange) (before, after T) {
 
 // describe adds the events of the changes.
 func (ic *itemChanges) describe(b *batch) {
-	about := func(namespace, kind, name string) subject { return subject{b: b, object: object{namespace, kind, name}} }
+	about := func(namespace, kind, name string) subject {
+		return subject{b: b, object: object{namespace, kind, name}}
+	}
 	for _, c := range ic.all {
 		switch m := cmp.Or(c.after, c.before).(type) {
 		case *berthv1.Job:
