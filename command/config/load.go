@@ -187,6 +187,9 @@ func (c *Config) Check() error {
 	if n := c.Server.BootstrapExpect; n > 0 && n%2 == 0 {
 		report("server.bootstrap_expect", "use 1, 3 or 5", "%d servers tolerate no more failures than %d", n, n-1)
 	}
+	if size := c.Server.History.MaxSize; size != 0 && size < 16 {
+		report("server.history.max_size", "use at least 16MiB", "%d MiB is too small for the history", size)
+	}
 	ports := map[int]string{}
 	for _, p := range []struct {
 		name string

@@ -8,6 +8,9 @@ import { CallerContext, useCan } from "./auth/session";
 import { signOut } from "./auth/signOut";
 import { Page } from "./components/layout";
 import { Empty, Load } from "./components/Load";
+import { FinishedJob } from "./history/FinishedJob";
+import { HistoryPage } from "./history/HistoryPage";
+import { UsagePage } from "./history/UsagePage";
 import logo from "./logo.svg";
 import { Account } from "./pages/account/Account";
 import { Enrolment } from "./pages/account/Factors";
@@ -17,7 +20,6 @@ import { Tokens } from "./pages/admin/Tokens";
 import { Users } from "./pages/admin/Users";
 import { Alloc } from "./pages/alloc/Alloc";
 import { Allocs } from "./pages/alloc/Allocs";
-import { Events } from "./pages/Events";
 import { Incident } from "./pages/fleet/Incident";
 import { Incidents } from "./pages/fleet/Incidents";
 import { Images } from "./pages/Images";
@@ -63,7 +65,8 @@ const menu: Record<string, [path: string, name: string, capability?: string][]> 
     ["/incidents", "Incidents", "cluster-read"],
     ["/resources/maintenance", "Maintenance", "cluster-read"],
     ["/resources/rebalance_policy", "Rebalancing", "cluster-read"],
-    ["/events", "Events"],
+    ["/history", "History"],
+    ["/usage", "Usage"],
   ],
   Workloads: [
     ["/projects", "Projects"],
@@ -235,7 +238,10 @@ function Content() {
         <Route path="/services/:namespace/:name">
           {({ namespace, name }) => <Service namespace={namespace} name={decodeURIComponent(name)} />}
         </Route>
-        <Route path="/events" component={Events} />
+        <Route path="/events">{() => <Redirect to="/history" replace />}</Route>
+        <Route path="/history/jobs/:id">{({ id }) => <FinishedJob key={id} id={id} />}</Route>
+        <Route path="/history/:tab?">{({ tab }) => <HistoryPage tab={tab} />}</Route>
+        <Route path="/usage" component={UsagePage} />
         <Route path="/resources" component={Kinds} />
         <Route path="/resources/:kind">
           {({ kind }) => (

@@ -1,5 +1,6 @@
 // Run by e2e/testdata/script/console_full.txtar, which submits the jobs.
 import { expect } from "@playwright/test";
+import { readFileSync } from "node:fs";
 import { berth, button, card, confirm, fill, open, plan, row, runningAlloc, shot, signIn, tab, test } from "./fixtures";
 
 const { ADMIN } = process.env;
@@ -156,20 +157,35 @@ test("an edit keeps a scaled count, unless it changes the count", async ({ page 
   expect(stored().groups[0].count).toBe(1);
 });
 
-test("the event log shows past and new changes", async ({ page }) => {
+test("the history shows past and new changes, finished jobs and usage", async ({ page }) => {
   await signIn(page, ADMIN, "events");
-  await expect(row(page, "alloc updated").first()).toBeVisible();
-  await shot(page, "events");
-  const topics = page.getByLabel("Filter by topic");
-  for (const topic of (await topics.getByRole("option").allTextContents()).slice(1)) {
-    const response = page.waitForResponse((r) => r.url().endsWith(`topics=${topic}`));
-    await topics.selectOption(topic);
-    expect((await response).status(), topic).toBe(200);
-  }
-  await page.goto("jobs/default/db/events?topic=job");
-  await expect(row(page, "job created")).toContainText("db");
+  await page.getByLabel("Search the history").fill("created job default/db");
+  await expect(page.locator("tbody tr")).toHaveCount(1);
+  await page.getByLabel("Search the history").fill("");
+  await button(page, "Only warnings").click();
+  await expect(row(page, "restarted a crashed task").first()).toContainText("Berth");
+  await expect(row(page, "created job")).toHaveCount(0);
+  await shot(page, "history");
+
+  await page.goto("jobs/default/db/history?q=stopped");
+  await expect(page.getByText("No events match.")).toBeVisible();
   berth("job", "stop", "-yes", "-detach", "db");
-  await expect(page.locator("tbody tr").first()).toContainText("stopped");
+  await expect(row(page, "stopped job default/db")).toContainText("token");
+
+  await page.goto("history/jobs?result=stopped");
+  await page.getByRole("link", { name: "db", exact: true }).click();
+  await expect(card(page, "Last output")).toContainText("disk is corrupt");
+  await shot(page, "finished-job");
+
+  await page.goto("usage");
+  await button(page, "By job").click();
+  await expect(row(page, "web")).toContainText("default");
+  await shot(page, "usage-report");
+  const saved = page.waitForEvent("download");
+  await button(page, "Download CSV").click();
+  const csv = readFileSync(await (await saved).path(), "utf8");
+  expect(csv.split("\n")[0]).toBe(berth("usage", "-csv").split("\n")[0]);
+  expect(csv).toContain(",job,web,");
 });
 
 test("a VM migrates live", async ({ page }) => {

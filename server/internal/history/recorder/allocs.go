@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -141,7 +140,7 @@ func taskTransition(before, after *berthv1.Alloc) (_ *transition, detail string)
 // withoutPreemptor removes the name of another namespace's job from a reason.
 func withoutPreemptor(a *berthv1.Alloc, reason string) string {
 	if by := a.GetPreemptedBy(); by != "" && !strings.HasPrefix(by, a.GetNamespace()+"/") {
-		return strings.ReplaceAll(reason, by, rpc.Hidden)
+		return strings.ReplaceAll(reason, by, "a job of another namespace")
 	}
 	return reason
 }

@@ -9,7 +9,7 @@ import { Table } from "../../components/Table";
 import { time } from "../../format";
 import { jobUrl, ownerUrl, serviceUrl } from "../../routes";
 import { AllocList } from "../alloc/Allocs";
-import { EventLog } from "../Events";
+import { ObjectHistory } from "../../history/ObjectHistory";
 import { JobActions, Scale } from "./actions";
 import { Explanation } from "./Explanation";
 import { HealthNotice, Ready, stateOf } from "./Health";
@@ -70,7 +70,7 @@ export function Job({ namespace, name, tab }: { namespace: string; name: string;
               names={[
                 "Status",
                 ...(isParent(job) ? [] : ["Logs", "Usage"]),
-                "Events",
+                "History",
                 ...(job.owner ? [] : ["Versions", "Spec"]),
               ]}
               current={tab}
@@ -81,8 +81,8 @@ export function Job({ namespace, name, tab }: { namespace: string; name: string;
               <JobLogs job={job} health={status.health} />
             ) : tab === "usage" ? (
               <JobHistory namespace={namespace} job={name} />
-            ) : tab === "events" ? (
-              <EventLog namespace={namespace} job={name} />
+            ) : tab === "history" ? (
+              <ObjectHistory kind="job" namespace={namespace} name={name} />
             ) : tab === "spec" ? (
               <Spec job={job} />
             ) : (

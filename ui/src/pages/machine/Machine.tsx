@@ -3,6 +3,7 @@ import { polled, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
 import { useCan } from "../../auth/session";
 import { Badge, Card, Facts, Meter, Page, Tabs } from "../../components/layout";
+import { ObjectHistory } from "../../history/ObjectHistory";
 import { Terminal } from "../../components/lazy";
 import { Empty, Load, Problem, Warnings } from "../../components/Load";
 import { Reconnect } from "../../components/Reconnect";
@@ -31,11 +32,13 @@ export function Machine({ name, tab }: { name: string; tab?: string }) {
               Maintenance: m.maintenance,
             }}
           />
-          <Tabs base={machineUrl(name)} names={["Status", "Serial", "Sensors", "BMC"]} current={tab} />
+          <Tabs base={machineUrl(name)} names={["Status", "Serial", "Sensors", "BMC", "History"]} current={tab} />
           {tab === "serial" ? (
             <Serial id={m.id} />
           ) : tab === "sensors" ? (
             <Sensors id={m.id} />
+          ) : tab === "history" ? (
+            <ObjectHistory kind="machine" name={name} />
           ) : tab === "bmc" ? (
             <BmcCheck machine={m} />
           ) : (

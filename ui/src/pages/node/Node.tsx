@@ -5,6 +5,7 @@ import { NodeHistory } from "../../components/History";
 import { Badge, Card, Facts, Page } from "../../components/layout";
 import { Empty, Load, Warnings } from "../../components/Load";
 import { byId, Table } from "../../components/Table";
+import { HistoryCard } from "../../history/ObjectHistory";
 import { allocUrl, jobUrl, useParam } from "../../routes";
 import { hostPort, shortId } from "../../format";
 import { AllocStatus } from "../alloc/Allocs";
@@ -56,6 +57,7 @@ function Details({ node, usage }: { node: Api<"Node">; usage: Api<"NodeUsage"> }
       <NodeHistory id={node.id} />
       <NodeIncidents name={node.name} />
       <Crashes crashes={node.crashes} />
+      <HistoryCard kind="node" name={node.name} />
       <Card title="Drivers">
         <Table
           rows={node.drivers}

@@ -6,6 +6,7 @@ import { JobHistory } from "../../components/History";
 import { Facts, Page, Tabs, toneOf } from "../../components/layout";
 import { Empty, Load, Warnings } from "../../components/Load";
 import { shortId, time } from "../../format";
+import { ObjectHistory } from "../../history/ObjectHistory";
 import { allocUrl, jobUrl, vmUrl } from "../../routes";
 import { Section } from "../alloc/Alloc";
 import { Snapshots } from "../alloc/Snapshots";
@@ -17,7 +18,7 @@ import { deleteVm, setPower, undeletable, unplaced, type SourceProps, type VmPro
 import { Settings } from "./Settings";
 import { BackupAge, Host, VmState } from "./status";
 
-const tabs = ["Summary", "Screen", "Serial", "Usage", "Snapshots", "Backups", "Events"];
+const tabs = ["Summary", "Screen", "Serial", "Usage", "Snapshots", "Backups", "Events", "History"];
 
 export function Vm({ namespace, name, tab }: { namespace: string; name: string; tab?: string }) {
   const vm = useQuery(
@@ -62,6 +63,8 @@ function Details({ vm, tab }: VmProps & { tab?: string }) {
         <Settings vm={vm} />
       ) : tab === "backups" ? (
         <VmBackups vm={vm} />
+      ) : tab === "history" ? (
+        <ObjectHistory kind={vm.kind} namespace={vm.namespace} name={vm.kind === "vm" ? vm.name : vm.job} />
       ) : vm.alloc_id ? (
         <Load query={query}>{(alloc) => <AllocTab vm={vm} alloc={alloc} tab={tab} />}</Load>
       ) : (

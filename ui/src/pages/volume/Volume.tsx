@@ -7,6 +7,7 @@ import { Badge, Card, Facts, Meter, Page } from "../../components/layout";
 import { Load, Warnings } from "../../components/Load";
 import { byId, byName, Table } from "../../components/Table";
 import { mib, num, time } from "../../format";
+import { HistoryCard } from "../../history/ObjectHistory";
 import { allocUrl, nodeUrl, volumeUrl } from "../../routes";
 import { notes, RestoreBackup } from "./Backups";
 
@@ -69,6 +70,7 @@ export function Volume({ namespace, name }: { namespace: string; name: string })
             </div>
             {spec && <Snapshots volume={volume} />}
             {(spec?.backup ?? state?.last_backup) && <Backups volume={volume} />}
+            <HistoryCard kind="volume" namespace={namespace} name={name} />
           </Page>
         );
       }}

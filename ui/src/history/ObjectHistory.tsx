@@ -1,0 +1,100 @@
+import { Link } from "wouter";
+import { polled, useQuery } from "../api/client";
+import type { Api } from "../api/types";
+import { Card } from "../components/layout";
+import { listOptions, Search } from "../components/lists";
+import { Load } from "../components/Load";
+import { byId, Table } from "../components/Table";
+import { time } from "../format";
+import { useParam } from "../routes";
+import { Extent, Period, resultUrl, TextFilter, usePages, usePeriod, userName } from "./parts";
+
+interface Subject {
+  /** Without kind and name, the history of all objects is shown. */
+  kind?: string;
+  name?: string;
+  /** namespace is omitted or empty for an object of the cluster. */
+  namespace?: string;
+}
+
+interface Filters {
+  search?: string;
+  user?: string;
+  warnings?: boolean;
+  since?: string;
+  until?: string;
+}
+
+/** ObjectHistory shows the events of an object, with filters that are kept in the URL. */
+export function ObjectHistory(subject: Subject) {
+  const [[search], [user], [warnings, setWarnings]] = [useParam("q"), useParam("user"), useParam("warnings")];
+  const period = usePeriod();
+  return (
+    <>
+      <div className="row">
+        <Search label="Search the history" />
+        <TextFilter param="user" label="User or token" />
+        <Period />
+        <button aria-pressed={warnings !== ""} onClick={() => setWarnings(warnings ? "" : "1")}>
+          Only warnings
+        </button>
+      </div>
+      <div className="card stack">
+        <Events {...subject} size={50} filters={{ search, user, warnings: warnings !== "", ...period }} />
+      </div>
+    </>
+  );
+}
+
+/** HistoryCard shows the latest events of an object, on a page without tabs. */
+export const HistoryCard = (subject: Subject) => (
+  <Card title="History">
+    <Events {...subject} size={10} filters={{}} />
+  </Card>
+);
+
+function Events({ kind, name, namespace, size, filters }: Subject & { size: number; filters: Filters }) {
+  const selected = { kind, name, namespace: namespace || "*", page_size: size, ...filters };
+  const { page_token, pager } = usePages(selected);
+  const params = { query: { ...selected, page_token } };
+  const query = useQuery("get", "/v1/history", { params }, { ...listOptions, ...polled(5000) });
+  return (
+    <Load query={query}>
+      {({ events, extent, next_page_token }) => (
+        <>
+          <Extent extent={extent} since={filters.since} />
+          <Table
+            rows={events}
+            id={byId}
+            empty={next_page_token ? "No match in this part of the history." : "No events match."}
+            columns={{
+              Time: (e) => time(e.time),
+              Who: (e) => <span title={e.actor?.source}>{actorName(e.actor)}</span>,
+              What: (e) => (
+                <>
+                  {e.warning && <span className="badge warn">warning</span>} {e.summary}
+                </>
+              ),
+              Details: (e) => (
+                <>
+                  {e.detail} <NextStep command={e.next_step} />
+                </>
+              ),
+            }}
+          />
+          {pager(next_page_token)}
+        </>
+      )}
+    </Load>
+  );
+}
+
+function actorName(actor?: Api<"Actor">) {
+  if (!actor) return "Berth";
+  return (userName(actor.author) || "anonymous") + (actor.token && ` (token ${actor.token})`);
+}
+
+function NextStep({ command }: { command: string }) {
+  const id = /^berth history result (\d+-\d+)$/.exec(command)?.[1];
+  return id ? <Link href={resultUrl(id)}>Result</Link> : command && <code>{command}</code>;
+}
