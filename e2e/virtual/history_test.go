@@ -49,7 +49,7 @@ func newHistoryLab(t *testing.T, servers, agents int) *historyLab {
 		s.crash()
 		s.configure = func(cfg *server.Config) {
 			c := &cfg.Consensus
-			c.DataDir, c.Timing.SnapshotThreshold, c.Timing.TrailingLogs, c.Timing.SnapshotInterval = dir, 16, 8, 20*time.Second
+			c.DataDir, c.SnapshotThreshold, c.TrailingLogs, c.SnapshotInterval = dir, 16, 8, 20*time.Second
 		}
 		s.start()
 	}

@@ -44,7 +44,7 @@ var areas = []area{
 	{"storage", "agent/internal/hook/disks agent/internal/hook/volume drivers/storage", "csi volume"},
 	{"backup", "agent/backup internal/backup", "cluster_backup disaster replace_host upgrade_backups vm_backup vm_volume"},
 	{"image", "internal/debimage internal/ocirepo server/images", "registry"},
-	{"fleet", "server/internal/health", "alerts conditions drain health maint otlp prometheus rebalance remediation"},
+	{"fleet", "server/internal/health server/internal/history command/internal/history", "alerts conditions drain health history maint otlp prometheus rebalance remediation"},
 	{"fleet-faults", "", "faults"},
 	{"security", "internal/identity internal/pki", "access key_service secrets secure users"},
 	{"metal", "", "machines"},

@@ -123,6 +123,8 @@ func formatActor(by *berthv1.Actor) string {
 	switch {
 	case by == nil:
 		return "Berth"
+	case by.GetMethod() == "": // below feature level 4
+		return "unknown"
 	case by.GetToken() != "":
 		return formatUser(by.GetAuthor()) + " (token " + by.GetToken() + ")"
 	}

@@ -24,6 +24,8 @@ const (
 	// callDelay is how long a call waits to be batched, and callTimeout how long its note is retried.
 	callDelay   = 100 * time.Millisecond
 	callTimeout = time.Minute
+	// repeatWindow is how long a read or a tunnel stands for equal ones.
+	repeatWindow = 10 * time.Minute
 )
 
 // notedCall is a call whose log entries, if it has any, do not show what the caller did.
@@ -97,10 +99,28 @@ func (s *Service) Called(ctx context.Context, req proto.Message) {
 	if strings.Contains(call.summary, "%s") && !s.aboutAlloc(e, allocID) {
 		return
 	}
+	if (call.action == "read" || call.action == "tunnel") && s.repeats(e) {
+		return
+	}
 	select {
 	case s.calls <- e:
 	default: // the audit log has it
 	}
+}
+
+// repeats reports whether an equal event was queued recently. The console polls files, and each connection opens a tunnel.
+func (s *Service) repeats(e *berthv1.HistoryEvent) bool {
+	key := fmt.Sprint(e.GetActor().GetAuthor().GetId(), e.GetActor().GetSource(), e.GetSummary(), e.GetDetail(), e.GetRelated())
+	s.recentMu.Lock()
+	defer s.recentMu.Unlock()
+	if time.Since(s.recent[key]) < repeatWindow {
+		return true
+	}
+	if s.recent == nil || len(s.recent) >= maxQueuedCalls {
+		s.recent = map[string]time.Time{}
+	}
+	s.recent[key] = time.Now()
+	return false
 }
 
 // aboutAlloc makes an allocation's job the object of an event, and reports whether the allocation exists.

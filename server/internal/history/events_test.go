@@ -8,11 +8,14 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/history/actor"
 	"github.com/berthd/berth/server/internal/history/journal"
 	"github.com/berthd/berth/server/state"
 )
@@ -231,4 +234,39 @@ func TestProblems(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
+}
+
+type actingAs struct{ method string }
+
+func (a actingAs) Actor() *berthv1.Actor { return &berthv1.Actor{Author: bob, Method: a.method} }
+
+func TestCalls(t *testing.T) {
+	l := newLab(t)
+	id := l.place("shop", "web", grant(1, 0))
+	for range 2 {
+		l.Called(actor.NewContext(t.Context(), actingAs{"AllocService/ReadFile"}), &berthv1.ReadFileRequest{AllocId: id[:8], Path: "local/config"})
+		l.Called(actor.NewContext(t.Context(), actingAs{"AllocService/SignalAlloc"}), &berthv1.SignalAllocRequest{AllocId: id, Signal: "HUP"})
+		l.Called(actor.NewContext(t.Context(), actingAs{"AllocService/SignalAlloc"}), &berthv1.SignalAllocRequest{AllocId: "ffff"})
+	}
+	note := &berthv1.HistoryNote{}
+	for len(l.calls) > 0 {
+		note.Events = append(note.Events, <-l.calls)
+	}
+	l.apply(&berthv1.LogEntry{Fact: &berthv1.LogEntry_HistoryNote{HistoryNote: note}}, func(*state.Tx) {})
+	signal := "bob: sent a signal to g[0] of job shop/web: signal HUP"
+	l.expect(l.events(as("viewer:shop"), &query{User: "bob"}), "bob: read a file of g[0] of job shop/web: path local/config", signal, signal)
+	for method := range notedCalls {
+		if _, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName("berth.v1." + strings.Replace(method, "/", ".", 1))); err != nil {
+			t.Errorf("%s: %v", method, err)
+		}
+	}
+}
+
+// Below feature level 4, a caller's change must not appear as Berth's.
+func TestUnknownActor(t *testing.T) {
+	l := newLab(t)
+	l.write(func(tx *state.Tx) { tx.SetFeatureLevel(actor.Level - 1) })
+	l.submit("shop", "web", nil)
+	l.place("shop", "web", grant(1, 0))
+	l.expect(l.events(as("viewer"), &query{Kind: "job", User: "berth"}), "placed g[0] of job shop/web on n1")
 }

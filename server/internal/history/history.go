@@ -43,6 +43,9 @@ type Service struct {
 	log   *slog.Logger
 	calls chan *berthv1.HistoryEvent // waiting to be committed
 
+	recentMu sync.Mutex
+	recent   map[string]time.Time // see repeats
+
 	mu        sync.Mutex
 	peersAt   time.Time // when peerFound was fetched
 	peerFound []feature.Problem

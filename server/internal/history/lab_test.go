@@ -16,6 +16,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/feature"
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
+	"github.com/berthd/berth/server/internal/history/actor"
 	"github.com/berthd/berth/server/internal/history/journal"
 	"github.com/berthd/berth/server/internal/history/recorder"
 	"github.com/berthd/berth/server/internal/rpc"
@@ -51,6 +52,7 @@ func newLab(t testing.TB) *lab {
 	host := &feature.Host{Backend: &rpc.Backend{Store: state.New(), Log: log}, Telemetry: telemetry.New()}
 	l := &lab{Service: New(host, Config{Journal: j, Recorder: recorder.New(j, log)}), t: t, now: epoch}
 	l.cfg.Recorder.Restored(l.Store.View())
+	l.write(func(tx *state.Tx) { tx.SetFeatureLevel(actor.Level) })
 	l.write(func(tx *state.Tx) { tx.PutNode(&berthv1.Node{Id: "n", Name: "n1"}) })
 	l.namespace("shop", "1")
 	l.namespace("lab", "2")

@@ -91,6 +91,7 @@ function Events({ kind, name, namespace, size, filters }: Subject & { size: numb
 
 function actorName(actor?: Api<"Actor">) {
   if (!actor) return "Berth";
+  if (!actor.method) return "unknown"; // below feature level 4
   return (userName(actor.author) || "anonymous") + (actor.token && ` (token ${actor.token})`);
 }
 

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/history/actor"
 	"github.com/berthd/berth/server/internal/history/journal"
 )
 
@@ -73,9 +74,17 @@ func (s subject) emit(e event) {
 		Summary: summary, Detail: shorten(e.detail), NextStep: e.next, Warning: e.warning, Related: s.related,
 	}
 	if !e.automatic {
-		m.Actor = s.b.entry.GetActor()
+		m.Actor = s.b.actor()
 	}
 	s.b.add(journal.Events, m)
+}
+
+// actor returns the entry's actor. It is empty rather than nil while entries cannot have one.
+func (b *batch) actor() *berthv1.Actor {
+	if b.tx.FeatureLevel() < actor.Level && b.entry.GetClusterCreated() == nil {
+		return &berthv1.Actor{}
+	}
+	return b.entry.GetActor()
 }
 
 // command returns a berth command for the subject.
