@@ -264,8 +264,7 @@ func TestCalls(t *testing.T) {
 
 // Below feature level 4, a caller's change must not appear as Berth's.
 func TestUnknownActor(t *testing.T) {
-	l := newLab(t)
-	l.write(func(tx *state.Tx) { tx.SetFeatureLevel(actor.Level - 1) })
+	l := newLabAt(t, actor.Level-1)
 	l.submit("shop", "web", nil)
 	l.place("shop", "web", grant(1, 0))
 	l.expect(l.events(as("viewer"), &query{Kind: "job", User: "berth"}), "placed g[0] of job shop/web on n1")

@@ -45,14 +45,16 @@ type failOnLog struct{ t testing.TB }
 
 func (f failOnLog) Write(line []byte) (int, error) { f.t.Error(string(line)); return len(line), nil }
 
-func newLab(t testing.TB) *lab {
+func newLab(t testing.TB) *lab { return newLabAt(t, actor.Level) }
+
+func newLabAt(t testing.TB, featureLevel uint32) *lab {
 	log := slog.New(slog.NewTextHandler(failOnLog{t}, &slog.HandlerOptions{Level: slog.LevelError}))
 	j := journal.Open(journal.Config{Path: filepath.Join(t.TempDir(), "history.db"), Log: log})
 	t.Cleanup(j.Close)
 	host := &feature.Host{Backend: &rpc.Backend{Store: state.New(), Log: log}, Telemetry: telemetry.New()}
 	l := &lab{Service: New(host, Config{Journal: j, Recorder: recorder.New(j, log)}), t: t, now: epoch}
 	l.cfg.Recorder.Restored(l.Store.View())
-	l.write(func(tx *state.Tx) { tx.SetFeatureLevel(actor.Level) })
+	l.write(func(tx *state.Tx) { tx.SetFeatureLevel(featureLevel) })
 	l.write(func(tx *state.Tx) { tx.PutNode(&berthv1.Node{Id: "n", Name: "n1"}) })
 	l.namespace("shop", "1")
 	l.namespace("lab", "2")

@@ -42,14 +42,14 @@ func (w *sweep) run(ctx context.Context, j *journal.Journal) error {
 	baselines = append([]journal.Baseline{{}}, baselines...)
 	first, last := 0, 0
 	for i, b := range baselines {
-		if b.Time <= w.since && first == i-1 {
+		if w.advance(b.Time); b.Time == w.clock && b.Time <= w.since { // not if its clock was wrong
 			first = i
 		}
 		if b.Time < w.until {
 			last = i
 		}
 	}
-	w.open = map[holder]tenure{}
+	w.clock, w.open = 0, map[holder]tenure{}
 	for i := first; i <= max(first, last); i++ {
 		end := uint64(math.MaxUint64)
 		if i+1 < len(baselines) {

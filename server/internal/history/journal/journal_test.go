@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/berthd/berth/internal/testkit/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -72,7 +73,7 @@ func fill(t *testing.T, j, from *Journal) {
 
 // Each entry is missing on one of three servers, and some are replayed.
 func TestServersConverge(t *testing.T) {
-	for seed := range uint64(3) {
+	for seed := range suite.Size[uint64](1, 5) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		whole, servers := open(t, Config{}), []*Journal{open(t, Config{}), open(t, Config{}), open(t, Config{})}
 		const last = 600
