@@ -6,6 +6,7 @@ import { Action } from "../../components/Action";
 import { Card, Facts, Page, Tabs } from "../../components/layout";
 import { Load } from "../../components/Load";
 import { time } from "../../format";
+import { ObjectHistory } from "../../history/ObjectHistory";
 import { jobUrl, kindUrl, resourceUrl } from "../../routes";
 import { LoadBalancer } from "../balancer/LoadBalancer";
 import { Maintenance } from "../fleet/Maintenance";
@@ -40,7 +41,7 @@ export function Resource({ kind, namespace, name, tab }: Props) {
   const resource = useQuery("get", "/v1/resources/{kind}/{name}", { params: { path, query } });
   const View = views[kind.name];
   const editable = !kind.managed_by;
-  const tabs = ["Status", ...(View ? ["Details"] : []), ...(editable ? ["Edit"] : [])];
+  const tabs = ["Status", ...(View ? ["Details"] : []), ...(editable ? ["Edit"] : []), "History"];
   const remove = async () => {
     await api.DELETE("/v1/resources/{kind}/{name}", { params: { path, query } });
     navigate(kindUrl(kind.name));
@@ -79,6 +80,8 @@ export function Resource({ kind, namespace, name, tab }: Props) {
           <Tabs base={resourceUrl(r)} names={tabs} current={tab} />
           {tab === "edit" && editable ? (
             <ResourceEditor kind={kind} stored={r} />
+          ) : tab === "history" ? (
+            <ObjectHistory kind={r.kind} namespace={r.namespace} name={r.name} />
           ) : View && !tab ? (
             <View resource={r} />
           ) : (
