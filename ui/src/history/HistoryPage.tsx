@@ -1,7 +1,7 @@
 import { Link } from "wouter";
 import { polled, useQuery } from "../api/client";
 import { Badge, Page, Tabs } from "../components/layout";
-import { Filter, listOptions, NamespaceFilter, Search, useNamespace } from "../components/lists";
+import { Filter, listOptions, Search, useNamespace } from "../components/lists";
 import { Load } from "../components/Load";
 import { byId, Table } from "../components/Table";
 import { time } from "../format";
@@ -13,7 +13,7 @@ import { Extent, Period, resultUrl, TextFilter, usePages, usePeriod, userName } 
 export function HistoryPage({ tab }: { tab?: string }) {
   const namespace = useNamespace();
   return (
-    <Page title="History" actions={<NamespaceFilter />}>
+    <Page title="History">
       <Tabs base="/history" names={["Events", "Jobs"]} current={tab} />
       {tab === "jobs" ? <FinishedJobs namespace={namespace} /> : <ObjectHistory namespace={namespace} />}
     </Page>

@@ -5,7 +5,7 @@ import { download } from "../api/streams";
 import type { Api } from "../api/types";
 import { useCan } from "../auth/session";
 import { Facts, Page } from "../components/layout";
-import { listOptions, NamespaceFilter, useNamespace } from "../components/lists";
+import { listOptions, useNamespace } from "../components/lists";
 import { ErrorBox, Load } from "../components/Load";
 import { byIndex, Table } from "../components/Table";
 import { count, percent, time } from "../format";
@@ -33,7 +33,6 @@ export function UsagePage() {
   const actions = (
     <>
       {useCan()("cluster-write") && <Link href={kindUrl("prices")}>Prices</Link>}
-      <NamespaceFilter />
       <button disabled={save.isPending} onClick={() => save.mutate()}>
         Download CSV
       </button>
