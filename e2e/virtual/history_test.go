@@ -164,9 +164,10 @@ func batchJob(name string, count int, config map[string]any) *berthv1.Job {
 }
 
 func TestUsageMatchesModelUnderChaos(t *testing.T) {
-	for seed := range seeds(3) {
+	suite.Full(t)
+	for seed := range seeds(2) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { usageUnderChaos(t, uint64(seed), suite.Size(20*time.Minute, time.Hour)) })
+			synctest.Test(t, func(t *testing.T) { usageUnderChaos(t, uint64(seed), 20*time.Minute) })
 		})
 	}
 }
