@@ -5,12 +5,16 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http/httptest"
+	"path/filepath"
 	"strings"
 	"testing"
+
+	"google.golang.org/grpc"
 
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/history/journal"
 	"github.com/berthd/berth/server/internal/traffic/peering"
 )
 
@@ -70,6 +74,9 @@ func TestOpenAPI(t *testing.T) {
 func TestEveryRouteAnswers(t *testing.T) {
 	c := newCluster(t, 1, withImages(t), func(config *Config) {
 		config.Peering = peering.New(peering.Config{Leader: controllers.Leader{Store: config.Store}, Health: func() *berthv1.ClusterHealth { return nil }})
+		config.History.Journal = journal.Open(journal.Config{Path: filepath.Join(t.TempDir(), "history.db"), Log: config.Logger})
+		config.History.Peers = func() map[string]grpc.ClientConnInterface { return nil }
+		t.Cleanup(config.History.Journal.Close)
 	})
 	m := c.members[0]
 	for _, route := range m.api.gateway.Routes() {
