@@ -164,15 +164,12 @@ func rank(t *berthv1.FinishedAlloc_Task) int {
 	return 0
 }
 
-// tail returns the end of a stream. The agent keeps it for a while after a purge has deleted the allocation's record.
+// tail returns the end of a stream.
 func (s *Service) tail(ctx context.Context, a *berthv1.FinishedAlloc, task, stream string) (string, error) {
 	view := s.Store.View()
 	nodeID := view.Alloc(a.GetId()).GetNodeId()
-	for node := range view.NodesByName(a.GetNodeName()) {
-		nodeID = cmp.Or(nodeID, node.GetId())
-	}
 	if view.Node(nodeID) == nil {
-		return "", problem.New(problem.NotFound, "", "node %s has been removed", a.GetNodeName())
+		return "", problem.New(problem.NotFound, "", "the allocation has been purged, or its node removed")
 	}
 	agent, err := s.Open(ctx, nodeID, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Logs{
 		Logs: &berthv1.LogsRequest{AllocId: a.GetId(), Task: task, Stream: stream, TailBytes: outputBytes},
