@@ -179,7 +179,7 @@ test("the history shows past and new changes, finished jobs and usage", async ({
 
   await page.goto("usage");
   await button(page, "By job").click();
-  await expect(row(page, "web")).toContainText("default");
+  await expect(row(page, "web").first()).toContainText("default");
   await shot(page, "usage-report");
   const saved = page.waitForEvent("download");
   await button(page, "Download CSV").click();

@@ -88,7 +88,7 @@ func New(c Config) (*Gateway, error) {
 		berthv1.RegisterDeviceServiceHandler,
 		berthv1.RegisterMachineServiceHandler,
 		berthv1.RegisterRecycleServiceHandler,
-		berthv1.RegisterHealthServiceHandler,
+		berthv1.RegisterHealthServiceHandler, berthv1.RegisterHistoryServiceHandler,
 		berthv1.RegisterVolumeServiceHandler, berthv1.RegisterHostDiskServiceHandler, berthv1.RegisterCephServiceHandler,
 		berthv1.RegisterPeeringServiceHandler, berthv1.RegisterReplicationServiceHandler,
 		berthv1.RegisterRegistryServiceHandler,
