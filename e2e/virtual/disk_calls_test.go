@@ -69,6 +69,7 @@ var callRules = map[string]callRule{
 	"VMService/RestoreVM": {harmless: "refuses the name of an existing VM or job"},
 
 	"PackService/ChangePack":    {harmless: "acts only through other calls"},
+	"PackService/InspectPack":   {harmless: "reads only its request"},
 	"PackService/RunPackAction": {harmless: "acts only through other calls"},
 
 	"IncidentService/CloseIncident":   {harmless: "only cancels a drain"},

@@ -119,6 +119,7 @@ func (p *Pack) evaluate(in Input, manifestOnly bool) (*Rendered, error) {
 			r.Explicit[v.Name] = v.Value
 		}
 	}
+	p.markUploads(r.Info.GetVariables())
 	return r, nil
 }
 

@@ -3,6 +3,10 @@ package api
 import (
 	"net/http"
 	"testing"
+
+	"google.golang.org/protobuf/encoding/protojson"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 func TestPackRecordsAreReadOnly(t *testing.T) {
@@ -26,4 +30,30 @@ func TestPackRequests(t *testing.T) {
 	} {
 		c.rest(admin, "POST", "/v1/packs/a/change", body).contains(t, http.StatusBadRequest, want)
 	}
+}
+
+func TestInspectPack(t *testing.T) {
+	c := newSecuredCluster(t)
+	inspect := func(name, text string) response {
+		q := &berthv1.InspectPackRequest{Files: []*berthv1.PackFile{{Name: name, Data: []byte(text)}}}
+		return c.rest(c.token("developer:shop"), "POST", "/v1/pack-inspections", protojson.Format(q))
+	}
+	info := &berthv1.PackInfo{}
+	noError(t, protojson.Unmarshal([]byte(inspect("pack.hcl", `
+pack "site" {
+  version     = "1.0.0"
+  description = "A site"
+  image {
+    packages = ["nginx"]
+    overlay  = var.content
+  }
+}
+variable "title" { type = string }
+variable "content" { default = "" }
+`).body), info))
+	if v := info.GetVariables(); info.GetName() != "site" || len(v) < 2 || v[0].GetFile() || !v[0].GetRequired() || !v[1].GetFile() {
+		t.Errorf("got %v", info)
+	}
+	inspect("job.hcl", "").contains(t, http.StatusBadRequest, "no file pack.hcl")
+	inspect("pack.hcl", "pack {").contains(t, http.StatusBadRequest, "pack.hcl:1")
 }

@@ -117,9 +117,12 @@ var permissions = map[string]rule{
 	"ResourceService/DeleteResource":  onResource(true),
 	"ResourceService/PlanResources":   onEachResource().unaudited(),
 	"ResourceService/ChangeResources": onEachResource(),
+	"ResourceService/ConvertResource": authenticated(),
+	"ResourceService/Search":          authenticated(), // the handler selects the objects that the caller may see
 
 	// The calls that these make for the caller are authorized again.
 	"PackService/ListCatalogue": authenticated(),
+	"PackService/InspectPack":   inCluster(acl.Submit).unaudited(),
 	"PackService/ListPacks":     listing(acl.Read),
 	"PackService/GetPack":       inNamespace(acl.Read),
 	"PackService/ChangePack":    inNamespace(acl.Submit),

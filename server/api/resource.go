@@ -207,11 +207,18 @@ func (s resourceService) SetResource(ctx context.Context, q *berthv1.SetResource
 	return resp, err
 }
 
+func checkSpecSize(spec proto.Message) error {
+	if size := proto.Size(spec); size > maxSpecSize {
+		return problem.New(problem.Invalid, "spec", "the spec has %d KiB; the limit is %d KiB", (size+1023)>>10, maxSpecSize>>10)
+	}
+	return nil
+}
+
 // accept validates a spec and applies its defaults.
 func (s resourceService) accept(kind resource.Definition, ref *berthv1.ResourceRef, q *berthv1.SetResourceRequest) (*berthv1.ResourceSpecSet, error) {
 	info, spec := kind.About(), kind.New()
-	if size := proto.Size(q.GetSpec()); size > maxSpecSize {
-		return nil, problem.New(problem.Invalid, "spec", "the spec has %d KiB; the limit is %d KiB", (size+1023)>>10, maxSpecSize>>10)
+	if err := checkSpecSize(q.GetSpec()); err != nil {
+		return nil, err
 	}
 	if err := info.CheckName(ref.GetName()); err != nil {
 		return nil, err

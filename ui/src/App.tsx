@@ -1,14 +1,12 @@
-import { useContext, useEffect, useLayoutEffect, useState } from "react";
-import { Link, Redirect, Route, Switch, useLocation } from "wouter";
+import { useContext, useEffect, useRef } from "react";
+import { Redirect, Route, Switch, useLocation } from "wouter";
 import { kindOf, polled, token, useQuery } from "./api/client";
 import { useLiveUpdates } from "./api/events";
 import { Invitation } from "./auth/Invitation";
 import { Login } from "./auth/Login";
 import { CallerContext, useCan } from "./auth/session";
-import { signOut } from "./auth/signOut";
 import { Page } from "./components/layout";
 import { Empty, Load } from "./components/Load";
-import logo from "./logo.svg";
 import { Account } from "./pages/account/Account";
 import { Enrolment } from "./pages/account/Factors";
 import { Namespaces } from "./pages/admin/Namespaces";
@@ -30,7 +28,7 @@ import { Networks } from "./pages/network/Networks";
 import { Node } from "./pages/node/Node";
 import { Nodes } from "./pages/node/Nodes";
 import { Overview } from "./pages/Overview";
-import { Catalogue } from "./pages/pack/Catalogue";
+import { Catalogue, UploadPack } from "./pages/pack/Catalogue";
 import { Pack } from "./pages/pack/Pack";
 import { Packs } from "./pages/pack/Packs";
 import { Peers } from "./pages/Peers";
@@ -40,8 +38,7 @@ import { Queue } from "./pages/Queue";
 import { Quotas } from "./pages/Quotas";
 import { Recycle } from "./pages/Recycle";
 import { WithKind } from "./pages/resource/kind";
-import { Resource } from "./pages/resource/Resource";
-import { NewResource } from "./pages/resource/ResourceEditor";
+import { NewResource, Resource } from "./pages/resource/Resource";
 import { Kinds, Resources } from "./pages/resource/Resources";
 import { Service, Services } from "./pages/service/Services";
 import { Variables } from "./pages/Variables";
@@ -52,50 +49,10 @@ import { Backups } from "./pages/volume/Backups";
 import { Volume } from "./pages/volume/Volume";
 import { Volumes } from "./pages/volume/Volumes";
 import { projectUrl } from "./routes";
-
-/** menu lists the pages by section. Some need a cluster capability. */
-const menu: Record<string, [path: string, name: string, capability?: string][]> = {
-  Fleet: [
-    ["/", "Overview", "cluster-read"],
-    ["/nodes", "Nodes", "cluster-read"],
-    ["/machines", "Machines", "cluster-read"],
-    ["/peers", "Peers", "cluster-read"],
-    ["/incidents", "Incidents", "cluster-read"],
-    ["/resources/maintenance", "Maintenance", "cluster-read"],
-    ["/resources/rebalance_policy", "Rebalancing", "cluster-read"],
-    ["/events", "Events"],
-  ],
-  Workloads: [
-    ["/projects", "Projects"],
-    ["/vms", "VMs"],
-    ["/jobs", "Jobs"],
-    ["/packs", "Packs"],
-    ["/allocs", "Allocations"],
-    ["/services", "Services"],
-    ["/resources/load_balancer", "Load balancers"],
-    ["/networks", "Networks"],
-    ["/queue", "Queue"],
-    ["/quotas", "Quotas"],
-  ],
-  Data: [
-    ["/images", "Images"],
-    ["/volumes", "Volumes"],
-    ["/resources/bucket", "Buckets"],
-    ["/resources/ceph", "Ceph", "cluster-read"],
-    ["/backups", "Backups"],
-    ["/resources/replication", "Replication"],
-    ["/recycle", "Recycle bin"],
-    ["/variables", "Variables"],
-  ],
-  Configuration: [
-    ["/resources", "Resources"],
-    ["/namespaces", "Namespaces"],
-    ["/users", "Users", "admin"],
-    ["/tokens", "Tokens", "admin"],
-    ["/policies", "Policies", "admin"],
-    ["/account", "My account"],
-  ],
-};
+import { ProjectContext, WithProject } from "./shell/project";
+import { Sidebar } from "./shell/Sidebar";
+import { useTheme } from "./shell/theme";
+import { TopBar } from "./shell/TopBar";
 
 export function App({ loginError }: { loginError: unknown }) {
   const theme = useTheme();
@@ -115,87 +72,52 @@ export function App({ loginError }: { loginError: unknown }) {
   return (
     <CallerContext value={caller.data}>
       <Enrolment>
-        <div className="app">
-          <a className="skip" href="#content">
-            Skip to content
-          </a>
-          <Sidebar {...theme} />
-          <Content />
-        </div>
+        <WithProject>
+          <div className="app">
+            <a className="skip" href="#content">
+              Skip to content
+            </a>
+            <Sidebar />
+            <TopBar {...theme} />
+            <Content />
+          </div>
+        </WithProject>
       </Enrolment>
     </CallerContext>
   );
 }
 
-function useTheme() {
-  const preferred = () => (matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "light");
-  const [theme, setTheme] = useState(() => localStorage.getItem("berth.theme") ?? preferred());
-  useLayoutEffect(() => void (document.documentElement.dataset.theme = theme), [theme]);
-  const other = theme === "dark" ? "light" : "dark";
-  const toggle = () => {
-    localStorage.setItem("berth.theme", other);
-    setTheme(other);
-  };
-  return { other, toggle };
-}
-
-function Sidebar({ other, toggle }: ReturnType<typeof useTheme>) {
-  const [path] = useLocation();
-  const account = useContext(CallerContext)?.token;
-  const can = useCan();
-  const current = Object.values(menu)
-    .flat()
-    .find(([href]) => `${path}/`.startsWith(`${href}/`))?.[0];
-  return (
-    <aside>
-      <Link href="/" className="brand">
-        <img src={logo} alt="" /> Berth
-      </Link>
-      <nav aria-label="Main">
-        {Object.entries(menu).map(([section, pages]) => {
-          const allowed = pages.filter(([href, , capability]) =>
-            href === "/account" ? account?.login : !capability || can(capability),
-          );
-          return (
-            allowed.length > 0 && (
-              <div key={section}>
-                <small>{section}</small>
-                {allowed.map(([href, name]) => (
-                  <Link key={href} href={href} aria-current={href === current && "page"}>
-                    {name}
-                  </Link>
-                ))}
-              </div>
-            )
-          );
-        })}
-      </nav>
-      <footer className="stack">
-        <small>{account ? `Signed in as ${account.name}` : "Not authenticated"}</small>
-        <button onClick={toggle}>Use {other} theme</button>
-        {account && <button onClick={() => void signOut(account)}>Sign out</button>}
-      </footer>
-    </aside>
-  );
+/** Home leads a user who cannot see the overview to a project, without choosing among several. */
+function Home() {
+  const [can, { project }] = [useCan(), useContext(ProjectContext)];
+  const projects = useContext(CallerContext)?.projects ?? [];
+  if (can("cluster-read")) return <Overview />;
+  const own = projects.length === 1 ? projects[0] : projects.find((name) => name === project);
+  const other = projects.length > 0 ? "/projects" : can("read", "*") ? "/jobs" : "/account";
+  return <Redirect to={own ? projectUrl(own) : other} replace />;
 }
 
 function Content() {
   const live = useLiveUpdates();
-  const project = useContext(CallerContext)?.projects[0];
   const can = useCan();
   const [path] = useLocation();
-  useEffect(() => void scrollTo(0, 0), [path]);
+  const main = useRef<HTMLElement>(null);
+  const previous = useRef(path);
+  useEffect(() => {
+    scrollTo(0, 0);
+    // After a link has opened a page, the keyboard continues in its content.
+    if (path !== previous.current && !main.current!.contains(document.activeElement)) main.current!.focus({ preventScroll: true });
+    previous.current = path;
+  }, [path]);
   return (
-    <main id="content" className="stack">
+    <main id="content" className="stack" ref={main} tabIndex={-1}>
       {!live && can("read", "*") && (
         <p className="notice warn" role="status">
           Live updates are interrupted. Reconnecting…
         </p>
       )}
       <Switch>
-        <Route path="/">
-          {can("cluster-read") ? <Overview /> : <Redirect to={project ? projectUrl(project) : can("read", "*") ? "/jobs" : "/account"} replace />}
-        </Route>
+        <Route path="/" component={Home} />
         <Route path="/projects" component={Projects} />
         <Route path="/projects/:name">{({ name }) => <Project key={name} name={name} />}</Route>
         <Route path="/nodes" component={Nodes} />
@@ -223,6 +145,7 @@ function Content() {
           )}
         </Route>
         <Route path="/packs" component={Packs} />
+        <Route path="/packs/upload" component={UploadPack} />
         <Route path="/catalogue/:name?">{({ name }) => <Catalogue key={name} name={name} />}</Route>
         <Route path="/packs/:namespace/:name/:tab?">
           {({ namespace, name, tab }) => (

@@ -64,3 +64,20 @@ export const resources = [
   { key: "gpu_milli", name: "GPUs", format: milli, unit: "" },
   { key: "vf_milli", name: "VFs", format: milli, unit: "" },
 ] as const;
+
+const acronyms = new Map(
+  `ACME API ARP ASN BGP CA CIDR CPU CSI DHCP DNS DPD ESP GPU HTTP ID IKE IOPS IP IPv4 IPv6 ISO LUN LVM MAC MIG MTU NAT NAT64
+  NUMA OOM OS OSD OVN PID QoS RBD RFC2136 S3 SBOM SMT SNAT SSH TCP TLS TPM TTL UDP URL VLAN VM VNI VPN WWID`
+    .split(/\s+/)
+    .flatMap((word) => [word, `${word}s`])
+    .map((word) => [word.toLowerCase(), word]),
+);
+
+/** titleOf returns the name of a kind or a field as a heading: "dns_zone" is "DNS zone". */
+export function titleOf(name: string): string {
+  const text = name.replace(/[a-z0-9]+/g, (word) => acronyms.get(word) ?? word).replaceAll("_", " ");
+  return text.charAt(0).toUpperCase() + text.slice(1);
+}
+
+/** inSentence undoes the capital letter of a heading, unless that starts with an acronym. */
+export const inSentence = (title: string) => title.replace(/^[A-Z](?=[a-z]+\b)/, (letter) => letter.toLowerCase());

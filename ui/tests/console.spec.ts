@@ -261,7 +261,8 @@ test("a viewer is refused", async ({ page }) => {
   for (const name of ["Stop", "Purge", "Scale"]) await expect(button(page, name)).toBeDisabled();
   await page.goto(`allocs/${runningAlloc("web").id}/terminal`);
   await expect(page.getByText("requires the exec capability")).toBeVisible();
-  await open(page, "Variables");
+  await expect(page.locator("nav a", { hasText: "Variables" })).toHaveCount(0);
+  await page.goto("variables");
   await expect(page.getByRole("alert")).toContainText('needs capability "secret-read"');
   berth("token", "revoke", "viewer");
   await expect(page.getByRole("alert")).toContainText("was revoked");

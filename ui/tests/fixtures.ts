@@ -1,4 +1,5 @@
 import { test as base, expect } from "@playwright/test";
+import axe from "axe-core";
 import { execFileSync } from "node:child_process";
 
 export const berth = (...args) => execFileSync("berth", args, { encoding: "utf8", cwd: process.env.WORK }).trim();
@@ -9,10 +10,21 @@ export const runningAlloc = (job, ...flags) =>
 
 export const tab = (page, name) =>
   page.getByRole("navigation", { name: "Sections" }).getByRole("link", { name }).click();
-export const open = (page, name) => page.getByRole("navigation", { name: "Main" }).getByRole("link", { name }).click();
 export const card = (page, name) => page.getByRole("region", { name });
 export const button = (scope, name) => scope.getByRole("button", { name, exact: true });
 export const row = (scope, name) => scope.getByRole("row", { name });
+
+/** open follows a link of the menu, after expanding its section. */
+export async function open(page, name) {
+  const menu = page.getByRole("navigation", { name: "Main" });
+  const link = page.getByRole("link", { name, exact: true, includeHidden: true });
+  await menu.locator(link).waitFor({ state: "attached" });
+  await expect(async () => {
+    const section = menu.locator("> div").filter({ has: link }).getByRole("button", { expanded: false });
+    if (await section.count()) await section.click({ timeout: 5000 });
+    await menu.locator(link).click({ timeout: 5000 });
+  }).toPass({ timeout: 60_000 }); // a page that is still loading can expand its own section
+}
 
 export async function plan(page, text) {
   await page.getByRole("textbox", { name: "Job spec" }).fill(text);
@@ -40,10 +52,21 @@ export async function confirm(page, scope, label, consequence) {
   await expect(dialog).toBeHidden();
 }
 
-/** shot saves a screenshot if SCREENSHOTS names a directory. */
+/** accessible fails if axe-core finds a serious or critical violation on the page. */
+export async function accessible(page) {
+  await expect(page.getByText("Loading…")).toHaveCount(0);
+  if (!(await page.evaluate("'axe' in window"))) await page.evaluate(`${axe.source}; undefined`);
+  const { violations } = await page.evaluate("axe.run({ resultTypes: ['violations'] }).then(({ violations }) => ({ violations }))");
+  const found = violations
+    .filter((v) => ["serious", "critical"].includes(v.impact))
+    .flatMap((v) => v.nodes.map((node) => `${v.id}: ${node.html.slice(0, 200)} ${node.failureSummary}`));
+  expect.soft(found, page.url()).toEqual([]);
+}
+
+/** shot saves a screenshot and checks the page's accessibility, if SCREENSHOTS names a directory. */
 export async function shot(page, name) {
   if (!process.env.SCREENSHOTS) return;
-  await expect(page.getByText("Loading…")).toHaveCount(0);
+  await accessible(page);
   await page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}.png`, fullPage: true, animations: "disabled" });
 }
 

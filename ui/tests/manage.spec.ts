@@ -1,10 +1,10 @@
 // Run by e2e/testdata/script/console_full.txtar.
 import { expect } from "@playwright/test";
-import { button, card, confirm, fill, open, row, shot, signIn, tab, test } from "./fixtures";
+import { button, confirm, fill, open, row, shot, signIn, tab, test } from "./fixtures";
+import { save } from "./form";
 
 const { ADMIN, VIEWER, WORK } = process.env;
 const dialog = (page) => page.getByRole("dialog");
-const editor = (page) => page.getByRole("textbox", { name: "Spec in JSON" });
 
 test("upload an image", async ({ page }) => {
   await signIn(page, ADMIN, "images");
@@ -71,62 +71,18 @@ test("manage namespaces, policies and tokens", async ({ page }) => {
   await expect(row(page, /^deploy/)).toHaveCount(0);
 });
 
-test("every kind of resource has a list and an editor", async ({ page }) => {
-  await signIn(page, ADMIN, "resources");
-  await expect(row(page, "default_limits")).toBeVisible();
-  await shot(page, "kinds");
-  for (const kind of await page.locator("tbody a").allTextContents()) {
-    await page.goto(`resources/${kind}`);
-    await expect(page.getByRole("table").or(page.getByText("No resources match."))).toBeVisible();
-    await page.goto(`resources/${kind}/new`);
-    await expect(editor(page)).toContainText("{");
-    await expect(card(page, "Fields")).toBeVisible();
-  }
-});
-
-test("create, edit and delete resources of each scope", async ({ page }) => {
-  const save = async (spec) => {
-    await editor(page).fill(JSON.stringify(spec));
-    await button(page, "Review").click();
-    await expect(card(page, "Changes").locator("ins").first()).toBeVisible();
-    await shot(page, "resource-editor");
-    await button(page, "Save").click();
-    await expect(card(page, "Used by")).toBeVisible();
-  };
-  await signIn(page, ADMIN, "resources/apply_set");
-  await page.getByRole("link", { name: "Create" }).click();
-  await fill(page, { Name: "new" });
-  await save({ members: ["job/default/web"] });
-  await expect(page.locator("main > header")).toContainText("newready");
-  await confirm(page, page, "Delete", "permanently deleted");
-  await expect(page.getByText("No resources match.")).toBeVisible();
-
-  await page.goto("resources/default_limits/-/default/edit");
-  await save({ max_priority: 55 });
-
-  await page.goto("resources/limits/new");
-  await fill(page, { Namespace: "default" });
-  for (const [text, error] of [
-    ["{", "not valid JSON"],
-    ['{"max_priority": 500}', "max_priority"],
-  ]) {
-    await editor(page).fill(text);
-    await button(page, "Review").click();
-    await expect(page.getByRole("alert")).toContainText(error);
-  }
-  await save({ max_priority: 60, drivers: ["exec", "qemu"] });
+test("another user's change to a resource is reported, and does not replace the draft", async ({ page }) => {
+  await signIn(page, ADMIN, "resources/limits/new");
+  await fill(page, { "Max priority": "60" });
+  await save(page);
   await tab(page, "Edit");
-  await save({ max_priority: 70, drivers: ["exec", "qemu"] });
-  await shot(page, "resource");
-
-  // Another user's change is reported, and does not replace the draft.
-  await tab(page, "Edit");
-  await editor(page).fill('{"max_priority": 80}');
+  await fill(page, { "Max priority": "80" });
   const headers = { Authorization: `Bearer ${ADMIN}` };
   await page.request.put("/v1/resources/limits/default", { headers, data: { spec: { max_priority: 90 } } });
   await expect(page.getByText("The stored spec has changed")).toBeVisible();
-  await expect(editor(page)).toContainText("80");
-  await page.getByRole("link", { name: "limits", exact: true }).click();
+  await expect(page.locator("ins")).toHaveText("max_priority = 90");
+  await expect(page.getByLabel("Max priority")).toHaveValue("80");
+  await page.getByRole("link", { name: "Limits", exact: true }).click();
   await expect(row(page, "default")).toContainText("90");
   await shot(page, "resources");
 });

@@ -1,5 +1,5 @@
-// Command reference generates docs/reference/job-spec.md and docs/reference/kinds.md from the parser's schema and the comments in the
-// .proto files. Run it with "go generate ./jobspec". A test checks that the page is current.
+// Command reference generates docs/reference/job-spec.md, docs/reference/kinds.md and the console's form descriptions from the
+// parser's schema and the comments in the .proto files. Run it with "go generate ./jobspec". A test checks that the page is current.
 package main
 
 import (
@@ -32,7 +32,7 @@ const page = "docs/reference/job-spec.md"
 
 func main() {
 	root, err := repository()
-	for path, content := range map[string]func(string) (string, error){page: generate, kindsPage: generateKinds} {
+	for path, content := range map[string]func(string) (string, error){page: generate, kindsPage: generateKinds, formsFile: generateForms} {
 		var text string
 		if err == nil {
 			text, err = content(root)
@@ -317,17 +317,23 @@ func (w *writer) describe(f *schema.Field) string {
 	if values := f.Values(); len(values) > 0 && f.Desc.Enum() == nil {
 		text = strings.TrimSpace(text + " One of `" + strings.Join(values, "`, `") + "`.")
 	}
-	low, high := f.Options.GetMin(), f.Options.GetMax()
-	switch between := fmt.Sprintf("%s to %s", f.Bound(low), f.Bound(high)); {
-	case low != 0 && high != 0 && !strings.Contains(text, between):
-		text += " From " + between + "."
-	case low == 0 && high != 0:
-		text += " At most " + f.Bound(high) + "."
-	}
+	text += bounds(f, text)
 	if own := string(f.Desc.Name()); own != f.Name {
 		text += fmt.Sprintf(" In the API: `%s`.", own)
 	}
 	return variable.ReplaceAllString(strings.TrimSpace(text), "`$0`")
+}
+
+// bounds returns a sentence with a field's range, unless it has none or text states it.
+func bounds(f *schema.Field, text string) string {
+	low, high := f.Options.GetMin(), f.Options.GetMax()
+	switch between := fmt.Sprintf("%s to %s", f.Bound(low), f.Bound(high)); {
+	case low != 0 && high != 0 && !strings.Contains(text, between):
+		return " From " + between + "."
+	case low == 0 && high != 0:
+		return " At most " + f.Bound(high) + "."
+	}
+	return ""
 }
 
 // variable matches a variable name with a placeholder in angle brackets, which Markdown would

@@ -29,3 +29,17 @@ func TestPageIsUpToDate(t *testing.T) {
 		}
 	}
 }
+
+func TestFormsAreUpToDate(t *testing.T) {
+	root, err := repository()
+	if err != nil {
+		t.Fatal(err)
+	}
+	want, err := generateForms(root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := os.ReadFile(filepath.Join(root, formsFile)); err != nil || string(got) != want {
+		t.Errorf("%s is out of date (%v); run go generate ./jobspec", formsFile, err)
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/internal/pack"
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/feature"
@@ -52,6 +53,18 @@ var catalogue = sync.OnceValues(Catalogue)
 func (packService) ListCatalogue(context.Context, *berthv1.ListCatalogueRequest) (*berthv1.ListCatalogueResponse, error) {
 	all, err := catalogue()
 	return &berthv1.ListCatalogueResponse{Packs: all}, err
+}
+
+func (packService) InspectPack(_ context.Context, q *berthv1.InspectPackRequest) (*berthv1.PackInfo, error) {
+	p, err := pack.New(q.GetFiles())
+	if err != nil {
+		return nil, err
+	}
+	r, err := p.Describe(pack.Input{})
+	if err != nil {
+		return nil, err
+	}
+	return r.Info, nil
 }
 
 func (s packService) ListPacks(ctx context.Context, q *berthv1.ListPacksRequest) (*berthv1.ListPacksResponse, error) {

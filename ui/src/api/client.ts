@@ -20,8 +20,9 @@ export class ApiError extends Error {
 
 /** errorOf returns the error of a failed response with a decoded body. */
 export function errorOf(status: number, body: unknown): Error {
-  const problem = (body as { error?: Api<"Problem"> } | null)?.error;
-  return problem ? new ApiError(problem) : new Error(`The server responded with status ${status}.`);
+  // The registry at /v2/ reports errors in the format of the OCI distribution API.
+  const { error, errors } = (body ?? {}) as { error?: Api<"Problem">; errors?: { message: string }[] };
+  return error ? new ApiError(error) : new Error(errors?.[0]?.message ?? `The server responded with status ${status}.`);
 }
 
 export const kindOf = (error: unknown) => (error instanceof ApiError ? error.problem.kind : undefined);

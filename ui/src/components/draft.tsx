@@ -54,7 +54,7 @@ export function discardDrafts() {
 }
 
 /** DraftNotice reports that a text is a draft, and whether its original has changed since. */
-export function DraftNotice({ draft }: { draft: Draft }) {
+export function DraftNotice({ draft, describe = String }: { draft: Draft; describe?: (text: string) => string }) {
   if (!draft.edited) return null;
   return (
     <>
@@ -71,7 +71,7 @@ export function DraftNotice({ draft }: { draft: Draft }) {
       {draft.base !== draft.original && (
         <div className="notice warn">
           <p>The stored spec has changed since you started this draft. Submitting the draft undoes these changes:</p>
-          <TextDiff before={draft.base} after={draft.original} />
+          <TextDiff before={describe(draft.base)} after={describe(draft.original)} />
         </div>
       )}
     </>

@@ -1,6 +1,7 @@
 import { keepPreviousData } from "@tanstack/react-query";
-import { useQuery } from "../api/client";
+import { useContext } from "react";
 import { useParam } from "../routes";
+import { ProjectContext } from "../shell/project";
 
 /** listOptions keeps the current page visible while the next one loads. */
 export const listOptions = { placeholderData: keepPreviousData };
@@ -26,7 +27,8 @@ export function useList(searched: string[] | "search", ...selected: string[]) {
   return { page_size, page_token, filter: terms.join(" and "), search: searched === "search" ? search : undefined };
 }
 
-export const useNamespace = () => useParam("namespace", "*")[0];
+/** useNamespace returns the namespace in the URL, or else the current project, which is "*" for all. */
+export const useNamespace = () => useParam("namespace", useContext(ProjectContext).project)[0];
 
 export function Search({ label }: { label: string }) {
   const [value, set] = useParam("q");
@@ -45,11 +47,6 @@ export function Filter({ param, options }: { param: string; options: string[] })
       ))}
     </select>
   );
-}
-
-export function NamespaceFilter() {
-  const { data } = useQuery("get", "/v1/namespaces");
-  return <Filter param="namespace" options={data?.namespaces.map((n) => n.name) ?? []} />;
 }
 
 export function Pager({ next }: { next: string }) {

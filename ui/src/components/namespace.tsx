@@ -6,7 +6,7 @@ import { useNamespace } from "./lists";
 
 /**
  * useNamespaceChoice holds the namespace of a form, which is one in which the user has a capability. It prefers the
- * namespace of the page's filter, then "default", and then the user's project. It is empty if no namespace is usable.
+ * current project, then "default", and then the user's only project. It is empty if no namespace is usable.
  */
 export function useNamespaceChoice(capability: string) {
   const [can, listed] = [useCan(), useNamespace()];
@@ -19,7 +19,10 @@ export function useNamespaceChoice(capability: string) {
   const rules = caller?.permissions?.namespaces ?? [];
   const known = [listed, "default", ...rules.map((rule) => rule.name)].filter((name) => !name.endsWith("*"));
   const usable = (query.data?.namespaces.map((n) => n.name) ?? [...new Set(known)]).filter(allowed);
-  const namespace = [chosen, listed, "default", ...(caller?.projects ?? [])].find((name) => usable.includes(name)) ?? usable[0] ?? "";
+  // Any owner can add a user to a project, so the user must choose among several.
+  const projects = caller?.projects.filter((name) => usable.includes(name)) ?? [];
+  const fallback = projects.length > 1 ? "" : (projects[0] ?? usable[0] ?? "");
+  const namespace = [chosen, listed, "default"].find((name) => usable.includes(name)) ?? fallback;
   return { namespace, usable, choose, query };
 }
 
@@ -30,7 +33,7 @@ export const NamespaceChoice = ({ choice: { namespace, usable, choose } }: { cho
     label="Namespace"
     name="namespace"
     required
-    options={optionsOf(usable)}
+    options={{ ...(!namespace && { "": "Choose…" }), ...optionsOf(usable) }}
     value={namespace}
     onChange={(e) => choose(e.target.value)}
   />

@@ -3,7 +3,7 @@ import { api, useQuery } from "../api/client";
 import type { Api } from "../api/types";
 import { Action } from "../components/Action";
 import { Badge } from "../components/layout";
-import { listOptions, NamespaceFilter, Pager, Search, useList, useNamespace } from "../components/lists";
+import { listOptions, Pager, Search, useList, useNamespace } from "../components/lists";
 import { Load } from "../components/Load";
 import { Table } from "../components/Table";
 import { bytes, instant, num, time } from "../format";
@@ -34,7 +34,6 @@ export function ContainerImages() {
     <>
       <div className="row">
         <Search label="Search container images" />
-        <NamespaceFilter />
       </div>
       <Load query={images}>
         {(page) => (
@@ -42,7 +41,7 @@ export function ContainerImages() {
             <Table
               rows={page.images}
               id={(i) => nameOf(i) + i.digest}
-              empty="No images match. Push one with docker push, or use berth image import."
+              empty="No images match. Upload an archive, or push one with docker push."
               columns={{
                 Name: (i) => (
                   <>
@@ -100,9 +99,6 @@ export function ImageUses() {
   const uses = useQuery("get", "/v1/image-uses", { params: { query } }, listOptions);
   return (
     <>
-      <div className="row">
-        <NamespaceFilter />
-      </div>
       <Load query={uses}>
         {(page) => (
           <div className="card stack">

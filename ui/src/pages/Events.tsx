@@ -2,7 +2,7 @@ import { useState } from "react";
 import { Link } from "wouter";
 import { maxEvents, useEventLog, type Event } from "../api/eventLog";
 import { Badge, Page } from "../components/layout";
-import { Filter, NamespaceFilter, Search, useNamespace } from "../components/lists";
+import { Filter, Search, useNamespace } from "../components/lists";
 import { Load } from "../components/Load";
 import { byIndex, Table } from "../components/Table";
 import { allocName, instant, shortId, time } from "../format";
@@ -59,7 +59,7 @@ function summarize(event: Event): Summary {
 
 export function Events() {
   return (
-    <Page title="Events" actions={<NamespaceFilter />}>
+    <Page title="Events">
       <EventLog namespace={useNamespace()} job="" />
     </Page>
   );

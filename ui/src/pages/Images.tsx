@@ -2,18 +2,19 @@ import { api, useQuery } from "../api/client";
 import type { Api } from "../api/types";
 import { Action } from "../components/Action";
 import { Badge, Page, Tabs } from "../components/layout";
-import { listOptions, NamespaceFilter, Pager, Search, useList, useNamespace } from "../components/lists";
+import { listOptions, Pager, Search, useList, useNamespace } from "../components/lists";
 import { Load } from "../components/Load";
 import { NamespaceField } from "../components/namespace";
 import { Table } from "../components/Table";
 import { bytes, instant, num, time } from "../format";
 import { CloudImages } from "./CloudImages";
 import { ContainerImages, ImageUses } from "./ContainerImages";
+import { UploadContainerImage } from "./UploadContainerImage";
 import { UploadImage } from "./UploadImage";
 
 export function Images({ tab }: { tab?: string }) {
   return (
-    <Page title="Images" actions={!tab && <UploadImage />}>
+    <Page title="Images" actions={tab === "containers" ? <UploadContainerImage /> : !tab && <UploadImage />}>
       <Tabs base="/images" names={["VMs", "Catalogue", "Containers", "Running"]} current={tab} />
       {tab === "catalogue" ? (
         <CloudImages />
@@ -35,7 +36,6 @@ function VMImages() {
     <>
       <div className="row">
         <Search label="Search images" />
-        <NamespaceFilter />
       </div>
       <Load query={images}>
         {(page) => (

@@ -9,6 +9,7 @@ import { jobUrl, nodeUrl, useParam } from "../routes";
 import { states } from "./job/Health";
 import { healthOptions } from "./job/Jobs";
 import { Problems } from "./Problems";
+import { Setup } from "./Setup";
 
 type Fleet = Api<"FleetUsage">;
 
@@ -16,6 +17,7 @@ export function Overview() {
   const fleet = useQuery("get", "/v1/fleet", {}, healthOptions);
   return (
     <Page title="Overview">
+      <Setup />
       <Problems />
       <Load query={fleet}>
         {(data) => (

@@ -1,7 +1,7 @@
 import { Link } from "wouter";
 import { useQuery } from "../api/client";
 import { Badge, Card, Meter, Page } from "../components/layout";
-import { NamespaceFilter, useNamespace } from "../components/lists";
+import { useNamespace } from "../components/lists";
 import { Load } from "../components/Load";
 import { Table } from "../components/Table";
 import { count, instant, percent, time } from "../format";
@@ -11,7 +11,7 @@ export function Queue() {
   const query = { namespace: useNamespace(), limit: 200 };
   const queue = useQuery("get", "/v1/queue", { params: { query } }, { refetchInterval: 5000 });
   return (
-    <Page title="Queue" actions={<NamespaceFilter />}>
+    <Page title="Queue">
       <Load query={queue}>
         {({ jobs, total, shares, fair_share }) => (
           <>

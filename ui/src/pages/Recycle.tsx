@@ -2,7 +2,7 @@ import { api, useQuery } from "../api/client";
 import type { Api } from "../api/types";
 import { Action } from "../components/Action";
 import { Page } from "../components/layout";
-import { NamespaceFilter, useNamespace } from "../components/lists";
+import { useNamespace } from "../components/lists";
 import { Load } from "../components/Load";
 import { byId, Table } from "../components/Table";
 import { allocName, bytes, instant, num, time } from "../format";
@@ -15,7 +15,7 @@ const describe = (d: Disk) =>
 export function Recycle() {
   const bin = useQuery("get", "/v1/recycle", { params: { query: { namespace: useNamespace() } } });
   return (
-    <Page title="Recycle bin" actions={<NamespaceFilter />}>
+    <Page title="Recycle bin">
       <Load query={bin}>
         {({ disks }) => (
           <div className="card">

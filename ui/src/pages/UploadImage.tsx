@@ -1,26 +1,10 @@
-import { useEffect, useRef, useState, type RefObject } from "react";
-import { errorOf, token } from "../api/client";
+import { useRef } from "react";
+import { put } from "../api/upload";
 import { useCan, type Need } from "../auth/session";
 import { Action, Choice, Field, optionsOf, type Form } from "../components/Action";
-import { Meter } from "../components/layout";
 import { useNamespace } from "../components/lists";
 import { useNamespaceChoice } from "../components/namespace";
-import { bytes } from "../format";
-
-/** put uploads a file with XMLHttpRequest, because fetch reports no progress. An abort is not an error. */
-function put(request: XMLHttpRequest, url: string, file: File, onProgress: (sent: number) => void): Promise<void> {
-  return new Promise((resolve, reject) => {
-    request.open("PUT", url);
-    request.responseType = "json";
-    const secret = token.get();
-    if (secret) request.setRequestHeader("Authorization", `Bearer ${secret}`);
-    request.upload.onprogress = (event) => onProgress(event.loaded);
-    request.onload = () => (request.status === 200 ? resolve() : reject(errorOf(request.status, request.response)));
-    request.onerror = () => reject(new Error("The connection was lost during the upload."));
-    request.onabort = () => resolve();
-    request.send(file);
-  });
-}
+import { useTransfer } from "../components/transfer";
 
 /** useImageNeed returns the capability that storing an image needs. */
 export const useImageNeed = (): Need => (useCan()("image-write") ? ["image-write"] : ["image-push", "*"]);
@@ -44,8 +28,7 @@ export function ImageOwner() {
 }
 
 export function UploadImage() {
-  const [input, request] = [useRef<HTMLInputElement>(null), useRef<XMLHttpRequest>(null)];
-  const [progress, setProgress] = useState<{ sent: number; size: number }>();
+  const [input, { run, meter }] = [useRef<HTMLInputElement>(null), useTransfer()];
   const need = useImageNeed();
   const upload = async (form: Form) => {
     const file = input.current!.files![0]!;
@@ -54,14 +37,10 @@ export function UploadImage() {
     );
     query.set("private", String(Boolean(form("namespace"))));
     const url = `/v1/images/${encodeURIComponent(form("name"))}?${query}`;
-    request.current = new XMLHttpRequest();
-    await put(request.current, url, file, (sent) => setProgress({ sent, size: file.size })).finally(() =>
-      setProgress(undefined),
-    );
+    await run((transfer) => put(url, file, transfer));
   };
   return (
     <Action label="Upload" tone="primary" title="Upload an image" need={need} run={upload}>
-      <AbortOnClose request={request} />
       <Field label="File (a disk image, ISO, OVA or kernel)" type="file" required ref={input} />
       <Field
         label="Name"
@@ -80,19 +59,8 @@ export function UploadImage() {
       />
       <Field label="Checksum" name="checksum" placeholder="Optional: sha256:… or sha512:…" />
       <Field label="Description" name="description" />
-      <small>An existing name gets a new version. Closing this dialog cancels the upload.</small>
-      {progress && (
-        <Meter
-          used={progress.sent}
-          total={progress.size}
-          label={progress.sent < progress.size ? `${bytes(progress.sent)} of ${bytes(progress.size)}` : "Verifying…"}
-        />
-      )}
+      <small>An existing name gets a new version.</small>
+      {meter}
     </Action>
   );
-}
-
-function AbortOnClose({ request }: { request: RefObject<XMLHttpRequest | null> }) {
-  useEffect(() => () => request.current?.abort(), [request]);
-  return null;
 }

@@ -3,7 +3,7 @@ import { api, useQuery } from "../api/client";
 import type { Api } from "../api/types";
 import { Action, Field, type Form } from "../components/Action";
 import { Page } from "../components/layout";
-import { listOptions, NamespaceFilter, Pager, Search, useList, useNamespace } from "../components/lists";
+import { listOptions, Pager, Search, useList, useNamespace } from "../components/lists";
 import { Load } from "../components/Load";
 import { NamespaceField } from "../components/namespace";
 import { Table } from "../components/Table";
@@ -55,7 +55,6 @@ export function Variables() {
     <Page title="Variables" actions={create}>
       <div className="row">
         <Search label="Search variables" />
-        <NamespaceFilter />
       </div>
       <Load query={variables}>
         {(page) => (

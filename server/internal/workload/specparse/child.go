@@ -14,11 +14,15 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-const childName = "berth-spec-parser"
+// The names under which this executable is a child.
+const (
+	jobChild      = "berth-spec-parser"
+	resourceChild = "berth-resource-parser"
+)
 
 // The child's exit codes. The Go runtime uses 2.
 const (
-	exitJob     = 0 // stdout is a Job
+	exitResult  = 0 // stdout is the result
 	exitFailed  = 1
 	exitProblem = 3 // stdout is a Problem
 	exitMemory  = 4
@@ -26,13 +30,19 @@ const (
 )
 
 func init() {
-	if len(os.Args) != 1 || os.Args[0] != childName {
+	if len(os.Args) != 1 || os.Args[0] != jobChild && os.Args[0] != resourceChild {
 		return
 	}
 	debug.SetMemoryLimit(maxMemory * 2 / 3) // collect garbage well before the watchdog's limit is reached
 	time.AfterFunc(timeout, func() { os.Exit(exitTimeout) })
 	go watchMemory()
-	os.Exit(parseStdin())
+	if os.Args[0] == jobChild {
+		os.Exit(parseJob())
+	}
+	if q := (&berthv1.ConvertResourceRequest{}); readRequest(q) {
+		os.Exit(respond(convertResource(q), exitResult))
+	}
+	os.Exit(exitFailed)
 }
 
 // watchMemory exits the process when it exceeds maxMemory. An rlimit cannot do this: it also counts
@@ -50,9 +60,14 @@ func watchMemory() {
 	}
 }
 
-func parseStdin() int {
+func readRequest(q proto.Message) bool {
+	request, err := io.ReadAll(os.Stdin)
+	return err == nil && proto.Unmarshal(request, q) == nil
+}
+
+func parseJob() int {
 	q := &berthv1.ParseJobRequest{}
-	if request, err := io.ReadAll(os.Stdin); err != nil || proto.Unmarshal(request, q) != nil {
+	if !readRequest(q) {
 		return exitFailed
 	}
 	job, err := jobspec.Parse([]byte(q.GetText()), jobspec.Options{
@@ -61,7 +76,7 @@ func parseStdin() int {
 	if err != nil {
 		return respond(problem.From(err).Proto(), exitProblem)
 	}
-	return respond(job, exitJob)
+	return respond(job, exitResult)
 }
 
 func respond(m proto.Message, code int) int {

@@ -2,7 +2,7 @@ import { Link } from "wouter";
 import { useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
 import { Badge, Page } from "../../components/layout";
-import { Filter, listOptions, NamespaceFilter, Pager, Search, useList, useNamespace } from "../../components/lists";
+import { Filter, listOptions, Pager, Search, useList, useNamespace } from "../../components/lists";
 import { Load } from "../../components/Load";
 import { byId, Table } from "../../components/Table";
 import { allocName, instant, num, shortId, time } from "../../format";
@@ -48,7 +48,6 @@ export function Allocs() {
     <Page title="Allocations">
       <div className="row">
         <Search label="Search by job, ID or node" />
-        <NamespaceFilter />
         <Filter param="status" options={["pending", "running", "complete", "failed", "lost", "unknown"]} />
       </div>
       <div className="card stack">

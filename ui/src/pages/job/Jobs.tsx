@@ -4,7 +4,7 @@ import { useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
 import { useCan } from "../../auth/session";
 import { Badge, Page } from "../../components/layout";
-import { Filter, listOptions, NamespaceFilter, Pager, Search, useList, useNamespace } from "../../components/lists";
+import { Filter, listOptions, Pager, Search, useList, useNamespace } from "../../components/lists";
 import { Load } from "../../components/Load";
 import { Table } from "../../components/Table";
 import { instant, ratio, time } from "../../format";
@@ -39,7 +39,6 @@ export function Jobs() {
     <Page title="Jobs" actions={create}>
       <div className="row">
         <Search label="Search jobs" />
-        <NamespaceFilter />
         <Filter param="status" options={states} />
         <Filter param="type" options={["service", "batch", "system", "sysbatch"]} />
         {parent ? (

@@ -1,3 +1,4 @@
+import { useRef } from "react";
 import { useLocation } from "wouter";
 import { api } from "../../api/client";
 import type { Api } from "../../api/types";
@@ -9,12 +10,14 @@ import { Table } from "../../components/Table";
 import { allocName, plural, sum } from "../../format";
 import { jobUrl } from "../../routes";
 import { Explanation } from "./Explanation";
+import { PublicationPlan, publish, type Publication } from "./publish";
 
 interface Props {
   job: Api<"Job">;
   plan: Api<"PlanJobResponse">;
   /** revision is the spec_revision that the stored job must still have. */
   revision: string;
+  publication?: Publication;
   onRun: () => void;
 }
 
@@ -22,13 +25,18 @@ interface Props {
 const totalsOf = (g: Api<"GroupOutcome">) =>
   g.totals ?? { added: g.wanted, replaced: 0, updated: g.updated, removed: g.stopped };
 
-export function Plan({ job, plan, revision, onRun }: Props) {
+export function Plan({ job, plan, revision, publication, onRun }: Props) {
   const [, navigate] = useLocation();
   const namespace = job.namespace || "default";
+  // A load balancer takes its network from the job, and so follows it. If only it fails, a retry skips the job.
+  const submitted = useRef<Api<"Job">>(null);
   const run = async () => {
-    await api.POST("/v1/jobs", { body: { job, check: true, check_revision: revision } });
+    if (publication) await publish(job, publication, true);
+    if (submitted.current !== job) await api.POST("/v1/jobs", { body: { job, check: true, check_revision: revision } });
+    submitted.current = job;
+    const page = publication ? await publish(job, publication, false) : jobUrl(namespace, job.name);
     onRun();
-    navigate(jobUrl(namespace, job.name));
+    navigate(page);
   };
   const isNew = plan.spec_revision === "0";
   const stopped = sum(plan.groups.map(totalsOf), (t) => t.replaced + t.removed);
@@ -74,6 +82,7 @@ export function Plan({ job, plan, revision, onRun }: Props) {
         )}
         {!isNew && <JobDiff diff={plan.diff} empty="The spec is unchanged." />}
       </Card>
+      {publication && <PublicationPlan job={job} publication={publication} />}
       {plan.groups.map((group) => (
         <Explanation key={group.group} outcome={group} />
       ))}

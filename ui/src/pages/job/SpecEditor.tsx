@@ -1,27 +1,26 @@
 import { keepPreviousData, useMutation, useQuery } from "@tanstack/react-query";
-import { Suspense, useEffect, useMemo, useState } from "react";
+import { Suspense, useMemo, useState } from "react";
 import { api, ApiError, result } from "../../api/client";
 import type { Api } from "../../api/types";
 import { useCan } from "../../auth/session";
 import { Field } from "../../components/Action";
+import { useDebounced } from "../../components/debounce";
 import { DraftNotice, type Draft } from "../../components/draft";
 import { Editor } from "../../components/lazy";
 import { ErrorBox, Loading } from "../../components/Load";
 import { plural } from "../../format";
 import { Plan } from "./Plan";
 import { prepare } from "./prepare";
+import type { Publication } from "./publish";
 
-function useDebounced<T>(value: T, ms: number): T {
-  const [settled, setSettled] = useState(value);
-  useEffect(() => {
-    const timer = setTimeout(() => setSettled(value), ms);
-    return () => clearTimeout(timer);
-  }, [value, ms]);
-  return settled;
+interface Props {
+  draft: Draft;
+  stored?: Api<"Job">;
+  publication?: Publication;
 }
 
 /** SpecEditor edits the spec of a new or stored job, and runs it only after showing its plan. */
-export function SpecEditor({ draft, stored }: { draft: Draft; stored?: Api<"Job"> }) {
+export function SpecEditor({ draft, stored, publication }: Props) {
   const { text, base } = draft;
   const [keep, setKeep] = useState(true);
   const settled = useDebounced(text, 500);
@@ -78,7 +77,7 @@ export function SpecEditor({ draft, stored }: { draft: Draft; stored?: Api<"Job"
           </section>
         )}
         <ErrorBox error={error} />
-        {planned && <Plan job={planned.job} plan={planned.plan} revision={planned.revision} onRun={draft.discard} />}
+        {planned && <Plan job={planned.job} plan={planned.plan} revision={planned.revision} publication={publication} onRun={draft.discard} />}
       </div>
     </div>
   );

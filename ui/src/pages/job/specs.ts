@@ -1,5 +1,5 @@
 // Job specs for the short form and the editor.
-import type { Form } from "../../components/Action";
+import type { Container } from "./ContainerForm";
 
 /** quote returns an HCL string in which the text cannot start a template or end the string. */
 const quote = (text: string) => JSON.stringify(text.trim()).replace(/([$%])\{/g, "$1$1{");
@@ -9,23 +9,25 @@ const block = (header: string, ...lines: string[]) =>
   [`${header} {`, ...lines.filter(Boolean).map((line) => line.replace(/^/gm, "  ")), "}"].join("\n");
 
 const namespaceLine = (name: string) => (name && name !== "default" ? `namespace = ${quote(name)}` : "");
-const gpus = (form: Form) => (Number(form("gpus")) > 0 ? `device "gpu" { count = ${Number(form("gpus"))} }` : "");
+const gpus = (form: Container) => (Number(form.gpus) > 0 ? `device "gpu" { count = ${Number(form.gpus)} }` : "");
 const port = (name: string, to: string) => to && block("network", `port "${name}" { to = ${Number(to)} }`);
 
-export function containerSpec(form: Form): string {
-  const name = quote(form("name"));
+export function containerSpec(form: Container): string {
+  const name = quote(form.name);
   return `${block(
     `job ${name}`,
-    namespaceLine(form("namespace")),
+    namespaceLine(form.namespace),
     block(
       `group ${name}`,
-      `count = ${Number(form("count"))}`,
-      port("http", form("port")),
+      `count = ${Number(form.count)}`,
+      form.disk && `disk  = ${quote(form.disk)}`,
+      port("http", form.port),
+      form.publish && block(`service ${name}`, `port = "http"`, `check "tcp" {}`),
       block(
         `task ${name}`,
         `driver = "container"`,
-        block("config", `image = ${quote(form("image"))}`),
-        block("resources", `cpu    = ${quote(form("cpu"))}`, `memory = ${quote(form("memory"))}`, gpus(form)),
+        block("config", `image = ${quote(form.image)}`),
+        block("resources", `cpu    = ${quote(form.cpu)}`, `memory = ${quote(form.memory)}`, gpus(form)),
       ),
     ),
   )}\n`;

@@ -1,7 +1,7 @@
 import { Link } from "wouter";
 import { useQuery } from "../../api/client";
 import { Card, Page } from "../../components/layout";
-import { NamespaceFilter, useNamespace } from "../../components/lists";
+import { useNamespace } from "../../components/lists";
 import { Empty, Load, Warnings } from "../../components/Load";
 import { Drawing } from "../../components/Drawing";
 import { Table } from "../../components/Table";
@@ -29,7 +29,7 @@ export function Networks() {
     external_network: "External networks",
   };
   return (
-    <Page title="Networks" actions={<NamespaceFilter />}>
+    <Page title="Networks">
       <div className="row">
         Manage:
         {Object.entries(links).map(([kind, name]) => (

@@ -7,6 +7,7 @@ import { Empty, Load } from "../../components/Load";
 import { NamespaceChoice, useNamespaceChoice } from "../../components/namespace";
 import { byName, Table } from "../../components/Table";
 import { packUrl } from "../../routes";
+import { usePackDirectory } from "./files";
 import { Progress, useOperation } from "./operation";
 import { Values, type Inputs } from "./Values";
 
@@ -54,20 +55,31 @@ export const Readme = ({ info }: { info: Api<"PackInfo"> }) =>
     </details>
   );
 
-function Install({ info }: { info: Api<"PackInfo"> }) {
+/** UploadPack installs a pack from a directory of the user's computer. */
+export function UploadPack() {
+  const { pack, field } = usePackDirectory("Directory of the pack, which contains pack.hcl");
+  return (
+    <Page title="Install your own pack">
+      <div className="card">{field}</div>
+      {pack && <Install key={pack.info.name} {...pack} />}
+    </Page>
+  );
+}
+
+function Install({ info, files }: { info: Api<"PackInfo">; files?: Api<"PackFile">[] }) {
   const operation = useOperation();
   const [, navigate] = useLocation();
   const choice = useNamespaceChoice("submit");
   const { namespace } = choice;
-  const install = async (inputs: Inputs, form: Form) => {
+  const install = async ({ uploads, ...inputs }: Inputs, form: Form) => {
     const [name, page] = [form("name"), location.pathname];
     const done = await operation.run("/v1/packs/{name}/change", {
       name,
       operation: "install",
       namespace,
-      catalogue: info.name,
+      ...(files ? { files, source: "upload" } : { catalogue: info.name }),
       ...inputs,
-    });
+    }, uploads);
     if (done && !inputs.dry_run && location.pathname === page) navigate(packUrl(namespace, name));
   };
   return (

@@ -10,6 +10,7 @@ import { packUrl } from "../../routes";
 import { Application } from "../service/Application";
 import { Lifecycle, PackActions, start, type Props } from "./actions";
 import { Readme, useCatalogue } from "./Catalogue";
+import { usePackDirectory } from "./files";
 import { Progress, useOperation } from "./operation";
 import { Values } from "./Values";
 
@@ -57,14 +58,17 @@ function Upgrade({ info, values, ...props }: Props & { info: Api<"PackInfo">; va
   const { pack, operation } = props;
   const builtIn = useCatalogue().data?.packs.find((p) => p.name === pack.pack);
   const [latest, setLatest] = useState(false);
+  const { pack: uploaded, field } = usePackDirectory("Directory with a new version of the pack (optional)");
+  const source = uploaded ? { files: uploaded.files, source: "upload" } : { catalogue: latest ? pack.pack : "" };
   return (
     <Values
-      info={latest && builtIn ? builtIn : info}
+      info={uploaded?.info ?? (latest && builtIn ? builtIn : info)}
       installed={values}
       namespace={pack.namespace}
       busy={operation.running}
-      onSubmit={(inputs) => void start(props, { operation: "upgrade", catalogue: latest ? pack.pack : "", ...inputs })}
+      onSubmit={({ uploads, ...inputs }) => void start(props, { operation: "upgrade", ...source, ...inputs }, uploads)}
     >
+      {!builtIn && field}
       {builtIn && builtIn.manifest?.version !== pack.version && (
         <Field
           label={`Use version ${builtIn.manifest?.version} from the catalogue`}

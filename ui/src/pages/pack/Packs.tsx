@@ -1,7 +1,7 @@
 import { Link } from "wouter";
 import { useQuery } from "../../api/client";
 import { Badge, Page } from "../../components/layout";
-import { NamespaceFilter, useNamespace } from "../../components/lists";
+import { useNamespace } from "../../components/lists";
 import { Load } from "../../components/Load";
 import { Table } from "../../components/Table";
 import { time } from "../../format";
@@ -9,16 +9,18 @@ import { packUrl } from "../../routes";
 
 export function Packs() {
   const packs = useQuery("get", "/v1/packs", { params: { query: { namespace: useNamespace(), all: true } } });
-  const catalogue = (
+  const actions = (
+    <>
+    <Link className="button" href="/packs/upload">
+      Upload
+    </Link>
     <Link className="button primary" href="/catalogue">
       Catalogue
     </Link>
+    </>
   );
   return (
-    <Page title="Packs" actions={catalogue}>
-      <div className="row">
-        <NamespaceFilter />
-      </div>
+    <Page title="Packs" actions={actions}>
       <Load query={packs}>
         {(page) => (
           <div className="card">

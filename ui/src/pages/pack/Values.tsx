@@ -17,7 +17,9 @@ function Input({ variable, value, fixed }: { variable: Variable; value: string; 
   return (
     <label>
       {name}
-      {options.length > 0 ? (
+      {variable.file ? (
+        <input type="file" name={`files.${name}`} required={required && !value} disabled={fixed} />
+      ) : options.length > 0 ? (
         <select {...props}>
           {[...new Set([value, ...options])].map((option) => (
             <option key={option}>{option}</option>
@@ -35,6 +37,7 @@ function Input({ variable, value, fixed }: { variable: Variable; value: string; 
       )}
       <small>
         {description}
+        {variable.file && value && " Without a new file, the current one stays."}
         {!["string", "number", "bool"].includes(type) && ` (${type}, in JSON)`}
       </small>
     </label>
@@ -44,6 +47,8 @@ function Input({ variable, value, fixed }: { variable: Variable; value: string; 
 export interface Inputs {
   values: Record<string, string>;
   secrets: Record<string, string>;
+  /** uploads holds the files that were chosen for variables. */
+  uploads: Record<string, File>;
   dry_run: boolean;
 }
 
@@ -68,14 +73,16 @@ export function Values({ info, installed, namespace, busy, onSubmit, children }:
   const submit = (form: Form, dry_run: boolean) => {
     const valueOf = (v: Variable) => textOf(form(`values.${v.name}`));
     const changed = info.variables.filter(
-      (v) => !fixed(v) && (valueOf(v) !== textOf(current(v)) || sent.current.has(v.name)),
+      (v) => !fixed(v) && !v.file && (valueOf(v) !== textOf(current(v)) || sent.current.has(v.name)),
     );
     if (!dry_run) for (const v of changed) sent.current.add(v.name);
     const supplied = secrets.filter((s) => form(`secrets.${s.name}`));
     const values = Object.fromEntries(changed.map((v) => [v.name, valueOf(v)]));
+    const files = info.variables.map((v) => [v.name, form(`files.${v.name}`) as unknown as File] as const);
     onSubmit(
       {
         values,
+        uploads: Object.fromEntries(files.filter(([, file]) => file.name)),
         secrets: Object.fromEntries(supplied.map((s) => [s.name, textOf(form(`secrets.${s.name}`))])),
         dry_run,
       },

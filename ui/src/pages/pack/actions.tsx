@@ -10,9 +10,9 @@ export interface Props {
 }
 
 /** start closes an action's dialog without waiting, because the page shows the progress. */
-export const start = ({ pack: { name, namespace }, operation }: Props, body: object, action?: string) => {
-  const path = action ? "/v1/packs/{name}/actions/{action}" : "/v1/packs/{name}/change";
-  return Promise.resolve(void operation.run(path, { name, namespace, action, ...body }));
+export const start = ({ pack: { name, namespace }, operation }: Props, body: { action?: string } & Record<string, unknown>, uploads?: Record<string, File>) => {
+  const path = body.action ? "/v1/packs/{name}/actions/{action}" : "/v1/packs/{name}/change";
+  return Promise.resolve(void operation.run(path, { name, namespace, ...body }, uploads));
 };
 
 export function Lifecycle(props: Props & { cloneData: boolean }) {
@@ -51,7 +51,7 @@ export function PackActions(props: Props & { actions: Api<"PackAction">[] }) {
   const run = (action: Api<"PackAction">, form: Form) => {
     const supplied = action.parameters.filter((p) => form(p.name) !== p.default);
     const parameters = Object.fromEntries(supplied.map((p) => [p.name, form(p.name)]));
-    return start(props, { parameters, confirmed: true }, action.name);
+    return start(props, { action: action.name, parameters, confirmed: true });
   };
   const button = (action: Api<"PackAction">) => (
     <Action

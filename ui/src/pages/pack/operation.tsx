@@ -5,6 +5,7 @@ import type { Api, Streams } from "../../api/types";
 import { JobDiff } from "../../components/Diff";
 import { Card } from "../../components/layout";
 import { ErrorBox } from "../../components/Load";
+import { withUploads } from "./uploads";
 
 type Step = Api<"PackProgress">;
 type Path = "/v1/packs/{name}/change" | "/v1/packs/{name}/actions/{action}";
@@ -25,14 +26,17 @@ export function useOperation() {
   const started = steps.length > 0;
   useEffect(() => void document.getElementById("progress")?.scrollIntoView({ block: "end" }), [started, error]);
   /** run reports whether the operation has succeeded. */
-  const run = async (path: Path, request: Streams[Path]["request"]): Promise<boolean> => {
+  const run = async (path: Path, request: Streams[Path]["request"], uploads: Record<string, File> = {}): Promise<boolean> => {
     const warn = (event: Event) => event.preventDefault();
     addEventListener("beforeunload", warn);
     setSteps([]);
     setError(undefined);
     setRunning(true);
     try {
-      await post(path, request, (step) => setSteps((earlier) => [...earlier.slice(-maxSteps), step as Step]));
+      const sent = await withUploads(request, uploads, (object, message) =>
+        setSteps([{ step: "image", object, message, diff: [], stdout: "", stderr: "", notes: "" }]),
+      );
+      await post(path, sent, (step) => setSteps((earlier) => [...earlier.slice(-maxSteps), step as Step]));
       return true;
     } catch (failure) {
       setError(failure);

@@ -1,20 +1,20 @@
-import type { ComponentType } from "react";
+import { Suspense, type ComponentType } from "react";
 import { Link, useLocation } from "wouter";
 import { api, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
 import { Action } from "../../components/Action";
-import { Card, Facts, Page, Tabs } from "../../components/layout";
-import { Load } from "../../components/Load";
-import { time } from "../../format";
-import { jobUrl, kindUrl, resourceUrl } from "../../routes";
+import { Facts, Page, Tabs } from "../../components/layout";
+import { ResourceDetails, ResourceEditor } from "../../components/lazy";
+import { Empty, Load, Loading } from "../../components/Load";
+import { inSentence, time, titleOf } from "../../format";
+import { kindUrl, ownerUrl, resourceUrl } from "../../routes";
 import { LoadBalancer } from "../balancer/LoadBalancer";
 import { Maintenance } from "../fleet/Maintenance";
 import { Rebalancing } from "../fleet/Rebalancing";
 import { Ceph } from "../volume/Ceph";
 import { Replication } from "../volume/Replication";
-import { needOf, ResourceStatus, toJson, useKinds, type Kind } from "./kind";
+import { needOf, ResourceStatus, type Kind } from "./kind";
 import { Notification } from "./Notification";
-import { ResourceEditor } from "./ResourceEditor";
 
 interface Props {
   kind: Kind;
@@ -39,7 +39,7 @@ export function Resource({ kind, namespace, name, tab }: Props) {
   const [path, query] = [{ kind: kind.name, name }, kind.scope === "namespace" ? { namespace } : {}];
   const resource = useQuery("get", "/v1/resources/{kind}/{name}", { params: { path, query } });
   const View = views[kind.name];
-  const editable = !kind.managed_by;
+  const editable = !kind.managed_by && !resource.data?.owner;
   const tabs = ["Status", ...(View ? ["Details"] : []), ...(editable ? ["Edit"] : [])];
   const remove = async () => {
     await api.DELETE("/v1/resources/{kind}/{name}", { params: { path, query } });
@@ -49,7 +49,7 @@ export function Resource({ kind, namespace, name, tab }: Props) {
     <Action
       label="Delete"
       tone="danger"
-      title={`Delete ${kind.name} ${name}?`}
+      title={`Delete ${inSentence(titleOf(kind.name))} ${name}?`}
       need={needOf(kind.write_capability, namespace)}
       run={remove}
     >
@@ -65,9 +65,9 @@ export function Resource({ kind, namespace, name, tab }: Props) {
         <Page title={r.name} status={<ResourceStatus resource={r} />} actions={editable && !r.delete_time && actions}>
           <Facts
             facts={{
-              Kind: <Link href={kindUrl(r.kind)}>{r.kind}</Link>,
+              Kind: <Link href={kindUrl(r.kind)}>{titleOf(r.kind)}</Link>,
               Namespace: r.namespace,
-              "Managed by": kind.managed_by,
+              "Managed by": r.owner ? <Link href={ownerUrl(r.namespace, r.owner)}>{r.owner}</Link> : kind.managed_by,
               Generation: r.generation,
               Created: time(r.create_time),
               "Created by": r.created_by?.name,
@@ -77,57 +77,30 @@ export function Resource({ kind, namespace, name, tab }: Props) {
             }}
           />
           <Tabs base={resourceUrl(r)} names={tabs} current={tab} />
+          <Suspense fallback={<Loading />}>
           {tab === "edit" && editable ? (
             <ResourceEditor kind={kind} stored={r} />
           ) : View && !tab ? (
             <View resource={r} />
           ) : (
-            <Details resource={r} />
+            <ResourceDetails kind={kind} resource={r} />
           )}
+          </Suspense>
         </Page>
       )}
     </Load>
   );
 }
 
-function Details({ resource: { spec, status, references, used_by } }: { resource: Api<"Resource"> }) {
-  const users = used_by.map((user) => {
-    const [kind = "", namespace = "", ...name] = user.split("/");
-    return { kind, namespace, name: name.join("/") };
-  });
-  return (
-    <div className="columns">
-      <Card title="Spec">
-        <pre>{toJson(spec)}</pre>
-      </Card>
-      <div className="stack">
-        {status?.details && (
-          <Card title="Reported status">
-            <pre>{toJson(status.details)}</pre>
-          </Card>
-        )}
-        <References title="Uses" refs={references} empty="The spec refers to no other resource." />
-        <References title="Used by" refs={users} empty="No job or resource uses it." />
-      </div>
-    </div>
-  );
-}
-
-function References({ title, refs, empty }: { title: string; refs: Api<"ResourceRef">[]; empty: string }) {
-  const kinds = useKinds().data?.kinds ?? [];
-  const hrefOf = (ref: Api<"ResourceRef">) =>
-    ref.kind === "job" ? jobUrl(ref.namespace, ref.name) : kinds.some((k) => k.name === ref.kind) && resourceUrl(ref);
-  return (
-    <Card title={title}>
-      {refs.length === 0 && <small>{empty}</small>}
-      {refs.map((ref, i) => {
-        const [href, name] = [hrefOf(ref), [ref.namespace, ref.name].filter(Boolean).join("/")];
-        return (
-          <p key={i}>
-            {ref.kind} {href ? <Link href={href}>{name}</Link> : name}
-          </p>
-        );
-      })}
-    </Card>
-  );
-}
+export const NewResource = ({ kind }: { kind: Kind }) => (
+  <Page title={`New ${inSentence(titleOf(kind.name))}`}>
+    <p className="muted">{kind.description}</p>
+    {kind.managed_by ? (
+      <Empty>Create one with {kind.managed_by}.</Empty>
+    ) : (
+      <Suspense fallback={<Loading />}>
+        <ResourceEditor kind={kind} />
+      </Suspense>
+    )}
+  </Page>
+);

@@ -1,113 +1,164 @@
 import { useMutation } from "@tanstack/react-query";
-import { Suspense, useState } from "react";
+import { Suspense, useEffect, useMemo, useState } from "react";
 import { useLocation } from "wouter";
-import { api, result } from "../../api/client";
+import { api, ApiError, result } from "../../api/client";
 import type { Api } from "../../api/types";
 import { useCan } from "../../auth/session";
 import { Action, Field } from "../../components/Action";
 import { TextDiff } from "../../components/Diff";
-import { DraftNotice, useDraft } from "../../components/draft";
-import { Card, Page } from "../../components/layout";
+import { DraftNotice } from "../../components/draft";
+import { Card } from "../../components/layout";
 import { Editor } from "../../components/lazy";
-import { Empty, ErrorBox, Loading } from "../../components/Load";
-import { NamespaceChoice, useNamespaceChoice } from "../../components/namespace";
+import { Empty, ErrorBox, Load, Loading, Warnings } from "../../components/Load";
+import { NamespaceChoice } from "../../components/namespace";
+import { describe, locate, toData, valueAt, type Data, type FieldError } from "../../forms/data";
+import { SpecForm } from "../../forms/SpecForm";
 import { resourceUrl } from "../../routes";
-import { FieldReference } from "./FieldReference";
-import { needOf, toJson, type Kind } from "./kind";
+import { useHcl, type Declaration } from "./convert";
+import { needOf, type Kind } from "./kind";
+import { FormError, useEdit, type Edit } from "./useEdit";
 
-const noProblems: Api<"Problem">[] = [];
+const problemsOf = (error: unknown) =>
+  !(error instanceof ApiError) ? [] : error.problem.causes.length > 0 ? error.problem.causes : [error.problem];
 
-function parseSpec(text: string): Record<string, never> {
-  let spec: unknown;
-  try {
-    spec = JSON.parse(text);
-  } catch (error) {
-    throw new Error(`The spec is not valid JSON: ${(error as Error).message}`);
-  }
-  if (!spec || typeof spec !== "object" || Array.isArray(spec)) throw new Error("The spec must be a JSON object.");
-  return spec as Record<string, never>;
+/** fieldErrors returns the errors of a review that concern values which the user has not changed since. */
+function fieldErrors(message: string, error: unknown, reviewed: Data, current: Data): FieldError[] {
+  const located = problemsOf(error).map(({ field, reason, remedy }) => ({
+    path: locate(message, reviewed, field),
+    message: remedy ? `${reason}; ${remedy}` : reason,
+  }));
+  return (error instanceof FormError ? error.errors : located).filter(
+    ({ path }) => path.length > 0 && JSON.stringify(valueAt(reviewed, path)) === JSON.stringify(valueAt(current, path)),
+  );
 }
 
-export const NewResource = ({ kind }: { kind: Kind }) => (
-  <Page title={`New ${kind.name}`}>
-    <p className="muted">{kind.description}</p>
-    <ResourceEditor kind={kind} />
-  </Page>
-);
-
-/** ResourceEditor edits the spec of a new or stored resource, and saves it only after showing a dry run. */
-export function ResourceEditor({ kind, stored }: { kind: Kind; stored?: Api<"Resource"> }) {
+/** ResourceEditor edits a new or stored resource in a form or as HCL, and saves it only after showing a dry run. */
+export default function ResourceEditor({ kind, stored }: { kind: Kind; stored?: Api<"Resource"> }) {
   const [, navigate] = useLocation();
-  const draft = useDraft(
-    stored ? resourceUrl(stored) : `resources/${kind.name}`,
-    toJson((stored ?? { spec: kind.example }).spec),
-  );
-  const [name, setName] = useState(stored?.name ?? kind.fixed_name);
-  const choice = useNamespaceChoice(kind.write_capability);
-  const namespace = stored?.namespace ?? choice.namespace;
+  const { draft, edit, change, choice, inForm, read } = useEdit(kind, stored);
+  const [showHcl, setShowHcl] = useState(edit.hcl !== undefined);
+  const [loads, setLoads] = useState(0);
+  const formatted = useHcl(inForm, showHcl && edit.hcl === undefined);
   const revision = stored?.spec_revision ?? "0";
-  const put = (dry_run: boolean) => {
-    const scope = kind.scope === "namespace" && { namespace };
-    const body = { ...scope, spec: parseSpec(draft.text), check: true, check_revision: revision, dry_run };
+  const put = ({ namespace, name, spec }: Declaration, dry_run: boolean) => {
+    if (!name) throw new Error("Enter a name.");
+    const body = { namespace, spec: spec as never, check: true, check_revision: revision, dry_run };
     return result(api.PUT("/v1/resources/{kind}/{name}", { params: { path: { kind: kind.name, name } }, body }));
   };
-  const inputs = JSON.stringify([draft.text, name, namespace, revision]);
-  const review = useMutation({ mutationFn: async (inputs: string) => ({ inputs, ...(await put(true)) }) });
-  const reviewed = review.data?.inputs === inputs && review.data;
-  const save = async () => {
-    const { resource } = await put(false);
+  const load = (name: string, spec: Data) => {
+    change({ name, data: toData(kind.message, spec), hcl: undefined });
+    setLoads(loads + 1);
+  };
+  const inputs = JSON.stringify([draft.text, inForm.namespace, inForm.name, revision]);
+  const step = useMutation({
+    mutationFn: async ({ action }: { action: "review" | "switch"; inputs: string; data: Data }) => {
+      const declared = await read();
+      if (action === "review") return { declared, ...(await put(declared, true)) };
+      if (edit.hcl !== undefined) {
+        choice.choose(kind.scope === "per-namespace" ? declared.name : declared.namespace);
+        load(declared.name, declared.spec ?? {});
+      }
+      setShowHcl(!showHcl);
+    },
+  });
+  const start = (action: "review" | "switch") => step.mutate({ action, inputs, data: edit.data });
+  const current = step.variables?.inputs === inputs;
+  const reviewed = current && step.data;
+  const problems = useMemo(() => (current ? problemsOf(step.error) : []), [current, step.error]);
+  useEffect(() => {
+    if (step.error) document.querySelector<HTMLElement>("[aria-invalid=true]")?.focus();
+    if (step.data) document.getElementById("changes")?.scrollIntoView({ block: "nearest" });
+  }, [step.error, step.data]);
+
+  const need = needOf(kind.write_capability, kind.scope === "per-namespace" ? inForm.name : inForm.namespace);
+  const allowed = useCan()(...need);
+  const linesOf = (spec?: Data) => (spec ? describe(kind.message, toData(kind.message, spec)) : "");
+  const review = (
+    <div className="row">
+      <button
+        className={reviewed ? "" : "primary"}
+        disabled={!allowed}
+        onClick={showHcl ? () => start("review") : undefined}
+      >
+        Review
+      </button>
+      <small>
+        {allowed ? "A review validates the input, and changes nothing." : `Editing requires the ${need[0]} capability.`}
+      </small>
+    </div>
+  );
+  const save = async (declared: Declaration) => {
+    const { resource } = await put(declared, false);
     draft.discard();
     navigate(resourceUrl(resource!));
   };
-  const need = needOf(kind.write_capability, kind.scope === "per-namespace" ? name : namespace);
-  const allowed = useCan()(...need);
   return (
-    <div className="columns">
-      <Suspense fallback={<Loading />}>
-        <Editor label="Spec in JSON" value={draft.text} onChange={draft.set} problems={noProblems} />
-      </Suspense>
-      <div className="stack">
-        {!stored && (
-          <div className="tiles">
-            <Field
-              label={kind.scope === "per-namespace" ? "Namespace" : "Name"}
-              value={name}
-              readOnly={Boolean(kind.fixed_name)}
-              onChange={(e) => setName(e.target.value)}
-            />
-            {kind.scope === "namespace" && <NamespaceChoice choice={choice} />}
-          </div>
-        )}
-        <div className="row">
-          <button
-            className={reviewed ? "" : "primary"}
-            disabled={!allowed || !name || (kind.scope === "namespace" && !namespace) || review.isPending}
-            onClick={() => review.mutate(inputs)}
-          >
-            Review
+    <div className="stack editing">
+      <div className="card stack">
+        <div className="row end">
+          {!stored && !showHcl && <button onClick={() => load(edit.name, kind.example ?? {})}>Use an example</button>}
+          <button aria-pressed={showHcl} onClick={() => start("switch")}>
+            HCL
           </button>
-          <small>
-            {allowed
-              ? "A review validates the spec, and changes nothing."
-              : `Editing requires the ${need[0]} capability.`}
-          </small>
         </div>
-        <DraftNotice draft={draft} />
-        <ErrorBox error={review.variables === inputs && review.error} />
-        {reviewed && (
+        {showHcl ? (
+          <Suspense fallback={<Loading />}>
+            <Load query={edit.hcl === undefined ? formatted : { data: edit.hcl, error: undefined }}>
+              {(text) => <Editor label="Spec in HCL" value={text} onChange={(hcl) => change({ hcl })} problems={problems} />}
+            </Load>
+            {review}
+          </Suspense>
+        ) : (
+          <>
+            {!stored && (
+              <div className="fields">
+                {kind.scope !== "per-namespace" && (
+                  <Field
+                    label="Name"
+                    value={edit.name}
+                    readOnly={Boolean(kind.fixed_name)}
+                    onChange={(e) => change({ name: e.target.value })}
+                  />
+                )}
+                {kind.scope !== "cluster" && <NamespaceChoice choice={choice} />}
+              </div>
+            )}
+            <SpecForm
+              key={loads}
+              message={kind.message}
+              example={kind.example}
+              namespace={kind.scope === "per-namespace" ? inForm.name : inForm.namespace}
+              data={edit.data}
+              errors={fieldErrors(kind.message, step.error, step.variables?.data ?? {}, edit.data)}
+              onChange={(data) => change({ data })}
+              onSubmit={() => start("review")}
+            >
+              {review}
+            </SpecForm>
+          </>
+        )}
+      </div>
+      <ErrorBox error={current && step.error} />
+      {reviewed && (
+        <div id="changes" aria-live="polite">
           <Card
             title="Changes"
-            actions={!reviewed.unchanged && <Action label="Save" tone="primary" need={need} run={save} />}
+            actions={
+              !reviewed.unchanged && (
+                <Action label="Save" tone="primary" need={need} run={() => save(reviewed.declared)} />
+              )
+            }
           >
+            <Warnings warnings={reviewed.warnings} />
             {reviewed.unchanged ? (
               <Empty>The spec is unchanged.</Empty>
             ) : (
-              <TextDiff before={stored ? toJson(stored.spec) : ""} after={toJson(reviewed.resource?.spec)} />
+              <TextDiff before={linesOf(stored?.spec)} after={linesOf(reviewed.resource?.spec)} />
             )}
           </Card>
-        )}
-        <FieldReference message={kind.message} />
-      </div>
+        </div>
+      )}
+      <DraftNotice draft={draft} describe={(text) => describe(kind.message, (JSON.parse(text) as Edit).data)} />
     </div>
   );
 }

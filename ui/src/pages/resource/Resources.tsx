@@ -3,17 +3,18 @@ import { useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
 import { useCan } from "../../auth/session";
 import { Page } from "../../components/layout";
-import { listOptions, NamespaceFilter, Pager, Search, useList, useNamespace } from "../../components/lists";
+import { listOptions, Pager, Search, useList, useNamespace } from "../../components/lists";
 import { Load } from "../../components/Load";
 import { byName, Table } from "../../components/Table";
-import { instant, time } from "../../format";
+import { instant, time, titleOf } from "../../format";
 import { kindUrl, resourceUrl } from "../../routes";
+import { menuTitle } from "../../shell/menu";
 import { needOf, ResourceStatus, stateOf, useKinds, type Kind } from "./kind";
 
 export function Kinds() {
   const can = useCan();
   return (
-    <Page title="Resources">
+    <Page title="All resources">
       <Load query={useKinds()}>
         {({ kinds }) => (
           <div className="card">
@@ -22,7 +23,8 @@ export function Kinds() {
               id={byName}
               empty="Your token cannot read any kind of resource."
               columns={{
-                Kind: (k) => <Link href={kindUrl(k.name)}>{k.name}</Link>,
+                Kind: (k) => <Link href={kindUrl(k.name)}>{titleOf(k.name)}</Link>,
+                "In HCL": (k) => <code>{k.name}</code>,
                 Scope: (k) => k.scope,
                 Description: (k) => k.description,
               }}
@@ -35,27 +37,24 @@ export function Kinds() {
   );
 }
 
-const heading = (title: string) => title.charAt(0).toUpperCase() + title.slice(1);
-
 export function Resources({ kind }: { kind: Kind }) {
   const namespace = useNamespace();
   const params = { path: { kind: kind.name }, query: { ...useList(["name"]), namespace } };
   const list = useQuery("get", "/v1/resources/{kind}", { params }, listOptions);
   const creatable = !kind.managed_by && !(kind.fixed_name && list.data?.resources.length);
   const create = useCan()(...needOf(kind.write_capability, namespace)) && creatable && (
-    <Link className="button primary" href={`${kind.name === "vm" ? "/vms" : kindUrl(kind.name)}/new${location.search}`}>
+    <Link className="button primary" href={`${kindUrl(kind.name)}/new${location.search}`}>
       Create
     </Link>
   );
   type Row = Api<"Resource">;
   // The space keeps a kind's column from replacing a standard one with the same heading.
-  const own = kind.columns.map((title, i) => [`${heading(title)} `, (r: Row) => r.columns[i] ?? ""] as const);
+  const own = kind.columns.map((title, i) => [`${titleOf(title)} `, (r: Row) => r.columns[i] ?? ""] as const);
   return (
-    <Page title={kind.name} actions={create}>
+    <Page title={menuTitle(kindUrl(kind.name)) ?? titleOf(kind.name)} actions={create}>
       <p className="muted">{kind.description}</p>
       <div className="row">
         <Search label="Search by name" />
-        {kind.scope === "namespace" && <NamespaceFilter />}
       </div>
       <Load query={list}>
         {(page) => (

@@ -36,14 +36,3 @@ export const ResourceStatus = ({ resource }: { resource: Api<"Resource"> }) => (
     <Badge status={stateOf(resource)} /> {resource.status?.reason}
   </span>
 );
-
-/** toJson formats a spec with sorted keys, so that equal specs have equal texts. */
-export const toJson = (spec: unknown) =>
-  JSON.stringify(
-    spec ?? {},
-    (_, value: unknown) =>
-      value && typeof value === "object" && !Array.isArray(value)
-        ? Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)))
-        : value,
-    2,
-  );

@@ -1,7 +1,7 @@
 import { Link } from "wouter";
 import { useQuery } from "../../api/client";
 import { Card, Facts, Meter, Page } from "../../components/layout";
-import { listOptions, NamespaceFilter, Pager, Search, useList, useNamespace } from "../../components/lists";
+import { listOptions, Pager, Search, useList, useNamespace } from "../../components/lists";
 import { Load } from "../../components/Load";
 import { Table } from "../../components/Table";
 import { ratio } from "../../format";
@@ -16,7 +16,6 @@ export function Services() {
     <Page title="Services">
       <div className="row">
         <Search label="Search services" />
-        <NamespaceFilter />
       </div>
       <Load query={services}>
         {(page) => (

@@ -34,6 +34,8 @@ export function NewVm() {
         {() =>
           choice.namespace ? (
             <VmForm choice={choice} />
+          ) : choice.usable.length > 0 ? (
+            <NamespaceChoice choice={choice} />
           ) : (
             <Empty>Creating a VM requires the submit capability in a namespace.</Empty>
           )

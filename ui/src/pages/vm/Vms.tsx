@@ -6,7 +6,7 @@ import type { Api } from "../../api/types";
 import { useCan, type Need } from "../../auth/session";
 import { Action } from "../../components/Action";
 import { Page } from "../../components/layout";
-import { Filter, listOptions, NamespaceFilter, Pager, Search, useList, useNamespace } from "../../components/lists";
+import { Filter, listOptions, Pager, Search, useList, useNamespace } from "../../components/lists";
 import { Load } from "../../components/Load";
 import { useProgress } from "../../components/progress";
 import { byName, Table } from "../../components/Table";
@@ -45,7 +45,6 @@ export function Vms() {
     <Page title="VMs" actions={create}>
       <div className="row">
         <Search label="Search by name, address or host" />
-        <NamespaceFilter />
         <Filter param="state" options={states} />
       </div>
       <Load query={list}>

@@ -4,7 +4,7 @@ import type { Api } from "../../api/types";
 import { useCan } from "../../auth/session";
 import { Action, Field } from "../../components/Action";
 import { Badge, Card, Page } from "../../components/layout";
-import { NamespaceFilter, useNamespace } from "../../components/lists";
+import { useNamespace } from "../../components/lists";
 import { Load, Warnings } from "../../components/Load";
 import { byName, Table } from "../../components/Table";
 import { mib, time } from "../../format";
@@ -17,9 +17,6 @@ export function Backups() {
   const stored = useQuery("get", "/v1/stored-backups", { params: { query: { namespace } } }, polled(300_000));
   return (
     <Page title="Backups">
-      <div className="row">
-        <NamespaceFilter />
-      </div>
       {can("cluster-read") && <Targets />}
       <Load query={stored}>
         {({ backups, warnings }) => (

@@ -3,7 +3,7 @@ import { api, useQuery } from "../../api/client";
 import { useCan } from "../../auth/session";
 import { Action, Choice, Field } from "../../components/Action";
 import { Badge, Page } from "../../components/layout";
-import { listOptions, NamespaceFilter, Pager, Search, useList, useNamespace } from "../../components/lists";
+import { listOptions, Pager, Search, useList, useNamespace } from "../../components/lists";
 import { Load } from "../../components/Load";
 import { NamespaceField } from "../../components/namespace";
 import { Table } from "../../components/Table";
@@ -53,7 +53,6 @@ export function Volumes() {
     <Page title="Volumes" actions={create}>
       <div className="row">
         <Search label="Search volumes" />
-        <NamespaceFilter />
       </div>
       <Load query={volumes}>
         {(page) => (

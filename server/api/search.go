@@ -1,0 +1,182 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"iter"
+	"slices"
+	"strings"
+
+	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/rpc/fair"
+	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/state"
+)
+
+const (
+	defaultSearchLimit = 50
+	maxSearchLimit     = 1000
+	// minIDPrefix is the length from which a query also matches the start of an ID.
+	minIDPrefix = 4
+)
+
+// Search scans the names of all objects. Allocations are too many for that, and are found only by ID.
+func (s resourceService) Search(ctx context.Context, q *berthv1.SearchRequest) (*berthv1.SearchResponse, error) {
+	if q.GetLimit() > maxSearchLimit {
+		return nil, problem.New(problem.Invalid, "limit", "limit must be at most %d", maxSearchLimit)
+	}
+	x := &search{
+		query: strings.ToLower(strings.TrimSpace(q.GetQuery())), kind: q.GetKind(), namespace: cmp.Or(q.GetNamespace(), rpc.AnyNamespace),
+		limit: int(cmp.Or(q.GetLimit(), defaultSearchLimit)), permissions: rpc.PermissionsOf(ctx),
+	}
+	return fair.Compute(ctx, func() (*berthv1.SearchResponse, error) {
+		view := s.a.store.View()
+		x.scanResources(view)
+		x.scanNamespaces(view)
+		x.scanCluster(view, identity.FromContext(ctx).Kind != identity.Anonymous)
+		if !x.knownKind {
+			return nil, problem.New(problem.Invalid, "kind", "unknown kind %.80q", x.kind)
+		}
+		x.keepBest()
+		resp := &berthv1.SearchResponse{Truncated: x.truncated}
+		for _, m := range x.matches {
+			resp.Results = append(resp.Results, &berthv1.SearchResult{Kind: m.kind, Namespace: m.namespace, Name: m.name, Id: m.id})
+		}
+		return resp, nil
+	})
+}
+
+// search collects the best matches of a query.
+type search struct {
+	query, kind, namespace string
+	limit                  int
+	permissions            acl.Permissions
+
+	matches              []searchMatch
+	truncated, knownKind bool
+}
+
+type searchMatch struct {
+	// rank is 0 for the whole name, 1 for a prefix and 2 for any other part.
+	rank                      int
+	kind, namespace, name, id string
+}
+
+// scan adds the matching items of one kind. describe returns an item's name, or "" to hide the item.
+func scan[T any](x *search, kind string, items iter.Seq[T], describe func(T) string) {
+	if x.kind != "" && x.kind != kind {
+		return
+	}
+	x.knownKind = true
+	var previous searchMatch
+	for item := range items {
+		m := searchMatch{kind: kind}
+		if n, ok := any(item).(interface{ GetNamespace() string }); ok {
+			m.namespace = n.GetNamespace()
+		}
+		if m.namespace != "" && x.namespace != rpc.AnyNamespace && m.namespace != x.namespace {
+			continue
+		}
+		if m.name = describe(item); m.name == "" {
+			continue
+		}
+		if kind == "node" || kind == "alloc" {
+			m.id = any(item).(interface{ GetId() string }).GetId()
+		}
+		if m != previous { // instances of a service and versions of an image are adjacent
+			previous = m
+			x.add(m)
+		}
+	}
+}
+
+func (x *search) add(m searchMatch) {
+	switch name := strings.ToLower(m.name); {
+	case name == x.query:
+	case strings.HasPrefix(name, x.query), len(x.query) >= minIDPrefix && strings.HasPrefix(m.id, x.query):
+		m.rank = 1
+	case strings.Contains(name, x.query):
+		m.rank = 2
+	default:
+		return
+	}
+	if x.matches = append(x.matches, m); len(x.matches) > 2*maxSearchLimit {
+		x.keepBest()
+	}
+}
+
+func (x *search) keepBest() {
+	slices.SortFunc(x.matches, func(a, b searchMatch) int {
+		return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(a.name, b.name), cmp.Compare(a.kind, b.kind), cmp.Compare(a.namespace, b.namespace), cmp.Compare(a.id, b.id))
+	})
+	if len(x.matches) > x.limit {
+		x.matches, x.truncated = x.matches[:x.limit], true
+	}
+}
+
+func nameIf(shown bool, name string) string {
+	if shown {
+		return name
+	}
+	return ""
+}
+
+func (x *search) scanResources(view *state.View) {
+	for _, kind := range resource.Kinds() {
+		name := kind.About().Name
+		if name == resource.PackArchive.Name && x.kind == "" { // it would repeat each pack several times
+			continue
+		}
+		scan(x, name, view.ResourcesFrom(&berthv1.ResourceRef{Kind: name}, true), func(r *berthv1.Resource) string {
+			return nameIf(visible(x.permissions, r), r.GetName())
+		})
+	}
+}
+
+// scanNamespaces scans the namespaces and their contents, other than resources.
+func (x *search) scanNamespaces(view *state.View) {
+	p := x.permissions
+	reads := func(item rpc.Namespaced) bool { return p.Allows(acl.Read, item.GetNamespace()) }
+	scan(x, "namespace", view.Namespaces(), func(n *berthv1.Namespace) string { return nameIf(visible(p, n), n.GetName()) })
+	scan(x, "job", view.JobsFrom("", ""), func(j *berthv1.Job) string {
+		return nameIf(reads(j) && (j.GetOwner() == "" || x.kind != ""), j.GetName())
+	})
+	scan(x, "service", view.Services("", ""), func(i *berthv1.ServiceInstance) string { return nameIf(reads(i), i.GetService()) })
+	scan(x, "volume", view.Volumes(""), func(v *berthv1.Volume) string { return nameIf(reads(v), v.GetName()) })
+	scan(x, "container_image", view.ContainerImages("", ""), func(i *berthv1.ContainerImage) string { return nameIf(reads(i), i.GetRepository()) })
+	scan(x, "image", view.Images(""), func(i *berthv1.Image) string {
+		return nameIf(visible(p, i) && (p.Missing(acl.Read) == 0 || p.Missing(acl.ClusterRead) == 0), i.GetName())
+	})
+	scan(x, "variable", view.VariablesFrom("", ""), func(v *berthv1.Variable) string {
+		return nameIf(visible(p, v) && !berthv1.IsGeneratedVariable(v.GetName()), v.GetName())
+	})
+	scan(x, "alloc", x.allocs(view), func(a *berthv1.Alloc) string { return nameIf(reads(a), a.GetJob()+"."+a.GetGroup()) })
+}
+
+// allocs iterates over the allocations whose ID starts with the query.
+func (x *search) allocs(view *state.View) iter.Seq[*berthv1.Alloc] {
+	return func(yield func(*berthv1.Alloc) bool) {
+		if len(x.query) < minIDPrefix || strings.Trim(x.query, "0123456789abcdef-") != "" {
+			return
+		}
+		for a := range view.Allocs(x.query) {
+			if !strings.HasPrefix(a.GetId(), x.query) || !yield(a) {
+				return
+			}
+		}
+	}
+}
+
+// scanCluster scans the objects without a namespace. Like their lists, credentials need an authenticated admin.
+func (x *search) scanCluster(view *state.View, authenticated bool) {
+	fleet, admin := x.permissions.Missing(acl.ClusterRead) == 0, authenticated && x.permissions.Missing(acl.Admin) == 0
+	scan(x, "node", view.Nodes(""), func(n *berthv1.Node) string { return nameIf(fleet, n.GetName()) })
+	scan(x, "machine", view.Machines(""), func(m *berthv1.Machine) string { return nameIf(fleet, m.GetName()) })
+	scan(x, "policy", view.Policies(), func(p *berthv1.Policy) string { return nameIf(admin, p.GetName()) })
+	scan(x, "token", view.Tokens(""), func(t *berthv1.Token) string { return nameIf(admin && !t.GetLogin(), t.GetName()) })
+	scan(x, "user", view.Users(""), func(u *berthv1.User) string { return nameIf(admin, u.GetName()) })
+}

@@ -1,0 +1,95 @@
+import { useQuery } from "../../api/client";
+import { useCan } from "../../auth/session";
+import { Choice, Field } from "../../components/Action";
+import { useDraft } from "../../components/draft";
+import { Card } from "../../components/layout";
+import { NamespaceChoice, type Namespaces } from "../../components/namespace";
+import { SpecEditor } from "./SpecEditor";
+import { containerSpec } from "./specs";
+
+const defaults = {
+  name: "",
+  image: "",
+  cpu: "500m",
+  memory: "256MiB",
+  disk: "",
+  gpus: "0",
+  count: "1",
+  port: "",
+  publish: "",
+  public_port: "",
+  host: "",
+};
+
+export type Container = typeof defaults & { namespace: string };
+
+const usualPorts: Record<string, string> = { http: "80", https: "443" };
+
+/** ContainerForm shows a short form, and then an editor with its spec. Discarding that draft returns to the form. */
+export function ContainerForm({ choice }: { choice: Namespaces }) {
+  const [draft, saved] = [useDraft("new/container", "\n"), useDraft("form/container", "")];
+  const mayPublish = useCan()("network", choice.namespace || "*");
+  const entered = { ...defaults, ...Object.fromEntries(new URLSearchParams(saved.text)) };
+  const values = { ...entered, namespace: choice.namespace, publish: mayPublish ? entered.publish : "" };
+  const usualPort = usualPorts[values.publish] ?? values.port;
+  const bind = (name: keyof typeof defaults) => ({
+    value: values[name],
+    onChange: (event: { target: { value: string } }) =>
+      saved.set(new URLSearchParams({ ...entered, [name]: event.target.value }).toString()),
+  });
+  if (draft.edited) {
+    const publication = { protocol: values.publish, port: Number(values.public_port || usualPort), host: values.host };
+    return <SpecEditor draft={draft} publication={values.publish ? publication : undefined} />;
+  }
+  const port = { type: "number", min: 1, max: 65535 };
+  return (
+    <div className="columns">
+      <form
+        className="card stack"
+        onSubmit={(event) => {
+          event.preventDefault();
+          draft.set(containerSpec(values));
+        }}
+      >
+        <Field label="Name" required autoFocus {...bind("name")} />
+        <NamespaceChoice choice={choice} />
+        <Field label="Image" required placeholder="nginx:1.27" list="stored-images" {...bind("image")} />
+        <StoredImages namespace={choice.namespace} />
+        <div className="tiles">
+          <Field label="CPU (cores, or millicores as 500m)" required {...bind("cpu")} />
+          <Field label="Memory" required {...bind("memory")} />
+          <Field label="Disk" placeholder="300MiB" {...bind("disk")} />
+          <Field label="GPUs" type="number" min={0} {...bind("gpus")} />
+          <Field label="Instances" type="number" min={1} required {...bind("count")} />
+          <Field label="Container port" {...port} required={Boolean(values.publish)} {...bind("port")} />
+          {mayPublish && (
+            <Choice
+              label="Publish through a load balancer"
+              options={{ "": "No", http: "HTTP", https: "HTTPS, with the cluster's CA", tcp: "TCP" }}
+              {...bind("publish")}
+            />
+          )}
+          {values.publish && <Field label="Public port" {...port} placeholder={usualPort} {...bind("public_port")} />}
+          {usualPorts[values.publish] && <Field label="Domain" placeholder="Any" {...bind("host")} />}
+        </div>
+        <button className="primary">Review</button>
+      </form>
+      <Card title="Resulting spec">
+        <pre tabIndex={0}>{containerSpec(values)}</pre>
+      </Card>
+    </div>
+  );
+}
+
+/** StoredImages offers the namespace's images in the cluster's store. */
+function StoredImages({ namespace }: { namespace: string }) {
+  const images = useQuery("get", "/v1/container-images", { params: { query: { namespace } } }).data?.images ?? [];
+  const names = images.flatMap((i) => i.tags.map((tag) => `images.berth/${i.namespace}/${i.repository}:${tag}`));
+  return (
+    <datalist id="stored-images">
+      {names.map((name) => (
+        <option key={name} value={name} />
+      ))}
+    </datalist>
+  );
+}

@@ -1,0 +1,91 @@
+// The navigation, the search and the generated forms. Run by e2e/testdata/script/console.txtar.
+import { expect } from "@playwright/test";
+import { format, formatFree, parse, parseFree } from "../src/forms/notation";
+import { accessible, berth, button, card, confirm, fill, open, row, shot, signIn, tab, test } from "./fixtures";
+import { save } from "./form";
+
+const { ADMIN, TENANT } = process.env;
+
+test("values keep their meaning in the notation of forms", () => {
+  let seed = 1n;
+  const random = (digits) => (seed = (seed * 6364136223846793005n + 1442695040888963407n) % 2n ** 64n) % 10n ** digits;
+  for (let i = 0n; i < 2000n; i++) {
+    const n = String(random(i % 16n) * 1024n ** (i % 2n));
+    for (const type of ["mib", "kib", "milli", "integer"] as const) expect(parse(type, format(type, n))).toBe(n);
+    const duration = `${random(i % 9n)}${i % 2n ? `.${random(8n)}1` : ""}s`;
+    expect(parse("duration", format("duration", duration))).toBe(duration);
+  }
+  for (const value of ["text", "12", "true", '"a"', "", 12, false, ["-c", "a b"], { a: [1] }])
+    expect(parseFree(formatFree(value))).toEqual(value);
+  const formatted = [format("mib", "4096"), format("milli", 250), format("duration", "5400s")];
+  expect(formatted).toEqual(["4GiB", "0.25", "1h30m"]);
+  const parsed = [parse("mib", "1.5 GiB"), parse("mib", "1GB"), parse("milli", "500m"), parse("duration", "1d 2h")];
+  expect(parsed).toEqual(["1536", "954", "500", "93600s"]);
+  const wrong = { mib: ["4", "4G", "-1GiB"], milli: ["0.0001", "1.5m"], duration: ["5", "m", "5x"], integer: ["1.5", ""] };
+  for (const [type, texts] of Object.entries(wrong))
+    for (const text of texts) expect(() => parse(type as never, text), text).toThrow("Enter a");
+});
+
+test("a tenant edits a resource in its form and as HCL, and finds it by keyboard", async ({ page }) => {
+  await signIn(page, TENANT);
+  await page.keyboard.press("/");
+  await page.keyboard.type("service route");
+  await page.keyboard.press("Enter");
+  await page.getByRole("link", { name: "Create" }).click();
+  await expect(page.getByLabel("Namespace", { exact: true })).toHaveValue("red");
+  await fill(page, { Name: "orders", Service: "Not a name", "Eject after": "often" });
+  await page.keyboard.press("Enter");
+  await expect(page.getByLabel("Eject after")).toHaveAccessibleDescription(/^Enter a whole number/);
+  await fill(page, { "Eject after": "3" });
+  await page.keyboard.press("Enter");
+  const service = page.getByLabel("Service", { exact: true });
+  await expect(service).toHaveAccessibleDescription(/^invalid service name/);
+  await expect(service).toBeFocused();
+  await accessible(page);
+  await shot(page, "form-error");
+  await service.fill("api");
+
+  await button(page, "HCL").click();
+  const editor = page.getByRole("textbox", { name: "Spec in HCL" });
+  await expect(editor).toContainText('service_route "orders" {');
+  await editor.fill('service_route "orders" {\n  route {\n    service = "api"\n    pth = "/v1"\n  }\n}');
+  await button(page, "Review").click();
+  await expect(page.locator(".cm-lintRange-error")).toHaveText("pth");
+  await editor.fill('service_route "orders" {\n  route {\n    service = "api"\n    path = "/v1"\n  }\n}');
+  await button(page, "HCL").click();
+  await expect(page.getByLabel("Path", { exact: true })).toHaveValue("/v1");
+  await save(page);
+  expect(berth("get", "service_route", "orders", "-n", "red", "-o", "hcl")).toMatch(/path += "\/v1"/);
+
+  await open(page, "Jobs");
+  await page.keyboard.press("/");
+  await page.keyboard.type("ORDER");
+  await expect(page.getByRole("option", { name: "orders Service route in red" })).toBeVisible();
+  await accessible(page);
+  await shot(page, "search");
+  await page.keyboard.press("Enter");
+  await expect(card(page, "Settings")).toContainText("/v1");
+  await tab(page, "Edit");
+  await button(page, "Review").click();
+  await expect(card(page, "Changes")).toContainText("The spec is unchanged.");
+  await confirm(page, page, "Delete", "permanently deleted");
+  await expect(page.getByText("No resources match.")).toBeVisible();
+  await expect(page.getByRole("navigation", { name: "Main" }).locator("a", { hasText: "Tokens" })).toHaveCount(0);
+});
+
+test("the chosen project applies to lists and forms, and the menu fits a laptop", async ({ page }) => {
+  await page.setViewportSize({ width: 1280, height: 620 });
+  await signIn(page, ADMIN, "jobs/default/vm");
+  await page.getByLabel("Current project").selectOption("red");
+  await expect(page.getByText("No jobs match.")).toBeVisible();
+  await page.goto("volumes");
+  await button(page, "Create").click();
+  await expect(page.getByRole("dialog").getByLabel("Namespace")).toHaveValue("red");
+  await page.keyboard.press("Escape");
+  await page.getByLabel("Current project").selectOption("*");
+  await expect(row(page, "data")).toBeVisible();
+  for (const section of await page.getByRole("navigation", { name: "Main" }).getByRole("button").all()) {
+    await section.press("Enter");
+    expect(await page.locator("aside").evaluate((e) => e.scrollHeight - e.clientHeight)).toBe(0);
+  }
+});
