@@ -2,21 +2,7 @@
 import { expect } from "@playwright/test";
 import { accessible, berth, button, card, fill, open, shot, tab, test } from "./fixtures";
 import { enter, messages, save } from "./form";
-
-const { WORK } = process.env;
-
-interface Case {
-  name?: string;
-  /** spec replaces fields of the kind's example. */
-  spec?: object;
-  /** edit changes fields. Its lists are at least as long as the stored ones. */
-  edit: object;
-}
-
-/** cases are in the order of their references. */
-const cases: Record<string, Case> = {
-  //CASES
-};
+import { cases } from "./kinds";
 
 const kindsOf = async (page) => (await (await page.request.get("/v1/resources")).json()).kinds.filter((k) => !k.managed_by);
 
@@ -32,46 +18,54 @@ test("an empty cluster shows the next step", async ({ page }) => {
   await expect(page.getByRole("heading", { name: "New storage pool" })).toBeVisible();
 });
 
-test("every kind has a case", async ({ page }) => {
-  expect(Object.keys(cases).sort()).toEqual((await kindsOf(page)).map((kind) => kind.name).sort());
-});
-
-for (const [kindName, { name: given = "demo", spec: changes, edit }] of Object.entries(cases)) {
-  test(`create and edit ${kindName}`, async ({ page }) => {
-    const kind = (await kindsOf(page)).find((k) => k.name === kindName);
-    const name = kind.scope === "per-namespace" ? "default" : kind.fixed_name || given;
-    const spec = JSON.parse(JSON.stringify({ ...kind.example, ...changes }));
-    const url = `/v1/resources/${kindName}/${name}`;
-    const expectStored = async (spec) => {
-      const response = await page.request.put(url, { data: { spec, dry_run: true } });
-      expect(await response.json()).toMatchObject({ unchanged: true });
-    };
-
-    await page.goto(`resources/${kindName}/new`);
-    if (!kind.fixed_name && kind.scope !== "per-namespace") await page.getByLabel("Name", { exact: true }).first().fill(name);
-    await enter(page, kind.message, spec);
-    await accessible(page);
-    await shot(page, `kind-${kindName}-form`);
-    await save(page);
-    await expectStored(spec);
-    await accessible(page);
-    await shot(page, `kind-${kindName}`);
-
-    const [before, stored] = [exported(), (await (await page.request.get(url)).json()).spec];
-    await tab(page, "Edit");
-    await enter(page, kind.message, edit);
-    await save(page);
-    await expectStored({ ...stored, ...edit });
-    const after = exported();
-    for (const field of messages[kind.message].filter((f) => f.name in edit)) {
-      const [old, now] = [before, after].map((all) => all[kindName]?.[name] ?? {});
-      const key = field.name in now ? field.name : field.spelling;
-      if (after[kindName]?.[name]) expect(now[key]).not.toEqual(old[key]);
-      old[key] = now[key];
-    }
-    expect(after).toEqual(before);
-  });
+/** grown returns an edit that increases the first number of a spec. */
+function grown({ message, example }) {
+  const { name } = messages[message].find((f) => ["integer", "number", "mib"].includes(f.type) && f.name in example);
+  return { [name]: Number(example[name]) + 1 };
 }
+
+async function createAndEdit(page, kind) {
+  const { name: given = "demo", spec: changes, edit = grown(kind) } = cases[kind.name] ?? {};
+  const named = !kind.fixed_name && kind.scope !== "per-namespace";
+  const name = named ? given : kind.fixed_name || "default";
+  const spec = JSON.parse(JSON.stringify({ ...kind.example, ...changes }));
+  const url = `/v1/resources/${kind.name}/${name}`;
+  const expectStored = async (spec) => {
+    const response = await page.request.put(url, { data: { spec, dry_run: true } });
+    expect(await response.json()).toMatchObject({ unchanged: true });
+  };
+
+  await page.goto(`resources/${kind.name}/new`);
+  if (named) await page.getByLabel("Name", { exact: true }).first().fill(name);
+  await enter(page, kind.message, spec);
+  await accessible(page);
+  await shot(page, `kind-${kind.name}-form`);
+  await save(page);
+  await expectStored(spec);
+  await accessible(page);
+  await shot(page, `kind-${kind.name}`);
+
+  const [before, stored] = [exported(), (await (await page.request.get(url)).json()).spec];
+  await tab(page, "Edit");
+  await enter(page, kind.message, edit);
+  await save(page);
+  await expectStored({ ...stored, ...edit });
+  const after = exported();
+  const [old, now] = [before, after].map((all) => all[kind.name]?.[name]); // an export omits operations
+  for (const field of old ? messages[kind.message].filter((f) => f.name in edit) : []) {
+    const key = field.name in now ? field.name : field.spelling;
+    expect(now[key]).not.toEqual(old[key]);
+    old[key] = now[key];
+  }
+  expect(after).toEqual(before);
+}
+
+test("every kind is created and edited in its form, and nothing else changes", async ({ page }) => {
+  test.setTimeout(20 * 60_000);
+  const position = (kind) => Object.keys(cases).indexOf(kind.name) >>> 0;
+  for (const kind of (await kindsOf(page)).sort((a, b) => position(a) - position(b)))
+    await test.step(kind.name, () => createAndEdit(page, kind));
+});
 
 /** fullSpec sets every field of a message, and one that the console does not know. */
 function fullSpec(message) {
