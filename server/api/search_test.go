@@ -26,7 +26,7 @@ func (c *securedCluster) search(t *testing.T, secret, query string) string {
 	return strings.Join(found, " ")
 }
 
-func TestSearch(t *testing.T) {
+func TestSearchAllObjects(t *testing.T) {
 	c := newSecuredCluster(t)
 	c.addNamespaces("shop", "rival")
 	const id = "abcdef01-0000-4000-8000-000000000000"

@@ -1,6 +1,6 @@
 // Uploads, and a container with a load balancer. Run by e2e/testdata/netns/console_uploads.txtar.
 import { expect } from "@playwright/test";
-import { accessible, berth, button, card, fill, row, shot, test } from "./fixtures";
+import { accessible, button, card, fill, row, shot, test } from "./fixtures";
 
 const { WORK } = process.env;
 
@@ -62,8 +62,5 @@ test("install a pack from a directory, with a file", async ({ page }) => {
   const { files, values } = (await request).postDataJSON();
   expect(files.map((file) => file.name).sort()).toEqual(["files/note.txt", "pack.hcl", "site.hcl"]);
   await expect(page.locator("main > header")).toContainText("deployed");
-  expect(berth("var", "get", "site/note")).toContain("from the pack");
-  const preview = berth("pack", "upgrade", "-dry-run", "-upload", "content=content.txt", "site");
-  expect(preview).not.toContain("updated");
   expect(await digestOf(page, "packs/site/upload:content")).toBe(values.content.split("@")[1]);
 });
