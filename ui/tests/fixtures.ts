@@ -53,7 +53,7 @@ export async function confirm(page, scope, label, consequence) {
 }
 
 /** accessible fails if axe-core finds a serious or critical violation on the page. */
-export async function accessible(page) {
+async function accessible(page) {
   await expect(page.getByText("Loading…")).toHaveCount(0);
   if (!(await page.evaluate("'axe' in window"))) await page.evaluate(`${axe.source}; undefined`);
   const { violations } = await page.evaluate("axe.run({ resultTypes: ['violations'] }).then(({ violations }) => ({ violations }))");
@@ -63,12 +63,15 @@ export async function accessible(page) {
   expect.soft(found, page.url()).toEqual([]);
 }
 
-/** shot saves a screenshot and checks the page's accessibility, if SCREENSHOTS names a directory. */
-export async function shot(page, name) {
-  if (!process.env.SCREENSHOTS) return;
+/** inspect checks a page's accessibility, and saves a screenshot if SCREENSHOTS names a directory. */
+export async function inspect(page, name) {
   await accessible(page);
-  await page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}.png`, fullPage: true, animations: "disabled" });
+  const path = `${process.env.SCREENSHOTS}/${name}.png`;
+  if (process.env.SCREENSHOTS) await page.screenshot({ path, fullPage: true, animations: "disabled" });
 }
+
+/** shot is inspect, but only if SCREENSHOTS is set. */
+export const shot = async (page, name) => process.env.SCREENSHOTS && (await inspect(page, name));
 
 /** Every test fails on a script error, a policy violation, injected markup or a request to another host. */
 export const test = base.extend({

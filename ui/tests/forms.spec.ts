@@ -1,10 +1,16 @@
 // Every kind in its generated form. Run by e2e/testdata/netns/console_forms.txtar.
 import { expect } from "@playwright/test";
-import { accessible, berth, button, card, fill, open, shot, tab, test } from "./fixtures";
+import { berth, button, card, fill, inspect, open, tab, test } from "./fixtures";
 import { enter, messages, save } from "./form";
 import { cases } from "./kinds";
 
 const kindsOf = async (page) => (await (await page.request.get("/v1/resources")).json()).kinds.filter((k) => !k.managed_by);
+
+/** visit opens a page without loading the console again. */
+async function visit(page, path) {
+  if (page.url() === "about:blank") return page.goto(path);
+  await page.evaluate((path) => history.pushState(null, "", `/ui/${path}`), path);
+}
 
 const exported = () => JSON.parse(berth("get", "all", "-A", "-o", "json"));
 
@@ -13,7 +19,7 @@ test("an empty cluster shows the next step", async ({ page }) => {
   const steps = card(page, "Set up the cluster");
   await expect(steps.getByRole("listitem").first()).toHaveText("Add a host done");
   await expect(steps.locator("[aria-current=step]")).toContainText("berth storage enable");
-  await shot(page, "setup");
+  await inspect(page, "setup");
   await steps.getByRole("link", { name: "connect existing storage" }).click();
   await expect(page.getByRole("heading", { name: "New storage pool" })).toBeVisible();
 });
@@ -35,15 +41,13 @@ async function createAndEdit(page, kind) {
     expect(await response.json()).toMatchObject({ unchanged: true });
   };
 
-  await page.goto(`resources/${kind.name}/new`);
+  await visit(page, `resources/${kind.name}/new`);
   if (named) await page.getByLabel("Name", { exact: true }).first().fill(name);
   await enter(page, kind.message, spec);
-  await accessible(page);
-  await shot(page, `kind-${kind.name}-form`);
+  await inspect(page, `kind-${kind.name}-form`);
   await save(page);
   await expectStored(spec);
-  await accessible(page);
-  await shot(page, `kind-${kind.name}`);
+  await inspect(page, `kind-${kind.name}`);
 
   const [before, stored] = [exported(), (await (await page.request.get(url)).json()).spec];
   await tab(page, "Edit");
@@ -94,7 +98,8 @@ test("an edit sends back every field of every kind", async ({ page }) => {
     const [resource] = (await (await page.request.get(`/v1/resources/${kind.name}`)).json()).resources;
     const url = `**/v1/resources/${kind.name}/${resource.name}*`;
     await page.route(url, (route) => route.fulfill({ json: { ...resource, spec, unchanged: true, warnings: [] } }));
-    await page.goto(`resources/${kind.name}/${resource.namespace || "-"}/${resource.name}/edit`);
+    await visit(page, `resources/${kind.name}/${resource.namespace || "-"}/${resource.name}/edit`);
+    await expect(page.locator(`.facts a[href$="/${kind.name}"]`)).toBeVisible();
     const input = page.locator("form :is(input:not([type]), textarea)").first();
     const text = await input.inputValue();
     await input.fill("1");
@@ -132,8 +137,7 @@ for (const colorScheme of ["light", "dark"] as const) {
     for (const name of await links.allTextContents()) {
       await open(page, name);
       await expect(page.getByRole("heading", { level: 1 })).not.toHaveText("Page not found");
-      await accessible(page);
-      await shot(page, `menu-${name.toLowerCase().replaceAll(" ", "-")}-${colorScheme}`);
+      await inspect(page, `menu-${name.toLowerCase().replaceAll(" ", "-")}-${colorScheme}`);
     }
   });
 }

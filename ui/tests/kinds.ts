@@ -29,7 +29,7 @@ export const cases: Record<string, Case> = {
   address_pool: { edit: { quota: 4 } },
   acme_issuer: { spec: { directory: `https://${closed}/directory` }, edit: { namespaces: ["default"] } },
   load_balancer: { edit: { memory_mib: 1024, cpu_milli: 500 } },
-  service_policy: { edit: { mode: "audit" } },
+  service_policy: { edit: { mode: "permissive" } },
   service_route: { spec: { routes: [{ service: "api" }] }, edit: { routes: [{ service: "api", eject_after: 3 }] } },
   peering: { name: "us", edit: { namespaces: ["shop", "default"] } },
   peer_gateway: { edit: { http_port: 7468 } },

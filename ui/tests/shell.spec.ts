@@ -1,7 +1,7 @@
 // The navigation, the search and the generated forms. Run by e2e/testdata/script/console.txtar.
 import { expect } from "@playwright/test";
 import { format, formatFree, parse, parseFree } from "../src/forms/notation";
-import { accessible, berth, button, card, confirm, fill, open, row, shot, signIn, tab, test } from "./fixtures";
+import { berth, button, card, confirm, fill, inspect, open, row, signIn, tab, test } from "./fixtures";
 import { save } from "./form";
 
 const { ADMIN, TENANT } = process.env;
@@ -33,16 +33,16 @@ test("a tenant edits a resource in its form and as HCL, and finds it by keyboard
   await page.keyboard.press("Enter");
   await page.getByRole("link", { name: "Create" }).click();
   await expect(page.getByLabel("Namespace", { exact: true })).toHaveValue("red");
+  await page.getByText("More settings").click();
   await fill(page, { Name: "orders", Service: "Not a name", "Eject after": "often" });
   await page.keyboard.press("Enter");
   await expect(page.getByLabel("Eject after")).toHaveAccessibleDescription(/^Enter a whole number/);
   await fill(page, { "Eject after": "3" });
   await page.keyboard.press("Enter");
   const service = page.getByLabel("Service", { exact: true });
-  await expect(service).toHaveAccessibleDescription(/^invalid service name/);
+  await expect(service).toHaveAccessibleDescription(/^invalid name "Not a name"/);
   await expect(service).toBeFocused();
-  await accessible(page);
-  await shot(page, "form-error");
+  await inspect(page, "form-error");
   await service.fill("api");
 
   await button(page, "HCL").click();
@@ -61,8 +61,7 @@ test("a tenant edits a resource in its form and as HCL, and finds it by keyboard
   await page.keyboard.press("/");
   await page.keyboard.type("ORDER");
   await expect(page.getByRole("option", { name: "orders Service route in red" })).toBeVisible();
-  await accessible(page);
-  await shot(page, "search");
+  await inspect(page, "search");
   await page.keyboard.press("Enter");
   await expect(card(page, "Settings")).toContainText("/v1");
   await tab(page, "Edit");

@@ -1,6 +1,6 @@
 // Uploads, and a container with a load balancer. Run by e2e/testdata/netns/console_uploads.txtar.
 import { expect } from "@playwright/test";
-import { accessible, button, card, fill, row, shot, test } from "./fixtures";
+import { button, card, fill, inspect, row, test } from "./fixtures";
 
 const { WORK } = process.env;
 
@@ -10,7 +10,7 @@ async function upload(page, file, name) {
   await button(page, "Upload").click();
   await dialog.getByLabel("File (").setInputFiles(`${WORK}/${file}`);
   await fill(dialog, { Name: name });
-  await accessible(page);
+  await inspect(page, "container-upload");
   await button(dialog, "Upload").click();
 }
 
@@ -30,7 +30,7 @@ test("upload container images", async ({ page }) => {
   await upload(page, "docker.tar", "team/saved");
   await expect(row(page, "images.berth/default/team/saved")).toContainText("latest");
   await expect(row(page, "broken")).toHaveCount(0);
-  await shot(page, "container-images");
+  await inspect(page, "container-images");
 });
 
 test("the container form publishes a port", async ({ page }) => {
@@ -38,12 +38,11 @@ test("the container form publishes a port", async ({ page }) => {
   await fill(page, { Name: "web", Image: "images.berth/default/team/saved:latest", "Container port": "8080" });
   await page.getByLabel("Publish through a load balancer").selectOption("http");
   await fill(page, { "Public port": "8088" });
-  await accessible(page);
-  await shot(page, "container-form");
+  await inspect(page, "container-form");
   await button(page, "Review").click();
   await button(page, "Plan").click();
   await expect(card(page, "New load balancer web")).toContainText("HTTP on port 8088");
-  await shot(page, "container-plan");
+  await inspect(page, "container-plan");
   await button(page, "Run").click();
   await expect(row(card(page, "Routes"), "web")).toContainText("1 of 1 ready");
   const url = await card(page, "Endpoints").getByRole("link").first().getAttribute("href");
@@ -55,8 +54,7 @@ test("install a pack from a directory, with a file", async ({ page }) => {
   await page.getByLabel("Directory of the pack").setInputFiles(`${WORK}/site`);
   await fill(page, { Name: "site" });
   await page.locator('[name="files.content"]').setInputFiles(`${WORK}/content.txt`);
-  await accessible(page);
-  await shot(page, "pack-upload");
+  await inspect(page, "pack-upload");
   const request = page.waitForRequest("**/change");
   await button(page, "Install").click();
   const { files, values } = (await request).postDataJSON();

@@ -1,4 +1,5 @@
-import Form, { type FormProps } from "@rjsf/core";
+// The package's index imports a validator, which is not installed.
+import Form, { type FormProps } from "@rjsf/core/lib/components/Form.js";
 import type { FieldTemplateProps, ValidatorType } from "@rjsf/utils";
 import { useMemo, type ReactNode } from "react";
 import { FormContext } from "./context";

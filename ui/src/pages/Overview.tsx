@@ -60,16 +60,17 @@ function HeatMap({ fleet }: { fleet: Fleet }) {
   ));
   const statuses = Object.entries(fleet.nodes).map(([status, n]) => `${count(n)} ${status}`);
   const perTile = fleet.ranges[0]?.nodes ?? 0;
+  const named = fleet.ranges.length <= 48 && perTile === 1; // these tiles stay pale enough for their text
   return (
     <Card title="Fleet" actions={buttons}>
       {perTile === 0 && <Empty>No node has joined. Start an agent with berth cluster join.</Empty>}
-      <div className={fleet.ranges.length <= 48 && perTile === 1 ? "heat named" : "heat"}>
+      <div className={named ? "heat named" : "heat"}>
         {fleet.ranges.map((range) => {
           const load = ratio(range.allocated?.[key], range.capacity?.[key]);
           const absent = num(range.capacity?.[key]) === 0;
           const name = range.nodes > 1 ? `${range.first_name} to ${range.last_name}` : range.first_name;
           const state = absent ? "none" : percent(load);
-          const label = `${name}: ${state}${range.unreachable ? `, ${range.unreachable} unreachable` : ""}`;
+          const label = `${name}: ${named && range.unreachable ? "unreachable" : state}${!named && range.unreachable ? `, ${range.unreachable} unreachable` : ""}`;
           const href =
             range.nodes > 1 ? `/nodes?${new URLSearchParams({ from: range.first_name })}` : nodeUrl(range.first_id);
           return (
@@ -78,13 +79,12 @@ function HeatMap({ fleet }: { fleet: Fleet }) {
               href={href}
               title={label}
               aria-label={label}
-              className={`${range.unreachable ? "unreachable" : ""} ${absent ? "absent" : ""} ${load > 0.6 ? "hot" : ""}`}
+              className={`${range.unreachable ? "unreachable" : ""} ${absent ? "absent" : ""}`}
               style={{
-                backgroundColor: `color-mix(in oklab, var(--accent) ${8 + Math.min(1, load) * 92}%, var(--surface))`,
+                backgroundColor: `color-mix(in oklab, var(--accent) ${8 + Math.min(1, load) * (named ? 42 : 92)}%, var(--surface))`,
               }}
             >
-              <span>{name}</span>
-              <span>{range.unreachable ? "unreachable" : state}</span>
+              <span>{name}</span> <span>{range.unreachable ? "unreachable" : state}</span>
             </Link>
           );
         })}
