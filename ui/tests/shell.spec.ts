@@ -1,5 +1,6 @@
 // The navigation, the search and the generated forms. Run by e2e/testdata/script/console.txtar.
 import { expect } from "@playwright/test";
+import { equal } from "node:assert/strict"; // expect is too slow for a loop
 import { format, formatFree, parse, parseFree } from "../src/forms/notation";
 import { berth, button, card, confirm, fill, inspect, open, row, signIn, tab, test } from "./fixtures";
 import { save } from "./form";
@@ -11,9 +12,9 @@ test("values keep their meaning in the notation of forms", () => {
   const random = (digits) => (seed = (seed * 6364136223846793005n + 1442695040888963407n) % 2n ** 64n) % 10n ** digits;
   for (let i = 0n; i < 2000n; i++) {
     const n = String(random(i % 16n) * 1024n ** (i % 2n));
-    for (const type of ["mib", "kib", "milli", "integer"] as const) expect(parse(type, format(type, n))).toBe(n);
+    for (const type of ["mib", "kib", "milli", "integer"] as const) equal(parse(type, format(type, n)), n);
     const duration = `${random(i % 9n)}${i % 2n ? `.${random(8n)}1` : ""}s`;
-    expect(parse("duration", format("duration", duration))).toBe(duration);
+    equal(parse("duration", format("duration", duration)), duration);
   }
   for (const value of ["text", "12", "true", '"a"', "", 12, false, ["-c", "a b"], { a: [1] }])
     expect(parseFree(formatFree(value))).toEqual(value);

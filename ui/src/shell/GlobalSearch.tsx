@@ -31,7 +31,7 @@ function useResults(text: string) {
   }));
   const results = [...pages.slice(0, maxPages).map(([name, href]) => ({ name, href, detail: "Page" })), ...objects];
   const note = data?.truncated ? "More objects match. Type more of the name." : results.length ? "" : "Nothing matches.";
-  return { results, note: search.error?.toString() ?? (data ? note : "Searching…") };
+  return { results, note: data ? note : search.isError ? "The search has failed." : "Searching…" };
 }
 
 /** GlobalSearch is a combobox that opens any object or page. The key "/" focuses it. */
