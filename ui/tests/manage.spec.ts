@@ -90,5 +90,5 @@ test("another user's change to a resource is reported, and does not replace the 
 test("a viewer cannot change resources, and sees no credentials", async ({ page }) => {
   await signIn(page, VIEWER, "resources/limits/default/default/edit");
   for (const name of ["Delete", "Review"]) await expect(button(page, name)).toBeDisabled();
-  await expect(page.getByRole("link", { name: "Tokens" })).toHaveCount(0);
+  await expect(page.getByRole("link", { name: "Tokens", includeHidden: true })).toHaveCount(0);
 });

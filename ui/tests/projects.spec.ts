@@ -33,7 +33,7 @@ test("an invited owner starts workloads, and adds and removes a member", async (
   await accept(page, await operator.getByLabel("Invitation").inputValue());
   await operator.close();
   await expect(card(page, "Quota")).toContainText("0 of 4");
-  await expect(page.getByRole("link", { name: "Nodes" })).toHaveCount(0);
+  await expect(page.getByRole("link", { name: "Nodes", includeHidden: true })).toHaveCount(0);
 
   await page.getByRole("link", { name: "Create a VM" }).click();
   await expect(page.getByRole("checkbox", { name: "default" })).toBeChecked();

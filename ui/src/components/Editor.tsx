@@ -37,7 +37,7 @@ export default function Editor({ label, value, onChange, problems }: Props) {
         lintGutter(),
         history(),
         keymap.of([...defaultKeymap, ...historyKeymap]),
-        EditorView.contentAttributes.of({ "aria-label": label }),
+        EditorView.contentAttributes.of({ "aria-label": label, tabindex: "0" }),
         EditorView.updateListener.of(({ docChanged, transactions, state }) => {
           if (docChanged && !transactions.some((t) => t.annotation(Transaction.remote))) changed(state.doc.toString());
         }),

@@ -7,7 +7,7 @@ import { byIndex, Table } from "../../components/Table";
 import { time } from "../../format";
 import { holderUrl } from "../../routes";
 
-export const Lines = ({ lines }: { lines: string[] }) => lines.length > 0 && <pre>{lines.join("\n")}</pre>;
+export const Lines = ({ lines }: { lines: string[] }) => lines.length > 0 && <pre tabIndex={0}>{lines.join("\n")}</pre>;
 
 /** Holder links to the incident, maintenance or rebalancing policy "KIND/NAME" that holds a node. */
 export const Holder = ({ owner }: { owner: string }) => <Link href={holderUrl(owner)}>{owner.replace("/", " ")}</Link>;

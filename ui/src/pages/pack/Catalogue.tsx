@@ -51,7 +51,7 @@ export const Readme = ({ info }: { info: Api<"PackInfo"> }) =>
   info.readme && (
     <details className="card">
       <summary>Manual</summary>
-      <pre className="scroll">{info.readme}</pre>
+      <pre tabIndex={0} className="scroll">{info.readme}</pre>
     </details>
   );
 

@@ -61,7 +61,7 @@ export function Progress({ operation: { steps, error, running } }: { operation: 
   return (
     <div id="progress">
       <Card title="Progress" actions={running && <small>Closing this tab interrupts the operation.</small>}>
-        <pre role="log" hidden={steps.length === 0} className="scroll">
+        <pre tabIndex={0} role="log" hidden={steps.length === 0} className="scroll">
           {steps.map(lineOf).join("")}
         </pre>
         {changed.map((step) => (

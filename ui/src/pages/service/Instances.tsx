@@ -51,7 +51,7 @@ function Check({ check }: { check: Api<"CheckState"> }) {
           {check.status === "unknown" && `; it cannot run, and was last ${check.last_status}`}
         </small>
       </p>
-      {check.output && <pre>{check.output}</pre>}
+      {check.output && <pre tabIndex={0}>{check.output}</pre>}
     </div>
   );
 }
