@@ -30,6 +30,8 @@ func visible(p acl.Permissions, item proto.Message) bool {
 		return item.GetNamespace() == "" || p.Allows(acl.Read, item.GetNamespace())
 	case *berthv1.Preemption:
 		return true // anonymized instead, so that a plan still shows its cost
+	case *berthv1.SearchResult:
+		return true // Search has applied the rule of each kind
 	case rpc.Namespaced:
 		return p.Allows(acl.Read, item.GetNamespace())
 	}
