@@ -106,7 +106,8 @@ function Content() {
   useEffect(() => {
     scrollTo(0, 0);
     // After a link has opened a page, the keyboard continues in its content.
-    if (path !== previous.current && !main.current!.contains(document.activeElement)) main.current!.focus({ preventScroll: true });
+    if (path !== previous.current && !main.current!.contains(document.activeElement))
+      main.current!.focus({ preventScroll: true });
     previous.current = path;
   }, [path]);
   return (

@@ -56,7 +56,9 @@ export async function confirm(page, scope, label, consequence) {
 async function accessible(page) {
   await expect(page.getByText("Loading…")).toHaveCount(0);
   if (!(await page.evaluate("'axe' in window"))) await page.evaluate(`${axe.source}; undefined`);
-  const { violations } = await page.evaluate("axe.run({ resultTypes: ['violations'] }).then(({ violations }) => ({ violations }))");
+  const { violations } = await page.evaluate(
+    "axe.run({ resultTypes: ['violations'] }).then(({ violations }) => ({ violations }))",
+  );
   const found = violations
     .filter((v) => ["serious", "critical"].includes(v.impact))
     .flatMap((v) => v.nodes.map((node) => `${v.id}: ${node.html.slice(0, 200)} ${node.failureSummary}`));

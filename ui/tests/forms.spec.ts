@@ -4,7 +4,8 @@ import { berth, button, card, fill, inspect, open, tab, test } from "./fixtures"
 import { enter, messages, save } from "./form";
 import { cases } from "./kinds";
 
-const kindsOf = async (page) => (await (await page.request.get("/v1/resources")).json()).kinds.filter((k) => !k.managed_by);
+const kindsOf = async (page) =>
+  (await (await page.request.get("/v1/resources")).json()).kinds.filter((k) => !k.managed_by);
 
 /** visit opens a page without loading the console again. */
 async function visit(page, path) {
@@ -86,8 +87,12 @@ function fullSpec(message) {
     counts: { a: "0" },
     free: { args: ["-c", "1"], text: "12", number: 12, nested: { on: true } },
   };
-  const sample = (f) => (f.message ? fullSpec(f.message) : (f.values?.at(-1) ?? (f.optional && f.type === "bool" ? false : samples[f.type])));
-  const fields = messages[message].map((f) => [f.name, f.list ? [sample(f), ...(f.message ? [] : [sample(f)])] : sample(f)]);
+  const sample = (f) =>
+    f.message ? fullSpec(f.message) : (f.values?.at(-1) ?? (f.optional && f.type === "bool" ? false : samples[f.type]));
+  const fields = messages[message].map((f) => [
+    f.name,
+    f.list ? [sample(f), ...(f.message ? [] : [sample(f)])] : sample(f),
+  ]);
   return { ...Object.fromEntries(fields), later_field: { kept: [1] } };
 }
 
@@ -113,7 +118,9 @@ test("an edit sends back every field of every kind", async ({ page }) => {
 test("a picker offers existing objects, and a list is edited by keyboard", async ({ page }) => {
   await page.goto("resources/dns_zone/new");
   const network = page.getByLabel("Networks 1", { exact: true });
-  await expect.poll(() => network.evaluate((e: HTMLInputElement) => [...e.list.options].map((o) => o.value))).toEqual(["shop"]);
+  await expect
+    .poll(() => network.evaluate((e: HTMLInputElement) => [...e.list.options].map((o) => o.value)))
+    .toEqual(["shop"]);
   await fill(page, { "Networks 1": "first" });
   await button(page, "Add to networks").press("Enter");
   await expect(page.getByLabel("Networks 2", { exact: true })).toBeFocused();

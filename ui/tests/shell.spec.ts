@@ -22,7 +22,12 @@ test("values keep their meaning in the notation of forms", () => {
   expect(formatted).toEqual(["4GiB", "0.25", "1h30m"]);
   const parsed = [parse("mib", "1.5 GiB"), parse("mib", "1GB"), parse("milli", "500m"), parse("duration", "1d 2h")];
   expect(parsed).toEqual(["1536", "954", "500", "93600s"]);
-  const wrong = { mib: ["4", "4G", "-1GiB"], milli: ["0.0001", "1.5m"], duration: ["5", "m", "5x"], integer: ["1.5", ""] };
+  const wrong = {
+    mib: ["4", "4G", "-1GiB"],
+    milli: ["0.0001", "1.5m"],
+    duration: ["5", "m", "5x"],
+    integer: ["1.5", ""],
+  };
   for (const [type, texts] of Object.entries(wrong))
     for (const text of texts) expect(() => parse(type as never, text), text).toThrow("Enter a");
 });

@@ -20,7 +20,15 @@ export function useTransfer() {
   return { run, meter: <Progress upload={current} {...progress} /> };
 }
 
-function Progress({ upload, sent = 0, size }: { upload: RefObject<AbortController | null>; sent?: number; size?: number }) {
+function Progress({
+  upload,
+  sent = 0,
+  size,
+}: {
+  upload: RefObject<AbortController | null>;
+  sent?: number;
+  size?: number;
+}) {
   useEffect(() => () => upload.current?.abort(), [upload]);
   if (size === undefined) return <small>Closing this dialog cancels the upload.</small>;
   return <Meter used={sent} total={size} label={sent < size ? `${bytes(sent)} of ${bytes(size)}` : "Verifying…"} />;

@@ -40,7 +40,12 @@ export async function imageOf(config: Part, layers: Part[]): Promise<Image> {
 /** fileImage returns an image with one file, as ocirepo.FileImage does. */
 export async function fileImage(path: string, file: Blob): Promise<Image> {
   const layer = await partOf(`${prefix}.layer.v1.tar`, tarOf(path, file));
-  const config = { architecture: "unknown", os: "unknown", config: {}, rootfs: { type: "layers", diff_ids: [layer.digest] } };
+  const config = {
+    architecture: "unknown",
+    os: "unknown",
+    config: {},
+    rootfs: { type: "layers", diff_ids: [layer.digest] },
+  };
   return imageOf(await jsonPart(`${prefix}.config.v1+json`, config), [layer]);
 }
 

@@ -30,7 +30,11 @@ function useResults(text: string) {
     detail: titleOf(object.kind) + (object.namespace && ` in ${object.namespace}`),
   }));
   const results = [...pages.slice(0, maxPages).map(([name, href]) => ({ name, href, detail: "Page" })), ...objects];
-  const note = data?.truncated ? "More objects match. Type more of the name." : results.length ? "" : "Nothing matches.";
+  const note = data?.truncated
+    ? "More objects match. Type more of the name."
+    : results.length
+      ? ""
+      : "Nothing matches.";
   return { results, note: data ? note : search.isError ? "The search has failed." : "Searching…" };
 }
 

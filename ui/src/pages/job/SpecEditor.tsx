@@ -77,7 +77,15 @@ export function SpecEditor({ draft, stored, publication }: Props) {
           </section>
         )}
         <ErrorBox error={error} />
-        {planned && <Plan job={planned.job} plan={planned.plan} revision={planned.revision} publication={publication} onRun={draft.discard} />}
+        {planned && (
+          <Plan
+            job={planned.job}
+            plan={planned.plan}
+            revision={planned.revision}
+            publication={publication}
+            onRun={draft.discard}
+          />
+        )}
       </div>
     </div>
   );

@@ -21,12 +21,21 @@ export async function publish(job: Api<"Job">, { protocol, port, host }: Publica
   if (!service) throw new Error("The spec has no service block, so no port can be published.");
   const tcp = protocol === "tcp";
   const routes = [{ service, host: tcp ? "" : host }];
-  const listener = { name: protocol, port, protocol: tcp ? "tcp" : "http", routes, ...(protocol === "https" && { tls: {} }) };
+  const listener = {
+    name: protocol,
+    port,
+    protocol: tcp ? "tcp" : "http",
+    routes,
+    ...(protocol === "https" && { tls: {} }),
+  };
   const body = { namespace, spec: { listeners: [listener] } as never, check: true, check_revision: "0", dry_run };
-  const exists = await api.GET("/v1/resources/{kind}/{name}", { params: { path, query: { namespace } } }).catch((error) => {
-    if (kindOf(error) !== "not_found") throw error;
-  });
-  if (exists) throw new Error(`The load balancer ${job.name} already exists. Add a route to it, or choose another name.`);
+  const exists = await api
+    .GET("/v1/resources/{kind}/{name}", { params: { path, query: { namespace } } })
+    .catch((error) => {
+      if (kindOf(error) !== "not_found") throw error;
+    });
+  if (exists)
+    throw new Error(`The load balancer ${job.name} already exists. Add a route to it, or choose another name.`);
   await api.PUT("/v1/resources/{kind}/{name}", { params: { path }, body });
   return resourceUrl({ ...path, namespace });
 }

@@ -51,7 +51,9 @@ export const Readme = ({ info }: { info: Api<"PackInfo"> }) =>
   info.readme && (
     <details className="card">
       <summary>Manual</summary>
-      <pre tabIndex={0} className="scroll">{info.readme}</pre>
+      <pre tabIndex={0} className="scroll">
+        {info.readme}
+      </pre>
     </details>
   );
 
@@ -73,13 +75,17 @@ function Install({ info, files }: { info: Api<"PackInfo">; files?: Api<"PackFile
   const { namespace } = choice;
   const install = async ({ uploads, ...inputs }: Inputs, form: Form) => {
     const [name, page] = [form("name"), location.pathname];
-    const done = await operation.run("/v1/packs/{name}/change", {
-      name,
-      operation: "install",
-      namespace,
-      ...(files ? { files, source: "upload" } : { catalogue: info.name }),
-      ...inputs,
-    }, uploads);
+    const done = await operation.run(
+      "/v1/packs/{name}/change",
+      {
+        name,
+        operation: "install",
+        namespace,
+        ...(files ? { files, source: "upload" } : { catalogue: info.name }),
+        ...inputs,
+      },
+      uploads,
+    );
     if (done && !inputs.dry_run && location.pathname === page) navigate(packUrl(namespace, name));
   };
   return (

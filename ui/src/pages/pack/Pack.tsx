@@ -42,7 +42,11 @@ function Details({ status, tab, ...props }: Props & { status: Api<"PackStatus">;
       <Tabs base={packUrl(pack.namespace, pack.name)} names={["Status", "Values", "History"]} current={tab} />
       {!tab && (
         <>
-          {info?.manifest?.notes && <pre tabIndex={0} className="card scroll">{info.manifest.notes}</pre>}
+          {info?.manifest?.notes && (
+            <pre tabIndex={0} className="card scroll">
+              {info.manifest.notes}
+            </pre>
+          )}
           <Application namespace={pack.namespace} objects={status.objects} />
           <PackActions {...props} actions={info?.manifest?.actions ?? []} />
           {info && <Readme info={info} />}

@@ -11,12 +11,12 @@ export function Packs() {
   const packs = useQuery("get", "/v1/packs", { params: { query: { namespace: useNamespace(), all: true } } });
   const actions = (
     <>
-    <Link className="button" href="/packs/upload">
-      Upload
-    </Link>
-    <Link className="button primary" href="/catalogue">
-      Catalogue
-    </Link>
+      <Link className="button" href="/packs/upload">
+        Upload
+      </Link>
+      <Link className="button primary" href="/catalogue">
+        Catalogue
+      </Link>
     </>
   );
   return (

@@ -10,7 +10,11 @@ export interface Props {
 }
 
 /** start closes an action's dialog without waiting, because the page shows the progress. */
-export const start = ({ pack: { name, namespace }, operation }: Props, body: { action?: string } & Record<string, unknown>, uploads?: Record<string, File>) => {
+export const start = (
+  { pack: { name, namespace }, operation }: Props,
+  body: { action?: string } & Record<string, unknown>,
+  uploads?: Record<string, File>,
+) => {
   const path = body.action ? "/v1/packs/{name}/actions/{action}" : "/v1/packs/{name}/change";
   return Promise.resolve(void operation.run(path, { name, namespace, ...body }, uploads));
 };

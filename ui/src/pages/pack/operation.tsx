@@ -26,7 +26,11 @@ export function useOperation() {
   const started = steps.length > 0;
   useEffect(() => void document.getElementById("progress")?.scrollIntoView({ block: "end" }), [started, error]);
   /** run reports whether the operation has succeeded. */
-  const run = async (path: Path, request: Streams[Path]["request"], uploads: Record<string, File> = {}): Promise<boolean> => {
+  const run = async (
+    path: Path,
+    request: Streams[Path]["request"],
+    uploads: Record<string, File> = {},
+  ): Promise<boolean> => {
     const warn = (event: Event) => event.preventDefault();
     addEventListener("beforeunload", warn);
     setSteps([]);

@@ -78,13 +78,13 @@ export function Resource({ kind, namespace, name, tab }: Props) {
           />
           <Tabs base={resourceUrl(r)} names={tabs} current={tab} />
           <Suspense fallback={<Loading />}>
-          {tab === "edit" && editable ? (
-            <ResourceEditor kind={kind} stored={r} />
-          ) : View && !tab ? (
-            <View resource={r} />
-          ) : (
-            <ResourceDetails kind={kind} resource={r} />
-          )}
+            {tab === "edit" && editable ? (
+              <ResourceEditor kind={kind} stored={r} />
+            ) : View && !tab ? (
+              <View resource={r} />
+            ) : (
+              <ResourceDetails kind={kind} resource={r} />
+            )}
           </Suspense>
         </Page>
       )}

@@ -104,7 +104,9 @@ export default function ResourceEditor({ kind, stored }: { kind: Kind; stored?: 
         {showHcl ? (
           <Suspense fallback={<Loading />}>
             <Load query={edit.hcl === undefined ? formatted : { data: edit.hcl, error: undefined }}>
-              {(text) => <Editor label="Spec in HCL" value={text} onChange={(hcl) => change({ hcl })} problems={problems} />}
+              {(text) => (
+                <Editor label="Spec in HCL" value={text} onChange={(hcl) => change({ hcl })} problems={problems} />
+              )}
             </Load>
             {review}
           </Suspense>

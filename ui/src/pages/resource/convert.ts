@@ -22,7 +22,9 @@ export const useHcl = ({ kind, namespace, name, spec }: Declaration, enabled: bo
 
 /** parseHcl throws an ApiError with the positions of the text's errors. */
 export async function parseHcl(kind: string, text: string): Promise<Declaration> {
-  const { problems, ...parsed } = await result(api.POST("/v1/resource-conversions", { body: { kind, text: `${text}\n` } }));
+  const { problems, ...parsed } = await result(
+    api.POST("/v1/resource-conversions", { body: { kind, text: `${text}\n` } }),
+  );
   if (problems[0]) throw new ApiError({ ...problems[0], causes: problems.length > 1 ? problems : [] });
   return { kind, ...parsed };
 }
