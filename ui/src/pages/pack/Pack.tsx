@@ -10,6 +10,7 @@ import { packUrl } from "../../routes";
 import { Application } from "../service/Application";
 import { Lifecycle, PackActions, start, type Props } from "./actions";
 import { Readme, useCatalogue } from "./Catalogue";
+import { usePackDirectory } from "./files";
 import { Progress, useOperation } from "./operation";
 import { Values } from "./Values";
 
@@ -41,7 +42,11 @@ function Details({ status, tab, ...props }: Props & { status: Api<"PackStatus">;
       <Tabs base={packUrl(pack.namespace, pack.name)} names={["Status", "Values", "History"]} current={tab} />
       {!tab && (
         <>
-          {info?.manifest?.notes && <pre className="card scroll">{info.manifest.notes}</pre>}
+          {info?.manifest?.notes && (
+            <pre tabIndex={0} className="card scroll">
+              {info.manifest.notes}
+            </pre>
+          )}
           <Application namespace={pack.namespace} objects={status.objects} />
           <PackActions {...props} actions={info?.manifest?.actions ?? []} />
           {info && <Readme info={info} />}
@@ -57,14 +62,17 @@ function Upgrade({ info, values, ...props }: Props & { info: Api<"PackInfo">; va
   const { pack, operation } = props;
   const builtIn = useCatalogue().data?.packs.find((p) => p.name === pack.pack);
   const [latest, setLatest] = useState(false);
+  const { pack: uploaded, field } = usePackDirectory("Directory with a new version of the pack (optional)");
+  const source = uploaded ? { files: uploaded.files, source: "upload" } : { catalogue: latest ? pack.pack : "" };
   return (
     <Values
-      info={latest && builtIn ? builtIn : info}
+      info={uploaded?.info ?? (latest && builtIn ? builtIn : info)}
       installed={values}
       namespace={pack.namespace}
       busy={operation.running}
-      onSubmit={(inputs) => void start(props, { operation: "upgrade", catalogue: latest ? pack.pack : "", ...inputs })}
+      onSubmit={({ uploads, ...inputs }) => void start(props, { operation: "upgrade", ...source, ...inputs }, uploads)}
     >
+      {!builtIn && field}
       {builtIn && builtIn.manifest?.version !== pack.version && (
         <Field
           label={`Use version ${builtIn.manifest?.version} from the catalogue`}
