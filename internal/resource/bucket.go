@@ -78,6 +78,9 @@ func admitBucket(a Admission, b *berthv1.Bucket) error {
 			}
 		}
 	}
+	if version := storedBucket(stored).GetKeyVersion(); b.GetKeyVersion() < version { // an old file must not replace the keys
+		return conflict("key_version", "the bucket's keys have the version %d", version).WithRemedy("set key_version = %d, or a higher one to replace them", version)
+	}
 	if b.GetQuotaMib() <= storedBucket(stored).GetQuotaMib() {
 		return nil
 	}

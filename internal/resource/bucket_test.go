@@ -67,3 +67,12 @@ func TestAdmitBucket(t *testing.T) {
 		}
 	}
 }
+
+func TestBucketKeyVersionNeverDecreases(t *testing.T) {
+	s := listed{all: []*berthv1.Resource{{Kind: Bucket.Name, Namespace: "red", Name: "photos", Spec: Encode(&berthv1.Bucket{QuotaMib: 1, KeyVersion: 2})}}}
+	for version, want := range map[uint32]bool{0: false, 1: false, 2: true, 3: true} {
+		if err := Bucket.Admit(Admission{State: s, Ref: Bucket.Ref("red", "photos")}, &berthv1.Bucket{QuotaMib: 1, KeyVersion: version}); (err == nil) != want {
+			t.Errorf("version %d: got %v", version, err)
+		}
+	}
+}

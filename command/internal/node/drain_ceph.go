@@ -35,10 +35,15 @@ func (w *drainWatch) awaitCeph(ctx context.Context, n *berthv1.Node) error {
 		case deadline != nil && time.Now().After(deadline.AsTime()):
 			return problem.New(problem.Conflict, name, "the node is drained, but its host must not stop yet: %s", risk).
 				WithRemedy("ask again with: berth node drain -monitor %s", name)
-		case last == "":
+		case risk != last:
 			w.progressf("Do not stop the host of %s yet: %s\n", name, risk)
 		}
 		last = risk
 		delay.Sleep(ctx, cephPollInterval)
+		if current, err := w.client.Nodes.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: n.GetId()}); err == nil { // the next call reports an error
+			if n = current; n.GetDrain() == nil {
+				return problem.New(problem.Conflict, name, "the drain was cancelled before Ceph could spare the host")
+			}
+		}
 	}
 }

@@ -25,6 +25,13 @@ first() {
 	s3_login photos photos
 	prints 'hello from a bucket' s3 photos get s3://photos/greeting - || fail 's3cmd cannot read the object'
 	show berth storage status
+	lacks '^ *0$' cloudlab on h1 ps -o uid= -C radosgw || fail 'radosgw runs as root'
+
+	say 'New keys replace the old ones'
+	apply "$(bucket photos 'quota = "1GiB"' 'key_version = 1')"
+	refused InvalidAccessKeyId s3 photos ls s3://photos
+	s3_login photos photos
+	prints 'hello from a bucket' s3 photos get s3://photos/greeting - || fail 'the new keys do not work'
 }
 
 tenants() {

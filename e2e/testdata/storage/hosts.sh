@@ -198,7 +198,7 @@ delete() {
 	show berth storage disks
 }
 
-[ $# -gt 0 ] || set -- guards one_host files grow lost_state start_writers dead_mount host_power_cut site_power_cut restart_host rolling_maintenance drain \
+[ $# -gt 0 ] || set -- guards one_host files grow lost_state start_writers gang dead_mount host_power_cut site_power_cut restart_host rolling_maintenance drain \
 	full_disk clock_skew lost_monitor storage_network site_shutdown lost_disk replace lost_host reinstall stop_writers delete
 for step; do "$step"; done
 say 'Done'

@@ -44,6 +44,15 @@ start_writers() {
 	! cloudlab on h1 pgrep -af ceph | grep -Ff "$LAB/keys" || fail 'a command line has a key'
 }
 
+gang() {
+	say 'A gang on two hosts resumes from a shared checkpoint'
+	show berth apply -wait 10m -f "$examples/../training/checkpoints.hcl" -var pool=ceph
+	show berth job wait -timeout 10m resume
+	until_true prints '^attempt 2: rank 1 starts after step 3$' output 'h?' train
+	berth job stop -purge -yes resume
+	until_true berth volume delete -yes -purge checkpoints
+}
+
 dead_mount() {
 	say 'A mount whose client has crashed or was evicted is replaced'
 	local before
@@ -149,6 +158,10 @@ storage_network() {
 	until_true prints 'h1 .* down' berth storage status
 	show berth storage status
 	progress h2 cephfs
+	until_true prints 'the monitor on h1 is down' berth storage status
+	until_true prints '^h[23]$' metadata_server
+	show berth node drain -deadline 1s -ignore-system h1 # although its own agent cannot ask Ceph
+	berth node drain -disable h1
 	cloudlab heal h1 eth2
 	whole
 	no_loss

@@ -3,6 +3,7 @@ package ceph
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"encoding/xml"
 	"errors"
@@ -10,6 +11,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 
 	"github.com/minio/minio-go/v7/pkg/signer"
@@ -143,6 +145,11 @@ func (h *Host) serveBucket(ctx context.Context, order *berthv1.BucketOrder) (*be
 	if action == berthv1.BucketOrder_purge {
 		return &berthv1.BucketReport{}, admin.call(ctx, http.MethodDelete, "/admin/user", nil, "uid", uid, "purge-data", "true")
 	}
+	if version := order.GetKeyVersion(); version > 0 {
+		if user.Keys, err = rotateKeys(ctx, admin, uid, user.Keys, version); err != nil {
+			return nil, err
+		}
+	}
 	var buckets []s3Bucket
 	if err := admin.call(ctx, http.MethodGet, "/admin/bucket", &buckets, "uid", uid, "stats", "true"); err != nil {
 		return nil, err
@@ -163,6 +170,31 @@ func (h *Host) serveBucket(ctx context.Context, order *berthv1.BucketOrder) (*be
 		return report, checkName(buckets, order.GetName())
 	}
 	return report, owner.call(ctx, http.MethodPut, "/"+order.GetName(), nil)
+}
+
+// rotateKeys leaves a user only the keys of a version, and returns them. The access key follows from the version,
+// so a repetition changes nothing. Ceph generates the secret.
+func rotateKeys(ctx context.Context, admin gateway, uid string, keys []s3Keys, version uint32) ([]s3Keys, error) {
+	access := fmt.Sprintf("%.10X", sha256.Sum256(fmt.Append(nil, uid, "/", version)))
+	current := func(k s3Keys) bool { return k.Access == access }
+	if !slices.ContainsFunc(keys, current) {
+		if err := admin.call(ctx, http.MethodPut, "/admin/user", &keys, "key", "", "uid", uid, "key-type", "s3", "access-key", access, "generate-key", "true"); err != nil {
+			return nil, err
+		}
+	}
+	i := slices.IndexFunc(keys, current)
+	if i < 0 {
+		return nil, errors.New("the S3 gateway has not created the new key")
+	}
+	for _, k := range keys {
+		if current(k) {
+			continue
+		}
+		if err := admin.call(ctx, http.MethodDelete, "/admin/user", nil, "key", "", "uid", uid, "key-type", "s3", "access-key", k.Access); err != nil {
+			return nil, err
+		}
+	}
+	return keys[i : i+1], nil
 }
 
 // checkName returns a conflict if the owner's bucket has another name. An empty name matches any.

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"os/user"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -79,9 +80,21 @@ func (h *Host) gatewayAddress() string {
 	return string(address)
 }
 
+// gatewayOwner returns the IDs of the packages' user "ceph", or else those that Debian reserves for it.
+func gatewayOwner() (uid, gid string) {
+	if u, err := user.Lookup("ceph"); err == nil {
+		return u.Uid, u.Gid
+	}
+	return "64045", "64045"
+}
+
+// gatewayCommand returns the command line. radosgw gives up root before it accepts a request, and can then open
+// nothing in the host's directory.
 func (h *Host) gatewayCommand(m *berthv1.CephMember, address string) []string {
+	uid, gid := gatewayOwner()
 	return []string{
 		"radosgw", "-n", gatewayUser(m.GetHost()), "--rgw-data=" + h.path("rgw"), "--keyring=" + h.path("rgw", "keyring"), "--log-file=" + h.path("log", "radosgw.log"),
+		"--setuser", uid, "--setgroup", gid, "--run-dir=", // it would take over that directory
 		"--rgw-frontends=beast endpoint=" + address, "--rgw-thread-pool-size=64",
 		"--rgw-enable-apis=s3,admin", // with notifications, a tenant could make the host send requests
 		"--rgw-bucket-quota-ttl=10",  // seconds until a gateway counts what the others have stored

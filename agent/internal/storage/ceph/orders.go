@@ -42,10 +42,8 @@ func (h *Host) Serve(ctx context.Context, order *berthv1.CephOrder) (*berthv1.Ce
 		result.Report, err = h.client().administer(ctx, order.GetAdminister())
 	case order.GetCheckEmpty():
 		err = h.client().checkEmpty(ctx)
-	case order.GetCheckStop():
-		err = h.checkStop(ctx, m, "osd", "mon", "mds")
 	case order.GetCheckStopOf() != nil:
-		err = h.client().checkStopOf(ctx, order.GetCheckStopOf())
+		result.Stop, err = h.client().checkStop(ctx, order.GetCheckStopOf(), "osd", "mon", "mds")
 	case slices.Contains(resource.CephDaemons, order.GetRestart()):
 		err = h.restart(ctx, m, order.GetRestart())
 	case setsGateway:

@@ -8,64 +8,58 @@ import (
 	"syscall"
 
 	"github.com/berthd/berth/agent/internal/storage"
-	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// checkStop asks Ceph whether it keeps serving without the host's daemons of these types.
-func (h *Host) checkStop(ctx context.Context, m *berthv1.CephMember, kinds ...string) error {
-	osds, err := h.osds()
-	if err != nil {
-		return err
-	}
+// checkStop asks Ceph whether it keeps serving without a host's daemons of these types. It asks only about those
+// that Ceph uses: while it lacks the others, it may refuse everything, and their host may need a reboot.
+func (c client) checkStop(ctx context.Context, host *berthv1.CephHostStatus, kinds ...string) (*berthv1.CephStopCheck, error) {
+	check := &berthv1.CephStopCheck{Idle: true}
 	for _, kind := range kinds {
-		what, names := "", []string{m.GetHost()}
-		switch {
-		case kind == "osd":
-			names = nil
-			for _, o := range osds {
-				if o.Formatted {
-					names = append(names, o.name())
-				}
-			}
-			what = strings.Join(names, ", ")
-		case kind == "mon" && exists(h.path(kind)):
-			what = "the monitor"
-		case kind == "mds" && exists(h.path(kind)):
-			what = "the metadata server"
-		}
-		if what == "" {
+		names, err := c.inUse(ctx, host, kind)
+		if err != nil {
+			return nil, err
+		} else if len(names) == 0 {
 			continue
 		}
-		if _, err := h.client().ceph(ctx, append([]string{kind, "ok-to-stop"}, names...)...); err != nil {
-			return problem.New(problem.Conflict, "", "Ceph cannot spare %s yet: %w", what, err)
+		check.Idle = false
+		_, err = c.ceph(ctx, append([]string{kind, "ok-to-stop"}, names...)...)
+		if code := syscall.Errno(storage.ExitCode(err)); code == syscall.EBUSY || code == syscall.EAGAIN { // Ceph's own message has counters
+			check.Refusal = map[string]string{
+				"osd": "Ceph cannot spare " + strings.Join(names, ", ") + " yet: some data would have too few copies",
+				"mon": "Ceph cannot spare the monitor yet: the others would have no quorum",
+				"mds": "Ceph cannot spare the metadata server yet: no other can take over",
+			}[kind] + "; see berth storage status"
+			return check, nil
+		} else if err != nil {
+			return nil, err
 		}
 	}
-	return nil
+	return check, nil
 }
 
-// checkStopOf is checkStop for another host, which may be dead. Its error is a conflict only if Ceph still has
-// OSDs up there, and refuses.
-func (c client) checkStopOf(ctx context.Context, host *berthv1.CephHostStatus) error {
-	var osds osdMap
-	if err := c.query(ctx, &osds, "osd", "dump"); err != nil {
-		return err
-	}
-	var up []string
-	for _, o := range osds.OSDs {
-		if o.Up == 1 && slices.ContainsFunc(host.GetDisks(), func(d *berthv1.CephDiskStatus) bool { return d.GetUuid() == o.UUID }) {
-			up = append(up, fmt.Sprint("osd.", o.ID))
+// inUse returns the names of a host's OSDs that are up, of its monitor if that is in the quorum, or of its
+// metadata server if that is active.
+func (c client) inUse(ctx context.Context, host *berthv1.CephHostStatus, kind string) (names []string, err error) {
+	switch name := host.GetName(); {
+	case kind == "osd":
+		var osds osdMap
+		err = c.query(ctx, &osds, "osd", "dump")
+		for _, o := range osds.OSDs {
+			if o.Up == 1 && slices.ContainsFunc(host.GetDisks(), func(d *berthv1.CephDiskStatus) bool { return d.GetUuid() == o.UUID }) {
+				names = append(names, fmt.Sprint("osd.", o.ID))
+			}
+		}
+	case kind == "mon" && host.GetMonitor():
+		var state clusterState
+		if err = c.query(ctx, &state, "quorum_status"); slices.Contains(state.Quorum, name) {
+			names = []string{name}
+		}
+	case kind == "mds" && host.GetMonitor():
+		var fs fsMap
+		if err = c.query(ctx, &fs, "fs", "dump"); fs.describe().GetActive() == name {
+			names = []string{name}
 		}
 	}
-	if len(up) == 0 {
-		return nil
-	}
-	err := c.do(ctx, "osd ok-to-stop "+strings.Join(up, " "))
-	if err == nil && host.GetMonitor() {
-		_, err = c.ceph(ctx, "mon", "ok-to-stop", host.GetName())
-	}
-	if storage.ExitCode(err) == int(syscall.EBUSY) {
-		return problem.New(problem.Conflict, "", "Ceph still uses the host, and cannot spare it yet: %w", err)
-	}
-	return err
+	return names, err
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -70,8 +71,15 @@ func (h *Host) restart(ctx context.Context, m *berthv1.CephMember, kind string) 
 	if all = slices.DeleteFunc(all, func(p storage.Daemon) bool { return !isOutdated(p) }); err != nil || len(all) == 0 {
 		return err
 	}
-	if err := h.checkStop(ctx, m, kind); err != nil { // without the lock, because it may wait for a daemon to restart
+	own, err := h.report(ctx, m)
+	if err != nil {
 		return err
+	}
+	own.Name = m.GetHost()
+	if check, err := h.client().checkStop(ctx, own, kind); err != nil { // without the lock, because it may wait for a daemon to restart
+		return err
+	} else if check.GetRefusal() != "" {
+		return problem.New(problem.Conflict, "", "%s", check.GetRefusal())
 	}
 	h.log.Info("restarting Ceph daemons after an upgrade", "type", kind)
 	defer h.tasks.Add(taskSupervise)

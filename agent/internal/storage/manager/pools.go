@@ -24,6 +24,8 @@ const (
 	probeTimeout = 25 * time.Second
 	// probeRetry is the interval between probes of a declared pool that has a problem.
 	probeRetry = 5 * time.Second
+	// listTimeout limits the wait for CephFS in a probe, and is well below the servers' timeout.
+	listTimeout = 10 * time.Second
 
 	notProbed = "the node has not probed the pool yet"
 )
@@ -241,7 +243,9 @@ func (m *Manager) probeOrder(ctx context.Context, access *berthv1.PoolAccess) (*
 	if err != nil || access.GetCephfs() == "" {
 		return result, err
 	}
-	// The filesystem may hang while the images work, so it must not keep the lock of the node's own probes.
+	// The filesystem may hang while the images work, so it must neither keep the lock of the node's own probes nor fail this one.
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
 	shared, err := locked(ctx, m, "list/"+access.GetName(), func() ([]string, error) {
 		backend, err := m.backend(access, true)
 		if lister, ok := backend.(storage.Lister); ok && err == nil {
@@ -249,8 +253,11 @@ func (m *Manager) probeOrder(ctx context.Context, access *berthv1.PoolAccess) (*
 		}
 		return nil, err
 	})
+	if err != nil {
+		m.log.Debug("cannot list the shared volumes of a pool", "pool", access.GetName(), "error", err)
+	}
 	result.VolumeIds = append(result.VolumeIds, shared...)
-	return result, err
+	return result, nil
 }
 
 // formatOrder formats a pool's storage, and probes the pool.

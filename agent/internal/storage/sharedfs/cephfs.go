@@ -1,6 +1,7 @@
 package sharedfs
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -17,7 +18,11 @@ import (
 // CephFS is recognized by its virtual attributes, so that a pool of the type "mounted" has its quotas and
 // snapshots too, with the kernel client or with ceph-fuse.
 
-const quotaAttribute = "ceph.quota.max_bytes"
+const (
+	quotaAttribute = "ceph.quota.max_bytes"
+	// bytesPerFile bounds the number of files, because empty ones would fill the cluster without using the quota.
+	bytesPerFile = 4 << 10
+)
 
 // cephUsage returns the total length of the files below a directory. It fails on other filesystems.
 func cephUsage(dir string) (int64, error) { return cephNumber(dir, "ceph.dir.rbytes") }
@@ -55,7 +60,10 @@ func setQuota(dir string, bytes int64) error {
 	if ceph, err := isCephFS(dir); !ceph {
 		return err
 	}
-	if err := unix.Setxattr(filepath.Join(dir, liveDir), quotaAttribute, []byte(strconv.FormatInt(bytes, 10)), 0); err != nil {
+	set := func(attribute string, value int64) error {
+		return unix.Setxattr(filepath.Join(dir, liveDir), attribute, []byte(strconv.FormatInt(value, 10)), 0)
+	}
+	if err := cmp.Or(set("ceph.quota.max_files", bytes/bytesPerFile), set(quotaAttribute, bytes)); err != nil {
 		return cephRefusal("set a quota", err)
 	}
 	return nil

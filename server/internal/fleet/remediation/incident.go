@@ -52,6 +52,7 @@ func (c *incident) advance() {
 			c.track(step)
 		}
 		if c.running() != nil {
+			c.resumeHold()
 			return
 		}
 		c.observe() // silence during the step was no fault

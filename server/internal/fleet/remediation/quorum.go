@@ -23,11 +23,28 @@ func (c *incident) quorumRisk() string {
 	for _, in := range slices.Concat(c.Incidents, c.Write) { // Write has the steps that start in this round
 		step := lastStep(in)
 		yields := c.running() != nil && in.GetId() > c.in.GetId() && !step.GetDelivered() // two unsent steps must not wait for each other
+		yields = yields || c.byID[in.GetNodeId()].GetHold().GetParked()
 		if !in.Ended() && step.GetFinishTime() == nil && disruptsServer(step.GetStep().GetAction()) && !yields {
 			leaving = append(leaving, c.Voters.On(c.byID[in.GetNodeId()])...)
 		}
 	}
 	return clip(c.Voters.Risk(c.node, leaving))
+}
+
+// storageRisk returns why Ceph keeps the running step from being sent, or "". The hold is parked meanwhile,
+// because Ceph may be waiting for the repair of another host.
+func (c *incident) storageRisk() string {
+	if step := c.running(); step.GetDelivered() || !takesHostDown(step.GetStep().GetAction()) {
+		return ""
+	}
+	return clip(c.StorageRisks[c.in.GetId()])
+}
+
+// resumeHold requests the hold of a running step again, once Ceph no longer refuses.
+func (c *incident) resumeHold() {
+	if c.holds() && c.node.GetHold().GetParked() && c.storageRisk() == "" && !c.in.GetPaused() && c.overBudget() == "" {
+		c.requestHold()
+	}
 }
 
 // trackDisruption is track for a step that waits for the quorum or for Ceph. The timeout of an unsent step starts
@@ -39,8 +56,8 @@ func (c *incident) trackDisruption(step *berthv1.IncidentStep) {
 	if action := step.GetStep().GetAction(); !step.GetDelivered() || (action == powerCycle || action == reinstall) && !nodeops.Rebooted(c.node, step.GetBootId()) {
 		c.in.Reason = c.quorumRisk()
 	}
-	if !step.GetDelivered() && takesHostDown(step.GetStep().GetAction()) {
-		c.in.Reason = cmp.Or(c.in.GetReason(), clip(c.StorageRisks[c.in.GetId()]))
+	if c.in.Reason = cmp.Or(c.in.GetReason(), c.storageRisk()); c.in.GetReason() == "" && c.node.GetHold().GetParked() {
+		c.in.Reason = c.overBudget()
 	}
 	switch {
 	case step.GetDelivered():

@@ -106,3 +106,28 @@ func TestStepsWaitForTheStorage(t *testing.T) {
 		})
 	}
 }
+
+// Ceph cannot spare the first host until the second has been repaired.
+func TestAWaitForTheStorageBlocksNoOtherRepair(t *testing.T) {
+	policy := `after {seconds: 5} rules {conditions: ["disk-broken", "node-silent"] steps {action: "power-cycle" timeout {seconds: 60}}}`
+	for name, fault := range map[string]func(*host){"dead": func(h *host) { h.dead = true }, "faulty": broken(powerCycle)} {
+		t.Run(name, func(t *testing.T) {
+			inFleet(t, 7, policy, func(f *fleet) {
+				for i := range 3 {
+					f.set(i, func(h *host) { h.server, h.needed = true, i == 0 })
+				}
+				f.set(0, broken(powerCycle))
+				f.pass(30)
+				f.set(1, fault)
+				f.pass(40 + bootTime)
+				f.equal([]any{f.hosts[0].actions, f.hosts[1].actions}, "[[] [power-cycle]]")
+
+				f.set(0, func(h *host) { h.needed = false })
+				f.pass(30)
+				f.equal([]any{f.hosts[0].actions, f.incident(1).GetReason()}, "[[] max_nodes = 1 is reached]")
+				f.pass(400)
+				f.equal([]any{f.hosts[0].actions, f.inService(f.hosts[0]), f.inService(f.hosts[1])}, "[[power-cycle] true true]")
+			})
+		})
+	}
+}

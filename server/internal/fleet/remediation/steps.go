@@ -150,7 +150,7 @@ func (c *incident) due() bool {
 
 // blocked returns why a step must wait, or "".
 func (c *incident) blocked(step *berthv1.RemediationStep) string {
-	rack, risk := c.node.Rack(), ""
+	risk := ""
 	if disruptsServer(step.GetAction()) && c.unsupported(step) == "" {
 		risk = c.quorumRisk()
 	}
@@ -166,6 +166,15 @@ func (c *incident) blocked(step *berthv1.RemediationStep) string {
 		return "the node is held by " + hold.GetOwner()
 	case c.node.GetEligibility() != berthv1.Node_eligible:
 		return "an operator has drained the node or made it ineligible"
+	default:
+		return c.overBudget()
+	}
+	return ""
+}
+
+// overBudget returns why the node's hold would exceed the policy's limits, or "".
+func (c *incident) overBudget() string {
+	switch rack := c.node.Rack(); {
 	case c.totalHeld >= c.policy.GetMaxNodes():
 		return fmt.Sprintf("max_nodes = %d is reached", c.policy.GetMaxNodes())
 	case rack != "" && c.held[rack] >= c.policy.GetMaxPerRack():
@@ -174,11 +183,15 @@ func (c *incident) blocked(step *berthv1.RemediationStep) string {
 	return ""
 }
 
+func (c *incident) requestHold() {
+	c.acquire = true
+	c.held[c.node.Rack()]++
+	c.totalHeld++
+}
+
 func (c *incident) start(step *berthv1.RemediationStep) {
 	if !c.holds() {
-		c.acquire = true
-		c.held[c.node.Rack()]++
-		c.totalHeld++
+		c.requestHold()
 		return
 	}
 	started := &berthv1.IncidentStep{Step: step, StartTime: timestamppb.New(c.Now), BootId: c.node.GetBootId()}
@@ -275,7 +288,7 @@ func (c *incident) enforce() {
 		if step.GetStep().GetForce() {
 			change.Drain.Deadline = timestamppb.New(step.GetStartTime().AsTime().Add(timeoutOf(step.GetStep())))
 		}
-	case hold.Counts() && (state == berthv1.Incident_stalled || state == berthv1.Incident_quarantined):
+	case hold.Counts() && (state == berthv1.Incident_stalled || state == berthv1.Incident_quarantined || c.storageRisk() != ""):
 		change.Action = berthv1.HoldChange_park
 	case c.deliverable(step) && step.GetStep().GetAction() == reinstall && !hold.GetAwaitsSuccessor():
 		change.Action = berthv1.HoldChange_await_successor
@@ -294,6 +307,9 @@ func (c *incident) deliverable(step *berthv1.IncidentStep) bool {
 		return false
 	}
 	if disruptsServer(step.GetStep().GetAction()) && c.quorumRisk() != "" {
+		return false
+	}
+	if c.node.GetHold().GetParked() && c.storageRisk() == "" { // while Ceph refuses, a delivery only asks it again
 		return false
 	}
 	inRule := slices.ContainsFunc(c.rule.GetSteps(), func(s *berthv1.RemediationStep) bool { return sameAction(s, step.GetStep()) })

@@ -58,7 +58,7 @@ func (s *Service) bucketVariable(view *state.View, r *berthv1.Resource) (*berthv
 
 func (s *Service) applyBucket(ctx context.Context, r *berthv1.Resource, spec *berthv1.Bucket, out *berthv1.ResourceStatus) (time.Duration, error) {
 	status, view := resource.BucketStatus(r), s.h.Store.View()
-	order := &berthv1.BucketOrder{Action: berthv1.BucketOrder_update, Id: cmp.Or(spec.GetAdopt(), status.GetId()), Name: r.GetName(), QuotaMib: spec.GetQuotaMib()}
+	order := &berthv1.BucketOrder{Action: berthv1.BucketOrder_update, Id: cmp.Or(spec.GetAdopt(), status.GetId()), Name: r.GetName(), QuotaMib: spec.GetQuotaMib(), KeyVersion: spec.GetKeyVersion()}
 	if order.GetId() == "" { // the ID is committed before Ceph knows it
 		status.Id = strings.ReplaceAll(uuid.NewString(), "-", "")
 		out.Ready, out.Reason, out.Details = false, "creating the bucket", resource.Encode(status)

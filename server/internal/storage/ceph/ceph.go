@@ -42,6 +42,7 @@ type Service struct {
 	latest atomic.Pointer[berthv1.CephReport]
 	// restartEnds is when Ceph will have noticed the latest restart of an upgrade.
 	restartEnds atomic.Pointer[time.Time]
+	stops       stopQueue
 }
 
 // New returns the feature, and starts nothing.

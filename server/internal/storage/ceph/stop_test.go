@@ -1,6 +1,7 @@
 package ceph
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -51,28 +52,68 @@ func TestNooutHosts(t *testing.T) {
 	}
 }
 
+// answers returns Ceph's answers by the node's ID. It can spare the nodes that are not listed.
+func answers(by map[string]string) func(*berthv1.Node) (*berthv1.CephStopCheck, error) {
+	return func(n *berthv1.Node) (*berthv1.CephStopCheck, error) {
+		switch answer := by[n.GetId()]; answer {
+		case "unknown":
+			return nil, errors.New("timeout")
+		case "idle":
+			return &berthv1.CephStopCheck{Idle: true}, nil
+		default:
+			return &berthv1.CephStopCheck{Refusal: answer}, nil
+		}
+	}
+}
+
 func TestOneHostStopsFirst(t *testing.T) {
+	stuck, dead := drained(berthv1.Node_ready, 5), held("incident/2", 1)
+	stuck.Drain.DoneTime, dead.Status = nil, berthv1.Node_down
 	for name, tc := range map[string]struct {
 		a, b  *berthv1.Node
+		ceph  map[string]string
 		waits string
 	}{
-		"no claims":            {&berthv1.Node{}, &berthv1.Node{}, ""},
-		"one hold":             {held("maintenance/patch", 1), &berthv1.Node{}, "b"},
-		"two repairs":          {held("incident/1", 1), held("incident/2", 2), "a"},
-		"repairs at one time":  {held("incident/1", 1), held("incident/2", 1), "b"},
-		"two drains":           {drained(berthv1.Node_ready, 2), drained(berthv1.Node_ready, 1), "b"},
-		"a drain, then a hold": {drained(berthv1.Node_ready, 2), held("incident/1", 1), "b"},
-		"an old drain":         {drained(berthv1.Node_ready, 61), held("incident/1", 1), "a"},
+		"no claims":                     {&berthv1.Node{}, &berthv1.Node{}, nil, ""},
+		"one hold":                      {held("maintenance/patch", 1), &berthv1.Node{}, nil, "b"},
+		"two repairs":                   {held("incident/1", 1), held("incident/2", 2), nil, "a"},
+		"repairs at one time":           {held("incident/1", 1), held("incident/2", 1), nil, "b"},
+		"two drains":                    {drained(berthv1.Node_ready, 2), drained(berthv1.Node_ready, 1), nil, "b"},
+		"a drain, then a hold":          {drained(berthv1.Node_ready, 2), held("incident/1", 1), nil, "b"},
+		"an old drain":                  {drained(berthv1.Node_ready, 61), held("incident/1", 1), nil, "a"},
+		"a drain that never completes":  {stuck, held("incident/1", 1), nil, "a"},
+		"rebalancing":                   {held("rebalance/default", 2), held("incident/1", 1), nil, "a"},
+		"the first needs the second":    {held("maintenance/patch", 2), held("incident/1", 1), map[string]string{"a": "no"}, "a"},
+		"the first is down":             {drained(berthv1.Node_down, 2), held("incident/1", 1), map[string]string{"a": "idle"}, ""},
+		"the second is unused":          {held("maintenance/patch", 2), held("incident/1", 1), map[string]string{"b": "idle"}, ""},
+		"only the agent is silent":      {held("maintenance/patch", 2), dead, nil, "b"},
+		"Ceph does not respond":         {held("maintenance/patch", 2), dead, map[string]string{"a": "unknown", "b": "unknown"}, "a"},
+		"no answer about the first one": {held("maintenance/patch", 2), held("incident/1", 1), map[string]string{"a": "unknown"}, "ab"},
 	} {
 		tc.a.Id, tc.b.Id = "a", "b"
-		waits := ""
-		for _, n := range []*berthv1.Node{tc.a, tc.b} {
-			if stopsFirst(noon, tc.a, n)+stopsFirst(noon, tc.b, n) != "" {
+		waits, nodes := "", []*berthv1.Node{tc.a, tc.b}
+		for _, n := range nodes {
+			if new(stopQueue).risk(noon, n, nodes, answers(tc.ceph)) != "" {
 				waits += n.GetId()
 			}
 		}
 		if waits != tc.waits {
 			t.Errorf("%s: %q waits, want %q", name, waits, tc.waits)
 		}
+	}
+}
+
+func TestAHostThatOvertakesStaysAhead(t *testing.T) {
+	a, b := held("maintenance/patch", 2), held("incident/1", 1)
+	a.Id, b.Id = "a", "b"
+	var q stopQueue
+	mayStop := func(n *berthv1.Node, ceph map[string]string) bool {
+		return q.risk(noon, n, []*berthv1.Node{a, b}, answers(ceph)) == ""
+	}
+	if !mayStop(b, map[string]string{"a": "no"}) || mayStop(a, nil) || !mayStop(b, nil) {
+		t.Error("the overtaking host does not keep its place")
+	}
+	if b.Hold = held("incident/2", 0).GetHold(); !mayStop(a, nil) || mayStop(b, nil) {
+		t.Error("a later claim inherits the place")
 	}
 }

@@ -113,9 +113,12 @@ func (l *leader) upgrade(ctx context.Context, p *pass) {
 	plan := func() upgradeStep {
 		view := l.h.Store.View()
 		return planUpgrade(p.status, p.report, func(h *host) string {
-			switch hold := view.Node(h.GetNodeId()).GetHold(); {
-			case hold.Counts():
-				return "is no longer held by " + hold.GetOwner()
+			node := view.Node(h.GetNodeId())
+			switch _, claim := stopClaim(time.Now(), node); {
+			case node.GetHold().Counts():
+				return "is no longer held by " + node.GetHold().GetOwner()
+			case claim != "":
+				return "is no longer drained, or has been for an hour"
 			case p.responded[h.GetName()] == nil || h.GetProblem() != "":
 				return "works again, or is removed"
 			}
