@@ -173,11 +173,22 @@ set_limits() {
 }
 
 full_disk() {
-	say 'A full disk blocks writes until there is space again'
+	say 'A full disk blocks writes until there is space again, but no deletions'
+	local image tree
+	berth volume create -pool ceph -size 16MiB -content disk old-image
+	berth volume create -pool ceph -size 16MiB -shared old-tree
+	for name in old-image old-tree; do berth volume snapshot create $name last; done
+	image=$(berth volume status -t '{{.state.id}}' old-image) tree=$(berth volume status -t '{{.state.id}}' old-tree)
 	set_limits 0.001 0.002 0.003
 	until_true prints 'a disk is full, so writes are blocked' berth storage status
 	[ "$(storage health)" = unavailable ] || fail 'a full cluster is not unavailable'
 	refused 'MiB left|full' berth volume create -pool ceph -size 16MiB -content disk late
+	show berth volume snapshot delete -yes old-tree last
+	for name in old-image old-tree; do show berth volume delete -yes -purge $name; done
+	until_true lacks "$image" admin h1 rbd ls
+	until_true mount_files
+	until_true lacks "$tree" find "$LAB/files" -maxdepth 3
+	umount "$LAB/files"
 	set_limits 0.85 0.9 0.95
 	whole
 	until_true berth volume create -pool ceph -size 16MiB -content disk late

@@ -48,7 +48,7 @@ var explanations = map[string]string{
 	"PG_DAMAGED":       "the copies of some data differ, or cannot be read",
 	"OSD_NEARFULL":     "a disk is nearly full; add disks or delete data",
 	"OSD_BACKFILLFULL": "a disk is too full to receive more copies; add disks or delete data",
-	"OSD_FULL":         "a disk is full, so writes are blocked; add disks",
+	"OSD_FULL":         "a disk is full, so writes are blocked; add disks or delete data",
 	"POOL_FULL":        "the pool is full, so writes are blocked; add disks",
 	"SLOW_OPS":         "some requests take more than 30 s; check the disks and the network",
 	"MON_CLOCK_SKEW":   "the monitors' clocks differ; synchronize them with NTP",

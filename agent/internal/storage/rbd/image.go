@@ -116,6 +116,8 @@ func (b *Backend) Create(ctx context.Context, img storage.Image) (map[string]str
 	if err := b.discardStages(ctx, baseName(img)); err != nil {
 		return nil, err
 	}
+	// rbd rm needs this object, and could not create it in a full pool. It usually exists.
+	_, _ = b.run(ctx, "rados", "-p", b.cephPool, "create", "rbd_trash")
 	args := []string{"create", "--no-progress", features, sizeFlag(img), b.spec(img, "")}
 	if img.Thick {
 		usage, err := b.Probe(ctx)
@@ -183,13 +185,26 @@ func (b *Backend) Destroy(ctx context.Context, img storage.Image) error {
 			return err
 		}
 	}
-	for _, args := range [][]string{{"snap", "purge"}, {"rm"}} {
-		if err := ignore(problem.NotFound, b.rbd(ctx, append(args, "--no-progress", b.spec(img, ""))...)); err != nil {
-			return err
-		}
+	if err := b.remove(ctx, img); err != nil {
+		return err
 	}
 	if img.Stage == "" {
-		_, _ = b.run(ctx, "rados", "-p", b.cephPool, "rm", b.name(img)+".marks") // it may not exist
+		_, _ = b.run(ctx, "rados", "-p", b.cephPool, "rm", "--force-full", b.name(img)+".marks") // it may not exist
 	}
 	return nil
+}
+
+// remove deletes an image with its snapshots, if it exists.
+func (b *Backend) remove(ctx context.Context, img storage.Image) error {
+	if err := ignore(problem.NotFound, b.rbd(ctx, "snap", "purge", "--no-progress", b.spec(img, ""))); err != nil {
+		return err
+	}
+	if err := b.rbd(ctx, "rm", "--no-progress", b.spec(img, "")); !problem.Is(err, problem.NotFound) {
+		return err
+	}
+	// rbd rm also reports a missing image if the pool is too full to record the deletion.
+	if err := b.rbd(ctx, "info", b.spec(img, "")); err != nil {
+		return ignore(problem.NotFound, err)
+	}
+	return problem.New(problem.Exhausted, "", "Ceph is too full to delete the volume").WithRemedy("add disks, or raise the limit for a moment with ceph osd set-full-ratio")
 }

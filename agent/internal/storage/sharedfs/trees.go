@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/tree"
@@ -215,7 +216,20 @@ func (t Trees) Destroy(ctx context.Context, img storage.Image) error {
 		return err
 	}
 	tree.Evict(filepath.Join(dir, liveDir, filesDir))
-	return t.fs.Destroy(ctx, img)
+	return t.deleteIfFull(dir, t.fs.Destroy(ctx, img))
+}
+
+// deleteIfFull deletes a directory in place if its deletion has failed as it does on a full CephFS, which refuses
+// to rename. Otherwise it returns err.
+func (t Trees) deleteIfFull(dir string, err error) error {
+	if !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.EACCES) {
+		return err
+	}
+	if ceph, _ := isCephFS(dir); !ceph {
+		return err
+	}
+	t.fs.Log.Info("deleting persistent data in place", "path", dir, "reason", err)
+	return os.RemoveAll(dir)
 }
 
 // Attach implements storage.Backend. The device is a directory.

@@ -99,9 +99,10 @@ func (t Trees) DeleteSnapshot(ctx context.Context, img storage.Image, s storage.
 		return err
 	}
 	cause, all := persist.Requested("the deletion of a snapshot of volume "+img.Label), filepath.Join(dir, snapshotsDir)
-	err = errors.Join(persist.Delete(t.fs.Log, filepath.Join(all, s.Name), cause), persist.Delete(t.fs.Log, filepath.Join(all, partPrefix+s.Name), cause))
-	if err != nil {
-		return err
+	for _, path := range []string{filepath.Join(all, s.Name), filepath.Join(all, partPrefix+s.Name)} {
+		if err := t.deleteIfFull(path, persist.Delete(t.fs.Log, path, cause)); err != nil {
+			return err
+		}
 	}
 	return deleteCephSnapshot(dir, s.Name)
 }
