@@ -57,12 +57,13 @@ func (e *Export) selectFrom(objects []*Object) (selected []*Object) {
 		records = append(records, resource.Pack.Spec(stored[*berthv1.Resource](o)))
 	}
 	var once []string
+	keys := bucketVariables(objects)
 	for _, o := range objects {
 		switch def := resource.Lookup(o.Kind); {
 		case o.Status == stopped && o.Kind == installationKind:
 			e.Notes = append(e.Notes, fmt.Sprintf("Omitted %s, which is stopped.", o.ID))
 		case o.Status == stopped, o.Status == "deleting", def != nil && def.About().ManagedBy != "":
-		case slices.ContainsFunc(records, o.createdBy):
+		case slices.ContainsFunc(records, o.createdBy), keys[o.ID]:
 		case o.runsOnce():
 			once = append(once, o.ID.String())
 		default:
@@ -77,6 +78,17 @@ func (e *Export) selectFrom(objects []*Object) (selected []*Object) {
 		e.Notes = append(e.Notes, "Omitted what runs only once, and would run again: "+strings.Join(once, ", ")+".")
 	}
 	return selected
+}
+
+// bucketVariables returns the variables that the buckets among objects maintain. A new bucket cannot use a copy.
+func bucketVariables(objects []*Object) map[ID]bool {
+	ids := map[ID]bool{}
+	for _, o := range objects {
+		if o.Kind == resource.Bucket.Name {
+			ids[ID{Kind: "var", Namespace: o.Namespace, Name: resource.BucketStatus(stored[*berthv1.Resource](o)).GetVariable()}] = true
+		}
+	}
+	return ids
 }
 
 // runsOnce reports whether the object is an operation rather than a part of the configuration.

@@ -80,6 +80,7 @@ ownership() {
 	say 'A bucket keeps its quota, whatever its owner does to the variable and the S3 name'
 	as blue apply "$(bucket swift 'quota = "8MiB"' 'force_destroy = true')"
 	refused 'still has bucket "swift"' berth namespace delete blue
+	lacks 'buckets/swift' as blue berth get all -o hcl || fail "the export has the bucket's variable"
 	prints "adopt = \"$(as blue bucket_item swift id)\"" as blue berth get bucket -o hcl || fail 'the export lacks the ID'
 	as blue s3_login swift blue
 	s3 blue rb s3://swift

@@ -14,6 +14,8 @@ import (
 const (
 	// monitorInterval is the interval between checks of an attachment's layers on the host.
 	monitorInterval = time.Second
+	// sharedInterval is the interval between checks of a shared volume's mount, which are requests to the file server.
+	sharedInterval = 5 * time.Second
 	// fenceInterval is the interval between checks that start a program to ask the pool.
 	fenceInterval = 30 * time.Second
 )
@@ -40,7 +42,9 @@ func (m *Manager) Run(ctx context.Context) {
 		all, _ := m.attachments("") // the operations on an unreadable attachment report it
 		present := map[string]bool{}
 		for _, a := range all {
-			present[a.name()] = true
+			if present[a.name()] = true; !m.isDue(a) {
+				continue
+			}
 			if unlock, _ := m.locks.TryLock("monitor/" + a.name()); unlock != nil {
 				go func() { // may hang with the pool, so Run does not wait for it
 					defer unlock()
@@ -62,6 +66,14 @@ func (m *Manager) Run(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// isDue reports whether an attachment needs a check now.
+func (m *Manager) isDue(a *attachment) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	w := m.watches[a.name()]
+	return w == nil || !a.volume.isShared() || len(a.Users) == 0 || a.Lost != "" || time.Since(w.checked) >= sharedInterval
 }
 
 func (m *Manager) monitor(ctx context.Context, seen *attachment) {

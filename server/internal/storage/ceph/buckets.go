@@ -141,7 +141,8 @@ func (s *Service) admitBucketDeletion(ctx context.Context, r *berthv1.Resource) 
 	if err != nil {
 		return problem.New(problem.Conflict, "name", "cannot confirm that bucket %q is empty: %s", r.GetName(), err.Error()).WithRemedy("try again, or " + force)
 	} else if report.GetObjects() > 0 {
-		return problem.New(problem.Conflict, "name", "bucket %q is not empty (objects: %d)", r.GetName(), report.GetObjects()).WithRemedy("delete the objects, or " + force)
+		return problem.New(problem.Conflict, "name", "bucket %q is not empty (objects: %d)", r.GetName(), report.GetObjects()).
+			WithRemedy("delete the objects and abort unfinished multipart uploads, or " + force)
 	}
 	return nil
 }
