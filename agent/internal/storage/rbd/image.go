@@ -116,8 +116,6 @@ func (b *Backend) Create(ctx context.Context, img storage.Image) (map[string]str
 	if err := b.discardStages(ctx, baseName(img)); err != nil {
 		return nil, err
 	}
-	// rbd rm needs this object, and could not create it in a full pool. It usually exists.
-	_, _ = b.run(ctx, "rados", "-p", b.cephPool, "create", "rbd_trash")
 	args := []string{"create", "--no-progress", features, sizeFlag(img), b.spec(img, "")}
 	if img.Thick {
 		usage, err := b.Probe(ctx)
@@ -137,6 +135,8 @@ func (b *Backend) Commit(ctx context.Context, img storage.Image) error {
 	if err := b.Relabel(ctx, img); err != nil {
 		return err
 	}
+	// rbd rm needs this object, and could not create it in a full pool. It usually exists.
+	_, _ = b.run(ctx, "rados", "-p", b.cephPool, "create", "rbd_trash")
 	return b.rbd(ctx, "rename", b.spec(img, ""), b.spec(storage.Image{ID: img.ID, Handle: img.Handle}, ""))
 }
 
