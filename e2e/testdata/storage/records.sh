@@ -183,7 +183,7 @@ full_disk() {
 	until_true prints 'a disk is full, so writes are blocked' berth storage status
 	[ "$(storage health)" = unavailable ] || fail 'a full cluster is not unavailable'
 	refused 'MiB left|full' berth volume create -pool ceph -size 16MiB -content disk late
-	show berth volume snapshot delete -yes old-tree last
+	show berth volume snapshot delete old-tree last
 	for name in old-image old-tree; do show berth volume delete -yes -purge $name; done
 	until_true lacks "$image" admin h1 rbd ls
 	until_true mount_files
