@@ -25,6 +25,13 @@ first() {
 	s3_login photos photos
 	prints 'hello from a bucket' s3 photos get s3://photos/greeting - || fail 's3cmd cannot read the object'
 	show berth storage status
+	lacks '^ *0$' cloudlab on h1 ps -o uid= -C radosgw || fail 'radosgw runs as root'
+
+	say 'New keys replace the old ones'
+	apply "$(bucket photos 'quota = "1GiB"' 'key_version = 1')"
+	refused InvalidAccessKeyId s3 photos ls s3://photos
+	s3_login photos photos
+	prints 'hello from a bucket' s3 photos get s3://photos/greeting - || fail 'the new keys do not work'
 }
 
 tenants() {
@@ -73,6 +80,7 @@ ownership() {
 	say 'A bucket keeps its quota, whatever its owner does to the variable and the S3 name'
 	as blue apply "$(bucket swift 'quota = "8MiB"' 'force_destroy = true')"
 	refused 'still has bucket "swift"' berth namespace delete blue
+	lacks 'buckets/swift' as blue berth get all -o hcl || fail "the export has the bucket's variable"
 	prints "adopt = \"$(as blue bucket_item swift id)\"" as blue berth get bucket -o hcl || fail 'the export lacks the ID'
 	as blue s3_login swift blue
 	s3 blue rb s3://swift

@@ -44,6 +44,15 @@ start_writers() {
 	! cloudlab on h1 pgrep -af ceph | grep -Ff "$LAB/keys" || fail 'a command line has a key'
 }
 
+gang() {
+	say 'A gang on two hosts resumes from a shared checkpoint'
+	show berth apply -wait 10m -f "$examples/../training/checkpoints.hcl" -var pool=ceph
+	show berth job wait -timeout 10m resume
+	until_true prints '^attempt 2: rank 1 starts after step 3$' output 'h?' train
+	berth job stop -purge -yes resume
+	until_true berth volume delete -yes -purge checkpoints
+}
+
 dead_mount() {
 	say 'A mount whose client has crashed or was evicted is replaced'
 	local before
@@ -149,6 +158,10 @@ storage_network() {
 	until_true prints 'h1 .* down' berth storage status
 	show berth storage status
 	progress h2 cephfs
+	until_true prints 'the monitor on h1 is down' berth storage status
+	until_true prints '^h[23]$' metadata_server
+	show berth node drain -deadline 1s -ignore-system h1 # although its own agent cannot ask Ceph
+	berth node drain -disable h1
 	cloudlab heal h1 eth2
 	whole
 	no_loss
@@ -160,11 +173,22 @@ set_limits() {
 }
 
 full_disk() {
-	say 'A full disk blocks writes until there is space again'
+	say 'A full disk blocks writes until there is space again, but no deletions'
+	local image tree
+	berth volume create -pool ceph -size 16MiB -content disk old-image
+	berth volume create -pool ceph -size 16MiB -shared old-tree
+	for name in old-image old-tree; do berth volume snapshot create $name last; done
+	image=$(berth volume status -t '{{.state.id}}' old-image) tree=$(berth volume status -t '{{.state.id}}' old-tree)
 	set_limits 0.001 0.002 0.003
 	until_true prints 'a disk is full, so writes are blocked' berth storage status
 	[ "$(storage health)" = unavailable ] || fail 'a full cluster is not unavailable'
 	refused 'MiB left|full' berth volume create -pool ceph -size 16MiB -content disk late
+	show berth volume snapshot delete old-tree last
+	for name in old-image old-tree; do show berth volume delete -yes -purge $name; done
+	until_true lacks "$image" admin h1 rbd ls
+	until_true mount_files
+	until_true lacks "$tree" find "$LAB/files" -maxdepth 3
+	umount "$LAB/files"
 	set_limits 0.85 0.9 0.95
 	whole
 	until_true berth volume create -pool ceph -size 16MiB -content disk late

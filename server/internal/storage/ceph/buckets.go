@@ -58,7 +58,7 @@ func (s *Service) bucketVariable(view *state.View, r *berthv1.Resource) (*berthv
 
 func (s *Service) applyBucket(ctx context.Context, r *berthv1.Resource, spec *berthv1.Bucket, out *berthv1.ResourceStatus) (time.Duration, error) {
 	status, view := resource.BucketStatus(r), s.h.Store.View()
-	order := &berthv1.BucketOrder{Action: berthv1.BucketOrder_update, Id: cmp.Or(spec.GetAdopt(), status.GetId()), Name: r.GetName(), QuotaMib: spec.GetQuotaMib()}
+	order := &berthv1.BucketOrder{Action: berthv1.BucketOrder_update, Id: cmp.Or(spec.GetAdopt(), status.GetId()), Name: r.GetName(), QuotaMib: spec.GetQuotaMib(), KeyVersion: spec.GetKeyVersion()}
 	if order.GetId() == "" { // the ID is committed before Ceph knows it
 		status.Id = strings.ReplaceAll(uuid.NewString(), "-", "")
 		out.Ready, out.Reason, out.Details = false, "creating the bucket", resource.Encode(status)
@@ -141,7 +141,8 @@ func (s *Service) admitBucketDeletion(ctx context.Context, r *berthv1.Resource) 
 	if err != nil {
 		return problem.New(problem.Conflict, "name", "cannot confirm that bucket %q is empty: %s", r.GetName(), err.Error()).WithRemedy("try again, or " + force)
 	} else if report.GetObjects() > 0 {
-		return problem.New(problem.Conflict, "name", "bucket %q is not empty (objects: %d)", r.GetName(), report.GetObjects()).WithRemedy("delete the objects, or " + force)
+		return problem.New(problem.Conflict, "name", "bucket %q is not empty (objects: %d)", r.GetName(), report.GetObjects()).
+			WithRemedy("delete the objects and abort unfinished multipart uploads, or " + force)
 	}
 	return nil
 }
