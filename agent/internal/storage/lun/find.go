@@ -4,8 +4,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/berthd/berth/internal/distro"
 	"github.com/berthd/berth/internal/resource"
@@ -73,6 +76,28 @@ func (f *Fabric) Device(wwid string) (string, error) {
 	}
 	return "", problem.New(problem.Unavailable, "", "LUN %s has %d paths, but no multipath device", wwid, len(paths)).
 		WithRemedy("install and start multipathd (%s)", distro.Remedy(distro.Multipath))
+}
+
+// IsPath reports whether a block device, such as "sda", leads to a LUN.
+func (f *Fabric) IsPath(wwid, name string) bool {
+	return slices.Contains(f.paths(wwid), filepath.Join(f.sys, "block", name))
+}
+
+var iscsiSession = regexp.MustCompile(`/session[0-9]+/`)
+
+// LimitOutage makes a LUN's requests fail once their iSCSI or NVMe connection has been lost for limit, unless they
+// fail sooner. The setting lasts as long as the connection, and applies to all its LUNs.
+func (f *Fabric) LimitOutage(wwid string, limit time.Duration) {
+	for _, dir := range f.paths(wwid) {
+		file := filepath.Join(dir, "device", "fast_io_fail_tmo")
+		if resolved, _ := filepath.EvalSymlinks(dir); iscsiSession.MatchString(resolved) {
+			file = filepath.Join(f.sys, "class", "iscsi_session", iscsiSession.FindString(resolved), "recovery_tmo")
+		}
+		text, seconds := readLine(file), int(limit.Seconds())
+		if n, err := strconv.Atoi(text); text != "" && (err != nil || n < 0 || n > seconds) { // "off" means forever
+			_ = os.WriteFile(file, []byte(strconv.Itoa(seconds)), 0) // the connection may have been removed
+		}
+	}
 }
 
 // Rescan makes the kernel read a SCSI LUN's size again. NVMe targets announce a new size, and

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/problem"
@@ -133,6 +134,24 @@ func TestMultipath(t *testing.T) {
 		if a.set(t, "block/sdz/device/state", state); b.FailedPaths(wwid) != want {
 			t.Errorf("with a path that is %s: %q", state, b.FailedPaths(wwid))
 		}
+	}
+}
+
+// A node of an lvm pool is reset if its requests still wait for a connection when it has lost its lease.
+func TestLimitOutage(t *testing.T) {
+	const iscsi, nvme = "class/iscsi_session/session12/recovery_tmo", "block/sd0/device/fast_io_fail_tmo"
+	a := newArray(t, 4)
+	a.set(t, "devices/host3/session12/target3/block/sdz/device/wwid", "naa."+a.wwids[0])
+	must(t, os.Symlink("../devices/host3/session12/target3/block/sdz", a.sys+"/block/sdz"))
+	for before, want := range map[string]string{"120": "60", "off": "60", "-1": "60", "5": "5"} {
+		a.set(t, iscsi, before)
+		a.set(t, nvme, before)
+		if a.backend(t).LimitOutage(a.wwids[0], time.Minute); readLine(a.sys, iscsi) != want || readLine(a.sys, nvme) != want {
+			t.Errorf("%s has become %s for iSCSI and %s for NVMe, want %s", before, readLine(a.sys, iscsi), readLine(a.sys, nvme), want)
+		}
+	}
+	if _, err := os.Stat(a.sys + "/block/sdz/device/fast_io_fail_tmo"); err == nil {
+		t.Error("an attribute was created")
 	}
 }
 

@@ -80,19 +80,19 @@ func runLVM(ctx context.Context, device string, hostID uint32, command string, a
 }
 
 func (b *Backend) output(ctx context.Context, command string, args ...string) ([]byte, error) {
-	device, err := b.fabric.Device(b.wwid)
+	device, _, err := b.lunDevice()
 	if err != nil {
 		return nil, err
 	}
-	return runLVM(ctx, device, b.pool.HostID, command, args...)
+	out, err := runLVM(ctx, device, b.pool.HostID, command, args...)
+	if storage.ExitCode(err) > 0 { // usually temporary, as when another host has a lock
+		return nil, problem.New(problem.Unavailable, "", "%w", err)
+	}
+	return out, err
 }
 
-// lvm runs a command that takes locks. Its failures pass, as when another host has a lock.
 func (b *Backend) lvm(ctx context.Context, command string, args ...string) error {
 	_, err := b.output(ctx, command, args...)
-	if storage.ExitCode(err) > 0 {
-		return problem.New(problem.Unavailable, "", "%w", err)
-	}
 	return err
 }
 
@@ -127,6 +127,34 @@ func (b *Backend) remove(ctx context.Context, name string) error {
 		return problem.New(problem.Unavailable, "", "the volume is open on this host")
 	}
 	return b.lvm(ctx, "lvremove", "--yes", b.ref(name))
+}
+
+// erase is like remove, but first returns the space of a volume or snapshot to a thin LUN. LVM's issue_discards
+// would do that with the volume group's lock, which every attachment and fence needs.
+func (b *Backend) erase(ctx context.Context, l *lv) error {
+	if l.kind() == kindSnapshot {
+		unlock, err := locks.Lock(ctx, b.path(l.name))
+		if err != nil {
+			return err
+		}
+		defer unlock()
+	}
+	if b.release(ctx, l.name); b.device(l.name) != "" {
+		return problem.New(problem.Conflict, "", "a workload, a backup or a copy on node %s is using it", b.pool.NodeName).WithRemedy("try again when that has finished")
+	}
+	if b.device(lockLV).attribute("queue/discard_max_bytes") != "0" {
+		defer b.release(ctx, l.name)
+		if err := b.activate(ctx, l, exclusive); err != nil {
+			return err
+		}
+		if err := b.setTag(ctx, l, tagState, stateDeleting); err != nil {
+			return err
+		}
+		if _, err := storage.Run(ctx, "blkdiscard", "--force", "--step=1GiB", b.path(l.name)); err != nil {
+			b.pool.Log.Warn("cannot discard a logical volume", "volume", b.ref(l.name), "error", err)
+		}
+	}
+	return b.lvm(ctx, "lvremove", "--yes", b.ref(l.name))
 }
 
 // setTag replaces the value of a tag. An empty value removes it.

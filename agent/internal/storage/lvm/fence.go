@@ -2,7 +2,6 @@ package lvm
 
 import (
 	"context"
-	"os"
 	"time"
 
 	"github.com/berthd/berth/agent/internal/storage"
@@ -14,6 +13,9 @@ import (
 // A node holds the exclusive lock of its writer LV for as long as it can write to the volume. It loses the lock by
 // closing the volume, by obeying a fence, or when its lease has expired and its watchdog has reset it. Deleting
 // the LV needs that lock, and so proves that the node can no longer write.
+//
+// A snapshot or a growth likewise holds the lock of the volume's copy LV. Each node creates its LV before it looks
+// for those of others, so of two nodes that conflict, at least one sees the other.
 
 const (
 	writerBytes = 1 << 20
@@ -22,8 +24,7 @@ const (
 	fencePoll = 3 * time.Second
 )
 
-// claim makes this node a writer of a volume, and returns the volume group as it is afterwards. Of two nodes that
-// want to be the sole writer, at least one sees the other.
+// claim makes this node a writer of a volume, and returns the volume group as it is afterwards.
 func (b *Backend) claim(ctx context.Context, g *group, id string, sole bool) (_ *group, err error) {
 	name := b.writer(id)
 	if err := b.startKeeper(ctx); err != nil {
@@ -43,7 +44,31 @@ func (b *Backend) claim(ctx context.Context, g *group, id string, sole bool) (_ 
 	if err == nil && sole {
 		err = b.needNoOtherWriter(ctx, g, id)
 	}
-	return g, err
+	if err != nil {
+		return nil, err
+	}
+	if c := g.find(copyName(id)); c != nil && b.device(c.name) == "" {
+		if err := b.evict(ctx, c); err != nil {
+			return nil, problem.New(problem.Unavailable, "", "another node is taking a snapshot of the volume, or growing it: %w", err)
+		}
+	}
+	return g, nil
+}
+
+// exclude creates a volume's copy LV, which keeps other nodes from writing to the volume and from growing it until
+// abandonCopy. It returns the volume as it is afterwards.
+func (b *Backend) exclude(ctx context.Context, l *lv, bytes int64, tags ...string) (*lv, error) {
+	if err := b.create(ctx, copyName(l.id()), bytes, tags...); err != nil {
+		return nil, err
+	}
+	g, err := b.read(ctx)
+	if err == nil {
+		err = b.needNoOtherWriter(ctx, g, l.id())
+	}
+	if err != nil {
+		return nil, err
+	}
+	return g.need(l.name)
 }
 
 // needNoOtherWriter deletes the writer LVs of other nodes, and fails if one is still locked.
@@ -59,27 +84,10 @@ func (b *Backend) needNoOtherWriter(ctx context.Context, g *group, id string) er
 	return nil
 }
 
-// evict deletes a writer LV that is not locked. Without --yes, lvremove also spares one that is active on this host.
+// evict deletes an LV that is not locked. Without --yes, lvremove also spares one that is active on this host.
+// With issue_discards, it would spare every LV and keep its lock.
 func (b *Backend) evict(ctx context.Context, l *lv) error {
 	return b.lvm(ctx, "lvremove", b.ref(l.name))
-}
-
-// asWriter calls do, which uses a volume's LV and not a window. The keeper cannot release a writer
-// LV that is open, so a fence waits for do.
-func (b *Backend) asWriter(ctx context.Context, g *group, id string, do func() error) error {
-	name := b.writer(id)
-	if findDevice(b.windowName(name)) == "" {
-		defer b.release(ctx, name)
-		if _, err := b.claim(ctx, g, id, true); err != nil {
-			return err
-		}
-	}
-	held, err := os.Open(b.path(name))
-	if err != nil {
-		return problem.New(problem.Unavailable, "", "the node is no longer a writer of the volume: %w", err)
-	}
-	defer held.Close()
-	return do()
 }
 
 // Fence implements storage.Fencer. It marks the node's writer LV for that node's keeper, and waits until it can

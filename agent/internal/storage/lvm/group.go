@@ -19,7 +19,7 @@ const (
 	kindVolume   = "v"
 	kindStaged   = "t" // the suffix is Image.Stage
 	kindSnapshot = "s" // the suffix is a hash of the snapshot's name
-	kindCopy     = "c" // an unfinished snapshot
+	kindCopy     = "c" // an unfinished snapshot, or the lock of a growth
 	kindWriter   = "w" // the suffix is a hash of the node's ID
 	// lockLV holds sanlock's leases. LVM creates and extends it.
 	lockLV = "lvmlock"
@@ -36,14 +36,15 @@ const (
 	// tagState is empty or one of the states. host.sh knows stateFenced too.
 	tagState       = "state"
 	stateReverting = "reverting"
+	stateDeleting  = "deleting"
 	stateFenced    = "fenced"
 )
 
 const (
 	// Volumes leave reserveBytes free, and reservePerVolume for each of them, so that a full pool still has room
-	// for writers and their leases.
+	// for writers and their leases. A lease takes 8 MiB if the LUN has physical sectors of 4 KiB, as most do.
 	reserveBytes     = 512 << 20
-	reservePerVolume = 2 << 20
+	reservePerVolume = 10 << 20
 )
 
 var (
@@ -95,10 +96,11 @@ func (l *lv) size() int64 { return max(0, min(l.number(tagSize), l.bytes)) }
 // group is the metadata of a volume group.
 type group struct {
 	bytes, free int64
-	// shared is set once vgcreate has finished.
-	shared bool
-	lvs    []*lv
+	lvs         []*lv
 }
+
+// errIncomplete is the error for a report without the volume group, or for one that vgcreate has not finished.
+var errIncomplete = errors.New("the volume group is incomplete")
 
 // groupFields are the columns that parseGroup reads. vgs prints a row for each LV.
 const groupFields = "vg_size,vg_free,vg_lock_type,vg_lock_args,lv_name,lv_size,lv_tags"
@@ -120,12 +122,15 @@ func parseGroup(report []byte) (*group, error) {
 	if err := json.Unmarshal(report, &parsed); err != nil {
 		return nil, fmt.Errorf("reading the report of vgs: %w", err)
 	}
-	if len(parsed.Report) != 1 {
-		return nil, errors.New("vgs has printed no report")
+	if len(parsed.Report) != 1 || len(parsed.Report[0].VG) == 0 {
+		return nil, errIncomplete
 	}
 	g := &group{}
 	for _, row := range parsed.Report[0].VG {
-		g.bytes, g.free, g.shared = row.Bytes, row.Free, row.LockType == "sanlock" && strings.HasSuffix(row.LockArgs, lockLV)
+		if row.LockType != "sanlock" || !strings.Contains(row.LockArgs, lockLV) {
+			return nil, errIncomplete
+		}
+		g.bytes, g.free = row.Bytes, row.Free
 		l := &lv{name: strings.Trim(row.Name, "[]"), tags: map[string]string{}}
 		l.bytes, _ = strconv.ParseInt(row.LVBytes, 10, 64)
 		for text := range strings.SplitSeq(row.Tags, ",") {

@@ -29,13 +29,13 @@ func TestGroup(t *testing.T) {
 		[3]string{"t.a.x", "1048576", "size=1048576"},
 		[3]string{"v", "4194304", ""}, // an operator's
 	))
-	if err != nil || !g.shared {
-		t.Fatalf("parseGroup = %+v, %v", g, err)
+	if err != nil {
+		t.Fatal(err)
 	}
-	if u := g.usage(); u.Bytes>>20 != 2048-256-512-2 || u.Used>>20 != 64+16+16+1+4 {
+	if u := g.usage(); u.Bytes>>20 != 2048-256-512-10 || u.Used>>20 != 64+16+16+1+4 {
 		t.Errorf("the pool has %d MiB, of which %d are used", u.Bytes>>20, u.Used>>20)
 	}
-	if fits, full := g.fits(1177<<20), g.fits(1178<<20); fits != nil || !problem.Is(full, problem.Exhausted) {
+	if fits, full := g.fits(1169<<20), g.fits(1170<<20); fits != nil || !problem.Is(full, problem.Exhausted) {
 		t.Errorf("at the limit: %v; above it: %v", fits, full)
 	}
 	survey, err := g.survey(storage.Image{ID: "a-1"})
@@ -49,13 +49,16 @@ func TestGroup(t *testing.T) {
 	if _, err := g.survey(storage.Image{ID: "a"}); !problem.Is(err, problem.NotFound) || len(g.of(kindVolume, "")) != 1 || len(g.of(kindWriter, "a")) != 0 {
 		t.Errorf("a staged image or a foreign LV counts as a volume: %v", err)
 	}
-	if g, err := parseGroup(report("", [3]string{})); err != nil || g.shared {
-		t.Errorf("an interrupted vgcreate: %+v, %v", g, err)
+	// An empty group would end every fence, and mark every volume as lost.
+	for name, text := range map[string][]byte{"an interrupted vgcreate": report("", [3]string{}), "no rows": report(""), "no report": []byte("{}")} {
+		if g, err := parseGroup(text); !noGroup(err) {
+			t.Errorf("%s: %+v, %v", name, g, err)
+		}
 	}
 }
 
 func FuzzReports(f *testing.F) {
-	f.Add(string(report("", [3]string{"", "-1", "size=9,="})))
+	f.Add(string(report(lockLV, [3]string{"", "-1", "size=9,="})))
 	f.Add("0 1 mirror 2")
 	f.Fuzz(func(t *testing.T, text string) {
 		if g, err := parseGroup([]byte(text)); err == nil {
@@ -67,7 +70,8 @@ func FuzzReports(f *testing.F) {
 			}
 		}
 		inSync(text)
-		parseLockStatus(text, "vg")
+		parseLockStatus(text, "lvm_vg")
+		parseLeaseHolder(text)
 	})
 }
 
@@ -97,16 +101,29 @@ func TestInSync(t *testing.T) {
 
 func TestLockStatus(t *testing.T) {
 	const daemon, other = "daemon a\n    use_watchdog=1\np -1 helper\n    ci=0\n", "s lvm_vg2:1:/dev/mapper/vg2-lvmlock:0\n    list=spaces\n"
-	const ours = "s lvm_vg:1:/dev/mapper/vg-lvmlock:0"
+	const lease = "lvm_vg:1:/dev/mapper/vg-lvmlock:0"
+	const ours = "s " + lease
 	for text, want := range map[string]lockStatus{
-		"daemon a\n    use_watchdog=0\n":                        {},
-		daemon + other:                                          {watchdog: true},
-		daemon + ours + " ADD\n    list=add\n" + other:          {watchdog: true, known: true},
-		daemon + ours + "\n    list=spaces\n    renew_fail=0\n": {watchdog: true, known: true, joined: true},
-		daemon + ours + "\n    list=spaces\n    renew_fail=1\n": {watchdog: true, known: true},
+		"daemon a\n    use_watchdog=0\n":                        {host: "a"},
+		daemon + other:                                          {host: "a", watchdog: true},
+		daemon + ours + " ADD\n    list=add\n" + other:          {host: "a", watchdog: true, lease: lease},
+		daemon + ours + "\n    list=spaces\n    renew_fail=0\n": {host: "a", watchdog: true, lease: lease, joined: true},
+		daemon + ours + "\n    list=spaces\n    renew_fail=1\n": {host: "a", watchdog: true, lease: lease},
 	} {
-		if got := parseLockStatus(text, "vg"); got != want {
+		if got := parseLockStatus(text, "lvm_vg"); got != want {
 			t.Errorf("parseLockStatus(%q) = %+v", text, got)
+		}
+	}
+}
+
+func TestLeaseHolder(t *testing.T) {
+	for text, want := range map[string]string{
+		"owner_id 5\nresource_name n1.0a\ntimestamp 24\n": "n1.0a",
+		"owner_id 5\nresource_name n1.0a\ntimestamp 0\n":  "", // it has left
+		"read_leader done -5\n":                           "",
+	} {
+		if got := parseLeaseHolder(text); got != want {
+			t.Errorf("parseLeaseHolder(%q) = %q", text, got)
 		}
 	}
 }

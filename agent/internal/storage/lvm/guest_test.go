@@ -64,8 +64,8 @@ func newLUN(t *testing.T) string {
 	return path
 }
 
-// host returns a guest with a watchdog, and with SCSI paths to a LUN.
-func host(t *testing.T, lun string, paths int, pattern string, env ...string) storagetest.Guest {
+// host returns a guest with a watchdog, and with SCSI paths to a LUN. options are further properties of QEMU's scsi-hd.
+func host(t *testing.T, lun string, paths int, options, pattern string, env ...string) storagetest.Guest {
 	packages := guest.Unpacked(t, strings.Fields(
 		"lvm2 lvm2-lockd dmsetup sanlock udev libsanlock1 libsanlock-client1 libdlm3 libdevmapper1.02.1 libdevmapper-event1.02.1 libaio1")...)
 	g := storagetest.Guest{
@@ -75,7 +75,7 @@ func host(t *testing.T, lun string, paths int, pattern string, env ...string) st
 	}
 	for i := range paths {
 		g.Devices = append(g.Devices, "-drive", fmt.Sprintf("if=none,id=path%d,format=raw,cache=unsafe,discard=unmap,detect-zeroes=unmap,file.locking=off,file=%s", i, lun),
-			"-device", fmt.Sprintf("scsi-hd,drive=path%d,wwn=0x%s", i, wwn))
+			"-device", fmt.Sprintf("scsi-hd,drive=path%d,wwn=0x%s,%s", i, wwn, options))
 	}
 	return g
 }
@@ -102,6 +102,14 @@ func join(t *testing.T, b *lvm.Backend) (usage storage.Usage) {
 	return usage
 }
 
+// awaitProblem probes until the pool has a problem that contains text.
+func awaitProblem(t *testing.T, b *lvm.Backend, text string) {
+	t.Helper()
+	var err error
+	delay.PollEvery(t.Context(), 5*time.Second, time.Minute, func() bool { _, err = b.Probe(t.Context()); return strings.Contains(fmt.Sprint(err), text) })
+	wantError(t, err, text)
+}
+
 func create(t *testing.T, b *lvm.Backend, id string, mib int64) storage.Image {
 	t.Helper()
 	img := storage.Image{ID: id, Label: "default/" + id, Stage: "first", Bytes: mib << 20}
@@ -123,7 +131,7 @@ func TestConformance(t *testing.T) {
 	if os.Getenv(packagesEnv) == "" {
 		suite.Full(t)
 		t.Parallel()
-		if console, err := host(t, newLUN(t), 1, "^TestConformance$/"+os.Getenv(casesEnv)).Start(t)(); err != nil || !storagetest.Passed(console) {
+		if console, err := host(t, newLUN(t), 1, "physical_block_size=4096", "^TestConformance$/"+os.Getenv(casesEnv)).Start(t)(); err != nil || !storagetest.Passed(console) {
 			t.Fatalf("the suite did not pass in the guest (QEMU: %v)", err)
 		}
 		return

@@ -23,9 +23,12 @@ const (
 	// daemons, it belongs to the host and not to an agent.
 	hostDir    = "/run/berth-lvm"
 	scriptFile = hostDir + "/host.sh"
-	rulesFile  = "/run/udev/rules.d/12-berth-lvm.rules"
+	// The rules must run between device-mapper's and those that probe disks, whose numbers differ in RHEL and Debian.
+	rulesFile, lateRulesFile = "/run/udev/rules.d/12-berth-lvm.rules", "/run/udev/rules.d/59-berth-lvm.rules"
 	// In a group's directory, deviceFile names the LUN's device, and killedFile exists after the lease was lost.
 	deviceFile, killedFile = "device", "killed"
+	// checkedFile, in the same directory, has the PID of the last lvmlockd that had the lockspace.
+	checkedFile = "lvmlockd-pid"
 	// groupFile, in Pool.Dir, names the volume group that the node has joined.
 	groupFile = "lvm-group"
 
@@ -35,15 +38,17 @@ const (
 //go:embed host.sh
 var script string
 
-// lvmConfig lets LVM create device nodes itself if udev has not.
-const lvmConfig = `global { use_lvmlockd = 1 lvmlockctl_kill_command = "/bin/sh ` + scriptFile + ` kill" }
-devices { use_devicesfile = 0 hints = "none" issue_discards = 1 }
+// lvmConfig lets LVM create device nodes itself if udev has not. A command waits 20 s for the volume group's lock,
+// which all nodes want after a failover.
+const lvmConfig = `global { use_lvmlockd = 1 lvmlockd_lock_retries = 20 lvmlockctl_kill_command = "/bin/sh ` + scriptFile + ` kill" }
+devices { use_devicesfile = 0 hints = "none" issue_discards = 0 }
 activation { monitoring = 0 verify_udev_operations = 1 }
 backup { backup = 0 archive = 0 }
 `
 
 // udevRules keeps the host from probing what guests have stored, and so from activating their LVM or RAID.
-const udevRules = `SUBSYSTEM=="block", KERNEL=="dm-*", ATTR{dm/name}=="berth_*_????????[.-][vtscwx].*", ` +
+// The second pattern is for the decrypted volumes of package stack.
+const udevRules = `SUBSYSTEM=="block", KERNEL=="dm-*", ATTR{dm/name}=="berth_*_????????[.-][vtscwx].*|berth-????????????????????????", ` +
 	`ENV{DM_UDEV_DISABLE_DISK_RULES_FLAG}="1", ENV{DM_UDEV_DISABLE_OTHER_RULES_FLAG}="1", OPTIONS:="nowatch"` + "\n"
 
 // lockDaemon is a program that puts itself in the background.
@@ -99,7 +104,8 @@ func (b *Backend) file(name string) string { return filepath.Join(hostDir, b.vg,
 // writeFiles creates or repairs the host's files.
 func (b *Backend) writeFiles(ctx context.Context, device string) error {
 	for path, text := range map[string]string{
-		hostDir + "/lvm.conf": lvmConfig, scriptFile: script, rulesFile: udevRules, b.file(deviceFile): device + "\n", filepath.Join(b.pool.Dir, groupFile): b.vg,
+		hostDir + "/lvm.conf": lvmConfig, scriptFile: script, rulesFile: udevRules, lateRulesFile: udevRules,
+		b.file(deviceFile): device + "\n", filepath.Join(b.pool.Dir, groupFile): b.vg,
 	} {
 		if old, _ := os.ReadFile(path); string(old) == text {
 			continue
@@ -110,7 +116,7 @@ func (b *Backend) writeFiles(ctx context.Context, device string) error {
 		if err := atomicfile.Write(path, []byte(text), 0o644, atomicfile.NoSync); err != nil {
 			return err
 		}
-		if path == rulesFile {
+		if text == udevRules {
 			_, _ = storage.Run(ctx, "udevadm", "control", "--reload") // udev may not be running
 		}
 	}
@@ -132,8 +138,7 @@ func (b *Backend) startDaemons(ctx context.Context) (lockStatus, error) {
 			return lockStatus{}, problem.New(problem.Unavailable, "", "cannot use the watchdog: %s", problem.From(err).Reason).
 				WithRemedy("load the driver of a watchdog that no other program uses, such as systemd with RuntimeWatchdogSec")
 		}
-		// With the same name, a rebooted host need not wait for its old lease.
-		if err := sanlock.start(ctx, "daemon", "-w", "1", "-e", b.pool.NodeID); err != nil {
+		if err := sanlock.start(ctx, "daemon", "-w", "1", "-e", b.hostName()); err != nil {
 			return lockStatus{}, err
 		}
 	}
@@ -141,28 +146,61 @@ func (b *Backend) startDaemons(ctx context.Context) (lockStatus, error) {
 	if err != nil {
 		return lockStatus{}, err
 	}
-	status := parseLockStatus(string(out), b.vg)
+	status := parseLockStatus(string(out), b.lockspace())
 	if !status.watchdog {
 		return status, problem.New(problem.Unavailable, "", "sanlock is running without a watchdog").WithRemedy("run systemctl disable --now sanlock, and Berth starts it")
 	}
-	return status, lvmlockd.start(ctx, "--gl-type", "sanlock", "--adopt", "1")
+	if err := lvmlockd.start(ctx, "--gl-type", "sanlock", "--adopt", "1"); err != nil || !status.joined {
+		return status, err
+	}
+	status.orphaned, err = b.orphaned(ctx)
+	return status, err
 }
+
+// orphaned reports whether lvmlockd lacks the lockspace. It asks each process only once, because the answer lists all locks.
+func (b *Backend) orphaned(ctx context.Context) (bool, error) {
+	pid, _ := os.ReadFile(lvmlockd.pidFile)
+	if checked, _ := os.ReadFile(b.file(checkedFile)); string(checked) == string(pid) {
+		return false, nil
+	}
+	out, err := run(ctx, "lvmlockctl", "--info")
+	if err != nil || !strings.Contains(string(out), " "+b.lockspace()+"\n") {
+		return err == nil, err
+	}
+	return false, os.WriteFile(b.file(checkedFile), pid, 0o600)
+}
+
+// hostName identifies the host in its lease. sanlock takes over a lease of the same name without waiting. That suits
+// a host that has rebooted, but not another machine that runs a copy of its disk.
+func (b *Backend) hostName() string {
+	machine, _ := os.ReadFile("/sys/class/dmi/id/product_uuid") // some machines have none
+	return fmt.Sprintf("%.30s.%s", notInTag.ReplaceAllString(b.pool.NodeName, "_"), shortHash(b.pool.NodeID+string(machine)))
+}
+
+func (b *Backend) lockspace() string { return "lvm_" + b.vg }
 
 // lockStatus is the state of sanlock and of one lockspace.
 type lockStatus struct {
 	watchdog bool
-	// known is set while the host joins, has joined or leaves the lockspace.
-	known, joined bool
+	host     string
+	// lease locates the host's lease. It is set while the host joins, has joined or leaves the lockspace.
+	lease  string
+	joined bool
+	// orphaned is set if lvmlockd was restarted, and has not adopted the lockspace.
+	orphaned bool
 }
 
 // parseLockStatus reads the output of "sanlock client status -D": objects with indented fields.
-func parseLockStatus(text, vg string) (s lockStatus) {
+func parseLockStatus(text, lockspace string) (s lockStatus) {
 	ours := false
 	for line := range strings.Lines(text) {
 		switch field := strings.TrimSpace(line); {
 		case !strings.HasPrefix(line, " "):
-			ours = strings.HasPrefix(line, "s lvm_"+vg+":")
-			s.known = s.known || ours
+			if ours = strings.HasPrefix(line, "s "+lockspace+":"); ours {
+				s.lease = strings.Fields(line)[1]
+			} else if name, ok := strings.CutPrefix(field, "daemon "); ok {
+				s.host = name
+			}
 		case field == "use_watchdog=1":
 			s.watchdog = true
 		case ours && field == "list=spaces":
@@ -172,6 +210,19 @@ func parseLockStatus(text, vg string) (s lockStatus) {
 		}
 	}
 	return s
+}
+
+// parseLeaseHolder returns the host in the output of "sanlock direct read_leader", or "" if the lease is free.
+func parseLeaseHolder(text string) (host string) {
+	for line := range strings.Lines(text) {
+		switch key, value, _ := strings.Cut(strings.TrimSpace(line), " "); {
+		case key == "resource_name":
+			host = value
+		case key == "timestamp" && value == "0":
+			return ""
+		}
+	}
+	return host
 }
 
 func keeperOf(vg string) storage.Daemon { return storage.Daemon(filepath.Join(hostDir, vg, "keeper")) }
@@ -214,7 +265,7 @@ func Leave(ctx context.Context, dir string) error {
 	if others, _ := filepath.Glob(hostDir + "/*/" + deviceFile); len(others) > 0 || !lvmlockd.stop(ctx) || !sanlock.stop(ctx) || !wdmd.stop(ctx) {
 		return nil // the daemons serve other volume groups
 	}
-	return errors.Join(os.RemoveAll(rulesFile), os.RemoveAll(hostDir))
+	return errors.Join(os.RemoveAll(rulesFile), os.RemoveAll(lateRulesFile), os.RemoveAll(hostDir))
 }
 
 // dropLocks removes a volume group's LVs from this host, and leaves its lockspace. It needs no access to the LUN.

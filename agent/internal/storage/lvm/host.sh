@@ -36,13 +36,14 @@ load() {
 	dmsetup resume "$window"
 }
 
-# obey releases the lock of a fenced writer, once its window can write no more.
+# obey releases the locks of a fenced writer, once its window can write no more. The writer's own lock ends the fence.
 obey() {
 	[ -e "/dev/$vg/$1" ] || return 0
 	! exists "$vg.$1" || cut_off "$vg.$1" || return
+	id=${1#w.} && id=${id%.*}
+	[ ! -e "/dev/$vg/c.$id" ] || lvm lvchange -an "$vg/c.$id" || return
 	lvm lvchange -an "$vg/$1" || return
-	id=${1#w.}
-	lvm lvchange -an "$vg/c.${id%.*}" "$vg/v.${id%.*}" 2>/dev/null || : # the copy is usually missing
+	lvm lvchange -an "$vg/v.$id" || : # a reader may have it open
 }
 
 case $action in

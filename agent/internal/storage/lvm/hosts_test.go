@@ -35,7 +35,8 @@ const (
 
 var writer, incoming = storage.Use{Exclusive: true}, storage.Use{}
 
-// TestTwoHosts runs two guests on one LUN. Host "a" has udev and two paths, and is finally reset by its watchdog.
+// TestTwoHosts runs two guests on one LUN. Host "a" has udev and multipath, and is finally reset by its watchdog.
+// Host "b" has neither, and cannot discard.
 func TestTwoHosts(t *testing.T) {
 	if role := os.Getenv(roleEnv); role != "" {
 		install(t)
@@ -68,8 +69,8 @@ func TestTwoHosts(t *testing.T) {
 	defer barrier.Close()
 	lun := newLUN(t)
 	var wg sync.WaitGroup
-	for role, paths := range map[string]int{"a": 2, "b": 1} {
-		g := host(t, lun, paths, "^TestTwoHosts$", roleEnv+"="+role, barrierEnv+"="+strings.Replace(barrier.URL, "127.0.0.1", "10.0.2.2", 1))
+	for role, options := range map[string]string{"a": "discard_granularity=4096", "b": "discard_granularity=0"} {
+		g := host(t, lun, 2, options, "^TestTwoHosts$", roleEnv+"="+role, barrierEnv+"="+strings.Replace(barrier.URL, "127.0.0.1", "10.0.2.2", 1))
 		g.RealTime = true
 		wait := g.Start(t)
 		wg.Go(func() {
@@ -149,9 +150,10 @@ func hostA(t *testing.T) {
 	b, _ := backend(t, "san", "a", 1)
 	_, err := b.Probe(ctx)
 	wantError(t, err, "2 paths, but no multipath device")
-	shell(t, `dmsetup create lun --uuid mpath-3`+wwn+` --table "0 $(cat /sys/block/sda/size) multipath 0 0 1 1 round-robin 0 2 1 /dev/sda 1 /dev/sdb 1"`)
+	const multipath = ` multipath 0 0 1 1 round-robin 0 2 1 /dev/sda 1 /dev/sdb 1"`
+	shell(t, `dmsetup create lun --uuid mpath-3`+wwn+` --table "0 $((5 << 21))`+multipath) // host "b" finds the LUN larger
 	format(t, b)
-	join(t, b)
+	small := join(t, b)
 	img := create(t, b, "vm-1", 16)
 	path := attach(t, b, img, writer)
 	hidesGuestLVM(t, b)
@@ -162,13 +164,26 @@ func hostA(t *testing.T) {
 	if get(t, path, 8<<20) != 8 {
 		t.Error("the source does not see the target's write")
 	}
+	if usage := join(t, b); usage.Bytes < small.Bytes+900<<20 || !strings.Contains(b.Warning(), "still has the old size") {
+		t.Errorf("the pool has grown from %d to %d bytes, with the warning %q", small.Bytes, usage.Bytes, b.Warning())
+	}
+	shell(t, `dmsetup reload lun --table "0 $(cat /sys/block/sda/size)`+multipath+`; dmsetup resume lun`)
 	_, err = b.Snapshot(ctx, img, "both")
 	wantError(t, err, "node b may still write")
+	wantError(t, b.Grow(ctx, storage.Image{ID: img.ID, Bytes: 24 << 20}), "node b may still write")
 	must(t, b.Detach(ctx, img, writer))
 	meet(t, "/source-closed")
+	meet(t, "/mirrored")
+	_, err = b.Attach(ctx, img, incoming)
+	wantError(t, err, "another node is taking a snapshot")
+	must(t, b.Detach(ctx, img, incoming))
+	meet(t, "/kept-out")
+	failCopies(t, b)
 	meet(t, "/grown")
 
-	path = attach(t, b, img, writer)
+	if path = attach(t, b, img, writer); get(t, path, 24<<20-block) != 0 {
+		t.Error("the volume has returned with old data in its new space")
+	}
 	_, stop := count(t, path)
 	meet(t, "/partitioned")
 	meet(t, "/fenced")
@@ -183,6 +198,7 @@ func hostA(t *testing.T) {
 	must(t, b.Detach(ctx, img, writer))
 
 	loseLUN(t, b)
+	shell(t, `dd if=/dev/mapper/guest-root of=/dev/null count=1 iflag=direct`) // the host's other volume groups still work
 	img = create(t, b, "hung", 1)
 	count(t, attach(t, b, img, writer))
 	shell(t, `kill -STOP $(cat /run/sanlock/sanlock.pid) $(cat /run/berth-lvm/*/keeper.pid)`)
@@ -228,6 +244,37 @@ func hidesGuestLVM(t *testing.T, b *lvm.Backend) {
 	must(t, b.Detach(t.Context(), img, writer))
 }
 
+// failCopies checks that a failed copy never counts as a snapshot or as a volume's content.
+func failCopies(t *testing.T, b *lvm.Backend) {
+	ctx, img, good, programs := t.Context(), create(t, b, "copies", 4), storage.Snapshot{Name: "good"}, t.TempDir()
+	must(t, errors.Join(put(attach(t, b, img, writer), 0, 1), b.Detach(ctx, img, writer)))
+	_, err := b.Snapshot(ctx, img, good.Name)
+	must(t, errors.Join(err, put(attach(t, b, img, writer), 0, 2), b.Detach(ctx, img, writer)))
+
+	t.Setenv("PATH", programs+":"+os.Getenv("PATH"))
+	must(t, os.Symlink("/bin/false", programs+"/qemu-img"))
+	_, err = b.Snapshot(ctx, img, "bad")
+	if survey, _ := b.Survey(ctx, img); err == nil || len(survey.Snapshots) != 1 {
+		t.Errorf("a failed copy returns %v, and leaves %v", err, survey.Snapshots)
+	}
+	wantError(t, b.Revert(ctx, img, good), "qemu-img")
+	_, err = b.Attach(ctx, img, writer)
+	wantError(t, err, "has not completed")
+	wantError(t, b.DeleteSnapshot(ctx, img, good), "has not completed")
+	must(t, errors.Join(b.Detach(ctx, img, writer), os.Remove(programs+"/qemu-img"), b.Revert(ctx, img, good)))
+	if get(t, attach(t, b, img, writer), 0) != 1 {
+		t.Error("the repeated revert has not restored the snapshot")
+	}
+
+	shell(t, `dmsetup remove --retry /dev/mapper/*-w.copies.*`)
+	wantError(t, b.Check(ctx, img, writer, nil), "another program has deactivated")
+	must(t, b.Detach(ctx, img, writer))
+	if locks := shell(t, `lvmlockctl --info`); strings.Contains(locks, "LK LV ex") {
+		t.Errorf("the writer's lock remains:\n%s", locks)
+	}
+	must(t, b.Destroy(ctx, img))
+}
+
 // loseLUN fails one path and then both. The host must cut its volumes off instead of being reset, and return.
 func loseLUN(t *testing.T, b *lvm.Backend) {
 	ctx, img := t.Context(), create(t, b, "paths", 1)
@@ -253,14 +300,9 @@ func loseLUN(t *testing.T, b *lvm.Backend) {
 
 func hostB(t *testing.T) {
 	ctx, img := t.Context(), storage.Image{ID: "vm-1", Bytes: 16 << 20}
-	b, dir := backend(t, "san", "b", 2)
+	shell(t, `echo 1 >/sys/block/sdb/device/delete`)
 	meet(t, "/open")
-	other, otherDir := backend(t, "other", "b", 2)
-	if content, err := other.Format(ctx, ""); !strings.Contains(content, "of volume group berth_san_") {
-		t.Errorf("formatting the LUN of another pool: %q, %v", content, err)
-	}
-	must(t, lvm.Leave(ctx, otherDir))
-	join(t, b)
+	b, dir := joinUsedLUN(t)
 	_, err := b.Attach(ctx, img, writer)
 	wantError(t, err, "node a may still write")
 	must(t, b.Detach(ctx, img, writer))
@@ -271,6 +313,7 @@ func hostB(t *testing.T) {
 	meet(t, "/source-closed")
 	snapshotWhileWriting(t, b, img, path)
 	reuseSpace(t, b, img, path)
+	restartDaemons(t, b, img)
 	must(t, b.Detach(ctx, img, incoming))
 	meet(t, "/grown")
 
@@ -287,11 +330,60 @@ func hostB(t *testing.T) {
 	}
 }
 
+// joinUsedLUN first mistakes the LUN for a spare one, and then uses the host ID of host "a".
+func joinUsedLUN(t *testing.T) (*lvm.Backend, string) {
+	ctx := t.Context()
+	other, otherDir := backend(t, "other", "b", 2)
+	awaitProblem(t, other, "holds LVM data")
+	content, err := other.Format(ctx, "")
+	if !strings.Contains(content, "of volume group berth_san_") {
+		t.Fatalf("formatting the LUN of another pool: %q, %v", content, err)
+	}
+	_, err = other.Format(ctx, content)
+	wantError(t, err, "another host is writing")
+	must(t, lvm.Leave(ctx, otherDir))
+
+	twin, _ := backend(t, "san", "b", 1)
+	awaitProblem(t, twin, `host "a.`)
+	b, dir := backend(t, "san", "b", 2)
+	join(t, b)
+	shell(t, `kill -KILL $(cat /run/lvmlockd.pid)`) // without locks, its successor adopts no lockspace
+	awaitProblem(t, b, "acquiring its lease")
+	join(t, b)
+
+	shell(t, `for host in /sys/class/scsi_host/*; do grep -qx virtio_scsi $host/proc_name || continue; echo '- - -' >$host/scan; done; until [ -e /dev/sdb ]; do sleep 1; done`)
+	if join(t, b); !strings.Contains(b.Warning(), "uses only /dev/sda") {
+		t.Errorf("with a second path that came late, the warning is %q", b.Warning())
+	}
+	left, err := b.Format(ctx, content) // as in a cluster that has lost its state
+	if ids, _ := b.List(ctx); left != "" || err != nil || len(ids) != 2 {
+		t.Errorf("formatting the pool again: %q, %v, and the volumes %q", left, err, ids)
+	}
+	return b, dir
+}
+
+// restartDaemons kills lvmlockd and the agent while a snapshot is being taken.
+func restartDaemons(t *testing.T, b *lvm.Backend, img storage.Image) {
+	_, err := b.PrepareSnapshot(t.Context(), img, "interrupted")
+	must(t, err)
+	shell(t, `kill -KILL $(cat /run/lvmlockd.pid)`)
+	lvm.RestartAgent()
+	join(t, b)
+	if survey, err := b.Survey(t.Context(), img); err != nil || len(survey.Snapshots) != 1 || strings.Contains(shell(t, `dmsetup table`), "mirror") {
+		t.Errorf("after the restart, the volume has %v (%v), and the devices:\n%s", survey.Snapshots, err, shell(t, `dmsetup table`))
+	}
+}
+
 // snapshotWhileWriting checks that a snapshot has the content at the split, and not at the start of its copy.
 func snapshotWhileWriting(t *testing.T, b *lvm.Backend, img storage.Image, path string) {
 	acknowledged, stop := count(t, path)
 	finish, err := b.PrepareSnapshot(t.Context(), img, "s")
-	must(t, errors.Join(err, stop(), put(path, 4<<20, 9)))
+	must(t, err)
+	join(t, b) // a probe spares the mirror
+	meet(t, "/mirrored")
+	meet(t, "/kept-out")
+	must(t, errors.Join(stop(), put(path, 4<<20, 9)))
+	shell(t, `dmsetup table | grep mirror`)
 	_, err = b.Snapshot(t.Context(), img, "s")
 	finish()
 	must(t, errors.Join(err, put(path, 4<<20, 10)))
@@ -307,7 +399,6 @@ func snapshotWhileWriting(t *testing.T, b *lvm.Backend, img storage.Image, path 
 func reuseSpace(t *testing.T, b *lvm.Backend, img storage.Image, path string) {
 	ctx, old, data := t.Context(), create(t, b, "old", 32), bytes.Repeat([]byte{0xee}, 32<<20)
 	must(t, errors.Join(transfer(attach(t, b, old, writer), 0, data, true), b.Detach(ctx, old, writer)))
-	shell(t, `sed -i 's/issue_discards = 1//' /run/berth-lvm/lvm.conf`) // as on a LUN that cannot unmap
 	img.Bytes = 24 << 20
 	must(t, errors.Join(b.Destroy(ctx, old), b.Grow(ctx, img)))
 	fresh := create(t, b, "new", 16)
@@ -316,7 +407,7 @@ func reuseSpace(t *testing.T, b *lvm.Backend, img storage.Image, path string) {
 		t.Errorf("only %d bytes of the new space are zero", n)
 	}
 	usage := join(t, b)
-	_, err := b.Create(ctx, storage.Image{ID: "large", Stage: "first", Bytes: usage.Bytes - usage.Used + 1<<20})
+	_, err := b.Create(ctx, storage.Image{ID: "large", Stage: "first", Bytes: usage.Bytes - usage.Used + 64<<20})
 	if wantError(t, err, "the pool is full"); !problem.Is(err, problem.Exhausted) {
 		t.Errorf("%v has another kind", err)
 	}

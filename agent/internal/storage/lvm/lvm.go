@@ -149,13 +149,20 @@ func (b *Backend) Stat(ctx context.Context, img storage.Image) (storage.Usage, e
 }
 
 // Grow implements storage.Backend. The size is recorded, and the windows grow, only after the new space is zeroed.
+// It fails while another node writes to the volume, because that node's window would keep the old size.
 func (b *Backend) Grow(ctx context.Context, img storage.Image) error {
-	return b.withLV(ctx, imageName(img), func(g *group, l *lv) error {
+	defer b.abandonCopy(ctx, img.ID)
+	return b.withLV(ctx, imageName(img), func(g *group, l *lv) (err error) {
 		if l.size() < img.Bytes {
 			if err := b.discardCopy(ctx, g, img.ID); err != nil {
 				return err
 			}
-			if err := b.asWriter(ctx, g, img.ID, func() error { return b.extend(ctx, g, l, img) }); err != nil {
+			if l, err = b.exclude(ctx, l, writerBytes); err != nil {
+				return err
+			}
+		}
+		if l.size() < img.Bytes { // unless another node has just grown it
+			if err := b.extend(ctx, g, l, img); err != nil {
 				return err
 			}
 		}
@@ -164,6 +171,11 @@ func (b *Backend) Grow(ctx context.Context, img storage.Image) error {
 }
 
 func (b *Backend) extend(ctx context.Context, g *group, l *lv, img storage.Image) error {
+	held, err := os.Open(b.path(copyName(img.ID))) // the keeper cannot release an open LV, so a fence waits for the zeroing
+	if err != nil {
+		return problem.New(problem.Unavailable, "", "the node has lost the volume's lock: %w", err)
+	}
+	defer held.Close()
 	if l.bytes < img.Bytes {
 		if err := g.fits(img.Bytes - l.bytes); err != nil {
 			return err
@@ -194,10 +206,15 @@ func (b *Backend) Destroy(ctx context.Context, img storage.Image) error {
 			}
 		}
 		for _, l := range doomed {
-			if l == nil {
-				continue
+			var err error
+			switch {
+			case l == nil:
+			case l.kind() == kindSnapshot || l.kind() == kindVolume:
+				err = b.erase(ctx, l)
+			default:
+				err = b.remove(ctx, l.name)
 			}
-			if err := b.remove(ctx, l.name); err != nil {
+			if err != nil {
 				return problem.New(problem.Unavailable, "", "cannot delete volume %s: %w", img.Label, err)
 			}
 		}

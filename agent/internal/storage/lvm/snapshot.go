@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -22,7 +23,14 @@ func (b *Backend) PrepareSnapshot(ctx context.Context, img storage.Image, name s
 	if findDevice(window) == "" {
 		return func() {}, nil
 	}
-	finish = func() { b.abandonCopy(ctx, img.ID) }
+	unlock, err := locks.Lock(ctx, b.path(copyName(img.ID))) // otherwise sweep takes the mirror for a leftover
+	if err != nil {
+		return func() {}, err
+	}
+	finish = func() {
+		defer unlock()
+		b.abandonCopy(ctx, img.ID)
+	}
 	return finish, b.withLV(ctx, volumeName(img.ID), func(g *group, l *lv) error {
 		if g.find(snapshotName(img.ID, name)) != nil {
 			return nil
@@ -39,16 +47,20 @@ func (b *Backend) beginCopy(ctx context.Context, g *group, l *lv, name string) e
 	if err := needWhole(l); err != nil {
 		return err
 	}
-	if err := b.needNoOtherWriter(ctx, g, l.id()); err != nil {
-		return err
-	}
 	if err := b.discardCopy(ctx, g, l.id()); err != nil {
 		return err
 	}
 	if err := g.fits(l.size()); err != nil {
 		return err
 	}
-	return b.create(ctx, copyName(l.id()), l.size(), sizeTag(l.size()), tag(tagName, name), tag(tagTime, strconv.FormatInt(time.Now().Unix(), 10)))
+	now, err := b.exclude(ctx, l, l.size(), sizeTag(l.size()), tag(tagName, name), tag(tagTime, strconv.FormatInt(time.Now().Unix(), 10)))
+	if err != nil {
+		return err
+	}
+	if now.size() != l.size() {
+		return problem.New(problem.Unavailable, "", "another node has just grown the volume")
+	}
+	return needWhole(now)
 }
 
 // mirror sends a window's writes to the copy too, and waits until the kernel has copied the rest.
@@ -118,10 +130,7 @@ func (b *Backend) Snapshot(ctx context.Context, img storage.Image, name string) 
 			return nil
 		}
 		if err = b.copyVolume(ctx, g, l, name); err == nil {
-			g, err = b.read(ctx)
-		}
-		if err == nil { // the copy lacks the writes of a VM that has migrated meanwhile
-			err = b.needNoOtherWriter(ctx, g, img.ID)
+			err = flush(b.path(copyName(img.ID)))
 		}
 		if err == nil {
 			err = b.lvm(ctx, "lvchange", "-an", b.ref(copyName(img.ID)))
@@ -131,6 +140,16 @@ func (b *Backend) Snapshot(ctx context.Context, img storage.Image, name string) 
 		}
 		return b.lvm(ctx, "lvrename", b.ref(copyName(img.ID)), snapshotName(img.ID, name))
 	})
+}
+
+// flush empties the LUN's write cache, which a mirror's copying does not do.
+func flush(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return f.Sync()
 }
 
 // copyVolume leaves the volume's current content in its copy.
@@ -146,7 +165,7 @@ func (b *Backend) copyVolume(ctx context.Context, g *group, l *lv, name string) 
 			if err := b.activate(ctx, l, shared); err != nil {
 				return err
 			}
-			return b.asWriter(ctx, g, l.id(), func() error { return b.copyData(ctx, l, copyName(l.id())) })
+			return b.copyData(ctx, l, copyName(l.id()))
 		}
 		if err := b.mirror(ctx, l, window); err != nil {
 			return err
@@ -177,14 +196,14 @@ func (b *Backend) DeleteSnapshot(ctx context.Context, img storage.Image, s stora
 				return err
 			}
 		}
-		name := snapshotName(img.ID, s.Name)
-		if g.find(name) == nil {
+		l := g.find(snapshotName(img.ID, s.Name))
+		if l == nil {
 			return nil
 		}
-		if d := b.device(name); d != "" && len(d.holders()) > 0 {
-			return problem.New(problem.Conflict, "", "a backup or a copy is reading snapshot %s", s.Name).WithRemedy("try again when it has finished")
+		if v := g.find(volumeName(img.ID)); v != nil && v.tags[tagState] == stateReverting && s.Name != storage.TemporarySnapshot {
+			return needWhole(v) // the snapshot may be the only complete content
 		}
-		return b.remove(ctx, name)
+		return b.erase(ctx, l)
 	})
 }
 
@@ -192,6 +211,9 @@ func (b *Backend) DeleteSnapshot(ctx context.Context, img storage.Image, s stora
 func (b *Backend) Revert(ctx context.Context, img storage.Image, s storage.Snapshot) error {
 	return b.withLV(ctx, volumeName(img.ID), func(_ *group, l *lv) error {
 		return b.withLV(ctx, snapshotName(img.ID, s.Name), func(_ *group, from *lv) error {
+			if err := needWhole(from); err != nil {
+				return err
+			}
 			defer b.release(ctx, l.name)
 			defer b.release(ctx, from.name)
 			err := b.activate(ctx, l, exclusive)

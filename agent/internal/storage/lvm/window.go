@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/problem"
 )
@@ -34,7 +36,16 @@ func devices(prefix string) map[string]device {
 	return found
 }
 
-func findDevice(name string) device { return devices(name)[""] }
+// findDevice scans all devices only if the device's node is missing or stale, because Check runs every second.
+func findDevice(name string) device {
+	var node unix.Stat_t
+	if unix.Stat("/dev/mapper/"+name, &node) == nil {
+		if d := device(fmt.Sprint("/sys/block/dm-", unix.Minor(node.Rdev))); d.name() == name {
+			return d
+		}
+	}
+	return devices(name)[""]
+}
 
 // device returns the device of an active LV.
 func (b *Backend) device(name string) device {
@@ -54,6 +65,9 @@ func (d device) bytes() int64 {
 }
 
 func (d device) related(relation string) (all []device) {
+	if d == "" {
+		return nil
+	}
 	entries, _ := os.ReadDir(filepath.Join(string(d), relation))
 	for _, e := range entries {
 		all = append(all, device("/sys/block/"+e.Name()))
@@ -64,12 +78,7 @@ func (d device) related(relation string) (all []device) {
 func (d device) holders() []device { return d.related("holders") }
 
 // legs returns 1 for a linear window, 2 for a mirror, and 0 for one that is missing or fails all I/O.
-func (d device) legs() int {
-	if d == "" {
-		return 0
-	}
-	return len(d.related("slaves"))
-}
+func (d device) legs() int { return len(d.related("slaves")) }
 
 // windowName returns the name of a writer's window, or of the one with another key. host.sh derives it too.
 func (b *Backend) windowName(key string) string { return b.vg + "." + key }
@@ -130,8 +139,11 @@ func (b *Backend) Attach(ctx context.Context, img storage.Image, use storage.Use
 }
 
 func needWhole(l *lv) error {
-	if l.tags[tagState] == stateReverting {
+	switch l.tags[tagState] {
+	case stateReverting:
 		return problem.New(problem.Conflict, "", "a revert of volume %s has not completed", l.tags[tagName]).WithRemedy("revert it again")
+	case stateDeleting:
+		return problem.New(problem.Conflict, "", "%s is partly deleted", l.tags[tagName]).WithRemedy("delete it again")
 	}
 	return nil
 }
@@ -144,9 +156,13 @@ func (b *Backend) Detach(ctx context.Context, img storage.Image, use storage.Use
 		return err
 	}
 	defer unlock()
-	if findDevice(window) != "" {
+	if w := findDevice(window); w != "" {
+		deactivated := writer != "" && w.legs() > 0 && b.device(writer) == ""
 		if _, err := run(ctx, "dmsetup", "remove", "--verifyudev", "--retry", window); err != nil {
 			return err
+		}
+		if deactivated { // by another program, which may have left the lock
+			_ = b.remove(ctx, writer) // the next attachment on this node repeats it
 		}
 	}
 	if b.release(ctx, name); writer != "" {
@@ -158,11 +174,7 @@ func (b *Backend) Detach(ctx context.Context, img storage.Image, use storage.Use
 
 // growWindows extends this host's windows on an LV to its size.
 func (b *Backend) growWindows(ctx context.Context, l *lv) error {
-	d := b.device(l.name)
-	if d == "" {
-		return nil
-	}
-	for _, w := range d.holders() {
+	for _, w := range b.device(l.name).holders() {
 		if !strings.HasPrefix(w.name(), b.windowName("")) || w.bytes() >= l.size() {
 			continue
 		}
@@ -178,11 +190,17 @@ func (b *Backend) growWindows(ctx context.Context, l *lv) error {
 
 // Check implements storage.Checker.
 func (b *Backend) Check(_ context.Context, img storage.Image, use storage.Use, _ []string) error {
-	if _, window, _ := b.attachment(img, use); findDevice(window).legs() > 0 {
+	_, window, writer := b.attachment(img, use)
+	held := writer == "" || b.device(writer) != "" // read first, because a fence releases the writer last
+	connected := findDevice(window).legs() > 0
+	if connected && held {
 		return nil
 	}
 	if _, err := os.Stat(b.file(killedFile)); err == nil {
 		return fmt.Errorf("%w: the node could not renew its lease on LUN %s", storage.ErrLost, b.wwid)
+	}
+	if connected {
+		return fmt.Errorf("%w: another program has deactivated %s, without which the node cannot be fenced", storage.ErrLost, b.ref(writer))
 	}
 	return fmt.Errorf("%w: the node was fenced", storage.ErrLost)
 }
