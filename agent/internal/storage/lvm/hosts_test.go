@@ -226,7 +226,7 @@ func format(t *testing.T, b *lvm.Backend) {
 	}
 }
 
-// hidesGuestLVM stores a volume group in a volume. On a loop device, the host would activate it.
+// hidesGuestLVM stores a volume group in a volume. On a loop device, LVM and udev find it, and systemd would activate it.
 func hidesGuestLVM(t *testing.T, b *lvm.Backend) {
 	shell(t, `cd /var/tmp; truncate -s 8M disk; L=$(losetup -f --show disk); export LVM_SYSTEM_DIR=/var/tmp; vgcreate -s 1m guest $L; lvcreate -an -Zn -L 1m -n root guest
 		udevadm settle; vgchange -an guest; losetup -d $L; udevadm settle; rm -rf /run/lvm/*_online`)
@@ -238,9 +238,10 @@ func hidesGuestLVM(t *testing.T, b *lvm.Backend) {
 	if out := shell(t, list); strings.Contains(out, "guest") || strings.Count(out, "lvm-pv-uuid") > 1 {
 		t.Errorf("the host sees the guest's volume group:\n%s", out)
 	}
-	if out := shell(t, `losetup -f /var/tmp/disk; `+list); !strings.Contains(out, "guest-root") {
-		t.Errorf("the host does not activate a volume group on any device, so the check above is void:\n%s", out)
+	if out := shell(t, `losetup -f /var/tmp/disk; `+list); !strings.Contains(out, "guest") || strings.Count(out, "lvm-pv-uuid") != 2 {
+		t.Errorf("the host does not see a volume group on any device, so the check above is void:\n%s", out)
 	}
+	shell(t, `LVM_SYSTEM_DIR=/var/tmp vgchange -ay guest`)
 	must(t, b.Detach(t.Context(), img, writer))
 }
 
