@@ -1,4 +1,4 @@
-# A pool on one LUN that all nodes share, and a task whose volume follows it to another node.
+# A pool on one LUN that all nodes share. san-diary.hcl uses it.
 #
 #   berth host setup storage san    # on each node
 #   berth apply -detach -f examples/storage/san.hcl -var wwid=naa.6001405a1b2c3d4e5f60718293a4b5c6
@@ -15,27 +15,5 @@ storage_pool "san" {
   lvm {
     wwid    = var.wwid
     targets = var.targets
-  }
-}
-
-volume "diary" {
-  pool = "san"
-  size = "64MiB"
-}
-
-job "diary" {
-  group "main" {
-    volume "diary" {}
-    task "write" {
-      driver = "exec"
-      config {
-        command = "/bin/sh"
-        args    = ["-c", "while sleep 5; do date >> /data/log; sync /data/log; wc -l /data/log; done"]
-      }
-      volume_mount {
-        volume      = "diary"
-        destination = "/data"
-      }
-    }
   }
 }

@@ -5,8 +5,15 @@ shift 2
 export LVM_SYSTEM_DIR="$dir" LVM_SUPPRESS_FD_WARNINGS=1 LC_ALL=C PATH="$PATH:/usr/sbin:/usr/bin:/sbin:/bin"
 
 exists() { grep -qsxF "$1" /sys/block/dm-*/dm/name; }
-# cut_off makes a device fail all I/O. It returns when the requests in flight have completed.
-cut_off() { dmsetup wipe_table --force --nolockfs --noflush "$1"; }
+# cut_off makes devices fail all I/O. It returns when the requests in flight have completed.
+cut_off() { dmsetup wipe_table --force --nolockfs --noflush "$@"; }
+remove() { dmsetup remove --verifyudev --deferred "$@"; }
+# for_all FUNCTION DEVICE... starts only one process, unless a device has disappeared.
+for_all() {
+	step=$1
+	shift
+	[ $# -eq 0 ] || "$step" "$@" || for name; do "$step" "$name" || ! exists "$name" || return; done
+}
 lvm() {
 	sub=$1
 	shift
@@ -68,12 +75,15 @@ kill)
 	# sanlock runs this when it cannot renew the lease. Unless it succeeds in time, the watchdog resets the host.
 	: >"$dir/$vg/killed" || exit
 	names=$(dmsetup info --columns --noheadings --options name) || exit
+	windows='' lvs=''
 	for name in $names; do
 		case $name in
 		"$vg-lvmlock") ;;
-		"$vg".*) cut_off "$name" || ! exists "$name" || exit ;;
-		"$vg"-*) { cut_off "$name" && dmsetup remove --verifyudev --deferred "$name"; } || ! exists "$name" || exit ;;
+		"$vg".*) windows="$windows $name" ;;
+		"$vg"-*) lvs="$lvs $name" ;;
 		esac
 	done
+	# shellcheck disable=SC2086 # lists of names
+	for_all cut_off $windows $lvs && for_all remove $lvs
 	;;
 esac

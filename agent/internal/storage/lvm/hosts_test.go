@@ -6,6 +6,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -280,13 +282,18 @@ func failCopies(t *testing.T, b *lvm.Backend) {
 func loseLUN(t *testing.T, b *lvm.Backend) {
 	ctx, img := t.Context(), create(t, b, "paths", 1)
 	path := attach(t, b, img, writer)
-	shell(t, `echo offline >/sys/block/sda/device/state`)
+	// On the emulated console, the messages about each failed renewal would take the time that the host needs.
+	syslog, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: "/dev/log"})
+	must(t, err)
+	defer syslog.Close()
+	go io.Copy(io.Discard, syslog)
+	shell(t, `dmesg -n 1; echo offline >/sys/block/sda/device/state`)
 	if _, err := b.Probe(ctx); err != nil || !strings.Contains(b.Warning(), "lost 1 of 2 paths: sda is offline") {
 		t.Errorf("with one path: %v, and the warning %q", err, b.Warning())
 	}
 	must(t, put(path, 0, 5))
 	shell(t, `echo offline >/sys/block/sdb/device/state`)
-	_, err := b.Probe(ctx)
+	_, err = b.Probe(ctx)
 	wantError(t, err, "lost 2 of 2 paths")
 	delay.PollEvery(ctx, time.Second, 4*time.Minute, func() bool { err = b.Check(ctx, img, writer, nil); return err != nil })
 	if wantError(t, err, "could not renew its lease"); !errors.Is(err, storage.ErrLost) {
