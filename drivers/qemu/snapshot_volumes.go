@@ -55,7 +55,9 @@ func (d *Driver) SnapshotWith(ctx context.Context, id string, req *drivers.Snaps
 	if err := t.atOneInstant(ctx, mon, req.Consistent, with, func() error { return nil }); err != nil {
 		return false, asProblem(ctx, err)
 	}
-	t.watchers.emit("snapshot " + req.Name)
+	if !berthv1.IsRound(with.ID) { // rounds would displace all other events
+		t.watchers.emit("snapshot " + req.Name)
+	}
 	return false, nil
 }
 

@@ -63,6 +63,8 @@ func (e *Export) selectFrom(objects []*Object) (selected []*Object) {
 			e.Notes = append(e.Notes, fmt.Sprintf("Omitted %s, which is stopped.", o.ID))
 		case o.Status == stopped, o.Status == "deleting", def != nil && def.About().ManagedBy != "":
 		case slices.ContainsFunc(records, o.createdBy):
+		case o.isStandby():
+			e.Notes = append(e.Notes, fmt.Sprintf("Omitted %s, which is a standby copy. Its primary site creates it again.", o.ID))
 		case o.runsOnce():
 			once = append(once, o.ID.String())
 		default:
@@ -77,6 +79,15 @@ func (e *Export) selectFrom(objects []*Object) (selected []*Object) {
 		e.Notes = append(e.Notes, "Omitted what runs only once, and would run again: "+strings.Join(once, ", ")+".")
 	}
 	return selected
+}
+
+// isStandby reports whether another site provides the object. Applying it would create an empty original.
+func (o *Object) isStandby() bool {
+	if r, ok := o.Stored.(*berthv1.Resource); ok && o.Kind == resource.Replication.Name {
+		return resource.ReplicationStatus(r).GetRole() == berthv1.RoleStandby
+	}
+	v, _ := o.Stored.(*berthv1.Volume)
+	return v.GetState().GetStandby()
 }
 
 // runsOnce reports whether the object is an operation rather than a part of the configuration.

@@ -48,3 +48,18 @@ func TestExportOfVM(t *testing.T) {
 		t.Errorf("an edited export is ignored: %v, %v", bare, err)
 	}
 }
+
+func TestExportOmitsStandbyCopies(t *testing.T) {
+	replication := func(role string) *Object {
+		status := &berthv1.ResourceStatus{Details: resource.Encode(&berthv1.ReplicationStatus{Role: role})}
+		return &Object{ID: ID{"replication", "default", role}, Stored: &berthv1.Resource{Status: status}}
+	}
+	volume := func(name string, standby bool) *Object {
+		return VolumeObject(&berthv1.Volume{Name: name, Type: berthv1.VolumeNamed, State: &berthv1.VolumeState{Standby: standby}})
+	}
+	e := &Export{}
+	got := e.selectFrom([]*Object{replication(berthv1.RoleStandby), replication(berthv1.RolePrimary), volume("copy", true), volume("original", false)})
+	if len(got) != 2 || got[0].Name != berthv1.RolePrimary || got[1].Name != "original" || len(e.Notes) != 2 {
+		t.Errorf("exported %v, with the notes %q", got, e.Notes)
+	}
+}

@@ -12,6 +12,8 @@ eu() { cloudlab on h1 berth -context eu "$@"; }
 us() { cloudlab on h2 berth -context us "$@"; }
 # field REGION REPLICATION FIELD prints a field of a replication's status.
 field() { $1 replication list -t "{{range .}}{{if eq .name \"$2\"}}{{.status.details.$3}}{{end}}{{end}}"; }
+# alerts REGION prints the problems of replications as "SEVERITY NAME SUMMARY".
+alerts() { $1 health -t '{{range .problems}}{{if eq .kind "replication"}}{{.severity}} {{.name}} {{.summary}}{{"\n"}}{{end}}{{end}}' || [ $? -lt 3 ]; }
 has_copy() { prints '^berth-round-' field "$1" "$2" copy_id; }
 
 create_cluster() {
@@ -51,6 +53,9 @@ has_all() {
 	none_lost "$1" "$2" "$LAB/found"
 }
 
+# mirrored succeeds if both sites run rbd-mirror.
+mirrored() { for region in eu us; do prints '^true$' $region describe pool_mirror ceph -t '{{.status.ready}}' || return; done; }
+
 pair() {
 	local monitor key
 	say 'Two sites pair their pools'
@@ -61,20 +66,28 @@ pair() {
 	read -r monitor key < <("$storagelab" ceph "$LAB/ceph" 192.0.2.254) || fail 'Ceph did not start'
 	us var put ceph key="$key"
 	us apply -f "$examples/ceph.hcl" -var monitor="$monitor"
-	us var put ceph-peer user=peer key="$(ceph -c "$LAB/ceph/ceph.conf" auth get-or-create-key client.peer mon 'profile rbd-mirror-peer' osd 'profile rbd pool=rbd')"
+	us var put ceph-peer user=peer key="$key" # of another user
 	eu storage enable -yes -osd-memory 896MiB
 	us peer join "$(eu peer token us)"
 	eu apply -detach -f "$examples/mirror.hcl" -var peer=us
 	until_true prints 'us refuses: storage pool "ceph" is not mirrored' eu describe pool_mirror ceph
 	show us apply -wait 10m -f "$examples/mirror.hcl" -var peer=eu -var credentials=default/ceph-peer
+	until_true prints "cannot read the peer's Ceph pool" eu describe pool_mirror ceph
+	us var put ceph-peer user=peer key="$(ceph -c "$LAB/ceph/ceph.conf" auth get-or-create-key client.peer mon 'profile rbd-mirror-peer' osd 'profile rbd pool=rbd')"
+	until_true mirrored
 }
 
 replicate() {
 	say 'A VM is copied on a schedule'
 	eu image import records "$image"
-	show eu apply -wait 15m -f "$examples/replication.hcl" -var image=records -var root=64MiB -var data=8MiB -var schedule='@every 20s'
+	show eu apply -detach -f "$examples/replication.hcl" -var image=records -var root=64MiB -var data=8MiB -var schedule='@every 1m'
+	local copy deadline=$((SECONDS + LIMIT))
+	until has_copy eu db; do
+		for region in eu us; do lacks . alerts $region || fail "the first copy raises an alert at $region"; done
+		((SECONDS < deadline)) || fail "no first copy: $(eu replication list 2>&1)"
+		sleep 10
+	done
 	follow eu db first
-	local copy
 	copy=$(output_of has_copy us db)
 	until_true lacks "$copy" has_copy us db
 	show us replication list
@@ -97,6 +110,13 @@ rehearse() {
 	us vm delete -yes db-rehearsal
 }
 
+resize() {
+	say 'A disk grows'
+	eu vm disk grow db log 12MiB
+	checkpoint eu first
+	[ "$(us volume status -t '{{.state.size_mib}}' db.log)" = 12 ] || fail 'the copy has not grown'
+}
+
 # switch FROM TO OLD NEW moves the VM, whose consoles are OLD and NEW.
 switch() {
 	show "$2" replication switchover -yes db
@@ -115,7 +135,9 @@ switchover() {
 	for host in h1 h2; do cloudlab start $host server; done
 	wait $! || true
 	until_true prints '^(connected|slow)$' us peer list -t '{{range .}}{{.state}}{{end}}'
+	until_true mirrored
 	switch eu us first second
+	prints '12 ?MiB' us vm disk list db || fail 'the disk has lost its size'
 }
 
 back() {
@@ -141,12 +163,18 @@ diverge() {
 	cloudlab poweron h1
 	for region in eu us; do until_true prints true field $region db diverged; done
 	show eu replication list
+	for region in eu us; do until_true prints '^critical db has diverged' alerts $region; done
 	refused 'diverged' us replication sync db
+	refused 'diverged' eu replication switchover -yes db
 	until_true prints '^running$' eu vm status -t '{{.state}}' db
 	show eu replication discard -yes db
 	until_true has_copy eu db
 	switch us eu fourth fifth
 	until_true prints '^4$' count_images
+	for region in eu us; do until_true lacks . alerts $region; done
+	eu delete -yes replication db
+	eu vm delete -yes db
+	until_true lacks db us volume list
 }
 # count_images counts the images at us that are not rehearsals.
 count_images() {
@@ -185,12 +213,17 @@ notes() {
 volume() {
 	say 'A volume replicates only into an allowed namespace, and a revert reaches its copy'
 	local spec='replication "notes" { volume = "notes" }'
-	eu namespace apply red
-	eu volume create -n red -pool ceph -size 300MiB notes
-	eu apply -n red -detach -f - <<<"$spec"
-	until_true prints 'does not allow namespace "red"' eu replication list -n red
+	local -A red
+	for region in eu us; do
+		$region namespace apply red
+		red[$region]=$($region token create -t '{{.secret}}' red admin:red)
+	done
+	eu volume create -token "${red[eu]}" -n red -pool ceph -size 300MiB notes
+	eu apply -token "${red[eu]}" -n red -detach -f - <<<"$spec"
+	until_true prints 'does not allow namespace "red"' eu replication list -token "${red[eu]}" -n red
 
-	eu volume create -pool ceph -size 300MiB notes
+	eu volume create -pool ceph -size 300MiB original
+	eu volume create -clone original notes # rbd-mirror cannot copy a clone as it is
 	notes eu 'echo kept >note'
 	eu volume snapshot create notes good
 	eu apply -wait 15m -f - <<<"$spec"
@@ -198,20 +231,45 @@ volume() {
 	eu replication sync notes
 	until_true eu volume snapshot revert -yes notes good
 	refused 'is replicated' eu volume delete -yes notes
+	refused 'permission|denied|may not' us replication failover -token "${red[us]}" -n default -yes notes
+	lacks '^(volume|replication) "notes"' us get all -o hcl || fail 'the export of a standby would create an empty original'
+	prints '^replication "notes"' eu get all -o hcl || fail 'the export of the primary lacks the replication'
 	show us replication switchover -yes notes
 	prints '^kept$' notes us 'cat note' || fail 'us does not have the reverted content'
 	prints good us volume status notes || fail 'the snapshot was lost'
-
-	say 'Deleting a replication at the primary deletes only the copy'
-	us replication sync notes
-	us delete -yes replication notes
-	until_true lacks notes eu volume list
-	until_true lacks notes eu replication list
-	prints '^kept$' notes us 'cat note' || fail 'the primary has lost its data'
-	eu delete -yes pool_mirror ceph
-	until_true lacks berth-peer admin h1 ceph auth ls
 }
 
-[ $# -gt 0 ] || set -- pair replicate rehearse switchover back failover diverge volume
+recreate() {
+	say 'Deleting a replication at the primary deletes only the copy, and a namesake inherits nothing'
+	us replication sync notes
+	us delete -yes replication notes
+	prints '^kept$' notes us 'cat note' || fail 'the primary has lost its data'
+	until_true us volume delete -yes notes
+	us volume create -pool ceph -size 300MiB notes
+	notes us 'echo new >note'
+	us apply -wait 15m -f - <<<'replication "notes" { volume = "notes" }'
+	[ "$(eu volume status -t '{{.state.id}}' notes)" = "$(us volume status -t '{{.state.id}}' notes)" ] || fail 'eu still has the old copy'
+}
+
+repair() {
+	say 'Copies continue after the pools were paired again'
+	eu delete -yes pool_mirror ceph
+	until_true lacks berth-peer admin h1 ceph auth ls
+	eu apply -wait 10m -f "$examples/mirror.hcl" -var peer=us
+	notes us 'echo newer >note'
+	until_true us replication sync notes
+}
+
+abandon() {
+	say 'A site that has taken over ends the replication without the other'
+	cloudlab poweroff h2
+	ip address delete 192.0.2.254/24 dev underlay # and its Ceph
+	show eu replication failover -yes notes
+	eu delete -yes replication notes
+	until_true lacks notes eu replication list
+	prints '^newer$' notes eu 'cat note' || fail 'eu does not have the last copy'
+}
+
+[ $# -gt 0 ] || set -- pair replicate rehearse resize switchover back failover diverge volume recreate repair abandon
 for step; do "$step"; done
 say 'Done'

@@ -31,7 +31,7 @@ func (Replicas) Capture(view *state.View, namespace, name string) (*berthv1.Repl
 	round := &berthv1.ReplicationRound{Vm: d.spec, Resolved: d.resolved, Addresses: resource.Details(r, &berthv1.VMStatus{}).GetAddresses()}
 	for _, disk := range d.resolved.GetDisks() {
 		if d.unfinished(view, disk.GetName()) {
-			return nil, nil, problem.New(problem.Unavailable, "vm", "volume %s is not ready", d.volumeName(disk.GetName()))
+			return nil, nil, controllers.Waiting("waiting for volume " + d.volumeName(disk.GetName()))
 		}
 		round.Parts = append(round.Parts, &berthv1.ReplicationPart{Volume: d.volumeName(disk.GetName())})
 	}
@@ -86,10 +86,19 @@ func (x Replicas) Revive(ctx context.Context, namespace, name string, round *ber
 			return nil, problem.New(problem.Conflict, "disks", "this site has no copy of disk %.80s", disk.GetName())
 		}
 	}
-	if policy := seed.spec.GetBackup(); policy != nil && view.Resource(resource.BackupTarget.Ref("", policy.GetTarget())) == nil {
-		seed.spec.Backup, warnings = nil, append(warnings, "the VM has no backups here, because backup target "+policy.GetTarget()+" does not exist")
+	// No backup target may keep the VM from starting.
+	policy := cmp.Or(seed.spec.GetBackup(), seed.resolved.GetDefaultBackup())
+	dropBackup := func(reason string) {
+		seed.spec.Backup, seed.resolved.DefaultBackup, warnings = nil, nil, append(warnings, "the VM has no backups here: "+reason)
+	}
+	if policy != nil && view.Resource(resource.BackupTarget.Ref("", policy.GetTarget())) == nil {
+		dropBackup("backup target " + policy.GetTarget() + " does not exist")
 	}
 	more, err := c.writeWithAddress(ctx, seed, dryRun)
+	if err != nil && strings.HasPrefix(problem.From(err).Field, "backup") {
+		dropBackup(problem.From(err).Reason)
+		more, err = c.writeWithAddress(ctx, seed, dryRun)
+	}
 	return append(warnings, more...), err
 }
 

@@ -3,6 +3,7 @@ package manager
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/rbd"
@@ -10,6 +11,9 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
+
+// maxPause limits how long a round pauses a VM or freezes a filesystem.
+const maxPause = time.Minute
 
 // replicate performs a step of replication.
 func (m *Manager) replicate(ctx context.Context, order *berthv1.VolumeOrder, stream Stream) (*berthv1.VolumeResult, error) {
@@ -58,6 +62,9 @@ func (m *Manager) replicateImages(ctx context.Context, b *rbd.Backend, order *be
 		case berthv1.MirrorOrder_inspect:
 			images[i], err = b.InspectMirror(ctx, x.image, o.GetRound())
 			return err
+		case berthv1.MirrorOrder_resend:
+			images[i], err = b.Resend(ctx, x.image, o.GetRound())
+			return err
 		case berthv1.MirrorOrder_promote, berthv1.MirrorOrder_demote:
 			return b.SetPrimary(ctx, x.image, o.GetStep() == berthv1.MirrorOrder_promote)
 		case berthv1.MirrorOrder_detach:
@@ -86,12 +93,19 @@ func (m *Manager) takeRound(ctx context.Context, b *rbd.Backend, order *berthv1.
 		if err := b.EnableMirror(ctx, img); err != nil {
 			return err
 		}
+		if order.GetVm() == nil { // opening a volume finishes its revert
+			if err := b.CheckReverted(ctx, img); err != nil {
+				return err
+			}
+		}
 		return b.PruneRounds(ctx, img, o.GetKeep())
 	})
 	if err != nil {
 		return err
 	}
 	snapshot := func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeoutCause(ctx, maxPause, problem.New(problem.Timeout, "", "Ceph has not taken the snapshots within %s", maxPause))
+		defer cancel()
 		return each(func(img storage.Image) error {
 			_, err := b.Snapshot(ctx, img, o.GetRound())
 			return err

@@ -5,14 +5,24 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // rbd-mirror copies each image separately, and keeps only its newest mirror snapshot. It also copies ordinary
 // snapshots, so a round is an ordinary snapshot that precedes a mirror snapshot (docs/adr/0068).
+
+// lockTimeout limits a step that needs rbd-mirror to release an image. It never does while the peer's Ceph hangs.
+const lockTimeout = time.Minute
+
+// withLockTimeout returns the context of such a step.
+func withLockTimeout(ctx context.Context, img storage.Image) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, lockTimeout, problem.New(problem.Timeout, "", "another Ceph client has not released volume %s within %s", img.Label, lockTimeout))
+}
 
 // listedSnapshot is an entry in the output of rbd snap ls --all, which is oldest first.
 type listedSnapshot struct {
@@ -22,6 +32,8 @@ type listedSnapshot struct {
 		Complete    bool
 		// Origin is set if rbd-mirror has created the snapshot.
 		Origin string `json:"primary_mirror_uuid"`
+		// Peers are the sites that copy the snapshot.
+		Peers []string `json:"mirror_peer_uuids"`
 	}
 }
 
@@ -134,8 +146,52 @@ func (b *Backend) SendSnapshots(ctx context.Context, img storage.Image) error {
 	return b.rbd(ctx, "mirror", "image", "snapshot", b.spec(img, ""))
 }
 
+// Resend inspects a primary image whose round the peer lacks. A peer that was added after the newest mirror snapshot
+// ignores that, so Resend then takes another.
+func (b *Backend) Resend(ctx context.Context, img storage.Image, round string) (*berthv1.MirrorImage, error) {
+	image, err := b.InspectMirror(ctx, img, round)
+	if err != nil || !image.GetHasRound() {
+		return image, err
+	}
+	pool, err := b.mirrorPool(ctx)
+	if err != nil {
+		return nil, err
+	}
+	all, err := b.listSnapshots(ctx, img)
+	if err != nil {
+		return nil, err
+	}
+	for _, p := range pool.Peers {
+		if p.Direction == "rx-tx" && !sentTo(all, p.UUID) {
+			return image, b.SendSnapshots(ctx, img)
+		}
+	}
+	var status struct {
+		Peers []struct{ State, Description string } `json:"peer_sites"`
+	}
+	err = b.query(ctx, &status, "rbd", "mirror", "image", "status", b.spec(img, ""))
+	for _, p := range status.Peers {
+		if p.State == "up+error" {
+			image.Error = p.Description
+		}
+	}
+	return image, err
+}
+
+// sentTo reports whether the newest mirror snapshot is for a peer.
+func sentTo(all []listedSnapshot, peer string) bool {
+	for _, s := range slices.Backward(all) {
+		if s.Namespace.Type == "mirror" {
+			return slices.Contains(s.Namespace.Peers, peer)
+		}
+	}
+	return false
+}
+
 // SetPrimary promotes or demotes an image. Ceph refuses a promotion until the peer's demotion has arrived.
 func (b *Backend) SetPrimary(ctx context.Context, img storage.Image, primary bool) error {
+	ctx, cancel := withLockTimeout(ctx, img)
+	defer cancel()
 	var info imageInfo
 	err := b.query(ctx, &info, "rbd", "info", b.spec(img, ""))
 	switch {
@@ -154,9 +210,13 @@ func (b *Backend) DisableMirror(ctx context.Context, img storage.Image) error {
 	if err != nil {
 		return ignore(problem.NotFound, err)
 	}
-	if info.Mirroring != nil {
-		err = b.rbd(ctx, "mirror", "image", "disable", b.spec(img, ""))
-	} else if Generation(img) > 0 {
+	switch {
+	case info.Mirroring != nil:
+		// Ceph promotes an image that this site has demoted, and refuses the copy of the peer's.
+		if err = b.SetPrimary(ctx, img, true); err == nil {
+			err = b.rbd(ctx, "mirror", "image", "disable", b.spec(img, ""))
+		}
+	case Generation(img) > 0:
 		err = b.separate(ctx, img, info)
 	}
 	if err != nil {
@@ -165,20 +225,35 @@ func (b *Backend) DisableMirror(ctx context.Context, img storage.Image) error {
 	return b.PruneRounds(ctx, img, nil)
 }
 
-// Discard destroys an image, unless it is a copy of the peer's.
+// Discard destroys an image and the one that it has replaced, but no copy of the peer's.
 func (b *Backend) Discard(ctx context.Context, img storage.Image) error {
-	state, err := b.InspectMirror(ctx, img, "")
-	if s := state.GetState(); err != nil || s != berthv1.MirrorImage_writable && s != berthv1.MirrorImage_demoted {
-		return err
+	all := []storage.Image{img}
+	if n := Generation(img); n > 0 {
+		all = append(all, WithGeneration(img, n-1))
 	}
-	return b.destroyMirrored(ctx, img)
+	for _, img := range all {
+		state, err := b.InspectMirror(ctx, img, "")
+		if s := state.GetState(); err == nil && (s == berthv1.MirrorImage_writable || s == berthv1.MirrorImage_demoted) {
+			err = b.destroyMirrored(ctx, img)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (b *Backend) destroyMirrored(ctx context.Context, img storage.Image) error {
-	if err := ignore(problem.NotFound, b.rbd(ctx, "mirror", "image", "disable", "--force", b.spec(img, ""))); err != nil {
+	brief, cancel := withLockTimeout(ctx, img)
+	defer cancel()
+	if err := ignore(problem.NotFound, b.rbd(brief, "mirror", "image", "disable", "--force", b.spec(img, ""))); err != nil {
 		return err
 	}
-	return b.Destroy(ctx, img)
+	for { // rbd-mirror closes the image a moment later
+		if err := b.Destroy(ctx, img); !problem.Is(err, problem.Unavailable) || delay.Sleep(brief, time.Second) != nil {
+			return err
+		}
+	}
 }
 
 // Branch creates the next generation of an image from a round, unless that exists. It replaces a forced

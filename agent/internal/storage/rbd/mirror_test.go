@@ -14,8 +14,9 @@ import (
 func listing(t *testing.T, words string) (all []listedSnapshot) {
 	const origin = `, "primary_mirror_uuid": "b09a86b3"`
 	mirrors := map[string]string{
-		"primary": `"primary", "complete": true`, "demoted": `"demoted", "complete": true`,
-		"copied": `"non-primary", "complete": true` + origin, "copying": `"non-primary", "complete": false` + origin,
+		"primary": `"primary", "complete": true`, "sent": `"primary", "complete": true, "mirror_peer_uuids": ["us"]`,
+		"demoted": `"demoted", "complete": true`,
+		"copied":  `"non-primary", "complete": true` + origin, "copying": `"non-primary", "complete": false` + origin,
 		"offered": `"demoted", "complete": true` + origin, "offering": `"demoted", "complete": false` + origin,
 	}
 	var entries []string
@@ -53,6 +54,14 @@ func TestMirrorState(t *testing.T) {
 	} {
 		if got := mirrorState(c.nonPrimary, listing(t, c.snapshots), berthv1.RoundPrefix+"2"); got.GetState() != c.state || got.GetHasRound() != c.hasRound {
 			t.Errorf("%q: got %v, want %v with round %t", c.snapshots, got, c.state, c.hasRound)
+		}
+	}
+}
+
+func TestSentTo(t *testing.T) {
+	for snapshots, want := range map[string]bool{"1 sent": true, "primary 1 sent 2": true, "sent 1 primary": false, "1": false} {
+		if all := listing(t, snapshots); sentTo(all, "us") != want || sentTo(all, "asia") {
+			t.Errorf("%q: want %t for us, and false for another peer", snapshots, want)
 		}
 	}
 }

@@ -46,6 +46,15 @@ func (b *Backend) Revert(ctx context.Context, img storage.Image, s storage.Snaps
 	return b.finishRevert(ctx, img)
 }
 
+// CheckReverted returns an error if a rollback was interrupted, so that the image has a mix of two states.
+func (b *Backend) CheckReverted(ctx context.Context, img storage.Image) error {
+	marks, err := b.marks(ctx, img)
+	if slices.ContainsFunc(marks, func(mark string) bool { return strings.HasPrefix(mark, revertMark) }) {
+		return problem.New(problem.Conflict, "", "the revert of volume %s has not finished", img.Label).WithRemedy("repeat it")
+	}
+	return err
+}
+
 func (b *Backend) finishRevert(ctx context.Context, img storage.Image) error {
 	marks, err := b.marks(ctx, img)
 	i := slices.IndexFunc(marks, func(mark string) bool { return strings.HasPrefix(mark, revertMark) })

@@ -119,7 +119,10 @@ func (s *Service) answerOffer(ctx context.Context, region string, name controlle
 	}
 	switch {
 	case !u.is(region, offer.GetKey()) || u.status.GetSubjectId() != offer.GetSubjectId():
-		return problem.New(problem.Exists, "", "another replication is named %q there", name.Name).WithRemedy("delete one of the two")
+		if u.role() == berthv1.RoleStandby {
+			s.requeue(name) // it deletes itself if the peer has replaced it
+		}
+		return problem.New(problem.Exists, "", "another replication is named %q there", name.Name).WithRemedy("wait until it is deleted, or choose another name")
 	case u.r.GetDeleteTime() != nil:
 		return problem.New(problem.Conflict, "", "the replication is being deleted there")
 	case u.role() == berthv1.RoleStandby && !diverged(u.status, berthv1.RolePrimary, offer.GetForced()):

@@ -121,10 +121,40 @@ func (u *unit) lead(ctx context.Context, now bool) (time.Duration, error) {
 	if err := cmp.Or(err, unready, refusal); err != nil {
 		return 0, err
 	}
-	if wait := untilRound(u.status, x.round.GetParts(), u.spec.GetSchedule(), time.Now()); wait > 0 && !now {
+	if overdue(u.status, time.Now()) {
+		if err := u.resend(ctx); err != nil {
+			return 0, err
+		}
+	}
+	switch wait := untilRound(u.status, x.round.GetParts(), u.spec.GetSchedule(), time.Now()); {
+	case wait > 0 && !now:
 		return min(wait, idlePoll), nil
+	case pending(u.status): // Ceph can corrupt a copy while mirror snapshots pile up
+		return 0, controllers.Waiting("copying the previous round to region " + u.status.GetPeer())
 	}
 	return waitDelay, u.take(ctx, x.round, x.vm)
+}
+
+// resend finds out why the newest round has not arrived. It drops a round whose snapshots are gone, as after the
+// restore of the cluster's state.
+func (u *unit) resend(ctx context.Context) error {
+	round := u.status.GetRound()
+	all, _ := u.split(idsOf(round.GetParts()))
+	images, err := u.Volumes.Mirror(ctx, all, &berthv1.MirrorOrder{Step: berthv1.MirrorOrder_resend, Round: round.GetId()}, nil)
+	if err != nil {
+		return err
+	}
+	if len(images) != len(round.GetParts()) || !every(images, (*berthv1.MirrorImage).GetHasRound) {
+		u.status.Round = nil
+		return nil
+	}
+	for i, image := range images {
+		if image.GetError() != "" {
+			return problem.New(problem.Conflict, "", "region %s cannot copy volume %s: %s", u.status.GetPeer(), all[i].GetName(), image.GetError()).
+				WithRemedy("if that persists, delete the replication and apply it again")
+		}
+	}
+	return nil
 }
 
 // offer sends this site's state, and records the peer's. refusal is why the peer cannot take a new round.
@@ -173,22 +203,35 @@ func writersOf(all []*berthv1.Volume) (allocs []string) {
 
 // undisturbed reports whether nothing but the paused writers can have changed the volumes between two readings.
 func undisturbed(before, after []*berthv1.Volume) bool {
+	if slices.ContainsFunc(after, reverting) {
+		return false
+	}
 	if writers := writersOf(before); len(writers) > 0 {
 		return slices.Equal(writers, writersOf(after))
 	}
 	return slices.EqualFunc(before, after, func(a, b *berthv1.Volume) bool { return a.GetModifyRevision() == b.GetModifyRevision() })
 }
 
-// take takes a round, and stores it. The peer has just reported its copy.
-func (u *unit) take(ctx context.Context, round *berthv1.ReplicationRound, vm *berthv1.VMOperation) error {
+func reverting(v *berthv1.Volume) bool {
+	op := v.GetState().GetOperation()
+	return op != nil && op.GetAction() == berthv1.VolumeOperation_revert
+}
+
+func (u *unit) checkMirror() error {
 	if mirror := u.Store.View().Resource(resource.PoolMirror.Ref("", u.status.GetPool())); !mirror.Ready() {
 		return problem.New(problem.Unavailable, "", "the mirror of storage pool %s is not ready", u.status.GetPool()).WithRemedy("ask an operator to inspect the pool_mirror")
 	}
+	return nil
+}
+
+// take takes a round, and stores it. The peer has just reported its copy.
+func (u *unit) take(ctx context.Context, round *berthv1.ReplicationRound, vm *berthv1.VMOperation) error {
+	if err := u.checkMirror(); err != nil {
+		return err
+	}
 	before, _ := u.split(idsOf(round.GetParts()))
-	for _, v := range before {
-		if op := v.GetState().GetOperation(); op.GetAction() == berthv1.VolumeOperation_revert {
-			return volumerules.Busy(v)
-		}
+	if at := slices.IndexFunc(before, reverting); at >= 0 {
+		return controllers.Waiting(volumerules.Busy(before[at]).Reason)
 	}
 	switch writers := writersOf(before); {
 	case len(writers) == 0 || u.spec.GetVm() == "":
@@ -223,22 +266,42 @@ func (u *unit) checkIdle(all []*berthv1.Volume) error {
 	return nil
 }
 
-// beginDemotion accepts the peer's request for a switchover.
+// beginDemotion accepts the peer's request for a switchover. The role stays while a round is pending, so that the VM
+// stops only if rounds arrive.
 func (u *unit) beginDemotion(ctx context.Context) error {
-	x, err := u.subject()
+	refusal, err := u.offer(ctx)
+	if err := cmp.Or(err, refusal); err != nil {
+		return err
+	}
+	if s := u.status; pending(s) {
+		if overdue(s, time.Now()) {
+			return problem.New(problem.Conflict, "", "the round of %s is still being copied", s.GetRound().GetTime().AsTime().Format(time.RFC3339)).
+				WithRemedy("nothing was stopped; try again when the round has arrived")
+		}
+		return nil
+	}
+	round, err := u.lastRound()
 	if err != nil {
 		return err
 	}
-	if err := u.checkIdle(x.volumes); err != nil {
-		return err
+	u.status.Role, u.status.Round = berthv1.RoleDemoting, round
+	return u.save(ctx, nil)
+}
+
+// lastRound returns the round that a switchover would hand over now.
+func (u *unit) lastRound() (*berthv1.ReplicationRound, error) {
+	x, err := u.subject()
+	if err != nil {
+		return nil, err
 	}
 	// The VM could not be deleted while it still owns a removed disk.
 	if listed, others := u.split(idsOf(x.round.GetParts())); len(others) > 0 || len(listed) != len(x.volumes) {
-		return problem.New(problem.Conflict, "", "the VM's disks have just changed").WithRemedy("try again after the next round")
+		return nil, problem.New(problem.Conflict, "", "the VM's disks have just changed").WithRemedy("try again after the next round")
 	}
-	u.status.Role, u.status.Round = berthv1.RoleDemoting, x.round
-	return u.save(ctx, nil)
+	return x.round, cmp.Or(u.checkIdle(x.volumes), u.checkMirror())
 }
+
+func isStandby(v *berthv1.Volume) bool { return v.GetState().GetStandby() }
 
 // standDown turns volumes into standby copies, and deletes the VM. It returns controllers.Waiting until they are closed.
 // With force, silent nodes do not count.
@@ -272,7 +335,17 @@ func (u *unit) standDown(ctx context.Context, all []*berthv1.Volume, force bool)
 // the last round, so that a failover from an earlier one cannot overwrite them.
 func (u *unit) demote(ctx context.Context) error {
 	refusal, err := u.offer(ctx)
-	if err := cmp.Or(err, refusal); err != nil {
+	if err = cmp.Or(err, refusal); !slices.ContainsFunc(u.volumes(), isStandby) {
+		// Nothing has stopped yet, and the VM may have changed since the request. The peer's command repeats that.
+		round, changed := u.lastRound()
+		if err = cmp.Or(err, changed); err != nil {
+			u.status.Role, u.status.Round = berthv1.RolePrimary, nil
+			return err
+		}
+		u.status.Round = round
+		err = u.save(ctx, nil)
+	}
+	if err != nil {
 		return err
 	}
 	if err := u.standDown(ctx, u.volumes(), false); err != nil {

@@ -64,6 +64,7 @@ func (s *Service) Feature() feature.Feature {
 	return feature.Feature{
 		Register: func(r grpc.ServiceRegistrar) { berthv1.RegisterReplicationServiceServer(r, s) },
 		Loops:    map[string]func(context.Context){"replications": s.run, "pool-mirrors": s.runMirrors},
+		Health:   health,
 		Kinds:    map[string]feature.KindRules{resource.Replication.Name: {Admit: admit, AdmitDeletion: admitDeletion}},
 		LeaderMetrics: func(view *state.View, mayRead func(string) bool) []prometheus.Collector {
 			return []prometheus.Collector{collector{view, mayRead}}
@@ -131,8 +132,13 @@ func checkSchedule(schedule string) error {
 // admitDeletion protects a copy that may be the only one, and an unfinished operation.
 func admitDeletion(_ context.Context, r *berthv1.Resource) error {
 	s := resource.ReplicationStatus(r)
-	if s.GetRole() == "" || s.GetRole() == berthv1.RolePrimary || s.GetRole() == berthv1.RoleStandby && s.GetCopyId() == "" && !s.GetDiverged() {
+	switch s.GetRole() {
+	case "", berthv1.RolePrimary, berthv1.RoleDiscarding: // the remaining volumes become ordinary ones
 		return nil
+	case berthv1.RoleStandby:
+		if s.GetCopyId() == "" && !s.GetDiverged() && !s.GetReleased() {
+			return nil
+		}
 	}
 	return problem.New(problem.Conflict, "name", "replication %q is %s here, and has data", r.GetName(), s.GetRole()).
 		WithRemedy("delete it at the primary site; if that is lost, first run %s %s", problem.Command("berth replication failover"), r.GetName())

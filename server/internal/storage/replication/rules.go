@@ -1,16 +1,22 @@
 package replication
 
 import (
+	"errors"
 	"slices"
 	"time"
 
 	"github.com/berthd/berth/jobspec/cron"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/controllers"
 )
 
-// lateGrace is added to the two runs of its schedule after which a copy is late.
-const lateGrace = 5 * time.Minute
+const (
+	// lateGrace is added to the two runs of its schedule after which a copy is late.
+	lateGrace = 5 * time.Minute
+	// overdueAfter is the age at which the primary inspects a round that has not arrived.
+	overdueAfter = 2 * time.Minute
+)
 
 // diverged reports whether both sites have data that the other lacks.
 func diverged(own *berthv1.ReplicationStatus, peerRole string, peerForced bool) bool {
@@ -38,6 +44,19 @@ func observe(s *berthv1.ReplicationStatus, peer *berthv1.ReplicationAnswer) {
 // pending reports whether the standby has yet to store the primary's newest round.
 func pending(s *berthv1.ReplicationStatus) bool {
 	return s.GetRound() != nil && s.GetRound().GetId() != s.GetCopyId()
+}
+
+func overdue(s *berthv1.ReplicationStatus, now time.Time) bool {
+	return pending(s) && now.Sub(s.GetRound().GetTime().AsTime()) > overdueAfter
+}
+
+// awaitsFirstCopy reports whether the standby lacks a copy only because that takes time. outcome is that of the last step.
+func awaitsFirstCopy(s *berthv1.ReplicationStatus, outcome error) bool {
+	if s.GetCopyId() != "" || s.GetDiverged() || !slices.Contains([]string{"", berthv1.RolePrimary, berthv1.RoleStandby}, s.GetRole()) {
+		return false
+	}
+	starting := s.GetRole() != berthv1.RoleStandby && s.GetRound() == nil && !s.GetForced() && problem.Is(outcome, problem.Unavailable)
+	return outcome == nil || starting || errors.As(outcome, new(controllers.Waiting))
 }
 
 // nextRun returns the first time of a schedule after t. It is far away if there is none.
@@ -100,14 +119,21 @@ func handedOver(images []*berthv1.MirrorImage) bool {
 	})
 }
 
+// isOwn reports whether an image has this site's data, rather than a copy of the peer's.
+func isOwn(i *berthv1.MirrorImage) bool {
+	return i.GetState() == berthv1.MirrorImage_writable || i.GetState() == berthv1.MirrorImage_demoted
+}
+
+// mayBranch reports whether a failover whose promotion has failed loses nothing by branching from the round instead.
+func mayBranch(images []*berthv1.MirrorImage) bool {
+	return every(images, (*berthv1.MirrorImage).GetHasRound) && !every(images, isOwn)
+}
+
 // planFailover reports whether a failover must branch from the round. Otherwise the images have the newest data
 // that this site has ever had, and are promoted as they are.
 func planFailover(images []*berthv1.MirrorImage) (branch bool, _ error) {
-	own := func(i *berthv1.MirrorImage) bool {
-		return i.GetState() == berthv1.MirrorImage_writable || i.GetState() == berthv1.MirrorImage_demoted
-	}
 	switch {
-	case every(images, own), handedOver(images):
+	case every(images, isOwn), handedOver(images):
 		return false, nil
 	case every(images, (*berthv1.MirrorImage).GetHasRound):
 		return true, nil

@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -145,6 +146,11 @@ func TestUndisturbed(t *testing.T) {
 	if undisturbed(volume(1), volume(3)) || undisturbed(volume(1, "a"), volume(2, "a", "b")) {
 		t.Error("a round is kept although a writer was not paused")
 	}
+	after := volume(2, "a")
+	after[0].State.Operation = &berthv1.VolumeOperation{Action: berthv1.VolumeOperation_revert}
+	if undisturbed(volume(1, "a"), after) {
+		t.Error("a round is kept although only some disks may have been reverted")
+	}
 }
 
 func TestCheckOffer(t *testing.T) {
@@ -182,6 +188,38 @@ func TestCheckOffer(t *testing.T) {
 		edit(o)
 		if err := checkOffer(o); (err == nil) != (name == "valid") {
 			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
+func TestBranchAfterFailedPromotion(t *testing.T) {
+	for images, want := range map[string]bool{
+		"writable+ following+": true,
+		"offered+ offered+":    true,
+		"writable+ following":  false,
+		"writable+ writable+":  false, // these may be newer than the round
+		"demoted+ writable+":   false,
+	} {
+		if got := mayBranch(imagesOf(images)); got != want {
+			t.Errorf("%q: got %t", images, got)
+		}
+	}
+}
+
+func TestDeletionKeepsTheOnlyCopy(t *testing.T) {
+	type status = berthv1.ReplicationStatus
+	for s, allowed := range map[*status]bool{
+		{}:                              true,
+		{Role: primary, Diverged: true}: true,
+		{Role: standby}:                 true,
+		{Role: berthv1.RoleDiscarding}:  true,
+		{Role: standby, CopyId: round1}: false,
+		{Role: standby, Released: true}: false,
+		{Role: demoting}:                false,
+		{Role: promoting}:               false,
+	} {
+		if err := admitDeletion(t.Context(), &berthv1.Resource{Status: &berthv1.ResourceStatus{Details: resource.Encode(s)}}); (err == nil) != allowed {
+			t.Errorf("%v: got %v", s, err)
 		}
 	}
 }

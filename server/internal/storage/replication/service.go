@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"github.com/berthd/berth/internal/controller"
 	"github.com/berthd/berth/internal/delay"
@@ -14,8 +15,15 @@ import (
 	"github.com/berthd/berth/server/internal/storage/volumes"
 )
 
-// promoteAttempts allows for rbd-mirror, which holds an image's lock for a moment after its last copy.
-const promoteAttempts = 30
+const (
+	// promoteAttempts allows for rbd-mirror, which holds an image's lock for a moment after its last copy.
+	promoteAttempts = 30
+	// demotionTimeout limits the wait for the peer's demotion, which has no data. rbd-mirror never finishes
+	// copying one if it was restarted in the middle.
+	demotionTimeout = 5 * time.Minute
+	// probeTimeout limits how long a finished failover tries to reach the peer.
+	probeTimeout = 3 * time.Second
+)
 
 type response = berthv1.ReplicationResponse
 
@@ -80,13 +88,16 @@ func (u *unit) errDiverged() error {
 // SyncReplication implements ReplicationService.
 func (s *Service) SyncReplication(ctx context.Context, q *berthv1.ReplicationRequest) (*response, error) {
 	const remedy = "run the command at the primary site"
+	began := time.Now()
 	taken, err := s.poll(ctx, keyOf(q), func(*unit) (*response, error) {
 		return s.with(ctx, keyOf(q), func(u *unit) (*response, error) {
 			if u.role() != "" && u.role() != berthv1.RolePrimary {
 				return nil, u.errRole(remedy)
 			}
-			if _, err := u.lead(ctx, true); err != nil {
-				return nil, err
+			if u.status.GetRound().GetTime().AsTime().Before(began) { // otherwise the schedule has taken one meanwhile
+				if _, err := u.lead(ctx, true); err != nil {
+					return nil, err
+				}
 			}
 			return u.response(u.status.GetRound()), nil
 		})
@@ -109,6 +120,7 @@ func (s *Service) SyncReplication(ctx context.Context, q *berthv1.ReplicationReq
 
 // SwitchoverReplication implements ReplicationService.
 func (s *Service) SwitchoverReplication(ctx context.Context, q *berthv1.ReplicationRequest) (*response, error) {
+	var released time.Time
 	checked := false
 	return s.poll(ctx, keyOf(q), func(u *unit) (*response, error) {
 		switch {
@@ -124,7 +136,8 @@ func (s *Service) SwitchoverReplication(ctx context.Context, q *berthv1.Replicat
 			return nil, errNoCopy()
 		}
 		if !checked { // the peer keeps running a VM that cannot be created here
-			if _, err := u.revive(ctx, true); err != nil {
+			_, err := u.revive(ctx, true)
+			if err = cmp.Or(err, u.checkMirror()); err != nil {
 				return nil, err
 			}
 			checked = true
@@ -132,10 +145,17 @@ func (s *Service) SwitchoverReplication(ctx context.Context, q *berthv1.Replicat
 		// The peer's offers need the lock meanwhile.
 		peer, err := u.call(ctx, &berthv1.ReplicationCall{Release: u.key()})
 		switch {
-		case err != nil || peer.GetRole() == berthv1.RoleDemoting || peer.GetRole() == berthv1.RolePromoting:
+		case err != nil || peer.GetRole() == berthv1.RolePrimary || peer.GetRole() == berthv1.RoleDemoting:
 			return nil, err
+		case peer.GetRole() == berthv1.RolePromoting:
+			return nil, problem.New(problem.Conflict, "name", "region %s is taking over", u.status.GetPeer()).WithRemedy("finish that with %s there", u.command("failover"))
 		case peer.GetRole() != berthv1.RoleStandby || !peer.GetReleased():
 			return nil, problem.New(problem.Conflict, "name", "region %s is not the primary", u.status.GetPeer()).WithRemedy("use %s", u.command("failover"))
+		case released.IsZero():
+			released = time.Now()
+		case time.Since(released) > demotionTimeout:
+			return nil, problem.New(problem.Timeout, "name", "this site has all data, but Ceph has not finished the handover").
+				WithRemedy("%s loses no changes now", u.command("failover"))
 		}
 		return s.with(ctx, keyOf(q), func(u *unit) (*response, error) { return u.takeOver(ctx, false) })
 	})
@@ -143,7 +163,18 @@ func (s *Service) SwitchoverReplication(ctx context.Context, q *berthv1.Replicat
 
 // FailoverReplication implements ReplicationService.
 func (s *Service) FailoverReplication(ctx context.Context, q *berthv1.ReplicationRequest) (*response, error) {
-	return s.with(ctx, keyOf(q), func(u *unit) (*response, error) { return u.takeOver(ctx, true) })
+	return s.with(ctx, keyOf(q), func(u *unit) (*response, error) {
+		resp, err := u.takeOver(ctx, true)
+		if err != nil {
+			return nil, err
+		}
+		brief, cancel := context.WithTimeout(ctx, probeTimeout)
+		defer cancel()
+		if _, err := u.ask(brief); err == nil && u.status.GetDiverged() {
+			resp.Warnings = append(resp.Warnings, "region "+u.status.GetPeer()+" is reachable, and was not stopped; at the site whose data is not needed, run "+u.command("discard"))
+		}
+		return resp, u.save(ctx, nil)
+	})
 }
 
 // takeOver makes this site the primary. Without force, it returns controllers.Waiting until the peer's demotion has arrived.
@@ -181,6 +212,9 @@ func (u *unit) takeOver(ctx context.Context, force bool) (resp *response, err er
 			break
 		}
 	}
+	if err != nil && force && u.branchInstead(ctx) {
+		return u.promote(ctx)
+	}
 	return resp, err
 }
 
@@ -207,6 +241,8 @@ func (u *unit) beginDiscard(ctx context.Context) error {
 		return nil
 	} else if u.role() == "" {
 		return u.errRole("it has nothing to discard")
+	} else if u.role() == berthv1.RolePromoting { // a later failover would reuse the images that this one has branched
+		return u.errRole("first finish that with " + u.command("failover"))
 	}
 	peer, err := u.ask(ctx)
 	if err != nil {

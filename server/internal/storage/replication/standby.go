@@ -57,6 +57,9 @@ func lacking(view *state.View, namespace string, round *berthv1.ReplicationRound
 			warnings = append(warnings, fmt.Sprintf("a failover needs the %s %.64q at this site", ref.Kind, ref.Name))
 		}
 	}
+	if policy := cmp.Or(round.GetVm().GetBackup(), round.GetResolved().GetDefaultBackup()); policy != nil && view.Resource(resource.BackupTarget.Ref("", policy.GetTarget())) == nil {
+		warnings = append(warnings, fmt.Sprintf("without the backup target %.64q at this site, the VM loses its backup policy when it moves", policy.GetTarget()))
+	}
 	for _, m := range round.GetVm().GetMounts() {
 		if volumerules.Find(view, namespace, m.GetVolume()) == nil {
 			warnings = append(warnings, fmt.Sprintf("a failover needs the shared volume %q at this site", m.GetVolume()))
@@ -175,7 +178,7 @@ func (u *unit) promote(ctx context.Context) (*berthv1.ReplicationResponse, error
 	if err := u.edit(ctx, all, func(v *berthv1.Volume) error { activate(v, s.GetBranch()); return nil }); err != nil {
 		return nil, err
 	}
-	if err := u.forget(ctx, slices.DeleteFunc(others, isActive)); err != nil { // disks that were added after the round
+	if err := u.settleOthers(ctx, slices.DeleteFunc(others, isActive)); err != nil {
 		return nil, err
 	}
 	resp, err := u.response(s.GetRound()), error(nil)
@@ -187,6 +190,35 @@ func (u *unit) promote(ctx context.Context) (*berthv1.ReplicationResponse, error
 	}
 	s.Role, s.Round, s.Branch, s.Released, s.Warnings = berthv1.RolePrimary, nil, false, false, nil
 	return resp, u.save(ctx, nil)
+}
+
+// settleOthers handles the standby volumes that the round of a promotion lacks. It forgets the copies of disks that the
+// peer has added since, and keeps this site's own data.
+func (u *unit) settleOthers(ctx context.Context, all []*berthv1.Volume) error {
+	images, err := u.Volumes.Mirror(ctx, all, &berthv1.MirrorOrder{Step: berthv1.MirrorOrder_inspect}, nil)
+	for i := 0; err == nil && i < len(all); i++ {
+		if one := all[i : i+1]; !isOwn(images[i]) {
+			err = u.forget(ctx, one)
+		} else if err = u.order(ctx, berthv1.MirrorOrder_promote, one); err == nil {
+			err = u.edit(ctx, one, func(v *berthv1.Volume) error { activate(v, false); return nil })
+		}
+	}
+	return err
+}
+
+// branchInstead changes a failover whose promotion has failed, such as because rbd-mirror has begun another copy or
+// hangs, to one that branches. It reports whether that is possible.
+func (u *unit) branchInstead(ctx context.Context) bool {
+	s := u.status
+	all, _ := u.split(idsOf(s.GetRound().GetParts()))
+	if s.GetBranch() || slices.ContainsFunc(all, func(v *berthv1.Volume) bool { return !isStandby(v) }) {
+		return false
+	}
+	if images, err := u.inspect(ctx, s.GetRound()); err != nil || !mayBranch(images) {
+		return false
+	}
+	s.Branch, s.Forced = true, true
+	return u.save(ctx, nil) == nil
 }
 
 // activate turns the record of a copy into that of a writable volume. A branch has no snapshots.

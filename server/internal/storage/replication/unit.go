@@ -78,9 +78,12 @@ func (s *Service) reconcile(ctx context.Context, key controller.Key) (again time
 	default:
 		again, err = u.lead(ctx, false)
 	}
-	if errors.As(err, new(controllers.Waiting)) {
+	switch {
+	case errors.As(err, new(controllers.Waiting)):
 		again = waitDelay
-	} else if err != nil {
+	case problem.Is(err, problem.Timeout): // the next attempt may pause the VM for as long
+		again = idlePoll
+	case err != nil:
 		again = retryDelay
 	}
 	return again, u.save(ctx, err)
@@ -101,7 +104,7 @@ func (u *unit) command(verb string) string {
 // save commits the status, with the outcome of the last step.
 func (u *unit) save(ctx context.Context, outcome error) error {
 	s := u.status
-	s.Late = late(s, u.spec.GetSchedule(), time.Now())
+	s.Late, s.FirstCopy = late(s, u.spec.GetSchedule(), time.Now()), awaitsFirstCopy(s, outcome)
 	status := &berthv1.ResourceStatus{ObservedGeneration: u.r.GetGeneration(), Reason: u.reason(outcome), Details: resource.Encode(s)}
 	if status.Ready = status.GetReason() == ""; proto.Equal(status, u.r.GetStatus()) {
 		return nil
@@ -202,7 +205,11 @@ func (u *unit) release(ctx context.Context, all []*berthv1.Volume) error {
 		return err
 	}
 	return u.edit(ctx, all, func(v *berthv1.Volume) error {
-		v.State.Replication, v.State.ReplicationId, v.State.Standby = "", "", false
+		x := v.GetState()
+		if x.GetStandby() && u.Store.View().Resource(resource.VM.Ref(v.GetNamespace(), x.GetVm())) == nil { // an unfinished operation has deleted the VM
+			x.Vm, x.VmId = "", ""
+		}
+		x.Replication, x.ReplicationId, x.Standby = "", "", false
 		return nil
 	})
 }

@@ -97,7 +97,7 @@ func (m *Manager) relocate(ctx context.Context, v *berthv1.Volume, pool string, 
 	}
 	err = m.updateAll(ctx, v.GetNamespace(), parts, func(_ *state.View, all []*berthv1.Volume) error {
 		for _, next := range all {
-			if volumerules.Busy(next) != nil || volumerules.PlaceOf(next) != from {
+			if volumerules.Pinned(next) != nil || volumerules.PlaceOf(next) != from {
 				return problem.New(problem.Conflict, "name", "volume %s has changed meanwhile", next.GetName()).WithRemedy("try again")
 			}
 			x := next.GetState()
@@ -112,7 +112,7 @@ func (m *Manager) relocate(ctx context.Context, v *berthv1.Volume, pool string, 
 
 // checkMoved returns an error unless a volume's data is in another place, and no longer where its record says.
 func (m *Manager) checkMoved(ctx context.Context, view *state.View, v *berthv1.Volume, to *berthv1.VolumeCopy) error {
-	if err := volumerules.Busy(v); err != nil {
+	if err := volumerules.Pinned(v); err != nil {
 		return err
 	}
 	if v.GetNodeId() == "" || view.Node(v.GetNodeId()) != nil {
