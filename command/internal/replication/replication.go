@@ -180,7 +180,7 @@ func (a *app) print(all []*berthv1.Resource) error {
 		a.Printf("No replications.\n")
 		return nil
 	}
-	t := ui.NewTable(ui.Column{Title: "NAMESPACE"}, ui.Column{Title: "NAME"}, ui.Column{Title: "OF", Drop: 1}, ui.Column{Title: "ROLE"},
+	t := ui.NewTable(cli.NamespaceColumn, ui.Column{Title: "NAME"}, ui.Column{Title: "OF", Drop: 1}, ui.Column{Title: "ROLE"},
 		ui.Column{Title: "PEER"}, ui.Column{Title: "COPY AGE"}, ui.Column{Title: "STATUS"})
 	var warnings []string
 	for _, r := range all {

@@ -4,7 +4,7 @@
 # shellcheck shell=bash source=e2e/cloudlab/ceph.sh
 . cloudlab/ceph.sh
 unset BERTH_ADDR BERTH_TOKEN BERTH_CACERT
-LIMIT=900 INTERVAL=1 storagelab=$1 image=$2
+LIMIT=900 INTERVAL=2 storagelab=$1 image=$2
 shift 2
 declare -A hosts=([eu]=h1 [us]=h2)
 
@@ -54,7 +54,7 @@ has_all() {
 }
 
 # mirrored succeeds if both sites run rbd-mirror.
-mirrored() { for region in eu us; do prints '^true$' $region describe pool_mirror ceph -t '{{.status.ready}}' || return; done; }
+mirrored() { for region in eu us; do prints '^pool_mirror/ceph +ready' $region describe pool_mirror ceph || return; done; }
 
 pair() {
 	local monitor key
@@ -91,6 +91,7 @@ replicate() {
 	copy=$(output_of has_copy us db)
 	until_true lacks "$copy" has_copy us db
 	show us replication list
+	eu apply -detach -f - <<<$'replication "db" {\nvm = "db"\nschedule = "@every 1h"\n}'
 	prints '^db\._state ' us volume list || fail "us lacks the VM's TPM state"
 	prints 'not found|no VM' us vm status db || fail 'the VM exists at the standby site'
 	refused 'standby copy' us volume snapshot create db.data
