@@ -12,8 +12,8 @@ eu() { cloudlab on h1 berth -context eu "$@"; }
 us() { cloudlab on h2 berth -context us "$@"; }
 # field REGION REPLICATION FIELD prints a field of a replication's status.
 field() { $1 replication list -t "{{range .}}{{if eq .name \"$2\"}}{{.status.details.$3}}{{end}}{{end}}"; }
-# alerts REGION prints the problems of replications as "SEVERITY NAME SUMMARY".
-alerts() { $1 health -t '{{range .problems}}{{if eq .kind "replication"}}{{.severity}} {{.name}} {{.summary}}{{"\n"}}{{end}}{{end}}' || [ $? -lt 3 ]; }
+# alerts REGION prints the problems of replications as "SEVERITY SUMMARY".
+alerts() { $1 health -t '{{range .problems}}{{if eq .kind "replication"}}{{.severity}} {{.summary}}{{"\n"}}{{end}}{{end}}' || [ $? -lt 3 ]; }
 has_copy() { prints '^berth-round-' field "$1" "$2" copy_id; }
 
 create_cluster() {
@@ -164,7 +164,10 @@ diverge() {
 	cloudlab poweron h1
 	for region in eu us; do until_true prints true field $region db diverged; done
 	show eu replication list
-	for region in eu us; do until_true prints '^critical db has diverged' alerts $region; done
+}
+
+discard() {
+	for region in eu us; do until_true prints '^critical .*db has diverged' alerts $region; done
 	refused 'diverged' us replication sync db
 	refused 'diverged' eu replication switchover -yes db
 	until_true prints '^running$' eu vm status -t '{{.state}}' db
@@ -252,6 +255,22 @@ recreate() {
 	[ "$(eu volume status -t '{{.state.id}}' notes)" = "$(us volume status -t '{{.state.id}}' notes)" ] || fail 'eu still has the old copy'
 }
 
+undo() {
+	say 'A failover is undone while the primary is running'
+	prints 'us is reachable' eu replication failover -yes notes || fail 'the failover gave no warning'
+	notes eu 'echo mistake >note'
+	eu replication discard -yes notes
+	until_true has_copy eu notes
+}
+
+fence() {
+	say "Copies continue after a fence has cut off the peer's rbd-mirror"
+	local client
+	client=$(output_of prints '192\.0\.2\.1:' rbd -c "$LAB/ceph/ceph.conf" status "berth.ceph.$(us volume status -t '{{.state.id}}' notes)")
+	ceph -c "$LAB/ceph/ceph.conf" osd blocklist add "$(grep -Eo -m1 '192[0-9.:/]+' <<<"$client")"
+	us replication sync notes
+}
+
 repair() {
 	say 'Copies continue after the pools were paired again'
 	eu delete -yes pool_mirror ceph
@@ -259,6 +278,19 @@ repair() {
 	eu apply -wait 10m -f "$examples/mirror.hcl" -var peer=us
 	notes us 'echo newer >note'
 	until_true us replication sync notes
+}
+
+tenant() {
+	say 'A second tenant replicates a volume of the same name, once both sites allow it'
+	local token
+	token=$(eu token create -t '{{.secret}}' alice admin:red)
+	sed 's/"default"]/"default", "red"]/' "$examples/mirror.hcl" >"$LAB/mirror.hcl"
+	eu apply -f "$LAB/mirror.hcl" -var peer=us
+	eu apply -token "$token" -n red -detach -f - <<<'replication "notes" { volume = "notes" }'
+	until_true prints 'us refuses.*does not allow namespace "red"' eu replication list -n red
+	us apply -f "$LAB/mirror.hcl" -var peer=eu -var credentials=default/ceph-peer
+	eu replication sync -token "$token" -n red notes
+	[ "$(us volume status -n red -t '{{.state.id}}' notes)" != "$(us volume status -t '{{.state.id}}' notes)" ] || fail 'the tenants share a copy'
 }
 
 abandon() {
@@ -271,6 +303,6 @@ abandon() {
 	prints '^newer$' notes eu 'cat note' || fail 'eu does not have the last copy'
 }
 
-[ $# -gt 0 ] || set -- pair replicate rehearse resize switchover back failover diverge volume recreate repair abandon
+[ $# -gt 0 ] || set -- pair replicate rehearse resize switchover back failover diverge discard volume recreate undo fence repair tenant abandon
 for step; do "$step"; done
 say 'Done'
