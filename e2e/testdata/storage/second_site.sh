@@ -238,6 +238,9 @@ volume() {
 	refused 'permission|denied|may not' us replication failover -token "${red[us]}" -n default -yes notes
 	lacks '^(volume|replication) "notes"' us get all -o hcl || fail 'the export of a standby would create an empty original'
 	prints '^replication "notes"' eu get all -o hcl || fail 'the export of the primary lacks the replication'
+}
+
+move() {
 	show us replication switchover -yes notes
 	prints '^kept$' notes us 'cat note' || fail 'us does not have the reverted content'
 	prints good us volume status notes || fail 'the snapshot was lost'
@@ -303,6 +306,6 @@ abandon() {
 	prints '^newer$' notes eu 'cat note' || fail 'eu does not have the last copy'
 }
 
-[ $# -gt 0 ] || set -- pair replicate rehearse resize switchover back failover diverge discard volume recreate undo fence repair tenant abandon
+[ $# -gt 0 ] || set -- pair replicate rehearse resize switchover back failover diverge discard volume move recreate undo fence repair tenant abandon
 for step; do "$step"; done
 say 'Done'

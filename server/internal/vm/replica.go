@@ -195,8 +195,10 @@ func (x Replicas) Remove(ctx context.Context, namespace, name, id string) error 
 
 // admitDeletion refuses to delete a VM whose volumes are replicated.
 func (s *service) admitDeletion(_ context.Context, r *berthv1.Resource) error {
-	for _, v := range load(r).ownedVolumes(s.Store.View()) {
-		if name := v.GetState().GetReplication(); name != "" {
+	view := s.Store.View()
+	for _, v := range load(r).ownedVolumes(view) {
+		// The volumes go to the recycle bin once a deleted replication has released them.
+		if name := v.GetState().GetReplication(); name != "" && view.Resource(resource.Replication.Ref(r.GetNamespace(), name)).GetDeleteTime() == nil {
 			return problem.New(problem.Conflict, "name", "VM %q is replicated to another site", r.GetName()).
 				WithRemedy("delete its copy first, with %s %s", problem.Command("berth delete replication"), name)
 		}

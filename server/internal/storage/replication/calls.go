@@ -59,11 +59,14 @@ func (s *Service) Answer(ctx context.Context, region string, call *berthv1.Repli
 		return nil, err
 	}
 	name := controller.Key{Namespace: key.GetNamespace(), Name: key.GetName()}
-	if call.GetGet() != nil {
-		return s.load(name).answer(region, key), nil
+	// A step may hold the lock for long. The peer repeats a release until the role has changed.
+	if u := s.load(name); call.GetGet() != nil || call.GetOffer() == nil && u.role() != berthv1.RolePrimary {
+		return u.answer(region, key), nil
 	}
 	unlock, err := s.lock(ctx, name)
-	if err != nil {
+	if err != nil && call.GetOffer() == nil {
+		return s.load(name).answer(region, key), nil
+	} else if err != nil {
 		return nil, err
 	}
 	defer unlock()

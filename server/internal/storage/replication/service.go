@@ -121,7 +121,7 @@ func (s *Service) SyncReplication(ctx context.Context, q *berthv1.ReplicationReq
 // SwitchoverReplication implements ReplicationService.
 func (s *Service) SwitchoverReplication(ctx context.Context, q *berthv1.ReplicationRequest) (*response, error) {
 	var released time.Time
-	checked := false
+	checked, begun := false, false
 	return s.poll(ctx, keyOf(q), func(u *unit) (*response, error) {
 		switch {
 		case u.role() == berthv1.RolePromoting:
@@ -144,7 +144,9 @@ func (s *Service) SwitchoverReplication(ctx context.Context, q *berthv1.Replicat
 		}
 		// The peer's offers need the lock meanwhile.
 		peer, err := u.call(ctx, &berthv1.ReplicationCall{Release: u.key()})
-		switch {
+		switch begun = begun || peer.GetRole() == berthv1.RoleDemoting; {
+		case begun && (problem.Is(err, problem.Unavailable) || problem.Is(err, problem.Timeout)): // such as an election at the peer
+			return nil, nil
 		case err != nil || peer.GetRole() == berthv1.RolePrimary || peer.GetRole() == berthv1.RoleDemoting:
 			return nil, err
 		case peer.GetRole() == berthv1.RolePromoting:
