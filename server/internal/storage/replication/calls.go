@@ -59,11 +59,14 @@ func (s *Service) Answer(ctx context.Context, region string, call *berthv1.Repli
 		return nil, err
 	}
 	name := controller.Key{Namespace: key.GetNamespace(), Name: key.GetName()}
-	if call.GetGet() != nil {
-		return s.load(name).answer(region, key), nil
+	// A step may hold the lock for long. The peer repeats a release until the role has changed.
+	if u := s.load(name); call.GetGet() != nil || call.GetOffer() == nil && u.role() != berthv1.RolePrimary {
+		return u.answer(region, key), nil
 	}
 	unlock, err := s.lock(ctx, name)
-	if err != nil {
+	if err != nil && call.GetOffer() == nil {
+		return s.load(name).answer(region, key), nil
+	} else if err != nil {
 		return nil, err
 	}
 	defer unlock()
@@ -119,7 +122,10 @@ func (s *Service) answerOffer(ctx context.Context, region string, name controlle
 	}
 	switch {
 	case !u.is(region, offer.GetKey()) || u.status.GetSubjectId() != offer.GetSubjectId():
-		return problem.New(problem.Exists, "", "another replication is named %q there", name.Name).WithRemedy("delete one of the two")
+		if u.role() == berthv1.RoleStandby {
+			s.requeue(name) // it deletes itself if the peer has replaced it
+		}
+		return problem.New(problem.Exists, "", "another replication is named %q there", name.Name).WithRemedy("wait until it is deleted, or choose another name")
 	case u.r.GetDeleteTime() != nil:
 		return problem.New(problem.Conflict, "", "the replication is being deleted there")
 	case u.role() == berthv1.RoleStandby && !diverged(u.status, berthv1.RolePrimary, offer.GetForced()):

@@ -132,8 +132,13 @@ func checkSchedule(schedule string) error {
 // admitDeletion protects a copy that may be the only one, and an unfinished operation.
 func admitDeletion(_ context.Context, r *berthv1.Resource) error {
 	s := resource.ReplicationStatus(r)
-	if s.GetRole() == "" || s.GetRole() == berthv1.RolePrimary || s.GetRole() == berthv1.RoleStandby && s.GetCopyId() == "" && !s.GetDiverged() {
+	switch s.GetRole() {
+	case "", berthv1.RolePrimary, berthv1.RoleDiscarding: // the remaining volumes become ordinary ones
 		return nil
+	case berthv1.RoleStandby:
+		if s.GetCopyId() == "" && !s.GetDiverged() && !s.GetReleased() {
+			return nil
+		}
 	}
 	return problem.New(problem.Conflict, "name", "replication %q is %s here, and has data", r.GetName(), s.GetRole()).
 		WithRemedy("delete it at the primary site; if that is lost, first run %s %s", problem.Command("berth replication failover"), r.GetName())
