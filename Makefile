@@ -397,6 +397,9 @@ containers:
 	@hack/need fusermount3 fuse3
 	@hack/unpack $(UNPACKED) docker-registry docker-registry
 	@hack/unpack $(UNPACKED) lxcfs lxcfs
+	@hack/need catatonit catatonit
+	@hack/need bindfs bindfs
+	@$(if $(BERTH_TEST_FULL),hack/unpack $(UNPACKED) runsc runsc)
 
 .PHONY: stargz
 stargz:

@@ -130,6 +130,8 @@ type Task struct {
 	// Network and the following fields describe what the agent has set up for the task. They
 	// may be empty in Remove.
 	Network Network
+	// UserNamespace is set if the group's containers run in one. It owns Network.Namespace.
+	UserNamespace *UserNamespace
 	// Mounts are applied in order.
 	Mounts      []Mount
 	DeviceNodes []DeviceNode
@@ -189,6 +191,9 @@ type Handle struct {
 	// ImageDigest and ImageCheck describe the image that the task runs, if it has one.
 	ImageDigest string       `json:"image_digest,omitempty"`
 	ImageCheck  *HealthCheck `json:"image_check,omitempty"`
+	// LayerDir holds the files that this run writes to its root filesystem. The agent counts it against
+	// the group's disk. It is empty if the task has no such directory.
+	LayerDir string `json:"layer_dir,omitempty"`
 }
 
 // HealthCheck is the health check that an image declares. Zero values are unspecified.

@@ -51,6 +51,16 @@ type Network struct {
 	Taps []Tap `json:"taps,omitempty"`
 }
 
+// UserNamespaceSize is the number of user IDs, and of group IDs, in a UserNamespace.
+const UserNamespaceSize = 65536
+
+// UserNamespace is the user namespace that the agent has created for a task's allocation.
+type UserNamespace struct {
+	Path string `json:"path"`
+	// HostID is the host's user ID and group ID for ID 0 of the namespace.
+	HostID uint32 `json:"host_id"`
+}
+
 // Tap is a tap device that the agent has connected to a tenant network. It is a multi-queue device
 // if and only if its nic block sets more than one queue.
 type Tap struct {

@@ -95,7 +95,7 @@ func Canonicalize(job *berthv1.Job) *berthv1.Job {
 			fillReschedule(job.GetType(), g.GetReschedule())
 			g.Reschedule.MaxDelay = maxDuration(g.Reschedule.MaxDelay, g.Reschedule.Delay)
 		}
-		if g.Network == nil && g.Mesh != nil {
+		if g.Network == nil && (g.Mesh != nil || g.UserNamespace) {
 			g.Network = &berthv1.Network{}
 		}
 		if g.Network != nil {

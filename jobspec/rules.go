@@ -106,6 +106,7 @@ func (c *checker) group(job *berthv1.Job, g *berthv1.Group, path string) {
 	c.completion(job, g, path)
 	c.waits(job, g, path)
 	c.volumes(job, g, path)
+	c.userNamespace(g, path)
 	keys := elementKeysOf(g, "tasks")
 	for i, t := range g.GetTasks() {
 		at := path + ".tasks[" + keys[i] + "]"

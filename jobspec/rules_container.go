@@ -27,6 +27,9 @@ func (c *checker) container(job *berthv1.Job, t *berthv1.Task, path string) {
 	}
 	c.capabilities(config.GetCapAdd(), path+".config.cap_add")
 	c.capabilities(config.GetCapDrop(), path+".config.cap_drop")
+	if runtime := config.GetRuntime(); config.SharesPIDs() && (runtime == "runsc" || runtime == "kata") {
+		c.add(path+".config.pid_mode", "remove pid_mode", "runtime %q runs each container on its own kernel, so it cannot share a PID namespace", runtime)
+	}
 	image := config.GetImage()
 	if transport, file, _ := strings.Cut(image, ":"); transport == "oci-archive" || transport == "docker-archive" {
 		if !strings.HasPrefix(file, "/") {
@@ -38,4 +41,25 @@ func (c *checker) container(job *berthv1.Job, t *berthv1.Task, path string) {
 	config.Check(slices.ContainsFunc(job.GetGroups(), func(g *berthv1.Group) bool {
 		return slices.Contains(g.GetTasks(), t) && g.NetworkMode() == "host"
 	}), report)
+}
+
+// userNamespace checks that a group's containers can run in a user namespace, if it asks for one.
+func (c *checker) userNamespace(g *berthv1.Group, path string) {
+	switch at := path + ".user_namespace"; {
+	case !g.GetUserNamespace():
+		return
+	case !g.HasContainers():
+		c.add(at, "remove user_namespace", "user_namespace applies to containers, and the group has none")
+	case slices.ContainsFunc(g.GetTasks(), (*berthv1.Task).HasNetworkStack):
+		c.add(at, "move the VM to another group", "a group with a VM cannot have a user namespace")
+	case g.NetworkMode() == berthv1.NetworkHost:
+		c.add(at, `use the network mode "bridge", or attach a network`, "a group in a user namespace cannot use the host's network")
+	}
+	keys := elementKeysOf(g, "tasks")
+	for i, t := range g.GetTasks() {
+		config, _ := configOf(t).(*berthv1.ContainerConfig)
+		if field := config.UserNamespaceConflict(); field != "" {
+			c.add(path+".tasks["+keys[i]+"].config."+field, "remove it, or the group's user_namespace", "%s needs the node's user IDs, but the group has a user namespace", field)
+		}
+	}
 }

@@ -14,6 +14,12 @@ func policyWarnings(g *berthv1.Group, where string, warn func(string, ...any)) {
 	if g.GetEphemeral() && !g.HasPersistentDisks() {
 		warn("%s: ephemeral has no effect, because no task has VM disks", where)
 	}
+	if g.GetEnforceDisk() && g.HasPersistentDisks() && !g.HasContainers() {
+		warn("%s: enforce_disk has no effect, because VM disks have their own sizes", where)
+	}
+	if g.GetUserNamespace() && slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool { return !t.IsContainer() && !t.IsMeshSidecar() }) {
+		warn("%s: user_namespace applies only to containers; the other tasks have the node's user IDs", where)
+	}
 	if g.GetStateful() != nil {
 		d := g.GetOnDisconnect()
 		// An instance with its own volume in the pool "local" cannot be replaced in any case.

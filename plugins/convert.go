@@ -27,6 +27,7 @@ func taskToWire(t *drivers.Task) *berthv1.DriverTask {
 		DeviceNodes: convertAll(t.DeviceNodes, deviceNodeToWire), OciHooks: convertAll(t.OCIHooks, ociHookToWire),
 		OwnedFiles: convertAll(t.OwnedFiles, ownedFileToWire), ImageDigest: t.ImageDigest, Volumes: convertAll(t.Volumes, volumeToWire),
 		Standby: standbyToWire(t.Standby), Stopped: t.Stopped, BestEffort: bestEffortToWire(t.BestEffort),
+		UserNamespace: userNamespaceToWire(t.UserNamespace),
 	}
 }
 
@@ -47,7 +48,22 @@ func taskFromWire(t *berthv1.DriverTask) *drivers.Task {
 		Network: networkFromWire(t.GetNetwork()), Mounts: convertAll(t.GetMounts(), mountFromWire), GIDs: t.GetGids(),
 		DeviceNodes: convertAll(t.GetDeviceNodes(), deviceNodeFromWire), OCIHooks: convertAll(t.GetOciHooks(), ociHookFromWire),
 		OwnedFiles: convertAll(t.GetOwnedFiles(), ownedFileFromWire), ImageDigest: t.GetImageDigest(), Volumes: convertAll(t.GetVolumes(), volumeFromWire),
+		UserNamespace: userNamespaceFromWire(t.GetUserNamespace()),
 	}
+}
+
+func userNamespaceToWire(ns *drivers.UserNamespace) *berthv1.DriverUserNamespace {
+	if ns == nil {
+		return nil
+	}
+	return &berthv1.DriverUserNamespace{Path: ns.Path, HostId: ns.HostID}
+}
+
+func userNamespaceFromWire(ns *berthv1.DriverUserNamespace) *drivers.UserNamespace {
+	if ns == nil {
+		return nil
+	}
+	return &drivers.UserNamespace{Path: ns.GetPath(), HostID: ns.GetHostId()}
 }
 
 func handleToWire(h *drivers.Handle) *berthv1.DriverHandle {
@@ -57,6 +73,7 @@ func handleToWire(h *drivers.Handle) *berthv1.DriverHandle {
 	return &berthv1.DriverHandle{
 		Driver: h.Driver, Version: uint32(max(h.Version, 0)), Pid: uint32(max(h.PID, 0)),
 		StartedAt: timestamppb.New(h.StartedAt), State: h.State, ImageDigest: h.ImageDigest, ImageCheck: healthCheckToWire(h.ImageCheck),
+		LayerDir: h.LayerDir,
 	}
 }
 
@@ -67,7 +84,7 @@ func handleFromWire(h *berthv1.DriverHandle) *drivers.Handle {
 	return &drivers.Handle{
 		Driver: h.GetDriver(), Version: int(h.GetVersion()), PID: int(h.GetPid()),
 		StartedAt: timeFromWire(h.GetStartedAt()), State: h.GetState(),
-		ImageDigest: h.GetImageDigest(), ImageCheck: healthCheckFromWire(h.GetImageCheck()),
+		ImageDigest: h.GetImageDigest(), ImageCheck: healthCheckFromWire(h.GetImageCheck()), LayerDir: h.GetLayerDir(),
 	}
 }
 

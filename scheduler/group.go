@@ -132,7 +132,7 @@ func GroupCount(g *berthv1.Group) int {
 // between instances.
 func (g *Group) compileChecks(job *berthv1.Job, group *berthv1.Group) error {
 	drivers := map[string]bool{}
-	constraints := group.GetConstraints()
+	constraints := slices.Concat(group.GetConstraints(), group.ImpliedConstraints())
 	for _, t := range group.GetTasks() {
 		drivers[t.GetDriver()] = true
 		constraints = slices.Concat(constraints, t.GetConstraints(), t.ImpliedConstraints())

@@ -114,6 +114,7 @@ func (s *spec) build() (*drivers.Task, error) {
 		Variables:   s.variables,
 		Peers:       s.peers,
 	}
+	t.UserNamespace = s.setup.UserNamespace
 	s.unpinSimulated(t)
 	t.Dirs.Place = storage.Place(tenancy.Scope(t.Namespace, t.NamespaceID), t.Job, t.Group, s.alloc.GetIndex(), t.Name)
 	if t.Resources == nil {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/berthd/berth/agent/internal/fleet/diskwatch"
+	"github.com/berthd/berth/agent/store"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -38,15 +39,15 @@ func (m *Manager) WatchDisk(ctx context.Context, onPressure func(bool)) {
 	w.Run(ctx)
 }
 
-// DiskUsage measures the directory of the alloc with the given id or id prefix.
+// DiskUsage measures the directory and the writable layers of the alloc with the given id or id prefix.
 func (m *Manager) DiskUsage(ctx context.Context, prefix string) (*berthv1.DiskUsage, error) {
 	a, err := m.find(prefix)
 	if err != nil {
 		return nil, err
 	}
 	limit := a.diskLimit()
-	used, err := diskwatch.Usage(ctx, limit.Dir)
-	return &berthv1.DiskUsage{UsedBytes: used, LimitBytes: limit.LimitBytes, Enforced: m.cfg.Disk.Enforce && limit.LimitBytes > 0}, err
+	used, err := limit.Used(ctx)
+	return &berthv1.DiskUsage{UsedBytes: used, LimitBytes: limit.LimitBytes, Enforced: (m.cfg.Disk.Enforce || limit.Enforce) && limit.LimitBytes > 0}, err
 }
 
 func (m *Manager) diskLimits() (limits []diskwatch.Alloc) {
@@ -62,13 +63,35 @@ func (m *Manager) diskLimits() (limits []diskwatch.Alloc) {
 }
 
 // diskLimit returns the allocation's disk limit. A group with VM disks has no limit, because those
-// disks are stored in the allocation directory and are sized separately.
+// disks are stored in the allocation directory and are sized separately. With enforce_disk, its
+// containers' layers still have one.
 func (a *alloc) diskLimit() diskwatch.Alloc {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	limit := diskwatch.Alloc{ID: a.id, Dir: a.m.cfg.Layout.AllocDir(a.id), Persistent: a.group.GetStateful().GetStickyDisk()}
-	if !a.group.HasPersistentDisks() {
+	switch limit.Enforce = a.group.GetEnforceDisk(); {
+	case !a.group.HasPersistentDisks():
 		limit.LimitBytes = a.group.GetDiskMib() << 20
+	case limit.Enforce && a.group.HasContainers():
+		limit.Dir, limit.LimitBytes = "", a.group.GetDiskMib()<<20
+	}
+	for _, t := range a.tasks {
+		if layer := t.layer.Load(); layer != nil {
+			limit.Layers = append(limit.Layers, *layer)
+		}
 	}
 	return limit
+}
+
+// publishLayer makes the writable layer of the current run available to diskLimit.
+func (t *task) publishLayer() {
+	h := t.rec.Handle
+	if t.rec.Phase != store.Running || h == nil || h.LayerDir == "" {
+		t.layer.Store(nil)
+		return
+	}
+	runStart := t.rec.State.GetStartTime().AsTime()
+	t.layer.Store(&diskwatch.Layer{Dir: h.LayerDir, PID: h.PID, Stop: func(reason string) {
+		t.updateAndWake(func() { t.liveness = livenessFailure{reason: reason, runStart: runStart, diskExceeded: true} })
+	}})
 }

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/berthd/berth/agent/internal/fleet/diskwatch"
 	"github.com/berthd/berth/agent/store"
 	"github.com/berthd/berth/internal/delay"
 )
@@ -21,6 +22,8 @@ type task struct {
 	done  chan struct{} // closed when the goroutine has returned
 	// image is rec.Image, for other goroutines.
 	image atomic.Pointer[store.Image]
+	// layer is the writable layer of the current run, or nil, for other goroutines.
+	layer atomic.Pointer[diskwatch.Layer]
 	// downSinceBoot is set if the task ran before the host shut down, and has not started since.
 	downSinceBoot atomic.Bool
 	mailbox
@@ -133,8 +136,12 @@ func (t *task) applyPendingRequests() uint64 {
 		t.event("restart ordered", restart)
 		t.unsaved = true
 	case liveness.reason != "" && !stop && t.rec.Phase == store.Running && t.rec.Unhealthy == "" && liveness.runStart.Equal(t.rec.State.GetStartTime().AsTime()):
-		t.rec.Unhealthy = liveness.reason
-		t.event("unhealthy", liveness.reason)
+		t.rec.Unhealthy, t.rec.DiskExceeded = liveness.reason, liveness.diskExceeded
+		if liveness.diskExceeded {
+			t.event("disk exceeded", liveness.reason)
+		} else {
+			t.event("unhealthy", liveness.reason)
+		}
 		t.unsaved = true
 	case restart != "" && t.rec.Phase == store.Waiting:
 		t.rec.NotBefore = time.Time{}

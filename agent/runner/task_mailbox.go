@@ -83,7 +83,7 @@ func (b *mailbox) applyDirective(d directive, delay time.Duration) {
 
 // failLiveness stops the task and applies its restart policy as for a failure.
 func (b *mailbox) failLiveness(reason string, runStart time.Time) {
-	b.updateAndWake(func() { b.liveness = livenessFailure{reason, runStart} })
+	b.updateAndWake(func() { b.liveness = livenessFailure{reason: reason, runStart: runStart} })
 }
 
 // interruptible returns a context that is cancelled by any new request or, if stopOnly is set,
@@ -126,10 +126,11 @@ func notAfter(start, now time.Time) time.Time {
 	return start
 }
 
-// livenessFailure is a failed liveness check.
+// livenessFailure is a failed liveness check, or a writable layer that exceeds the group's disk.
 type livenessFailure struct {
-	reason   string
-	runStart time.Time // start time of the run that failed the check
+	reason       string
+	runStart     time.Time // start time of the run that failed the check
+	diskExceeded bool
 }
 
 // wasCancelled reports whether an operation was cancelled by a mailbox request or by the agent's

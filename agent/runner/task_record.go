@@ -62,7 +62,10 @@ func (t *task) progress(kind, message string) {
 }
 
 // publish passes the task's state to its allocation, which reports it to the servers.
-func (t *task) publish(urgent bool) { t.alloc.publish(proto.CloneOf(t.rec.State), urgent) }
+func (t *task) publish(urgent bool) {
+	t.publishLayer()
+	t.alloc.publish(proto.CloneOf(t.rec.State), urgent)
+}
 
 // save publishes and stores the record.
 func (t *task) save(point string) error {

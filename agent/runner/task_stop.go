@@ -26,6 +26,9 @@ func (t *task) doStop(ctx context.Context) error {
 	}
 	dt, _ := t.build()
 	t.prepareStop(ctx, d, dt)
+	if t.rec.Unhealthy != "" && t.rec.DiskExceeded {
+		dt.KillTimeout = 0 // the task could fill the disk meanwhile
+	}
 	stopCtx, release := t.stopContext(ctx, dt)
 	defer release()
 	if t.rec.Restart == "" && t.rec.Unhealthy == "" && t.failures == 0 {

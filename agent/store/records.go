@@ -64,6 +64,8 @@ type Task struct {
 	Restart string `json:"restart,omitempty"`
 	// Unhealthy is the reason for a pending stop that the restart policy treats as a failure.
 	Unhealthy string `json:"unhealthy,omitempty"`
+	// DiskExceeded qualifies Unhealthy: the task's writable layer is too large.
+	DiskExceeded bool `json:"disk_exceeded,omitempty"`
 	// Limits is the formatted limits that the driver last applied, or "" if unknown.
 	Limits string `json:"limits,omitempty"`
 	// Config is the digest of the config that was prepared last, for a task that restarts in place.

@@ -100,6 +100,9 @@ func (p *process) spec(ctx context.Context, client *containerd.Client, req *driv
 		if s.Process.User, err = spec.LookupUser(accounts, req.User, p.task.record.ExtraGIDs); err != nil {
 			return nil, err
 		}
+		if err := spec.CheckMapped(s.Process.User); err != nil && len(s.Linux.UIDMappings) > 0 {
+			return nil, err
+		}
 	}
 	if req.TTY {
 		s.Process.Env = append([]string{"TERM=xterm"}, s.Process.Env...)

@@ -33,6 +33,14 @@ func (d *Driver) Probe(ctx context.Context) (*berthv1.DriverInfo, error) {
 	if _, err := d.cfg.Policy.LXCFSDir(); err == nil {
 		info.Attributes["lxcfs"] = "true"
 	}
+	if err := checkUserNamespaces(); err == nil {
+		info.Attributes["user_namespace"] = "true"
+	} else {
+		info.Message += "; no user namespaces: " + err.Error()
+	}
+	if _, err := exec.LookPath(pauseProgram); err == nil {
+		info.Attributes["shared_pid"] = "true"
+	}
 	for name, r := range d.runtimes() {
 		if r.missingProgram() == "" {
 			info.Attributes["runtime."+name] = "true"

@@ -14,12 +14,16 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/drivers/container/internal/stage"
 )
 
 // createdFile is written to the state directory before anything is created for a task. If the file
 // is absent, Remove does not need containerd, so a task that failed because containerd is down can
 // still be removed and report its failure.
 const createdFile = "created"
+
+// sharesPIDsFile is written to the state directory before the task joins a pause container.
+const sharesPIDsFile = "shares-pids"
 
 // Remove implements drivers.Driver.
 func (d *Driver) Remove(ctx context.Context, t *drivers.Task, h *drivers.Handle) error {
@@ -49,19 +53,27 @@ func (d *Driver) remove(ctx context.Context, t *drivers.Task, force bool) error 
 	if err := c.group.Remove(); err != nil {
 		return toProblem("delete the container's cgroup", err)
 	}
+	if _, err := os.Stat(filepath.Join(c.dir, sharesPIDsFile)); err == nil {
+		if err := d.pauseOf(t, c).leave(ctx); err != nil {
+			return toProblem("delete the pause container", err)
+		}
+	}
 	c.logger.drain(ctx)
 	c.host.Tidy(loggerGroup)
 	d.tasks.Delete(t.ID)
 	return toProblem("delete the container's state", c.clearState())
 }
 
-// deleteContainer deletes whichever of the task, the snapshot and the container exist.
+// deleteContainer deletes whichever of the task, the stage, the snapshot and the container exist.
 func (d *Driver) deleteContainer(ctx context.Context, id string) error {
 	client, err := d.daemon.Client(ctx)
 	if err != nil {
 		return err
 	}
 	if err := deleteTask(ctx, client.TaskService(), id); err != nil && !isNotFound(err) {
+		return err
+	}
+	if err := stage.Remove(ctx, id); err != nil {
 		return err
 	}
 	container, err := client.ContainerService().Get(ctx, id)

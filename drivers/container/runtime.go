@@ -3,15 +3,18 @@ package container
 import (
 	"cmp"
 	"maps"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/containerd/containerd/api/types/runc/options"
 	"github.com/containerd/containerd/v2/core/containers"
 	"github.com/containerd/typeurl/v2"
 
+	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/problem"
 )
 
@@ -21,12 +24,21 @@ const (
 )
 
 // runtime is a containerd runtime type. For runcShim, binary is the OCI runtime that it calls.
-type runtime struct{ shim, binary string }
+type runtime struct {
+	shim, binary string
+	// gVisor is set if binary is runsc.
+	gVisor bool
+}
+
+// gVisorScript runs runsc with the kernel's network stack, in the group's network namespace. Its own stack
+// would take the addresses from that namespace, and so from DNS, the other tasks and the next run.
+// containerd's shim cannot pass flags.
+const gVisorScript = "#!/bin/sh\nexec runsc --network=host \"$@\"\n"
 
 func (d *Driver) runtimes() map[string]runtime {
 	all := map[string]runtime{
 		defaultRuntime: {shim: runcShim, binary: "runc"},
-		"runsc":        {shim: "io.containerd.runsc.v1"},
+		"runsc":        {shim: runcShim, binary: "runsc", gVisor: true},
 		"kata":         {shim: "io.containerd.kata.v2"},
 	}
 	for name, value := range d.cfg.Runtimes {
@@ -67,12 +79,26 @@ func (r runtime) missingProgram() string {
 }
 
 // sandboxed reports whether the runtime runs a kernel of its own, sized by the OCI specification.
-func (r runtime) sandboxed() bool { return r.shim != runcShim }
+func (r runtime) sandboxed() bool { return r.shim != runcShim || r.gVisor }
 
-func (r runtime) info() (containers.RuntimeInfo, error) {
+// info describes the runtime to containerd. It may write a script to stateDir. users may be nil.
+func (r runtime) info(stateDir string, users *drivers.UserNamespace) (containers.RuntimeInfo, error) {
 	if r.binary == "" {
 		return containers.RuntimeInfo{Name: r.shim}, nil
 	}
-	opts, err := typeurl.MarshalAny(&options.Options{BinaryName: r.binary})
+	o := &options.Options{BinaryName: r.binary}
+	if users != nil { // the owner of the pipes can reopen /dev/stdout
+		o.IoUid, o.IoGid = users.HostID, users.HostID
+	}
+	if r.gVisor {
+		o.BinaryName = filepath.Join(stateDir, "runsc")
+		syscall.ForkLock.RLock() // a child that inherits the open file would make it busy
+		err := os.WriteFile(o.GetBinaryName(), []byte(gVisorScript), 0o700)
+		syscall.ForkLock.RUnlock()
+		if err != nil {
+			return containers.RuntimeInfo{}, err
+		}
+	}
+	opts, err := typeurl.MarshalAny(o)
 	return containers.RuntimeInfo{Name: r.shim, Options: opts}, err
 }

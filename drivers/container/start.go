@@ -53,6 +53,12 @@ func (d *Driver) resolve(ctx context.Context, t *drivers.Task) (*spec.Builder, r
 		// lxcfs finds the cgroup by the reading process, which would be the sandbox's file server.
 		err = problem.New(problem.Invalid, "config.lxcfs", "runtime %q has its own /proc", b.Config.GetRuntime()).WithRemedy("remove lxcfs")
 	}
+	if err == nil && b.Config.SharesPIDs() {
+		err = checkSharedPIDs(r, b.Config.GetRuntime())
+	}
+	if err == nil && t.UserNamespace != nil && r.shim != runcShim {
+		err = problem.New(problem.Invalid, "config.runtime", "runtime %q cannot run in the group's user namespace", b.Config.GetRuntime()).WithRemedy("use runc or runsc")
+	}
 	return b, r, err
 }
 
@@ -91,6 +97,8 @@ type launch struct {
 	builder   *spec.Builder
 	image     *image.Image
 	container containers.Container
+	runtime   runtime
+	pause     pause
 	lock      func(key string) (unlock func())
 }
 
@@ -99,7 +107,7 @@ func (d *Driver) newLaunch(ctx context.Context, t *drivers.Task) (*launch, error
 	if err != nil {
 		return nil, err
 	}
-	l := &launch{request: t, builder: b, lock: d.lock}
+	l := &launch{request: t, builder: b, runtime: r, lock: d.lock}
 	policy := b.Config.GetPullPolicy()
 	if policy == image.Always {
 		policy = image.Missing // Prepare has just pulled
@@ -127,8 +135,8 @@ func (d *Driver) newLaunch(ctx context.Context, t *drivers.Task) (*launch, error
 			"berth/namespace": t.Namespace, "berth/job": t.Job, "berth/alloc": t.AllocID, "berth/task": t.Name, image.DigestLabel: l.image.Digest,
 		},
 	}
-	l.container.Runtime, err = r.info()
-	return l, err
+	l.pause = d.pauseOf(t, l.task)
+	return l, nil
 }
 
 func (l *launch) run(ctx context.Context) error {
@@ -141,6 +149,16 @@ func (l *launch) run(ctx context.Context) error {
 	defer c.host.Hold()()
 	if err := l.createCgroup(); err != nil {
 		return err
+	}
+	if l.builder.Config.SharesPIDs() {
+		if err := os.WriteFile(filepath.Join(c.dir, sharesPIDsFile), nil, 0o600); err != nil {
+			return err
+		}
+		pid, err := l.pause.join(ctx, l.client, l.request)
+		if err != nil {
+			return err
+		}
+		l.builder.JoinPIDNamespace(pid)
 	}
 	return c.logger.start(func() error {
 		mounts, err := l.createContainer(ctx)
@@ -197,7 +215,8 @@ func (l *launch) createCgroup() error {
 	return c.group.Set(limits)
 }
 
-// createContainer creates the writable snapshot and the container, and returns the root filesystem.
+// createContainer creates the writable snapshot and the container, and returns the root filesystem
+// that containerd must mount, if any.
 func (l *launch) createContainer(ctx context.Context) ([]mount.Mount, error) {
 	// The label protects the snapshot until Remove deletes it. A lease would cost two more commits.
 	keep := snapshots.WithLabels(map[string]string{"containerd.io/gc.root": name})
@@ -206,6 +225,16 @@ func (l *launch) createContainer(ctx context.Context) ([]mount.Mount, error) {
 		return nil, err
 	}
 	if err := mount.WithReadonlyTempMount(ctx, mounts, l.useImageFiles); err != nil {
+		return nil, err
+	}
+	l.task.record.LayerDir = layerDir(mounts)
+	if l.request.UserNamespace != nil {
+		if err := l.enterUserNamespace(ctx, mounts); err != nil {
+			return nil, err
+		}
+		mounts = nil
+	}
+	if l.container.Runtime, err = l.runtime.info(l.task.dir, l.request.UserNamespace); err != nil {
 		return nil, err
 	}
 	if l.container.Spec, err = typeurl.MarshalAny(l.builder.Spec); err != nil {

@@ -30,6 +30,7 @@ type record struct {
 	ImageDigest string               `json:"image_digest,omitempty"`
 	ImageCheck  *drivers.HealthCheck `json:"image_check,omitempty"`
 	ExtraGIDs   []uint32             `json:"extra_gids,omitempty"`
+	LayerDir    string               `json:"layer_dir,omitempty"`
 	// Exit is kept because containerd 1.7 and later drop exited tasks when they restart.
 	Exit *drivers.Exit `json:"exit,omitempty"`
 }
@@ -84,7 +85,7 @@ func (c *task) save() error {
 func (c *task) handle() *drivers.Handle {
 	return &drivers.Handle{
 		Driver: name, Version: handleVersion, PID: c.record.PID, StartedAt: c.record.StartedAt,
-		ImageDigest: c.record.ImageDigest, ImageCheck: c.record.ImageCheck,
+		ImageDigest: c.record.ImageDigest, ImageCheck: c.record.ImageCheck, LayerDir: c.record.LayerDir,
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/cgroup"
+	"github.com/berthd/berth/drivers/container/internal/stage"
 	"github.com/berthd/berth/internal/delay"
 )
 
@@ -33,6 +34,9 @@ func (d *Driver) Wait(ctx context.Context, id string) (*drivers.Exit, error) {
 		case err == nil:
 			exit := exitOf(resp)
 			exit.OOMKilled = !exit.OK() && cgroup.OOMKills(c.group.OOMFile()) > 0
+			if !exit.OK() && stage.Broken(c.id) {
+				exit.Err = "a mount was lost, because its bindfs process exited"
+			}
 			c.setExit(exit)
 		case isNotFound(err):
 			c.setExit(&drivers.Exit{At: time.Now(), Err: "exit status unknown: containerd no longer has the container's task"})
@@ -46,7 +50,7 @@ func (d *Driver) Wait(ctx context.Context, id string) (*drivers.Exit, error) {
 	return new(*c.exit()), nil
 }
 
-// waitProcess waits for the main process, and keeps the log copier running meanwhile.
+// waitProcess waits for the main process, and watches its helper processes meanwhile.
 func (d *Driver) waitProcess(ctx context.Context, c *task) (resp *tasks.WaitResponse, err error) {
 	client, err := d.daemon.Client(ctx)
 	if err != nil {
@@ -64,6 +68,9 @@ func (d *Driver) waitProcess(ctx context.Context, c *task) (resp *tasks.WaitResp
 		case <-time.After(loggerCheckInterval):
 			if err := c.logger.ensure(); err != nil {
 				d.cfg.Log.Warn("cannot restart a container's log copier", "container", c.id, "error", err)
+			}
+			if stage.Broken(c.id) { // only a restart mounts it again
+				_ = d.kill(ctx, c, syscall.SIGKILL) // repeated at the next check
 			}
 		}
 	}

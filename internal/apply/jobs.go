@@ -110,6 +110,7 @@ func (h jobs) plan(ctx context.Context, c *Change, p *Plan) error {
 	}
 	limits := p.limits(c.Namespace)
 	admitted := resource.LimitPreemption(limits, resource.LimitDefaultPriority(limits, jobspec.Canonicalize(job), job))
+	admitted = resource.LimitContainers(limits, admitted)
 	newLimits := p.pending(ID{Kind: resource.Limits.Name, Name: c.Namespace}) != nil
 	if newLimits {
 		if err := resource.CheckJob(limits, admitted); err != nil {

@@ -19,7 +19,7 @@ const (
 	Sites         Feature = "sites"
 	// CephHost is for the hosts that store Ceph's data. It is never a default.
 	CephHost Feature = "ceph"
-	SAN           Feature = "san"
+	SAN      Feature = "san"
 )
 
 // Features lists the features that an operator can choose.
@@ -75,6 +75,8 @@ const (
 	Virtiofsd
 	SharedLVM
 	CephMirror
+	Catatonit
+	Bindfs
 )
 
 // The repositories that a default installation may lack.
@@ -103,6 +105,8 @@ var table = [...]row{
 	IPTables:      {Base, Agent, "", "iptables", "", "iptables-nft", ""},
 	Containerd:    {Containers, Agent, "", "containerd runc", "", "containerd runc", epelDocker},
 	ContainerInit: {Containers, Agent, "", "tini", universe, "tini-static", epel},
+	Catatonit:     {Containers, Agent, "", "catatonit", universe, "catatonit", ""},
+	Bindfs:        {Containers, Agent, "", "bindfs", universe, "bindfs", epel},
 	DebianArchive: {Containers, Server, "", "apt dpkg debian-archive-keyring", universe, "apt dpkg debian-keyring", epel},
 	QEMUAMD64:     {VMs, Agent, "amd64", "qemu-system-x86", "", "qemu-kvm", ""},
 	QEMUARM64:     {VMs, Agent, "arm64", "qemu-system-arm ipxe-qemu", "", "qemu-kvm", ""},

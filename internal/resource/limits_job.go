@@ -24,10 +24,11 @@ func CheckJob(l *berthv1.Limits, job *berthv1.Job) error {
 	return problem.Join(problem.Denied, "the job exceeds several limits", found)
 }
 
+func allows(list []string, value string) bool {
+	return len(list) == 0 || slices.Contains(list, "all") || slices.Contains(list, value)
+}
+
 func checkJob(l *berthv1.Limits, job *berthv1.Job, refuse func(field, format string, args ...any)) {
-	allows := func(list []string, value string) bool {
-		return len(list) == 0 || slices.Contains(list, "all") || slices.Contains(list, value)
-	}
 	if l.MaxPriority != nil && job.GetPriority() > l.GetMaxPriority() {
 		refuse("priority", "allows a priority of at most %d, not %d", l.GetMaxPriority(), job.GetPriority())
 	}
@@ -45,6 +46,7 @@ func checkJob(l *berthv1.Limits, job *berthv1.Job, refuse func(field, format str
 	for _, g := range job.GetGroups() {
 		group := "groups[" + g.GetName() + "]"
 		tolerates(group+".tolerations", g.GetTolerations())
+		checkIsolation(l, g, group, refuse)
 		if l.WholeNode != nil && !l.GetWholeNode() && g.GetWholeNode() && g.MetalTask() == nil {
 			refuse(group+".whole_node", "does not allow reserving whole nodes")
 		}

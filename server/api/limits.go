@@ -12,6 +12,11 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
+// isolateContainers is the admission step that gives containers the isolation that the limits require.
+func isolateContainers(ctx context.Context, view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
+	return resource.LimitContainers(rpc.LimitsOf(ctx, view, job.GetNamespace()), job), nil
+}
+
 // applyLimits is the admission step for a namespace's limits. Every call that adds work uses it.
 func applyLimits(ctx context.Context, view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
 	l, ns := rpc.LimitsOf(ctx, view, job.GetNamespace()), job.GetNamespace()

@@ -139,12 +139,14 @@ type Result struct {
 	DefaultEnv map[string]string   `json:"default_env,omitempty"`
 	OwnedFiles []drivers.OwnedFile `json:"owned_files,omitempty"`
 	Volumes    []drivers.Volume    `json:"volumes,omitempty"`
+	// UserNamespace comes with the Network that it owns.
+	UserNamespace *drivers.UserNamespace `json:"user_namespace,omitempty"`
 }
 
 // Merge adds the result of a later hook to r.
 func (r *Result) Merge(later Result) {
 	if !reflect.ValueOf(later.Network).IsZero() {
-		r.Network = later.Network
+		r.Network, r.UserNamespace = later.Network, later.UserNamespace
 	}
 	r.Mounts = append(r.Mounts, later.Mounts...)
 	r.DeviceNodes = append(r.DeviceNodes, later.DeviceNodes...)

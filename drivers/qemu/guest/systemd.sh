@@ -9,7 +9,7 @@ base='systemd systemd-sysv udev dbus apparmor linux-image-amd64 initramfs-tools 
 	ca-certificates procps jq kmod e2fsprogs'
 # Installing these under emulation would take longer than the tests.
 engines='containerd runc containernetworking-plugins iptables qemu-system-x86 qemu-utils ovmf swtpm ovn-central ovn-host openvswitch-switch'
-others='haproxy tini xfsprogs restic fuse3 cryptsetup-bin lvm2 swtpm-tools ifupdown ifenslave ethtool busybox-static lxcfs git logrotate
+others='haproxy tini catatonit bindfs xfsprogs restic fuse3 cryptsetup-bin lvm2 swtpm-tools ifupdown ifenslave ethtool busybox-static lxcfs git logrotate
 	ceph-common ceph-mon ceph-osd qemu-block-extra nfs-common gobgpd bird2 tayga charon-systemd strongswan-swanctl
 	libcharon-extra-plugins libstrongswan-standard-plugins libstrongswan-extra-plugins'
 

@@ -1,6 +1,7 @@
 package berthv1
 
 import (
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
@@ -14,9 +15,7 @@ func (containerTraits) restartsInPlace() bool { return true }
 
 // constraints selects nodes that have the task's runtime and allow its privileges.
 func (containerTraits) constraints(t *Task) (out []*Constraint) {
-	require := func(attribute string) {
-		out = append(out, &Constraint{Attribute: "driver.container." + attribute, Operator: "=", Value: "true"})
-	}
+	require := func(attribute string) { out = append(out, containerConstraint(attribute)) }
 	config := t.GetConfig()
 	if runtime := text(config, "runtime"); runtime != "" && !strings.Contains(runtime, "${") {
 		require("runtime." + runtime)
@@ -31,5 +30,26 @@ func (containerTraits) constraints(t *Task) (out []*Constraint) {
 	if config.GetFields()["lxcfs"].GetBoolValue() {
 		require("lxcfs")
 	}
+	if security.SharesPIDs() {
+		require("shared_pid")
+	}
 	return out
+}
+
+func containerConstraint(attribute string) *Constraint {
+	return &Constraint{Attribute: "driver.container." + attribute, Operator: "=", Value: "true"}
+}
+
+// IsContainer reports whether the container driver runs the task.
+func (x *Task) IsContainer() bool { return hasTraits[containerTraits](x) }
+
+// HasContainers reports whether any task of the group is a container.
+func (g *Group) HasContainers() bool { return slices.ContainsFunc(g.GetTasks(), (*Task).IsContainer) }
+
+// ImpliedConstraints returns the constraints that follow from the group's own settings.
+func (g *Group) ImpliedConstraints() []*Constraint {
+	if !g.GetUserNamespace() {
+		return nil
+	}
+	return []*Constraint{containerConstraint("user_namespace")}
 }

@@ -145,3 +145,19 @@ func (x *ContainerConfig) NeedsPrivilege() bool {
 	return x.GetPrivileged() || x.GetSeccomp() != "" && x.GetSeccomp() != "default" ||
 		x.GetPidMode() == hostNamespace || x.GetIpcMode() == hostNamespace
 }
+
+// SharesPIDs reports whether the container is in its group's PID namespace.
+func (x *ContainerConfig) SharesPIDs() bool { return x.GetPidMode() == "group" }
+
+// UserNamespaceConflict returns a field that cannot take effect in a user namespace, or "".
+func (x *ContainerConfig) UserNamespaceConflict() string {
+	switch {
+	case x.GetPrivileged():
+		return "privileged"
+	case x.GetPidMode() == hostNamespace:
+		return "pid_mode"
+	case x.GetIpcMode() == hostNamespace:
+		return "ipc_mode"
+	}
+	return ""
+}

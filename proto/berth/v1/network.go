@@ -72,7 +72,7 @@ func (g *Group) NetworkMode() string {
 		return g.GetNetwork().GetMode()
 	case len(g.GetNetwork().GetAttachments()) > 0:
 		return NetworkTenant
-	case g.GetMesh() != nil:
+	case g.GetMesh() != nil, g.GetUserNamespace():
 		return NetworkBridge
 	case g.GetNetwork() == nil, slices.ContainsFunc(g.GetTasks(), (*Task).HasNetworkStack):
 		return NetworkHost

@@ -1,5 +1,6 @@
 // Package diskwatch protects the filesystem of the agent's data directory. It detects disk
-// pressure and selects allocations to evict for exceeding their disk size. It deletes nothing.
+// pressure, and selects the allocations to evict and the containers to stop for exceeding a group's
+// disk size. It deletes nothing.
 // The agent runs one Watcher and connects it to the runner.
 package diskwatch
 
@@ -29,6 +30,18 @@ type Alloc struct {
 	// Persistent is true if the allocation's data is kept after an eviction. Evicting it frees
 	// little space.
 	Persistent bool
+	// Enforce applies the limit even without pressure.
+	Enforce bool
+	Layers  []Layer
+}
+
+// Layer is the writable layer of a running container.
+type Layer struct {
+	Dir string
+	// PID is the container's main process.
+	PID int
+	// Stop kills the container, which discards the layer. It must be idempotent.
+	Stop func(reason string)
 }
 
 // Watcher checks the disk periodically. Set the exported fields before calling Run.
@@ -65,13 +78,19 @@ func (w *Watcher) check(ctx context.Context) {
 	// Do not evict during the first period of pressure: garbage collection may free enough space.
 	sustained := w.pressure
 	w.updatePressure()
-	switch {
-	case w.Enforce:
-		for _, a := range oversized(ctx, w.Allocs()) {
-			w.evict(a, "evicted")
+	var enforced, others []Alloc
+	for _, a := range w.Allocs() {
+		if w.Enforce || a.Enforce {
+			enforced = append(enforced, a)
+		} else {
+			others = append(others, a)
 		}
-	case sustained && w.pressure:
-		w.evictWorst(ctx)
+	}
+	for _, a := range oversized(ctx, enforced) {
+		w.reclaim(a, "")
+	}
+	if sustained && w.pressure {
+		w.evictWorst(ctx, others)
 	}
 }
 
@@ -98,37 +117,73 @@ func (w *Watcher) updatePressure() {
 }
 
 // evictWorst evicts one allocation at a time, so that no more are stopped than necessary.
-func (w *Watcher) evictWorst(ctx context.Context) {
-	allocs := w.Allocs()
+func (w *Watcher) evictWorst(ctx context.Context, allocs []Alloc) {
 	if w.evicting != "" {
 		if !slices.ContainsFunc(allocs, func(a Alloc) bool { return a.ID == w.evicting }) {
 			w.evicting = "" // wait one period for its directory to be garbage-collected
 		}
 		return
 	}
-	if candidates := oversized(ctx, allocs); len(candidates) > 0 {
+	for i, a := range allocs { // a layer on another filesystem does not cause the pressure
+		allocs[i].Layers = slices.DeleteFunc(slices.Clone(a.Layers), func(l Layer) bool { return !sameFilesystem(l.Dir, a.Dir) })
+	}
+	if candidates := oversized(ctx, allocs); len(candidates) > 0 && w.reclaim(candidates[0], " under disk pressure") {
 		w.evicting = candidates[0].ID
-		w.evict(candidates[0], "evicted under disk pressure")
 	}
 }
 
-func (w *Watcher) evict(a measured, cause string) {
-	reason := fmt.Sprintf("%s: the group uses %d MiB of disk, but its size is %d MiB", cause, (a.used+1<<20-1)>>20, a.LimitBytes>>20)
-	w.Log.Warn("evicting an allocation", "alloc", a.ID, "reason", reason)
-	w.Evict(a.ID, reason)
+// reclaim stops the container with the largest layer, or evicts the allocation if its directory alone
+// is too large. It reports whether it has evicted.
+func (w *Watcher) reclaim(a measured, when string) bool {
+	excess := fmt.Sprintf("the group uses %d MiB of disk, but its size is %d MiB", mib(a.used), a.LimitBytes>>20)
+	if a.inDir > a.LimitBytes {
+		reason := "evicted" + when + ": " + excess
+		w.Log.Warn("evicting an allocation", "alloc", a.ID, "reason", reason)
+		w.Evict(a.ID, reason)
+		return true
+	}
+	reason := fmt.Sprintf("killed%s: the container's writable layer holds %d MiB; %s (raise the group's disk, or write to a volume)", when, mib(a.inLargest), excess)
+	w.Log.Warn("killing a container", "alloc", a.ID, "reason", reason)
+	a.largest.Stop(reason)
+	return false
 }
+
+func mib(bytes uint64) uint64 { return (bytes + 1<<20 - 1) >> 20 }
 
 type measured struct {
 	Alloc
-	used uint64
+	used, inDir, inLargest uint64
+	largest                Layer
+}
+
+// Used returns the bytes that count against the allocation's limit.
+func (a Alloc) Used(ctx context.Context) (uint64, error) {
+	m, err := measure(ctx, a)
+	return m.used, err
+}
+
+func measure(ctx context.Context, a Alloc) (measured, error) {
+	inDir, err := Usage(ctx, a.Dir)
+	m := measured{Alloc: a, used: inDir, inDir: inDir}
+	for _, l := range a.Layers {
+		var size uint64
+		if size, err = Usage(ctx, l.Dir); err != nil {
+			break
+		}
+		size += deletedUsage(l.PID)
+		if m.used += size; size > m.inLargest {
+			m.largest, m.inLargest = l, size
+		}
+	}
+	return m, err
 }
 
 // oversized returns the allocations above their limit in eviction order: ephemeral before
 // persistent, then by descending excess.
 func oversized(ctx context.Context, allocs []Alloc) (over []measured) {
 	for _, a := range allocs {
-		if used, err := Usage(ctx, a.Dir); err == nil && used > a.LimitBytes {
-			over = append(over, measured{a, used})
+		if m, err := measure(ctx, a); err == nil && m.used > a.LimitBytes {
+			over = append(over, m)
 		}
 	}
 	slices.SortFunc(over, func(a, b measured) int {

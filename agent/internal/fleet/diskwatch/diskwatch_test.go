@@ -4,9 +4,11 @@ import (
 	"crypto/rand"
 	"errors"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -91,5 +93,37 @@ func TestEnforceEvictsWithoutPressure(t *testing.T) {
 	f.check(t.Context())
 	if want := []string{"worst", "slight", "sticky"}; f.reported || !slices.Equal(f.evicted, want) {
 		t.Errorf("pressure %t, evicted %q; want %q", f.reported, f.evicted, want)
+	}
+}
+
+func TestLayersCountAndOnlyTheLargestIsStopped(t *testing.T) {
+	for _, c := range []struct {
+		name              string
+		enforce, pressure bool
+		inDir             int
+		want              string
+	}{
+		{"not enforced", false, false, 100, ""},
+		{"enforced", true, false, 100, "large"},
+		{"under pressure", false, true, 100, "large"},
+		{"within the size", true, true, 0, ""},
+		{"the directory is too large", true, false, 1100, "alloc"},
+	} {
+		f, stopped := newFixture(t), map[string]bool{}
+		layer := func(name string, kib int) Layer {
+			return Layer{Dir: dirWith(t, kib), Stop: func(string) { stopped[name] = true }}
+		}
+		f.Evict = func(id, _ string) { stopped[id] = true }
+		f.running = []Alloc{{
+			ID: "alloc", Dir: dirWith(t, c.inDir), LimitBytes: 1 << 20, Enforce: c.enforce, Layers: []Layer{layer("small", 200), layer("large", 600), layer("medium", 180)},
+		}}
+		if c.pressure {
+			f.free = 1
+		}
+		f.check(t.Context())
+		f.check(t.Context())
+		if got := strings.Join(slices.Sorted(maps.Keys(stopped)), " "); got != c.want {
+			t.Errorf("%s: stopped %q, want %q", c.name, got, c.want)
+		}
 	}
 }

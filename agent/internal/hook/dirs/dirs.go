@@ -23,13 +23,17 @@ func (Hook) Name() string { return "directories" }
 func (Hook) Setup(_ context.Context, t *hook.Task) (hook.Result, error) {
 	d := t.Resolved.Dirs
 	private := filepath.Dir(filepath.Dir(filepath.Dir(d.State)))
+	allocMode := fs.FileMode(0o755)
+	if t.Group.GetUserNamespace() { // a setuid file of the containers' root belongs to the node's root
+		allocMode = 0o700
+	}
 	for _, dir := range []struct {
 		path string
 		mode fs.FileMode
 	}{
 		{private, 0o700},
 		{filepath.Dir(filepath.Dir(d.Secrets)), 0o700},
-		{d.Alloc, 0o755}, {d.Logs, 0o755}, {filepath.Join(d.Logs, logs.TimesDir), 0o755}, {d.State, 0o700},
+		{d.Alloc, allocMode}, {d.Logs, 0o755}, {filepath.Join(d.Logs, logs.TimesDir), 0o755}, {d.State, 0o700},
 		{d.Shared, 0o777}, {d.Task, 0o777}, {d.Secrets, 0o777},
 	} {
 		_, err := os.Lstat(dir.path)

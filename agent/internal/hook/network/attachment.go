@@ -20,6 +20,7 @@ import (
 	"github.com/berthd/berth/agent/internal/network/netns"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/atomicfile"
+	"github.com/berthd/berth/internal/userns"
 )
 
 const recordFile = "attachment.json"
@@ -32,6 +33,8 @@ type attachment struct {
 	mesh map[firewall][]rule
 
 	Network drivers.Network `json:"network"`
+	// Users is set if the group has a user namespace. It is empty until that is created.
+	Users *drivers.UserNamespace `json:"user_namespace,omitempty"`
 	// Resolver is the name server in the allocation's resolv.conf.
 	Resolver netip.Addr `json:"resolver"`
 	// Bridge is set in bridge mode.
@@ -107,7 +110,7 @@ func (a *attachment) attach(ctx context.Context) error {
 		return err
 	}
 	if ns := a.namespace(); ns != "" {
-		if err := ns.Create(); err != nil {
+		if err := a.createNamespace(); err != nil {
 			return fmt.Errorf("creating the network namespace: %w", err)
 		}
 		if err := ns.Do(func() error { return errors.Join(initNamespace(), initMesh(a.mesh)) }); err != nil {
@@ -118,6 +121,17 @@ func (a *attachment) attach(ctx context.Context) error {
 		return a.Bridge.join(a.id, func() error { return a.cniAdd(ctx) })
 	}
 	return a.cniAdd(ctx)
+}
+
+func (a *attachment) createNamespace() error {
+	if a.Users == nil {
+		return a.namespace().Create()
+	}
+	users, err := userns.Create(a.id, a.Network.Namespace)
+	if err == nil {
+		a.Users = users
+	}
+	return err
 }
 
 // initNamespace brings loopback up and, like Docker, lets every user ping and bind low ports.
@@ -137,6 +151,9 @@ func (a *attachment) detach(ctx context.Context) (err error) {
 	if err == nil && a.namespace() != "" {
 		err = a.namespace().Remove()
 	}
+	if err == nil && a.Users != nil {
+		err = userns.Remove(a.id)
+	}
 	if err != nil {
 		return err
 	}
@@ -145,7 +162,7 @@ func (a *attachment) detach(ctx context.Context) (err error) {
 
 // result describes the attachment to drivers.
 func (a *attachment) result() hook.Result {
-	r := hook.Result{Network: a.Network, Env: map[string]string{}}
+	r := hook.Result{Network: a.Network, UserNamespace: a.Users, Env: map[string]string{}}
 	for _, p := range slices.Backward(a.Network.Addresses) {
 		r.Env["BERTH_ALLOC_IP"] = p.Addr().String()
 		if p.Addr().Is6() {

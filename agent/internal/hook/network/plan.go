@@ -8,6 +8,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/hook"
 	"github.com/berthd/berth/agent/internal/network/netns"
+	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/tenantnet"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -26,6 +27,12 @@ func (h *Hook) plan(t *hook.Task) (*attachment, error) {
 		a.Network.Bridge = h.bridge.Name
 	default:
 		a.Network.Namespace, a.Network.Hostname = string(netns.Of(t.ID)), tenantnet.HostName(t.Assigned.GetGroup(), t.Assigned.GetIndex())
+	}
+	if t.Group.GetUserNamespace() {
+		if a.namespace() == "" { // servers refuse such a group
+			return nil, problem.New(problem.Invalid, "", "user_namespace needs a network namespace, which the group does not have")
+		}
+		a.Users = &drivers.UserNamespace{}
 	}
 	if text := t.Group.GetNetwork().GetHostname(); text != "" {
 		name, err := t.Expand("hostname", text)

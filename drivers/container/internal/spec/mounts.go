@@ -133,7 +133,7 @@ func (b *Builder) shmSizeMiB() uint64 {
 // requestedBinds resolves the bind mounts of the config block.
 func (b *Builder) requestedBinds() ([]drivers.Mount, error) {
 	// Exclude the shared directory: another task could swap in a symlink after the check.
-	allowed := append([]string{b.task.Dirs.Task, b.task.Dirs.Secrets}, b.policy.HostPaths...)
+	own := []string{b.task.Dirs.Task, b.task.Dirs.Secrets}
 	var binds []drivers.Mount
 	for i, m := range b.Config.GetMounts() {
 		field, path := fmt.Sprintf("mounts[%d].host_path", i), m.GetHostPath()
@@ -144,6 +144,10 @@ func (b *Builder) requestedBinds() ([]drivers.Mount, error) {
 		}
 		if !filepath.IsAbs(path) {
 			path = filepath.Join(b.task.Dirs.Task, path)
+		}
+		allowed := slices.Concat(own, b.policy.HostPaths)
+		if b.task.UserNamespace != nil && slices.ContainsFunc(own, func(dir string) bool { return strings.HasPrefix(path, dir+"/") }) {
+			allowed = own // limits refuse host paths, and a symlink of the task must not reach them
 		}
 		source, err := hostpath.Resolve(path, allowed)
 		if errors.Is(err, fs.ErrNotExist) { // the path is allowed

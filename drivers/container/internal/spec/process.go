@@ -42,6 +42,9 @@ func (b *Builder) SetProcess(img ocispec.ImageConfig) error {
 	if p.Terminal = c.GetTty(); p.Terminal {
 		env = append(env, "TERM=xterm")
 	}
+	if c.GetInit() && c.SharesPIDs() {
+		env = append(env, "TINI_SUBREAPER=1") // otherwise tini warns that it is not PID 1
+	}
 	p.Env = MergeEnv(append(env, img.Env...), b.task.Env)
 	p.Cwd = path.Join("/", b.containerPaths(cmp.Or(c.GetWorkDir(), img.WorkingDir)))
 	for _, list := range [][]string{p.Args, p.Env} {

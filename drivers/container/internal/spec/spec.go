@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"strconv"
 
 	"github.com/containerd/containerd/v2/core/containers"
 	"github.com/containerd/containerd/v2/pkg/namespaces"
@@ -62,6 +63,9 @@ func New(ctx context.Context, t *drivers.Task, policy Policy) (*Builder, error) 
 	if err != nil {
 		return nil, err
 	}
+	if field := c.UserNamespaceConflict(); field != "" && t.UserNamespace != nil {
+		return nil, invalid(field, "%s needs the node's user IDs, but the group has a user namespace", field)
+	}
 	s, err := oci.GenerateSpec(namespaces.WithNamespace(ctx, daemon.Namespace), nil, &containers.Container{})
 	if err != nil {
 		return nil, err
@@ -102,6 +106,9 @@ func (b *Builder) setNetwork() {
 		// As in Docker, any user may bind low ports and ping.
 		linux.Sysctl["net.ipv4.ip_unprivileged_port_start"] = "0"
 		linux.Sysctl["net.ipv4.ping_group_range"] = "0 2147483647"
+		if b.task.UserNamespace != nil { // the kernel refuses IDs that are not mapped
+			linux.Sysctl["net.ipv4.ping_group_range"] = "0 " + strconv.Itoa(drivers.UserNamespaceSize-1)
+		}
 	}
 	maps.Copy(linux.Sysctl, b.Config.GetSysctls())
 }

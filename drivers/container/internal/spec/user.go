@@ -28,6 +28,11 @@ func (b *Builder) SetUser(root, imageUser string) error {
 	if err != nil {
 		return err
 	}
+	if b.task.UserNamespace != nil {
+		if err := CheckMapped(u); err != nil {
+			return err
+		}
+	}
 	b.Spec.Process.User = u
 	if err := b.setTmpfsOwners(root, accounts); err != nil {
 		return err

@@ -47,7 +47,7 @@ func Admit(view *state.View, r *berthv1.Resource, built *berthv1.Job) (*berthv1.
 	if limits == nil {
 		return job, nil
 	}
-	limits.Drivers, limits.MinOomScoreAdj = nil, nil
+	limits.Drivers, limits.MinOomScoreAdj, limits.RequireUserNamespace = nil, nil, nil
 	job = resource.LimitPreemption(limits, resource.LimitDefaultPriority(limits, job, built))
 	return job, resource.CheckJob(limits, job)
 }

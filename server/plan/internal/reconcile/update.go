@@ -159,7 +159,7 @@ func runtimeFields(g *berthv1.Group) *berthv1.Group {
 	}
 	c.Count, c.Gang, c.Constraints, c.Affinities, c.Spreads = nil, false, nil, nil, nil
 	c.Restart, c.Reschedule, c.OnDisconnect, c.Disruption, c.Tolerations = nil, nil, fence, nil, nil
-	c.Backup, c.StandbyCount, c.Power = nil, nil, nil
+	c.Backup, c.StandbyCount, c.Power, c.EnforceDisk = nil, nil, nil, false
 	c.Ephemeral, c.GangRestart, c.Checkpoint, c.MaxParallel = false, false, nil, 0
 	c.Update, c.Scaling, c.Stateful, c.Services = nil, nil, nil, nil
 	for _, a := range c.GetNetwork().GetAttachments() {
