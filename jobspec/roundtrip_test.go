@@ -209,6 +209,7 @@ func (g generator) job() *berthv1.Job {
 		if runsOnEveryNode(job.Type) {
 			group.Count, group.Gang, group.Reschedule = nil, false, nil
 		}
+		group.UserNamespace = false // needs a container
 		g.tolerations(group.Tolerations)
 		if group.Disruption.GetMaxUnavailable() != "" {
 			group.Disruption.MaxUnavailable = rapid.SampledFrom([]string{"0", "1", "25%", "100%"}).Draw(g.t, "max_unavailable")

@@ -10,6 +10,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
+// eventDiskExceeded is the event of a container that is killed for the size of its writable layer.
+const eventDiskExceeded = "disk exceeded"
+
 // DiskPolicy specifies how the data directory's filesystem is protected.
 type DiskPolicy struct {
 	// Enforce evicts every group that exceeds its disk size, not only under disk pressure.

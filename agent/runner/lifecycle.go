@@ -257,7 +257,7 @@ func failureReason(s *berthv1.TaskState) string {
 	reason, last, unhealthy := "", "", ""
 	for _, e := range s.GetEvents() {
 		switch e.GetType() {
-		case "unhealthy":
+		case "unhealthy", eventDiskExceeded:
 			unhealthy = e.GetMessage() + "; "
 		case "exited", "lost", "driver error", "files failed", eventSetupFailed:
 			last, unhealthy = unhealthy+e.GetMessage(), ""

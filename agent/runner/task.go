@@ -138,7 +138,7 @@ func (t *task) applyPendingRequests() uint64 {
 	case liveness.reason != "" && !stop && t.rec.Phase == store.Running && t.rec.Unhealthy == "" && liveness.runStart.Equal(t.rec.State.GetStartTime().AsTime()):
 		t.rec.Unhealthy, t.rec.DiskExceeded = liveness.reason, liveness.diskExceeded
 		if liveness.diskExceeded {
-			t.event("disk exceeded", liveness.reason)
+			t.event(eventDiskExceeded, liveness.reason)
 		} else {
 			t.event("unhealthy", liveness.reason)
 		}

@@ -101,7 +101,7 @@ type Qemu struct {
 
 // Disk configures disk size enforcement and disk pressure.
 type Disk struct {
-	Enforce bool `cfg:"enforce" doc:"Evict every group that exceeds its disk size. By default such groups are evicted only under disk pressure."`
+	Enforce bool `cfg:"enforce" doc:"Enforce every group's disk size, as if it set enforce_disk. By default it is enforced only under disk pressure."`
 	MinFree Size `cfg:"min_free" doc:"Free space below which the node is under disk pressure and accepts no new allocations. Default: 5% of the filesystem, at most 2GiB."`
 }
 

@@ -125,6 +125,9 @@ func (c *kubeNamespace) security(w *workload, task *translate.Block, n *translat
 	if escalation := n.Get("allowPrivilegeEscalation"); escalation != nil && !c.isSet(escalation) {
 		config.SetExpr("no_new_privileges", "true")
 	}
+	if c.isSet(w.pod.Get("shareProcessNamespace")) {
+		config.SetText("pid_mode", "group")
+	}
 	c.hostAccess(w, config, n)
 	for _, s := range pod.Blocks("sysctls") {
 		c.Sysctl(config, s, s.Get("name").Text(), translate.Literal(s.Get("value").Text()), !w.onHost)

@@ -54,8 +54,8 @@ var otherFields = map[string]translate.Alternative{
 
 // impliedFields holds the values, by field, that Berth has without a setting.
 var impliedFields = map[string][]string{
-	"automountServiceAccountToken": {"false"}, "enableServiceLinks": {"false"}, "shareProcessNamespace": {"false"},
-	"runAsNonRoot": {"false"}, "hostUsers": {"true"}, "procMount": {"Default"}, "stdinOnce": {"false"}, "immutable": {"false"}, "paused": {"false"},
+	"automountServiceAccountToken": {"false"}, "enableServiceLinks": {"false"},
+	"runAsNonRoot": {"false"}, "procMount": {"Default"}, "stdinOnce": {"false"}, "immutable": {"false"}, "paused": {"false"},
 	"serviceAccount": {"default"}, "serviceAccountName": {"default"}, "schedulerName": {"default-scheduler"},
 	"dnsPolicy": {"ClusterFirst", "ClusterFirstWithHostNet"}, "restartPolicy": {"Always"}, "volumeMode": {"Filesystem"},
 	"terminationMessagePath": {"/dev/termination-log"}, "terminationMessagePolicy": {"File"}, "mountPropagation": {"None"},

@@ -213,6 +213,9 @@ func (c *kubeNamespace) schedule(w *workload) {
 }
 
 func (c *kubeNamespace) podNetwork(w *workload) {
+	if users := w.pod.Get("hostUsers"); users != nil && !c.isSet(users) {
+		w.group.SetExpr("user_namespace", "true")
+	}
 	b := w.group.Section("network")
 	if w.onHost {
 		b.SetText("mode", "host")

@@ -46,10 +46,14 @@ func (c *Converter) Namespaces(config *Block, n *Node, pidKey, ipcKey string) {
 				config.Unset("shm_size") // Docker ignores it too
 			}
 		default:
-			c.Drop(config, mode, `tasks can share only the node's namespace; for that, set %s = "host" in both`, keys[0])
+			if keys[0] == "pid_mode" {
+				c.Drop(config, mode, `put both tasks in one group, and set pid_mode = "group" in both`)
+			} else {
+				c.Drop(config, mode, `tasks can share only the node's namespace; for that, set %s = "host" in both`, keys[0])
+			}
 		}
 	}
-	SkipDefault(n, "userns_mode", "host") // containers have no user namespace
+	SkipDefault(n, "userns_mode", "host") // containers have no user namespace by default
 }
 
 // ContainerRunner matches the images that use Docker's socket to start containers of their own,
