@@ -292,6 +292,14 @@ func TestGVisor(t *testing.T) {
 			task := n.task(t, d, n.shell("trap 'exit 3' TERM; echo ready; sleep 1000 & wait"), block{"runtime": "runsc"})
 			task.Resources.MemoryMib, task.Mounts = 256, []drivers.Mount{{Source: volume, Destination: "/data"}}
 			setUp(t, task)
+			info, err := d.Probe(t.Context())
+			check(t, err)
+			if task.UserNamespace != nil && info.GetAttributes()["user_namespace.runsc"] == "" {
+				if err := d.Prepare(t.Context(), task, nil); !problem.Is(err, problem.Unsupported) || !strings.Contains(err.Error(), "runsc 202") {
+					t.Errorf("a release of runsc that is too old: %v", err)
+				}
+				return
+			}
 			h := start(t, d, task)
 			eventually(t, "the output", func() bool { return output(task, "stdout") == "ready\n" })
 			d = n.driver(t)

@@ -42,8 +42,12 @@ func (d *Driver) Probe(ctx context.Context) (*berthv1.DriverInfo, error) {
 		info.Attributes["shared_pid"] = "true"
 	}
 	for name, r := range d.runtimes() {
-		if r.missingProgram() == "" {
-			info.Attributes["runtime."+name] = "true"
+		if r.missingProgram() != "" {
+			continue
+		}
+		info.Attributes["runtime."+name] = "true"
+		if info.Attributes["user_namespace"] != "" && r.checkUserNamespace(ctx) == nil {
+			info.Attributes["user_namespace."+name] = "true"
 		}
 	}
 	return info, nil

@@ -42,7 +42,7 @@ func (d *Driver) Update(ctx context.Context, t *drivers.Task) error {
 	}
 	limits := grant.Limits(t, config.GetCpuHardLimit())
 	limits.CPUMaxMilli = cmp.Or(uint64(config.GetCpuMaxMilli()), limits.CPUMaxMilli)
-	if err = c.group.Set(limits); err == nil && c.record.Sandboxed {
+	if err = c.group.Set(limits); err == nil && c.record.Sandboxed && !c.record.GVisor {
 		err = d.resizeSandbox(ctx, c, limits)
 	}
 	return toProblem("resize the container", err)

@@ -56,8 +56,8 @@ func (d *Driver) resolve(ctx context.Context, t *drivers.Task) (*spec.Builder, r
 	if err == nil && b.Config.SharesPIDs() {
 		err = checkSharedPIDs(r, b.Config.GetRuntime())
 	}
-	if err == nil && t.UserNamespace != nil && r.shim != runcShim {
-		err = problem.New(problem.Invalid, "config.runtime", "runtime %q cannot run in the group's user namespace", b.Config.GetRuntime()).WithRemedy("use runc or runsc")
+	if err == nil && t.UserNamespace != nil {
+		err = r.checkUserNamespace(ctx)
 	}
 	return b, r, err
 }
@@ -125,7 +125,7 @@ func (d *Driver) newLaunch(ctx context.Context, t *drivers.Task) (*launch, error
 		return nil, err
 	}
 	l.task.record.Sandboxed, l.task.record.ImageDigest, l.task.record.ImageCheck = r.sandboxed(), l.image.Digest, l.image.Check
-	l.task.record.KillSignal, l.task.record.KillTimeout = t.KillSignal, t.KillTimeout
+	l.task.record.KillSignal, l.task.record.KillTimeout, l.task.record.GVisor = t.KillSignal, t.KillTimeout, r.gVisor
 	if l.task.record.StopSignal, err = signal.ParseSignal(cmp.Or(l.image.Config.StopSignal, "SIGTERM")); err != nil {
 		return nil, problem.New(problem.Invalid, "config.image", "STOPSIGNAL of image %s: %w", b.Config.GetImage(), err)
 	}

@@ -24,6 +24,8 @@ type record struct {
 	StartedAt  time.Time      `json:"started_at"`
 	StopSignal syscall.Signal `json:"stop_signal"`
 	Sandboxed  bool           `json:"sandboxed,omitempty"`
+	// GVisor is set if the sandbox is limited only by its cgroup.
+	GVisor bool `json:"gvisor,omitempty"`
 	// KillSignal and KillTimeout are the task's, for ShutDown.
 	KillSignal  string               `json:"kill_signal,omitempty"`
 	KillTimeout time.Duration        `json:"kill_timeout,omitempty"`

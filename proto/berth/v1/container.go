@@ -51,5 +51,11 @@ func (g *Group) ImpliedConstraints() []*Constraint {
 	if !g.GetUserNamespace() {
 		return nil
 	}
-	return []*Constraint{containerConstraint("user_namespace")}
+	out := []*Constraint{containerConstraint("user_namespace")}
+	for _, t := range g.GetTasks() {
+		if runtime := text(t.GetConfig(), "runtime"); t.IsContainer() && runtime != "" && !strings.Contains(runtime, "${") {
+			out = append(out, containerConstraint("user_namespace."+runtime))
+		}
+	}
+	return out
 }
