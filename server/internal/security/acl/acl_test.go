@@ -47,6 +47,7 @@ func TestGroupNeeds(t *testing.T) {
 		container + `,"mount":[{"host_path":"/srv","path":"/srv"}]}`:                      HostMount,
 		container + `,"devices":["/dev/fuse"]}`:                                           HostMount,
 		container + `,"pid_mode":"host"}`:                                                 Privileged,
+		container + `,"pid_mode":"group"}`:                                                0,
 		container + `,"ipc_mode":"host"}`:                                                 Privileged,
 		container + `,"tty":true,"interactive":true}`:                                     0,
 		container + `,"auth_variable":"registry"}`:                                        SecretRead,

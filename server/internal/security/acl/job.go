@@ -59,7 +59,7 @@ var driverRules = map[string]driverRule{
 	"container": {settings: map[string]setting{
 		"mounts":        {capability: HostMount},
 		"devices":       {capability: HostMount},
-		"pid_mode":      {Privileged, []any{"private"}},
+		"pid_mode":      {Privileged, []any{"private", "group"}},
 		"ipc_mode":      {Privileged, []any{"private"}},
 		"auth_variable": {capability: SecretRead},
 		"cap_add":       {Privileged, safeCapabilities},
