@@ -29,7 +29,7 @@ job "isolated" {
         pid_mode = "group"
       }
       template {
-        destination = "local/index.html"
+        destination = "${BERTH_TASK_DIR}/index.html"
         data        = "hello from a user namespace\n"
       }
     }
