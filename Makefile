@@ -399,7 +399,7 @@ containers:
 	@hack/unpack $(UNPACKED) lxcfs lxcfs
 	@hack/need catatonit catatonit
 	@hack/need bindfs bindfs
-	@$(if $(BERTH_TEST_FULL),hack/unpack $(UNPACKED) runsc runsc)
+	@$(if $(BERTH_TEST_FULL),hack/runsc $(UNPACKED))
 
 .PHONY: stargz
 stargz:
@@ -497,7 +497,7 @@ bench: build needs ## Run the benchmarks and print their goals (BENCH=regexp, BE
 ##### Lint and generate
 
 SCRIPTS = hack/dist hack/sign examples/networks/ovs-switch-hook.sh $(wildcard packaging/scripts/*.sh e2e/testdata/systemd/*.sh e2e/testdata/package/*.sh) \
-	hack/bench-first-packet hack/bench-standby hack/bench-clone hack/bench-ceph hack/bench-best-effort e2e/testdata/tenant/vm.sh hack/compat hack/unpack hack/qemu-igb hack/released e2e/demo/workloads.sh e2e/demo/metal.sh e2e/demo/cloud.sh e2e/cloudlab/cloudlab e2e/demo/storage.sh $(wildcard e2e/cloudlab/*.sh e2e/testdata/cloud/*.sh e2e/testdata/storage/*.sh) \
+	hack/bench-first-packet hack/bench-standby hack/bench-clone hack/bench-ceph hack/bench-best-effort e2e/testdata/tenant/vm.sh hack/compat hack/unpack hack/qemu-igb hack/runsc hack/released e2e/demo/workloads.sh e2e/demo/metal.sh e2e/demo/cloud.sh e2e/cloudlab/cloudlab e2e/demo/storage.sh $(wildcard e2e/cloudlab/*.sh e2e/testdata/cloud/*.sh e2e/testdata/storage/*.sh) \
 	e2e/cloudlab/packtest e2e/demo/postgresql.sh hack/bench-postgresql $(wildcard e2e/testdata/packs/*.sh internal/pack/catalogue/*/files/*.sh) \
 	agent/internal/storage/lvm/host.sh e2e/demo/training.sh e2e/testdata/mpi/run.sh $(wildcard e2e/testdata/combinations/*.sh e2e/testdata/hosts/*.sh e2e/testdata/faults/*.sh)
 

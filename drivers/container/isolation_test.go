@@ -292,14 +292,6 @@ func TestGVisor(t *testing.T) {
 			task := n.task(t, d, n.shell("trap 'exit 3' TERM; echo ready; sleep 1000 & wait"), block{"runtime": "runsc"})
 			task.Resources.MemoryMib, task.Mounts = 256, []drivers.Mount{{Source: volume, Destination: "/data"}}
 			setUp(t, task)
-			info, err := d.Probe(t.Context())
-			check(t, err)
-			if task.UserNamespace != nil && info.GetAttributes()["user_namespace.runsc"] == "" {
-				if err := d.Prepare(t.Context(), task, nil); !problem.Is(err, problem.Unsupported) || !strings.Contains(err.Error(), "runsc 202") {
-					t.Errorf("a release of runsc that is too old: %v", err)
-				}
-				return
-			}
 			h := start(t, d, task)
 			eventually(t, "the output", func() bool { return output(task, "stdout") == "ready\n" })
 			d = n.driver(t)
@@ -321,5 +313,19 @@ func TestGVisor(t *testing.T) {
 				t.Errorf("exit: %+v", exit)
 			}
 		})
+	}
+}
+
+func TestOldGVisorIsNotOffered(t *testing.T) {
+	dir := t.TempDir()
+	for release, usable := range map[string]bool{"0.0~20221219.0": false, "release-20250106.0": true, "VERSION_MISSING": true} {
+		r := runtime{shim: runcShim, binary: filepath.Join(dir, release), gVisor: true}
+		syscall.ForkLock.RLock()
+		err := os.WriteFile(r.binary, []byte("#!/bin/sh\necho runsc version "+release+"\n"), 0o700)
+		syscall.ForkLock.RUnlock()
+		check(t, err)
+		if err := r.checkRelease(t.Context()); (err == nil) != usable {
+			t.Errorf("%s: %v", release, err)
+		}
 	}
 }

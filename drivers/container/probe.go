@@ -45,8 +45,12 @@ func (d *Driver) Probe(ctx context.Context) (*berthv1.DriverInfo, error) {
 		if r.missingProgram() != "" {
 			continue
 		}
+		if err := r.checkRelease(ctx); err != nil {
+			info.Message += "; " + err.Error()
+			continue
+		}
 		info.Attributes["runtime."+name] = "true"
-		if info.Attributes["user_namespace"] != "" && r.checkUserNamespace(ctx) == nil {
+		if info.Attributes["user_namespace"] != "" && r.shim == runcShim {
 			info.Attributes["user_namespace."+name] = "true"
 		}
 	}

@@ -56,8 +56,11 @@ func (d *Driver) resolve(ctx context.Context, t *drivers.Task) (*spec.Builder, r
 	if err == nil && b.Config.SharesPIDs() {
 		err = checkSharedPIDs(r, b.Config.GetRuntime())
 	}
-	if err == nil && t.UserNamespace != nil {
-		err = r.checkUserNamespace(ctx)
+	if err == nil && t.UserNamespace != nil && r.shim != runcShim {
+		err = problem.New(problem.Invalid, "config.runtime", "runtime %q cannot run in the group's user namespace", b.Config.GetRuntime()).WithRemedy("use runc or runsc")
+	}
+	if err == nil {
+		err = r.checkRelease(ctx)
 	}
 	return b, r, err
 }

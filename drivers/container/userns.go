@@ -5,9 +5,7 @@ import (
 	"errors"
 	"os"
 	"os/exec"
-	"regexp"
 	"strings"
-	"sync"
 
 	"github.com/containerd/containerd/v2/core/mount"
 	"github.com/containerd/containerd/v2/pkg/kernelversion"
@@ -16,7 +14,6 @@ import (
 	"github.com/berthd/berth/drivers/container/internal/spec"
 	"github.com/berthd/berth/drivers/container/internal/stage"
 	"github.com/berthd/berth/internal/distro"
-	"github.com/berthd/berth/problem"
 )
 
 // checkUserNamespaces returns the reason why containers cannot run in a user namespace on this host.
@@ -32,43 +29,6 @@ func checkUserNamespaces() error {
 	}
 	if _, err := exec.LookPath("bindfs"); err != nil {
 		return errors.New("bindfs is not installed (" + distro.Remedy(distro.Bindfs) + ")")
-	}
-	return nil
-}
-
-// minGVisor is the oldest release of runsc that is known to start in a user namespace. That of Debian 12 does not.
-const minGVisor = "20240729"
-
-var (
-	gVisorRelease = regexp.MustCompile(`20\d{6}`)
-	// gVisorReleases caches the release of runsc by the modification time of its file.
-	gVisorReleases sync.Map
-)
-
-// checkUserNamespace returns an error if the runtime cannot run a container in a user namespace.
-func (r runtime) checkUserNamespace(ctx context.Context) error {
-	if r.shim != runcShim {
-		return problem.New(problem.Invalid, "config.runtime", "runtime %s cannot run in the group's user namespace", r.shim).WithRemedy("use runc or runsc")
-	}
-	if !r.gVisor {
-		return nil
-	}
-	path, _ := exec.LookPath(r.binary) // Stat fails for ""
-	info, err := os.Stat(path)
-	if err != nil {
-		return err
-	}
-	release, ok := gVisorReleases.Load(info.ModTime().UnixNano())
-	if !ok {
-		out, err := exec.CommandContext(ctx, path, "--version").Output()
-		if err != nil {
-			return toProblem("query runsc", err)
-		}
-		release = string(gVisorRelease.Find(out)) // empty in a build from source
-		gVisorReleases.Store(info.ModTime().UnixNano(), release)
-	}
-	if release != "" && release.(string) < minGVisor {
-		return problem.New(problem.Unsupported, "config.runtime", "runsc %s cannot run in a user namespace", release).WithRemedy("install release %s or later", minGVisor)
 	}
 	return nil
 }
