@@ -23,7 +23,6 @@ func containerJob(t *testing.T, group, config, tasks string) *berthv1.Job {
 }
 
 func TestRequireUserNamespaceRefusesWhatDefeatsIt(t *testing.T) {
-	limits := &berthv1.Limits{RequireUserNamespace: new(true), HostNetwork: new(false)}
 	mount := func(path string) string { return fmt.Sprintf(`"mounts": [{"host_path": %q}],`, path) }
 	for _, c := range []struct{ group, config, tasks, refusal string }{
 		{},
@@ -46,6 +45,7 @@ func TestRequireUserNamespaceRefusesWhatDefeatsIt(t *testing.T) {
 		{tasks: `{"name": "p", "driver": "plugin"},`, refusal: `driver "plugin"`},
 		{tasks: `{"name": "v", "driver": "qemu"},`, refusal: "VMs"},
 	} {
+		limits := &berthv1.Limits{RequireUserNamespace: new(true), HostNetwork: new(c.refusal != "")}
 		job := LimitContainers(limits, containerJob(t, c.group, c.config, c.tasks))
 		err := CheckJob(limits, job)
 		if (err == nil) != (c.refusal == "") || !strings.Contains(fmt.Sprint(err), c.refusal) || !job.GetGroups()[0].GetUserNamespace() {
