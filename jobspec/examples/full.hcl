@@ -167,7 +167,10 @@ job "example" {
     #   weekly   = 4
     # }
 
-    disk = "300MiB" # for the group's directory
+    disk = "300MiB" # for the group's directory and its containers' writable layers
+
+    # enforce_disk   = true # even if the node has free space
+    # user_namespace = true # root in the group's containers is not root on the node
 
     whole_node = false # nothing else runs on its nodes
 
