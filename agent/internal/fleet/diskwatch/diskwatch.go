@@ -7,6 +7,7 @@ package diskwatch
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -136,6 +137,9 @@ func (w *Watcher) evictWorst(ctx context.Context, allocs []Alloc) {
 // is too large. It reports whether it has evicted.
 func (w *Watcher) reclaim(a measured, when string) bool {
 	excess := fmt.Sprintf("the group uses %d MiB of disk, but its size is %d MiB", mib(a.used), a.LimitBytes>>20)
+	if a.tooDeep {
+		excess = errTooDeep.Error()
+	}
 	if a.inDir > a.LimitBytes {
 		reason := "evicted" + when + ": " + excess
 		w.Log.Warn("evicting an allocation", "alloc", a.ID, "reason", reason)
@@ -154,6 +158,7 @@ type measured struct {
 	Alloc
 	used, inDir, inLargest uint64
 	largest                Layer
+	tooDeep                bool
 }
 
 // Used returns the bytes that count against the allocation's limit.
@@ -163,19 +168,23 @@ func (a Alloc) Used(ctx context.Context) (uint64, error) {
 }
 
 func measure(ctx context.Context, a Alloc) (measured, error) {
-	inDir, err := Usage(ctx, a.Dir)
-	m := measured{Alloc: a, used: inDir, inDir: inDir}
-	for _, l := range a.Layers {
-		var size uint64
-		if size, err = Usage(ctx, l.Dir); err != nil {
-			break
+	m := measured{Alloc: a}
+	usage := func(dir string) uint64 {
+		size, err := Usage(ctx, dir)
+		if errors.Is(err, errTooDeep) { // such a tree could hold any amount
+			m.tooDeep, size = true, max(size, a.LimitBytes+1)
 		}
-		size += deletedUsage(l.PID)
+		return size
+	}
+	m.inDir = usage(a.Dir)
+	m.used = m.inDir
+	for _, l := range a.Layers {
+		size := usage(l.Dir) + deletedUsage(l.PID)
 		if m.used += size; size > m.inLargest {
 			m.largest, m.inLargest = l, size
 		}
 	}
-	return m, err
+	return m, ctx.Err()
 }
 
 // oversized returns the allocations above their limit in eviction order: ephemeral before

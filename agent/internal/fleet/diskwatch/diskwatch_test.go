@@ -37,6 +37,37 @@ func TestUsageCountsAllocatedBlocksOnce(t *testing.T) {
 	}
 }
 
+// nested returns a directory that holds a file of the given size below depth levels of subdirectories.
+func nested(t *testing.T, depth, kib int) string {
+	t.Helper()
+	dir, path := t.TempDir(), strings.Repeat("directory/", depth)
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer root.Close()
+	data := make([]byte, kib<<10)
+	_, _ = rand.Read(data)
+	if err := errors.Join(root.MkdirAll(path, 0o700), root.WriteFile(path+"data", data, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+func TestDeepDirectoriesHideNothing(t *testing.T) {
+	if used, err := Usage(t.Context(), nested(t, 420, 4096)); err != nil || used < 4<<20 {
+		t.Errorf("Usage with a path above PATH_MAX = %d, %v; want at least 4 MiB", used, err)
+	}
+	f, reason := newFixture(t), ""
+	f.running = []Alloc{{ID: "alloc", Dir: t.TempDir(), LimitBytes: 1 << 30, Enforce: true, Layers: []Layer{
+		{Dir: nested(t, maxDepth, 1), Stop: func(r string) { reason = r }},
+	}}}
+	f.check(t.Context())
+	if !strings.Contains(reason, "levels deep") || len(f.evicted) > 0 {
+		t.Errorf("a layer that is too deep: stopped with %q, evicted %q", reason, f.evicted)
+	}
+}
+
 type fixture struct {
 	Watcher
 	free     uint64

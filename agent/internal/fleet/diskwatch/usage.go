@@ -3,7 +3,6 @@ package diskwatch
 import (
 	"context"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -11,32 +10,66 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// maxDepth bounds the file descriptors and the stack of a scan.
+const maxDepth = 1024
+
+var errTooDeep = fmt.Errorf("the group's disk usage cannot be measured, because directories are nested more than %d levels deep", maxDepth)
+
 // Usage returns the bytes allocated below dir, like du -x: it follows no symlinks, stays on one
 // filesystem and counts hard-linked files once. Files that vanish or cannot be read are skipped.
-func Usage(ctx context.Context, dir string) (used uint64, err error) {
-	var root unix.Stat_t
-	linked := map[uint64]bool{}
-	err = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, walkErr error) error {
-		var st unix.Stat_t
-		if walkErr != nil || unix.Lstat(path, &st) != nil {
-			return ctx.Err()
-		}
-		if path == dir {
-			root = st
-		}
-		switch {
-		case entry.IsDir() && st.Dev != root.Dev:
-			return fs.SkipDir
-		case entry.IsDir() || st.Nlink == 1:
-		case linked[st.Ino]:
-			return nil
-		default:
-			linked[st.Ino] = true
-		}
-		used += uint64(st.Blocks) * 512
+func Usage(ctx context.Context, dir string) (uint64, error) {
+	s := scan{linked: map[uint64]bool{}}
+	err := s.add(ctx, unix.AT_FDCWD, dir, 0)
+	return s.used, err
+}
+
+type scan struct {
+	used, device uint64
+	linked       map[uint64]bool
+}
+
+// add counts a file or a tree. It works relative to the parent directory, because a task can create
+// files whose paths are too long for a system call.
+func (s *scan) add(ctx context.Context, parent int, name string, depth int) error {
+	var st unix.Stat_t
+	if ctx.Err() != nil || unix.Fstatat(parent, name, &st, unix.AT_SYMLINK_NOFOLLOW) != nil {
 		return ctx.Err()
-	})
-	return used, err
+	}
+	if depth == 0 {
+		s.device = st.Dev
+	}
+	isDir := st.Mode&unix.S_IFMT == unix.S_IFDIR
+	switch {
+	case isDir && st.Dev != s.device:
+		return nil
+	case depth > maxDepth:
+		return errTooDeep
+	case isDir || st.Nlink == 1:
+	case s.linked[st.Ino]:
+		return nil
+	default:
+		s.linked[st.Ino] = true
+	}
+	if s.used += uint64(st.Blocks) * 512; !isDir {
+		return nil
+	}
+	fd, _ := unix.Openat(parent, name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	if fd < 0 {
+		return nil
+	}
+	dir := os.NewFile(uintptr(fd), name)
+	defer dir.Close()
+	for {
+		names, _ := dir.Readdirnames(64)
+		if len(names) == 0 {
+			return nil
+		}
+		for _, child := range names {
+			if err := s.add(ctx, fd, child, depth+1); err != nil {
+				return err
+			}
+		}
+	}
 }
 
 // deletedUsage returns the bytes of the files that a container has deleted from its root filesystem
