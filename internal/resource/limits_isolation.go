@@ -54,8 +54,17 @@ func defaultRuntime(l *berthv1.Limits) string {
 // checkIsolation checks a group against the limits runtimes and require_user_namespace.
 func checkIsolation(l *berthv1.Limits, g *berthv1.Group, path string, refuse func(field, format string, args ...any)) {
 	for _, t := range g.GetTasks() {
-		if runtime := cmp.Or(t.GetConfig().GetFields()["runtime"].GetStringValue(), "runc"); t.IsContainer() && !allows(l.GetRuntimes(), runtime) {
-			refuse(path+".tasks["+t.GetName()+"].config.runtime", "allows only the runtimes %s, not %q", strings.Join(l.GetRuntimes(), ", "), runtime)
+		config, at := t.GetConfig().GetFields(), path+".tasks["+t.GetName()+"].config."
+		switch runtime := cmp.Or(config["runtime"].GetStringValue(), "runc"); {
+		case !t.IsContainer():
+		case !allows(l.GetRuntimes(), runtime):
+			refuse(at+"runtime", "allows only the runtimes %s, not %q", strings.Join(l.GetRuntimes(), ", "), runtime)
+		case runtime != defaultRuntime(l) || runtime != "runsc" && runtime != "kata":
+		// LimitContainers sets the runtime after validation, and these containers would never start.
+		case g.NetworkMode() == berthv1.NetworkHost:
+			refuse(at+"runtime", `runs containers with the runtime %q, which cannot use the network mode "host"`, runtime)
+		case config["pid_mode"].GetStringValue() == "group":
+			refuse(at+"pid_mode", "runs containers with the runtime %q, which cannot share a PID namespace", runtime)
 		}
 	}
 	if l.GetRequireUserNamespace() {
@@ -70,7 +79,7 @@ func checkUserNamespace(g *berthv1.Group, refuse func(field, what string)) {
 	switch {
 	case !g.HasContainers():
 	case !g.GetUserNamespace():
-		refuse("user_namespace", "more instances of a job that was submitted without one")
+		refuse("user_namespace", "new containers in a job that was submitted without one")
 	case slices.ContainsFunc(g.GetTasks(), (*berthv1.Task).HasNetworkStack):
 		refuse("tasks", "containers and VMs in one group")
 	case g.NetworkMode() == berthv1.NetworkHost:

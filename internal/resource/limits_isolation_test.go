@@ -79,3 +79,17 @@ func TestRuntimesLimit(t *testing.T) {
 		}
 	}
 }
+
+func TestDefaultRuntimeRefusesWhatCannotStart(t *testing.T) {
+	limits := &berthv1.Limits{Runtimes: []string{"runsc", "runc"}}
+	for _, c := range []struct{ group, config, refusal string }{
+		{group: `"network": {"mode": "host"},`, refusal: `network mode "host"`},
+		{config: `"pid_mode": "group",`, refusal: "PID namespace"},
+		{group: `"network": {"mode": "host"},`, config: `"pid_mode": "group", "runtime": "runc",`},
+	} {
+		err := CheckJob(limits, LimitContainers(limits, containerJob(t, c.group, c.config, "")))
+		if (err == nil) != (c.refusal == "") || !strings.Contains(fmt.Sprint(err), c.refusal) {
+			t.Errorf("%+v: got %v", c, err)
+		}
+	}
+}

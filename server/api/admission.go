@@ -24,7 +24,7 @@ func coreAdmission() []feature.Step {
 		{Phase: feature.Validate, On: feature.OpSubmit, Run: func(ctx context.Context, s *feature.Submission) error { return checkClaim(ctx, s.View, s.Job) }},
 		{Phase: feature.Limit, On: feature.OpSubmit | feature.OpRevert | feature.OpLaunch | feature.OpInject, Run: feature.Refusing(checkDrivers)},
 		// Scaling must not replace the running instances, so it is refused if the job lacks these settings.
-		{Phase: feature.Limit, On: feature.OpAny &^ (feature.OpScale | feature.OpAutoscale), Run: feature.Changing(isolateContainers)},
+		{Phase: feature.Limit, On: feature.OpAny &^ (feature.OpScale | feature.OpAutoscale), Run: isolateContainers},
 		{Phase: feature.Limit, On: feature.OpAny, Run: feature.Changing(applyLimits)},
 		{Phase: feature.Finish, On: feature.OpSubmit, Run: keepUnchangedRun},
 	}

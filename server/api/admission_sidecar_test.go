@@ -82,3 +82,35 @@ func TestSidecarsUnderAnImagePolicy(t *testing.T) {
 	submit("new").contains(t, 200, "")
 	wantSigned("new", 2)
 }
+
+// An update of a sidecar stores only its tasks, so it cannot give an older job a user namespace or a network.
+func TestSidecarsUnderIsolationLimits(t *testing.T) {
+	c := newSecuredCluster(t)
+	c.addNamespaces("lab")
+	admin, api := c.token("admin"), c.leader.api
+	stored := func() *berthv1.Job { return api.store.View().Job("lab", "web") }
+	update := func(limits, image string) error {
+		t.Helper()
+		c.rest(admin, "PUT", "/v1/resources/limits/lab", `{"spec": `+limits+`}`).contains(t, 200, "")
+		c.rest(admin, "PUT", "/v1/resources/sidecar/logs",
+			fmt.Sprintf(`{"spec": {"tasks": [{"name": "logs", "driver": "container", "config": {"image": %q}}]}}`, image)).contains(t, 200, "")
+		sources := sidecar.Sources(api.store.View())
+		return api.features.Workload.UpdateInjected(t.Context(), stored(), sources[slices.IndexFunc(sources, func(s sidecar.Source) bool { return s.Name == "sidecar/logs" })])
+	}
+	const both = `{"require_user_namespace": true, "runtimes": ["runsc"]}`
+	c.rest(admin, "POST", "/v1/jobs", labJob("web", "")).contains(t, 200, "")
+	for limits, refusal := range map[string]string{`{"require_user_namespace": true}`: "submitted without one", `{"runtimes": ["runsc"]}`: `cannot use the network mode "host"`} {
+		if err := update(limits, "logs.invalid/logs:1"); !strings.Contains(fmt.Sprint(err), refusal) {
+			t.Errorf("%s: got %v, want %q", limits, err, refusal)
+		}
+	}
+
+	c.rest(admin, "PUT", "/v1/resources/limits/lab", `{"spec": `+both+`}`).contains(t, 200, "")
+	c.rest(admin, "POST", "/v1/jobs", labJob("web", "")).contains(t, 200, "")
+	noError(t, update(both, "logs.invalid/logs:2"))
+	g := stored().GetGroups()[0]
+	config := g.GetTasks()[len(g.GetTasks())-1].GetConfig().AsMap()
+	if !g.GetUserNamespace() || config["runtime"] != "runsc" || config["image"] != "logs.invalid/logs:2" {
+		t.Errorf("after a submission and an update: %v", g)
+	}
+}

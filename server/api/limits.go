@@ -4,8 +4,11 @@ import (
 	"context"
 	"fmt"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/feature"
 	"github.com/berthd/berth/server/internal/resourcerules"
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/workload/share"
@@ -13,8 +16,22 @@ import (
 )
 
 // isolateContainers is the admission step that gives containers the isolation that the limits require.
-func isolateContainers(ctx context.Context, view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
-	return resource.LimitContainers(rpc.LimitsOf(ctx, view, job.GetNamespace()), job), nil
+func isolateContainers(ctx context.Context, s *feature.Submission) error {
+	job := resource.LimitContainers(rpc.LimitsOf(ctx, s.View, s.Job.GetNamespace()), s.Job)
+	if s.Op != feature.OpInject || job == s.Job {
+		s.Job = job
+		return nil
+	}
+	// Only the source's tasks are stored, so the limits must see the rest of the job unchanged.
+	s.Job = proto.CloneOf(s.Job)
+	for i, g := range job.GetGroups() {
+		for j, t := range g.GetTasks() {
+			if t.GetInjected().GetSource() == s.Source {
+				s.Job.Groups[i].Tasks[j] = t
+			}
+		}
+	}
+	return nil
 }
 
 // applyLimits is the admission step for a namespace's limits. Every call that adds work uses it.
