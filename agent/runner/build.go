@@ -148,6 +148,10 @@ func (s *spec) interpolate(t *drivers.Task) error {
 		return envErr
 	}
 	n.env = t.Env
+	if s.group.GetUserNamespace() { // limits allow mounts below these directories, so an env template must not redefine them
+		n.env = maps.Clone(t.Env)
+		n.env["BERTH_TASK_DIR"], n.env["BERTH_SECRETS_DIR"] = s.dirs.Task, s.dirs.Secrets
+	}
 	config, err := n.expandStruct(s.field("config"), s.task.GetConfig())
 	if err != nil {
 		return err

@@ -62,6 +62,17 @@ func TestEnvironment(t *testing.T) {
 	}
 }
 
+func TestTemplatesCannotRedirectMountsInAUserNamespace(t *testing.T) {
+	s := testSpec()
+	s.group.UserNamespace = true
+	s.setup.Env = map[string]string{"BERTH_TASK_DIR": "/srv", "BERTH_SECRETS_DIR": "/srv"}
+	s.task.Config.Fields["command"] = structpb.NewStringValue("${BERTH_TASK_DIR} ${BERTH_SECRETS_DIR}")
+	dt, err := s.build()
+	if got, want := dt.Config.AsMap()["command"], s.dirs.Task+" "+s.dirs.Secrets; err != nil || got != want {
+		t.Errorf("got %q, %v; want %q", got, err, want)
+	}
+}
+
 func TestDriverTaskHasGrantedResources(t *testing.T) {
 	s := testSpec()
 	s.node.Hardware.Devices = []*berthv1.Device{{Id: "GPU-1", Kind: "gpu", PciAddress: "0000:41:00.0", Cell: 1}, {Id: "GPU-2", Kind: "gpu"}}

@@ -2,6 +2,7 @@ package container
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -214,6 +215,22 @@ func TestUserNamespaceOptions(t *testing.T) {
 	task = isolate(t, n.task(t, d, n.shell(idle)))
 	start(t, d, task)
 	expect(t, d, task, map[string]string{"touch /new; stat -c %u:%g /new /etc/passwd": "0:0 0:0"})
+}
+
+func TestStageRefusesAPathThatBecameALink(t *testing.T) {
+	n := newNode(t)
+	d := n.driver(t)
+	task := isolate(t, n.task(t, d, n.shell(idle), block{"mount": []any{block{"host_path": "made", "path": "/made", "create": true}}}))
+	b, _, err := d.resolve(t.Context(), task)
+	check(t, err)
+	check(t, os.Remove(task.Dirs.Task+"/made"))
+	check(t, os.Symlink(t.TempDir(), task.Dirs.Task+"/made"))
+	s := &stage.Stage{ID: containerID(task), Users: *task.UserNamespace}
+	check(t, stage.Create(s.ID, s.Users.HostID))
+	defer func() { check(t, stage.Remove(t.Context(), s.ID)) }()
+	if err := b.StageMounts(t.Context(), s); !errors.Is(err, unix.ELOOP) {
+		t.Errorf("got %v, want ELOOP", err)
+	}
 }
 
 func TestSharedPIDNamespace(t *testing.T) {

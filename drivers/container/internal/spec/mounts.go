@@ -161,6 +161,7 @@ func (b *Builder) requestedBinds() ([]drivers.Mount, error) {
 		} else if err != nil {
 			return nil, invalid(field, "cannot mount %s: %w", m.GetHostPath(), err)
 		}
+		b.checkedSources = append(b.checkedSources, source)
 		binds = append(binds, drivers.Mount{Source: source, Destination: m.GetPath(), ReadOnly: !m.GetWritable(), Propagation: m.GetPropagation()})
 	}
 	if !b.Config.GetInit() {

@@ -45,6 +45,8 @@ type Builder struct {
 
 	task   *drivers.Task
 	policy Policy
+	// checkedSources are the resolved host paths of the config block. They must not be resolved again.
+	checkedSources []string
 }
 
 // Decode returns a task's config block.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -37,7 +38,11 @@ func (b *Builder) StageMounts(ctx context.Context, s *stage.Stage) error {
 	for i, m := range b.Spec.Mounts {
 		var source string
 		var err error
+		if m.Type == "bind" && !slices.Contains(b.checkedSources, m.Source) {
+			m.Source, err = filepath.EvalSymlinks(m.Source)
+		}
 		switch {
+		case err != nil:
 		case m.Type == "hugetlbfs":
 			source, err = s.Mount(m.Type, m.Options)
 			m.Type, m.Options = "bind", []string{"bind"}

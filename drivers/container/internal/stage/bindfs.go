@@ -54,7 +54,10 @@ func (s *Stage) bindfs(ctx context.Context, source string, attr unix.MountAttr) 
 	// Other nodes write the volume too, so attributes are not cached, and locks reach the file server.
 	cmd := exec.Command("bindfs", "-f", "--uid-offset="+offset, "--gid-offset="+offset, "--multithreaded", "--enable-lock-forwarding",
 		"-o", strings.Join(append(locked, "attr_timeout=0"), ","), source, target)
-	return filepath.Join(target, file), s.serve(ctx, cmd, target)
+	if err := s.serve(ctx, cmd, target); err != nil || file == "" {
+		return target, err
+	}
+	return s.clone(filepath.Join(target, file), unix.MountAttr{Propagation: unix.MS_PRIVATE}) // the runtime would follow a link
 }
 
 // serve starts a process, and waits until it has mounted target.

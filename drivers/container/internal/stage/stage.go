@@ -110,6 +110,9 @@ func (s *Stage) mountOverlay(m mount.Mount, root string) (err error) {
 		case "lowerdir":
 			layers := strings.Split(value, ":")
 			for j := range layers {
+				if layers[j], err = filepath.EvalSymlinks(layers[j]); err != nil {
+					return err
+				}
 				if layers[j], err = s.mapped(layers[j], unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY, Propagation: unix.MS_PRIVATE}); err != nil {
 					return err
 				}
@@ -129,7 +132,7 @@ func (s *Stage) hostID(id uint32) int {
 }
 
 // Bind returns a path at which source appears with the namespace's IDs. With slave, later mounts below
-// source appear too.
+// source appear too. source must contain no symbolic link.
 func (s *Stage) Bind(ctx context.Context, source string, readOnly, slave bool) (string, error) {
 	attr := unix.MountAttr{Propagation: unix.MS_PRIVATE}
 	if slave {
@@ -173,9 +176,15 @@ func (s *Stage) mapped(source string, attr unix.MountAttr) (string, error) {
 	return s.clone(source, attr)
 }
 
-// clone mounts source and its submounts on the stage.
+// clone mounts source and its submounts on the stage. It refuses a path with a symbolic link: another
+// task can reach this task's directory through a shared PID namespace, and replace a path that was checked.
 func (s *Stage) clone(source string, attr unix.MountAttr) (string, error) {
-	tree, err := unix.OpenTree(unix.AT_FDCWD, source, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_RECURSIVE)
+	fd, err := unix.Openat2(unix.AT_FDCWD, source, &unix.OpenHow{Flags: unix.O_PATH | unix.O_CLOEXEC, Resolve: unix.RESOLVE_NO_SYMLINKS})
+	if err != nil {
+		return "", &fs.PathError{Op: "open", Path: source, Err: err}
+	}
+	defer unix.Close(fd)
+	tree, err := unix.OpenTree(fd, "", unix.AT_EMPTY_PATH|unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_RECURSIVE)
 	if err != nil {
 		return "", &fs.PathError{Op: "open_tree", Path: source, Err: err}
 	}
