@@ -36,7 +36,7 @@ export const cases: Record<string, Case> = {
   exported_service: { edit: { protocol: "tcp" } },
   backup_target: { name: "default", spec: { location: `${WORK}/backups` }, edit: { verify: "never" } },
   cluster_backup: {},
-  ceph: { spec: { hosts: [{ name: "n1", disks: ["absent"] }] }, edit: { osd_memory_mib: 2048 } },
+  ceph: { edit: { osd_memory_mib: 2048 } },
   bucket: {},
   storage_pool: {
     name: "ceph",

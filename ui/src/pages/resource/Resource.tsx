@@ -62,7 +62,11 @@ export function Resource({ kind, namespace, name, tab }: Props) {
   return (
     <Load query={resource}>
       {(r) => (
-        <Page title={r.name} status={<ResourceStatus resource={r} />} actions={editable && !r.delete_time && actions}>
+        <Page
+          title={kind.fixed_name ? titleOf(kind.name) : r.name}
+          status={<ResourceStatus resource={r} />}
+          actions={editable && !r.delete_time && actions}
+        >
           <Facts
             facts={{
               Kind: <Link href={kindUrl(r.kind)}>{titleOf(r.kind)}</Link>,
