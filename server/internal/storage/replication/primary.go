@@ -75,6 +75,9 @@ func (u *unit) bind(ctx context.Context) error {
 		return err
 	}
 	view := u.Store.View()
+	if volumerules.PoolNamed(view, x.pool).Spec.GetRbd() == nil {
+		return problem.New(problem.Unsupported, "", "storage pool %s is not in Ceph, so its volumes cannot replicate", x.pool).WithRemedy("move them to an rbd pool")
+	}
 	peer := resource.PoolMirror.Spec(view.Resource(resource.PoolMirror.Ref("", x.pool))).GetPeer()
 	if err := checkAllowed(view, peer, &berthv1.ReplicationKey{Namespace: u.r.GetNamespace(), Pool: x.pool}); err != nil {
 		return err
