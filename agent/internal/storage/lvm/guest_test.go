@@ -131,7 +131,7 @@ func TestConformance(t *testing.T) {
 	if os.Getenv(packagesEnv) == "" {
 		suite.Full(t)
 		t.Parallel()
-		if console, err := host(t, newLUN(t), 1, "physical_block_size=4096", "^TestConformance$/"+os.Getenv(casesEnv)).Start(t)(); err != nil || !storagetest.Passed(console) {
+		if console, err := host(t, newLUN(t), 1, "discard_granularity=4096", "^TestConformance$/"+os.Getenv(casesEnv)).Start(t)(); err != nil || !storagetest.Passed(console) {
 			t.Fatalf("the suite did not pass in the guest (QEMU: %v)", err)
 		}
 		return
