@@ -21,7 +21,7 @@ func (stoppedVM) GetVM(context.Context, *berthv1.GetVMRequest, ...grpc.CallOptio
 func TestExportOfVM(t *testing.T) {
 	c := New(&client.Client{VMs: stoppedVM{}})
 	spec := &berthv1.VM{Image: "gold", PublicIp: true, Disks: []*berthv1.VMDisk{{Name: "root"}}}
-	resolved := &berthv1.VMResolved{Disks: []*berthv1.VMOwnedDisk{
+	resolved := &berthv1.VMResolved{DefaultNetwork: "default", Disks: []*berthv1.VMOwnedDisk{
 		{Name: "root", Volume: &berthv1.VolumeSpec{SizeMib: 128}}, {Name: "data", Volume: &berthv1.VolumeSpec{SizeMib: 64}, Implied: true},
 		{Name: "_state", Volume: &berthv1.VolumeSpec{SizeMib: 8}},
 	}}

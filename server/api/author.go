@@ -24,7 +24,7 @@ func authorOf(token *berthv1.Token, user *berthv1.User) *berthv1.Author {
 	case token == nil:
 		return nil
 	case user != nil:
-		return &berthv1.Author{Id: people.CallerID(ctx), Name: user.GetName()}
+		return &berthv1.Author{Id: people.AuthorID(token, user), Name: user.GetName()}
 	}
-	return &berthv1.Author{Id: people.CallerID(ctx), Name: fmt.Sprintf("%.130s", token.GetName())}
+	return &berthv1.Author{Id: people.AuthorID(token, nil), Name: fmt.Sprintf("%.130s", token.GetName())}
 }

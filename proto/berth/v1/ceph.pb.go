@@ -1048,7 +1048,6 @@ type CephOrder struct {
 	//	*CephOrder_ReadMember
 	//	*CephOrder_Administer
 	//	*CephOrder_CheckEmpty
-	//	*CephOrder_CheckStop
 	//	*CephOrder_Leave
 	//	*CephOrder_Destroy
 	//	*CephOrder_Restart
@@ -1158,15 +1157,6 @@ func (x *CephOrder) GetCheckEmpty() bool {
 	return false
 }
 
-func (x *CephOrder) GetCheckStop() bool {
-	if x != nil {
-		if x, ok := x.Action.(*CephOrder_CheckStop); ok {
-			return x.CheckStop
-		}
-	}
-	return false
-}
-
 func (x *CephOrder) GetLeave() bool {
 	if x != nil {
 		if x, ok := x.Action.(*CephOrder_Leave); ok {
@@ -1252,11 +1242,6 @@ type CephOrder_CheckEmpty struct {
 	CheckEmpty bool `protobuf:"varint,7,opt,name=check_empty,json=checkEmpty,proto3,oneof"`
 }
 
-type CephOrder_CheckStop struct {
-	// Unused: check_stop_of has replaced it.
-	CheckStop bool `protobuf:"varint,8,opt,name=check_stop,json=checkStop,proto3,oneof"`
-}
-
 type CephOrder_Leave struct {
 	// Stop the daemons and delete their files. It fails while the host has an OSD.
 	Leave bool `protobuf:"varint,9,opt,name=leave,proto3,oneof"`
@@ -1297,8 +1282,6 @@ func (*CephOrder_ReadMember) isCephOrder_Action() {}
 func (*CephOrder_Administer) isCephOrder_Action() {}
 
 func (*CephOrder_CheckEmpty) isCephOrder_Action() {}
-
-func (*CephOrder_CheckStop) isCephOrder_Action() {}
 
 func (*CephOrder_Leave) isCephOrder_Action() {}
 
@@ -2246,7 +2229,7 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"undeclared\x18\a \x01(\bR\n" +
 	"undeclared\x12\x14\n" +
 	"\x05smart\x18\b \x01(\tR\x05smart\x12!\n" +
-	"\fsmart_reason\x18\t \x01(\tR\vsmartReason\"\xab\x04\n" +
+	"\fsmart_reason\x18\t \x01(\tR\vsmartReason\"\x90\x04\n" +
 	"\tCephOrder\x12\x12\n" +
 	"\x04fsid\x18\x01 \x01(\tR\x04fsid\x12\x1f\n" +
 	"\n" +
@@ -2259,9 +2242,7 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"administer\x18\x06 \x01(\v2\x18.berth.v1.CephAdminOrderH\x00R\n" +
 	"administer\x12!\n" +
 	"\vcheck_empty\x18\a \x01(\bH\x00R\n" +
-	"checkEmpty\x12\x1f\n" +
-	"\n" +
-	"check_stop\x18\b \x01(\bH\x00R\tcheckStop\x12\x16\n" +
+	"checkEmpty\x12\x16\n" +
 	"\x05leave\x18\t \x01(\bH\x00R\x05leave\x12\x1a\n" +
 	"\adestroy\x18\n" +
 	" \x01(\bH\x00R\adestroy\x12\x1a\n" +
@@ -2269,7 +2250,7 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\agateway\x18\f \x01(\tH\x00R\agateway\x12/\n" +
 	"\x06bucket\x18\r \x01(\v2\x15.berth.v1.BucketOrderH\x00R\x06bucket\x12>\n" +
 	"\rcheck_stop_of\x18( \x01(\v2\x18.berth.v1.CephHostStatusH\x00R\vcheckStopOfB\b\n" +
-	"\x06action\"\xeb\x01\n" +
+	"\x06actionJ\x04\b\b\x10\t\"\xeb\x01\n" +
 	"\vBucketOrder\x124\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x1c.berth.v1.BucketOrder.ActionR\x06action\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
@@ -2488,7 +2469,6 @@ func file_berth_v1_ceph_proto_init() {
 		(*CephOrder_ReadMember)(nil),
 		(*CephOrder_Administer)(nil),
 		(*CephOrder_CheckEmpty)(nil),
-		(*CephOrder_CheckStop)(nil),
 		(*CephOrder_Leave)(nil),
 		(*CephOrder_Destroy)(nil),
 		(*CephOrder_Restart)(nil),

@@ -20,11 +20,14 @@ import (
 const maxInvitees = 200
 
 // CallerID returns the caller as in Author.id, or "" without a token.
-func CallerID(ctx context.Context) string {
-	if user := rpc.UserOf(ctx); user != nil {
+func CallerID(ctx context.Context) string { return AuthorID(rpc.TokenOf(ctx), rpc.UserOf(ctx)) }
+
+// AuthorID returns the Author.id of a token and of its user, which may both be nil.
+func AuthorID(token *berthv1.Token, user *berthv1.User) string {
+	switch {
+	case user != nil:
 		return "user:" + user.GetId()
-	}
-	if token := rpc.TokenOf(ctx); token != nil {
+	case token != nil:
 		return "token:" + token.GetId()
 	}
 	return ""

@@ -131,7 +131,7 @@ func (u *unit) reason(outcome error) string {
 	case s.GetRole() != berthv1.RolePrimary && s.GetRole() != berthv1.RoleStandby:
 		return s.GetRole()
 	case s.GetCopyId() == "":
-		return reasonFirstCopy
+		return "waiting for the first complete copy"
 	case s.GetLate():
 		return "the copy is from " + s.GetCopyTime().AsTime().Format(time.RFC3339) + ", and has missed the schedule"
 	}
