@@ -120,7 +120,7 @@ var rules = []rule{
 		why: "only servers use Raft"},
 	{but: []string{"server/consensus"}, forbid: []string{"lib:github.com/hashicorp/memberlist", "lib:github.com/hashicorp/raft-wal"},
 		why: "gossip and the log store live behind server/consensus"},
-	{but: []string{"server/consensus", "agent/store", "server/internal/history/journal", "server/internal/fleet/telemetry"}, forbid: []string{"lib:go.etcd.io/bbolt"},
+	{but: []string{"server/consensus", "agent/store", "server/internal/boltfile", "server/internal/history/journal", "server/internal/fleet/telemetry"}, forbid: []string{"lib:go.etcd.io/bbolt"},
 		why: "files of state have one owner each: Raft's stable store, the agent's store, the history and the measured usage"},
 	{but: []string{"command"}, forbid: []string{"lib:github.com/spf13/cobra"},
 		why: "flags and help belong to the program"},

@@ -3,16 +3,12 @@ package telemetry
 import (
 	"bytes"
 	"encoding/binary"
-	"errors"
-	"fmt"
 	"math"
-	"os"
-	"runtime/debug"
-	"syscall"
 	"time"
 
 	"go.etcd.io/bbolt"
-	bolterrors "go.etcd.io/bbolt/errors"
+
+	"github.com/berthd/berth/server/internal/boltfile"
 )
 
 const (
@@ -36,50 +32,12 @@ var tiers = [...]struct{ step, window, keep time.Duration }{
 	{day, MaxWindow, 400 * day},
 }
 
-// errDamaged marks a file that bbolt cannot read.
-var errDamaged = errors.New("the file is damaged")
-
 // archive is a server's copy of the history, in a bbolt file. Each tier has a table, whose sequence number is
 // its size in bytes. A key is the tier, the step number and the series, so that writes append, retention deletes
 // a prefix, and a peer reads a suffix.
 type archive struct {
-	db        *bbolt.DB
+	db        *boltfile.File
 	tierBytes uint64
-}
-
-// openArchive opens a file. Without a path, it uses a temporary file that has no name.
-func openArchive(path string) (*archive, error) {
-	options := &bbolt.Options{Timeout: time.Second, FreelistType: bbolt.FreelistMapType}
-	if path == "" {
-		options.NoSync, options.NoGrowSync = true, true
-		options.OpenFile = func(string, int, os.FileMode) (*os.File, error) {
-			f, err := os.CreateTemp("", "berth-usage-")
-			if err != nil {
-				return nil, err
-			}
-			return f, os.Remove(f.Name())
-		}
-	}
-	a := &archive{tierBytes: tierBytes}
-	switch err := guard(func() (err error) { a.db, err = bbolt.Open(path, 0o600, options); return err }); {
-	case err == nil:
-		return a, nil
-	case errors.As(err, new(syscall.Errno)), errors.Is(err, bolterrors.ErrTimeout), errors.Is(err, errDamaged):
-		return nil, err
-	default: // bbolt has refused the contents
-		return nil, fmt.Errorf("%w: %w", errDamaged, err)
-	}
-}
-
-// guard reports bbolt's panics and memory faults, which a damaged file causes, as errDamaged.
-func guard(f func() error) (err error) {
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
-	defer func() {
-		if value := recover(); value != nil {
-			err = fmt.Errorf("%w: %v", errDamaged, value)
-		}
-	}()
-	return f()
 }
 
 // view reads the archive, which may be nil.
@@ -87,25 +45,23 @@ func (a *archive) view(read func(*bbolt.Tx)) error {
 	if a == nil {
 		return nil
 	}
-	return guard(func() error { return a.db.View(func(tx *bbolt.Tx) error { read(tx); return nil }) })
+	return a.db.View(func(tx *bbolt.Tx) error { read(tx); return nil })
 }
 
 // update writes to the archive, and then enforces the retention and the size limit.
 func (a *archive) update(now time.Time, write func(*bbolt.Tx) error) error {
-	return guard(func() error {
-		return a.db.Update(func(tx *bbolt.Tx) error {
-			for t := range tiers {
-				table, err := tx.CreateBucketIfNotExists([]byte{byte(t)})
-				if err != nil {
-					return err
-				}
-				table.FillPercent = 0.9
-			}
-			if err := write(tx); err != nil {
+	return a.db.Update(func(tx *bbolt.Tx) error {
+		for t := range tiers {
+			table, err := tx.CreateBucketIfNotExists([]byte{byte(t)})
+			if err != nil {
 				return err
 			}
-			return a.trim(tx, now)
-		})
+			table.FillPercent = 0.9
+		}
+		if err := write(tx); err != nil {
+			return err
+		}
+		return a.trim(tx, now)
 	})
 }
 

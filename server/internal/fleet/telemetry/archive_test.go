@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/boltfile"
 )
 
 var n1 = &berthv1.Node{Id: "n1"}
@@ -225,9 +226,37 @@ func TestRestartAndDamagedFile(t *testing.T) {
 			"truncated": func(b []byte) []byte { return b[:os.Getpagesize()+100] },
 		} {
 			os.WriteFile(path, damage(must(os.ReadFile(path))), 0o600)
-			if points, err := run(peerOf("peer", peer)); points != 1 || !errors.Is(err, errDamaged) {
+			if points, err := run(peerOf("peer", peer)); points != 1 || !errors.Is(err, boltfile.ErrDamaged) {
 				t.Errorf("%s: %d points, %v", name, points, err)
 			}
 		}
 	})
+}
+
+// bbolt keeps a lock when it panics on these files, so Run must not wait for it to close them.
+func TestDamageWhileRunning(t *testing.T) {
+	for _, pages := range []int{0, 2} {
+		for finder, find := range map[string]func(*Store){
+			"save":  func(s *Store) { s.Record(testView(), time.Now(), minuteOf(100)) },
+			"chart": func(s *Store) { _, _ = s.NodeHistory(n1, time.Now(), time.Hour) },
+		} {
+			synctest.Test(t, func(t *testing.T) {
+				s, dir := New(), t.TempDir()
+				s.Record(testView(), time.Now(), minuteOf(100))
+				go s.Run(t.Context(), Config{DataDir: dir, Peers: func() []Peer { return nil }, Log: slog.New(slog.DiscardHandler)})
+				synctest.Wait()
+				path := filepath.Join(dir, "usage.db")
+				if err := os.Truncate(path, int64(pages*os.Getpagesize())); err != nil {
+					t.Fatal(err)
+				}
+				find(s)
+				time.Sleep(2*saveInterval + time.Second)
+				_, renameErr := os.Stat(path + ".damaged")
+				_, readErr := s.NodeHistory(n1, time.Now(), time.Hour)
+				if err := errors.Join(renameErr, readErr, s.ArchiveError()); err != nil {
+					t.Errorf("%d pages left, found by a %s: %v", pages, finder, err)
+				}
+			})
+		}
+	}
 }

@@ -1,6 +1,7 @@
 package telemetry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,8 @@ import (
 	"time"
 
 	"go.etcd.io/bbolt"
+
+	"github.com/berthd/berth/server/internal/boltfile"
 )
 
 // saveInterval is how often the leader saves its measurements, and how often a follower copies them.
@@ -39,12 +42,13 @@ func (s *Store) Run(ctx context.Context, c Config) {
 		err := s.ensureArchive(path)
 		if err == nil {
 			err = errors.Join(peers.copy(ctx, s, c), s.save(time.Now()))
+			err = cmp.Or(s.archive.db.Damage(), err) // a reader may have found it
 		}
 		if err != nil && s.ArchiveError() == nil {
 			c.Log.Error("cannot save the usage history", "file", path, "error", err)
 		}
 		s.archiveErr.Store(&err)
-		if errors.Is(err, errDamaged) {
+		if errors.Is(err, boltfile.ErrDamaged) {
 			s.setArchive(nil)
 			peers, _ = copier{}, os.Rename(path, path+".damaged")
 		}
@@ -69,8 +73,10 @@ func (s *Store) ensureArchive(path string) error {
 	if s.archive != nil { // only Run changes it
 		return nil
 	}
-	a, err := openArchive(path)
-	s.setArchive(a)
+	db, err := boltfile.Open(path)
+	if err == nil {
+		s.setArchive(&archive{db: db, tierBytes: tierBytes})
+	}
 	return err
 }
 
@@ -78,7 +84,7 @@ func (s *Store) setArchive(a *archive) {
 	s.archiveMu.Lock()
 	defer s.archiveMu.Unlock()
 	if s.archive != nil {
-		_ = s.archive.db.Close()
+		s.archive.db.Close()
 	}
 	s.archive = a
 }

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/server/internal/boltfile"
 )
 
 // The defaults and limits of Config.
@@ -136,7 +137,7 @@ func (j *Journal) Close() {
 	j.fileMu.Lock()
 	defer j.fileMu.Unlock()
 	if j.file != nil {
-		j.file.close(nil)
+		j.file.Close()
 	}
 	j.file, j.closed = nil, true
 }
@@ -250,7 +251,7 @@ func (j *Journal) store(entries []Entry, expired []int64) error {
 	id := entries[0].ClusterID
 	if id != "" && j.meta.ClusterID != "" && id != j.meta.ClusterID {
 		j.cfg.Log.Warn("the history belongs to another cluster; starting a new one", "cluster_id", j.meta.ClusterID, "moved_to", j.cfg.Path+".previous")
-		if err := j.replace(".previous", nil); err != nil {
+		if err := j.replace(".previous"); err != nil {
 			return err
 		}
 	}
@@ -287,7 +288,7 @@ func (j *Journal) write(change func() error) (err error) {
 		if err == nil {
 			err = change()
 		}
-		if !errors.Is(err, errDamaged) || j.discard(err) != nil {
+		if !errors.Is(err, boltfile.ErrDamaged) || j.discard(err) != nil {
 			break
 		}
 	}
@@ -303,13 +304,13 @@ func (j *Journal) discard(damage error) error {
 	j.mu.Lock()
 	j.status.Damage, j.status.Damaged = damage, time.Now()
 	j.mu.Unlock()
-	return j.replace(".damaged", damage)
+	return j.replace(".damaged")
 }
 
 // replace renames the file, and opens an empty one.
-func (j *Journal) replace(suffix string, damage error) (err error) {
+func (j *Journal) replace(suffix string) (err error) {
 	if j.file != nil {
-		j.file.close(damage)
+		j.file.Close()
 	}
 	j.file, j.meta = nil, meta{}
 	j.mu.Lock()
@@ -326,7 +327,7 @@ func (j *Journal) replace(suffix string, damage error) (err error) {
 func (j *Journal) publish(err error) {
 	var size int64
 	if j.file != nil {
-		size, _ = j.file.inUse() // the next write finds any damage
+		size, _ = j.file.InUse() // the next transaction reports any damage
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()

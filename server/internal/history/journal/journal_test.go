@@ -262,3 +262,17 @@ func FuzzParseID(f *testing.F) {
 		}
 	})
 }
+
+// bbolt keeps a lock when it panics on an empty file.
+func TestTruncatedWhileOpen(t *testing.T) {
+	j := open(t, Config{})
+	if err := os.Truncate(j.cfg.Path, 0); err != nil {
+		t.Fatal(err)
+	}
+	_ = j.write(func() error { return nil }) // only the status reads the file
+	j.Append(entryAt(1, epoch, 10, Events))
+	mustSync(t, j)
+	if len(records(t, j, Events)) != 1 || j.Status().Damage == nil {
+		t.Errorf("the file was not replaced: %+v", j.Status())
+	}
+}

@@ -38,7 +38,7 @@ func (j *Journal) expire(now time.Time) error {
 func (j *Journal) evict() error {
 	var exhausted [Baselines]bool
 	for {
-		size, err := j.file.inUse()
+		size, err := j.file.InUse()
 		if err != nil || size <= j.cfg.MaxSize-j.cfg.MaxSize/8 {
 			return err
 		}
@@ -69,21 +69,19 @@ func (j *Journal) evict() error {
 func (j *Journal) deleteOldest(s Stream, before int64) (bool, error) {
 	var doomed []Record
 	next := j.meta
-	err := guard(func() error {
-		return j.file.db.View(func(tx *bolt.Tx) (err error) {
-			if s == Changes {
-				doomed, err = oldestUsage(tx, &next, before)
-				return err
+	err := j.file.View(func(tx *bolt.Tx) (err error) {
+		if s == Changes {
+			doomed, err = oldestUsage(tx, &next, before)
+			return err
+		}
+		var size int64
+		return walk(tx, s, ID{}, false, func(r Record) bool {
+			if r.Time >= before || size >= j.step() {
+				return false
 			}
-			var size int64
-			return walk(tx, s, ID{}, false, func(r Record) bool {
-				if r.Time >= before || size >= j.step() {
-					return false
-				}
-				doomed, size = append(doomed, next.drop(r)), size+r.size()
-				next.Expired[s] = max(next.Expired[s], min(r.Time, time.Now().UnixNano()))
-				return true
-			})
+			doomed, size = append(doomed, next.drop(r)), size+r.size()
+			next.Expired[s] = max(next.Expired[s], min(r.Time, time.Now().UnixNano()))
+			return true
 		})
 	})
 	if err != nil || len(doomed) == 0 {

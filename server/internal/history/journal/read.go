@@ -9,6 +9,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/berthd/berth/problem"
+	"github.com/berthd/berth/server/internal/boltfile"
 )
 
 // chunkSize is the number of bytes that one transaction reads, so that writes never wait long.
@@ -22,7 +23,7 @@ func (j *Journal) read(f func(*bolt.Tx) error) error {
 	j.fileMu.RLock()
 	file, err := j.file, errClosed
 	if file != nil {
-		err = guard(func() error { return file.db.View(f) })
+		err = file.View(f)
 	} else if failure := j.Status().Err; failure != nil {
 		err = failure
 	}
@@ -30,7 +31,7 @@ func (j *Journal) read(f func(*bolt.Tx) error) error {
 	if err == nil {
 		return nil
 	}
-	if errors.Is(err, errDamaged) && file != nil {
+	if errors.Is(err, boltfile.ErrDamaged) && file != nil {
 		_ = j.write(func() error {
 			if j.file != file { // another reader was first
 				return nil

@@ -6,6 +6,8 @@ import (
 	"hash/crc32"
 	"strconv"
 	"strings"
+
+	"github.com/berthd/berth/server/internal/boltfile"
 )
 
 // Stream is a class of records with its own retention and share of the size limit. The values are stored.
@@ -81,7 +83,7 @@ func (r *Record) encode() (key, value []byte) {
 // decode returns a record whose value is valid only in the transaction.
 func decode(s Stream, key, value []byte) (Record, error) {
 	if len(key) != keySize || len(value) < headerSize || binary.BigEndian.Uint32(value) != checksum(key, value[4:]) {
-		return Record{}, fmt.Errorf("%w: wrong checksum of a record in %s", errDamaged, bucketNames[s])
+		return Record{}, fmt.Errorf("%w: wrong checksum of a record in %s", boltfile.ErrDamaged, bucketNames[s])
 	}
 	return Record{
 		Stream: s, ID: ID{binary.BigEndian.Uint64(key), binary.BigEndian.Uint32(key[8:])},
