@@ -32,6 +32,8 @@ func visible(p acl.Permissions, item proto.Message) bool {
 		return true // anonymized instead, so that a plan still shows its cost
 	case *berthv1.SearchResult:
 		return true // Search has applied the rule of each kind
+	case *berthv1.HistoryEvent, *berthv1.UsageRow:
+		return true // the history has selected them; nodes' events and users' rows have no namespace
 	case rpc.Namespaced:
 		return p.Allows(acl.Read, item.GetNamespace())
 	}

@@ -58,3 +58,16 @@ func TestPrivateStatus(t *testing.T) {
 		t.Errorf("a viewer of every namespace sees %s", got)
 	}
 }
+
+// The history selects what a tenant may see, which includes items without a namespace.
+func TestHistoryIsNotRedactedAgain(t *testing.T) {
+	c := &call{permissions: acl.Compile([]string{"viewer:shop"}, nil)}
+	for _, m := range []proto.Message{
+		&berthv1.UsageAccounting{Rows: []*berthv1.UsageRow{{User: &berthv1.Author{Name: "alice"}, CpuHours: 1}}},
+		&berthv1.ListHistoryResponse{Events: []*berthv1.HistoryEvent{{Kind: "node", Name: "n1"}}},
+	} {
+		if got := redacted(c, m); !proto.Equal(got, m) {
+			t.Errorf("a tenant gets %v of %v", got, m)
+		}
+	}
+}
