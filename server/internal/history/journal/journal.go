@@ -36,7 +36,7 @@ const (
 const (
 	// flushDelay is how long records wait to be batched. The Raft log has them until then.
 	flushDelay = time.Second
-	// maxQueued limits the bytes that wait for the disk.
+	// maxQueued limits the bytes that wait for the disk, unless one entry has more than half as many.
 	maxQueued = 64 << 20
 	// reserve is the free space that is left to the Raft log.
 	reserve       = 64 << 20
@@ -121,7 +121,7 @@ func (j *Journal) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-hourly.C:
-			_ = j.write(func() error { return j.expire(time.Now()) })
+			j.expire(ctx, time.Now())
 		case <-j.queued:
 			if delay.Sleep(ctx, flushDelay) == nil && j.Sync() != nil {
 				delay.Sleep(ctx, retryDelay)
@@ -156,7 +156,8 @@ func (j *Journal) Append(e Entry) {
 	defer j.mu.Unlock()
 	j.newest = max(j.newest, e.Span.Last)
 	signal(j.queued)
-	if j.queuedBytes+size <= maxQueued {
+	// A baseline of any size must fit once Lost has asked for it. Otherwise every later entry would build another.
+	if j.queuedBytes+size <= maxQueued || j.queuedBytes < maxQueued/2 {
 		j.queue, j.queuedBytes = append(j.queue, e), j.queuedBytes+size
 	} else {
 		j.lost = true

@@ -163,9 +163,7 @@ func TestRetention(t *testing.T) {
 		j.Append(entryAt(uint64(n+1), epoch.Add(time.Duration(n)*day), 10, streams...))
 	}
 	mustSync(t, j)
-	if err := j.write(func() error { return j.expire(epoch.Add(100 * 365 * day)) }); err != nil { // this server's clock is wrong
-		t.Fatal(err)
-	}
+	j.expire(t.Context(), epoch.Add(100*365*day)) // this server's clock is wrong
 	// Day 499 is the newest. Usage is kept from the baseline of day 98, which is the last one before day 99.
 	for s, want := range map[Stream]uint64{Events: 410, Changes: 99, Baselines: 99} {
 		if got := records(t, j, s)[0].Revision; got != want {
@@ -233,6 +231,13 @@ func TestUnwritableFile(t *testing.T) {
 	mustSync(t, j)
 	if gaps := j.Status().Spans.Gaps(); len(gaps) != 1 || gaps[0].Last != tooMany || !j.Lost() || j.Status().Err != nil {
 		t.Errorf("after the recovery: %+v", j.Status())
+	}
+}
+
+func TestBaselineLargerThanQueue(t *testing.T) {
+	j := open(t, Config{Path: filepath.Join(t.TempDir(), "absent", "history.db")})
+	if j.Append(entryAt(1, epoch, maxQueued, Baselines)); j.Lost() || len(j.queue) != 1 {
+		t.Error("the baseline was dropped")
 	}
 }
 

@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"context"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
@@ -12,10 +13,11 @@ var shares = [Baselines]int64{Events: 35, Jobs: 10, Specs: 10, Outputs: 10, Chan
 
 // expire deletes the records whose retention has ended. It measures their age from the newest log entry if that is
 // earlier than now, so that a wrong clock on this server deletes nothing.
-func (j *Journal) expire(now time.Time) error {
-	spans := j.meta.Spans
+// It releases the file between transactions, because a shorter retention can expire most of it at once.
+func (j *Journal) expire(ctx context.Context, now time.Time) {
+	spans := j.Status().Spans
 	if len(spans) == 0 {
-		return nil
+		return
 	}
 	end := min(now.UnixNano(), spans[len(spans)-1].LastTime)
 	for s := range Baselines {
@@ -23,14 +25,14 @@ func (j *Journal) expire(now time.Time) error {
 		if s == Changes {
 			keep = max(keep, UsageRetention)
 		}
-		for deleted := true; deleted; {
-			var err error
-			if deleted, err = j.deleteOldest(s, end-int64(keep)); err != nil {
-				return err
+		for deleted := true; deleted && ctx.Err() == nil; {
+			err := j.write(func() (err error) { deleted, err = j.deleteOldest(s, end-int64(keep)); return err })
+			if err != nil {
+				return // the status has the error
 			}
+			_ = j.Sync() // a full disk must not stop the deletion
 		}
 	}
-	return nil
 }
 
 // evict deletes the oldest records of the streams that most exceed their shares, until the file has room for
