@@ -22,7 +22,6 @@ import (
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/fleet/roster"
-	"github.com/berthd/berth/server/internal/fleet/telemetry"
 	"github.com/berthd/berth/server/internal/history/actor"
 	"github.com/berthd/berth/server/peers"
 )
@@ -191,20 +190,6 @@ func (c *cluster) otherConns() (conns []grpc.ClientConnInterface) {
 		}
 	}
 	return conns
-}
-
-// usagePeers returns the other servers that are alive.
-func (c *cluster) usagePeers() (peers []telemetry.Peer) {
-	leader, _ := c.Leader()
-	for _, m := range c.Consensus.Members() {
-		if m.ID == c.ID() || m.GRPCAddress == "" || m.State != consensus.Alive {
-			continue
-		}
-		if conn, err := c.peers.Conn(m.GRPCAddress); err == nil {
-			peers = append(peers, telemetry.Peer{ID: m.ID, Leader: m.GRPCAddress == leader, Client: berthv1.NewUsagePeerServiceClient(conn)})
-		}
-	}
-	return peers
 }
 
 // Servers returns the gRPC addresses of the live servers. Callers must not modify the slice.

@@ -6,8 +6,10 @@ import (
 
 	"google.golang.org/grpc"
 
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/consensus"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/fleet/telemetry"
 	"github.com/berthd/berth/server/internal/history"
 	"github.com/berthd/berth/server/internal/history/journal"
 	"github.com/berthd/berth/server/internal/history/recorder"
@@ -26,20 +28,36 @@ func (s *Server) openHistory(machine *fsm.FSM) {
 	machine.Observe(s.history.Recorder)
 }
 
-// historyPeers returns connections to the other live servers, by name.
-func (c *cluster) historyPeers() map[string]grpc.ClientConnInterface {
-	conns := map[string]grpc.ClientConnInterface{}
+// livePeers yields the other live servers of this peer set, with a connection to each.
+func (c *cluster) livePeers(yield func(consensus.Member, grpc.ClientConnInterface) bool) {
 	for _, m := range c.Consensus.Members() {
 		if m.ID == c.ID() || m.GRPCAddress == "" || m.State != consensus.Alive || c.Foreign(m) {
 			continue
 		}
+		if conn, err := c.peers.Conn(m.GRPCAddress); err == nil && !yield(m, conn) {
+			return
+		}
+	}
+}
+
+// historyPeers returns the servers from which the history is copied, by name.
+func (c *cluster) historyPeers() map[string]grpc.ClientConnInterface {
+	conns := map[string]grpc.ClientConnInterface{}
+	for m, conn := range c.livePeers {
 		name := m.Name
 		if name == "" || conns[name] != nil { // names need not be unique
 			name = m.ID
 		}
-		if conn, err := c.peers.Conn(m.GRPCAddress); err == nil {
-			conns[name] = conn
-		}
+		conns[name] = conn
 	}
 	return conns
+}
+
+// usagePeers returns the servers from which the usage archive is copied.
+func (c *cluster) usagePeers() (peers []telemetry.Peer) {
+	leader, _ := c.Leader()
+	for m, conn := range c.livePeers {
+		peers = append(peers, telemetry.Peer{ID: m.ID, Leader: m.GRPCAddress == leader, Client: berthv1.NewUsagePeerServiceClient(conn)})
+	}
+	return peers
 }
