@@ -49,7 +49,7 @@ func UsageCommand(a *cli.App) *cobra.Command {
 			if asCSV && report.GetOmittedRows() > 0 { // an invoice must not lack rows
 				return problem.New(problem.Exhausted, "", "the report has more than %d rows", maxRows).WithRemedy("select a shorter period, a namespace or a user")
 			}
-			defer noteExtent(a, report.GetExtent(), q.GetSince(), false)
+			defer noteExtent(a, report.GetExtent(), report.GetSince(), false)
 			if asCSV {
 				return writeCSV(a.Out, report)
 			}
