@@ -30,7 +30,7 @@ func (j *Journal) expire(ctx context.Context, now time.Time) {
 			if err != nil {
 				return // the status has the error
 			}
-			_ = j.Sync() // a full disk must not stop the deletion
+			_ = j.Sync() // Run cannot write the queue meanwhile
 		}
 	}
 }
