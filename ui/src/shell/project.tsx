@@ -3,10 +3,10 @@ import { useQuery } from "../api/client";
 import { CallerContext } from "../auth/session";
 
 /** ProjectContext holds the namespace that the user has chosen, or "*", and those that the user can see. */
-export const ProjectContext = createContext({
+export const ProjectContext = createContext<{ project: string; names: string[]; choose: (name: string) => void }>({
   project: "*",
-  names: [] as string[],
-  choose: (() => {}) as (name: string) => void,
+  names: [],
+  choose: () => {},
 });
 
 /** WithProject keeps the choice for each user of the browser. It ignores a project that has become unavailable. */
