@@ -11,7 +11,7 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// maxRelated bounds the allocations of one event that appear in the histories of their nodes and of themselves.
+// maxRelated is the most allocations whose event also appears in their own histories and in those of their nodes.
 const maxRelated = 16
 
 // transition is something that happens to allocations.
@@ -47,7 +47,12 @@ type groupKey struct {
 type allocGroup struct {
 	groupKey
 	count int
-	first []state.AllocRow
+	first state.AllocRow
+	// related has the first allocations.
+	related [maxRelated]struct {
+		id     state.AllocID
+		nodeID string
+	}
 	// detail is the reason of the first allocation.
 	detail string
 }
@@ -73,11 +78,11 @@ func (ac *allocChanges) add(before, after *state.AllocRow) {
 		if ac.index == nil {
 			ac.index = map[groupKey]*allocGroup{}
 		}
-		g = &allocGroup{groupKey: key, detail: detail}
+		g = &allocGroup{groupKey: key, first: *after, detail: detail}
 		ac.groups, ac.index[key] = append(ac.groups, g), g
 	}
 	if g.count++; g.count <= maxRelated {
-		g.first = append(g.first, *after)
+		g.related[g.count-1].id, g.related[g.count-1].nodeID = after.ID(), after.NodeID()
 	}
 }
 
@@ -149,23 +154,20 @@ func (ac *allocChanges) describe(b *batch) {
 	for _, g := range ac.groups {
 		s := b.aboutJob(g.namespace, g.job, b.tx.Job(g.namespace, g.job))
 		var nodes []string
-		for i := range g.first {
-			row := &g.first[i]
-			s.related = append(s.related, KindAlloc+"/"+row.ID().String())
-			if name := b.tx.Node(row.NodeID()).GetName(); name != "" && !slices.Contains(nodes, name) {
+		for i := 0; i < g.count && g.count <= maxRelated; i++ {
+			s.related = append(s.related, KindAlloc+"/"+g.related[i].id.String())
+			if name := b.tx.Node(g.related[i].nodeID).GetName(); name != "" && !slices.Contains(nodes, name) {
 				nodes, s.related = append(nodes, name), append(s.related, KindNode+"/"+name)
 			}
 		}
-		for _, v := range g.first[0].Assignment().GetVolumes() {
+		for _, v := range g.first.Assignment().GetVolumes() {
 			s.related = append(s.related, KindVolume+"/"+v.GetName())
 		}
-		which := fmt.Sprintf("%s[%d] of %%s", g.first[0].Group(), g.first[0].Index())
+		which := fmt.Sprintf("%s[%d] of %%s", g.first.Group(), g.first.Index())
 		if g.count > 1 {
 			which = fmt.Sprintf("%d instances of %%s", g.count)
 		}
-		if g.count <= maxRelated {
-			which += onNode(list(nodes))
-		}
+		which += onNode(list(nodes))
 		s.emit(event{
 			action: g.what.action, summary: strings.Replace(g.what.summary, "%s", which, 1), detail: g.detail, warning: g.what.warning,
 			automatic: g.what == placed,
