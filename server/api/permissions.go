@@ -162,6 +162,8 @@ var permissions = map[string]rule{
 	"InternalService/JoinSwarm":   peerOnly(identity.Server),
 	"InternalService/RecordBlobs": peerOnly(identity.Server),
 
+	"UsagePeerService/ReadUsageSteps": peerOnly(identity.Server),
+
 	"RegistryService/ListContainerImages":  listing(acl.Read),
 	"RegistryService/GetContainerImage":    inNamespace(acl.Read),
 	"RegistryService/GetManifest":          inNamespace(acl.ImagePull),
@@ -210,6 +212,15 @@ var permissions = map[string]rule{
 	"HealthService/ListProblems":     authenticated(), // the handler selects those that the caller may see
 	"HealthService/TestNotification": inNamespace(acl.Submit),
 
+	// The handlers select the records that the caller may see.
+	"HistoryService/ListHistory":      authenticated(),
+	"HistoryService/ListFinishedJobs": authenticated(),
+	"HistoryService/GetFinishedJob":   authenticated(),
+	"HistoryService/GetUsageReport":   authenticated(),
+	"HistoryPeerService/CopyHistory":  peerOnly(identity.Server),
+	"HistoryPeerService/NoteHistory":  peerOnly(identity.Server),
+	"HistoryPeerService/CheckHistory": peerOnly(identity.Server),
+
 	"ImageUseService/ListImageUses": listing(acl.Read),
 
 	"DeviceService/GetDeviceStats":  inCluster(acl.ClusterRead),
@@ -250,7 +261,7 @@ var permissions = map[string]rule{
 	"OperatorService/GetSchedulerConfig":    inCluster(acl.ClusterRead),
 	"OperatorService/PlanRebalance":         everywhere(acl.ClusterRead),
 	"OperatorService/CheckUpgrade":          everywhere(acl.ClusterRead),
-	"OperatorService/GetDiagnostics":        inCluster(acl.ClusterRead), // details need admin
+	"OperatorService/GetDiagnostics":        inCluster(acl.ClusterRead).orServers(), // details need admin
 	"OperatorService/SetSchedulerConfig":    inCluster(acl.ClusterWrite),
 	"OperatorService/CollectGarbage":        inCluster(acl.ClusterWrite),
 	"OperatorService/TransferLeadership":    inCluster(acl.ClusterWrite),

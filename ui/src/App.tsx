@@ -7,6 +7,9 @@ import { Login } from "./auth/Login";
 import { CallerContext, useCan } from "./auth/session";
 import { Page } from "./components/layout";
 import { Empty, Load } from "./components/Load";
+import { FinishedJob } from "./history/FinishedJob";
+import { HistoryPage } from "./history/HistoryPage";
+import { UsagePage } from "./history/UsagePage";
 import { Account } from "./pages/account/Account";
 import { Enrolment } from "./pages/account/Factors";
 import { Namespaces } from "./pages/admin/Namespaces";
@@ -15,7 +18,6 @@ import { Tokens } from "./pages/admin/Tokens";
 import { Users } from "./pages/admin/Users";
 import { Alloc } from "./pages/alloc/Alloc";
 import { Allocs } from "./pages/alloc/Allocs";
-import { Events } from "./pages/Events";
 import { Incident } from "./pages/fleet/Incident";
 import { Incidents } from "./pages/fleet/Incidents";
 import { Images } from "./pages/Images";
@@ -159,7 +161,10 @@ function Content() {
         <Route path="/services/:namespace/:name">
           {({ namespace, name }) => <Service namespace={namespace} name={decodeURIComponent(name)} />}
         </Route>
-        <Route path="/events" component={Events} />
+        <Route path="/events">{() => <Redirect to="/history" replace />}</Route>
+        <Route path="/history/jobs/:id">{({ id }) => <FinishedJob key={id} id={id} />}</Route>
+        <Route path="/history/:tab?">{({ tab }) => <HistoryPage tab={tab} />}</Route>
+        <Route path="/usage" component={UsagePage} />
         <Route path="/resources" component={Kinds} />
         <Route path="/resources/:kind">
           {({ kind }) => (

@@ -7,6 +7,7 @@ import { Facts, Page, Tabs } from "../../components/layout";
 import { ResourceDetails, ResourceEditor } from "../../components/lazy";
 import { Empty, Load, Loading } from "../../components/Load";
 import { inSentence, time, titleOf } from "../../format";
+import { ObjectHistory } from "../../history/ObjectHistory";
 import { kindUrl, ownerUrl, resourceUrl } from "../../routes";
 import { LoadBalancer } from "../balancer/LoadBalancer";
 import { Maintenance } from "../fleet/Maintenance";
@@ -40,7 +41,7 @@ export function Resource({ kind, namespace, name, tab }: Props) {
   const resource = useQuery("get", "/v1/resources/{kind}/{name}", { params: { path, query } });
   const View = views[kind.name];
   const editable = !kind.managed_by && !resource.data?.owner;
-  const tabs = ["Status", ...(View ? ["Details"] : []), ...(editable ? ["Edit"] : [])];
+  const tabs = ["Status", ...(View ? ["Details"] : []), ...(editable ? ["Edit"] : []), "History"];
   const remove = async () => {
     await api.DELETE("/v1/resources/{kind}/{name}", { params: { path, query } });
     navigate(kindUrl(kind.name));
@@ -84,6 +85,8 @@ export function Resource({ kind, namespace, name, tab }: Props) {
           <Suspense fallback={<Loading />}>
             {tab === "edit" && editable ? (
               <ResourceEditor kind={kind} stored={r} />
+            ) : tab === "history" ? (
+              <ObjectHistory kind={r.kind} namespace={r.namespace} name={r.name} />
             ) : View && !tab ? (
               <View resource={r} />
             ) : (
