@@ -87,7 +87,9 @@ export function Resource({ kind, namespace, name, tab }: Props) {
               <ResourceEditor kind={kind} stored={r} />
             ) : tab === "history" ? (
             <ObjectHistory kind={r.kind} namespace={r.namespace} name={r.name} />
-          ) : View && !tab ? (
+          ) : tab === "history" ? (
+              <ObjectHistory kind={r.kind} namespace={r.namespace} name={r.name} />
+            ) : View && !tab ? (
               <View resource={r} />
             ) : (
               <ResourceDetails kind={kind} resource={r} />
