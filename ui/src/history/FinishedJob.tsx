@@ -1,4 +1,4 @@
-import { useQuery } from "../api/client";
+import { polled, useQuery } from "../api/client";
 import type { Api } from "../api/types";
 import { Badge, Card, Facts, Page } from "../components/layout";
 import { Empty, Load } from "../components/Load";
@@ -12,7 +12,7 @@ export const runTime = (job: Finished) =>
   job.start_time ? duration(String(Math.max(0, instant(job.finish_time) - instant(job.start_time)) / 1000)) : "";
 
 export function FinishedJob({ id }: { id: string }) {
-  const query = useQuery("get", "/v1/history/jobs/{id}", { params: { path: { id } } }, { refetchInterval: 5000 });
+  const query = useQuery("get", "/v1/history/jobs/{id}", { params: { path: { id } } }, polled(5000));
   return (
     <Load query={query}>
       {(job) => (
