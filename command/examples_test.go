@@ -45,6 +45,7 @@ func TestExamples(t *testing.T) {
 func TestFilterExamples(t *testing.T) {
 	items := map[string]proto.Message{
 		"alloc": &berthv1.Alloc{}, "deployment": &berthv1.Deployment{}, "node": &berthv1.Node{}, "service": &berthv1.ServiceSummary{}, "vm": &berthv1.VMInfo{},
+		"user": &berthv1.User{},
 	}
 	example := regexp.MustCompile(`'(\w+) == "(\w+)"'`)
 	a, _, _ := testApp()
@@ -78,7 +79,7 @@ func parseOnly(words []string) error {
 	if err := cmd.ParseFlags(args); err != nil {
 		return err
 	}
-	if args = cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 {
+	if args = cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 && strings.HasSuffix(cmd.Use, "COMMAND") {
 		return cli.UnknownCommand(cmd, args[0])
 	}
 	return cmd.ValidateArgs(args)

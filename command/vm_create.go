@@ -99,6 +99,9 @@ func (f *vmCreateFlags) complete() (err error) {
 		if len(parts) != 2 {
 			return problem.New(problem.Invalid, "-mount", "invalid mount %.80q", text).WithRemedy("use a value such as datasets:/mnt/datasets, with :ro at the end for a read-only one")
 		}
+		if !strings.HasPrefix(parts[1], "/") {
+			return problem.New(problem.Invalid, "-mount", "the destination %.80q is not an absolute path", parts[1])
+		}
 		spec.Mounts = append(spec.Mounts, &berthv1.VMMount{Volume: parts[0], Destination: parts[1], ReadOnly: readOnly})
 	}
 	if len(f.networks) == 0 && len(f.securityGroups) > 0 {

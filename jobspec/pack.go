@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/hashicorp/hcl/v2"
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 
 	"github.com/berthd/berth/jobspec/internal/syntax"
@@ -42,6 +43,8 @@ type PackVariable struct {
 	Options                 []string
 	// Explicit is set if Value does not come from the default.
 	Explicit bool
+	// File is set if the variable is the overlay of the pack's image, and so names an uploaded file.
+	File bool
 	// Place is "file:line:col" of the declaration.
 	Place string
 }
@@ -99,7 +102,7 @@ func ParsePack(files map[string][]byte, opts PackOptions, kinds []DocumentKind) 
 		file, line := joined.locate(v.Pos.Line)
 		pack.Variables = append(pack.Variables, PackVariable{
 			Name: v.Name, Type: v.Type, Description: v.Description, Default: v.Default, Value: v.Value, Options: v.Options, Explicit: v.Explicit,
-			Place: (&Diagnostic{File: file, Line: line, Col: v.Pos.Col}).Place(),
+			Place: (&Diagnostic{File: file, Line: line, Col: v.Pos.Col}).Place(), File: v.Name == joined.overlay,
 		})
 	}
 	return pack, joined.errorsOf(p.found)
@@ -111,6 +114,8 @@ type joinedFiles struct {
 	names []string
 	// before holds the number of lines that precede each file.
 	before []int
+	// overlay is the variable that the pack's image takes as its overlay, if any.
+	overlay string
 }
 
 // joinFiles checks the syntax of each file first, so that a block cannot span files.
@@ -131,7 +136,11 @@ func joinFiles(files map[string][]byte) (*joinedFiles, error) {
 		}
 		for _, b := range body.Blocks {
 			declaresImage = declaresImage || b.Type == "variable" && slices.Equal(b.Labels, []string{"image"})
-			hasImage = hasImage || b.Type == "pack" && slices.ContainsFunc(b.Body.Blocks, func(inner *hclsyntax.Block) bool { return syntax.BlockType(inner) == "image" })
+			for _, inner := range b.Body.Blocks {
+				if b.Type == "pack" && syntax.BlockType(inner) == "image" {
+					hasImage, j.overlay = true, variableOf(inner.Body.Attributes["overlay"])
+				}
+			}
 		}
 		j.add(name, src)
 	}
@@ -139,6 +148,19 @@ func joinFiles(files map[string][]byte) (*joinedFiles, error) {
 		j.add("(built-in)", []byte(imageVariable))
 	}
 	return j, nil
+}
+
+// variableOf returns NAME if an attribute's value is var.NAME, and "" otherwise.
+func variableOf(a *hclsyntax.Attribute) string {
+	if a == nil {
+		return ""
+	}
+	reference, ok := a.Expr.(*hclsyntax.ScopeTraversalExpr)
+	if !ok || len(reference.Traversal) != 2 || reference.Traversal.RootName() != "var" {
+		return ""
+	}
+	attribute, _ := reference.Traversal[1].(hcl.TraverseAttr)
+	return attribute.Name
 }
 
 func (j *joinedFiles) add(name string, src []byte) {

@@ -22,7 +22,7 @@ var pure = []string{
 }
 
 var (
-	serverFeatures = below("server/internal", "network", "traffic", "storage", "image", "fleet", "workload", "security", "metal", "packs", "vm", "health")
+	serverFeatures = below("server/internal", "network", "traffic", "storage", "image", "fleet", "workload", "security", "metal", "packs", "vm", "health", "history")
 	agentFeatures  = below("agent/internal", "network", "traffic", "storage", "image", "fleet", "workload", "metal", "device")
 
 	// sharedByFeatures holds what a server's feature may import from the others, and the core packages that do.

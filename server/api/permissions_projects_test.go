@@ -262,7 +262,7 @@ func (p *proof) violations(who string) (reached, gained []string) {
 
 var (
 	// echoes are the RPCs whose responses repeat their requests without reading the state.
-	echoes = []string{"JobService/ParseJob", "JobService/ValidateJob"}
+	echoes = []string{"JobService/ParseJob", "JobService/ValidateJob", "ResourceService/ConvertResource"}
 	// accessServices also get requests for more rights.
 	accessServices = []string{"AuthService", "UserService", "ProjectService", "NamespaceService"}
 )

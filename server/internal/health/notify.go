@@ -230,7 +230,7 @@ func (s *service) TestNotification(ctx context.Context, q *berthv1.TestNotificat
 	view := s.Store.View()
 	r := view.Resource(resource.Notification.Ref(rpc.NamespaceOf(q), q.GetName()))
 	if r == nil {
-		return nil, problem.New(problem.NotFound, "name", "notification %.80q not found", q.GetName()).WithRemedy("list them with %s", problem.Command("berth get notification"))
+		return nil, problem.New(problem.NotFound, "name", "notification %.80q not found", q.GetName()).WithRemedy("list them with %s notification", problem.Command("berth get"))
 	}
 	spec := resource.Notification.Spec(r)
 	if spec.GetScope() == resource.ScopeCluster && rpc.PermissionsOf(ctx).Missing(acl.ClusterWrite) != 0 {

@@ -200,7 +200,7 @@ func (s *service) admitDeletion(_ context.Context, r *berthv1.Resource) error {
 		// The volumes go to the recycle bin once a deleted replication has released them.
 		if name := v.GetState().GetReplication(); name != "" && view.Resource(resource.Replication.Ref(r.GetNamespace(), name)).GetDeleteTime() == nil {
 			return problem.New(problem.Conflict, "name", "VM %q is replicated to another site", r.GetName()).
-				WithRemedy("delete its copy first, with %s %s", problem.Command("berth delete replication"), name)
+				WithRemedy("delete its copy first, with %s replication %s", problem.Command("berth delete"), name)
 		}
 	}
 	return nil

@@ -139,7 +139,7 @@ func Immovable(s State, v *berthv1.Volume) *problem.Error {
 func Pinned(v *berthv1.Volume) *problem.Error {
 	if x := v.GetState(); x.GetReplication() != "" && !x.GetStandby() {
 		return problem.New(problem.Conflict, "name", "volume %s is replicated to another site", v.GetName()).
-			WithRemedy("delete its copy first, with %s %s", problem.Command("berth delete replication"), x.GetReplication())
+			WithRemedy("delete its copy first, with %s replication %s", problem.Command("berth delete"), x.GetReplication())
 	}
 	return Busy(v)
 }
