@@ -79,7 +79,7 @@ func parseOnly(words []string) error {
 	if err := cmd.ParseFlags(args); err != nil {
 		return err
 	}
-	if args = cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 && strings.HasSuffix(cmd.Use, "COMMAND") {
+	if args = cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 && !strings.Contains(cmd.Use, "[") {
 		return cli.UnknownCommand(cmd, args[0])
 	}
 	return cmd.ValidateArgs(args)
