@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/hashicorp/hcl/v2"
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 
 	"github.com/berthd/berth/jobspec/internal/syntax"
@@ -44,6 +45,8 @@ type PackVariable struct {
 	Explicit bool
 	// Place is "file:line:col" of the declaration.
 	Place string
+	// Overlay is set if the variable is the overlay of the pack's image, and so takes an uploaded file.
+	Overlay bool
 }
 
 // imageVariable is added to a pack that has an image block, unless the pack declares it.
@@ -99,7 +102,7 @@ func ParsePack(files map[string][]byte, opts PackOptions, kinds []DocumentKind) 
 		file, line := joined.locate(v.Pos.Line)
 		pack.Variables = append(pack.Variables, PackVariable{
 			Name: v.Name, Type: v.Type, Description: v.Description, Default: v.Default, Value: v.Value, Options: v.Options, Explicit: v.Explicit,
-			Place: (&Diagnostic{File: file, Line: line, Col: v.Pos.Col}).Place(),
+			Place: (&Diagnostic{File: file, Line: line, Col: v.Pos.Col}).Place(), Overlay: v.Name == joined.overlay,
 		})
 	}
 	return pack, joined.errorsOf(p.found)
@@ -111,6 +114,8 @@ type joinedFiles struct {
 	names []string
 	// before holds the number of lines that precede each file.
 	before []int
+	// overlay is the result of overlayVariable for the block "pack".
+	overlay string
 }
 
 // joinFiles checks the syntax of each file first, so that a block cannot span files.
@@ -132,6 +137,9 @@ func joinFiles(files map[string][]byte) (*joinedFiles, error) {
 		for _, b := range body.Blocks {
 			declaresImage = declaresImage || b.Type == "variable" && slices.Equal(b.Labels, []string{"image"})
 			hasImage = hasImage || b.Type == "pack" && slices.ContainsFunc(b.Body.Blocks, func(inner *hclsyntax.Block) bool { return syntax.BlockType(inner) == "image" })
+			if b.Type == "pack" {
+				j.overlay = overlayVariable(b.Body)
+			}
 		}
 		j.add(name, src)
 	}
@@ -139,6 +147,21 @@ func joinFiles(files map[string][]byte) (*joinedFiles, error) {
 		j.add("(built-in)", []byte(imageVariable))
 	}
 	return j, nil
+}
+
+// overlayVariable returns NAME if a manifest has image { overlay = var.NAME }, and otherwise "".
+func overlayVariable(manifest *hclsyntax.Body) string {
+	for _, b := range manifest.Blocks {
+		overlay := b.Body.Attributes["overlay"]
+		if b.Type != "image" || overlay == nil {
+			continue
+		}
+		if ref, problems := hcl.AbsTraversalForExpr(overlay.Expr); !problems.HasErrors() && len(ref) == 2 && ref.RootName() == "var" {
+			attribute, _ := ref[1].(hcl.TraverseAttr)
+			return attribute.Name
+		}
+	}
+	return ""
 }
 
 func (j *joinedFiles) add(name string, src []byte) {

@@ -39,6 +39,24 @@ func TestCatalogue(t *testing.T) {
 	}
 }
 
+func TestFileVariables(t *testing.T) {
+	for name, want := range map[string]string{"java-app": "app", "function": "archive", "postgresql": ""} {
+		p, err := Builtin(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		r, err := p.Describe(Input{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, v := range r.Info.GetVariables() {
+			if v.GetFile() != (v.GetName() == want) {
+				t.Errorf("%s: variable %s has file = %t", name, v.GetName(), v.GetFile())
+			}
+		}
+	}
+}
+
 func flatten(err error) string {
 	p := problem.From(err)
 	text := p.Error()

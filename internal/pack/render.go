@@ -110,7 +110,7 @@ func (p *Pack) evaluate(in Input, manifestOnly bool) (*Rendered, error) {
 	for _, v := range parsed.Variables {
 		info := &berthv1.PackVariable{
 			Name: v.Name, Type: v.Type, Description: v.Description, Default: Text(v.Default), Required: v.Default == "",
-			Immutable: slices.Contains(manifest.GetImmutable(), v.Name),
+			Immutable: slices.Contains(manifest.GetImmutable(), v.Name), File: v.Overlay,
 		}
 		for _, option := range v.Options {
 			info.Options = append(info.Options, Text(option))
@@ -119,7 +119,6 @@ func (p *Pack) evaluate(in Input, manifestOnly bool) (*Rendered, error) {
 			r.Explicit[v.Name] = v.Value
 		}
 	}
-	p.markUploads(r.Info.GetVariables())
 	return r, nil
 }
 

@@ -14,6 +14,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/feature"
 	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/rpc/fair"
 	"github.com/berthd/berth/server/peers"
 	"github.com/berthd/berth/server/state"
 )
@@ -55,12 +56,12 @@ func (packService) ListCatalogue(context.Context, *berthv1.ListCatalogueRequest)
 	return &berthv1.ListCatalogueResponse{Packs: all}, err
 }
 
-func (packService) InspectPack(_ context.Context, q *berthv1.InspectPackRequest) (*berthv1.PackInfo, error) {
+func (packService) InspectPack(ctx context.Context, q *berthv1.InspectPackRequest) (*berthv1.PackInfo, error) {
 	p, err := pack.New(q.GetFiles())
 	if err != nil {
 		return nil, err
 	}
-	r, err := p.Describe(pack.Input{})
+	r, err := fair.Compute(ctx, func() (*pack.Rendered, error) { return p.Describe(pack.Input{}) })
 	if err != nil {
 		return nil, err
 	}
