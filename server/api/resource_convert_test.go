@@ -31,9 +31,10 @@ func TestConvertResource(t *testing.T) {
 		t.Errorf("formatted as %v, and parsed as %v", formatted, parsed)
 	}
 	for text, want := range map[string]string{
-		"security_group \"a\" {\n  ingres {}\n}":             "security_group.hcl:2:3",
-		"security_group \"a\" {\n  ingress { from = [] }\n}": "would allow all sources",
-		"security_group \"a\" {}\nsecurity_group \"b\" {}":   "exactly one block",
+		"security_group \"a\" {\n  ingres {}\n}":                             "security_group.hcl:2:3",
+		"security_group \"a\" {\n  ingress { from = [] }\n}":                 "would allow all sources",
+		"security_group \"a\" {}\nsecurity_group \"b\" {}":                   "exactly one block",
+		"security_group \"a\" {\n  ingress { from = [file(\"absent\")] }\n}": "a server cannot read files",
 		"# no block": "problems",
 	} {
 		q := &berthv1.ConvertResourceRequest{Kind: "security_group", Text: text}
