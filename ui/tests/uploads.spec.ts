@@ -20,6 +20,7 @@ test("upload container images", async ({ page }) => {
   for (const [file, error] of [
     ["site/pack.hcl", "not a tar archive"],
     ["truncated.tar", "truncated"],
+    ["digest.tar", "malformed digest"],
   ]) {
     await upload(page, file, "broken");
     await expect(page.getByRole("alert")).toContainText(error);

@@ -20,7 +20,12 @@ const maxManifests = 1000;
 
 const invalid = (reason: string) => new Error(`The image archive is invalid: ${reason}.`);
 const several = (n: number) => new Error(`The archive has ${n} images. Save one image per archive.`);
-const pathOf = ({ digest }: Descriptor) => `blobs/${digest.replace(":", "/")}`;
+
+/** pathOf checks the digest, which becomes part of the URL of a request with the user's token. */
+function pathOf({ digest }: Descriptor): string {
+  if (!/^[a-z0-9]+:[a-f0-9]+$/.test(digest)) throw invalid("it has a malformed digest");
+  return `blobs/${digest.replace(":", "/")}`;
+}
 
 function need(find: Find, name: string): Blob {
   const file = find(name);

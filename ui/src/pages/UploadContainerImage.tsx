@@ -20,7 +20,7 @@ export function UploadContainerImage() {
         name="name"
         required
         placeholder="shop:1.0"
-        pattern="[a-z0-9][a-z0-9._\/\-]*(:\w[\w.\-]*)?"
+        pattern="[a-z0-9][a-z0-9._\-]*(\/[a-z0-9][a-z0-9._\-]*)*(:\w[\w.\-]*)?"
         title="A name in lower case, optionally followed by a colon and a tag"
       />
       <NamespaceField capability="image-push" />
