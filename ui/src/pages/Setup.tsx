@@ -11,7 +11,10 @@ const useNames = (kind: string) =>
 
 /** Setup shows an operator the steps from an empty cluster to its first workload. */
 export function Setup() {
-  const [isOperator, jobs] = [useCan()("cluster-write"), useNames("job")];
+  const isOperator = useCan()("cluster-write");
+  // The list omits the jobs of resources, such as those that the steps create.
+  const params = { query: { namespace: "*", page_size: 1 } };
+  const jobs = useQuery("get", "/v1/jobs", { params }, { enabled: isOperator }).data?.jobs;
   return isOperator && jobs?.length === 0 && <Steps />;
 }
 
