@@ -64,6 +64,8 @@ export function List({ items, canAdd, onAddClick, schema, fieldPathId: { path, $
     count.current = items.length;
   }, [items.length]);
   const nested = field.type === "block";
+  const [initial] = useState(items.length);
+  const emptied = initial > 0 && items.length === 0 && !nested && !isMap(field);
   const help = [field.help, field.type === "free" && freeHelp, field.default && `Default: ${field.default}.`];
   return (
     <fieldset
@@ -76,6 +78,11 @@ export function List({ items, canAdd, onAddClick, schema, fieldPathId: { path, $
         {fieldTitle(field)} {field.required && <small>required</small>}
       </legend>
       {items}
+      {emptied && (
+        <p className="notice warn" role="status">
+          An empty list counts as not set. In a rule, a limit or a selector, that can mean "all".
+        </p>
+      )}
       {canAdd && (
         <button type="button" className="add" onClick={onAddClick}>
           {nested ? `Add ${inSentence(itemTitle(field))}` : `Add to ${inSentence(fieldTitle(field))}`}
