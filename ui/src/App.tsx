@@ -4,7 +4,7 @@ import { kindOf, polled, token, useQuery } from "./api/client";
 import { useLiveUpdates } from "./api/events";
 import { Invitation } from "./auth/Invitation";
 import { Login } from "./auth/Login";
-import { CallerContext, useCan } from "./auth/session";
+import { CallerContext, soleProject, useCan } from "./auth/session";
 import { Page } from "./components/layout";
 import { Empty, Load } from "./components/Load";
 import { FinishedJob } from "./history/FinishedJob";
@@ -92,9 +92,10 @@ export function App({ loginError }: { loginError: unknown }) {
 /** Home leads a user who cannot see the overview to a project, without choosing among several. */
 function Home() {
   const [can, { project }] = [useCan(), useContext(ProjectContext)];
-  const projects = useContext(CallerContext)?.projects ?? [];
+  const caller = useContext(CallerContext);
+  const projects = caller?.projects ?? [];
   if (can("cluster-read")) return <Overview />;
-  const own = projects.length === 1 ? projects[0] : projects.find((name) => name === project);
+  const own = soleProject(caller) ?? projects.find((name) => name === project);
   const other = projects.length > 0 ? "/projects" : can("read", "*") ? "/jobs" : "/account";
   return <Redirect to={own ? projectUrl(own) : other} replace />;
 }

@@ -1,7 +1,9 @@
 // The navigation, the search and the generated forms. Run by e2e/testdata/script/console.txtar.
 import { expect } from "@playwright/test";
 import { equal } from "node:assert/strict"; // expect is too slow for a loop
+import { soleProject } from "../src/auth/session";
 import { format, formatFree, parse, parseFree } from "../src/forms/notation";
+import { rebase } from "../src/forms/rebase";
 import { berth, button, card, confirm, fill, inspect, open, row, signIn, tab, test } from "./fixtures";
 import { save } from "./form";
 
@@ -32,10 +34,34 @@ test("values keep their meaning in the notation of forms", () => {
     for (const text of texts) expect(() => parse(type as never, text), text).toThrow("Enter a");
 });
 
+test("a draft keeps another user's changes to the fields that it has not changed", () => {
+  const edit = (data, hcl?) => JSON.stringify({ name: "a", data, hcl });
+  const base = edit({ mine: "1", theirs: ["1"], both: "1", removed: "1", cleared: "1" });
+  const text = edit({ mine: "2", theirs: ["1"], both: "2", removed: "1" });
+  const stored = { mine: "1", theirs: ["3"], both: "3", added: "3", cleared: "1" };
+  const merged = rebase({ text, base }, edit(stored));
+  expect(JSON.parse(merged.text).data).toEqual({ mine: "2", theirs: ["3"], both: "2", added: "3" });
+  expect(merged.base).toBe(edit({ ...stored, both: "1" }));
+  expect(rebase(merged, edit(stored))).toEqual(merged);
+  const withoutConflict = edit({ ...stored, both: "2" });
+  expect(rebase({ text, base }, withoutConflict).base).toBe(withoutConflict);
+  const inHcl = { text: edit({}, "limits {}"), base };
+  expect(rebase(inHcl, edit(stored))).toEqual(inHcl);
+});
+
+test("joining a project does not make it the start of a user with other access", () => {
+  const start = (projects, names) =>
+    soleProject({ projects, permissions: { namespaces: names.map((name) => ({ name })) } } as never);
+  expect(start(["shop"], ["shop"])).toBe("shop");
+  for (const other of ["team", "team-*", "*"]) expect(start(["shop"], ["shop", other])).toBeUndefined();
+  expect(start(["lab", "shop"], ["lab", "shop"])).toBeUndefined();
+});
+
 test("a tenant edits a resource in its form and as HCL, and finds it by keyboard", async ({ page }) => {
   await signIn(page, TENANT);
   await page.keyboard.press("/");
   await page.keyboard.type("service route");
+  await expect(page.getByRole("option", { name: "Service route Page" })).toBeVisible();
   await page.keyboard.press("Enter");
   await page.getByRole("link", { name: "Create" }).click();
   await expect(page.getByLabel("Namespace", { exact: true })).toHaveValue("red");

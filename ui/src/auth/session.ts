@@ -12,6 +12,16 @@ export const namespaceCapabilities =
     " ",
   );
 
+/**
+ * soleProject returns the caller's project, if the caller has access to no other namespace. Any owner can add a
+ * user to a project, so the console must not prefer a project to another namespace.
+ */
+export function soleProject(caller: Api<"Caller"> | undefined): string | undefined {
+  const [project, ...others] = caller?.projects ?? [];
+  const rules = caller?.permissions?.namespaces ?? [];
+  return others.length === 0 && rules.every((rule) => rule.name === project) ? project : undefined;
+}
+
 const matches = (pattern: string, namespace: string) =>
   namespace === "*" || (pattern.endsWith("*") ? namespace.startsWith(pattern.slice(0, -1)) : pattern === namespace);
 

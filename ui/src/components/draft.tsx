@@ -4,7 +4,7 @@ import { TextDiff } from "./Diff";
 
 const prefix = "berth.draft.";
 
-interface Stored {
+export interface Stored {
   text: string;
   /** base is the text that the user started from. */
   base: string;
@@ -28,12 +28,15 @@ function load(key: string): Stored | undefined {
   }
 }
 
-/** useDraft keeps a user's edits of a text in the browser. `name` must not change while it is mounted. */
-export function useDraft(name: string, original: string): Draft {
+/**
+ * useDraft keeps a user's edits of a text in the browser. `name` must not change while it is mounted. `rebase` merges
+ * the changes of the original into a draft.
+ */
+export function useDraft(name: string, original: string, rebase?: (draft: Stored, original: string) => Stored): Draft {
   const key = `${prefix}${useContext(CallerContext)?.token?.name ?? ""}/${name}`;
   const [draft, setDraft] = useState(() => load(key));
   const [saved, setSaved] = useState(true);
-  const { text, base } = draft ?? { text: original, base: original };
+  const { text, base } = draft ? (rebase?.(draft, original) ?? draft) : { text: original, base: original };
   const store = (next?: Stored) => {
     setDraft(next);
     try {

@@ -1,12 +1,12 @@
 import { useContext, useState } from "react";
 import { useQuery } from "../api/client";
-import { CallerContext, clusterCapabilities, useCan } from "../auth/session";
+import { CallerContext, clusterCapabilities, soleProject, useCan } from "../auth/session";
 import { Choice, optionsOf } from "./Action";
 import { useNamespace } from "./lists";
 
 /**
- * useNamespaceChoice holds the namespace of a form, which is one in which the user has a capability. It prefers the
- * current project, then "default", and then the user's only project. It is empty if no namespace is usable.
+ * useNamespaceChoice holds the namespace of a form, which is one in which the user has a capability. That is the
+ * current project, or without one "default" or the user's only project. It is empty if the user must choose.
  */
 export function useNamespaceChoice(capability: string) {
   const [can, listed] = [useCan(), useNamespace()];
@@ -19,10 +19,9 @@ export function useNamespaceChoice(capability: string) {
   const rules = caller?.permissions?.namespaces ?? [];
   const known = [listed, "default", ...rules.map((rule) => rule.name)].filter((name) => !name.endsWith("*"));
   const usable = (query.data?.namespaces.map((n) => n.name) ?? [...new Set(known)]).filter(allowed);
-  // Any owner can add a user to a project, so the user must choose among several.
-  const projects = caller?.projects.filter((name) => usable.includes(name)) ?? [];
-  const fallback = projects.length > 1 ? "" : (projects[0] ?? usable[0] ?? "");
-  const namespace = [chosen, listed, "default"].find((name) => usable.includes(name)) ?? fallback;
+  const usual = ["default", caller?.projects.length ? soleProject(caller) : usable[0]];
+  const candidates = chosen ? [chosen] : listed === "*" ? usual : [listed];
+  const namespace = candidates.find((name) => name && usable.includes(name)) ?? "";
   return { namespace, usable, choose, query };
 }
 

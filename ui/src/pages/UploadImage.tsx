@@ -14,7 +14,8 @@ export function ImageOwner() {
   const [mayShare, listed] = [useCan()("image-write"), useNamespace()];
   const { usable, namespace } = useNamespaceChoice(mayShare ? "image-write" : "image-push");
   const initial = mayShare && listed !== namespace ? "" : namespace;
-  const options = { ...(mayShare && { "": "Shared with all namespaces" }), ...optionsOf(usable) };
+  const none = mayShare ? "Shared with all namespaces" : !namespace && "Choose…";
+  const options = { ...(none && { "": none }), ...optionsOf(usable) };
   return (
     <Choice
       key={initial}

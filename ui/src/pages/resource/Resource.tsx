@@ -86,8 +86,8 @@ export function Resource({ kind, namespace, name, tab }: Props) {
             {tab === "edit" && editable ? (
               <ResourceEditor kind={kind} stored={r} />
             ) : tab === "history" ? (
-            <ObjectHistory kind={r.kind} namespace={r.namespace} name={r.name} />
-          ) : View && !tab ? (
+              <ObjectHistory kind={r.kind} namespace={r.namespace} name={r.name} />
+            ) : View && !tab ? (
               <View resource={r} />
             ) : (
               <ResourceDetails kind={kind} resource={r} />

@@ -12,11 +12,12 @@ import { Editor } from "../../components/lazy";
 import { Empty, ErrorBox, Load, Loading, Warnings } from "../../components/Load";
 import { NamespaceChoice } from "../../components/namespace";
 import { describe, locate, toData, valueAt, type Data, type FieldError } from "../../forms/data";
+import type { Edit } from "../../forms/rebase";
 import { SpecForm } from "../../forms/SpecForm";
 import { resourceUrl } from "../../routes";
 import { useHcl, type Declaration } from "./convert";
 import { needOf, type Kind } from "./kind";
-import { FormError, useEdit, type Edit } from "./useEdit";
+import { FormError, useEdit } from "./useEdit";
 
 const problemsOf = (error: unknown) =>
   !(error instanceof ApiError) ? [] : error.problem.causes.length > 0 ? error.problem.causes : [error.problem];
@@ -41,6 +42,9 @@ export default function ResourceEditor({ kind, stored }: { kind: Kind; stored?: 
   const formatted = useHcl(inForm, showHcl && edit.hcl === undefined);
   const revision = stored?.spec_revision ?? "0";
   const put = ({ namespace, name, spec }: Declaration, dry_run: boolean) => {
+    // The server would use "default" for an empty namespace.
+    if (kind.scope !== "cluster" && !(kind.scope === "namespace" ? namespace : name))
+      throw new Error("Choose a namespace.");
     if (!name) throw new Error("Enter a name.");
     const body = { namespace, spec: spec as never, check: true, check_revision: revision, dry_run };
     return result(api.PUT("/v1/resources/{kind}/{name}", { params: { path: { kind: kind.name, name } }, body }));
@@ -151,6 +155,12 @@ export default function ResourceEditor({ kind, stored }: { kind: Kind; stored?: 
               )
             }
           >
+            {!stored && (
+              <p>
+                This creates {reviewed.declared.name}
+                {reviewed.declared.namespace && ` in namespace ${reviewed.declared.namespace}`}.
+              </p>
+            )}
             <Warnings warnings={reviewed.warnings} />
             {reviewed.unchanged ? (
               <Empty>The spec is unchanged.</Empty>

@@ -2,17 +2,11 @@ import { useMemo } from "react";
 import type { Api } from "../../api/types";
 import { useDraft } from "../../components/draft";
 import { useNamespaceChoice } from "../../components/namespace";
-import { toData, toSpec, type Data, type FieldError } from "../../forms/data";
+import { toData, toSpec, type FieldError } from "../../forms/data";
+import { rebase, type Edit } from "../../forms/rebase";
 import { resourceUrl } from "../../routes";
 import { parseHcl, type Declaration } from "./convert";
 import type { Kind } from "./kind";
-
-/** Edit is a user's input for a resource. Once the user has changed the HCL, that replaces the other members. */
-export interface Edit {
-  name: string;
-  data: Data;
-  hcl?: string;
-}
 
 /** FormError lists the values of a form that cannot be read. */
 export class FormError extends Error {
@@ -24,7 +18,7 @@ export class FormError extends Error {
 /** useEdit holds the draft of a new or stored resource. */
 export function useEdit(kind: Kind, stored?: Api<"Resource">) {
   const original: Edit = { name: stored?.name ?? kind.fixed_name, data: toData(kind.message, stored?.spec ?? {}) };
-  const draft = useDraft(`form${stored ? resourceUrl(stored) : `/${kind.name}`}`, JSON.stringify(original));
+  const draft = useDraft(`form${stored ? resourceUrl(stored) : `/${kind.name}`}`, JSON.stringify(original), rebase);
   const edit = useMemo(() => JSON.parse(draft.text) as Edit, [draft.text]);
   const choice = useNamespaceChoice(kind.write_capability);
   const namespace = kind.scope === "namespace" ? (stored?.namespace ?? choice.namespace) : "";
