@@ -43,10 +43,10 @@ type PackVariable struct {
 	Options                 []string
 	// Explicit is set if Value does not come from the default.
 	Explicit bool
-	// File is set if the variable is the overlay of the pack's image, and so names an uploaded file.
-	File bool
 	// Place is "file:line:col" of the declaration.
 	Place string
+	// Overlay is set if the variable is the overlay of the pack's image, and so takes an uploaded file.
+	Overlay bool
 }
 
 // imageVariable is added to a pack that has an image block, unless the pack declares it.
@@ -102,7 +102,7 @@ func ParsePack(files map[string][]byte, opts PackOptions, kinds []DocumentKind) 
 		file, line := joined.locate(v.Pos.Line)
 		pack.Variables = append(pack.Variables, PackVariable{
 			Name: v.Name, Type: v.Type, Description: v.Description, Default: v.Default, Value: v.Value, Options: v.Options, Explicit: v.Explicit,
-			Place: (&Diagnostic{File: file, Line: line, Col: v.Pos.Col}).Place(), File: v.Name == joined.overlay,
+			Place: (&Diagnostic{File: file, Line: line, Col: v.Pos.Col}).Place(), Overlay: v.Name == joined.overlay,
 		})
 	}
 	return pack, joined.errorsOf(p.found)
@@ -114,7 +114,7 @@ type joinedFiles struct {
 	names []string
 	// before holds the number of lines that precede each file.
 	before []int
-	// overlay is the variable that the pack's image takes as its overlay, if any.
+	// overlay is the result of overlayVariable for the block "pack".
 	overlay string
 }
 
@@ -136,10 +136,9 @@ func joinFiles(files map[string][]byte) (*joinedFiles, error) {
 		}
 		for _, b := range body.Blocks {
 			declaresImage = declaresImage || b.Type == "variable" && slices.Equal(b.Labels, []string{"image"})
-			for _, inner := range b.Body.Blocks {
-				if b.Type == "pack" && syntax.BlockType(inner) == "image" {
-					hasImage, j.overlay = true, variableOf(inner.Body.Attributes["overlay"])
-				}
+			hasImage = hasImage || b.Type == "pack" && slices.ContainsFunc(b.Body.Blocks, func(inner *hclsyntax.Block) bool { return syntax.BlockType(inner) == "image" })
+			if b.Type == "pack" {
+				j.overlay = overlayVariable(b.Body)
 			}
 		}
 		j.add(name, src)
@@ -150,17 +149,19 @@ func joinFiles(files map[string][]byte) (*joinedFiles, error) {
 	return j, nil
 }
 
-// variableOf returns NAME if an attribute's value is var.NAME, and "" otherwise.
-func variableOf(a *hclsyntax.Attribute) string {
-	if a == nil {
-		return ""
+// overlayVariable returns NAME if a manifest has image { overlay = var.NAME }, and otherwise "".
+func overlayVariable(manifest *hclsyntax.Body) string {
+	for _, b := range manifest.Blocks {
+		overlay := b.Body.Attributes["overlay"]
+		if b.Type != "image" || overlay == nil {
+			continue
+		}
+		if ref, problems := hcl.AbsTraversalForExpr(overlay.Expr); !problems.HasErrors() && len(ref) == 2 && ref.RootName() == "var" {
+			attribute, _ := ref[1].(hcl.TraverseAttr)
+			return attribute.Name
+		}
 	}
-	reference, ok := a.Expr.(*hclsyntax.ScopeTraversalExpr)
-	if !ok || len(reference.Traversal) != 2 || reference.Traversal.RootName() != "var" {
-		return ""
-	}
-	attribute, _ := reference.Traversal[1].(hcl.TraverseAttr)
-	return attribute.Name
+	return ""
 }
 
 func (j *joinedFiles) add(name string, src []byte) {
