@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"context"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
@@ -12,10 +13,11 @@ var shares = [Baselines]int64{Events: 35, Jobs: 10, Specs: 10, Outputs: 10, Chan
 
 // expire deletes the records whose retention has ended. It measures their age from the newest log entry if that is
 // earlier than now, so that a wrong clock on this server deletes nothing.
-func (j *Journal) expire(now time.Time) error {
-	spans := j.meta.Spans
+// It releases the file between transactions, because a shorter retention can expire most of it at once.
+func (j *Journal) expire(ctx context.Context, now time.Time) {
+	spans := j.Status().Spans
 	if len(spans) == 0 {
-		return nil
+		return
 	}
 	end := min(now.UnixNano(), spans[len(spans)-1].LastTime)
 	for s := range Baselines {
@@ -23,14 +25,14 @@ func (j *Journal) expire(now time.Time) error {
 		if s == Changes {
 			keep = max(keep, UsageRetention)
 		}
-		for deleted := true; deleted; {
-			var err error
-			if deleted, err = j.deleteOldest(s, end-int64(keep)); err != nil {
-				return err
+		for deleted := true; deleted && ctx.Err() == nil; {
+			err := j.write(func() (err error) { deleted, err = j.deleteOldest(s, end-int64(keep)); return err })
+			if err != nil {
+				return // the status has the error
 			}
+			_ = j.Sync() // Run cannot write the queue meanwhile
 		}
 	}
-	return nil
 }
 
 // evict deletes the oldest records of the streams that most exceed their shares, until the file has room for
@@ -38,7 +40,7 @@ func (j *Journal) expire(now time.Time) error {
 func (j *Journal) evict() error {
 	var exhausted [Baselines]bool
 	for {
-		size, err := j.file.inUse()
+		size, err := j.file.InUse()
 		if err != nil || size <= j.cfg.MaxSize-j.cfg.MaxSize/8 {
 			return err
 		}
@@ -69,21 +71,19 @@ func (j *Journal) evict() error {
 func (j *Journal) deleteOldest(s Stream, before int64) (bool, error) {
 	var doomed []Record
 	next := j.meta
-	err := guard(func() error {
-		return j.file.db.View(func(tx *bolt.Tx) (err error) {
-			if s == Changes {
-				doomed, err = oldestUsage(tx, &next, before)
-				return err
+	err := j.file.View(func(tx *bolt.Tx) (err error) {
+		if s == Changes {
+			doomed, err = oldestUsage(tx, &next, before)
+			return err
+		}
+		var size int64
+		return walk(tx, s, ID{}, false, func(r Record) bool {
+			if r.Time >= before || size >= j.step() {
+				return false
 			}
-			var size int64
-			return walk(tx, s, ID{}, false, func(r Record) bool {
-				if r.Time >= before || size >= j.step() {
-					return false
-				}
-				doomed, size = append(doomed, next.drop(r)), size+r.size()
-				next.Expired[s] = max(next.Expired[s], min(r.Time, time.Now().UnixNano()))
-				return true
-			})
+			doomed, size = append(doomed, next.drop(r)), size+r.size()
+			next.Expired[s] = max(next.Expired[s], min(r.Time, time.Now().UnixNano()))
+			return true
 		})
 	})
 	if err != nil || len(doomed) == 0 {
