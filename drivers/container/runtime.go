@@ -21,6 +21,7 @@ import (
 const (
 	defaultRuntime = "runc"
 	runcShim       = "io.containerd.runc.v2"
+	gVisorShim     = "io.containerd.runsc.v1"
 )
 
 // runtime is a containerd runtime type. For runcShim, binary is the OCI runtime that it calls.
@@ -40,6 +41,9 @@ func (d *Driver) runtimes() map[string]runtime {
 		defaultRuntime: {shim: runcShim, binary: "runc"},
 		"runsc":        {shim: runcShim, binary: "runsc", gVisor: true},
 		"kata":         {shim: "io.containerd.kata.v2"},
+	}
+	if shim := (runtime{shim: gVisorShim}); shim.missingProgram() == "" { // it has the operator's configuration
+		all["runsc"] = shim
 	}
 	for name, value := range d.cfg.Runtimes {
 		if filepath.IsAbs(value) {
