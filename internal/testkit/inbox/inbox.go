@@ -24,11 +24,18 @@ import (
 )
 
 // The credentials that the SMTP server accepts. It also accepts mail without any.
-const Username, Password = "berth", "open-sesame"
+const (
+	Username = "berth"
+	Password = "open-sesame"
+)
 
 // The SMTP server refuses the recipient Closed permanently and Full temporarily, a client whose name is not fully
 // qualified, and a mail that contains Spam. The HTTP server refuses a body that contains Spam.
-const Closed, Full, Spam = "closed@example.com", "full@example.com", "cheap-pills"
+const (
+	Closed = "closed@example.com"
+	Full   = "full@example.com"
+	Spam   = "cheap-pills"
+)
 
 // Item is a mail or a request.
 type Item struct {

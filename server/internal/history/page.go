@@ -84,8 +84,9 @@ func (s *Service) page(ctx context.Context, stream journal.Stream, q pageRequest
 	if err != nil {
 		return "", nil, err
 	}
-	from, valid := journal.Last, true
+	from := journal.Last
 	if q.GetPageToken() != "" {
+		var valid bool
 		if from, valid = journal.ParseID(q.GetPageToken()); !valid {
 			return "", nil, problem.New(problem.Invalid, "page_token", "invalid page token").WithRemedy("use next_page_token of the previous page")
 		}

@@ -28,6 +28,9 @@ func TestCatalogueInProjects(t *testing.T) {
 				in.Values[v.GetName()] = "example"
 			}
 		}
+		if name == "kubernetes" {
+			in.Values["workers"] = "1"
+		}
 		r, err := p.Render(in)
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)

@@ -141,6 +141,6 @@ func (b *batch) describeEntry() {
 	case note.GetRestoredAfter() > 0:
 		cluster.emit(event{action: "restored", summary: "restored the %s from a snapshot", warning: true})
 	case b.entry.GetFeatureLevelRaised() != nil:
-		cluster.emit(event{action: "upgraded", summary: fmt.Sprint("raised the feature level of the %s to ", b.entry.GetFeatureLevelRaised().GetLevel())})
+		cluster.emit(event{action: "upgraded", summary: fmt.Sprintf("raised the feature level of the %%s to %d", b.entry.GetFeatureLevelRaised().GetLevel())})
 	}
 }

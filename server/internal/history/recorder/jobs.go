@@ -69,12 +69,12 @@ func versionEvent(before, after *berthv1.Job) event {
 	for _, d := range jobspec.Diff(before, after) {
 		paths = append(paths, d.GetPath())
 	}
-	e := event{action: "updated", summary: fmt.Sprint("updated %s to version ", after.GetVersion()), detail: changed(paths)}
+	e := event{action: "updated", summary: fmt.Sprintf("updated %%s to version %d", after.GetVersion()), detail: changed(paths)}
 	switch {
 	case after.GetRevertedTo() != 0:
-		e.action, e.summary = "reverted", fmt.Sprint("reverted %s to the spec of version ", after.GetRevertedTo())
+		e.action, e.summary = "reverted", fmt.Sprintf("reverted %%s to the spec of version %d", after.GetRevertedTo())
 	case before.GetStopped() || before.GetStatus() == berthv1.Job_dead:
-		e.action, e.summary = "started", fmt.Sprint("started %s again as version ", after.GetVersion())
+		e.action, e.summary = "started", fmt.Sprintf("started %%s again as version %d", after.GetVersion())
 	}
 	return e
 }

@@ -13,16 +13,16 @@ import (
 
 var noon = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 
-func ago(minutes time.Duration) *timestamppb.Timestamp {
-	return timestamppb.New(noon.Add(-minutes * time.Minute))
+func ago(minutes int) *timestamppb.Timestamp {
+	return timestamppb.New(noon.Add(-time.Duration(minutes) * time.Minute))
 }
 
-func held(owner string, minutes time.Duration) *berthv1.Node {
+func held(owner string, minutes int) *berthv1.Node {
 	return &berthv1.Node{Hold: &berthv1.NodeHold{Owner: owner, Since: ago(minutes)}}
 }
 
 // drained returns a node that an operator has drained, and that has had its status since.
-func drained(status berthv1.Node_Status, minutes time.Duration) *berthv1.Node {
+func drained(status berthv1.Node_Status, minutes int) *berthv1.Node {
 	return &berthv1.Node{Status: status, StatusTime: ago(minutes), Drain: &berthv1.Drain{StartTime: ago(minutes), DoneTime: ago(minutes)}}
 }
 

@@ -59,9 +59,9 @@ func runChild(ctx context.Context, name string, q, result proto.Message, remedy 
 			return problem.FromProto(p)
 		}
 	case exitMemory:
-		return problem.New(problem.Invalid, "text", "parsing the spec needs more than %d MiB of memory", maxMemory>>20).WithRemedy(remedy)
+		return problem.New(problem.Invalid, "text", "parsing the spec needs more than %d MiB of memory", maxMemory>>20).WithRemedy("%s", remedy)
 	case exitTimeout:
-		return problem.New(problem.Invalid, "text", "parsing the spec takes longer than %s", timeout).WithRemedy(remedy)
+		return problem.New(problem.Invalid, "text", "parsing the spec takes longer than %s", timeout).WithRemedy("%s", remedy)
 	}
 	return problem.New(problem.Internal, "text", "the spec parser failed: %w", err)
 }
