@@ -46,7 +46,7 @@ start_writers() {
 
 gang() {
 	say 'A gang on two hosts resumes from a shared checkpoint'
-	show berth apply -wait 10m -f "$examples/../training/checkpoints.hcl" -var pool=ceph
+	show berth apply -wait 10m -f "${examples:?}/../training/checkpoints.hcl" -var pool=ceph
 	show berth job wait -timeout 10m resume
 	until_true prints '^attempt 2: rank 1 starts after step 3$' output 'h?' train
 	berth job stop -purge -yes resume

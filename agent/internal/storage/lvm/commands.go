@@ -1,7 +1,6 @@
 package lvm
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -28,7 +27,10 @@ const (
 // run is like storage.Run, but the program outlives ctx and the agent. LVM must not be killed between taking
 // a lock and using it, or while it has suspended a device.
 func run(ctx context.Context, program string, args ...string) (out []byte, _ error) {
-	if err := cmp.Or(context.Cause(ctx), storage.Need(program)); err != nil {
+	if ctx.Err() != nil {
+		return nil, context.Cause(ctx)
+	}
+	if err := storage.Need(program); err != nil {
 		return nil, err
 	}
 	defer storage.Failpoint()

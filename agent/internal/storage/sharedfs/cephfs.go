@@ -1,7 +1,6 @@
 package sharedfs
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -63,7 +62,10 @@ func setQuota(dir string, bytes int64) error {
 	set := func(attribute string, value int64) error {
 		return unix.Setxattr(filepath.Join(dir, liveDir), attribute, []byte(strconv.FormatInt(value, 10)), 0)
 	}
-	if err := cmp.Or(set("ceph.quota.max_files", bytes/bytesPerFile), set(quotaAttribute, bytes)); err != nil {
+	if err := set("ceph.quota.max_files", bytes/bytesPerFile); err != nil {
+		return cephRefusal("set a quota", err)
+	}
+	if err := set(quotaAttribute, bytes); err != nil {
 		return cephRefusal("set a quota", err)
 	}
 	return nil
