@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -25,10 +26,21 @@ import (
 // states at one revision fail the test immediately, because a later write could hide the difference.
 func (c *cluster) commonState() *state.View {
 	views := make([]*state.View, len(c.servers))
-	c.eventually("the same revision on all servers", func() (err error) {
+	c.eventually("the same revision on all servers", func() error {
+		// Shortly after a snapshot is saved, the history's record of that raises the revision. The servers
+		// are therefore asked together, once the records of the previous attempt are committed.
+		time.Sleep(time.Second)
+		errs := make([]error, len(c.servers))
+		var fetches sync.WaitGroup
 		for i, s := range c.servers {
-			if views[i], err = fetchState(c.t.Context(), c.conns[s.ip], filepath.Join(c.logs, s.name+".snap")); err != nil {
-				return fmt.Errorf("%s: %w", s.name, err)
+			fetches.Go(func() {
+				views[i], errs[i] = fetchState(c.t.Context(), c.conns[s.ip], filepath.Join(c.logs, s.name+".snap"))
+			})
+		}
+		fetches.Wait()
+		for i, s := range c.servers {
+			if errs[i] != nil {
+				return fmt.Errorf("%s: %w", s.name, errs[i])
 			}
 			if views[i].Revision() != views[0].Revision() {
 				return fmt.Errorf("%s is at revision %d, %s at %d", s.name, views[i].Revision(), c.servers[0].name, views[0].Revision())
