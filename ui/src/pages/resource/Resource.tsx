@@ -87,8 +87,6 @@ export function Resource({ kind, namespace, name, tab }: Props) {
               <ResourceEditor kind={kind} stored={r} />
             ) : tab === "history" ? (
               <ObjectHistory kind={r.kind} namespace={r.namespace} name={r.name} />
-            ) : tab === "history" ? (
-              <ObjectHistory kind={r.kind} namespace={r.namespace} name={r.name} />
             ) : View && !tab ? (
               <View resource={r} />
             ) : (
