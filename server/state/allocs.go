@@ -152,7 +152,7 @@ func (tx *Tx) recordAllocChange(before, after *AllocRow) {
 	c.Namespace, c.rowBefore, c.row = row.Namespace(), *before, *after
 	c.key, c.item, c.before = "", nil, nil
 	if tx.onChange != nil {
-		tx.onChange(c)
+		(*tx.onChange)(c)
 	}
 	tx.store.watchers.markAlloc(row)
 	tx.syncServices(before, after)

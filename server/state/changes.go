@@ -100,7 +100,7 @@ func (tx *Tx) recordChange(c change) {
 		Namespace: c.namespace, key: c.key, item: c.after, before: c.before,
 	}
 	if tx.onChange != nil {
-		tx.onChange(next)
+		(*tx.onChange)(next)
 	}
 	tx.revised.record(tx.revision, c)
 	tx.store.watchers.markChange(c)

@@ -114,11 +114,11 @@ type Tx struct {
 	store    *Store
 	revision uint64
 	time     time.Time
-	onChange func(*Change)
+	onChange *func(*Change) // a pointer keeps Tx comparable
 }
 
 // OnChange has the update's further changes passed to f, which must not call the store or keep the pointer.
-func (tx *Tx) OnChange(f func(*Change)) { tx.onChange = f }
+func (tx *Tx) OnChange(f func(*Change)) { tx.onChange = &f }
 
 // Revision returns the revision of this update.
 func (tx *Tx) Revision() uint64 { return tx.revision }
