@@ -44,6 +44,15 @@ func (m *Manager) Find(prefix string) (*AllocInfo, error) {
 	return info, nil
 }
 
+// NamespaceOf returns the namespace of the allocation with this ID or unique prefix, or "".
+func (m *Manager) NamespaceOf(prefix string) string {
+	a, err := m.find(prefix)
+	if err != nil {
+		return ""
+	}
+	return a.current().GetNamespace()
+}
+
 func (m *Manager) find(prefix string) (*alloc, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

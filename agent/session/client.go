@@ -117,6 +117,8 @@ type Config struct {
 	Log   *slog.Logger
 	// Revision is the revision of the stored assignments.
 	Revision uint64
+	// NamespaceOf returns the namespace of an allocation, or "". If it is nil, all streams share one limit.
+	NamespaceOf func(allocID string) string
 }
 
 // Client maintains the sessions of one agent.

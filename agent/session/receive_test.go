@@ -46,7 +46,7 @@ func TestRebootReachesAgentWithHungDisk(t *testing.T) {
 		h := &hungHost{done: ctx.Done(), messages: make(chan *berthv1.ServerMessage), opened: make(chan struct{}, 2)}
 		s := &session{
 			c: New(Config{Assignments: h, Log: slog.New(slog.DiscardHandler)}), stream: h, rpc: h,
-			silenceTimer: time.NewTimer(time.Hour), slots: make(chan struct{}, maxStreams),
+			silenceTimer: time.NewTimer(time.Hour),
 		}
 		s.welcomed.Store(true)
 		s.wg.Go(func() { _ = s.receive(ctx) })

@@ -27,8 +27,6 @@ const (
 	maxHeartbeatGap = 5
 	// reportRetry is the delay before resending a report that could not be committed.
 	reportRetry = 2 * time.Second
-	// maxStreams limits the concurrent user streams on a node.
-	maxStreams = 64
 )
 
 // session is one stream to a server. Only its loop sends, and its receiver applies assignments.
@@ -54,7 +52,7 @@ type session struct {
 	inFlight   []*berthv1.AllocStatusUpdate // updates of the unacknowledged report
 	nextReport time.Time                    // earliest time of the next report
 
-	slots chan struct{} // one per open stream
+	slots streamSlots
 	wg    sync.WaitGroup
 
 	renewing atomic.Bool
@@ -72,7 +70,7 @@ func (c *Client) runSession(ctx context.Context, addr string) error {
 	defer cancel(nil)
 	s := &session{
 		c: c, addr: addr, conn: conn, rpc: berthv1.NewAgentServiceClient(conn), cancel: cancel, silenceTimeout: welcomeTimeout,
-		acks: make(chan *berthv1.ReportAck, 1), welcome: make(chan time.Duration, 1), slots: make(chan struct{}, maxStreams),
+		acks: make(chan *berthv1.ReportAck, 1), welcome: make(chan time.Duration, 1),
 	}
 	s.silenceTimer = time.AfterFunc(welcomeTimeout, func() {
 		cancel(problem.New(problem.Timeout, addr, "the server stopped responding"))
@@ -343,21 +341,12 @@ func (s *session) handleAck(ack *berthv1.ReportAck) {
 
 // openStream serves a stream concurrently with the session.
 func (s *session) openStream(ctx context.Context, order *berthv1.StreamOrder) {
-	// Drains take no slot, so that users' streams cannot make a stopping instance lose requests. Tunnels have
-	// their own limits.
-	limited, busy := order.GetDrain() == nil && order.GetTunnel() == nil, false
-	if limited {
-		select {
-		case s.slots <- struct{}{}:
-		default:
-			busy = true
-		}
-	}
 	s.wg.Go(func() {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		if limited && !busy {
-			defer func() { <-s.slots }()
+		release, busy := s.takeSlot(order)
+		if busy == nil {
+			defer release()
 		}
 		stream, err := s.rpc.Stream(ctx)
 		if err == nil {
@@ -367,9 +356,8 @@ func (s *session) openStream(ctx context.Context, order *berthv1.StreamOrder) {
 			s.c.log.Warn("cannot open a stream that the server requested", "error", err)
 			return
 		}
-		if busy {
-			p := problem.New(problem.Exhausted, "", "the node has reached its limit of %d streams", maxStreams).WithRemedy("try again later")
-			_ = stream.Send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Problem{Problem: p.Proto()}})
+		if busy != nil {
+			_ = stream.Send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Problem{Problem: problem.From(busy).Proto()}})
 		} else if err := panics.Catch(s.c.log, panics.Session, func() { s.c.cfg.Streams.Serve(ctx, order, stream) }); err != nil {
 			_ = stream.Send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Problem{Problem: problem.From(err).Proto()}})
 		}
