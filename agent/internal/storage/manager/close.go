@@ -111,7 +111,7 @@ func (m *Manager) Stop(ctx context.Context) error {
 }
 
 // AbortHungMounts aborts the mounts of Berth's CephFS that stop responding, until ctx is cancelled. It is for a
-// host shutdown, during which Ceph's other hosts may have stopped for good.
+// host shutdown, during which Ceph's other hosts may have stopped permanently.
 func (m *Manager) AbortHungMounts(ctx context.Context) {
 	for ctx.Err() == nil {
 		for _, dir := range sharedfs.AbortHung(ctx, m.poolDir("")) {

@@ -22,7 +22,7 @@ const (
 	maxChat = 3500
 )
 
-// text returns a message for people, without its title.
+// text returns a human-readable message, without its title.
 func text(m *berthv1.NotificationMessage) string {
 	var b strings.Builder
 	for _, p := range m.GetProblems() {

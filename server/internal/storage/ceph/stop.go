@@ -150,7 +150,7 @@ func willReturn(now time.Time, node *berthv1.Node) bool {
 	case mayStopHost(hold):
 		return true
 	}
-	// A host may stay drained for good, so it has the flag only while it is down.
+	// A host may stay drained permanently, so it has the flag only while it is down.
 	return node.GetDrain() != nil && !node.GetHold().GetDrained() && volumerules.Silent(node) && now.Sub(node.GetStatusTime().AsTime()) < drainWindow
 }
 
