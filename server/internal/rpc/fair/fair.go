@@ -22,6 +22,8 @@ const (
 	MaxDelay = time.Second
 	// burst is how far a tenant may run ahead of its share without waiting.
 	burst = time.Second
+	// maxPenalty bounds how long refused calls, which also cost time, keep a tenant refused once they stop.
+	maxPenalty = 500 * time.Millisecond
 	// minCost is the cost of receiving, authenticating and answering any call or message.
 	minCost = 100 * time.Microsecond
 	// maxCost bounds one charge, so that a stalled server does not lock a tenant out.
@@ -72,6 +74,9 @@ func (l *Limiter) Admit(ctx context.Context, tenant string) (*Call, error) {
 		cause = "is using more than its share of this server"
 	}
 	if cause != "" {
+		if time.Until(a.paidAt) < burst+MaxDelay+maxPenalty {
+			l.pay(a, minCost)
+		}
 		l.mu.Unlock()
 		return nil, l.refuse(tenant, cause)
 	}
@@ -157,13 +162,13 @@ func (c *Call) Done() {
 func (c *Call) reserve() (delay time.Duration) {
 	delay = time.Until(c.account.paidAt) - burst
 	c.prepaid = c.account.average
-	c.pay(c.prepaid)
+	c.limiter.pay(c.account, c.prepaid)
 	return delay
 }
 
 func (c *Call) settle() {
 	cost := min(minCost+c.spent, maxCost)
-	c.pay(cost - c.prepaid)
+	c.limiter.pay(c.account, cost - c.prepaid)
 	c.prepaid, c.spent = 0, 0
 	// Calls that only waited must not hide the cost of the expensive ones, so the average falls slowly.
 	weight := time.Duration(4)
@@ -173,12 +178,11 @@ func (c *Call) settle() {
 	c.account.average += (cost - c.account.average) / weight
 }
 
-func (c *Call) pay(cost time.Duration) {
-	a := c.account
+func (l *Limiter) pay(a *account, cost time.Duration) {
 	if now := time.Now(); a.paidAt.Before(now) {
 		a.paidAt = now
 	}
-	a.paidAt = a.paidAt.Add(time.Duration(float64(cost) / c.limiter.cores))
+	a.paidAt = a.paidAt.Add(time.Duration(float64(cost) / l.cores))
 }
 
 func sleep(ctx context.Context, d time.Duration) error {

@@ -61,6 +61,22 @@ func TestFloodGetsItsShareAndDelaysNoOtherTenant(t *testing.T) {
 	})
 }
 
+func TestRefusedCallsUseTheShareUntilTheyStop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLimiter()
+		c := admit(t, l, "flood")
+		c.Charge(1100 * time.Millisecond)
+		c.Done()
+		for end := time.Now().Add(5 * time.Second); time.Now().Before(end); time.Sleep(minCost) {
+			if _, err := l.Admit(t.Context(), "flood"); !errors.Is(err, errRefused) {
+				t.Fatalf("a call was admitted although refusals take twice the share: %v", err)
+			}
+		}
+		time.Sleep(time.Second) // the Retry-After
+		admit(t, l, "flood").Done()
+	})
+}
+
 func TestOrdinaryUseNeverWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLimiter()
