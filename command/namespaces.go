@@ -17,17 +17,21 @@ func (a *app) namespaceCommands() *cobra.Command {
 		a.namespaceList(), a.namespaceStatus(), a.namespaceApply(), a.namespaceDelete(), a.namespaceAllowGroup())
 }
 
+func (a *app) allNamespaces(ctx context.Context) ([]*berthv1.Namespace, error) {
+	c, err := a.API()
+	if err != nil {
+		return nil, err
+	}
+	return cli.Collect(func(token string) ([]*berthv1.Namespace, string, error) {
+		r, err := c.Namespaces.ListNamespaces(ctx, &berthv1.ListNamespacesRequest{PageToken: token})
+		return r.GetNamespaces(), r.GetNextPageToken(), err
+	})
+}
+
 func (a *app) namespaceList() *cobra.Command {
 	var o cli.Output
 	cmd := a.Leaf("list", "List namespaces", "", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
-		list, err := cli.Collect(func(token string) ([]*berthv1.Namespace, string, error) {
-			r, err := c.Namespaces.ListNamespaces(ctx, &berthv1.ListNamespacesRequest{PageToken: token})
-			return r.GetNamespaces(), r.GetNextPageToken(), err
-		})
+		list, err := a.allNamespaces(ctx)
 		if err != nil {
 			return err
 		}

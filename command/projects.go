@@ -111,14 +111,7 @@ func (a *app) printCreatedProject(r *berthv1.CreateProjectResponse) {
 func (a *app) projectList() *cobra.Command {
 	var o cli.Output
 	cmd := a.Leaf("list", "List the projects that you can see", "", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
-		list, err := cli.Collect(func(token string) ([]*berthv1.Namespace, string, error) {
-			r, err := c.Namespaces.ListNamespaces(ctx, &berthv1.ListNamespacesRequest{PageToken: token})
-			return r.GetNamespaces(), r.GetNextPageToken(), err
-		})
+		list, err := a.allNamespaces(ctx)
 		if err != nil {
 			return err
 		}
