@@ -2,61 +2,94 @@ package bench
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
 	"runtime"
-	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server"
 )
 
-// cpuTimes is cumulative CPU time. Agents that run in this process are included in servers.
-type cpuTimes struct{ servers, agents time.Duration }
-
-func (r *run) cpu() (t cpuTimes) {
-	var u syscall.Rusage
-	if syscall.Getrusage(syscall.RUSAGE_SELF, &u) == nil {
-		t.servers = time.Duration(u.Utime.Nano() + u.Stime.Nano())
+// measureLoad submits all jobs concurrently and measures until all allocations are running.
+func (r *run) measureLoad(ctx context.Context, group *errgroup.Group, leader *server.Server) (*Result, error) {
+	heap := heapAfterGC()
+	stopProfile, err := profile(r.plane.CPUProfile, "")
+	if err != nil {
+		return nil, err
 	}
-	if pid := int(r.fleet.Load()); pid != 0 {
-		t.agents = cpuTimeOf([]int{pid})
+	before, began := r.cpu(), time.Now()
+	stats := leader.Stats()
+	stopSmall := r.submitSmall(ctx, group)
+	if err := r.submit(ctx); err != nil {
+		return nil, err
 	}
-	return t
+	r.logf("submitted %d jobs in %.1f s", r.plane.Jobs, time.Since(began).Seconds())
+	if err := r.placed.wait(ctx, r.plane.Allocs); err != nil {
+		return nil, fmt.Errorf("waiting for allocations to be durable (%d of %d): %w", r.placed.count(), r.plane.Allocs, err)
+	}
+	seconds, durable := r.placed.last().Sub(began).Seconds(), r.cpu()
+	stopSmall()
+	r.logf("%d allocations durable after %.1f s", r.plane.Allocs, seconds)
+	if err := r.waitRunning(ctx); err != nil {
+		return nil, err
+	}
+	settled := time.Since(began).Seconds()
+	after, cpu := leader.Stats(), r.cpu()
+	if err := stopProfile(); err != nil {
+		return nil, fmt.Errorf("stopping the CPU profile: %w", err)
+	}
+	usage, err := memoryOf(os.Getpid())
+	if err != nil {
+		return nil, err
+	}
+	n := float64(r.plane.Allocs)
+	perAlloc := func(d time.Duration) float64 { return float64(d.Microseconds()) / n }
+	busy := durable.servers - before.servers + durable.agents - before.agents
+	return &Result{
+		AllocsPerCPUSecond: n / busy.Seconds(), CPUsUsed: busy.Seconds() / seconds,
+		Servers: r.plane.Servers, Nodes: r.plane.Nodes, Jobs: r.plane.Jobs, Allocs: r.plane.Allocs, CPUs: runtime.NumCPU(),
+		Seconds: seconds, AllocsPerSecond: n / seconds, JobsPerSecond: float64(r.plane.Jobs) / seconds, SettledSeconds: settled,
+		CPUPerAlloc: perAlloc(cpu.servers - before.servers), PlacedCPUPerAlloc: perAlloc(durable.servers - before.servers), AgentsCPUPerAlloc: perAlloc(cpu.agents - before.agents),
+		SubmitToDurable: r.placed.quantiles(), SubmitToAgent: r.arrived.quantiles(),
+		SmallDurable: r.small.quantiles(), SmallJobs: r.small.count(), SmallLegs: r.legs.result(smallPrefix),
+		LogBytesPerAlloc: float64(after.LogBytes-stats.LogBytes) / n, Syncs: after.LogAppends - stats.LogAppends,
+		HeapBytesPerAlloc: float64(heapAfterGC()-heap) / n / float64(r.plane.Servers), RSSBytes: usage.rss,
+	}, nil
 }
 
-// heapAfterGC returns the size of the live heap.
-func heapAfterGC() uint64 {
-	runtime.GC()
-	runtime.GC() // a second cycle frees objects held by finalizers and pools
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	return m.HeapAlloc
+// waitRunning waits until every allocation has reached its agent and is running.
+func (r *run) waitRunning(ctx context.Context) error {
+	if err := r.arrived.wait(ctx, r.plane.Allocs); err != nil {
+		return fmt.Errorf("waiting for allocations to reach their agents (%d of %d): %w", r.arrived.count(), r.plane.Allocs, err)
+	}
+	if err := r.running.wait(ctx, r.plane.Allocs); err != nil {
+		return fmt.Errorf("waiting for allocations to be running (%d of %d): %w", r.running.count(), r.plane.Allocs, err)
+	}
+	return nil
 }
 
-// smallJobInterval is the interval between one-allocation jobs under load.
-const smallJobInterval = 50 * time.Millisecond
+// idleJobCount is the number of single jobs in the idle latency measurement.
+const idleJobCount = 200
 
-// submitSmall submits one-allocation jobs concurrently with the large ones, until stop is called.
-func (r *run) submitSmall(ctx context.Context, group *errgroup.Group) (stop func()) {
-	submitCtx, cancel := context.WithCancel(ctx)
-	done := make(chan struct{})
-	group.Go(func() error {
-		defer close(done)
-		tick := time.NewTicker(smallJobInterval)
-		defer tick.Stop()
-		for i := 0; ; i++ {
-			select {
-			case <-submitCtx.Done():
-				return nil
-			case <-tick.C:
-			}
-			if err := r.submitJob(submitCtx, r.addresses[i%len(r.addresses)], fmt.Sprintf(smallPrefix+"%05d", i), 1); err != nil && submitCtx.Err() == nil {
-				return err
-			}
+// measureOne submits one-allocation jobs sequentially.
+func (r *run) measureOne(ctx context.Context, result *Result) error {
+	placed, arrived, running := r.placed.mark(), r.arrived.mark(), r.running.mark()
+	for i := range idleJobCount {
+		// Alternate between nodes whose sessions are on the leader and on other servers.
+		serverIndex := (int(r.leader.Load()) + i) % r.plane.Servers % r.plane.Nodes
+		constraint := &berthv1.Constraint{Attribute: "sim.server", Operator: "=", Value: fmt.Sprint(serverIndex)}
+		if err := r.submitJob(ctx, r.addresses[i%len(r.addresses)], fmt.Sprintf(onePrefix+"%03d", i), 1, constraint); err != nil {
+			return err
 		}
-	})
-	return func() {
-		cancel()
-		<-done
+		if err := errors.Join(r.arrived.wait(ctx, arrived+i+1), r.running.wait(ctx, running+i+1)); err != nil {
+			return fmt.Errorf("waiting for a single allocation: %w", err)
+		}
 	}
+	result.OneSubmitDurable, result.OneSubmitToAgent = r.placed.quantilesFrom(placed), r.arrived.quantilesFrom(arrived)
+	result.OneAtLeader, result.OneAtFollower, result.OneLegs = r.atLeader.quantiles(), r.atFollower.quantiles(), r.legs.result(onePrefix)
+	return nil
 }
