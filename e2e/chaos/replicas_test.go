@@ -26,10 +26,14 @@ import (
 // states at one revision fail the test immediately, because a later write could hide the difference.
 func (c *cluster) commonState() *state.View {
 	views := make([]*state.View, len(c.servers))
+	// Shortly after a snapshot is saved, the history's record of that adds a log entry. The servers are
+	// therefore asked together, once they have applied the entries of the previous attempt.
+	var settled uint64
 	c.eventually("the same revision on all servers", func() error {
-		// Shortly after a snapshot is saved, the history's record of that raises the revision. The servers
-		// are therefore asked together, once the records of the previous attempt are committed.
-		time.Sleep(time.Second)
+		applied, err := c.commonIndex(settled)
+		if err != nil {
+			return err
+		}
 		errs := make([]error, len(c.servers))
 		var fetches sync.WaitGroup
 		for i, s := range c.servers {
@@ -38,6 +42,12 @@ func (c *cluster) commonState() *state.View {
 			})
 		}
 		fetches.Wait()
+		settled = applied
+		for _, err := range errs {
+			if err == nil {
+				settled++
+			}
+		}
 		for i, s := range c.servers {
 			if errs[i] != nil {
 				return fmt.Errorf("%s: %w", s.name, errs[i])
@@ -55,6 +65,22 @@ func (c *cluster) commonState() *state.View {
 		}
 	}
 	return views[0]
+}
+
+// commonIndex returns the log index that all servers have applied. It fails if they differ, or are below least.
+func (c *cluster) commonIndex(least uint64) (uint64, error) {
+	var applied []uint64
+	for _, s := range c.servers {
+		resp, err := berthv1.NewOperatorServiceClient(c.conns[s.ip]).GetRaft(c.t.Context(), &berthv1.GetRaftRequest{Stale: true})
+		if err != nil {
+			return 0, fmt.Errorf("%s: %w", s.name, err)
+		}
+		applied = append(applied, resp.GetApplied())
+	}
+	if slices.Min(applied) < max(least, slices.Max(applied)) {
+		return 0, fmt.Errorf("the servers have applied the indexes %v; want equal ones of at least %d", applied, least)
+	}
+	return applied[0], nil
 }
 
 // fetchState saves a server's own snapshot to path and returns its state.
