@@ -129,6 +129,19 @@ func (p *Provider) Discover(*berthv1.Hardware) (devices []*device.Device, _ []st
 	return devices, nil
 }
 
+// Stats implements device.StatsReader. No task can use a simulated GPU, so all are idle. As on real
+// hardware, a divided GPU has no utilization.
+func (p *Provider) Stats() (stats []*berthv1.DeviceStats) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i := range p.gpus {
+		if len(p.layouts[gpuID(i)]) == 0 {
+			stats = append(stats, &berthv1.DeviceStats{Id: gpuID(i), Kind: device.KindGPU, Model: p.model, MemoryMib: p.memoryMiB, UtilizationPercent: new(uint32(0))})
+		}
+	}
+	return stats
+}
+
 // Prepare marks the task as simulated and sets its GPU memory budget.
 func (p *Provider) Prepare(_ context.Context, r *device.Request) (*cdi.ContainerEdits, error) {
 	edits := &cdi.ContainerEdits{Env: []string{"BERTH_SIMULATED=" + p.name}}

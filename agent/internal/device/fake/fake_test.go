@@ -8,6 +8,21 @@ import (
 	"github.com/berthd/berth/agent/internal/device/devicetest"
 )
 
+func TestGPUsAreIdle(t *testing.T) {
+	for profile, want := range map[string]int{"h100": 8, "a100-mig": 0} {
+		p, _ := New(profile)
+		idle := 0
+		for _, s := range devicetest.NewHost(t).Manager(p).Stats() {
+			if s.UtilizationPercent != nil && s.GetUtilizationPercent() == 0 {
+				idle++
+			}
+		}
+		if idle != want {
+			t.Errorf("%s has %d idle GPUs, want %d", profile, idle, want)
+		}
+	}
+}
+
 func TestPartition(t *testing.T) {
 	p, err := New("a100-mig")
 	if err != nil {
