@@ -169,6 +169,8 @@ test("the history shows past and new changes, finished jobs and usage", async ({
 
   await page.goto("jobs/default/db/history?q=stopped");
   await expect(page.getByText("No events match.")).toBeVisible();
+  const poll = await page.waitForRequest("**/v1/history?*");
+  expect(poll.url(), "a poll searches only the recent events").toContain("since=");
   berth("job", "stop", "-yes", "-detach", "db");
   await expect(row(page, "stopped job default/db")).toContainText("token");
 

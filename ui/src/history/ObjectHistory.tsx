@@ -1,13 +1,13 @@
 import { Link } from "wouter";
-import { polled, useQuery } from "../api/client";
 import type { Api } from "../api/types";
 import { Card } from "../components/layout";
-import { listOptions, Search } from "../components/lists";
+import { Search } from "../components/lists";
 import { Load } from "../components/Load";
 import { byId, Table } from "../components/Table";
 import { time } from "../format";
 import { useParam } from "../routes";
 import { Extent, Period, resultUrl, TextFilter, usePages, usePeriod, userName } from "./parts";
+import { useEvents } from "./useEvents";
 
 interface Subject {
   /** Without kind and name, the history of all objects is shown. */
@@ -56,8 +56,7 @@ export const HistoryCard = (subject: Subject) => (
 function Events({ kind, name, namespace, size, filters }: Subject & { size: number; filters: Filters }) {
   const selected = { kind, name, namespace: namespace || "*", page_size: size, ...filters };
   const { page_token, pager } = usePages(selected);
-  const params = { query: { ...selected, page_token } };
-  const query = useQuery("get", "/v1/history", { params }, { ...listOptions, ...polled(5000) });
+  const query = useEvents({ ...selected, page_token });
   return (
     <Load query={query}>
       {({ events, extent, next_page_token }) => (
