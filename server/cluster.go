@@ -255,6 +255,7 @@ func (c *cluster) Restore(ctx context.Context, r io.Reader) error {
 	if _, err := c.RestoreSnapshot(ctx, r); err != nil {
 		return err
 	}
+	c.features.tryRaise(ctx) // the snapshot may be from an older release
 	// An entry without changes moves the revision past every earlier one, which wakes blocking queries. If it
 	// fails, the restore has still succeeded and the next entry has the same effect.
 	_ = controllers.Commit(ctx, c.Propose, func(e *berthv1.LogEntry) {

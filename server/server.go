@@ -233,7 +233,9 @@ func (s *Server) Run(ctx context.Context) error {
 		group.Go(func() error { return ignoreShutdown(s.images.Run(serving)) })
 	}
 	group.Go(func() error {
-		s.telemetry.Run(serving, telemetry.Config{DataDir: s.cfg.Consensus.DataDir, Peers: s.cluster.usagePeers, Log: s.log.With("part", "telemetry")})
+		s.telemetry.Run(serving, telemetry.Config{
+			DataDir: s.cfg.Consensus.DataDir, Peers: s.cluster.usagePeers, ClusterID: s.store.ClusterID, Log: s.log.With("part", "telemetry"),
+		})
 		return nil
 	})
 	if j := s.history.Journal; j != nil {

@@ -2,6 +2,9 @@ package virtual
 
 import (
 	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -20,6 +23,7 @@ import (
 	"github.com/berthd/berth/internal/testkit/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server"
+	"github.com/berthd/berth/server/consensus"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -243,12 +247,18 @@ func TestFinishedJobSurvives(t *testing.T) {
 
 // A restore rewinds the state, but not the history. What it removes is no longer charged.
 func TestHistorySurvivesSnapshotRestore(t *testing.T) {
+	for _, level := range []uint32{berthv1.FeatureLevel(), 3} {
+		t.Run(fmt.Sprint("level=", level), func(t *testing.T) { restoreAtLevel(t, level) })
+	}
+}
+
+func restoreAtLevel(t *testing.T, level uint32) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newHistoryLab(t, 3, 1)
 		defer l.close()
 		time.Sleep(time.Minute)
 		operator := berthv1.NewOperatorServiceClient(l.user[l.leader().name])
-		saved := saveSnapshot(t, operator)
+		saved := withFeatureLevel(t, saveSnapshot(t, operator), level)
 		l.register(service("web", 10)) // one CPU
 		time.Sleep(6 * time.Minute)
 		restore, err := operator.RestoreSnapshot(t.Context())
@@ -272,6 +282,27 @@ func TestHistorySurvivesSnapshotRestore(t *testing.T) {
 	})
 }
 
+// The leader measures volumes, and its successor continues.
+func TestUsedStorageSurvivesElection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newHistoryLab(t, 3, 1)
+		defer l.close()
+		time.Sleep(10 * time.Second)
+		volumes := berthv1.NewVolumeServiceClient(l.user[l.leader().name])
+		if _, err := volumes.CreateVolume(t.Context(), &berthv1.CreateVolumeRequest{Name: "data", Spec: &berthv1.VolumeSpec{SizeMib: 4, Content: "disk", Thick: true}}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(8 * time.Minute)
+		l.leader().crash()
+		time.Sleep(8 * time.Minute)
+		report, err := l.client(l.leader()).GetUsageReport(t.Context(), &berthv1.GetUsageReportRequest{})
+		// The first sample and the election each lose up to two minutes.
+		if share := report.GetTotal().GetUsedStorageGibHours() / report.GetTotal().GetStorageGibHours(); err != nil || !(share > 0.7 && share < 1.1) {
+			t.Error(report, err)
+		}
+	})
+}
+
 func saveSnapshot(t *testing.T, operator berthv1.OperatorServiceClient) (saved []byte) {
 	stream, err := operator.SaveSnapshot(t.Context(), &berthv1.SaveSnapshotRequest{})
 	for err == nil {
@@ -283,4 +314,38 @@ func saveSnapshot(t *testing.T, operator berthv1.OperatorServiceClient) (saved [
 		t.Fatal(err)
 	}
 	return saved
+}
+
+// withFeatureLevel returns a snapshot file of the same cluster at an older level. It keeps only the nodes and the default namespace.
+func withFeatureLevel(t *testing.T, file []byte, level uint32) []byte {
+	if level == berthv1.FeatureLevel() {
+		return file
+	}
+	var content bytes.Buffer
+	info, err := consensus.ReadSnapshot(bytes.NewReader(file), &content)
+	if err != nil {
+		t.Fatal(err)
+	}
+	saved, err := state.Read(&content)
+	if err != nil {
+		t.Fatal(err)
+	}
+	store := state.New()
+	store.Update(saved.Revision(), time.Now(), func(tx *state.Tx) {
+		tx.SetClusterID(saved.ClusterID())
+		tx.SetFeatureLevel(level)
+		tx.PutNamespace(saved.View().Namespace("default"))
+		for n := range saved.View().Nodes("") {
+			tx.PutNode(n)
+		}
+	})
+	content.Reset()
+	if err := store.View().Write(&content); err != nil {
+		t.Fatal(err)
+	}
+	info.Size = int64(content.Len())
+	header, _ := json.Marshal(info)
+	file = slices.Concat([]byte("BERTHSNP"), binary.LittleEndian.AppendUint32(nil, uint32(len(header))), header, content.Bytes())
+	sum := sha256.Sum256(file)
+	return append(file, sum[:]...)
 }

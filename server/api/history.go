@@ -36,9 +36,10 @@ func (c *call) noteUnary(handler grpc.UnaryHandler) grpc.UnaryHandler {
 		return handler
 	}
 	return func(ctx context.Context, req any) (any, error) {
+		before := c.api.store.View()
 		resp, err := handler(ctx, req)
 		if q, ok := req.(interface{ GetDryRun() bool }); err == nil && (!ok || !q.GetDryRun()) {
-			c.api.features.History.Called(ctx, req.(proto.Message))
+			c.api.features.History.Called(ctx, before, req.(proto.Message))
 		}
 		return resp, err
 	}
@@ -65,7 +66,7 @@ func (s *notedStream) RecvMsg(m any) error {
 	err := s.ServerStream.RecvMsg(m)
 	if err == nil && !s.noted {
 		s.noted = true
-		s.history.Called(s.Context(), m.(proto.Message))
+		s.history.Called(s.Context(), s.history.Store.View(), m.(proto.Message))
 	}
 	return err
 }

@@ -26,7 +26,7 @@ func findJob(view *state.View, namespace, name string) (*berthv1.Job, error) {
 	job := view.Job(namespace, name)
 	if job == nil {
 		return nil, problem.New(problem.NotFound, "job", "job %q not found in namespace %q", name, namespace).
-			WithRemedy("list the jobs with %s", problem.Command("berth job status"))
+			WithRemedy("list the jobs with %s, or the finished ones with %s", problem.Command("berth job status"), problem.Command("berth history jobs"))
 	}
 	return job, nil
 }

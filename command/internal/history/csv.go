@@ -14,7 +14,7 @@ import (
 var csvHeader = []string{
 	"since", "until", "project", "project_id", "user", "user_id", "kind", "name",
 	"cpu_hours", "memory_gib_hours", "gpu_hours", "storage_gib_hours", "address_hours",
-	"used_cpu_hours", "used_memory_gib_hours", "used_gpu_hours", "idle_gpu_hours", "cost", "currency",
+	"used_cpu_hours", "used_memory_gib_hours", "used_gpu_hours", "idle_gpu_hours", "used_storage_gib_hours", "cost", "currency",
 }
 
 // writeCSV writes a report without its total, so that a column's sum is right. An unknown figure is an empty cell.
@@ -27,7 +27,7 @@ func writeCSV(out io.Writer, report *berthv1.UsageAccounting) error {
 		}
 		for _, value := range []*float64{
 			&r.CpuHours, &r.MemoryGibHours, &r.GpuHours, &r.StorageGibHours, &r.AddressHours,
-			r.UsedCpuHours, r.UsedMemoryGibHours, r.UsedGpuHours, r.IdleGpuHours, r.Cost,
+			r.UsedCpuHours, r.UsedMemoryGibHours, r.UsedGpuHours, r.IdleGpuHours, r.UsedStorageGibHours, r.Cost,
 		} {
 			if record = append(record, ""); value != nil {
 				record[len(record)-1] = strconv.FormatFloat(*value, 'f', 6, 64)

@@ -90,19 +90,22 @@ func printUsage(a *cli.App, q *berthv1.GetUsageReportRequest, report *berthv1.Us
 	number := func(title string, drop int) ui.Column { return ui.Column{Title: title, Right: true, Drop: drop} }
 	t := ui.NewTable(ui.Column{Title: strings.ToUpper(q.GetBy()), Shrink: 16}, ui.Column{Title: "USER", Drop: 4},
 		number("GPU-HOURS", 1), number("IDLE", 1), number("CPU-HOURS", 0), number("USED", 5), number("MEMORY-GIB-H", 2), number("USED", 6),
-		number("STORAGE-GIB-H", 3), number("ADDRESS-H", 3), number(strings.TrimSpace("COST "+ui.OneLine(report.GetPrices().GetCurrency())), 1))
+		number("STORAGE-GIB-H", 3), number("USED-IN-VOLUMES", 7), number("ADDRESS-H", 3), number(strings.TrimSpace("COST "+ui.OneLine(report.GetPrices().GetCurrency())), 1))
 	total := report.GetTotal()
 	add := func(name, user string, r *berthv1.UsageRow) {
-		var idle, cost string
+		var idle, stored, cost string
 		if r.IdleGpuHours != nil {
 			idle = percent(r.IdleGpuHours, r.GetIdleGpuHours()+r.GetUsedGpuHours())
+		}
+		if r.UsedStorageGibHours != nil {
+			stored = hours(r.GetUsedStorageGibHours(), 1)
 		}
 		if r.Cost != nil {
 			cost = grouped(r.GetCost(), 2)
 		}
 		t.Add(name, user, hours(r.GetGpuHours(), total.GetGpuHours()), idle, hours(r.GetCpuHours(), 1), percent(r.UsedCpuHours, r.GetCpuHours()),
 			hours(r.GetMemoryGibHours(), 1), percent(r.UsedMemoryGibHours, r.GetMemoryGibHours()),
-			hours(r.GetStorageGibHours(), total.GetStorageGibHours()), hours(r.GetAddressHours(), total.GetAddressHours()), cost)
+			hours(r.GetStorageGibHours(), total.GetStorageGibHours()), stored, hours(r.GetAddressHours(), total.GetAddressHours()), cost)
 	}
 	for _, r := range report.GetRows() {
 		name, user := labels(q.GetBy(), r)

@@ -17,6 +17,8 @@ import (
 	"github.com/berthd/berth/server/internal/history/recorder"
 	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/audit"
+	"github.com/berthd/berth/server/internal/storage/lineage"
+	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -31,7 +33,7 @@ const (
 // notedCall is a call whose log entries, if it has any, do not show what the caller did.
 type notedCall struct {
 	action string
-	// summary has a %s for the allocation, if the call names one. Other calls concern the cluster.
+	// summary has a %s for the allocation or the retained disk, if the call names one. Other calls concern the cluster.
 	summary string
 }
 
@@ -55,7 +57,13 @@ var notedCalls = map[string]notedCall{
 	"BackupService/RestoreAlloc":       {"restored", "restored %s from a backup"},
 	"RecycleService/StartEmpty":        {"started", "started %s without its disks"},
 
-	"RecycleService/DeleteRetainedDisk":  {"purged", "deleted a retained disk"},
+	"RecycleService/DeleteRetainedDisk":  {"purged", "purged a disk of %s from the recycle bin"},
+	"RecycleService/RestoreRetainedDisk": {"restored", "restored a disk of %s from the recycle bin"},
+
+	"OperatorService/CollectGarbage":     {"deleted", "ran the garbage collection"},
+	"ClusterService/DeleteJoinToken":     {"deleted", "deleted a join token"},
+	"KeyringService/SetKeyService":       {"updated", "changed the key service"},
+	"MeshService/RotateTrustBundle":      {"rotated", "rotated the mesh's trust bundle"},
 	"HostDiskService/WipeHostDisk":       {"deleted", "wiped a disk of a node"},
 	"VolumeService/FormatPool":           {"updated", "formatted a storage pool"},
 	"DeviceService/PartitionDevice":      {"updated", "partitioned a device"},
@@ -77,8 +85,9 @@ var notedCalls = map[string]notedCall{
 // Notes reports whether calls of a method, such as "AllocService/Exec", are passed to Called.
 func Notes(method string) bool { return notedCalls[method].action != "" }
 
-// Called records a call that has succeeded, or a stream that has been authorized. It never waits.
-func (s *Service) Called(ctx context.Context, req proto.Message) {
+// Called records a call that has succeeded, or a stream that has been authorized. view is the state before the call,
+// which may have deleted its object. Called never waits.
+func (s *Service) Called(ctx context.Context, view *state.View, req proto.Message) {
 	by := actor.Of(ctx)
 	call, noted := notedCalls[by.GetMethod()]
 	if !noted || s.cfg.Journal == nil {
@@ -96,7 +105,11 @@ func (s *Service) Called(ctx context.Context, req proto.Message) {
 		}
 	}
 	e.Detail = strings.ToValidUTF8(strings.Join(details, ", "), "?")
-	if strings.Contains(call.summary, "%s") && !s.aboutAlloc(e, allocID) {
+	if id := target["disk_id"]; id != "" {
+		if !aboutDisk(view, e, id) { // a volume has its own events
+			return
+		}
+	} else if strings.Contains(call.summary, "%s") && !aboutAlloc(view, e, allocID) {
 		return
 	}
 	if (call.action == "read" || call.action == "tunnel") && s.repeats(e) {
@@ -124,19 +137,33 @@ func (s *Service) repeats(e *berthv1.HistoryEvent) bool {
 }
 
 // aboutAlloc makes an allocation's job the object of an event, and reports whether the allocation exists.
-func (s *Service) aboutAlloc(e *berthv1.HistoryEvent, id string) bool {
-	view := s.Store.View()
+func aboutAlloc(view *state.View, e *berthv1.HistoryEvent, id string) bool {
 	a, err := rpc.Allocs.Find(view, id)
 	if err != nil {
 		return false
 	}
+	e.Related = []string{recorder.KindAlloc + "/" + a.GetId()}
+	aboutInstance(view, e, a)
+	return true
+}
+
+// aboutDisk is like aboutAlloc for a retained disk.
+func aboutDisk(view *state.View, e *berthv1.HistoryEvent, id string) bool {
+	for _, d := range lineage.Retained(view) {
+		if strings.HasPrefix(d.GetId(), id) {
+			aboutInstance(view, e, &berthv1.Alloc{Namespace: d.GetNamespace(), Job: d.GetJob(), Group: d.GetGroup(), Index: d.GetIndex()})
+			return true
+		}
+	}
+	return false
+}
+
+func aboutInstance(view *state.View, e *berthv1.HistoryEvent, a *berthv1.Alloc) {
 	e.Kind, e.Namespace, e.NamespaceId, e.Name = recorder.KindJob, a.GetNamespace(), view.NamespaceID(a.GetNamespace()), a.GetJob()
 	e.Summary = fmt.Sprintf(e.GetSummary(), fmt.Sprintf("%s[%d] of job %s/%s", a.GetGroup(), a.GetIndex(), a.GetNamespace(), a.GetJob()))
-	e.Related = []string{recorder.KindAlloc + "/" + a.GetId()}
 	if owner := view.Job(a.GetNamespace(), a.GetJob()).GetOwner(); owner != "" {
 		e.Related = append(e.Related, owner)
 	}
-	return true
 }
 
 // commitCalls has the leader commit the queued calls.

@@ -2,6 +2,7 @@ package history
 
 import (
 	"context"
+	"maps"
 	"time"
 
 	"github.com/berthd/berth/internal/delay"
@@ -13,6 +14,8 @@ const (
 	copyTimeout = 30 * time.Second
 	// maxCopyDelay is the longest interval between attempts. A server that has the records may be down.
 	maxCopyDelay = 5 * time.Minute
+	// maxAnswers is how often a server is asked for records that it lacks. It may still be replaying its log.
+	maxAnswers = 10
 )
 
 // CopyHistory implements berthv1.HistoryPeerServiceServer.
@@ -24,17 +27,14 @@ func (s *Service) CopyHistory(_ context.Context, q *berthv1.CopyHistoryRequest) 
 	return j.Export(q)
 }
 
-// fillGaps copies the records that this server lacks from the others, for as long as it lacks any.
+// fillGaps copies the records that this server lacks from the others. No server has those from before an upgrade, so
+// it stops asking a server that keeps answering, until that has been away or a new gap appears.
 func (s *Service) fillGaps(ctx context.Context) {
-	retry := delay.Doubling(time.Second, maxCopyDelay)
+	retry, answers := delay.Doubling(time.Second, maxCopyDelay), map[string]int{}
 	for ctx.Err() == nil {
 		var again <-chan time.Time
 		if len(s.cfg.Journal.Status().Spans.Gaps()) > 0 {
-			for name, conn := range s.cfg.Peers() {
-				if err := s.copyFrom(ctx, berthv1.NewHistoryPeerServiceClient(conn)); err != nil {
-					s.log.Debug("cannot copy the history", "from", name, "error", err)
-				}
-			}
+			s.askPeers(ctx, answers)
 			again = time.After(retry.NextBackOff())
 		}
 		select {
@@ -42,6 +42,23 @@ func (s *Service) fillGaps(ctx context.Context) {
 		case <-again:
 		case <-s.cfg.Journal.Gapped():
 			retry.Reset()
+			clear(answers)
+		}
+	}
+}
+
+// askPeers copies from the live servers, and counts their complete answers.
+func (s *Service) askPeers(ctx context.Context, answers map[string]int) {
+	peers := s.cfg.Peers()
+	maps.DeleteFunc(answers, func(name string, _ int) bool { return peers[name] == nil })
+	for name, conn := range peers {
+		if answers[name] >= maxAnswers {
+			continue
+		}
+		if err := s.copyFrom(ctx, berthv1.NewHistoryPeerServiceClient(conn)); err != nil {
+			s.log.Debug("cannot copy the history", "from", name, "error", err)
+		} else {
+			answers[name]++
 		}
 	}
 }

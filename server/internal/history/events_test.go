@@ -244,9 +244,9 @@ func TestCalls(t *testing.T) {
 	l := newLab(t)
 	id := l.place("shop", "web", grant(1, 0))
 	for range 2 {
-		l.Called(actor.NewContext(t.Context(), actingAs{"AllocService/ReadFile"}), &berthv1.ReadFileRequest{AllocId: id[:8], Path: "local/config"})
-		l.Called(actor.NewContext(t.Context(), actingAs{"AllocService/SignalAlloc"}), &berthv1.SignalAllocRequest{AllocId: id, Signal: "HUP"})
-		l.Called(actor.NewContext(t.Context(), actingAs{"AllocService/SignalAlloc"}), &berthv1.SignalAllocRequest{AllocId: "ffff"})
+		l.Called(actor.NewContext(t.Context(), actingAs{"AllocService/ReadFile"}), l.Store.View(), &berthv1.ReadFileRequest{AllocId: id[:8], Path: "local/config"})
+		l.Called(actor.NewContext(t.Context(), actingAs{"AllocService/SignalAlloc"}), l.Store.View(), &berthv1.SignalAllocRequest{AllocId: id, Signal: "HUP"})
+		l.Called(actor.NewContext(t.Context(), actingAs{"AllocService/SignalAlloc"}), l.Store.View(), &berthv1.SignalAllocRequest{AllocId: "ffff"})
 	}
 	note := &berthv1.HistoryNote{}
 	for len(l.calls) > 0 {
@@ -262,10 +262,43 @@ func TestCalls(t *testing.T) {
 	}
 }
 
+// A tenant can find who has deleted its data, although the disk is gone when the call returns.
+func TestPurgedDisk(t *testing.T) {
+	l := newLab(t)
+	l.write(func(tx *state.Tx) {
+		tx.PutNode(&berthv1.Node{Id: "n", Name: "n1", RetainedDisks: []*berthv1.RetainedDisk{{Id: "disk-1", Namespace: "shop", NamespaceId: "1", Job: "db", Group: "g", Index: 2}}})
+	})
+	before := l.Store.View()
+	l.write(func(tx *state.Tx) { tx.PutNode(&berthv1.Node{Id: "n", Name: "n1"}) })
+	for _, id := range []string{"volume-1", "disk-1"} {
+		l.Called(actor.NewContext(t.Context(), actingAs{"RecycleService/DeleteRetainedDisk"}), before, &berthv1.DeleteRetainedDiskRequest{DiskId: id})
+	}
+	l.apply(&berthv1.LogEntry{Fact: &berthv1.LogEntry_HistoryNote{HistoryNote: &berthv1.HistoryNote{Events: []*berthv1.HistoryEvent{<-l.calls}}}}, func(*state.Tx) {})
+	l.expect(l.events(as("viewer:shop"), &query{Kind: "job", Name: "db"}), "bob: purged a disk of g[2] of job shop/db from the recycle bin: disk_id disk-1")
+	l.expect(l.events(as("viewer:lab"), &query{Kind: "job"}))
+}
+
 // Below feature level 4, a caller's change must not appear as Berth's.
 func TestUnknownActor(t *testing.T) {
 	l := newLabAt(t, actor.Level-1)
 	l.submit("shop", "web", nil)
 	l.place("shop", "web", grant(1, 0))
 	l.expect(l.events(as("viewer"), &query{Kind: "job", User: "berth"}), "placed g[0] of job shop/web on n1")
+}
+
+// The console adds new events to a page, and continues at the first one that no longer fits.
+func TestEventIDIsPageToken(t *testing.T) {
+	l := newLab(t)
+	all, _ := l.ListHistory(as("admin"), &query{})
+	want := all.GetEvents()[1]
+	if page, err := l.ListHistory(as("admin"), &query{PageToken: want.GetId()}); err != nil || !proto.Equal(page.GetEvents()[0], want) {
+		t.Error(page, err)
+	}
+}
+
+func TestServerEvents(t *testing.T) {
+	l := newLab(t)
+	roster := &berthv1.ServerRoster{Servers: []*berthv1.ServerRoster_Server{{Id: "0123456789", Name: "s2"}, {Id: "abcdefghij", Name: "s1"}}}
+	l.apply(&berthv1.LogEntry{Fact: &berthv1.LogEntry_ServerRosterSet{ServerRosterSet: roster}}, func(*state.Tx) {})
+	l.expect(l.events(as("admin"), &query{Kind: "cluster"}), "the servers of the cluster have changed: now s1 (abcdefgh), s2 (01234567)")
 }

@@ -134,17 +134,22 @@ func firstWithoutOutput(ctx context.Context, j *journal.Journal) (next journal.I
 func (s *Service) fetchOutput(ctx context.Context, f, noted *berthv1.FinishedJob) {
 	ctx, cancel := context.WithTimeout(ctx, outputTimeout)
 	defer cancel()
+	hidden, err := s.secretsOf(f)
+	if err != nil {
+		noted.NoOutputReason = problem.From(err).Reason
+		return
+	}
 	tasks := slices.Clone(f.GetLast().GetTasks())
 	slices.SortStableFunc(tasks, func(a, b *berthv1.FinishedAlloc_Task) int { return cmp.Compare(rank(b), rank(a)) })
 	var failure error
 	for _, task := range tasks[:min(len(tasks), outputTasks)] {
 		for _, stream := range []string{"stdout", "stderr"} {
-			text, err := s.tail(ctx, f.GetLast(), task.GetName(), stream)
+			data, err := s.tail(ctx, f.GetLast(), task.GetName(), stream)
 			for problem.Is(err, problem.Unavailable) && f.GetLast().GetStatus() != berthv1.Alloc_lost.String() && delay.Sleep(ctx, time.Second) == nil {
-				text, err = s.tail(ctx, f.GetLast(), task.GetName(), stream)
+				data, err = s.tail(ctx, f.GetLast(), task.GetName(), stream)
 			}
-			if failure = cmp.Or(failure, err); text != "" {
-				noted.Output = append(noted.Output, &berthv1.TaskOutput{Task: task.GetName(), Stream: stream, Text: text})
+			if failure = cmp.Or(failure, err); len(data) > 0 {
+				noted.Output = append(noted.Output, &berthv1.TaskOutput{Task: task.GetName(), Stream: stream, Text: hidden.redact(data)})
 			}
 		}
 	}
@@ -165,17 +170,17 @@ func rank(t *berthv1.FinishedAlloc_Task) int {
 }
 
 // tail returns the end of a stream.
-func (s *Service) tail(ctx context.Context, a *berthv1.FinishedAlloc, task, stream string) (string, error) {
+func (s *Service) tail(ctx context.Context, a *berthv1.FinishedAlloc, task, stream string) ([]byte, error) {
 	view := s.Store.View()
 	nodeID := view.Alloc(a.GetId()).GetNodeId()
 	if view.Node(nodeID) == nil {
-		return "", problem.New(problem.NotFound, "", "the allocation has been purged, or its node removed")
+		return nil, problem.New(problem.NotFound, "", "the allocation has been purged, or its node removed")
 	}
 	agent, err := s.Open(ctx, nodeID, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Logs{
 		Logs: &berthv1.LogsRequest{AllocId: a.GetId(), Task: task, Stream: stream, TailBytes: outputBytes},
 	}})
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	defer agent.Close()
 	var data []byte
@@ -184,5 +189,5 @@ func (s *Service) tail(ctx context.Context, a *berthv1.FinishedAlloc, task, stre
 		data = data[max(0, len(data)-outputBytes):]
 		return nil
 	})
-	return strings.ToValidUTF8(string(data), "?"), err
+	return data, err
 }

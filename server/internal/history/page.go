@@ -101,7 +101,7 @@ func (s *Service) page(ctx context.Context, stream journal.Stream, q pageRequest
 			return older < olderRun
 		}
 		if scanned++; left == 0 || decoded == maxDecoded || scanned > maxScanned {
-			next = r.String()
+			next = r.String() // the console relies on this being the record's ID
 			return false
 		}
 		if older = 0; r.Time < p.until && containsAll(r.Value, needles) {

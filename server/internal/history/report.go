@@ -151,6 +151,7 @@ func (t *tally) fill(resp *berthv1.UsageAccounting, q *berthv1.GetUsageReportReq
 		total.AddressHours += row.GetAddressHours()
 		addMeasured(&total.UsedCpuHours, row.UsedCpuHours)
 		addMeasured(&total.UsedMemoryGibHours, row.UsedMemoryGibHours)
+		addMeasured(&total.UsedStorageGibHours, row.UsedStorageGibHours)
 		addMeasured(&total.UsedGpuHours, row.UsedGpuHours)
 		addMeasured(&total.IdleGpuHours, row.IdleGpuHours)
 	}

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -11,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/internal/resource"
@@ -180,6 +182,74 @@ func TestIdleGPUs(t *testing.T) {
 	}
 	if unknown := all.GetRows()[2]; unknown.GetName() != "unknown" || unknown.IdleGpuHours != nil || all.GetTotal().GetUsedGpuHours() != 45 {
 		t.Error(all)
+	}
+}
+
+// A volume is charged once at each size, and not after its deletion (https://github.com/apache/cloudstack/issues/6717). Its
+// successor inherits no measurements, and neither does a job with its name.
+func TestUsedStorage(t *testing.T) {
+	l := newLab(t)
+	l.now = time.Now().Add(-50 * time.Minute).Truncate(time.Minute)
+	since := timestamppb.New(l.now)
+	hold := func(v *berthv1.Volume, sizeGiB, usedGiB uint64) {
+		l.write(func(tx *state.Tx) {
+			v.CreateRevision = cmp.Or(v.GetCreateRevision(), tx.Revision())
+			v.Spec = &berthv1.VolumeSpec{SizeMib: sizeGiB << 10}
+			tx.PutVolume(proto.CloneOf(v))
+		})
+		l.Telemetry.RecordVolume(v, l.now, 0)
+		for range 12 {
+			l.now = l.now.Add(time.Minute)
+			l.Telemetry.RecordVolume(v, l.now, usedGiB<<10)
+		}
+	}
+	old, next := &berthv1.Volume{Namespace: "shop", Name: "data"}, &berthv1.Volume{Namespace: "shop", Name: "data"}
+	l.submit("shop", "data", nil)
+	l.place("shop", "data", &berthv1.Assignment{DiskMib: 5 << 10})
+	hold(old, 10, 5)
+	hold(old, 20, 15)
+	l.write(func(tx *state.Tx) { tx.DeleteVolume(old) })
+	l.write(func(tx *state.Tx) { tx.DeleteNamespace("shop") })
+	l.namespace("shop", "3")
+	hold(next, 100, 1)
+	l.write(func(tx *state.Tx) { tx.DeleteVolume(next) })
+	l.pass(0.2)
+	rows := func(ctx context.Context) (lines []string) {
+		resp := l.report(ctx, &report{By: byJob, Since: since})
+		for _, r := range append(resp.GetRows(), resp.GetTotal()) {
+			used := "unknown"
+			if r.UsedStorageGibHours != nil {
+				used = fmt.Sprintf("%.4g", r.GetUsedStorageGibHours())
+			}
+			lines = append(lines, fmt.Sprintf("%s: %s of %.4g", cmp.Or(r.GetKind(), "total"), used, r.GetStorageGibHours()))
+		}
+		return lines
+	}
+	l.expect(rows(as("viewer")), "job: unknown of 4", "volume: 4 of 6", "volume: 0.2 of 20", "total: 4.2 of 30")
+	l.expect(rows(as("viewer:shop")), "volume: 0.2 of 20", "total: 0.2 of 20")
+}
+
+// A run belongs to its submitter, whoever has created the job and whoever stops it.
+func TestStoppedRunKeepsItsUser(t *testing.T) {
+	l := newLab(t)
+	l.by = alice
+	l.submit("shop", "train", nil)
+	l.finish("shop", "train", berthv1.JobStatusComplete)
+	l.by = bob
+	l.submit("shop", "train", nil)
+	id := l.place("shop", "train", grant(1, 0))
+	l.pass(1)
+	l.write(func(tx *state.Tx) {
+		job := proto.CloneOf(tx.Job("shop", "train"))
+		job.Stopped, job.ModifiedBy = true, &berthv1.Author{Id: "user:3", Name: "carol"}
+		tx.PutJob(job)
+	})
+	l.pass(1)
+	l.end(id, berthv1.Alloc_complete)
+	l.finish("shop", "train", berthv1.JobStatusComplete)
+	l.expect(l.usage(as("viewer"), &report{By: byUser}), "bob: 2 CPU")
+	if list, _ := l.ListFinishedJobs(as("viewer"), &berthv1.ListFinishedJobsRequest{User: "bob", Result: "stopped"}); len(list.GetJobs()) != 1 {
+		t.Error(list)
 	}
 }
 

@@ -27,6 +27,7 @@ type Service struct {
 func New(h *feature.Host) *Service {
 	return &Service{Host: h, Volumes: volumes.New(volumes.Config{
 		Store: h.Store, Propose: h.Proposer, Keyring: h.Keyring, VerifyLeader: h.Leadership.VerifyLeader, Log: h.Log,
+		Measured: h.Telemetry.RecordVolume,
 		Open: func(ctx context.Context, nodeID string, order *berthv1.StreamOrder) (volumes.Stream, error) {
 			return h.Open(ctx, nodeID, order)
 		},

@@ -60,6 +60,8 @@ export function UsagePage() {
 
 const hours = (n: number) => (n > 0 && n < 0.005 ? "< 0.01" : count(n >= 100 ? Math.round(n) : n));
 
+const optionalHours = (n?: number) => (n === undefined ? "" : hours(n));
+
 /** share formats a measurement, which may be absent. */
 const share = (part: number | undefined, whole: number) => (part === undefined || !whole ? "" : percent(part / whole));
 
@@ -85,6 +87,7 @@ function Figures({ report, by, since, idle_gpus }: { report: Report; by: string;
     "GPU-hours": ["GPUs idle", idleShare],
     "CPU-hours": ["CPU used", (r) => share(r.used_cpu_hours, r.cpu_hours)],
     "Memory GiB-hours": ["Memory used", (r) => share(r.used_memory_gib_hours, r.memory_gib_hours)],
+    "Storage GiB-hours": ["Used in volumes", (r) => optionalHours(r.used_storage_gib_hours)],
   };
   const cells = shown.flatMap(([name, [value, format]]) => {
     const cell: [string, (r: Row) => string] = [name, (r) => format(value(r))];
@@ -105,7 +108,9 @@ function Figures({ report, by, since, idle_gpus }: { report: Report; by: string;
           id={byIndex}
           empty={idle_gpus ? "No measured GPU was idle." : "No resources were allocated in this period."}
           sortBy={{
-            ...Object.fromEntries(cells.map(([name, cell]) => [name, (r: Row) => parseFloat(cell(r)) || 0])),
+            ...Object.fromEntries(
+              cells.map(([name, cell]) => [name, (r: Row) => parseFloat(cell(r).replaceAll(",", "")) || 0]),
+            ),
             ...Object.fromEntries(shown.map(([name, [value]]) => [name, value])),
           }}
           columns={{

@@ -10,6 +10,7 @@ const figures = [
   "used_memory_gib_hours",
   "used_gpu_hours",
   "idle_gpu_hours",
+  "used_storage_gib_hours",
   "cost",
 ] as const;
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"math"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/bbolt"
@@ -38,11 +39,65 @@ var tiers = [...]struct{ step, window, keep time.Duration }{
 type archive struct {
 	db        *boltfile.File
 	tierBytes uint64
+	// owner is the ID of the cluster whose measurements the file has, and cluster returns that of the server's.
+	owner   atomic.Pointer[string]
+	cluster func() string
 }
 
-// view reads the archive, which may be nil.
-func (a *archive) view(read func(*bbolt.Tx)) error {
+// ownerName names the table that has an archive's owner, and its only key.
+var ownerName = []byte("cluster")
+
+func openArchive(path string, cluster func() string) (*archive, error) {
+	db, err := boltfile.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	a := &archive{db: db, tierBytes: tierBytes, cluster: cluster}
+	err = db.View(func(tx *bbolt.Tx) error {
+		if table := tx.Bucket(ownerName); table != nil {
+			a.owner.Store(new(string(table.Get(ownerName))))
+		}
+		return nil
+	})
+	if err != nil {
+		db.Close()
+		return nil, err
+	}
+	return a, nil
+}
+
+// claim makes the server's cluster the owner of an archive that has none.
+func (a *archive) claim() error {
+	id := a.cluster()
+	if id == "" || a.owner.Load() != nil {
+		return nil
+	}
+	err := a.db.Update(func(tx *bbolt.Tx) error {
+		table, err := tx.CreateBucketIfNotExists(ownerName)
+		if err != nil {
+			return err
+		}
+		return table.Put(ownerName, []byte(id))
+	})
+	if err == nil {
+		a.owner.Store(&id)
+	}
+	return err
+}
+
+// foreign reports whether the archive, which may be nil, is that of another cluster. Its series could be mistaken for
+// those of this cluster's jobs.
+func (a *archive) foreign() bool {
 	if a == nil {
+		return false
+	}
+	owner, id := a.owner.Load(), a.cluster()
+	return owner != nil && id != "" && id != *owner
+}
+
+// view reads the archive, unless it is nil or foreign.
+func (a *archive) view(read func(*bbolt.Tx)) error {
+	if a == nil || a.foreign() {
 		return nil
 	}
 	return a.db.View(func(tx *bbolt.Tx) error { read(tx); return nil })

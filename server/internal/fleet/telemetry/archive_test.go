@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,10 +24,12 @@ import (
 
 var n1 = &berthv1.Node{Id: "n1"}
 
+func clusterA() string { return "a" }
+
 // archived returns a store with a temporary archive.
 func archived(t testing.TB) *Store {
 	s := New()
-	if err := s.ensureArchive(""); err != nil {
+	if err := s.ensureArchive("", Config{ClusterID: clusterA}); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { s.setArchive(nil) })
@@ -204,7 +207,7 @@ func TestRestartAndDamagedFile(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			go func() {
 				defer close(done)
-				s.Run(ctx, Config{DataDir: dir, Peers: func() []Peer { return peers }, Log: slog.New(slog.DiscardHandler)})
+				s.Run(ctx, Config{DataDir: dir, Peers: func() []Peer { return peers }, ClusterID: clusterA, Log: slog.New(slog.DiscardHandler)})
 			}()
 			defer func() { cancel(); <-done }()
 			synctest.Wait()
@@ -243,7 +246,7 @@ func TestDamageWhileRunning(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s, dir := New(), t.TempDir()
 				s.Record(testView(), time.Now(), minuteOf(100))
-				go s.Run(t.Context(), Config{DataDir: dir, Peers: func() []Peer { return nil }, Log: slog.New(slog.DiscardHandler)})
+				go s.Run(t.Context(), Config{DataDir: dir, Peers: func() []Peer { return nil }, ClusterID: clusterA, Log: slog.New(slog.DiscardHandler)})
 				synctest.Wait()
 				path := filepath.Join(dir, "usage.db")
 				if err := os.Truncate(path, int64(pages*os.Getpagesize())); err != nil {
@@ -259,4 +262,80 @@ func TestDamageWhileRunning(t *testing.T) {
 			})
 		}
 	}
+}
+
+// After the restore of another cluster's snapshot, its jobs must not inherit this cluster's measurements.
+func TestArchiveOfAnotherCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		var cluster atomic.Value
+		start := func(id string) (*Store, func()) {
+			cluster.Store(id)
+			s, done := New(), make(chan struct{})
+			ctx, cancel := context.WithCancel(t.Context())
+			go func() {
+				defer close(done)
+				s.Run(ctx, Config{
+					DataDir: dir, Peers: func() []Peer { return nil }, ClusterID: func() string { return cluster.Load().(string) }, Log: slog.New(slog.DiscardHandler),
+				})
+			}()
+			synctest.Wait()
+			return s, func() { cancel(); <-done }
+		}
+		measure := func(s *Store) {
+			s.Record(testView(), time.Now(), minuteOf(100))
+			time.Sleep(saveInterval + time.Second)
+		}
+		expect := func(when string, s *Store, want bool) {
+			t.Helper()
+			used, served := must(s.UsedBetween(time.Now().Add(-time.Hour), time.Now())), must(direct{s}.ReadUsageSteps(t.Context(), nil)).GetSteps()
+			if len(used) > 0 != want || len(served) > 0 != want || s.ArchiveError() != nil {
+				t.Errorf("%s: reports %v, serves %d steps, error %v", when, used, len(served), s.ArchiveError())
+			}
+		}
+		s, stop := start("a")
+		measure(s)
+		stop()
+		s, stop = start("")
+		expect("before the state is loaded", s, true)
+		cluster.Store("a")
+		expect("in the same cluster", s, true)
+		cluster.Store("b")
+		expect("right after the restore", s, false)
+		time.Sleep(saveInterval + time.Second)
+		expect("in the new file", s, false)
+		if _, err := os.Stat(filepath.Join(dir, "usage.db.previous")); err != nil {
+			t.Error(err)
+		}
+		measure(s)
+		expect("after a new measurement", s, true)
+		stop()
+		s, stop = start("c")
+		defer stop()
+		expect("after a start in a third cluster", s, false)
+	})
+}
+
+func TestUsedStorage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, start := archived(t), time.Now()
+		v := &berthv1.Volume{Namespace: "a", Name: "web", CreateRevision: 7}
+		for minute := range 11 { // the last minutes stay unsaved
+			if s.RecordVolume(v, time.Now(), 100); minute == 6 {
+				s.save(time.Now())
+			}
+			time.Sleep(time.Minute)
+			s.prune(time.Now())
+		}
+		want := Used{Group: Group{Namespace: "a", Job: "web"}, Volume: true, JobCreated: 7, StorageMiBSeconds: 100 * 600}
+		if used := must(s.UsedBetween(start, time.Now())); len(used) != 1 || used[0] != want {
+			t.Errorf("got %+v, want %+v", used, want)
+		}
+		s.save(time.Now())
+		time.Sleep(time.Hour)
+		s.prune(time.Now())
+		if used := must(s.UsedBetween(start, time.Now())); len(s.volumes) > 0 || len(used) != 1 || used[0] != want {
+			t.Errorf("after its deletion: %+v, and %d volumes in memory", used, len(s.volumes))
+		}
+	})
 }

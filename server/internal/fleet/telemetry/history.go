@@ -26,6 +26,9 @@ const (
 	sumLatency
 )
 
+// sumStorage is the used space of a volume.
+const sumStorage = sumMemory
+
 // bucket holds the integrals of rates and levels over one step, in units times seconds.
 type bucket struct {
 	sums [sumCount]float32

@@ -26,7 +26,9 @@ type Config struct {
 	DataDir string
 	// Peers returns the other servers that are alive.
 	Peers func() []Peer
-	Log   *slog.Logger
+	// ClusterID returns the ID in this server's state, which is empty until the server has joined a cluster.
+	ClusterID func() string
+	Log       *slog.Logger
 }
 
 // Run keeps this server's archive until ctx is cancelled. A damaged file is replaced, and copied from the other servers.
@@ -39,7 +41,10 @@ func (s *Store) Run(ctx context.Context, c Config) {
 	tick := time.NewTicker(saveInterval)
 	defer tick.Stop()
 	for peers := (copier{}); ; {
-		err := s.ensureArchive(path)
+		if s.archive.foreign() {
+			peers = copier{}
+		}
+		err := s.ensureArchive(path, c)
 		if err == nil {
 			err = errors.Join(peers.copy(ctx, s, c), s.save(time.Now()))
 			err = cmp.Or(s.archive.db.Damage(), err) // a reader may have found it
@@ -69,15 +74,27 @@ func (s *Store) ArchiveError() error {
 	return nil
 }
 
-func (s *Store) ensureArchive(path string) error {
-	if s.archive != nil { // only Run changes it
-		return nil
+// ensureArchive opens the archive, and replaces one of another cluster.
+func (s *Store) ensureArchive(path string, c Config) error {
+	if s.archive == nil { // only Run changes it
+		a, err := openArchive(path, c.ClusterID)
+		if err != nil {
+			return err
+		}
+		s.setArchive(a)
 	}
-	db, err := boltfile.Open(path)
-	if err == nil {
-		s.setArchive(&archive{db: db, tierBytes: tierBytes})
+	if !s.archive.foreign() {
+		return s.archive.claim()
 	}
-	return err
+	c.Log.Warn("the usage history belongs to another cluster; starting a new one", "moved_to", path+".previous")
+	s.setArchive(nil)
+	s.takeUnsaved()
+	if path != "" {
+		if err := os.Rename(path, path+".previous"); err != nil {
+			return err
+		}
+	}
+	return s.ensureArchive(path, c)
 }
 
 func (s *Store) setArchive(a *archive) {
@@ -93,7 +110,7 @@ func (s *Store) setArchive(a *archive) {
 func (s *Store) save(now time.Time) error {
 	s.archiveMu.Lock()
 	defer s.archiveMu.Unlock()
-	if s.archive == nil {
+	if s.archive == nil || s.archive.foreign() {
 		return nil
 	}
 	steps := map[string]bucket{}
@@ -132,6 +149,9 @@ func (s *Store) takeUnsaved() map[string]ring {
 	}
 	for key, v := range s.services {
 		take(serviceSeries(key), &v.history)
+	}
+	for series, h := range s.volumes {
+		take(series, h)
 	}
 	return all
 }

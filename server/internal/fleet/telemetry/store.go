@@ -1,6 +1,6 @@
 // Package telemetry holds measured usage. The leader's memory has the latest sample of each allocation and the
 // recent traffic through load balancers and sidecars. Every server's archive has a year of history per node,
-// group and service (docs/adr/0074).
+// group, service and volume (docs/adr/0074).
 //
 // Only the archive is replicated, so a new leader has no current values, and callers must treat missing data as
 // unknown. Reports are dated by their arrival, so the nodes' clocks do not matter. A node can report
@@ -24,7 +24,7 @@ const (
 	maxPeriod = 2 * time.Minute
 	// stalePeriods is the number of sampling intervals for which a sample is current.
 	stalePeriods = 3
-	// maxGroups limits the groups with a history. Further groups have only their latest samples.
+	// maxGroups limits the groups with a history, and the volumes. Further groups have only their latest samples.
 	maxGroups = 20_000
 	// pruneInterval is how often expired data is deleted.
 	pruneInterval = time.Minute
@@ -62,6 +62,7 @@ type Store struct {
 	nodes    map[string]*nodeHistory
 	groups   map[Group]*history
 	services map[Service]*service
+	volumes  map[string]*history // by series
 	calls    map[edge]*calls
 	offers   map[string]offer // by node ID
 	onDemand func(Service)
@@ -79,7 +80,7 @@ func (s *Store) reset() {
 	defer s.mu.Unlock()
 	s.allocs, s.nodes = map[state.AllocID]Sample{}, map[string]*nodeHistory{}
 	s.groups, s.services = map[Group]*history{}, map[Service]*service{}
-	s.offers, s.calls = map[string]offer{}, map[edge]*calls{}
+	s.offers, s.calls, s.volumes = map[string]offer{}, map[edge]*calls{}, map[string]*history{}
 }
 
 // Lead deletes expired data until ctx is cancelled, and then saves the history and empties the memory.
@@ -113,6 +114,7 @@ func (s *Store) prune(now time.Time) {
 	}
 	maps.DeleteFunc(s.groups, func(_ Group, h *history) bool { return now.Sub(h.last) > keep })
 	maps.DeleteFunc(s.services, func(_ Service, v *service) bool { return v.prune(now) })
+	maps.DeleteFunc(s.volumes, func(_ string, h *history) bool { return now.Sub(h.last) > 2*maxPeriod })
 	maps.DeleteFunc(s.calls, func(_ edge, c *calls) bool { return now.Sub(c.last) > CallRetention })
 	maps.DeleteFunc(s.offers, func(_ string, o offer) bool { return o.expires.Before(now) })
 }

@@ -11,17 +11,20 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// Used is the measured use of a group's instances, without those on standby, integrated over a period.
+// Used is the measured use of a group's instances, without those on standby, or of a volume, integrated over a period.
 type Used struct {
+	// Group has the name of a volume as its Job.
 	Group
-	// JobCreated is the job's create_revision.
+	Volume bool
+	// JobCreated is the create_revision of the job or the volume.
 	JobCreated                                         uint64
 	InstanceSeconds, CPUMilliSeconds, MemoryMiBSeconds float64
 	// GPUSeconds is the part of InstanceSeconds in which the utilisation of GPUs was known.
 	GPUPercentSeconds, GPUSeconds float64
+	StorageMiBSeconds             float64
 }
 
-// UsedBetween returns the use of every group in a period, from the finest tier that reaches back far enough.
+// UsedBetween returns the use of every group and volume in a period, from the finest tier that reaches back far enough.
 // A step at either end of the period is prorated.
 func (s *Store) UsedBetween(from, to time.Time) (all []Used, err error) {
 	s.archiveMu.RLock()
@@ -38,6 +41,10 @@ func (s *Store) UsedBetween(from, to time.Time) (all []Used, err error) {
 			u = &Used{}
 			totals[string(series)] = u
 		}
+		if u.Volume = series[0] == 'v'; u.Volume {
+			u.StorageMiBSeconds += share * float64(b.sums[sumStorage])
+			return
+		}
 		for i, total := range [sumCount]*float64{&u.InstanceSeconds, &u.CPUMilliSeconds, &u.MemoryMiBSeconds, &u.GPUPercentSeconds, &u.GPUSeconds} {
 			*total += share * float64(b.sums[i])
 		}
@@ -45,7 +52,7 @@ func (s *Store) UsedBetween(from, to time.Time) (all []Used, err error) {
 	err = s.archive.view(func(tx *bbolt.Tx) {
 		t := s.archive.tierSince(tx, from, now)
 		scan(tx, stepKey(t, from, ""), func(key, value []byte) bool {
-			if key[keyPrefix] == 'g' {
+			if key[keyPrefix] == 'g' || key[keyPrefix] == 'v' {
 				add(key[keyPrefix:], startOf(key), tiers[t].step, decodeStep(value))
 			}
 			return startOf(key).Before(to)
@@ -55,6 +62,11 @@ func (s *Store) UsedBetween(from, to time.Time) (all []Used, err error) {
 	for key, h := range s.groups {
 		for start, b := range h.unsaved.all() {
 			add([]byte(groupSeries(key, h.jobCreated)), start, time.Minute, b)
+		}
+	}
+	for series, h := range s.volumes {
+		for start, b := range h.unsaved.all() {
+			add([]byte(series), start, time.Minute, b)
 		}
 	}
 	s.mu.RUnlock()

@@ -140,6 +140,13 @@ func (b *batch) describeEntry() {
 	switch {
 	case note.GetRestoredAfter() > 0:
 		cluster.emit(event{action: "restored", summary: "restored the %s from a snapshot", warning: true})
+	case b.entry.GetServerRosterSet() != nil:
+		var servers []string
+		for _, s := range b.entry.GetServerRosterSet().GetServers() {
+			servers = append(servers, fmt.Sprintf("%s (%.8s)", s.GetName(), s.GetId())) // a replacement may have the same name
+		}
+		slices.Sort(servers)
+		cluster.emit(event{action: "updated", summary: "the servers of the %s have changed", detail: "now " + strings.Join(servers, ", ")})
 	case b.entry.GetFeatureLevelRaised() != nil:
 		cluster.emit(event{action: "upgraded", summary: fmt.Sprintf("raised the feature level of the %%s to %d", b.entry.GetFeatureLevelRaised().GetLevel())})
 	}

@@ -83,8 +83,9 @@ func versionEvent(before, after *berthv1.Job) event {
 func (s subject) finish(job *berthv1.Job) {
 	f := &berthv1.FinishedJob{
 		Namespace: s.namespace, NamespaceId: s.b.tx.NamespaceID(s.namespace), Name: s.name, Version: job.GetVersion(), Type: job.GetType(),
-		Parent: job.GetParent(), User: submitter(s.b.tx, job), SubmitTime: job.GetSubmitTime(), Result: Succeeded,
+		Parent: job.GetParent(), User: s.b.ledger.submitter(s.b.tx, job), SubmitTime: job.GetSubmitTime(), Result: Succeeded,
 	}
+	delete(s.b.ledger.stopping, s.object)
 	s.b.addAllocs(f, job)
 	id := journal.ID{Revision: s.b.tx.Revision(), Number: s.b.numbers[journal.Jobs]}
 	switch {

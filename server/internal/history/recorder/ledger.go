@@ -43,8 +43,10 @@ type account struct {
 	object
 	amount
 	// vm is the VM whose creator is charged for a volume.
-	vm    string
-	dirty bool
+	vm string
+	// created is a volume's create_revision.
+	created uint64
+	dirty   bool
 
 	recorded     amount
 	recordedUser string
@@ -54,6 +56,9 @@ type account struct {
 type ledger struct {
 	accounts map[object]*account
 	dirty    []*account
+	// stopping has the submitters of the batch jobs that are stopped and have not finished. A stop overwrites
+	// Job.modified_by, so after a snapshot such a job counts for its creator.
+	stopping map[object]*berthv1.Author
 
 	// Consecutive allocations usually have the same job and grant.
 	lastAccount *account
@@ -66,7 +71,7 @@ type ledger struct {
 
 // rebuild replaces the accounts with those of a state.
 func (l *ledger) rebuild(view *state.View) {
-	*l = ledger{accounts: map[object]*account{}}
+	*l = ledger{accounts: map[object]*account{}, stopping: map[object]*berthv1.Author{}}
 	for row := range view.AllocRowsAsStored() {
 		l.changeAlloc(&state.AllocRow{}, row)
 	}
@@ -81,7 +86,7 @@ func (l *ledger) rebuild(view *state.View) {
 		}
 	}
 	for _, a := range l.dirty {
-		a.dirty, a.recorded, a.recordedUser = false, a.amount, a.holding(view).GetUserId()
+		a.dirty, a.recorded, a.recordedUser = false, a.amount, l.holding(view, a).GetUserId()
 	}
 	l.dirty = nil
 }
@@ -129,6 +134,10 @@ func (l *ledger) amountOf(grant *berthv1.Assignment) amount {
 
 // changeItem follows a change of anything but an allocation. Either item may be nil.
 func (l *ledger) changeItem(before, after proto.Message) {
+	if job, ok := after.(*berthv1.Job); ok {
+		previous, _ := before.(*berthv1.Job)
+		l.followStop(previous, job)
+	}
 	for i, item := range []proto.Message{before, after} {
 		sign := int64(2*i - 1)
 		switch m := item.(type) {
@@ -139,6 +148,7 @@ func (l *ledger) changeItem(before, after proto.Message) {
 		case *berthv1.Volume:
 			if size := volumerules.Footprint(m); size > 0 {
 				a := l.open(object{m.GetNamespace(), KindVolume, m.GetName()})
+				a.created = m.GetCreateRevision()
 				if a.add(amount{storageMiB: int64(size)}, sign); !volumerules.Deleted(m) {
 					a.vm = m.GetState().GetVm()
 				}
@@ -153,11 +163,21 @@ func (l *ledger) changeItem(before, after proto.Message) {
 	}
 }
 
+// followStop remembers the submitter of a batch job that is stopped while it runs.
+func (l *ledger) followStop(before, after *berthv1.Job) {
+	switch o := (object{after.GetNamespace(), KindJob, after.GetName()}); {
+	case !after.GetStopped():
+		delete(l.stopping, o)
+	case runsToCompletion(before) && !before.GetStopped() && before.GetStatus() != berthv1.Job_dead:
+		l.stopping[o] = before.GetModifiedBy()
+	}
+}
+
 // record adds the accounts that an entry has changed, and a baseline if one is due.
 func (l *ledger) record(b *batch, baseline bool) {
 	var changed []*berthv1.Holdings_Holding
 	for _, a := range l.dirty {
-		if h := a.holding(b.tx); a.amount != a.recorded || a.amount != (amount{}) && h.GetUserId() != a.recordedUser {
+		if h := l.holding(b.tx, a); a.amount != a.recorded || a.amount != (amount{}) && h.GetUserId() != a.recordedUser {
 			changed, a.recorded, a.recordedUser = append(changed, h), a.amount, h.GetUserId()
 		}
 		if a.dirty = false; a.amount == (amount{}) {
@@ -176,7 +196,7 @@ func (l *ledger) record(b *batch, baseline bool) {
 	l.changes, l.baselineTime = 0, b.time()
 	all := make([]*berthv1.Holdings_Holding, 0, len(l.accounts))
 	for _, a := range l.accounts {
-		all = append(all, a.holding(b.tx))
+		all = append(all, l.holding(b.tx, a))
 	}
 	for all = b.addHoldings(journal.Baselines, all); len(all) > 0; { // an empty baseline is a record too
 		all = b.addHoldings(journal.Baselines, all)
@@ -197,7 +217,7 @@ type tables interface {
 	NamespaceID(name string) string
 }
 
-func (a *account) holding(s tables) *berthv1.Holdings_Holding {
+func (l *ledger) holding(s tables, a *account) *berthv1.Holdings_Holding {
 	h := &berthv1.Holdings_Holding{Namespace: a.namespace, Kind: a.kind, Name: a.name}
 	if a.amount == (amount{}) {
 		return h
@@ -206,9 +226,9 @@ func (a *account) holding(s tables) *berthv1.Holdings_Holding {
 	switch a.kind {
 	case KindJob:
 		job := s.Job(a.namespace, a.name)
-		user, h.Created = submitter(s, job), job.GetCreateRevision()
+		user, h.Created = l.submitter(s, job), job.GetCreateRevision()
 	case KindVolume:
-		user = s.Resource(resource.VM.Ref(a.namespace, a.vm)).GetCreatedBy()
+		user, h.Created = s.Resource(resource.VM.Ref(a.namespace, a.vm)).GetCreatedBy(), a.created
 	default:
 		user = s.Resource(&berthv1.ResourceRef{Kind: a.kind, Namespace: a.namespace, Name: a.name}).GetCreatedBy()
 	}
@@ -219,10 +239,12 @@ func (a *account) holding(s tables) *berthv1.Holdings_Holding {
 }
 
 // submitter returns the user that a job is charged to: the submitter of a batch job's version, and
-// otherwise the job's creator. A stop overwrites Job.modified_by, so a stopped job counts for its creator too.
-func submitter(s tables, job *berthv1.Job) *berthv1.Author {
+// otherwise the job's creator.
+func (l *ledger) submitter(s tables, job *berthv1.Job) *berthv1.Author {
 	user := job.GetCreatedBy()
-	if runsToCompletion(job) && !job.GetStopped() {
+	if job.GetStopped() {
+		user = cmp.Or(l.stopping[object{job.GetNamespace(), KindJob, job.GetName()}], user)
+	} else if runsToCompletion(job) {
 		user = cmp.Or(job.GetModifiedBy(), user)
 	}
 	if user == nil && job.GetParent() != "" {

@@ -2,7 +2,8 @@
 // resources that each object holds.
 //
 // Records are a function of the entry and the state, so all servers derive the same ones, and a replay of the log
-// repeats them. Only baselines differ: a server adds one whenever earlier records may be missing.
+// repeats them. Only baselines differ, which a server adds whenever earlier records may be missing, and the user of a
+// batch job that was stopping when the server loaded a snapshot.
 package recorder
 
 import (
@@ -69,7 +70,7 @@ func (r *Recorder) Changed(c *state.Change) {
 
 // Applied appends the records of an entry whose changes have been noted.
 func (r *Recorder) Applied(tx *state.Tx, entry *berthv1.LogEntry) {
-	b := &batch{tx: tx, entry: entry}
+	b := &batch{tx: tx, entry: entry, ledger: &r.ledger}
 	r.catch(func() {
 		r.items.describe(b)
 		r.allocs.describe(b)
@@ -105,6 +106,7 @@ func (r *Recorder) catch(f func()) { _ = panics.Catch(r.log, panics.Controller, 
 type batch struct {
 	tx      *state.Tx
 	entry   *berthv1.LogEntry
+	ledger  *ledger
 	records []journal.Record
 	numbers [journal.Baselines + 1]uint32 // of the next record, by stream
 }

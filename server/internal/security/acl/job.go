@@ -91,7 +91,7 @@ func GroupNeeds(g *berthv1.Group) (needs []Need) {
 		if rule.hostUsers && !slices.Contains([]string{"", "nobody", "65534", "65534:65534"}, t.GetUser()) {
 			need(Privileged, "user")
 		}
-		if slices.ContainsFunc(t.GetTemplates(), mayReadVariables) {
+		if slices.ContainsFunc(t.GetTemplates(), MayReadVariables) {
 			need(SecretRead, "templates")
 		}
 		for _, path := range slices.Sorted(maps.Keys(rule.settings)) {
@@ -118,9 +118,9 @@ func (s setting) usedIn(v *structpb.Value, path string) bool {
 // variableFunction matches the template functions that read variables, but not "/var".
 var variableFunction = regexp.MustCompile(`(^|[^/a-zA-Z])(var|tryVar)\b`)
 
-// mayReadVariables reports whether a template may read variables. It is conservative, because
+// MayReadVariables reports whether a template may read variables. It is conservative, because
 // servers cannot see a template that is read from a file.
-func mayReadVariables(t *berthv1.Template) bool {
+func MayReadVariables(t *berthv1.Template) bool {
 	data := t.GetData()
 	if cmp.Or(t.GetLeftDelimiter(), "{{") != "{{" {
 		return t.GetSource() != "" || strings.Contains(strings.ToLower(data), "var")

@@ -153,8 +153,18 @@ func (m *Manager) pollUsage(ctx context.Context, _ struct{}) (time.Duration, err
 			m.usage.surveyed.Delete(id)
 		}
 	}
-	if err := group.Wait(); err != nil || retry.Load() {
+	err := group.Wait()
+	if m.reportUsage(); err != nil || retry.Load() {
 		return usageRetry, err
 	}
 	return usageInterval, nil
+}
+
+// reportUsage passes the known usages to Config.Measured.
+func (m *Manager) reportUsage() {
+	for v := range m.cfg.Store.View().Volumes("") {
+		if mib, known := m.usage.volumes.Load(v.GetState().GetId()); known && v.GetSpec() != nil && m.cfg.Measured != nil {
+			m.cfg.Measured(v, time.Now(), mib.(uint64))
+		}
+	}
 }

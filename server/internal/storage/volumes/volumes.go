@@ -35,7 +35,9 @@ type Config struct {
 	Open func(ctx context.Context, nodeID string, order *berthv1.StreamOrder) (Stream, error)
 	// VerifyLeader confirms leadership with a quorum.
 	VerifyLeader func(context.Context) error
-	Log          *slog.Logger
+	// Measured receives the last known usage of each volume about once a minute. It may be nil.
+	Measured func(v *berthv1.Volume, now time.Time, usedMiB uint64)
+	Log      *slog.Logger
 }
 
 // Manager changes volumes. It is safe for concurrent use.
