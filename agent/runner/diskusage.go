@@ -4,13 +4,14 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/berthd/berth/agent/internal/fleet/diskwatch"
 	"github.com/berthd/berth/agent/store"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// eventDiskExceeded is the event of a container that is killed for the size of its writable layer.
+// eventDiskExceeded is the event of a task that is killed for its disk usage.
 const eventDiskExceeded = "disk exceeded"
 
 // DiskPolicy specifies how the data directory's filesystem is protected.
@@ -31,6 +32,11 @@ func (m *Manager) WatchDisk(ctx context.Context, onPressure func(bool)) {
 		Evict: func(id, reason string) {
 			if a, err := m.find(id); err == nil {
 				a.fail(reason)
+			}
+		},
+		Kill: func(id, reason string) {
+			if a, err := m.find(id); err == nil {
+				a.killForDisk(reason)
 			}
 		},
 		OnPressure: func(on bool) {
@@ -95,6 +101,68 @@ func (t *task) publishLayer() {
 	}
 	runStart := t.rec.State.GetStartTime().AsTime()
 	t.layer.Store(&diskwatch.Layer{Dir: h.LayerDir, PID: h.PID, Stop: func(reason string) {
-		t.updateAndWake(func() { t.liveness = livenessFailure{reason: reason, runStart: runStart, diskExceeded: true} })
+		t.requestDiskKill(diskKill{reason, runStart})
 	}})
+}
+
+// diskKill is a request to kill a task without a grace period, even if it is already stopping.
+type diskKill struct {
+	reason string
+	// runStart is the start time of the run to kill. The zero time matches any run.
+	runStart time.Time
+}
+
+func (k diskKill) matches(runStart time.Time) bool {
+	return k.reason != "" && (k.runStart.IsZero() || k.runStart.Equal(runStart))
+}
+
+// killForDisk fails and kills all tasks, including sidecars and poststop tasks.
+func (a *alloc) killForDisk(reason string) {
+	for _, t := range a.tasks {
+		t.updateAndWake(func() { t.giveUp, t.giveUpEvent = reason, "killing" })
+		t.requestDiskKill(diskKill{reason: reason})
+	}
+}
+
+func (t *task) requestDiskKill(k diskKill) {
+	t.updateAndWake(func() {
+		if t.diskKill = k; t.onDiskKill != nil {
+			t.onDiskKill()
+		}
+	})
+}
+
+// killedForDisk reports whether the current run gets no grace period.
+func (t *task) killedForDisk() bool { return t.rec.Unhealthy != "" && t.rec.DiskExceeded }
+
+// applyDiskKill records a request that concerns the current run.
+func (t *task) applyDiskKill(k diskKill) {
+	if t.rec.Phase != store.Running || t.stopped || t.killedForDisk() || !k.matches(t.rec.State.GetStartTime().AsTime()) {
+		return
+	}
+	t.rec.Unhealthy, t.rec.DiskExceeded, t.unsaved = k.reason, true, true
+	t.event(eventDiskExceeded, k.reason)
+}
+
+// graceContext returns a context for a graceful stop, which a request to kill the current run cancels.
+func (t *task) graceContext(ctx context.Context) (context.Context, func()) {
+	if t.killedForDisk() {
+		return ctx, func() {}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	runStart := t.rec.State.GetStartTime().AsTime()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.onDiskKill = func() {
+		if t.diskKill.matches(runStart) {
+			cancel()
+		}
+	}
+	t.onDiskKill()
+	return ctx, func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.onDiskKill = nil
+		cancel()
+	}
 }

@@ -126,7 +126,7 @@ func (t *task) wantsDrain() bool {
 }
 
 // drain waits until the load balancers have no request left on the allocation, or the timeout has
-// passed. It returns false if the agent is exiting, in which case the next agent continues.
+// passed. It returns false if ctx is cancelled. If the agent is exiting, the next agent continues.
 func (t *task) drain(ctx context.Context) bool {
 	if !t.wantsDrain() {
 		return true

@@ -34,6 +34,7 @@ type node struct {
 	reports  *reports
 	rebooted bool
 	hooks    []hook.Hook
+	layerDir string // the writable layer of every task
 
 	// State of the current agent.
 	m      *Manager
@@ -72,7 +73,7 @@ func (n *node) load() {
 		n.t.Fatal(err)
 	}
 	n.store = st
-	n.driver = &recorder{Driver: mock.New(n.host), pids: map[string][]int{}, last: map[string]*drivers.Task{}}
+	n.driver = &recorder{Driver: mock.New(n.host), layerDir: n.layerDir, pids: map[string][]int{}, last: map[string]*drivers.Task{}}
 	n.catalog = discovery.New()
 	n.m = New(Config{
 		Drainer: n.drainer,
@@ -261,6 +262,8 @@ func (r *reports) Forget(id string) {
 // recorder records every task start, across agent restarts.
 type recorder struct {
 	*mock.Driver
+	layerDir string
+
 	mu   sync.Mutex
 	pids map[string][]int
 	last map[string]*drivers.Task
@@ -283,6 +286,7 @@ func (r *recorder) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle,
 	defer r.mu.Unlock()
 	r.last[t.ID] = t
 	if err == nil {
+		h.LayerDir = r.layerDir
 		r.pids[t.ID] = append(r.pids[t.ID], h.PID)
 	}
 	return h, err

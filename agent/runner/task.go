@@ -119,8 +119,8 @@ func (t *task) advance(ctx context.Context) bool {
 func (t *task) applyPendingRequests() uint64 {
 	t.mu.Lock()
 	restart, giveUp, stop, liveness, stopTimes, wakes := t.restart, t.giveUp, t.stop, t.liveness, t.stopTimes, t.wakes
-	giveUpEvent := t.giveUpEvent
-	t.restart, t.giveUp, t.liveness = "", "", livenessFailure{}
+	giveUpEvent, kill := t.giveUpEvent, t.diskKill
+	t.restart, t.giveUp, t.liveness, t.diskKill = "", "", livenessFailure{}, diskKill{}
 	t.mu.Unlock()
 	if !stopTimes.group.Equal(t.rec.GroupStop) || !stopTimes.own.Equal(t.rec.Stop) {
 		t.rec.GroupStop, t.rec.Stop = stopTimes.group, stopTimes.own
@@ -136,16 +136,13 @@ func (t *task) applyPendingRequests() uint64 {
 		t.event("restart ordered", restart)
 		t.unsaved = true
 	case liveness.reason != "" && !stop && t.rec.Phase == store.Running && t.rec.Unhealthy == "" && liveness.runStart.Equal(t.rec.State.GetStartTime().AsTime()):
-		t.rec.Unhealthy, t.rec.DiskExceeded = liveness.reason, liveness.diskExceeded
-		if liveness.diskExceeded {
-			t.event(eventDiskExceeded, liveness.reason)
-		} else {
-			t.event("unhealthy", liveness.reason)
-		}
+		t.rec.Unhealthy, t.rec.DiskExceeded = liveness.reason, false
+		t.event("unhealthy", liveness.reason)
 		t.unsaved = true
 	case restart != "" && t.rec.Phase == store.Waiting:
 		t.rec.NotBefore = time.Time{}
 	}
+	t.applyDiskKill(kill)
 	t.applyPendingConditions()
 	return wakes
 }

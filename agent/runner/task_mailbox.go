@@ -28,6 +28,7 @@ type mailbox struct {
 	giveUpEvent string // type of the event that records giveUp
 	restart     string // reason to restart the task
 	liveness    livenessFailure
+	diskKill    diskKill
 	conditions  []drivers.Condition // driver reports that are not in the record yet
 	outgoing    *outgoingMigration
 
@@ -40,10 +41,11 @@ type mailbox struct {
 	updateAt   time.Time // earliest time to retry an update
 	sharedCPUs string    // CPU list, for a task without exclusive cores
 
-	wakes    uint64             // counts wake-ups, so that none is missed
-	wake     chan struct{}      // capacity 1
-	cancel   context.CancelFunc // cancels the current operation; nil if it cannot be cancelled
-	stopOnly bool               // only a stop cancels the current operation
+	wakes      uint64             // counts wake-ups, so that none is missed
+	wake       chan struct{}      // capacity 1
+	cancel     context.CancelFunc // cancels the current operation; nil if it cannot be cancelled
+	stopOnly   bool               // only a stop cancels the current operation
+	onDiskKill func()             // called with mu held when diskKill is set; nil unless the task is stopping gracefully
 }
 
 // updateAndWake changes the task's desired state under mu, and wakes its goroutine.
@@ -126,11 +128,10 @@ func notAfter(start, now time.Time) time.Time {
 	return start
 }
 
-// livenessFailure is a failed liveness check, or a writable layer that exceeds the group's disk.
+// livenessFailure is a failed liveness check.
 type livenessFailure struct {
-	reason       string
-	runStart     time.Time // start time of the run that failed the check
-	diskExceeded bool
+	reason   string
+	runStart time.Time // start time of the run that failed the check
 }
 
 // wasCancelled reports whether an operation was cancelled by a mailbox request or by the agent's

@@ -21,16 +21,18 @@ func (t *task) doStop(ctx context.Context) error {
 		t.retry(ctx, "stop", err)
 		return nil
 	}
-	if !t.drain(ctx) {
+	graceCtx, endGrace := t.graceContext(ctx)
+	defer endGrace()
+	if !t.drain(graceCtx) {
 		return nil
 	}
 	dt, _ := t.build()
 	t.prepareStop(ctx, d, dt)
-	if t.rec.Unhealthy != "" && t.rec.DiskExceeded {
+	stopCtx, release := t.stopContext(graceCtx, dt)
+	defer release()
+	if t.killedForDisk() {
 		dt.KillTimeout = 0 // the task could fill the disk meanwhile
 	}
-	stopCtx, release := t.stopContext(ctx, dt)
-	defer release()
 	if t.rec.Restart == "" && t.rec.Unhealthy == "" && t.failures == 0 {
 		t.mu.Lock()
 		reason := t.stopReason

@@ -22,6 +22,10 @@ const (
 	// The default free-space threshold is the smaller of these two.
 	defaultMinFreePercent = 5
 	defaultMinFreeBytes   = 2 << 30
+	// shutdownBytes is how much an evicted allocation may still write, for its last logs and state.
+	shutdownBytes = 1 << 20
+	// pressureGrace is how long an evicted allocation may take to stop under disk pressure.
+	pressureGrace = 30 * time.Second
 )
 
 // Alloc is a running allocation with a disk size.
@@ -54,14 +58,23 @@ type Watcher struct {
 	// Space returns the filesystem's free and total bytes.
 	Space  func() (free, total uint64, err error)
 	Allocs func() []Alloc
-	// Evict stops an allocation. It must be idempotent.
+	// Evict stops an allocation gracefully.
 	Evict func(id, reason string)
+	// Kill kills all tasks of an evicted allocation. It must be idempotent.
+	Kill func(id, reason string)
 	// OnPressure is called when pressure starts or ends.
 	OnPressure func(bool)
 	Log        *slog.Logger
 
-	pressure bool
-	evicting string // allocation last evicted for pressure
+	pressure  bool
+	evicting  string              // allocation last evicted for pressure
+	evictions map[string]eviction // by allocation ID, until the allocation has stopped
+}
+
+type eviction struct {
+	at time.Time
+	// used is the allocation's lowest usage since then.
+	used uint64
 }
 
 // Run checks the disk until ctx is cancelled. It spends at most 10% of the time scanning.
@@ -80,19 +93,44 @@ func (w *Watcher) check(ctx context.Context) {
 	sustained := w.pressure
 	w.updatePressure()
 	var enforced, others []Alloc
+	stopping := map[string]eviction{}
 	for _, a := range w.Allocs() {
-		if w.Enforce || a.Enforce {
+		switch e, evicted := w.evictions[a.ID]; {
+		case evicted:
+			stopping[a.ID] = w.checkEvicted(ctx, a, e)
+		case w.Enforce || a.Enforce:
 			enforced = append(enforced, a)
-		} else {
+		default:
 			others = append(others, a)
 		}
 	}
+	w.evictions = stopping
 	for _, a := range oversized(ctx, enforced) {
 		w.reclaim(a, "")
 	}
 	if sustained && w.pressure {
 		w.evictWorst(ctx, others)
 	}
+}
+
+// checkEvicted kills an evicted allocation that keeps writing, or that holds space which the node needs.
+// The job sets how long it takes to stop, and poststop tasks have no timeout.
+func (w *Watcher) checkEvicted(ctx context.Context, a Alloc, e eviction) eviction {
+	used, err := a.Used(ctx)
+	var reason string
+	switch {
+	case err != nil:
+		return e
+	case used > max(e.used+shutdownBytes, a.LimitBytes):
+		reason = fmt.Sprintf("killed: the group kept writing after its eviction, and uses %d MiB of disk, but its size is %d MiB", mib(used), a.LimitBytes>>20)
+	case w.pressure && time.Since(e.at) >= pressureGrace:
+		reason = fmt.Sprintf("killed under disk pressure: the group did not stop within %s of its eviction", pressureGrace)
+	default:
+		return eviction{e.at, min(e.used, used)}
+	}
+	w.Log.Warn("killing an evicted allocation", "alloc", a.ID, "reason", reason)
+	w.Kill(a.ID, reason)
+	return e
 }
 
 func (w *Watcher) updatePressure() {
@@ -120,7 +158,7 @@ func (w *Watcher) updatePressure() {
 // evictWorst evicts one allocation at a time, so that no more are stopped than necessary.
 func (w *Watcher) evictWorst(ctx context.Context, allocs []Alloc) {
 	if w.evicting != "" {
-		if !slices.ContainsFunc(allocs, func(a Alloc) bool { return a.ID == w.evicting }) {
+		if _, stopping := w.evictions[w.evicting]; !stopping {
 			w.evicting = "" // wait one period for its directory to be garbage-collected
 		}
 		return
@@ -144,6 +182,7 @@ func (w *Watcher) reclaim(a measured, when string) bool {
 		reason := "evicted" + when + ": " + excess
 		w.Log.Warn("evicting an allocation", "alloc", a.ID, "reason", reason)
 		w.Evict(a.ID, reason)
+		w.evictions[a.ID] = eviction{time.Now(), a.used}
 		return true
 	}
 	reason := fmt.Sprintf("killed%s: the container's writable layer holds %d MiB; %s (raise the group's disk, or write to a volume)", when, mib(a.inLargest), excess)

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 // dirWith returns a directory that holds a file of the given size.
@@ -73,6 +75,7 @@ type fixture struct {
 	free     uint64
 	running  []Alloc
 	evicted  []string
+	killed   []string
 	reported bool
 }
 
@@ -87,6 +90,7 @@ func newFixture(t *testing.T) *fixture {
 		Space:      func() (uint64, uint64, error) { return f.free, 1000, nil },
 		Allocs:     func() []Alloc { return f.running },
 		Evict:      func(id, _ string) { f.evicted = append(f.evicted, id) },
+		Kill:       func(id, _ string) { f.killed = append(f.killed, id) },
 		OnPressure: func(on bool) { f.reported = on },
 		Log:        slog.New(slog.DiscardHandler),
 	}
@@ -156,5 +160,33 @@ func TestLayersCountAndOnlyTheLargestIsStopped(t *testing.T) {
 		if got := strings.Join(slices.Sorted(maps.Keys(stopped)), " "); got != c.want {
 			t.Errorf("%s: stopped %q, want %q", c.name, got, c.want)
 		}
+	}
+}
+
+func TestEvictedAllocIsKilled(t *testing.T) {
+	for name, c := range map[string]struct {
+		free     uint64
+		writeKiB int
+		wait     time.Duration
+		killed   bool
+	}{
+		"writes its last logs":        {500, 100, time.Hour, false},
+		"keeps writing":               {500, 2048, Period, true},
+		"stops in time":               {1, 0, pressureGrace - Period, false},
+		"holds space during pressure": {1, 0, pressureGrace, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFixture(t)
+			f.Enforce, f.free, f.running = true, c.free, f.running[3:]
+			f.check(t.Context())
+			if err := os.Rename(dirWith(t, c.writeKiB), f.running[0].Dir+"/more"); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(c.wait)
+			f.check(t.Context())
+			if len(f.evicted) != 1 || (len(f.killed) > 0) != c.killed {
+				t.Errorf("%s: evicted %q, killed %q", name, f.evicted, f.killed)
+			}
+		})
 	}
 }
