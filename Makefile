@@ -209,7 +209,7 @@ needs_core := utilities qemu containers directory ovn lab opentofu terraform $(c
 needs_cluster := utilities lab qemu releases
 needs_scheduler := utilities lab mpi
 needs_workload := utilities qemu containers prometheus releases
-needs_container := utilities containers stargz
+needs_container := utilities containers lab stargz
 needs_vm := utilities qemu containers debian ovn lab storage browser releases
 needs_vm-driver := utilities qemu containers
 needs_hosts := utilities qemu containers ovn mmdebstrap deb signing releases
@@ -499,6 +499,7 @@ bench: build needs ## Run the benchmarks and print their goals (BENCH=regexp, BE
 SCRIPTS = hack/dist hack/sign examples/networks/ovs-switch-hook.sh $(wildcard packaging/scripts/*.sh e2e/testdata/systemd/*.sh e2e/testdata/package/*.sh) \
 	hack/bench-first-packet hack/bench-standby hack/bench-clone hack/bench-ceph hack/bench-best-effort e2e/testdata/tenant/vm.sh hack/compat hack/unpack hack/qemu-igb hack/runsc hack/released e2e/demo/workloads.sh e2e/demo/metal.sh e2e/demo/cloud.sh e2e/cloudlab/cloudlab e2e/demo/storage.sh $(wildcard e2e/cloudlab/*.sh e2e/testdata/cloud/*.sh e2e/testdata/storage/*.sh) \
 	e2e/cloudlab/packtest e2e/demo/postgresql.sh hack/bench-postgresql $(wildcard e2e/testdata/packs/*.sh internal/pack/catalogue/*/files/*.sh) \
+	e2e/testdata/container/journey.sh \
 	agent/internal/storage/lvm/host.sh e2e/demo/training.sh e2e/testdata/mpi/run.sh $(wildcard e2e/testdata/combinations/*.sh e2e/testdata/hosts/*.sh e2e/testdata/faults/*.sh)
 
 .PHONY: lint

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -11,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/containerd/containerd/api/services/tasks/v1"
 	"golang.org/x/sys/unix"
@@ -32,15 +34,15 @@ func isolate(t *testing.T, task *drivers.Task) *drivers.Task {
 	if err := checkUserNamespaces(); err != nil {
 		t.Skip("needs user namespaces: ", err)
 	}
-	alloc, net := task.AllocID, filepath.Join(t.TempDir(), "net")
+	alloc, netPath := task.AllocID, filepath.Join(t.TempDir(), "net")
 	t.Cleanup(func() {
-		check(t, unix.Unmount(net, unix.MNT_DETACH))
+		check(t, unix.Unmount(netPath, unix.MNT_DETACH))
 		check(t, userns.Remove(alloc))
 	})
-	users, err := userns.Create(alloc, net)
+	users, err := userns.Create(alloc, netPath)
 	check(t, err)
-	check(t, exec.Command("nsenter", "--net="+net, "busybox", "ip", "link", "set", "lo", "up").Run())
-	task.UserNamespace, task.Network.Namespace = users, net
+	check(t, exec.Command("nsenter", "--net="+netPath, "busybox", "ip", "link", "set", "lo", "up").Run())
+	task.UserNamespace, task.Network.Namespace = users, netPath
 	return task
 }
 
@@ -174,7 +176,7 @@ func TestUserNamespaceOptions(t *testing.T) {
 	image := n.image(t, testimage.Spec{Busybox: true, Text: map[string]string{"/etc/passwd": "app:x:70:71::/:/bin/sh\n", "/srv/seed": "seed"}})
 	task := isolate(t, n.task(t, d, n.shell(idle), block{
 		"image": image, "tty": true, "read_only_rootfs": true, "cap_add": []any{"sys_admin", "net_admin"}, "devices": []any{"/dev/zero:/dev/nothing"},
-		"tmpfs": []any{block{"path": "/scratch", "mode": "0700"}}, "sysctls": block{"net.ipv4.tcp_keepalive_time": "61"},
+		"tmpfs": []any{block{"path": "/scratch", "mode": "0700"}}, "sysctls": block{"net.ipv4.tcp_keepalive_time": "61", "net.ipv4.ping_group_range": "1 2147483647"},
 		"mount": []any{block{"host_path": "made", "path": "/made", "create": true, "writable": true}},
 	}))
 	task.User = "app"
@@ -189,6 +191,7 @@ func TestUserNamespaceOptions(t *testing.T) {
 		"id -u; stat -c %u:%g:%a /scratch; touch /made/x && cat /secrets/own /srv/seed": "70 70:71:700 mineseed",
 		"head -c3 /dev/nothing | wc -c; cat /proc/sys/net/ipv4/tcp_keepalive_time":      "3 61",
 		"touch /x": "Read-only",
+		"cat /proc/sys/net/ipv4/ping_group_range": "1 65535", // https://github.com/containers/crun/issues/1648
 	})
 	var out strings.Builder
 	_, err := d.Exec(t.Context(), task.ID, &drivers.ExecRequest{User: "0", TTY: true, Stdout: &out, Command: []string{
@@ -315,6 +318,7 @@ func TestGVisor(t *testing.T) {
 			check(t, d.Recover(t.Context(), task, h))
 			expect(t, d, task, map[string]string{"dmesg": "Starting gVisor", "head -c 4000000 /dev/urandom >/big; sync; echo $?.": "0."})
 			checkOwners(t, d, task, volume)
+			checkHostSocket(t, d, task, volume)
 			du, _ := exec.Command("du", "-sk", h.LayerDir).Output()
 			var kib int
 			if _, err := fmt.Sscan(string(du), &kib); err != nil || kib < 3900 {
@@ -330,6 +334,23 @@ func TestGVisor(t *testing.T) {
 				t.Errorf("exit: %+v", exit)
 			}
 		})
+	}
+}
+
+// checkHostSocket checks that a container reaches a Unix socket that was created outside it, in the volume at /data.
+func checkHostSocket(t *testing.T, d *Driver, task *drivers.Task, volume string) {
+	t.Helper()
+	dir, err := os.Open(volume)
+	check(t, err)
+	defer dir.Close()
+	conn, err := net.ListenPacket("unixgram", fmt.Sprintf("/proc/self/fd/%d/log", dir.Fd())) // the volume's path may be too long
+	check(t, err)
+	defer conn.Close()
+	inside(t, d, task, "ln -s /data/log /dev/log && logger hello")
+	check(t, conn.SetReadDeadline(time.Now().Add(deadline)))
+	message := make([]byte, 256)
+	if n, _, err := conn.ReadFrom(message); err != nil || !strings.Contains(string(message[:n]), "hello") {
+		t.Errorf("received %q, %v", message[:n], err)
 	}
 }
 

@@ -133,6 +133,11 @@ func (p pause) createRoot(users *drivers.UserNamespace) error {
 	if err := stage.Create(p.stage, owner); err != nil {
 		return err
 	}
+	if users != nil {
+		if err := stage.ExposeKernel(p.stage); err != nil {
+			return err
+		}
+	}
 	program, err := exec.LookPath(pauseProgram)
 	if err != nil {
 		return err

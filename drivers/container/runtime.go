@@ -33,8 +33,9 @@ type runtime struct {
 
 // gVisorScript runs runsc with the kernel's network stack, in the group's network namespace. Its own stack
 // would take the addresses from that namespace, and so from DNS, the other tasks and the next run.
+// Without --host-uds, a Unix socket in a mount would exist only inside the sandbox.
 // containerd's shim cannot pass flags.
-const gVisorScript = "#!/bin/sh\nexec runsc --network=host \"$@\"\n"
+const gVisorScript = "#!/bin/sh\nexec runsc --network=host --host-uds=all \"$@\"\n"
 
 func (d *Driver) runtimes() map[string]runtime {
 	all := map[string]runtime{

@@ -39,6 +39,9 @@ func (l *launch) enterUserNamespace(ctx context.Context, snapshot []mount.Mount)
 	if err := stage.Create(l.task.id, users.HostID); err != nil {
 		return err
 	}
+	if err := stage.ExposeKernel(l.task.id); err != nil {
+		return err
+	}
 	s := &stage.Stage{ID: l.task.id, Users: users, Cgroups: l.task.host.Group(loggerGroup).Procs()}
 	if l.builder.Spec.Root.Path, err = s.Root(snapshot); err != nil {
 		return err

@@ -8,7 +8,6 @@ import (
 	"maps"
 	"os"
 	"slices"
-	"strconv"
 
 	"github.com/containerd/containerd/v2/core/containers"
 	"github.com/containerd/containerd/v2/pkg/namespaces"
@@ -107,12 +106,12 @@ func (b *Builder) setNetwork() {
 		linux.Namespaces = append(linux.Namespaces, specs.LinuxNamespace{Type: specs.NetworkNamespace, Path: path})
 		// As in Docker, any user may bind low ports and ping.
 		linux.Sysctl["net.ipv4.ip_unprivileged_port_start"] = "0"
-		linux.Sysctl["net.ipv4.ping_group_range"] = "0 2147483647"
-		if b.task.UserNamespace != nil { // the kernel refuses IDs that are not mapped
-			linux.Sysctl["net.ipv4.ping_group_range"] = "0 " + strconv.Itoa(drivers.UserNamespaceSize-1)
-		}
+		linux.Sysctl[pingGroupRange] = "0 2147483647"
 	}
 	maps.Copy(linux.Sysctl, b.Config.GetSysctls())
+	if b.task.UserNamespace != nil {
+		limitPingGroups(linux.Sysctl)
+	}
 }
 
 // shareHostNamespaces applies pid_mode and ipc_mode, which setSecurity has checked against the policy.

@@ -33,6 +33,16 @@ func CheckMapped(u specs.User) error {
 	return nil
 }
 
+const pingGroupRange = "net.ipv4.ping_group_range"
+
+// limitPingGroups ends the range at the last ID of a user namespace, because the kernel refuses IDs that are not mapped.
+func limitPingGroups(sysctls map[string]string) {
+	var first, last uint32
+	if _, err := fmt.Sscan(sysctls[pingGroupRange], &first, &last); err == nil {
+		sysctls[pingGroupRange] = fmt.Sprint(first, min(last, drivers.UserNamespaceSize-1))
+	}
+}
+
 // StageMounts replaces the mounts and devices that depend on the host's IDs with their equivalents on a stage.
 func (b *Builder) StageMounts(ctx context.Context, s *stage.Stage) error {
 	for i, m := range b.Spec.Mounts {

@@ -42,6 +42,21 @@ func Create(id string, gid uint32) error {
 	return os.NewSyscallError("mount", unix.Mount("tmpfs", Dir(id), "tmpfs", unix.MS_NOSUID, fmt.Sprintf("size=8m,mode=0710,gid=%d", gid)))
 }
 
+// ExposeKernel lets the user namespace of a stage's container mount /proc and /sys. The kernel allows that
+// only if the node has a mount of each on which no file is covered, and LXC and others cover some files.
+// Only the node's root can reach the new mounts.
+func ExposeKernel(id string) error {
+	for _, fstype := range []string{"proc", "sysfs"} {
+		path := filepath.Join(Dir(id), "kernel", fstype)
+		if err := os.MkdirAll(path, 0o700); err != nil {
+			return err
+		}
+		// If this fails, the node's own mount may suffice. Otherwise the runtime reports the error.
+		_ = unix.Mount(fstype, path, fstype, unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, "")
+	}
+	return nil
+}
+
 // Remove removes a stage, if it exists. Its container must have exited.
 func Remove(ctx context.Context, id string) error {
 	if err := stopBindfs(ctx, id); err != nil {
