@@ -11,6 +11,7 @@ berth var put backups password=secret
 berth apply -f "$here/operator.hcl" -var lab="$LAB"
 berth project create shop -owner alice
 BERTH_TOKEN=$(berth project service-account create -n shop ci)
+export BERTH_TOKEN
 
 say 'Two containers share a user namespace and a PID namespace'
 berth image import busybox:1 "$1"
