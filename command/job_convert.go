@@ -11,9 +11,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/command/internal/cli"
-	"github.com/berthd/berth/command/internal/convert"
-	"github.com/berthd/berth/command/internal/convert/translate"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/convert"
+	"github.com/berthd/berth/internal/convert/translate"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 )

@@ -26,7 +26,7 @@ var (
 	agentFeatures  = below("agent/internal", "network", "traffic", "storage", "image", "fleet", "workload", "metal", "device")
 
 	// sharedByFeatures holds what a server's feature may import from the others, and the core packages that do.
-	sharedByFeatures = append(below("server/internal", "feature", "rpc", "security", "metal", "storage/volumerules", "fleet/telemetry", "fleet/upgradecheck", "fleet/usage", "workload/owned"),
+	sharedByFeatures = append(below("server/internal", "feature", "rpc", "security", "metal", "storage/volumerules", "fleet/telemetry", "fleet/upgradecheck", "fleet/usage", "workload/owned", "workload/specparse"),
 		"server/fsm", "server/plan", "server/schedule")
 )
 
@@ -62,7 +62,7 @@ var rules = []rule{
 	{from: []string{"scheduler"}, forbid: []string{"module"}, except: []string{"internal/tenancy", "topology", "proto", "problem"},
 		why: "the scheduler is used by the servers, dry runs and simulations"},
 	{from: []string{"server"}, forbid: []string{"module"},
-		except: []string{"internal/tenancy", "internal/backup", "internal/csidir", "client", "internal/apply", "internal/pack", "internal/controller", "internal/diagnostics", "internal/resource", "internal/tenantnet", "internal/otlp", "internal/engine/cephx", "internal/engine/ovn", "internal/engine/haproxy", "internal/ocirepo", "internal/debimage", "internal/distro", "drivers/egress", "internal/atomicfile", "internal/daemon", "internal/delay", "internal/flowcontrol", "internal/linklocal", "internal/panics", "internal/startup", "scheduler", "internal/placeholder", "internal/queuepolicy", "jobspec", "internal/identity", "internal/pki", "topology", "diskimage", "proto", "problem"},
+		except: []string{"internal/tenancy", "internal/backup", "internal/csidir", "client", "internal/apply", "internal/convert", "internal/pack", "internal/controller", "internal/diagnostics", "internal/resource", "internal/tenantnet", "internal/otlp", "internal/engine/cephx", "internal/engine/ovn", "internal/engine/haproxy", "internal/ocirepo", "internal/debimage", "internal/distro", "drivers/egress", "internal/atomicfile", "internal/daemon", "internal/delay", "internal/flowcontrol", "internal/linklocal", "internal/panics", "internal/startup", "scheduler", "internal/placeholder", "internal/queuepolicy", "jobspec", "internal/identity", "internal/pki", "topology", "diskimage", "proto", "problem"},
 		why:    "servers run no workloads, and share only the protos with agents and clients"},
 	{from: []string{"agent"}, forbid: []string{"module"},
 		except: []string{"internal/tenancy", "internal/backup", "internal/controller", "internal/diagnostics", "internal/resource", "internal/tenantnet", "internal/userns", "internal/otlp", "internal/engine/cephx", "internal/engine/ovn", "internal/engine/haproxy", "internal/atomicfile", "internal/daemon", "internal/delay", "internal/flowcontrol", "internal/linklocal", "internal/nbd", "internal/panics", "internal/startup", "internal/uplink", "drivers", "plugins", "internal/envfile", "internal/placeholder", "internal/gpuwire", "internal/identity", "topology", "diskimage", "proto", "problem", "internal/persist", "internal/debs", "internal/distro", "internal/engine/netfilter", "internal/engine/strongswan", "internal/csidir", "internal/pki/certs", "packaging/systemd"},
@@ -124,11 +124,11 @@ var rules = []rule{
 		why: "files of state have one owner each: Raft's stable store, the agent's store, the history and the measured usage"},
 	{but: []string{"command"}, forbid: []string{"lib:github.com/spf13/cobra"},
 		why: "flags and help belong to the program"},
-	{but: []string{"jobspec", "command"}, forbid: []string{"lib:github.com/hashicorp/hcl"},
-		why: "only jobspec and command parse HCL"},
+	{but: []string{"jobspec", "command", "internal/convert"}, forbid: []string{"lib:github.com/hashicorp/hcl"},
+		why: "only jobspec, command and the converter parse HCL"},
 	{but: []string{"jobspec", "command", "drivers/cloudinit"}, forbid: []string{"lib:github.com/goccy/go-yaml"},
 		why: "only jobspec, command and cloud-init handling parse YAML"},
-	{but: []string{"command/internal/convert"}, forbid: []string{"lib:github.com/compose-spec/compose-go"},
+	{but: []string{"internal/convert"}, forbid: []string{"lib:github.com/compose-spec/compose-go"},
 		why: "only the converter reads Compose files"},
 	{but: []string{"drivers/cloudinit"}, forbid: []string{"lib:github.com/kdomanski/iso9660"},
 		why: "one package builds seed media"},

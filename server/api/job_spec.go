@@ -90,12 +90,7 @@ func (s jobService) ValidateJob(ctx context.Context, q *berthv1.ValidateJobReque
 
 // ParseJob parses a spec without access to files or the environment.
 func (s jobService) ParseJob(ctx context.Context, q *berthv1.ParseJobRequest) (*berthv1.Job, error) {
-	job, err := specparse.Parse(ctx, q)
-	if err != nil {
-		return nil, err
-	}
-	job.Source = &berthv1.JobSource{Format: q.GetFormat(), Text: q.GetText(), File: q.GetFile(), Variables: q.GetVariables()}
-	return job, nil
+	return specparse.Parse(ctx, q)
 }
 
 // canonical returns a validated copy of a client's job with defaults applied, and without injected tasks.

@@ -24,7 +24,8 @@ const (
 	minIDPrefix = 4
 )
 
-// Search scans the names of all objects. Allocations are too many for that, and are found only by ID.
+// Search scans the names of objects, and for a tenant only in its namespaces. Allocations are too
+// many for that, and are found only by ID.
 func (s resourceService) Search(ctx context.Context, q *berthv1.SearchRequest) (*berthv1.SearchResponse, error) {
 	if q.GetLimit() > maxSearchLimit {
 		return nil, problem.New(problem.Invalid, "limit", "limit must be at most %d", maxSearchLimit)
@@ -35,6 +36,8 @@ func (s resourceService) Search(ctx context.Context, q *berthv1.SearchRequest) (
 	}
 	return fair.Compute(ctx, func() (*berthv1.SearchResponse, error) {
 		view := s.a.store.View()
+		x.chooseScope(view)
+		x.scanBuiltin(view)
 		x.scanResources(view)
 		x.scanNamespaces(view)
 		x.scanCluster(view, identity.FromContext(ctx).Kind != identity.Anonymous)
@@ -55,6 +58,8 @@ type search struct {
 	query, kind, namespace string
 	limit                  int
 	permissions            acl.Permissions
+	// scope holds the namespaces to scan, and "" for the objects without one. It is nil for all.
+	scope []string
 
 	matches              []searchMatch
 	truncated, knownKind bool
@@ -64,6 +69,38 @@ type searchMatch struct {
 	// rank is 0 for the whole name, 1 for a prefix and 2 for any other part.
 	rank                      int
 	kind, namespace, name, id string
+}
+
+func (x *search) chooseScope(view *state.View) {
+	if p := x.permissions; x.namespace != rpc.AnyNamespace {
+		x.scope = []string{"", x.namespace}
+	} else if p.In(rpc.AnyNamespace) == 0 && p.Missing(acl.ClusterRead) != 0 {
+		x.scope = []string{""}
+		for n := range view.Namespaces() {
+			if p.In(n.GetName()) != 0 {
+				x.scope = append(x.scope, n.GetName())
+			}
+		}
+	}
+}
+
+// inScope iterates over the items in the search's scope. from iterates by namespace, from a namespace and a name.
+func inScope[T rpc.Namespaced](x *search, from func(namespace, name string) iter.Seq[T]) iter.Seq[T] {
+	if x.scope == nil {
+		return from("", "")
+	}
+	return func(yield func(T) bool) {
+		for _, namespace := range x.scope {
+			for item := range from(namespace, "") {
+				if item.GetNamespace() != namespace {
+					break
+				}
+				if !yield(item) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // scan adds the matching items of one kind. describe returns an item's name, or "" to hide the item.
@@ -125,13 +162,40 @@ func nameIf(shown bool, name string) string {
 	return ""
 }
 
+// scanBuiltin adds the names that are valid without a resource. They have no page, so only a search
+// for one kind finds them.
+func (x *search) scanBuiltin(view *state.View) {
+	names := map[string]bool{}
+	switch x.kind {
+	case resource.VMSize.Name:
+		for name := range resource.BuiltinVMSizes {
+			names[name] = true
+		}
+	case resource.StoragePool.Name:
+		names["local"] = true
+	case resource.NodePool.Name:
+		names["default"] = true
+		if x.permissions.Missing(acl.ClusterRead) == 0 {
+			for n := range view.Nodes("") {
+				names[cmp.Or(n.GetPool(), "default")] = true
+			}
+		}
+	}
+	for name := range names {
+		if r := view.Resource(&berthv1.ResourceRef{Kind: x.kind, Name: name}); r == nil || !visible(x.permissions, r) {
+			x.add(searchMatch{kind: x.kind, name: name})
+		}
+	}
+}
+
 func (x *search) scanResources(view *state.View) {
 	for _, kind := range resource.Kinds() {
 		name := kind.About().Name
 		if name == resource.PackArchive.Name && x.kind == "" { // it would repeat each pack several times
 			continue
 		}
-		scan(x, name, view.ResourcesFrom(&berthv1.ResourceRef{Kind: name}, true), func(r *berthv1.Resource) string {
+		from := func(namespace, _ string) iter.Seq[*berthv1.Resource] { return view.Resources(name, namespace) }
+		scan(x, name, inScope(x, from), func(r *berthv1.Resource) string {
 			return nameIf(visible(x.permissions, r), r.GetName())
 		})
 	}
@@ -142,16 +206,17 @@ func (x *search) scanNamespaces(view *state.View) {
 	p := x.permissions
 	reads := func(item rpc.Namespaced) bool { return p.Allows(acl.Read, item.GetNamespace()) }
 	scan(x, "namespace", view.Namespaces(), func(n *berthv1.Namespace) string { return nameIf(visible(p, n), n.GetName()) })
-	scan(x, "job", view.JobsFrom("", ""), func(j *berthv1.Job) string {
+	scan(x, "job", inScope(x, view.JobsFrom), func(j *berthv1.Job) string {
 		return nameIf(reads(j) && (j.GetOwner() == "" || x.kind != ""), j.GetName())
 	})
-	scan(x, "service", view.Services("", ""), func(i *berthv1.ServiceInstance) string { return nameIf(reads(i), i.GetService()) })
-	scan(x, "volume", view.Volumes(""), func(v *berthv1.Volume) string { return nameIf(reads(v), v.GetName()) })
-	scan(x, "container_image", view.ContainerImages("", ""), func(i *berthv1.ContainerImage) string { return nameIf(reads(i), i.GetRepository()) })
-	scan(x, "image", view.Images(""), func(i *berthv1.Image) string {
+	scan(x, "service", inScope(x, view.Services), func(i *berthv1.ServiceInstance) string { return nameIf(reads(i), i.GetService()) })
+	volumes := func(namespace, _ string) iter.Seq[*berthv1.Volume] { return view.Volumes(namespace) }
+	scan(x, "volume", inScope(x, volumes), func(v *berthv1.Volume) string { return nameIf(reads(v), v.GetName()) })
+	scan(x, "container_image", inScope(x, view.ContainerImages), func(i *berthv1.ContainerImage) string { return nameIf(reads(i), i.GetRepository()) })
+	scan(x, "image", inScope(x, view.ImagesFrom), func(i *berthv1.Image) string {
 		return nameIf(visible(p, i) && (p.Missing(acl.Read) == 0 || p.Missing(acl.ClusterRead) == 0), i.GetName())
 	})
-	scan(x, "variable", view.VariablesFrom("", ""), func(v *berthv1.Variable) string {
+	scan(x, "variable", inScope(x, view.VariablesFrom), func(v *berthv1.Variable) string {
 		return nameIf(visible(p, v) && !berthv1.IsGeneratedVariable(v.GetName()), v.GetName())
 	})
 	scan(x, "alloc", x.allocs(view), func(a *berthv1.Alloc) string { return nameIf(reads(a), a.GetJob()+"."+a.GetGroup()) })

@@ -20,6 +20,7 @@ import { Alloc } from "./pages/alloc/Alloc";
 import { Allocs } from "./pages/alloc/Allocs";
 import { Incident } from "./pages/fleet/Incident";
 import { Incidents } from "./pages/fleet/Incidents";
+import { Scheduling } from "./pages/fleet/Scheduling";
 import { Images } from "./pages/Images";
 import { Job } from "./pages/job/Job";
 import { Jobs } from "./pages/job/Jobs";
@@ -126,6 +127,7 @@ function Content() {
         <Route path="/projects/:name">{({ name }) => <Project key={name} name={name} />}</Route>
         <Route path="/nodes" component={Nodes} />
         <Route path="/nodes/:id">{({ id }) => <Node key={id} id={id} />}</Route>
+        <Route path="/scheduling" component={Scheduling} />
         <Route path="/peers" component={Peers} />
         <Route path="/incidents" component={Incidents} />
         <Route path="/incidents/:id">{({ id }) => <Incident key={id} id={Number(id)} />}</Route>

@@ -63,3 +63,24 @@ test("install a pack from a directory, with a file", async ({ page }) => {
   await expect(page.locator("main > header")).toContainText("deployed");
   expect(await digestOf(page, "packs/site/upload:content")).toBe(values.content.split("@")[1]);
 });
+
+test("run a Compose project", async ({ page }) => {
+  await page.goto("new/compose");
+  const convert = async (...files) => {
+    await page.getByLabel("Files").setInputFiles(files.map((file) => `${WORK}/blog/${file}`));
+    await button(page, "Convert").click();
+  };
+  await fill(page, { Name: "blog" });
+  await convert("Dockerfile");
+  await expect(page.getByRole("alert")).toContainText("docker save");
+  await inspect(page, "compose-form");
+  await convert("compose.yaml");
+  await expect(page.locator(".notice.warn")).toContainText("app.env does not exist");
+  await inspect(page, "compose-notes");
+  await button(page, "Discard draft").click();
+  await fill(page, { Name: "blog" });
+  await convert(".env", "app.env", "compose.yaml", "Dockerfile");
+  await button(page, "Plan").click();
+  await button(page, "Run").click();
+  await expect(page.getByRole("heading", { name: "blog", level: 1 })).toBeVisible();
+});

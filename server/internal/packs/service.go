@@ -9,12 +9,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/identity"
-	"github.com/berthd/berth/internal/pack"
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/feature"
 	"github.com/berthd/berth/server/internal/rpc"
-	"github.com/berthd/berth/server/internal/rpc/fair"
 	"github.com/berthd/berth/server/peers"
 	"github.com/berthd/berth/server/state"
 )
@@ -54,18 +52,6 @@ var catalogue = sync.OnceValues(Catalogue)
 func (packService) ListCatalogue(context.Context, *berthv1.ListCatalogueRequest) (*berthv1.ListCatalogueResponse, error) {
 	all, err := catalogue()
 	return &berthv1.ListCatalogueResponse{Packs: all}, err
-}
-
-func (packService) InspectPack(ctx context.Context, q *berthv1.InspectPackRequest) (*berthv1.PackInfo, error) {
-	p, err := pack.New(q.GetFiles())
-	if err != nil {
-		return nil, err
-	}
-	r, err := fair.Compute(ctx, func() (*pack.Rendered, error) { return p.Describe(pack.Input{}) })
-	if err != nil {
-		return nil, err
-	}
-	return r.Info, nil
 }
 
 func (s packService) ListPacks(ctx context.Context, q *berthv1.ListPacksRequest) (*berthv1.ListPacksResponse, error) {

@@ -96,7 +96,9 @@ func (d *deployment) readSource(ctx context.Context) (err error) {
 		d.pack, err = pack.Builtin(d.q.GetCatalogue())
 	case len(d.q.GetFiles()) > 0:
 		d.source = cmp.Or(d.q.GetSource(), "files")
-		d.pack, err = pack.New(d.q.GetFiles())
+		if _, err = checkCost(ctx, d.q); err == nil {
+			d.pack, err = pack.New(d.q.GetFiles())
+		}
 	default:
 		return nil
 	}

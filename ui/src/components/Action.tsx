@@ -29,6 +29,8 @@ export interface ActionProps {
   run: (form: Form, accepted: string[]) => Promise<unknown>;
   /** obstacle disables the action, and explains why. */
   obstacle?: string | false;
+  /** subject is the stored data that the dialog starts from. The action is refused if that changes while it is open. */
+  subject?: unknown;
   /** title and children make the action ask first. Destructive actions name what is lost in children. */
   title?: string;
   children?: ReactNode;
@@ -36,12 +38,17 @@ export interface ActionProps {
 }
 
 /** Action is a button that changes the cluster. It is disabled without the needed capability. */
-export function Action({ label, need, run, obstacle, title, children, tone }: ActionProps) {
+export function Action({ label, need, run, obstacle, subject, title, children, tone }: ActionProps) {
   const can = useCan();
   const allowed = !need || can(...need);
   const [open, setOpen] = useState(false);
+  const [shown, setShown] = useState<string>();
   const action = useMutation({
-    mutationFn: (input: Parameters<typeof run>) => run(...input),
+    mutationFn: async (input: Parameters<typeof run>) => {
+      if (title && shown !== JSON.stringify(subject))
+        throw new Error("Another user has changed this since you opened the dialog. Cancel, and open it again.");
+      return run(...input);
+    },
     onSettled: (outcome, error) => {
       setOpen(Boolean(error) || outcome instanceof Caution);
       void queries.invalidateQueries();
@@ -50,6 +57,7 @@ export function Action({ label, need, run, obstacle, title, children, tone }: Ac
   const warnings = action.data instanceof Caution ? action.data.warnings : [];
   const start = () => {
     action.reset();
+    setShown(JSON.stringify(subject));
     if (title) setOpen(true);
     else action.mutate([formOf(), []]);
   };

@@ -9,11 +9,14 @@ export function useTransfer() {
   const [progress, setProgress] = useState<{ sent: number; size: number }>();
   const run = async (upload: (transfer: Transfer) => Promise<unknown>) => {
     const { signal } = (current.current = new AbortController());
+    const askFirst = (event: Event) => event.preventDefault();
+    addEventListener("beforeunload", askFirst);
     try {
       await upload({ signal, onProgress: (sent, size) => setProgress({ sent, size }) });
     } catch (error) {
       if (!signal.aborted) throw error;
     } finally {
+      removeEventListener("beforeunload", askFirst);
       setProgress(undefined);
     }
   };

@@ -61,6 +61,7 @@ export function GlobalSearch() {
     document.getElementById("content")?.focus();
   };
   const onKeyDown = (event: KeyboardEvent) => {
+    if (event.nativeEvent.isComposing) return; // the keys choose an input method's candidate
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (step && results.length > 0) setState({ text, active: (active + step + results.length) % results.length });
     else if (event.key === "Enter" && results[active]) select(results[active].href);

@@ -54,6 +54,7 @@ const menu: Record<string, Entry[]> = {
     ["Nodes", "/nodes", "cluster-read"],
     ["Machines", "/machines", "cluster-read"],
     ["Node pools", kindUrl("node_pool")],
+    ["Scheduling", "/scheduling", "cluster-read"],
     ["Maintenance", kindUrl("maintenance")],
     ["Rebalancing", kindUrl("rebalance_policy")],
     ["Peers", "/peers", "cluster-read"],

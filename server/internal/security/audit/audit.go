@@ -92,8 +92,8 @@ var identifiers = map[protoreflect.Name]bool{
 	"member_id": true, "owner": true, "owner_group": true, "template": true,
 }
 
-// switches are the options that change what a privileged call does.
-var switches = map[protoreflect.Name]bool{"finish": true, "force": true, "revoke": true, "replace_keys": true, "second_factors": true, "standalone": true}
+// switches are the options that change what a call does.
+var switches = map[protoreflect.Name]bool{"dry_run": true, "finish": true, "force": true, "revoke": true, "replace_keys": true, "second_factors": true, "standalone": true}
 
 // Target returns the names and IDs in a request, which may be nil, and in its direct children.
 func Target(req proto.Message) map[string]string {

@@ -1,6 +1,7 @@
 package specparse
 
 import (
+	"context"
 	"io"
 	"os"
 	"runtime/debug"
@@ -9,15 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
-	berthv1 "github.com/berthd/berth/proto/berth/v1"
-)
-
-// The names under which this executable is a child.
-const (
-	jobChild      = "berth-spec-parser"
-	resourceChild = "berth-resource-parser"
 )
 
 // The child's exit codes. The Go runtime uses 2.
@@ -29,20 +22,38 @@ const (
 	exitTimeout = 5
 )
 
-func init() {
-	if len(os.Args) != 1 || os.Args[0] != jobChild && os.Args[0] != resourceChild {
-		return
+// InChild returns a function that calls parse in a child process with the given name. It must
+// initialize a package-level variable, because in that child it calls parse and exits. remedy is for
+// input that exceeds a limit.
+func InChild[Q, R proto.Message](name, remedy string, parse func(Q) (R, error)) func(context.Context, Q) (R, error) {
+	if len(os.Args) == 1 && os.Args[0] == name {
+		os.Exit(serve(parse))
 	}
+	return func(ctx context.Context, q Q) (none R, err error) {
+		result := newMessage[R]()
+		if err := runChild(ctx, name, q, result, remedy); err != nil {
+			return none, err
+		}
+		return result, nil
+	}
+}
+
+func newMessage[M proto.Message]() (m M) { return m.ProtoReflect().New().Interface().(M) }
+
+// serve answers the request on standard input, and returns the exit code.
+func serve[Q, R proto.Message](parse func(Q) (R, error)) int {
 	debug.SetMemoryLimit(maxMemory * 2 / 3) // collect garbage well before the watchdog's limit is reached
 	time.AfterFunc(timeout, func() { os.Exit(exitTimeout) })
 	go watchMemory()
-	if os.Args[0] == jobChild {
-		os.Exit(parseJob())
+	q := newMessage[Q]()
+	if request, err := io.ReadAll(os.Stdin); err != nil || proto.Unmarshal(request, q) != nil {
+		return exitFailed
 	}
-	if q := (&berthv1.ConvertResourceRequest{}); readRequest(q) {
-		os.Exit(respond(convertResource(q), exitResult))
+	result, err := parse(q)
+	if err != nil {
+		return respond(problem.From(err).Proto(), exitProblem)
 	}
-	os.Exit(exitFailed)
+	return respond(result, exitResult)
 }
 
 // watchMemory exits the process when it exceeds maxMemory. An rlimit cannot do this: it also counts
@@ -58,25 +69,6 @@ func watchMemory() {
 			os.Exit(exitMemory)
 		}
 	}
-}
-
-func readRequest(q proto.Message) bool {
-	request, err := io.ReadAll(os.Stdin)
-	return err == nil && proto.Unmarshal(request, q) == nil
-}
-
-func parseJob() int {
-	q := &berthv1.ParseJobRequest{}
-	if !readRequest(q) {
-		return exitFailed
-	}
-	job, err := jobspec.Parse([]byte(q.GetText()), jobspec.Options{
-		Filename: q.GetFile(), Format: jobspec.Syntax(q.GetFormat()), Variables: q.GetVariables(),
-	})
-	if err != nil {
-		return respond(problem.From(err).Proto(), exitProblem)
-	}
-	return respond(job, exitResult)
 }
 
 func respond(m proto.Message, code int) int {

@@ -1,8 +1,6 @@
 package specparse
 
 import (
-	"context"
-
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
@@ -10,13 +8,10 @@ import (
 )
 
 // ParseResource is like Parse for the text of one resource. Errors in the text are part of the response.
-func ParseResource(ctx context.Context, q *berthv1.ConvertResourceRequest) (*berthv1.ConvertResourceResponse, error) {
-	resp := &berthv1.ConvertResourceResponse{}
-	if err := runChild(ctx, resourceChild, q, resp, "simplify the spec, or use berth apply, which parses it locally"); err != nil {
-		return nil, err
-	}
-	return resp, nil
-}
+var ParseResource = InChild("berth-resource-parser", "simplify the spec, or use berth apply, which parses it locally",
+	func(q *berthv1.ConvertResourceRequest) (*berthv1.ConvertResourceResponse, error) {
+		return convertResource(q), nil
+	})
 
 // convertResource runs in the child.
 func convertResource(q *berthv1.ConvertResourceRequest) *berthv1.ConvertResourceResponse {

@@ -2,7 +2,7 @@
 //
 // The HCL and YAML libraries can allocate thousands of times the size of their input, and cannot be
 // interrupted. Each spec is therefore parsed in a child process: this executable, started under a
-// name that the package's init function recognizes. Package api is the only caller.
+// name that InChild recognizes.
 package specparse
 
 import (
@@ -25,16 +25,7 @@ const (
 
 var slots = make(chan struct{}, maxChildren)
 
-// Parse returns the job that q describes. It waits while maxChildren other specs are being parsed.
-func Parse(ctx context.Context, q *berthv1.ParseJobRequest) (*berthv1.Job, error) {
-	job := &berthv1.Job{}
-	if err := runChild(ctx, jobChild, q, job, "simplify the spec, or submit it with berth job run, which parses it locally"); err != nil {
-		return nil, err
-	}
-	return job, nil
-}
-
-// runChild sends q to the child with a name, and reads its result. remedy is for a spec that exceeds a limit.
+// runChild sends q to the child with a name, and reads its result. It waits while maxChildren others run.
 func runChild(ctx context.Context, name string, q, result proto.Message, remedy string) error {
 	select {
 	case slots <- struct{}{}:

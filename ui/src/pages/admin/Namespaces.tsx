@@ -144,11 +144,24 @@ function Actions({ namespace, onDelete }: { namespace: Namespace; onDelete: (del
   };
   return (
     <div className="row">
-      <Action label="Edit" title={`Edit namespace ${name}`} need={need} run={(form) => save(form, namespace)}>
+      <Action
+        label="Edit"
+        title={`Edit namespace ${name}`}
+        need={need}
+        subject={namespace}
+        run={(form) => save(form, namespace)}
+      >
         <Fields namespace={namespace} />
       </Action>
       {name !== "default" && (
-        <Action label="Delete" tone="danger" title={`Delete namespace ${name}?`} need={need} run={remove}>
+        <Action
+          label="Delete"
+          tone="danger"
+          title={`Delete namespace ${name}?`}
+          need={need}
+          subject={namespace.create_revision}
+          run={remove}
+        >
           <p>
             The namespace, its quota, its limits and a project's default network are deleted. This fails while it has
             jobs, data or other resources. Tokens and policies lose their access to it, and a new namespace of this name

@@ -67,7 +67,7 @@ function Actions({ policy }: { policy: Policy }) {
   const remove = () => api.DELETE("/v1/policies/{name}", { params: { path: { name } } });
   return (
     <div className="row">
-      <Action label="Edit" title={`Edit policy ${name}`} need={need} run={save}>
+      <Action label="Edit" title={`Edit policy ${name}`} need={need} subject={policy} run={save}>
         <Fields policy={policy} />
         <small>The change applies to existing tokens.</small>
       </Action>

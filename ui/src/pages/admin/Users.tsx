@@ -157,7 +157,13 @@ function Actions({ user, onInvite }: { user: User; onInvite: OnInvite }) {
   const remove = () => api.DELETE("/v1/users/{name}", { params });
   return (
     <div className="row tight">
-      <Action label="Edit" title={`Edit user ${user.name}`} need={need} run={edit}>
+      <Action
+        label="Edit"
+        title={`Edit user ${user.name}`}
+        need={need}
+        subject={[user.policies, user.display_name, user.groups, user.unix]}
+        run={edit}
+      >
         <UserFields user={user} />
       </Action>
       <Action label="Reset" title={`Reset user ${user.name}?`} need={need} obstacle={own} run={reset}>

@@ -52,6 +52,7 @@ export function Resource({ kind, namespace, name, tab }: Props) {
       tone="danger"
       title={`Delete ${inSentence(titleOf(kind.name))} ${name}?`}
       need={needOf(kind.write_capability, namespace)}
+      subject={resource.data?.create_time}
       run={remove}
     >
       <p>
@@ -84,7 +85,7 @@ export function Resource({ kind, namespace, name, tab }: Props) {
           <Tabs base={resourceUrl(r)} names={tabs} current={tab} />
           <Suspense fallback={<Loading />}>
             {tab === "edit" && editable ? (
-              <ResourceEditor kind={kind} stored={r} />
+              <ResourceEditor key={r.create_time} kind={kind} stored={r} />
             ) : tab === "history" ? (
               <ObjectHistory kind={r.kind} namespace={r.namespace} name={r.name} />
             ) : View && !tab ? (

@@ -1,7 +1,7 @@
 import { useMutation } from "@tanstack/react-query";
 import { Suspense, useEffect, useMemo, useState } from "react";
 import { useLocation } from "wouter";
-import { api, ApiError, result } from "../../api/client";
+import { api, result } from "../../api/client";
 import type { Api } from "../../api/types";
 import { useCan } from "../../auth/session";
 import { Action, Field } from "../../components/Action";
@@ -11,27 +11,15 @@ import { Card } from "../../components/layout";
 import { Editor } from "../../components/lazy";
 import { Empty, ErrorBox, Load, Loading, Warnings } from "../../components/Load";
 import { NamespaceChoice } from "../../components/namespace";
-import { describe, locate, toData, valueAt, type Data, type FieldError } from "../../forms/data";
+import { Notes } from "../../forms/context";
+import { describe, toData, type Data } from "../../forms/data";
 import type { Edit } from "../../forms/rebase";
 import { SpecForm } from "../../forms/SpecForm";
 import { resourceUrl } from "../../routes";
 import { useHcl, type Declaration } from "./convert";
+import { fieldErrors, problemsOf, useTypingErrors } from "./errors";
 import { needOf, type Kind } from "./kind";
-import { FormError, useEdit } from "./useEdit";
-
-const problemsOf = (error: unknown) =>
-  !(error instanceof ApiError) ? [] : error.problem.causes.length > 0 ? error.problem.causes : [error.problem];
-
-/** fieldErrors returns the errors of a review that concern values which the user has not changed since. */
-function fieldErrors(message: string, error: unknown, reviewed: Data, current: Data): FieldError[] {
-  const located = problemsOf(error).map(({ field, reason, remedy }) => ({
-    path: locate(message, reviewed, field),
-    message: remedy ? `${reason}; ${remedy}` : reason,
-  }));
-  return (error instanceof FormError ? error.errors : located).filter(
-    ({ path }) => path.length > 0 && JSON.stringify(valueAt(reviewed, path)) === JSON.stringify(valueAt(current, path)),
-  );
-}
+import { useEdit } from "./useEdit";
 
 /** ResourceEditor edits a new or stored resource in a form or as HCL, and saves it only after showing a dry run. */
 export default function ResourceEditor({ kind, stored }: { kind: Kind; stored?: Api<"Resource"> }) {
@@ -76,6 +64,16 @@ export default function ResourceEditor({ kind, stored }: { kind: Kind; stored?: 
 
   const need = needOf(kind.write_capability, kind.scope === "per-namespace" ? inForm.name : inForm.namespace);
   const allowed = useCan()(...need);
+  const dryRun = (name: string, spec: Data) =>
+    put({ ...inForm, name: kind.scope === "per-namespace" ? inForm.name : name || "unnamed", spec }, true);
+  const typing = useTypingErrors(
+    kind.message,
+    draft,
+    [choice.namespace, revision],
+    allowed && !showHcl ? dryRun : undefined,
+  );
+  const refused = fieldErrors(kind.message, step.error, step.variables?.data ?? {}, edit.data);
+  const errors = [...refused, ...typing.fields.filter((e) => !refused.some((r) => r.path.join() === e.path.join()))];
   const linesOf = (spec?: Data) => (spec ? describe(kind.message, toData(kind.message, spec)) : "");
   const review = (
     <div className="row">
@@ -119,12 +117,18 @@ export default function ResourceEditor({ kind, stored }: { kind: Kind; stored?: 
             {!stored && (
               <div className="fields">
                 {kind.scope !== "per-namespace" && (
-                  <Field
-                    label="Name"
-                    value={edit.name}
-                    readOnly={Boolean(kind.fixed_name)}
-                    onChange={(e) => change({ name: e.target.value })}
-                  />
+                  <div className="field">
+                    {" "}
+                    <Field
+                      label="Name"
+                      aria-invalid={Boolean(typing.name)}
+                      aria-describedby="name-notes"
+                      value={edit.name}
+                      readOnly={Boolean(kind.fixed_name)}
+                      onChange={(e) => change({ name: e.target.value })}
+                    />
+                    <Notes id="name" errors={typing.name ? [typing.name] : []} />
+                  </div>
                 )}
                 {kind.scope !== "cluster" && <NamespaceChoice choice={choice} />}
               </div>
@@ -135,7 +139,7 @@ export default function ResourceEditor({ kind, stored }: { kind: Kind; stored?: 
               example={kind.example}
               namespace={kind.scope === "per-namespace" ? inForm.name : inForm.namespace}
               data={edit.data}
-              errors={fieldErrors(kind.message, step.error, step.variables?.data ?? {}, edit.data)}
+              errors={errors}
               onChange={(data) => change({ data })}
               onSubmit={() => start("review")}
             >

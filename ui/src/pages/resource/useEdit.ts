@@ -18,7 +18,9 @@ export class FormError extends Error {
 /** useEdit holds the draft of a new or stored resource. */
 export function useEdit(kind: Kind, stored?: Api<"Resource">) {
   const original: Edit = { name: stored?.name ?? kind.fixed_name, data: toData(kind.message, stored?.spec ?? {}) };
-  const draft = useDraft(`form${stored ? resourceUrl(stored) : `/${kind.name}`}`, JSON.stringify(original), rebase);
+  // The time keeps a draft from passing to a later resource of the same name.
+  const key = stored ? `${resourceUrl(stored)}@${stored.create_time}` : `/${kind.name}`;
+  const draft = useDraft(`form${key}`, JSON.stringify(original), rebase);
   const edit = useMemo(() => JSON.parse(draft.text) as Edit, [draft.text]);
   const choice = useNamespaceChoice(kind.write_capability);
   const namespace = kind.scope === "namespace" ? (stored?.namespace ?? choice.namespace) : "";

@@ -1,0 +1,66 @@
+import { keepPreviousData, useQuery } from "@tanstack/react-query";
+import { ApiError } from "../../api/client";
+import { useDebounced } from "../../components/debounce";
+import { locate, toSpec, valueAt, type Data, type FieldError, type Path } from "../../forms/data";
+import type { Edit } from "../../forms/rebase";
+import { FormError } from "./useEdit";
+
+export const problemsOf = (error: unknown) =>
+  !(error instanceof ApiError) ? [] : error.problem.causes.length > 0 ? error.problem.causes : [error.problem];
+
+const sameAt = (path: Path, a: Data, b: Data) => JSON.stringify(valueAt(a, path)) === JSON.stringify(valueAt(b, path));
+
+const textOf = ({ reason, remedy }: { reason: string; remedy: string }) => (remedy ? `${reason}; ${remedy}` : reason);
+
+/** fieldErrors returns the errors of a check that concern values which the user has not changed since. */
+export function fieldErrors(message: string, error: unknown, checked: Data, current: Data): FieldError[] {
+  const located = problemsOf(error).map((p) => ({ path: locate(message, checked, p.field), message: textOf(p) }));
+  return (error instanceof FormError ? error.errors : located).filter(
+    ({ path }) => path.length > 0 && sameAt(path, checked, current),
+  );
+}
+
+/**
+ * useTypingErrors validates a draft whenever the user pauses. It returns only the errors of values that the user has
+ * entered, so that an unfinished form is not marked. `text` and `base` are Edits, and `dryRun` is absent to disable it.
+ */
+export function useTypingErrors(
+  message: string,
+  { text, base }: { text: string; base: string },
+  scope: unknown[],
+  dryRun?: (name: string, spec: Data) => Promise<unknown>,
+) {
+  const settled = useDebounced(text, 700);
+  const { data: result } = useQuery({
+    queryKey: ["check", message, settled, ...scope],
+    queryFn: async () => {
+      const checked = JSON.parse(settled) as Edit;
+      const { spec, errors } = toSpec(message, checked.data);
+      try {
+        if (errors.length > 0) throw new FormError(errors);
+        await dryRun?.(checked.name, spec);
+        return { checked };
+      } catch (error) {
+        return { checked, error };
+      }
+    },
+    enabled: Boolean(dryRun) && settled === text && text !== base,
+    placeholderData: keepPreviousData,
+    meta: { polled: true },
+    refetchOnWindowFocus: false,
+    gcTime: 0,
+  });
+  if (!result) return { fields: [] };
+  const [current, original] = [text, base].map((edit) => JSON.parse(edit) as Edit) as [Edit, Edit];
+  const entered = ({ path }: FieldError) => {
+    const value = valueAt(current.data, path);
+    return typeof value === "string" && value !== "" && !sameAt(path, current.data, original.data);
+  };
+  const { checked, error } = result;
+  const named = checked.name && checked.name === current.name && checked.name !== original.name;
+  const name = problemsOf(error).find((p) => named && (p.field === "name" || p.kind === "conflict"));
+  return {
+    fields: fieldErrors(message, error, checked.data, current.data).filter(entered),
+    name: name && textOf(name),
+  };
+}
