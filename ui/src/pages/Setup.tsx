@@ -32,7 +32,7 @@ function Steps() {
     ],
     [
       "Add shared storage",
-      pools.length > 0,
+      pools.some((name) => name !== "local"),
       <>
         Volumes then survive the loss of a host. Run <code>berth storage enable</code> to use the hosts' empty disks, or{" "}
         <Link href={`${kindUrl("storage_pool")}/new`}>connect existing storage</Link>. Optional.
