@@ -57,7 +57,7 @@ variable "content" { default = "" }
 	}
 	inspect("job.hcl", "").contains(t, http.StatusBadRequest, "no file pack.hcl")
 	inspect("pack.hcl", "pack {").contains(t, http.StatusBadRequest, "pack.hcl:1")
-	costly := "x = [" + strings.Repeat("1,", 450_000) + "]"
+	costly := "x = [" + strings.Repeat("1,", 380_000) + "]"
 	inspect("pack.hcl", costly).contains(t, http.StatusBadRequest, "128 MiB of memory")
 	q := &berthv1.ChangePackRequest{Operation: "install", Files: []*berthv1.PackFile{{Name: "pack.hcl", Data: []byte(costly)}}}
 	c.rest(c.token("admin"), "POST", "/v1/packs/a/change", protojson.Format(q)).contains(t, http.StatusBadRequest, "128 MiB of memory")

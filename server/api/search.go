@@ -74,7 +74,7 @@ type searchMatch struct {
 func (x *search) chooseScope(view *state.View) {
 	if p := x.permissions; x.namespace != rpc.AnyNamespace {
 		x.scope = []string{"", x.namespace}
-	} else if p.In(rpc.AnyNamespace) == 0 && p.Missing(acl.ClusterRead) != 0 {
+	} else if p.In(rpc.AnyNamespace) == 0 {
 		x.scope = []string{""}
 		for n := range view.Namespaces() {
 			if p.In(n.GetName()) != 0 {

@@ -30,12 +30,12 @@ test("errors appear while typing, and only at entered values", async ({ page }) 
   await expect(name).toHaveAccessibleDescription(/invalid/);
   await expect(marked).toHaveCount(1);
   await name.fill("");
+  await page.getByText("More settings").click();
   await service.fill("Not a name");
   await expect(service).toHaveAccessibleDescription(/^invalid name/);
   await expect(marked).toHaveCount(1);
   await fill(page, { Name: "taken", Service: "api" });
   await expect(name).toHaveAccessibleDescription(/already exists/);
-  await page.getByText("More settings").click();
   await fill(page, { Name: "free", "Eject after": "often" });
   await expect(page.getByLabel("Eject after")).toHaveAccessibleDescription(/^Enter a whole number/);
   await expect(page.getByLabel("Eject after")).toBeFocused();
@@ -69,7 +69,7 @@ test("a draft survives the HCL view and a removed row, but not its resource", as
   await page.reload();
   await expect(page.locator("#spec-routes-0-path")).toHaveValue("/draft");
   await call(page, "DELETE", url);
-  await call(page, "PUT", url, { namespace: "blue", spec: { routes: [routes[1]] } });
+  await call(page, "PUT", url.split("?")[0], { namespace: "blue", spec: { routes: [routes[1]] } });
   await expect(page.locator("#spec-routes-0-path")).toHaveValue("/b");
   await expect(button(page, "Discard draft")).toHaveCount(0);
 });

@@ -46,8 +46,13 @@ test("the container form publishes a port", async ({ page }) => {
   await inspect(page, "container-plan");
   await button(page, "Run").click();
   await expect(row(card(page, "Routes"), "web")).toContainText("1 of 1 ready");
-  const url = await card(page, "Endpoints").getByRole("link", { name: /^http:/ }).first().getAttribute("href");
-  await expect(async () => expect(await (await fetch(`${url}/absent`)).text()).toContain("404 Not Found")).toPass({ timeout: 60_000 });
+  const url = await card(page, "Endpoints")
+    .getByRole("link", { name: /^http:/ })
+    .first()
+    .getAttribute("href");
+  await expect(async () => expect(await (await fetch(`${url}/absent`)).text()).toContain("404 Not Found")).toPass({
+    timeout: 60_000,
+  });
 });
 
 test("install a pack from a directory, with a file", async ({ page }) => {

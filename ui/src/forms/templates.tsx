@@ -84,8 +84,13 @@ export function List({ items, canAdd, onAddClick, schema, fieldPathId: { path, $
         </p>
       )}
       {canAdd && (
-        <button type="button" className="add" onClick={onAddClick}>
-          {nested ? `Add ${inSentence(itemTitle(field))}` : `Add to ${inSentence(fieldTitle(field))}`}
+        <button
+          type="button"
+          className="add"
+          aria-label={nested ? undefined : `Add to ${inSentence(fieldTitle(field))}`}
+          onClick={onAddClick}
+        >
+          {nested ? `Add ${inSentence(itemTitle(field))}` : "Add"}
         </button>
       )}
       <Notes id={$id} errors={useErrors(path)} help={help.filter(Boolean).join(" ")} />

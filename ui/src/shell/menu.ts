@@ -72,7 +72,10 @@ const entries = Object.values(menu).flat();
 
 /** entryOf returns the entry whose pages include a path. */
 export function entryOf(path: string) {
-  const page = path.replace(/^\/new\b/, "/jobs").replace(/^\/catalogue\b/, "/packs");
+  const page = path
+    .replace(/^\/new\b/, "/jobs")
+    .replace(/^\/catalogue\b/, "/packs")
+    .replace(/^\/resources\/network\b/, "/networks");
   const candidates = entries.filter(([, href]) => `${page}/`.startsWith(`${href}/`) || page === href);
   return candidates.sort(([, a], [, b]) => b.length - a.length)[0];
 }

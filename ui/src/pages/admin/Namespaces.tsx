@@ -29,7 +29,7 @@ const amounts = [
   },
   {
     key: "best_effort_memory_mib",
-    label: "Best-effort MiB",
+    label: "Best-effort memory (MiB)",
     scale: 1,
     format: (n?: string) => `${mib(n)} best-effort memory`,
   },

@@ -117,7 +117,7 @@ export default function ResourceEditor({ kind, stored }: { kind: Kind; stored?: 
             {!stored && (
               <div className="fields">
                 {kind.scope !== "per-namespace" && (
-                  <div className="field">
+                  <div>
                     {" "}
                     <Field
                       label="Name"

@@ -44,7 +44,7 @@ export function Vms() {
   return (
     <Page title="VMs" actions={create}>
       <div className="row">
-        <Search label="Search by name, address or host" />
+        <Search label="Search name, address, host" />
         <Filter param="state" options={states} />
       </div>
       <Load query={list}>
