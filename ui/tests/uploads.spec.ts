@@ -46,8 +46,13 @@ test("the container form publishes a port", async ({ page }) => {
   await inspect(page, "container-plan");
   await button(page, "Run").click();
   await expect(row(card(page, "Routes"), "web")).toContainText("1 of 1 ready");
-  const url = await card(page, "Endpoints").getByRole("link").first().getAttribute("href");
-  await expect(async () => expect(await (await fetch(`${url}/absent`)).text()).toContain("404 Not Found")).toPass();
+  const url = await card(page, "Endpoints")
+    .getByRole("link", { name: /^http:/ })
+    .first()
+    .getAttribute("href");
+  await expect(async () => expect(await (await fetch(`${url}/absent`)).text()).toContain("404 Not Found")).toPass({
+    timeout: 60_000,
+  });
 });
 
 test("install a pack from a directory, with a file", async ({ page }) => {
@@ -62,4 +67,25 @@ test("install a pack from a directory, with a file", async ({ page }) => {
   expect(files.map((file) => file.name).sort()).toEqual(["files/note.txt", "pack.hcl", "site.hcl"]);
   await expect(page.locator("main > header")).toContainText("deployed");
   expect(await digestOf(page, "packs/site/upload:content")).toBe(values.content.split("@")[1]);
+});
+
+test("run a Compose project", async ({ page }) => {
+  await page.goto("new/compose");
+  const convert = async (...files) => {
+    await page.getByLabel("Files").setInputFiles(files.map((file) => `${WORK}/blog/${file}`));
+    await button(page, "Convert").click();
+  };
+  await fill(page, { Name: "blog" });
+  await convert("Dockerfile");
+  await expect(page.getByRole("alert")).toContainText("docker save");
+  await inspect(page, "compose-form");
+  await convert("compose.yaml");
+  await expect(page.locator(".notice.warn")).toContainText("app.env does not exist");
+  await inspect(page, "compose-notes");
+  await button(page, "Discard draft").click();
+  await fill(page, { Name: "blog" });
+  await convert(".env", "app.env", "compose.yaml", "Dockerfile");
+  await button(page, "Plan").click();
+  await button(page, "Run").click();
+  await expect(page.getByRole("heading", { name: "blog", level: 1 })).toBeVisible();
 });

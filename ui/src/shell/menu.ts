@@ -54,6 +54,7 @@ const menu: Record<string, Entry[]> = {
     ["Nodes", "/nodes", "cluster-read"],
     ["Machines", "/machines", "cluster-read"],
     ["Node pools", kindUrl("node_pool")],
+    ["Scheduling", "/scheduling", "cluster-read"],
     ["Maintenance", kindUrl("maintenance")],
     ["Rebalancing", kindUrl("rebalance_policy")],
     ["Peers", "/peers", "cluster-read"],
@@ -71,7 +72,10 @@ const entries = Object.values(menu).flat();
 
 /** entryOf returns the entry whose pages include a path. */
 export function entryOf(path: string) {
-  const page = path.replace(/^\/new\b/, "/jobs").replace(/^\/catalogue\b/, "/packs");
+  const page = path
+    .replace(/^\/new\b/, "/jobs")
+    .replace(/^\/catalogue\b/, "/packs")
+    .replace(/^\/resources\/network\b/, "/networks");
   const candidates = entries.filter(([, href]) => `${page}/`.startsWith(`${href}/`) || page === href);
   return candidates.sort(([, a], [, b]) => b.length - a.length)[0];
 }
