@@ -118,7 +118,6 @@ export default function ResourceEditor({ kind, stored }: { kind: Kind; stored?: 
               <div className="fields">
                 {kind.scope !== "per-namespace" && (
                   <div>
-                    {" "}
                     <Field
                       label="Name"
                       aria-invalid={Boolean(typing.name)}
