@@ -12,6 +12,10 @@ import (
 	"github.com/berthd/berth/internal/debs"
 )
 
+// FastHost holds kernel parameters for an emulated guest that starts many programs. With norandmaps, QEMU need not
+// translate a program again for each start. Coarse timers keep the Go runtime's short sleeps from using up the CPU.
+const FastHost = "norandmaps highres=off init_on_alloc=0 hardened_usercopy=off rcupdate.rcu_expedited=1 nowatchdog"
+
 // WithFiles returns the guest with additional executable files. files maps paths in the guest to
 // source paths on the host. The parent directories must exist in the guest.
 func (g *Guest) WithFiles(t testing.TB, files map[string]string) *Guest {

@@ -51,3 +51,9 @@ func Unpacked(t testing.TB, packages ...string) string {
 	}
 	return dir
 }
+
+// SharedLVM returns the directory of Unpacked with LVM, sanlock and udev, which run only in guests.
+func SharedLVM(t testing.TB) string {
+	t.Helper()
+	return Unpacked(t, strings.Fields("lvm2 lvm2-lockd dmsetup sanlock udev libsanlock1 libsanlock-client1 libdlm3 libdevmapper1.02.1 libdevmapper-event1.02.1 libaio1")...)
+}

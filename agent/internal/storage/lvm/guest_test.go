@@ -66,8 +66,7 @@ func newLUN(t *testing.T) string {
 
 // host returns a guest with a watchdog, and with SCSI paths to a LUN. options are further properties of QEMU's scsi-hd.
 func host(t *testing.T, lun string, paths int, options, pattern string, env ...string) storagetest.Guest {
-	packages := guest.Unpacked(t, strings.Fields(
-		"lvm2 lvm2-lockd dmsetup sanlock udev libsanlock1 libsanlock-client1 libdlm3 libdevmapper1.02.1 libdevmapper-event1.02.1 libaio1")...)
+	packages := guest.SharedLVM(t)
 	g := storagetest.Guest{
 		Pattern: pattern, Env: append(env, packagesEnv+"="+packages, "LD_LIBRARY_PATH="+packages+"/usr/lib/x86_64-linux-gnu:"+packages+"/lib/x86_64-linux-gnu"),
 		Modules: strings.Fields("crc32c_generic virtio_scsi sd_mod overlay i6300esb dm_mirror dm_multipath dm_round_robin"),

@@ -48,8 +48,7 @@ backup { backup = 0 archive = 0 }
 `
 
 // udevRules keeps the host from probing what guests have stored, and so from activating their LVM or RAID.
-// The second pattern is for the decrypted volumes of package stack.
-const udevRules = `SUBSYSTEM=="block", KERNEL=="dm-*", ATTR{dm/name}=="berth_*_????????[.-][vtscwx].*|berth-????????????????????????", ` +
+const udevRules = `SUBSYSTEM=="block", KERNEL=="dm-*", ATTR{dm/name}=="berth_*_????????[.-][vtscwx].*", ` +
 	`ENV{DM_UDEV_DISABLE_DISK_RULES_FLAG}="1", ENV{DM_UDEV_DISABLE_OTHER_RULES_FLAG}="1", OPTIONS:="nowatch"` + "\n"
 
 // lockDaemon is a program that puts itself in the background.

@@ -6,8 +6,9 @@ export LVM_SYSTEM_DIR="$dir" LVM_SUPPRESS_FD_WARNINGS=1 LC_ALL=C PATH="$PATH:/us
 
 exists() { grep -qsxF "$1" /sys/block/dm-*/dm/name; }
 # cut_off makes devices fail all I/O. It returns when the requests in flight have completed.
-cut_off() { dmsetup wipe_table --force --nolockfs --noflush "$@"; }
-remove() { dmsetup remove --verifyudev --deferred "$@"; }
+# Neither function waits for udev, whose workers may hang on the lost LUN until the watchdog fires.
+cut_off() { dmsetup wipe_table --force --nolockfs --noflush --noudevsync "$@"; }
+remove() { dmsetup remove --verifyudev --noudevsync --deferred "$@"; }
 # for_all FUNCTION DEVICE... starts only one process, unless a device has disappeared.
 for_all() {
 	step=$1

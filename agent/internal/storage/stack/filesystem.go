@@ -43,7 +43,7 @@ func (s *Stack) Format(ctx context.Context) error {
 	if s.Directory {
 		return s.Mount(ctx)
 	}
-	path, err := s.Open(ctx)
+	path, err := s.openFilesystem(ctx)
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func (s *Stack) Mount(ctx context.Context) error {
 	} else if s.Directory {
 		return s.bindDirectory()
 	}
-	path, err := s.open(ctx, s.ReadOnly)
+	path, err := s.openFilesystem(ctx)
 	if err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func (s *Stack) OpenForMount(ctx context.Context) error {
 	if s.Directory {
 		return nil
 	}
-	_, err := s.open(ctx, s.ReadOnly)
+	_, err := s.openFilesystem(ctx)
 	return err
 }
 

@@ -3,7 +3,7 @@
 //	filesystem    XFS, or ext4 for small volumes
 //	loop device   if the layer below is a file
 //	export        qemu-storage-daemon with FUSE or NBD, if only QEMU can open, decrypt or throttle the device
-//	dm-crypt      instead of the export, where the kernel has it
+//	dm-crypt      instead of the export below a writable filesystem, where the kernel has it
 //	device
 //
 // A VM needs none of these, and gets QEMU's block options. A Stack holds no state: its layers are
@@ -76,15 +76,20 @@ func (s *Stack) path() string {
 }
 
 // Open returns a file or block device with the decrypted content. Writers must not use O_DIRECT; see
-// startExport.
-func (s *Stack) Open(ctx context.Context) (string, error) { return s.open(ctx, false) }
+// startExport. It never uses dm-crypt, because udev and LVM would scan that device and activate a guest's volume groups.
+func (s *Stack) Open(ctx context.Context) (string, error) { return s.open(ctx, false, false) }
 
-func (s *Stack) open(ctx context.Context, overlay bool) (string, error) {
+// openFilesystem returns the file or block device to format or mount.
+func (s *Stack) openFilesystem(ctx context.Context) (string, error) {
+	return s.open(ctx, s.ReadOnly, true)
+}
+
+func (s *Stack) open(ctx context.Context, overlay, mapper bool) (string, error) {
 	if err := os.MkdirAll(s.private(""), 0o700); err != nil {
 		return "", err
 	}
 	direct := s.Device.Path != "" && !overlay && !s.limited()
-	if s.daemon().Started() || direct && (len(s.Key) == 0 || s.openMapper(ctx)) {
+	if s.daemon().Started() || direct && (len(s.Key) == 0 || mapper && s.openMapper(ctx)) {
 		return s.path(), nil
 	}
 	err := s.startExport(ctx, overlay)

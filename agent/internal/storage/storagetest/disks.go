@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"os"
 	"testing"
 
 	"github.com/berthd/berth/agent/internal/storage"
@@ -91,4 +92,14 @@ func testEncrypted(t *testing.T, f *fixture) {
 	}
 	v.Key = key
 	f.has(v, secret)
+
+	// udev and LVM would scan a block device, and activate the volume groups of the disk's guest.
+	_, err = f.Fill(t.Context(), f.declare(&berthv1.VolumeSpec{SizeMib: 1, Content: "disk", Encrypted: true}), func(path string) error {
+		info, err := os.Stat(path)
+		if err == nil && !info.Mode().IsRegular() {
+			t.Errorf("the host has the decrypted disk as the device %s", path)
+		}
+		return err
+	})
+	must(t, err)
 }

@@ -77,8 +77,7 @@ func (x Guest) Start(t *testing.T) (wait func() (console string, err error)) {
 		"-netdev", "user,id=net,ipv6=off", "-device", "virtio-net-pci,netdev=net,romfile=",
 		"-fsdev", "local,id=host,path=/,security_model=none,readonly=on,multidevs=remap", "-device", "virtio-9p-pci,fsdev=host,mount_tag=host",
 		"-kernel", g.Kernel, "-initrd", g.Initrd,
-		// With norandmaps, QEMU need not translate a program again for each start.
-		"-append", "panic=-1 norandmaps " + g.Cmdline("sh /test.sh && echo GUEST TESTS PASSED || dmesg | tail", "poweroff -f"),
+		"-append", "panic=-1 " + guest.FastHost + " " + g.Cmdline("sh /test.sh && echo GUEST TESTS PASSED || dmesg | tail", "poweroff -f"),
 	}, x.Devices...)
 	if !x.RealTime { // time in the guest follows its instructions, so a busy host causes no timeouts there
 		args = append(args, "-icount", "shift=1")
