@@ -9,6 +9,7 @@ package migration
 import (
 	"context"
 	"crypto/sha256"
+	_ "embed"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -72,6 +73,12 @@ type Disk struct {
 // ExtraNode returns the name of the i-th block node that the driver adds for a migration.
 func ExtraNode(i int) string { return objectID + "-extra" + strconv.Itoa(i) }
 
+// dhParams is the group ffdhe2048 of RFC 7919. Without it, the receiving QEMU searches for a prime of its own, which
+// takes an unbounded time and blocks its monitor.
+//
+//go:embed dh-params.pem
+var dhParams []byte
+
 // addKey creates the TLS credentials for the "server" or "client" end. The key file is stored
 // under vmDir, where QEMU can read it after dropping privileges, until Reset.
 func addKey(ctx context.Context, mon *qmp.Monitor, vmDir, key, end string) error {
@@ -79,6 +86,9 @@ func addKey(ctx context.Context, mon *qmp.Monitor, vmDir, key, end string) error
 	err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o711))
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, "keys.psk"), []byte("berth:"+key+"\n"), 0o644)
+	}
+	if err == nil {
+		err = os.WriteFile(filepath.Join(dir, "dh-params.pem"), dhParams, 0o644)
 	}
 	if err != nil {
 		return unavailable("writing the migration key", err)
