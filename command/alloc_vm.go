@@ -104,6 +104,8 @@ func (a *app) allocSnapshotCreate() *cobra.Command {
 			}
 			req.AllocId, req.Name = args[0], args[1]
 			a.warnOmittedVolumes(ctx, c, args[0], "snapshot", false)
+			ctx, cancel := context.WithTimeout(ctx, volumeTimeout) // some pools copy each volume
+			defer cancel()
 			snapshot, err := c.Allocs.SnapshotAlloc(ctx, req)
 			if err != nil {
 				return err
@@ -189,6 +191,8 @@ func (a *app) allocSnapshotRevert() *cobra.Command {
 			if err := a.Confirm(yes, "Discard all data that %s has written since snapshot %s?", a.named(args[0]), args[1]); err != nil {
 				return err
 			}
+			ctx, cancel := context.WithTimeout(ctx, volumeTimeout) // some pools copy each volume
+			defer cancel()
 			if _, err := c.Allocs.RevertAlloc(ctx, &berthv1.RevertAllocRequest{AllocId: args[0], Task: task, Name: args[1], DisksOnly: disksOnly}); err != nil {
 				return err
 			}

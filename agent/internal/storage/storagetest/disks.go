@@ -94,7 +94,8 @@ func testEncrypted(t *testing.T, f *fixture) {
 	f.has(v, secret)
 
 	// udev and LVM would scan a block device, and activate the volume groups of the disk's guest.
-	_, err = f.Fill(t.Context(), f.declare(&berthv1.VolumeSpec{SizeMib: 1, Content: "disk", Encrypted: true}), func(path string) error {
+	disk := f.declare(&berthv1.VolumeSpec{SizeMib: 1, Content: "disk", Encrypted: true})
+	result, err := f.Fill(t.Context(), disk, func(path string) error {
 		info, err := os.Stat(path)
 		if err == nil && !info.Mode().IsRegular() {
 			t.Errorf("the host has the decrypted disk as the device %s", path)
@@ -102,4 +103,5 @@ func testEncrypted(t *testing.T, f *fixture) {
 		return err
 	})
 	must(t, err)
+	disk.Volume.State.Handle = result.GetHandle()
 }
