@@ -22,7 +22,7 @@ import (
 // LVM, sanlock and the watchdog run only in guests. packagesEnv is set there.
 const (
 	packagesEnv = "BERTH_TEST_LVM_PACKAGES"
-	// casesEnv narrows the conformance suite to the cases that match.
+	// casesEnv selects the cases of the conformance suite that match.
 	casesEnv = "BERTH_TEST_LVM_CASES"
 	wwn      = "5000c50015ea71ac"
 )
@@ -130,7 +130,11 @@ func TestConformance(t *testing.T) {
 	if os.Getenv(packagesEnv) == "" {
 		suite.Full(t)
 		t.Parallel()
-		if console, err := host(t, newLUN(t), 1, "discard_granularity=4096", "^TestConformance$/"+os.Getenv(casesEnv)).Start(t)(); err != nil || !storagetest.Passed(console) {
+		g := host(t, newLUN(t), 1, "discard_granularity=4096", "^TestConformance$/"+os.Getenv(casesEnv))
+		if os.Getenv(casesEnv) == "" { // these cases take long, and differ from their plain variants only above the backend
+			g.Skip = "^TestConformance$/^Content.*Encrypted$"
+		}
+		if console, err := g.Start(t)(); err != nil || !storagetest.Passed(console) {
 			t.Fatalf("the suite did not pass in the guest (QEMU: %v)", err)
 		}
 		return

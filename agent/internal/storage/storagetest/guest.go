@@ -46,8 +46,9 @@ func Passed(console string) bool {
 
 // Guest is a guest of InGuest.
 type Guest struct {
-	Pattern      string
-	Modules, Env []string
+	// Pattern and Skip are the values of -test.run and -test.skip.
+	Pattern, Skip string
+	Modules, Env  []string
 	// Devices are further arguments of QEMU.
 	Devices []string
 	// RealTime gives the guest the host's clock, as it needs to share leases with another.
@@ -65,7 +66,7 @@ func (x Guest) Start(t *testing.T) (wait func() (console string, err error)) {
 		t.Skip("needs qemu-system-x86_64 on amd64")
 	}
 	var line []string
-	for _, word := range append(slices.Clone(x.Env), "PATH="+os.Getenv("PATH"), self, "-test.v", "-test.run="+x.Pattern) {
+	for _, word := range append(slices.Clone(x.Env), "PATH="+os.Getenv("PATH"), self, "-test.v", "-test.run="+x.Pattern, "-test.skip="+x.Skip) {
 		line = append(line, "'"+strings.ReplaceAll(word, "'", `'\''`)+"'")
 	}
 	script := filepath.Join(t.TempDir(), "test.sh")
