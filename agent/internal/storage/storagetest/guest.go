@@ -46,8 +46,9 @@ func Passed(console string) bool {
 
 // Guest is a guest of InGuest.
 type Guest struct {
-	Pattern      string
-	Modules, Env []string
+	// Pattern and Skip are the values of -test.run and -test.skip.
+	Pattern, Skip string
+	Modules, Env  []string
 	// Devices are further arguments of QEMU.
 	Devices []string
 	// RealTime gives the guest the host's clock, as it needs to share leases with another.
@@ -65,7 +66,7 @@ func (x Guest) Start(t *testing.T) (wait func() (console string, err error)) {
 		t.Skip("needs qemu-system-x86_64 on amd64")
 	}
 	var line []string
-	for _, word := range append(slices.Clone(x.Env), "PATH="+os.Getenv("PATH"), self, "-test.v", "-test.run="+x.Pattern) {
+	for _, word := range append(slices.Clone(x.Env), "PATH="+os.Getenv("PATH"), self, "-test.v", "-test.run="+x.Pattern, "-test.skip="+x.Skip) {
 		line = append(line, "'"+strings.ReplaceAll(word, "'", `'\''`)+"'")
 	}
 	script := filepath.Join(t.TempDir(), "test.sh")
@@ -77,8 +78,7 @@ func (x Guest) Start(t *testing.T) (wait func() (console string, err error)) {
 		"-netdev", "user,id=net,ipv6=off", "-device", "virtio-net-pci,netdev=net,romfile=",
 		"-fsdev", "local,id=host,path=/,security_model=none,readonly=on,multidevs=remap", "-device", "virtio-9p-pci,fsdev=host,mount_tag=host",
 		"-kernel", g.Kernel, "-initrd", g.Initrd,
-		// With norandmaps, QEMU need not translate a program again for each start.
-		"-append", "panic=-1 norandmaps " + g.Cmdline("sh /test.sh && echo GUEST TESTS PASSED || dmesg | tail", "poweroff -f"),
+		"-append", "panic=-1 " + guest.FastHost + " " + g.Cmdline("sh /test.sh && echo GUEST TESTS PASSED || dmesg | tail", "poweroff -f"),
 	}, x.Devices...)
 	if !x.RealTime { // time in the guest follows its instructions, so a busy host causes no timeouts there
 		args = append(args, "-icount", "shift=1")
