@@ -168,7 +168,7 @@ func (c *Call) reserve() (delay time.Duration) {
 
 func (c *Call) settle() {
 	cost := min(minCost+c.spent, maxCost)
-	c.limiter.pay(c.account, cost - c.prepaid)
+	c.limiter.pay(c.account, cost-c.prepaid)
 	c.prepaid, c.spent = 0, 0
 	// Calls that only waited must not hide the cost of the expensive ones, so the average falls slowly.
 	weight := time.Duration(4)
