@@ -133,8 +133,7 @@ func TestConformance(t *testing.T) {
 		g := host(t, newLUN(t), 1, "discard_granularity=4096", "^TestConformance$/"+os.Getenv(casesEnv))
 		if os.Getenv(casesEnv) == "" {
 			// The encrypted cases take long, and differ from their plain variants only above the backend.
-			// BrokenFilesystem fails with the guest's Linux 6.1, where stack.Check misses an aborted ext4 journal.
-			g.Skip = "^TestConformance$/^(Content.*Encrypted|BrokenFilesystem)$"
+			g.Skip = "^TestConformance$/^Content.*Encrypted$"
 		}
 		if console, err := g.Start(t)(); err != nil || !storagetest.Passed(console) {
 			t.Fatalf("the suite did not pass in the guest (QEMU: %v)", err)

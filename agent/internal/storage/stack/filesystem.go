@@ -124,8 +124,12 @@ func (s *Stack) mountDevice(ctx context.Context, device string) error {
 	if err := os.MkdirAll(s.Mountpoint(), 0o700); err != nil {
 		return err
 	}
+	_ = os.Remove(s.private(errorsFile))
 	if err := unix.Mount(device, s.Mountpoint(), kind, flags, options); err != nil {
 		return fmt.Errorf("mounting the %s filesystem: %w", kind, err)
+	}
+	if kind == "ext4" {
+		_ = os.WriteFile(s.private(errorsFile), s.ext4Errors(), 0o600) // a full data directory must not prevent the mount
 	}
 	if kind == "xfs" && !s.ReadOnly && storage.Need("xfs_growfs") == nil {
 		_, err = storage.Run(ctx, "xfs_growfs", "-d", s.Mountpoint())
@@ -188,8 +192,33 @@ func (s *Stack) Check() (storage.Usage, error) {
 	switch options := strings.Split(mount.VFSOptions, ","); {
 	case errors.Is(err, unix.EIO), errors.Is(attribute, unix.EIO), slices.Contains(options, "shutdown"):
 		return storage.Usage{}, fmt.Errorf("%w: the filesystem has shut down %s", storage.ErrLost, cause)
-	case !s.ReadOnly && (st.Flags&unix.ST_RDONLY != 0 || slices.Contains(options, "emergency_ro")): // newer kernels leave the flag rw
+	case !s.ReadOnly && (st.Flags&unix.ST_RDONLY != 0 || slices.Contains(options, "emergency_ro") || s.hasNewErrors()): // newer kernels leave the flag rw
 		return storage.Usage{}, fmt.Errorf("%w: the filesystem has become read-only %s", storage.ErrLost, cause)
 	}
 	return storage.Usage{Bytes: int64(st.Blocks) * st.Bsize, Used: int64(st.Blocks-st.Bfree) * st.Bsize}, err
+}
+
+// errorsFile holds the result of ext4Errors at the time of the mount.
+const errorsFile = "ext4-errors"
+
+// ext4Errors returns the number of errors since the last fsck as text, or nil if it is unknown.
+func (s *Stack) ext4Errors() []byte {
+	mount := storage.MountAt(s.Mountpoint())
+	if mount == nil {
+		return nil
+	}
+	device, _ := os.Readlink(fmt.Sprintf("/sys/dev/block/%d:%d", mount.Major, mount.Minor))
+	count, _ := os.ReadFile(filepath.Join("/sys/fs/ext4", filepath.Base(device), "errors_count"))
+	return count
+}
+
+// hasNewErrors reports whether an ext4 filesystem has had an error since it was mounted, which has made it
+// read-only. Some kernels, such as Debian's 6.1, show that neither in the mount's flags nor in its options.
+func (s *Stack) hasNewErrors() bool {
+	before, _ := os.ReadFile(s.private(errorsFile))
+	if len(before) == 0 {
+		return false
+	}
+	now := s.ext4Errors()
+	return len(now) > 0 && !slices.Equal(now, before)
 }
