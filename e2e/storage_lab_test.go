@@ -44,13 +44,16 @@ func TestStorageDemo(t *testing.T) {
 	runLabScript(t, "demo/storage.sh", dir)
 }
 
-// TestStorageOnHosts takes the Ceph cluster that Berth runs from one host to three, through faults, a
-// lost state and removals, to its deletion. Tasks write numbered records to RBD and to CephFS during the faults.
+// TestStorageOnHosts takes the Ceph cluster that Berth runs from one host to three, through a lost state and
+// lost parts, to its deletion. A second cluster goes through outages. Tasks write numbered records to RBD and to CephFS
+// during the faults.
 func TestStorageOnHosts(t *testing.T) {
 	suite.Full(t)
 	needHostCeph(t, "losetup", "ceph-mds", "ceph-fuse", "faketime")
 	t.Setenv("CLOUDLAB_STORAGE", "1")
-	runLabScript(t, "testdata/storage/hosts.sh")
+	for _, part := range []string{"lifecycle", "outages"} {
+		t.Run(part, func(t *testing.T) { runLabScript(t, "testdata/storage/hosts.sh", part) })
+	}
 }
 
 // needHostCeph skips the test unless Berth can build Ceph in the lab.

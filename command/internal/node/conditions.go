@@ -19,8 +19,27 @@ func conditionsCell(n *berthv1.Node) ui.Cell {
 	return ui.Cell{Text: strings.Join(n.ConditionTypes(), " "), Style: ui.Warn}
 }
 
-// printHold prints which incident, maintenance or rebalancing policy holds a node.
-func (a *app) printHold(n *berthv1.Node) {
+// parkedIncident returns the incident that has parked a node's hold. It returns nil if there is none, or if it cannot be read.
+func parkedIncident(ctx context.Context, incidents berthv1.IncidentServiceClient, hold *berthv1.NodeHold) *berthv1.Incident {
+	name, found := strings.CutPrefix(hold.GetOwner(), "incident/")
+	id, err := incidentID(name)
+	if !hold.GetParked() || !found || err != nil {
+		return nil
+	}
+	in, _ := incidents.GetIncident(ctx, &berthv1.GetIncidentRequest{Id: id})
+	return in
+}
+
+// parkedReason returns why a hold is parked. A repair that is still in progress resumes automatically. in may be nil.
+func parkedReason(in *berthv1.Incident) string {
+	if in.GetState() == berthv1.Incident_repairing {
+		return strings.TrimSuffix("the repair is waiting: "+ui.OneLine(in.GetReason()), ": ")
+	}
+	return "needs an operator"
+}
+
+// printHold prints which incident, maintenance or rebalancing policy holds a node. parked is the result of parkedIncident.
+func (a *app) printHold(n *berthv1.Node, parked *berthv1.Incident) {
 	hold := n.GetHold()
 	if hold == nil {
 		return
@@ -31,7 +50,7 @@ func (a *app) printHold(n *berthv1.Node) {
 		a.Printf("; ineligible until it is released")
 	}
 	if hold.GetParked() {
-		a.Printf("; needs an operator")
+		a.Printf("; %s", parkedReason(parked))
 	}
 	if hold.GetOverridden() {
 		a.Printf("; an operator has changed its drain or eligibility")

@@ -141,7 +141,7 @@ func Show(ctx context.Context, core *cli.App, o *cli.Output, name string, long b
 		if err != nil {
 			return err
 		}
-		a.printNode(n)
+		a.printNode(n, parkedIncident(ctx, c.Incidents, n.GetHold()))
 		a.printBestEffort(n, allocs)
 		if err := a.printDrivers(n); err != nil {
 			return err
@@ -171,10 +171,10 @@ func (a *app) printNodeLine(n *berthv1.Node) {
 	a.printHardwareNotes(n.GetHardware())
 }
 
-func (a *app) printNode(n *berthv1.Node) {
+func (a *app) printNode(n *berthv1.Node, parked *berthv1.Incident) {
 	a.printNodeLine(n)
 	a.Printf("id %s  pool %s  address %s  status changed %s\n", n.GetId(), cmp.Or(n.GetPool(), "default"), cmp.Or(n.GetAddress(), "-"), ui.Ago(n.GetStatusTime(), time.Now()))
-	a.printHold(n)
+	a.printHold(n, parked)
 	a.printDrain(n)
 	if n.GetEligibility() == berthv1.Node_ineligible && !n.GetHold().GetCordoned() {
 		a.Printf("%s for new allocations. Enable with: berth node eligibility -enable %s\n", a.Paint(ui.Warn, "ineligible"), cli.NodeLabel(n.GetName(), n.GetId()))

@@ -1,6 +1,6 @@
 # The life of the Ceph cluster that Berth runs: one host, three hosts, faults, a lost state, removals and
 # its deletion. An image with random data must be intact after every step, and no acknowledged record may be lost.
-# Usage: CLOUDLAB_STORAGE=1 cloudlab run bash hosts.sh [STEP...]
+# Usage: CLOUDLAB_STORAGE=1 cloudlab run bash hosts.sh [lifecycle | outages | STEP...]
 # shellcheck shell=bash source=e2e/cloudlab/ceph.sh
 . cloudlab/ceph.sh
 # shellcheck source=e2e/testdata/storage/records.sh
@@ -10,6 +10,17 @@ LIMIT=${LIMIT:-900} INTERVAL=2
 intact() { admin h1 rbd export --no-progress witness - | cmp - "$LAB/witness" || fail 'the data has changed'; }
 daemons() { for host in "$@"; do cloudlab on "$host" pgrep -x 'ceph-(mon|mgr|osd|mds)' || true; done; }
 checksum() { head -c 16M "$LAB/$1/disks/$2" | sha256sum; }
+
+write_witness() {
+	head -c 12M /dev/urandom >"$LAB/witness"
+	admin h1 rbd import --no-progress "$LAB/witness" witness
+}
+
+# save_keys lists the keys that must not be visible.
+save_keys() {
+	sed -n 's/^key = //p' "$LAB"/h1/agent/ceph/{admin.keyring,mon/keyring,osd/*/data/keyring} >"$LAB/keys"
+	admin h1 ceph auth get-key client.berth >>"$LAB/keys"
+}
 
 guards() {
 	say 'Disks with data are never used'
@@ -47,8 +58,7 @@ one_host() {
 	berth storage enable -yes -wipe h1:old | tee "$LAB/out"
 	grep -q 'no redundancy' "$LAB/out" || fail 'the lack of redundancy is not reported'
 	[ "$(admin h1 ceph osd ls | wc -l)" = 1 ] || fail 'the crash has left a second OSD'
-	head -c 12M /dev/urandom >"$LAB/witness"
-	admin h1 rbd import --no-progress "$LAB/witness" witness
+	write_witness
 	show berth volume create -pool ceph -size 16MiB -content disk data
 }
 
@@ -84,9 +94,16 @@ grow() {
 	refused 'holds volume' berth delete -yes storage_pool ceph
 	refused 'cannot change' berth storage enable -yes -network 192.0.0.0/16
 	{ berth get all -A -o hcl && berth describe ceph default && berth storage status -json && berth storage disks -json && berth var list -A; } >"$LAB/visible"
-	sed -n 's/^key = //p' "$LAB"/h1/agent/ceph/{admin.keyring,mon/keyring,osd/*/data/keyring} >"$LAB/keys"
-	admin h1 ceph auth get-key client.berth >>"$LAB/keys"
+	save_keys
 	! grep -lFf "$LAB/keys" "$LAB/visible" "$LAB"/h*/{agent,server}.log "$LAB"/h*/agent/ceph/log/* || fail 'a key is visible'
+}
+
+three_hosts() {
+	say 'Three hosts start together'
+	for host in h1 h2 h3; do add_disk $host a; done
+	show berth storage enable -yes -osd-memory 896MiB -network 198.51.100.0/24
+	write_witness
+	save_keys
 }
 
 restart_host() {
@@ -198,7 +215,14 @@ delete() {
 	show berth storage disks
 }
 
-[ $# -gt 0 ] || set -- guards one_host files grow lost_state start_writers gang dead_mount host_power_cut site_power_cut restart_host rolling_maintenance drain \
-	full_disk clock_skew lost_monitor storage_network site_shutdown lost_disk replace lost_host reinstall stop_writers delete
-for step; do "$step"; done
+# Each of these needs a new lab.
+lifecycle() {
+	run guards one_host files grow lost_state start_writers gang lost_disk replace lost_host reinstall clock_skew lost_monitor stop_writers delete
+}
+outages() {
+	run three_hosts start_writers dead_mount host_power_cut site_power_cut restart_host rolling_maintenance drain full_disk storage_network site_shutdown
+}
+
+run() { for step; do "$step"; done; }
+run "${@:-lifecycle}"
 say 'Done'

@@ -1,4 +1,5 @@
 # Writers on RBD and on CephFS. Each appends numbered records to a file of its own, and acknowledges each after its fsync.
+# The fsync uses the descriptor of the write, because ceph-fuse reports a failed write only to those that are open.
 locals {
   script = <<-END
     read -r writer </proc/sys/kernel/random/uuid
@@ -6,8 +7,7 @@ locals {
     sync /data
     n=0
     while n=$((n + 1)); do
-      echo "$n $writer" >>/data/$writer
-      sync /data/$writer
+      echo "$n $writer" | dd of=/data/$writer oflag=append conv=notrunc,fsync status=none
       echo "acknowledged $n $writer"
       sleep 0.5
     done

@@ -7,7 +7,8 @@ collect() { records 'h?' "$1" acknowledged | sort -u -o "$LAB/$1.acknowledged" -
 # progress HOST TASK waits for more acknowledgments. HOST may be a pattern.
 progress() { until_true has_acknowledged "$1" "$2" $(($(records "$1" "$2" acknowledged | wc -l) + 3)); }
 running() { berth alloc status -filter "job == \"$1\" and status == \"running\"" -t "{{range .}}{{.$2}} {{end}}" | xargs -rn 1; }
-stored() { berth alloc exec "$(running "$1" id | sed -n 1p)" sh -c 'cat /data/*-*'; }
+# stored prints the records on a task's volume. A failed write can leave zeros at the end of a file.
+stored() { berth alloc exec "$(running "$1" id | sed -n 1p)" sh -c 'cat /data/*-*' | tr '\0' '\n'; }
 metadata_server() { storage filesystem.active | grep -x 'h[123]'; }
 writers_on() { records "$1" cephfs acknowledged | cut -d' ' -f2 | sort -u; }
 has_new_writer() { writers_on "$1" | grep -vxF "$2"; }
@@ -131,7 +132,7 @@ site_power_cut() {
 	until_true cloudlab on h2 pgrep ceph-osd
 	intact
 	until_true mount_files
-	find "$LAB/files" -path '*/live/files/*-*' -exec cat {} + >"$LAB/stored"
+	find "$LAB/files" -path '*/live/files/*-*' -exec cat {} + | tr '\0' '\n' >"$LAB/stored"
 	umount "$LAB/files"
 	none_lost 'cephfs, without a server' "$LAB/cephfs.acknowledged" "$LAB/stored"
 	for host in h1 h2 h3; do cloudlab start $host server; done
@@ -182,7 +183,9 @@ full_disk() {
 	set_limits 0.001 0.002 0.003
 	until_true prints 'a disk is full, so writes are blocked' berth storage status
 	[ "$(storage health)" = unavailable ] || fail 'a full cluster is not unavailable'
-	refused 'MiB left|full' berth volume create -pool ceph -size 16MiB -content disk late
+	refused 'MiB left|one of its disks is full' berth volume create -pool ceph -size 16MiB -content disk late
+	refused 'MiB left|pool is full' berth volume create -pool ceph -size 16MiB -shared late
+	for name in old-image old-tree; do refused 'pool is full' berth volume snapshot create $name late; done
 	show berth volume snapshot delete old-tree last
 	for name in old-image old-tree; do show berth volume delete -yes -purge $name; done
 	until_true lacks "$image" admin h1 rbd ls

@@ -127,7 +127,7 @@ func (b *Backend) Create(ctx context.Context, img storage.Image) (map[string]str
 		}
 		args = append(args, "--thick-provision")
 	}
-	return nil, b.rbd(ctx, args...)
+	return nil, b.write(ctx, args...)
 }
 
 // Commit implements storage.Stager.
@@ -157,7 +157,7 @@ func (b *Backend) Grow(ctx context.Context, img storage.Image) error {
 	if err := b.query(ctx, &info, "rbd", "info", b.spec(img, "")); err != nil || info.Size >= img.Bytes {
 		return err
 	}
-	return b.rbd(ctx, "resize", "--no-progress", sizeFlag(img), b.spec(img, ""))
+	return b.write(ctx, "resize", "--no-progress", sizeFlag(img), b.spec(img, ""))
 }
 
 // Destroy implements storage.Backend. It first copies the data that clones still share.

@@ -19,7 +19,7 @@ const (
 
 // Snapshot implements storage.Snapshotter.
 func (b *Backend) Snapshot(ctx context.Context, img storage.Image, name string) (string, error) {
-	return "", ignore(problem.Exists, b.rbd(ctx, "snap", "create", b.spec(img, name)))
+	return "", ignore(problem.Exists, b.write(ctx, "snap", "create", b.spec(img, name)))
 }
 
 // DeleteSnapshot implements storage.Snapshotter. Ceph keeps the data that clones need until they are
@@ -97,7 +97,7 @@ func (b *Backend) Clone(ctx context.Context, img, source storage.Image, s storag
 		}
 		defer func() { err = errors.Join(err, b.DeleteSnapshot(context.WithoutCancel(ctx), source, s)) }()
 	}
-	if err := b.rbd(ctx, "clone", "--rbd_default_clone_format=2", features, b.spec(source, s.Name), b.spec(img, "")); err != nil {
+	if err := b.write(ctx, "clone", "--rbd_default_clone_format=2", features, b.spec(source, s.Name), b.spec(img, "")); err != nil {
 		return nil, err
 	}
 	return nil, b.Grow(ctx, img)

@@ -70,6 +70,8 @@ func (t Trees) content(ctx context.Context, img storage.Image, s storage.Snapsho
 	case err != nil:
 		return "", "", err
 	case s.Name != "" && ceph:
+		// ceph-fuse 16 can fail the lookup of a snapshot's entry until it has listed the directory.
+		_, _ = os.ReadDir(cephSnapshot(dir, s.Name))
 		files = filepath.Join(cephSnapshot(dir, s.Name), filesDir)
 	case s.Name != "":
 		files = filepath.Join(dir, snapshotsDir, s.Name, filesDir)
@@ -93,7 +95,8 @@ func freshStat(path string) (fs.FileInfo, error) {
 }
 
 // Create implements storage.Backend.
-func (t Trees) Create(ctx context.Context, img storage.Image) (map[string]string, error) {
+func (t Trees) Create(ctx context.Context, img storage.Image) (_ map[string]string, err error) {
+	defer func() { err = t.explainFull(ctx, err) }()
 	data, err := t.fs.Stage(ctx, img)
 	if err != nil {
 		return nil, err
@@ -203,7 +206,7 @@ func (t Trees) Grow(ctx context.Context, img storage.Image) error {
 	if err != nil {
 		return err
 	}
-	return setSize(dir, max(size, img.Bytes))
+	return t.explainFull(ctx, setSize(dir, max(size, img.Bytes)))
 }
 
 // Destroy implements storage.Backend. The deletion follows no symbolic link.
@@ -217,6 +220,22 @@ func (t Trees) Destroy(ctx context.Context, img storage.Image) error {
 	}
 	tree.Evict(filepath.Join(dir, liveDir, filesDir))
 	return t.deleteIfFull(dir, t.fs.Destroy(ctx, img))
+}
+
+// explainFull replaces the error with which a full CephFS denies changes. It returns any other error, or nil, unchanged.
+func (t Trees) explainFull(ctx context.Context, err error) error {
+	if !errors.Is(err, syscall.EACCES) {
+		return err
+	}
+	root, rootErr := t.fs.Root(ctx)
+	if rootErr != nil {
+		return err
+	}
+	var st syscall.Statfs_t
+	if ceph, _ := isCephFS(root); !ceph || syscall.Statfs(root, &st) != nil || st.Bavail > 0 {
+		return err
+	}
+	return storage.Full("CephFS has no space left")
 }
 
 // deleteIfFull deletes a directory in place if its deletion has failed as it does on a full CephFS, which refuses

@@ -41,7 +41,7 @@ func (t Trees) Snapshot(ctx context.Context, img storage.Image, name string) (_ 
 		err = atomicfile.Write(filepath.Join(part, usageFile), fmt.Append(nil, img.Bytes, used), 0o600, atomicfile.SyncDir)
 	}
 	if err != nil {
-		return "", errors.Join(err, discard())
+		return "", errors.Join(t.explainFull(ctx, err), discard())
 	}
 	return "", persist.Move(part, done)
 }

@@ -1,5 +1,5 @@
 import { Link } from "wouter";
-import { api } from "../../api/client";
+import { api, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
 import { Action } from "../../components/Action";
 import { Card } from "../../components/layout";
@@ -12,15 +12,27 @@ export const Lines = ({ lines }: { lines: string[] }) => lines.length > 0 && <pr
 /** Holder links to the incident, maintenance or rebalancing policy "KIND/NAME" that holds a node. */
 export const Holder = ({ owner }: { owner: string }) => <Link href={holderUrl(owner)}>{owner.replace("/", " ")}</Link>;
 
-export const Hold = ({ hold }: { hold: Api<"NodeHold"> }) => (
-  <div className={`notice ${hold.parked ? "bad" : "warn"}`}>
+const HoldNotice = ({ hold, waiting }: { hold: Api<"NodeHold">; waiting?: string }) => (
+  <div className={`notice ${hold.parked && !waiting ? "bad" : "warn"}`}>
     <p>
-      Held by <Holder owner={hold.owner} /> since {time(hold.since)}.{hold.parked && " The node needs an operator."}
+      Held by <Holder owner={hold.owner} /> since {time(hold.since)}.
+      {hold.parked && (waiting ? ` The repair is waiting: ${waiting}.` : " The node needs an operator.")}
       {hold.cordoned && " It is ineligible until it is released."}
       {hold.overridden && " An operator has changed its drain or eligibility."}
     </p>
   </div>
 );
+
+/** ParkedIncident distinguishes a repair that resumes automatically from one that has stopped. */
+function ParkedIncident({ hold, id }: { hold: Api<"NodeHold">; id: number }) {
+  const { data } = useQuery("get", "/v1/incidents/{id}", { params: { path: { id } } });
+  return <HoldNotice hold={hold} waiting={data?.state === "repairing" ? data.reason : undefined} />;
+}
+
+export function Hold({ hold }: { hold: Api<"NodeHold"> }) {
+  const [kind, id] = hold.owner.split("/");
+  return hold.parked && kind === "incident" ? <ParkedIncident hold={hold} id={Number(id)} /> : <HoldNotice hold={hold} />;
+}
 
 function effectOf(c: Api<"NodeCondition">): string {
   if (c.widespread) return "Shared by most of the pool, so the node is a last resort";
