@@ -220,7 +220,7 @@ lifecycle() {
 	run guards one_host files grow lost_state start_writers gang lost_disk replace lost_host reinstall clock_skew lost_monitor stop_writers delete
 }
 outages() {
-	run three_hosts start_writers dead_mount host_power_cut site_power_cut restart_host rolling_maintenance drain full_disk storage_network site_shutdown
+	run three_hosts start_writers site_power_cut rolling_maintenance site_shutdown full_disk dead_mount host_power_cut restart_host drain storage_network
 }
 
 run() { for step; do "$step"; done; }

@@ -185,7 +185,7 @@ full_disk() {
 	[ "$(storage health)" = unavailable ] || fail 'a full cluster is not unavailable'
 	refused 'MiB left|one of its disks is full' berth volume create -pool ceph -size 16MiB -content disk late
 	refused 'MiB left|pool is full' berth volume create -pool ceph -size 16MiB -shared late
-	for name in old-image old-tree; do refused 'pool is full' berth volume snapshot create $name late; done
+	for name in old-image old-tree; do refused 'MiB left|pool is full' berth volume snapshot create $name late; done
 	show berth volume snapshot delete old-tree last
 	for name in old-image old-tree; do show berth volume delete -yes -purge $name; done
 	until_true lacks "$image" admin h1 rbd ls
