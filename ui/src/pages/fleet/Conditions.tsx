@@ -31,7 +31,11 @@ function ParkedIncident({ hold, id }: { hold: Api<"NodeHold">; id: number }) {
 
 export function Hold({ hold }: { hold: Api<"NodeHold"> }) {
   const [kind, id] = hold.owner.split("/");
-  return hold.parked && kind === "incident" ? <ParkedIncident hold={hold} id={Number(id)} /> : <HoldNotice hold={hold} />;
+  return hold.parked && kind === "incident" ? (
+    <ParkedIncident hold={hold} id={Number(id)} />
+  ) : (
+    <HoldNotice hold={hold} />
+  );
 }
 
 function effectOf(c: Api<"NodeCondition">): string {
