@@ -44,14 +44,14 @@ func TestStorageDemo(t *testing.T) {
 	runLabScript(t, "demo/storage.sh", dir)
 }
 
-// TestStorageOnHosts takes the Ceph cluster that Berth runs from one host to three, through a lost state and
-// lost parts, to its deletion. A second cluster goes through outages. Tasks write numbered records to RBD and to CephFS
-// during the faults.
+// TestStorageOnHosts takes the Ceph cluster that Berth runs from one host to three, through a lost state, replaced
+// disks, outages and repairs, to its deletion. Tasks write numbered records to RBD and to CephFS during the faults.
+// Each part has a lab of its own, because together they take over an hour.
 func TestStorageOnHosts(t *testing.T) {
 	suite.Full(t)
 	needHostCeph(t, "losetup", "ceph-mds", "ceph-fuse", "faketime")
 	t.Setenv("CLOUDLAB_STORAGE", "1")
-	for _, part := range []string{"lifecycle", "outages"} {
+	for _, part := range []string{"growth", "outages", "repairs"} {
 		t.Run(part, func(t *testing.T) { runLabScript(t, "testdata/storage/hosts.sh", part) })
 	}
 }

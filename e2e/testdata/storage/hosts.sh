@@ -1,6 +1,6 @@
 # The life of the Ceph cluster that Berth runs: one host, three hosts, faults, a lost state, removals and
 # its deletion. An image with random data must be intact after every step, and no acknowledged record may be lost.
-# Usage: CLOUDLAB_STORAGE=1 cloudlab run bash hosts.sh [lifecycle | outages | STEP...]
+# Usage: CLOUDLAB_STORAGE=1 cloudlab run bash hosts.sh growth | repairs | outages | STEP...
 # shellcheck shell=bash source=e2e/cloudlab/ceph.sh
 . cloudlab/ceph.sh
 # shellcheck source=e2e/testdata/storage/records.sh
@@ -196,8 +196,6 @@ lost_host() {
 
 delete() {
 	say 'The cluster is deleted only once it is empty'
-	berth volume delete -yes -purge data
-	berth volume delete -yes -purge files
 	until_true mount_files
 	echo precious | dd of="$LAB/files/foreign" conv=fsync status=none
 	berth delete -yes storage_pool ceph
@@ -216,13 +214,12 @@ delete() {
 }
 
 # Each of these needs a new lab.
-lifecycle() {
-	run guards one_host files grow lost_state start_writers gang lost_disk replace lost_host reinstall clock_skew lost_monitor stop_writers delete
-}
+growth() { run guards one_host files grow lost_state start_writers gang lost_disk replace lost_host; }
+repairs() { run three_hosts start_writers clock_skew lost_monitor reinstall stop_writers delete; }
 outages() {
 	run three_hosts start_writers site_power_cut rolling_maintenance site_shutdown full_disk dead_mount host_power_cut restart_host drain storage_network
 }
 
 run() { for step; do "$step"; done; }
-run "${@:-lifecycle}"
+run "${@:?name the steps}"
 say 'Done'

@@ -244,7 +244,7 @@ reinstall() {
 	cloudlab start h3 agent
 	until_true prints 'h3 .*was reinstalled' berth storage status
 	show berth storage status
-	refused 'part of|holds data|reinstalled' berth storage enable -yes -wipe "h3:$disk" "h3:$disk"
+	refused 'an earlier node of this name belongs to the cluster' berth storage enable -yes -wipe "h3:$disk" "h3:$disk"
 	until_true berth node remove -yes "$old"
 	show berth storage remove -yes h3
 	show berth storage enable -yes -wipe "h3:$disk" "h3:$disk"
