@@ -155,6 +155,10 @@ site_shutdown() {
 storage_network() {
 	say 'Ceph uses only the storage network, and outlives the loss of a link to it'
 	for map in mon osd fs; do lacks '192\.0\.2\.' admin h1 ceph $map dump || fail 'a daemon uses the other network'; done
+	# The writer of a block volume could not be stopped without the link; see the limits in docs/operate/ceph.md.
+	berth node drain -ignore-system h1
+	berth node drain -disable h1
+	progress 'h[23]' rbd
 	cloudlab cut h1 eth2
 	until_true prints 'h1 .* down' berth storage status
 	show berth storage status
