@@ -24,7 +24,8 @@ var errLeaderChanged = errors.New("leadership changed while the call was in flig
 type LeaderFunc func() (address string, changed <-chan struct{})
 
 // WhileLeader runs call and cancels it when the server at address is no longer the leader. A hung
-// or partitioned leader would otherwise block the call until the connection times out.
+// or partitioned leader would otherwise block the call until the connection times out. A server that has
+// just been elected may not know its own address as the leader's yet: an empty address means the next one known.
 func WhileLeader(ctx context.Context, address string, leader LeaderFunc, call func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -45,6 +46,9 @@ func awaitChange(ctx context.Context, address string, leader LeaderFunc) {
 	for {
 		var expired <-chan time.Time
 		current, changed := leader()
+		if address == "" {
+			address = current
+		}
 		switch current {
 		case address:
 		case "":
