@@ -229,7 +229,7 @@ func TestUsedStorage(t *testing.T) {
 	l.expect(rows(as("viewer:shop")), "volume: 0.2 of 20", "total: 0.2 of 20")
 }
 
-// A run belongs to its submitter, whoever has created the job and whoever stops it.
+// A run is charged to its submitter, even if another user created or stopped the job.
 func TestStoppedRunKeepsItsUser(t *testing.T) {
 	l := newLab(t)
 	l.by = alice

@@ -48,7 +48,8 @@ backup { backup = 0 archive = 0 }
 `
 
 // udevRules keeps the host from probing what guests have stored, and so from activating their LVM or RAID.
-const udevRules = `SUBSYSTEM=="block", KERNEL=="dm-*", ATTR{dm/name}=="berth_*_????????[.-][vtscwx].*", ` +
+// The second pattern is for the decrypted volumes of package stack.
+const udevRules = `SUBSYSTEM=="block", KERNEL=="dm-*", ATTR{dm/name}=="berth_*_????????[.-][vtscwx].*|berth-????????????????????????", ` +
 	`ENV{DM_UDEV_DISABLE_DISK_RULES_FLAG}="1", ENV{DM_UDEV_DISABLE_OTHER_RULES_FLAG}="1", OPTIONS:="nowatch"` + "\n"
 
 // lockDaemon is a program that puts itself in the background.

@@ -92,7 +92,9 @@ func (s *Stack) openMapper(ctx context.Context) bool {
 		return false
 	}
 	args := []string{"open", "--type=luks1", "--key-file=" + passphrase}
-	if !s.Thick {
+	if s.ReadOnly {
+		args = append(args, "--readonly")
+	} else if !s.Thick {
 		args = append(args, "--allow-discards")
 	}
 	_, err = storage.Run(ctx, "cryptsetup", append(args, s.Device.Path, s.mapperName())...)

@@ -76,8 +76,11 @@ func (s *Stack) path() string {
 }
 
 // Open returns a file or block device with the decrypted content. Writers must not use O_DIRECT; see
-// startExport. It never uses dm-crypt, because udev and LVM would scan that device and activate a guest's volume groups.
-func (s *Stack) Open(ctx context.Context) (string, error) { return s.open(ctx, false, false) }
+// startExport. It uses dm-crypt only on a node without qemu-storage-daemon, because udev and LVM can scan
+// that device and activate a guest's volume groups.
+func (s *Stack) Open(ctx context.Context) (string, error) {
+	return s.open(ctx, false, storage.Need("qemu-storage-daemon") != nil)
+}
 
 // openFilesystem returns the file or block device to format or mount.
 func (s *Stack) openFilesystem(ctx context.Context) (string, error) {
