@@ -1219,7 +1219,7 @@ func (x *ValidateJobResponse) GetWarnings() []string {
 type ParseJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Text  string                 `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
-	// "hcl", "json" or "yaml". Empty: detect from the text.
+	// "hcl", "json", "yaml" or "compose". Empty: detect one of the first three from the text.
 	Format string `protobuf:"bytes,2,opt,name=format,proto3" json:"format,omitempty"`
 	// File name, for error messages.
 	File          string            `protobuf:"bytes,3,opt,name=file,proto3" json:"file,omitempty"`

@@ -64,7 +64,7 @@ func (x *ContainerConfig) Check(hostNetwork bool, report func(field, value, reas
 		if !slices.ContainsFunc(namespacedSysctls, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
 			report("sysctls", name, fmt.Sprintf("sysctl %q is not namespaced; set it on the node", name))
 		} else if hostNetwork && strings.HasPrefix(name, "net.") {
-			report("sysctls", name, fmt.Sprintf(`sysctl %q would change the host's network; use network mode "bridge"`, name))
+			report("sysctls", name, fmt.Sprintf(`sysctl %q would change the host's network; give the group a network block, in a mode other than "host"`, name))
 		}
 	}
 	x.checkHostAccess(report)
