@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/server/internal/feature"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/storage/volumes"
@@ -17,6 +18,7 @@ const backupGrace = time.Hour
 
 func (a *Service) health() feature.HealthSource {
 	return feature.HealthSource{Find: func(_ context.Context, r *feature.Report) {
+		addTargets(r)
 		for v := range volumerules.Live(r.View, "") {
 			if v.GetSpec() != nil {
 				p := feature.Problem{Kind: "volume", Namespace: v.GetNamespace(), Name: v.GetName(), NextStep: feature.Command("volume status", v.GetNamespace(), v.GetName())}
@@ -34,6 +36,19 @@ func (a *Service) health() feature.HealthSource {
 			}
 		}
 	}}
+}
+
+// addTargets reports missing credentials. A target without backups is ready although it lacks them.
+func addTargets(r *feature.Report) {
+	for target := range r.View.Resources(resource.BackupTarget.Name, "") {
+		for _, v := range resource.VariablesOf(target) {
+			if target.Ready() && r.View.Variable(v.Namespace, v.Name) == nil {
+				p := feature.About(target, "credentials", "has no credentials", "variable "+v.Namespace+"/"+v.Name+" does not exist")
+				p.NextStep, p.Settling = feature.Command("var put", v.Namespace, v.Name+" KEY=VALUE..."), r.Changing(target)
+				r.Add(p)
+			}
+		}
+	}
 }
 
 // addBackup reports a scheduled backup that has failed or is late.
