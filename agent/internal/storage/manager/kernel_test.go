@@ -1,18 +1,22 @@
 package manager_test
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/agent/internal/storage/stack"
 	"github.com/berthd/berth/agent/internal/storage/storagetest"
 	"github.com/berthd/berth/internal/testkit/cephtest"
 	"github.com/berthd/berth/internal/testkit/netnstest"
@@ -185,5 +189,40 @@ func TestKernelCrypt(t *testing.T) {
 	if err := storage.Need("cryptsetup"); err != nil || os.Geteuid() != 0 {
 		t.Skip("needs root and cryptsetup: run make storage")
 	}
-	inGuest(t, &berthv1.PoolAccess{Name: "local"}, "Encrypted", "dm_crypt", "ecb", "xts", "aesni_intel")
+	modules := []string{"dm_crypt", "ecb", "xts", "aesni_intel"}
+	inGuest(t, &berthv1.PoolAccess{Name: "local"}, "Encrypted", modules...)
+	storagetest.InGuest(t, "^TestGuestCryptWithoutDaemon$", modules, guestPoolEnv+"={}")
+}
+
+func TestGuestCryptWithoutDaemon(t *testing.T) {
+	if os.Getenv(guestPoolEnv) == "" {
+		t.Skip("runs in the guests of the kernel tests")
+	}
+	file, secret := filepath.Join(t.TempDir(), "disk"), []byte("plain text")
+	daemon, _ := exec.LookPath("qemu-storage-daemon")
+	if err := errors.Join(os.WriteFile(file, make([]byte, 3<<20), 0o600), syscall.Mount("/dev/null", daemon, "", syscall.MS_BIND, "")); err != nil {
+		t.Fatal(err)
+	}
+	s := &stack.Stack{Dir: t.TempDir(), Device: storage.Device{Path: file}, Key: []byte("key"), Bytes: 1 << 20}
+	if err := s.WriteHeader(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for _, s.ReadOnly = range []bool{false, true} {
+		path, err := s.Open(t.Context())
+		if err != nil || !strings.HasPrefix(path, "/dev/mapper/") {
+			t.Fatalf("opened %s: %v", path, err)
+		}
+		if err := os.WriteFile(path, secret, 0); (err != nil) != s.ReadOnly {
+			t.Errorf("writing, read-only %t: %v", s.ReadOnly, err)
+		}
+		if got, err := os.ReadFile(path); !bytes.HasPrefix(got, secret) {
+			t.Errorf("the content is lost: %v", err)
+		}
+		if err := s.Close(t.Context(), false); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if stored, err := os.ReadFile(file); err != nil || bytes.Contains(stored, secret) {
+		t.Errorf("the pool holds plain text: %v", err)
+	}
 }
