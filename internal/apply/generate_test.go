@@ -133,6 +133,8 @@ func (g generator) fields(kind, name string) string {
 		return `"verify": "never"`
 	case "ceph": // racks need nodes
 		return `"failure_domain": "host"`
+	case "replication": // it is never pruned, so a later one cannot take its VM
+		return fmt.Sprintf(`"vm": %q`, name)
 	case "cluster_backup":
 		return fmt.Sprintf(`"target": %q`, pick(g, names...))
 	case "notification": // no job has that name, so nothing is sent
