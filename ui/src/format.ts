@@ -28,6 +28,9 @@ export const time = (t: string | undefined) =>
     ? new Date(t).toLocaleString(undefined, { dateStyle: "medium", timeStyle: "medium" }).replaceAll(" ", "\u00a0")
     : "";
 
+/** isTime reports whether a text is a time in UTC, as the API writes it. */
+export const isTime = (text: string) => /^\d{4}-\d\d-\d\dT[\d:.]+Z$/.test(text);
+
 /** instant returns a time in milliseconds since the epoch, or 0 if it is absent. */
 export const instant = (t: string | undefined) => (t ? Date.parse(t) : 0);
 
@@ -66,8 +69,9 @@ export const resources = [
 ] as const;
 
 const acronyms = new Map(
-  `ACME API ARP ASN BGP CA CIDR CPU CSI DHCP DNS DPD ESP GPU HTTP ID IKE IOPS IP IPv4 IPv6 ISO LUN LVM MAC MIG MTU NAT NAT64
-  NUMA OOM OS OSD OVN PID QoS RBD RFC2136 S3 SBOM SMT SNAT SSH TCP TLS TPM TTL UDP URL VLAN VM VNI VPN WWID`
+  `ACME API ARP ASN BGP CA CIDR CPU CSI DHCP DNS DNS64 DPD ESP GiB GPU HTTP ID IKE IO IOPS IP IPv4 IPv6 ISO LUN LVM MAC
+  MIG MTU NAT NAT64 NUMA OOM OS OSD OVN PID QoS RBD RDMA RFC2136 S3 SBOM SMT SNAT SSH TCP TLS TPM TTL UDP URL VFIO VLAN
+  VM VNI VPN WWID`
     .split(/\s+/)
     .flatMap((word) => [word, `${word}s`])
     .map((word) => [word.toLowerCase(), word]),
@@ -79,5 +83,6 @@ export function titleOf(name: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1);
 }
 
-/** inSentence undoes the capital letter of a heading, unless that starts with an acronym. */
-export const inSentence = (title: string) => title.replace(/^[A-Z](?=[a-z]+\b)/, (letter) => letter.toLowerCase());
+/** inSentence undoes the capital letter of a heading, unless that starts with an acronym or a name. */
+export const inSentence = (title: string) =>
+  title.replace(/^(?!Ceph)[A-Z](?=[a-z]+\b)/, (letter) => letter.toLowerCase());

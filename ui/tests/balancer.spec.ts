@@ -24,7 +24,7 @@ test("a load balancer shows its routes, traffic, replicas and certificates", asy
   await open(page, "Jobs");
   await expect(row(page, "site")).toBeVisible();
   await expect(row(page, "berth-lb-www")).toHaveCount(0);
-  await button(page, "Show jobs of load balancers").click();
+  await button(page, "Show jobs of VMs and load balancers").click();
   await expect(row(page, "berth-lb-www")).toBeVisible();
   await shot(page, "owned-jobs");
 });

@@ -1,5 +1,20 @@
 import { expect } from "@playwright/test";
-import { berth, button, card, confirm, fill, open, plan, row, runningAlloc, shot, signIn, tab, test } from "./fixtures";
+import {
+  berth,
+  button,
+  card,
+  confirm,
+  fill,
+  open,
+  plan,
+  row,
+  runningAlloc,
+  shot,
+  shotTabs,
+  signIn,
+  tab,
+  test,
+} from "./fixtures";
 
 const { ADMIN, TENANT, VIEWER, POOL = "local" } = process.env;
 const markup = "<img src=/injected>";
@@ -208,12 +223,15 @@ test("a tenant creates, snapshots, clones and stops a VM", async ({ page }) => {
   await shot(page, "vm");
   await tab(page, "Screen");
   await expectScreen(page);
+  await shot(page, "vm-screen");
+  await shotTabs(page, "vm", "Serial", "Usage", "Events", "History");
 
   await tab(page, "Snapshots");
   await button(page, "Take snapshot").click();
   await fill(dialog, { Name: "before" });
   await page.keyboard.press("Enter");
   await expect(row(page, "before")).toContainText("volume db.data");
+  await shot(page, "vm-snapshots");
 
   await button(header, "Clone").click();
   await fill(dialog, { "Name of the clone": "copy" });

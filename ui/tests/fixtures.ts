@@ -75,6 +75,14 @@ export async function inspect(page, name) {
 /** shot is inspect, but only if SCREENSHOTS is set. */
 export const shot = async (page, name) => process.env.SCREENSHOTS && (await inspect(page, name));
 
+/** shotTabs opens each tab and takes a shot of it, but only if SCREENSHOTS is set. */
+export async function shotTabs(page, prefix, ...names) {
+  for (const name of process.env.SCREENSHOTS ? names : []) {
+    await tab(page, name);
+    await inspect(page, `${prefix}-${name.toLowerCase()}`);
+  }
+}
+
 /** Every test fails on a script error, a policy violation, injected markup or a request to another host. */
 export const test = base.extend({
   page: async ({ page, baseURL }, use) => {

@@ -1,6 +1,6 @@
 // Every kind in its generated form. Run by e2e/testdata/netns/console_forms.txtar.
 import { expect } from "@playwright/test";
-import { berth, button, card, fill, inspect, open, tab, test } from "./fixtures";
+import { berth, button, card, fill, inspect, open, row, shot, shotTabs, tab, test } from "./fixtures";
 import { enter, messages, save } from "./form";
 import { cases } from "./kinds";
 
@@ -49,6 +49,7 @@ async function createAndEdit(page, kind) {
   await save(page);
   await expectStored(spec);
   await inspect(page, `kind-${kind.name}`);
+  if (kind.name === "load_balancer") await shotTabs(page, "resource", "Details", "History", "Edit");
 
   const [before, stored] = [exported(), (await (await page.request.get(url)).json()).spec];
   await tab(page, "Edit");
@@ -70,6 +71,30 @@ test("every kind is created and edited in its form, and nothing else changes", a
   const position = (kind) => Object.keys(cases).indexOf(kind.name) >>> 0;
   for (const kind of (await kindsOf(page)).sort((a, b) => position(a) - position(b)))
     await test.step(kind.name, () => createAndEdit(page, kind));
+
+  // The cluster now has a VM, and only jobs that resources own.
+  await Promise.all([page.waitForResponse(/\/v1\/search\?.*kind=vm&/), page.goto("")]);
+  const healthy = card(page, "Jobs").getByRole("link", { name: /\d healthy/ });
+  await expect(healthy).toBeVisible();
+  await expect(card(page, "Set up the cluster")).toHaveCount(0);
+  await healthy.click();
+  await expect(page.getByRole("link", { name: "db", exact: true })).toBeVisible();
+  await open(page, "Allocations");
+  await expect(row(page, "db.vm[0]").first()).toContainText("default");
+  await open(page, "Silences");
+  await expect(row(page, "job/*")).toContainText("2030,");
+  await open(page, "Backups");
+  await card(page, "Targets").getByRole("link", { name: "default" }).click();
+  await expect(card(page, "Settings")).toContainText("/backups");
+  await visit(page, "resources/security_group/default/demo");
+  await expect(card(page, "Settings")).toContainText(/Ingress 1.*443.*Ingress 2/);
+  await expect(page.locator("main > .notice", { hasText: "OVN" })).toBeVisible();
+  await visit(page, "resources/nat64/new");
+  await expect(page.getByLabel("DNS64", { exact: true })).toContainText("Default (Yes)");
+  await expect(button(page, "Add mapping")).toBeVisible();
+  await visit(page, "absent");
+  await expect(page.getByRole("heading", { level: 1 })).toHaveText("Page not found");
+  await shot(page, "not-found");
 });
 
 /** fullSpec sets every field of a message, and one that the console does not know. */

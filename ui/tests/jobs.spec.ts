@@ -173,8 +173,11 @@ test("the history shows past and new changes, finished jobs and usage", async ({
   expect(poll.url(), "a poll searches only the recent events").toContain("since=");
   berth("job", "stop", "-yes", "-detach", "db");
   await expect(row(page, "stopped job default/db")).toContainText("token");
+  await shot(page, "job-history");
 
   await page.goto("history/jobs?result=stopped");
+  await expect(page.getByRole("link", { name: "db", exact: true })).toBeVisible();
+  await shot(page, "history-jobs");
   await page.getByRole("link", { name: "db", exact: true }).click();
   await expect(card(page, "Last output")).toContainText("disk is corrupt");
   await shot(page, "finished-job");

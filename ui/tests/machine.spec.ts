@@ -1,7 +1,7 @@
 // Run by e2e/testdata/metal/console.txtar, which has just enrolled an emulated machine.
 import { expect } from "@playwright/test";
 import { readFileSync } from "node:fs";
-import { button, card, confirm, fill, row, shot, tab, test } from "./fixtures";
+import { button, card, confirm, fill, row, shot, shotTabs, tab, test } from "./fixtures";
 
 const boot = { timeout: 30 * 60_000 };
 
@@ -12,6 +12,7 @@ test("follow a machine's inspection, and operate it", async ({ page }) => {
   await page.getByRole("link", { name: "m1" }).click();
   await tab(page, "Serial");
   await expect(page.locator(".xterm-rows")).toContainText(/Linux|berth|iPXE/i, boot);
+  await shot(page, "machine-serial");
   await tab(page, "Status");
   await expect(header).toContainText("available", boot);
   await expect(card(page, "Last operation")).toBeVisible(boot);
@@ -20,6 +21,8 @@ test("follow a machine's inspection, and operate it", async ({ page }) => {
 
   await tab(page, "Sensors");
   await expect(row(page, "Inlet")).toContainText("23");
+  await shot(page, "machine-sensors");
+  await shotTabs(page, "machine", "History");
   await tab(page, "BMC");
   await button(page, "Check BMC").click();
   await expect(row(page, /^login/)).toContainText("ok");

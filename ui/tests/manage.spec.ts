@@ -1,6 +1,6 @@
 // Run by e2e/testdata/script/console_full.txtar.
 import { expect } from "@playwright/test";
-import { button, confirm, fill, open, row, shot, signIn, tab, test } from "./fixtures";
+import { button, confirm, fill, open, row, shot, shotTabs, signIn, tab, test } from "./fixtures";
 import { save } from "./form";
 
 const { ADMIN, VIEWER, WORK } = process.env;
@@ -20,6 +20,7 @@ test("upload an image", async ({ page }) => {
   const digest = await row(page, "tiny").locator("code").textContent();
   await expect(row(page, "uploaded")).toContainText(digest);
   await shot(page, "images-uploaded");
+  await shotTabs(page, "images", "Catalogue");
 });
 
 test("manage namespaces, policies and tokens", async ({ page }) => {

@@ -41,12 +41,14 @@ test("an installed pack is drawn, upgraded, rolled back and uninstalled", async 
 
   await page.getByRole("link", { name: "Values" }).click();
   await page.locator('[name="values.replicas"]').selectOption("2");
+  await shot(page, "pack-values");
   await button(page, "Upgrade").click();
   await expect(page.getByRole("log")).toContainText("done");
   await page.getByRole("link", { name: "History" }).click();
   await button(row(card(page, "Revisions"), "install"), "Roll back").click();
   await button(page.getByRole("dialog"), "Roll back").click();
   await expect(row(card(page, "Revisions"), "rollback")).toContainText("deployed");
+  await shot(page, "pack-history");
 
   await button(page, "Uninstall").click();
   await button(page.getByRole("dialog"), "Uninstall").click();

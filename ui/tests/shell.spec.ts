@@ -2,9 +2,10 @@
 import { expect } from "@playwright/test";
 import { equal } from "node:assert/strict"; // expect is too slow for a loop
 import { soleProject } from "../src/auth/session";
+import { inSentence, titleOf } from "../src/format";
 import { format, formatFree, parse, parseFree } from "../src/forms/notation";
 import { rebase } from "../src/forms/rebase";
-import { berth, button, card, confirm, fill, inspect, open, row, signIn, tab, test } from "./fixtures";
+import { berth, button, card, confirm, fill, inspect, open, row, shot, signIn, tab, test } from "./fixtures";
 import { save } from "./form";
 
 const { ADMIN, TENANT } = process.env;
@@ -24,6 +25,8 @@ test("values keep their meaning in the notation of forms", () => {
   expect(formatted).toEqual(["4GiB", "0.25", "1h30m"]);
   const parsed = [parse("mib", "1.5 GiB"), parse("mib", "1GB"), parse("milli", "500m"), parse("duration", "1d 2h")];
   expect(parsed).toEqual(["1536", "954", "500", "93600s"]);
+  const titles = ["memory_gib_hour", "ceph", "dns_zone"].map((name) => inSentence(titleOf(name)));
+  expect(titles).toEqual(["memory GiB hour", "Ceph", "DNS zone"]);
   const wrong = {
     mib: ["4", "4G", "-1GiB"],
     milli: ["0.0001", "1.5m"],
@@ -83,6 +86,7 @@ test("a tenant edits a resource in its form and as HCL, and finds it by keyboard
   await editor.fill('service_route "orders" {\n  route {\n    service = "api"\n    pth = "/v1"\n  }\n}');
   await button(page, "Review").click();
   await expect(page.locator(".cm-lintRange-error")).toHaveText("pth");
+  await shot(page, "form-hcl");
   await editor.fill('service_route "orders" {\n  route {\n    service = "api"\n    path = "/v1"\n  }\n}');
   await button(page, "HCL").click();
   await expect(page.getByLabel("Path", { exact: true })).toHaveValue("/v1");

@@ -87,7 +87,7 @@ test("an invited user adds an authenticator app, signs in, and is disabled", asy
   await confirm(admin, row(admin, "alice"), "Disable", "open sessions end");
   await expect(page.getByRole("alert")).toContainText('user "alice" is disabled');
   await expect(page.getByLabel("User name")).toBeVisible();
-  await shot(page, "login");
+  await shot(page, "login-password");
   await page.goto(link);
   await expect(page.getByRole("alert")).toContainText("not valid");
 });

@@ -1,5 +1,5 @@
 import type { ReactNode } from "react";
-import { bytes, duration, mib, milli, time, titleOf } from "../format";
+import { bytes, duration, isTime, mib, milli, time, titleOf } from "../format";
 import { byIndex, Table } from "./Table";
 
 export interface Property {
@@ -38,7 +38,7 @@ function textOf(name: string, value: unknown): string {
   if (Array.isArray(value)) return value.map((item) => textOf(name, item)).join(", ");
   if (typeof value === "boolean") return value ? "Yes" : "No";
   const text = String((value as string | number | undefined) ?? "");
-  if (/^\d{4}-\d\d-\d\dT[\d:.]+Z$/.test(text)) return time(text);
+  if (isTime(text)) return time(text);
   if (/^\d+(\.\d+)?s$/.test(text)) return duration(text);
   return (text && units[suffixOf(name)]?.(text)) || text;
 }

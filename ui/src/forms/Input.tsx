@@ -21,7 +21,8 @@ const pathOf = (id: string): Path =>
     .map((key) => (/^\d+$/.test(key) ? Number(key) : key));
 
 function optionsOf(field: Field, value: string): [value: string, text: string][] | undefined {
-  const unset = field.required || field.list ? "Choose…" : `Default${field.default ? ` (${field.default})` : ""}`;
+  const usual = field.type === "bool" ? field.default?.replace("true", "Yes").replace("false", "No") : field.default;
+  const unset = field.required || field.list ? "Choose…" : `Default${usual ? ` (${usual})` : ""}`;
   if (field.values) return [["", unset], ...[...new Set([...field.values, value])].filter(Boolean).map(pair)];
   if (field.type !== "bool" || !field.optional) return undefined;
   return [

@@ -4,7 +4,7 @@ import type { Api } from "../api/types";
 import { Properties, type Property } from "../components/Properties";
 import { resourceUrl } from "../routes";
 import type { Data } from "./data";
-import { fieldsOf, fieldTitle, isMap, type Field, type ScalarType } from "./fields";
+import { fieldsOf, fieldTitle, isMap, itemTitle, type Field, type ScalarType } from "./fields";
 import { format, formatFree } from "./notation";
 
 interface Props {
@@ -35,7 +35,13 @@ export function SpecView({ message, spec, references }: Props) {
     .map((field): Property => {
       const items = field.list ? (spec[field.name] as unknown[]) : [spec[field.name]];
       const nested = field.type === "block" || isMap(field);
-      const value = items.map((item, i) => <div key={i}>{valueOf(field, item, references)}</div>);
+      const numbered = field.type === "block" && items.length > 1;
+      const value = items.map((item, i) => (
+        <div key={i}>
+          {numbered && <b>{`${itemTitle(field)} ${i + 1}`}</b>}
+          {valueOf(field, item, references)}
+        </div>
+      ));
       return { title: fieldTitle(field), help: field.help, value, nested };
     });
   return rows.length > 0 ? <Properties rows={rows} /> : <small>Default settings</small>;

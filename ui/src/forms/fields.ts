@@ -30,6 +30,10 @@ export const fieldsOf = (message = "") => (messages as Record<string, Field[] | 
 export const isMap = (field: Field) => ["map", "counts", "free"].includes(field.type);
 
 /** itemTitle names a field's value, or one of its values if it is a list. */
-export const itemTitle = (field: Field) => titleOf(field.spelling ?? field.name);
+export function itemTitle({ name, spelling, type, list }: Field): string {
+  // A block's name in HCL can differ from its list's: the blocks of "rules" are called "allow".
+  const isPlural = type === "block" && list && spelling && name.endsWith("s");
+  return titleOf(isPlural ? name.slice(0, -1) : (spelling ?? name));
+}
 
 export const fieldTitle = (field: Field) => (field.list ? titleOf(field.name) : itemTitle(field));

@@ -104,7 +104,7 @@ function JobStates({ fleet: { jobs } }: { fleet: Fleet }) {
       <div className="row">
         {present.length === 0 && <small>The cluster has no jobs.</small>}
         {present.map((state) => (
-          <Link key={state} className={`notice ${toneOf(state)}`} href={`/jobs?status=${state}`}>
+          <Link key={state} className={`notice ${toneOf(state)}`} href={`/jobs?status=${state}&owned=all`}>
             {count(jobs[state])} {state}
           </Link>
         ))}

@@ -34,8 +34,12 @@ export function Problems() {
   const hrefOf = (p: Problem) => pages[p.kind]?.(p) ?? (kinds.some((k) => k.name === p.kind) && resourceUrl(p));
   const actions = (
     <>
-      <Link href={kindUrl("notification")}>Notifications</Link>
-      <Link href={kindUrl("silence")}>Silences</Link>
+      <Link className="button" href={kindUrl("notification")}>
+        Notifications
+      </Link>
+      <Link className="button" href={kindUrl("silence")}>
+        Silences
+      </Link>
     </>
   );
   return (

@@ -20,8 +20,9 @@ export function Setup() {
 
 function Steps() {
   const [nodes, pools, networks] = [useNames("node"), useNames("storage_pool"), useNames("external_network")];
-  const [namespaces, images] = [useNames("namespace"), useNames("image")];
-  if (!nodes || !pools || !networks || !namespaces || !images) return null;
+  const [namespaces, images, vms] = [useNames("namespace"), useNames("image"), useNames("vm")];
+  if (!nodes || !pools || !networks || !namespaces || !images || !vms) return null;
+  if (vms.length > 0) return null; // the list of jobs omits VMs too
   const steps: [title: string, done: boolean, text: ReactNode][] = [
     [
       "Add a host",

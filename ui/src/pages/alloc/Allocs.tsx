@@ -78,6 +78,7 @@ export function AllocList(scope: { namespace: string; job?: string }) {
             empty="No allocations match."
             columns={{
               Instance: (a) => <Link href={allocUrl(a.id)}>{allocName(a)}</Link>,
+              ...(scope.namespace === "*" && { Namespace: (a: Api<"Alloc">) => a.namespace }),
               ID: (a) => <code>{shortId(a.id)}</code>,
               Status: (a) => <AllocStatus alloc={a} />,
               Version: (a) => a.job_version,

@@ -132,12 +132,14 @@ const Fields = () => (
     </fieldset>
     <details>
       <summary>Recurring periods</summary>
-      <div className="tiles">
-        <Field label="Begin (cron)" name="begin" placeholder="0 8 * * 1-5" />
-        <Field label="End (cron)" name="end" placeholder="0 18 * * 1-5" />
-        <Field label="Time zone" name="time_zone" placeholder="UTC" />
+      <div className="stack">
+        <div className="tiles">
+          <Field label="Begin (cron)" name="begin" placeholder="0 8 * * 1-5" />
+          <Field label="End (cron)" name="end" placeholder="0 18 * * 1-5" />
+          <Field label="Time zone" name="time_zone" placeholder="UTC" />
+        </div>
+        <Field label="Let work run past the end of a period" name="keep_running" type="checkbox" />
       </div>
-      <Field label="Let work run past the end of a period" name="keep_running" type="checkbox" />
     </details>
   </>
 );

@@ -49,7 +49,7 @@ export function Jobs() {
           </button>
         )}
         <button aria-pressed={Boolean(owned)} onClick={() => setOwned(owned ? "" : "all")}>
-          Show jobs of load balancers
+          Show jobs of VMs and load balancers
         </button>
       </div>
       <Load query={jobs}>

@@ -33,7 +33,7 @@ export function Networks() {
       <div className="row">
         Manage:
         {Object.entries(links).map(([kind, name]) => (
-          <Link key={kind} href={kindUrl(kind)}>
+          <Link key={kind} className="button" href={kindUrl(kind)}>
             {name}
           </Link>
         ))}

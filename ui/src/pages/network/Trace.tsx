@@ -18,7 +18,7 @@ export function Trace({ namespace }: { namespace: string }) {
   return (
     <>
       <form
-        className="row"
+        className="row bottom"
         onSubmit={(event) => {
           event.preventDefault();
           trace.mutate(formOf(event.currentTarget));

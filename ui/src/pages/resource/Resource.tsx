@@ -3,7 +3,7 @@ import { Link, useLocation } from "wouter";
 import { api, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
 import { Action } from "../../components/Action";
-import { Facts, Page, Tabs } from "../../components/layout";
+import { Badge, Facts, Page, Tabs, toneOf } from "../../components/layout";
 import { ResourceDetails, ResourceEditor } from "../../components/lazy";
 import { Empty, Load, Loading } from "../../components/Load";
 import { inSentence, time, titleOf } from "../../format";
@@ -14,7 +14,7 @@ import { Maintenance } from "../fleet/Maintenance";
 import { Rebalancing } from "../fleet/Rebalancing";
 import { Ceph } from "../volume/Ceph";
 import { Replication } from "../volume/Replication";
-import { needOf, ResourceStatus, type Kind } from "./kind";
+import { needOf, stateOf, type Kind } from "./kind";
 import { Notification } from "./Notification";
 
 interface Props {
@@ -66,9 +66,10 @@ export function Resource({ kind, namespace, name, tab }: Props) {
       {(r) => (
         <Page
           title={kind.fixed_name ? titleOf(kind.name) : r.name}
-          status={<ResourceStatus resource={r} />}
+          status={<Badge status={stateOf(r)} />}
           actions={editable && !r.delete_time && actions}
         >
+          {r.status?.reason && <p className={`notice ${toneOf(stateOf(r))}`}>{r.status.reason}</p>}
           <Facts
             facts={{
               Kind: <Link href={kindUrl(r.kind)}>{titleOf(r.kind)}</Link>,

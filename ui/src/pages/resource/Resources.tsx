@@ -6,7 +6,7 @@ import { Page } from "../../components/layout";
 import { listOptions, Pager, Search, useList, useNamespace } from "../../components/lists";
 import { Load } from "../../components/Load";
 import { byName, Table } from "../../components/Table";
-import { instant, time, titleOf } from "../../format";
+import { instant, isTime, time, titleOf } from "../../format";
 import { kindUrl, resourceUrl } from "../../routes";
 import { menuTitle } from "../../shell/menu";
 import { needOf, ResourceStatus, stateOf, useKinds, type Kind } from "./kind";
@@ -50,6 +50,7 @@ export function Resources({ kind }: { kind: Kind }) {
   type Row = Api<"Resource">;
   // The space keeps a kind's column from replacing a standard one with the same heading.
   const own = kind.columns.map((title, i) => [`${titleOf(title)} `, (r: Row) => r.columns[i] ?? ""] as const);
+  const cells = own.map(([title, text]) => [title, (r: Row) => (isTime(text(r)) ? time(text(r)) : text(r))] as const);
   return (
     <Page title={menuTitle(kindUrl(kind.name)) ?? titleOf(kind.name)} actions={create}>
       <p className="muted">{kind.description}</p>
@@ -67,10 +68,15 @@ export function Resources({ kind }: { kind: Kind }) {
                 Name: (r) => <Link href={resourceUrl(r)}>{r.name}</Link>,
                 ...(kind.scope === "namespace" && { Namespace: (r: Row) => r.namespace }),
                 Status: (r) => <ResourceStatus resource={r} />,
-                ...Object.fromEntries(own),
+                ...Object.fromEntries(cells),
                 Created: (r) => time(r.create_time),
               }}
-              sortBy={{ Name: byName, Status: stateOf, Created: (r) => instant(r.create_time) }}
+              sortBy={{
+                ...Object.fromEntries(own),
+                Name: byName,
+                Status: stateOf,
+                Created: (r) => instant(r.create_time),
+              }}
             />
             <Pager next={page.next_page_token} />
           </div>

@@ -8,6 +8,7 @@ import { useNamespace } from "../../components/lists";
 import { Load, Warnings } from "../../components/Load";
 import { byName, Table } from "../../components/Table";
 import { mib, time } from "../../format";
+import { kindUrl, resourceUrl } from "../../routes";
 import { RestoreAsVm } from "../vm/copies";
 
 /** Backups lists the backups of volumes and VMs at all backup targets. */
@@ -69,9 +70,13 @@ function Targets() {
       <Table
         rows={targets}
         id={byName}
-        empty="No backup targets. Create one under Resources."
+        empty={
+          <>
+            No backup targets. An operator can <Link href={`${kindUrl("backup_target")}/new`}>create one</Link>.
+          </>
+        }
         columns={{
-          Name: (t) => <Link href="/resources/backup_target">{t.name}</Link>,
+          Name: (t) => <Link href={resourceUrl(t)}>{t.name}</Link>,
           Location: (t) => t.columns[0],
           Status: (t) => (
             <>
