@@ -17,6 +17,7 @@ import (
 	"github.com/berthd/berth/internal/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/feature"
 	"github.com/berthd/berth/server/internal/workload/owned"
 	"github.com/berthd/berth/server/state"
 )
@@ -80,7 +81,7 @@ func (m *Manager) applyGateway(ctx context.Context, r *berthv1.Resource, spec *b
 		err = owned.Sync(ctx, m.cfg.Leader, r, job)
 	}
 	if err != nil {
-		return 0, err
+		return 0, feature.FirstCause(err)
 	}
 	details := &berthv1.PeerGatewayStatus{Job: name}
 	public, addressProblem := m.syncFloatingIP(ctx, r, spec)
