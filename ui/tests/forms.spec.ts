@@ -92,6 +92,8 @@ test("every kind is created and edited in its form, and nothing else changes", a
   await visit(page, "resources/nat64/new");
   await expect(page.getByLabel("DNS64", { exact: true })).toContainText("Default (Yes)");
   await expect(button(page, "Add mapping")).toBeVisible();
+  await visit(page, "resources/notification/new");
+  await expect(page.getByLabel("URL", { exact: true })).toBeVisible();
   await visit(page, "absent");
   await expect(page.getByRole("heading", { level: 1 })).toHaveText("Page not found");
   await shot(page, "not-found");

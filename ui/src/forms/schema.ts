@@ -9,14 +9,20 @@ export type Schema = RJSFSchema & {
   common?: boolean;
 };
 
+/** alternatives lists the common fields that a message's example cannot set together with its own. */
+const alternatives: Record<string, string[]> = {
+  "berth.v1.Notification": ["url", "credentials"],
+  "berth.v1.StoragePool": ["local", "filesystem", "lun", "csi", "lvm"],
+};
+
 function entrySchema({ type }: Field): Schema {
   const text = (field: Field): Schema => ({ type: "string", field, common: true });
   const value = text({ name: "value", type: type === "counts" ? "integer" : "string" });
   return { type: "object", properties: { key: text({ name: "key", type: "string" }), value } };
 }
 
-function fieldSchema(field: Field, examples: unknown[]): Schema {
-  const common = field.required || field.label || examples.length > 0;
+function fieldSchema(message: string, field: Field, examples: unknown[]): Schema {
+  const common = field.required || field.label || examples.length > 0 || alternatives[message]?.includes(field.name);
   if (isMap(field)) return { type: "array", items: entrySchema(field), field, common };
   if (field.type !== "block" && !field.list) return { type: "string", field, common };
   const items: Schema = field.message ? schemaOf(field.message, examples as Data[]) : { type: "string" };
@@ -31,6 +37,6 @@ export function schemaOf(message: string, examples: Data[]): Schema {
   return {
     type: "object",
     required: fields.filter((field) => field.required).map((field) => field.name),
-    properties: Object.fromEntries(fields.map((field) => [field.name, fieldSchema(field, valuesOf(field))])),
+    properties: Object.fromEntries(fields.map((field) => [field.name, fieldSchema(message, field, valuesOf(field))])),
   };
 }
