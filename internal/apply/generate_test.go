@@ -135,6 +135,8 @@ func (g generator) fields(kind, name string) string {
 		return `"failure_domain": "host"`
 	case "replication": // it is never pruned, so a later one cannot take its VM
 		return fmt.Sprintf(`"vm": %q`, name)
+	case "storage_pool": // a Ceph pool has only one mirror
+		return fmt.Sprintf(`"rbd": {"monitors": ["192.0.2.11"], "pool": %q}`, name)
 	case "cluster_backup":
 		return fmt.Sprintf(`"target": %q`, pick(g, names...))
 	case "notification": // no job has that name, so nothing is sent

@@ -95,7 +95,8 @@ func checkPool(view *state.View, pool string, spec *berthv1.PoolMirror) error {
 	case rbd.GetCeph() != "" && spec.GetCredentials() != "":
 		return problem.New(problem.Invalid, "credentials", "Berth creates the peer's user in the Ceph cluster that it runs").WithRemedy("remove credentials")
 	}
-	return nil
+	// A mirror can be admitted before its pool exists.
+	return resource.PoolMirror.Admit(resource.Admission{State: view, Ref: resource.PoolMirror.Ref("", pool)}, spec)
 }
 
 // site returns what the peer in a region needs to read a pool.
