@@ -48,10 +48,10 @@ test("a job shows its scaling decisions and usage, and so does a node", async ({
   await page.unrouteAll({ behavior: "ignoreErrors" });
 
   await tab(page, "Usage");
-  await expect(card(page, "web: Memory use")).toContainText("Means of 1 min");
+  await expect(card(page, "web: Memory use")).toContainText("Averages over 1 min");
   await shot(page, "job-usage");
   await button(page, "Last 24h").click();
-  await expect(card(page, "web: CPU use")).toContainText("Means of 30 min");
+  await expect(card(page, "web: CPU use")).toContainText("Averages over 30 min");
 
   await page.goto(`nodes/${berth("node", "status", "-t", "{{range .}}{{.id}}{{end}}")}`);
   await expect(card(page, "CPU use")).toContainText("cores");

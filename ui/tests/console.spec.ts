@@ -168,16 +168,21 @@ test("forms and lists", async ({ page }) => {
 
   await open(page, "Variables");
   await button(page, "Create").click();
-  await page.getByLabel("Name", { exact: true }).fill("app/db");
+  await page.getByLabel("Name", { exact: true }).fill("app db");
   await page.getByLabel("Key").fill("password");
   await page.getByLabel("Value").fill(markup);
+  await button(page.getByRole("dialog"), "Create").click();
+  await expect(page.getByRole("alert")).toContainText(/^Name: /);
   await shot(page, "dialog");
+  await page.getByLabel("Name", { exact: true }).fill("app/db");
   await button(page.getByRole("dialog"), "Create").click();
   await expect(page.getByRole("row", { name: "app/db" })).toContainText("password");
   expect(berth("var", "get", "app/db")).toContain(markup);
   await shot(page, "variables");
   await confirm(page, page, "Delete", "values of password are permanently deleted");
-  await expect(page.getByText("No variables match.")).toBeVisible();
+  await expect(page.getByText("No variables. Variables are")).toBeVisible();
+  await page.getByLabel("Search variables").fill("absent");
+  await expect(page.getByText("No variables match.", { exact: true })).toBeVisible();
 
   const pages = {
     Nodes: "n1",
@@ -187,7 +192,7 @@ test("forms and lists", async ({ page }) => {
     Volumes: "data",
     "Recycle bin": "is empty",
   };
-  for (const [name, text] of Object.entries({ ...pages, Machines: "No machines match", Jobs: "web" })) {
+  for (const [name, text] of Object.entries({ ...pages, Machines: "No machines. Enroll", Jobs: "web" })) {
     await open(page, name);
     await expect(page.getByRole("heading", { name, level: 1 })).toBeVisible();
     await expect(page.getByRole("main")).toContainText(text);
@@ -258,7 +263,7 @@ test("a tenant creates, snapshots, clones and stops a VM", async ({ page }) => {
   await expect(row(page, "Select db")).toBeVisible();
   await page.getByLabel("Select all").check();
   await confirm(page, page, "Delete", "red/copy, red/db");
-  await expect(page.getByText("No VMs match.")).toBeVisible();
+  await expect(page.getByText("No VMs.")).toBeVisible();
 });
 
 test("enroll and delete a machine", async ({ page }) => {
@@ -271,7 +276,7 @@ test("enroll and delete a machine", async ({ page }) => {
   await expect(page.getByRole("heading", { name: "m1" })).toBeVisible();
   await shot(page, "machine");
   await confirm(page, page, "Delete", "BMC credentials");
-  await expect(page.getByText("No machines match")).toBeVisible();
+  await expect(page.getByText("No machines. Enroll")).toBeVisible();
 });
 
 test("a viewer is refused", async ({ page }) => {

@@ -166,7 +166,7 @@ test.describe(() => {
     await button(page, "Create").click();
     await fill(dialog(page), { Name: "course", Namespaces: "default", Start: "2100-01-04T09:00" });
     await page.keyboard.press("Enter");
-    await expect(page.getByRole("alert")).toContainText("has no nodes");
+    await expect(page.getByRole("alert")).toContainText("Node IDs: the reservation has no nodes");
     await page.getByText("Recurring periods").click();
     await fill(dialog(page), { Nodes: "n1, n2", "Begin (cron)": "0 8 * * 1", "End (cron)": "0 18 * * 1" });
     await inspect(page, "reservation-dialog");

@@ -31,9 +31,9 @@ test("an incident shows its timeline and evidence, and its node the condition an
   await expect(row(card(page, "Timeline"), "quarantined")).toContainText("needs an operator");
   await expect(card(page, "Evidence")).toContainText("kernel BUG at <img src=/injected>");
   await shot(page, "incident");
-  await button(page, "Close").click();
+  await button(page, "Close incident").click();
   await page.getByLabel("Note").fill("replaced the DIMM");
-  await button(page.getByRole("dialog"), "Close").click();
+  await button(page.getByRole("dialog"), "Close incident").click();
   await expect(row(card(page, "Timeline"), "closed")).toContainText("replaced the DIMM");
   await expect.poll(() => berth("node", "status", "-t", "{{.eligibility}}", "n1")).toBe("eligible");
 });

@@ -46,5 +46,5 @@ test("follow a machine's inspection, and operate it", async ({ page }) => {
   await button(page, "End maintenance").click();
   await expect(button(page, "Maintenance")).toBeVisible();
   await confirm(page, page, "Delete", "BMC credentials");
-  await expect(page.getByText("No machines match")).toBeVisible();
+  await expect(page.getByText("No machines. Enroll")).toBeVisible();
 });

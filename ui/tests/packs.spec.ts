@@ -10,6 +10,7 @@ test("the catalogue makes a form from a pack's variables, and reports a wrong va
   await page.getByLabel("Name", { exact: true }).fill("orders");
   await button(page, "Preview").click();
   await expect(card(page, "Progress")).toContainText("job/orders");
+  await expect(card(page, "Progress")).toContainText("This is a preview.");
   await shot(page, "pack-install");
   const size = page.locator('[name="values.size"]');
   const initial = await size.inputValue();
@@ -18,6 +19,7 @@ test("the catalogue makes a form from a pack's variables, and reports a wrong va
   await button(page, "Install").click();
   await expect(page.getByRole("alert")).toContainText("size");
   await expect(page.getByRole("alert")).toBeInViewport();
+  await expect(card(page, "Progress")).not.toContainText("This is a preview.");
 
   await size.fill(`${initial}\n`);
   await expect(size).toHaveAttribute("rows", "2");

@@ -104,7 +104,7 @@ test("a tenant edits a resource in its form and as HCL, and finds it by keyboard
   await button(page, "Review").click();
   await expect(card(page, "Changes")).toContainText("The spec is unchanged.");
   await confirm(page, page, "Delete", "permanently deleted");
-  await expect(page.getByText("No resources match.")).toBeVisible();
+  await expect(page.getByText("No resources.")).toBeVisible();
   await expect(page.getByRole("navigation", { name: "Main" }).locator("a", { hasText: "Tokens" })).toHaveCount(0);
 });
 
@@ -112,7 +112,7 @@ test("the chosen project applies to lists and forms, and the menu fits a laptop"
   await page.setViewportSize({ width: 1280, height: 620 });
   await signIn(page, ADMIN, "jobs/default/vm");
   await page.getByLabel("Current project").selectOption("red");
-  await expect(page.getByText("No jobs match.")).toBeVisible();
+  await expect(page.getByText("No jobs.")).toBeVisible();
   await page.goto("volumes");
   await button(page, "Create").click();
   await expect(page.getByRole("dialog").getByLabel("Namespace")).toHaveValue("red");

@@ -251,5 +251,5 @@ test("list the backups of a VM that has no host", async ({ page }) => {
   await expect(row(page, "Select legacy")).toBeVisible();
   await page.getByLabel("Select all").check();
   await confirm(page, page, "Delete", "These jobs are purged with all of their tasks: legacy");
-  await expect(page.getByText("No VMs match.")).toBeVisible();
+  await expect(page.getByText("No VMs.")).toBeVisible();
 });

@@ -79,7 +79,7 @@ export function Action({ label, need, run, obstacle, subject, title, children, t
         >
           {children}
           <Warnings warnings={warnings} />
-          <ErrorBox error={action.error} />
+          <ErrorBox error={action.error} labelled />
           <div className="row end">
             <button type="button" onClick={() => setOpen(false)}>
               Cancel

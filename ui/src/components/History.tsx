@@ -66,7 +66,7 @@ function Series<P extends { time: string }>({ title, step, points, value, format
   });
   return (
     <Chart title={title} lines={lines} format={format} stale={end - measuredUntil > 30_000}>
-      Peak {format(Math.max(...points.map(value)))}. Means of {duration(step)} since {time(points[0]?.time)}.
+      Peak {format(Math.max(...points.map(value)))}. Averages over {duration(step)} since {time(points[0]?.time)}.
     </Chart>
   );
 }

@@ -1,24 +1,34 @@
 import type { ReactNode } from "react";
 import { ApiError, kindOf } from "../api/client";
 import type { Api } from "../api/types";
+import { titleOf } from "../format";
 
-export function Problem({ problem }: { problem: Api<"Problem"> }) {
-  if (problem.causes.length > 0) return problem.causes.map((cause, i) => <Problem key={i} problem={cause} />);
+/** labelOf returns the label of a request's field: "reservation.node_ids" is "Node IDs". Other paths have none. */
+function labelOf(field: string) {
+  const name = /^(?:[a-z_]+\.)*([a-z_]+)$/.exec(field)?.[1];
+  return name && titleOf(name.replace(/_(bytes|mib|milli)$/, ""));
+}
+
+/** Problem shows an error of the API. `labelled` names its field as a form does, instead of by its path. */
+export function Problem({ problem, labelled }: { problem: Api<"Problem">; labelled?: boolean }) {
+  if (problem.causes.length > 0)
+    return problem.causes.map((cause, i) => <Problem key={i} problem={cause} labelled={labelled} />);
+  const label = labelled && labelOf(problem.field);
   return (
     <p>
-      {problem.field && <code>{problem.field}: </code>}
+      {label ? `${label}: ` : problem.field && <code>{problem.field}: </code>}
       {problem.reason}
       {problem.remedy && <span className="remedy">{problem.remedy}</span>}
     </p>
   );
 }
 
-export function ErrorBox({ error }: { error: unknown }) {
+export function ErrorBox({ error, labelled }: { error: unknown; labelled?: boolean }) {
   if (!error) return null;
   const message = error instanceof Error ? error.message : "The request failed.";
   return (
     <div className="notice bad" role="alert">
-      {error instanceof ApiError ? <Problem problem={error.problem} /> : <p>{message}</p>}
+      {error instanceof ApiError ? <Problem problem={error.problem} labelled={labelled} /> : <p>{message}</p>}
     </div>
   );
 }

@@ -1,5 +1,6 @@
 import { keepPreviousData } from "@tanstack/react-query";
 import { useContext } from "react";
+import { useSearchParams } from "wouter";
 import { useParam } from "../routes";
 import { ProjectContext } from "../shell/project";
 
@@ -47,6 +48,16 @@ export function Filter({ param, options }: { param: string; options: string[] })
       ))}
     </select>
   );
+}
+
+/** viewParams are the parameters of the URL that filter no rows out of a namespace's list. */
+const viewParams = ["namespace", "sort", "runs", "owned"];
+
+/** NoRows is the text of an empty list. It shows `hint` unless a filter may have hidden the rows. */
+export function NoRows({ noun, hint = "" }: { noun: string; hint?: string }) {
+  const [params] = useSearchParams();
+  const filtered = [...params.keys()].some((name) => !viewParams.includes(name));
+  return filtered ? `No ${noun} match.` : `No ${noun}. ${hint}`;
 }
 
 export function Pager({ next }: { next: string }) {

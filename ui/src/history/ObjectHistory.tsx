@@ -96,5 +96,12 @@ function actorName(actor?: Api<"Actor">) {
 
 function NextStep({ command }: { command: string }) {
   const id = /^berth history result (\d+-\d+)$/.exec(command)?.[1];
-  return id ? <Link href={resultUrl(id)}>Result</Link> : command && <code>{command}</code>;
+  if (id) return <Link href={resultUrl(id)}>Result</Link>;
+  return (
+    command && (
+      <div>
+        <small>Next step:</small> <code>{command}</code>
+      </div>
+    )
+  );
 }

@@ -3,7 +3,7 @@ import { api, useQuery } from "../api/client";
 import type { Api } from "../api/types";
 import { Action } from "../components/Action";
 import { Badge } from "../components/layout";
-import { listOptions, Pager, Search, useList, useNamespace } from "../components/lists";
+import { listOptions, NoRows, Pager, Search, useList, useNamespace } from "../components/lists";
 import { Load } from "../components/Load";
 import { Table } from "../components/Table";
 import { bytes, instant, num, time } from "../format";
@@ -41,7 +41,7 @@ export function ContainerImages() {
             <Table
               rows={page.images}
               id={(i) => nameOf(i) + i.digest}
-              empty="No images match. Upload an archive, or push one with docker push."
+              empty={<NoRows noun="images" hint="Upload an archive, or push one with docker push." />}
               columns={{
                 Name: (i) => (
                   <>

@@ -2,7 +2,7 @@ import { api, useQuery } from "../api/client";
 import type { Api } from "../api/types";
 import { Action } from "../components/Action";
 import { Badge, Page, Tabs } from "../components/layout";
-import { listOptions, Pager, Search, useList, useNamespace } from "../components/lists";
+import { listOptions, NoRows, Pager, Search, useList, useNamespace } from "../components/lists";
 import { Load } from "../components/Load";
 import { NamespaceField } from "../components/namespace";
 import { Table } from "../components/Table";
@@ -43,7 +43,7 @@ function VMImages() {
             <Table
               rows={page.images}
               id={(i) => `${i.namespace}/${i.name}@${i.digest}`}
-              empty="No images match. Upload one, or download one from the catalogue."
+              empty={<NoRows noun="images" hint="Upload one, or download one from the catalogue." />}
               columns={{
                 Name: (i) => (
                   <>

@@ -3,7 +3,7 @@ import { api, useQuery } from "../api/client";
 import type { Api } from "../api/types";
 import { Action, Field, type Form } from "../components/Action";
 import { Page } from "../components/layout";
-import { listOptions, Pager, Search, useList, useNamespace } from "../components/lists";
+import { listOptions, NoRows, Pager, Search, useList, useNamespace } from "../components/lists";
 import { Load } from "../components/Load";
 import { NamespaceField } from "../components/namespace";
 import { Table } from "../components/Table";
@@ -62,7 +62,7 @@ export function Variables() {
             <Table
               rows={page.variables}
               id={(v) => `${v.namespace}/${v.name}`}
-              empty="No variables match. Variables are key/value data for task templates."
+              empty={<NoRows noun="variables" hint="Variables are key/value data for task templates." />}
               columns={{
                 Name: (v) => v.name,
                 Namespace: (v) => v.namespace,

@@ -4,7 +4,7 @@ import { api, kindOf, result, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
 import { Action, Field, listOf, type Form } from "../../components/Action";
 import { Page } from "../../components/layout";
-import { listOptions, Pager, Search, useList } from "../../components/lists";
+import { listOptions, NoRows, Pager, Search, useList } from "../../components/lists";
 import { Load } from "../../components/Load";
 import { byName, Table } from "../../components/Table";
 import { count, mib, milli, num } from "../../format";
@@ -92,7 +92,7 @@ export function Namespaces() {
             <Table
               rows={page.namespaces}
               id={byName}
-              empty="No namespaces match."
+              empty={<NoRows noun="namespaces" />}
               columns={{
                 Name: (n) => <Link href={`/jobs?${new URLSearchParams({ namespace: n.name })}`}>{n.name}</Link>,
                 Description: (n) => n.description,

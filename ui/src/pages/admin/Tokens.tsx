@@ -4,7 +4,7 @@ import type { Api } from "../../api/types";
 import { CallerContext, useCan } from "../../auth/session";
 import { Action, Field, listOf, type Form } from "../../components/Action";
 import { Badge, Page } from "../../components/layout";
-import { listOptions, Pager, Search, useList } from "../../components/lists";
+import { listOptions, NoRows, Pager, Search, useList } from "../../components/lists";
 import { Load } from "../../components/Load";
 import { byId, Table } from "../../components/Table";
 import { instant, time } from "../../format";
@@ -64,7 +64,7 @@ export function TokenTable({ tokens }: { tokens: Token[] }) {
     <Table
       rows={tokens}
       id={byId}
-      empty="No tokens match."
+      empty={<NoRows noun="tokens" />}
       columns={{
         Name: (t) => (t.id === own ? `${t.name} (this browser)` : t.name),
         ID: (t) => <code>{t.id}</code>,

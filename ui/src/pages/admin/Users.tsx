@@ -5,7 +5,7 @@ import { confirmable } from "../../auth/confirm";
 import { CallerContext } from "../../auth/session";
 import { Action, Field, listOf, type Form } from "../../components/Action";
 import { Badge, Page } from "../../components/layout";
-import { listOptions, Pager, Search, useList } from "../../components/lists";
+import { listOptions, NoRows, Pager, Search, useList } from "../../components/lists";
 import { Load } from "../../components/Load";
 import { byId, Table } from "../../components/Table";
 import { instant, time } from "../../format";
@@ -60,7 +60,7 @@ export function Users() {
             <Table
               rows={page.users}
               id={byId}
-              empty="No users match."
+              empty={<NoRows noun="users" />}
               columns={{
                 Name: (u) => (u.display_name ? `${u.name} (${u.display_name})` : u.name),
                 Source: (u) =>

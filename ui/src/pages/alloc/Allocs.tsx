@@ -2,7 +2,7 @@ import { Link } from "wouter";
 import { useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
 import { Badge, Page } from "../../components/layout";
-import { Filter, listOptions, Pager, Search, useList, useNamespace } from "../../components/lists";
+import { Filter, listOptions, NoRows, Pager, Search, useList, useNamespace } from "../../components/lists";
 import { Load } from "../../components/Load";
 import { byId, Table } from "../../components/Table";
 import { allocName, instant, num, shortId, time } from "../../format";
@@ -75,7 +75,7 @@ export function AllocList(scope: { namespace: string; job?: string }) {
           <Table
             rows={page.allocs.toSorted(order)}
             id={byId}
-            empty="No allocations match."
+            empty={<NoRows noun="allocations" />}
             columns={{
               Instance: (a) => <Link href={allocUrl(a.id)}>{allocName(a)}</Link>,
               ...(scope.namespace === "*" && { Namespace: (a: Api<"Alloc">) => a.namespace }),

@@ -19,7 +19,7 @@ function Details({ incident }: { incident: Api<"Incident"> }) {
   const { id, node_name, policy } = incident;
   const close = (
     <Action
-      label="Close"
+      label="Close incident"
       title={`Close incident ${id}?`}
       need={["node-write"]}
       run={(form) => api.POST("/v1/incidents/{id}/close", { params: { path: { id } }, body: { note: form("note") } })}

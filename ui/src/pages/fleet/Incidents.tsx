@@ -2,7 +2,7 @@ import { Link } from "wouter";
 import { useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
 import { Badge, Card, Page } from "../../components/layout";
-import { Filter, Search } from "../../components/lists";
+import { Filter, NoRows, Search } from "../../components/lists";
 import { Load } from "../../components/Load";
 import { Table } from "../../components/Table";
 import { count, duration, instant, seconds, time } from "../../format";
@@ -68,7 +68,7 @@ function IncidentTable({ incidents, sortable }: { incidents: Incident[]; sortabl
       <Table
         rows={rows}
         id={(i) => i.id}
-        empty="No incidents match."
+        empty={<NoRows noun="incidents" />}
         columns={{
           Incident: (i) => <Link href={incidentUrl(i.id)}>#{i.id}</Link>,
           Node: (i) => <Link href={nodeUrl(i.node_id)}>{i.node_name}</Link>,

@@ -4,7 +4,7 @@ import { useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
 import { useCan } from "../../auth/session";
 import { Badge, Page } from "../../components/layout";
-import { Filter, listOptions, Pager, Search, useList, useNamespace } from "../../components/lists";
+import { Filter, listOptions, NoRows, Pager, Search, useList, useNamespace } from "../../components/lists";
 import { Load } from "../../components/Load";
 import { Table } from "../../components/Table";
 import { instant, ratio, time } from "../../format";
@@ -81,7 +81,7 @@ function JobTable({ jobs }: { jobs: Summary[] }) {
     <Table
       rows={jobs}
       id={idOf}
-      empty="No jobs match."
+      empty={<NoRows noun="jobs" />}
       columns={{
         Name: (j) => (
           <span className="row">

@@ -105,7 +105,9 @@ function Operation({
       <Table
         rows={progress?.stages ?? []}
         id={byIndex}
-        empty={current ? "Waiting for a conductor." : "No stages were recorded."}
+        empty={
+          current ? "Waiting for a conductor: an agent of this zone with the driver metal." : "No stages were recorded."
+        }
         columns={{
           Stage: (s) => s.name,
           Started: (s) => time(s.start_time),

@@ -3,7 +3,7 @@ import { api, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
 import { Action, Choice, Field, type Form } from "../../components/Action";
 import { Badge, Page } from "../../components/layout";
-import { Filter, listOptions, Pager, Search, useList } from "../../components/lists";
+import { Filter, listOptions, NoRows, Pager, Search, useList } from "../../components/lists";
 import { Load } from "../../components/Load";
 import { byId, Table } from "../../components/Table";
 import { allocName } from "../../format";
@@ -47,7 +47,7 @@ export function Machines() {
             <Table
               rows={page.machines}
               id={byId}
-              empty="No machines match. Enroll a bare-metal server by its BMC address."
+              empty={<NoRows noun="machines" hint="Enroll a bare-metal server by its BMC address." />}
               columns={{
                 Name: (m) => <Link href={machineUrl(m.name)}>{m.name}</Link>,
                 Phase: (m) => <MachineStatus machine={m} />,

@@ -2,7 +2,7 @@ import { Link } from "wouter";
 import { useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
 import { Badge, Meter, Page } from "../../components/layout";
-import { Filter, listOptions, Pager, Search, useList } from "../../components/lists";
+import { Filter, listOptions, NoRows, Pager, Search, useList } from "../../components/lists";
 import { Load } from "../../components/Load";
 import { byId, Table } from "../../components/Table";
 import { num, plural, ratio, resources } from "../../format";
@@ -46,7 +46,7 @@ export function Nodes() {
             <Table
               rows={page.nodes}
               id={byId}
-              empty="No nodes match."
+              empty={<NoRows noun="nodes" />}
               columns={{
                 Name: (n) => <Link href={nodeUrl(n.id)}>{n.name}</Link>,
                 Status: (n) => (

@@ -38,7 +38,7 @@ function Input({ variable, value, fixed }: { variable: Variable; value: string; 
       <small>
         {description}
         {variable.file && value && " Without a new file, the current one stays."}
-        {!["string", "number", "bool"].includes(type) && ` (${type}, in JSON)`}
+        {!["string", "number", "bool"].includes(type) && ` (${type}, in HCL or JSON)`}
       </small>
     </label>
   );

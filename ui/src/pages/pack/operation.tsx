@@ -23,6 +23,7 @@ export function useOperation() {
   const [steps, setSteps] = useState<Step[]>([]);
   const [error, setError] = useState<unknown>();
   const [running, setRunning] = useState(false);
+  const [preview, setPreview] = useState(false);
   const started = steps.length > 0;
   useEffect(() => void document.getElementById("progress")?.scrollIntoView({ block: "end" }), [started, error]);
   /** run reports whether the operation has succeeded. */
@@ -36,6 +37,7 @@ export function useOperation() {
     setSteps([]);
     setError(undefined);
     setRunning(true);
+    setPreview("dry_run" in request && Boolean(request.dry_run));
     try {
       const sent = await withUploads(request, uploads, (object, message) =>
         setSteps([{ step: "image", object, message, diff: [], stdout: "", stderr: "", notes: "" }]),
@@ -51,7 +53,7 @@ export function useOperation() {
       void queries.invalidateQueries();
     }
   };
-  return { steps, error, running, run };
+  return { steps, error, running, preview, run };
 }
 
 function lineOf({ step, object, message, stdout, stderr }: Step): string {
@@ -59,12 +61,13 @@ function lineOf({ step, object, message, stdout, stderr }: Step): string {
   return `${[step, object, message].filter(Boolean).join("  ")}\n`;
 }
 
-export function Progress({ operation: { steps, error, running } }: { operation: Operation }) {
+export function Progress({ operation: { steps, error, running, preview } }: { operation: Operation }) {
   if (!running && !error && steps.length === 0) return null;
   const changed = steps.filter((step) => step.diff.length > 0);
   return (
     <div id="progress">
       <Card title="Progress" actions={running && <small>Closing this tab interrupts the operation.</small>}>
+        {preview && <p>This is a preview. The steps below have not been applied.</p>}
         <pre tabIndex={0} role="log" hidden={steps.length === 0} className="scroll">
           {steps.map(lineOf).join("")}
         </pre>

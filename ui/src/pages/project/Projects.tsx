@@ -5,7 +5,7 @@ import type { Api } from "../../api/types";
 import { confirmable } from "../../auth/confirm";
 import { Action, Choice, Field, optionsOf, type Form } from "../../components/Action";
 import { Badge, Page } from "../../components/layout";
-import { listOptions, Pager, Search, useList } from "../../components/lists";
+import { listOptions, NoRows, Pager, Search, useList } from "../../components/lists";
 import { Load } from "../../components/Load";
 import { byName, Table } from "../../components/Table";
 import { projectUrl } from "../../routes";
@@ -51,7 +51,7 @@ export function Projects() {
             <Table
               rows={page.namespaces.filter((n) => n.template || n.members.length > 0)}
               id={byName}
-              empty="No projects match."
+              empty={<NoRows noun="projects" />}
               columns={{
                 Name: (n) => <Link href={projectUrl(n.name)}>{n.name}</Link>,
                 Description: (n) => n.description,

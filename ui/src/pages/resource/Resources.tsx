@@ -3,7 +3,7 @@ import { useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
 import { useCan } from "../../auth/session";
 import { Page } from "../../components/layout";
-import { listOptions, Pager, Search, useList, useNamespace } from "../../components/lists";
+import { listOptions, NoRows, Pager, Search, useList, useNamespace } from "../../components/lists";
 import { Load } from "../../components/Load";
 import { byName, Table } from "../../components/Table";
 import { instant, isTime, time, titleOf } from "../../format";
@@ -63,7 +63,7 @@ export function Resources({ kind }: { kind: Kind }) {
             <Table
               rows={page.resources}
               id={(r) => `${r.namespace}/${r.name}`}
-              empty="No resources match."
+              empty={<NoRows noun="resources" />}
               columns={{
                 Name: (r) => <Link href={resourceUrl(r)}>{r.name}</Link>,
                 ...(kind.scope === "namespace" && { Namespace: (r: Row) => r.namespace }),

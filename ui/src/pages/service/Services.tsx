@@ -1,7 +1,7 @@
 import { Link } from "wouter";
 import { useQuery } from "../../api/client";
 import { Card, Facts, Meter, Page } from "../../components/layout";
-import { listOptions, Pager, Search, useList, useNamespace } from "../../components/lists";
+import { listOptions, NoRows, Pager, Search, useList, useNamespace } from "../../components/lists";
 import { Load } from "../../components/Load";
 import { Table } from "../../components/Table";
 import { ratio } from "../../format";
@@ -23,7 +23,7 @@ export function Services() {
             <Table
               rows={page.services}
               id={(s) => `${s.namespace}/${s.name}`}
-              empty="No services match. A job registers one with a service block."
+              empty={<NoRows noun="services" hint="A job registers one with a service block." />}
               columns={{
                 Name: (s) => <Link href={serviceUrl(s.namespace, s.name)}>{s.name}</Link>,
                 Namespace: (s) => s.namespace,

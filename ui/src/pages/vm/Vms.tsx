@@ -6,7 +6,7 @@ import type { Api } from "../../api/types";
 import { useCan, type Need } from "../../auth/session";
 import { Action } from "../../components/Action";
 import { Page } from "../../components/layout";
-import { Filter, listOptions, Pager, Search, useList, useNamespace } from "../../components/lists";
+import { Filter, listOptions, NoRows, Pager, Search, useList, useNamespace } from "../../components/lists";
 import { Load } from "../../components/Load";
 import { useProgress } from "../../components/progress";
 import { byName, Table } from "../../components/Table";
@@ -64,7 +64,7 @@ export function Vms() {
             <Table
               rows={vms}
               id={keyOf}
-              empty="No VMs match."
+              empty={<NoRows noun="VMs" />}
               columns={{
                 "": (vm) => (
                   <input

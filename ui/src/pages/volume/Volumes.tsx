@@ -3,7 +3,7 @@ import { api, useQuery } from "../../api/client";
 import { useCan } from "../../auth/session";
 import { Action, Choice, Field } from "../../components/Action";
 import { Badge, Page } from "../../components/layout";
-import { listOptions, Pager, Search, useList, useNamespace } from "../../components/lists";
+import { listOptions, NoRows, Pager, Search, useList, useNamespace } from "../../components/lists";
 import { Load } from "../../components/Load";
 import { NamespaceField } from "../../components/namespace";
 import { Table } from "../../components/Table";
@@ -60,7 +60,7 @@ export function Volumes() {
             <Table
               rows={page.volumes}
               id={(v) => `${v.namespace}/${v.name}/${v.node_id}`}
-              empty="No volumes match."
+              empty={<NoRows noun="volumes" />}
               columns={{
                 Name: (v) => (v.spec ? <Link href={volumeUrl(v.namespace, v.name)}>{v.name}</Link> : v.name),
                 Namespace: (v) => v.namespace || "all",
