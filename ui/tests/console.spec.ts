@@ -68,6 +68,7 @@ test("submit a job, read its logs and files, and use a terminal", async ({ page 
 
   await page.getByRole("link", { name: "web.web[0]" }).click();
   await expect(card(page, "Task server")).toContainText("started");
+  await expect(card(page, "History")).toContainText("placed");
   await shot(page, "alloc");
   await tab(page, "Logs");
   await expect(page.getByRole("log")).toContainText(`v1 ${markup}`);

@@ -50,6 +50,7 @@ test("an installed pack is drawn, upgraded, rolled back and uninstalled", async 
   await button(row(card(page, "Revisions"), "install"), "Roll back").click();
   await button(page.getByRole("dialog"), "Roll back").click();
   await expect(row(card(page, "Revisions"), "rollback")).toContainText("deployed");
+  await expect(card(page, "History")).toContainText("created pack");
   await shot(page, "pack-history");
 
   await button(page, "Uninstall").click();

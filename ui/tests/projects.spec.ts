@@ -66,6 +66,7 @@ test("an invited owner starts workloads, and adds and removes a member", async (
   await expect(button(card(bob, "Members"), "Add")).toBeDisabled();
   await act(page, card(page, "Service accounts"), "Create", { Name: "ci" });
   expect(berth("job", "status", "-token", await page.getByLabel("Secret").inputValue(), "web")).toContain("alice");
+  await expect(card(page, "History")).toContainText("bob");
   await shot(page, "project");
 
   // Another project needs a confirmation for the user whom alice has invited.

@@ -46,10 +46,10 @@ export function ObjectHistory(subject: Subject) {
   );
 }
 
-/** HistoryCard shows the latest events of an object, on a page without tabs. */
-export const HistoryCard = (subject: Subject) => (
+/** HistoryCard shows the latest events of an object, as a part of a page. `since` shortens the search. */
+export const HistoryCard = ({ since, ...subject }: Subject & { since?: string }) => (
   <Card title="History">
-    <Events {...subject} size={10} filters={{}} />
+    <Events {...subject} size={10} filters={{ since }} />
   </Card>
 );
 

@@ -9,6 +9,7 @@ import { Empty, Load } from "../../components/Load";
 import { Reconnect } from "../../components/Reconnect";
 import { byIndex, Table } from "../../components/Table";
 import { allocName, shortId, time } from "../../format";
+import { HistoryCard } from "../../history/ObjectHistory";
 import { allocUrl, jobUrl, nodeUrl, ownerUrl, useParam } from "../../routes";
 import { AllocServices, NotReady } from "../service/Instances";
 import { AllocStatus, isActive } from "./Allocs";
@@ -108,6 +109,7 @@ function Details({ alloc, tab }: { alloc: Api<"Alloc">; tab?: string }) {
       />
       <Tabs base={allocUrl(alloc.id)} names={tabs[driver] ?? tabs.exec!} current={tab} />
       <Section key={`${tab}/${task}`} alloc={alloc} task={task} tab={tab ?? ""} />
+      {!tab && <HistoryCard kind="alloc" namespace={alloc.namespace} name={alloc.id} since={alloc.create_time} />}
     </Page>
   );
 }

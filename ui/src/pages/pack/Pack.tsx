@@ -6,6 +6,7 @@ import { Badge, Card, Facts, Page, Tabs } from "../../components/layout";
 import { Load } from "../../components/Load";
 import { Table } from "../../components/Table";
 import { time } from "../../format";
+import { HistoryCard } from "../../history/ObjectHistory";
 import { packUrl } from "../../routes";
 import { Application } from "../service/Application";
 import { Lifecycle, PackActions, start, type Props } from "./actions";
@@ -53,7 +54,12 @@ function Details({ status, tab, ...props }: Props & { status: Api<"PackStatus">;
         </>
       )}
       {tab === "values" && info && <Upgrade key={pack.revision} {...props} info={info} values={status.values} />}
-      {tab === "history" && <History {...props} history={status.history} />}
+      {tab === "history" && (
+        <>
+          <History {...props} history={status.history} />
+          <HistoryCard kind="pack" namespace={pack.namespace} name={pack.name} />
+        </>
+      )}
     </Page>
   );
 }

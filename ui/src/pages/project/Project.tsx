@@ -4,6 +4,7 @@ import { useCan } from "../../auth/session";
 import { Card, Facts, Page } from "../../components/layout";
 import { Load } from "../../components/Load";
 import { useWorkloadDefaults } from "../../components/namespace";
+import { HistoryCard } from "../../history/ObjectHistory";
 import { Quota } from "../Quotas";
 import { Members } from "./Members";
 
@@ -38,6 +39,7 @@ export function Project({ name }: { name: string }) {
               <Quota name={name} />
             </Card>
             <Members namespace={name} />
+            <HistoryCard kind="namespace" namespace={name} name={name} />
           </>
         )}
       </Load>
