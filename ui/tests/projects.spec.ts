@@ -50,6 +50,9 @@ test("an invited owner starts workloads, and adds and removes a member", async (
   await page.getByRole("link", { name: "Run a container" }).click();
   await fill(page, { Name: "web", Image: "images.berth/shop/web:1", "Container port": "8080" });
   await button(page, "Review").click();
+  // A busy server refuses the calls of a tenant that exceeds its share.
+  const refusal = { status: 429, headers: { "Retry-After": "1" }, json: {} };
+  await page.route("**/v1/jobs/plan", (route) => route.fulfill(refusal), { times: 2 });
   await button(page, "Plan").click();
   await expect(card(page, "Plan for new job shop/web")).toBeVisible();
   await button(page, "Run").click();

@@ -38,11 +38,23 @@ export const queries = new QueryClient({
   },
 });
 
+/** fetchPatiently repeats a rate-limited call, which has had no effect, for up to 5 s. It repeats no upload. */
+async function fetchPatiently(request: Request): Promise<Response> {
+  const repeatable =
+    ["GET", "DELETE"].includes(request.method) || request.headers.get("Content-Type") === "application/json";
+  for (let retries = repeatable ? 5 : 0; retries > 0; retries--) {
+    const response = await fetch(request.clone());
+    if (response.status !== 429 || !response.headers.has("Retry-After")) return response;
+    await new Promise((resolve) => setTimeout(resolve, 1000));
+  }
+  return fetch(request);
+}
+
 /** send performs an authenticated request, and throws unless it succeeds. */
 export async function send(request: Request): Promise<Response> {
   const secret = token.get();
   if (secret && !request.headers.has("Authorization")) request.headers.set("Authorization", `Bearer ${secret}`);
-  const response = await fetch(request);
+  const response = await fetchPatiently(request);
   if (response.ok) return response;
   if (response.status === 401 && !request.url.includes("/v1/auth/")) {
     void queries.invalidateQueries({ queryKey: ["get", "/v1/auth/caller"] }); // returns to the login page
