@@ -85,7 +85,7 @@ export async function shotTabs(page, prefix, ...names) {
 
 /** Every test fails on a script error, a policy violation, injected markup or a request to another host. */
 export const test = base.extend({
-  page: async ({ page, baseURL }, use) => {
+  page: async ({ page, baseURL }, use, info) => {
     const faults = [];
     page.on("pageerror", (error) => faults.push(error.message));
     page.on("console", (message) => message.text().includes("Content Security Policy") && faults.push(message.text()));
@@ -96,6 +96,8 @@ export const test = base.extend({
       if (foreign || url.endsWith("/injected")) faults.push(`requested ${url}`);
     });
     await use(page);
+    if (info.errors.length > 0 && !page.isClosed())
+      console.log("Alerts:", await page.getByRole("alert").allInnerTexts());
     expect(faults).toEqual([]);
   },
 });

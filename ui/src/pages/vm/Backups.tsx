@@ -123,8 +123,13 @@ function List({ vm }: VmProps) {
   const targets = useNames("backup_target", "");
   const [target, setTarget] = useState("");
   const props = { vm, target };
-  // Each listing reads the backup target.
-  const list = useQuery("get", "/v1/backups", { params: { query: refOf(props) } }, polled(300_000));
+  // Each listing reads the backup target, so only one that has failed is repeated soon.
+  const list = useQuery(
+    "get",
+    "/v1/backups",
+    { params: { query: refOf(props) } },
+    { meta: { polled: true }, refetchInterval: ({ state }) => (state.error ? 10_000 : 300_000) },
+  );
   const { stream, meter } = useProgress();
   const [omitted, setOmitted] = useState<string[]>([]);
   const create = async (form: Form) => {
