@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
 )
@@ -38,7 +39,11 @@ func (s *Service) ListHostDisks(ctx context.Context, q *berthv1.ListHostDisksReq
 	group.SetLimit(listWorkers)
 	for i, node := range nodes {
 		group.Go(func() error {
-			result, err := s.send(ctx, node, cephTimeout, &berthv1.CephOrder{Action: &berthv1.CephOrder_ListDisks{ListDisks: true}})
+			order := &berthv1.CephOrder{Action: &berthv1.CephOrder_ListDisks{ListDisks: true}}
+			result, err := s.send(ctx, node, cephTimeout, order)
+			if problem.Is(err, problem.Unavailable) { // the first call after a power cut of the agent's server finds a dead connection
+				result, err = s.send(ctx, node, cephTimeout, order)
+			}
 			hosts[i] = cmp.Or(result.GetDisks(), &berthv1.HostDisks{})
 			if hosts[i].NodeId, hosts[i].NodeName = node.GetId(), node.GetName(); err != nil {
 				hosts[i].Problem = clip(err.Error())
