@@ -199,7 +199,7 @@ func usageUnderChaos(t *testing.T, seed uint64, duration time.Duration) {
 		l.follow()
 	}
 	l.heal()
-	for range 6 * 60 { // the longest interval between two attempts to copy is 5 minutes
+	for range 6 * 60 { // the servers reconnect, and then copy what they lack
 		time.Sleep(time.Second)
 		l.follow()
 	}

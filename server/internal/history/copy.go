@@ -13,9 +13,9 @@ import (
 const (
 	copyTimeout = 30 * time.Second
 	// maxCopyDelay is the longest interval between attempts. A server that has the records may be down.
-	maxCopyDelay = 5 * time.Minute
+	maxCopyDelay = time.Minute
 	// maxAnswers is how often a server is asked for records that it lacks. It may still be replaying its log.
-	maxAnswers = 10
+	maxAnswers = 15
 )
 
 // CopyHistory implements berthv1.HistoryPeerServiceServer.
