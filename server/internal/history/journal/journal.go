@@ -188,7 +188,7 @@ func (j *Journal) Lost() bool {
 	return lost
 }
 
-// Gapped returns a channel that signals a new gap.
+// Gapped returns a channel that signals a new gap, which Status then has.
 func (j *Journal) Gapped() <-chan struct{} { return j.gapped }
 
 // Status returns the journal's status. The caller must not modify its slices.
@@ -268,9 +268,6 @@ func (j *Journal) store(entries []Entry, expired []int64) error {
 	if err := j.file.update(&next, func(tx *bolt.Tx) error { return put(tx, &next, records) }); err != nil {
 		return err
 	}
-	if len(next.Spans.Gaps()) > len(j.meta.Spans.Gaps()) {
-		signal(j.gapped)
-	}
 	j.meta = next
 	return nil
 }
@@ -332,6 +329,12 @@ func (j *Journal) publish(err error) {
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
+	known := j.status.Spans.Gaps()
+	for _, gap := range j.meta.Spans.Gaps() {
+		if !slices.ContainsFunc(known, func(k Span) bool { return k.First <= gap.First && gap.Last <= k.Last }) {
+			signal(j.gapped)
+		}
+	}
 	if err != nil && j.status.Err == nil {
 		j.cfg.Log.Error("cannot write the history; retrying", "error", err)
 	}

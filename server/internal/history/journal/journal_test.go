@@ -281,3 +281,23 @@ func TestTruncatedWhileOpen(t *testing.T) {
 		t.Errorf("the file was not replaced: %+v", j.Status())
 	}
 }
+
+// A server that finds no gap after the signal stops copying.
+func TestStatusHasASignalledGap(t *testing.T) {
+	j := open(t, Config{})
+	err := j.write(func() error {
+		err := j.store([]Entry{entryAt(5, epoch, 1)}, nil)
+		if len(j.Gapped()) > 0 {
+			t.Error("the signal precedes the status")
+		}
+		return err
+	})
+	if err != nil || len(j.Gapped()) != 1 || len(j.Status().Spans.Gaps()) != 1 {
+		t.Fatalf("%d signals for the spans %v: %v", len(j.Gapped()), j.Status().Spans, err)
+	}
+	<-j.Gapped()
+	j.Append(entryAt(6, epoch, 1))
+	if mustSync(t, j); len(j.Gapped()) > 0 {
+		t.Error("a known gap is signalled again")
+	}
+}
