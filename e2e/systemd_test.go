@@ -70,6 +70,7 @@ var engineTests = map[string]string{
 	"qemu-disks": "TestScripts/vm_volumes",
 	"restic":     "TestScripts/backup_target",
 	"ceph":       "TestStorageFaults",
+	"ceph-hosts": "TestStorageBuckets",
 	"gobgp":      "TestSites/bgp",
 	"strongswan": "TestSites/vpn",
 	"tayga":      "TestSites/nat64",
