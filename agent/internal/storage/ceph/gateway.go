@@ -45,13 +45,21 @@ func (c client) ensureBucketPools(ctx context.Context, osds *osdMap, wanted bool
 	var group errgroup.Group
 	for _, name := range bucketPools {
 		if !slices.ContainsFunc(osds.Pools, func(p poolEntry) bool { return p.Name == name && p.Applications["rgw"] != nil }) {
-			group.Go(func() error {
-				return c.do(ctx, fmt.Sprintf("osd pool create %s %d --pg-num-min %[2]d --size %d", name, bucketGroups, copies), "osd pool application enable "+name+" rgw")
-			})
+			group.Go(func() error { return c.createBucketPool(ctx, name, copies) })
 		}
 	}
 	err := group.Wait()
 	return err == nil, err
+}
+
+func (c client) createBucketPool(ctx context.Context, name string, copies uint32) error {
+	create := fmt.Sprintf("osd pool create %s %d --pg-num-min %[2]d --size %d", name, bucketGroups, copies)
+	enable := "osd pool application enable " + name + " rgw"
+	// Without this flag, Ceph 18 creates no pool whose name starts with a dot, but exits with 0. Ceph 16 rejects the flag.
+	if strings.HasPrefix(name, ".") && c.do(ctx, create+" --yes-i-really-mean-it") == nil {
+		return c.do(ctx, enable)
+	}
+	return c.do(ctx, create, enable)
 }
 
 // gatewayAdmin runs radosgw-admin, which creates the pools for buckets if they are missing.
