@@ -10,7 +10,7 @@ base='systemd systemd-sysv udev dbus apparmor linux-image-amd64 initramfs-tools 
 # Installing these under emulation would take longer than the tests.
 engines='containerd runc containernetworking-plugins iptables qemu-system-x86 qemu-utils ovmf swtpm ovn-central ovn-host openvswitch-switch'
 others='haproxy tini catatonit bindfs xfsprogs restic fuse3 cryptsetup-bin lvm2 swtpm-tools ifupdown ifenslave ethtool busybox-static lxcfs git logrotate
-	ceph-common ceph-mon ceph-mgr ceph-osd ceph-mds ceph-fuse radosgw rbd-mirror s3cmd qemu-block-extra virtiofsd nfs-common
+	ceph-common ceph-mon ceph-mgr ceph-osd ceph-mds ceph-fuse radosgw rbd-mirror s3cmd faketime qemu-block-extra virtiofsd nfs-common
 	gobgpd bird2 tayga charon-systemd strongswan-swanctl
 	libcharon-extra-plugins libstrongswan-standard-plugins libstrongswan-extra-plugins'
 
