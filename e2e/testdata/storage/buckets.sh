@@ -9,7 +9,9 @@ bucket() { printf 'bucket "%s" {\n%s\n}\n' "$1" "$(printf '%s\n' "${@:2}")"; }
 # as TENANT COMMAND... runs a command with a tenant's token, in its namespace.
 as() { BERTH_NAMESPACE=$1 BERTH_TOKEN=$(cat "$LAB/$1.token") "${@:2}"; }
 apply() { berth apply -wait 15m -f - <<<"$1"; }
-no_gateway() { ! cloudlab on h1 pgrep -x radosgw; }
+# The radosgw of Ceph 18 changes its process name, but not its command line.
+gateway_pid() { cloudlab on h1 pgrep "$@" -f '^[^ ]*radosgw -n '; }
+no_gateway() { ! gateway_pid; }
 
 first() {
 	say 'One host stores a volume and a bucket'
@@ -25,7 +27,7 @@ first() {
 	s3_login photos photos
 	prints 'hello from a bucket' s3 photos get s3://photos/greeting - || fail 's3cmd cannot read the object'
 	show berth storage status
-	lacks '^ *0$' cloudlab on h1 ps -o uid= -C radosgw || fail 'radosgw runs as root'
+	[ "$(gateway_pid -u 0 -c)/$(gateway_pid -c)" = 0/1 ] || fail 'radosgw runs as root, or not at all'
 
 	say 'New keys replace the old ones'
 	apply "$(bucket photos 'quota = "1GiB"' 'key_version = 1')"
@@ -149,7 +151,7 @@ backups() {
 restore() {
 	say 'An older state deletes nothing, and an operator adopts the bucket'
 	local id gateway
-	id=$(bucket_item photos id) gateway=$(cloudlab on h1 pgrep -x radosgw)
+	id=$(bucket_item photos id) gateway=$(gateway_pid)
 	berth operator snapshot restore -yes "$LAB/before.snap"
 	until_true prints "bucket photos has no resource.*$id" berth storage status
 	prints 'hello from a bucket' s3 photos get s3://photos/greeting - || fail 'the bucket is not served'
@@ -164,7 +166,7 @@ restore() {
 	refused 'belongs to bucket "photos"' apply "$(bucket other 'quota = "1GiB"' "adopt = \"$id\"")"
 	s3_login photos photos
 	prints 'hello from a bucket' s3 photos get s3://photos/greeting - || fail 'the adopted bucket is empty'
-	[ "$(cloudlab on h1 pgrep -x radosgw)" = "$gateway" ] || fail 'the gateway was restarted'
+	[ "$(gateway_pid)" = "$gateway" ] || fail 'the gateway was restarted'
 
 	say 'The gateway stops with the last bucket, and then the cluster can be deleted'
 	refused 'used by bucket' berth delete -yes ceph default
