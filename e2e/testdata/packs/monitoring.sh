@@ -81,7 +81,7 @@ until_true joined
 route Orders
 until_true grep -q '7 orders' "$LAB/hook/log"
 sleep 25 # the second member would send after 15 s
-[ "$(wc -l <"$LAB/hook/log")" -eq 1 ] || fail "the alert was repeated: $(cat "$LAB/hook/log")"
+[ "$(grep -c . "$LAB/hook/log")" -eq 1 ] || fail "the alert was repeated: $(cat "$LAB/hook/log")"
 kill $hook
 show berth pack upgrade prom -set alertmanager_config= -set replicas=1
 address=$(address_of prom | tr ' ' :)
