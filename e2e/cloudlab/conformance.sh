@@ -17,12 +17,14 @@
 #
 # The functions run the pack's real client with `client COMMAND...`, and log in with `password NAME`.
 # The store has a member on each host. STEPS selects steps; PACK_HOSTS=1 runs them on one host.
+# In a lab that has run the script before, STEPS or FROM=STEP continues with the existing installation.
 # shellcheck shell=bash disable=SC2154,SC2317 # the adapter sets variables, and functions are passed by name
 # shellcheck source=e2e/cloudlab/packs.sh
 . "$(dirname "${BASH_SOURCE[0]}")/packs.sh"
 
 all_steps='install write isolate fail special fill rotate certificate revert restore_elsewhere lose_member lose_all interrupt_restore start_empty upgrade'
 declare -A skip
+INTERVAL=${INTERVAL:-1} # each attempt starts the CLI and a client, which compete with the members for the CPU
 members=$(wc -w <<<"$lab_hosts") service='' volume=data tls_options=() record=0 task=() released_values=() backup_values=(-set backup_target=default)
 # The cheap run on one host has no quorum to test.
 [ "$members" -gt 1 ] || skip[lose_member]='there is one member'
@@ -302,15 +304,21 @@ step_upgrade() {
 before_upgrade() { :; }
 after_upgrade() { :; }
 
-conform() {
-	local step
-	for step in ${STEPS:-}; do [[ " $all_steps " = *" $step "* ]] || fail "unknown step $step; use any of: $all_steps"; done
+set_up() {
 	mkdir "$LAB/share"
 	berth var put backups password=conformance
 	printf 'backup_target "default" {\n location = "%s"\n credentials = "default/backups"\n}\n' "$LAB/share" | berth apply -f - >/dev/null
 	enter_project shop
+}
+
+conform() {
+	local step selected=${STEPS:-$all_steps}
+	for step in ${STEPS:-} ${FROM:-}; do [[ " $all_steps " = *" $step "* ]] || fail "unknown step $step; use any of: $all_steps"; done
+	[ -z "${FROM:-}" ] || selected=$FROM${all_steps#*"$FROM"}
+	[ -e "$LAB/db.password" ] || [ "$selected" = upgrade ] || selected+=' install'
+	if [ -d "$LAB/share" ]; then export BERTH_NAMESPACE=shop; else set_up; fi
 	for step in $all_steps; do
-		[ -z "${STEPS:-}" ] || [[ " $STEPS " = *" $step "* ]] || { [ "$step" = install ] && [ "$STEPS" != upgrade ]; } || continue
+		[[ " $selected " = *" $step "* ]] || continue
 		say "$pack: $step"
 		if [ -n "${skip[$step]:-}" ]; then note "Does not apply: ${skip[$step]}."; else "step_$step"; fi
 	done
