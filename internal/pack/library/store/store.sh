@@ -3,6 +3,7 @@
 #   may-create    succeeds if the installation may start without data, and otherwise logs why not
 #   may-add       is the same for a member whose data no other has. It succeeds until this member has been ready
 #   check         fails with the reason while either refuses the start
+#   usable        also fails while the volume is full, which a member may not notice until its preallocated files are
 #   restoring     succeeds from the start of a restore until this member has been ready
 #   restored      succeeds if the volume comes from a backup, and the member has yet to adapt the data
 #   adopted       records that it has, or that it needs not
@@ -31,6 +32,10 @@ may-add)
 	refuse "No member has the data of member $BERTH_ALLOC_INDEX."
 	;;
 check) ! cat "$refused" 2>/dev/null ;;
+usable)
+	! cat "$refused" 2>/dev/null || exit 1
+	[ $(($(stat -f -c '%a * %S' /data))) -ge 1048576 ] || { echo "No space left on the volume. Upgrade with a larger size." && exit 1; }
+	;;
 restoring) [ "$phase" = restoring ] && ! was_ready ;;
 restored) [ "$phase" = restoring ] && ! was_ready && [ "$(cat /data/restore-id 2>/dev/null)" != "$restore" ] ;;
 adopted)

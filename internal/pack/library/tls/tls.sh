@@ -6,6 +6,7 @@
 #   ca.pem, cert.pem, key.pem
 #   member.pem   cert.pem and key.pem
 #   server.pem   the chain and key for clients: the user's own, or else member.pem
+#   server.p12   the same for Java, if $KEYSTORE_PASSWORD is set
 #
 # $CA_NAME is the CA's common name. With $CA_KEY, which is 32 bytes in hexadecimal, the seed is not read.
 set -eu
@@ -57,3 +58,4 @@ quietly openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -key
 quietly openssl ca -batch -notext -rand_serial -cert ca.pem -extensions member -in "$work/request" -out cert.pem
 cat cert.pem key.pem >member.pem
 if [ -e /secrets/own.pem ]; then ln -sf /secrets/own.pem server.pem; else ln -sf member.pem server.pem; fi
+[ -z "${KEYSTORE_PASSWORD:-}" ] || openssl pkcs12 -export -in server.pem -passout env:KEYSTORE_PASSWORD -out server.p12
