@@ -14,6 +14,9 @@ put() {
 	[ "$1" != copy ] || replicas=0
 	cli "$1" "SADD records $2\nWAIT $replicas 5000\n" | paste -sd ' ' | grep -x "[01] [$replicas-9]"
 }
+# The filesystem preallocates space at the end of the log.
+# shellcheck disable=SC2016 # expanded in the client
+put_bulk() { client env REDISCLI_AUTH="$(password "$1")" sh -c 'head -c 8M /dev/zero | timeout 10 redis-cli -e -h "$0" -x set bulk' "$(endpoint "$1")"; }
 records() {
 	local out
 	out=$(cli "$1" 'SMEMBERS records\n') && ! grep '[^0-9]' <<<"$out" >&2 && echo "$out"

@@ -57,8 +57,9 @@ show berth pack run redis-a repair -yes
 until_true prints '^redis-a$' redis redis-a get key
 
 say 'Redis reports a full volume, and a larger size repairs it'
+locate redis-a # while it is ready
 refused 'No space left' berth alloc exec "$alloc" sh -c 'cat /dev/zero >/data/filler'
-head -c 8M /dev/zero | redis redis-a -x set large
+head -c 8M /dev/zero | REDISCLI_AUTH=$password in_image PACK:redis redis-cli -e -h "$address" -p "$port" -x set large
 until_true prints 'No space left' berth pack status redis-a
 show berth pack upgrade redis-a -set size=1GiB
 redis redis-a set key grown

@@ -51,7 +51,7 @@ case $1 in
 is-primary) writable ;;
 is-replica) reports "$me" '^master_link_status:up' ;;
 uses-password) store is password && redis "$me" ping >&2 ;;
-is-ready) store check && storage_works && test -e /tmp/synced && monitored && reports "$me" '^(role:master|master_link_status:up)' ;;
+is-ready) store usable && storage_works && test -e /tmp/synced && monitored && reports "$me" '^(role:master|master_link_status:up)' ;;
 switchover) switchover "$me" "$(replicas)" ;;
 promote) configure "$me" replica-priority 1 && echo "Sentinel promotes member $me within a minute if the primary is down." ;;
 repair) repair ;;
