@@ -7,6 +7,9 @@
 #   put NAME NUMBER             stores a record, and succeeds only if that was acknowledged
 #   records NAME                prints the stored numbers
 #   back_up NAME                optional; the default copies a member's volume to the backup target
+#   partitioned                 set if a restore needs a backup of each member
+#   metric                      optional; a regular expression for a line that the service NAME-metrics serves
+#   unusual_password            optional; a value for the variable with characters that need quoting
 #   own_restore, restore NAME   for a pack that Berth does not restore
 #   put_bulk NAME               optional; a write that needs new space, if a record may fit in preallocated files
 #   step_special                the pack's own checks of the installation db
@@ -32,7 +35,8 @@ members=$(wc -w <<<"$lab_hosts") service='' volume=data tls_options=() record=0 
 step_special() { fail 'the adapter must define step_special, or give a reason in skip[special]'; }
 put_bulk() { put_next "$1" && echo "$record $(now)" >>"$LAB/acknowledged"; }
 prepare() { :; }
-back_up() { show berth backup create "volume/$1-$volume-0"; }
+restored_members() { if [ -n "${partitioned:-}" ]; then echo "$members"; else echo 1; fi; }
+back_up() { for i in $(seq 0 $(($(restored_members) - 1))); do show berth backup create "volume/$1-$volume-$i"; done; }
 password() { cat "$LAB/$1.password"; }
 endpoint() { echo "$1$service.$BERTH_NAMESPACE.berth"; }
 source_of_pack() { echo "${PACK_SOURCE:-$pack}"; }
@@ -85,6 +89,19 @@ step_write() {
 	echo wrong >"$LAB/db.password"
 	! put db 0 || fail 'a wrong password was accepted'
 	secret db/password >"$LAB/db.password"
+	[ -z "${metric:-}" ] || until_true prints "$metric" scrape db
+}
+
+scrape() {
+	local address port
+	read -r address port < <(address_of "$1-metrics") || return
+	# shellcheck disable=SC2016 # expanded in the client
+	client timeout 30 bash -c 'exec 3<>"/dev/tcp/$0/$1" && printf "GET /metrics HTTP/1.0\r\n\r\n" >&3 && cat <&3' "$address" "$port"
+}
+
+# python_client FILE ARG... runs a program of testdata/packs/stores in the client.
+python_client() {
+	client env PYTHONPYCACHEPREFIX=/tmp/pyc PYTHONDONTWRITEBYTECODE= timeout 40 python3 -c "$(<"$examples/../../e2e/testdata/packs/stores/$1")" "${@:2}"
 }
 
 # check_private ADDRESS PORT checks that the project reaches a member, unlike the workloads on its node's network.
@@ -150,16 +167,16 @@ step_fill() {
 }
 
 step_rotate() {
-	local old
-	old=$(password db)
+	local other
+	other=${unusual_password:-$(password db)}
 	printf 'Second.%s' $RANDOM >"$LAB/new"
 	show berth pack upgrade db -secret password=@"$LAB/new"
 	! records db || fail 'the old password still works'
 	cp "$LAB/new" "$LAB/db.password"
 	records db >/dev/null || fail 'the new password does not work when the upgrade returns'
 	note 'A change of the variable takes effect too'
-	berth var put db/password value="$old"
-	echo "$old" >"$LAB/db.password"
+	berth var put db/password value="$other"
+	echo "$other" >"$LAB/db.password"
 	write db
 	until_true healthy db
 	intact db
@@ -212,7 +229,7 @@ step_restore_elsewhere() {
 	write db
 	back_up db
 	[ -n "${own_restore:-}" ] || refused 'cannot find a backup' berth pack install "$(source_of_pack)" copy "${values[@]}" "${backup_values[@]}" -set restore_from=nothing
-	members=1 install copy "$(source_of_pack)" "${backup_values[@]}" -set restore_from=db
+	members=$(restored_members) install copy "$(source_of_pack)" "${backup_values[@]}" -set restore_from=db
 	intact copy
 	until_true put copy 888888
 	! output_of records db | grep -x 888888 || fail 'the copy writes to the original'
