@@ -137,6 +137,7 @@ linters:
             - github.com/berthd/berth/internal/debs
             - github.com/berthd/berth/internal/delay
             - github.com/berthd/berth/internal/distro
+            - github.com/berthd/berth/internal/lazyregexp
             - github.com/berthd/berth/internal/linklocal
             - github.com/berthd/berth/internal/nbd
             - github.com/berthd/berth/internal/persist

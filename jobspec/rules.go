@@ -2,12 +2,13 @@ package jobspec
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/jobspec/internal/schema"
 	"github.com/berthd/berth/jobspec/internal/syntax"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -15,7 +16,7 @@ import (
 
 // namePattern restricts names, because they appear in paths, file names, environment variables and
 // URLs.
-var namePattern = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
+var namePattern = lazyregexp.New(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
 
 const nameRule = `at most 63 letters, digits, "-", "_" and ".", starting and ending with a letter or digit`
 
@@ -204,7 +205,9 @@ func envName(s string) string {
 }
 
 // defaultMemory is a task's default memory in MiB.
-var defaultMemory = schema.Of((&berthv1.Resources{}).ProtoReflect().Descriptor()).Lookup("memory").Default.Uint()
+var defaultMemory = sync.OnceValue(func() uint64 {
+	return schema.Of((&berthv1.Resources{}).ProtoReflect().Descriptor()).Lookup("memory").Default.Uint()
+})
 
 func (c *checker) resources(r *berthv1.Resources, path string) {
 	if r.GetCores() > 0 && r.GetCpuMilli() > 0 {
@@ -212,7 +215,7 @@ func (c *checker) resources(r *berthv1.Resources, path string) {
 	}
 	memory := r.GetMemoryMib()
 	if memory == 0 {
-		memory = defaultMemory
+		memory = defaultMemory()
 	}
 	if m := r.GetMemoryMaxMib(); m > 0 && m < memory {
 		c.add(path+".memory_max_mib", "", "memory_max is less than memory")

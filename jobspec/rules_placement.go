@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/berthd/berth/jobspec/internal/schema"
 	"github.com/berthd/berth/jobspec/internal/syntax"
@@ -14,11 +15,13 @@ import (
 // budgets, NUMA cells and device locality.
 
 // archAliases maps alternative architecture names to GOARCH names.
-var archAliases = schema.Of((&berthv1.Job{}).ProtoReflect().Descriptor()).Lookup("arch").Aliases
+var archAliases = sync.OnceValue(func() map[string]string {
+	return schema.Of((&berthv1.Job{}).ProtoReflect().Descriptor()).Lookup("arch").Aliases
+})
 
 // archOf returns the canonical name of an architecture.
 func archOf(arch string) string {
-	if canonical, ok := archAliases[arch]; ok {
+	if canonical, ok := archAliases()[arch]; ok {
 		return canonical
 	}
 	return arch

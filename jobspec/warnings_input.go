@@ -3,10 +3,10 @@ package jobspec
 import (
 	"cmp"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/internal/placeholder"
 	"github.com/berthd/berth/jobspec/internal/schema"
 	"github.com/berthd/berth/jobspec/internal/syntax"
@@ -14,7 +14,7 @@ import (
 )
 
 // numberWithUnit matches a size or a number of millicores.
-var numberWithUnit = regexp.MustCompile(`\d[\d.]* ?(?:[kKMGTP]i?B?|B|m)\b`)
+var numberWithUnit = lazyregexp.New(`\d[\d.]* ?(?:[kKMGTP]i?B?|B|m)\b`)
 
 // amountWithUnit is a number of MiB or millicores that a spec has with its unit.
 type amountWithUnit struct {
@@ -41,7 +41,7 @@ func amountsWithUnit(source *berthv1.JobSource) map[amountWithUnit]bool {
 // unitWarnings reports plain numbers that were probably meant in another unit.
 func unitWarnings(t *berthv1.Task, withUnit func() map[amountWithUnit]bool, where string, warn func(string, ...any)) {
 	r := t.GetResources()
-	cores, memory := uint64(r.GetCpuMilli())/1000, cmp.Or(r.GetMemoryMib(), defaultMemory)
+	cores, memory := uint64(r.GetCpuMilli())/1000, cmp.Or(r.GetMemoryMib(), defaultMemory())
 	tooMany := cores >= 400 || cores >= 20 && memory/cores < 256 && len(r.GetHugepages()) == 0
 	if tooMany && !withUnit()[amountWithUnit{berthv1.Unit_UNIT_MILLI, uint64(r.GetCpuMilli())}] {
 		warn(`%s: cpu = %d means %d cores; did you mean "%dm"?`, where, cores, cores, cores)

@@ -3,11 +3,11 @@ package apply
 import (
 	"cmp"
 	"context"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -50,8 +50,8 @@ func (h volumes) list(ctx context.Context, namespace string) ([]*Object, error) 
 }
 
 var (
-	validOwner = regexp.MustCompile(`^(\d{1,9}:\d{1,9})?$`)
-	validMode  = regexp.MustCompile(`^0?[0-7]{0,4}$`)
+	validOwner = lazyregexp.New(`^(\d{1,9}:\d{1,9})?$`)
+	validMode  = lazyregexp.New(`^0?[0-7]{0,4}$`)
 )
 
 func (h volumes) plan(ctx context.Context, c *Change, p *Plan) error {

@@ -15,7 +15,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -25,6 +24,7 @@ import (
 
 	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/distro"
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -42,7 +42,7 @@ var (
 	// errUnwritable means that restic cannot write its lock, as at a full or read-only target.
 	errUnwritable = errors.New("cannot write to the backup repository")
 	// stackFrame matches a function and its file in the stack traces that restic prints with some errors.
-	stackFrame = regexp.MustCompile(`(?m)^\S+\n\t\S+:\d+$`)
+	stackFrame = lazyregexp.New(`(?m)^\S+\n\t\S+:\d+$`)
 )
 
 // Repository is a namespace's backups at a target. They are in one restic repository, or after damage in

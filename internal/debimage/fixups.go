@@ -9,10 +9,11 @@ import (
 	"fmt"
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 const (
@@ -73,7 +74,7 @@ type alternative struct {
 	priority     int
 }
 
-var installAlternative = regexp.MustCompile(`update-alternatives\s+(?:--\w+\s+)*--install\s+(/[\w./+-]+)\s+\S+\s+(/[\w./+-]+)\s+(-?\d+)`)
+var installAlternative = lazyregexp.New(`update-alternatives\s+(?:--\w+\s+)*--install\s+(/[\w./+-]+)\s+\S+\s+(/[\w./+-]+)\s+(-?\d+)`)
 
 // parseAlternatives returns the alternatives that a script installs with literal arguments.
 func parseAlternatives(script string) (all []alternative) {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -16,7 +17,7 @@ const (
 	maxDNSServers  = 16
 )
 
-var dnsServer = newPattern(`^` + hostPattern + `:[0-9]{1,5}$`)
+var dnsServer = lazyregexp.New(`^` + hostPattern + `:[0-9]{1,5}$`)
 
 // InDomain reports whether a name is a domain or is below it.
 func InDomain(name, domain string) bool { return strings.HasSuffix("."+name, "."+domain) }

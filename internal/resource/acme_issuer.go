@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/internal/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -31,8 +32,8 @@ var ACMEIssuer = &Kind[*berthv1.ACMEIssuer]{
 func init() { ACMEIssuer.Admit = admitIssuer }
 
 var (
-	directoryURL = newPattern(`^https://` + hostPattern + portPattern + `(/[A-Za-z0-9._~%/-]{0,512})?$`)
-	emailAddress = newPattern(`^[A-Za-z0-9._+-]{1,64}@[A-Za-z0-9.-]{1,253}$`)
+	directoryURL = lazyregexp.New(`^https://` + hostPattern + portPattern + `(/[A-Za-z0-9._~%/-]{0,512})?$`)
+	emailAddress = lazyregexp.New(`^[A-Za-z0-9._+-]{1,64}@[A-Za-z0-9.-]{1,253}$`)
 )
 
 func validateIssuer(i *berthv1.ACMEIssuer) error {

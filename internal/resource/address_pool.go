@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/internal/tenantnet"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -34,7 +35,7 @@ var AddressPool = &Kind[*berthv1.AddressPool]{
 	},
 }
 
-var interfaceName = newPattern(`^[A-Za-z0-9][\w.-]{0,14}$`)
+var interfaceName = lazyregexp.New(`^[A-Za-z0-9][\w.-]{0,14}$`)
 
 func validateAddressPool(p *berthv1.AddressPool) error {
 	if p.GetInterface() != "" && !interfaceName.MatchString(p.GetInterface()) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"strings"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -27,7 +28,7 @@ var BackupTarget = &Kind[*berthv1.BackupTarget]{
 	Details: []Detail{{"verified", "verify_time"}},
 }
 
-var s3Location = newPattern(`^s3:https?://` + hostPattern + portPattern + `/[a-z0-9][a-z0-9.-]{1,62}(/[A-Za-z0-9._-]{1,128})*/?$`)
+var s3Location = lazyregexp.New(`^s3:https?://` + hostPattern + portPattern + `/[a-z0-9][a-z0-9.-]{1,62}(/[A-Za-z0-9._-]{1,128})*/?$`)
 
 func validateTarget(t *berthv1.BackupTarget) error {
 	var err error

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/internal/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -52,7 +53,7 @@ var BGP = &Kind[*berthv1.BGP]{
 // asTrans stands for a 32-bit number in the messages of old routers.
 const asTrans = 23456
 
-var gatewayName = newPattern(`^[^\x00-\x20]{1,253}$`)
+var gatewayName = lazyregexp.New(`^[^\x00-\x20]{1,253}$`)
 
 func checkASN(field string, asn uint32) error {
 	if asn == 0 || asn == asTrans || asn == math.MaxUint16 || asn == math.MaxUint32 {

@@ -3,6 +3,7 @@ package resource
 import (
 	"fmt"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -45,8 +46,8 @@ var Bucket = &Kind[*berthv1.Bucket]{
 }
 
 var (
-	bucketName = newPattern(`^[a-z0-9][a-z0-9-]{1,61}[a-z0-9]$`)
-	bucketID   = newPattern(`^[0-9a-f]{32}$`)
+	bucketName = lazyregexp.New(`^[a-z0-9][a-z0-9-]{1,61}[a-z0-9]$`)
+	bucketID   = lazyregexp.New(`^[0-9a-f]{32}$`)
 )
 
 // BucketStatus returns a copy of the details in the status of a bucket, which may be nil.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -72,11 +73,11 @@ const (
 var CephDaemons = []string{"mon", "mgr", "osd", "mds", "rgw"}
 
 var (
-	s3Endpoint = newPattern(`^(https?://` + hostPattern + portPattern + `)?$`)
+	s3Endpoint = lazyregexp.New(`^(https?://` + hostPattern + portPattern + `)?$`)
 	// Ceph reads a monitor's name that starts with a digit as a rank.
-	cephHost = newPattern(`^[A-Za-z][A-Za-z0-9._-]{0,62}$`)
-	cephDisk = newPattern(`^[A-Za-z0-9][A-Za-z0-9#+.:=@_-]{0,199}$`)
-	cephFSID = newPattern(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
+	cephHost = lazyregexp.New(`^[A-Za-z][A-Za-z0-9._-]{0,62}$`)
+	cephDisk = lazyregexp.New(`^[A-Za-z0-9][A-Za-z0-9#+.:=@_-]{0,199}$`)
+	cephFSID = lazyregexp.New(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 )
 
 // CephStatus returns a copy of the details in the status of a ceph resource, which may be nil.

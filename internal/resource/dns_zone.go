@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/internal/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -75,7 +76,7 @@ var (
 		"A": "10.20.0.15", "AAAA": "fd20::15", "CAA": `0 issue "ca.example"`, "CNAME": "db.corp.example.", "MX": "10 mail.corp.example.",
 		"PTR": "db.corp.example.", "SRV": "10 5 5432 db.corp.example.", "TXT": "text of at most 2048 bytes",
 	}
-	caaValue = newPattern(`^(0|128) [a-z0-9]{1,15} "[ !#-\[\]-~]{0,255}"$`)
+	caaValue = lazyregexp.New(`^(0|128) [a-z0-9]{1,15} "[ !#-\[\]-~]{0,255}"$`)
 )
 
 func validRecord(kind, value string) bool {

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/internal/tenancy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -49,7 +50,7 @@ func IdleGPUStatus(r *berthv1.Resource) *berthv1.IdleGPUStatus {
 	return status
 }
 
-var trustedNamespaceOrJob = newPattern(`^` + tenancy.NamePattern + `(/\S{1,256})?$`)
+var trustedNamespaceOrJob = lazyregexp.New(`^` + tenancy.NamePattern + `(/\S{1,256})?$`)
 
 func validateIdleGPUPolicy(s *berthv1.IdleGPUPolicy) error {
 	if warn, stop := s.GetWarnAfter().AsDuration(), s.GetStopAfter().AsDuration(); s.GetStopAfter() != nil && stop <= warn {

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/internal/tenancy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -61,8 +62,8 @@ func MaintenanceStatus(r *berthv1.Resource) *berthv1.MaintenanceStatus {
 }
 
 var (
-	anyNodeName = newPattern(`^\S{1,253}$`)
-	jobRef      = newPattern(`^` + tenancy.NamePattern + `/[^\s/]{1,128}$`)
+	anyNodeName = lazyregexp.New(`^\S{1,253}$`)
+	jobRef      = lazyregexp.New(`^` + tenancy.NamePattern + `/[^\s/]{1,128}$`)
 )
 
 func validateMaintenance(s *berthv1.Maintenance) error {

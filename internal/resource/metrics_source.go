@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"strings"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -24,7 +25,7 @@ var MetricsSource = &Kind[*berthv1.MetricsSource]{
 	},
 }
 
-var metricsURL = newPattern(`^https?://` + hostPattern + portPattern + `(/[A-Za-z0-9._~-]{1,128})*/?$`)
+var metricsURL = lazyregexp.New(`^https?://` + hostPattern + portPattern + `(/[A-Za-z0-9._~-]{1,128})*/?$`)
 
 func validateMetricsSource(s *berthv1.MetricsSource) error {
 	if strings.ContainsAny(s.GetUrl(), "@?") { // the error must not repeat a password or a token

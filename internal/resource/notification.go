@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"time"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -59,8 +60,8 @@ var Notification = &Kind[*berthv1.Notification]{
 }
 
 var (
-	mailAddress = newPattern(`^[A-Za-z0-9_][A-Za-z0-9._+=%'-]{0,63}@[A-Za-z0-9][A-Za-z0-9.-]{0,252}$`)
-	wildcard    = newPattern(`^[[:graph:]]{1,256}$`)
+	mailAddress = lazyregexp.New(`^[A-Za-z0-9_][A-Za-z0-9._+=%'-]{0,63}@[A-Za-z0-9][A-Za-z0-9.-]{0,252}$`)
+	wildcard    = lazyregexp.New(`^[[:graph:]]{1,256}$`)
 )
 
 func validateNotification(n *berthv1.Notification) error {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/internal/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -30,7 +31,7 @@ var OVN = &Kind[*berthv1.OVN]{
 // needsOVN keeps tenant networks enabled while a resource exists.
 var needsOVN = Ref{"ovn", "default"}
 
-var databaseAddress = newPattern(`^((ssl|tcp):([A-Za-z0-9][A-Za-z0-9.-]{0,252}|\[[0-9A-Fa-f:.]{2,45}\]):[1-9][0-9]{0,4}|unix:/[^\x00-\x20,]{1,255})$`)
+var databaseAddress = lazyregexp.New(`^((ssl|tcp):([A-Za-z0-9][A-Za-z0-9.-]{0,252}|\[[0-9A-Fa-f:.]{2,45}\]):[1-9][0-9]{0,4}|unix:/[^\x00-\x20,]{1,255})$`)
 
 func validateOVN(o *berthv1.OVN) error {
 	external := o.GetExternal()

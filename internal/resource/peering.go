@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -69,7 +70,7 @@ var ExportedService = &Kind[*berthv1.ExportedService]{
 	Details: []Detail{{"dns name", "dns_name"}},
 }
 
-var dnsLabel = newPattern(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
+var dnsLabel = lazyregexp.New(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 
 // IsLabel reports whether text is a DNS label in lower case.
 func IsLabel(text string) bool { return dnsLabel.MatchString(text) }

@@ -8,11 +8,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 var (
-	pemBlock = newPattern(`(?s)-----BEGIN ([A-Z0-9# ]{1,40})-----(.*?)-----END [A-Z0-9# ]+-----`)
-	pemSpace = newPattern(`[\s\p{Z}\p{Cf}]|\\[rn]`)
+	pemBlock = lazyregexp.New(`(?s)-----BEGIN ([A-Z0-9# ]{1,40})-----(.*?)-----END [A-Z0-9# ]+-----`)
+	pemSpace = lazyregexp.New(`[\s\p{Z}\p{Cf}]|\\[rn]`)
 )
 
 // PEMBlock is a PEM block whose body has not been decoded.

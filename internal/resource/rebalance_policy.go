@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -36,8 +37,8 @@ func RebalanceStatus(r *berthv1.Resource) *berthv1.RebalanceStatus {
 }
 
 var (
-	nodePoolName   = newPattern(`^\S{1,128}$`)
-	namespaceOrJob = newPattern(`^[a-z0-9-]{1,64}(/\S{1,256})?$`)
+	nodePoolName   = lazyregexp.New(`^\S{1,128}$`)
+	namespaceOrJob = lazyregexp.New(`^[a-z0-9-]{1,64}(/\S{1,256})?$`)
 )
 
 func validateRebalancePolicy(s *berthv1.RebalancePolicy) error {

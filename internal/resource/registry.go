@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -112,7 +113,7 @@ func (k *Info) Ref(namespace, name string) *berthv1.ResourceRef {
 	return &berthv1.ResourceRef{Kind: k.Name, Namespace: namespace, Name: name}
 }
 
-var validName = newPattern(`^[a-z0-9-]{1,64}$`)
+var validName = lazyregexp.New(`^[a-z0-9-]{1,64}$`)
 
 // CheckName validates the name of a new resource.
 func (k *Info) CheckName(name string) error {

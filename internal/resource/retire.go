@@ -7,13 +7,14 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/internal/tenancy"
 )
 
 // The values of a field in Trusts: a namespace, or "NAMESPACE/NAME". Both accept retired names.
 var (
-	trustedNamespace = newPattern(`^` + tenancy.NamePattern + `$`)
-	objectRef        = newPattern(`^` + tenancy.NamePattern + `/[A-Za-z0-9][A-Za-z0-9._/-]{0,255}$`)
+	trustedNamespace = lazyregexp.New(`^` + tenancy.NamePattern + `$`)
+	objectRef        = lazyregexp.New(`^` + tenancy.NamePattern + `/[A-Za-z0-9][A-Za-z0-9._/-]{0,255}$`)
 )
 
 // Retire returns a copy of spec in which the fields of Trusts no longer name a namespace, or nil if

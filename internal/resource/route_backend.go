@@ -5,13 +5,14 @@ import (
 	"slices"
 	"time"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // BackendCertificates is the CertificateStatus.listener of the certificates that routes present to backends.
 const BackendCertificates = "(backends)"
 
-var requestTarget = newPattern(`^(/[!-"$-~]{0,511})?$`)
+var requestTarget = lazyregexp.New(`^(/[!-"$-~]{0,511})?$`)
 
 // BackendSecrets returns the sorted names of the variables with the certificates that routes present to backends.
 func BackendSecrets(lb *berthv1.LoadBalancer) (names []string) {

@@ -7,6 +7,7 @@ import (
 	"regexp/syntax"
 	"strings"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -17,8 +18,8 @@ const (
 )
 
 var (
-	regexText      = newPattern(`^[ -~]{1,512}$`)
-	groupReference = newPattern(`\$[0-9]`)
+	regexText      = lazyregexp.New(`^[ -~]{1,512}$`)
+	groupReference = lazyregexp.New(`\$[0-9]`)
 )
 
 // MatchesPrefix reports whether a route's path is a prefix.

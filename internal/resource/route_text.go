@@ -9,18 +9,20 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 // Names contain no character that has a meaning in HAProxy's configuration. Paths, tags and header
 // values may contain some, so the renderer encodes them.
 var (
-	hostName     = newPattern(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)*[a-z]([a-z0-9-]{0,61}[a-z0-9])?$`)
-	headerName   = newPattern(`^[A-Za-z0-9][A-Za-z0-9_-]{0,63}$`)
-	headerValue  = newPattern(`^([!-~]([ -~]*[!-~])?)?$`)
-	cookieName   = newPattern(`^[A-Za-z0-9_][A-Za-z0-9_-]{0,63}$`)
-	serviceTag   = newPattern(`^[!-~]{1,255}$`)
-	urlPath      = newPattern(`^(/([A-Za-z0-9._~!$&'()*+,;=:@-]|%[0-9A-Fa-f]{2})+)*/?$`)
-	variableName = newPattern(`^[\w.-]+(/[\w.-]+)*$`)
+	hostName     = lazyregexp.New(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)*[a-z]([a-z0-9-]{0,61}[a-z0-9])?$`)
+	headerName   = lazyregexp.New(`^[A-Za-z0-9][A-Za-z0-9_-]{0,63}$`)
+	headerValue  = lazyregexp.New(`^([!-~]([ -~]*[!-~])?)?$`)
+	cookieName   = lazyregexp.New(`^[A-Za-z0-9_][A-Za-z0-9_-]{0,63}$`)
+	serviceTag   = lazyregexp.New(`^[!-~]{1,255}$`)
+	urlPath      = lazyregexp.New(`^(/([A-Za-z0-9._~!$&'()*+,;=:@-]|%[0-9A-Fa-f]{2})+)*/?$`)
+	variableName = lazyregexp.New(`^[\w.-]+(/[\w.-]+)*$`)
 )
 
 // framingHeaders determine how a message is delimited, so changing them would corrupt connections.

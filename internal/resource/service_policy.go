@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/internal/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -20,10 +21,10 @@ const (
 const AnyNamespace = "*"
 
 var (
-	jobName    = newPattern(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
-	httpMethod = newPattern(`^[A-Z]{1,16}$`)
+	jobName    = lazyregexp.New(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
+	httpMethod = lazyregexp.New(`^[A-Z]{1,16}$`)
 	// ambiguousPath matches the escapes that sidecars never accept under a rule with paths.
-	ambiguousPath = newPattern(`(?i)%(2e|2f|5c|25)|/\.\.?;`)
+	ambiguousPath = lazyregexp.New(`(?i)%(2e|2f|5c|25)|/\.\.?;`)
 )
 
 // ServicePolicy is the kind "service_policy".

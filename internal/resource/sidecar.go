@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -60,8 +61,8 @@ var Sidecar = &Kind[*berthv1.Sidecar]{
 }
 
 var (
-	jobPattern = newPattern(`^[A-Za-z0-9*][A-Za-z0-9._*-]*$`)
-	driverName = newPattern(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
+	jobPattern = lazyregexp.New(`^[A-Za-z0-9*][A-Za-z0-9._*-]*$`)
+	driverName = lazyregexp.New(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 )
 
 func validateSidecar(s *berthv1.Sidecar) error {

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -46,21 +47,21 @@ const (
 )
 
 var (
-	storagePath  = newPattern(`^` + pathPattern + `$`)
-	cephMonitor  = newPattern(`^` + hostPattern + portPattern + `$`)
-	cephName     = newPattern(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,63}$`)
-	mountOption  = newPattern(`^[a-z][a-z0-9_]{0,31}(=[A-Za-z0-9._:@+-]{1,128})?$`)
-	lunWWID      = newPattern(`^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$`)
-	lunTarget    = newPattern(`^(iscsi|nvme\+tcp)://` + hostPattern + portPattern + `/[A-Za-z0-9][A-Za-z0-9._:-]{0,222}$`)
-	csiParameter = newPattern(`^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$`)
+	storagePath  = lazyregexp.New(`^` + pathPattern + `$`)
+	cephMonitor  = lazyregexp.New(`^` + hostPattern + portPattern + `$`)
+	cephName     = lazyregexp.New(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,63}$`)
+	mountOption  = lazyregexp.New(`^[a-z][a-z0-9_]{0,31}(=[A-Za-z0-9._:@+-]{1,128})?$`)
+	lunWWID      = lazyregexp.New(`^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$`)
+	lunTarget    = lazyregexp.New(`^(iscsi|nvme\+tcp)://` + hostPattern + portPattern + `/[A-Za-z0-9][A-Za-z0-9._:-]{0,222}$`)
+	csiParameter = lazyregexp.New(`^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$`)
 	// mountSources has the pattern and an example for each type of filesystem.
 	mountSources = map[string]struct {
-		pattern pattern
+		pattern lazyregexp.Regexp
 		example string
 	}{
-		"nfs":     {newPattern(`^` + hostPattern + `:` + pathPattern + `$`), "files.example.com:/export"},
-		"cephfs":  {newPattern(`^` + hostPattern + portPattern + `(,` + hostPattern + portPattern + `)*:` + pathPattern + `$`), "192.0.2.11:6789:/volumes"},
-		"cifs":    {newPattern(`^//` + hostPattern + pathPattern + `$`), "//files.example.com/share"},
+		"nfs":     {lazyregexp.New(`^` + hostPattern + `:` + pathPattern + `$`), "files.example.com:/export"},
+		"cephfs":  {lazyregexp.New(`^` + hostPattern + portPattern + `(,` + hostPattern + portPattern + `)*:` + pathPattern + `$`), "192.0.2.11:6789:/volumes"},
+		"cifs":    {lazyregexp.New(`^//` + hostPattern + pathPattern + `$`), "//files.example.com/share"},
 		"mounted": {storagePath, "/mnt/shared"},
 	}
 	// secretOptions would show a secret in the API, and unsafeOptions change what is mounted, or let
@@ -86,7 +87,7 @@ func poolTypes(p *berthv1.StoragePool) (types []string) {
 }
 
 // matchAll returns an error unless the values match a pattern and differ from each other.
-func matchAll(field string, pattern pattern, example string, values ...string) error {
+func matchAll(field string, pattern lazyregexp.Regexp, example string, values ...string) error {
 	if len(values) > maxPoolItems {
 		return problem.New(problem.Invalid, field, "the list has %d items; the limit is %d", len(values), maxPoolItems)
 	}

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/internal/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -94,7 +95,7 @@ func checkRanges(subnets []tenantnet.Subnet, ranges []string) error {
 	})
 }
 
-var physicalName = newPattern(`^[A-Za-z0-9][\w-]{0,62}$`)
+var physicalName = lazyregexp.New(`^[A-Za-z0-9][\w-]{0,62}$`)
 
 func checkPhysical(p *berthv1.PhysicalNetwork) error {
 	if p != nil && !physicalName.MatchString(p.GetName()) {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/internal/tenantnet"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -29,9 +30,9 @@ const (
 
 var (
 	// vmName leaves room for a disk's name in the name of a volume.
-	vmName   = newPattern(`^[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?$`)
-	diskName = newPattern(`^[a-z0-9]([a-z0-9_-]{0,18}[a-z0-9])?$`)
-	userName = newPattern(`^([A-Za-z_][A-Za-z0-9._-]{0,31})?$`)
+	vmName   = lazyregexp.New(`^[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?$`)
+	diskName = lazyregexp.New(`^[a-z0-9]([a-z0-9_-]{0,18}[a-z0-9])?$`)
+	userName = lazyregexp.New(`^([A-Za-z_][A-Za-z0-9._-]{0,31})?$`)
 )
 
 // VM is the kind "vm".

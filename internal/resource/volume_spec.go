@@ -3,6 +3,7 @@ package resource
 import (
 	"strings"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -14,10 +15,10 @@ const (
 
 var (
 	// poolName also matches the names of storage in an agent's configuration.
-	poolName    = newPattern(`^[A-Za-z0-9_-]{0,64}$`)
-	volumeOwner = newPattern(`^(\d{1,9}:\d{1,9})?$`)
-	volumeMode  = newPattern(`^0?[0-7]{0,4}$`)
-	volumeImage = newPattern(`^([A-Za-z0-9][A-Za-z0-9._:@/-]{0,255})?$`)
+	poolName    = lazyregexp.New(`^[A-Za-z0-9_-]{0,64}$`)
+	volumeOwner = lazyregexp.New(`^(\d{1,9}:\d{1,9})?$`)
+	volumeMode  = lazyregexp.New(`^0?[0-7]{0,4}$`)
+	volumeImage = lazyregexp.New(`^([A-Za-z0-9][A-Za-z0-9._:@/-]{0,255})?$`)
 )
 
 // CheckVolumeSpec checks what the options of a volume's settings cannot express, except for the
@@ -78,7 +79,7 @@ func checkSharedVolume(s *berthv1.VolumeSpec) *problem.Error {
 	return nil
 }
 
-var backupID = newPattern(`^[0-9a-f]{1,64}$`)
+var backupID = lazyregexp.New(`^[0-9a-f]{1,64}$`)
 
 // QuotaHandle is the key in VolumeState.handle that is set if the pool enforces the size of a shared volume.
 const QuotaHandle = "quota"

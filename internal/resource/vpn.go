@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/internal/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -37,8 +38,8 @@ var VPN = &Kind[*berthv1.VPN]{
 }
 
 var (
-	ikeIdentity = newPattern(`^[A-Za-z0-9][A-Za-z0-9.@:_-]{0,252}$`)
-	keyVariable = newPattern(`^[A-Za-z0-9][A-Za-z0-9._/-]{0,255}$`)
+	ikeIdentity = lazyregexp.New(`^[A-Za-z0-9][A-Za-z0-9.@:_-]{0,252}$`)
+	keyVariable = lazyregexp.New(`^[A-Za-z0-9][A-Za-z0-9._/-]{0,255}$`)
 )
 
 // The algorithms of proposals, by strongSwan's names.

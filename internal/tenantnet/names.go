@@ -4,11 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"hash/fnv"
-	"regexp"
 	"strings"
+
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
-var notInHostName = regexp.MustCompile(`[^a-z0-9]+`)
+var notInHostName = lazyregexp.New(`[^a-z0-9]+`)
 
 // HostName returns the default host name of an instance, "GROUP-INDEX", as one DNS label.
 func HostName(group string, index uint32) string {

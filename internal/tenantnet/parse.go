@@ -4,9 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
-	"regexp"
 	"strconv"
 	"strings"
+
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 // The parsers accept only characters that have no meaning in OVN's match expressions.
@@ -92,9 +93,9 @@ func ParsePrefix(text string) (netip.Prefix, error) {
 }
 
 var (
-	resourceName  = regexp.MustCompile(`^[a-z0-9-]{1,64}$`)
-	namespaceName = regexp.MustCompile(`^[A-Za-z0-9][\w.-]{0,63}$`)
-	workloadName  = regexp.MustCompile(`^([A-Za-z0-9][\w.-]{0,125}?)(?:\.([\w-]{1,63})(?:\[(0|[1-9][0-9]{0,8})\])?)?$`)
+	resourceName  = lazyregexp.New(`^[a-z0-9-]{1,64}$`)
+	namespaceName = lazyregexp.New(`^[A-Za-z0-9][\w.-]{0,63}$`)
+	workloadName  = lazyregexp.New(`^([A-Za-z0-9][\w.-]{0,125}?)(?:\.([\w-]{1,63})(?:\[(0|[1-9][0-9]{0,8})\])?)?$`)
 )
 
 // IsName reports whether text can be the name of a resource or a service.

@@ -1,11 +1,11 @@
 package api
 
 import (
-	"regexp"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/rpc"
 )
@@ -13,8 +13,8 @@ import (
 // Explanations that were stored below feature level 3 have no mentions. These patterns describe
 // that stored format, and can be deleted with the support for feature level 2.
 var (
-	legacyRemedy = regexp.MustCompile(` would (?:move|preempt) .* and place `)
-	legacyHold   = regexp.MustCompile(legacyHeldFor + `[^ ,/]+/[^ ,]+`)
+	legacyRemedy = lazyregexp.New(` would (?:move|preempt) .* and place `)
+	legacyHold   = lazyregexp.New(legacyHeldFor + `[^ ,/]+/[^ ,]+`)
 )
 
 const legacyHeldFor = "capacity is held for "

@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/user"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,6 +19,7 @@ import (
 
 	"github.com/berthd/berth/command/config"
 	"github.com/berthd/berth/internal/atomicfile"
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/internal/pki"
 	"github.com/berthd/berth/problem"
 )
@@ -215,7 +215,7 @@ func (h *Host) StartCommand() string {
 	return "berth " + h.Role + " -config " + shellQuote(h.ConfigDir) + " -data-dir " + shellQuote(h.Config.DataDir)
 }
 
-var shellWord = regexp.MustCompile(`^[\w./-]+$`)
+var shellWord = lazyregexp.New(`^[\w./-]+$`)
 
 func shellQuote(s string) string {
 	if shellWord.MatchString(s) {

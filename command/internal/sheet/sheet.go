@@ -9,10 +9,11 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 // Limits of a table.
@@ -161,7 +162,7 @@ func rowsOf(names []string, records []record) ([]Row, error) {
 	return rows, nil
 }
 
-var totalLabel = regexp.MustCompile(`(?i)^(grand |sub)?(total|sum)s?:?$`)
+var totalLabel = lazyregexp.New(`(?i)^(grand |sub)?(total|sum)s?:?$`)
 
 // endsWithTotals reports whether the last record is labelled as a total and contains the sum of a column.
 func endsWithTotals(records []record) bool {

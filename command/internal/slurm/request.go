@@ -6,7 +6,6 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/internal/slurm"
 	"github.com/berthd/berth/internal/slurm/stepd"
 	"github.com/berthd/berth/internal/unixuser"
@@ -50,7 +50,7 @@ func hosts(spec string, target *[]string) option {
 	return option{spec: spec, set: func(value string) (err error) { *target, err = slurm.ExpandHosts(value); return err }}
 }
 
-var notInName = regexp.MustCompile(`[^a-z0-9-]`)
+var notInName = lazyregexp.New(`[^a-z0-9-]`)
 
 // foldName returns the name of the project or the reservation that Slurm's name stands for, such as "project-7" for
 // "Project_7".
@@ -119,7 +119,7 @@ func (r *request) gpus(spec string, target *uint32) option {
 	return option{spec: spec, set: func(value string) error { return r.setGPUs(value, target) }}
 }
 
-var gpuPattern = regexp.MustCompile(`^(?:([\w.+-]+):)?(\d{1,4})$`)
+var gpuPattern = lazyregexp.New(`^(?:([\w.+-]+):)?(\d{1,4})$`)
 
 func (r *request) setGPUs(value string, target *uint32) error {
 	m := gpuPattern.FindStringSubmatch(value)
@@ -168,7 +168,7 @@ func (r *request) setTime(value string) error {
 	return err
 }
 
-var featureChoices = regexp.MustCompile(`^[\w.:+=-]+(\|[\w.:+=-]+)*$`)
+var featureChoices = lazyregexp.New(`^[\w.:+=-]+(\|[\w.:+=-]+)*$`)
 
 func (r *request) setConstraint(value string) error {
 	r.Features = nil
@@ -221,7 +221,7 @@ func (r *request) setNice(value string) error {
 	return nil
 }
 
-var signalPattern = regexp.MustCompile(`^(?:([BRbr]{1,2}):)?(\w+)(?:@(\d{1,5}))?$`)
+var signalPattern = lazyregexp.New(`^(?:([BRbr]{1,2}):)?(\w+)(?:@(\d{1,5}))?$`)
 
 func (r *request) setSignal(value string) (err error) {
 	m := signalPattern.FindStringSubmatch(value)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/internal/slurm"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -73,7 +73,7 @@ func selectFields(names []string) (fields []field, _ error) {
 	return fields, nil
 }
 
-var relativeTime = regexp.MustCompile(`^now(?:([+-]\d{1,6})([a-z]*))?$`)
+var relativeTime = lazyregexp.New(`^now(?:([+-]\d{1,6})([a-z]*))?$`)
 
 // parseMoment parses the times of --starttime and --endtime.
 func parseMoment(text string, now time.Time) (time.Time, error) {

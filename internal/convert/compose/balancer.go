@@ -2,12 +2,12 @@ package compose
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 // routedPort is a port of a Compose service that the load balancer forwards to.
@@ -89,8 +89,8 @@ func (c *compose) routedServices(g *composeGroup) {
 
 var (
 	// nginxProxySetting matches the variables with which a container configures its virtual host.
-	nginxProxySetting = regexp.MustCompile(`^(VIRTUAL_\w+|NETWORK_ACCESS|CERT_NAME|SSL_POLICY|HTTPS_METHOD|HSTS|EXTERNAL_HTTPS?_PORT)$`)
-	nginxProxyKnown   = regexp.MustCompile(`^(VIRTUAL_(HOST|PORT|PATH|DEST)=.*|VIRTUAL_PROTO=http|NETWORK_ACCESS=external|HTTPS_METHOD=(redirect|noredirect|nohttp|nohttps)|HSTS=.*)$`)
+	nginxProxySetting = lazyregexp.New(`^(VIRTUAL_\w+|NETWORK_ACCESS|CERT_NAME|SSL_POLICY|HTTPS_METHOD|HSTS|EXTERNAL_HTTPS?_PORT)$`)
+	nginxProxyKnown   = lazyregexp.New(`^(VIRTUAL_(HOST|PORT|PATH|DEST)=.*|VIRTUAL_PROTO=http|NETWORK_ACCESS=external|HTTPS_METHOD=(redirect|noredirect|nohttp|nohttps)|HSTS=.*)$`)
 )
 
 // nginxProxyRoutes translates the variables that nginx-proxy and its ACME companion read.
@@ -132,7 +132,7 @@ func nginxProxyRoutes(env *translate.Node) (routes []translate.Route, ok bool) {
 }
 
 // privateName matches the hosts for which Caddy uses its own CA.
-var privateName = regexp.MustCompile(`(^|\.)(localhost|local|internal|home\.arpa)$`)
+var privateName = lazyregexp.New(`(^|\.)(localhost|local|internal|home\.arpa)$`)
 
 // caddyRoutes translates the labels of sites that only forward to their container.
 func caddyRoutes(labels []*translate.Node) (routes []translate.Route, ok bool) {

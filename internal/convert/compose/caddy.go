@@ -3,20 +3,20 @@ package compose
 import (
 	"cmp"
 	"math"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 var (
 	// caddyLabel matches the labels of caddy-docker-proxy.
-	caddyLabel = regexp.MustCompile(`^caddy(_\d+)?(\.[^.]+){0,8}$`)
+	caddyLabel = lazyregexp.New(`^caddy(_\d+)?(\.[^.]+){0,8}$`)
 	// caddyKey matches a directive in a label, with its position and a suffix that makes it unique.
-	caddyKey       = regexp.MustCompile(`(?s)^(?:(\d+)_)?(.*?)(?:_\d+)?$`)
-	caddyUpstreams = regexp.MustCompile(`\{\{\s*upstreams(?:\s+(https?|h2c))?(?:\s+(\d+))?\s*\}\}`)
+	caddyKey       = lazyregexp.New(`(?s)^(?:(\d+)_)?(.*?)(?:_\d+)?$`)
+	caddyUpstreams = lazyregexp.New(`\{\{\s*upstreams(?:\s+(https?|h2c))?(?:\s+(\d+))?\s*\}\}`)
 )
 
 // caddyDirective is a line of a Caddyfile, with its block.

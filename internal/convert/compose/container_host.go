@@ -1,16 +1,16 @@
 package compose
 
 import (
-	"regexp"
 	"slices"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 var (
 	// dockerEndpoint matches the address of Docker's API, or of a proxy for its socket.
-	dockerEndpoint = regexp.MustCompile(`\b(?:tcp|https?)://([\w.-]+):237[56]\b`)
-	dindImage      = regexp.MustCompile(`(^|/)docker:([\w.]+-)?dind\b`)
+	dockerEndpoint = lazyregexp.New(`\b(?:tcp|https?)://([\w.-]+):237[56]\b`)
+	dindImage      = lazyregexp.New(`(^|/)docker:([\w.]+-)?dind\b`)
 )
 
 // dockerClient reports a task that uses Docker's API over the network, unless the daemon is a

@@ -1,8 +1,9 @@
 package compose
 
 import (
-	"regexp"
 	"strings"
+
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 // dataDirs has the directories that common images keep in an anonymous volume. The converter cannot
@@ -19,7 +20,7 @@ var dataDirs = map[string]string{
 	"jenkins/jenkins": "/var/jenkins_home", "gitea/gitea": "/data", "dpage/pgadmin4": "/var/lib/pgadmin", "eclipse-mosquitto": "/mosquitto/data", //nolint:misspell // Mosquitto is a product
 }
 
-var hubImage = regexp.MustCompile(`^(?:docker\.io/)?(?:library/)?([\w/-]+)(?:[:@]|$)`)
+var hubImage = lazyregexp.New(`^(?:docker\.io/)?(?:library/)?([\w/-]+)(?:[:@]|$)`)
 
 // UnmountedDataDir returns the data directory of a known image, unless a mount overlaps it.
 func UnmountedDataDir(image string, mounts []Mount) string {

@@ -8,7 +8,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strconv"
 
 	composetemplate "github.com/compose-spec/compose-go/v2/template"
@@ -16,6 +15,7 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/jobspec"
 )
 
@@ -83,7 +83,7 @@ func (l *composeLimits) texts(n *yaml.Node) (texts []string) {
 	return texts
 }
 
-var portRange = regexp.MustCompile(`(\d+)-(\d+)(/\w+)?$`)
+var portRange = lazyregexp.New(`(\d+)-(\d+)(/\w+)?$`)
 
 // checkProject counts the services and ports of a file, and checks the files that it names.
 func (l *composeLimits) checkProject(root *yaml.Node, dir string) error {
@@ -183,12 +183,12 @@ func (l *composeLimits) readEnvFile(file string) ([]byte, error) {
 	return data, nil
 }
 
-var envToken = regexp.MustCompile(`(?m)^\s*(?:export\s+)?([\w.-]+)\s*[=:]|\$\{?(\w+)`)
+var envToken = lazyregexp.New(`(?m)^\s*(?:export\s+)?([\w.-]+)\s*[=:]|\$\{?(\w+)`)
 
 // checkEnv bounds the size of a .env file's values, which can refer to each other.
 func (l *composeLimits) checkEnv(data []byte) error {
 	key, references, offset := "", 0, 0
-	for _, m := range envToken.FindAllSubmatchIndex(append(data[:len(data):len(data)], "\nend="...), -1) {
+	for _, m := range envToken().FindAllSubmatchIndex(append(data[:len(data):len(data)], "\nend="...), -1) {
 		growth := m[0] - offset
 		if offset = m[1]; m[4] >= 0 {
 			name := data[m[4]:m[5]]
@@ -211,7 +211,7 @@ func (l *composeLimits) checkEnv(data []byte) error {
 // substitute interpolates a value within the limits, and records unset variables in missing.
 func (l *composeLimits) substitute(text string, lookup composetemplate.Mapping, missing map[string]bool) (string, error) {
 	references := 0
-	for _, m := range envToken.FindAllStringSubmatchIndex(text, -1) {
+	for _, m := range envToken().FindAllStringSubmatchIndex(text, -1) {
 		if m[4] >= 0 && (m[0] == 0 || text[m[0]-1] != '$') {
 			value, _ := lookup(text[m[4]:m[5]])
 			l.size.Bytes, references = l.size.Bytes+len(value), references+1

@@ -1,15 +1,15 @@
 package compose
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 // nginxCustomisation matches the mounts that add authentication or other directives to nginx-proxy.
-var nginxCustomisation = regexp.MustCompile(`^/etc/nginx/(htpasswd|conf\.d|vhost\.d|proxy\.conf|nginx\.conf|network_internal\.conf)|nginx\.tmpl$`)
+var nginxCustomisation = lazyregexp.New(`^/etc/nginx/(htpasswd|conf\.d|vhost\.d|proxy\.conf|nginx\.conf|network_internal\.conf)|nginx\.tmpl$`)
 
 // customisesNginx reports whether a service is an nginx-proxy with directives from the user's files.
 func (c *compose) customisesNginx(n *translate.Node) bool {

@@ -10,7 +10,6 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -21,14 +20,15 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/jobspec"
 )
 
 var (
 	// versionKey is obsolete, and the loader would log a warning about it.
-	versionKey = regexp.MustCompile(`(?m)^version\s*:[^\n&]*$`)
+	versionKey = lazyregexp.New(`(?m)^version\s*:[^\n&]*$`)
 	// plainReference matches $$ and the variables that have no default.
-	plainReference = regexp.MustCompile(`\$\$|\$\{(\w+)\}|\$([A-Za-z_]\w*)`)
+	plainReference = lazyregexp.New(`\$\$|\$\{(\w+)\}|\$([A-Za-z_]\w*)`)
 )
 
 // composeSource is a loaded Compose project.
@@ -70,7 +70,7 @@ func loadCompose(ctx context.Context, src []byte, opts translate.Options) (sourc
 	}
 	env := limits.env
 	details := types.ConfigDetails{WorkingDir: dir, Environment: env, ConfigFiles: []types.ConfigFile{
-		{Filename: filepath.Join(dir, filepath.Base(opts.Filename)), Content: versionKey.ReplaceAll(src, nil)},
+		{Filename: filepath.Join(dir, filepath.Base(opts.Filename)), Content: versionKey().ReplaceAll(src, nil)},
 	}}
 	overrides, err := source.overrideFiles(opts, env)
 	if err != nil {
@@ -85,7 +85,7 @@ func loadCompose(ctx context.Context, src []byte, opts translate.Options) (sourc
 			return nil, fmt.Errorf("%s: %w", f.Name, err)
 		} else if fields := translate.YAMLFields(document); len(fields) > 1 || len(fields) == 1 && fields["version"][0] == nil {
 			source.merged = append(source.merged, f.Name)
-			details.ConfigFiles = append(details.ConfigFiles, types.ConfigFile{Filename: f.Name, Content: versionKey.ReplaceAll(data, nil)})
+			details.ConfigFiles = append(details.ConfigFiles, types.ConfigFile{Filename: f.Name, Content: versionKey().ReplaceAll(data, nil)})
 		}
 	}
 	var options *loader.Options

@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/jobspec"
 )
 
@@ -164,7 +164,7 @@ func (c *kubeNamespace) hostAccess(w *workload, config *translate.Block, n *tran
 	config.SetList("cap_drop", capabilities.Texts("drop"))
 }
 
-var sleepCommand = regexp.MustCompile(`^(?:\S*sh -\w*c )?(?:\S*/)?sleep (\d{1,6})s?;?\s*$`)
+var sleepCommand = lazyregexp.New(`^(?:\S*sh -\w*c )?(?:\S*/)?sleep (\d{1,6})s?;?\s*$`)
 
 // stopping converts the grace period, and a preStop hook that only sleeps.
 func (c *kubeNamespace) stopping(w *workload, task *translate.Block, lifecycle *translate.Node) {

@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 // kubeValue is a text whose parts may be known only on the node.
@@ -85,12 +85,12 @@ func (e *environment) set(n *translate.Node, name string, value kubeValue) {
 	e.values[name], e.at[name], e.optional[name] = value, n, false
 }
 
-var envReference = regexp.MustCompile(`\$\$|\$\([^)]*\)`)
+var envReference = lazyregexp.New(`\$\$|\$\([^)]*\)`)
 
 // expand resolves $(NAME) and $$ as the kubelet does. resolve returns the value of a variable.
 func (c *kubeNamespace) expand(b *translate.Block, n *translate.Node, resolve func(name string) kubeValue) (v kubeValue) {
 	text, start := c.rewriteNames(b, n, n.Text()), 0
-	for _, m := range envReference.FindAllStringIndex(text, -1) {
+	for _, m := range envReference().FindAllStringIndex(text, -1) {
 		value := textValue("$")
 		if match := text[m[0]:m[1]]; match != "$$" {
 			if value = resolve(match[2 : len(match)-1]); value == nil {
@@ -166,7 +166,7 @@ func (c *kubeNamespace) envFrom(e *environment, task *translate.Block, n *transl
 }
 
 // envFileName matches the names that a template can set.
-var envFileName = regexp.MustCompile(`^[A-Za-z_][\w.-]*$`)
+var envFileName = lazyregexp.New(`^[A-Za-z_][\w.-]*$`)
 
 // writeEnvironment writes the variables to env, and those that come from variables to a template.
 func (c *kubeNamespace) writeEnvironment(task *translate.Block, container *translate.Node, e *environment) {
@@ -209,7 +209,7 @@ func addTemplate(task *translate.Block, destination, data string) *translate.Blo
 	return b
 }
 
-var podMetadataField = regexp.MustCompile(`^metadata\.(labels|annotations)\['(.*)'\]$`)
+var podMetadataField = lazyregexp.New(`^metadata\.(labels|annotations)\['(.*)'\]$`)
 
 // downward returns the value of a fieldRef or resourceFieldRef in n, or nil.
 func (c *kubeNamespace) downward(w *workload, b *translate.Block, container, n *translate.Node) kubeValue {

@@ -2,12 +2,12 @@ package kube
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/internal/resource"
 )
 
@@ -15,7 +15,7 @@ import (
 const nginx = "nginx.ingress.kubernetes.io/"
 
 // restriction matches the annotations with which a controller may limit who reaches a route.
-var restriction = regexp.MustCompile(`(?i)auth|(white|allow|deny|black|block)list|source-range|cidr|snippet|middleware|waf|security|internal|private|scheme|load-balancer-type|(^|/)(iap|oidc|plugins)`)
+var restriction = lazyregexp.New(`(?i)auth|(white|allow|deny|black|block)list|source-range|cidr|snippet|middleware|waf|security|internal|private|scheme|load-balancer-type|(^|/)(iap|oidc|plugins)`)
 
 // kubeBalancer collects the routes of a load balancer.
 type kubeBalancer struct {

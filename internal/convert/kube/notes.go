@@ -2,11 +2,11 @@ package kube
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 const noKubernetesAPI = "tasks have no Kubernetes API, so a program that calls it fails"
@@ -64,7 +64,7 @@ var impliedFields = map[string][]string{
 }
 
 // bookkeeping matches the annotations that only deployment tools read.
-var bookkeeping = regexp.MustCompile(`^(meta\.helm\.sh/|helm\.sh/|kubectl\.kubernetes\.io/|deployment\.kubernetes\.io/|argocd\.argoproj\.io/)`)
+var bookkeeping = lazyregexp.New(`^(meta\.helm\.sh/|helm\.sh/|kubectl\.kubernetes\.io/|deployment\.kubernetes\.io/|argocd\.argoproj\.io/)`)
 
 // finish reports the fields of a converted object that were not used.
 func (c *kube) finish(b *translate.Block, o *object) {

@@ -3,12 +3,12 @@ package kube
 import (
 	"cmp"
 	"math"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 // selects reports whether a label selector matches labels. An empty selector matches all, and an
@@ -229,7 +229,7 @@ func (c *kubeNamespace) scalingTarget(w *workload, scaling *translate.Block, n *
 	scaling.Add("target", name).SetInt("percent", percent)
 }
 
-var percentage = regexp.MustCompile(`^(\d{1,2}|100)%$`)
+var percentage = lazyregexp.New(`^(\d{1,2}|100)%$`)
 
 func (c *kubeNamespace) disruptionBudget(o *object) {
 	matched := c.selected(o.spec.Block("selector"))

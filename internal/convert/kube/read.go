@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/jobspec"
 )
 
@@ -37,7 +37,7 @@ func (c *kube) read(file string, src []byte) error {
 		return fmt.Errorf("the file is larger than %d MiB", jobspec.MaxSource>>20)
 	}
 	if src = translate.Normalize(src); json.Valid(src) { // YAML lacks some of JSON's escapes, such as surrogate pairs
-		src = translate.JSONString.ReplaceAllFunc(src, func(quoted []byte) []byte {
+		src = translate.JSONString().ReplaceAllFunc(src, func(quoted []byte) []byte {
 			var text string
 			_ = json.Unmarshal(quoted, &text) // it is valid
 			return strconv.AppendQuoteToASCII(nil, text)
@@ -203,7 +203,7 @@ func (c *kube) isSet(n *translate.Node) bool {
 }
 
 var (
-	quantityText  = regexp.MustCompile(`^(\+?[\d.]+(?:[eE][-+]?\d+)?)([numkMGTPE]|[KMGTPE]i)?$`)
+	quantityText  = lazyregexp.New(`^(\+?[\d.]+(?:[eE][-+]?\d+)?)([numkMGTPE]|[KMGTPE]i)?$`)
 	quantityUnits = map[string]float64{
 		"": 1, "n": 1e-9, "u": 1e-6, "m": 1e-3, "k": 1e3, "M": 1e6, "G": 1e9, "T": 1e12, "P": 1e15, "E": 1e18,
 		"Ki": 1 << 10, "Mi": 1 << 20, "Gi": 1 << 30, "Ti": 1 << 40, "Pi": 1 << 50, "Ei": 1 << 60,

@@ -1,40 +1,40 @@
 package nomad
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 var (
 	// consulName matches [TAG.]NAME.service[.DATACENTER].consul and the same for a node. The name may
 	// end with an interpolation, which the match then omits.
-	consulName = regexp.MustCompile(`([\w.-]*)\.(service|node)(\.[\w-]+)?\.consul\b`)
+	consulName = lazyregexp.New(`([\w.-]*)\.(service|node)(\.[\w-]+)?\.consul\b`)
 	// consulOnlyName matches the names that have no equivalent.
-	consulOnlyName = regexp.MustCompile(`[\w.-]+\.(query|connect|virtual|ingress)(\.[\w-]+)?\.consul\b`)
+	consulOnlyName = lazyregexp.New(`[\w.-]+\.(query|connect|virtual|ingress)(\.[\w-]+)?\.consul\b`)
 	// nomadDNSName matches NAME.NAMESPACE.service.nomad, which CoreDNS's plugin for Nomad serves.
-	nomadDNSName = regexp.MustCompile(`\b([\w-]+)\.([\w-]+)\.service\.nomad\b`)
+	nomadDNSName = lazyregexp.New(`\b([\w-]+)\.([\w-]+)\.service\.nomad\b`)
 )
 
 const callsConsul = "the task seems to call Consul's API, which does not know Berth's services; list them in a template with tryService"
 
 // clusterUses matches the signs that a program itself depends on Nomad or Consul.
 var clusterUses = []struct {
-	pattern *regexp.Regexp
+	pattern lazyregexp.Regexp
 	text    string
 }{
-	{regexp.MustCompile(`(}|localhost|\.\d+|nomad[\w.-]*):4646\b|\bnomad_sd_configs\b|\bproviders\.nomad\b|(secrets|SECRETS_DIR\W{0,5})/api\.sock`), "the task seems to call Nomad's API, which does not know Berth's jobs"},
-	{regexp.MustCompile(`(}|localhost|\.\d+|consul[\w.-]*):8500\b|\bconsul_sd_configs\b|(?i:\bconsulcatalog\b[.:\]=])`), callsConsul},
-	{regexp.MustCompile(`\b(consul|nomad)_sd_configs\b`), "Prometheus finds Berth's services with dns_sd_configs: [{names: [_NAME._tcp.NAMESPACE.berth]}], but only their ready instances, and without labels for tags; Berth's own metrics have other names than Nomad's (docs/operate/monitoring.md)"},
+	{lazyregexp.New(`(}|localhost|\.\d+|nomad[\w.-]*):4646\b|\bnomad_sd_configs\b|\bproviders\.nomad\b|(secrets|SECRETS_DIR\W{0,5})/api\.sock`), "the task seems to call Nomad's API, which does not know Berth's jobs"},
+	{lazyregexp.New(`(}|localhost|\.\d+|consul[\w.-]*):8500\b|\bconsul_sd_configs\b|(?i:\bconsulcatalog\b[.:\]=])`), callsConsul},
+	{lazyregexp.New(`\b(consul|nomad)_sd_configs\b`), "Prometheus finds Berth's services with dns_sd_configs: [{names: [_NAME._tcp.NAMESPACE.berth]}], but only their ready instances, and without labels for tags; Berth's own metrics have other names than Nomad's (docs/operate/monitoring.md)"},
 }
 
 // discoveryEndpoint matches a proxy's settings for a provider. The URL of a backend does not match,
 // because a route to Nomad's or Consul's UI needs that program.
-var discoveryEndpoint = regexp.MustCompile(`(?im)^.*(consulcatalog|providers[._]nomad|registry[._]consul|\baddress *[=:]).*$|^[^/\s]+:8500$`)
+var discoveryEndpoint = lazyregexp.New(`(?im)^.*(consulcatalog|providers[._]nomad|registry[._]consul|\baddress *[=:]).*$|^[^/\s]+:8500$`)
 
-var allocLogs = regexp.MustCompile(`(\balloc|NOMAD_ALLOC_DIR\W{0,4})/logs\b`)
+var allocLogs = lazyregexp.New(`(\balloc|NOMAD_ALLOC_DIR\W{0,4})/logs\b`)
 
 // clusterClient reports the clusterUses in text.
 func (s *nomadScope) clusterClient(b *translate.Block, n *translate.Node, text string) {
@@ -51,13 +51,13 @@ func (s *nomadScope) clusterClient(b *translate.Block, n *translate.Node, text s
 
 var (
 	// consulSetting matches a setting that points a program at Consul without naming Consul's port.
-	consulSetting = regexp.MustCompile(`(?im)` + strings.Join([]string{
+	consulSetting = lazyregexp.New(`(?im)` + strings.Join([]string{
 		`consul[._-](http[._-])?(addr|address|agent|enabled|hosts?|hostname|server|svc|token|url)["']?[ \t]*([=:]|$)`,
 		`(backend|dcs|discovery|provider|registry|storage|store)([._-]?type)?["' \t=:_.-]+consul([^\w./-]|$)`,
 		`\bconsul://`,
 		`^[ \t]*(consul(:|[ \t]*\{)|\[consul\])[ \t]*$`,
 	}, "|"))
-	commentLine = regexp.MustCompile(`(?m)^[ \t]*(#|;|//|%).*$`)
+	commentLine = lazyregexp.New(`(?m)^[ \t]*(#|;|//|%).*$`)
 )
 
 // consulSettings reports a task whose variables, arguments or templates configure a Consul client.

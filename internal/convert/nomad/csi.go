@@ -3,22 +3,22 @@ package nomad
 import (
 	"cmp"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 var (
-	nfsPlugin  = regexp.MustCompile(`(?i)csi-plugin-nfs|nfsplugin|csi-driver-nfs|nfs-csi|csi-nfs|aws-efs|driver: *["']?[\w-]*nfs`)
-	cifsPlugin = regexp.MustCompile(`(?i)smbplugin|csi-driver-smb|smb-csi|driver: *["']?[\w-]*smb`)
+	nfsPlugin  = lazyregexp.New(`(?i)csi-plugin-nfs|nfsplugin|csi-driver-nfs|nfs-csi|csi-nfs|aws-efs|driver: *["']?[\w-]*nfs`)
+	cifsPlugin = lazyregexp.New(`(?i)smbplugin|csi-driver-smb|smb-csi|driver: *["']?[\w-]*smb`)
 	// blockPlugin matches the plugins that are documented to provide block devices.
-	blockPlugin = regexp.MustCompile(`aws-ebs-csi|persistent-disk-csi|hcloud-csi|do-csi-plugin|cinder-csi|driver: *["']?[\w-]*(iscsi|nvmeof)`)
+	blockPlugin = lazyregexp.New(`aws-ebs-csi|persistent-disk-csi|hcloud-csi|do-csi-plugin|cinder-csi|driver: *["']?[\w-]*(iscsi|nvmeof)`)
 
-	nfsServerFlag = regexp.MustCompile(`--nfs-server=([\w.-]+:/[\w./-]*)`)
-	shareHost     = regexp.MustCompile(`shareHost: *["']?([\w.-]+)`)
-	cephMonitor   = regexp.MustCompile(`\b[\w.-]+:(?:6789|3300)\b`)
+	nfsServerFlag = lazyregexp.New(`--nfs-server=([\w.-]+:/[\w./-]*)`)
+	shareHost     = lazyregexp.New(`shareHost: *["']?([\w.-]+)`)
+	cephMonitor   = lazyregexp.New(`\b[\w.-]+:(?:6789|3300)\b`)
 )
 
 // csiPlugin converts a task's csi_plugin block to a storage pool, and to the mounts of a Berth plugin.

@@ -3,11 +3,11 @@ package nomad
 import (
 	"cmp"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 func isContainer(driver string) bool {
@@ -92,7 +92,7 @@ func (s *nomadScope) providesFile(command string) bool {
 	})
 }
 
-var imageTransport = regexp.MustCompile(`^(docker|https?)://`)
+var imageTransport = lazyregexp.New(`^(docker|https?)://`)
 
 func (s *nomadScope) containerConfig(task *translate.Block, n *translate.Node) {
 	b := task.Section("config")

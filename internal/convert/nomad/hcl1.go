@@ -3,7 +3,6 @@ package nomad
 import (
 	"bytes"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -12,11 +11,12 @@ import (
 	"github.com/zclconf/go-cty/cty"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/jobspec"
 )
 
 // notHCL1 matches an input variable, and a missing value, which the HCL1 parser would skip.
-var notHCL1 = regexp.MustCompile(`\$\{var\.|(?m)^\s*[\w-]+\s*=\s*\}`)
+var notHCL1 = lazyregexp.New(`\$\{var\.|(?m)^\s*[\w-]+\s*=\s*\}`)
 
 // readHCL1 reads a job in the syntax of Nomad before 1.0, which allows quoted keys and has no
 // expressions. It returns nil if src is not such a job.

@@ -2,20 +2,20 @@ package nomad
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v4"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 var (
-	discoveryKey = regexp.MustCompile(`^( *(?:- +)?)(consul|nomad)_sd_configs: *\n`)
+	discoveryKey = lazyregexp.New(`^( *(?:- +)?)(consul|nomad)_sd_configs: *\n`)
 	// discoveryAccess matches the settings that only reach the API, which may contain template actions.
-	discoveryAccess = regexp.MustCompile(`(?m)^( *(?:- +)?(?:server|token|datacenter|scheme):).*$`)
-	plainName       = regexp.MustCompile(`^[\w.=:/-]+$`)
+	discoveryAccess = lazyregexp.New(`(?m)^( *(?:- +)?(?:server|token|datacenter|scheme):).*$`)
+	plainName       = lazyregexp.New(`^[\w.=:/-]+$`)
 )
 
 // clusterServices holds the services that Nomad, Consul and Vault register for themselves.

@@ -3,12 +3,12 @@ package nomad
 import (
 	"cmp"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -69,7 +69,7 @@ func (s *nomadScope) network(tasks []*translate.Node) {
 }
 
 // sharedInGroup matches the signs that a task depends on the other tasks of its group.
-var sharedInGroup = regexp.MustCompile(`\balloc\b|NOMAD_ALLOC_DIR|NOMAD_(HOST_)?(ADDR|IP)_`)
+var sharedInGroup = lazyregexp.New(`\balloc\b|NOMAD_ALLOC_DIR|NOMAD_(HOST_)?(ADDR|IP)_`)
 
 // canSplit reports whether the tasks would run on the same nodes, and in the same way, in separate groups.
 func (s *nomadScope) canSplit(tasks []*translate.Node) bool {
@@ -81,7 +81,7 @@ func (s *nomadScope) canSplit(tasks []*translate.Node) bool {
 	return independent
 }
 
-var localAddress = regexp.MustCompile(`localhost|127\.0\.0\.1|\b(ip|iptables|nft|sysctl|consul|nomad|vault) `)
+var localAddress = lazyregexp.New(`localhost|127\.0\.0\.1|\b(ip|iptables|nft|sysctl|consul|nomad|vault) `)
 
 // needsNodeNetwork reports whether a task on the node's network may listen there, or use the node's
 // loopback addresses or interfaces.
@@ -120,7 +120,7 @@ func (s *nomadScope) unreferencedPorts() (labels []string) {
 	return labels
 }
 
-var portVariable = regexp.MustCompile(`NOMAD_(?:HOST_|ALLOC_)?(?:PORT|ADDR)_([\w-]+)`)
+var portVariable = lazyregexp.New(`NOMAD_(?:HOST_|ALLOC_)?(?:PORT|ADDR)_([\w-]+)`)
 
 // dockerPorts limits the ports of a group whose containers Docker gives their own networks. Docker
 // publishes only the ports that a task lists, and only on the node's address.
@@ -233,7 +233,7 @@ func (s *nomadScope) taskNetwork(b *translate.Block, task *translate.Node) {
 }
 
 // nodeAddress matches the values that stand for the node's address in extra_hosts.
-var nodeAddress = regexp.MustCompile(`^(` + translate.HostGateway + `|\$\{(attr\.unique\.network\.ip-address|NOMAD_(HOST_)?IP_[\w-]+)\})$`)
+var nodeAddress = lazyregexp.New(`^(` + translate.HostGateway + `|\$\{(attr\.unique\.network\.ip-address|NOMAD_(HOST_)?IP_[\w-]+)\})$`)
 
 // usesPortLabel reports whether a variable, a service or a check of the task refers to a port label.
 func (s *nomadScope) usesPortLabel(label string) bool {

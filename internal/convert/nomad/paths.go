@@ -1,13 +1,13 @@
 package nomad
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/zclconf/go-cty/cty"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 // Nomad starts a process next to local, secrets and alloc, whereas Berth starts it in /local.
@@ -19,11 +19,11 @@ const (
 
 var (
 	// relativeCommand matches a program in one of the task's directories.
-	relativeCommand = regexp.MustCompile(`^(\.\.?/)?` + taskDirName + `/`)
+	relativeCommand = lazyregexp.New(`^(\.\.?/)?` + taskDirName + `/`)
 	// relativePath matches a path that is relative to Nomad's task directory.
-	relativePath = regexp.MustCompile(pathStart + taskDirName + `/`)
+	relativePath = lazyregexp.New(pathStart + taskDirName + `/`)
 	// bareDirName matches a word that may be one of the task's directories, or an ordinary value.
-	bareDirName = regexp.MustCompile(pathStart + taskDirName + `($|[\s"':,;|&)])`)
+	bareDirName = lazyregexp.New(pathStart + taskDirName + `($|[\s"':,;|&)])`)
 )
 
 // keepRelativePaths sets the working directory of an exec task that uses paths relative to Nomad's

@@ -2,10 +2,10 @@ package nomad
 
 import (
 	"cmp"
-	"regexp"
 	"strings"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 // program returns the image or the command of the task.
@@ -15,9 +15,9 @@ func (s *nomadScope) program() string {
 }
 
 var (
-	fabioAddress    = regexp.MustCompile(`(?im)^[^#\n]*?proxy[._]addr(?:\nargs)? *[= ] *(\S+)`)
-	fabioRestricted = regexp.MustCompile(`(?i)proxy[._]auth|clientca|registry[._]consul[._](kvpath|tagprefix)`)
-	fabioBackend    = regexp.MustCompile(`(?i)registry[._]backend(\nargs)?[ =]+(file|static|custom)`)
+	fabioAddress    = lazyregexp.New(`(?im)^[^#\n]*?proxy[._]addr(?:\nargs)? *[= ] *(\S+)`)
+	fabioRestricted = lazyregexp.New(`(?i)proxy[._]auth|clientca|registry[._]consul[._](kvpath|tagprefix)`)
+	fabioBackend    = lazyregexp.New(`(?i)registry[._]backend(\nargs)?[ =]+(file|static|custom)`)
 )
 
 // surveyProxy records whether the task is a proxy whose discovery a step replaces.

@@ -2,11 +2,11 @@ package nomad
 
 import (
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 // nomadAttributes maps Nomad's node attributes to Berth's.
@@ -139,8 +139,8 @@ func (s *nomadScope) port(label string) string {
 }
 
 var (
-	nomadReference = regexp.MustCompile(`\$\{\s*((?:NOMAD_|node\.|attr\.|meta\.|env\.)[\w./-]+)\s*\}`)
-	nomadVariable  = regexp.MustCompile(`\bNOMAD_\w+(-\w+)*`)
+	nomadReference = lazyregexp.New(`\$\{\s*((?:NOMAD_|node\.|attr\.|meta\.|env\.)[\w./-]+)\s*\}`)
+	nomadVariable  = lazyregexp.New(`\bNOMAD_\w+(-\w+)*`)
 )
 
 // interpolate translates the runtime references in a scalar.

@@ -3,12 +3,12 @@ package nomad
 import (
 	"cmp"
 	"math"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 // scalingPolicy converts the Nomad Autoscaler's checks to targets of the scaling block b.
@@ -34,10 +34,10 @@ func (s *nomadScope) scalingPolicy(b *translate.Block, scaling *translate.Node) 
 }
 
 var (
-	allocatedQuery = regexp.MustCompile(`^avg_(cpu|memory)-allocated$`)
+	allocatedQuery = lazyregexp.New(`^avg_(cpu|memory)-allocated$`)
 	// perInstanceQuery matches a total that is divided by the number of instances.
-	perInstanceQuery = regexp.MustCompile(`(?s)^(.*?)\s*/\s*(?:scalar|sum)\(nomad_nomad_job_summary_running(?:\{[^}]*\})?\)$`)
-	averageQuery     = regexp.MustCompile(`(?s)^(?:scalar\(\s*avg(\(.*\))\s*\)|avg(\(.*\)))$`)
+	perInstanceQuery = lazyregexp.New(`(?s)^(.*?)\s*/\s*(?:scalar|sum)\(nomad_nomad_job_summary_running(?:\{[^}]*\})?\)$`)
+	averageQuery     = lazyregexp.New(`(?s)^(?:scalar\(\s*avg(\(.*\))\s*\)|avg(\(.*\)))$`)
 )
 
 func (s *nomadScope) scalingCheck(scaling *translate.Block, n *translate.Node) {

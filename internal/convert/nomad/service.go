@@ -3,13 +3,13 @@ package nomad
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"unicode"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 // services converts the services of a group or task. In Berth they all belong to the group.
@@ -84,7 +84,7 @@ func (s *nomadScope) jobNames() *strings.Replacer {
 // instanceAddress stands for the address of each instance until the routes are formatted.
 const instanceAddress = "berth-instance-address"
 
-var instanceServer = regexp.MustCompile(`(?m)^( *- \w+: )(\S*)` + instanceAddress + `(:\d+)?$`)
+var instanceServer = lazyregexp.New(`(?m)^( *- \w+: )(\S*)` + instanceAddress + `(:\d+)?$`)
 
 // routes translates a service's Traefik tags.
 func (s *nomadScope) routes(b *translate.Block, n *translate.Node) {

@@ -7,11 +7,11 @@ import (
 	"math"
 	"net/url"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 func (s *nomadScope) convertTask() {
@@ -85,7 +85,7 @@ func (s *nomadScope) mentions(text string) (found bool) {
 }
 
 // notInVariable matches the characters that Nomad replaces in the name of an environment variable.
-var notInVariable = regexp.MustCompile(`[^\w.]`)
+var notInVariable = lazyregexp.New(`[^\w.]`)
 
 // taskPath splits a path in Nomad's task directory into the directory (local, secrets or alloc)
 // and the path below it. Berth tasks have no other directory, so any other path is in local.
@@ -146,8 +146,8 @@ func (s *nomadScope) resources(task *translate.Block) {
 }
 
 var (
-	fetchable = regexp.MustCompile(`^(git::)?(https?://|file:///)`)
-	gitHost   = regexp.MustCompile(`^(git::)?(github\.com|gitlab\.com|bitbucket\.org)/`)
+	fetchable = lazyregexp.New(`^(git::)?(https?://|file:///)`)
+	gitHost   = lazyregexp.New(`^(git::)?(github\.com|gitlab\.com|bitbucket\.org)/`)
 )
 
 func (s *nomadScope) artifact(task *translate.Block, n *translate.Node) {
@@ -184,7 +184,7 @@ func (s *nomadScope) artifact(task *translate.Block, n *translate.Node) {
 	s.ReportLeftovers(b, n)
 }
 
-var archiveName = regexp.MustCompile(`\.(zip|tar|t?gz|t?bz2|tbz|t?xz|t?zst)($|\?)`)
+var archiveName = lazyregexp.New(`\.(zip|tar|t?gz|t?bz2|tbz|t?xz|t?zst)($|\?)`)
 
 func (s *nomadScope) artifactOptions(b *translate.Block, n *translate.Node, source, destination string) {
 	git := strings.HasPrefix(source, "git::")

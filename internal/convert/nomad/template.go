@@ -3,13 +3,13 @@ package nomad
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"text/template/parse"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -268,7 +268,7 @@ func (t *templateTranslator) lookup(function string, args []string) (string, val
 	return "", unknownValue
 }
 
-var validPath = regexp.MustCompile(`^[\w.-]+(/[\w.-]+)*$`)
+var validPath = lazyregexp.New(`^[\w.-]+(/[\w.-]+)*$`)
 
 const maxPath = 128
 

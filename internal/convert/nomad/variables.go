@@ -3,7 +3,6 @@ package nomad
 import (
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -13,6 +12,7 @@ import (
 	ctyconvert "github.com/zclconf/go-cty/cty/convert"
 
 	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/jobspec"
 )
 
@@ -27,8 +27,8 @@ type variable struct {
 }
 
 var (
-	needsTranslation = regexp.MustCompile(`\{\{|\$\{|NOMAD_|\.consul\b|^(local|secrets|alloc)/`)
-	plainVariable    = regexp.MustCompile(`^[A-Za-z_][\w-]*$`)
+	needsTranslation = lazyregexp.New(`\{\{|\$\{|NOMAD_|\.consul\b|^(local|secrets|alloc)/`)
+	plainVariable    = lazyregexp.New(`^[A-Za-z_][\w-]*$`)
 )
 
 // isSymbolic reports whether references to v can remain in the output.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,6 +12,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 	"golang.org/x/sys/unix"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -51,7 +51,7 @@ func AddMount(config *Block, source, target string, readOnly bool) *Block {
 
 // RuntimeSocket matches the paths through which a program inspects a runtime's containers: the
 // runtime's socket, the socket's directory, or the runtime's state.
-var RuntimeSocket = regexp.MustCompile(`/(docker|dockershim|cri-dockerd|podman|containerd|crio|balena(-engine)?)\.sock(\.ttrpc)?$|` +
+var RuntimeSocket = lazyregexp.New(`/(docker|dockershim|cri-dockerd|podman|containerd|crio|balena(-engine)?)\.sock(\.ttrpc)?$|` +
 	`^(/var)?/run/(user/[^/]+/|k3s/)?(docker|podman|containerd|crio)/?$|^/var/lib/(docker(/containers)?|containerd|containers(/storage)?)/?$`)
 
 // HostMount is like AddMount for a path on the host.
@@ -79,8 +79,8 @@ func (c *Converter) Propagation(config, mount *Block, n *Node, mode string) {
 }
 
 var (
-	noNewPrivileges     = regexp.MustCompile(`^no-new-privileges([:=]true)?$`)
-	disabledConfinement = regexp.MustCompile(`^(apparmor[:=]unconfined|label[:=].*|no-new-privileges[:=]false)$`)
+	noNewPrivileges     = lazyregexp.New(`^no-new-privileges([:=]true)?$`)
+	disabledConfinement = lazyregexp.New(`^(apparmor[:=]unconfined|label[:=].*|no-new-privileges[:=]false)$`)
 )
 
 // Privileges converts privileged, cap_add, cap_drop, group_add and security_opt.
@@ -228,18 +228,18 @@ func (c *Converter) Logging(task *Block, n *Node, driverKey, optionsKey string) 
 }
 
 // RoutingLabel matches the labels and service tags that reverse proxies read.
-var RoutingLabel = regexp.MustCompile(`^(traefik\.|caddy|urlprefix-)`)
+var RoutingLabel = lazyregexp.New(`^(traefik\.|caddy|urlprefix-)`)
 
 // labelReaders lists the programs that act on a container because of its labels.
 var labelReaders = []struct {
-	label *regexp.Regexp
+	label lazyregexp.Regexp
 	Alternative
 }{
-	{regexp.MustCompile(`^autoheal$`), Alternative{Step, `autoheal cannot see Berth's containers; to restart the task when it is unhealthy, set on = "both" in its check, or add a check with type = "image" and that setting`}},
-	{regexp.MustCompile(`^com\.centurylinklabs\.watchtower\.enable$|^io\.containers\.autoupdate$`), Alternative{Step, "to keep the image updated, " + UpdateStep}},
-	{regexp.MustCompile(`^com\.centurylinklabs\.watchtower\.(lifecycle|monitor-only|depends-on)`), Alternative{Differs, "Watchtower's hooks, dependencies and notifications have no replacement"}},
-	{regexp.MustCompile(`^diun\.enable$`), Alternative{Step, `Diun cannot see Berth's containers; add "- name: IMAGE", with the options of any other diun labels, to the YAML file in Diun's providers.file.filename`}},
-	{regexp.MustCompile(`^(wud|ofelia|deck-chores|docker-volume-backup|homepage|sablier|tsdproxy|kuma)\.`), Alternative{Differs, "the program that reads this label cannot see Berth's containers; configure it with a file instead"}},
+	{lazyregexp.New(`^autoheal$`), Alternative{Step, `autoheal cannot see Berth's containers; to restart the task when it is unhealthy, set on = "both" in its check, or add a check with type = "image" and that setting`}},
+	{lazyregexp.New(`^com\.centurylinklabs\.watchtower\.enable$|^io\.containers\.autoupdate$`), Alternative{Step, "to keep the image updated, " + UpdateStep}},
+	{lazyregexp.New(`^com\.centurylinklabs\.watchtower\.(lifecycle|monitor-only|depends-on)`), Alternative{Differs, "Watchtower's hooks, dependencies and notifications have no replacement"}},
+	{lazyregexp.New(`^diun\.enable$`), Alternative{Step, `Diun cannot see Berth's containers; add "- name: IMAGE", with the options of any other diun labels, to the YAML file in Diun's providers.file.filename`}},
+	{lazyregexp.New(`^(wud|ofelia|deck-chores|docker-volume-backup|homepage|sablier|tsdproxy|kuma)\.`), Alternative{Differs, "the program that reads this label cannot see Berth's containers; configure it with a file instead"}},
 }
 
 // Labels reports a container's labels, which matter only to programs that read them from Docker.

@@ -1,9 +1,9 @@
 package translate
 
 import (
-	"regexp"
 	"strings"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -58,7 +58,7 @@ func (c *Converter) Namespaces(config *Block, n *Node, pidKey, ipcKey string) {
 
 // ContainerRunner matches the images that use Docker's socket to start containers of their own,
 // rather than to inspect their neighbours.
-var ContainerRunner = regexp.MustCompile(`jenkins|gitlab-runner|act[_-]runner|forgejo/runner|drone-runner|woodpecker-agent|actions-runner|github-runner|localstack|buildkite|teamcity-agent`)
+var ContainerRunner = lazyregexp.New(`jenkins|gitlab-runner|act[_-]runner|forgejo/runner|drone-runner|woodpecker-agent|actions-runner|github-runner|localstack|buildkite|teamcity-agent`)
 
 // socketMount reports a mount of a container runtime's socket.
 func (c *Converter) socketMount(config, mount *Block, n *Node, source string) {

@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
-	"regexp"
 	"strings"
 	"unicode/utf16"
 
 	"github.com/berthd/berth/internal/invisible"
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 var bom = []byte("\ufeff")
@@ -43,4 +43,4 @@ func WithInvisibleCause(err error, src []byte) error {
 }
 
 // beforeValue matches a line's indentation and key, and the character that follows them.
-var beforeValue = regexp.MustCompile(`^[^#:=]*[:=]?[^#]?`)
+var beforeValue = lazyregexp.New(`^[^#:=]*[:=]?[^#]?`)

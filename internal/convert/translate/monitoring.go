@@ -1,15 +1,16 @@
 package translate
 
 import (
-	"regexp"
 	"strings"
+
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 // LogShipper matches the images of programs that collect the output of other containers.
-var LogShipper = regexp.MustCompile(`(^|/)(promtail|alloy|vector|filebeat|fluent-bit|fluentd)([:@-]|$)`)
+var LogShipper = lazyregexp.New(`(^|/)(promtail|alloy|vector|filebeat|fluent-bit|fluentd)([:@-]|$)`)
 
 // logSource matches the places from which a log shipper reads the output of all containers.
-var logSource = regexp.MustCompile(`docker\.sock|/var/lib/docker|docker_sd_configs|consulagent_sd_configs|nomad[\w/.-]*/alloc\b`)
+var logSource = lazyregexp.New(`docker\.sock|/var/lib/docker|docker_sd_configs|consulagent_sd_configs|nomad[\w/.-]*/alloc\b`)
 
 // AllocsDir holds the allocations of an agent with the default data_dir.
 const AllocsDir = "/var/lib/berth/allocs"

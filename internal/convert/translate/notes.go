@@ -3,8 +3,9 @@ package translate
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"strings"
+
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 // Kind classifies a note. Its value ends the note in the output.
@@ -140,7 +141,7 @@ var alternatives = map[string]Alternative{
 	"weights":                 {Differs, "DNS answers are not weighted"},
 }
 
-var notPrintable = regexp.MustCompile(`[\p{C}\p{Zl}\p{Zp}]+`)
+var notPrintable = lazyregexp.New(`[\p{C}\p{Zl}\p{Zp}]+`)
 
 // Printable makes text safe for a one-line comment and for a terminal.
 func Printable(text string) string {

@@ -3,7 +3,6 @@ package translate
 import (
 	"bytes"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,6 +11,8 @@ import (
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"github.com/hashicorp/hcl/v2/hclwrite"
 	"github.com/zclconf/go-cty/cty"
+
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 // SetInt sets an attribute to a number.
@@ -195,13 +196,13 @@ func (b *Block) write(out *bytes.Buffer) {
 
 // VariableMark matches a reference to an HCL variable inside a string. The reference is encoded as
 // the variable's name between two Unicode noncharacters.
-var VariableMark = regexp.MustCompile("\ufdd0([\\w-]+)\ufdd1")
+var VariableMark = lazyregexp.New("\ufdd0([\\w-]+)\ufdd1")
 
 // MarkVariable returns the placeholder that the output prints as a reference to a variable.
 func MarkVariable(name string) string { return "\ufdd0" + name + "\ufdd1" }
 
 // runtimeReference matches an escaped reference that Berth's HCL parser preserves without the escape.
-var runtimeReference = regexp.MustCompile(`\$+\{(BERTH_\w+|(node|meta|attr|env)(\.[A-Za-z_][\w-]*)+)\}`)
+var runtimeReference = lazyregexp.New(`\$+\{(BERTH_\w+|(node|meta|attr|env)(\.[A-Za-z_][\w-]*)+)\}`)
 
 // Escape returns text as an HCL string literal without interpolation, with or without its quotes.
 func Escape(text string, quotes bool) string {
@@ -215,7 +216,7 @@ func Escape(text string, quotes bool) string {
 // templateBody returns the body of an HCL template for text, using escape for its literal parts.
 func templateBody(text string, escape func(string) string) string {
 	var b strings.Builder
-	literals := VariableMark.Split(text, -1)
+	literals := VariableMark().Split(text, -1)
 	for i, m := range VariableMark.FindAllStringSubmatch(text, -1) {
 		literal := strings.TrimRight(literals[i], "$") // a $ would escape the interpolation
 		b.WriteString(escape(literal) + strings.Repeat(`${"$"}`, len(literals[i])-len(literal)) + "${var." + m[1] + "}")
@@ -239,7 +240,7 @@ func Quote(text string) string {
 
 var (
 	heredocEscaper = strings.NewReplacer("${", "$${", "%{", "%%{")
-	notInHeredoc   = regexp.MustCompile(`EOT|[$%]{2}|[$%]\n|[\x00-\x08\x0b-\x1f]`)
+	notInHeredoc   = lazyregexp.New(`EOT|[$%]{2}|[$%]\n|[\x00-\x08\x0b-\x1f]`)
 )
 
 // StringExpr is like Quote, but uses a heredoc for multi-line text that a heredoc can represent

@@ -1,27 +1,28 @@
 package translate
 
 import (
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 // Proxies that a load balancer replaces.
 var (
-	traefikImage    = regexp.MustCompile(`(^|/)traefik([:@]|$)`)
-	traefik1Image   = regexp.MustCompile(`traefik:v?1\b`)
-	FabioProgram    = regexp.MustCompile(`(^|/)fabio([:@]|-\d|$)`)
-	NginxProxyImage = regexp.MustCompile(`(^|/)(jwilder|nginxproxy)/nginx-proxy([:@]|$)`)
-	CompanionImage  = regexp.MustCompile(`(^|/)(acme-companion|letsencrypt-nginx-proxy-companion)([:@]|$)`)
-	CaddyProxyImage = regexp.MustCompile(`(^|/)caddy-docker-proxy([:@]|$)`)
+	traefikImage    = lazyregexp.New(`(^|/)traefik([:@]|$)`)
+	traefik1Image   = lazyregexp.New(`traefik:v?1\b`)
+	FabioProgram    = lazyregexp.New(`(^|/)fabio([:@]|-\d|$)`)
+	NginxProxyImage = lazyregexp.New(`(^|/)(jwilder|nginxproxy)/nginx-proxy([:@]|$)`)
+	CompanionImage  = lazyregexp.New(`(^|/)(acme-companion|letsencrypt-nginx-proxy-companion)([:@]|$)`)
+	CaddyProxyImage = lazyregexp.New(`(^|/)caddy-docker-proxy([:@]|$)`)
 
 	// providerFlag matches the flags of the providers that the converted routes replace.
-	providerFlag = regexp.MustCompile(`(?i)^--providers\.(docker|swarm|consulcatalog|nomad)\b`)
+	providerFlag = lazyregexp.New(`(?i)^--providers\.(docker|swarm|consulcatalog|nomad)\b`)
 	// DiscoveryProvider matches those providers in flags, variables, TOML and YAML.
-	DiscoveryProvider = regexp.MustCompile(`(?im)providers[._](docker|swarm|consulcatalog|nomad)|^ +(docker|swarm|consulcatalog|nomad):`)
+	DiscoveryProvider = lazyregexp.New(`(?im)providers[._](docker|swarm|consulcatalog|nomad)|^ +(docker|swarm|consulcatalog|nomad):`)
 	// ConsulKVProvider matches the provider that reads routes from Consul's keys.
-	ConsulKVProvider = regexp.MustCompile(`(?im)providers[._]consul(\b|_)|^ +consul:`)
-	entryPointFlag   = regexp.MustCompile(`(?i)entrypoints[._]([\w-]+)(?:[._]address=|\]\s+address *= *")([^\s"]*)`)
+	ConsulKVProvider = lazyregexp.New(`(?im)providers[._]consul(\b|_)|^ +consul:`)
+	entryPointFlag   = lazyregexp.New(`(?i)entrypoints[._]([\w-]+)(?:[._]address=|\]\s+address *= *")([^\s"]*)`)
 )
 
 // IsTraefik reports whether an image or a command is Traefik 2 or later.

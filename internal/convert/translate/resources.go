@@ -3,10 +3,10 @@ package translate
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/jobspec"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -95,7 +95,7 @@ func (n *Node) FlatText() string {
 }
 
 // Submatch returns the first group of the first match in text, or "".
-func Submatch(pattern *regexp.Regexp, text string) string {
+func Submatch(pattern lazyregexp.Regexp, text string) string {
 	if m := pattern.FindStringSubmatch(text); m != nil {
 		return m[1]
 	}
@@ -103,8 +103,8 @@ func Submatch(pattern *regexp.Regexp, text string) string {
 }
 
 var (
-	acmeEmail     = regexp.MustCompile(`(?i)(?:acme[._]|letsencrypt_|default_|caddy\.|\s)email["']? *[=:] *["']?([\w.+-]+@[\w.-]+)`)
-	acmeDirectory = regexp.MustCompile(`(?im)^[^#\n]*(?:caserver|acme_ca(?:_uri)?)["']? *[=:] *["']?(https://[\w./:-]+)`)
+	acmeEmail     = lazyregexp.New(`(?i)(?:acme[._]|letsencrypt_|default_|caddy\.|\s)email["']? *[=:] *["']?([\w.+-]+@[\w.-]+)`)
+	acmeDirectory = lazyregexp.New(`(?im)^[^#\n]*(?:caserver|acme_ca(?:_uri)?)["']? *[=:] *["']?(https://[\w./:-]+)`)
 )
 
 // SuggestIssuer prints an ACME issuer with the account and the CA that occur in a proxy's settings.

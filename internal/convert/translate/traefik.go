@@ -3,12 +3,13 @@ package translate
 import (
 	"cmp"
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v4"
+
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 // RouteTree is a part of Traefik's dynamic configuration. Its values are strings, lists or routeTrees.
@@ -36,11 +37,11 @@ func (t RouteTree) Merge(other RouteTree) {
 
 var (
 	// TraefikLabel matches the labels of Traefik 2 and later: protocol, kind, name and option.
-	TraefikLabel = regexp.MustCompile(`(?i)^traefik\.(http|tcp|udp)\.(routers|services|middlewares)\.([^.]+)((?:\.[^.]+){1,8})$`)
+	TraefikLabel = lazyregexp.New(`(?i)^traefik\.(http|tcp|udp)\.(routers|services|middlewares)\.([^.]+)((?:\.[^.]+){1,8})$`)
 	// traefikSwitch matches the labels that configure the provider rather than a route.
-	traefikSwitch   = regexp.MustCompile(`(?i)^traefik\.(enable|docker\.\w+|swarm\.\w+|consulcatalog\.canary|nomad\.canary)$`)
-	traefikProvider = regexp.MustCompile(`@(docker|swarm|consulcatalog|nomad)\b`)
-	traefikIndex    = regexp.MustCompile(`^(\w+)\[(\d)\]$`)
+	traefikSwitch   = lazyregexp.New(`(?i)^traefik\.(enable|docker\.\w+|swarm\.\w+|consulcatalog\.canary|nomad\.canary)$`)
+	traefikProvider = lazyregexp.New(`@(docker|swarm|consulcatalog|nomad)\b`)
+	traefikIndex    = lazyregexp.New(`^(\w+)\[(\d)\]$`)
 	traefikLists    = []string{
 		"entrypoints", "middlewares", "sans", "users", "prefixes", "sourcerange", "status", "authresponseheaders", "authrequestheaders",
 		"allowedhosts", "hostsproxyheaders", "excludedips", "excludedcontenttypes", "accesscontrolallowmethods",

@@ -6,10 +6,11 @@ import (
 	"go/parser"
 	"go/token"
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 // entryPoints holds the ports of the entry points with conventional names.
@@ -46,7 +47,7 @@ func TraefikBalancer(labels map[string]string, name string) (routes []Route, ok 
 	return routes, true
 }
 
-var routerOption = regexp.MustCompile(`^(rule|entrypoints|service|middlewares|priority|tls|tls\.certresolver|tls\.domains\[\d\]\.(main|sans))$`)
+var routerOption = lazyregexp.New(`^(rule|entrypoints|service|middlewares|priority|tls|tls\.certresolver|tls\.domains\[\d\]\.(main|sans))$`)
 
 func traefikRouter(all map[string]traefikOptions, options map[string]string, name string) (routes []Route, ok bool) {
 	secure := false

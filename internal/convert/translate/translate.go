@@ -9,9 +9,9 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"fmt"
-	"regexp"
 	"strings"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/jobspec"
 )
 
@@ -63,9 +63,9 @@ type Converter struct {
 
 // Characters that names may not contain.
 var (
-	NotInName  = regexp.MustCompile(`[^A-Za-z0-9._-]+`)
-	notInLabel = regexp.MustCompile(`[^a-z0-9-]+`)
-	notInEnv   = regexp.MustCompile(`[^A-Z0-9]`)
+	NotInName  = lazyregexp.New(`[^A-Za-z0-9._-]+`)
+	notInLabel = lazyregexp.New(`[^a-z0-9-]+`)
+	notInEnv   = lazyregexp.New(`[^A-Z0-9]`)
 )
 
 // MaxName is the maximum length of a name.

@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/hashicorp/hcl/v2"
 	"github.com/zclconf/go-cty/cty"
 
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/jobspec"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -32,8 +32,8 @@ func KindIf(differs bool) Kind {
 func SortedKeys[M ~map[string]V, V any](m M) []string { return slices.Sorted(maps.Keys(m)) }
 
 var (
-	mountPassword = regexp.MustCompile(`(pass(?:word)?=)[^,]*`)
-	plainWord     = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
+	mountPassword = lazyregexp.New(`(pass(?:word)?=)[^,]*`)
+	plainWord     = lazyregexp.New(`^[\w@%+=:,./-]+$`)
 )
 
 // ShellWord quotes text if a shell would not read it as one literal word.
@@ -74,10 +74,10 @@ func Literal(text string) string { return strings.ReplaceAll(text, "${", "$${") 
 
 // Images that watch other containers.
 var (
-	AutohealImage   = regexp.MustCompile(`(^|/)willfarrell/autoheal([:@]|$)`)
-	WatchtowerImage = regexp.MustCompile(`(^|/)watchtower([:@]|$)`)
+	AutohealImage   = lazyregexp.New(`(^|/)willfarrell/autoheal([:@]|$)`)
+	WatchtowerImage = lazyregexp.New(`(^|/)watchtower([:@]|$)`)
 	// WatcherExtra matches the settings for features other than restarting and updating.
-	WatcherExtra = regexp.MustCompile(`(?i)notif|webhook|apprise|script|http.api|lifecycle|monitor.only|no.restart|run.once`)
+	WatcherExtra = lazyregexp.New(`(?i)notif|webhook|apprise|script|http.api|lifecycle|monitor.only|no.restart|run.once`)
 )
 
 // UpdateStep replaces Watchtower. Like Watchtower, it restarts a task only if its tag has moved.

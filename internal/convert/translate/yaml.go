@@ -5,16 +5,16 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"regexp"
 
 	"github.com/zclconf/go-cty/cty"
 	"go.yaml.in/yaml/v4"
 
 	"github.com/berthd/berth/internal/invisible"
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/jobspec"
 )
 
-var tabIndent = regexp.MustCompile(`(?m)^ *\t[ \t]*[\w"-]`)
+var tabIndent = lazyregexp.New(`(?m)^ *\t[ \t]*[\w"-]`)
 
 // MaxCollection bounds the entries of a list or an object.
 const MaxCollection = 4096
@@ -112,13 +112,13 @@ func (n *Node) AddJSON(name string, line int, value any, written *yaml.Node) {
 
 // Patterns that explain YAML errors.
 var (
-	helmAction = regexp.MustCompile(`\{\{-? *(\.Values|\.Release|\.Chart|include |template |toYaml )`)
-	JSONString = regexp.MustCompile(`"([^"\\]|\\.)*"`)
+	helmAction = lazyregexp.New(`\{\{-? *(\.Values|\.Release|\.Chart|include |template |toYaml )`)
+	JSONString = lazyregexp.New(`"([^"\\]|\\.)*"`)
 )
 
 // YAMLError adds the likely cause to a syntax error.
 func YAMLError(err error, src []byte) error {
-	if at := tabIndent.FindIndex(src); at != nil {
+	if at := tabIndent().FindIndex(src); at != nil {
 		err = fmt.Errorf("%w; line %d is indented with a tab, but YAML allows only spaces", err, bytes.Count(src[:at[0]], []byte("\n"))+1)
 	}
 	return WithHelmCause(WithInvisibleCause(err, src), src)

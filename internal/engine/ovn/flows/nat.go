@@ -5,10 +5,11 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 // A tracked connection keeps its translation for as long as it has packets. OVN removes the connections of
@@ -20,7 +21,7 @@ type translation struct {
 	Reply    string `json:"reply"`
 }
 
-var natAction = regexp.MustCompile(`ct\(commit,[^()]*nat\((src|dst)=\[?([0-9a-f.:]+)\]?\)`)
+var natAction = lazyregexp.New(`ct\(commit,[^()]*nat\((src|dst)=\[?([0-9a-f.:]+)\]?\)`)
 
 // translationOf returns false for a flow that is not a NAT rule.
 func translationOf(f flow) (translation, bool) {
@@ -75,7 +76,7 @@ type bypass struct {
 }
 
 // portEntry matches the actions that give a port's packets their zone and switch.
-var portEntry = regexp.MustCompile(`^set_field:(0x[0-9a-f]+)(?:/0xffff)?->reg13,.*?set_field:(0x[0-9a-f]+)->metadata`)
+var portEntry = lazyregexp.New(`^set_field:(0x[0-9a-f]+)(?:/0xffff)?->reg13,.*?set_field:(0x[0-9a-f]+)->metadata`)
 
 // newBypasses returns the keys of the UDP load balancers' flows, and the bypasses of those that are not known.
 func newBypasses(all []flow, known map[string]bool) (current map[string]bool, found []bypass) {

@@ -12,7 +12,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"regexp"
 	"strings"
 	"sync"
 
@@ -20,6 +19,7 @@ import (
 
 	"github.com/berthd/berth/drivers/egress"
 	"github.com/berthd/berth/internal/debimage"
+	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/internal/ocirepo"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -43,9 +43,9 @@ type Registry struct {
 }
 
 var (
-	repositoryPattern  = regexp.MustCompile(`^[a-z0-9]+(([._]|__|-+)[a-z0-9]+)*(/[a-z0-9]+(([._]|__|-+)[a-z0-9]+)*)*$`)
-	shortDigestPattern = regexp.MustCompile(`^sha256:[0-9a-f]{12,63}$`)
-	tagPattern         = regexp.MustCompile(`^\w[\w.-]*$`)
+	repositoryPattern  = lazyregexp.New(`^[a-z0-9]+(([._]|__|-+)[a-z0-9]+)*(/[a-z0-9]+(([._]|__|-+)[a-z0-9]+)*)*$`)
+	shortDigestPattern = lazyregexp.New(`^sha256:[0-9a-f]{12,63}$`)
+	tagPattern         = lazyregexp.New(`^\w[\w.-]*$`)
 )
 
 // CheckName validates the parts of a reference. The tag and the digest are optional.
