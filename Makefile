@@ -553,7 +553,7 @@ SCRIPTS = hack/dist hack/sign examples/networks/ovs-switch-hook.sh $(wildcard pa
 	hack/bench-import examples/import/make-ova.sh \
 	hack/bench-slurm $(wildcard e2e/testdata/slurm/*.sh e2e/testdata/slurm/*.sbatch) examples/slurm/train.sbatch \
 	agent/internal/storage/lvm/host.sh e2e/demo/training.sh e2e/testdata/mpi/run.sh $(wildcard e2e/testdata/combinations/*.sh e2e/testdata/hosts/*.sh e2e/testdata/faults/*.sh)
-SCRIPTS += hack/maven-pins hack/bench-kafka examples/packs/kafka.sh
+SCRIPTS += hack/maven-pins hack/bench-kafka examples/packs/kafka.sh examples/packs/rocketmq.sh
 SCRIPTS += e2e/testdata/schemathesis/run.sh e2e/testdata/torchrun/run.sh
 
 # ruff checks all of these, and mypy those that are not tests.

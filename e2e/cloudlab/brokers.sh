@@ -3,6 +3,7 @@
 # shellcheck source=e2e/cloudlab/conformance.sh
 . "$(dirname "${BASH_SOURCE[0]}")/conformance.sh"
 all_steps=${all_steps% upgrade} all_steps=${all_steps/revert/upgrade revert} # this upgrade needs the installation db
+client_cpu=500m
 sources=$(dirname "${BASH_SOURCE[0]}")/../testdata/packs/brokers
 
 # in_java CLASS [ARGUMENT...] runs a class in the pack's image, outside the cluster.
@@ -42,9 +43,9 @@ put() { request "$1" app "$(password "$1")" put records "$2"; }
 records() { request "$1" app "$(password "$1")" read records; }
 denied() { refused '[Aa]uthoriz|[Aa]uthentica|permission|User:.* not found' request db "$@"; }
 
-# check_actions manages a topic and a user, and reads the metrics.
+# check_actions manages a topic and a user, and runs the example.
 check_actions() {
-	local key reader address port
+	local key reader
 	show berth pack run db create-topic name=shop-orders
 	refused 'already exists' berth pack run db create-topic name=shop-orders
 	refused 'manages the user' berth pack run db create-user name=admin prefix=a
@@ -60,9 +61,7 @@ check_actions() {
 	until_true eval "(denied shop $key put shop-orders 2)"
 	show berth pack run db delete-topic -yes name=shop-orders
 	! output_of berth pack run db topics | grep shop-orders || fail 'the topic remains'
-	read -r address port < <(output_of address_of db-metrics)
-	# shellcheck disable=SC2016 # expanded in the client
-	prints "^${pack}_" client bash -c 'exec 3<>"/dev/tcp/$0/$1" && printf "GET /metrics HTTP/1.0\r\n\r\n" >&3 && cat <&3' "$address" "$port" >/dev/null
+	[ "$(sh "$examples/../packs/$pack.sh" db | tail -n 2 | paste -sd ' ')" = 'hello world' ] || fail 'the example printed other messages'
 }
 
 # No release has these packs, so this is a rolling upgrade of the settings under a writer.

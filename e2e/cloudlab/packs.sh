@@ -89,7 +89,7 @@ start_client() {
 		        entrypoint = ["tini", "--", "sleep", "infinity"]
 		      }
 		      resources {
-		        cpu    = "10m"
+		        cpu    = "${client_cpu:-10m}"
 		        memory = "256MiB"
 		      }
 		    }

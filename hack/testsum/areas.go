@@ -55,7 +55,7 @@ var areas = []area{
 		"packs-stores", "",
 		"packs_activemq packs_etcd packs_mariadb packs_memcached packs_mongodb packs_rabbitmq packs_redis packs_zookeeper",
 	},
-	{"packs-brokers", "", "packs_kafka"},
+	{"packs-brokers", "", "packs_kafka packs_rocketmq"},
 	{"packs-kubernetes", "", ""},
 	{"console", "", ""},
 	{"combinations", "", ""},

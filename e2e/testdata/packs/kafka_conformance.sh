@@ -5,28 +5,14 @@
 # shellcheck shell=bash disable=SC2034 source=e2e/cloudlab/brokers.sh
 . "$(dirname "$0")/../../cloudlab/brokers.sh"
 
-pack=kafka client_class=KafkaRelay client_port=9092 tls_port=9092 private_port=29092
+pack=kafka client_class=KafkaRelay client_port=9092 tls_port=9092 private_port=29092 partitioned=1 metric='^kafka_broker_state 3'
 values=(-set size=512MiB -set cpu=500m -set memory=768MiB -set fsync=true)
 changed_settings='{"log.retention.hours" = "24"}'
-
-back_up() { for i in $(seq 0 $((members - 1))); do show berth backup create "volume/$1-data-$i"; done; }
-
-# A copy needs as many members as the original.
-step_restore_elsewhere() {
-	write db
-	back_up db
-	install copy "$(source_of_pack)" "${backup_values[@]}" -set restore_from=db
-	intact copy
-	until_true put copy 888888
-	! output_of records db | grep -x 888888 || fail 'the copy writes to the original'
-	berth pack uninstall copy -yes -delete-data >/dev/null
-}
 
 step_special() {
 	local i
 	compile KafkaRelay.java
 	check_actions
-	[ "$(sh "$examples/../packs/kafka.sh" db | tail -n 2 | paste -sd " ")" = "hello world" ] || fail "the example printed other messages"
 	[ "$members" -gt 1 ] || return 0
 	note 'An empty member does not replace the copies of members that crashed'
 	write db

@@ -11,13 +11,12 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-public class KafkaRelay extends Relay {
+public class KafkaRelay extends Relay<KafkaProducer<String, String>> {
     public static void main(String[] args) throws Exception {
         new KafkaRelay().serve();
     }
 
-    @Override
-    void handle(Request r, PrintStream out) throws Exception {
+    static Properties settings(Request r) throws Exception {
         Properties p = new Properties();
         p.put("bootstrap.servers", r.server());
         p.put("security.protocol", "SASL_SSL");
@@ -29,15 +28,31 @@ public class KafkaRelay extends Relay {
             p.put("ssl.endpoint.identification.algorithm", "");
         }
         p.put("request.timeout.ms", "10000");
-        if (r.command().equals("put")) {
-            p.put("acks", "all");
-            p.put("max.block.ms", "15000");
-            p.put("delivery.timeout.ms", "15000");
-            try (var producer = new KafkaProducer<>(p, new StringSerializer(), new StringSerializer())) {
-                producer.send(new ProducerRecord<>(r.topic(), r.number(), r.number())).get();
-            }
-            return;
-        }
+        return p;
+    }
+
+    @Override
+    KafkaProducer<String, String> connect(Request r) throws Exception {
+        Properties p = settings(r);
+        p.put("acks", "all");
+        p.put("max.block.ms", "15000");
+        p.put("delivery.timeout.ms", "15000");
+        return new KafkaProducer<>(p, new StringSerializer(), new StringSerializer());
+    }
+
+    @Override
+    void send(KafkaProducer<String, String> producer, Request r) throws Exception {
+        producer.send(new ProducerRecord<>(r.topic(), r.number(), r.number())).get();
+    }
+
+    @Override
+    void close(KafkaProducer<String, String> producer) {
+        producer.close(Duration.ZERO);
+    }
+
+    @Override
+    void handle(Request r, PrintStream out) throws Exception {
+        Properties p = settings(r);
         p.put("default.api.timeout.ms", "20000");
         if (r.command().equals("consume")) {
             consume(r, p, out);
