@@ -7,17 +7,17 @@ locals {
       secrets  = ["ca-key", "etcd-key", "token-key", "encryption-key", "join-token"]
       files    = ["action.sh", "addons.yaml", "worker.sh"]
     }
-    controller-manager = { cpu = "100m", memory = "256MiB", programs = ["kube-controller-manager"], secrets = ["ca-key"], files = [] }
-    scheduler          = { cpu = "50m", memory = "128MiB", programs = ["kube-scheduler"], secrets = ["ca-key"], files = [] }
+    controller-manager = { cpu = "100m", memory = local.bursts ? "256MiB" : "512MiB", programs = ["kube-controller-manager"], secrets = ["ca-key"], files = [] }
+    scheduler          = { cpu = "50m", memory = local.bursts ? "128MiB" : "512MiB", programs = ["kube-scheduler"], secrets = ["ca-key"], files = [] }
   }
 }
 
 dynamic "load_balancer" {
-  when = var.address_pool != ""
+  when = var.address_pool != "" || var.public
   content {
     name         = pack.name
-    address_pool = var.address_pool
-    address      = var.endpoint
+    address_pool = var.address_pool != "" ? var.address_pool : null
+    address      = can(regex("^[0-9.]+$", var.endpoint)) ? var.endpoint : null
     listener "api" {
       protocol     = "tcp"
       port         = local.endpoint_port
@@ -107,7 +107,7 @@ job {
         resources {
           cpu        = task.value.cpu
           memory     = task.value.memory
-          memory_max = task.key == "apiserver" ? null : "2GiB"
+          memory_max = task.key == "apiserver" ? null : local.bursts ? "2GiB" : "1GiB"
         }
 
         dynamic "artifact" {

@@ -66,8 +66,8 @@ job {
       }
       resources {
         cpu        = "100m"
-        memory     = "256MiB"
-        memory_max = "4GiB"
+        memory     = local.bursts ? "256MiB" : "1GiB"
+        memory_max = local.bursts ? "4GiB" : "2GiB"
       }
       volume_mount {
         volume      = "data"

@@ -1,0 +1,22 @@
+# An installation of the released pack upgrades with its objects, and its workers' job does not change.
+# pack: kubernetes
+# needs: kubectl kubelet-1.34.3 python3 curl
+# shellcheck shell=bash source=e2e/cloudlab/kubernetes.sh
+. "$(dirname "$0")/../../cloudlab/kubernetes.sh"
+released=$examples/../../.build/released-02982b6b/internal/pack/catalogue/kubernetes
+pack=${PACK_SOURCE:-kubernetes}
+
+say 'Install the released pack'
+serve_releases 127.0.0.1
+show berth pack install "$released" k8s -set size=1GiB -set release_url="$release"
+berth pack run k8s kubeconfig >"$KUBECONFIG"
+until_true kubectl create secret generic kept --from-literal value=through-the-upgrade
+
+say 'Upgrade'
+show berth pack upgrade k8s "$pack"
+until_true prints '^through-the-upgrade$' kubectl get secret kept -o 'go-template={{base64decode .data.value}}'
+
+say 'An upgrade would replace no worker'
+workers_job() { berth pack render "$1" -set workers=2 | sed -n '/^job ".*-workers"/,/^}/p' | grep .; }
+diff <(workers_job "$released") <(workers_job "$pack")
+workers_job "$pack" >/dev/null
