@@ -16,6 +16,11 @@ say 'Upgrade'
 show berth pack upgrade k8s "$pack"
 until_true prints '^through-the-upgrade$' kubectl get secret kept -o 'go-template={{base64decode .data.value}}'
 
+say 'The data is guarded from now on'
+berth pack stop k8s
+until_true berth volume delete -yes k8s-etcd-0
+refused 'volumes of all its members are missing' berth pack start k8s
+
 say 'An upgrade would replace no worker'
 workers_job() { berth pack render "$1" -set workers=2 | sed -n '/^job ".*-workers"/,/^}/p' | grep .; }
 diff <(workers_job "$released") <(workers_job "$pack")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/kubernetes/internal/csidriver"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -46,6 +47,18 @@ func volumeError(err error) *storagev1.VolumeError {
 	return &storagev1.VolumeError{Time: metav1.Now(), Message: fmt.Sprintf("%.250s", err)}
 }
 
+// isWorker reports whether a VM exists and belongs to the cluster.
+func (v *volumes) isWorker(ctx context.Context, name string) (bool, error) {
+	vm, err := v.API.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: resource.VM.Name, Name: name, Consistent: true})
+	if problem.Is(err, problem.NotFound) {
+		return false, nil
+	} else if err != nil {
+		return false, err
+	}
+	_, own := v.Cluster.Owner(name, resource.VM.Spec(vm))
+	return own, nil
+}
+
 func (v *volumes) publish(ctx context.Context, a *storagev1.VolumeAttachment) error {
 	if a.Spec.Source.PersistentVolumeName == nil {
 		return errors.New("inline volumes are not supported")
@@ -54,13 +67,12 @@ func (v *volumes) publish(ctx context.Context, a *storagev1.VolumeAttachment) er
 	if err != nil {
 		return err
 	}
-	vm, err := v.API.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: resource.VM.Name, Name: a.Spec.NodeName})
-	if err != nil {
+	switch own, err := v.isWorker(ctx, a.Spec.NodeName); {
+	case err != nil:
 		return err
-	}
-	if _, ok := v.Cluster.Owner(vm.GetName(), resource.VM.Spec(vm)); !ok {
-		return fmt.Errorf("VM %s is not in a node pool of this cluster", vm.GetName())
-	} else if pv.Spec.CSI == nil {
+	case !own:
+		return fmt.Errorf("VM %s is not in a node pool of this cluster", a.Spec.NodeName)
+	case pv.Spec.CSI == nil:
 		return errors.New("the volume has no CSI source")
 	}
 	if !slices.Contains(a.Finalizers, attachFinalizer) {
@@ -82,7 +94,11 @@ func (v *volumes) unpublish(ctx context.Context, a *storagev1.VolumeAttachment) 
 	if err != nil || current.UID != a.UID {
 		return ignoreNotFound(err)
 	}
-	if _, err := v.driver.ControllerUnpublishVolume(ctx, &csi.ControllerUnpublishVolumeRequest{VolumeId: a.Annotations[volumeAnnotation], NodeId: a.Spec.NodeName}); err != nil {
+	own, err := v.isWorker(ctx, a.Spec.NodeName)
+	if own { // a restored copy also has the attachments of the original's workers
+		_, err = v.driver.ControllerUnpublishVolume(ctx, &csi.ControllerUnpublishVolumeRequest{VolumeId: a.Annotations[volumeAnnotation], NodeId: a.Spec.NodeName})
+	}
+	if err != nil {
 		return err
 	}
 	current.Finalizers = slices.DeleteFunc(current.Finalizers, func(f string) bool { return f == attachFinalizer })

@@ -25,6 +25,8 @@ import (
 const (
 	defaultClass    = "storageclass.kubernetes.io/is-default-class"
 	fsTypeParameter = "csi.storage.k8s.io/fstype"
+	// clusterAnnotation on a PersistentVolume has the ID of the cluster that has created its volume.
+	clusterAnnotation = "berth.local/cluster"
 )
 
 // volumes calls the CSI driver for claims and attachments.
@@ -85,6 +87,7 @@ func (v *volumes) Provision(ctx context.Context, o provisioning.ProvisionOptions
 			MatchExpressions: []corev1.NodeSelectorRequirement{{Key: nodepool.Label, Operator: corev1.NodeSelectorOpExists}},
 		}}}},
 	}}
+	metav1.SetMetaDataAnnotation(&pv.ObjectMeta, clusterAnnotation, v.Cluster.ID)
 	parameters := maps.Clone(class.Parameters)
 	delete(parameters, fsTypeParameter)
 	resp, err := v.driver.CreateVolume(ctx, &csi.CreateVolumeRequest{
@@ -109,6 +112,10 @@ func storage(bytes int64) corev1.ResourceList {
 func (v *volumes) Delete(ctx context.Context, pv *corev1.PersistentVolume) error {
 	if pv.Spec.CSI == nil {
 		return errors.New("the volume has no CSI source")
+	}
+	if pv.Annotations[clusterAnnotation] != v.Cluster.ID {
+		v.Log.Info("keeping a volume that this cluster has not created", "volume", pv.Spec.CSI.VolumeHandle)
+		return nil
 	}
 	_, err := v.driver.DeleteVolume(ctx, &csi.DeleteVolumeRequest{VolumeId: pv.Spec.CSI.VolumeHandle})
 	return err

@@ -56,9 +56,11 @@ func Run(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return err
 	}
-	if cfg.Cluster.ID, err = clusterID(ctx, kube, cfg.Log); err != nil {
+	uid, err := systemUID(ctx, kube, cfg.Log)
+	if err != nil {
 		return err
 	}
+	cfg.Cluster.ID = nodepool.ClusterID(cfg.Cluster.Name, uid)
 	running, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	leaderelection.RunOrDie(running, leaderelection.LeaderElectionConfig{
@@ -79,8 +81,8 @@ func Run(ctx context.Context, cfg Config) error {
 	return context.Cause(running)
 }
 
-// clusterID waits for an API server, and returns the UID of the namespace kube-system.
-func clusterID(ctx context.Context, kube kubernetes.Interface, log *slog.Logger) (id string, err error) {
+// systemUID waits for an API server, and returns the UID of the namespace kube-system.
+func systemUID(ctx context.Context, kube kubernetes.Interface, log *slog.Logger) (id string, err error) {
 	err = delay.Until(ctx, 2*time.Second, func() (bool, error) {
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()

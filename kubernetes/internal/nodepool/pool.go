@@ -45,6 +45,12 @@ type Cluster struct {
 	CA []byte `json:"-"`
 }
 
+// ClusterID returns the ID of an installation whose namespace kube-system has a UID.
+// A backup that is restored under another name has the same UID, but must not own the original's resources.
+func ClusterID(name, uid string) string {
+	return fmt.Sprintf("%.16x", sha256.Sum256([]byte(name+"/"+uid)))
+}
+
 // Owner marks a VM as a worker. Resources have no labels, so it is the second line of the user data.
 type Owner struct {
 	Cluster string `json:"cluster"`

@@ -45,6 +45,12 @@ func TestOwner(t *testing.T) {
 	}
 }
 
+func TestClusterID(t *testing.T) {
+	if id := ClusterID("k8s", "uid"); id == ClusterID("k8s-copy", "uid") || id == ClusterID("k8s", "other") {
+		t.Error("a restored copy or a later cluster has the same ID")
+	}
+}
+
 func TestTemplate(t *testing.T) {
 	restarted, upgraded, base := cluster, cluster, cluster.Template("p", Pool{Count: 1})
 	restarted.CA, upgraded.Script = []byte("signed again"), "new"

@@ -134,6 +134,15 @@ job {
           }
         }
         dynamic "template" {
+          for_each = { for path, t in local.tls_templates : path => t if task.key == "apiserver" && path != "tls.sh" }
+          content {
+            destination = template.key
+            data        = template.value.data
+            perms       = template.value.perms
+            change_mode = "none" # the API server watches the file
+          }
+        }
+        dynamic "template" {
           for_each = task.value.secrets
           content {
             destination = "$${BERTH_SECRETS_DIR}/${template.value}"

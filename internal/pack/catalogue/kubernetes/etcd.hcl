@@ -32,6 +32,14 @@ job {
         pool   = var.pool
         owner  = "999:999"
         follow = true
+        dynamic "backup" {
+          for_each = local.backups
+          content {
+            target   = backup.value.target
+            schedule = backup.value.schedule
+            keep     = backup.value.keep
+          }
+        }
       }
     }
 
@@ -41,8 +49,20 @@ job {
       tags = ["m$${BERTH_ALLOC_INDEX}"]
     }
     service {
+      name = "${pack.name}-metrics"
+      port = "metrics"
+      tags = ["metrics"]
+    }
+    service {
       name = "${pack.name}-etcd"
       port = "metrics"
+      check "data" {
+        type              = "script"
+        command           = ["/bin/sh", "/local/store.sh", "check"]
+        interval          = "15s"
+        timeout           = "10s"
+        failure_threshold = 1
+      }
       check "http" {
         path     = "/health"
         interval = "2s"
@@ -81,11 +101,22 @@ job {
           data        = file("files/${template.value}")
         }
       }
-      template {
-        destination = "$${BERTH_SECRETS_DIR}/etcd-key"
-        data        = "{{ (var \"${pack.name}/etcd-key\").value }}"
-        perms       = "0400"
-        change_mode = "none"
+      dynamic "template" {
+        for_each = local.store_templates
+        content {
+          destination = template.key
+          data        = template.value.data
+          change_mode = "none"
+        }
+      }
+      dynamic "template" {
+        for_each = ["etcd-key", "encryption-key"]
+        content {
+          destination = "$${BERTH_SECRETS_DIR}/${template.value}"
+          data        = "{{ (var \"${pack.name}/${template.value}\").value }}"
+          perms       = "0400"
+          change_mode = "none"
+        }
       }
     }
   }

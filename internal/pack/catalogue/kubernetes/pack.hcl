@@ -3,7 +3,7 @@ pack "kubernetes" {
   description = "A Kubernetes cluster with a hosted control plane, node pools, load balancers and volumes"
   category    = "Platforms"
   immutable   = ["etcd_members", "pool", "port", "pod_cidr", "service_cidr"]
-  include     = ["network"]
+  include     = ["network", "store", "backups", "tls"]
 
   image {
     packages = ["etcd-server", "etcd-client", "socat", "curl"]
@@ -12,7 +12,12 @@ pack "kubernetes" {
   network {
     name  = var.network == "" && local.needs_host ? "host" : var.network
     allow = var.public && length(var.allow_from) > 0 ? concat(var.allow_from, ["load_balancer:${pack.name}"]) : var.allow_from
-    ports = [local.port]
+    ports = [local.port, pack.ports.metrics]
+  }
+  store {
+    volume         = "etcd"
+    restore_from   = var.restore_from
+    restore_backup = var.restore_backup
   }
 
   port "api" { prefer = 6443 }
@@ -52,6 +57,12 @@ pack "kubernetes" {
       default     = ""
       pattern     = "([A-Za-z0-9.-]+(:[0-9]{1,5})?)?"
     }
+  }
+  action "ca" {
+    description = "Print the cluster's CA certificate"
+    job         = pack.name
+    task        = "apiserver"
+    command     = ["cat", "/secrets/ca.crt"]
   }
   action "join-script" {
     description = "Print a script that makes a Debian machine a worker"

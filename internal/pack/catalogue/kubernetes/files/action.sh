@@ -24,9 +24,10 @@ prepare() {
 	esac
 	[ "$2" = "$VERSION" ] || curl -fsSIL --max-time 60 -o /dev/null "$3/kube-apiserver" ||
 		fail "Cannot download $3/kube-apiserver. Check kubernetes_version and release_url."
-	nodes=$(surplus "$1")
 	# Without any worker, pods have nowhere to go, and a disruption budget would block the drain.
-	[ "$1" != 0 ] && [ -n "$nodes" ] || return 0
+	[ "$1" != 0 ] || return 0
+	nodes=$(surplus "$1")
+	[ -n "$nodes" ] || return 0
 	# shellcheck disable=SC2086 # one argument per node
 	kubectl drain --ignore-daemonsets --delete-emptydir-data --timeout 10m $nodes || {
 		kubectl uncordon $nodes

@@ -58,9 +58,11 @@ apiserver() {
 	127.*) reconciler=none ;; # Kubernetes refuses a loopback address as the endpoint of a service
 	*) reconciler=lease ;;
 	esac
+	# Workers and pods trust only the cluster's CA, so the first certificate keeps the names that they use.
+	[ ! -e own.pem ] || set -- --tls-sni-cert-key server.crt,server.key --tls-sni-cert-key own.pem,own.pem
 	(apply_addons &) # tini becomes its parent
 	exec /local/kube-apiserver --secure-port "$BERTH_PORT_API" --advertise-address "$BERTH_IP_API" --endpoint-reconciler-type $reconciler \
-		--tls-cert-file server.crt --tls-private-key-file server.key --client-ca-file ca.crt --profiling=false \
+		--tls-cert-file server.crt --tls-private-key-file server.key --client-ca-file ca.crt --profiling=false "$@" \
 		--etcd-servers "$ETCD" --etcd-cafile etcd-ca.crt --etcd-certfile etcd.crt --etcd-keyfile etcd.key \
 		--encryption-provider-config encryption.yaml --service-cluster-ip-range "$SERVICE_CIDR" --allow-privileged \
 		--authorization-mode Node,RBAC --enable-admission-plugins NodeRestriction --enable-bootstrap-token-auth \

@@ -7,9 +7,10 @@ cd /secrets
 derive_ca etcd-key etcd-ca
 issue etcd-ca member /CN=member 3650 "DNS:$NAME"
 
-url=https://$NAME:$BERTH_PORT_PEER state=new
+url=https://$NAME:$BERTH_PORT_PEER state=new installation=${BERTH_JOB_NAME%-etcd}
 others=$(echo "$MEMBERS" | tr ' ' '\n' | grep -vxF "$NAME" || true)
 
+store() { BERTH_JOB_NAME=$installation sh /local/store.sh "$@"; }
 ctl() { etcdctl --cacert etcd-ca.crt --cert member.crt --key member.key --endpoints "https://$peer:$BERTH_PORT_CLIENT" "$@"; }
 listens() { socat -u /dev/null "TCP4:$1:$2,connect-timeout=3" 2>/dev/null; }
 all_listen() { for peer in $others; do listens "$peer" "$BERTH_PORT_PEER" || return; done; }
@@ -21,25 +22,60 @@ find_quorum() {
 }
 
 # join replaces this member's ID if it has run before, because the member has lost its votes with its data.
+# It records the members, because a restored member has no quorum from then until this one has started.
 join() {
 	list=$(ctl member list) || return
 	id=$(echo "$list" | awk -F ', ' -v url="$url" '$4 == url { print ($5 == "" ? "unused" : $1) }')
-	[ "$id" != unused ] || return 0
-	[ -z "$id" ] || ctl member remove "$id" || return
-	ctl member add "$NAME" --peer-urls "$url"
+	if [ "$id" != unused ]; then
+		[ -z "$id" ] || ctl member remove "$id" || return
+		# JSON needs no further request, unlike the default output.
+		ctl member add "$NAME" --peer-urls "$url" --write-out json || return
+	fi
+	mkdir -p /data/db
+	{ echo "$url" && echo "$list" | awk -F ', ' '{ print $4 }'; } | sort -u | sed 's|^https://\(.*\):.*|\1=&|' | paste -sd , >/data/db/joining
+	sync -f /data
 }
 
-# Without a quorum, etcd asks the others whether this member has run before, so all must be reachable.
-if [ ! -d /data/db/member/wal ] && [ -n "$others" ]; then
-	echo 'This member has no data. Waiting for a quorum, or for all other members.' >&2
+# may_start succeeds once this member has joined the others, or may create a cluster with them.
+may_start() {
+	if find_quorum; then
+		join
+	else # etcd asks the others whether this member has run before, so all must be reachable
+		[ -s /data/db/joining ] || { all_listen && store may-create; }
+	fi
+}
+
+# adopt makes the database of a backup the first member of a new cluster.
+adopt() {
+	[ -d /data/backup ] || [ ! -d /data/db ] || mv /data/db /data/backup
+	[ -e /data/backup/member/snap/db ] || return 0
+	rm -rf /data/db
+	etcdctl snapshot restore /data/backup/member/snap/db --skip-hash-check --data-dir /data/db --name "$NAME" \
+		--initial-cluster "$NAME=$url" --initial-advertise-peer-urls "$url" --initial-cluster-token "$BERTH_ALLOC_ID"
+}
+
+# With another key, the API server could not read the existing Secrets, and would add ones that the right key cannot read.
+key_id() { digest encryption-key id | base64; }
+while [ -s /data/key-id ] && [ "$(cat /data/key-id)" != "$(key_id)" ]; do
+	[ -e /tmp/refused ] || echo "The data has another encryption key. Store the original with: berth var put $installation/encryption-key value=KEY" | tee /tmp/refused >&2
+	sleep 2
+done
+
+! store restored || adopt
+store adopted
+rm -rf /data/backup
+if [ ! -d /data/db/member/wal ]; then
+	[ -z "$others" ] || echo 'This member has no data. Waiting for a quorum, or for all other members.' >&2
 	socat -U "TCP4-LISTEN:$BERTH_PORT_PEER,fork,reuseaddr" /dev/null &
-	while :; do
-		if find_quorum; then join && state=existing && break; else all_listen && break; fi
-		sleep 1
-	done
+	until may_start; do sleep 1; done
 	kill $!
 	wait
+	[ ! -s /data/db/joining ] || state=existing CLUSTER=$(cat /data/db/joining)
+	store adopted
+else
+	rm -f /data/db/joining
 fi
+[ -s /data/key-id ] || key_id >/data/key-id
 
 # etcd 3.4 refuses to start on arm64 without this.
 [ "$(uname -m)" != aarch64 ] || export ETCD_UNSUPPORTED_ARCH=arm64
