@@ -40,8 +40,8 @@ connect() {
 	until_true kubectl get nodes
 }
 
-# pools COUNT [SETTING] prints a value of node_pools with a host for each worker.
-pools() { echo "node_pools={ main = { count = $1, image = \"worker\", size = \"worker\", disk_gib = ${disk_gib:-1}, max_per_host = 1, ${2:-} } }"; }
+# pools COUNT [SETTING] prints a value of node_pools with a host for each worker, if the lab has several.
+pools() { echo "node_pools={ main = { count = $1, image = \"worker\", size = \"worker\", disk_gib = ${disk_gib:-1}, max_per_host = $([ "$lab_hosts" = h1 ] && echo 2 || echo 1), ${2:-} } }"; }
 vms() { berth vm list -t '{{range .}}{{.name}}{{"\n"}}{{end}}'; }
 vm_field() { berth vm status -t "$2" "$1"; }
 volume_of() { kubectl get pv "$(kubectl get pvc "$1" -o 'jsonpath={.spec.volumeName}')" -o 'jsonpath={.spec.csi.volumeHandle}'; }

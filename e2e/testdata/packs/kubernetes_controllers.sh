@@ -62,7 +62,7 @@ join "$first"
 second=$(output_of new_vm)
 join "$second"
 tenant pack run k8s wait
-[ "$(vm_field "$first" '{{.host}}')" != "$(vm_field "$second" '{{.host}}')" ] || fail 'the workers share a host'
+[ "$lab_hosts" = h1 ] || [ "$(vm_field "$first" '{{.host}}')" != "$(vm_field "$second" '{{.host}}')" ] || fail 'the workers share a host'
 prints '^No resources' kubectl get secrets -n kube-system -l berth.local/vm
 
 say 'A claim gets a volume, which grows, and follows its attachment to the other host'

@@ -17,6 +17,7 @@ import (
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/kubernetes/internal/csidriver"
+	"github.com/berthd/berth/kubernetes/internal/project"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -57,7 +58,8 @@ func TestSanity(t *testing.T) {
 	if slices.Contains(env, "") {
 		t.Skip("make test-full AREA=packs-kubernetes runs this test")
 	}
-	api, err := client.New(client.Config{Address: env[0]})
+	ca, _ := os.ReadFile(os.Getenv("BERTH_CACERT")) // a development agent has none
+	api, err := project.Connect(t.Context(), os.Getenv("BERTH_NAMESPACE"), project.Credentials{Address: env[0], Token: os.Getenv("BERTH_TOKEN"), CA: string(ca)})
 	if err != nil {
 		t.Fatal(err)
 	}
