@@ -2,7 +2,7 @@
 # hosts: 3
 # pack: kubernetes
 # needs: ovn-northd restic openssl kubectl kubelet-1.34.3 python3 curl
-# shellcheck shell=bash disable=SC2034 source=e2e/cloudlab/kubernetes.sh
+# shellcheck shell=bash disable=SC2034,SC2317 source=e2e/cloudlab/kubernetes.sh
 . "$(dirname "$0")/../../cloudlab/kubernetes.sh"
 # shellcheck source=e2e/cloudlab/conformance.sh
 . "$(dirname "$0")/../../cloudlab/conformance.sh"
