@@ -2,7 +2,7 @@ locals {
   port     = var.port != 0 ? var.port : pack.ports.client
   protocol = var.tls ? "SASL_SSL" : "SASL_PLAINTEXT"
   domain   = "${pack.name}-members.${pack.namespace}.berth"
-  action   = ["sh", "/local/java.sh", "Actions"]
+  action   = ["sh", "/local/action.sh"]
   topic    = "[A-Za-z0-9._-]{1,249}"
   user     = "[A-Za-z0-9._-]{1,64}"
 
@@ -128,7 +128,7 @@ job {
         }
       }
       dynamic "template" {
-        for_each = ["start.sh", "java.sh", "Actions.java", "Config.java", "Member.java", "Monitor.java", "Volume.java"]
+        for_each = ["start.sh", "java.sh", "action.sh", "ActionServer.java", "Actions.java", "Config.java", "Member.java", "Monitor.java", "Volume.java"]
         content {
           destination = template.value
           data        = file("files/${template.value}")

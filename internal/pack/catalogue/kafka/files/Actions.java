@@ -1,4 +1,5 @@
 import java.io.IOException;
+import java.io.PrintStream;
 import java.security.SecureRandom;
 import java.util.ArrayList;
 import java.util.Collection;
@@ -21,7 +22,6 @@ import org.apache.kafka.clients.admin.TopicDescription;
 import org.apache.kafka.clients.admin.UserScramCredentialDeletion;
 import org.apache.kafka.clients.admin.UserScramCredentialUpsertion;
 import org.apache.kafka.common.ElectionType;
-import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.Node;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.TopicPartitionInfo;
@@ -36,13 +36,21 @@ import org.apache.kafka.common.resource.ResourcePattern;
 import org.apache.kafka.common.resource.ResourcePatternFilter;
 import org.apache.kafka.common.resource.ResourceType;
 
-/** The pack's actions. Their parameters are in the environment. */
+/** The pack's actions. */
 public class Actions {
-    static final String NAME = System.getenv("PARAM_NAME");
+    final Map<String, String> parameters;
+    final String name;
+    final PrintStream out;
 
-    public static void main(String[] args) throws IOException, InterruptedException {
+    Actions(Map<String, String> parameters, PrintStream out) {
+        this.parameters = parameters;
+        this.name = parameters.get("name");
+        this.out = out;
+    }
+
+    void run(String action) throws IOException, ExecutionException, InterruptedException {
         try (Admin admin = Admin.create(Config.client())) {
-            switch (args[0]) {
+            switch (action) {
                 case "members" -> members(admin);
                 case "topics" -> topics(admin);
                 case "create-topic" -> createTopic(admin);
@@ -51,21 +59,18 @@ public class Actions {
                 case "create-user" -> createUser(admin);
                 case "delete-user" -> deleteUser(admin);
                 case "elect-leaders" -> electLeaders(admin);
-                default -> throw new IllegalArgumentException("unknown action " + args[0]);
+                default -> throw new IllegalArgumentException("unknown action " + action);
             }
-        } catch (ExecutionException | KafkaException | IllegalArgumentException e) {
-            System.err.println((e.getCause() == null ? e : e.getCause()).getMessage());
-            System.exit(1);
         }
     }
 
-    static void members(Admin admin) throws ExecutionException, InterruptedException {
+    void members(Admin admin) throws ExecutionException, InterruptedException {
         var quorum = admin.describeMetadataQuorum().quorumInfo().get();
         var brokers = admin.describeCluster().nodes().get();
         for (int i = 0; i < Config.REPLICAS; i++) {
             int id = i;
             boolean up = brokers.stream().anyMatch(n -> n.id() == id);
-            System.out.println(Config.address(id, "CLIENT") + (id == quorum.leaderId() ? " leader" : " follower") + (up ? " up" : " down"));
+            out.println(Config.address(id, "CLIENT") + (id == quorum.leaderId() ? " leader" : " follower") + (up ? " up" : " down"));
         }
     }
 
@@ -82,7 +87,7 @@ public class Actions {
         return nodes.stream().anyMatch(n -> n.id() == Config.INDEX);
     }
 
-    static void electLeaders(Admin admin) throws ExecutionException, InterruptedException {
+    void electLeaders(Admin admin) throws ExecutionException, InterruptedException {
         Set<TopicPartition> offline = new HashSet<>();
         for (TopicDescription t : describeTopics(admin)) {
             t.partitions().stream().filter(p -> !hasLeader(p)).forEach(p -> offline.add(new TopicPartition(t.name(), p.partition())));
@@ -92,22 +97,22 @@ public class Actions {
         if (!failed.isEmpty()) {
             throw new IllegalArgumentException("no running member has a copy of " + String.join(", ", failed) + "; start the members, or delete those topics");
         }
-        System.out.println("Elected leaders for " + offline.size() + " partitions.");
+        out.println("Elected leaders for " + offline.size() + " partitions.");
     }
 
-    static void topics(Admin admin) throws ExecutionException, InterruptedException {
+    void topics(Admin admin) throws ExecutionException, InterruptedException {
         for (TopicDescription t : describeTopics(admin)) {
             if (!t.isInternal()) {
                 long behind = t.partitions().stream().filter(p -> p.isr().size() < p.replicas().size()).count();
                 long offline = t.partitions().stream().filter(p -> !hasLeader(p)).count();
-                System.out.printf("%s partitions=%d replicas=%d under-replicated=%d offline=%d%n", t.name(), t.partitions().size(), t.partitions().get(0).replicas().size(), behind, offline);
+                out.printf("%s partitions=%d replicas=%d under-replicated=%d offline=%d%n", t.name(), t.partitions().size(), t.partitions().get(0).replicas().size(), behind, offline);
             }
         }
     }
 
-    static void createTopic(Admin admin) throws ExecutionException, InterruptedException {
+    void createTopic(Admin admin) throws ExecutionException, InterruptedException {
         Map<String, String> config = new HashMap<>();
-        for (String setting : System.getenv("PARAM_CONFIG").split("\\s+")) {
+        for (String setting : parameters.get("config").split("\\s+")) {
             String[] pair = setting.split("=", 2);
             if (pair.length == 2) {
                 config.put(pair[0], pair[1]);
@@ -115,17 +120,17 @@ public class Actions {
                 throw new IllegalArgumentException("invalid setting \"" + setting + "\" in config; use NAME=VALUE");
             }
         }
-        int partitions = Integer.parseInt(System.getenv("PARAM_PARTITIONS"));
-        admin.createTopics(List.of(new NewTopic(NAME, Optional.of(partitions), Optional.empty()).configs(config))).all().get();
-        System.out.println("Created topic " + NAME + ".");
+        int partitions = Integer.parseInt(parameters.get("partitions"));
+        admin.createTopics(List.of(new NewTopic(name, Optional.of(partitions), Optional.empty()).configs(config))).all().get();
+        out.println("Created topic " + name + ".");
     }
 
-    static void deleteTopic(Admin admin) throws ExecutionException, InterruptedException {
-        if (!admin.listTopics().names().get().contains(NAME)) { // the list omits Kafka's own topics
-            throw new IllegalArgumentException("topic " + NAME + " does not exist, or is internal");
+    void deleteTopic(Admin admin) throws ExecutionException, InterruptedException {
+        if (!admin.listTopics().names().get().contains(name)) { // the list omits Kafka's own topics
+            throw new IllegalArgumentException("topic " + name + " does not exist, or is internal");
         }
-        admin.deleteTopics(List.of(NAME)).all().get();
-        System.out.println("Deleted topic " + NAME + ".");
+        admin.deleteTopics(List.of(name)).all().get();
+        out.println("Deleted topic " + name + ".");
     }
 
     static Set<String> userNames(Admin admin) throws ExecutionException, InterruptedException {
@@ -136,14 +141,14 @@ public class Actions {
         return new AclBindingFilter(ResourcePatternFilter.ANY, new AccessControlEntryFilter("User:" + user, null, AclOperation.ANY, AclPermissionType.ANY));
     }
 
-    static void users(Admin admin) throws ExecutionException, InterruptedException {
+    void users(Admin admin) throws ExecutionException, InterruptedException {
         for (String user : userNames(admin)) {
             Set<String> rules = new TreeSet<>();
             for (AclBinding b : admin.describeAcls(rulesOf(user)).values().get()) {
                 String verb = (b.entry().permissionType() == AclPermissionType.DENY ? "DENY-" : "") + b.entry().operation();
                 rules.add(verb + ":" + b.pattern().resourceType() + ":" + b.pattern().name() + (b.pattern().patternType() == PatternType.PREFIXED ? "*" : ""));
             }
-            System.out.println(user + " " + (user.equals("app") ? "superuser" : String.join(" ", rules)));
+            out.println(user + " " + (user.equals("app") ? "superuser" : String.join(" ", rules)));
         }
     }
 
@@ -154,48 +159,48 @@ public class Actions {
         admin.alterUserScramCredentials(List.of(new UserScramCredentialUpsertion(user, new ScramCredentialInfo(ScramMechanism.SCRAM_SHA_512, 4096), password))).all().get();
     }
 
-    static void checkUnreserved() {
-        if (NAME.equals("app") || NAME.equals("admin")) {
-            throw new IllegalArgumentException("the pack manages the user " + NAME);
+    void checkUnreserved() {
+        if (name.equals("app") || name.equals("admin")) {
+            throw new IllegalArgumentException("the pack manages the user " + name);
         }
     }
 
     /** Sets the password last, so that an interrupted run can be repeated. */
-    static void createUser(Admin admin) throws ExecutionException, InterruptedException {
+    void createUser(Admin admin) throws ExecutionException, InterruptedException {
         checkUnreserved();
-        if (userNames(admin).contains(NAME)) {
-            throw new IllegalArgumentException("user " + NAME + " already exists; delete it first");
+        if (userNames(admin).contains(name)) {
+            throw new IllegalArgumentException("user " + name + " already exists; delete it first");
         }
         List<AclBinding> rules = new ArrayList<>();
-        if (System.getenv("PARAM_ACCESS").contains("read")) {
+        if (parameters.get("access").contains("read")) {
             rules.addAll(List.of(allow(AclOperation.READ, ResourceType.TOPIC), allow(AclOperation.READ, ResourceType.GROUP)));
         }
-        if (System.getenv("PARAM_ACCESS").contains("write")) {
+        if (parameters.get("access").contains("write")) {
             rules.addAll(List.of(allow(AclOperation.WRITE, ResourceType.TOPIC), allow(AclOperation.WRITE, ResourceType.TRANSACTIONAL_ID)));
         }
-        admin.deleteAcls(List.of(rulesOf(NAME))).all().get();
+        admin.deleteAcls(List.of(rulesOf(name))).all().get();
         admin.createAcls(rules).all().get();
         byte[] random = new byte[16];
         new SecureRandom().nextBytes(random);
         String password = HexFormat.of().formatHex(random);
-        setPassword(admin, NAME, password);
-        System.out.println(password);
+        setPassword(admin, name, password);
+        out.println(password);
     }
 
-    static AclBinding allow(AclOperation operation, ResourceType type) {
-        String prefix = System.getenv("PARAM_PREFIX");
+    AclBinding allow(AclOperation operation, ResourceType type) {
+        String prefix = parameters.get("prefix");
         return new AclBinding(new ResourcePattern(type, prefix, prefix.equals("*") ? PatternType.LITERAL : PatternType.PREFIXED),
-            new AccessControlEntry("User:" + NAME, "*", operation, AclPermissionType.ALLOW));
+            new AccessControlEntry("User:" + name, "*", operation, AclPermissionType.ALLOW));
     }
 
     /** Deletes the permissions too, which stops the user's open connections from working. */
-    static void deleteUser(Admin admin) throws ExecutionException, InterruptedException {
+    void deleteUser(Admin admin) throws ExecutionException, InterruptedException {
         checkUnreserved();
-        if (!userNames(admin).contains(NAME)) {
-            throw new IllegalArgumentException("user " + NAME + " does not exist");
+        if (!userNames(admin).contains(name)) {
+            throw new IllegalArgumentException("user " + name + " does not exist");
         }
-        admin.deleteAcls(List.of(rulesOf(NAME))).all().get();
-        admin.alterUserScramCredentials(List.of(new UserScramCredentialDeletion(NAME, ScramMechanism.SCRAM_SHA_512))).all().get();
-        System.out.println("Deleted user " + NAME + ".");
+        admin.deleteAcls(List.of(rulesOf(name))).all().get();
+        admin.alterUserScramCredentials(List.of(new UserScramCredentialDeletion(name, ScramMechanism.SCRAM_SHA_512))).all().get();
+        out.println("Deleted user " + name + ".");
     }
 }

@@ -22,6 +22,7 @@ public class Member {
             Config.write("/secrets/client.properties", Config.client());
             Volume.prepare();
             Monitor.state = "starting";
+            ActionServer.start((action, parameters, out) -> new Actions(parameters, out).run(action));
             Thread follow = new Thread(() -> follow(certificate), "follow");
             follow.setDaemon(true);
             follow.start();

@@ -2,6 +2,7 @@
 # Starts a member. Debian's Java runtime includes the compiler.
 set -eu
 umask 077
+[ -p /secrets/actions ] || mkfifo /secrets/actions
 rm -f /secrets/applied
 sh /local/tls.sh /secrets/admin-password "DNS:m$BERTH_ALLOC_INDEX.$DOMAIN" "DNS:$SERVICE" "IP:$BERTH_IP_CLIENT" DNS:localhost
 sh /local/java.sh com.sun.tools.javac.Main -proc:none -d /tmp/classes /local/*.java
