@@ -38,7 +38,7 @@ func (f dataFacts) nextPhase() (string, error) {
 	case f.startEmpty && f.asksRestore:
 		return "", problem.New(problem.Invalid, "start_empty", "a store cannot both start empty and restore a backup")
 	case f.startEmpty && hadData && f.archive != "" && !f.emptyArchive:
-		return "", problem.New(problem.Conflict, "start_empty", "volume %q has the backups of the earlier data, so it would refuse new ones", f.archive).
+		return "", problem.New(problem.Conflict, "start_empty", "volume %q has the backups of the earlier data, which would conflict with new ones", f.archive).
 			WithRemedy("stop the installation, and first rename or delete that volume")
 	case f.startEmpty:
 		return phaseNew, nil
@@ -61,7 +61,7 @@ type dataPlan struct {
 	stored, next storeState
 	// restores are the volumes to create from backups.
 	restores []*berthv1.CreateVolumeRequest
-	// hasArchive is set if the pack's own backup volume exists.
+	// hasArchive is set if an archive exists that the members read.
 	hasArchive bool
 	// format is nil unless the data's format changes after next has been written.
 	format *formatPlan
@@ -116,7 +116,7 @@ func (d *deployment) planData(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	p.hasArchive = facts.archive != ""
+	p.hasArchive = facts.archive != "" && d.volumeBlock(store.GetArchive()) == nil
 	if p.next, err = p.next.start(facts, d.deployedCount(ctx, p.next.Volume)); err != nil {
 		return err
 	}
@@ -181,7 +181,7 @@ func (d *deployment) dataFacts(ctx context.Context, store *berthv1.PackStore, st
 		return f, err
 	}
 	if f.membersRestore {
-		name := memberVolume(d.name, store.GetArchive(), 0)
+		name := d.storeVolume(d.name, store.GetArchive(), 0)
 		if found, err := d.hasVolume(ctx, name); err != nil {
 			return f, err
 		} else if found {
@@ -218,10 +218,31 @@ func (d *deployment) prepareData(ctx context.Context) error {
 	if !d.data.writes() {
 		return nil
 	}
+	byJob := d.data.next.dataPhase() == phaseRestoring && d.volumeBlock(d.result.Manifest().GetStore().GetArchive()) != nil
+	if byJob {
+		if err := d.purgeCompleted(ctx); err != nil {
+			return err
+		}
+	}
 	if err := d.writeState(ctx, d.data.next, false); err != nil {
 		return err
 	}
-	return d.restoreVolumes(ctx)
+	if err := d.restoreVolumes(ctx); err != nil || !byJob {
+		return err
+	}
+	return d.plan(ctx, false)
+}
+
+// purgeCompleted makes the completed batch jobs run again, because one of them loads the backup.
+func (d *deployment) purgeCompleted(ctx context.Context) error {
+	for _, c := range d.changes {
+		if c.Live != nil && c.Live.Status == berthv1.JobComplete && slices.Contains(d.record.GetTransient(), c.Key()) {
+			if _, err := d.api.Jobs.StopJob(ctx, &berthv1.StopJobRequest{Namespace: c.Namespace, Job: c.Name, Purge: true}); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 func (d *deployment) restoreVolumes(ctx context.Context) error {

@@ -283,7 +283,7 @@ func (d *deployment) apply(ctx context.Context) error {
 	if err := d.deleteArchives(ctx, d.record.GetHistory()); err != nil {
 		return err
 	}
-	if err := d.writeSecrets(ctx); err != nil {
+	if err := d.writeSecrets(ctx, false); err != nil {
 		return err
 	}
 	if err := d.copyVolumes(ctx); err != nil {
@@ -299,6 +299,9 @@ func (d *deployment) apply(ctx context.Context) error {
 		return err
 	}
 	if err := d.convertData(ctx); err != nil {
+		return err
+	}
+	if err := d.writeSecrets(ctx, true); err != nil { // members may restart for these, which would kill the actions above
 		return err
 	}
 	for _, c := range d.changes {

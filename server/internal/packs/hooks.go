@@ -37,6 +37,7 @@ func (d *deployment) planHooks(ctx context.Context) error {
 	for _, a := range hooksOf(d.result, hookBeforeUpgrade) {
 		differs := func(r *berthv1.PackRevision) bool { return d.lacksHook(ctx, r, a) }
 		switch {
+		case d.data != nil && d.data.next.dataPhase() != phaseReady && d.isDown(ctx, d.result.Job(a.GetJob())): // there is no data to prepare yet
 		case running, slices.ContainsFunc(applied, differs) && !d.isDown(ctx, d.result.Job(a.GetJob())):
 			d.before = append(d.before, a)
 		case deployed != nil && differs(deployed):

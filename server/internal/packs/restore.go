@@ -17,7 +17,23 @@ import (
 // maxReplicas bounds the search for the backups of replicated members.
 const maxReplicas = 7
 
-func memberVolume(installation, suffix string, index uint32) string {
+// volumeBlock returns the settings of the volume INSTALLATION-SUFFIX, or nil if no volume block declares it.
+func (d *deployment) volumeBlock(suffix string) *berthv1.VolumeSpec {
+	for _, v := range declaredVolumes(d.namespace, d.result.Documents) {
+		if m := v.block; m != nil && v.Name == d.name+"-"+suffix {
+			return &berthv1.VolumeSpec{
+				Pool: m.GetPool(), SizeMib: m.GetSizeMib(), Owner: m.GetOwner(), Mode: m.GetMode(), Thick: m.GetThick(), Encrypted: m.GetEncrypted(), Backup: m.GetBackup(),
+			}
+		}
+	}
+	return nil
+}
+
+// storeVolume returns the name of a volume in any installation of the pack. An archive need not be a per_instance volume.
+func (d *deployment) storeVolume(installation, suffix string, index uint32) string {
+	if d.volumeBlock(suffix) != nil {
+		return installation + "-" + suffix
+	}
 	return fmt.Sprintf("%s-%s-%d", installation, suffix, index)
 }
 
@@ -71,14 +87,14 @@ func (d *deployment) planRestores(ctx context.Context, store *berthv1.PackStore)
 		owner, suffix = store.GetRestoreFrom(), store.GetArchive()
 	}
 	declared, count := d.result.InstanceVolume(d.name + "-" + suffix)
-	if !store.GetPartitioned() {
+	if declared = cmp.Or(declared, d.volumeBlock(suffix)); !store.GetPartitioned() {
 		count = 1
 	} else if count > 1 && store.GetRestoreBackup() != "" {
 		return nil, problem.New(problem.Invalid, "values.restore_backup", "each member needs its own backup, so one ID cannot select them")
 	}
 	used := d.usedVolumes(ctx, store.GetRestoreFrom())
 	for i := range count {
-		q := &berthv1.CreateVolumeRequest{Namespace: d.namespace, Name: memberVolume(owner, suffix, i), Spec: proto.CloneOf(cmp.Or(declared, &berthv1.VolumeSpec{}))}
+		q := &berthv1.CreateVolumeRequest{Namespace: d.namespace, Name: d.storeVolume(owner, suffix, i), Spec: proto.CloneOf(cmp.Or(declared, &berthv1.VolumeSpec{}))}
 		if found, err := d.hasVolume(ctx, q.GetName()); err != nil {
 			return nil, err
 		} else if found {
@@ -87,7 +103,7 @@ func (d *deployment) planRestores(ctx context.Context, store *berthv1.PackStore)
 		backups, err := d.backupsFor(ctx, store, suffix, i, declared.GetBackup().GetTarget())
 		b := selectBackup(backups, store.GetRestoreBackup(), used)
 		if b == nil {
-			return nil, errNoBackup(store, memberVolume(store.GetRestoreFrom(), suffix, i), err)
+			return nil, errNoBackup(store, d.storeVolume(store.GetRestoreFrom(), suffix, i), err)
 		}
 		q.Spec.Restore, q.Spec.SizeMib = b.GetVolume()+"@"+b.GetId(), max(q.GetSpec().GetSizeMib(), b.GetSizeMib())
 		if backup := q.GetSpec().GetBackup(); owner != d.name && backup != nil { // the copy of another's archive never changes
@@ -106,7 +122,7 @@ func (d *deployment) planRestores(ctx context.Context, store *berthv1.PackStore)
 // backupsFor lists the backups that the volume with an index can start from.
 func (d *deployment) backupsFor(ctx context.Context, store *berthv1.PackStore, suffix string, index uint32, target string) (all []*berthv1.VolumeBackup, _ error) {
 	for i := index; i < index+maxReplicas; i++ {
-		r, err := d.api.Volumes.ListVolumeBackups(ctx, &berthv1.VolumeRef{Namespace: d.namespace, Name: memberVolume(store.GetRestoreFrom(), suffix, i), Target: cmp.Or(target, "default")})
+		r, err := d.api.Volumes.ListVolumeBackups(ctx, &berthv1.VolumeRef{Namespace: d.namespace, Name: d.storeVolume(store.GetRestoreFrom(), suffix, i), Target: cmp.Or(target, "default")})
 		if err != nil {
 			return nil, err
 		}

@@ -147,9 +147,10 @@ func (d *deployment) setSecret(ctx context.Context, s *secret, dryRun bool) erro
 	return err
 }
 
-func (d *deployment) writeSecrets(ctx context.Context) error {
+// writeSecrets stores either the values that running members must apply, or the others.
+func (d *deployment) writeSecrets(ctx context.Context, rotated bool) error {
 	for _, s := range d.secrets {
-		if s.write {
+		if s.write && (s.apply != "") == rotated {
 			if err := d.setSecret(ctx, s, false); err != nil {
 				return err
 			}
