@@ -64,12 +64,13 @@ enter_project() {
 }
 
 # start_client NAME runs the job "client" on every host, on the project's network. It has the image of that installation,
-# or one of the package $client_packages, or $client_image.
+# or one of the packages $client_packages, or $client_image.
 start_client() {
 	local image=images.berth/$BERTH_NAMESPACE/client:1
 	[ ! -e "$LAB/client" ] || return 0
 	if [ -n "${client_packages:-}" ]; then
-		berth image build -tag client:1 "$client_packages" >/dev/null
+		# shellcheck disable=SC2086 # one word for each package
+		berth image build -tag client:1 $client_packages >/dev/null
 	else
 		image=${client_image:-$(berth job inspect -json "$1" | grep -o 'images\.berth/[^"]*' | first_line)}
 	fi
