@@ -26,6 +26,8 @@ job {
     network {
       mode = "host"
       port "client" { static = local.port }
+      port "tls" { static = pack.ports.tls }
+      port "metrics" { static = pack.ports.metrics }
     }
 
     volume "data" {
@@ -42,6 +44,11 @@ job {
       name = "${pack.name}-members"
       port = "client"
       tags = ["m$${BERTH_ALLOC_INDEX}"]
+    }
+    service {
+      name = "${pack.name}-metrics"
+      port = "metrics"
+      tags = ["metrics"]
     }
     service {
       name = pack.name
@@ -76,14 +83,29 @@ job {
         destination = "/data"
       }
 
-      template {
-        destination = "start.sh"
-        data        = file("files/start.sh")
+      dynamic "template" {
+        for_each = ["start.sh", "stats.sh"]
+        content {
+          destination = template.value
+          data        = file("files/${template.value}")
+        }
       }
-      template {
-        destination = "$${BERTH_SECRETS_DIR}/users"
-        data        = "app:{{ (var \"${pack.name}/password\").value }}\n"
-        perms       = "0400"
+      dynamic "template" {
+        for_each = ["password", "ca-seed"]
+        content {
+          destination = "$${BERTH_SECRETS_DIR}/${template.value}"
+          data        = "{{ (var \"${pack.name}/${template.value}\").value }}"
+          perms       = "0400"
+        }
+      }
+      dynamic "template" {
+        for_each = merge(local.tls_templates, local.metrics_templates)
+        content {
+          destination = template.key
+          data        = template.value.data
+          perms       = template.value.perms
+          change_mode = template.value.change_mode
+        }
       }
     }
   }

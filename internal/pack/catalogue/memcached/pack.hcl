@@ -1,18 +1,45 @@
 pack "memcached" {
-  version     = "1.0.0"
+  version     = "1.1.0"
   description = "Memcached, an in-memory cache"
   category    = "Databases"
   immutable   = ["pool"]
+  include     = ["network", "tls", "metrics"]
 
-  image { packages = ["memcached"] }
+  image { packages = ["memcached", "socat"] }
 
   port "client" { prefer = 11211 }
+  port "tls" { prefer = 11311 }
+  port "metrics" { prefer = 9150 }
 
-  secret "password" { description = "Password of the user app" }
+  network {
+    name  = var.network
+    allow = var.allow_from
+    ports = [local.port, pack.ports.tls, pack.ports.metrics]
+  }
+
+  secret "password" {
+    description = "Password of the user app"
+    pattern     = "[A-Za-z0-9._~-]{1,200}"
+    apply       = "apply-password"
+  }
+  secret "ca-seed" { description = "Secret from which the members derive their certificate authority" }
+
+  action "apply-password" {
+    description = "Wait until the members use the secret password (runs when an upgrade supplies it)"
+    job         = pack.name
+    command     = ["/bin/sh", "-c", "cmp -s - /secrets/password && sh /local/stats.sh | grep -q ^pid"]
+    all         = true
+    timeout     = "10m"
+  }
+  action "ca" {
+    description = "Print the CA certificate for TLS clients, unless tls_certificate is set"
+    job         = pack.name
+    command     = ["cat", "/secrets/ca.pem"]
+  }
 
   notes = <<-T
     Servers: ${join(" ", [for i in range(var.replicas) : "m${i}.${pack.name}-members.${pack.namespace}.berth:${local.port}"])}
-    Authenticate as app, with the text protocol. Password: berth var get -n ${pack.namespace} -key value ${pack.name}/password
+    Authenticate as app, with the text protocol. TLS is on port ${pack.ports.tls}. Password: berth var get -n ${pack.namespace} -key value ${pack.name}/password
   T
 }
 
@@ -40,7 +67,7 @@ variable "pool" {
 
 variable "port" {
   type        = number
-  description = "Client port. 0 selects the first free port from 11211"
+  description = "Client port. 0: 11211, or on the nodes' network the first free one from there"
   default     = 0
   validation {
     condition     = var.port == 0 || (var.port >= 1024 && var.port <= 65535)

@@ -1,6 +1,11 @@
 #!/bin/sh
 # Runs Memcached with its cache in shared memory. A clean stop saves the cache to the volume for the next start.
 set -eu
+umask 077
+domain=$BERTH_NAMESPACE.berth
+sh /local/tls.sh /secrets/ca-seed "DNS:$BERTH_JOB_NAME.$domain" "DNS:m$BERTH_ALLOC_INDEX.$BERTH_JOB_NAME-members.$domain" "IP:$BERTH_IP_TLS" IP:127.0.0.1
+printf 'app:%s\n' "$(cat /secrets/password)" >/secrets/users
+sh /local/metrics.sh memcached 'sh /local/stats.sh' &
 
 # The saved cache is used once: after a crash it would bring back values that have changed since.
 if [ -e /data/cache.meta ]; then
@@ -20,7 +25,8 @@ save() {
 	exit 0
 }
 
-memcached --listen 0.0.0.0 --port "$BERTH_PORT_CLIENT" --auth-file /secrets/users \
+memcached --listen "notls:0.0.0.0:$BERTH_PORT_CLIENT,0.0.0.0:$BERTH_PORT_TLS" --auth-file /secrets/users \
+	--enable-ssl --extended ssl_chain_cert=/secrets/server.pem,ssl_key=/secrets/server.pem \
 	--memory-limit "$CACHE_MIB" --memory-file /dev/shm/cache --conn-limit "$MAX_CONNECTIONS" &
 server=$!
 trap save TERM INT
