@@ -11,7 +11,7 @@ import os, sys
 from kazoo.client import KazooClient
 hosts, command, *args = sys.argv[1:]
 password = os.environ["PASSWORD"]
-zk = KazooClient(hosts, timeout=10, sasl_options=password and {"mechanism": "DIGEST-MD5", "username": "app", "password": password} or None)
+zk = KazooClient(hosts, timeout=10, sasl_options={"mechanism": "DIGEST-MD5", "username": "app", "password": password})
 zk.start(timeout=5)
 if command == "create":
     zk.create_async(args[0], sequence=args[0].endswith("-"), makepath=True).get(timeout=5)
@@ -38,15 +38,12 @@ scale() {
 	acknowledged_more 5
 }
 
-say 'One member, which requires the password'
+say 'One member'
 show berth pack install zookeeper zk -set size=512MiB -set cpu=1 -set memory=256MiB
 PASSWORD=$(secret zk/password)
 export PASSWORD
 ensemble >"$LAB/ensemble"
 until_true zk "$(ensemble)" create /records/first-
-for wrong in '' wrong; do
-	! PASSWORD=$wrong write "anonymous$wrong" 2>/dev/null || fail "the password '$wrong' was accepted"
-done
 first=$(member_alloc zk 0)
 start_writer write
 

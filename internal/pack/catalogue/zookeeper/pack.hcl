@@ -1,16 +1,33 @@
 pack "zookeeper" {
-  version     = "1.0.0"
+  version     = "1.1.0"
   description = "ZooKeeper 3.8 with SASL authentication and dynamic membership"
   category    = "Coordination"
   immutable   = ["port", "pool"]
+  include     = ["network", "store", "backups", "tls"]
 
   image { packages = ["libzookeeper-java", "default-jre-headless", "python3-kazoo"] }
 
   port "client" { prefer = 2181 }
   port "quorum" { prefer = 2888 }
   port "election" { prefer = 3888 }
+  port "tls" { prefer = 2281 }
+  port "metrics" { prefer = 9141 }
 
-  secret "password" { description = "Password of the SASL user app" }
+  network {
+    name  = var.network
+    allow = var.allow_from
+    ports = [local.port, pack.ports.tls, pack.ports.metrics]
+  }
+  store {
+    restore_from   = var.restore_from
+    restore_backup = var.restore_backup
+  }
+
+  secret "password" {
+    description = "Password of the SASL user app"
+    apply       = "apply-password"
+  }
+  secret "ca-seed" { description = "Secret from which the members derive their certificate authority" }
   secret "admin-password" { description = "Password of the superuser admin, and of the members" }
 
   action "members" {
@@ -25,9 +42,21 @@ pack "zookeeper" {
     on          = ["before-upgrade"]
     timeout     = "5m"
   }
+  action "apply-password" {
+    description = "Wait until the members use the secret password (runs when an upgrade supplies it)"
+    job         = pack.name
+    command     = ["/bin/sh", "-c", "sh /local/store.sh is password.used && bash /local/check.sh 'leader|follower' >&2"]
+    all         = true
+    timeout     = "10m"
+  }
+  action "ca" {
+    description = "Print the CA certificate for TLS clients, unless tls_certificate is set"
+    job         = pack.name
+    command     = ["cat", "/secrets/ca.pem"]
+  }
 
   notes = <<-END
-    Connect to ${pack.name}.${pack.namespace}.berth:${local.port} with SASL (DIGEST-MD5) as the user app.
+    Connect to ${pack.name}.${pack.namespace}.berth:${local.port} with SASL (DIGEST-MD5) as the user app. TLS is on port ${pack.ports.tls}.
     Password: berth var get -n ${pack.namespace} -key value ${pack.name}/password
   END
 }

@@ -1,6 +1,5 @@
 locals {
-  port  = var.port != 0 ? var.port : pack.ports.client
-  admin = "{{ (var \"${pack.name}/admin-password\").value }}"
+  port = var.port != 0 ? var.port : pack.ports.client
 }
 
 # The count is in a variable, so that scaling restarts no member.
@@ -36,6 +35,8 @@ job {
       port "client" { static = local.port }
       port "quorum" { static = pack.ports.quorum }
       port "election" { static = pack.ports.election }
+      port "tls" { static = pack.ports.tls }
+      port "metrics" { static = pack.ports.metrics }
     }
 
     volume "data" {
@@ -45,6 +46,14 @@ job {
         pool   = var.pool
         owner  = "999:999"
         follow = true
+        dynamic "backup" {
+          for_each = local.backups
+          content {
+            target   = backup.value.target
+            schedule = backup.value.schedule
+            keep     = backup.value.keep
+          }
+        }
       }
     }
 
@@ -52,6 +61,11 @@ job {
       name = "${pack.name}-members"
       port = "client"
       tags = ["m$${BERTH_ALLOC_INDEX}"]
+    }
+    service {
+      name = "${pack.name}-metrics"
+      port = "metrics"
+      tags = ["metrics"]
     }
     service {
       name = pack.name
@@ -112,22 +126,22 @@ job {
         data        = "{{ (var \"${pack.name}/members\").count }}"
         change_mode = "none"
       }
-      template {
-        destination = "$${BERTH_SECRETS_DIR}/admin-password"
-        perms       = "0400"
-        data        = local.admin
+      dynamic "template" {
+        for_each = ["password", "admin-password", "ca-seed"]
+        content {
+          destination = "$${BERTH_SECRETS_DIR}/${template.value}"
+          data        = "{{ (var \"${pack.name}/${template.value}\").value }}"
+          perms       = "0400"
+        }
       }
-      template {
-        destination = "$${BERTH_SECRETS_DIR}/jaas.conf"
-        perms       = "0400"
-        data        = <<-END
-          Server {
-            org.apache.zookeeper.server.auth.DigestLoginModule required
-            user_app="{{ (var "${pack.name}/password").value }}" user_admin="${local.admin}";
-          };
-          QuorumServer { org.apache.zookeeper.server.auth.DigestLoginModule required user_member="${local.admin}"; };
-          QuorumLearner { org.apache.zookeeper.server.auth.DigestLoginModule required username="member" password="${local.admin}"; };
-        END
+      dynamic "template" {
+        for_each = merge(local.store_templates, local.tls_templates)
+        content {
+          destination = template.key
+          data        = template.value.data
+          perms       = template.value.perms
+          change_mode = template.value.change_mode
+        }
       }
     }
   }

@@ -1,6 +1,7 @@
 #!/bin/bash
 # check.sh MODES succeeds if this member votes and is in one of the modes. It starts no JVM.
 set -e
+sh /local/store.sh usable
 [[ -e /tmp/voting ]] || { echo "joining the ensemble" && exit 1; }
 exec 3<>"/dev/tcp/127.0.0.1/$BERTH_PORT_CLIENT"
 printf srvr >&3
