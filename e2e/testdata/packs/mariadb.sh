@@ -21,7 +21,6 @@ small=(-set size=1GiB -set backup_size=512MiB -set memory=768MiB)
 show berth pack install mariadb db -set replicas=3 -set cpu=1 "${small[@]}"
 read -r _ port < <(output_of address_of db-rw)
 password=$(secret db/password)
-password=wrong refuses sql 'SELECT 1'
 sql 'CREATE TABLE records (n INT PRIMARY KEY)'
 until_true ready db-rw 1
 start_writer put

@@ -44,7 +44,7 @@ dynamic "job" {
     }
 
     group "client" {
-      restart { attempts = 0 }
+      restart { attempts = job.key == "import" ? 3 : 0 }
       reschedule { attempts = 0 }
 
       volume "backups" {
@@ -75,6 +75,14 @@ dynamic "job" {
           destination = "backup.sh"
           data        = file("files/backup.sh")
         }
+        dynamic "template" {
+          for_each = local.store_templates
+          content {
+            destination = template.key
+            data        = template.value.data
+            change_mode = template.value.change_mode
+          }
+        }
         template {
           destination = "$${BERTH_SECRETS_DIR}/client.cnf"
           perms       = "0400"
@@ -84,7 +92,7 @@ dynamic "job" {
             host = ${pack.name}-rw.${pack.namespace}.berth
             port = ${local.port}
             user = root
-            password = "{{ (var "${pack.name}/root-password").value }}"
+            password = {{ quote (trim (var "${pack.name}/root-password").value) }}
             max-allowed-packet = 1G
             default-character-set = utf8mb4
           T

@@ -39,6 +39,7 @@ job {
       port "ist" { static = pack.ports.ist }
       port "sst" { static = pack.ports.sst }
       port "state" { static = pack.ports.state }
+      port "metrics" { static = pack.ports.metrics }
     }
 
     volume "data" {
@@ -55,6 +56,11 @@ job {
       name = "${pack.name}-members"
       port = "state"
       tags = ["m$${BERTH_ALLOC_INDEX}"]
+    }
+    service {
+      name = "${pack.name}-metrics"
+      port = "metrics"
+      tags = ["metrics"]
     }
     service {
       name = pack.name
@@ -106,7 +112,7 @@ job {
       }
 
       dynamic "template" {
-        for_each = ["lib.sh", "tls.sh", "configure.sh", "start.sh", "action.sh"]
+        for_each = ["lib.sh", "configure.sh", "start.sh", "action.sh"]
         content {
           destination = template.value
           data        = file("files/${template.value}")
@@ -126,6 +132,15 @@ job {
         data        = "{{ (var \"${pack.name}/cluster\").replicas }}"
         change_mode = "none"
         splay       = "1ms"
+      }
+      dynamic "template" {
+        for_each = merge(local.store_templates, local.tls_templates, local.metrics_templates)
+        content {
+          destination = template.key
+          data        = template.value.data
+          perms       = template.value.perms
+          change_mode = "none" # start.sh loads a renewed certificate
+        }
       }
     }
   }

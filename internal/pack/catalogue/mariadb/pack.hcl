@@ -1,8 +1,9 @@
 pack "mariadb" {
-  version     = "1.0.0"
+  version     = "1.1.0"
   description = "MariaDB with synchronous replication by Galera"
   category    = "Databases"
-  immutable   = ["pool", "database", "restore_from", "restore_backup"]
+  immutable   = ["pool", "database"]
+  include     = ["network", "store", "tls", "metrics"]
 
   image { packages = ["mariadb-server", "mariadb-client", "mariadb-backup", "galera-4", "socat", "procps"] }
 
@@ -11,10 +12,27 @@ pack "mariadb" {
   port "ist" { prefer = 4667 }
   port "sst" { prefer = 4767 }
   port "state" { prefer = 4867 }
+  port "metrics" { prefer = 9104 }
 
-  secret "password" { description = "Password of the user app" }
-  secret "root-password" { description = "Password of the user root" }
-  secret "peer-key" { description = "Secret from which the members derive their TLS key" }
+  network {
+    name  = var.network
+    allow = var.allow_from
+    ports = [local.port, pack.ports.metrics]
+  }
+  store {
+    archive      = "backups"
+    restore_from = var.restore_from
+  }
+
+  secret "password" {
+    description = "Password of the user app"
+    apply       = "apply-password"
+  }
+  secret "root-password" {
+    description = "Password of the user root"
+    apply       = "apply-root-password"
+  }
+  secret "peer-key" { description = "Secret from which the members derive their certificate authority" }
 
   action "status" {
     description = "Show the state of each member"
@@ -47,6 +65,25 @@ pack "mariadb" {
     command     = ["/bin/sh", "/local/action.sh", "shrink", "${var.replicas}"]
     on          = ["before-upgrade"]
   }
+  action "apply-password" {
+    description = "Wait until the members use the secret password (runs when an upgrade supplies it)"
+    job         = pack.name
+    command     = ["/bin/sh", "/local/store.sh", "is", "password.used"]
+    all         = true
+    timeout     = "10m"
+  }
+  action "apply-root-password" {
+    description = "Wait until the members use the secret root-password (runs when an upgrade supplies it)"
+    job         = pack.name
+    command     = ["/bin/sh", "/local/store.sh", "is", "root-password.used"]
+    all         = true
+    timeout     = "10m"
+  }
+  action "ca" {
+    description = "Print the CA certificate for TLS clients, unless tls_certificate is set"
+    job         = pack.name
+    command     = ["cat", "/secrets/ca.pem"]
+  }
 
   notes = "Connect to ${pack.name}-rw.${pack.namespace}.berth:${local.port} as app, database ${var.database}. Password: berth var get -n ${pack.namespace} -key value ${pack.name}/password"
 }
@@ -72,7 +109,7 @@ variable "pool" {
 
 variable "port" {
   type        = number
-  description = "Client port. 0 selects the first free port from 3306"
+  description = "Client port. 0: 3306, or on the nodes' network the first free one from there"
   default     = 0
   validation {
     condition     = var.port == 0 || (var.port >= 1024 && var.port <= 65535)
@@ -146,7 +183,7 @@ variable "backup_target" {
 
 variable "restore_from" {
   type        = string
-  description = "Installation in this namespace whose backup a new installation loads"
+  description = "Installation whose backup is loaded if the members have no volumes. It may be this one"
   default     = ""
   validation {
     condition     = can(regex("^([a-z][a-z0-9-]{0,31})?$", var.restore_from))

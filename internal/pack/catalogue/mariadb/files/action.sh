@@ -22,7 +22,12 @@ shrink() {
 }
 
 case $1 in
-is-ready) grep -x synced /tmp/state ;;
+is-ready)
+	store usable
+	! importing || fail "Waiting for the job $BERTH_JOB_NAME-import to load the backup."
+	grep -x synced /tmp/state && test -e /secrets/password.used
+	;;
+metrics) sql 'SHOW GLOBAL STATUS' | sed 's/\tON$/ 1/; s/\tOFF$/ 0/' ;;
 # The writer is the member that has run longest, so a member that returns does not take the role back.
 is-writer) grep -qx synced /tmp/state && sql 'SELECT MIN(node_name) = @@wsrep_node_name FROM mysql.wsrep_cluster_members' | grep -qx 1 ;;
 status) survey "$(replicas)" | awk '{ print "member", $1 ":", $2, $4, $5 }' ;;

@@ -16,7 +16,13 @@ wait_for_server() {
 	fail "Cannot connect to the database: $(cat /tmp/error)"
 }
 
+imported() {
+	loaded=$(sql -e "SHOW TABLES FROM mysql LIKE 'berth_imported'") || exit 1
+	[ -n "$loaded" ]
+}
+
 backup() {
+	! sh /local/store.sh restoring || imported || fail "The database is being restored, so a backup would be incomplete."
 	sql -e "SELECT schema_name FROM information_schema.schemata
 		WHERE schema_name NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')" >/tmp/databases
 	[ -s /tmp/databases ] || fail "There is no database to back up."
@@ -45,8 +51,7 @@ restore() {
 
 # An upgrade runs this job again, and must not overwrite what was written since.
 import() {
-	loaded=$(sql -e "SHOW TABLES FROM mysql LIKE 'berth_imported'")
-	[ -z "$loaded" ] || return 0
+	! imported || return 0
 	restore
 	sql -e 'CREATE TABLE mysql.berth_imported (id INT PRIMARY KEY) ENGINE = InnoDB'
 }

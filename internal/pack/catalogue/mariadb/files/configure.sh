@@ -9,6 +9,8 @@ socket = /tmp/mariadb.sock
 pid_file = /tmp/mariadb.pid
 bind_address = 0.0.0.0
 port = $BERTH_PORT_CLIENT
+ssl_cert = /secrets/server.pem
+ssl_key = /secrets/server.pem
 skip_name_resolve
 character_set_server = utf8mb4
 max_connections = $MAX_CONNECTIONS

@@ -7,11 +7,15 @@
 # shellcheck shell=sh
 
 log() { echo "$*" >&2; }
+store() { sh /local/store.sh "$@"; }
 replicas() { cat /local/replicas; }
 address() { getent ahostsv4 "m$1.$MEMBERS" | awk '{ print $1; exit }'; }
 
 # The operating system's user app is an administrator on the socket.
-sql() { timeout 10 mariadb --no-defaults --socket /tmp/mariadb.sock --user app --batch --skip-column-names -e "SET wsrep_sync_wait = 0; $1"; }
+sql() { timeout 10 mariadb --no-defaults --skip-ssl --socket /tmp/mariadb.sock --user app --batch --skip-column-names -e "SET wsrep_sync_wait = 0; $1"; }
+
+# importing succeeds until the job NAME-import has loaded the whole backup.
+importing() { [ ! -e /data/db/mysql/berth_imported.frm ] && store restoring; }
 
 # survey COUNT prints "INDEX STATE" for the first COUNT members.
 survey() {

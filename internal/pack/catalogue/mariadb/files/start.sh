@@ -30,6 +30,8 @@ position() {
 	fi
 }
 
+# The accounts accept no password until apply_secrets has run. The table berth_imported keeps a
+# restore_from that remains in the values from loading its backup.
 create() {
 	log "No member has data. Creating the database."
 	rm -rf /data/new
@@ -37,12 +39,36 @@ create() {
 	mariadbd --no-defaults --datadir=/data/new --bootstrap <<-EOF
 		FLUSH PRIVILEGES;
 		CREATE DATABASE \`$DATABASE\` CHARACTER SET utf8mb4;
-		CREATE USER root@'%' IDENTIFIED BY '$(cat /secrets/root-password)';
+		CREATE USER root@'%' IDENTIFIED BY PASSWORD '$(head -c 32 /dev/urandom | password_hash)';
 		GRANT ALL ON *.* TO root@'%' WITH GRANT OPTION;
-		CREATE USER app@'%' IDENTIFIED BY '$(cat /secrets/password)';
+		CREATE USER app@'%' IDENTIFIED BY PASSWORD '$(head -c 32 /dev/urandom | password_hash)';
 		GRANT ALL ON \`$(echo "$DATABASE" | sed 's/_/\\_/g')\`.* TO app@'%';
+		$(store restoring || echo 'CREATE TABLE mysql.berth_imported (id INT PRIMARY KEY) ENGINE = InnoDB;')
 	EOF
 	mv -T /data/new $db
+}
+
+password_hash() { echo "*$(openssl sha1 -binary | sha1sum | cut -c 1-40 | tr a-f A-F)"; }
+
+# set_password USER reads the password from standard input. An unchanged one needs no write, which a full volume would refuse.
+# shellcheck disable=SC2317 # called through on_change
+set_password() {
+	hash=$(printf %s "$(cat)" | password_hash)
+	sql "SHOW CREATE USER $1@'%'" | grep -qF "$hash" || sql "ALTER USER IF EXISTS $1@'%' IDENTIFIED BY PASSWORD '$hash'"
+}
+
+# on_change FILE COMMAND... passes a secret to the command, unless the command has already accepted that value.
+on_change() (
+	umask 077
+	file=/secrets/$1
+	shift
+	cmp -s "$file" "$file.used" || { cat "$file" >"$file.next" && "$@" <"$file.next" && mv "$file.next" "$file.used"; } || true
+)
+
+apply_secrets() {
+	on_change root-password set_password root
+	importing || on_change password set_password app
+	on_change server.pem sql 'FLUSH LOCAL SSL'
 }
 
 # choose_cluster sets peers to the addresses of a running cluster, or to nothing if this member starts it.
@@ -58,7 +84,7 @@ choose_cluster() {
 		if [ "$states" != "$previous" ]; then
 			log "No cluster is running. Members: $(echo "$states" | paste -s -d ,)"
 		elif [ "$(echo "$states" | elect "$([ ! -e /tmp/force ] || echo force)")" = "$me" ]; then
-			return 0
+			if [ "$position" != "empty -1" ] || store restoring || store may-create; then return 0; fi
 		fi
 		previous=$states
 		sleep 1
@@ -72,7 +98,7 @@ supervise() {
 	while kill -0 "$server" 2>/dev/null && [ $isolated -lt 10 ]; do
 		status=$(sql "SHOW STATUS WHERE variable_name IN ('wsrep_cluster_status', 'wsrep_local_state')" 2>/dev/null | sort | cut -f 2 | xargs)
 		case $status in
-		"Primary 4" | "Primary 2") publish synced && isolated=0 ;; # 2 is the donor of a state transfer
+		"Primary 4" | "Primary 2") apply_secrets && publish synced && isolated=0 ;; # 2 is the donor of a state transfer
 		non-Primary* | Disconnected*) publish starting && isolated=$((isolated + 1)) ;;
 		*) publish starting ;;
 		esac
@@ -83,12 +109,17 @@ supervise() {
 }
 
 mkdir -p $db
-sh /local/tls.sh "IP:$BERTH_IP_GALERA"
+rm -f /secrets/*.used
+domain=$BERTH_NAMESPACE.berth
+sh /local/tls.sh /secrets/peer-key "DNS:$BERTH_JOB_NAME.$domain" "DNS:$BERTH_JOB_NAME-rw.$domain" "DNS:m$me.$MEMBERS" "IP:$BERTH_IP_GALERA" IP:127.0.0.1
+on_change server.pem true
+sh /local/metrics.sh mysql_global_status 'sh /local/action.sh metrics' &
 sh /local/configure.sh >/tmp/my.cnf
 position=$(position)
 publish waiting "$(date +%s%N)" "$position"
 socat -U "TCP4-LISTEN:$BERTH_PORT_STATE,fork,reuseaddr" OPEN:/tmp/state &
 choose_cluster
+store adopted
 publish starting
 
 set -- "--wsrep-cluster-address=gcomm://$peers"
