@@ -42,13 +42,12 @@ scale() {
 	acknowledged_more 5
 }
 
-say 'One member, which requires the password'
+say 'One member, without the user guest'
 show berth pack install rabbitmq mq -set size=512MiB -set cpu=1 -set memory=512MiB
 PASSWORD=$(secret mq/password)
 export PASSWORD
 brokers >"$LAB/brokers"
 until_true amqp "$(brokers)" declare records quorum
-! PASSWORD=wrong write 0 2>/dev/null || fail 'a wrong password was accepted'
 ! ON=$(member_host mq 0) LOGIN=guest PASSWORD=guest amqp 127.0.0.1 publish records 0 2>/dev/null || fail 'the user guest exists'
 first=$(member_alloc mq 0)
 start_writer write

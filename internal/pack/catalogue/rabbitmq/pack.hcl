@@ -1,8 +1,9 @@
 pack "rabbitmq" {
-  version     = "1.0.0"
+  version     = "1.1.0"
   description = "RabbitMQ 3.10 with quorum queues and the management UI"
   category    = "Messaging"
   immutable   = ["pool"]
+  include     = ["network", "store", "backups", "tls"]
 
   image { packages = ["rabbitmq-server"] }
 
@@ -10,8 +11,26 @@ pack "rabbitmq" {
   port "management" { prefer = 15672 }
   port "cluster" { prefer = 25672 }
   port "epmd" { prefer = 4369 }
+  port "tls" { prefer = 5671 }
+  port "management_tls" { prefer = 15671 }
+  port "metrics" { prefer = 15692 }
 
-  secret "password" { description = "Initial password of the administrator app" }
+  network {
+    name  = var.network
+    allow = var.allow_from
+    ports = [local.port, pack.ports.tls, pack.ports.management, pack.ports.management_tls, pack.ports.metrics]
+  }
+  store {
+    restore_from   = var.restore_from
+    restore_backup = var.restore_backup
+    partitioned    = true # RabbitMQ 3.10 cannot recover a quorum queue from a minority of its members
+  }
+
+  secret "password" {
+    description = "Password of the administrator app"
+    apply       = "apply-password"
+  }
+  secret "ca-seed" { description = "Secret from which the members derive their certificate authority" }
   secret "cookie" { description = "Erlang cookie, with which members and command-line tools authenticate" }
 
   action "status" {
@@ -31,10 +50,22 @@ pack "rabbitmq" {
     on          = ["before-upgrade"]
     timeout     = "15m"
   }
+  action "apply-password" {
+    description = "Make the members use the secret password (runs when an upgrade supplies it)"
+    job         = pack.name
+    command     = ["/bin/sh", "-c", "sh /local/store.sh is password && bash /local/check.sh set-password"]
+    all         = true
+    timeout     = "10m"
+  }
+  action "ca" {
+    description = "Print the CA certificate for TLS clients, unless tls_certificate is set"
+    job         = pack.name
+    command     = ["cat", "/secrets/ca.pem"]
+  }
 
   notes = <<-END
     Connect to amqp://app@${pack.name}.${pack.namespace}.berth:${local.port}. The management UI is on port ${pack.ports.management}.
-    Password: berth var get -n ${pack.namespace} -key value ${pack.name}/password
+    With TLS, the ports are ${pack.ports.tls} and ${pack.ports.management_tls}. Password: berth var get -n ${pack.namespace} -key value ${pack.name}/password
     Only quorum queues are replicated. Declare queues with x-queue-type=quorum.
   END
 }

@@ -39,6 +39,9 @@ job {
       port "management" { static = pack.ports.management }
       port "cluster" { static = pack.ports.cluster }
       port "epmd" { static = pack.ports.epmd }
+      port "tls" { static = pack.ports.tls }
+      port "management_tls" { static = pack.ports.management_tls }
+      port "metrics" { static = pack.ports.metrics }
     }
 
     volume "data" {
@@ -48,6 +51,14 @@ job {
         pool   = var.pool
         owner  = "999:999"
         follow = true
+        dynamic "backup" {
+          for_each = local.backups
+          content {
+            target   = backup.value.target
+            schedule = backup.value.schedule
+            keep     = backup.value.keep
+          }
+        }
       }
     }
 
@@ -57,12 +68,18 @@ job {
       tags = ["m$${BERTH_ALLOC_INDEX}"]
     }
     service {
+      name = "${pack.name}-metrics"
+      port = "metrics"
+      tags = ["metrics"]
+    }
+    service {
       name = pack.name
       port = "amqp"
       check "serving" {
         type     = "script"
         command  = ["bash", "/local/check.sh", "ready"]
         interval = "3s"
+        timeout  = "10s"
       }
       check "partition" {
         type     = "script"
@@ -95,16 +112,18 @@ job {
         ERL_EPMD_PORT                       = tostring(pack.ports.epmd)
         ERL_INETRC                          = "/local/inetrc"
         RABBITMQ_CONFIG_FILE                = "/secrets/rabbitmq.conf"
+        RABBITMQ_CONF_ENV_FILE              = "/tmp/rabbitmq-env.conf"
         RABBITMQ_CTL_ERL_ARGS               = "+S 1 ${local.erlang}"
         RABBITMQ_DIST_PORT                  = tostring(pack.ports.cluster)
         RABBITMQ_ENABLED_PLUGINS_FILE       = "/local/enabled_plugins"
         RABBITMQ_LOGS                       = "-"
         RABBITMQ_LOG_BASE                   = "/tmp"
         RABBITMQ_MNESIA_BASE                = "/data/rabbitmq"
-        RABBITMQ_NODENAME                   = "rabbit@m$${BERTH_ALLOC_INDEX}.${local.domain}"
         RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS = local.erlang
         RABBITMQ_USE_LONGNAME               = "true"
       }
+      # A resize in place would not change the memory alarm, so a new size must replace the instance.
+      meta = { memory = var.memory }
       resources {
         cpu    = var.cpu
         memory = var.memory
@@ -115,7 +134,7 @@ job {
       }
 
       dynamic "template" {
-        for_each = ["member.py", "check.sh"]
+        for_each = ["member.py", "check.sh", "rabbitmq.conf"]
         content {
           destination = template.value
           data        = file("files/${template.value}")
@@ -128,22 +147,34 @@ job {
       }
       template {
         destination = "enabled_plugins"
-        data        = "[rabbitmq_management].\n"
+        data        = "[rabbitmq_management, rabbitmq_prometheus].\n"
       }
-      # A member's own name must resolve before it is registered, and while it stops.
       template {
         destination = "inetrc"
-        data        = "{host, {127,0,0,1}, [\"m{{ .alloc.index }}.${local.domain}\"]}.\n{lookup, [file, native]}.\n"
+        data        = "{hosts_file, \"/tmp/hosts\"}.\n{lookup, [file, native]}.\n"
       }
       template {
         destination = "$${BERTH_SECRETS_DIR}/.erlang.cookie"
         perms       = "0400"
         data        = "{{ (var \"${pack.name}/cookie\").value }}"
       }
-      template {
-        destination = "$${BERTH_SECRETS_DIR}/base.conf"
-        perms       = "0400"
-        data        = "${file("files/rabbitmq.conf")}default_pass = {{ (var \"${pack.name}/password\").value }}\ncluster_name = ${pack.name}\n"
+      dynamic "template" {
+        for_each = ["password", "ca-seed"]
+        content {
+          destination = "$${BERTH_SECRETS_DIR}/${template.value}"
+          data        = "{{ (var \"${pack.name}/${template.value}\").value }}"
+          perms       = "0400"
+          change_mode = template.value == "password" ? "none" : "restart"
+        }
+      }
+      dynamic "template" {
+        for_each = merge(local.store_templates, local.tls_templates)
+        content {
+          destination = template.key
+          data        = template.value.data
+          perms       = template.value.perms
+          change_mode = "none" # member.py loads a renewed certificate
+        }
       }
     }
   }

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Health checks. They start no Erlang VM.
+# Health checks, and changes to the running member. They start no Erlang VM.
 
 # holds EXPRESSION evaluates Erlang in the member, with All bound to the cluster's nodes.
 # erl_call looks up the host name, which must not wait for a name server.
@@ -9,7 +9,8 @@ holds() {
 
 case $1 in
 ready) # a paused member closes its listeners
-	[[ -e /data/rabbitmq/joined ]] || { echo "joining the cluster" && exit 1; }
+	sh /local/store.sh usable || exit
+	[[ -e /tmp/configured ]] || { echo "joining the cluster" && exit 1; }
 	exec 3<>"/dev/tcp/127.0.0.1/$BERTH_PORT_AMQP" && : >/tmp/served
 	;;
 connected) # RabbitMQ does not always recover from a partition without a restart
@@ -21,4 +22,11 @@ connected) # RabbitMQ does not always recover from a partition without a restart
 		exit 1
 	fi
 	;;
+set-password)
+	holds '{ok, Password} = file:read_file("/secrets/password"),
+		ok =:= rabbit_auth_backend_internal:change_password(<<"app">>, string:trim(Password, trailing, "\n"), <<"berth">>)' ||
+		{ echo "Cannot set the password: the member is not serving, or the user app was deleted." >&2 && exit 1; }
+	;;
+lacks-user) holds 'rabbit_auth_backend_internal:lookup_user(<<"app">>) =:= {error, not_found}' ;;
+load-certificate) holds 'ok =:= ssl:clear_pem_cache()' ;;
 esac

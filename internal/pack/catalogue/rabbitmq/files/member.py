@@ -4,11 +4,17 @@ Usage: member.py start | resize COUNT
 
 Member 0 founds the cluster, and only if every other member reports that it has no data. The others
 wait for a running member and join it.
+
+RabbitMQ cannot rename a node. A restored installation therefore keeps the node names in its backups,
+and a hosts file maps them to its own members.
 """
 
 import contextlib
+import hashlib
 import json
 import os
+import re
+import secrets
 import socket
 import subprocess
 import sys
@@ -21,6 +27,12 @@ INDEX = int(os.environ["BERTH_ALLOC_INDEX"])
 AMQP = int(os.environ["BERTH_PORT_AMQP"])
 CLUSTER = int(os.environ["BERTH_PORT_CLUSTER"])
 DATA = Path(os.environ["RABBITMQ_MNESIA_BASE"])
+SETTINGS = Path(os.environ["RABBITMQ_CONF_ENV_FILE"])
+APPLIED = Path("/data/password-digest")  # of the secret's last value, so that a restart keeps a password that a user has set
+
+
+def succeeds(script: str, argument: str) -> bool:
+    return subprocess.run(["bash", f"/local/{script}.sh", argument], check=False).returncode == 0
 
 
 def host(index: int) -> str:
@@ -28,7 +40,37 @@ def host(index: int) -> str:
 
 
 def node(index: int) -> str:
-    return f"rabbit@{host(index)}"
+    return f"rabbit@m{index}.{SETTINGS.read_text().strip().partition('.')[2]}"
+
+
+def write(path: Path, text: str) -> None:
+    if not path.exists() or path.read_text() != text:
+        path.with_suffix(".new").write_text(text)
+        path.with_suffix(".new").replace(path)
+
+
+def name_nodes(text: str) -> None:
+    """Adopts the domain of the first node name in the text, or else uses the installation's."""
+    found = re.search(r"rabbit@m\d+\.([\w.-]+\.berth)", text)
+    write(SETTINGS, f"NODENAME=rabbit@m{INDEX}.{found[1] if found else os.environ['DOMAIN']}\n")
+    write_hosts()
+
+
+def write_hosts() -> None:
+    """Writes Erlang's hosts file. A member's own name must resolve before it is registered, and while it stops."""
+    addresses = {INDEX: "127.0.0.1"}
+    for index in (i for i in peers() if node(i) != f"rabbit@{host(i)}"):
+        with contextlib.suppress(OSError):
+            addresses[index] = socket.gethostbyname(host(index))
+    write(Path("/tmp/hosts"), "".join(f"{address} {node(i).removeprefix('rabbit@')}\n" for i, address in addresses.items()))
+
+
+def metrics_of(index: int) -> str:
+    """Returns a member's basic metrics, which include its node name. Version 1.0.0 of the pack has none."""
+    with contextlib.suppress(OSError), socket.create_connection((host(index), int(os.environ["BERTH_PORT_METRICS"])), timeout=10) as conn:
+        conn.sendall(b"GET /metrics/detailed HTTP/1.0\r\n\r\n")
+        return conn.makefile().read()
+    return ""
 
 
 def peers() -> list[int]:
@@ -75,8 +117,9 @@ def running_peer() -> int | None:
 def discover() -> list[int]:
     """Waits for a cluster and returns its members. It returns none if this member must found it."""
     print("The volume is empty. Waiting for a running member, or for all members to be empty.", flush=True)
-    while not (INDEX == 0 and all(is_empty(i) for i in peers())):
+    while not (INDEX == 0 and all(is_empty(i) for i in peers()) and succeeds("store", "may-create")):
         if (peer := running_peer()) is not None:
+            name_nodes(metrics_of(peer))
             try:
                 known = members(peer)
                 if INDEX in known:  # this member has lost its volume
@@ -113,8 +156,44 @@ def finish_joining(founder: bool) -> None:
     (DATA / "joined").touch()
 
 
+def apply_password() -> bool:
+    digest = hashlib.sha256(Path("/secrets/ca-seed").read_bytes() + Path("/secrets/password").read_bytes()).hexdigest()
+    if APPLIED.exists() and APPLIED.read_text() != digest and not (succeeds("check", "set-password") or succeeds("check", "lacks-user")):
+        return False
+    write(APPLIED, digest)
+    return True
+
+
+def maintain() -> None:
+    """Follows changes of the peers' addresses, the password and the certificate."""
+    loaded, serving = b"", False
+    while True:
+        with contextlib.suppress(OSError):  # such as a full volume
+            write_hosts()
+            serving = serving or ((DATA / "joined").exists() and listens(INDEX, AMQP))
+            if serving and (certificate := Path("/secrets/server.pem").read_bytes()) != loaded and succeeds("check", "load-certificate"):
+                loaded = certificate
+            if serving and apply_password():
+                Path("/tmp/configured").touch()
+        time.sleep(2)
+
+
+def adopt_backup() -> None:
+    stored = set(re.findall(r"rabbit@m(\d+)", (DATA / node(INDEX) / "cluster_nodes.config").read_text()))
+    if len(stored) > len(peers()) + 1:
+        sys.exit(f"the backup is of {len(stored)} members; restore it with replicas={len(stored)}")
+    write(APPLIED, "")
+
+
 def start() -> None:
-    empty = not (DATA / node(INDEX) / "schema.DAT").exists()
+    name, domain = os.environ["BERTH_JOB_NAME"], f"{os.environ['BERTH_NAMESPACE']}.berth"
+    names = [f"DNS:{name}.{domain}", f"DNS:{name}-management.{domain}", f"DNS:{host(INDEX)}", f"IP:{os.environ['BERTH_IP_TLS']}", "IP:127.0.0.1"]
+    subprocess.run(["sh", "/local/tls.sh", "/secrets/ca-seed", *names], check=True)
+    stored = sorted(DATA.glob(f"rabbit@m{INDEX}.*/schema.DAT"), key=lambda path: host(INDEX) not in str(path))
+    empty = not stored
+    name_nodes("" if empty else str(stored[0]))
+    if not empty and succeeds("store", "restored"):
+        adopt_backup()
     if not empty and was_removed():
         print("The cluster has removed this member. Its data is now in", DATA.rename(f"/data/removed-{int(time.time())}"), flush=True)
         empty = True
@@ -125,13 +204,18 @@ def start() -> None:
             threading.Thread(target=answer_empty, args=[listener], daemon=True).start()
             seeds = discover()
             listener.shutdown(socket.SHUT_RDWR)
+        if not seeds:
+            write(APPLIED, "")
+    succeeds("store", "adopted")
     memory = int(os.environ["BERTH_MEMORY_MIB"]) << 20
     lines = [f"total_memory_available_override_value = {memory}", f"raft.wal_max_size_bytes = {min(memory // 16, 512 << 20)}"]
+    lines += [f"default_pass = x{secrets.token_hex()}"]  # until apply_password, because this file cannot quote every value
     lines += [f"cluster_formation.classic_config.nodes.{i} = {node(i)}" for i in seeds]
-    Path(os.environ["RABBITMQ_CONFIG_FILE"]).write_text(Path("/secrets/base.conf").read_text() + "\n".join(lines) + "\n")
-    if not (DATA / "joined").exists() and os.fork() == 0:
-        finish_joining(founder=empty and not seeds)
-        return
+    Path(os.environ["RABBITMQ_CONFIG_FILE"]).write_text(Path("/local/rabbitmq.conf").read_text() + "\n".join(lines) + "\n")
+    if os.fork() == 0:
+        if not (DATA / "joined").exists():
+            threading.Thread(target=finish_joining, args=[empty and not seeds]).start()
+        maintain()
     schedulers = max(2, -(-int(os.environ["BERTH_CPU_MILLI"]) // 1000))
     os.environ["RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS"] += f" +S {schedulers}:{schedulers} +Q 65536"
     os.execvp("rabbitmq-server", ["rabbitmq-server"])
