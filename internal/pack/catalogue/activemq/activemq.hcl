@@ -27,6 +27,9 @@ job {
       mode = "host"
       port "openwire" { static = local.port }
       port "stomp" { static = pack.ports.stomp }
+      port "tls" { static = pack.ports.tls }
+      port "stomp_tls" { static = pack.ports.stomp_tls }
+      port "metrics" { static = pack.ports.metrics }
     }
 
     volume "data" {
@@ -36,6 +39,14 @@ job {
         pool   = var.pool
         owner  = "999:999"
         follow = true
+        dynamic "backup" {
+          for_each = local.backups
+          content {
+            target   = backup.value.target
+            schedule = backup.value.schedule
+            keep     = backup.value.keep
+          }
+        }
       }
     }
 
@@ -45,8 +56,19 @@ job {
       tags = ["m$${BERTH_ALLOC_INDEX}"]
     }
     service {
+      name = "${pack.name}-metrics"
+      port = "metrics"
+      tags = ["metrics"]
+    }
+    service {
       name = pack.name
       port = "openwire"
+      check "data" {
+        type              = "script"
+        command           = ["/bin/sh", "/local/store.sh", "usable"]
+        timeout           = "10s"
+        failure_threshold = 1
+      }
       # The broker opens its last connector after it has recovered its store.
       check "tcp" {
         port     = "stomp"
@@ -83,19 +105,28 @@ job {
       }
 
       dynamic "template" {
-        for_each = ["start.sh", "activemq.xml", "log4j.properties"]
+        for_each = ["start.sh", "Member.java", "activemq.xml", "log4j.properties"]
         content {
           destination = template.value
           data        = file("files/${template.value}")
         }
       }
-      template {
-        destination = "$${BERTH_SECRETS_DIR}/passwords.properties"
-        perms       = "0400"
-        data        = <<-END
-          app.password={{ (var "${pack.name}/password").value }}
-          network.password={{ (var "${pack.name}/network-password").value }}
-        END
+      dynamic "template" {
+        for_each = ["password", "network-password", "ca-seed"]
+        content {
+          destination = "$${BERTH_SECRETS_DIR}/${template.value}"
+          data        = "{{ (var \"${pack.name}/${template.value}\").value }}"
+          perms       = "0400"
+        }
+      }
+      dynamic "template" {
+        for_each = merge(local.store_templates, local.tls_templates)
+        content {
+          destination = template.key
+          data        = template.value.data
+          perms       = template.value.perms
+          change_mode = template.value.change_mode
+        }
       }
     }
   }

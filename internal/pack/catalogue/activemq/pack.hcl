@@ -1,21 +1,54 @@
 pack "activemq" {
-  version     = "1.0.0"
+  version     = "1.1.0"
   description = "ActiveMQ Classic 5.17 with OpenWire and STOMP, as one broker or a network of brokers"
   category    = "Messaging"
   immutable   = ["pool"]
+  include     = ["network", "store", "backups", "tls"]
   clone_data  = var.replicas == 1
 
   image { packages = ["activemq"] }
 
   port "openwire" { prefer = 61616 }
   port "stomp" { prefer = 61613 }
+  port "tls" { prefer = 61617 }
+  port "stomp_tls" { prefer = 61612 }
+  port "metrics" { prefer = 9161 }
 
-  secret "password" { description = "Password of the user app" }
+  network {
+    name  = var.network
+    allow = var.allow_from
+    ports = concat([local.port], [for name, port in pack.ports : port if name != "openwire"])
+  }
+  store {
+    restore_from   = var.restore_from
+    restore_backup = var.restore_backup
+    partitioned    = true
+    refuse_revert  = var.replicas > 1 ? "its brokers forward messages to each other, so a revert would repeat some and lose others" : ""
+  }
+
+  secret "password" {
+    description = "Password of the user app"
+    apply       = "apply-password"
+  }
+  secret "ca-seed" { description = "Secret from which the members derive their certificate authority" }
   secret "network-password" { description = "Password with which the brokers connect to each other" }
+
+  action "apply-password" {
+    description = "Wait until the members use the secret password (runs when an upgrade supplies it)"
+    job         = pack.name
+    command     = ["/bin/sh", "/local/store.sh", "is", "password.used"]
+    all         = true
+    timeout     = "10m"
+  }
+  action "ca" {
+    description = "Print the CA certificate for TLS clients, unless tls_certificate is set"
+    job         = pack.name
+    command     = ["cat", "/secrets/ca.pem"]
+  }
 
   notes = <<-END
     Connect to failover:(tcp://${pack.name}.${pack.namespace}.berth:${local.port}) as the user app. STOMP is on port ${pack.ports.stomp}.
-    Password: berth var get -n ${pack.namespace} -key value ${pack.name}/password
+    With TLS, the ports are ${pack.ports.tls} and ${pack.ports.stomp_tls}. Password: berth var get -n ${pack.namespace} -key value ${pack.name}/password
   END
 }
 

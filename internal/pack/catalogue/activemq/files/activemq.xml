@@ -2,11 +2,7 @@
   xsi:schemaLocation="http://www.springframework.org/schema/beans http://www.springframework.org/schema/beans/spring-beans-2.0.xsd
     http://activemq.apache.org/schema/core http://activemq.apache.org/schema/core/activemq-core.xsd">
 
-  <bean class="org.springframework.beans.factory.config.PropertyPlaceholderConfigurer">
-    <property name="location" value="file:/secrets/passwords.properties"/>
-  </bean>
-
-  <broker xmlns="http://activemq.apache.org/schema/core" brokerName="m{{ .alloc.index }}" dataDirectory="/data/activemq" useJmx="false">
+  <broker xmlns="http://activemq.apache.org/schema/core" brokerName="m{{ .alloc.index }}" dataDirectory="/data/activemq" useJmx="false" start="false">
     <destinationPolicy>
       <policyMap>
         <policyEntries>
@@ -20,12 +16,15 @@
       </policyMap>
     </destinationPolicy>
 
+    <!-- KahaDB does not recover from a failed write without a restart. -->
+    <ioExceptionHandler><defaultIOExceptionHandler ignoreNoSpaceErrors="false"/></ioExceptionHandler>
+
     {{- if .alloc.index }}
     <!-- Each broker connects to those with lower indexes, so scaling changes no running broker. -->
     <networkConnectors>
       {{- range .alloc.index }}
       <networkConnector name="m{{ $.alloc.index }}-m{{ . }}" duplex="true" messageTTL="-1" consumerTTL="1" decreaseNetworkConsumerPriority="true"
-        uri="static:(tcp://m{{ . }}.{{ env "DOMAIN" }}:{{ $.alloc.ports.openwire.port }})?maxReconnectDelay=5000" userName="network" password="${network.password}"/>
+        uri="static:(tcp://m{{ . }}.{{ env "DOMAIN" }}:{{ $.alloc.ports.openwire.port }})?maxReconnectDelay=5000" userName="network"/>
       {{- end }}
     </networkConnectors>
     {{- end }}
@@ -34,14 +33,9 @@
       <kahaDB directory="/data/activemq/kahadb" journalMaxFileLength="16mb" checkForCorruptJournalFiles="true"/>
     </persistenceAdapter>
 
-    <plugins>
-      <simpleAuthenticationPlugin>
-        <users>
-          <authenticationUser username="app" password="${app.password}" groups="users"/>
-          <authenticationUser username="network" password="${network.password}" groups="users"/>
-        </users>
-      </simpleAuthenticationPlugin>
-    </plugins>
+    <sslContext>
+      <sslContext keyStore="file:/secrets/server.p12" keyStoreType="PKCS12" keyStorePassword="member"/>
+    </sslContext>
 
     <systemUsage>
       <systemUsage sendFailIfNoSpaceAfterTimeout="30000">
@@ -53,6 +47,8 @@
 
     <transportConnectors>
       <transportConnector name="openwire" uri="tcp://0.0.0.0:{{ .alloc.ports.openwire.port }}?maximumConnections=1000&amp;wireFormat.maxFrameSize=33554432"/>
+      <transportConnector name="tls" uri="ssl://0.0.0.0:{{ .alloc.ports.tls.port }}?maximumConnections=1000&amp;wireFormat.maxFrameSize=33554432"/>
+      <transportConnector name="stomp-tls" uri="stomp+ssl://0.0.0.0:{{ .alloc.ports.stomp_tls.port }}?maximumConnections=1000&amp;wireFormat.maxFrameSize=33554432"/>
       <transportConnector name="stomp" uri="stomp://0.0.0.0:{{ .alloc.ports.stomp.port }}?maximumConnections=1000&amp;wireFormat.maxFrameSize=33554432"/>
     </transportConnectors>
   </broker>
