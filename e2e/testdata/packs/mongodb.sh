@@ -1,28 +1,11 @@
 # MongoDB keeps every acknowledged record through a partition, an upgrade, crashes and scaling.
-# The upstream image cannot be pulled in the lab, so the test makes one from what `make mongodb` installs.
 # hosts: 3
 # image: libstdc++6
 # needs: mongod mongosh
 # shellcheck shell=bash source=e2e/cloudlab/stores.sh
 . "$(dirname "$0")/../../cloudlab/stores.sh"
-prefix=$(realpath "$(dirname "$(realpath "$(command -v mongod)")")/..")
-[ -x "$prefix/bin/node" ] || { echo 'mongod is not the one from make mongodb' && exit 77; }
-
-make_image() (
-	mkdir -p "$LAB/image/links/usr/bin"
-	cd "$LAB/image"
-	ln -s /opt/bin/{mongod,mongosh,node} links/usr/bin
-	tar -cf layer.tar -C "$(image_dir libstdc++6)" .
-	tar -rf layer.tar -C links usr/bin/{mongod,mongosh,node}
-	libraries=$(ldd "$prefix"/bin/{mongod,node} | awk -v prefix="$prefix/" 'index($3, prefix) == 1 { print "lib/" $1 }' | sort -u)
-	# shellcheck disable=SC2086 # one argument per library
-	tar -rhf layer.tar -C "$prefix" --transform 's|^|opt/|' bin/mongod bin/node $libraries
-	tar -rf layer.tar -C "$prefix" --transform 's|^|opt/|S' --exclude '*.map' --exclude '*.d.ts' bin/mongosh lib/node_modules/mongosh
-	printf '{"architecture":"%s","os":"linux","config":{"Env":["PATH=/usr/bin"]},"rootfs":{"type":"layers","diff_ids":["sha256:%s"]}}' \
-		"$(dpkg --print-architecture)" "$(openssl dgst -sha256 -r layer.tar | cut -c 1-64)" >config.json
-	echo '[{"Config":"config.json","RepoTags":["berth.test/mongodb:conda"],"Layers":["layer.tar"]}]' >manifest.json
-	tar -cf ../mongodb.tar --remove-files manifest.json config.json layer.tar
-)
+# shellcheck source=e2e/cloudlab/mongodb.sh
+. "$(dirname "$0")/../../cloudlab/mongodb.sh"
 
 # shell CODE runs mongosh, in which app(ADDRESS) returns the database on that member.
 shell() {
@@ -50,7 +33,6 @@ make_image
 show berth pack install mongodb docs -set replicas=3 -set cpu=1 -set size=2GiB -set image="docker-archive:$LAB/mongodb.tar"
 read -r _ port < <(output_of address_of docs-rw)
 password=$(secret docs/password)
-password=wrong refuses records
 start_writer put
 
 say "The primary's host is cut off"

@@ -35,6 +35,13 @@ job {
     network {
       mode = "host"
       port "client" { static = local.port }
+      dynamic "port" {
+        when = var.metrics
+        content {
+          name   = "metrics"
+          static = pack.ports.metrics
+        }
+      }
     }
 
     volume "data" {
@@ -44,6 +51,14 @@ job {
         pool   = var.pool
         owner  = "999:999"
         follow = true
+        dynamic "backup" {
+          for_each = local.backups
+          content {
+            target   = backup.value.target
+            schedule = backup.value.schedule
+            keep     = backup.value.keep
+          }
+        }
       }
     }
 
@@ -75,6 +90,14 @@ job {
         failure_threshold = 1
       }
     }
+    dynamic "service" {
+      when = var.metrics
+      content {
+        name = "${pack.name}-metrics"
+        port = "metrics"
+        tags = ["metrics"]
+      }
+    }
 
     task "server" {
       driver       = "container"
@@ -104,14 +127,14 @@ job {
       }
 
       dynamic "template" {
-        for_each = ["start.sh", "action.sh", "role.bash", "member.js"]
+        for_each = ["lib.sh", "start.sh", "action.sh", "role.bash", "member.js"]
         content {
           destination = template.value
           data        = file("files/${template.value}")
         }
       }
       dynamic "template" {
-        for_each = ["password", "root-password", "peer-key"]
+        for_each = ["password", "root-password", "peer-key", "ca-seed"]
         content {
           destination = "$${BERTH_SECRETS_DIR}/${template.value}"
           data        = "{{ (var \"${pack.name}/${template.value}\").value }}"
@@ -124,6 +147,15 @@ job {
         data        = "{{ (var \"${pack.name}/cluster\").replicas }}"
         change_mode = "none"
         splay       = "1ms"
+      }
+      dynamic "template" {
+        for_each = merge(local.store_templates, local.tls_templates)
+        content {
+          destination = template.key
+          data        = template.value.data
+          perms       = template.value.perms
+          change_mode = "none" # start.sh loads a renewed certificate
+        }
       }
     }
   }

@@ -1,13 +1,38 @@
 pack "mongodb" {
-  version     = "1.0.0"
+  version     = "1.1.0"
   description = "A MongoDB replica set, from an upstream image"
   category    = "Databases"
   immutable   = ["pool", "port", "database"]
+  include     = ["network", "store", "backups", "tls"]
 
   port "client" { prefer = 27017 }
+  dynamic "port" {
+    when = var.metrics
+    content {
+      name   = "metrics"
+      prefer = 9216
+    }
+  }
 
-  secret "password" { description = "Password of the user app" }
-  secret "root-password" { description = "Password of the user root" }
+  network {
+    name  = var.network
+    allow = var.allow_from
+    ports = concat([local.port], [for name, port in pack.ports : port if name != "client"])
+  }
+  store {
+    restore_from   = var.restore_from
+    restore_backup = var.restore_backup
+  }
+
+  secret "password" {
+    description = "Password of the user app"
+    apply       = "apply-password"
+  }
+  secret "ca-seed" { description = "Secret from which the members derive their certificate authority" }
+  secret "root-password" {
+    description = "Password of the user root"
+    apply       = "apply-root-password"
+  }
   secret "peer-key" {
     description = "Key with which the members authenticate each other"
     pattern     = "[A-Za-z0-9]{16,1000}"
@@ -25,13 +50,32 @@ pack "mongodb" {
     on          = ["before-upgrade"]
     timeout     = "10m"
   }
+  action "apply-password" {
+    description = "Wait until the members use the secret password (runs when an upgrade supplies it)"
+    job         = pack.name
+    command     = ["/bin/sh", "/local/action.sh", "uses", "password"]
+    all         = true
+    timeout     = "10m"
+  }
+  action "apply-root-password" {
+    description = "Wait until the members use the secret root-password (runs when an upgrade supplies it)"
+    job         = pack.name
+    command     = ["/bin/sh", "/local/action.sh", "uses", "root-password"]
+    all         = true
+    timeout     = "10m"
+  }
+  action "ca" {
+    description = "Print the CA certificate for TLS clients, unless tls_certificate is set"
+    job         = pack.name
+    command     = ["cat", "/secrets/ca.pem"]
+  }
 
   notes = "Connect to mongodb://app@${pack.name}.${pack.namespace}.berth:${local.port}/${var.database}?replicaSet=${pack.name}. Password: berth var get -n ${pack.namespace} -key value ${pack.name}/password"
 }
 
 variable "image" {
   type        = string
-  description = "Image with mongod 8.0, mongosh, bash and coreutils"
+  description = "Image with mongod 8.0, mongosh, bash, coreutils and, for TLS, openssl"
   default     = "docker.io/library/mongo:8.0"
 }
 
@@ -56,7 +100,7 @@ variable "pool" {
 
 variable "port" {
   type        = number
-  description = "Client port. 0 selects the first free port from 27017"
+  description = "Client port. 0: 27017, or on the nodes' network the first free one from there"
   default     = 0
   validation {
     condition     = var.port == 0 || (var.port >= 1024 && var.port <= 65535)
@@ -88,6 +132,12 @@ variable "database" {
     condition     = can(regex("^[a-z][a-z0-9_]{0,62}$", var.database)) && !contains(["admin", "config", "local"], var.database)
     error_message = "use up to 63 lower-case letters, digits and underscores, and not the name of a system database"
   }
+}
+
+variable "metrics" {
+  type        = bool
+  description = "Serve each member's statistics for Prometheus, as the service NAME-metrics. This takes about 200 MiB of its memory"
+  default     = false
 }
 
 variable "max_connections" {

@@ -1,8 +1,9 @@
-// Changes the replica set's membership. mongosh runs this file, and $ACTION selects the function.
+// Manages a member and its replica set. mongosh runs this file, and $ACTION selects the function.
 // mongosh rewrites the code to await calls, which breaks optional chaining (a?.b.c).
 const env = process.env;
 const me = Number(env.BERTH_ALLOC_INDEX);
 const read = (path) => require("fs").readFileSync(path, "utf8").trim();
+const store = (question) => require("child_process").spawnSync("sh", ["/local/store.sh", question], { stdio: "inherit" }).status === 0;
 const host = (index) => `m${index}.${env.MEMBERS}:${env.BERTH_PORT_CLIENT}`;
 const indexOf = (member) => parseInt(member.host.slice(1), 10);
 
@@ -37,8 +38,9 @@ function withMembers(attempts, step) {
   return false;
 }
 
+// login uses the members' key, which works before the users exist and whatever their passwords are.
 function login(member) {
-  member.admin.auth("root", read("/secrets/root-password"));
+  member.connection.getDB("local").auth("__system", read("/secrets/peer-key"));
   return member.admin;
 }
 
@@ -46,26 +48,30 @@ function reconfigure(admin, config, members) {
   admin.runCommand({ replSetReconfig: { ...config, members, version: config.version + 1 }, maxTimeMS: 30000 });
 }
 
-function createUsers(primary) {
-  if (!primary.hasRoot) primary.admin.createUser({ user: "root", pwd: read("/secrets/root-password"), roles: ["root"] });
-  const database = login(primary).getSiblingDB(env.DATABASE);
-  if (!database.getUser("app")) database.createUser({ user: "app", pwd: read("/secrets/password"), roles: ["dbOwner"] });
+function setUser(database, user, secret, role) {
+  const pwd = read(`/secrets/${secret}`);
+  if (database.getUser(user)) database.changeUserPassword(user, pwd);
+  else database.createUser({ user, pwd, roles: [role] });
 }
 
-// setup adds this member to the replica set. Member 0 creates the set only if every member answers that it has no data.
+// mayInitiate reports whether this member may create the replica set, either empty or from a backup.
+function mayInitiate(members) {
+  if (me !== 0 || !members[0] || members[0].hello.setName || !members.slice(1).every((m) => m && m.empty)) return false;
+  return store(members[0].hasRoot ? "restoring" : "may-create");
+}
+
+// setup sets the passwords, and adds this member to the replica set.
 function setup(members, primary) {
   if (!primary) {
-    if (me === 0 && members.every((m) => m && m.empty)) {
-      print("No member has data. Creating the replica set.");
-      members[0].admin.runCommand({ replSetInitiate: { _id: env.NAME, members: [{ _id: 0, host: host(0) }] } });
+    if (mayInitiate(members)) {
+      print("No other member has data. Creating the replica set.");
+      login(members[0]).runCommand({ replSetInitiate: { _id: env.NAME, members: [{ _id: 0, host: host(0) }] } });
     }
     return false;
   }
-  if (primary.index === me) {
-    createUsers(primary);
-    return true;
-  }
   const admin = login(primary);
+  setUser(admin, "root", "root-password", "root");
+  setUser(admin.getSiblingDB(env.DATABASE), "app", "password", "dbOwner");
   const { config } = admin.runCommand({ replSetGetConfig: 1 });
   if (config.members.some((m) => indexOf(m) === me)) return true;
   if (!members[me].empty) quit(3); // the data may be older than the primary's oplog
@@ -92,6 +98,31 @@ function status(members) {
   return true;
 }
 
+// samples returns the numbers in a document as lines for Prometheus.
+function samples(name, value) {
+  if (typeof value === "number" || typeof value === "boolean") return `${name.replace(/\W+/g, "_")} ${Number(value)}\n`;
+  let lines = "";
+  if (value && typeof value === "object") for (const key of Object.keys(value)) lines += samples(`${name}_${key}`, value[key]);
+  return lines;
+}
+
+// serveMetrics exits if mongod does not answer, so the metrics are never stale.
+function serveMetrics() {
+  const admin = login(probe(me));
+  let body = "";
+  const respond = (_, response) => response.writeHead(200, { "Content-Type": "text/plain; version=0.0.4" }).end(body);
+  require("http").createServer(respond).listen(Number(env.BERTH_PORT_METRICS), "0.0.0.0").unref();
+  for (;;) {
+    const { uptime, asserts, connections, mem, opcounters, opLatencies, globalLock, repl } = admin.runCommand({ serverStatus: 1 });
+    const chosen = { uptime, asserts, connections, mem, opcounters, opLatencies, globalLock, primary: repl.isWritablePrimary, secondary: repl.secondary };
+    body = samples("mongodb", EJSON.serialize(chosen));
+    sleep(10000);
+  }
+}
+
+if (env.ACTION === "metrics") serveMetrics();
+if (env.ACTION === "certificate") login(probe(me)).runCommand({ rotateCertificates: 1 });
+if (env.ACTION === "forget") new Mongo("mongodb://%2Ftmp%2Frestore.sock").getDB("local").dropDatabase();
 if (env.ACTION === "setup" && !withMembers(60, setup)) {
   print("Waiting for a primary, or for all members to report that they have no data.");
   quit(1);
