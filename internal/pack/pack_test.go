@@ -277,7 +277,7 @@ func FuzzExtract(f *testing.F) {
 
 // A resize in place changes no heap or cache, so the memory must also be in the environment.
 func TestMemoryChangesRestartMembers(t *testing.T) {
-	for _, name := range []string{"activemq", "kafka", "postgresql", "rocketmq", "zookeeper"} {
+	for _, name := range []string{"activemq", "kafka", "postgresql", "rabbitmq", "rocketmq", "zookeeper"} {
 		p, err := Builtin(name)
 		if err != nil {
 			t.Fatal(err)
