@@ -90,7 +90,7 @@ start_client() {
 		        entrypoint = ["tini", "--", "sleep", "infinity"]
 		      }
 		      resources {
-		        cpu    = "${client_cpu:-10m}"
+		        cpu    = "${client_cpu:-100m}"
 		        memory = "256MiB"
 		      }
 		    }
