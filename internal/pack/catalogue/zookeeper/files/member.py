@@ -122,7 +122,9 @@ def discover(empty: bool) -> set[int]:
             return set()
         for index in (i for i, r in roles.items() if r in ("leader", "follower")):
             with contextlib.suppress(*TRANSIENT):
-                return voters(host(index))
+                # Members join in order, because a voter does not log in to an unknown peer with a lower ID.
+                if INDEX in (current := voters(host(index))) or current >= set(range(INDEX)):
+                    return current
         if roles != reported:
             print("waiting for the other members:", roles, flush=True)
         reported = roles
