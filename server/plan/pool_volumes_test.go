@@ -149,6 +149,22 @@ func TestLocalVolumesShareTheDisk(t *testing.T) {
 	})
 }
 
+func TestNewVolumeLeavesOtherInstancesTheirNodes(t *testing.T) {
+	for _, node := range []string{"n1", "n2"} {
+		withStorage(t, true, func(c *cluster, s *storage) {
+			if _, err := s.Create(context.Background(), "default", "data-1", &berthv1.VolumeSpec{SizeMib: 100}, c.store.View().Node(nodeID(node)), false); err != nil {
+				t.Fatal(err)
+			}
+			c.settle(3 * time.Second)
+			c.register(newJob("db", 2, 5000, perInstance("", 100))) // a node has the CPU for one instance
+			c.settle(3 * time.Second)
+			if c.running("db") != 2 {
+				t.Errorf("with data-1 on %s, both instances fit, but:\n%s%s", node, c.describe("db"), explained(c, "db"))
+			}
+		})
+	}
+}
+
 func TestSilentWriter(t *testing.T) {
 	for _, stateful := range []*berthv1.Stateful{nil, {}} {
 		for _, fences := range []bool{true, false} {

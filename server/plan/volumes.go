@@ -43,16 +43,30 @@ func splitByVolume(view *state.View, namespace string, sets []*askSet) (out []*a
 			shared := volumerules.Find(view, namespace, volumerules.GrantOf(r, namespace, 0).GetName()).GetSpec().GetShared()
 			return r.GetAccess() != berthv1.AccessReadOnly && (!shared || r.GetAccess() != berthv1.AccessShared)
 		})
+		var free []*askSet // placed last, so that they do not take the only node that another instance can use
 		for _, ask := range set.asks {
 			for i := range ask.Count {
 				one, single := *set, ask
 				single.Index, single.Count = ask.Index+uint32(i), 1
 				one.asks, one.remaining, one.stopsFirst = []reconcile.Ask{single}, 1, set.stopsFirst || ask.Replaces && writes
-				out = append(out, &one)
+				if hasLocalVolume(view, namespace, g, single.Index) {
+					out = append(out, &one)
+				} else {
+					free = append(free, &one)
+				}
 			}
 		}
+		out = append(out, free...)
 	}
 	return out
+}
+
+// hasLocalVolume reports whether an instance claims a volume that is stored on a node.
+func hasLocalVolume(view *state.View, namespace string, g *berthv1.Group, index uint32) bool {
+	return slices.ContainsFunc(g.GetVolumes(), func(r *berthv1.VolumeRequest) bool {
+		grant := volumerules.GrantOf(r, namespace, index)
+		return volumerules.Find(view, grant.GetNamespace(), grant.GetName()).GetNodeId() != ""
+	})
 }
 
 // bindForSystemJob returns g bound to the nodes that have its volumes, whatever their claims.
