@@ -119,7 +119,7 @@ job {
       }
 
       dynamic "template" {
-        for_each = merge(local.store_templates, local.tls_templates)
+        for_each = merge(local.store_templates, local.java_templates, local.tls_templates)
         content {
           destination = template.key
           data        = template.value.data
@@ -128,7 +128,7 @@ job {
         }
       }
       dynamic "template" {
-        for_each = ["start.sh", "java.sh", "action.sh", "ActionServer.java", "Actions.java", "Config.java", "Member.java", "Monitor.java", "Volume.java"]
+        for_each = ["start.sh", "java.sh", "Actions.java", "Config.java", "Member.java", "Monitor.java", "Volume.java"]
         content {
           destination = template.value
           data        = file("files/${template.value}")

@@ -3,7 +3,7 @@ pack "kafka" {
   description = "Apache Kafka 4.3 in KRaft mode, with SCRAM authentication and TLS"
   category    = "Messaging"
   immutable   = ["replicas", "port", "pool"]
-  include     = ["network", "store", "backups", "tls"]
+  include     = ["network", "store", "backups", "tls", "java"]
 
   # maven.txt is the output of hack/maven-pins for kafka_2.13, plus kafka-tools and slf4j-simple without their dependencies.
   image {

@@ -3,7 +3,7 @@ pack "rocketmq" {
   description = "Apache RocketMQ 5.5 with automatic failover, access control and TLS"
   category    = "Messaging"
   immutable   = ["replicas", "port", "pool"]
-  include     = ["network", "store", "backups", "tls"]
+  include     = ["network", "store", "backups", "tls", "java"]
 
   # maven.txt is the output of hack/maven-pins for rocketmq-broker, -namesrv, -controller and -tools, without the libraries for other platforms.
   image {

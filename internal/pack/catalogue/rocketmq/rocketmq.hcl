@@ -137,7 +137,7 @@ job {
       }
 
       dynamic "template" {
-        for_each = merge(local.store_templates, local.tls_templates)
+        for_each = merge(local.store_templates, local.java_templates, local.tls_templates)
         content {
           destination = template.key
           data        = template.value.data
@@ -147,7 +147,7 @@ job {
       }
       dynamic "template" {
         for_each = [
-          "start.sh", "java.sh", "logback.xml", "action.sh", "ActionServer.java", "Actions.java", "CommitLogFiles.java", "Config.java", "Election.java",
+          "start.sh", "java.sh", "logback.xml", "Actions.java", "CommitLogFiles.java", "Config.java", "Election.java",
           "Member.java", "Monitor.java", "Peers.java", "ReplicatedStore.java", "RouteGuard.java",
         ]
         content {
