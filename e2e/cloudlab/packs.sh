@@ -115,7 +115,7 @@ start_writer() {
 		while [ -e "$LAB/writing" ]; do
 			echo $((n += 1)) >"$LAB/last-record"
 			if "$1" $n >/dev/null 2>>"$LAB/writer.log"; then echo "$n $(now)" >>"$LAB/acknowledged"; fi
-			sleep "${INTERVAL:-0.1}"
+			sleep 0.1
 		done
 	) &
 	writer=$!
