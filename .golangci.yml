@@ -185,6 +185,7 @@ linters:
           allow:
             - github.com/berthd/berth/internal/envfile
             - github.com/berthd/berth/internal/invisible
+            - github.com/berthd/berth/internal/lazyregexp
             - github.com/berthd/berth/internal/placeholder
             - github.com/berthd/berth/internal/resource
             - github.com/berthd/berth/internal/tenantnet
