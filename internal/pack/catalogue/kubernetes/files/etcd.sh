@@ -47,10 +47,10 @@ may_start() {
 
 # adopt makes the database of a backup the first member of a new cluster.
 adopt() {
-	[ -d /data/backup ] || [ ! -d /data/db ] || mv /data/db /data/backup
-	[ -e /data/backup/member/snap/db ] || return 0
+	[ -d /data/.berth-restoring ] || [ ! -d /data/db ] || mv /data/db /data/.berth-restoring
+	[ -e /data/.berth-restoring/member/snap/db ] || return 0
 	rm -rf /data/db
-	etcdctl snapshot restore /data/backup/member/snap/db --skip-hash-check --data-dir /data/db --name "$NAME" \
+	etcdctl snapshot restore /data/.berth-restoring/member/snap/db --skip-hash-check --data-dir /data/db --name "$NAME" \
 		--initial-cluster "$NAME=$url" --initial-advertise-peer-urls "$url" --initial-cluster-token "$BERTH_ALLOC_ID"
 }
 
@@ -63,7 +63,7 @@ done
 
 ! store restored || adopt
 store adopted
-rm -rf /data/backup
+rm -rf /data/.berth-restoring
 if [ ! -d /data/db/member/wal ]; then
 	[ -z "$others" ] || echo 'This member has no data. Waiting for a quorum, or for all other members.' >&2
 	socat -U "TCP4-LISTEN:$BERTH_PORT_PEER,fork,reuseaddr" /dev/null &
