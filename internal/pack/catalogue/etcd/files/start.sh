@@ -73,10 +73,10 @@ create() {
 
 # adopt makes the database of a backup the first member of a new cluster.
 adopt() {
-	[ -d /data/backup ] || [ ! -d /data/db ] || mv /data/db /data/backup
-	[ -e /data/backup/member/snap/db ] || return 0
+	[ -d /data/.berth-restoring ] || [ ! -d /data/db ] || mv /data/db /data/.berth-restoring
+	[ -e /data/.berth-restoring/member/snap/db ] || return 0
 	rm -rf /data/db
-	etcdctl snapshot restore /data/backup/member/snap/db --skip-hash-check --data-dir /data/db --name m0 \
+	etcdctl snapshot restore /data/.berth-restoring/member/snap/db --skip-hash-check --data-dir /data/db --name m0 \
 		--initial-cluster "m0=$(peer_url 0)" --initial-advertise-peer-urls "$(peer_url 0)" --initial-cluster-token "$BERTH_ALLOC_ID"
 }
 
@@ -121,7 +121,7 @@ service=$BERTH_JOB_NAME domain=$BERTH_NAMESPACE.berth
 sh /local/tls.sh /secrets/peer-key "DNS:m$me.$MEMBERS" "DNS:$service.$domain" "DNS:$service-leader.$domain" "IP:$BERTH_IP_TLS" IP:127.0.0.1
 ! store restored || adopt
 store adopted
-rm -rf /data/backup
+rm -rf /data/.berth-restoring
 while :; do
 	cluster="m$me=$(peer_url "$me")" # ignored once the member has data
 	if [ -d /data/db/member/wal ] && removed; then retire_data; fi
