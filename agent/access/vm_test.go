@@ -60,8 +60,11 @@ func (b *fakeVMDriver) DeleteSnapshot(_ context.Context, _ string, name string) 
 }
 
 func (b *fakeVMDriver) Attach(ctx context.Context, _ string, channel drivers.Capability, rw io.ReadWriter) error {
-	stop := context.AfterFunc(ctx, func() { b.calls = append(b.calls, "left") })
-	defer stop()
+	defer func() {
+		if ctx.Err() != nil {
+			b.calls = append(b.calls, "left")
+		}
+	}()
 	if _, err := io.WriteString(rw, string(channel)+" scrollback\n"); err != nil {
 		return err
 	}
