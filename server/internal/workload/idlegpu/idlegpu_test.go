@@ -273,6 +273,7 @@ func TestAStopChecksItsConditions(t *testing.T) {
 		l.policy("p")
 		l.run("a", 0)
 		second := l.run("b", 0)
+		synctest.Wait()
 		l.beforeCommit = func(e *berthv1.LogEntry) {
 			if !e.GetJobIdleChanged().GetIdleGpus().GetStopped() {
 				return
@@ -284,6 +285,7 @@ func TestAStopChecksItsConditions(t *testing.T) {
 				NodeId: "n", Period: durationpb.New(period), Allocs: []*berthv1.AllocSample{{AllocId: second, GpuPercent: new(uint32(50))}},
 			})
 		}
+		l.elect() // the controller starts after the hook is set
 		l.after(31, "a:due")
 	})
 }
