@@ -130,6 +130,33 @@ func TestLiveUpdate(t *testing.T) {
 	f.checkFailedUpdate(task, with)
 }
 
+// QEMU's e1000 negotiates its link again when saved state is loaded. That must not connect the VM.
+func TestLinkStaysDownAfterResume(t *testing.T) {
+	suite.Full(t)
+	f := setUp(t)
+	const pings = `ip addr add 10.0.2.15/24 dev eth0; ip link set eth0 up; ` +
+		`while sleep 1; do ping -c1 -W1 10.0.2.2 >/dev/null 2>&1; echo ping=$?; done &`
+	base := qemutest.Machine(f.g.WithFullKernel(t, "e1000"), pings)
+	withLink := func(up bool) drivertest.Config {
+		return qemutest.With(base, drivertest.Config{"nic": block{"name": "default", "model": "e1000", "link": up}})
+	}
+	task := f.task(withLink(false))
+	task.Resources.MemoryMib, task.Grant.Cells[0].MemoryMib = 256, 512
+	f.start(task)
+	f.awaitConsole(task, "ping=1")
+	f.act(task, drivers.ActionSuspend)
+	f.act(task, drivers.ActionResume)
+	before := len(output(task))
+	f.waitUntil("five more pings", func() bool { return strings.Count(output(task)[before:], "ping=") > 5 })
+	if strings.Contains(output(task), "ping=0") {
+		t.Fatal("the guest reached its gateway although the link is down")
+	}
+	if _, err := f.update(task, withLink(true), 1000, 256); err != nil {
+		t.Fatal(err)
+	}
+	f.awaitConsole(task, "ping=0")
+}
+
 // checkFailedUpdate checks that a failed change neither stops the VM nor blocks its new limits.
 func (f *fixture) checkFailedUpdate(t *drivers.Task, with func(drivertest.Config) drivertest.Config) {
 	f.Helper()
