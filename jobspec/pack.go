@@ -18,9 +18,9 @@ import (
 
 // PackOptions configures ParsePack.
 type PackOptions struct {
-	// Name, Namespace, Image and Ports are the attributes of the object "pack".
-	Name, Namespace, Image string
-	Ports                  map[string]uint32
+	// Name, Namespace, Image, Network and Ports are the attributes of the object "pack".
+	Name, Namespace, Image, Network string
+	Ports                           map[string]uint32
 	// Stored holds values in JSON. VarFiles overrides it, and Variables overrides both.
 	Stored    map[string]string
 	VarFiles  []File
@@ -70,7 +70,9 @@ func ParsePack(files map[string][]byte, opts PackOptions, kinds []DocumentKind) 
 	kinds = slices.DeleteFunc(slices.Clone(kinds), func(k DocumentKind) bool { return k.Name == "pack" })
 	p := &documentParser{src: joined.src, kinds: append(kinds, DocumentKind{Name: "pack", Spec: &berthv1.PackManifest{}}), found: &syntax.Findings{}}
 	reading := (&Options{Variables: opts.Variables, VarFiles: opts.VarFiles}).forReader()
-	reading.Pack = &syntax.Pack{Files: files, Name: opts.Name, Namespace: opts.Namespace, Image: opts.Image, Stored: opts.Stored, Partial: opts.ManifestOnly}
+	reading.Pack = &syntax.Pack{
+		Files: files, Name: opts.Name, Namespace: opts.Namespace, Image: opts.Image, Network: opts.Network, Stored: opts.Stored, Partial: opts.ManifestOnly,
+	}
 	if !opts.ManifestOnly {
 		reading.Pack.Ports = map[string]uint32{}
 		maps.Copy(reading.Pack.Ports, opts.Ports)

@@ -23,6 +23,8 @@ type Input struct {
 	Name, Namespace string
 	// Image is the image that was built. Default: UnbuiltImage.
 	Image string
+	// Network is the tenant network that was chosen. Default: "host", for the nodes' network.
+	Network string
 	// Ports are the ports that were chosen. Default: the preferred ones.
 	Ports map[string]uint32
 	// Stored holds earlier values in JSON. ValueFiles overrides it, and Values, which is in the form of
@@ -91,7 +93,7 @@ func (p *Pack) Render(in Input) (*Rendered, error) {
 func (p *Pack) evaluate(in Input, manifestOnly bool) (*Rendered, error) {
 	opts := jobspec.PackOptions{
 		Name: cmp.Or(in.Name, "example"), Namespace: cmp.Or(in.Namespace, "default"), Image: cmp.Or(in.Image, UnbuiltImage), Ports: in.Ports,
-		Stored: in.Stored, Variables: in.Values, ManifestOnly: manifestOnly,
+		Network: cmp.Or(in.Network, berthv1.NetworkHost), Stored: in.Stored, Variables: in.Values, ManifestOnly: manifestOnly,
 	}
 	if err := CheckName(opts.Name); err != nil {
 		return nil, err

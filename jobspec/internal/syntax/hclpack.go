@@ -21,10 +21,10 @@ import (
 type Pack struct {
 	// Files are all that the file functions can read.
 	Files map[string][]byte
-	// Name, Namespace, Image and Ports are the attributes of the object "pack". With nil Ports, the
+	// Name, Namespace, Image, Network and Ports are the attributes of the object "pack". With nil Ports, the
 	// ports are unknown, and expressions that use them have no value.
-	Name, Namespace, Image string
-	Ports                  map[string]uint32
+	Name, Namespace, Image, Network string
+	Ports                           map[string]uint32
 	// Stored holds values in JSON, which all others override. Undeclared names are ignored.
 	Stored map[string]string
 	// Partial makes a variable without a value unknown, instead of an error.
@@ -42,6 +42,7 @@ func (p *Pack) object() cty.Value {
 	}
 	return cty.ObjectVal(map[string]cty.Value{
 		"name": cty.StringVal(p.Name), "namespace": cty.StringVal(p.Namespace), "image": cty.StringVal(p.Image), "ports": ports,
+		"network": cty.StringVal(p.Network),
 	})
 }
 

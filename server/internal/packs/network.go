@@ -21,6 +21,7 @@ func isTenant(network string) bool { return network != "" && network != berthv1.
 
 // render renders a pack for the session's namespace and network.
 func (s *session) render(ctx context.Context, p *pack.Pack, in pack.Input) (*pack.Rendered, error) {
+	in.Network = cmp.Or(s.network, s.record.GetNetwork())
 	r, err := p.Render(in)
 	if err != nil {
 		return nil, err
@@ -32,7 +33,7 @@ func (s *session) render(ctx context.Context, p *pack.Pack, in pack.Input) (*pac
 	case declared == nil:
 		leaveHostNetwork(r, s.cfg.Limits(ctx, s.namespace), resource.DefaultsOf(s.cfg.Store.View().Resource, s.namespace))
 	default:
-		if network := cmp.Or(declared.GetName(), s.network, s.record.GetNetwork()); isTenant(network) {
+		if network := cmp.Or(declared.GetName(), in.Network); isTenant(network) {
 			joinNetwork(r, s.membership(network))
 		}
 	}

@@ -195,6 +195,23 @@ func TestOptionalPartsInProjects(t *testing.T) {
 	}
 }
 
+func TestKubernetesReservesMoreOnlyOnTenantNetworks(t *testing.T) {
+	p, err := pack.Builtin("kubernetes")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for network, want := range map[string][2]uint64{"": {256, 4096}, berthv1.NetworkHost: {256, 4096}, "shop": {1024, 2048}} {
+		r, err := p.Render(pack.Input{Name: "k", Network: network})
+		if err != nil {
+			t.Fatal(err)
+		}
+		etcd := r.Job("k-etcd").GetGroups()[0].GetTasks()[0].GetResources()
+		if got := [2]uint64{etcd.GetMemoryMib(), etcd.GetMemoryMaxMib()}; got != want {
+			t.Errorf("network %q: etcd has %v MiB, want %v", network, got, want)
+		}
+	}
+}
+
 func TestMixesCertificates(t *testing.T) {
 	own := renderBuiltin(t, "postgresql", map[string]string{"replicas": "3", "tls_certificate": "tls/db"})
 	plain, older := renderBuiltin(t, "postgresql", map[string]string{"replicas": "3"}), renderBuiltin(t, "postgresql", map[string]string{"replicas": "3"})

@@ -103,8 +103,8 @@ locals {
   # A load balancer may share a node with an API server, which has its port on all addresses.
   endpoint_port = var.endpoint_port != 0 ? var.endpoint_port : var.address_pool != "" ? pack.ports.balancer : local.port
   needs_host    = var.workers > 0 || var.address_pool != ""
-  # A project's limits allow a memory_max of twice the reservation, so tasks reserve more unless they serve workers on the nodes' network.
-  bursts = local.needs_host || var.network == "host" || var.endpoint != ""
+  # A project's limits allow a memory_max of twice the reservation, so tasks reserve more on a tenant network.
+  bursts = pack.network == "host"
   # The agent's bridge is private to a node, so the API server must share that node with the VMs.
   one_node = var.worker_bridge == "" && var.replicas == 1
 
