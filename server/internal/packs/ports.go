@@ -32,7 +32,7 @@ func (d *deployment) choosePorts(ctx context.Context, wanted []*berthv1.PackPort
 	for _, p := range wanted {
 		n := cmp.Or(d.q.GetPorts()[p.GetName()], d.record.GetPorts()[p.GetName()])
 		if n == 0 && isTenant(d.network) { // each instance has its own address
-			n = p.GetPrefer()
+			n = freePort(p.GetPrefer(), ownPorts(d.cfg.Store.View().Job(d.namespace, d.name), d.q.GetPorts(), d.record.GetPorts(), ports), nil)
 		}
 		if n == 0 {
 			if used == nil {
@@ -53,6 +53,22 @@ func (d *deployment) choosePorts(ctx context.Context, wanted []*berthv1.PackPort
 		d.running[d.key].ports = ports
 	}
 	return ports, nil
+}
+
+// ownPorts returns the ports that an installation has chosen, and those on which its job listens. job may be nil.
+func ownPorts(job *berthv1.Job, chosen ...map[string]uint32) map[uint32]bool {
+	used := map[uint32]bool{}
+	for _, ports := range chosen {
+		for _, n := range ports {
+			used[n] = true
+		}
+	}
+	for _, g := range job.GetGroups() {
+		for _, p := range g.GetNetwork().GetPorts() {
+			used[cmp.Or(p.GetTo(), p.GetStatic())] = true
+		}
+	}
+	return used
 }
 
 // freePort returns the first unused port that the limits allow, from prefer upwards and then from

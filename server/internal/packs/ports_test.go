@@ -14,3 +14,13 @@ func TestFreePort(t *testing.T) {
 		}
 	}
 }
+
+func TestNewPortAvoidsTheInstallationsOwn(t *testing.T) {
+	job := &berthv1.Job{Groups: []*berthv1.Group{{Network: &berthv1.Network{Ports: []*berthv1.Port{{To: 6479}, {Static: 2479}}}}}}
+	used := ownPorts(job, nil, map[string]uint32{"openwire": 61617})
+	for prefer, want := range map[uint32]uint32{61617: 61618, 6479: 6480, 2479: 2480, 5432: 5432} {
+		if got := freePort(prefer, used, nil); got != want {
+			t.Errorf("prefer %d: got %d, want %d", prefer, got, want)
+		}
+	}
+}
