@@ -111,6 +111,9 @@ func (d *deployment) planSecret(ctx context.Context, spec *berthv1.PackSecret) (
 	case alphabet != "" && stored != "" && s.value != stored && spec.GetApply() == "":
 		return nil, problem.New(problem.Conflict, field, "the secret already has another value, and the data may depend on it").
 			WithRemedy("change it in the application, and then with %s %s %s=@FILE", problem.Command("berth var put"), s.id.Name, secretItem)
+	case alphabet != "" && stored != "" && s.value != stored && isFixedSecret(d.deployed(ctx), spec.GetName()):
+		return nil, problem.New(problem.Conflict, field, "the installed version of the pack cannot change this secret").
+			WithRemedy("upgrade without it, and change it in a second upgrade")
 	case s.value == "" && alphabet == "":
 		return nil, problem.New(problem.Invalid, field, "the secret has no value").WithRemedy("set it with -secret %s=@FILE", spec.GetName())
 	case s.value == "":
@@ -125,6 +128,14 @@ func (d *deployment) planSecret(ctx context.Context, spec *berthv1.PackSecret) (
 		s.apply = spec.GetApply()
 	}
 	return s, nil
+}
+
+// isFixedSecret reports whether a revision has a generated secret that it cannot change. The members that replace its
+// own need the current value to join them, and to set another. r may be nil.
+func isFixedSecret(r *pack.Rendered, name string) bool {
+	return r != nil && slices.ContainsFunc(r.Manifest().GetSecrets(), func(s *berthv1.PackSecret) bool {
+		return s.GetName() == name && alphabets[s.GetGenerate()] != "" && s.GetApply() == ""
+	})
 }
 
 func generate(alphabet string, length uint32) string {

@@ -34,6 +34,9 @@ set_password() (
 			exit 1
 			;;
 		esac
+		if [ ! -s /data/password ] && ctl "$me" get health 2>&1 | grep -q 'authentication failed'; then
+			log "The data has another password. Store that in the variable $BERTH_JOB_NAME/password."
+		fi
 		[ -s /data/password ] && ! cmp -s /data/password "$password_file" || exit 1
 		(password_file=/data/password && ctl "$me" user passwd root --interactive=false) <"$password_file" || exit 1
 	fi
