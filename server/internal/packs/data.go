@@ -230,7 +230,11 @@ func (d *deployment) prepareData(ctx context.Context) error {
 	if err := d.restoreVolumes(ctx); err != nil || !byJob {
 		return err
 	}
-	return d.plan(ctx, false)
+	err := d.plan(ctx, false)
+	for _, c := range d.changes {
+		c.Skipped = c.Skipped && c.Kind != "job" // the purged jobs look as if they had been garbage-collected
+	}
+	return err
 }
 
 // purgeCompleted makes the completed batch jobs run again, because one of them loads the backup.

@@ -51,7 +51,10 @@ restore() {
 
 # An upgrade runs this job again, and must not overwrite what was written since.
 import() {
-	! imported || return 0
+	if imported || ! sh /local/store.sh restoring; then
+		echo "No restore is in progress. No database was changed."
+		return
+	fi
 	restore
 	sql -e 'CREATE TABLE mysql.berth_imported (id INT PRIMARY KEY) ENGINE = InnoDB'
 }

@@ -30,8 +30,7 @@ position() {
 	fi
 }
 
-# The accounts accept no password until apply_secrets has run. The table berth_imported keeps a
-# restore_from that remains in the values from loading its backup.
+# The accounts accept no password until apply_secrets has run.
 create() {
 	log "No member has data. Creating the database."
 	rm -rf /data/new
@@ -43,7 +42,6 @@ create() {
 		GRANT ALL ON *.* TO root@'%' WITH GRANT OPTION;
 		CREATE USER app@'%' IDENTIFIED BY PASSWORD '$(head -c 32 /dev/urandom | password_hash)';
 		GRANT ALL ON \`$(echo "$DATABASE" | sed 's/_/\\_/g')\`.* TO app@'%';
-		$(store restoring || echo 'CREATE TABLE mysql.berth_imported (id INT PRIMARY KEY) ENGINE = InnoDB;')
 	EOF
 	mv -T /data/new $db
 }
@@ -69,6 +67,12 @@ apply_secrets() {
 	on_change root-password set_password root
 	importing || on_change password set_password app
 	on_change server.pem sql 'FLUSH LOCAL SSL'
+}
+
+# The table berth_imported keeps a restore from replacing this data, should its volumes return during one.
+protect_data() {
+	[ -e $db/mysql/berth_imported.frm ] || store restoring ||
+		sql 'CREATE TABLE IF NOT EXISTS mysql.berth_imported (id INT PRIMARY KEY) ENGINE = InnoDB' || true
 }
 
 # choose_cluster sets peers to the addresses of a running cluster, or to nothing if this member starts it.
@@ -98,7 +102,7 @@ supervise() {
 	while kill -0 "$server" 2>/dev/null && [ $isolated -lt 10 ]; do
 		status=$(sql "SHOW STATUS WHERE variable_name IN ('wsrep_cluster_status', 'wsrep_local_state')" 2>/dev/null | sort | cut -f 2 | xargs)
 		case $status in
-		"Primary 4" | "Primary 2") apply_secrets && publish synced && isolated=0 ;; # 2 is the donor of a state transfer
+		"Primary 4" | "Primary 2") protect_data && apply_secrets && publish synced && isolated=0 ;; # 2 is the donor of a state transfer
 		non-Primary* | Disconnected*) publish starting && isolated=$((isolated + 1)) ;;
 		*) publish starting ;;
 		esac
