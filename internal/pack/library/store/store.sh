@@ -18,14 +18,14 @@ refused=${TMPDIR:-/tmp}/refused
 was_ready() { case ,$members, in *,"$BERTH_ALLOC_INDEX",*) ;; *) return 1 ;; esac }
 allow() { exec rm -f "$refused"; }
 refuse() {
-	[ -e "$refused" ] || echo "$1 Restore a backup, or run: berth pack upgrade $BERTH_JOB_NAME -start-empty" | tee "$refused" >&2
+	[ -e "$refused" ] || echo "$1 If the data is lost, restore a backup, or run: berth pack upgrade $BERTH_JOB_NAME -start-empty" | tee "$refused" >&2
 	exit 1
 }
 
 case $1 in
 may-create)
 	[ "$phase" != new ] || [ -n "$members" ] || allow
-	refuse "No member has the data of this installation."
+	refuse "No member has the data of this installation, or too few that have it are running."
 	;;
 may-add)
 	case $phase in new | ready) was_ready || allow ;; esac
