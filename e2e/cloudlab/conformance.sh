@@ -14,6 +14,7 @@
 #   put_bulk NAME               optional; a write that needs new space, if a record may fit in preallocated files
 #   step_special                the pack's own checks of the installation db
 #   released_values             optional; further flags for the previous release of the pack
+#   refuses_revert              set if even a single member's volume cannot be reverted
 #   volume                      optional; the members' volumes are NAME-VOLUME-INDEX
 #   task                        optional; the flags that select the main task
 #   skip[STEP]=REASON           for each step that does not apply
@@ -62,6 +63,7 @@ put_next() {
 }
 stored_in() { records "$checked"; }
 intact() { checked=$1 && check_records stored_in; }
+lacks() { output_of records "$1" >"$LAB/stored" && ! grep -x "$2" "$LAB/stored"; }
 healthy() { prints "^$1 .* deployed +healthy" berth pack list; }
 
 delete_volumes() { for i in "$@"; do until_true berth volume delete -yes -purge "db-$volume-$i"; done; }
@@ -104,10 +106,15 @@ python_client() {
 	client env PYTHONPYCACHEPREFIX=/tmp/pyc PYTHONDONTWRITEBYTECODE= timeout 40 python3 -c "$(<"$examples/../../e2e/testdata/packs/stores/$1")" "${@:2}"
 }
 
-# check_private ADDRESS PORT checks that the project reaches a member, unlike the workloads on its node's network.
+# probe PROJECT ADDRESS PORT prints whether a job of that project can connect.
+probe() { berth run -n "$1" -- bash -c "timeout 5 bash -c ': </dev/tcp/$2/$3' && echo open || echo closed"; }
+
+# check_private ADDRESS PORT checks that the project reaches a member, unlike other projects and the workloads on its node's network.
 check_private() {
 	local target
 	connects "$1" "$2"
+	prints '^open' probe "$BERTH_NAMESPACE" "$1" "$2"
+	prints '^closed' probe other "$1" "$2"
 	[ -z "${private_port:-}" ] || ! connects "$1" "$private_port" || fail "a client reaches the members' port $private_port"
 	for target in 127.0.0.1 "$1"; do
 		! cloudlab on "$(host_of "db$service")" timeout 3 bash -c ": </dev/tcp/$target/$2" 2>/dev/null || fail "the member's node reaches it at $target"
@@ -208,20 +215,19 @@ step_certificate() {
 }
 
 step_revert() {
-	local out
 	berth pack stop db >/dev/null
 	berth volume snapshot create "db-$volume-0" before
-	if out=$(berth volume snapshot revert -yes "db-$volume-0" before 2>&1); then
+	if [ "$members" = 1 ] && [ -z "${refuses_revert:-}" ]; then
 		berth pack start db >/dev/null
 		until_true put db 999999
 		berth pack stop db >/dev/null
 		show berth volume snapshot revert -yes "db-$volume-0" before
 	else
-		grep 'cannot be reverted' <<<"$out" || fail "$out"
+		refused 'cannot be reverted' berth volume snapshot revert -yes "db-$volume-0" before
 	fi
 	berth volume snapshot delete "db-$volume-0" before
 	berth pack start db >/dev/null
-	! output_of records db | grep -x 999999 || fail 'the revert was undone'
+	lacks db 999999 || fail 'the revert was undone'
 	intact db
 }
 
@@ -232,7 +238,7 @@ step_restore_elsewhere() {
 	members=$(restored_members) install copy "$(source_of_pack)" "${backup_values[@]}" -set restore_from=db
 	intact copy
 	until_true put copy 888888
-	! output_of records db | grep -x 888888 || fail 'the copy writes to the original'
+	lacks db 888888 || fail 'the copy writes to the original'
 	berth pack uninstall copy -yes -delete-data >/dev/null
 }
 
@@ -311,7 +317,12 @@ step_upgrade() {
 	until_true prepare old
 	write old
 	before_upgrade old
+	printf Other.1 >"$LAB/new"
+	refused 'second upgrade' berth pack upgrade old "$(source_of_pack)" -secret password=@"$LAB/new"
+	put_old() { put old "$1"; }
+	start_writer put_old
 	show berth pack upgrade old "$(source_of_pack)"
+	stop_writer
 	write old
 	intact old
 	prints '^mine$' secret old/state
@@ -326,6 +337,7 @@ set_up() {
 	berth var put backups password=conformance
 	printf 'backup_target "default" {\n location = "%s"\n credentials = "default/backups"\n}\n' "$LAB/share" | berth apply -f - >/dev/null
 	enter_project shop
+	berth project create other >/dev/null
 }
 
 conform() {

@@ -86,7 +86,7 @@ step_restore_elsewhere() {
 	log_in copy
 	intact copy
 	until_true put copy 888888
-	! output_of records db | grep -x 888888 || fail 'the copy writes to the original'
+	lacks db 888888 || fail 'the copy writes to the original'
 	berth pack uninstall copy -yes -delete-data >/dev/null
 }
 
