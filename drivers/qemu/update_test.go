@@ -130,18 +130,28 @@ func TestLiveUpdate(t *testing.T) {
 	f.checkFailedUpdate(task, with)
 }
 
-// QEMU's e1000 negotiates its link again when saved state is loaded. That must not connect the VM.
+// The rehearsal of an import relies on a link that stays down.
 func TestLinkStaysDownAfterResume(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
 	const pings = `ip addr add 10.0.2.15/24 dev eth0; ip link set eth0 up; ` +
 		`while sleep 1; do ping -c1 -W1 10.0.2.2 >/dev/null 2>&1; echo ping=$?; done &`
-	base := qemutest.Machine(f.g.WithFullKernel(t, "e1000"), pings)
+	g := f.g.WithFullKernel(t, "e1000e")
+	base := qemutest.With(qemutest.Machine(g, pings), drivertest.Config{"kernel": "./kernel", "initrd": "./initrd"})
 	withLink := func(up bool) drivertest.Config {
-		return qemutest.With(base, drivertest.Config{"nic": block{"name": "default", "model": "e1000", "link": up}})
+		return qemutest.With(base, drivertest.Config{"nic": block{"name": "default", "model": "e1000e", "link": up}})
 	}
 	task := f.task(withLink(false))
 	task.Resources.MemoryMib, task.Grant.Cells[0].MemoryMib = 256, 512
+	for name, source := range map[string]string{"kernel": g.Kernel, "initrd": g.Initrd} {
+		data, err := os.ReadFile(source)
+		if err == nil {
+			err = os.WriteFile(filepath.Join(task.Dirs.Task, name), data, 0o600)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
 	f.start(task)
 	f.awaitConsole(task, "ping=1")
 	f.act(task, drivers.ActionSuspend)
