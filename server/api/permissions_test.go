@@ -194,6 +194,9 @@ func TestPermissionMatrix(t *testing.T) {
 	c := newSecuredCluster(t)
 	c.addTenants()
 	c.leader.refuses(problem.New(problem.Invalid, "", "the fixture is read-only"))
+	for _, server := range c.members {
+		server.api.fair = newFairLimiter(1000) // a call beyond its tenant's share never reaches access control
+	}
 	all, allowed := serverMethods(), map[string]string{}
 	for _, h := range c.follower.api.gateway.Handwritten {
 		all[h.Verb+" "+h.Path] = &method{route: gateway.Route{Verb: h.Verb, Path: h.Path}}
