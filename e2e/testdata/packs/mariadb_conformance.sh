@@ -21,7 +21,14 @@ restore() {
 	show berth backup create "volume/$1-backups"
 	forget_backups "$1"
 	show berth pack upgrade "$1" -set restore_from="$1"
+	note 'The same revision restores again, although its import has completed'
+	berth job stop -yes "$1" >/dev/null
+	for i in $(seq 0 $((members - 1))); do delete_volumes "$i"; done
+	show berth pack upgrade "$1" -set restore_from="$1"
 }
+
+# Data from version 1.0.0 gets the marker that keeps an import from replacing it.
+after_upgrade() { berth alloc exec "$(member_alloc "$1" 0)" test -e /data/db/mysql/berth_imported.frm; }
 
 # The member is killed once it has created the empty database, which must refuse clients.
 interrupt() {

@@ -98,7 +98,7 @@ choose_cluster() {
 # supervise returns if MariaDB exits or stays without a quorum. Galera waits for ever for members that
 # have restarted, so the remaining ones must take part in the next election.
 supervise() {
-	isolated=0
+	isolated=0 orphaned=0
 	while kill -0 "$server" 2>/dev/null && [ $isolated -lt 10 ]; do
 		status=$(sql "SHOW STATUS WHERE variable_name IN ('wsrep_cluster_status', 'wsrep_local_state')" 2>/dev/null | sort | cut -f 2 | xargs)
 		case $status in
@@ -106,6 +106,11 @@ supervise() {
 		non-Primary* | Disconnected*) publish starting && isolated=$((isolated + 1)) ;;
 		*) publish starting ;;
 		esac
+		if [ -e $db/sst_in_progress ] && survey "$(replicas)" | lacks_donor; then orphaned=$((orphaned + 1)); else orphaned=0; fi
+		if [ $orphaned -ge 5 ]; then
+			log "The donor of this member's state transfer has stopped. Restarting."
+			exit 1 # a shutdown would remove the mark of an interrupted transfer
+		fi
 		sleep 2 &
 		wait $!
 	done
