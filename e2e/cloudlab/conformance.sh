@@ -14,7 +14,7 @@
 #   put_bulk NAME               optional; a write that needs new space, if a record may fit in preallocated files
 #   step_special                the pack's own checks of the installation db
 #   released_values             optional; further flags for the previous release of the pack
-#   refuses_revert              set if even a single member's volume cannot be reverted
+#   reverts                     optional; 1 if a member's volume can be reverted, or else 0. By default, only a single member's can
 #   volume                      optional; the members' volumes are NAME-VOLUME-INDEX
 #   task                        optional; the flags that select the main task
 #   skip[STEP]=REASON           for each step that does not apply
@@ -217,7 +217,7 @@ step_certificate() {
 step_revert() {
 	berth pack stop db >/dev/null
 	berth volume snapshot create "db-$volume-0" before
-	if [ "$members" = 1 ] && [ -z "${refuses_revert:-}" ]; then
+	if [ "${reverts:-$((members == 1))}" = 1 ]; then
 		berth pack start db >/dev/null
 		until_true put db 999999
 		berth pack stop db >/dev/null

@@ -1,4 +1,5 @@
 # An installation of the released pack upgrades with its objects, and its workers' job does not change.
+# hosts: 3
 # pack: kubernetes
 # needs: kubectl kubelet-1.34.3 python3 curl
 # shellcheck shell=bash source=e2e/cloudlab/kubernetes.sh
@@ -7,8 +8,9 @@ released=$examples/../../.build/released-02982b6b/internal/pack/catalogue/kubern
 pack=${PACK_SOURCE:-kubernetes}
 
 say 'Install the released pack'
-serve_releases 127.0.0.1
-show berth pack install "$released" k8s -set size=1GiB -set release_url="$release"
+members=$(wc -w <<<"$lab_hosts")
+if [ -e "$LAB/dev" ]; then serve_releases 127.0.0.1; else serve_releases 192.0.2.254; fi
+show berth pack install "$released" k8s -set etcd_members="$members" -set size=1GiB -set release_url="$release"
 berth pack run k8s kubeconfig >"$KUBECONFIG"
 until_true kubectl create secret generic kept --from-literal value=through-the-upgrade
 
@@ -18,7 +20,7 @@ until_true prints '^through-the-upgrade$' kubectl get secret kept -o 'go-templat
 
 say 'The data is guarded from now on'
 berth pack stop k8s
-until_true berth volume delete -yes k8s-etcd-0
+for i in $(seq 0 $((members - 1))); do until_true berth volume delete -yes "k8s-etcd-$i"; done
 refused 'volumes of all its members are missing' berth pack start k8s
 
 say 'An upgrade would replace no worker'

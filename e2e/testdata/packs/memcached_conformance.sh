@@ -7,7 +7,7 @@
 # shellcheck shell=bash disable=SC2016,SC2034,SC2317 source=e2e/cloudlab/conformance.sh
 . "$(dirname "$0")/../../cloudlab/conformance.sh"
 
-pack=memcached tls_port=11311 metric='^memcached_curr_items [1-9]' client_packages=python3-pymemcache values=(-set size=512MiB -set memory=100MiB) backup_values=()
+pack=memcached reverts=1 tls_port=11311 metric='^memcached_curr_items [1-9]' client_packages=python3-pymemcache values=(-set size=512MiB -set memory=100MiB) backup_values=()
 for step in restore_elsewhere lose_all interrupt_restore start_empty; do skip[$step]='a cache has no backups, and may start empty'; done
 
 cache() { python_client memcached.py "$(seq -f "m%g.$1-members.$BERTH_NAMESPACE.berth" 0 $((members - 1)))" "$(password "$1")" "${@:2}"; }

@@ -6,7 +6,7 @@
 . "$(dirname "$0")/../../cloudlab/conformance.sh"
 LIMIT=600
 
-pack=postgresql refuses_revert=1 service=-rw task=(-task postgres) tls_port=5432 tls_options=(-starttls postgres) private_port=8008
+pack=postgresql reverts=0 service=-rw task=(-task postgres) tls_port=5432 tls_options=(-starttls postgres) private_port=8008
 values=(-set size=1GiB -set memory=256MiB -set 'parameters={max_prepared_transactions=5, max_connections=30}')
 released_values=(-set 'parameters={max_prepared_transactions=5, max_connections=30, max_locks_per_transaction=10, wal_keep_size="32768kB"}')
 
