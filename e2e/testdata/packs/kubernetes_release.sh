@@ -16,6 +16,9 @@ until_true kubectl create secret generic kept --from-literal value=through-the-u
 
 say 'Upgrade'
 show berth pack upgrade k8s "$pack"
+# The API server may have moved. The earlier certificates must still work.
+read -r address port < <(output_of address_of k8s)
+sed -i "s,server: .*,server: https://$address:$port," "$KUBECONFIG"
 until_true prints '^through-the-upgrade$' kubectl get secret kept -o 'go-template={{base64decode .data.value}}'
 
 say 'The data is guarded from now on'
