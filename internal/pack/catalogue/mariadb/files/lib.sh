@@ -25,9 +25,9 @@ survey() {
 	done
 }
 
-# lacks_donor reads a survey, and succeeds if no member is synced while one with data waits for an election.
+# lacks_donor reads a survey, and succeeds if no member is synced or missing while one with data waits for an election.
 # A member that waits for a state transfer would delay that election by five minutes.
-lacks_donor() { awk '$2 == "synced" { synced = 1 } $2 == "waiting" && $4 ~ /-/ { waits = 1 } END { exit synced || !waits }'; }
+lacks_donor() { awk '$2 == "synced" || $2 == "missing" { donor = 1 } $2 == "waiting" && $4 ~ /-/ { waits = 1 } END { exit donor || !waits }'; }
 
 # elect reads a survey and prints the member to start the cluster from: the one with the most
 # transactions, or member 0 if none has data. Unless $1 is "force", it prints nothing while a member
