@@ -143,7 +143,13 @@ func TestPostCopy(t *testing.T) {
 			h := f.start(from)
 			f.awaitConsole(from, "tick 2")
 			var last drivers.MoveProgress
-			if err := f.d.Send(f.ctx(), from.ID, f.offerTo(dest, from, to), func(p drivers.MoveProgress) { last = p }); err != nil {
+			progress := func(p drivers.MoveProgress) {
+				// A starved guest leaves few pages, which could all arrive before the source is killed.
+				if last = p; rest == "is lost" && p.Phase == "switching" {
+					f.monitor(from, "migrate-set-parameters", map[string]any{"max-postcopy-bandwidth": 4096}, nil)
+				}
+			}
+			if err := f.d.Send(f.ctx(), from.ID, f.offerTo(dest, from, to), progress); err != nil {
 				t.Fatalf("Send: %v", err)
 			}
 			if last.Phase != "switching" || last.SentBytes == last.TotalBytes {

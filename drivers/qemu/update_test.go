@@ -88,7 +88,11 @@ func TestLiveUpdate(t *testing.T) {
 		{"add a disk, and grow and throttle another", drivertest.Config{"disk": []any{disk("a", 16), disk("b", 32, "iops", 500), disk("c", 8), disk("s", 8, "bus", "scsi")}},
 			1000, 96, []string{"a:32768 b:65536 seed:", "c:16384 s:16384"}},
 		{"disks go", drivertest.Config{"disk": []any{disk("b", 16), disk("c", 8)}}, 1000, 96, []string{"now b:65536 seed:", " c:16384 eth0"}},
-		{"add two interfaces, and set the first one's link down", drivertest.Config{
+		// One interface at a time: the guest numbers them in the order in which it probes them.
+		{"add an interface, and set the first one's link down", drivertest.Config{
+			"disk": []any{disk("b", 32), disk("c", 8)}, "nic": []any{block{"name": "default", "link": false}, block{"name": "more"}},
+		}, 1000, 96, []string{"eth0=0 eth1=1"}},
+		{"add an interface whose link is down", drivertest.Config{
 			"disk": []any{disk("b", 32), disk("c", 8)}, "nic": []any{block{"name": "default", "link": false}, block{"name": "more"}, block{"name": "down", "link": false}},
 			"cdrom": block{"name": "cd", "image": "./one"},
 		}, 1000, 96, []string{"eth0=0 eth1=1 eth2=0"}},
