@@ -23,6 +23,7 @@ test("the catalogue makes a form from a pack's variables, and reports a wrong va
 
   await size.fill(`${initial}\n`);
   await expect(size).toHaveAttribute("rows", "2");
+  await page.route("**/change", (route) => route.continue()); // exposes the body of a cloned request
   const request = page.waitForRequest("**/change");
   await button(page, "Preview").click();
   expect((await request).postDataJSON().values).toEqual({ size: initial });

@@ -61,6 +61,7 @@ test("install a pack from a directory, with a file", async ({ page }) => {
   await fill(page, { Name: "site" });
   await page.locator('[name="files.content"]').setInputFiles(`${WORK}/content.txt`);
   await inspect(page, "pack-upload");
+  await page.route("**/change", (route) => route.continue()); // exposes the body of a cloned request
   const request = page.waitForRequest("**/change");
   await button(page, "Install").click();
   const { files, values } = (await request).postDataJSON();
