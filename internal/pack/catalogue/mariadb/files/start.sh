@@ -106,9 +106,12 @@ supervise() {
 		non-Primary* | Disconnected*) publish starting && isolated=$((isolated + 1)) ;;
 		*) publish starting ;;
 		esac
-		if [ -e $db/sst_in_progress ] && survey "$(replicas)" | lacks_donor; then orphaned=$((orphaned + 1)); else orphaned=0; fi
+		# Once mbstream has received everything, the transfer needs no donor, and may be the newest copy.
+		if [ -e $db/sst_in_progress ] && pgrep -x mbstream >/dev/null && survey "$(replicas)" | lacks_donor; then orphaned=$((orphaned + 1)); else orphaned=0; fi
 		if [ $orphaned -ge 5 ]; then
 			log "The donor of this member's state transfer has stopped. Restarting."
+			# A transfer creates .sst before it replaces any data. Intact data must count in the election.
+			[ -d $db/.sst ] || [ "$position" = "partial -1" ] || rm -f $db/sst_in_progress
 			exit 1 # a shutdown would remove the mark of an interrupted transfer
 		fi
 		sleep 2 &
