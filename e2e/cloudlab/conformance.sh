@@ -321,7 +321,9 @@ step_upgrade() {
 	refused 'second upgrade' berth pack upgrade old "$(source_of_pack)" -secret password=@"$LAB/new"
 	put_old() { put old "$1"; }
 	start_writer put_old
+	acknowledged_more 3
 	show berth pack upgrade old "$(source_of_pack)"
+	acknowledged_more 3
 	stop_writer
 	write old
 	intact old
