@@ -142,10 +142,10 @@ func TestCertificates(t *testing.T) {
 
 func TestMariaDBAbandonsATransferWithoutADonor(t *testing.T) {
 	for survey, want := range map[string]bool{
-		"0 waiting 1 05-ab 14\n1 starting\n2 waiting 2 empty -1": true,
-		"0 waiting 1 05-ab 14\n1 starting\n2 synced":             false,
-		"0 missing\n1 starting\n2 waiting 2 05-ab 3":             false,
-		"0 missing\n1 starting\n2 waiting 2 partial -1":          false, // the transfer may be the only copy
+		"0 waiting 1 05-ab 14\n1 starting\n2 waiting 2 empty -1":   true,
+		"0 waiting 1 05-ab 14\n1 starting\n2 synced":               false,
+		"0 missing\n1 starting\n2 waiting 2 05-ab 3":               false,
+		"0 waiting 1 empty -1\n1 starting\n2 waiting 2 partial -1": false, // the transfer may be the only copy
 	} {
 		cmd := exec.CommandContext(t.Context(), "sh", "-c", ". catalogue/mariadb/files/lib.sh && lacks_donor")
 		cmd.Stdin = strings.NewReader(survey)

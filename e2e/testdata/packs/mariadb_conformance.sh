@@ -28,7 +28,11 @@ restore() {
 }
 
 # Data from version 1.0.0 gets the marker that keeps an import from replacing it.
-after_upgrade() { berth alloc exec "$(member_alloc "$1" 0)" test -e /data/db/mysql/berth_imported.frm; }
+# A member that joined by a state transfer keeps no mark of an interrupted one.
+after_upgrade() {
+	berth alloc exec "$(member_alloc "$1" 0)" test -e /data/db/mysql/berth_imported.frm
+	berth alloc exec "$(member_alloc "$1" $((members - 1)))" test ! -e /data/db/.sst
+}
 
 # The member is killed once it has created the empty database, which must refuse clients.
 interrupt() {

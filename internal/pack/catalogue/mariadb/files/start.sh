@@ -19,8 +19,9 @@ trap 'shut_down 0' TERM INT
 
 # position prints "UUID SEQNO" of the last transaction in this member's data.
 position() {
-	if [ -e $db/sst_in_progress ]; then
-		rm -f $db/grastate.dat $db/wsrep_sst.pid
+	rm -f $db/wsrep_sst.pid
+	if [ -e $db/sst_in_progress ] || [ -d $db/.sst ]; then # a failed transfer leaves only .sst
+		rm -f $db/grastate.dat
 		echo partial -1
 	elif [ ! -d $db/mysql ]; then
 		echo empty -1
