@@ -84,6 +84,10 @@ terraform: ## Build the provider for Terraform and OpenTofu into the plugin dire
 	$(GO) -C terraform build -ldflags '-s -w' \
 		-o $(abspath $(BUILD))/terraform/berth.local/berthd/berth/$(or $(VERSION),0.0.1)/$(shell $(GO) env GOOS)_$(shell $(GO) env GOARCH)/terraform-provider-berth .
 
+.PHONY: berth-kubernetes
+berth-kubernetes: ## Build .build/berth-kubernetes, the cloud controllers and CSI driver of the pack kubernetes
+	$(GO) -C kubernetes build -buildvcs=false -ldflags '-s -w' -o $(abspath $(BUILD))/$@ .
+
 # A virtualenv with the Python client, and the tools that build, lint and test it.
 VENV := $(BUILD)/python
 PIP = $(VENV)/bin/pip --quiet --disable-pip-version-check
@@ -196,7 +200,7 @@ PURE ?= server/api/internal server/fsm server/rows agent/disk agent/inventory ag
 # -race enables checkptr, which would abort the tests that corrupt bbolt pages instead of
 # letting bbolt return an error.
 CHECKPTR = -gcflags=go.etcd.io/bbolt/...=-d=checkptr=0
-ALL_STAGES := lint check-generate compat layering unit race plugin-example provider e2e
+ALL_STAGES := lint check-generate compat layering unit race plugin-example provider kubernetes-module e2e
 STAGES ?= $(ALL_STAGES)
 # The lint stage runs go vet. Many tests mostly wait, so more packages run than there are CPUs.
 # Go's test cache would repeat a random seed, and a skip after the missing program is installed.
@@ -261,7 +265,7 @@ CHANGES = { git diff --binary HEAD; git ls-files -oz --exclude-standard | xargs 
 REVISION ?= $(shell git rev-parse --short=12 HEAD)$(if $(shell git status --porcelain),-$(shell $(CHANGES) | sha256sum | cut -c1-8))
 
 # $(call full_stages,AREAS) are the stages that the full suite has for those areas.
-full_stages = unit race e2e $(if $(filter core,$(1)),layering plugin-example provider)
+full_stages = unit race e2e $(if $(filter core,$(1)),layering plugin-example provider) $(if $(filter packs-kubernetes,$(1)),kubernetes-module)
 FULL_AREAS = $(filter $(or $(AREA),%),$(AREAS))
 
 .PHONY: test-full
@@ -299,8 +303,10 @@ cosign:
 	@command -v cosign >/dev/null || [ -x $(TOOLS)/cosign ] || { $(call conda,cosign-env,cosign=3.0.4,cosign); } || $(MAKE) $(call tool,cosign)
 
 .PHONY: kubernetes
-kubernetes:
+kubernetes: berth-kubernetes
 	@hack/need dpkg-scanpackages dpkg-dev
+	@$(GO) -C kubernetes test -c -vet=off -o $(abspath $(TOOLS))/berth-csi-sanity ./internal/sanity
+	@ln -sf $(abspath $(BUILD))/berth-kubernetes $(TOOLS)
 	@$(GO) build -o $(TOOLS)/ ./hack/guest ./e2e/metallab
 	@[ -x $(TOOLS)/kubelet-1.34.3 ] || { $(call conda,kubernetes-old,kubernetes-server=1.33.4,kubelet) && mv $(TOOLS)/kubelet{,-1.33.4} && \
 		$(call conda,kubernetes-new,kubernetes-server=1.34.3 kubernetes-client=1.34.3 coredns=1.8.4,kubelet kubectl coredns) && \
@@ -502,6 +508,13 @@ plugin-example: testsum
 .PHONY: provider
 provider: testsum
 	$(TESTSUM) -C terraform -- $(TESTFLAGS) ./...
+
+# The module's other packages import client-go, which takes minutes to compile. Only the full suite lints and runs them.
+KUBERNETES_QUICK := $(addprefix ./internal/,balancer csidriver nodepool project)
+.PHONY: kubernetes-module
+kubernetes-module: testsum $(call tool,golangci-lint)
+	$(TESTSUM) -C kubernetes -- $(TESTFLAGS) $(KUBERNETES_QUICK)
+	cd kubernetes && $(abspath $(TOOLS))/golangci-lint run $(if $(BERTH_TEST_FULL),./...,$(KUBERNETES_QUICK))
 
 # -count=1: Go's test cache does not track the binary.
 E2E_RELEASES = $(if $(filter releases,$(NEEDS)),$(RELEASED_BINARIES))

@@ -16,3 +16,11 @@ serve_releases() {
 	release=http://$1:8000
 	until_true curl -fs "$release"
 }
+
+# blank_image FILE writes a disk whose boot sector idles, and powers off when ACPI reports the power button.
+blank_image() {
+	printf '\xba\x02\x06\xb8\x00\x01\xef\xfb\xf4\xba\x00\x06\xed\xf6\xc4\x01\x74\xf5\xba\x04\x06\xb8\x00\x20\xef\xeb\xfe' >"$1"
+	truncate -s 510 "$1"
+	printf '\x55\xaa' >>"$1"
+	truncate -s 1M "$1"
+}

@@ -28,7 +28,7 @@ write_guest_files() {
 		#!/bin/sh
 		echo 0 >/proc/sys/kernel/randomize_va_space # QEMU would translate each process's libraries again
 		ip link set lo up && ip link set eth0 up
-		busybox udhcpc -q -i eth0 -s /dhcp.sh
+		busybox udhcpc -q -O mtu -i eth0 -s /dhcp.sh
 		for device in /dev/sr* /dev/vd*; do mount -t iso9660 -o ro "$device" /mnt 2>/dev/null && break; done
 		meta=/mnt/meta-data data=/mnt/user-data
 		[ ! -d /mnt/openstack ] || meta=/mnt/openstack/latest/meta_data.json data=/mnt/openstack/latest/user_data
@@ -39,11 +39,12 @@ write_guest_files() {
 	cat >"$root/dhcp.sh" <<-'END'
 		#!/bin/sh
 		[ "$1" = bound ] || exit 0
+		ip link set eth0 mtu "${mtu:-1500}"
 		ip address add "$ip/$mask" dev eth0 && ip route add default via "$router"
 		echo "nameserver $dns" >/etc/resolv.conf
 	END
 	cat >"$root/user-data.sh" <<-'END'
-		journalctl -f -o cat -u kubelet -u kube-proxy -u pod-network --grep '^[^IW]' &
+		journalctl -f -o cat -u kubelet -u kube-proxy -u pod-network -u berth-csi --grep '^[^IW]' &
 		sh /user-data &
 		until [ -e /etc/kubernetes/kubelet.conf ]; do sleep 1; done
 		for image in /images/*; do until ctr -n k8s.io images import --no-unpack "$image"; do sleep 1; done; done
@@ -59,7 +60,7 @@ write_guest_files() {
 # make_guest writes $LAB/worker.qcow2.
 make_guest() {
 	# shellcheck disable=SC2016 # expanded in the guest
-	guest "$LAB/worker.img" 'mount -t ext4 /dev/vda2 /mnt' \
+	guest "$LAB/worker.img" 'until mount -t ext4 /dev/[sv]da2 /mnt; do sleep 1; done' \
 		'for d in dev proc sys; do mount --move /$d /mnt/$d; done' 'exec switch_root /mnt /usr/bin/env PATH=/usr/sbin:/usr/bin /boot.sh'
 	cp -a "$(image_dir "$packages")" "$root"
 	mkdir -p "$root"/{mnt,sys,etc/systemd/system}

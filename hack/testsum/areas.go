@@ -56,7 +56,7 @@ var areas = []area{
 		"packs_activemq packs_etcd packs_mariadb packs_memcached packs_mongodb packs_rabbitmq packs_redis packs_zookeeper",
 	},
 	{"packs-brokers", "", "packs_kafka packs_rocketmq"},
-	{"packs-kubernetes", "", ""},
+	{"packs-kubernetes", "kubernetes", ""},
 	{"console", "", ""},
 	{"combinations", "", ""},
 }

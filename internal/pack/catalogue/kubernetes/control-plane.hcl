@@ -13,11 +13,11 @@ locals {
 }
 
 dynamic "load_balancer" {
-  when = var.address_pool != ""
+  when = var.address_pool != "" || var.public
   content {
     name         = pack.name
-    address_pool = var.address_pool
-    address      = var.endpoint
+    address_pool = var.address_pool != "" ? var.address_pool : null
+    address      = can(regex("^[0-9.]+$", var.endpoint)) ? var.endpoint : null
     listener "api" {
       protocol     = "tcp"
       port         = local.endpoint_port

@@ -1,14 +1,17 @@
 pack "kubernetes" {
   version     = "1.1.0"
-  description = "A Kubernetes cluster with a hosted control plane, and VMs as workers"
+  description = "A Kubernetes cluster with a hosted control plane, node pools, load balancers and volumes"
   category    = "Platforms"
   immutable   = ["etcd_members", "pool", "port", "pod_cidr", "service_cidr"]
   include     = ["network", "store", "backups", "tls"]
 
-  image { packages = ["etcd-server", "etcd-client", "socat", "curl"] }
+  image {
+    packages = ["etcd-server", "etcd-client", "socat", "curl"]
+    overlay  = var.driver
+  }
   network {
     name  = var.network == "" && local.needs_host ? "host" : var.network
-    allow = var.allow_from
+    allow = var.public && length(var.allow_from) > 0 ? concat(var.allow_from, ["load_balancer:${pack.name}"]) : var.allow_from
     ports = [local.port, pack.ports.metrics]
   }
   store {
@@ -87,9 +90,45 @@ pack "kubernetes" {
     on          = ["after-upgrade"]
   }
 
+  dynamic "action" {
+    when = local.cloud
+    content {
+      name        = "wait"
+      description = "Wait until the workers match node_pools (runs after each installation and upgrade)"
+      job         = "${pack.name}-cloud"
+      command     = ["/bin/sh", "/local/cloud.sh", "wait"]
+      timeout     = "12h"
+      on          = ["after-install", "after-upgrade"]
+    }
+  }
+  dynamic "action" {
+    when = local.cloud
+    content {
+      name        = "replace"
+      description = "Replace a worker of a node pool with a new VM, and drain it first"
+      job         = "${pack.name}-cloud"
+      command     = ["/bin/sh", "/local/cloud.sh", "replace"]
+      parameter "node" {
+        description = "Name of the node"
+        pattern     = "[a-z0-9-]{1,40}"
+      }
+    }
+  }
+  dynamic "action" {
+    when = local.cloud
+    content {
+      name        = "release"
+      description = "Delete the node pools' VMs and the services' load balancers (runs before the uninstallation)"
+      job         = "${pack.name}-cloud"
+      command     = ["/bin/sh", "/local/cloud.sh", "release"]
+      confirm     = "All pods of the node pools stop, and services lose their addresses. An upgrade creates both again."
+      on          = ["before-uninstall"]
+    }
+  }
+
   notes = <<-END
-    Get access with: berth pack run -n ${pack.namespace} ${pack.name} kubeconfig > ${pack.name}.kubeconfig
-    Set the number of workers with: berth pack upgrade -n ${pack.namespace} ${pack.name} -set workers=2
+    Get access with: berth pack run -n ${pack.namespace} ${pack.name} kubeconfig${var.public ? " server=ADDRESS" : ""} > ${pack.name}.kubeconfig
+    ${var.public ? "Show that address with: berth get load_balancer -n ${pack.namespace} ${pack.name}" : "The manual explains workers and outside access: berth pack show -readme kubernetes"}
   END
 }
 
@@ -102,6 +141,7 @@ locals {
   service_prefix = regex("^(.*)\\.0/", var.service_cidr)[0]
   # A load balancer may share a node with an API server, which has its port on all addresses.
   endpoint_port = var.endpoint_port != 0 ? var.endpoint_port : var.address_pool != "" ? pack.ports.balancer : local.port
+  cloud         = var.credentials != ""
   needs_host    = var.workers > 0 || var.address_pool != ""
   # A project's limits allow a memory_max of twice the reservation, so tasks reserve more on a tenant network.
   bursts = pack.network == "host"

@@ -69,6 +69,16 @@ variable "address_pool" {
   }
 }
 
+variable "public" {
+  type        = bool
+  description = "On a tenant network: give the API servers a load balancer with a floating IP, which admits every client"
+  default     = false
+  validation {
+    condition     = !var.public || !(var.workers > 0 || var.address_pool != "" || var.network == "host")
+    error_message = "public needs a tenant network; on the nodes' network, set address_pool"
+  }
+}
+
 variable "endpoint_port" {
   type        = number
   description = "Port of the endpoint. 0 selects the first free port from 8443 with address_pool, and otherwise the API servers' port"
@@ -113,7 +123,7 @@ variable "size" {
 
 variable "pool" {
   type        = string
-  description = "Storage pool of the volumes"
+  description = "Storage pool of etcd, of the node pools' disks, and of the storage class berth"
   default     = "local"
 }
 
@@ -137,13 +147,85 @@ variable "service_cidr" {
   }
 }
 
+variable "credentials" {
+  type        = string
+  description = "Variable with the items address, token and ca, with which the cluster creates workers, load balancers and volumes in its project"
+  default     = ""
+  validation {
+    condition     = can(regex("^[A-Za-z0-9._/-]{0,128}$", var.credentials))
+    error_message = "use the path of a variable"
+  }
+  validation {
+    condition     = var.credentials == "" || var.driver != ""
+    error_message = "add the program berth-kubernetes with -upload driver=PATH"
+  }
+  validation {
+    condition     = var.credentials == "" || !(var.workers > 0 || var.address_pool != "" || var.network == "host")
+    error_message = "node pools need a tenant network, but workers, address_pool or network selects the nodes' network"
+  }
+}
+
+variable "driver" {
+  type        = string
+  description = "The program berth-kubernetes. Set it with -upload driver=PATH"
+  default     = ""
+}
+
+variable "node_pools" {
+  type = map(object({
+    count        = number
+    image        = optional(string, "debian-12")
+    size         = optional(string, "medium")
+    disk_gib     = optional(number, 20)
+    labels       = optional(map(string), {})
+    taints       = optional(list(string), [])
+    host_pool    = optional(string, "")
+    max_per_host = optional(number, 0)
+  }))
+  description = "Workers on the tenant network, such as { general = { count = 3 } }"
+  default     = {}
+  validation {
+    condition     = length(var.node_pools) == 0 || var.credentials != ""
+    error_message = "set credentials; see berth pack show -readme kubernetes"
+  }
+  validation {
+    condition     = length([for name, p in var.node_pools : name if !can(regex("^[a-z]([a-z0-9-]{0,13}[a-z0-9])?$", name))]) == 0
+    error_message = "name a pool with at most 15 lower-case letters, digits and hyphens"
+  }
+  validation {
+    condition = length([
+      for p in var.node_pools : p
+      if !can(regex("^(1?[0-9]{1,2}|2[0-4][0-9]|250) [1-9][0-9]{0,5} [0-9]{1,3}$", "${p.count} ${p.disk_gib} ${p.max_per_host}"))
+    ]) == 0
+    error_message = "use whole numbers: from 0 to 250 for count, from 1 for disk_gib, and from 0 for max_per_host"
+  }
+  validation {
+    condition     = length([for p in var.node_pools : p if !can(regex("^[A-Za-z0-9._/:@-]+ [a-z0-9._-]+ [A-Za-z0-9._-]*$", "${p.image} ${p.size} ${p.host_pool}"))]) == 0
+    error_message = "use the names of a cluster image, a VM size and one of Berth's node pools"
+  }
+  validation {
+    condition = length(flatten([for p in var.node_pools : [
+      for key, value in p.labels : key
+      if !can(regex("^([a-z0-9][a-z0-9.-]*/)?[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?=([A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?)?$", "${key}=${value}")) ||
+      can(regex("(^|\\.)(kubernetes\\.io|k8s\\.io|berth\\.local)/", key))
+    ]])) == 0
+    error_message = "use valid labels outside the domains kubernetes.io, k8s.io and berth.local"
+  }
+  validation {
+    condition = length(flatten([for p in var.node_pools : [
+      for taint in p.taints : taint if !can(regex("^[A-Za-z0-9][A-Za-z0-9./_-]*(=[A-Za-z0-9._-]{0,63})?:(NoSchedule|PreferNoSchedule|NoExecute)$", taint))
+    ]])) == 0
+    error_message = "write a taint as KEY=VALUE:EFFECT, such as dedicated=gpu:NoSchedule"
+  }
+}
+
 variable "workers" {
   type        = number
-  description = "Number of VMs that run pods"
+  description = "Number of VMs that run pods on the nodes' network. On a tenant network, use node_pools"
   default     = 0
   validation {
     condition     = !(var.workers > 0 || var.address_pool != "") || contains(["", "host"], var.network)
-    error_message = "workers and address_pool need the nodes' network; set network=host"
+    error_message = "workers and address_pool need the nodes' network; use node_pools and public"
   }
   validation {
     condition     = var.workers >= 0 && var.workers <= 250 && floor(var.workers) == var.workers

@@ -1,0 +1,97 @@
+package controllers
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/berthd/berth/problem"
+)
+
+// serveActions answers the pack's actions. The status 202 means that the request must be repeated, and 409 that it has failed.
+func serveActions(ctx context.Context, listener net.Listener, p *pools, c *cloud) error {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST /wait", func(w http.ResponseWriter, _ *http.Request) {
+		if p.isReleased() {
+			stop(errors.New("restarting after an uninstallation that did not finish"))
+			respond(w, []string{"restarting the controllers"}, nil)
+			return
+		}
+		pending, err := p.reconcile(ctx)
+		respond(w, pending, err)
+	})
+	mux.HandleFunc("POST /replace/{node}", func(w http.ResponseWriter, r *http.Request) {
+		respond(w, nil, p.replace(ctx, r.PathValue("node")))
+	})
+	mux.HandleFunc("POST /release", func(w http.ResponseWriter, _ *http.Request) {
+		p.release()
+		balancers, balancerErr := c.release(ctx)
+		pending, err := p.reconcile(ctx)
+		for _, name := range balancers {
+			pending = append(pending, "deleting the load balancer "+name)
+		}
+		respond(w, pending, errors.Join(balancerErr, err))
+	})
+	server := &http.Server{Handler: mux, ReadHeaderTimeout: time.Minute}
+	context.AfterFunc(ctx, func() { server.Close() })
+	if err := server.Serve(listener); ctx.Err() == nil {
+		return err
+	}
+	return context.Cause(ctx)
+}
+
+func respond(w http.ResponseWriter, pending []string, err error) {
+	if err != nil {
+		pending = []string{err.Error()}
+	}
+	switch {
+	case isRefusal(err):
+		w.WriteHeader(http.StatusConflict)
+	case len(pending) > 0:
+		w.WriteHeader(http.StatusAccepted)
+	}
+	fmt.Fprint(w, strings.Join(pending, "\n"))
+}
+
+// isRefusal reports whether a user must act on an error.
+func isRefusal(err error) bool {
+	p, ok := errors.AsType[*problem.Error](err)
+	if !ok {
+		return false
+	}
+	switch p.Kind {
+	case problem.Invalid, problem.NotFound, problem.Denied, problem.Unauthenticated, problem.Exhausted, problem.Unsupported:
+		return true
+	}
+	return false
+}
+
+func (p *pools) replace(ctx context.Context, name string) error {
+	inv, err := p.observe(ctx)
+	switch {
+	case err != nil:
+		return err
+	case inv.nodes[name] == nil:
+		return problem.New(problem.NotFound, "", "no node pool has the node %q", name).WithRemedy("see kubectl get nodes")
+	}
+	return p.patchNode(ctx, name, `{"metadata":{"annotations":{%q:"true"}}}`, replaceAnnotation)
+}
+
+// release makes the controller delete all workers.
+func (p *pools) release() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.released = true
+}
+
+func (p *pools) isReleased() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.released
+}
