@@ -91,7 +91,7 @@ func runController(ctx context.Context, configFile, credentialsFile, kubeconfig 
 		return fmt.Errorf("connecting to Berth: %w", err)
 	}
 	defer api.Close()
-	network, err := project.Network(connecting, api, cfg.Name)
+	network, groups, err := project.Network(connecting, api, cfg.Name+"-cloud")
 	if err != nil {
 		return err
 	}
@@ -105,8 +105,8 @@ func runController(ctx context.Context, configFile, credentialsFile, kubeconfig 
 	defer server.Close()
 	go server.Serve(downloads) //nolint:errcheck // the task's check notices a closed port
 	return controllers.Run(ctx, controllers.Config{
-		API: api, Kubeconfig: kubeconfig, Pools: cfg.Pools, Actions: actions, Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
-		Cluster: nodepool.Cluster{Name: cfg.Name, Network: network, SecurityGroups: cfg.SecurityGroups, StoragePool: cfg.StoragePool, Script: script},
+		API: api, Kubeconfig: kubeconfig, Pools: cfg.Pools, Actions: actions, ReleasedFile: cfg.Socket + ".released", Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
+		Cluster: nodepool.Cluster{Name: cfg.Name, Network: network, SecurityGroups: append(groups, cfg.SecurityGroups...), StoragePool: cfg.StoragePool, Script: script},
 	})
 }
 

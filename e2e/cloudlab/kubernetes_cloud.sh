@@ -30,7 +30,13 @@ enter_cloud() {
 store_token() { berth var put k8s-cloud address="$BERTH_ADDR" ca=@"$BERTH_CACERT" token=@"$1"; }
 
 # tenant COMMAND... runs berth with a developer's rights in the project.
-tenant() { BERTH_TOKEN=$(<"$LAB/k8s.token") berth "$@"; }
+tenant() { BERTH_TOKEN=$(<"$LAB/k8s.token") timeout 40m berth "$@"; }
+
+# omits REGEXP COMMAND... succeeds if the command does, and prints no match.
+omits() {
+	local out
+	out=$("${@:2}") && ! grep -E -- "$1" <<<"$out"
+}
 
 # connect writes a kubeconfig for the API's floating IP.
 connect() {

@@ -45,6 +45,8 @@ write_guest_files() {
 	END
 	cat >"$root/user-data.sh" <<-'END'
 		journalctl -f -o cat -u kubelet -u kube-proxy -u pod-network -u berth-csi --grep '^[^IW]' &
+		mkdir -p /etc/acpi/PWRF && printf '#!/bin/sh\nbusybox poweroff -f\n' | install /dev/stdin /etc/acpi/PWRF/00000080
+		busybox acpid # without udev, systemd does not see the power button
 		sh /user-data &
 		until [ -e /etc/kubernetes/kubelet.conf ]; do sleep 1; done
 		for image in /images/*; do until ctr -n k8s.io images import --no-unpack "$image"; do sleep 1; done; done

@@ -75,12 +75,16 @@ for vm in "$first" "$second"; do
 	attachment "$vm"
 	prints "^$(vm_field "$vm" '{{.host}}')$" berth volume status -t '{{.node_name}}' "$volume"
 	prints "$volume" berth vm status "$vm"
-	kubectl delete volumeattachment data
+	kubectl delete --timeout 5m volumeattachment data
 done
+owner=$(kubectl get pv -o 'jsonpath={.items[0].metadata.annotations.berth\.local/cluster}')
+kubectl annotate pv --all --overwrite berth.local/cluster=original
 kubectl patch pvc data -p '{"spec":{"resources":{"requests":{"storage":"64Mi"}}}}'
+until_true prints 'belongs to another cluster' kubectl describe pvc data
+kubectl annotate pv --all --overwrite berth.local/cluster="$owner"
 until_true prints FileSystemResizePending kubectl describe pvc data
 prints '^64$' berth volume status -t '{{.state.size_mib}}' "$volume"
-kubectl delete pvc data many
+kubectl delete --timeout 5m pvc data many
 until_true prints "$volume" berth recycle list
 
 say 'A service gets a load balancer for the node ports'
@@ -89,8 +93,8 @@ kubectl patch service dns --type json -p '[{"op":"replace","path":"/spec/ports/0
 until_true prints '^203\.0\.113\.' service_address dns
 kubectl create -f - <<<'{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: LoadBalancer, loadBalancerIP: 10.64.2.9, ports: [{port: 80}]}}'
 until_true prints 'web-.* tcp://10.64.2.9:80' berth get load_balancer
-kubectl delete service web
-until_true eval '! prints web- berth get load_balancer'
+kubectl delete --timeout 5m service web
+until_true omits web- berth get load_balancer
 balancer=$(berth get load_balancer | grep -o 'k8s-[0-9a-f]*-dns-[0-9a-f]*' | first_line)
 backends() { berth describe load_balancer "$balancer"; }
 prints "\"$(vm_field "$second" '{{index .addresses 0}}'):3[0-9]{4}\"" backends
@@ -113,7 +117,7 @@ wait $upgrade || fail "$(<"$LAB/upgrade.log")"
 cat "$LAB/upgrade.log"
 prints "^node/$(vms)$" eval 'kubectl get nodes -o name | paste -sd " "'
 until_true prints "\[\"$(vm_field "$(vms)" '{{index .addresses 0}}'):3[0-9]{4}\"\]" backends
-! prints '\.root' berth recycle list || fail "the workers' disks use the quota"
+omits '\.root' berth recycle list || fail "the workers' disks use the quota"
 
 say "An administrator's token is refused"
 store_token <(echo "$BERTH_TOKEN")
@@ -121,7 +125,9 @@ until_true prints 'must be limited to the project' berth job logs k8s-cloud
 store_token "$LAB/k8s.token"
 until_true ready k8s-cloud 1
 
-say 'The uninstallation deletes the VMs and the load balancers'
+say 'The uninstallation deletes the VMs and the load balancers without an API server'
+berth job stop k8s
 show tenant pack uninstall k8s -yes
-[ -z "$(vms)" ] || fail 'a VM remains'
-until_true eval '! prints k8s berth get load_balancer'
+omits . vms || fail 'a VM remains'
+omits '\.root' berth recycle list || fail "the workers' disks use the quota"
+until_true omits k8s berth get load_balancer

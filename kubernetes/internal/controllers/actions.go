@@ -4,43 +4,47 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
+	"os"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/berthd/berth/problem"
 )
 
 // serveActions answers the pack's actions. The status 202 means that the request must be repeated, and 409 that it has failed.
-func serveActions(ctx context.Context, listener net.Listener, p *pools, c *cloud) error {
+func serveActions(ctx context.Context, p *pools, c *cloud, leading *atomic.Bool) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /wait", func(w http.ResponseWriter, _ *http.Request) {
-		if p.isReleased() {
-			stop(errors.New("restarting after an uninstallation that did not finish"))
-			respond(w, []string{"restarting the controllers"}, nil)
-			return
+		switch {
+		case p.isReleased():
+			respond(w, []string{"restarting the controllers"}, os.Remove(p.ReleasedFile))
+			stop(errors.New("restarting to create the released workers and load balancers again"))
+		case !leading.Load():
+			respond(w, []string{"waiting for the API server and the controllers' lease"}, nil)
+		default:
+			pending, err := p.reconcile(ctx)
+			respond(w, pending, err)
 		}
-		pending, err := p.reconcile(ctx)
-		respond(w, pending, err)
 	})
 	mux.HandleFunc("POST /replace/{node}", func(w http.ResponseWriter, r *http.Request) {
 		respond(w, nil, p.replace(ctx, r.PathValue("node")))
 	})
 	mux.HandleFunc("POST /release", func(w http.ResponseWriter, _ *http.Request) {
-		p.release()
-		balancers, balancerErr := c.release(ctx)
-		pending, err := p.reconcile(ctx)
-		for _, name := range balancers {
-			pending = append(pending, "deleting the load balancer "+name)
+		if err := os.WriteFile(p.ReleasedFile, nil, 0o600); err != nil {
+			respond(w, nil, err)
+			return
 		}
-		respond(w, pending, errors.Join(balancerErr, err))
+		balancers, balancerErr := c.release(ctx)
+		workers, err := p.release(ctx)
+		respond(w, append(balancers, workers...), errors.Join(balancerErr, err))
 	})
 	server := &http.Server{Handler: mux, ReadHeaderTimeout: time.Minute}
 	context.AfterFunc(ctx, func() { server.Close() })
-	if err := server.Serve(listener); ctx.Err() == nil {
+	if err := server.Serve(p.Actions); ctx.Err() == nil {
 		return err
 	}
 	return context.Cause(ctx)
@@ -81,17 +85,4 @@ func (p *pools) replace(ctx context.Context, name string) error {
 		return problem.New(problem.NotFound, "", "no node pool has the node %q", name).WithRemedy("see kubectl get nodes")
 	}
 	return p.patchNode(ctx, name, `{"metadata":{"annotations":{%q:"true"}}}`, replaceAnnotation)
-}
-
-// release makes the controller delete all workers.
-func (p *pools) release() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.released = true
-}
-
-func (p *pools) isReleased() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.released
 }

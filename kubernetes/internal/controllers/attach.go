@@ -64,6 +64,9 @@ func (v *volumes) publish(ctx context.Context, a *storagev1.VolumeAttachment) er
 		return errors.New("inline volumes are not supported")
 	}
 	pv, err := v.kube.CoreV1().PersistentVolumes().Get(ctx, *a.Spec.Source.PersistentVolumeName, metav1.GetOptions{})
+	if err == nil {
+		err = v.checkOwner(pv)
+	}
 	if err != nil {
 		return err
 	}

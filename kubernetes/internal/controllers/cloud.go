@@ -24,9 +24,9 @@ import (
 type cloud struct {
 	api             *client.Client
 	network, prefix string
+	released        func() bool
 
-	mu       sync.Mutex
-	released bool
+	mu sync.Mutex
 }
 
 func (*cloud) Initialize(cloudprovider.ControllerClientBuilder, <-chan struct{}) {}
@@ -68,7 +68,7 @@ func (c *cloud) set(ctx context.Context, s *corev1.Service, nodes []*corev1.Node
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.released {
+	if c.released() {
 		return nil, errors.New("the cluster is being uninstalled")
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
@@ -100,14 +100,13 @@ func (c *cloud) EnsureLoadBalancerDeleted(ctx context.Context, _ string, s *core
 	return deleteResource(ctx, c.api, resource.LoadBalancer.Name, balancer.Name(c.prefix, s))
 }
 
-// release deletes all of the cluster's load balancers, prevents new ones, and returns the names of those that remain.
+// release deletes all of the cluster's load balancers, and describes those that remain.
 func (c *cloud) release(ctx context.Context) (remaining []string, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.released = true
 	all, err := project.List(ctx, c.api, resource.LoadBalancer.Name, c.prefix)
 	for _, r := range all {
-		remaining, err = append(remaining, r.GetName()), errors.Join(err, deleteResource(ctx, c.api, r.GetKind(), r.GetName()))
+		remaining, err = append(remaining, "deleting the load balancer "+r.GetName()), errors.Join(err, deleteResource(ctx, c.api, r.GetKind(), r.GetName()))
 	}
 	return remaining, err
 }

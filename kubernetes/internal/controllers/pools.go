@@ -25,8 +25,6 @@ import (
 const (
 	// replaceAnnotation on a node requests its replacement.
 	replaceAnnotation = "berth.local/replace"
-	// joinTimeout is the lifetime of a bootstrap token. A VM that has not joined by then is replaced.
-	joinTimeout = 2 * time.Hour
 
 	busyInterval = 5 * time.Second
 	idleInterval = 5 * time.Minute
@@ -38,8 +36,9 @@ type pools struct {
 	kube kubernetes.Interface
 	wake chan struct{}
 
-	mu       sync.Mutex
-	released bool
+	mu sync.Mutex
+	// known has the workers whose disks have not been destroyed.
+	known map[string]bool
 }
 
 // inventory holds a cluster's VMs and their nodes by name.
@@ -97,14 +96,18 @@ func (p *pools) observe(ctx context.Context) (*inventory, error) {
 	if err != nil {
 		return nil, err
 	}
+	return p.withVMs(ctx, nodes.Items)
+}
+
+func (p *pools) withVMs(ctx context.Context, nodes []corev1.Node) (*inventory, error) {
 	vms, err := project.List(ctx, p.API, resource.VM.Name, p.Cluster.Prefix())
 	if err != nil {
 		return nil, err
 	}
 	inv := &inventory{vms: map[string]*berthv1.Resource{}, nodes: map[string]*corev1.Node{}}
-	for i, n := range nodes.Items {
+	for i, n := range nodes {
 		if n.Spec.ProviderID == "berth://"+n.Name {
-			inv.nodes[n.Name] = &nodes.Items[i]
+			inv.nodes[n.Name] = &nodes[i]
 		}
 	}
 	for _, vm := range vms {
@@ -117,8 +120,6 @@ func (p *pools) observe(ctx context.Context) (*inventory, error) {
 		if n := inv.nodes[w.Name]; n != nil {
 			w.Joined, w.Ready, w.Draining = true, isReady(n), metav1.HasAnnotation(n.ObjectMeta, drainAnnotation)
 			w.Outdated = w.Outdated || metav1.HasAnnotation(n.ObjectMeta, replaceAnnotation)
-		} else if time.Since(vm.GetCreateTime().AsTime()) > joinTimeout {
-			w.Outdated = true
 		}
 		inv.workers = append(inv.workers, w)
 	}
@@ -135,15 +136,18 @@ func (p *pools) reconcile(ctx context.Context) (pending []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := p.destroyDisks(ctx, inv); err != nil {
+		return nil, err
+	}
 	step := func(text string, stepErr error) { pending, err = append(pending, text), errors.Join(err, stepErr) }
 	for name := range inv.nodes {
 		if inv.vms[name] == nil {
-			step("deleting the node "+name, p.forget(ctx, name))
+			step("deleting the node "+name, ignoreNotFound(p.kube.CoreV1().Nodes().Delete(ctx, name, metav1.DeleteOptions{})))
 		}
 	}
 	counts := map[string]int{}
 	for name, pool := range p.Pools {
-		if !p.released {
+		if !p.isReleased() {
 			counts[name] = pool.Count
 		}
 	}
@@ -200,9 +204,7 @@ func (p *pools) create(ctx context.Context, pool string) error {
 	token, err := secrets.Create(ctx, &corev1.Secret{
 		ObjectMeta: metav1.ObjectMeta{Name: "bootstrap-token-" + id, Labels: map[string]string{vmLabel: name}},
 		Type:       corev1.SecretTypeBootstrapToken,
-		StringData: map[string]string{
-			"token-id": id, "token-secret": secret, "usage-bootstrap-authentication": "true", "expiration": time.Now().Add(joinTimeout).UTC().Format(time.RFC3339),
-		},
+		StringData: map[string]string{"token-id": id, "token-secret": secret, "usage-bootstrap-authentication": "true"},
 	}, metav1.CreateOptions{})
 	if err != nil {
 		return err
@@ -233,21 +235,4 @@ func (p *pools) revokeTokens(ctx context.Context, inv *inventory) error {
 		}
 	}
 	return err
-}
-
-// forget deletes the node of a deleted VM, and destroys the VM's own disks, which would count against the quota.
-func (p *pools) forget(ctx context.Context, name string) error {
-	bin, err := p.API.Recycle.ListRetainedDisks(ctx, &berthv1.ListRetainedDisksRequest{})
-	if err != nil {
-		return err
-	}
-	for _, d := range bin.GetDisks() {
-		if d.GetVolume() == name+"."+resource.RootDisk || d.GetVolume() == name+"._state" {
-			// The disk may be on a host that is down. It then expires in the recycle bin.
-			if _, err := p.API.Recycle.DeleteRetainedDisk(ctx, &berthv1.DeleteRetainedDiskRequest{DiskId: d.GetId()}); err != nil {
-				p.Log.Warn("cannot destroy a deleted worker's disk", "volume", d.GetVolume(), "error", err)
-			}
-		}
-	}
-	return ignoreNotFound(p.kube.CoreV1().Nodes().Delete(ctx, name, metav1.DeleteOptions{}))
 }

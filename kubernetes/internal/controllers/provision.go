@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -107,6 +108,14 @@ func (v *volumes) Provision(ctx context.Context, o provisioning.ProvisionOptions
 
 func storage(bytes int64) corev1.ResourceList {
 	return corev1.ResourceList{corev1.ResourceStorage: *quantity.NewQuantity(bytes, quantity.BinarySI)}
+}
+
+// checkOwner refuses a volume of another cluster. A restored copy has the claims of its original, which may still run.
+func (v *volumes) checkOwner(pv *corev1.PersistentVolume) error {
+	if owner := pv.Annotations[clusterAnnotation]; owner != "" && owner != v.Cluster.ID {
+		return fmt.Errorf("the volume belongs to another cluster; to use it here, run: kubectl annotate pv %s %s-", pv.Name, clusterAnnotation)
+	}
+	return nil
 }
 
 func (v *volumes) Delete(ctx context.Context, pv *corev1.PersistentVolume) error {

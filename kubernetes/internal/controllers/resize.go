@@ -21,7 +21,10 @@ func (v *volumes) resize(ctx context.Context, claim *corev1.PersistentVolumeClai
 	if err != nil || pv.Spec.CSI == nil || pv.Spec.CSI.Driver != csidriver.Name {
 		return err
 	}
-	resp, err := v.driver.ControllerExpandVolume(ctx, &csi.ControllerExpandVolumeRequest{VolumeId: pv.Spec.CSI.VolumeHandle, CapacityRange: &csi.CapacityRange{RequiredBytes: want.Value()}})
+	var resp *csi.ControllerExpandVolumeResponse
+	if err = v.checkOwner(pv); err == nil {
+		resp, err = v.driver.ControllerExpandVolume(ctx, &csi.ControllerExpandVolumeRequest{VolumeId: pv.Spec.CSI.VolumeHandle, CapacityRange: &csi.CapacityRange{RequiredBytes: want.Value()}})
+	}
 	condition := corev1.PersistentVolumeClaimCondition{Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now()}
 	if err != nil {
 		condition.Type, condition.Message = corev1.PersistentVolumeClaimControllerResizeError, err.Error()

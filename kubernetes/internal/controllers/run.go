@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -19,12 +20,12 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	"k8s.io/client-go/tools/leaderelection"
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
+	"k8s.io/client-go/util/cert"
 	"k8s.io/cloud-provider/controllers/service"
 	controllermetrics "k8s.io/component-base/metrics/prometheus/controllers"
 	provisioning "sigs.k8s.io/sig-storage-lib-external-provisioner/v13/controller"
 
 	"github.com/berthd/berth/client"
-	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/kubernetes/internal/balancer"
 	"github.com/berthd/berth/kubernetes/internal/csidriver"
 	"github.com/berthd/berth/kubernetes/internal/nodepool"
@@ -42,7 +43,9 @@ type Config struct {
 	Pools   map[string]nodepool.Pool
 	// Actions receives the requests of the pack's actions.
 	Actions net.Listener
-	Log     *slog.Logger
+	// ReleasedFile exists from the action "release" until the next "wait". Meanwhile, nothing is created.
+	ReleasedFile string
+	Log          *slog.Logger
 }
 
 // Run runs the controllers while it holds their lease. It returns when ctx is cancelled or the lease is lost.
@@ -56,13 +59,17 @@ func Run(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return err
 	}
-	uid, err := systemUID(ctx, kube, cfg.Log)
+	ca, err := cert.ParseCertsPEM(rest.CAData)
 	if err != nil {
 		return err
 	}
-	cfg.Cluster.ID = nodepool.ClusterID(cfg.Cluster.Name, uid)
+	cfg.Cluster.ID = nodepool.ClusterID(cfg.Cluster.Name, string(ca[0].RawSubjectPublicKeyInfo))
+	workers := &pools{Config: cfg, kube: kube, wake: make(chan struct{}, 1), known: map[string]bool{}}
+	provider := &cloud{api: cfg.API, network: cfg.Cluster.Network, prefix: balancer.Prefix(cfg.Cluster.Name, cfg.Cluster.ID), released: cfg.isReleased}
 	running, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
+	var leading atomic.Bool
+	go func() { stop(serveActions(running, workers, provider, &leading)) }()
 	leaderelection.RunOrDie(running, leaderelection.LeaderElectionConfig{
 		Lock: &resourcelock.LeaseLock{
 			LeaseMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceSystem, Name: "berth-kubernetes"},
@@ -71,7 +78,12 @@ func Run(ctx context.Context, cfg Config) error {
 		// The lease outlasts the replacement of a single API server.
 		LeaseDuration: 90 * time.Second, RenewDeadline: 75 * time.Second, RetryPeriod: 5 * time.Second, ReleaseOnCancel: true,
 		Callbacks: leaderelection.LeaderCallbacks{
-			OnStartedLeading: func(ctx context.Context) { stop(lead(ctx, cfg, kube)) },
+			OnStartedLeading: func(ctx context.Context) {
+				leading.Store(true)
+				if err := lead(ctx, workers, provider); err != nil {
+					stop(err)
+				}
+			},
 			OnStoppedLeading: func() { stop(errors.New("the controllers' lease has expired")) },
 		},
 	})
@@ -81,33 +93,16 @@ func Run(ctx context.Context, cfg Config) error {
 	return context.Cause(running)
 }
 
-// systemUID waits for an API server, and returns the UID of the namespace kube-system.
-func systemUID(ctx context.Context, kube kubernetes.Interface, log *slog.Logger) (id string, err error) {
-	err = delay.Until(ctx, 2*time.Second, func() (bool, error) {
-		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-		defer cancel()
-		ns, err := kube.CoreV1().Namespaces().Get(ctx, metav1.NamespaceSystem, metav1.GetOptions{})
-		if err != nil {
-			log.Info("waiting for the API server", "error", err)
-			return false, nil
-		}
-		id = string(ns.UID)
-		return true, nil
-	})
-	return id, err
-}
-
-func lead(ctx context.Context, cfg Config, kube kubernetes.Interface) error {
+func lead(ctx context.Context, workers *pools, provider *cloud) error {
+	cfg, kube := workers.Config, workers.kube
 	if err := installDriver(ctx, kube, cfg.Cluster.StoragePool); err != nil {
 		return fmt.Errorf("installing the CSI driver: %w", err)
 	}
-	factory, driver := informers.NewSharedInformerFactory(kube, 0), &csidriver.Controller{API: cfg.API}
-	provider := &cloud{api: cfg.API, network: cfg.Cluster.Network, prefix: balancer.Prefix(cfg.Cluster.Name, cfg.Cluster.ID)}
+	factory, driver := informers.NewSharedInformerFactory(kube, 12*time.Hour), &csidriver.Controller{API: cfg.API}
 	services, err := service.New(provider, kube, factory.Core().V1().Services(), factory.Core().V1().Nodes(), cfg.Cluster.Name, nil)
 	if err != nil {
 		return err
 	}
-	workers := &pools{Config: cfg, kube: kube, wake: make(chan struct{}, 1)}
 	if _, err := factory.Core().V1().Nodes().Informer().AddEventHandler(onChange(func(any) { workers.trigger() })); err != nil {
 		return err
 	}
@@ -122,16 +117,14 @@ func lead(ctx context.Context, cfg Config, kube kubernetes.Interface) error {
 		provisioning.ProvisionTimeout(callTimeout), provisioning.DeletionTimeout(callTimeout))
 
 	var wg sync.WaitGroup
-	defer wg.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	factory.Start(ctx.Done())
 	wg.Go(func() { services.Run(ctx, 2, controllermetrics.NewControllerManagerMetrics("berth")) })
 	wg.Go(func() { claims.Run(ctx) })
 	wg.Go(func() { attacher(ctx) })
 	wg.Go(func() { resizer(ctx) })
 	wg.Go(func() { workers.run(ctx) })
-	return serveActions(ctx, cfg.Actions, workers, provider)
+	wg.Wait()
+	return nil
 }
 
 func onChange(f func(any)) cache.ResourceEventHandler {

@@ -72,7 +72,7 @@ func (c *Controller) ControllerPublishVolume(ctx context.Context, q *csi.Control
 
 func (c *Controller) attach(ctx context.Context, v *berthv1.Volume, vm *berthv1.VMInfo) error {
 	switch {
-	case len(v.GetClaims()) > 0:
+	case len(v.GetClaims()) > 0 && v.GetNodeId() != "": // in a shared pool, the servers know whether the claimant can be fenced
 		return status.Errorf(codes.FailedPrecondition, "volume %s is in use by %s", v.GetName(), v.GetClaims()[0].GetAllocName())
 	case len(vm.GetDisks()) > maxVolumes:
 		return status.Errorf(codes.ResourceExhausted, "VM %s has reached its limit of %d volumes", vm.GetName(), maxVolumes)

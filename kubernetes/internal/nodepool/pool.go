@@ -45,10 +45,10 @@ type Cluster struct {
 	CA []byte `json:"-"`
 }
 
-// ClusterID returns the ID of an installation whose namespace kube-system has a UID.
-// A backup that is restored under another name has the same UID, but must not own the original's resources.
-func ClusterID(name, uid string) string {
-	return fmt.Sprintf("%.16x", sha256.Sum256([]byte(name+"/"+uid)))
+// ClusterID returns the ID of an installation whose CA has a public key.
+// A copy under another name may be given the same key, but must not own the original's resources.
+func ClusterID(name, key string) string {
+	return fmt.Sprintf("%.16x", sha256.Sum256([]byte(name+"/"+key)))
 }
 
 // Owner marks a VM as a worker. Resources have no labels, so it is the second line of the user data.

@@ -46,7 +46,7 @@ func TestOwner(t *testing.T) {
 }
 
 func TestClusterID(t *testing.T) {
-	if id := ClusterID("k8s", "uid"); id == ClusterID("k8s-copy", "uid") || id == ClusterID("k8s", "other") {
+	if id := ClusterID("k8s", "key"); id == ClusterID("k8s-copy", "key") || id == ClusterID("k8s", "other") {
 		t.Error("a restored copy or a later cluster has the same ID")
 	}
 }

@@ -76,18 +76,18 @@ func checkCaller(caller *berthv1.Caller, namespace string) error {
 	return nil
 }
 
-// Network returns the tenant network of a job.
-func Network(ctx context.Context, api *client.Client, name string) (string, error) {
+// Network returns the tenant network of a job, and its security groups there.
+func Network(ctx context.Context, api *client.Client, name string) (network string, groups []string, err error) {
 	job, err := api.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: name})
 	if err != nil {
-		return "", err
+		return "", nil, err
 	}
 	for _, g := range job.GetGroups() {
 		if attachments := g.GetNetwork().GetAttachments(); len(attachments) > 0 {
-			return attachments[0].GetNetwork(), nil
+			return attachments[0].GetNetwork(), attachments[0].GetSecurityGroups(), nil
 		}
 	}
-	return "", errors.New("node pools need a tenant network; install the pack in a project that has one, or set network")
+	return "", nil, errors.New("node pools need a tenant network; install the pack in a project that has one, or set network")
 }
 
 // List returns the resources of a kind whose names have a prefix.

@@ -4,7 +4,7 @@ locals {
   cloud_config = {
     namespace       = pack.namespace
     name            = pack.name
-    security_groups = [pack.name, "${pack.name}-node-ports"]
+    security_groups = ["${pack.name}-node-ports"] # in addition to those of this job
     storage_pool    = var.pool
     pools           = var.node_pools
     script_file     = "/local/pool-worker.sh"

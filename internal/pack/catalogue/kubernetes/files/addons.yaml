@@ -85,6 +85,7 @@ spec:
     spec:
       serviceAccountName: coredns
       priorityClassName: system-cluster-critical
+      tolerations: [{operator: Exists}]
       dnsPolicy: Default
       containers:
         - name: coredns

@@ -7,7 +7,7 @@ cd /secrets
 request() {
 	shown=''
 	while :; do
-		reply=$(curl -s -X POST --unix-socket actions.sock -w '\n%{http_code}' "http://localhost/$1") || reply=$(printf 'waiting for the controllers\n202')
+		reply=$(curl -s --max-time 300 -X POST --unix-socket actions.sock -w '\n%{http_code}' "http://localhost/$1") || reply=$(printf 'waiting for the controllers\n202')
 		text=$(echo "$reply" | sed '$d')
 		case $(echo "$reply" | tail -n 1) in
 		200) return ;;
