@@ -38,7 +38,9 @@ attachment() {
 	END
 	until_true prints '^true$' kubectl get volumeattachment data -o 'jsonpath={.status.attached}'
 }
-claim() { kubectl create -f - <<<"{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: $1}, spec: {accessModes: [$2], resources: {requests: {storage: 32Mi}}}}"; }
+# Without the marker, kubectl would read the flow style as JSON.
+create() { printf -- '---\n%s\n' "$1" | kubectl create -f -; }
+claim() { create "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: $1}, spec: {accessModes: [$2], resources: {requests: {storage: 32Mi}}}}"; }
 
 say 'Install in a project, with its own token'
 enter_cloud 128MiB
@@ -63,7 +65,7 @@ second=$(output_of new_vm)
 join "$second"
 tenant pack run k8s wait
 [ "$lab_hosts" = h1 ] || [ "$(vm_field "$first" '{{.host}}')" != "$(vm_field "$second" '{{.host}}')" ] || fail 'the workers share a host'
-prints '^No resources' kubectl get secrets -n kube-system -l berth.local/vm
+prints '^No resources' kubectl get secrets -n kube-system -l "berth.local/vm in ($first,$second)"
 
 say 'A claim gets a volume, which grows, and follows its attachment to the other host'
 claim many ReadWriteMany
@@ -91,7 +93,7 @@ say 'A service gets a load balancer for the node ports'
 kubectl create service loadbalancer dns --tcp 53
 kubectl patch service dns --type json -p '[{"op":"replace","path":"/spec/ports/0/protocol","value":"UDP"}]'
 until_true prints '^203\.0\.113\.' service_address dns
-kubectl create -f - <<<'{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: LoadBalancer, loadBalancerIP: 10.64.2.9, ports: [{port: 80}]}}'
+create '{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: LoadBalancer, loadBalancerIP: 10.64.2.9, ports: [{port: 80}]}}'
 until_true prints 'web-.* tcp://10.64.2.9:80' berth get load_balancer
 kubectl delete --timeout 5m service web
 until_true omits web- berth get load_balancer
