@@ -44,7 +44,7 @@ write_guest_files() {
 		echo "nameserver $dns" >/etc/resolv.conf
 	END
 	cat >"$root/user-data.sh" <<-'END'
-		journalctl -f -o cat -u kubelet -u kube-proxy -u pod-network -u berth-csi --grep '^[^IW]' &
+		journalctl -f -o cat -u kubelet -u kube-proxy -u pod-network -u berth-csi --grep '^[^IW](?!.*from lister)' &
 		mkdir -p /etc/acpi/PWRF && printf '#!/bin/sh\nbusybox poweroff -f\n' | install /dev/stdin /etc/acpi/PWRF/00000080
 		busybox acpid # without udev, systemd does not see the power button
 		sh /user-data &

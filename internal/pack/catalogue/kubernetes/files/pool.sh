@@ -29,8 +29,10 @@ cat >/etc/kubernetes/overlay.sh <<-'END'
 		nodes=$(echo "$list" | jq -r '.items[] | select(.spec.podCIDR) | [.metadata.name, .spec.podCIDR, first(.status.addresses[]? | select(.type == "InternalIP").address)] | @tsv')
 	}
 	list_nodes
-	own=$(echo "$nodes" | grep "^$NODE[[:space:]]" | cut -f 2)
-	[ -n "$own" ]
+	until own=$(echo "$nodes" | grep "^$NODE[[:space:]]" | cut -f 2 | grep .); do
+		sleep 10
+		list_nodes
+	done
 	[ -e /sys/class/net/pods ] || ip link add pods address "$(mac_of "$own")" mtu $mtu up type vxlan id 1 dstport 8472 dev "$uplink" nolearning
 	ip address replace "${own%/*}/32" dev pods
 	jq -n --arg subnet "$own" --argjson mtu $mtu '{cniVersion: "1.0.0", name: "pods", plugins: [
