@@ -12,6 +12,8 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"sync"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -75,6 +77,7 @@ func (n Namespace) Do(f func() error) error {
 		return err
 	}
 	defer target.Close()
+	probeStack()
 	return onThread(func() error {
 		if err := unix.Setns(int(target.Fd()), unix.CLONE_NEWNET); err != nil {
 			return fmt.Errorf("entering %s: %w", n, err)
@@ -82,6 +85,13 @@ func (n Namespace) Do(f func() error) error {
 		return f()
 	})
 }
+
+// probeStack makes package net detect dual-stack support in the host's namespace. It does that once per process,
+// by binding loopback addresses. In a namespace without them, all later wildcard listeners would have only IPv4.
+var probeStack = sync.OnceFunc(func() {
+	abort := net.ListenConfig{Control: func(string, string, syscall.RawConn) error { return errors.ErrUnsupported }}
+	_, _ = abort.ListenPacket(context.Background(), "udp", ":0") // fails after the probe, before it binds
+})
 
 // Dial connects from the namespace to address, which must be IP:PORT.
 func (n Namespace) Dial(ctx context.Context, network, address string) (conn net.Conn, err error) {
