@@ -54,6 +54,7 @@ volume_of() { kubectl get pv "$(kubectl get pvc "$1" -o 'jsonpath={.spec.volumeN
 service_address() { kubectl get service "$1" -o 'jsonpath={.status.loadBalancer.ingress[0].ip}' | grep .; }
 
 # The directory of the pack, for a change that the binary does not have yet.
+# shellcheck disable=SC2034 # for the tests
 pack=${PACK_SOURCE:-kubernetes}
 # shellcheck disable=SC2034 # for the tests
 cloud_values=(-set size=1GiB -set public=true -set credentials=k8s-cloud -upload driver="$(command -v berth-kubernetes)")

@@ -10,6 +10,7 @@ berth image import blank "$LAB/blank.img"
 berth project create sanity >/dev/null
 export BERTH_NAMESPACE=sanity
 BERTH_TOKEN=$(berth project service-account create csi)
+export BERTH_TOKEN
 berth apply -f - <<'END'
 vm "worker" {
   image  = "blank"

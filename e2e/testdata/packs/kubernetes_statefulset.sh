@@ -41,7 +41,7 @@ host=$(vm_field "$before" '{{.host}}')
 show tenant pack run k8s replace node="$before"
 until_true prints '^store-0 +1/1' kubectl get pods
 after=$(node_of store-0)
-[ "$after" != "$before" ] && [ "$(vms)" = "$after" ] || fail "the pod runs on $after, and the VMs are $(vms)"
+[[ $after != "$before" && $(vms) = "$after" ]] || fail "the pod runs on $after, and the VMs are $(vms)"
 [ "$(vm_field "$after" '{{.host}}')" != "$host" ] || fail "both workers were on $host"
 until_true prints '^through-the-replacement$' fetch
 
