@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/berthd/berth/agent/internal/storage"
@@ -79,6 +80,7 @@ func (h *Host) configuration(m *berthv1.CephMember) string {
 		"log_file": h.path("log", "$name.log"), "mon_cluster_log_file": h.path("log", "cluster.log"), "mon_cluster_log_file_level": "info",
 		"mon_data": h.path("mon"), "mgr_data": h.path("mgr"), "mds_data": h.path("mds"), "mgr_module_path": h.path(modulesDir),
 		"auth_allow_insecure_global_id_reclaim": "false", "ms_bind_port_max": "7300",
+		"mon_data_avail_crit": strconv.FormatUint(h.space().criticalPercent(), 10),
 		// Berth sets the number of copies, and reports a lack of redundancy.
 		"mon_allow_pool_size_one": "true", "mon_warn_on_pool_no_redundancy": "false", "mon_warn_on_too_few_osds": "false",
 		// In Debian 13, the default of osd_class_dir is a relative path.

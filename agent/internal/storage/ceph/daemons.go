@@ -34,7 +34,7 @@ func (h *Host) supervise(ctx context.Context, m *berthv1.CephMember) error {
 	osds, err := h.osds()
 	errs := []error{err}
 	if exists(h.path("mon")) {
-		errs = append(errs, h.ensure(ctx, "ceph-mon", h.process("mon"), func() error { return nil }, "ceph-mon", "-i", m.GetHost()))
+		errs = append(errs, h.ensure(ctx, "ceph-mon", h.process("mon"), func() error { return h.space().checkMonitor() }, "ceph-mon", "-i", m.GetHost()))
 	} else if m.GetMonitor() && h.process("mon").Started() { // its store was deleted
 		errs = append(errs, stop(ctx, h.process("mon")))
 		h.problems.Delete("ceph-mon")
@@ -87,6 +87,9 @@ func (h *Host) ensure(ctx context.Context, name string, p storage.Daemon, prepar
 	if err == nil && d.State == daemon.Exited { // the report shows a daemon that keeps exiting
 		h.problems.Store(name, fmt.Sprintf("%s was restarted; its log is in %s", name, h.path("log")))
 		return nil
+	}
+	if err != nil { // Ceph's daemons write little to their standard error
+		err = fmt.Errorf("%w (Ceph's logs are in %s)", err, h.path("log"))
 	}
 	return h.note(name, err)
 }

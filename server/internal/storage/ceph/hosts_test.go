@@ -128,6 +128,9 @@ func TestNotReady(t *testing.T) {
 		"": func(s *berthv1.CephStatus, h *host, d *disk) {
 			s.Health, h.Problem, d.State = degraded, "the node is down", resource.DiskDown
 		},
+		"host a: no space": func(_ *berthv1.CephStatus, h *host, d *disk) {
+			d.State, d.Problem, h.Problem = resource.DiskPending, "timed out", "no space"
+		},
 		"preparing disk a:1":                             func(_ *berthv1.CephStatus, _ *host, d *disk) { d.State = resource.DiskPending },
 		"disk a:1: not empty":                            func(_ *berthv1.CephStatus, _ *host, d *disk) { d.State, d.Problem = resource.DiskPending, "not empty" },
 		"host a: no Ceph":                                func(_ *berthv1.CephStatus, h *host, d *disk) { d.State, h.Problem = resource.DiskPending, "no Ceph" },

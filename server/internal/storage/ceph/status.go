@@ -104,7 +104,7 @@ func notReady(status *berthv1.CephStatus) string {
 		}
 		for _, d := range h.GetDisks() {
 			switch pending := d.GetState() == resource.DiskPending && !d.GetRemoving() && !d.GetUndeclared(); {
-			case pending && d.GetProblem() != "":
+			case pending && d.GetProblem() != "" && h.GetProblem() == "": // without its monitor, a disk only times out
 				return fmt.Sprintf("disk %s:%s: %s", h.GetName(), d.GetName(), d.GetProblem())
 			case pending:
 				steps, joining = append(steps, fmt.Sprintf("preparing disk %s:%s", h.GetName(), d.GetName())), true

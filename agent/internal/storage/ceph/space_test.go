@@ -1,0 +1,23 @@
+package ceph
+
+import "testing"
+
+func TestMonitorSpace(t *testing.T) {
+	for _, tc := range []struct {
+		sizeGiB, freeMiB, percent uint64
+		starts                    bool
+	}{
+		{0, 0, 5, true}, // unknown: Ceph decides
+		{10, 700, 5, true},
+		{10, 600, 5, false},
+		{100, 3072, 2, true},
+		{100, 3071, 2, false},
+		{250, 10 << 10, 0, true},
+		{250, 2 << 10, 0, false},
+	} {
+		s := space{size: tc.sizeGiB << 30, free: tc.freeMiB << 20}
+		if err := s.checkMonitor(); s.criticalPercent() != tc.percent || (err == nil) != tc.starts {
+			t.Errorf("%+v: %d%%, %v", tc, s.criticalPercent(), err)
+		}
+	}
+}
