@@ -5,6 +5,7 @@ import (
 	"errors"
 	"hash/fnv"
 	"io"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -18,6 +19,9 @@ import (
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/state"
 )
+
+// maxCandidates is the number of nodes among which nodeIn chooses.
+const maxCandidates = 16
 
 // Stream exchanges frames with an agent. Close unblocks Send and Recv.
 type Stream interface {
@@ -154,12 +158,15 @@ func nodeIn(view *state.View, place volumerules.Place, seed string, accept func(
 		}
 		return "", refused(problem.New(problem.Conflict, "node", "the volume's node %s", reason).WithRemedy("try again when the node is ready"))
 	}
-	best, bestHash := "", uint32(0)
-	for n := range view.Nodes("") {
+	best, bestHash, candidates := "", uint32(0), 0
+	for n := range nodesAround(view, seed) {
 		if pool.Serves(n) && accept(n) {
 			h := fnv.New32a()
 			if _, _ = h.Write([]byte(n.GetId() + seed)); h.Sum32() >= bestHash {
 				best, bestHash = n.GetId(), h.Sum32()
+			}
+			if candidates++; candidates == maxCandidates {
+				break
 			}
 		} else if p := volumerules.NodePool(n, place.Pool).GetProblem(); p != "" {
 			reason = n.GetName() + ": " + p
@@ -169,6 +176,23 @@ func nodeIn(view *state.View, place volumerules.Place, seed string, accept func(
 		return "", refused(problem.New(problem.Conflict, "pool", "no node can use storage pool %s (%.300s)", place.Pool, reason).WithRemedy("see berth volume pools"))
 	}
 	return best, nil
+}
+
+// nodesAround iterates over all nodes by ID, from start and then from the first. Volume IDs are
+// distributed like node IDs, so they start at different nodes.
+func nodesAround(view *state.View, start string) iter.Seq[*berthv1.Node] {
+	return func(yield func(*berthv1.Node) bool) {
+		for n := range view.Nodes(start) {
+			if !yield(n) {
+				return
+			}
+		}
+		for n := range view.Nodes("") {
+			if n.GetId() >= start || !yield(n) {
+				return
+			}
+		}
+	}
 }
 
 // credentials returns the items of a variable, given as "NAMESPACE/NAME". owner is for errors.

@@ -19,6 +19,7 @@ const (
 	// writerWorkers allows for fences that each wait for a lease.
 	writerWorkers = 64
 	backupWorkers = 8
+	resync        = 10 * time.Minute
 )
 
 // Run runs the controllers for writers, backups, targets, pools and usage until ctx is cancelled. The leader runs
@@ -27,13 +28,8 @@ func (m *Manager) Run(ctx context.Context) {
 	m.renewed.Clear()
 	m.failures.Clear()
 	m.usage.surveyed.Clear()
-	writers := &controller.Controller[controller.Key]{
-		Name: "volume-writers", Log: m.cfg.Log, Workers: writerWorkers, MaxBackoff: writerPoll, Reconcile: m.reconcileWriters,
-		Sources: m.volumesWhere(func(v *berthv1.Volume) bool { return len(v.GetState().GetClaimNodes()) > 0 }),
-	}
-	writers.Sources = append(writers.Sources, m.changedNodes(m.volumesWithoutPool))
 	backups := &controller.Controller[controller.Key]{
-		Name: "volume-backups", Log: m.cfg.Log, Workers: backupWorkers, Resync: 10 * time.Minute, Reconcile: m.reconcileBackups,
+		Name: "volume-backups", Log: m.cfg.Log, Workers: backupWorkers, Resync: resync, Reconcile: m.reconcileBackups,
 		Sources: m.volumesWhere(func(v *berthv1.Volume) bool { return v.GetSpec().GetBackup().GetSchedule() != "" }),
 	}
 	usage := &controller.Controller[struct{}]{Name: "volume-usage", Log: m.cfg.Log, Reconcile: m.pollUsage, Sources: []controller.Source[struct{}]{controller.Once}}
@@ -47,7 +43,7 @@ func (m *Manager) Run(ctx context.Context) {
 		}.Run},
 	}
 	var wg sync.WaitGroup
-	for _, run := range []func(context.Context){writers.Run, backups.Run, targets.Run, usage.Run, pools.Run} {
+	for _, run := range []func(context.Context){m.writerController().Run, backups.Run, targets.Run, usage.Run, pools.Run} {
 		wg.Go(func() { run(ctx) })
 	}
 	wg.Wait()
@@ -68,13 +64,19 @@ func (m *Manager) volumesWhere(match func(*berthv1.Volume) bool) []controller.So
 			}
 		},
 		Changed: func(c *state.Change, add func(controller.Key)) {
-			before, _ := c.Before().(*berthv1.Volume)
-			// A failure that only changes the reason must not cut its own backoff short.
-			if v, _ := c.Item().(*berthv1.Volume); !proto.Equal(before.GetState(), v.GetState()) || !proto.Equal(before.GetSpec(), v.GetSpec()) || before.GetStatus() != v.GetStatus() {
+			if v, _ := c.Item().(*berthv1.Volume); volumeChanged(c) {
 				addMatch(v, add)
 			}
 		},
 	}.Run}
+}
+
+// volumeChanged reports whether a volume's change concerns a controller. A failure that only changes
+// the reason must not cut its own backoff short.
+func volumeChanged(c *state.Change) bool {
+	before, _ := c.Before().(*berthv1.Volume)
+	after, _ := c.Item().(*berthv1.Volume)
+	return !proto.Equal(before.GetState(), after.GetState()) || !proto.Equal(before.GetSpec(), after.GetSpec()) || before.GetStatus() != after.GetStatus()
 }
 
 // changedNodes returns the source of the keys that changed adds for each change of a node.

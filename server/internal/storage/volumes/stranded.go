@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/berthd/berth/internal/controller"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
@@ -46,19 +45,4 @@ func (m *Manager) releaseStranded(ctx context.Context, view *state.View, v *bert
 func hasStartedTask(a *berthv1.Alloc) bool {
 	return a.GetStatus() == berthv1.Alloc_running &&
 		slices.ContainsFunc(a.GetTasks(), func(t *berthv1.TaskState) bool { return t.GetPhase() == berthv1.TaskState_started })
-}
-
-// volumesWithoutPool adds the volumes that are claimed on a changed node which cannot use their pool.
-func (m *Manager) volumesWithoutPool(c *state.Change, add func(controller.Key)) {
-	node, _ := c.Item().(*berthv1.Node)
-	if !poolsChanged(c) || node.GetStatus() != berthv1.Node_ready {
-		return
-	}
-	for row := range m.cfg.Store.View().AllocRowsByNode(node.GetId()) {
-		for _, grant := range row.Assignment().GetVolumes() {
-			if grant.GetPool() != "" && scheduler.PoolRefuses(node, grant.GetPool()) != "" {
-				add(controller.Key{Namespace: grant.GetNamespace(), Name: grant.GetName()})
-			}
-		}
-	}
 }

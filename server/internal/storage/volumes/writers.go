@@ -26,7 +26,7 @@ const (
 	// closeGrace is how long a node that has returned may take to close a fenced volume, if its
 	// allocation was force-stopped or garbage-collected meanwhile and so has no exit to report.
 	closeGrace = 5 * time.Minute
-	// writerPoll is how often the writers of a volume are compared with their allocations and nodes.
+	// writerPoll is how often a volume is reconciled while a writer is fenced or on a silent node.
 	writerPoll = 5 * time.Second
 
 	// cannotFence starts the status reason of a volume whose fence has failed.
@@ -43,7 +43,9 @@ func (m *Manager) reconcileWriters(ctx context.Context, key controller.Key) (aga
 	again, err = m.releaseStranded(ctx, view, v)
 	fencing := false
 	for _, w := range v.GetState().GetWriters() {
-		again = writerPoll
+		if w.GetFenceTime() != nil || volumerules.Silent(view.Node(w.GetNodeId())) {
+			again = writerPoll
+		}
 		switch {
 		case w.GetFenceTime() != nil:
 			err = cmp.Or(m.maintainFence(ctx, view, v, w), err)
