@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// spacing limits how often the nodes are scanned, and tick is the interval during an incident.
+	// spacing limits how often Decide runs, and tick is the interval during an incident.
 	spacing = 250 * time.Millisecond
 	tick    = time.Second
 	// deliveryWorkers is the number of requests in flight, and deliveryRetry the delay between attempts.
@@ -54,6 +54,7 @@ type Controller struct {
 type term struct {
 	*Controller
 	since      time.Time
+	census     census
 	deliveries *controller.Controller[uint32]
 	queued     []uint32
 	// storageRisks holds the latest answer of StorageRisk that keeps a step from being sent, by the incident's ID.
@@ -82,48 +83,43 @@ func (c *Controller) Run(ctx context.Context) {
 	}).Run(ctx)
 }
 
-// relevant reports whether an item can affect an incident. Changes to healthy nodes cost no scan.
+// relevant reports whether an item can affect an incident.
 func relevant(item any) bool {
 	switch x := item.(type) {
 	case *berthv1.Node:
-		return silent(x) || len(x.GetConditions()) > 0 || x.GetHold() != nil
+		return suspect(x)
 	case *berthv1.Resource:
 		return x.GetKind() == Kind || x.GetKind() == resource.Remediation.Name
 	}
 	return false
 }
 
-func (t *term) input(ctx context.Context, view *state.View) (Input, error) {
-	in := Input{Now: time.Now(), LeaderSince: t.since, Incidents: t.Records.All(view), Allocs: func(nodeID string) (n int) {
+// input returns the current state as the input of Decide.
+func (t *term) input(ctx context.Context) (Input, *state.View, error) {
+	in, view := t.census.read(t.Records)
+	in.Now, in.LeaderSince = time.Now(), t.since
+	in.Allocs = func(nodeID string) (n int) {
 		for a := range view.AllocRowsByNode(nodeID) {
 			if !a.Terminal() {
 				n++
 			}
 		}
 		return n
-	}}
+	}
 	in.StorageRisks = map[uint32]string{}
 	for id, why := range t.storageRisks.Range {
 		in.StorageRisks[id.(uint32)] = why.(string)
 	}
-	for n := range view.Nodes("") {
-		if !n.IsMachine() {
-			in.Nodes = append(in.Nodes, n)
-		}
-	}
-	for r := range view.Resources(resource.Remediation.Name, "") {
-		in.Policies = append(in.Policies, Policy{r.GetName(), resource.Remediation.Spec(r)})
-	}
 	raft, err := t.Raft(ctx)
 	in.Voters = upgradecheck.VotersOf(raft)
-	return in, err
+	return in, view, err
 }
 
 func (t *term) reconcile(ctx context.Context, _ struct{}) (time.Duration, error) {
 	if t.Records.Ops.Store.FeatureLevel() < resource.Remediation.Since {
 		return time.Minute, nil
 	}
-	in, err := t.input(ctx, t.Records.Ops.Store.View())
+	in, _, err := t.input(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -186,18 +182,19 @@ func (t *term) apply(ctx context.Context, d Decision) error {
 	return errors.Join(errs...)
 }
 
-// due returns an incident if the request of its running step must be sent now, or else nil.
-func (t *term) due(ctx context.Context, view *state.View, id uint32) (*berthv1.Incident, error) {
-	input, err := t.input(ctx, view)
+// due returns an incident if the request of its running step must be sent now, or else nil. It also
+// returns the state that it has read.
+func (t *term) due(ctx context.Context, id uint32) (*berthv1.Incident, *state.View, error) {
+	input, view, err := t.input(ctx)
 	if err != nil {
-		return nil, err
+		return nil, view, err
 	}
 	for _, in := range Decide(input).Deliver {
 		if in.GetId() == id {
-			return in, nil
+			return in, view, nil
 		}
 	}
-	return nil, nil
+	return nil, view, nil
 }
 
 // storageAllows asks whether the host may go down, and records a refusal. It also reports false for the first consent
@@ -213,14 +210,12 @@ func (t *term) storageAllows(ctx context.Context, view *state.View, in *berthv1.
 
 // deliver sends the request of an incident's running step, and records the result.
 func (t *term) deliver(ctx context.Context, id uint32) (time.Duration, error) {
-	view := t.Records.Ops.Store.View()
-	in, err := t.due(ctx, view, id) // a retry must not act on a decision that is no longer true
+	in, view, err := t.due(ctx, id) // a retry must not act on a decision that is no longer true
 	if number := len(in.GetSteps()); in != nil && takesHostDown(lastStep(in).GetStep().GetAction()) {
 		if !t.storageAllows(ctx, view, in) {
 			return storageRetry, nil
 		}
-		view = t.Records.Ops.Store.View() // the answer may have taken a while
-		if in, err = t.due(ctx, view, id); len(in.GetSteps()) != number {
+		if in, view, err = t.due(ctx, id); len(in.GetSteps()) != number { // the answer may have taken a while
 			in = nil
 		}
 	}

@@ -35,8 +35,10 @@ type Input struct {
 	Now time.Time
 	// LeaderSince is when the server became the leader. Silence counts only from then.
 	LeaderSince time.Time
-	// Nodes excludes bare-metal machines, which have no agent.
-	Nodes []*berthv1.Node
+	// Nodes excludes bare-metal machines, which have no agent. It has at least the suspect nodes, those
+	// of active incidents, and all others with the same names. Omitted counts the rest.
+	Nodes   []*berthv1.Node
+	Omitted Tally
 	// Policies are sorted by name, and Incidents by ID.
 	Policies  []Policy
 	Incidents []*berthv1.Incident
@@ -115,6 +117,7 @@ func Decide(in Input) Decision {
 }
 
 func (r *round) survey() {
+	r.healthy = r.Omitted.InService
 	for _, n := range r.Nodes {
 		r.byID[n.GetId()] = n
 		if other := r.byName[n.GetName()]; other == nil || silent(other) && (!silent(n) || n.GetCreateRevision() > other.GetCreateRevision()) {
@@ -129,7 +132,7 @@ func (r *round) survey() {
 		}
 	}
 	for _, n := range r.Nodes {
-		if n.GetStatus() == berthv1.Node_ready && n.GetEligibility() == berthv1.Node_eligible && len(r.faultsOf(n)) == 0 {
+		if inService(n) && len(r.faultsOf(n)) == 0 {
 			r.healthy++
 		}
 	}
@@ -138,6 +141,10 @@ func (r *round) survey() {
 			r.history[in.GetNodeName()] = append(r.history[in.GetNodeName()], in)
 		}
 	}
+}
+
+func inService(n *berthv1.Node) bool {
+	return n.GetStatus() == berthv1.Node_ready && n.GetEligibility() == berthv1.Node_eligible
 }
 
 func silent(n *berthv1.Node) bool {
@@ -195,7 +202,7 @@ func (p Policy) rule(faults []*berthv1.NodeCondition) *berthv1.RemediationRule {
 func (r *round) pause() {
 	r.Paused = map[string]string{}
 	for _, p := range r.Policies {
-		selected, faulty, widespread := 0, 0, ""
+		selected, faulty, widespread := r.Omitted.Selected[p.Name], 0, ""
 		for _, n := range r.Nodes {
 			if r.byName[n.GetName()] != n && silent(n) || !p.selects(n) {
 				continue
