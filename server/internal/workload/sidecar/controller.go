@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -12,28 +11,51 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/state"
 )
 
 const (
+	// activePoll is the time between the steps of an update, and idleDelay that between other steps.
 	activePoll = time.Second
-	idlePoll   = 10 * time.Second
+	idleDelay  = 10 * time.Second
 	// maxListed bounds the jobs in a status.
 	maxListed = 20
 )
 
 type sidecars struct {
 	controllers.Leader
-	writer   Writer
-	refusals sync.Map // name of a sidecar to its Rollout.Refusals
+	writer Writer
+	caches sync.Map // name of a sidecar to its *cache
+}
+
+// cache is kept between the steps of a sidecar.
+type cache struct {
+	refusals map[string]Refusal
+	jobs     Tracker
+	basis    basis
+}
+
+// basis identifies the inputs that affect the progress of every job.
+type basis struct {
+	specRevision           uint64
+	start                  int64
+	deleting, held, proven bool
+}
+
+func (s *sidecars) cacheOf(r *berthv1.Resource) *cache {
+	c, _ := s.caches.LoadOrStore(r.GetName(), &cache{refusals: map[string]Refusal{}})
+	return c.(*cache)
 }
 
 // Controller returns the controller of the kind sidecar.
 func Controller(l controllers.Leader, w Writer) *controller.Controller[controller.Key] {
 	s := &sidecars{Leader: l, writer: w}
 	c := controllers.ForKind[*berthv1.Sidecar]{Kind: resource.Sidecar, Name: "sidecar", Apply: s.apply, Cleanup: s.cleanup}.Controller(l)
+	c.Sources = append(c.Sources, s.afterJobChanges)
 	reconcile := c.Reconcile
 	c.Reconcile = func(ctx context.Context, key controller.Key) (time.Duration, error) {
 		again, err := reconcile(ctx, key)
@@ -45,6 +67,23 @@ func Controller(l controllers.Leader, w Writer) *controller.Controller[controlle
 	return c
 }
 
+// afterJobChanges adds all sidecars after a job, an allocation or a deployment has changed. It batches
+// the changes for idleDelay, so that a new job does not cause a status write for each sidecar.
+func (s *sidecars) afterJobChanges(ctx context.Context, add func(controller.Key)) {
+	for ctx.Err() == nil {
+		watch := s.Store.Watch(state.Topic{Table: state.TableJobs}, state.Topic{Table: state.TableAllocs}, state.Topic{Table: state.TableDeployments})
+		for r := range s.Store.View().Resources(resource.Sidecar.Name, "") {
+			add(controller.Key{Name: r.GetName()})
+		}
+		select {
+		case <-ctx.Done():
+		case <-watch.C:
+		}
+		watch.Close()
+		delay.Sleep(ctx, idleDelay)
+	}
+}
+
 // step advances a sidecar's rollout, and returns its new status without the state.
 func (s *sidecars) step(ctx context.Context, r *berthv1.Resource, spec *berthv1.Sidecar, now time.Time) (*berthv1.SidecarStatus, error) {
 	old, deleting := resource.SidecarStatus(r), r.GetDeleteTime() != nil
@@ -52,57 +91,47 @@ func (s *sidecars) step(ctx context.Context, r *berthv1.Resource, spec *berthv1.
 	changed := r.GetStatus().GetObservedGeneration() != r.GetGeneration()
 	if changed {
 		next.StartTime, next.Failure = timestamppb.New(now), ""
-		s.refusals.Delete(r.GetName())
+		s.caches.Delete(r.GetName())
 	}
-	refusals, _ := s.refusals.LoadOrStore(r.GetName(), map[string]Refusal{})
+	kept := s.cacheOf(r)
 	rollout := Rollout{
 		Source: sidecarSource(r, spec), Writer: s.writer, MaxParallel: int(spec.GetMaxParallel()), Deadline: spec.GetProgressDeadline().AsDuration(),
-		Start: next.GetStartTime().AsTime(), Proven: deleting || sameTasks(old.GetStable(), spec.GetTasks()), Resumed: changed, Refusals: refusals.(map[string]Refusal),
+		Start: next.GetStartTime().AsTime(), Proven: deleting || sameTasks(old.GetStable(), spec.GetTasks()), Resumed: changed, Refusals: kept.refusals, Jobs: &kept.jobs,
+	}
+	if b := (basis{r.GetSpecRevision(), rollout.Start.UnixNano(), deleting, rollout.Held, rollout.Proven}); b != kept.basis {
+		kept.basis, kept.jobs = b, Tracker{}
 	}
 	if old.GetState() == resource.SidecarCurrent && old.GetBlocked() == 0 && !deleting && !changed {
 		rollout.Settled = r.GetModifyRevision()
 	}
-	all, err := rollout.Step(ctx, s.Store.View(), now)
-	for _, p := range all {
-		record(next, p)
-	}
+	err := rollout.Step(ctx, s.Store, now)
+	record(next, rollout.Jobs)
 	// If no job has the tasks, admission may refuse them, and with them every job that is submitted.
-	if err == nil && !rollout.Proven && !rollout.Held && int(next.GetBlocked()) == len(all) {
-		if p, transient := rollout.probe(ctx, all); transient {
+	if err == nil && !rollout.Proven && !rollout.Held && int(next.GetBlocked()) == len(rollout.Jobs.jobs) {
+		if p, transient := rollout.probe(ctx, rollout.Jobs.in(resource.SidecarBlocked).Items()); transient {
 			next.Blocked, next.Queued = 0, next.GetBlocked()
 		} else if p != nil {
 			next.Failure = fmt.Sprintf("admission refuses its tasks in job %s/%s: %s", p.Job.GetNamespace(), p.Job.GetName(), shorten(p.Reason))
 		}
 	}
-	order := []string{resource.SidecarFailed, resource.SidecarUpdating, resource.SidecarBlocked}
-	slices.SortStableFunc(next.Jobs, func(a, b *berthv1.SidecarJob) int {
-		return slices.Index(order, a.GetState()) - slices.Index(order, b.GetState())
-	})
-	next.Jobs, next.Progress = next.Jobs[:min(len(next.Jobs), maxListed)], fmt.Sprintf("%d/%d", next.GetCurrent(), len(all))
 	return next, err
 }
 
 // shorten returns a reason for the status. A log entry must be valid UTF-8.
 func shorten(reason string) string { return string([]rune(fmt.Sprintf("%.300s", reason))) }
 
-func record(status *berthv1.SidecarStatus, p *Progress) {
-	reason := shorten(p.Reason)
-	switch p.State {
-	case resource.SidecarCurrent:
-		status.Current++
-		return
-	case resource.SidecarQueued:
-		status.Queued++
-		return
-	case resource.SidecarBlocked:
-		status.Blocked++
-	case resource.SidecarFailed:
-		status.Failure = cmp.Or(status.GetFailure(), fmt.Sprintf("job %s/%s: %s", p.Job.GetNamespace(), p.Job.GetName(), reason))
-		fallthrough
-	default:
-		status.Updating++
+func record(status *berthv1.SidecarStatus, t *Tracker) {
+	count := func(state string) uint32 { return uint32(t.in(state).Len()) }
+	status.Current, status.Queued, status.Blocked = count(resource.SidecarCurrent), count(resource.SidecarQueued), count(resource.SidecarBlocked)
+	status.Updating, status.Progress = count(resource.SidecarUpdating)+count(resource.SidecarFailed), fmt.Sprintf("%d/%d", status.GetCurrent(), len(t.jobs))
+	if p, ok := t.in(resource.SidecarFailed).Min(); ok {
+		status.Failure = cmp.Or(status.GetFailure(), fmt.Sprintf("job %s/%s: %s", p.Job.GetNamespace(), p.Job.GetName(), shorten(p.Reason)))
 	}
-	status.Jobs = append(status.Jobs, &berthv1.SidecarJob{Namespace: p.Job.GetNamespace(), Job: p.Job.GetName(), State: p.State, Reason: reason})
+	for _, state := range []string{resource.SidecarFailed, resource.SidecarUpdating, resource.SidecarBlocked} {
+		for _, p := range t.first(state, maxListed-len(status.GetJobs())) {
+			status.Jobs = append(status.Jobs, &berthv1.SidecarJob{Namespace: p.Job.GetNamespace(), Job: p.Job.GetName(), State: state, Reason: shorten(p.Reason)})
+		}
+	}
 }
 
 func (s *sidecars) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.Sidecar, status *berthv1.ResourceStatus) (time.Duration, error) {
@@ -110,7 +139,7 @@ func (s *sidecars) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1
 	if err != nil {
 		return 0, err
 	}
-	again := idlePoll
+	var again time.Duration
 	switch {
 	case next.GetFailure() != "":
 		next.State, status.Ready, status.Reason = resource.SidecarFailed, false, "the update has stopped: "+next.GetFailure()
@@ -125,6 +154,10 @@ func (s *sidecars) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1
 		}
 	}
 	status.Details = resource.Encode(next)
+	// The status is an input of the next step.
+	if len(s.cacheOf(r).jobs.polled) > 0 || !proto.Equal(status.GetDetails(), r.GetStatus().GetDetails()) {
+		again = cmp.Or(again, idleDelay)
+	}
 	return again, nil
 }
 
@@ -134,7 +167,7 @@ func (s *sidecars) cleanup(ctx context.Context, r *berthv1.Resource, spec *berth
 	if left := status.GetUpdating() + status.GetQueued(); err == nil && left > 0 {
 		return controllers.Waiting(fmt.Sprintf("removing the tasks; jobs left: %d", left))
 	}
-	s.refusals.Delete(r.GetName())
+	s.caches.Delete(r.GetName())
 	return err
 }
 

@@ -24,15 +24,16 @@ func (r *Rollout) compare(job *berthv1.Job) (affected, outdated bool) {
 
 // inspect returns the state of a job, or nil if the rollout does not concern it.
 func (r *Rollout) inspect(view *state.View, job *berthv1.Job, now time.Time) *Progress {
-	if !followsUpdates(job) {
+	if job == nil || !followsUpdates(job) {
 		return nil
 	}
 	switch affected, outdated := r.compare(job); {
 	case outdated:
-		state, reason := r.await(view, job, now)
-		return &Progress{Job: job, State: state, Reason: reason}
+		state, reason, polled := r.await(view, job, now)
+		return &Progress{Job: job, State: state, Reason: reason, polled: polled}
 	case job.GetUpdatedBy() == r.Name && job.GetSpecRevision() > r.Settled && !job.IsParent():
 		if p := r.follow(view, job, now); affected || p.State != resource.SidecarCurrent {
+			p.polled = p.State != resource.SidecarCurrent
 			return p
 		}
 	case affected:
@@ -43,34 +44,35 @@ func (r *Rollout) inspect(view *state.View, job *berthv1.Job, now time.Time) *Pr
 
 // await returns the state of an outdated job. A new version would supersede whatever else the job is
 // rolling out, so the job waits for that.
-func (r *Rollout) await(view *state.View, job *berthv1.Job, now time.Time) (_, reason string) {
+func (r *Rollout) await(view *state.View, job *berthv1.Job, now time.Time) (_, reason string, polled bool) {
 	namespace, name := job.GetNamespace(), job.GetName()
 	if failed := view.JobVersion(namespace, name, job.GetVersion()-1); job.GetRevertedTo() != 0 && failed.GetUpdatedBy() == r.Name && job.GetSubmitTime().AsTime().After(r.Start) {
 		d := view.DeploymentOf(namespace, name, failed.GetVersion())
 		if _, outdated := r.compare(failed); !outdated && d.GetStatus() == berthv1.Deployment_failed {
-			return resource.SidecarFailed, "its deployment failed: " + d.GetStatusReason()
+			return resource.SidecarFailed, "its deployment failed: " + d.GetStatusReason(), false
 		}
 	}
 	for _, g := range job.GetGroups() {
 		if reason := r.obstacle(job, g); reason != "" {
-			return resource.SidecarBlocked, "waits for its next submission: " + reason
+			return resource.SidecarBlocked, "waits for its next submission: " + reason, false
 		}
 	}
 	if refusal := r.Refusals[state.JobKey(namespace, name)]; refusal.revision == job.GetSpecRevision() && now.Before(refusal.until) {
-		return resource.SidecarBlocked, refusal.reason
+		return resource.SidecarBlocked, refusal.reason, true
 	}
+	polled = job.GetType() == berthv1.Job_system // see updatable
 	if job.GetUpdatedBy() == r.Name || job.IsParent() {
-		return resource.SidecarQueued, ""
+		return resource.SidecarQueued, "", polled
 	}
 	if d := view.DeploymentOf(namespace, name, job.GetVersion()); d != nil && d.GetStatus() != berthv1.Deployment_successful {
-		return resource.SidecarBlocked, fmt.Sprintf("the deployment of its version %d is %s", job.GetVersion(), d.GetStatus())
+		return resource.SidecarBlocked, fmt.Sprintf("the deployment of its version %d is %s", job.GetVersion(), d.GetStatus()), false
 	}
 	for a := range view.AllocsByJob(namespace, name) {
 		if updatable(view, job, a) && (a.GetJobVersion() != job.GetVersion() || a.GetStatus() == berthv1.Alloc_pending) {
-			return resource.SidecarBlocked, fmt.Sprintf("not all instances run its version %d yet", job.GetVersion())
+			return resource.SidecarBlocked, fmt.Sprintf("not all instances run its version %d yet", job.GetVersion()), polled
 		}
 	}
-	return resource.SidecarQueued, ""
+	return resource.SidecarQueued, "", polled
 }
 
 // updatable reports whether the plan loop brings an allocation to its job's version.

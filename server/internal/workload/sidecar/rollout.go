@@ -1,9 +1,7 @@
 package sidecar
 
 import (
-	"cmp"
 	"context"
-	"slices"
 	"time"
 
 	"github.com/berthd/berth/internal/resource"
@@ -48,6 +46,8 @@ type Rollout struct {
 	Resumed bool
 	// Refusals holds the jobs that admission has refused. The caller keeps it between steps.
 	Refusals map[string]Refusal
+	// Jobs holds the result of a step. The caller keeps it while Source, Deadline, Start and Proven are unchanged.
+	Jobs *Tracker
 }
 
 // Refusal is the result of an attempt to update a job.
@@ -64,48 +64,44 @@ type Progress struct {
 	State, Reason string
 
 	rank int // position in the queue
+	// polled is set if the state also depends on the time or on nodes. Every step then inspects the job.
+	polled bool
 }
 
-// Step starts the next updates unless the source is held or a job has failed, and returns the state
-// of every affected job.
-func (r *Rollout) Step(ctx context.Context, view *state.View, now time.Time) (all []*Progress, _ error) {
-	var queue []*Progress
-	updating, halted := 0, r.Held
-	for job := range view.JobsFrom("", "") {
+// Step updates Jobs, and starts the next updates unless the source is held or a job has failed.
+func (r *Rollout) Step(ctx context.Context, store *state.Store, now time.Time) error {
+	r.Jobs.refresh(store, func(view *state.View, job *berthv1.Job) *Progress {
 		p := r.inspect(view, job, now)
-		if p == nil {
-			continue
-		}
-		if p.State == resource.SidecarFailed && r.Proven {
+		switch {
+		case p == nil:
+		case p.State == resource.SidecarQueued:
+			p.rank = r.rank(view, job)
+		case p.State == resource.SidecarFailed && r.Proven:
 			p.State = resource.SidecarBlocked
 		}
-		switch all = append(all, p); p.State {
-		case resource.SidecarQueued:
-			p.rank = r.rank(view, job)
-			queue = append(queue, p)
-		case resource.SidecarFailed:
-			halted = true
-		case resource.SidecarUpdating:
-			if updating++; r.Resumed && !r.Held {
-				if err := r.Writer.Evaluate(ctx, job); err != nil {
-					return nil, err
-				}
+		return p
+	})
+	if r.Held {
+		return nil
+	}
+	updating := r.Jobs.in(resource.SidecarUpdating)
+	if r.Resumed {
+		for _, p := range updating.Items() {
+			if err := r.Writer.Evaluate(ctx, p.Job); err != nil {
+				return err
 			}
 		}
 	}
-	if halted {
-		return all, nil
+	if r.Jobs.in(resource.SidecarFailed).Len() > 0 {
+		return nil
 	}
-	slices.SortStableFunc(queue, func(a, b *Progress) int { return cmp.Compare(a.rank, b.rank) })
-	for _, p := range queue[:min(len(queue), maxWrites)] {
-		if updating >= r.MaxParallel || updating > 0 && p.Job.IsParent() {
+	for _, p := range r.Jobs.first(resource.SidecarQueued, maxWrites) {
+		if updating.Len() >= r.MaxParallel || updating.Len() > 0 && p.Job.IsParent() {
 			break
 		}
-		if r.write(ctx, p, now); p.State == resource.SidecarUpdating {
-			updating++
-		}
+		r.Jobs.set(keyOf(p.Job), r.write(ctx, p.Job, now))
 	}
-	return all, ctx.Err()
+	return ctx.Err()
 }
 
 // rank orders the queue. Jobs in an unfinished update are first, so that a revert repairs them
@@ -120,16 +116,18 @@ func (r *Rollout) rank(view *state.View, job *berthv1.Job) int {
 	return 1
 }
 
-func (r *Rollout) write(ctx context.Context, p *Progress, now time.Time) {
-	key := state.JobKey(p.Job.GetNamespace(), p.Job.GetName())
+// write updates a queued job, and returns its new state.
+func (r *Rollout) write(ctx context.Context, job *berthv1.Job, now time.Time) *Progress {
+	key, p := state.JobKey(job.GetNamespace(), job.GetName()), &Progress{Job: job, State: resource.SidecarQueued, polled: true}
 	delete(r.Refusals, key)
-	switch err := r.Writer.UpdateInjected(ctx, p.Job, r.Source); {
-	case err == nil && p.Job.IsParent():
+	switch err := r.Writer.UpdateInjected(ctx, job, r.Source); {
+	case err == nil && job.IsParent():
 		p.State = resource.SidecarCurrent
 	case err == nil:
 		p.State = resource.SidecarUpdating
 	case !problem.Is(err, problem.Conflict): // otherwise the next step sees the job's new version
 		p.State, p.Reason = resource.SidecarBlocked, problem.From(err).Reason
-		r.Refusals[key] = Refusal{p.Reason, p.Job.GetSpecRevision(), now.Add(refusalRetry)}
+		r.Refusals[key] = Refusal{p.Reason, job.GetSpecRevision(), now.Add(refusalRetry)}
 	}
+	return p
 }

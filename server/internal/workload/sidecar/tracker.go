@@ -1,0 +1,85 @@
+package sidecar
+
+import (
+	"cmp"
+	"maps"
+	"math"
+
+	"github.com/tidwall/btree"
+
+	"github.com/berthd/berth/internal/controller"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/workload/owned"
+	"github.com/berthd/berth/server/state"
+)
+
+// Tracker holds the progress of the jobs that a source affects, so that a step inspects only the jobs
+// that have changed. The zero value makes the next step inspect all jobs.
+type Tracker struct {
+	revision uint64
+	jobs     map[controller.Key]*Progress
+	byState  map[string]*btree.BTreeG[*Progress]
+	polled   map[controller.Key]bool
+}
+
+func keyOf(job *berthv1.Job) controller.Key {
+	return controller.Key{Namespace: job.GetNamespace(), Name: job.GetName()}
+}
+
+// refresh brings the tracker up to date. inspect returns nil for a job that is not affected.
+func (t *Tracker) refresh(store *state.Store, inspect func(*state.View, *berthv1.Job) *Progress) {
+	view, stale := store.View(), maps.Clone(t.polled)
+	complete := t.revision > 0 && store.EachChange(t.revision, math.MaxInt, func(c *state.Change) {
+		if c.Table == state.TableJobs || c.Table == state.TableAllocs || c.Table == state.TableDeployments {
+			stale[controller.Key{Namespace: c.Namespace, Name: owned.JobOf(c)}] = true
+		}
+	})
+	if complete {
+		for key := range stale {
+			t.set(key, inspect(view, view.Job(key.Namespace, key.Name)))
+		}
+	} else {
+		*t = Tracker{jobs: map[controller.Key]*Progress{}, byState: map[string]*btree.BTreeG[*Progress]{}, polled: map[controller.Key]bool{}}
+		for job := range view.JobsFrom("", "") {
+			t.set(keyOf(job), inspect(view, job))
+		}
+	}
+	t.revision = view.Revision()
+}
+
+// set replaces the progress of a job. nil removes the job.
+func (t *Tracker) set(key controller.Key, p *Progress) {
+	if old := t.jobs[key]; old != nil {
+		t.in(old.State).Delete(old)
+		delete(t.jobs, key)
+		delete(t.polled, key)
+	}
+	if p == nil {
+		return
+	}
+	t.in(p.State).Set(p)
+	if t.jobs[key] = p; p.polled {
+		t.polled[key] = true
+	}
+}
+
+// in returns the jobs in a state, by rank, namespace and name.
+func (t *Tracker) in(state string) *btree.BTreeG[*Progress] {
+	if t.byState[state] == nil {
+		t.byState[state] = btree.NewBTreeG(func(a, b *Progress) bool {
+			return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(a.Job.GetNamespace(), b.Job.GetNamespace()), cmp.Compare(a.Job.GetName(), b.Job.GetName())) < 0
+		})
+	}
+	return t.byState[state]
+}
+
+// first returns the first n jobs in a state.
+func (t *Tracker) first(state string, n int) (jobs []*Progress) {
+	for p := range t.in(state).Scan {
+		if len(jobs) == n {
+			break
+		}
+		jobs = append(jobs, p)
+	}
+	return jobs
+}
