@@ -35,6 +35,10 @@ func (b *balancer) checkAgents() (err error) {
 	if needed.Level <= resource.LoadBalancer.Since {
 		return nil
 	}
+	if b.oldestAgent >= needed.Level {
+		b.watchBelow = max(b.watchBelow, needed.Level)
+		return nil
+	}
 	replicas := b.replicas()
 	b.candidates("", 1, func(node *berthv1.Node) bool {
 		if node.AgentFeatureLevel() < needed.Level && (usable(node) || slices.ContainsFunc(replicas, func(r replica) bool { return r.GetNodeId() == node.GetId() })) {

@@ -8,8 +8,11 @@ package balancer
 import (
 	"cmp"
 	"context"
+	"iter"
+	"math"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/berthd/berth/internal/controller"
@@ -28,6 +31,8 @@ const (
 	// recheckDelay covers the causes of unreadiness that change without an event, such as the end of
 	// a crash loop.
 	recheckDelay = 30 * time.Second
+	// anyLevel exceeds the feature level of every agent.
+	anyLevel uint32 = math.MaxUint32
 )
 
 // Certificates provides the certificates of TLS listeners. *certificates.Manager implements it.
@@ -48,12 +53,20 @@ type Config struct {
 	PrepareJob func(context.Context, *berthv1.Job) error
 }
 
+// term is the controller during one term of leadership.
+type term struct {
+	Config
+	index index
+	// nodeWatches maps the key of a load balancer to its watchBelow, unless that is 0.
+	nodeWatches sync.Map
+}
+
 // Controller returns the controller for one term.
 func Controller(cfg Config) *controller.Controller[controller.Key] {
-	kind := resource.LoadBalancer
-	c := controllers.ForKind[*berthv1.LoadBalancer]{Kind: kind, Name: kind.Name, Apply: cfg.apply, Cleanup: cfg.cleanup}.Controller(cfg.Leader)
+	kind, t := resource.LoadBalancer, &term{Config: cfg, index: index{store: cfg.Store}}
+	c := controllers.ForKind[*berthv1.LoadBalancer]{Kind: kind, Name: kind.Name, Apply: t.apply, Cleanup: t.cleanup}.Controller(cfg.Leader)
 	c.Sources = append(c.Sources, owned.Source(cfg.Store, kind.Name), cfg.Certificates.Source(),
-		controllers.FeedOf(cfg.Store, kind.Name, []state.Table{state.TableJobs, state.TableNodes, state.TableResources, state.TableServices}, cfg.addAffected))
+		controllers.FeedOf(cfg.Store, kind.Name, []state.Table{state.TableJobs, state.TableNodes, state.TableResources, state.TableServices}, t.addAffected))
 	return c
 }
 
@@ -67,18 +80,24 @@ type balancer struct {
 	// job is the stored job of the replicas, or nil.
 	job      *berthv1.Job
 	services []service
+	// oldestAgent is a lower bound of the feature levels of the nodes with HAProxy.
+	oldestAgent uint32
+	// watchBelow is the feature level below which a node without a replica can change the result.
+	watchBelow uint32
 }
 
-func load(view *state.View, r *berthv1.Resource, spec *berthv1.LoadBalancer) *balancer {
+// load reads a load balancer. jobs must include all that declare a routed service.
+func load(view *state.View, r *berthv1.Resource, spec *berthv1.LoadBalancer, jobs iter.Seq[*berthv1.Job]) *balancer {
 	return &balancer{
 		view: view, r: r, spec: spec, details: resource.LoadBalancerStatus(r),
-		job: owned.Job(view, r, tenantnet.LoadBalancerName(r.GetName())), services: servicesOf(view, r.GetNamespace(), spec),
+		job: owned.Job(view, r, tenantnet.LoadBalancerName(r.GetName())), services: servicesOf(jobs, spec),
 	}
 }
 
-func (cfg Config) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.LoadBalancer, status *berthv1.ResourceStatus) (again time.Duration, err error) {
-	b := load(cfg.Store.View(), r, spec)
-	if err := b.yield(ctx, cfg.Leader); err != nil {
+func (t *term) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.LoadBalancer, status *berthv1.ResourceStatus) (again time.Duration, err error) {
+	t.nodeWatches.Store(keyOf(r), anyLevel) // before the state is read, so that no change is missed
+	b := t.index.load(r, spec)
+	if err := b.yield(ctx, t.Leader); err != nil {
 		return 0, err
 	}
 	// After a refusal, the replicas keep running as they are, and their address still fails over.
@@ -91,56 +110,62 @@ func (cfg Config) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.
 			return claimDelay, nil
 		}
 	}
-	if refused == nil && cfg.PrepareJob != nil {
-		if err := cfg.PrepareJob(ctx, job); err != nil {
+	if refused == nil && t.PrepareJob != nil {
+		if err := t.PrepareJob(ctx, job); err != nil {
 			return 0, err
 		}
 	}
 	if refused == nil {
-		if err := owned.Sync(ctx, cfg.Leader, r, job); err != nil {
+		if err := owned.Sync(ctx, t.Leader, r, job); err != nil {
 			return 0, err
 		}
-		refused = b.syncAddresses(ctx, cfg.Leader, place.network)
-		b.view = cfg.Store.View()
+		refused = b.syncAddresses(ctx, t.Leader, place.network)
+		b.view = t.Store.View()
 		b.job = owned.Job(b.view, r, job.GetName())
 	}
 	replicas := b.replicas()
 	if a := b.blocksDrain(replicas); a != nil {
-		if err := owned.StopAlloc(ctx, cfg.Leader, a, "its node is draining"); err != nil {
+		if err := owned.StopAlloc(ctx, t.Leader, a, "its node is draining"); err != nil {
 			return 0, err
 		}
 	}
 	b.announce(replicas)
 	status.NodeIds = b.describe(replicas)
-	again, certificateProblem, err := cfg.Certificates.Sync(ctx, r, spec, b.details)
+	again, certificateProblem, err := t.Certificates.Sync(ctx, r, spec, b.details)
 	if err != nil { // returning the error would discard a failover
 		again, certificateProblem = time.Second, err.Error()
 	}
-	status.Reason = cmp.Or(reasonOf(refused), b.replicaProblem(replicas, cfg.Health), b.announcementProblem(), b.addressProblem(), b.serviceProblem(),
-		b.securityProblem(replicas, cfg.Trace), certificateProblem, checkProblem(replicas))
+	status.Reason = cmp.Or(reasonOf(refused), b.replicaProblem(replicas, t.Health), b.announcementProblem(), b.addressProblem(), b.serviceProblem(),
+		b.securityProblem(replicas, t.Trace), certificateProblem, checkProblem(replicas))
 	status.Ready, status.Details = status.GetReason() == "", resource.Encode(b.details)
 	if !status.GetReady() {
 		again = min(cmp.Or(again, recheckDelay), recheckDelay)
 	}
+	if b.watchBelow == 0 {
+		t.nodeWatches.Delete(keyOf(r))
+	} else {
+		t.nodeWatches.Store(keyOf(r), b.watchBelow)
+	}
 	return again, nil
 }
 
-func (cfg Config) cleanup(ctx context.Context, r *berthv1.Resource, _ *berthv1.LoadBalancer) error {
-	if err := owned.Delete(ctx, cfg.Leader, r, tenantnet.LoadBalancerName(r.GetName())); err != nil {
+func (t *term) cleanup(ctx context.Context, r *berthv1.Resource, _ *berthv1.LoadBalancer) error {
+	t.nodeWatches.Store(keyOf(r), anyLevel) // the status no longer follows the replicas' nodes
+	if err := owned.Delete(ctx, t.Leader, r, tenantnet.LoadBalancerName(r.GetName())); err != nil {
 		return err
 	}
-	if err := syncFronts(ctx, cfg.Leader, r, frontsOf(r)); err != nil {
+	if err := syncFronts(ctx, t.Leader, r, frontsOf(r)); err != nil {
 		return err
 	}
-	return cfg.Certificates.Cleanup(ctx, r)
+	return t.Certificates.Cleanup(ctx, r)
 }
 
 // addAffected adds the load balancers that depend on a changed job, instance, node or resource.
-func (cfg Config) addAffected(c *state.Change, add func(controller.Key)) {
+func (t *term) addAffected(c *state.Change, add func(controller.Key)) {
 	addAll := func(namespace string, affected func(*berthv1.Resource) bool) {
-		for r := range cfg.Store.View().Resources(resource.LoadBalancer.Name, namespace) {
+		for r := range t.Store.View().Resources(resource.LoadBalancer.Name, namespace) {
 			if affected == nil || affected(r) {
-				add(controller.Key{Namespace: r.GetNamespace(), Name: r.GetName()})
+				add(keyOf(r))
 			}
 		}
 	}
@@ -148,30 +173,22 @@ func (cfg Config) addAffected(c *state.Change, add func(controller.Key)) {
 	switch item := cmp.Or(c.Item(), c.Before()).(type) {
 	case *berthv1.Job:
 		before, _ := c.Before().(*berthv1.Job)
-		if item.GetOwner() == "" && (hasServices(item) || hasServices(before)) {
-			addAll(item.GetNamespace(), nil)
-		} else if c.Kind == state.Deleted { // it may have had the name that a load balancer needs
+		services := append(declaredServices(item), declaredServices(before)...)
+		if item.GetOwner() == "" && len(services) > 0 {
+			services = append(services, "") // a fixed address may belong to the job
+		}
+		t.index.addRouting(item.GetNamespace(), services, add)
+		if c.Kind == state.Deleted { // it may have had the name that a load balancer needs
 			addAll(item.GetNamespace(), unready)
 		}
 	case *berthv1.ServiceInstance:
 		before, _ := c.Before().(*berthv1.ServiceInstance)
 		changed := c.Kind == state.Deleted || before.GetNetwork() != item.GetNetwork() || before.GetJobVersion() != item.GetJobVersion()
 		if changed && item.GetNetwork() != "" { // its security groups may refuse the replicas
-			addAll(item.GetNamespace(), func(r *berthv1.Resource) bool {
-				return slices.Contains(resource.RoutedServices(resource.LoadBalancer.Spec(r)), item.GetService())
-			})
+			t.index.addRouting(item.GetNamespace(), []string{item.GetService()}, add)
 		}
 	case *berthv1.Node:
-		before, _ := c.Before().(*berthv1.Node)
-		if runsHAProxy(item) != runsHAProxy(before) || runsHAProxy(item) && (c.Kind == state.Deleted || !sameCapacity(item, before)) {
-			addAll("", nil)
-			return
-		}
-		for r := range cfg.Store.View().ResourcesForNode(item.GetId()) {
-			if r.GetKind() == resource.LoadBalancer.Name {
-				add(controller.Key{Namespace: r.GetNamespace(), Name: r.GetName()})
-			}
-		}
+		t.addForNode(c, item, add)
 	case *berthv1.Resource:
 		switch before, _ := c.Before().(*berthv1.Resource); item.GetKind() {
 		case resource.AddressPool.Name, resource.Limits.Name, resource.DefaultLimits.Name:
@@ -188,6 +205,13 @@ func (cfg Config) addAffected(c *state.Change, add func(controller.Key)) {
 				addAll(item.GetNamespace(), unready) // one of them may be waiting for the address
 			}
 		case resource.LoadBalancer.Name:
+			if c.Kind == state.Deleted {
+				t.nodeWatches.Delete(keyOf(item))
+			}
+			// A node may have changed before the status listed it, or a successor may have lost its watch.
+			if c.Kind == state.Deleted || !slices.Equal(before.GetStatus().GetNodeIds(), item.GetStatus().GetNodeIds()) {
+				add(keyOf(item))
+			}
 			if held := poolAddresses(before); len(held) > 0 && (c.Kind == state.Deleted || !slices.Equal(held, poolAddresses(item))) {
 				addAll("", unready) // one of them may be waiting for the address
 			}
@@ -195,12 +219,29 @@ func (cfg Config) addAffected(c *state.Change, add func(controller.Key)) {
 	}
 }
 
-func poolAddresses(r *berthv1.Resource) []string {
-	return resource.AnnouncedAddresses(resource.LoadBalancerStatus(r).GetAnnounced())
+// addForNode adds the load balancers that have a replica on a changed node, or depend on its capacity.
+func (t *term) addForNode(c *state.Change, node *berthv1.Node, add func(controller.Key)) {
+	before, _ := c.Before().(*berthv1.Node)
+	if runsHAProxy(node) != runsHAProxy(before) || runsHAProxy(node) && (c.Kind == state.Deleted || !sameCapacity(node, before)) {
+		for key, below := range t.nodeWatches.Range {
+			if node.AgentFeatureLevel() < below.(uint32) {
+				add(key.(controller.Key))
+			}
+		}
+	}
+	for r := range t.Store.View().ResourcesForNode(node.GetId()) {
+		if r.GetKind() == resource.LoadBalancer.Name {
+			add(keyOf(r))
+		}
+	}
 }
 
-func hasServices(job *berthv1.Job) bool {
-	return slices.ContainsFunc(job.GetGroups(), func(g *berthv1.Group) bool { return len(g.GetServices()) > 0 })
+func keyOf(r *berthv1.Resource) controller.Key {
+	return controller.Key{Namespace: r.GetNamespace(), Name: r.GetName()}
+}
+
+func poolAddresses(r *berthv1.Resource) []string {
+	return resource.AnnouncedAddresses(resource.LoadBalancerStatus(r).GetAnnounced())
 }
 
 // sameCapacity reports whether two versions of a node can run the same replicas.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -33,6 +34,8 @@ type fixture struct {
 	fsm   *fsm.FSM
 	mu    sync.Mutex
 	index uint64
+	// runs counts the reconciliations.
+	runs atomic.Int32
 }
 
 type noCertificates struct{}
@@ -51,12 +54,18 @@ func run(t *testing.T, test func(*fixture)) {
 		f.fsm = fsm.New(f.store, func(err error) { t.Error(err) })
 		f.must(f.write(&berthv1.LogEntry{Fact: &berthv1.LogEntry_ClusterCreated{ClusterCreated: &berthv1.ClusterCreated{ClusterId: "c"}}}))
 		f.must(f.write(&berthv1.LogEntry{Fact: &berthv1.LogEntry_FeatureLevelRaised{FeatureLevelRaised: &berthv1.FeatureLevelRaised{Level: berthv1.FeatureLevel()}}}))
-		go Controller(Config{
+		c := Controller(Config{
 			Leader: controllers.Leader{Store: f.store, Propose: f.propose, Log: slog.New(slog.DiscardHandler)}, Certificates: noCertificates{},
 			Health: func(*state.View, *berthv1.Job) *berthv1.JobHealth {
 				return &berthv1.JobHealth{State: berthv1.JobDegraded, Reason: "held by rival/db", ReasonMention: &berthv1.Mention{Anonymous: "held by another job"}}
 			},
-		}).Run(t.Context())
+		})
+		reconcile := c.Reconcile
+		c.Reconcile = func(ctx context.Context, key controller.Key) (time.Duration, error) {
+			f.runs.Add(1)
+			return reconcile(ctx, key)
+		}
+		go c.Run(t.Context())
 		test(f)
 	})
 }

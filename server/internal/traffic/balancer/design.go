@@ -49,7 +49,7 @@ func Admit(view *state.View, r *berthv1.Resource, planned []*berthv1.ResourceRef
 			}
 		}
 	}
-	b := load(view, r, spec)
+	b := load(view, r, spec, view.Jobs(r.GetNamespace(), ""))
 	if err := b.checkAgents(); err != nil {
 		return err
 	}
@@ -221,6 +221,7 @@ func (b *balancer) count(p placement) uint32 {
 
 // candidates counts, up to a limit, the nodes that pass a test and have what a replica needs.
 func (b *balancer) candidates(network string, limit int, test func(*berthv1.Node) bool) (n int) {
+	b.watchBelow = anyLevel
 	for node := range b.view.Nodes("") {
 		if pool := b.spec.GetNodePool(); runsHAProxy(node) && (pool == "all" || pool == node.GetPool()) && (network == "" || tenantnet.Chassis(node) != "") && test(node) {
 			if n++; n == limit {

@@ -3,11 +3,11 @@ package balancer
 import (
 	"cmp"
 	"fmt"
+	"iter"
 	"slices"
 
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
 )
 
 // service is a routed service as the jobs declare it. Unlike its instances, that is known before the
@@ -22,12 +22,12 @@ type service struct {
 	protocols []string
 }
 
-func servicesOf(view *state.View, namespace string, spec *berthv1.LoadBalancer) (services []service) {
+func servicesOf(jobs iter.Seq[*berthv1.Job], spec *berthv1.LoadBalancer) (services []service) {
 	names := resource.RoutedServices(spec)
 	for _, name := range names {
 		services = append(services, service{name: name})
 	}
-	for job := range view.Jobs(namespace, "") {
+	for job := range jobs {
 		if job.GetStopped() || job.GetStatus() == berthv1.Job_dead {
 			continue
 		}
