@@ -26,9 +26,6 @@ import (
 	"github.com/berthd/berth/server/peers"
 )
 
-// leaderPoll is how often the server checks for a leader change.
-const leaderPoll = 50 * time.Millisecond
-
 var errNoLeader = problem.New(problem.Unavailable, "", "the cluster has no leader").
 	WithRemedy("wait for the election; run berth server list to list the servers")
 
@@ -75,14 +72,12 @@ func (c *cluster) Leave(ctx context.Context) error {
 
 // run keeps Leader and Servers up to date until ctx is cancelled.
 func (c *cluster) run(ctx context.Context) error {
-	tick := time.NewTicker(leaderPoll)
-	defer tick.Stop()
 	defer c.peers.Close()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
+		case <-c.Observed():
 			c.observe()
 		}
 	}

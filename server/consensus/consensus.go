@@ -42,7 +42,8 @@ type Consensus struct {
 	// transferred is when this server last began or finished a leadership transfer.
 	transferred atomic.Pointer[time.Time]
 
-	changed chan struct{} // capacity 1; see MembershipChanged
+	changed  chan struct{} // capacity 1; see MembershipChanged
+	observed chan struct{} // capacity 1; see Observed
 
 	expelling sync.Map // IDs of the servers for which Expel is running
 }
@@ -82,7 +83,8 @@ func New(conf Config) (*Consensus, error) {
 		}
 	}
 	disk := newFailStopLog(stores.Log)
-	c := &Consensus{conf: conf, stores: stores, disk: disk, log: &meteredLog{LogStore: disk}, fsm: newMeteredFSM(conf.FSM), changed: make(chan struct{}, 1)}
+	c := &Consensus{conf: conf, stores: stores, disk: disk, log: &meteredLog{LogStore: disk}, fsm: newMeteredFSM(conf.FSM),
+		changed: make(chan struct{}, 1), observed: make(chan struct{}, 1)}
 	if err := c.loadID(); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
@@ -211,7 +213,7 @@ func (c *Consensus) start() (_ *running, err error) {
 	}
 	r := &running{trans: newTrackingTransport(trans, c.conf.Timing.Heartbeat, c.conf.Timing.IO, resolve),
 		wake: make(chan struct{}, 1), reconcile: make(chan struct{}, 1), renew: make(chan struct{}, 1)}
-	r.trans.replicatesTo = c.replicatesTo
+	r.trans.replicatesTo, r.trans.tail = c.replicatesTo, &c.log.tail
 	cache, err := raft.NewLogCache(cachedEntries, c.log)
 	if err != nil {
 		return nil, err
@@ -231,7 +233,7 @@ func (c *Consensus) start() (_ *running, err error) {
 		HTTPAddress: c.conf.HTTPAddress, Version: c.conf.Version, Cluster: c.conf.Cluster, Expect: c.conf.BootstrapExpect,
 		Formed: formed(r.raft), Set: string(set), FeatureLevel: c.conf.FeatureLevel}
 	r.self.AuthMode, r.self.ConfiguredAuthMode = c.conf.AuthModes()
-	gossip, err := c.conf.StartGossip(r.self, func() { signal(r.wake); signal(r.reconcile) })
+	gossip, err := c.conf.StartGossip(r.self, func() { signal(r.wake); signal(r.reconcile); signal(c.observed) })
 	if err != nil {
 		return nil, errors.Join(err, r.raft.Shutdown().Error())
 	}

@@ -9,12 +9,18 @@ import (
 	"github.com/hashicorp/raft"
 )
 
+// Observed receives a value when Leader or Members may have changed, and about once a second. It has one consumer.
+func (c *Consensus) Observed() <-chan struct{} { return c.observed }
+
 // housekeep runs on every server when gossip or leadership changes. It bootstraps, advertises the
 // server's metadata and logs membership changes.
 func (c *Consensus) housekeep(ctx context.Context, r *running) {
 	seen := make(chan raft.Observation, 1)
 	observer := raft.NewObserver(seen, false, func(o *raft.Observation) bool {
 		_, ok := o.Data.(raft.LeaderObservation)
+		if ok {
+			signal(c.observed) // update may be waiting for gossip
+		}
 		return ok
 	})
 	r.raft.RegisterObserver(observer)
@@ -23,6 +29,7 @@ func (c *Consensus) housekeep(ctx context.Context, r *running) {
 	defer tick.Stop()
 	h := housekeeper{c: c, r: r, states: map[string]State{}}
 	for {
+		signal(c.observed)
 		h.update()
 		select {
 		case <-ctx.Done():

@@ -15,6 +15,8 @@ const maxGroup = 128
 type meteredLog struct {
 	raft.LogStore
 	appends, entries, bytes, nanos atomic.Uint64
+
+	tail logTail
 }
 
 // StoreLog implements raft.LogStore.
@@ -22,6 +24,7 @@ func (m *meteredLog) StoreLog(l *raft.Log) error { return m.StoreLogs([]*raft.Lo
 
 // StoreLogs implements raft.LogStore. The store syncs once per call.
 func (m *meteredLog) StoreLogs(logs []*raft.Log) error {
+	m.tail.advance(logs)
 	start := time.Now()
 	err := m.LogStore.StoreLogs(logs)
 	m.nanos.Add(uint64(time.Since(start)))

@@ -6,19 +6,38 @@ import (
 	"github.com/hashicorp/raft"
 )
 
+// idlePause is the time between two requests to a follower that has been sent everything. The
+// requests detect a follower that has restarted, and do not replace heartbeats.
+const idlePause = 500 * time.Millisecond
+
 // pipeline replicates entries to a follower, and closes if a send times out. hashicorp/raft stops
 // reading responses at the first rejection but may send once more, and that send blocks the code
 // that would close the pipeline. The follower would then get heartbeats but no entries, and this
 // server could not shut down.
 type pipeline struct {
 	raft.AppendPipeline
-	// responseTimeout is the follower's response timeout, which no healthy send exceeds.
-	responseTimeout time.Duration
+	trans *trackingTransport
 }
 
 // AppendEntries implements raft.AppendPipeline.
 func (p pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	timer := time.AfterFunc(p.responseTimeout, func() { _ = p.Close() }) // the send then fails
-	defer timer.Stop()
-	return p.AppendPipeline.AppendEntries(req, resp)
+	timer := time.AfterFunc(p.trans.responseTimeout, func() { _ = p.Close() }) // no healthy send takes so long; it then fails
+	future, err := p.AppendPipeline.AppendEntries(req, resp)
+	timer.Stop()
+	if err == nil && len(req.Entries) == 0 && req.LeaderCommitIndex == req.PrevLogEntry {
+		p.pause(req.PrevLogEntry)
+	}
+	return future, err
+}
+
+// pause waits while the log ends at an entry whose commit has been announced. hashicorp/raft would
+// repeat the announcement after every commit timeout.
+func (p pipeline) pause(committed uint64) {
+	if moved := p.trans.tail.after(committed); moved != nil {
+		select {
+		case <-moved:
+		case <-p.trans.closing:
+		case <-time.After(min(idlePause, p.trans.silence)):
+		}
+	}
 }

@@ -3,6 +3,7 @@ package consensus
 import (
 	"io"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -38,4 +39,32 @@ func TestPipelineClosesWhenResponsesAreUnread(t *testing.T) {
 	for err == nil {
 		_, err = p.AppendEntries(&raft.AppendEntriesRequest{}, &raft.AppendEntriesResponse{})
 	}
+}
+
+type discardingPipeline struct{ raft.AppendPipeline }
+
+func (discardingPipeline) AppendEntries(*raft.AppendEntriesRequest, *raft.AppendEntriesResponse) (future raft.AppendFuture, _ error) {
+	return future, nil
+}
+
+func TestPipelinePausesOnlyWhenEverythingIsSent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := pipeline{discardingPipeline{}, newTrackingTransport(nil, time.Second, time.Second, nil)}
+		want := func(when string, pause time.Duration, last, committed uint64, entries ...*raft.Log) {
+			start := time.Now()
+			_, err := p.AppendEntries(&raft.AppendEntriesRequest{PrevLogEntry: last, LeaderCommitIndex: committed, Entries: entries}, nil)
+			if got := time.Since(start); err != nil || got != pause {
+				t.Errorf("%s: paused for %v: %v", when, got, err)
+			}
+		}
+		p.trans.tail.advance([]*raft.Log{{Index: 7}})
+		want("an entry is not sent", 0, 6, 6)
+		want("it is being sent", 0, 6, 6, &raft.Log{Index: 7})
+		want("it is not committed", 0, 7, 6)
+		want("idle", idlePause, 7, 7)
+		time.AfterFunc(time.Millisecond, func() { p.trans.tail.advance([]*raft.Log{{Index: 8}}) })
+		want("the log grows", time.Millisecond, 7, 7)
+		close(p.trans.closing)
+		want("shutdown", 0, 8, 8)
+	})
 }

@@ -28,6 +28,7 @@ type trackingTransport struct {
 	// replicatesTo reports whether this server leads another. hashicorp/raft keeps sending heartbeats to
 	// a removed server until AppendEntries returns, so that call must stop waiting.
 	replicatesTo func(raft.ServerID) bool
+	tail         *logTail
 	// silence is how long a server may be unresponsive before AppendEntries waits for it to
 	// respond again.
 	silence time.Duration
@@ -45,8 +46,8 @@ type trackingTransport struct {
 
 func newTrackingTransport(t raft.Transport, silence, responseTimeout time.Duration, resolve func(raft.ServerID, raft.ServerAddress) raft.ServerAddress) *trackingTransport {
 	return &trackingTransport{Transport: t, resolve: resolve, silence: silence, responseTimeout: responseTimeout, closing: make(chan struct{}),
-		replicatesTo: func(raft.ServerID) bool { return true },
-		progress:     map[raft.ServerID]progress{}, responded: map[raft.ServerID]chan struct{}{}}
+		replicatesTo: func(raft.ServerID) bool { return true }, tail: &logTail{},
+		progress: map[raft.ServerID]progress{}, responded: map[raft.ServerID]chan struct{}{}}
 }
 
 // AppendEntries implements raft.Transport. Entries for an unresponsive server wait until it
@@ -116,7 +117,7 @@ func (w *trackingTransport) AppendEntriesPipeline(id raft.ServerID, to raft.Serv
 	if err != nil {
 		return nil, err
 	}
-	return pipeline{p, w.responseTimeout}, nil
+	return pipeline{p, w}, nil
 }
 
 // RequestVote implements raft.Transport.
