@@ -46,7 +46,7 @@ func (d Daemon) LogFile() string { return d.file(".log") }
 
 // PID returns the daemon's process ID, or 0 if it is not running.
 func (d Daemon) PID() int {
-	f, err := os.Open(d.file(".pid"))
+	f, err := os.OpenFile(d.file(".pid"), os.O_RDONLY|unix.O_NONBLOCK, 0) // the flag saves four system calls
 	if err != nil {
 		return 0
 	}

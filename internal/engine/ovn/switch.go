@@ -116,9 +116,12 @@ func (s Switch) Ports(ctx context.Context) (map[string]string, error) {
 func HostSwitch() (s Switch, running bool) {
 	s = Switch{Dir: cmp.Or(os.Getenv("OVS_RUNDIR"), "/run/openvswitch"), Bridge: IntegrationBridge}
 	pid := s.Database().PID()
+	if pid == 0 {
+		return s, false
+	}
 	theirs, _ := os.Readlink(fmt.Sprintf("/proc/%d/ns/net", pid))
 	ours, _ := os.Readlink("/proc/thread-self/ns/net")
-	return s, pid != 0 && theirs == ours
+	return s, theirs == ours
 }
 
 // HostController returns the host's own ovn-controller, which need not exist.

@@ -65,6 +65,7 @@ type Chassis struct {
 
 	// Only the controller uses these.
 	supervisor                       daemon.Supervisor
+	steady                           daemon.Steady[observation]
 	configured                       string // describes the last configuration that was applied
 	configuredAt, failing, connected time.Time
 	enabled                          time.Time // the first reconciliation
@@ -93,7 +94,7 @@ func (c *Chassis) Run(ctx context.Context) {
 	resources.ForKind[*berthv1.OVN]{
 		Kind: resource.OVN, Name: "chassis",
 		Apply: func(ctx context.Context, r *berthv1.Resource, spec *berthv1.OVN) (time.Duration, error) {
-			c.reconcile(ctx, r, spec)
+			c.check(ctx, r, spec)
 			return checkInterval, nil
 		},
 		Remove: func(ctx context.Context, _ controller.Key) error { return c.remove(ctx) },

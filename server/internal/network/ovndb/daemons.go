@@ -118,6 +118,32 @@ func (s *Service) northd() ovn.Daemon {
 
 // supervise starts and stops the daemons to match the configuration. The caller holds s.mu.
 func (s *Service) supervise(ctx context.Context) error {
+	before := s.observe()
+	if s.steady.Skip(before) {
+		return nil
+	}
+	err := s.ensureAll(ctx)
+	if err == nil && before == s.observe() { // a daemon that was just started may exit again
+		s.steady.Settled()
+	}
+	return err
+}
+
+// observation holds the inputs of ensureAll that are cheap to read.
+type observation struct {
+	local *berthv1.SyncOVNRequest // replaced at each change
+	files [2]bool
+	pids  [4]int
+}
+
+func (s *Service) observe() observation {
+	return observation{
+		local: s.local, files: [...]bool{s.has(northbound), s.has(southbound)},
+		pids: [...]int{s.databaseServer(northbound).PID(), s.databaseServer(southbound).PID(), s.northd().PID(), s.relay().PID()},
+	}
+}
+
+func (s *Service) ensureAll(ctx context.Context) error {
 	ensure := func(wanted bool, d ovn.Daemon) error {
 		if !wanted {
 			return d.Stop()

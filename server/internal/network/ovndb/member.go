@@ -139,9 +139,9 @@ func (s *Service) Sync(ctx context.Context, q *berthv1.SyncOVNRequest) (*berthv1
 	if err := s.act(steady, q); err != nil {
 		return nil, problem.New(problem.Unavailable, "", "%w", err)
 	}
-	resp := &berthv1.SyncOVNResponse{Installed: ovn.Central.Check() == nil, Connected: map[string]bool{}}
+	resp := &berthv1.SyncOVNResponse{Installed: true, Connected: map[string]bool{}}
 	if err := s.supervise(steady); err != nil {
-		resp.Problem = err.Error()
+		resp.Problem, resp.Installed = err.Error(), ovn.Central.Check() == nil
 	}
 	for _, db := range databases {
 		if s.has(db) {

@@ -70,6 +70,7 @@ type Service struct {
 	mu            sync.Mutex
 	local         *berthv1.SyncOVNRequest // the stored configuration, or nil
 	supervisor    daemon.Supervisor
+	steady        daemon.Steady[observation]
 	closed        bool
 	schemaChecked map[string]time.Time // by database
 	alive         []string             // the IDs of the members that releaseLock last saw alive
