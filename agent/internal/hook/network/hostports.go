@@ -31,7 +31,13 @@ func (h *Hook) HostPorts(root string, dynamic berthv1.PortRange) []berthv1.PortR
 		_, _ = fmt.Sscan(string(b), &ephemeral.First, &ephemeral.Last)
 	}
 	var ports []berthv1.PortRange
-	for _, table := range []string{"tcp", "tcp6", "udp", "udp6"} {
+	tables := []string{"tcp", "tcp6", "udp", "udp6"}
+	if root == "/" {
+		if listeners, err := tcpListeners(); err == nil { // the kernel may lack tcp_diag
+			ports, tables = listeners, tables[2:]
+		}
+	}
+	for _, table := range tables {
 		if f, err := os.Open(filepath.Join(root, "proc/net", table)); err == nil { // missing without IPv6
 			ports = append(ports, parseSockets(f, table[:3])...)
 			f.Close()
@@ -58,14 +64,18 @@ func parseSockets(table io.Reader, protocol string) (ports []berthv1.PortRange) 
 		case protocol == "tcp" && fields[3] != stateListening:
 			return ports // listeners come first, and a busy host has many connections
 		case protocol == "tcp" || fields[3] == stateUnconnected:
-			p := berthv1.PortRange{First: local.Port(), Last: local.Port(), Protocol: protocol, Address: local.Addr().String()}
-			if p.Address == "::" { // the table does not show whether the socket also accepts IPv4
-				p.Address = ""
-			}
-			ports = append(ports, p)
+			ports = append(ports, socketPort(local, protocol))
 		}
 	}
 	return ports
+}
+
+func socketPort(local netip.AddrPort, protocol string) berthv1.PortRange {
+	p := berthv1.PortRange{First: local.Port(), Last: local.Port(), Protocol: protocol, Address: local.Addr().String()}
+	if p.Address == "::" { // the table does not show whether the socket also accepts IPv4
+		p.Address = ""
+	}
+	return p
 }
 
 // parseSocketAddress parses "0100007F:0035". The address consists of 32-bit words in host order.
