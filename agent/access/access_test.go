@@ -32,6 +32,7 @@ type oneAlloc struct {
 	dir    string
 	tasks  []string
 	ended  atomic.Bool
+	ending chan struct{}
 	driver drivers.Driver
 	data   string // its sticky disk
 	calls  []string
@@ -41,7 +42,7 @@ func (o *oneAlloc) Find(prefix string) (*runner.AllocInfo, error) {
 	if prefix != "a1" {
 		return nil, problem.New(problem.NotFound, prefix, "there is no such allocation on this node")
 	}
-	return &runner.AllocInfo{ID: "a1", Tasks: o.tasks, Dir: o.dir, Logs: filepath.Join(o.dir, "logs"), Data: o.data, Ended: o.ended.Load()}, nil
+	return &runner.AllocInfo{ID: "a1", Tasks: o.tasks, Dir: o.dir, Logs: filepath.Join(o.dir, "logs"), Data: o.data, Ended: o.ended.Load(), Ending: o.ending}, nil
 }
 
 func (o *oneAlloc) Running(string, string) (drivers.Driver, *drivers.Task, error) {
@@ -213,6 +214,28 @@ func TestLogsFollowAcrossRotation(t *testing.T) {
 		<-served
 		if text(got) != want.String() {
 			t.Errorf("followed %d bytes of %d", len(text(got)), want.Len())
+		}
+	})
+}
+
+func TestFollowedLogEndsWithTheAllocation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, o := newServer(t)
+		o.ending = make(chan struct{})
+		p, start := newPipe(t.Context()), time.Now()
+		go s.Serve(t.Context(), logsOrder(&berthv1.LogsRequest{Follow: true}), p)
+		synctest.Wait()
+		if err := os.WriteFile(filepath.Join(o.dir, "logs", "web.stdout.0"), []byte("last words"), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		o.ended.Store(true)
+		close(o.ending)
+		var got []*berthv1.StreamFrame
+		for f := range p.up {
+			got = append(got, f)
+		}
+		if text(got) != "last words" || time.Since(start) != 0 {
+			t.Errorf("got %q after %v", text(got), time.Since(start))
 		}
 	})
 }

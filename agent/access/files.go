@@ -14,7 +14,6 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -185,8 +184,14 @@ func (s *Server) readFile(ctx context.Context, req *berthv1.ReadFileRequest, out
 // awaitGrowth waits until a followed file may have grown. It returns false if the allocation has
 // terminated or ctx is cancelled.
 func (s *Server) awaitGrowth(ctx context.Context, alloc string) bool {
-	if info, err := s.allocs.Find(alloc); err != nil || info.Ended {
+	info, err := s.allocs.Find(alloc)
+	if err != nil || info.Ended {
 		return false
 	}
-	return delay.Sleep(ctx, pollPeriod) == nil
+	select {
+	case <-ctx.Done():
+	case <-info.Ending:
+	case <-time.After(pollPeriod):
+	}
+	return ctx.Err() == nil
 }

@@ -21,6 +21,8 @@ type AllocInfo struct {
 	// Data is the sticky disk's directory, or "".
 	Data  string
 	Ended bool
+	// Ending is closed when the last task of an allocation that had not ended terminates. It may be nil.
+	Ending <-chan struct{}
 }
 
 // Find returns the allocation with this ID or unique prefix.
@@ -29,7 +31,8 @@ func (m *Manager) Find(prefix string) (*AllocInfo, error) {
 	if err != nil {
 		return nil, err
 	}
-	info := &AllocInfo{ID: a.id, Dir: m.cfg.Layout.AllocDir(a.id), Logs: m.cfg.Layout.LogsDir(a.id), Ended: a.terminal()}
+	ending := a.nextEnd() // before terminal, so that no end is missed
+	info := &AllocInfo{ID: a.id, Dir: m.cfg.Layout.AllocDir(a.id), Logs: m.cfg.Layout.LogsDir(a.id), Ended: a.terminal(), Ending: ending}
 	if a.keepsDisk() {
 		info.Data = m.cfg.Layout.DataDir(a.id)
 	}

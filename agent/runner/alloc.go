@@ -36,6 +36,7 @@ type alloc struct {
 	status      berthv1.Alloc_Status
 	statusSince time.Time // time of the last status change
 	lastReport  *berthv1.AllocStatusUpdate
+	ending      chan struct{} // see nextEnd; nil without a waiter
 
 	removed    bool           // the servers have deleted it
 	collected  bool           // garbage-collected by the servers, not just unknown to them; guarded by Manager.mu

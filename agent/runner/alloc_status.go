@@ -36,7 +36,22 @@ func (a *alloc) setTaskState(st *berthv1.TaskState, urgent bool) (ended bool) {
 	a.syncChecks()
 	a.reportIfChanged(urgent)
 	a.scheduleTick()
-	return before != a.status && (a.status == berthv1.Alloc_complete || a.status == berthv1.Alloc_failed)
+	ended = before != a.status && (a.status == berthv1.Alloc_complete || a.status == berthv1.Alloc_failed)
+	if ended && a.ending != nil {
+		close(a.ending)
+		a.ending = nil
+	}
+	return ended
+}
+
+// nextEnd returns a channel that is closed when a task's state ends the allocation.
+func (a *alloc) nextEnd() <-chan struct{} {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.ending == nil {
+		a.ending = make(chan struct{})
+	}
+	return a.ending
 }
 
 // resendStatus resends the allocation's status if the servers' copy differs, as after a snapshot
