@@ -9,8 +9,6 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-
-	"github.com/berthd/berth/internal/resource"
 )
 
 // drainAnnotation tells the controller's cordon from a user's.
@@ -43,7 +41,7 @@ func (p *pools) drain(ctx context.Context, n *corev1.Node) (string, error) {
 		return text, p.patchNode(ctx, n.Name, `{"metadata":{"labels":{%q:"true"}}}`, corev1.LabelNodeExcludeBalancers)
 	}
 	// The guest's shutdown outlasts the update of the load balancers, which also check each node's health.
-	return "deleting the VM " + n.Name, deleteResource(ctx, p.API, resource.VM.Name, n.Name)
+	return "deleting the VM " + n.Name, p.deleteWorker(ctx, n.Name)
 }
 
 // evict evicts a node's pods within their disruption budgets, and describes one that remains.

@@ -37,8 +37,8 @@ type pools struct {
 	wake chan struct{}
 
 	mu sync.Mutex
-	// known has the workers whose disks have not been destroyed.
-	known map[string]bool
+	// discarded maps the ID of each disk to destroy to its worker's name.
+	discarded map[string]string
 }
 
 // inventory holds a cluster's VMs and their nodes by name.
@@ -136,9 +136,7 @@ func (p *pools) reconcile(ctx context.Context) (pending []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := p.destroyDisks(ctx, inv); err != nil {
-		return nil, err
-	}
+	p.destroyDisks(ctx, inv)
 	step := func(text string, stepErr error) { pending, err = append(pending, text), errors.Join(err, stepErr) }
 	for name := range inv.nodes {
 		if inv.vms[name] == nil {
@@ -160,7 +158,7 @@ func (p *pools) reconcile(ctx context.Context) (pending []string, err error) {
 		}
 	}
 	for _, name := range plan.Delete {
-		step("deleting the VM "+name, deleteResource(ctx, p.API, resource.VM.Name, name))
+		step("deleting the VM "+name, p.deleteWorker(ctx, name))
 	}
 	for _, name := range plan.Uncordon {
 		step("cancelling the drain of "+name, p.uncordon(ctx, name))

@@ -6,6 +6,7 @@ import (
 	"os"
 
 	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -26,34 +27,36 @@ func (p *pools) release(ctx context.Context) (pending []string, err error) {
 	}
 	for _, w := range inv.workers {
 		if pending = append(pending, "deleting the VM "+w.Name); !w.Deleting {
-			err = errors.Join(err, deleteResource(ctx, p.API, resource.VM.Name, w.Name))
+			err = errors.Join(err, p.deleteWorker(ctx, w.Name))
 		}
 	}
-	return pending, errors.Join(err, p.destroyDisks(ctx, inv))
+	p.destroyDisks(ctx, inv)
+	return pending, err
 }
 
-// destroyDisks removes the own disks of deleted workers from the recycle bin, where they would count against the quota.
-func (p *pools) destroyDisks(ctx context.Context, inv *inventory) error {
-	for _, w := range inv.workers {
-		p.known[w.Name] = true
-	}
-	for name := range p.known {
-		if inv.vms[name] != nil {
-			continue
-		}
-		bin, err := p.API.Recycle.ListRetainedDisks(ctx, &berthv1.ListRetainedDisksRequest{})
-		if err != nil {
+// deleteWorker deletes a VM, and marks its own disks for destroyDisks.
+func (p *pools) deleteWorker(ctx context.Context, name string) error {
+	for _, disk := range []string{resource.RootDisk, "_state"} {
+		v, err := p.API.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: name + "." + disk, Consistent: true})
+		if id := v.GetState().GetId(); id != "" {
+			p.discarded[id] = name
+		} else if err != nil && !problem.Is(err, problem.NotFound) {
 			return err
 		}
-		for _, d := range bin.GetDisks() {
-			if d.GetVolume() == name+"."+resource.RootDisk || d.GetVolume() == name+"._state" {
-				// The disk may be on a host that is down. It then expires in the recycle bin.
-				if _, err := p.API.Recycle.DeleteRetainedDisk(ctx, &berthv1.DeleteRetainedDiskRequest{DiskId: d.GetId()}); err != nil {
-					p.Log.Warn("cannot destroy a deleted worker's disk", "volume", d.GetVolume(), "error", err)
-				}
-			}
-		}
-		delete(p.known, name)
 	}
-	return nil
+	return deleteResource(ctx, p.API, resource.VM.Name, name)
+}
+
+// destroyDisks removes the marked disks from the recycle bin, where they would count against the quota.
+// A disk expires there instead if its host is down, or if this process restarts first.
+func (p *pools) destroyDisks(ctx context.Context, inv *inventory) {
+	for id, worker := range p.discarded {
+		if inv.vms[worker] != nil {
+			continue
+		}
+		if _, err := p.API.Recycle.DeleteRetainedDisk(ctx, &berthv1.DeleteRetainedDiskRequest{DiskId: id}); err != nil && !problem.Is(err, problem.NotFound) {
+			p.Log.Warn("cannot destroy a deleted worker's disk", "worker", worker, "error", err)
+		}
+		delete(p.discarded, id)
+	}
 }

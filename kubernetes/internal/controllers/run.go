@@ -64,7 +64,7 @@ func Run(ctx context.Context, cfg Config) error {
 		return err
 	}
 	cfg.Cluster.ID = nodepool.ClusterID(cfg.Cluster.Name, string(ca[0].RawSubjectPublicKeyInfo))
-	workers := &pools{Config: cfg, kube: kube, wake: make(chan struct{}, 1), known: map[string]bool{}}
+	workers := &pools{Config: cfg, kube: kube, wake: make(chan struct{}, 1), discarded: map[string]string{}}
 	provider := &cloud{api: cfg.API, network: cfg.Cluster.Network, prefix: balancer.Prefix(cfg.Cluster.Name, cfg.Cluster.ID), released: cfg.isReleased}
 	running, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
