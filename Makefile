@@ -554,13 +554,13 @@ BENCHMARKED ?= ./topology ./jobspec ./server/... ./agent ./drivers/exec
 # Only the scheduler benchmarks that sim bench does not cover. All sizes take half an hour.
 BENCHSCHEDULER ?= Jobs/.*nodes=10000/count=100|OneMore/.*/running=100$$
 .PHONY: bench
-bench: build needs ## Run the benchmarks and print their goals (BENCH=regexp, BENCHTIME=1s)
-	@GO='$(GO)' UNPACKED=$(UNPACKED) BERTH=$(BUILD)/berth hack/bench '$(BENCH)' '$(BENCHTIME)' '$(BENCHSCHEDULER)' $(BENCHMARKED)
+bench: build needs $(RELEASED)/.build/berth ## Run the benchmarks and print their goals (BENCH=regexp, BENCHTIME=1s)
+	@GO='$(GO)' UNPACKED=$(UNPACKED) BERTH=$(BUILD)/berth RELEASED=$(RELEASED)/.build/berth hack/bench '$(BENCH)' '$(BENCHTIME)' '$(BENCHSCHEDULER)' $(BENCHMARKED)
 
 ##### Lint and generate
 
 SCRIPTS = hack/dist hack/sign examples/networks/ovs-switch-hook.sh $(wildcard packaging/scripts/*.sh e2e/testdata/systemd/*.sh e2e/testdata/package/*.sh) \
-	hack/bench-first-packet hack/bench-standby hack/bench-clone hack/bench-ceph hack/bench-best-effort e2e/testdata/tenant/vm.sh hack/compat hack/unpack hack/qemu-igb hack/runsc hack/released e2e/demo/workloads.sh e2e/demo/metal.sh e2e/demo/cloud.sh e2e/cloudlab/cloudlab e2e/demo/storage.sh $(wildcard e2e/cloudlab/*.sh e2e/testdata/cloud/*.sh e2e/testdata/storage/*.sh) \
+	hack/bench-first-packet hack/bench-idle hack/bench-standby hack/bench-clone hack/bench-ceph hack/bench-best-effort e2e/testdata/tenant/vm.sh hack/compat hack/unpack hack/qemu-igb hack/runsc hack/released e2e/demo/workloads.sh e2e/demo/metal.sh e2e/demo/cloud.sh e2e/cloudlab/cloudlab e2e/demo/storage.sh $(wildcard e2e/cloudlab/*.sh e2e/testdata/cloud/*.sh e2e/testdata/storage/*.sh) \
 	e2e/cloudlab/packtest e2e/demo/postgresql.sh hack/bench-postgresql $(wildcard e2e/testdata/packs/*.sh internal/pack/catalogue/*/files/*.sh internal/pack/library/*/*.sh) \
 	e2e/testdata/container/journey.sh \
 	hack/bench-import examples/import/make-ova.sh \
