@@ -133,6 +133,7 @@ func (c *Consensus) transfer(ctx context.Context, operation string, start func(*
 	record := func() { c.transferred.Store(new(time.Now())) }
 	record()
 	defer record()
+	defer c.log.tail.keepAwake()()
 	return c.await(ctx, operation, start)
 }
 

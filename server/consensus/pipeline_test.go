@@ -57,13 +57,19 @@ func TestPipelinePausesOnlyWhenEverythingIsSent(t *testing.T) {
 				t.Errorf("%s: paused for %v: %v", when, got, err)
 			}
 		}
-		p.trans.tail.advance([]*raft.Log{{Index: 7}})
+		log := &meteredLog{LogStore: raft.NewInmemStore()}
+		p.trans.tail = &log.tail
+		_ = log.StoreLog(&raft.Log{Index: 7})
 		want("an entry is not sent", 0, 6, 6)
 		want("it is being sent", 0, 6, 6, &raft.Log{Index: 7})
 		want("it is not committed", 0, 7, 6)
 		want("idle", idlePause, 7, 7)
-		time.AfterFunc(time.Millisecond, func() { p.trans.tail.advance([]*raft.Log{{Index: 8}}) })
+		time.AfterFunc(time.Millisecond, func() { _ = log.StoreLog(&raft.Log{Index: 8}) })
 		want("the log grows", time.Millisecond, 7, 7)
+		release := log.tail.keepAwake()
+		want("during a leadership transfer", 0, 8, 8)
+		release()
+		want("after it", idlePause, 8, 8)
 		close(p.trans.closing)
 		want("shutdown", 0, 8, 8)
 	})

@@ -11,13 +11,14 @@ type logTail struct {
 	mu    sync.Mutex
 	index uint64        // of the entry that was appended last; 0 if this process has appended none
 	moved chan struct{} // closed at the next append; nil without a waiter
+	awake int           // see keepAwake
 }
 
 // after returns a channel that is closed at the next append, or nil if the log does not end at index.
 func (t *logTail) after(index uint64) <-chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.index == 0 || t.index != index {
+	if t.index == 0 || t.index != index || t.awake > 0 {
 		return nil
 	}
 	if t.moved == nil {
@@ -34,6 +35,24 @@ func (t *logTail) advance(logs []*raft.Log) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.index = logs[len(logs)-1].Index
+	t.wake()
+}
+
+// keepAwake prevents all waiting until release is called. A leadership transfer waits for a send to
+// return, and refuses new entries meanwhile.
+func (t *logTail) keepAwake() (release func()) {
+	add := func(n int) {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.awake += n
+		t.wake()
+	}
+	add(1)
+	return func() { add(-1) }
+}
+
+// wake ends the current waits. The caller holds mu.
+func (t *logTail) wake() {
 	if t.moved != nil {
 		close(t.moved)
 		t.moved = nil
