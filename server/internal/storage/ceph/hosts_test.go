@@ -128,7 +128,7 @@ func TestNotReady(t *testing.T) {
 		"": func(s *berthv1.CephStatus, h *host, d *disk) {
 			s.Health, h.Problem, d.State = degraded, "the node is down", resource.DiskDown
 		},
-		"host a: no space": func(_ *berthv1.CephStatus, h *host, d *disk) {
+		"host a: no space; disk a:1: timed out": func(_ *berthv1.CephStatus, h *host, d *disk) {
 			d.State, d.Problem, h.Problem = resource.DiskPending, "timed out", "no space"
 		},
 		"preparing disk a:1":                             func(_ *berthv1.CephStatus, _ *host, d *disk) { d.State = resource.DiskPending },

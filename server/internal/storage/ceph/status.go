@@ -104,7 +104,9 @@ func notReady(status *berthv1.CephStatus) string {
 		}
 		for _, d := range h.GetDisks() {
 			switch pending := d.GetState() == resource.DiskPending && !d.GetRemoving() && !d.GetUndeclared(); {
-			case pending && d.GetProblem() != "" && h.GetProblem() == "": // without its monitor, a disk only times out
+			case pending && d.GetProblem() != "" && h.GetProblem() != "": // without its monitor, a disk only times out
+				return fmt.Sprintf("host %s: %s; disk %[1]s:%[3]s: %[4]s", h.GetName(), h.GetProblem(), d.GetName(), d.GetProblem())
+			case pending && d.GetProblem() != "":
 				return fmt.Sprintf("disk %s:%s: %s", h.GetName(), d.GetName(), d.GetProblem())
 			case pending:
 				steps, joining = append(steps, fmt.Sprintf("preparing disk %s:%s", h.GetName(), d.GetName())), true
