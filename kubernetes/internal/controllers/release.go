@@ -25,12 +25,12 @@ func (p *pools) release(ctx context.Context) (pending []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+	p.destroyDisks(ctx, inv)
 	for _, w := range inv.workers {
 		if pending = append(pending, "deleting the VM "+w.Name); !w.Deleting {
 			err = errors.Join(err, p.deleteWorker(ctx, w.Name))
 		}
 	}
-	p.destroyDisks(ctx, inv)
 	return pending, err
 }
 
@@ -51,7 +51,10 @@ func (p *pools) deleteWorker(ctx context.Context, name string) error {
 // A disk expires there instead if its host is down, or if this process restarts first.
 func (p *pools) destroyDisks(ctx context.Context, inv *inventory) {
 	for id, worker := range p.discarded {
-		if inv.vms[worker] != nil {
+		if vm := inv.vms[worker]; vm != nil {
+			if vm.GetDeleteTime() == nil { // the deletion has failed, and may never be repeated
+				delete(p.discarded, id)
+			}
 			continue
 		}
 		if _, err := p.API.Recycle.DeleteRetainedDisk(ctx, &berthv1.DeleteRetainedDiskRequest{DiskId: id}); err != nil && !problem.Is(err, problem.NotFound) {
