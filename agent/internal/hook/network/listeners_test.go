@@ -1,10 +1,13 @@
 package network
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"slices"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -17,6 +20,11 @@ func TestListenersAreFound(t *testing.T) {
 				t.Fatal(err)
 			}
 			t.Cleanup(func() { l.Close() })
+		}
+		if _, err := tcpListeners(); errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EPROTONOSUPPORT) {
+			t.Log("the kernel lacks tcp_diag, so both roots use proc")
+		} else if err != nil {
+			t.Error(err)
 		}
 		for _, root := range []string{"/", "/."} { // through netlink, and through proc
 			ports := slices.DeleteFunc(h.hook.HostPorts(root, berthv1.PortRange{}), func(p berthv1.PortRange) bool { return p.First == dnsPort })
