@@ -25,7 +25,7 @@ step_isolate() {
 	local address port
 	read -r address port < <(output_of address_of db)
 	check_private "$address" "$port"
-	prints 'security_groups += \["db"\]' berth job inspect db
+	prints '"security_groups":\["db"\]' tr -d ' \n' <<<"$(berth job inspect -json db)" >/dev/null
 }
 
 step_certificate() {
