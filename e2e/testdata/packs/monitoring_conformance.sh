@@ -1,6 +1,7 @@
 # Prometheus passes the conformance checks, through its HTTP API. A record is a scraped sample that a query has returned.
 # pack: monitoring
 # image: busybox
+# image: prometheus apache2-utils curl
 # needs: ovn-northd restic openssl
 # shellcheck shell=bash disable=SC2016,SC2034,SC2317 source=e2e/cloudlab/conformance.sh
 . "$(dirname "$0")/../../cloudlab/conformance.sh"
@@ -87,8 +88,10 @@ step_special() {
 step_upgrade() {
 	local released before
 	released=$(released_pack)
+	cp -rT "$released" "$LAB/released"
+	cp "$released/../../../../packaging/prometheus/alerts.yml" "$LAB/released/files" # as the catalogue does
 	export BERTH_NAMESPACE=default
-	show berth pack install "$released" old "${small[@]}"
+	show berth pack install "$LAB/released" old "${small[@]}"
 	until_true prints ',"1"\]' berth pack run old query expr='sum(berth_leader)'
 	before=$(date +%s)
 	show berth pack upgrade old "$(source_of_pack)"
