@@ -49,6 +49,7 @@ func makePackage(t *testing.T, name string, files map[string]string) string {
 }
 
 func TestRootFS(t *testing.T) {
+	const extensions = "usr/share/postgresql/15/extension/"
 	var archive bytes.Buffer
 	root := newRootFS(&archive)
 	for _, file := range []string{
@@ -58,6 +59,7 @@ func TestRootFS(t *testing.T) {
 		}),
 		makePackage(t, "two", map[string]string{
 			"usr/bin/two": "2", "usr/bin/loop": "real", "usr/lib/jvm/17/bin/java": "j", "etc/passwd": "replaced",
+			extensions + "postgis-3.control": "p", extensions + "uuid-ossp.control": "u",
 			"DEBIAN/postinst": "#!/bin/sh\nupdate-alternatives --install \\\n /usr/bin/tool tool /usr/bin/two 50\n" +
 				"update-alternatives --install /usr/bin/tool tool /usr/bin/absent 99\n",
 		}),
@@ -77,6 +79,7 @@ func TestRootFS(t *testing.T) {
 	for name, want := range map[string]string{
 		"bin": "->usr/bin", "usr/bin/one": "1", "bin/one": "", "usr/bin/loop": "real", "usr/bin/tool": "->/usr/bin/two",
 		"usr/share/doc/one/README": "", "usr/share/doc/one/copyright": "c", "usr/bin/java": "->/usr/lib/jvm/17/bin/java", "etc/passwd": passwd,
+		extensions + "postgis.control": "->/" + extensions + "postgis-3.control", extensions + "uuid.control": "",
 	} {
 		if got[name] != want {
 			t.Errorf("%s is %q, want %q", name, got[name], want)

@@ -46,6 +46,9 @@ func (r *rootFS) addSkeleton() {
 // maintainer scripts compute their alternatives, and PostgreSQL's wrapper expects a cluster in /etc.
 var programDirs = [][2]string{{"usr/lib/jvm/*/bin/*", "usr/bin"}, {"usr/lib/postgresql/*/bin/*", "usr/local/bin"}}
 
+// versionedExtension matches control files such as postgis-3.control, whose alternatives are computed too.
+var versionedExtension = lazyregexp.New(`^(usr/share/postgresql/\d+/extension/\w+)-\d+\.control$`)
+
 // addGenerated adds what the common maintainer scripts would create.
 func (r *rootFS) addGenerated() {
 	slices.SortStableFunc(r.alternatives, func(a, b alternative) int { return cmp.Compare(b.priority, a.priority) })
@@ -55,6 +58,9 @@ func (r *rootFS) addGenerated() {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.types)) {
+		if m := versionedExtension().FindStringSubmatch(name); m != nil {
+			r.addLink(m[1]+".control", "/"+name)
+		}
 		for _, dir := range programDirs {
 			if ok, _ := path.Match(dir[0], name); ok {
 				r.addLink(path.Join(dir[1], path.Base(name)), "/"+name)
