@@ -70,7 +70,8 @@ fail_over_under_application() {
 	until_true sql db -c 'create table if not exists orders (id text primary key)'
 	IMAGE=$(berth job inspect -json db | grep -o 'images\.berth/[^"]*' | first_line) PASSWORD=$(password db) \
 		awk '{ sub(/IMAGE$/, ENVIRON["IMAGE"]); sub(/: PASSWORD$/, ": " ENVIRON["PASSWORD"]) } 1' "$(dirname "$0")/postgresql_application.yaml" >"$LAB/app.yaml"
-	berth job convert "$LAB/app.yaml" >"$LAB/app.hcl"
+	# As docs/start/migrate.md says, the application joins the database's network.
+	berth job convert "$LAB/app.yaml" | sed 's/attach "kubernetes"/attach "default"/' >"$LAB/app.hcl"
 	show berth apply -f "$LAB/app.hcl"
 	placed() { output 'h?' checkout | sed -n 's/^placed //p' | sort; }
 	placed_more_than() { [ "$(placed | wc -l)" -gt "$1" ]; }
