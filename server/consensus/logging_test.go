@@ -33,7 +33,7 @@ func TestExpectedRaftErrors(t *testing.T) {
 		if _, err := snapshots.Create(1, 10, 1, raft.Configuration{}, 1, nil); err != nil {
 			t.Fatal(err)
 		}
-		c := &Consensus{conf: Config{Timing: Timing{IO: time.Second}}, stores: &Stores{Snapshots: snapshots}}
+		c := &Consensus{log: &meteredLog{}, conf: Config{Timing: Timing{IO: time.Second}}, stores: &Stores{Snapshots: snapshots}}
 		var out bytes.Buffer
 		log := filteredRaftLogger(slog.New(slog.NewTextHandler(&out, nil)), c.isExpected)
 		check := func(want bool, msg string, args ...any) {
