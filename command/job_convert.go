@@ -72,6 +72,7 @@ func (a *app) jobConvert() *cobra.Command {
 	cmd.ValidArgsFunction = nil
 	cmd.Flags().StringArrayVar(&vars, "var", nil, "set a Nomad input variable or a Compose environment variable, as `name=value`; repeatable")
 	cmd.Flags().StringArrayVar(&varFiles, "var-file", nil, "read variables from a `file`: HCL for Nomad, KEY=value lines for Compose; repeatable")
+	cmd.Flags().StringVar(&opts.Network, "network", "", "attach Kubernetes workloads to this existing tenant `network`, such as a project's default")
 	cmd.Flags().BoolVar(&strict, "strict", false, "exit with 1 if any note is a difference in behaviour")
 	cmd.Flags().IntVar(&opts.MHzPerCore, "mhz-per-core", 0,
 		fmt.Sprintf("clock rate in `MHz` at which Nomad's cpu is converted to cores (default %d)", translate.DefaultMHzPerCore))

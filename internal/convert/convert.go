@@ -43,10 +43,12 @@ func Convert(ctx context.Context, src []byte, opts translate.Options) (*Result, 
 	}
 	convert := nomad.Convert
 	switch {
-	case format == Compose:
-		convert = compose.Convert
 	case format == Kubernetes:
 		convert = kube.Convert
+	case opts.Network != "":
+		return nil, errors.New("-network applies only to Kubernetes manifests")
+	case format == Compose:
+		convert = compose.Convert
 	case len(opts.Overrides) > 0:
 		return nil, errors.New("only Compose files and Kubernetes manifests can be merged; convert one Nomad job at a time")
 	}

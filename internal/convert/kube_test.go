@@ -30,6 +30,23 @@ func deployment(name, container, pod string) string {
 	return manifest("Deployment", name, fmt.Sprintf("spec: {template: {metadata: {labels: {app: %s}}, spec: {containers: [{name: c, image: 'i:1', %s}], %s}}}", name, container, pod))
 }
 
+func TestKubernetesJoinsExistingNetwork(t *testing.T) {
+	src := deployment("web", "", "") + manifest("Service", "web", "spec: {selector: {app: web}, ports: [{port: 80}]}") +
+		manifest("NetworkPolicy", "p", "spec: {podSelector: {}, ingress: [{from: [{podSelector: {}}]}]}")
+	opts := translate.Options{Network: "lan"}
+	r, err := Convert(t.Context(), []byte(src), opts)
+	if err != nil || r.Invalid != nil {
+		t.Fatal(err, r)
+	}
+	joins := regexp.MustCompile(`(?s)attach "lan".*network += "lan".*"network:lan"`)
+	if !joins.Match(r.Spec) || regexp.MustCompile(`network "|gateway|kubernetes"`).Match(r.Spec) {
+		t.Errorf("the spec does not use only the existing network:\n%s", r.Spec)
+	}
+	if _, err := Convert(t.Context(), []byte("services: {web: {image: i}}"), opts); err == nil || !strings.Contains(err.Error(), "-network") {
+		t.Errorf("a Compose file with a network: %v", err)
+	}
+}
+
 func TestKubernetesBehaviour(t *testing.T) {
 	web := deployment("web", "", "")
 	service := manifest("Service", "web", "spec: {selector: {app: web}, ports: [{port: 80}]}")

@@ -50,6 +50,8 @@ type kubeNamespace struct {
 // separately share it, so that they reach each other as they did.
 const kubeNetwork = "kubernetes"
 
+func (c *kube) network() string { return cmp.Or(c.Opts.Network, kubeNetwork) }
+
 // builtinGroups holds the API groups of the kinds that are converted.
 var builtinGroups = []string{"", "apps", "batch", "extensions", "networking.k8s.io", "autoscaling", "policy"}
 
@@ -209,10 +211,10 @@ func (c *kubeNamespace) convert() {
 	}
 }
 
-// declareNetwork declares the tenant network, unless all workloads use the host's.
+// declareNetwork declares the tenant network, unless the workloads use an existing one or the host's.
 func (c *kubeNamespace) declareNetwork() {
 	i := slices.IndexFunc(c.workloads, func(w *workload) bool { return !w.onHost })
-	if i < 0 {
+	if i < 0 || c.Opts.Network != "" {
 		return
 	}
 	if !slices.ContainsFunc(c.File.Children, func(b *translate.Block) bool { return b.Kind == "variable" }) {
@@ -224,7 +226,8 @@ func (c *kubeNamespace) declareNetwork() {
 	b := c.declare("network", kubeNetwork)
 	b.SetList("subnets", []string{"10.42.0.0/16"})
 	b.SetExpr("gateway", "var.gateway")
-	c.Once(translate.Step, b, c.workloads[i].root, "the jobs use a tenant network, so the cluster needs OVN; for connections from and to the outside, apply with -var gateway=EXTERNAL_NETWORK")
+	c.Once(translate.Step, b, c.workloads[i].root, "the jobs use a tenant network, so the cluster needs OVN; for connections from and to the outside, apply with -var gateway=EXTERNAL_NETWORK; "+
+		"to reach a project's databases, convert with -network default instead")
 }
 
 // rewriteNames replaces the cluster's DNS suffix in a value.

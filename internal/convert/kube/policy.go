@@ -129,7 +129,7 @@ func (c *kubeNamespace) policyPeers(notes *translate.Block, n *translate.Node) (
 		return nil
 	}
 	if c.selects(pods, nil); (pods != nil || namespaces != nil) && len(pods.Peek("matchLabels").Items())+len(pods.Peek("matchExpressions").Items()) == 0 {
-		return []string{"network:" + kubeNetwork}
+		return []string{"network:" + c.network()}
 	}
 	for _, w := range c.selected(pods) {
 		if !w.onHost {

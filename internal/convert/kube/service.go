@@ -128,7 +128,7 @@ func (c *kubeNamespace) virtualIPs(s *kubeService) *translate.Block {
 	}
 	declare := func(name string, ports ...string) *translate.Block {
 		b := c.declare("virtual_ip", name)
-		b.SetText("network", kubeNetwork)
+		b.SetText("network", c.network())
 		b.SetList("ports", ports)
 		return b
 	}

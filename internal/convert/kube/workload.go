@@ -221,7 +221,7 @@ func (c *kubeNamespace) podNetwork(w *workload) {
 		b.SetText("mode", "host")
 		c.Note(b, w.pod.Peek("hostNetwork"), "a group in the host's network cannot reach or resolve services on the tenant network")
 	} else {
-		b.Add("attach", kubeNetwork)
+		b.Add("attach", c.network())
 		if w.kind == "Pod" || w.kind == "DaemonSet" || w.pod.Peek("hostname") != nil {
 			b.SetText("hostname", cmp.Or(translate.Literal(w.pod.Get("hostname").Text()), w.podName().String()))
 		}

@@ -40,6 +40,8 @@ type Options struct {
 	Environ []string
 	// Namespace is the namespace of a Compose application, and of Kubernetes objects that have none. The default is "default".
 	Namespace string
+	// Network is an existing tenant network for Kubernetes workloads. By default, the output declares one.
+	Network string
 	// MHzPerCore is the clock rate for converting Nomad's cpu setting to cores. The default is
 	// DefaultMHzPerCore.
 	MHzPerCore int
