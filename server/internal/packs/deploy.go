@@ -338,6 +338,9 @@ func (d *deployment) await(ctx context.Context) error {
 		Timeout: timeoutOf(d.q), CrashGrace: crashGrace, Completion: true,
 		OnStatus: func(o *apply.Object) { d.report("wait", o.ID.String(), statusLine(o)) },
 	}
+	if len(d.growing) > 0 { // members that crashed on a full volume are still waiting to restart
+		w.CrashGrace += recoveryTimeout
+	}
 	o, err := w.Wait(ctx, d.changes)
 	if o == nil {
 		return err

@@ -190,7 +190,8 @@ def start() -> None:
     os.umask(0o077)
     write_credentials()
     if store("restored"):
-        CONFIG.unlink(missing_ok=True)  # it names the members of the backup's installation
+        for path in CONFIG.parent.glob("zoo.cfg*"):
+            path.unlink()  # it names the members of the backup's installation
     store("adopted")
     for directory in (Path("/data/db"), CONFIG.parent):
         os.makedirs(directory, exist_ok=True)
