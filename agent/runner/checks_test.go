@@ -486,8 +486,16 @@ func TestAgentRestartKeepsTraffic(t *testing.T) {
 		n.host.Reboot()
 		n.rebooted = true
 		n.fail("http", "starting")
-		n.start()
+		began = time.Now()
+		n.load()
+		n.m.allocs["a1"].resendStatus(nil) // the servers may ask before the driver has found the task missing
+		n.run()
 		time.Sleep(500 * time.Millisecond)
+		for _, u := range n.reports.since(began) {
+			if i := web(t, u.AllocStatusUpdate); i.GetReady() {
+				t.Errorf("ready after the reboot: %v", i)
+			}
+		}
 		if i := web(t, n.want("a1", berthv1.Alloc_running)); i.GetReady() || !strings.HasPrefix(i.GetReason(), "check http") {
 			t.Errorf("%v", i)
 		}

@@ -153,6 +153,11 @@ func (m *Manager) Restore() error {
 		m.allocs[a.id] = a
 	}
 	for _, u := range c.Reports {
+		for _, i := range u.GetServices() {
+			if m.cfg.Rebooted && i.GetReady() {
+				i.Ready, i.Reason = false, "the host was rebooted"
+			}
+		}
 		m.cfg.Reporter.Report(u, true)
 	}
 	if len(c.Allocs) > 0 {

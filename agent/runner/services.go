@@ -205,7 +205,7 @@ func notReadyReason(def *berthv1.Service, checks []*berthv1.Check, inst *berthv1
 		return "stopping: " + c.stopping
 	}
 	for _, m := range c.group {
-		if (m.role == roleMain || m.role.sidecar() && m.state.GetTask() == berthv1.MeshTask) && m.state.GetPhase() != berthv1.TaskState_started {
+		if (m.role == roleMain || m.role.sidecar() && m.state.GetTask() == berthv1.MeshTask) && (m.state.GetPhase() != berthv1.TaskState_started || m.downSinceBoot) {
 			return fmt.Sprintf("task %q is not running", m.state.GetTask())
 		}
 		if m.state.GetUpdate().GetDraining() {
