@@ -71,7 +71,10 @@ for runtime in python:py node:js; do
 	refused 'set the status 500' berth pack run "$name" run
 	until_true prints degraded berth pack status "$name"
 	show berth pack upgrade "$name" -unset schedule
-	refused 'not found' berth job status "$name-schedule"
+	until_true prints 'not found' berth job status "$name-schedule"
+	note 'A new schedule does not inherit the failure'
+	show berth pack upgrade "$name" -set schedule=@yearly
+	prints "/$name-schedule +healthy" berth pack status "$name"
 	berth pack uninstall "$name"
 done
 

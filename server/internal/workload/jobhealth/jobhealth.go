@@ -54,6 +54,9 @@ func Derive(in Input) (health *berthv1.JobHealth, expires time.Time) {
 func ofParent(view *state.View, job *berthv1.Job) *berthv1.JobHealth {
 	searched := 0
 	for run := range view.Children(job.GetNamespace(), job.GetName()) {
+		if run.GetCreateRevision() < job.GetCreateRevision() { // of an earlier job with that name
+			break
+		}
 		if run.Failed() {
 			return &berthv1.JobHealth{State: berthv1.JobDegraded, Reason: fmt.Sprintf("run %s failed: %s", run.GetName(), run.GetStatusReason())}
 		}
