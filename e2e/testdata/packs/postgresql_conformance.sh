@@ -54,7 +54,9 @@ survive_dead_replica() {
 	client_avoids "$host"
 	show cloudlab poweroff "$host"
 	until_true berth alloc exec -task postgres "$primary" true
-	berth alloc exec -task postgres "$primary" psql -qAt -v ON_ERROR_STOP=1 -c 'set synchronous_commit = local' -c 'do $$ begin for i in 1..75 loop
+	# The load waits for the archiver, whose backlog would fill the volume too.
+	berth alloc exec -task postgres "$primary" psql -qAt -v ON_ERROR_STOP=1 -c 'set synchronous_commit = local; set statement_timeout = 900000' -c 'do $$ begin for i in 1..75 loop
+		while (select count(*) > 3 from pg_ls_archive_statusdir() where name ~ $q$ready$q$) loop perform pg_sleep(0.5); end loop;
 		perform pg_logical_emit_message(false, user::text, user::text), pg_switch_wal(), pg_sleep(0.6); commit; end loop; end $$'
 	[ "$(berth alloc exec -task postgres "$primary" du -sm /data/db/pg_wal | cut -f 1)" -lt 600 ] || fail 'the primary keeps WAL for the dead replica'
 	write db
@@ -70,8 +72,7 @@ fail_over_under_application() {
 	until_true sql db -c 'create table if not exists orders (id text primary key)'
 	IMAGE=$(berth job inspect -json db | grep -o 'images\.berth/[^"]*' | first_line) PASSWORD=$(password db) \
 		awk '{ sub(/IMAGE$/, ENVIRON["IMAGE"]); sub(/: PASSWORD$/, ": " ENVIRON["PASSWORD"]) } 1' "$(dirname "$0")/postgresql_application.yaml" >"$LAB/app.yaml"
-	# As docs/start/migrate.md says, the application joins the database's network.
-	berth job convert "$LAB/app.yaml" | sed 's/attach "kubernetes"/attach "default"/' >"$LAB/app.hcl"
+	berth job convert -network default "$LAB/app.yaml" >"$LAB/app.hcl"
 	show berth apply -f "$LAB/app.hcl"
 	placed() { output 'h?' checkout | sed -n 's/^placed //p' | sort; }
 	placed_more_than() { [ "$(placed | wc -l)" -gt "$1" ]; }

@@ -57,6 +57,8 @@ def fetch_backup() -> dict[str, str]:
     (NEW / "pg_hba.conf").write_text("local all all trust\n")
     (NEW / "recovery.signal").touch()
     settings = {"restore_command": "sh /local/wal.sh restore %f %p", "hot_standby": "off"}
+    # By default, replayed WAL takes over 1 GiB, and prefetching reads dozens of a quiet database's segments ahead.
+    settings |= {"max_wal_size": "80MB", "checkpoint_completion_target": "0", "maintenance_io_concurrency": "0"}
     # The WAL may contain prepared transactions, whatever this installation's limit is.
     control = subprocess.run(["pg_controldata", NEW], check=True, capture_output=True, text=True).stdout
     limits = re.findall(r"max_prepared_xacts setting: *(\d+)", control) + [SETTINGS["parameters"].get("max_prepared_transactions", 0), 200]

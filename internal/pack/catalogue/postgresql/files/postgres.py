@@ -37,6 +37,8 @@ def parameters() -> dict[str, Any]:
     if SETTINGS["backups"]:
         # Replicas archive too, because a lost primary may not have sent its last segments.
         defaults |= {"archive_mode": "always", "archive_command": "sh /local/wal.sh put %f %p", "archive_timeout": "60s"}
+        if volume < 4096:  # a replica that catches up would prefetch dozens of segments from the archive
+            defaults["maintenance_io_concurrency"] = "0"
     return {**defaults, **SETTINGS["parameters"]}
 
 
@@ -182,7 +184,7 @@ def main() -> None:
     # A WAL sender that blocks on a dead replica keeps its slot, and the checkpointer then removes no WAL. The replica
     # requests the timeout for its own connection, because it would also disconnect applications that read slowly.
     os.environ["PGOPTIONS"] = "-c tcp_user_timeout=8000"
-    command = ["python3", "/local/run_patroni.py"] if patroni_version() == "3.0.2" else ["patroni"]
+    command = ["python3", "/local/run_patroni.py"] if patroni_version().startswith(("3.0.2", "4.0.")) else ["patroni"]  # Debian's versions
     os.execvp(command[0], [*command, str(RUN / "patroni.yml")])
 
 

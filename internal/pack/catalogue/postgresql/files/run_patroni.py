@@ -1,16 +1,22 @@
-"""Run Patroni, with a fix for the way that Debian's version renews the leader's lock.
+"""Run Patroni, with fixes for a former primary that returns.
 
 After its lease has expired, Patroni 3.0.2 overwrites the lock if its cache still names it as the holder. The cache of a
 partitioned member does, so a former primary can take the lock from its successor, and promote itself without the newer commits.
 """
 
 import json
+import logging
 from typing import Any
 
 from patroni.__main__ import main
 from patroni.dcs import ReturnFalseException
 from patroni.dcs.etcd3 import Etcd3, base64_decode, base64_encode
+from patroni.postgresql.connection import get_connection_cursor
+from patroni.postgresql.rewind import Rewind
+from patroni.psycopg import Error
 from patroni.version import __version__
+
+pg_rewind = Rewind.pg_rewind
 
 
 def renew_lock(dcs: Any, retry: Any) -> bool:
@@ -45,6 +51,19 @@ def update_leader(dcs: Any) -> bool:
         return False
 
 
+def rewind_and_commit(rewind: Any, primary: dict[str, Any]) -> bool:
+    """A rewound member must replay up to the primary's insert position. After a WAL switch, that takes one more record."""
+    if not pg_rewind(rewind, primary):
+        return False
+    try:
+        with get_connection_cursor(**primary | {"connect_timeout": 10, "options": "-c synchronous_commit=local"}) as cursor:
+            cursor.execute("select pg_catalog.pg_current_xact_id()")
+    except Error as error:
+        logging.warning("This member may not be ready until the primary's next write: %s", error)
+    return True
+
+
+Rewind.pg_rewind = rewind_and_commit
 if __version__ == "3.0.2":  # 3.0.3 no longer overwrites the lock, and changes this method's signature
     Etcd3._update_leader = update_leader
 
