@@ -112,6 +112,9 @@ func (d *deployment) planData(ctx context.Context) (err error) {
 	if p.stored.Phase == "" && d.deployed(ctx) != nil { // the variable was deleted, or an older version had none
 		p.next.Format = d.deployed(ctx).Manifest().GetStore().GetFormat()
 	}
+	if err := d.noteArchive(ctx, &p.next, store.GetRestoreFrom()); err != nil {
+		return err
+	}
 	facts, err := d.dataFacts(ctx, store, p.next)
 	if err != nil {
 		return err

@@ -78,6 +78,21 @@ func TestRestoreSkipsUnusedVolumes(t *testing.T) {
 	}
 }
 
+func TestNamesakeBackup(t *testing.T) {
+	for name, tc := range map[string]struct{ volume, id, used, want string }{
+		"a namesake":            {"db-data-0", "v1", "", "old"},
+		"the newest has served": {"db-data-0", "v1", "v2", ""},
+		"the same volume":       {"db-data-0", "v2", "", ""},
+		"another member":        {"db-data-1", "v1", "", ""},
+		"a backup without IDs":  {"db-data-0", "", "", ""},
+	} {
+		all := []*berthv1.VolumeBackup{{Id: "old", Volume: tc.volume, VolumeId: tc.id}, {Id: "new", Volume: "db-data-0", VolumeId: "v2"}}
+		if got := namesakeBackup(all, all[1], splitList(tc.used)).GetId(); got != tc.want {
+			t.Errorf("%s: got %q, want %q", name, got, tc.want)
+		}
+	}
+}
+
 func TestStart(t *testing.T) {
 	start := func(s storeState, f dataFacts) (storeState, error) {
 		f.name, f.phase, f.emptyArchive = "db", cmp.Or(s.dataPhase(), f.phase), s.EmptyArchive

@@ -327,6 +327,9 @@ func (d *deployment) apply(ctx context.Context) error {
 	if err := d.runHooksAfter(ctx); err != nil {
 		return err
 	}
+	if d.data != nil {
+		defer d.releaseArchive(ctx, d.data.stored, d.result.Manifest().GetStore().GetRestoreFrom()) // a pruned job may have used it
+	}
 	return d.prune(ctx)
 }
 

@@ -1,6 +1,7 @@
 package packs
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 const pollInterval = 250 * time.Millisecond
@@ -85,6 +87,13 @@ func (s *session) uninstall(ctx context.Context, q *berthv1.ChangePackRequest) e
 	// Data goes last, so that a refusal to stop a job leaves it complete.
 	data := slices.DeleteFunc(slices.Clone(objects), func(o *apply.Object) bool { return !s.holdsData(o) })
 	objects = append(slices.DeleteFunc(objects, s.holdsData), data...)
+	var state storeState
+	if q.GetData() {
+		if err := s.checkUnused(objects); err != nil {
+			return err
+		}
+		state, _ = s.readState(ctx) // without it, a fetched archive remains
+	}
 	if q.GetDryRun() {
 		for _, o := range objects {
 			if q.GetData() || !s.holdsData(o) {
@@ -104,6 +113,7 @@ func (s *session) uninstall(ctx context.Context, q *berthv1.ChangePackRequest) e
 	}
 	kept, err := s.removeAll(ctx, objects, q)
 	if err == nil && kept == 0 {
+		s.releaseArchive(ctx, state, "")
 		if _, err = s.cfg.Write(ctx, resource.Pack.Ref(s.namespace, s.name), nil, &s.specRevision); err == nil {
 			s.report("done", "", fmt.Sprintf("Uninstalled %s.", s.name))
 			return s.deleteArchives(context.WithoutCancel(ctx), nil)
@@ -113,6 +123,26 @@ func (s *session) uninstall(ctx context.Context, q *berthv1.ChangePackRequest) e
 		return err
 	}
 	s.report("done", "", fmt.Sprintf("Uninstalled %s. Its data is kept for the next installation with that name.", s.name))
+	return nil
+}
+
+// checkUnused refuses the objects if another job uses one of their volumes. Otherwise the secrets would be deleted, and the data would remain.
+func (s *session) checkUnused(objects []*apply.Object) error {
+	view := s.cfg.Store.View()
+	for _, o := range objects {
+		v, ok := o.Stored.(*berthv1.Volume)
+		if !ok {
+			continue
+		}
+		for _, c := range volumerules.Claims(view, v) {
+			job := cmp.Or(view.Job(c.Alloc.GetNamespace(), c.Alloc.GetJob()).GetParent(), c.Alloc.GetJob())
+			own := slices.ContainsFunc(objects, func(m *apply.Object) bool { return (m.Kind == "job" || m.Kind == "vm") && m.Name == job })
+			if !own && c.Alloc.Wanted() && !c.Alloc.Terminal() {
+				return problem.New(problem.Conflict, "", "volume %q is in use by the job %q, so nothing was deleted", v.GetName(), job).
+					WithRemedy("stop that job; if it belongs to a restored copy, upgrade the copy with -unset restore_from")
+			}
+		}
+	}
 	return nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -49,37 +50,6 @@ func (s *session) hasVolume(ctx context.Context, name string) (bool, error) {
 	return err == nil, err
 }
 
-// fetchArchive restores another installation's archive if only a backup target has it. A job that claims a
-// missing volume is invalid, so this precedes the plan.
-func (d *deployment) fetchArchive(ctx context.Context, store *berthv1.PackStore) (err error) {
-	if from := store.GetRestoreFrom(); store.GetArchive() == "" || from == "" || from == d.name {
-		return nil
-	}
-	if d.result, err = d.render(ctx, d.pack, d.input); err != nil {
-		return err
-	}
-	if err := d.planData(ctx); err != nil || d.q.GetDryRun() {
-		return err
-	}
-	if len(d.data.restores) > 0 {
-		d.fetched = d.data.restores[0].GetName()
-	}
-	return d.restoreVolumes(ctx)
-}
-
-// discardArchive deletes the volume that fetchArchive has created for an operation that did not start.
-func (d *deployment) discardArchive(ctx context.Context) {
-	if d.fetched == "" {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), saveTimeout)
-	defer cancel()
-	_, err := d.api.Volumes.DeleteVolume(ctx, &berthv1.DeleteVolumeRequest{Namespace: d.namespace, Name: d.fetched, Purge: true})
-	if err != nil && !problem.Is(err, problem.NotFound) {
-		d.report("warning", "volume/"+d.fetched, "cannot delete this copy of a backup: "+problem.From(err).Reason)
-	}
-}
-
 // planRestores returns the volumes that a restore has yet to create from a backup target.
 func (d *deployment) planRestores(ctx context.Context, store *berthv1.PackStore) (all []*berthv1.CreateVolumeRequest, _ error) {
 	owner, suffix := d.name, store.GetVolume()
@@ -98,12 +68,23 @@ func (d *deployment) planRestores(ctx context.Context, store *berthv1.PackStore)
 		if found, err := d.hasVolume(ctx, q.GetName()); err != nil {
 			return nil, err
 		} else if found {
+			if err := d.checkArchive(ctx, store, q.GetName()); err != nil {
+				return nil, err
+			}
 			continue
 		}
 		backups, err := d.backupsFor(ctx, store, suffix, i, declared.GetBackup().GetTarget())
 		b := selectBackup(backups, store.GetRestoreBackup(), used)
 		if b == nil {
 			return nil, errNoBackup(store, d.storeVolume(store.GetRestoreFrom(), suffix, i), err)
+		}
+		if other := namesakeBackup(backups, b, used); other != nil && store.GetRestoreBackup() == "" {
+			p := problem.New(problem.Conflict, "values.restore_from", "several volumes named %q have backups: the newest is %s, and an earlier volume has %s",
+				b.GetVolume(), describeBackup(b), describeBackup(other))
+			if _, selectable := d.result.Effective["restore_backup"]; selectable && count == 1 {
+				return nil, p.WithRemedy("set restore_backup to the ID of one")
+			}
+			d.report("warning", "", p.Reason)
 		}
 		q.Spec.Restore, q.Spec.SizeMib = b.GetVolume()+"@"+b.GetId(), max(q.GetSpec().GetSizeMib(), b.GetSizeMib())
 		if backup := q.GetSpec().GetBackup(); owner != d.name && backup != nil { // the copy of another's archive never changes
@@ -150,13 +131,27 @@ func selectBackup(all []*berthv1.VolumeBackup, id string, used []string) *berthv
 	if known := slices.DeleteFunc(slices.Clone(all), unused); id == "" && len(known) > 0 {
 		all = known
 	}
-	all = slices.DeleteFunc(all, func(b *berthv1.VolumeBackup) bool { return !strings.HasPrefix(b.GetId(), id) })
+	all = slices.DeleteFunc(slices.Clone(all), func(b *berthv1.VolumeBackup) bool { return !strings.HasPrefix(b.GetId(), id) })
 	if len(all) == 0 {
 		return nil
 	}
 	return slices.MaxFunc(all, func(a, b *berthv1.VolumeBackup) int {
 		return a.GetCreateTime().AsTime().Compare(b.GetCreateTime().AsTime())
 	})
+}
+
+// namesakeBackup returns the newest backup of another volume with the name of b's, unless b's is known to have had the data.
+func namesakeBackup(all []*berthv1.VolumeBackup, b *berthv1.VolumeBackup, used []string) *berthv1.VolumeBackup {
+	if slices.Contains(used, b.GetVolumeId()) {
+		return nil
+	}
+	return selectBackup(slices.DeleteFunc(slices.Clone(all), func(other *berthv1.VolumeBackup) bool {
+		return other.GetVolume() != b.GetVolume() || other.GetVolumeId() == b.GetVolumeId() || other.GetVolumeId() == ""
+	}), "", nil)
+}
+
+func describeBackup(b *berthv1.VolumeBackup) string {
+	return fmt.Sprintf("%.8s of %s", b.GetId(), b.GetCreateTime().AsTime().Format(time.RFC3339))
 }
 
 func errNoBackup(store *berthv1.PackStore, volume string, cause error) error {

@@ -46,6 +46,8 @@ type storeState struct {
 	VolumeIDs string `json:"volume_ids"`
 	// Restore identifies the latest restore, so that a member adapts the restored data once.
 	Restore string `json:"restore"`
+	// Fetched identifies another installation's archive that a restore has fetched, as "INSTALLATION,VOLUME,ID".
+	Fetched string `json:"fetched,omitempty"`
 	// EmptyArchive is set while the archive cannot have backups, because it is newer than the last ready member.
 	EmptyArchive bool `json:"empty_archive,string"`
 	// Format is that of the data. EarlierFormat is that of the data that the last import has left, or empty.

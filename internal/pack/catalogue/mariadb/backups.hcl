@@ -27,7 +27,7 @@ dynamic "job" {
   content {
     name = "${pack.name}-${job.key}"
     type = "batch"
-    meta = { backup = job.key == "import" ? var.restore_backup : "latest" }
+    meta = { backup = job.key == "import" && local.restored_copy == "" ? var.restore_backup : "latest" }
 
     dynamic "schedule" {
       when = job.key == "backup"

@@ -20,8 +20,9 @@ pack "mariadb" {
     ports = [local.port, pack.ports.metrics]
   }
   store {
-    archive      = "backups"
-    restore_from = var.restore_from
+    archive        = "backups"
+    restore_from   = var.restore_from
+    restore_backup = local.restored_copy
   }
 
   secret "password" {
@@ -191,12 +192,16 @@ variable "restore_from" {
   }
 }
 
+locals {
+  restored_copy = can(regex("^[0-9a-f]+$", var.restore_backup)) ? var.restore_backup : ""
+}
+
 variable "restore_backup" {
   type        = string
-  description = "Name of the backup that restore_from loads"
+  description = "Name of the backup that restore_from loads, or the ID of a copy of all backups in the backup target"
   default     = "latest"
   validation {
-    condition     = can(regex("^(latest|[0-9]{8}-[0-9]{6})$", var.restore_backup))
-    error_message = "use latest, or a name such as 20260131-020000"
+    condition     = can(regex("^(latest|[0-9]{8}-[0-9]{6}|[0-9a-f]{8,64})$", var.restore_backup))
+    error_message = "use latest, a name such as 20260131-020000, or an ID from berth backup list"
   }
 }

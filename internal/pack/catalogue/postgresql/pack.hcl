@@ -18,12 +18,13 @@ pack "postgresql" {
     ports = [for name in concat(["sql"], keys(local.sidecars)) : local.ports[name]]
   }
   store {
-    archive       = "backups"
-    restore_from  = var.restore_from
-    format        = local.format
-    export        = "export"
-    certificate   = var.tls_certificate
-    refuse_revert = var.backups ? "the member would replay the archived WAL, which undoes the revert; restore to a point in time with restore_time instead" : ""
+    archive        = "backups"
+    restore_from   = var.restore_from
+    restore_backup = var.restore_backup
+    format         = local.format
+    export         = "export"
+    certificate    = var.tls_certificate
+    refuse_revert  = var.backups ? "the member would replay the archived WAL, which undoes the revert; restore to a point in time with restore_time instead" : ""
   }
 
   port "sql" { prefer = 5432 }

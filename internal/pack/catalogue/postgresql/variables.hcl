@@ -218,6 +218,16 @@ variable "restore_from" {
   }
 }
 
+variable "restore_backup" {
+  type        = string
+  description = "ID of the archive's copy in the backup target, if its volume is missing. Empty: the newest"
+  default     = ""
+  validation {
+    condition     = var.restore_backup == "" || (var.restore_from != "" && can(regex("^[0-9a-f]{8,64}$", var.restore_backup)))
+    error_message = "use an ID from berth backup list, and set restore_from"
+  }
+}
+
 variable "restore_time" {
   type        = string
   description = "Point in time to restore, such as 2026-03-01T14:30:00Z. Empty: the end of the archive"
