@@ -46,6 +46,7 @@ source_of_pack() { echo "${PACK_SOURCE:-$pack}"; }
 install() {
 	show berth pack install "$2" "$1" -set replicas="$members" "${values[@]}" "${@:3}"
 	secret "$1/password" >"$LAB/$1.password"
+	rm -f "$LAB/$1.ca" # an earlier installation's
 	start_client "$1"
 }
 
@@ -65,6 +66,7 @@ stored_in() { records "$checked"; }
 intact() { checked=$1 && check_records stored_in; }
 lacks() { output_of records "$1" >"$LAB/stored" && ! grep -x "$2" "$LAB/stored"; }
 healthy() { prints "^$1 .* deployed +healthy" berth pack list; }
+all_ready() { ready db "$members"; }
 
 delete_volumes() { for i in "$@"; do until_true berth volume delete -yes -purge "db-$volume-$i"; done; }
 lose_everything() {
@@ -153,7 +155,7 @@ step_fail() {
 	fi
 	acknowledged_more 5
 	stop_writer
-	until_true ready db "$members"
+	until_true all_ready
 	intact db
 }
 
@@ -276,6 +278,7 @@ step_interrupt_restore() {
 	until_true berth pack upgrade db -set restore_from=db -wait 0
 	interrupt db
 	show berth pack upgrade db
+	LIMIT=900 until_true all_ready
 	intact db
 	write db
 }
@@ -291,6 +294,7 @@ step_start_empty() {
 	[ -z "$(output_of records db)" ] || fail 'the store is not empty'
 	: >"$LAB/acknowledged"
 	write db
+	until_true all_ready
 	intact db
 	note 'The new data is guarded, although no operation has waited for it'
 	lose_everything

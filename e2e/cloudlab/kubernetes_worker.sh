@@ -48,14 +48,15 @@ write_guest_files() {
 		mkdir -p /etc/acpi/PWRF && printf '#!/bin/sh\nbusybox poweroff -f\n' | install /dev/stdin /etc/acpi/PWRF/00000080
 		busybox acpid # without udev, systemd does not see the power button
 		sh /user-data &
-		until [ -e /etc/kubernetes/kubelet.conf ]; do sleep 1; done
-		for image in /images/*; do until ctr -n k8s.io images import --no-unpack "$image"; do sleep 1; done; done
+		until [ -e /etc/kubernetes/kubelet.conf ]; do sleep 5; done
+		for image in /images/*; do until ctr -n k8s.io images import --no-unpack "$image"; do sleep 5; done; done
 		wait $! && word=ready || word=failed
 		port=$(grep -slx berth.ready /sys/class/virtio-ports/*/name) && echo $word >"/dev/$(basename "$(dirname "$port")")"
 		wait
 	END
 	printf '[Unit]\nWants=dbus.service\nAfter=dbus.service\n[Service]\nExecStart=/bin/sh /user-data.sh\nStandardOutput=tty\n' \
 		>"$root/etc/systemd/system/user-data.service"
+	echo DefaultEnvironment=GOGC=300 >>"$root/etc/systemd/system.conf" # garbage collection is slow in emulation
 	chmod +x "$root"/*.sh
 }
 

@@ -1,7 +1,7 @@
 # The control plane of Kubernetes passes the conformance checks, with kubectl. It has one API server, and an etcd member on each host.
 # hosts: 3
 # pack: kubernetes
-# needs: ovn-northd restic openssl kubectl kubelet-1.34.3 python3 curl
+# needs: ovn-northd restic openssl kubectl kubelet-1.33.4 kubelet-1.34.3 python3 curl
 # shellcheck shell=bash disable=SC2034,SC2317 source=e2e/cloudlab/kubernetes.sh
 . "$(dirname "$0")/../../cloudlab/kubernetes.sh"
 # shellcheck source=e2e/cloudlab/conformance.sh
@@ -13,6 +13,7 @@ skip[rotate]='clients have certificates instead of a password, and the CA cannot
 skip[upgrade]="a project's limits refuse version 1.0.0, so kubernetes_release.sh upgrades it on the nodes' network"
 
 member_field() { instances "$2-etcd-members" | awk -v field="$1" -v member="$3" '$1 == member { print $field }' | first_line; }
+all_ready() { ready db-etcd "$members"; }
 
 install() {
 	show berth pack install "$2" "$1" -set etcd_members="$members" "${values[@]}" "${@:3}"
@@ -43,7 +44,7 @@ step_fail() {
 	show berth alloc signal -s KILL "$(member_alloc db 0)"
 	acknowledged_more 5
 	stop_writer
-	until_true ready db-etcd "$members"
+	until_true all_ready
 	intact db
 }
 

@@ -1,7 +1,7 @@
 # The cloud controllers maintain VMs, load balancers and volumes for a real API server. The VMs run no kubelet, so the test acts for them.
 # hosts: 2
 # pack: kubernetes
-# needs: berth-kubernetes kubectl kubelet-1.34.3 python3 curl qemu-system-x86_64 haproxy
+# needs: berth-kubernetes kubectl kubelet-1.33.4 kubelet-1.34.3 python3 curl qemu-system-x86_64 haproxy
 # shellcheck shell=bash source=e2e/cloudlab/kubernetes.sh
 . "$(dirname "$0")/../../cloudlab/kubernetes.sh"
 # shellcheck source=e2e/cloudlab/kubernetes_cloud.sh

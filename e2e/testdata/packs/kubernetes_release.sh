@@ -1,7 +1,7 @@
 # An installation of the released pack upgrades with its objects, and its workers' job does not change.
 # hosts: 3
 # pack: kubernetes
-# needs: kubectl kubelet-1.34.3 python3 curl
+# needs: kubectl kubelet-1.33.4 kubelet-1.34.3 python3 curl
 # shellcheck shell=bash source=e2e/cloudlab/kubernetes.sh
 . "$(dirname "$0")/../../cloudlab/kubernetes.sh"
 released=$examples/../../.build/released-02982b6b/internal/pack/catalogue/kubernetes

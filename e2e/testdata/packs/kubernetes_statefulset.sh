@@ -2,12 +2,12 @@
 # hosts: 2
 # pack: kubernetes
 # image: systemd dbus kmod containerd runc containernetworking-plugins iptables iproute2 curl jq busybox-static mount e2fsprogs util-linux
-# needs: berth-kubernetes kubectl kubelet-1.34.3 coredns guest python3 curl qemu-system-x86_64 sfdisk mke2fs haproxy
+# needs: berth-kubernetes kubectl kubelet-1.33.4 kubelet-1.34.3 coredns guest python3 curl qemu-system-x86_64 sfdisk mke2fs haproxy
 # shellcheck shell=bash source=e2e/cloudlab/kubernetes_worker.sh
 . "$(dirname "$0")/../../cloudlab/kubernetes_worker.sh"
 # shellcheck source=e2e/cloudlab/kubernetes_cloud.sh
 . "$(dirname "$0")/../../cloudlab/kubernetes_cloud.sh"
-disk_gib=3 INTERVAL=5
+disk_gib=3 INTERVAL=10 LIMIT=1800
 node_of() { kubectl get pod "$1" -o 'jsonpath={.spec.nodeName}'; }
 fetch() { cloudlab on outside curl -fsS --max-time 20 "http://$address/record"; }
 
@@ -20,7 +20,7 @@ install "$LAB/bin/qemu" "$LAB/bin/qemu-system-x86_64"
 for host in $lab_hosts; do cloudlab stop "$host" agent && cloudlab start "$host" agent; done
 
 say 'Install a cluster with a worker in a project'
-enter_cloud 2GiB
+enter_cloud 3GiB
 make_guest
 berth image import worker "$LAB/worker.qcow2"
 store_token "$LAB/k8s.token"
@@ -31,7 +31,7 @@ connect
 say 'A StatefulSet serves its volume to an outside client'
 sed 's|image: .*|image: berth.test/busybox:1|; s|\[busybox|[/busybox|' "$examples/../kubernetes/statefulset.yaml" | kubectl apply -f -
 until_true prints '^store-0 +1/1' kubectl get pods
-kubectl exec store-0 -- /busybox sh -c 'echo through-the-replacement >/data/record'
+until_true kubectl exec store-0 -- /busybox sh -c 'echo through-the-replacement >/data/record'
 address=$(output_of service_address store)
 until_true prints '^through-the-replacement$' fetch
 
@@ -48,4 +48,4 @@ until_true prints '^through-the-replacement$' fetch
 say 'The volume grows while it is mounted'
 kubectl patch pvc data-store-0 -p '{"spec":{"resources":{"requests":{"storage":"256Mi"}}}}'
 until_true prints '^256Mi$' kubectl get pvc data-store-0 -o 'jsonpath={.status.capacity.storage}'
-prints ' 2[0-9]{2} ' kubectl exec store-0 -- /busybox df -m /data
+until_true prints ' 2[0-9]{2} ' kubectl exec store-0 -- /busybox df -m /data
