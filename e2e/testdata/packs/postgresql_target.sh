@@ -5,7 +5,7 @@
 . "$(dirname "$0")/../../cloudlab/packs.sh"
 INTERVAL=1
 install() { berth pack install postgresql "$@" -set size=512MiB -set memory=256MiB -set backup_size=512MiB -set backup_target=default; }
-uninstall() { berth pack uninstall "$1" -yes -delete-data; }
+uninstall() { berth pack uninstall "$@" -yes -delete-data; }
 sql() { berth alloc exec -task postgres "$(member_alloc "$1" 0)" psql -qAt -c "$2"; }
 
 mkdir "$LAB/share"
@@ -22,7 +22,10 @@ berth backup create volume/orders-backups-0
 
 say 'An uninstallation deletes nothing while a copy reads the archive'
 refused 'is not from that backup' install copy -set restore_from=orders -set restore_backup=0123abcd
-install copy -set restore_from=orders
+note "The copy has the previous release's pack, and keeps restore_from through its upgrade"
+berth pack install "$examples/../../.build/released-02982b6b/internal/pack/catalogue/postgresql" copy -set size=512MiB -set backup_size=512MiB -set restore_from=orders
+berth pack upgrade copy postgresql
+prints '^42$' sql copy 'table ledger'
 refused 'nothing was deleted' uninstall orders
 prints '^42$' sql orders 'table ledger'
 secret orders/password >/dev/null
@@ -38,6 +41,7 @@ id=$(refused 'several volumes' install copy -set restore_from=orders | sed -E 's
 for release in 'uninstall copy' 'berth pack upgrade copy -unset restore_from -unset restore_backup'; do
 	install copy -set restore_from=orders -set restore_backup="$id"
 	prints '^42$' sql copy 'table ledger'
+	prints '^volume/orders-backups-0 .*deleted' eval "$release -dry-run"
 	prints '^volume/orders-backups-0 +deleted' eval "$release"
 done
 say Done

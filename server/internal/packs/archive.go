@@ -50,8 +50,19 @@ func (d *deployment) noteArchive(ctx context.Context, state *storeState, source 
 	return err
 }
 
+// releaseObsoleteArchive releases the fetched archive if the revision changes restore_from.
+func (d *deployment) releaseObsoleteArchive(ctx context.Context) {
+	if d.data == nil || d.data.stored.Fetched == "" {
+		return
+	}
+	from := d.result.Manifest().GetStore().GetRestoreFrom()
+	if before := d.deployed(ctx); before == nil || before.Manifest().GetStore().GetRestoreFrom() != from {
+		d.releaseArchive(ctx, d.data.stored, from, d.q.GetDryRun())
+	}
+}
+
 // releaseArchive deletes a fetched archive, unless restoreFrom still selects it or an installation with the source's name has taken it over.
-func (s *session) releaseArchive(ctx context.Context, state storeState, restoreFrom string) {
+func (s *session) releaseArchive(ctx context.Context, state storeState, restoreFrom string, dryRun bool) {
 	fetched := splitList(state.Fetched)
 	if len(fetched) != 3 {
 		return
@@ -63,7 +74,9 @@ func (s *session) releaseArchive(ctx context.Context, state storeState, restoreF
 	if v, err := s.api.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Namespace: s.namespace, Name: name}); err != nil || v.GetState().GetId() != id {
 		return
 	}
-	if _, err := s.api.Volumes.DeleteVolume(ctx, &berthv1.DeleteVolumeRequest{Namespace: s.namespace, Name: name}); err != nil {
+	if dryRun {
+		s.report("plan", "volume/"+name, "deleted")
+	} else if _, err := s.api.Volumes.DeleteVolume(ctx, &berthv1.DeleteVolumeRequest{Namespace: s.namespace, Name: name}); err != nil {
 		s.report("keep", "volume/"+name, "kept: "+problem.From(err).Reason)
 	} else {
 		s.report("delete", "volume/"+name, "deleted")

@@ -208,9 +208,15 @@ func (d *deployment) dataFacts(ctx context.Context, store *berthv1.PackStore, st
 		if err != nil {
 			return f, nil //nolint:nilerr // an upgrade must remain possible if a newer Berth refuses the old files
 		}
-		differs := func(name string) bool { return earlier.Effective[name] != d.result.Effective[name] }
+		differs := func(name string) bool { // an earlier version may lack the variable
+			return pack.Text(earlier.Effective[name]) != pack.Text(d.result.Effective[name])
+		}
 		changed := d.q.GetOperation() != opRollback && (differs("restore_from") || differs("restore_backup"))
 		repeated := f.restoreFrom == d.name && d.q.GetValues()["restore_from"] != ""
+		if id := store.GetRestoreBackup(); repeated && !changed && !f.hasVolumes && f.phase == phaseReady && id != "" && d.q.GetValues()["restore_backup"] == "" {
+			return f, problem.New(problem.Conflict, "values.restore_backup", "the backup %s is still selected from an earlier restore", id).
+				WithRemedy("set restore_backup again, or unset it for the newest backup")
+		}
 		f.asksRestore = changed || !f.hasVolumes && (repeated || f.phase == phaseNew)
 	}
 	return f, nil

@@ -275,6 +275,7 @@ func (d *deployment) preview(ctx context.Context) error {
 			d.report("plan", o.ID.String(), "deleted")
 		}
 	}
+	d.releaseObsoleteArchive(ctx)
 	return err
 }
 
@@ -327,9 +328,7 @@ func (d *deployment) apply(ctx context.Context) error {
 	if err := d.runHooksAfter(ctx); err != nil {
 		return err
 	}
-	if d.data != nil {
-		defer d.releaseArchive(ctx, d.data.stored, d.result.Manifest().GetStore().GetRestoreFrom()) // a pruned job may have used it
-	}
+	defer d.releaseObsoleteArchive(ctx) // a pruned job may have used it
 	return d.prune(ctx)
 }
 

@@ -100,6 +100,7 @@ func (s *session) uninstall(ctx context.Context, q *berthv1.ChangePackRequest) e
 				s.report("plan", o.ID.String(), "deleted")
 			}
 		}
+		s.releaseArchive(ctx, state, "", true)
 		return nil
 	}
 	installed := s.record.GetState() != stateUninstalled
@@ -113,7 +114,7 @@ func (s *session) uninstall(ctx context.Context, q *berthv1.ChangePackRequest) e
 	}
 	kept, err := s.removeAll(ctx, objects, q)
 	if err == nil && kept == 0 {
-		s.releaseArchive(ctx, state, "")
+		s.releaseArchive(ctx, state, "", false)
 		if _, err = s.cfg.Write(ctx, resource.Pack.Ref(s.namespace, s.name), nil, &s.specRevision); err == nil {
 			s.report("done", "", fmt.Sprintf("Uninstalled %s.", s.name))
 			return s.deleteArchives(context.WithoutCancel(ctx), nil)
