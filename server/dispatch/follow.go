@@ -198,24 +198,23 @@ func topicData(view *state.View, topic *berthv1.Topic) *berthv1.Known {
 		for i := range view.ServicesAt(t.Address) {
 			k.Instances = append(k.Instances, withoutChecks(i))
 		}
-		fillNode(k, view, func(n *berthv1.Node) bool { return n.GetAddress() == t.Address })
+		for n := range view.NodesAt(t.Address) {
+			if n.GetAddress() == t.Address && offerNode(k, n) {
+				break
+			}
+		}
 	case *berthv1.Topic_Instance:
 		k.Instances = instancesNamed(view, t.Instance)
 	case *berthv1.Topic_Node:
-		fillNode(k, view, func(n *berthv1.Node) bool { return n.GetName() == t.Node })
+		for n := range view.NodesByName(t.Node) {
+			if offerNode(k, n) {
+				break
+			}
+		}
 	case *berthv1.Topic_Variable:
 		k.Variable = view.Variable(t.Variable.GetNamespace(), t.Variable.GetVariable())
 	}
 	return k
-}
-
-// fillNode fills in a node. Among several, it prefers a ready one, and then the lowest ID.
-func fillNode(k *berthv1.Known, view *state.View, match func(*berthv1.Node) bool) {
-	for n := range view.Nodes("") {
-		if match(n) && offerNode(k, n) {
-			return
-		}
-	}
 }
 
 // offerNode fills in n if it is the first or a ready node, and reports whether it is ready.

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/state"
 )
@@ -42,10 +43,16 @@ func appendResourceChange(all []resourceChange, c *state.Change) []resourceChang
 	return append(all, resourceChange{before, after, c.Revision})
 }
 
-// forAgent returns a resource without the fields that change when another node needs it. r may be nil.
+// forAgent returns a resource without the fields that change when another node needs it, and without a storage
+// pool's usage, each change of which would be sent to every node. r may be nil.
 func forAgent(r *berthv1.Resource) *berthv1.Resource {
 	if r = proto.CloneOf(r); r.GetStatus() != nil {
 		r.Status.NodeIds, r.ModifyRevision = nil, 0
+	}
+	if r.GetKind() == resource.StoragePool.Name {
+		for _, field := range []string{"capacity_mib", "used_mib", "provisioned_mib"} {
+			delete(r.GetStatus().GetDetails().GetFields(), field)
+		}
 	}
 	return r
 }

@@ -108,3 +108,12 @@ func TestLargeResourceUpdateIsSplit(t *testing.T) {
 		}
 	})
 }
+
+func TestAgentsGetNoPoolUsage(t *testing.T) {
+	r := &berthv1.Resource{Kind: resource.StoragePool.Name, Status: &berthv1.ResourceStatus{
+		Details: resource.Encode(&berthv1.StoragePoolStatus{CapacityMib: 3, UsedMib: 1, ProvisionedMib: 2, HostIds: map[string]uint32{"n": 1}}),
+	}}
+	if got := forAgent(r).GetStatus().GetDetails().GetFields(); len(got) != 1 || got["host_ids"] == nil || resource.PoolStatus(r).GetUsedMib() != 1 {
+		t.Errorf("an agent gets %v of %v", got, r)
+	}
+}

@@ -83,9 +83,8 @@ func (a *applier) deductVolumes() {
 	if len(a.resizedNodes) == 0 {
 		return
 	}
-	provisioned := volumerules.Provisioned(a)
 	for _, id := range slices.Sorted(maps.Keys(a.resizedNodes)) {
-		node, mib := a.Node(id), provisioned[volumerules.Place{Pool: volumerules.LocalPool, NodeID: id}]
+		node, mib := a.Node(id), a.ProvisionedMiB(volumerules.LocalPool, id)
 		if node == nil || node.GetVolumeMib() == mib {
 			continue
 		}
@@ -104,7 +103,7 @@ func (a *applier) volumeMiB(id string) uint64 {
 		return stored.GetVolumeMib()
 	}
 	for range a.VolumesOn(id) { // the node was garbage-collected, and has returned
-		return volumerules.Provisioned(a)[volumerules.Place{Pool: volumerules.LocalPool, NodeID: id}]
+		return a.ProvisionedMiB(volumerules.LocalPool, id)
 	}
 	return 0
 }

@@ -24,17 +24,6 @@ func (t *tables) Nodes(start string) iter.Seq[*berthv1.Node] {
 	return nodesByID.in(t).from(&berthv1.Node{Id: start})
 }
 
-// NodesByName iterates over the nodes with a name. Names are not guaranteed to be unique.
-func (t *tables) NodesByName(name string) iter.Seq[*berthv1.Node] {
-	return func(yield func(*berthv1.Node) bool) {
-		for n := range t.Nodes("") {
-			if n.GetName() == name && !yield(n) {
-				return
-			}
-		}
-	}
-}
-
 // NodeCount returns the number of nodes.
 func (t *tables) NodeCount() int { return nodesByID.in(t).len() }
 
@@ -46,6 +35,7 @@ func (tx *Tx) Node(id string) *berthv1.Node { return tx.store.nodeByID[id] }
 func (tx *Tx) PutNode(node *berthv1.Node) {
 	before, replaced := nodesByID.in(tx.tables).set(node)
 	tx.store.nodeByID[node.GetId()] = node
+	tx.indexNode(before, node)
 	tx.recordChange(change{table: TableNodes, key: node.GetId(), after: node, before: orNil(before, replaced)})
 }
 
@@ -53,6 +43,7 @@ func (tx *Tx) PutNode(node *berthv1.Node) {
 func (tx *Tx) DeleteNode(id string) {
 	if before, ok := nodesByID.in(tx.tables).remove(&berthv1.Node{Id: id}); ok {
 		delete(tx.store.nodeByID, id)
+		tx.indexNode(before, nil)
 		tx.recordChange(change{table: TableNodes, key: id, before: before})
 	}
 }

@@ -41,7 +41,10 @@ type resourceLink struct {
 }
 
 func compareLinks(a, b resourceLink) int {
-	return cmp.Or(cmp.Compare(a.key, b.key), compareResources(a.resource, b.resource))
+	if a.key != b.key { // avoids reading the resources
+		return cmp.Compare(a.key, b.key)
+	}
+	return compareResources(a.resource, b.resource)
 }
 
 // ResourceTopic returns the topic of one resource.

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/footprint"
 )
 
 // The volume table holds named volumes. Host volumes are only in Node.volumes. The key includes
@@ -16,6 +17,8 @@ var (
 	volumesByNode = newIndex(func(a, b *berthv1.Volume) int {
 		return cmp.Or(cmp.Compare(a.GetNodeId(), b.GetNodeId()), compareVolumes(a, b))
 	})
+	creatingVolumes = newIndex(compareVolumes)
+	provisions      = newIndex(func(a, b provision) int { return cmp.Or(cmp.Compare(a.Pool, b.Pool), cmp.Compare(a.NodeID, b.NodeID)) })
 
 	volumeSchema = &schema{
 		table: TableVolumes, topic: "volume", scope: ScopeNamespace, namespacedKey: true,
@@ -23,8 +26,17 @@ var (
 	}
 )
 
+// provision is the space that is promised to the volumes in a place.
+type provision struct {
+	footprint.Place
+	mib uint64
+}
+
 func compareVolumes(a, b *berthv1.Volume) int {
-	return cmp.Or(cmp.Compare(a.GetNamespace(), b.GetNamespace()), cmp.Compare(a.GetName(), b.GetName()), cmp.Compare(a.GetNodeId(), b.GetNodeId()))
+	if a.GetNamespace() != b.GetNamespace() {
+		return cmp.Compare(a.GetNamespace(), b.GetNamespace())
+	}
+	return cmp.Or(cmp.Compare(a.GetName(), b.GetName()), cmp.Compare(a.GetNodeId(), b.GetNodeId()))
 }
 
 // Volume returns the named volume on a node, or nil.
@@ -73,10 +85,39 @@ func (t *tables) VolumeClaims(v *berthv1.Volume) (claims []*berthv1.VolumeClaim)
 	return claims
 }
 
+// CreatingVolumes iterates over the named volumes with the status creating.
+func (t *tables) CreatingVolumes() iter.Seq[*berthv1.Volume] { return creatingVolumes.all(t) }
+
+// ProvisionedMiB returns the space that is promised to the volumes in a pool, including deleted ones. nodeID is
+// empty for a shared pool.
+func (t *tables) ProvisionedMiB(pool, nodeID string) uint64 {
+	return get(provisions.in(t), provision{Place: footprint.Place{Pool: pool, NodeID: nodeID}}).mib
+}
+
+// indexVolume replaces a volume in creatingVolumes and provisions. Either volume may be nil.
+func (tx *Tx) indexVolume(before, after *berthv1.Volume) {
+	if after != nil && after.GetStatus() == berthv1.Volume_creating {
+		creatingVolumes.put(tx, after)
+	} else if before != nil {
+		creatingVolumes.in(tx.tables).Delete(before)
+	}
+	for place, mib := range footprint.ByPlace(after) {
+		provisions.put(tx, provision{place, tx.ProvisionedMiB(place.Pool, place.NodeID) + mib})
+	}
+	for place, mib := range footprint.ByPlace(before) {
+		if left := (provision{place, tx.ProvisionedMiB(place.Pool, place.NodeID) - mib}); left.mib > 0 {
+			provisions.put(tx, left)
+		} else {
+			provisions.in(tx.tables).Delete(left)
+		}
+	}
+}
+
 // PutVolume stores a named volume.
 func (tx *Tx) PutVolume(v *berthv1.Volume) {
 	before, replaced := volumesByName.in(tx.tables).Set(v)
 	volumesByNode.put(tx, v)
+	tx.indexVolume(before, v)
 	tx.recordChange(change{table: TableVolumes, namespace: v.GetNamespace(), key: v.GetName(), after: v, before: orNil(before, replaced)})
 }
 
@@ -84,6 +125,7 @@ func (tx *Tx) PutVolume(v *berthv1.Volume) {
 func (tx *Tx) DeleteVolume(v *berthv1.Volume) {
 	if before, ok := volumesByName.in(tx.tables).Delete(v); ok {
 		volumesByNode.in(tx.tables).Delete(v)
+		tx.indexVolume(before, nil)
 		tx.recordChange(change{table: TableVolumes, namespace: v.GetNamespace(), key: v.GetName(), before: before})
 	}
 }

@@ -37,6 +37,9 @@ func Controller(l controllers.Leader) *controller.Controller[struct{}] {
 			}
 			last = time.Now()
 			view := l.Store.View()
+			if !view.HasNodeConditions() && !view.HasMachines() {
+				return 0, nil
+			}
 			for _, change := range outdated(view.Nodes(""), view.Machines("")) {
 				if view.FeatureLevel() < berthv1.RequirementOf(change).Level {
 					return time.Minute, nil

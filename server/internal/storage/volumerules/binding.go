@@ -11,6 +11,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/footprint"
 )
 
 // Claimant is an instance that is about to be placed.
@@ -171,7 +172,7 @@ func (b *Binding) follow(c *Claimant) error {
 	if err := Immovable(b.s, v); err != nil {
 		return err
 	}
-	b.NodeID, b.NeedsMiB = "", b.spec.GetSizeMib()+snapshotsMiB(v)
+	b.NodeID, b.NeedsMiB = "", b.spec.GetSizeMib()+footprint.Snapshots(v)
 	return nil
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/footprint"
 )
 
 // The kinds of content.
@@ -181,7 +182,7 @@ func CheckChange(s State, stored, next *berthv1.Volume) error {
 	}
 	place, mib := PlaceOf(next), growth
 	if move := next.GetState().GetMove(); move != nil && stored.GetState().GetMove() == nil {
-		place, mib = PlaceOfCopy(move), Size(next)+snapshotsMiB(next)
+		place, mib = PlaceOfCopy(move), Size(next)+footprint.Snapshots(next)
 	}
 	if mib == 0 {
 		return nil

@@ -68,10 +68,19 @@ func TestCheckChange(t *testing.T) {
 }
 
 func TestProvisioned(t *testing.T) {
-	got := Provisioned(world(volume("a", 10, snapshot("s", 5), snapshotting(3), copying(2)), volume("b", 100, on("n1"), copying(7), movingTo(LocalPool, "n2")), volume("c", 1, deleted)))
-	if want := (map[Place]uint64{{"fast", ""}: 21, {LocalPool, "n1"}: 107, {LocalPool, "n2"}: 100}); !maps.Equal(got, want) {
-		t.Errorf("got %v, want %v", got, want)
+	view := world(volume("a", 10, snapshot("s", 5), snapshotting(3), copying(2)), volume("b", 100, on("n1"), copying(7), movingTo(LocalPool, "n2")), volume("c", 1, deleted))
+	check := func(s State, want map[Place]uint64) {
+		t.Helper()
+		got := map[Place]uint64{}
+		for place := range want {
+			got[place] = s.ProvisionedMiB(place.Pool, place.NodeID)
+		}
+		if !maps.Equal(got, want) {
+			t.Errorf("got %v, want %v", got, want)
+		}
 	}
+	check(view, map[Place]uint64{{"fast", ""}: 21, {LocalPool, "n1"}: 107, {LocalPool, "n2"}: 100})
+	check(After(view, []*berthv1.Volume{volume("a", 30), volume("b", 200, on("n2"))}), map[Place]uint64{{"fast", ""}: 31, {LocalPool, "n1"}: 0, {LocalPool, "n2"}: 200})
 }
 
 func TestStored(t *testing.T) {

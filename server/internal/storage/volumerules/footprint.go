@@ -5,24 +5,15 @@ import (
 
 	"github.com/berthd/berth/internal/tenancy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/footprint"
 )
 
 // AccountingLevel is the feature level from which snapshots have IDs, and from which snapshots,
 // temporary copies and retained disks count against quotas.
 const AccountingLevel = 4
 
-// Footprint returns the most space that a volume, which may be nil, can take in its own place: its size,
-// its snapshots, and the copies in progress.
-func Footprint(v *berthv1.Volume) uint64 {
-	return Size(v) + snapshotsMiB(v) + v.GetState().GetOperation().GetReservedMib() + v.GetState().GetCopyMib()
-}
-
-func snapshotsMiB(v *berthv1.Volume) (sum uint64) {
-	for _, s := range v.GetState().GetSnapshots() {
-		sum += s.GetUsedMib()
-	}
-	return sum
-}
+// Footprint is footprint.Of.
+func Footprint(v *berthv1.Volume) uint64 { return footprint.Of(v) }
 
 // requested returns the space that a change asks for. The measured size of a snapshot is not a request:
 // the snapshot exists, so it is recorded even if it exceeds a limit.
@@ -31,22 +22,6 @@ func requested(stored, next *berthv1.Volume) uint64 {
 	before, after := stored.GetState(), next.GetState()
 	return increase(Size(stored), Size(next)) + increase(before.GetCopyMib(), after.GetCopyMib()) +
 		increase(before.GetOperation().GetReservedMib(), after.GetOperation().GetReservedMib())
-}
-
-// Provisioned returns the space that is promised to the volumes in each place, including deleted ones.
-func Provisioned(s State) map[Place]uint64 {
-	sums := map[Place]uint64{}
-	for v := range s.Volumes("") {
-		mib := Footprint(v)
-		for place := range Places(v) {
-			sums[place] += mib
-			mib = Size(v)
-		}
-		if move := v.GetState().GetMove(); move != nil {
-			sums[PlaceOfCopy(move)] += snapshotsMiB(v)
-		}
-	}
-	return sums
 }
 
 // NamespaceMiB returns what counts against a namespace's storage quota.
@@ -75,7 +50,7 @@ func Retained(s State, namespace string) iter.Seq[*berthv1.RetainedDisk] {
 			return
 		}
 		ns, predecessor := s.Namespace(namespace), s.DeletedNamespace(namespace)
-		for n := range s.Nodes("") {
+		for n := range s.NodesWithRetainedDisks() {
 			for _, d := range n.GetRetainedDisks() {
 				if d.GetNamespace() == namespace && d.GetCopiedTo() == "" && !Silent(n) && !tenancy.ForeignDisk(d, ns, predecessor) && !yield(d) {
 					return

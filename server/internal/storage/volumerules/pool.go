@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/footprint"
 )
 
 // LocalPool is the pool that every node has on its own disk.
@@ -78,14 +79,8 @@ func PlaceOfCopy(c *berthv1.VolumeCopy) Place { return Place{c.GetPool(), c.GetN
 // Places iterates over the places of a volume's data and of its copies.
 func Places(v *berthv1.Volume) iter.Seq[Place] {
 	return func(yield func(Place) bool) {
-		if v.GetSpec() == nil || !yield(PlaceOf(v)) {
-			return
-		}
-		if move := v.GetState().GetMove(); move != nil && !yield(PlaceOfCopy(move)) {
-			return
-		}
-		for _, c := range v.GetState().GetLeftovers() {
-			if !yield(PlaceOfCopy(c)) {
+		for place := range footprint.ByPlace(v) {
+			if !yield(Place(place)) {
 				return
 			}
 		}
@@ -93,7 +88,7 @@ func Places(v *berthv1.Volume) iter.Seq[Place] {
 }
 
 // Size returns the space that a volume, which may be nil, is entitled to.
-func Size(v *berthv1.Volume) uint64 { return max(v.GetSpec().GetSizeMib(), v.GetState().GetSizeMib()) }
+func Size(v *berthv1.Volume) uint64 { return footprint.Size(v) }
 
 // Space computes the free capacity of a pool.
 type Space struct {
@@ -101,13 +96,12 @@ type Space struct {
 	// Granted returns the disk space of a node's allocations, which share the disk with LocalPool.
 	Granted func(nodeID string) uint64
 
-	s           State
-	provisioned map[Place]uint64
+	s State
 }
 
 // SpaceOf returns the space in a pool.
 func SpaceOf(s State, p Pool) *Space {
-	return &Space{Pool: p, s: s, provisioned: Provisioned(s), Granted: func(nodeID string) (sum uint64) {
+	return &Space{Pool: p, s: s, Granted: func(nodeID string) (sum uint64) {
 		for row := range s.AllocRowsByNode(nodeID) {
 			if row.HoldsGrant() {
 				sum += row.Assignment().GetDiskMib()
@@ -118,19 +112,17 @@ func SpaceOf(s State, p Pool) *Space {
 }
 
 // Capacity returns the size of a pool, or 0 if no node has reported it. nodeID is empty for a shared pool.
-func (p Pool) Capacity(s State, nodeID string) (mib uint64) {
+func (p Pool) Capacity(s State, nodeID string) uint64 {
 	switch {
 	case p.Name == LocalPool:
 		return s.Node(nodeID).GetHardware().GetDiskMib()
 	case p.Local():
 		return NodePool(s.Node(nodeID), p.Name).GetCapacityMib()
 	}
-	for n := range s.Nodes("") {
-		if !Silent(n) {
-			mib = max(mib, NodePool(n, p.Name).GetCapacityMib())
-		}
+	for n := range s.NodesWithStoragePool(p.Name) {
+		return NodePool(n, p.Name).GetCapacityMib()
 	}
-	return mib
+	return 0
 }
 
 // Overcommit returns the total size that volumes may have, as a percentage of the capacity.
@@ -138,7 +130,7 @@ func (p Pool) Overcommit() uint32 { return cmp.Or(p.Spec.GetOvercommitPercent(),
 
 // Free returns the size of the largest volume that fits. nodeID is empty for a shared pool.
 func (x *Space) Free(nodeID string) uint64 {
-	capacity, taken := x.Capacity(x.s, nodeID), x.provisioned[Place{x.Name, nodeID}]
+	capacity, taken := x.Capacity(x.s, nodeID), x.s.ProvisionedMiB(x.Name, nodeID)
 	if x.Name == LocalPool {
 		taken += x.Granted(nodeID) + RetainedOn(x.s.Node(nodeID))
 	} else if capacity == 0 {

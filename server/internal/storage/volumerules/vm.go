@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/footprint"
 )
 
 // VMSnapshotLevel is the feature level from which a VM's snapshots include its volumes, and from which
@@ -311,6 +312,24 @@ func After(s State, next []*berthv1.Volume) State { return overlay{s, next} }
 type overlay struct {
 	State
 	next []*berthv1.Volume
+}
+
+func (o overlay) ProvisionedMiB(pool, nodeID string) uint64 {
+	share := func(v *berthv1.Volume) (sum uint64) {
+		for place, mib := range footprint.ByPlace(v) {
+			if place.Pool == pool && place.NodeID == nodeID {
+				sum += mib
+			}
+		}
+		return sum
+	}
+	sum, seen := o.State.ProvisionedMiB(pool, nodeID), map[*berthv1.Volume]bool{}
+	for _, next := range o.next {
+		if stored := Stored(o.State, next); stored != nil && !seen[stored] {
+			sum, seen[stored] = sum+share(next)-share(stored), true
+		}
+	}
+	return sum
 }
 
 func (o overlay) Volumes(namespace string) iter.Seq[*berthv1.Volume] {

@@ -33,12 +33,15 @@ type State interface {
 	DeletedNamespace(name string) *berthv1.DeletedNamespace
 	Node(id string) *berthv1.Node
 	Nodes(start string) iter.Seq[*berthv1.Node]
+	NodesWithStoragePool(pool string) iter.Seq[*berthv1.Node]
+	NodesWithRetainedDisks() iter.Seq[*berthv1.Node]
 	Alloc(id string) *berthv1.Alloc
 	AllocRowsByNode(nodeID string) iter.Seq[*state.AllocRow]
 	JobVersion(namespace, name string, version uint64) *berthv1.Job
 	Resource(ref *berthv1.ResourceRef) *berthv1.Resource
 	Volumes(namespace string) iter.Seq[*berthv1.Volume]
 	VolumesNamed(namespace, name string) iter.Seq[*berthv1.Volume]
+	ProvisionedMiB(pool, nodeID string) uint64
 	ImageBytes(namespace string) uint64
 }
 

@@ -41,7 +41,7 @@ func (m *Manager) Adopt(ctx context.Context, namespace, name, id string, spec *b
 			return nil, err
 		}
 	}
-	if node, err = chooseNode(view, namespace, spec.GetPool(), node); err != nil {
+	if node, err = chooseNode(view, namespace, spec.GetPool(), 0, node); err != nil {
 		return nil, err
 	}
 	v := volumerules.New(namespace, name, id, spec, node)
@@ -71,7 +71,7 @@ func (m *Manager) relocate(ctx context.Context, v *berthv1.Volume, pool string, 
 			return nil, err
 		}
 	}
-	if node, err = chooseNode(view, v.GetNamespace(), pool, node); err != nil {
+	if node, err = chooseNode(view, v.GetNamespace(), pool, 0, node); err != nil {
 		return nil, err
 	}
 	from, to := volumerules.PlaceOf(v), &berthv1.VolumeCopy{Pool: pool, NodeId: node.GetId()}

@@ -49,8 +49,9 @@ func (m *Manager) OpenVolume(ctx context.Context, q *berthv1.OpenVolumeRequest) 
 		return nil, problem.New(problem.Invalid, "clients", "the limit is %d clients of %d bytes", maxClients, maxClientBytes)
 	}
 	timeout := time.After(openWait)
+	key := state.JobKey(m.cfg.Store.View().Alloc(q.GetAllocId()).GetNamespace(), q.GetName())
 	for {
-		watch := m.cfg.Store.Watch(state.Topic{Table: state.TableVolumes})
+		watch := m.cfg.Store.Watch(state.Topic{Table: state.TableVolumes, Key: key})
 		access, err := m.tryOpen(ctx, q)
 		again := problem.Is(err, problem.Unavailable)
 		if again {

@@ -90,12 +90,7 @@ func (m *Manager) Backup(ctx context.Context, v *berthv1.Volume, target string) 
 // restoresSparse reports whether every agent can restore a backup that omits a disk's zeros.
 func restoresSparse(view *state.View) bool {
 	const sparseLevel = 4
-	for n := range view.Nodes("") {
-		if !n.IsMachine() && n.AgentFeatureLevel() < sparseLevel {
-			return false
-		}
-	}
-	return view.FeatureLevel() >= sparseLevel
+	return min(view.OldestAgentLevel(), view.FeatureLevel()) >= sparseLevel
 }
 
 func firstBackup(result *berthv1.VolumeResult) (*berthv1.VolumeBackup, error) {

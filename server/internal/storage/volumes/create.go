@@ -26,6 +26,8 @@ const (
 	probeWait = 15 * time.Second
 	// maxDeleted limits the volumes in a namespace's recycle bin.
 	maxDeleted = 1000
+	// nodeSample is the number of nodes whose free space is compared for a local volume.
+	nodeSample = 64
 )
 
 // canonical validates a spec, and returns a copy with defaults applied.
@@ -63,7 +65,7 @@ func (m *Manager) Create(ctx context.Context, namespace, name string, spec *bert
 		m.awaitPool(ctx, spec.GetPool())
 	}
 	view := m.cfg.Store.View()
-	if node, err = chooseNode(view, namespace, spec.GetPool(), node); err != nil {
+	if node, err = chooseNode(view, namespace, spec.GetPool(), spec.GetSizeMib(), node); err != nil {
 		return nil, err
 	}
 	v := volumerules.New(namespace, name, uuid.NewString(), spec, node)
@@ -151,8 +153,9 @@ func (m *Manager) awaitPool(ctx context.Context, name string) {
 }
 
 // chooseNode returns the node of a volume in a pool, which is nil if the pool is shared. Without a
-// wanted node, it is the eligible node with the most space.
-func chooseNode(view *state.View, namespace, name string, wanted *berthv1.Node) (best *berthv1.Node, err error) {
+// wanted node, it is the eligible node with the most space among a random nodeSample. The sample grows until a node
+// has mib free.
+func chooseNode(view *state.View, namespace, name string, mib uint64, wanted *berthv1.Node) (best *berthv1.Node, err error) {
 	pool, err := volumerules.UsablePool(view, namespace, name)
 	switch {
 	case err != nil:
@@ -165,13 +168,16 @@ func chooseNode(view *state.View, namespace, name string, wanted *berthv1.Node) 
 		_, err = nodeIn(view, volumerules.Place{Pool: name, NodeID: wanted.GetId()}, "", nil)
 		return wanted, err
 	}
-	space, most := volumerules.SpaceOf(view, pool), uint64(0)
-	for n := range view.Nodes("") {
+	space, most, compared := volumerules.SpaceOf(view, pool), uint64(0), 0
+	for n := range nodesAround(view, uuid.NewString()) {
 		if !pool.Serves(n) || n.GetEligibility() != berthv1.Node_eligible {
 			continue
 		}
-		if free := space.Free(n.GetId()); best == nil || free > most {
+		if free := space.Free(n.GetId()); best == nil || free > most || free == most && n.GetId() < best.GetId() {
 			best, most = n, free
+		}
+		if compared++; compared >= nodeSample && most >= mib {
+			break
 		}
 	}
 	if best == nil {

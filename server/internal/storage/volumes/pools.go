@@ -65,24 +65,40 @@ func (m *Manager) survey(view *state.View, name string) (all []poolEntry) {
 			names[p.GetName()] = true
 		}
 	}
-	provisioned := volumerules.Provisioned(view)
 	for _, candidate := range slices.Sorted(maps.Keys(names)) {
 		if name != "" && candidate != name {
 			continue
 		}
-		pool := volumerules.PoolNamed(view, candidate)
-		for _, e := range entriesOf(pool, nodes) {
-			e.CapacityMib, e.ProvisionedMib = pool.Capacity(view, e.place.NodeID), provisioned[e.place]
-			if pool.Name == volumerules.LocalPool {
-				e.ProvisionedMib += volumerules.RetainedOn(view.Node(e.place.NodeID))
-			}
-			if p := m.usage.pool(e.place); p != nil {
-				e.UsedMib, e.UnknownIds, e.Problem = p.usedMiB, p.unknown, cmp.Or(e.GetProblem(), p.problem)
-			}
-			all = append(all, e)
+		all = append(all, m.surveyPool(view, volumerules.PoolNamed(view, candidate), nodes)...)
+	}
+	return all
+}
+
+// surveyPool returns the state of a pool according to some nodes.
+func (m *Manager) surveyPool(view *state.View, pool volumerules.Pool, nodes []*berthv1.Node) []poolEntry {
+	all := entriesOf(pool, nodes)
+	for _, e := range all {
+		e.CapacityMib, e.ProvisionedMib = pool.Capacity(view, e.place.NodeID), view.ProvisionedMiB(pool.Name, e.place.NodeID)
+		if pool.Name == volumerules.LocalPool {
+			e.ProvisionedMib += volumerules.RetainedOn(view.Node(e.place.NodeID))
+		}
+		if p := m.usage.pool(e.place); p != nil {
+			e.UsedMib, e.UnknownIds, e.Problem = p.usedMiB, p.unknown, cmp.Or(e.GetProblem(), p.problem)
 		}
 	}
 	return all
+}
+
+// surveyForStatus is like survey, but stops at the first node that can use a shared pool.
+func (m *Manager) surveyForStatus(view *state.View, pool volumerules.Pool) []poolEntry {
+	if !pool.Local() {
+		for n := range view.NodesWithStoragePool(pool.Name) {
+			if all := m.surveyPool(view, pool, []*berthv1.Node{n}); all[0].GetNodes() > 0 {
+				return all
+			}
+		}
+	}
+	return m.survey(view, pool.Name)
 }
 
 // entriesOf returns a pool's places with their health.
@@ -132,7 +148,7 @@ func typeOf(pool volumerules.Pool) string {
 func (m *Manager) poolStatus(_ context.Context, r *berthv1.Resource, spec *berthv1.StoragePool, status *berthv1.ResourceStatus) (time.Duration, error) {
 	view := m.cfg.Store.View()
 	total, nodes, reason := &berthv1.StoragePoolStatus{}, uint32(0), ""
-	for _, e := range m.survey(view, r.GetName()) {
+	for _, e := range m.surveyForStatus(view, volumerules.Pool{Name: r.GetName(), Spec: spec}) {
 		total.CapacityMib, total.UsedMib, total.ProvisionedMib = total.GetCapacityMib()+e.GetCapacityMib(), total.GetUsedMib()+e.GetUsedMib(), total.GetProvisionedMib()+e.GetProvisionedMib()
 		if nodes += e.GetNodes(); reason == "" && e.GetProblem() != "" {
 			reason = fmt.Sprintf("%.600s", e.GetProblem())
@@ -155,12 +171,8 @@ func (m *Manager) poolStatus(_ context.Context, r *berthv1.Resource, spec *berth
 
 // Unavailable returns why no node can use a volume, or "".
 func Unavailable(view *state.View, v *berthv1.Volume) string {
-	pool := volumerules.Pool{Name: v.GetState().GetPool()}
-	for n := range view.Nodes(v.GetNodeId()) {
-		if pool.Serves(n) && cmp.Or(v.GetNodeId(), n.GetId()) == n.GetId() {
-			return ""
-		}
+	if _, err := nodeIn(view, volumerules.PlaceOf(v), "", func(*berthv1.Node) bool { return true }); err != nil {
+		return problem.From(err).Reason
 	}
-	_, err := nodeIn(view, volumerules.PlaceOf(v), "", func(*berthv1.Node) bool { return true })
-	return problem.From(err).Reason
+	return ""
 }

@@ -183,8 +183,8 @@ func findImage(view *state.View, namespace, name string) (*berthv1.Image, error)
 
 // UsesImage reports whether a node may be creating a volume from the image with this name or digest.
 func UsesImage(view *state.View, nodeID, ref string) bool {
-	for v := range view.Volumes("") {
-		if v.GetStatus() != berthv1.Volume_creating || v.GetSpec().GetImage() == "" {
+	for v := range view.CreatingVolumes() {
+		if v.GetSpec().GetImage() == "" {
 			continue
 		}
 		image, pool := view.ResolveImage(v.GetNamespace(), v.GetSpec().GetImage()), volumerules.Pool{Name: v.GetState().GetPool()}

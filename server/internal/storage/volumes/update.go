@@ -144,7 +144,7 @@ func planMove(view *state.View, v *berthv1.Volume, node *berthv1.Node) (to volum
 	if node == nil && pool.Local() {
 		node = cmp.Or(view.Node(vm.GetNodeId()), view.Node(from.NodeID))
 	}
-	if node, err = chooseNode(view, v.GetNamespace(), pool.Name, node); err != nil {
+	if node, err = chooseNode(view, v.GetNamespace(), pool.Name, volumerules.Footprint(v), node); err != nil {
 		return to, nil, err
 	}
 	move = &berthv1.VolumeCopy{Pool: pool.Name, NodeId: node.GetId()}

@@ -126,7 +126,7 @@ func (m *Manager) probe(ctx context.Context, places []volumerules.Place) {
 func (m *Manager) pollUsage(ctx context.Context, _ struct{}) (time.Duration, error) {
 	view := m.cfg.Store.View()
 	places, ids := map[volumerules.Place]bool{}, map[any]bool{}
-	for place := range volumerules.Provisioned(view) {
+	for place := range m.knownData(map[volumerules.Place][]string{}) {
 		places[place] = true
 	}
 	for key := range m.usage.pools.Range { // one more probe shows that a place has become empty

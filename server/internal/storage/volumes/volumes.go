@@ -195,7 +195,7 @@ func reasonOf(err error) string {
 // It keeps waiting if the step's outcome is unknown, because the controller repeats the step.
 func (m *Manager) await(ctx context.Context, v *berthv1.Volume, s step, done func(*berthv1.Volume) bool) (*berthv1.Volume, error) {
 	for {
-		watch := m.cfg.Store.Watch(state.Topic{Table: state.TableVolumes})
+		watch := m.cfg.Store.Watch(state.Topic{Table: state.TableVolumes, Key: state.JobKey(v.GetNamespace(), v.GetName())})
 		current := volumerules.Stored(m.cfg.Store.View(), v)
 		if f := m.failure(v, s); f != nil && hadNoEffect(f.err) {
 			watch.Close()

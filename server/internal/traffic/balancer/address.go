@@ -91,7 +91,7 @@ func (b *balancer) claim(n need, pool string) (string, error) {
 		if address = b.freeAddress(n, pool); !address.IsValid() {
 			return "", problem.New(problem.Exhausted, "address_pool", "address pool %q has no free %s", pool, n.noun).WithRemedy("ask an operator to add a range")
 		}
-	} else if b.nodeAddresses()[address] {
+	} else if b.isNodeAddress(address) {
 		return "", problem.New(problem.Conflict, n.field, "%s is the address of a node", address).WithRemedy("remove %s to get a free one", n.field)
 	}
 	return address.String(), nil
@@ -99,7 +99,7 @@ func (b *balancer) claim(n need, pool string) (string, error) {
 
 // freeAddress returns the first address of a pool that no load balancer or node uses, or the zero value.
 func (b *balancer) freeAddress(n need, name string) netip.Addr {
-	used := b.nodeAddresses()
+	used := map[netip.Addr]bool{}
 	for r := range b.view.Resources(resource.LoadBalancer.Name, "") {
 		addresses, _ := resource.PoolClaims(r, name)
 		for _, a := range addresses {
@@ -108,7 +108,7 @@ func (b *balancer) freeAddress(n need, name string) netip.Addr {
 	}
 	for _, r := range resource.PoolRanges(b.pool(name)) {
 		for a := r.First; n.inFamily(a) && r.Contains(a); a = a.Next() {
-			if !used[a] {
+			if !used[a] && !b.isNodeAddress(a) {
 				return a
 			}
 		}
@@ -116,16 +116,11 @@ func (b *balancer) freeAddress(n need, name string) netip.Addr {
 	return netip.Addr{}
 }
 
-func (b *balancer) nodeAddresses() map[netip.Addr]bool {
-	all := map[netip.Addr]bool{}
-	for node := range b.view.Nodes("") {
-		for _, text := range append([]string{node.GetAddress()}, node.GetHostAddresses()...) {
-			if a, err := netip.ParseAddr(text); err == nil {
-				all[a] = true
-			}
-		}
+func (b *balancer) isNodeAddress(a netip.Addr) bool {
+	for range b.view.NodesAt(a.String()) {
+		return true
 	}
-	return all
+	return false
 }
 
 // announce chooses the node that holds the pool's address. Moving the address can reset connections,

@@ -89,7 +89,7 @@ type balancer struct {
 // load reads a load balancer. jobs must include all that declare a routed service.
 func load(view *state.View, r *berthv1.Resource, spec *berthv1.LoadBalancer, jobs iter.Seq[*berthv1.Job]) *balancer {
 	return &balancer{
-		view: view, r: r, spec: spec, details: resource.LoadBalancerStatus(r),
+		view: view, r: r, spec: spec, details: resource.LoadBalancerStatus(r), oldestAgent: view.OldestAgentLevel(),
 		job: owned.Job(view, r, tenantnet.LoadBalancerName(r.GetName())), services: servicesOf(jobs, spec),
 	}
 }

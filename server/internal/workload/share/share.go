@@ -86,10 +86,14 @@ func First(view *state.View, namespace string, l *berthv1.Limits) *berthv1.Defau
 	return &berthv1.DefaultQuotaSet{Namespace: namespace, Quota: capacitiesOf(view).quota(view, namespace, l)}
 }
 
-// outdated returns the changes that bring all default quotas up to date.
+// outdated returns the changes that bring the default quotas up to date. One that a namespace's own quota overrides
+// is left until it applies again, so that a new node does not cause a write for every project.
 func outdated(view *state.View) (changes []*berthv1.DefaultQuotaSet) {
 	var pools capacities
 	for ns := range view.Namespaces() {
+		if ns.GetQuota() != nil && ns.GetDefaultQuota() != nil {
+			continue
+		}
 		own := resource.Limits.Spec(view.Resource(resource.Limits.Ref("", ns.GetName())))
 		if ns.GetDefaultQuota() == nil && own.GetMaxSharePercent() == 0 {
 			continue
