@@ -47,6 +47,8 @@ type Plane struct {
 	loadOnly bool // end when all allocations run
 	rateOnly bool // end with measureUsage instead of latencies and restarts
 	ownConns bool // each agent has its own connection; implied by Secured
+
+	configure func(*server.Config) // changes the settings of each server; may be nil
 }
 
 // Run runs the benchmark, stops everything that it started and deletes its data.

@@ -77,6 +77,9 @@ func (p *Plane) newServer(dir string, addrs []string, join string) (*server.Serv
 	if p.noRecord {
 		cfg.HistoryMaxSize = -1
 	}
+	if p.configure != nil {
+		p.configure(&cfg)
+	}
 	if join != "" {
 		cfg.Consensus.Join = []string{join}
 	}

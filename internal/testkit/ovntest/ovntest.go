@@ -35,6 +35,16 @@ type OVN struct {
 // not installed.
 func Start(t testing.TB) *OVN {
 	t.Helper()
+	o := StartNorthbound(t)
+	o.start("", o.Database("sb"))
+	o.SBCtl("init")
+	o.start("", ovn.Daemon{Dir: o.Dir, Name: "northd", Program: "ovn-northd", Args: []string{"--ovnnb-db=" + o.NB, "--ovnsb-db=" + o.SB}})
+	return o
+}
+
+// StartNorthbound is like Start, but starts only the northbound database.
+func StartNorthbound(t testing.TB) *OVN {
+	t.Helper()
 	if err := ovn.Central.Check(); err != nil {
 		t.Skipf("%v (or: make ovn)", err)
 	}
@@ -45,10 +55,7 @@ func Start(t testing.TB) *OVN {
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	o := &OVN{t: t, Dir: dir, NB: "unix:" + dir + "/nb.sock", SB: "unix:" + dir + "/sb.sock"}
 	o.start("", o.Database("nb"))
-	o.start("", o.Database("sb"))
 	o.NBCtl("--no-wait", "init")
-	o.SBCtl("init")
-	o.start("", ovn.Daemon{Dir: dir, Name: "northd", Program: "ovn-northd", Args: []string{"--ovnnb-db=" + o.NB, "--ovnsb-db=" + o.SB}})
 	return o
 }
 
