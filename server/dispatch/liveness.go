@@ -19,6 +19,8 @@ import (
 type liveness struct {
 	mu    sync.Mutex
 	nodes map[string]lastHeartbeat
+	// registering counts the registrations in flight by node.
+	registering map[string]int
 	// oldest is a lower bound on the last heartbeat of every node that is not down.
 	oldest time.Time
 	// listening is the result of listeningSince as of lastSweep.
@@ -38,7 +40,23 @@ type lastHeartbeat struct {
 // election. The count is odd, so the session that was reported second is the one that is closed.
 const maxSwitches = 5
 
-func newLiveness() *liveness { return &liveness{nodes: map[string]lastHeartbeat{}} }
+func newLiveness() *liveness {
+	return &liveness{nodes: map[string]lastHeartbeat{}, registering: map[string]int{}}
+}
+
+// register keeps a node from timing out until done is called. The state shows a node as ready before its
+// registration returns and records a heartbeat.
+func (l *liveness) register(node string) (done func()) {
+	add := func(n int) {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if l.registering[node] += n; l.registering[node] == 0 {
+			delete(l.registering, node)
+		}
+	}
+	add(1)
+	return func() { add(-1) }
+}
 
 // touch records that a server has received heartbeats from nodes. It returns those that also have a
 // session on another server.
@@ -126,7 +144,7 @@ func (l *liveness) expired(view *state.View, now time.Time, ttl time.Duration, l
 		if h.at.Before(l.oldest) {
 			l.oldest = h.at
 		}
-		if now.After(h.at.Add(ttl)) {
+		if now.After(h.at.Add(ttl)) && l.registering[node.GetId()] == 0 {
 			expired = append(expired, node.GetId())
 		}
 	}

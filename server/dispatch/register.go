@@ -70,6 +70,7 @@ func (d *Dispatcher) RegisterNode(ctx context.Context, req *berthv1.RegisterNode
 		d.liveness.touch(req.GetServerId(), time.Now(), node.GetId())
 		return &berthv1.RegisterNodeResponse{Revision: d.cfg.Store.Revision()}, nil
 	}
+	defer d.liveness.register(node.GetId())()
 	result, err := controllers.Propose(ctx, d.cfg.Proposer.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_NodeRegistered{NodeRegistered: &berthv1.NodeRegistered{Node: node}}
 	})
