@@ -79,3 +79,22 @@ func TestFloatingVolumesFollowTheirFirstInstance(t *testing.T) {
 		})
 	}
 }
+
+// A restored volume can land on the node of another instance's volume.
+func TestFloatingVolumeYieldsItsNode(t *testing.T) {
+	withStorage(t, true, func(c *cluster, s *storage) {
+		first, err := s.Create(context.Background(), "default", "data-0", &berthv1.VolumeSpec{SizeMib: 100}, nil, false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := s.Create(context.Background(), "default", "data-1", &berthv1.VolumeSpec{SizeMib: 100}, c.store.View().Node(first.GetNodeId()), false); err != nil {
+			t.Fatal(err)
+		}
+		job := newJob("db", 2, 100, perInstance("", 100))
+		job.Groups[0].Constraints = []*berthv1.Constraint{{Operator: "distinct_hosts"}}
+		c.register(job)
+		if c.settle(5 * time.Second); c.running("db") != 2 || s.count("receive") != 1 {
+			t.Errorf("after %d moves:\n%s%s", s.count("receive"), c.describe("db"), explained(c, "db"))
+		}
+	})
+}

@@ -43,30 +43,42 @@ func splitByVolume(view *state.View, namespace string, sets []*askSet) (out []*a
 			shared := volumerules.Find(view, namespace, volumerules.GrantOf(r, namespace, 0).GetName()).GetSpec().GetShared()
 			return r.GetAccess() != berthv1.AccessReadOnly && (!shared || r.GetAccess() != berthv1.AccessShared)
 		})
-		var free []*askSet // placed last, so that they do not take the only node that another instance can use
+		var byFreedom [anywhere + 1][]*askSet // a freer instance must not take the only node that another can use
 		for _, ask := range set.asks {
 			for i := range ask.Count {
 				one, single := *set, ask
 				single.Index, single.Count = ask.Index+uint32(i), 1
 				one.asks, one.remaining, one.stopsFirst = []reconcile.Ask{single}, 1, set.stopsFirst || ask.Replaces && writes
-				if hasLocalVolume(view, namespace, g, single.Index) {
-					out = append(out, &one)
-				} else {
-					free = append(free, &one)
-				}
+				f := freedomOf(view, namespace, g, single.Index)
+				byFreedom[f] = append(byFreedom[f], &one)
 			}
 		}
-		out = append(out, free...)
+		out = append(out, slices.Concat(byFreedom[:]...)...)
 	}
 	return out
 }
 
-// hasLocalVolume reports whether an instance claims a volume that is stored on a node.
-func hasLocalVolume(view *state.View, namespace string, g *berthv1.Group, index uint32) bool {
-	return slices.ContainsFunc(g.GetVolumes(), func(r *berthv1.VolumeRequest) bool {
+// freedom tells where an instance's volumes let it run.
+type freedom int
+
+const (
+	onOneNode freedom = iota
+	afterCopy         // its local volumes are floating
+	anywhere
+)
+
+func freedomOf(view *state.View, namespace string, g *berthv1.Group, index uint32) freedom {
+	f := anywhere
+	for _, r := range g.GetVolumes() {
 		grant := volumerules.GrantOf(r, namespace, index)
-		return volumerules.Find(view, grant.GetNamespace(), grant.GetName()).GetNodeId() != ""
-	})
+		if v := volumerules.Find(view, grant.GetNamespace(), grant.GetName()); v.GetNodeId() != "" {
+			if !v.GetState().GetFloating() {
+				return onOneNode
+			}
+			f = afterCopy
+		}
+	}
+	return f
 }
 
 // bindForSystemJob returns g bound to the nodes that have its volumes, whatever their claims.
