@@ -40,6 +40,8 @@ type world struct {
 	leader  string
 	contact time.Duration // every server's time since its last leader contact
 	conns   map[string]*grpc.ClientConn
+
+	listeners map[string]*bufconn.Listener
 }
 
 // member is one server of the world.
@@ -100,7 +102,7 @@ const history = 1000
 
 // newWorld runs two servers until the test ends. s1 is the leader.
 func newWorld(t *testing.T) (*world, map[string]*Dispatcher) {
-	w := &world{t: t, store: state.NewSized(history), leader: "s1", conns: map[string]*grpc.ClientConn{}}
+	w := &world{t: t, store: state.NewSized(history), leader: "s1", conns: map[string]*grpc.ClientConn{}, listeners: map[string]*bufconn.Listener{}}
 	w.fsm = fsm.New(w.store, func(err error) { t.Error(err) })
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -117,6 +119,7 @@ func newWorld(t *testing.T) (*world, map[string]*Dispatcher) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		w.listeners[id] = l
 		w.conns[id], servers[id] = conn, d
 		stops = append(stops, func() { _ = conn.Close(); g.Stop() })
 	}

@@ -1,10 +1,16 @@
 package dispatch
 
 import (
+	"context"
+	"net"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
 	"github.com/berthd/berth/problem"
@@ -28,4 +34,50 @@ func TestLostAgentIsNoCancellation(t *testing.T) {
 	if _, err := s.Recv(); problem.From(err).Kind != problem.Canceled {
 		t.Errorf("a closed stream: %v", err)
 	}
+}
+
+// halfOpen accepts one more write once stale is set, and is then reset.
+type halfOpen struct {
+	net.Conn
+	stale *atomic.Bool
+}
+
+func (c halfOpen) Write(data []byte) (int, error) {
+	if c.stale.Swap(false) {
+		return len(data), c.Close()
+	}
+	return c.Conn.Write(data)
+}
+
+func TestRelayAfterPartition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, servers := newWorld(t)
+		c := w.dial("s2", testNode("n1"))
+		c.assignments()
+		go serveStream(c, w.conns["s2"])
+		var stale atomic.Bool
+		conn, err := grpc.NewClient("passthrough:///s2", grpc.WithTransportCredentials(insecure.NewCredentials()),
+			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+				conn, err := w.listeners["s2"].DialContext(ctx)
+				return halfOpen{conn, &stale}, err
+			}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		conn.Connect()
+		time.Sleep(2 * time.Second) // the leader learns where the session is
+		w.mu.Lock()
+		w.conns["s2"] = conn
+		w.mu.Unlock()
+		stale.Store(true)
+		s, err := servers["s1"].Open(t.Context(), "n1", &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Logs{Logs: &berthv1.LogsRequest{Task: "t"}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer s.Close()
+		if f, err := s.Recv(); err != nil || string(f.GetLog().GetData()) != "log of t" || stale.Load() {
+			t.Errorf("got %v, %v", f, err)
+		}
+	})
 }

@@ -143,7 +143,11 @@ func (d *Dispatcher) Stream(stream grpc.BidiStreamingServer[berthv1.StreamFrame,
 
 // openRemote relays the request to the server that holds the node's session.
 func (d *Dispatcher) openRemote(ctx context.Context, nodeID string, order *berthv1.StreamOrder) (Stream, error) {
-	located, err := onLeader(ctx, d, &berthv1.LocateNodeRequest{NodeId: nodeID}, d.LocateNode, berthv1.InternalServiceClient.LocateNode)
+	q := &berthv1.LocateNodeRequest{NodeId: nodeID}
+	located, err := onLeader(ctx, d, q, d.LocateNode, berthv1.InternalServiceClient.LocateNode)
+	if err != nil { // see openVia
+		located, err = onLeader(ctx, d, q, d.LocateNode, berthv1.InternalServiceClient.LocateNode)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -159,8 +163,12 @@ func (d *Dispatcher) openVia(ctx context.Context, serverID, nodeID string, order
 	if err != nil {
 		return nil, err
 	}
+	// If the peer closed the connection during a partition, the next call fails, and gRPC reconnects.
+	// That call must not be the order, which cannot be repeated.
+	peer := berthv1.NewInternalServiceClient(conn)
+	_, _ = peer.LocateNode(ctx, &berthv1.LocateNodeRequest{NodeId: nodeID})
 	ctx, cancel := context.WithCancel(ctx)
-	stream, err := berthv1.NewInternalServiceClient(conn).Relay(ctx)
+	stream, err := peer.Relay(ctx)
 	if err == nil {
 		err = stream.Send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Relay{Relay: &berthv1.RelayOrder{NodeId: nodeID, Order: order}}})
 	}
