@@ -134,6 +134,7 @@ linters:
             - github.com/berthd/berth/internal/atomicfile
             - github.com/berthd/berth/internal/csidir
             - github.com/berthd/berth/internal/daemon
+            - github.com/berthd/berth/internal/memfd
             - github.com/berthd/berth/internal/debs
             - github.com/berthd/berth/internal/delay
             - github.com/berthd/berth/internal/distro

@@ -67,10 +67,12 @@ $(CONSOLE): $(NODE_MODULES) $(wildcard ui/*.*) $(shell find ui/src -type f ! -na
 	cd ui && npm run --silent build
 
 TASK_TOOL := agent/internal/workload/interactive/program/berth-tool
+READER := internal/reader/program/berth-reader
 .PHONY: build
 build: console ## Build the static binary .build/berth (VERSION=... to name it)
 	$(GO) build -trimpath -buildvcs=false -ldflags '-s -w' -o drivers/exec/program/berth-shim ./drivers/exec/program
 	$(GO) build -trimpath -buildvcs=false -ldflags '-s -w' -o $(TASK_TOOL) ./$(dir $(TASK_TOOL))
+	$(GO) build -trimpath -buildvcs=false -ldflags '-s -w' -o $(READER) ./$(dir $(READER))
 	$(GO) build -tags shim -trimpath -buildvcs=$(BUILDVCS) -ldflags '$(LDFLAGS)' -o $(BUILD)/berth ./cmd/berth
 	$(GO) build -trimpath -buildvcs=false -ldflags '-s -w' -o $(BUILD)/berth-vsphere ./cmd/berth-vsphere
 
@@ -163,7 +165,7 @@ lab:
 
 .PHONY: clean
 clean: ## Remove build output (tools stay in the user's cache)
-	rm -rf $(BUILD) drivers/exec/program/berth-shim $(TASK_TOOL) ui/node_modules $(dir $(CONSOLE)) $(PYTHON_GENERATED)
+	rm -rf $(BUILD) drivers/exec/program/berth-shim $(TASK_TOOL) $(READER) ui/node_modules $(dir $(CONSOLE)) $(PYTHON_GENERATED)
 
 ##### Compatibility with the releases
 

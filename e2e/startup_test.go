@@ -1,10 +1,13 @@
 package e2e
 
 import (
+	"debug/buildinfo"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime/debug"
+	"slices"
 	"strconv"
 	"testing"
 )
@@ -20,6 +23,14 @@ func TestInitializationIsSmall(t *testing.T) {
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
+	}
+	info, err := buildinfo.ReadFile(filepath.Join(bin, "berth"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	hasReader := slices.Contains(info.Settings, debug.BuildSetting{Key: "-tags", Value: "shim"})
+	if library := regexp.MustCompile(`\S+/(jsonschema|excelize)\S*`).Find(out); hasReader && library != nil {
+		t.Errorf("%s is initialized; only berth-reader may link it", library)
 	}
 	total := 0
 	for _, m := range regexp.MustCompile(`(?m)^init github.com/berthd/.* (\d+) allocs$`).FindAllStringSubmatch(string(out), -1) {

@@ -16,6 +16,7 @@ import (
 	"github.com/berthd/berth/drivers/exec/shim"
 	"github.com/berthd/berth/drivers/internal/grant"
 	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/memfd"
 	"github.com/berthd/berth/problem"
 )
 
@@ -171,7 +172,7 @@ var shimEnv = []string{"GOMAXPROCS=1", "GOGC=25"}
 // startShim starts a shim and returns once the task is running. The returned function waits for
 // the shim to exit.
 func startShim(ctx context.Context, dir stateDir, spec *shim.Spec, lock *os.File) (func(), error) {
-	specFile, err := memoryFile(spec.Encode(), 0)
+	specFile, err := memfd.File("berth-shim", string(spec.Encode()))
 	if err != nil {
 		return nil, unavailable("passing the specification to the shim", err)
 	}
@@ -257,23 +258,4 @@ func readFrame(r io.Reader) ([]byte, error) {
 		}
 	}
 	return nil, problem.New(problem.Internal, "", "invalid response from the shim")
-}
-
-// memoryFile returns a sealed memfd that holds b. flags are additional flags for memfd_create(2).
-func memoryFile(b []byte, flags int) (*os.File, error) {
-	fd, err := unix.MemfdCreate("berth-shim", unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING|flags)
-	if err != nil {
-		return nil, err
-	}
-	f := os.NewFile(uintptr(fd), "berth-shim")
-	if _, err := f.Write(b); err != nil {
-		f.Close()
-		return nil, err
-	}
-	const seals = unix.F_SEAL_SEAL | unix.F_SEAL_SHRINK | unix.F_SEAL_GROW | unix.F_SEAL_WRITE
-	if _, err := unix.FcntlInt(f.Fd(), unix.F_ADD_SEALS, seals); err != nil {
-		f.Close()
-		return nil, err
-	}
-	return f, nil
 }

@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/berthd/berth/internal/convert/compose"
 	"github.com/berthd/berth/internal/convert/kube"
 	"github.com/berthd/berth/internal/convert/nomad"
 	"github.com/berthd/berth/internal/convert/translate"
@@ -41,36 +40,60 @@ func Convert(ctx context.Context, src []byte, opts translate.Options) (*Result, 
 	if err != nil {
 		return nil, err
 	}
-	convert := nomad.Convert
-	switch {
+	var t Translation
+	switch in := (Input{src, opts}); {
 	case format == Kubernetes:
-		convert = kube.Convert
+		t, err = in.translate(ctx, kube.Convert)
 	case opts.Network != "":
-		return nil, errors.New("-network applies only to Kubernetes manifests")
+		err = errors.New("-network applies only to Kubernetes manifests")
 	case format == Compose:
-		convert = compose.Convert
+		t, err = FromCompose(ctx, in)
 	case len(opts.Overrides) > 0:
-		return nil, errors.New("only Compose files and Kubernetes manifests can be merged; convert one Nomad job at a time")
+		err = errors.New("only Compose files and Kubernetes manifests can be merged; convert one Nomad job at a time")
+	default:
+		t, err = in.translate(ctx, nomad.Convert)
 	}
-	c := &translate.Converter{Opts: opts, File: &translate.Block{}, Required: map[string]string{}, Noted: map[string]bool{}}
-	if err := convert(ctx, c, src); err != nil {
+	if err != nil {
 		return nil, err
 	}
-	slices.SortStableFunc(c.Notes, func(a, b translate.Note) int { return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line)) })
-	r := &Result{Spec: c.File.Format(), Notes: c.Notes}
-	for _, comment := range c.Suggested {
-		r.Spec = append(r.Spec, "\n"+comment...)
-	}
+	r := &Result{Spec: t.Spec, Notes: t.Notes}
 	if format == Kubernetes {
 		r.Jobs, r.Invalid = translate.CheckDocuments(r.Spec)
 		return r, nil
 	}
-	r.Job, r.Invalid = jobspec.Parse(r.Spec, jobspec.Options{Filename: "output", Format: jobspec.HCL, Variables: c.Required})
+	r.Job, r.Invalid = jobspec.Parse(r.Spec, jobspec.Options{Filename: "output", Format: jobspec.HCL, Variables: t.Required})
 	if r.Job != nil {
 		r.Job.Source = &berthv1.JobSource{Format: string(jobspec.HCL), Text: string(r.Spec)}
 		r.Jobs = []*berthv1.Job{r.Job}
 	}
 	return r, nil
+}
+
+// Input is a normalized file and its options.
+type Input struct {
+	Source  []byte
+	Options translate.Options
+}
+
+// Translation is a spec that has not been checked yet.
+type Translation struct {
+	Spec  []byte
+	Notes []translate.Note
+	// Required holds placeholders for the variables without a default.
+	Required map[string]string
+}
+
+func (in Input) translate(ctx context.Context, convert func(context.Context, *translate.Converter, []byte) error) (Translation, error) {
+	c := &translate.Converter{Opts: in.Options, File: &translate.Block{}, Required: map[string]string{}, Noted: map[string]bool{}}
+	if err := convert(ctx, c, in.Source); err != nil {
+		return Translation{}, err
+	}
+	slices.SortStableFunc(c.Notes, func(a, b translate.Note) int { return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line)) })
+	spec := c.File.Format()
+	for _, comment := range c.Suggested {
+		spec = append(spec, "\n"+comment...)
+	}
+	return Translation{spec, c.Notes, c.Required}, nil
 }
 
 // Count returns the number of notes of a kind.

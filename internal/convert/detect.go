@@ -4,7 +4,8 @@ import (
 	"bytes"
 	"errors"
 
-	"github.com/berthd/berth/internal/convert/compose"
+	"go.yaml.in/yaml/v4"
+
 	"github.com/berthd/berth/internal/convert/translate"
 	"github.com/berthd/berth/internal/lazyregexp"
 )
@@ -58,7 +59,7 @@ func formatToConvert(src []byte) (Format, error) {
 	switch format := Detect("", src); {
 	case format == Kubernetes:
 		return Kubernetes, nil
-	case format == Compose || jobBlock.Match(src) && composeKey.Match(src) && compose.IsYAMLMapping(src):
+	case format == Compose || jobBlock.Match(src) && composeKey.Match(src) && isYAMLMapping(src):
 		return Compose, nil
 	case jobBlock.Match(src):
 		return Nomad, nil
@@ -68,8 +69,14 @@ func formatToConvert(src []byte) (Format, error) {
 		return Compose, nil
 	case indentedKubernetesKey.Match(src):
 		return Kubernetes, nil
-	case legacyService.Match(src) && compose.IsYAMLMapping(src):
+	case legacyService.Match(src) && isYAMLMapping(src):
 		return "", errors.New("the file has Compose's obsolete version 1 format; indent its services under a top-level services: key, and rename net to network_mode")
 	}
 	return "", translate.WithInvisibleCause(errors.New(`the file is neither a Nomad job (job "name" { ... }), a Compose file (services:) nor a Kubernetes manifest (apiVersion:)`), src)
+}
+
+// isYAMLMapping reports whether src is a YAML object.
+func isYAMLMapping(src []byte) bool {
+	var doc yaml.Node
+	return yaml.Unmarshal(src, &doc) == nil && len(doc.Content) == 1 && doc.Content[0].Kind == yaml.MappingNode
 }

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"slices"
+	"sync"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -126,7 +127,7 @@ func sameSpec(a, b *berthv1.Job) bool {
 // clearServerSet clears a job's server-set fields, including its source.
 func clearServerSet(job *berthv1.Job) {
 	m := job.ProtoReflect()
-	for _, field := range serverSet {
+	for _, field := range serverSet() {
 		m.Clear(field)
 	}
 	for _, g := range job.GetGroups() {
@@ -135,7 +136,7 @@ func clearServerSet(job *berthv1.Job) {
 }
 
 // serverSet lists the fields of Job that the schema marks as server-set.
-var serverSet = serverSetFields()
+var serverSet = sync.OnceValue(serverSetFields)
 
 func serverSetFields() []protoreflect.FieldDescriptor {
 	var set []protoreflect.FieldDescriptor

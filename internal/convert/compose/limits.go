@@ -40,12 +40,6 @@ type composeLimits struct {
 	expanded map[string]int
 }
 
-// IsYAMLMapping reports whether src is a YAML object.
-func IsYAMLMapping(src []byte) bool {
-	var doc yaml.Node
-	return yaml.Unmarshal(src, &doc) == nil && len(doc.Content) == 1 && doc.Content[0].Kind == yaml.MappingNode
-}
-
 // check checks a Compose file and the files that it includes or extends. It returns the first document.
 func (l *composeLimits) check(src []byte, dir string) (first *yaml.Node, err error) {
 	for decoder := yaml.NewDecoder(bytes.NewReader(src)); ; {

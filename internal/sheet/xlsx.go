@@ -1,3 +1,5 @@
+//go:build !shim
+
 package sheet
 
 import (
@@ -11,9 +13,12 @@ import (
 // maxUnpacked bounds the unpacked size of a workbook.
 const maxUnpacked = 4 * MaxBytes
 
-// readWorkbook returns the header and records of the one visible worksheet that has a header.
+// ReadWorkbook reads a workbook in this process.
+func ReadWorkbook(in Input) ([]Row, error) { return in.rows(readTable) }
+
+// readTable returns the header and records of the one visible worksheet that has a header.
 // Cells are read as the spreadsheet displays them.
-func readWorkbook(data []byte, columns []string) ([]record, error) {
+func readTable(data []byte, columns []string) ([]record, error) {
 	book, err := excelize.OpenReader(bytes.NewReader(data), excelize.Options{UnzipSizeLimit: maxUnpacked, ShortDatePattern: "yyyy-mm-dd"})
 	if err != nil {
 		return nil, fmt.Errorf("the file is not a readable .xlsx workbook (%w); save it as .xlsx or CSV", err)

@@ -47,23 +47,33 @@ func Read(r io.Reader, columns []string) ([]Row, error) {
 	if err != nil {
 		return nil, err
 	}
-	read := readCSV
+	in := Input{data, columns}
 	switch {
 	case len(data) > MaxBytes:
 		return nil, fmt.Errorf("the file is larger than %d MiB; split it", MaxBytes>>20)
 	case bytes.HasPrefix(data, []byte("\xd0\xcf\x11\xe0")):
 		return nil, errors.New("the file is an .xls or encrypted workbook; save it as .xlsx without a password, or as CSV")
 	case bytes.HasPrefix(data, []byte("PK\x03\x04")):
-		read = readWorkbook
+		return ReadWorkbook(in)
 	}
-	records, err := read(data, columns)
+	return in.rows(readCSV)
+}
+
+// Input is a file and its known column names.
+type Input struct {
+	Data    []byte
+	Columns []string
+}
+
+func (in Input) rows(read func([]byte, []string) ([]record, error)) ([]Row, error) {
+	records, err := read(in.Data, in.Columns)
 	switch {
 	case err != nil:
 		return nil, err
 	case len(records) == 0:
 		return nil, errors.New("the file is empty; it needs a header and at least one row")
 	}
-	names, err := headings(records[0], columns)
+	names, err := headings(records[0], in.Columns)
 	if err != nil {
 		return nil, err
 	}

@@ -1,8 +1,8 @@
-package exec
+package memfd
 
 import (
 	"os"
-	osexec "os/exec"
+	"os/exec"
 	"testing"
 )
 
@@ -12,11 +12,13 @@ func TestExecutableInMemory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	path, err := memfdExecutable(content)
+	program, err := Executable("true", string(content))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := osexec.Command(path).Run(); err != nil {
+	defer program.Close()
+	path := Path(program)
+	if err := exec.Command(path).Run(); err != nil {
 		t.Errorf("%s: %v", path, err)
 	}
 	if f, err := os.OpenFile(path, os.O_WRONLY, 0); err == nil {

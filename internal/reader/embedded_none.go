@@ -1,0 +1,6 @@
+//go:build !shim
+
+package reader
+
+// embedded is empty, because this build links the libraries.
+var embedded string
