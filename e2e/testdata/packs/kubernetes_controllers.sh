@@ -121,6 +121,10 @@ prints "^node/$(vms)$" eval 'kubectl get nodes -o name | paste -sd " "'
 until_true prints "\[\"$(vm_field "$(vms)" '{{index .addresses 0}}'):3[0-9]{4}\"\]" backends
 omits '\.root' berth recycle list || fail "the workers' disks use the quota"
 
+say 'A load balancer without nodes drops their addresses'
+kubectl label nodes --all node.kubernetes.io/exclude-from-external-load-balancers=true
+until_true prints no-kubernetes-nodes backends
+
 say "An administrator's token is refused"
 store_token <(echo "$BERTH_TOKEN")
 until_true prints 'must be limited to the project' berth job logs k8s-cloud

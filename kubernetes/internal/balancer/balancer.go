@@ -23,10 +23,9 @@ const (
 	proxyHealthPort = 10256
 	// tcpIdleTimeout replaces Berth's five minutes, after which pooled connections would break.
 	tcpIdleTimeout = time.Hour
+	// noNodes is a service without instances. A route needs a destination, and other VMs can get the former nodes' addresses.
+	noNodes = "no-kubernetes-nodes"
 )
-
-// ErrNoNodes is the error of Spec if no node has an address.
-var ErrNoNodes = errors.New("no node can receive the traffic")
 
 // Prefix returns the start of the names of a cluster's load balancers.
 func Prefix(cluster, clusterID string) string { return fmt.Sprintf("%.16s-%.8s-", cluster, clusterID) }
@@ -68,10 +67,7 @@ func backends(s *corev1.Service, nodes []*corev1.Node) ([]netip.Addr, error) {
 			}
 		}
 	}
-	switch {
-	case len(addresses) == 0:
-		return nil, ErrNoNodes
-	case len(addresses) > maxAddresses && isLocal(s):
+	if len(addresses) > maxAddresses && isLocal(s) {
 		return nil, fmt.Errorf("the externalTrafficPolicy Local supports at most %d nodes; use Cluster", maxAddresses)
 	}
 	rank := func(a netip.Addr) []byte {
@@ -107,6 +103,9 @@ func listener(s *corev1.Service, port corev1.ServicePort, nodes []netip.Addr) (*
 		return nil, errors.New("only TCP and UDP are supported")
 	case isLocal(s):
 		return nil, errors.New("UDP has no health checks, which the externalTrafficPolicy Local needs; use Cluster")
+	}
+	if len(nodes) == 0 {
+		backend.Service, route.Check = noNodes, nil
 	}
 	return l, nil
 }

@@ -46,12 +46,23 @@ func TestSpec(t *testing.T) {
 	}
 }
 
+func TestSpecWithoutNodes(t *testing.T) {
+	lb, err := Spec("default", service(func(*corev1.ServiceSpec) {}), nil)
+	if err != nil || len(lb.GetListeners()) != 2 {
+		t.Fatalf("got %v, %v", lb, err)
+	}
+	for _, l := range lb.GetListeners() {
+		if r := l.GetRoutes()[0]; r.GetCheck() != nil || r.GetBackends()[0].GetService() != noNodes || len(r.GetBackends()[0].GetAddresses()) > 0 {
+			t.Errorf("got %v", l)
+		}
+	}
+}
+
 func TestSpecRefuses(t *testing.T) {
 	for want, c := range map[string]struct {
 		nodes int
 		edit  func(*corev1.ServiceSpec)
 	}{
-		"no node":           {0, func(*corev1.ServiceSpec) {}},
 		"only TCP and UDP":  {1, func(s *corev1.ServiceSpec) { s.Ports[0].Protocol = "SCTP" }},
 		"needs a node port": {1, func(s *corev1.ServiceSpec) { s.Ports[0].NodePort = 0 }},
 		"no health checks":  {1, func(s *corev1.ServiceSpec) { s.ExternalTrafficPolicy = "Local" }},

@@ -80,9 +80,7 @@ func (c *cloud) set(ctx context.Context, s *corev1.Service, nodes []*corev1.Node
 // EnsureLoadBalancer returns the address only once the load balancer is ready. Until then, the service's events have the reason.
 func (c *cloud) EnsureLoadBalancer(ctx context.Context, _ string, s *corev1.Service, nodes []*corev1.Node) (*corev1.LoadBalancerStatus, error) {
 	r, err := c.set(ctx, s, nodes)
-	if errors.Is(err, balancer.ErrNoNodes) { // a node's arrival would not end the backoff
-		return nil, cloudapi.NewRetryError(err.Error(), 10*time.Second)
-	} else if err != nil {
+	if err != nil {
 		return nil, err
 	}
 	if status := r.GetStatus(); !status.GetReady() || status.GetObservedGeneration() != r.GetGeneration() {
