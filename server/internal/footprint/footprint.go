@@ -43,3 +43,13 @@ func ByPlace(v *berthv1.Volume) iter.Seq2[Place, uint64] {
 		}
 	}
 }
+
+// In returns the space that is promised to a volume in one place.
+func In(v *berthv1.Volume, place Place) (sum uint64) {
+	for p, mib := range ByPlace(v) {
+		if p == place {
+			sum += mib
+		}
+	}
+	return sum
+}

@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/footprint"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/state"
 )
@@ -63,6 +64,23 @@ func (s *withVolumes) Volumes(namespace string) iter.Seq[*berthv1.Volume] {
 			}
 		}
 	}
+}
+
+// ProvisionedMiB corrects the stored sum by what Volumes changes.
+func (s *withVolumes) ProvisionedMiB(pool, nodeID string) uint64 {
+	sum, place := s.View.ProvisionedMiB(pool, nodeID), footprint.Place{Pool: pool, NodeID: nodeID}
+	for _, v := range s.changed {
+		sum = sum + footprint.In(v, place) - footprint.In(volumerules.Stored(s.View, v), place)
+	}
+	if len(s.returning) == 0 {
+		return sum
+	}
+	for v := range s.View.Volumes("") {
+		if volumerules.Deleted(v) && slices.Contains(s.returning, v.GetState().GetId()) {
+			sum -= footprint.In(v, place)
+		}
+	}
+	return sum
 }
 
 // volume returns the volume that the VM owns for a disk, or nil.

@@ -68,3 +68,20 @@ func TestDiscardFailedSparesOnlyCopies(t *testing.T) {
 		}
 	}
 }
+
+func TestPlannedVolumesTakeSpace(t *testing.T) {
+	volume := func(name string, mib uint64) *berthv1.Volume {
+		return volumerules.New("shop", name, name, &berthv1.VolumeSpec{Pool: "fast", SizeMib: mib}, nil)
+	}
+	store, recycled := state.New(), volume("recycled", 4000)
+	recycled.State.DeleteTime = timestamppb.Now()
+	store.Update(1, time.Now(), func(tx *state.Tx) {
+		tx.PutVolume(volume("unchanged", 1))
+		tx.PutVolume(volume("grown", 10))
+		tx.PutVolume(recycled)
+	})
+	planned := &withVolumes{View: store.View(), changed: []*berthv1.Volume{volume("grown", 20), volume("new", 300)}, returning: []string{"recycled"}}
+	if got, other := planned.ProvisionedMiB("fast", ""), planned.ProvisionedMiB("slow", ""); got != 321 || other != 0 {
+		t.Errorf("the pools have %d and %d MiB, want 321 and 0", got, other)
+	}
+}

@@ -315,18 +315,11 @@ type overlay struct {
 }
 
 func (o overlay) ProvisionedMiB(pool, nodeID string) uint64 {
-	share := func(v *berthv1.Volume) (sum uint64) {
-		for place, mib := range footprint.ByPlace(v) {
-			if place.Pool == pool && place.NodeID == nodeID {
-				sum += mib
-			}
-		}
-		return sum
-	}
+	place := footprint.Place{Pool: pool, NodeID: nodeID}
 	sum, seen := o.State.ProvisionedMiB(pool, nodeID), map[*berthv1.Volume]bool{}
 	for _, next := range o.next {
 		if stored := Stored(o.State, next); stored != nil && !seen[stored] {
-			sum, seen[stored] = sum+share(next)-share(stored), true
+			sum, seen[stored] = sum+footprint.In(next, place)-footprint.In(stored, place), true
 		}
 	}
 	return sum
