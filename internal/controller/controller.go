@@ -13,6 +13,7 @@ import (
 	"context"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/berthd/berth/internal/delay"
@@ -70,13 +71,25 @@ func (c *Controller[K]) Run(ctx context.Context) {
 			Supervise(ctx, c.Log, c.Name, func(ctx context.Context) error { c.feed(ctx, source); return nil })
 		})
 	}
-	for range max(c.Workers, 1) {
+	// Most controllers never need all of their workers, so another starts only when none is idle.
+	var started, idle atomic.Int64
+	var addWorker func()
+	addWorker = func() {
+		if started.Add(1) > int64(max(c.Workers, 1)) {
+			return
+		}
+		idle.Add(1)
 		wg.Go(func() {
 			for it := c.queue.take(); it != nil; it = c.queue.take() {
+				if idle.Add(-1) == 0 {
+					addWorker()
+				}
 				c.queue.done(it, c.process(ctx, it, m))
+				idle.Add(1)
 			}
 		})
 	}
+	addWorker()
 	wg.Wait()
 }
 
