@@ -10,8 +10,10 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
+	"runtime"
+	"syscall"
 
+	"github.com/berthd/berth/internal/heaplimit"
 	"github.com/berthd/berth/internal/memfd"
 )
 
@@ -23,8 +25,10 @@ const (
 	Workbook = "workbook"
 )
 
-// slots bounds the memory that a server spends on copies of the program.
-var slots = make(chan struct{}, 4)
+type request[Q any] struct {
+	Input     Q
+	HeapLimit uint64
+}
 
 type response[R any] struct {
 	Result R
@@ -33,11 +37,14 @@ type response[R any] struct {
 
 // Serve answers one request on the standard streams.
 func Serve[Q, R any](read func(Q) (R, error)) error {
-	var q Q
+	var q request[Q]
 	if err := gob.NewDecoder(os.Stdin).Decode(&q); err != nil {
 		return err
 	}
-	result, err := read(q)
+	if q.HeapLimit > 0 {
+		heaplimit.Set(q.HeapLimit)
+	}
+	result, err := read(q.Input)
 	r := response[R]{Result: result}
 	if err != nil {
 		r.Error = err.Error()
@@ -45,17 +52,14 @@ func Serve[Q, R any](read func(Q) (R, error)) error {
 	return gob.NewEncoder(os.Stdout).Encode(r)
 }
 
-// Call passes a request to the program. Of the format's error, only the text remains.
-func Call[R any](ctx context.Context, format string, request any) (R, error) {
+// Call passes input to the program. Of the format's error, only the text remains. If the program exceeds this
+// process's heaplimit, both exit.
+func Call[R, Q any](ctx context.Context, format string, input Q) (R, error) {
 	var in, out bytes.Buffer
 	var r response[R]
-	err := gob.NewEncoder(&in).Encode(request)
+	err := gob.NewEncoder(&in).Encode(request[Q]{input, heaplimit.Current()})
 	if err == nil {
-		err = withProgram(func(path string) error {
-			cmd := exec.CommandContext(ctx, path, format)
-			cmd.Stdin, cmd.Stdout, cmd.Stderr = &in, &out, os.Stderr
-			return cmd.Run()
-		})
+		err = run(ctx, format, &in, &out)
 	}
 	if err == nil {
 		err = gob.NewDecoder(&out).Decode(&r)
@@ -68,24 +72,35 @@ func Call[R any](ctx context.Context, format string, request any) (R, error) {
 	return r.Result, nil
 }
 
-// withProgram calls run with the program in memory or, if that cannot be executed, in a temporary file.
-func withProgram(run func(path string) error) error {
-	slots <- struct{}{}
-	defer func() { <-slots }()
-	if f, err := memfd.Executable(name, embedded); err == nil {
-		defer f.Close()
-		if err := run(memfd.Path(f)); !errors.As(err, new(*os.PathError)) {
+func run(ctx context.Context, format string, in, out *bytes.Buffer) error {
+	program, err := memfd.Executable(name, embedded)
+	if err != nil {
+		if program, err = temporaryCopy(); err != nil {
 			return err
 		}
 	}
-	dir, err := os.MkdirTemp("", name)
+	cmd := exec.CommandContext(ctx, "/proc/self/fd/3", format)
+	cmd.Args[0], cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = name, in, out, os.Stderr, []*os.File{program}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	runtime.LockOSThread() // the signal is sent when this thread exits
+	err = cmd.Run()
+	runtime.UnlockOSThread()
+	if cmd.ProcessState.ExitCode() == heaplimit.ExitCode {
+		os.Exit(heaplimit.ExitCode)
+	}
+	return errors.Join(err, program.Close())
+}
+
+// temporaryCopy returns a deleted file with the program, for hosts that do not execute memfds.
+func temporaryCopy() (*os.File, error) {
+	f, err := os.CreateTemp("", name)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer os.RemoveAll(dir)
-	path := filepath.Join(dir, name)
-	if err := os.WriteFile(path, []byte(embedded), 0o700); err != nil {
-		return err
+	defer os.Remove(f.Name())
+	_, err = f.WriteString(embedded)
+	if err = errors.Join(err, f.Chmod(0o700), f.Close()); err != nil {
+		return nil, err
 	}
-	return run(path)
+	return os.Open(f.Name())
 }

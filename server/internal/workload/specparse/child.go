@@ -4,12 +4,11 @@ import (
 	"context"
 	"io"
 	"os"
-	"runtime/debug"
-	"runtime/metrics"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/heaplimit"
 	"github.com/berthd/berth/problem"
 )
 
@@ -18,7 +17,7 @@ const (
 	exitResult  = 0 // stdout is the result
 	exitFailed  = 1
 	exitProblem = 3 // stdout is a Problem
-	exitMemory  = 4
+	exitMemory  = heaplimit.ExitCode
 	exitTimeout = 5
 )
 
@@ -42,9 +41,8 @@ func newMessage[M proto.Message]() (m M) { return m.ProtoReflect().New().Interfa
 
 // serve answers the request on standard input, and returns the exit code.
 func serve[Q, R proto.Message](parse func(Q) (R, error)) int {
-	debug.SetMemoryLimit(maxMemory * 2 / 3) // collect garbage well before the watchdog's limit is reached
+	heaplimit.Set(maxMemory)
 	time.AfterFunc(timeout, func() { os.Exit(exitTimeout) })
-	go watchMemory()
 	q := newMessage[Q]()
 	if request, err := io.ReadAll(os.Stdin); err != nil || proto.Unmarshal(request, q) != nil {
 		return exitFailed
@@ -54,21 +52,6 @@ func serve[Q, R proto.Message](parse func(Q) (R, error)) int {
 		return respond(problem.From(err).Proto(), exitProblem)
 	}
 	return respond(result, exitResult)
-}
-
-// watchMemory exits the process when it exceeds maxMemory. An rlimit cannot do this: it also counts
-// address space that the runtime has reserved or released.
-func watchMemory() {
-	samples := []metrics.Sample{
-		{Name: "/memory/classes/heap/objects:bytes"},
-		{Name: "/memory/classes/heap/stacks:bytes"},
-	}
-	for range time.Tick(time.Millisecond) {
-		metrics.Read(samples)
-		if samples[0].Value.Uint64()+samples[1].Value.Uint64() > maxMemory {
-			os.Exit(exitMemory)
-		}
-	}
 }
 
 func respond(m proto.Message, code int) int {
