@@ -64,8 +64,10 @@ check_records records
 
 say 'Restore a scheduled backup into a new installation'
 records >"$LAB/original"
+since=db-backup.$(date -u +%Y%m%d-%H%M%S) # the nightly backup may have run during the test
+backed_up() { berth job status db-backup | grep -oE 'db-backup\.[0-9-]+ .*(complete|succeeded)' | awk -v since="$since" '$1 >= since' | grep .; }
 show berth pack upgrade db -set backup_schedule='@every 10s' -set backup_keep=2
-until_true prints 'db-backup\.[0-9-]+ .*(complete|succeeded)' berth job status db-backup
+until_true backed_up
 show berth pack upgrade db -set backup_schedule=
 show berth pack install mariadb copy -set restore_from=db "${small[@]}"
 name=copy password=$(secret copy/password)
