@@ -11,8 +11,7 @@ import (
 	"github.com/berthd/berth/internal/testkit/testimage"
 )
 
-// TestCombinations has a tenant try every kind of workload with every facility. The script lists
-// the known gaps.
+// TestCombinations has a tenant try every kind of workload with every facility.
 func TestCombinations(t *testing.T) {
 	suite.Full(t)
 	needCloud(t, "qemu-img", "qemu-storage-daemon", "haproxy", "restic", "busybox")

@@ -13,5 +13,3 @@ backup_target "default" {
   location    = "${var.lab}/backups"
   credentials = "default/backups"
 }
-
-address_pool "default" { ranges = ["192.0.2.100"] }

@@ -8,12 +8,6 @@
 # shellcheck source=e2e/testdata/combinations/workloads.sh
 . "$(dirname "$0")/workloads.sh"
 
-# The combinations that do not work yet, with the message that each fails with. Any other failure
-# fails the test. So does a combination that passes: delete its line.
-declare -A known_gaps=(
-	[pack network]='"network" is set but not declared by the pack' # packs cannot join a tenant network
-)
-
 # What each workload prints when it starts.
 declare -A start_messages=([exec]='^serving$' [container]='^serving$' [vm]='boot 1 of /dev/vdb' [pack]='Ready to accept connections')
 has_logged_start() {
@@ -29,7 +23,6 @@ check_token() {
 
 # Another workload on the tenant's network reaches it by name, at an address of that network.
 check_network() {
-	[ "$1" != pack ] || berth pack upgrade pack -set network=private
 	local address port
 	read -r address port < <(output_of address_of "$1")
 	[[ $address == 10.20.0.* ]] || fail "$address is not on the tenant network"
@@ -76,7 +69,6 @@ check_vm_backup() {
 check_balancer() {
 	local address=berth-lb-$1.shop.berth
 	berth apply -f "$here/balancer.hcl" -var name="$1" -wait 10m
-	[[ $(output_of address_of "$1") == 10.20.0.* ]] || address=192.0.2.100
 	until_true serves "$1" "$address" 9000
 	berth delete -yes load_balancer "$1"
 }
@@ -110,19 +102,12 @@ check_reapply() {
 
 # try FACILITY KIND... runs the checks, and records their results.
 try() {
-	local kind result gap
+	local kind result
 	for kind in "${@:2}"; do
 		say "$kind with $1"
 		("check_$1" "$kind" 2>&1 | tee "$LAB/check-output") & # not in a condition, where set -e has no effect
-		gap=${known_gaps[$kind $1]:-}
-		if wait $!; then
-			result=${gap:+FAILED: this works now, so delete it from known_gaps}
-		elif [ -n "$gap" ] && grep -qF -- "$gap" "$LAB/check-output"; then
-			result="known gap: $gap"
-		else
-			result="FAILED${gap:+ without the known message: $gap}"
-		fi
-		printf '%-9s %-9s %s\n' "$kind" "$1" "${result:-ok}" | tee -a "$LAB/results"
+		if wait $!; then result=ok; else result=FAILED; fi
+		printf '%-9s %-9s %s\n' "$kind" "$1" "$result" | tee -a "$LAB/results"
 	done
 }
 

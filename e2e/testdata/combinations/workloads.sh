@@ -24,7 +24,7 @@ deploy() {
 	berth image import busybox:1 "$BERTH_TEST_INPUTS/busybox.tar"
 	berth image import guest "$BERTH_TEST_INPUTS/vm.img"
 	berth apply -f "$here/tenant.hcl" -wait 10m
-	berth pack install redis pack -set pool=nas -set size=128MiB -set fsync=always
+	berth pack install redis pack -set network=private -set pool=nas -set size=128MiB -set fsync=always
 	read -r address port < <(output_of address_of pack)
 	until_true prints OK.*OK.*OK redis "$address" "$port" "SET id $(cat /proc/sys/kernel/random/uuid)"
 	for kind in "${kinds[@]}"; do output_of own_id "$kind" >"$LAB/$kind.id"; done
@@ -33,12 +33,10 @@ deploy() {
 alloc_of() { berth alloc status -filter "job == \"$1\" and status == \"running\"" -t '{{range .}}{{.id}}{{end}}' | grep -x '.\{36\}'; }
 volume_of() { if [ "$1" = pack ]; then echo pack-data-0; else echo "$1"; fi; }
 
-# exchange HOST PORT REQUEST prints the response, on one line. It connects from the tenant's network, except to the hosts'.
+# exchange HOST PORT REQUEST prints the response, on one line. It connects from the tenant's network.
 exchange() {
-	local from=()
-	[[ $1 == 192.0.2.* ]] || from=(berth alloc exec "$(alloc_of client)")
 	# shellcheck disable=SC2016 # expanded by the inner shell
-	"${from[@]}" timeout 10 bash -c 'exec 3<>"/dev/tcp/$0/$1" && printf "$2" >&3 && cat <&3' "$@" </dev/null | tr -s '\r\n' ' '
+	berth alloc exec "$(alloc_of client)" timeout 10 bash -c 'exec 3<>"/dev/tcp/$0/$1" && printf "$2" >&3 && cat <&3' "$@" </dev/null | tr -s '\r\n' ' '
 }
 get() { exchange "$1" "$2" "GET /$3 HTTP/1.0\r\n\r\n"; }
 redis() { exchange "$1" "$2" "AUTH $(secret pack/password)\r\n$3\r\nQUIT\r\n"; }
