@@ -231,7 +231,7 @@ test: ## Run the CI suite (STAGES="unit e2e" selects stages)
 # hack/testsum/areas.go assigns every test to one area. needs_AREA lists the targets that install its dependencies.
 AREA :=
 AREAS := core cluster scheduler workload container vm vm-driver hosts network traffic storage backup image fleet fleet-faults \
-	security metal metal-boot packs packs-postgresql packs-stores packs-brokers packs-kubernetes console combinations
+	security metal metal-boot packs packs-postgresql packs-stores packs-brokers packs-kubernetes console combinations release
 needs_core := utilities qemu containers directory ovn lab opentofu terraform $(call tool,protoc-gen-openapiv3) releases
 needs_core += python python-wheels schemathesis
 needs_cluster := utilities lab qemu releases
@@ -260,6 +260,7 @@ needs_packs-brokers := utilities containers ovn lab storage
 needs_packs-kubernetes := utilities qemu containers ovn lab storage haproxy debian kubernetes releases
 needs_console := utilities qemu containers ovn lab storage haproxy browser
 needs_combinations := utilities qemu containers ovn lab storage haproxy
+needs_release := utilities qemu containers ovn lab storage haproxy releases
 NEEDS = $(if $(AREA),$(needs_$(AREA)),qemu components releases)
 
 # Results are kept by commit, and by a hash of the uncommitted changes when their stage starts.
@@ -567,7 +568,7 @@ SCRIPTS = hack/dist hack/sign examples/networks/ovs-switch-hook.sh $(wildcard pa
 	e2e/testdata/container/journey.sh \
 	hack/bench-import examples/import/make-ova.sh \
 	hack/bench-slurm $(wildcard e2e/testdata/slurm/*.sh e2e/testdata/slurm/*.sbatch) examples/slurm/train.sbatch \
-	agent/internal/storage/lvm/host.sh e2e/demo/training.sh e2e/testdata/mpi/run.sh $(wildcard e2e/testdata/combinations/*.sh e2e/testdata/hosts/*.sh e2e/testdata/faults/*.sh)
+	agent/internal/storage/lvm/host.sh e2e/demo/training.sh e2e/testdata/mpi/run.sh $(wildcard e2e/testdata/combinations/*.sh e2e/testdata/release/*.sh e2e/testdata/hosts/*.sh e2e/testdata/faults/*.sh)
 SCRIPTS += hack/maven-pins hack/bench-kafka examples/packs/kafka.sh examples/packs/rocketmq.sh
 SCRIPTS += e2e/testdata/schemathesis/run.sh e2e/testdata/torchrun/run.sh
 

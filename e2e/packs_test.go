@@ -30,8 +30,8 @@ func TestPacks(t *testing.T) {
 	}
 }
 
-// runPackTest runs a script with cloudlab/packtest.
-func runPackTest(t *testing.T, script string) {
+// runPackTest runs a script with cloudlab/packtest, and returns its output.
+func runPackTest(t *testing.T, script string, env ...string) string {
 	if why := unable(); why != "" {
 		t.Skip(why)
 	}
@@ -40,11 +40,12 @@ func runPackTest(t *testing.T, script string) {
 			t.Skipf("%s is not in PATH; make test provides it", program)
 		}
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 45*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), suite.Size(45*time.Minute, 90*time.Minute))
 	defer cancel()
 	var output bytes.Buffer
 	cmd := exec.CommandContext(ctx, "cloudlab/packtest", script)
 	cmd.Env = append(os.Environ(), "BERTH_BINARY="+filepath.Join(bin, "berth"))
+	cmd.Env = append(cmd.Env, env...)
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.Stdout = io.MultiWriter(t.Output(), &output)
 	cmd.Stderr = cmd.Stdout
@@ -55,4 +56,5 @@ func runPackTest(t *testing.T, script string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return output.String()
 }

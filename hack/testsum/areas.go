@@ -59,6 +59,7 @@ var areas = []area{
 	{"packs-kubernetes", "kubernetes", ""},
 	{"console", "", ""},
 	{"combinations", "", ""},
+	{"release", "", ""},
 }
 
 func isArea(name string) bool {

@@ -1,0 +1,103 @@
+#!/usr/bin/env bash
+# For an hour, or for $SOAK_MINUTES, tenants arrive, use the cluster's features and leave. Each has a new name, so that
+# anything that a daemon keeps per object accumulates. Between tenants, the daemons must return to the same size.
+# hosts: 3
+# pack: redis
+# shellcheck source=e2e/testdata/release/site.sh
+. "$(dirname "$0")/site.sh"
+admin_token=$BERTH_TOKEN
+
+admin() { BERTH_TOKEN=$admin_token BERTH_NAMESPACE=default "$@"; }
+
+use_site() {
+	local host
+	deploy_site "$1"
+	until_true prints serving berth logs site
+	prints "$1" berth exec -task t site cat /data/id
+	berth volume snapshot create site first
+	site apply -var version=2 -wait 10m
+	host=$(output_of host_of site)
+	admin berth node drain -yes "$host"
+	admin berth node eligibility -enable "$host"
+	until_true serves "$1"
+	berth backup create volume/site
+	berth backup restore -to restored -pool local volume/site
+	site delete -yes
+	berth volume delete -purge -yes restored
+	until_true berth var delete site
+}
+
+use_vm() {
+	berth vm create vm -image guest -no-ssh-key -memory 128MiB -disk 128MiB
+	berth vm stop -force vm
+	berth vm snapshot create vm first
+	berth vm delete -yes vm
+}
+
+use_pack() {
+	berth pack install redis cache -set size=128MiB
+	berth pack uninstall cache -delete-data -yes
+}
+
+tenant() {
+	admin berth project create "$1"
+	BERTH_TOKEN=$(admin berth project service-account create -n "$1" ci)
+	export BERTH_NAMESPACE=$1
+	use_site "$1"
+	use_vm
+	use_pack
+	berth history
+	berth usage
+	admin berth system gc
+	for id in $(berth recycle list | grep -oE '^[0-9a-f]{8}'); do berth recycle delete -yes "$id"; done
+	for image in $(berth image list | awk '/^images/ { print $1 ":" $2 }'); do berth image delete "$image"; done
+	until_true admin berth project delete "$1"
+}
+
+# sample prints "DAEMON MEASURE VALUE" for all daemons. The records that have a retention or size limit of their own are counted apart.
+sample() {
+	local host role pid
+	rm -rf "$LAB/bundle"
+	mkdir "$LAB/bundle"
+	(cd "$LAB/bundle" && admin berth operator debug >/dev/null && tar -xf ./*.tar.gz)
+	for host in $lab_hosts; do
+		for role in server agent; do
+			pid=$(<"$LAB/$host/$role.pid")
+			{
+				cloudlab on "$host" cat "/proc/$pid/status" | awk '$1 == "RssAnon:" { print "memory-MiB", int($2 / 1024) }'
+				echo "descriptors $(cloudlab on "$host" ls "/proc/$pid/fd" | wc -l)"
+				find "$LAB/bundle" -path "*/${role}s/$host/goroutines*" -exec head -n 1 {} + | awk '{ print "goroutines", $NF }' | grep .
+				{ find "$LAB/$host/$role" -xdev -printf '%k %P\n' 2>/dev/null || true; } |
+					awk '{ kib[$2 ~ /^server\/(raft|audit|history|usage)/] += $1 } END { printf "disk-MiB %d\nrecords-MiB %d\n", kib[0] / 1024, kib[1] / 1024 }'
+			} | sed "s/^/$host-$role /"
+		done
+	done
+}
+
+# compare prints each measure's lowest value in each third of the run. It fails if the last exceeds the second by 10% and 5 units.
+compare() {
+	awk -v rounds="$1" '
+		{ key = $2 " " $3; keys[key]; third = int(3 * ($1 - 1) / rounds); if (!((key, third) in low) || $4 < low[key, third]) low[key, third] = $4 }
+		END {
+			for (key in keys) {
+				failed += grows = key !~ /records/ && low[key, 2] > 1.1 * low[key, 1] + 5
+				printf "%-24s %6d %6d %6d%s\n", key, low[key, 0], low[key, 1], low[key, 2], grows ? "  grows" : ""
+			}
+			exit failed > 0
+		}' "$LAB/samples" | sort
+}
+
+set_up
+berth image import guest "$BERTH_TEST_INPUTS/vm.img"
+mkdir "$LAB/www"
+touch "$LAB/www/heartbeat"
+busybox httpd -p 192.0.2.254:8080 -h "$LAB/www"
+berth apply -f "$here/soak.hcl"
+end=$((SECONDS + 60 * ${SOAK_MINUTES:-60}))
+for ((round = 1; round <= 3 || SECONDS < end; round++)); do
+	say "Tenant $round"
+	tenant "tenant-$round"
+	sample | sed "s/^/$round /" >>"$LAB/samples"
+done
+say 'The lowest values in each third of the run'
+compare $((round - 1))
