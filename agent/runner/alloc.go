@@ -162,8 +162,8 @@ func (a *alloc) setAssignment(p assignedAlloc) (changed bool) {
 	changed = !proto.Equal(old.GetAssignment(), p.alloc.GetAssignment()) || old.GetJobVersion() != p.alloc.GetJobVersion()
 	a.cur = p.alloc
 	if g := p.job.GroupNamed(p.alloc.GetGroup()); g != nil && hasTasks(g, a.tasks) {
-		if t := &a.monitor.healthTracker; t.version == old.GetJobVersion() && g.SameHealth(a.group) {
-			t.version = p.alloc.GetJobVersion() // the health result still applies
+		if t := &a.monitor.healthTracker; t.version == old.GetJobVersion() && g.SameHealth(a.group) && t.verdict != berthv1.Alloc_unhealthy {
+			t.version = p.alloc.GetJobVersion() // the result still applies, but an instance that was too slow gets another chance
 		}
 		a.beginResize(g)
 		a.job, a.group = p.job, g

@@ -414,6 +414,17 @@ func TestHealthIsReportedOnce(t *testing.T) {
 		if u := n.status("a1"); u.GetHealth() != berthv1.Alloc_unhealthy || u.GetHealthVersion() != 3 {
 			t.Errorf("%v", u)
 		}
+		// A retry of the same spec finds that the instance has recovered.
+		n.fail("http", "")
+		newer = proto.CloneOf(newer)
+		newer.Version = 4
+		b = webAlloc(newer, "a1")
+		b.Health = berthv1.Alloc_unhealthy
+		n.assign(&berthv1.Assignments{AppliesTo: 3, ResultsIn: 4, Jobs: []*berthv1.Job{newer}, Allocs: []*berthv1.Alloc{b}})
+		time.Sleep(time.Minute)
+		if u := n.status("a1"); u.GetHealth() != berthv1.Alloc_healthy || u.GetHealthVersion() != 4 {
+			t.Errorf("after a retry: %v", u)
+		}
 	})
 }
 
