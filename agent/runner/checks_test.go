@@ -415,7 +415,7 @@ func TestHealthIsReportedOnce(t *testing.T) {
 			t.Errorf("%v", u)
 		}
 		// A retry of the same spec finds that the instance has recovered.
-		n.fail("http", "")
+		n.pass("http")
 		newer = proto.CloneOf(newer)
 		newer.Version = 4
 		b = webAlloc(newer, "a1")
