@@ -308,6 +308,7 @@ cosign:
 .PHONY: kubernetes
 kubernetes: berth-kubernetes
 	@hack/need dpkg-scanpackages dpkg-dev
+	@hack/need jq jq
 	@$(GO) -C kubernetes test -c -vet=off -o $(abspath $(TOOLS))/berth-csi-sanity ./internal/sanity
 	@ln -sf $(abspath $(BUILD))/berth-kubernetes $(TOOLS)
 	@$(GO) build -o $(TOOLS)/ ./hack/guest ./e2e/metallab
