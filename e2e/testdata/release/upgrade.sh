@@ -23,6 +23,10 @@ deploy_site original
 berth volume snapshot create site before
 berth backup create volume/site
 berth pack install postgresql orders -set replicas=3 -set size=1GiB -set memory=512MiB
+
+say 'Install the new binary, which the CLI uses immediately, and start the clients'
+cp "$BERTH_TEST_UPGRADE" "$LAB/bin/new"
+mv "$LAB/bin/new" "$LAB/bin/berth"
 create_ledger
 output_of replicating 2
 berth operator snapshot save "$LAB/before.snap"
@@ -38,8 +42,6 @@ browser=$!
 acknowledged_more 5
 
 say 'Upgrade the servers, and then the agents'
-cp "$BERTH_TEST_UPGRADE" "$LAB/bin/new"
-mv "$LAB/bin/new" "$LAB/bin/berth"
 for host in $(berth server list | awk '$1 ~ /^h/ { print $3 == "leader", $1 }' | sort | cut -d ' ' -f 2); do
 	show cloudlab stop "$host" server
 	cloudlab start "$host" server
