@@ -55,11 +55,11 @@ func startCloud(b *testing.B, projects int) *cloud {
 	server.TuneGC()
 	group, ctx := errgroup.WithContext(b.Context())
 	c := &cloud{B: b, ctx: ctx, projects: projects, ovn: ovntest.StartNorthbound(b)}
-	c.run = &run{dir: b.TempDir(), conns: map[string]*grpc.ClientConn{}, plane: Plane{Servers: 3, configure: func(cfg *server.Config) {
+	c.run = &run{dir: b.TempDir(), conns: map[string]*grpc.ClientConn{}, plane: Plane{Servers: 3, configure: new(func(cfg *server.Config) {
 		// A busy host must not cause elections or lose nodes.
 		cfg.Consensus.Timing.Heartbeat = 10 * time.Second
 		cfg.Dispatch = dispatch.Timing{Heartbeat: featureHeartbeat, TTL: 30 * time.Second, Redirect: time.Minute}
-	}}}
+	})}}
 	if testing.Verbose() {
 		c.run.plane.Log = slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})
 	}

@@ -48,7 +48,7 @@ type Plane struct {
 	rateOnly bool // end with measureUsage instead of latencies and restarts
 	ownConns bool // each agent has its own connection; implied by Secured
 
-	configure func(*server.Config) // changes the settings of each server; may be nil
+	configure *func(*server.Config) // changes the settings of each server; the pointer keeps Plane comparable
 }
 
 // Run runs the benchmark, stops everything that it started and deletes its data.

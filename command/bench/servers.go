@@ -78,7 +78,7 @@ func (p *Plane) newServer(dir string, addrs []string, join string) (*server.Serv
 		cfg.HistoryMaxSize = -1
 	}
 	if p.configure != nil {
-		p.configure(&cfg)
+		(*p.configure)(&cfg)
 	}
 	if join != "" {
 		cfg.Consensus.Join = []string{join}
