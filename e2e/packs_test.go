@@ -30,8 +30,8 @@ func TestPacks(t *testing.T) {
 	}
 }
 
-// runPackTest runs a script with cloudlab/packtest.
-func runPackTest(t *testing.T, script string, env ...string) {
+// runPackTest runs a script with cloudlab/packtest, and returns its output.
+func runPackTest(t *testing.T, script string, env ...string) string {
 	if why := unable(); why != "" {
 		t.Skip(why)
 	}
@@ -56,4 +56,5 @@ func runPackTest(t *testing.T, script string, env ...string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return output.String()
 }

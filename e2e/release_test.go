@@ -2,17 +2,19 @@ package e2e
 
 import (
 	"io"
+	"os"
 	"path/filepath"
 	"runtime"
 	"testing"
 
 	"github.com/berthd/berth/drivers/qemu/guest"
+	"github.com/berthd/berth/internal/testkit/nvmltest"
 	"github.com/berthd/berth/internal/testkit/suite"
 	"github.com/berthd/berth/internal/testkit/testimage"
 )
 
-// releaseInputs builds the images for the scripts in testdata/release.
-func releaseInputs(t *testing.T) {
+// releaseInputs builds the images for the scripts in testdata/release, and returns their directory.
+func releaseInputs(t *testing.T) string {
 	suite.Full(t)
 	needCloud(t, "qemu-img", "qemu-storage-daemon", "haproxy", "restic", "busybox", "curl")
 	inputs := t.TempDir()
@@ -27,6 +29,22 @@ func releaseInputs(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Setenv("BERTH_TEST_INPUTS", inputs)
+	return inputs
+}
+
+// TestReleaseTutorial runs the commands of the tutorial's second part on three empty hosts.
+func TestReleaseTutorial(t *testing.T) {
+	inputs := releaseInputs(t)
+	needHostCeph(t, "gcc", "ssh-agent", "python3")
+	if err := nvmltest.Install(filepath.Join(inputs, "nvidia")); err != nil {
+		t.Fatal(err)
+	}
+	checkTutorial(t, "private-cloud.md", func(t *testing.T, script string) string {
+		if err := os.WriteFile(filepath.Join(inputs, "steps.sh"), []byte(script), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		return runPackTest(t, "testdata/release/tutorial.sh", "CLOUDLAB_EMPTY=1")
+	})
 }
 
 // TestReleaseUpgrade upgrades a cluster of the level 3 release under load.

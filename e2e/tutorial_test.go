@@ -31,12 +31,17 @@ func TestTutorial(t *testing.T) {
 	if !netnstest.Enter(t, "BERTH_BINARY="+filepath.Join(bin, "berth")) {
 		return
 	}
-	steps := readTutorial(t)
+	checkTutorial(t, "tutorial.md", runShell)
+}
+
+// checkTutorial passes the commands of a page in docs/start to run, which returns their output.
+func checkTutorial(t *testing.T, name string, run func(t *testing.T, script string) string) {
+	steps := readTutorial(t, name)
 	var script strings.Builder
 	for _, s := range steps {
 		script.WriteString(s.commands + "echo '" + stepEnd + "'\n")
 	}
-	outputs := strings.Split(runShell(t, script.String()), stepEnd)
+	outputs := strings.Split(run(t, script.String()), stepEnd)
 	for i, s := range steps {
 		if missing := firstMissingLine(outputs[i], s.output); missing != "" {
 			t.Errorf("the output of\n%s\nlacks %q:%s", s.commands, missing, outputs[i])
@@ -44,8 +49,8 @@ func TestTutorial(t *testing.T) {
 	}
 }
 
-func readTutorial(t *testing.T) (steps []step) {
-	page, err := os.ReadFile("../docs/start/tutorial.md")
+func readTutorial(t *testing.T, name string) (steps []step) {
+	page, err := os.ReadFile("../docs/start/" + name)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -38,7 +38,17 @@ until_true prints '^through-the-replacement$' fetch
 say 'Its worker is replaced by one on the other host'
 before=$(node_of store-0)
 host=$(vm_field "$before" '{{.host}}')
-show tenant pack run k8s replace node="$before"
+kubectl create poddisruptionbudget store --selector app=store --min-available 1
+show tenant pack run k8s replace node="$before" &
+replacement=$!
+note 'While a disruption budget delays the drain, a pod on the new worker receives full-sized packets from the old one'
+until_true prints SchedulingDisabled kubectl get node "$before"
+kubectl run client --image berth.test/busybox:1 --command -- /busybox sleep 9999
+until_true kubectl exec store-0 -- /busybox sh -c '/busybox seq 20000 >/data/long'
+until_true prints '^20000$' kubectl exec client -- /busybox timeout 60 /busybox wget -qO - http://store.default.svc.cluster.local/long
+[ "$(node_of client)" != "$(node_of store-0)" ] || fail 'the pods share a worker'
+kubectl delete poddisruptionbudget store
+wait $replacement
 until_true prints '^store-0 +1/1' kubectl get pods
 after=$(node_of store-0)
 [[ $after != "$before" && $(vms) = "$after" ]] || fail "the pod runs on $after, and the VMs are $(vms)"
