@@ -71,7 +71,7 @@ func (d *deployment) runHooksBefore(ctx context.Context) error {
 	repairs := d.recovers || latest(d.record).GetResult() == stateDeployed
 	for _, a := range d.before {
 		if len(d.growing) > 0 {
-			d.awaitRecovery(ctx, a)
+			a = d.awaitRecovery(ctx, a)
 		}
 		if err := d.runHook(ctx, hookBeforeUpgrade, a); err != nil {
 			if !repairs || !d.isDown(ctx, d.result.Job(a.GetJob())) {

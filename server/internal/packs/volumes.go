@@ -125,8 +125,9 @@ func (d *deployment) growVolumes(ctx context.Context) error {
 }
 
 // awaitRecovery waits until a hook can run, because full volumes may have crashed every member. A
-// member can be ready while the hook's task is still waiting to restart.
-func (d *deployment) awaitRecovery(ctx context.Context, a *berthv1.PackAction) {
+// member can be ready while the hook's task is still waiting to restart. It returns the hook to run.
+func (d *deployment) awaitRecovery(ctx context.Context, hook *berthv1.PackAction) *berthv1.PackAction {
+	a := hook
 	job, deadline := d.result.Job(a.GetJob()), time.Now().Add(min(recoveryTimeout, timeoutOf(d.q)))
 	restarting := func(m *berthv1.Alloc) bool {
 		return slices.ContainsFunc(m.GetTasks(), func(t *berthv1.TaskState) bool {
@@ -134,9 +135,25 @@ func (d *deployment) awaitRecovery(ctx context.Context, a *berthv1.PackAction) {
 		})
 	}
 	_ = delay.Until(ctx, pollInterval, func() (bool, error) { // the hook reports a failure
+		up := !d.isDown(ctx, job)
+		a = d.preferReady(ctx, job, hook)
 		members, _ := d.selectMembers(ctx, job, a, nil)
-		return !d.isDown(ctx, job) && !slices.ContainsFunc(members, restarting) || time.Now().After(deadline), nil
+		return up && !slices.ContainsFunc(members, restarting) || time.Now().After(deadline), nil
 	})
+	return a
+}
+
+// preferReady narrows a command that can run in any member to the service with the job's name, if a member is ready in it.
+func (s *session) preferReady(ctx context.Context, job *berthv1.Job, a *berthv1.PackAction) *berthv1.PackAction {
+	if a.GetService() != "" || a.GetAll() {
+		return a
+	}
+	narrowed := proto.CloneOf(a)
+	narrowed.Service = job.GetName()
+	if _, err := s.selectMembers(ctx, job, narrowed, nil); err != nil {
+		return a
+	}
+	return narrowed
 }
 
 func grown(q *berthv1.UpdateVolumeRequest) string {

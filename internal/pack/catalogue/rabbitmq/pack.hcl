@@ -46,7 +46,6 @@ pack "rabbitmq" {
   action "resize" {
     description = "Match the cluster to the variable replicas. Upgrades do this automatically"
     job         = pack.name
-    service     = pack.name
     command     = ["python3", "/local/member.py", "resize", tostring(var.replicas)]
     on          = ["before-upgrade"]
     timeout     = "15m"

@@ -38,7 +38,6 @@ pack "zookeeper" {
   action "resize" {
     description = "Match the voting members to the variable replicas. Upgrades do this automatically"
     job         = pack.name
-    service     = pack.name
     command     = ["python3", "/local/member.py", "resize", tostring(var.replicas)]
     on          = ["before-upgrade"]
     timeout     = "5m"
