@@ -248,10 +248,11 @@ step_lose_member() {
 	write db
 	berth pack stop db >/dev/null
 	delete_volumes 0
-	show berth pack start db
+	start_without_member
 	write db
 	intact db
 }
+start_without_member() { show berth pack start db; }
 
 step_lose_all() {
 	write db

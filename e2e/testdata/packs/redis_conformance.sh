@@ -35,4 +35,12 @@ step_special() {
 	intact db
 }
 
+# Replicas that have restarted may be outdated, so an operator must choose one if the lost member was the primary.
+start_without_member() {
+	berth pack start db -wait 0
+	until_true eval 'all_ready || prints "run the action promote" berth pack status db'
+	all_ready || until_true berth pack run db promote -member 1 -yes
+	until_true all_ready
+}
+
 conform

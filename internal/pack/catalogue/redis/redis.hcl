@@ -158,6 +158,8 @@ job {
         NAME        = pack.name
         MEMBERS     = "${pack.name}-members.${pack.namespace}.berth"
         LOCALDOMAIN = "berth" # a stopped member's name must fail quickly, without the node's search domains
+        # Sentinel blocks on DNS queries. After a pause of 2 s, it suspends failovers for 30 s.
+        RES_OPTIONS = "timeout:1 attempts:3"
         MEMORY_MIB  = "${local.memory_mib}"
         EVICTION    = var.eviction
         FSYNC       = var.fsync
