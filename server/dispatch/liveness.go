@@ -149,7 +149,7 @@ func (l *liveness) expired(view *state.View, now time.Time, ttl time.Duration, l
 		}
 	}
 	if tracked < len(l.nodes) {
-		maps.DeleteFunc(l.nodes, func(id string, _ lastHeartbeat) bool { return view.Node(id) == nil })
+		maps.DeleteFunc(l.nodes, func(id string, h lastHeartbeat) bool { return view.Node(id) == nil && !h.at.After(now) }) // view lacks newer nodes
 	}
 	return expired
 }

@@ -70,6 +70,9 @@ func (d *Dispatcher) notifyResource(c resourceChange) {
 	before, after := nodesOf(c.before), nodesOf(c.after)
 	r := forAgent(cmp.Or(c.after, c.before))
 	changed := !proto.Equal(forAgent(c.before), r)
+	if !changed && maps.Equal(before, after) {
+		return
+	}
 	var sessions []*session
 	if before[berthv1.EveryNode] || after[berthv1.EveryNode] {
 		sessions = d.allSessions()

@@ -19,7 +19,7 @@ type routedServices struct {
 	bySpec map[*berthv1.Resource][]uint64
 }
 
-// updateRouted wakes all sessions if the list has changed.
+// updateRouted wakes the sessions that a change of the list affects. The others send it before their next assignments.
 func (d *Dispatcher) updateRouted(view *state.View) {
 	var all []uint64
 	bySpec := map[*berthv1.Resource][]uint64{}
@@ -33,11 +33,41 @@ func (d *Dispatcher) updateRouted(view *state.View) {
 		bySpec[r], all = hashes, append(all, hashes...)
 	}
 	slices.Sort(all)
-	d.routed.bySpec, all = bySpec, slices.Compact(all)
-	if before := d.routed.list.Load(); before == nil && d.balancing.Load() || !slices.Equal(all, before.GetHashes()) {
-		d.routed.list.Store(&berthv1.RoutedServices{Hashes: all})
+	earlier, before, after := d.routed.bySpec, d.routed.list.Load(), &berthv1.RoutedServices{Hashes: slices.Compact(all)}
+	switch d.routed.bySpec = bySpec; {
+	case before == nil && d.balancing.Load():
+		d.routed.list.Store(after)
 		for _, s := range d.allSessions() {
 			s.signal()
+		}
+	case !slices.Equal(after.GetHashes(), before.GetHashes()):
+		d.routed.list.Store(after)
+		for _, namespace := range append(namespacesMissingFrom(before, bySpec), namespacesMissingFrom(after, earlier)...) {
+			d.signalNamespace(view, namespace)
+		}
+	}
+}
+
+// namespacesMissingFrom returns the namespaces of the load balancers that have a service which is not in list.
+func namespacesMissingFrom(list *berthv1.RoutedServices, bySpec map[*berthv1.Resource][]uint64) (namespaces []string) {
+	for r, hashes := range bySpec {
+		for _, hash := range hashes {
+			if _, found := slices.BinarySearch(list.GetHashes(), hash); !found {
+				namespaces = append(namespaces, r.GetNamespace())
+			}
+		}
+	}
+	slices.Sort(namespaces)
+	return slices.Compact(namespaces)
+}
+
+// signalNamespace wakes the sessions of the nodes that run a namespace's jobs.
+func (d *Dispatcher) signalNamespace(view *state.View, namespace string) {
+	for job := range view.Jobs(namespace, "") {
+		for a := range view.AllocRowsByJob(namespace, job.GetName()) {
+			if s := d.session(a.NodeID()); s != nil && !a.Ended() {
+				s.signal()
+			}
 		}
 	}
 }

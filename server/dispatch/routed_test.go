@@ -37,6 +37,12 @@ func TestRoutedServicesFollowTheWelcome(t *testing.T) {
 		}
 		expect(c.recv().GetRouted(), "web")
 		c.assignments()
+		// A node without allocations gets only the list that is current at its first.
+		route("skipped")
+		route("shop")
+		w.place("n1", 1)
+		expect(c.recv().GetRouted(), "shop")
+		c.assignments()
 		route("api")
 		expect(c.recv().GetRouted(), "api")
 	})
