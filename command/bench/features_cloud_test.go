@@ -324,6 +324,7 @@ func (c *cloud) verify() {
 	c.must(errors.Join(err,
 		expect("ready volumes", ready, c.projects*projectVolumes), expect("open volumes", writers, c.projects*jobInstances),
 		expect("backup schedules", scheduled, c.projects*(projectVolumes-jobInstances)), expect("sidecars", sidecars, c.projects*projectNetworks*jobInstances),
+		expect("ports of jobs", min(len(ports), sidecars), sidecars),
 		expect("events in a page of the history", len(history.GetEvents()), 10), expect("ports in OVN", len(ports), len(slices.Collect(view.Ports("", "")))),
 	))
 	c.await(func() error {

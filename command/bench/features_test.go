@@ -193,6 +193,12 @@ func (m *meter) loseNodes() {
 			m.awaitRunning(job[0], job[1])
 		}
 		for i := range m.balancers() {
+			m.await(func() error {
+				if node := resource.LoadBalancerStatus(m.store.View().Resource(m.balancer(i))).GetAnnounced().GetNodeId(); slices.Contains(lost, node) {
+					return fmt.Errorf("the lost node %s still announces %s", node, m.balancer(i).Key())
+				}
+				return nil
+			})
 			m.awaitReady(m.balancer(i))
 		}
 	})
