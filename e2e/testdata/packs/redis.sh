@@ -77,6 +77,7 @@ survivor=$(instances cache-ro | awk '$2 == "true" { print $1 }' | first_line)
 for host in $lab_hosts; do cloudlab poweroff "$host"; done
 for host in $lab_hosts; do [ "$host" = "$old" ] || cloudlab poweron "$host"; done
 avoid "$old"
+until_true prints 'run the action promote' berth alloc status "$(output_of member_alloc cache "$survivor")"
 until_true berth pack run cache promote -member "$survivor" -yes
 start_writer put
 acknowledged_more 10

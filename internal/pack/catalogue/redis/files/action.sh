@@ -39,10 +39,10 @@ storage_works() {
 	! cat /tmp/damaged 2>/dev/null && ! redis "$me" ping 2>&1 | grep MISCONF
 }
 
-# has_primary_data prints the remedy if this member is the primary, but has lost its volume.
-has_primary_data() {
-	[ ! -e /data/complete ] && [ "$(primary)" = "$me" ] || return 0
-	echo "The primary has lost its data. If no replica takes over, run the action promote."
+# synced prints the remedy if the member has no primary to synchronize with.
+synced() {
+	[ ! -e /tmp/synced ] || return 0
+	! sentinel "$me" master "$NAME" 2>/dev/null | grep -q o_down || echo "The primary is down. If it has lost its host or volume, run the action promote."
 	return 1
 }
 
@@ -58,7 +58,7 @@ case $1 in
 is-primary) writable ;;
 is-replica) reports "$me" '^master_link_status:up' ;;
 uses-password) store is password && redis "$me" ping >&2 ;;
-is-ready) store usable && storage_works && has_primary_data && test -e /tmp/synced && monitored && reports "$me" '^(role:master|master_link_status:up)' ;;
+is-ready) store usable && storage_works && synced && monitored && reports "$me" '^(role:master|master_link_status:up)' ;;
 switchover) switchover "$me" "$(replicas)" ;;
 promote) configure "$me" replica-priority 1 && echo "Sentinel promotes member $me within a minute if the primary is down." ;;
 repair) repair ;;
