@@ -16,6 +16,9 @@ step_special() {
 	[ "$members" -gt 1 ] || return 0
 	note 'An empty member does not replace the copies of members that crashed'
 	write db
+	# Kafka waits for the last two replicas that were in sync. Member 0 must be one of them.
+	berth alloc exec "$(member_alloc db 2)" -- bash -c 'kill -STOP -1'
+	until_true prints '^records .* under-replicated=[1-9]' berth pack run db topics
 	for i in $(seq 0 $((members - 1))); do berth alloc signal -s KILL "$(member_alloc db "$i")"; done
 	berth pack stop db >/dev/null
 	delete_volumes 0
