@@ -30,4 +30,19 @@ before_upgrade() {
 	berth alloc exec "$(member_alloc "$1" 0)" rabbitmqctl change_password app changed
 }
 
+# The lost member is the one that stopped last, for which the others wait.
+step_lose_member() {
+	write db
+	for i in 2 1; do berth alloc exec "$(member_alloc db "$i")" -- rabbitmqctl stop_app; done
+	berth pack stop db >/dev/null
+	delete_volumes 0
+	berth pack start db -wait 0 >/dev/null
+	until_true prints 'run the action force-boot' berth pack status db
+	refused 'has no data' berth pack run db force-boot -yes
+	until_true berth pack run db force-boot -member 1 -yes
+	LIMIT=900 until_true all_ready
+	write db
+	intact db
+}
+
 conform

@@ -50,6 +50,12 @@ pack "rabbitmq" {
     on          = ["before-upgrade"]
     timeout     = "15m"
   }
+  action "force-boot" {
+    description = "Start a member that waits for one that is lost"
+    job         = pack.name
+    command     = ["bash", "/local/check.sh", "force-boot"]
+    confirm     = "This loses the changes that only the lost member had."
+  }
   action "apply-password" {
     description = "Make the members use the secret password (runs when an upgrade supplies it)"
     job         = pack.name

@@ -10,7 +10,10 @@ holds() {
 case $1 in
 ready) # a paused member closes its listeners
 	sh /local/store.sh usable || exit
-	[[ -e /tmp/configured ]] || { echo "joining the cluster" && exit 1; }
+	if [[ ! -e /tmp/configured ]]; then
+		echo "joining the cluster$(find /tmp/hosts -mmin +1 -printf '; if the member that stopped last is lost, run the action force-boot' 2>/dev/null)"
+		exit 1
+	fi
 	exec 3<>"/dev/tcp/127.0.0.1/$BERTH_PORT_AMQP" && : >/tmp/served
 	;;
 connected) # RabbitMQ does not always recover from a partition without a restart
@@ -26,6 +29,10 @@ set-password)
 	holds '{ok, Password} = file:read_file("/secrets/password"),
 		ok =:= rabbit_auth_backend_internal:change_password(<<"app">>, string:trim(Password, trailing, "\n"), <<"berth">>)' ||
 		{ echo "Cannot set the password: the member is not serving, or the user app was deleted." >&2 && exit 1; }
+	;;
+force-boot)
+	holds 'yes =:= mnesia:system_info(is_running) andalso ok =:= rabbit_table:force_load()' ||
+		{ echo "This member has no data, or is still starting. Select another with -member." >&2 && exit 1; }
 	;;
 lacks-user) holds 'rabbit_auth_backend_internal:lookup_user(<<"app">>) =:= {error, not_found}' ;;
 load-certificate) holds 'ok =:= ssl:clear_pem_cache()' ;;
