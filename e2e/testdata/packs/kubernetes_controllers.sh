@@ -95,6 +95,12 @@ kubectl patch service dns --type json -p '[{"op":"replace","path":"/spec/ports/0
 until_true prints '^203\.0\.113\.' service_address dns
 create '{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: LoadBalancer, loadBalancerIP: 10.64.2.9, ports: [{port: 80}]}}'
 until_true prints 'web-.* tcp://10.64.2.9:80' berth get load_balancer
+note 'It is replaced after its deletion, and has an address although no backend works'
+until_true service_address web
+berth delete load_balancer -yes "$(berth get load_balancer | grep -o 'k8s-[0-9a-f]*-web-[0-9a-f]*' | first_line)"
+until_true prints address-lost kubectl describe service web
+until_true service_address web
+until_true prints 'every address of a route fails' berth get load_balancer
 kubectl delete --timeout 5m service web
 until_true omits web- berth get load_balancer
 balancer=$(berth get load_balancer | grep -o 'k8s-[0-9a-f]*-dns-[0-9a-f]*' | first_line)
@@ -124,6 +130,20 @@ omits '\.root' berth recycle list || fail "the workers' disks use the quota"
 say 'A load balancer without nodes drops their addresses'
 kubectl label nodes --all node.kubernetes.io/exclude-from-external-load-balancers=true
 until_true prints no-kubernetes-nodes backends
+
+say 'The action wait undoes release'
+tenant pack run k8s release -yes
+tenant pack run k8s wait &
+waiting=$!
+join "$(output_of new_vm)"
+wait $waiting
+until_true backends
+
+say 'A revoked token fails the job, and the uninstallation does not abandon the VMs'
+berth project service-account replace k8s >"$LAB/k8s.token"
+until_true prints k8s-cloud berth health
+until_true ready k8s-cloud 0
+refused 'the action release cannot run' tenant pack uninstall k8s -yes
 
 say "An administrator's token is refused"
 store_token <(echo "$BERTH_TOKEN")

@@ -15,14 +15,12 @@ import (
 
 // serveActions answers the pack's actions. The status 202 means that the request must be repeated, and 409 that it has failed.
 func serveActions(ctx context.Context, p *pools, c *cloud, leading *atomic.Bool) error {
-	ctx, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /wait", func(w http.ResponseWriter, _ *http.Request) {
 		switch {
 		case p.isReleased():
-			respond(w, []string{"restarting the controllers"}, os.Remove(p.ReleasedFile))
-			stop(errors.New("restarting to create the released workers and load balancers again"))
+			respond(w, []string{"creating the released workers and load balancers again"}, errors.Join(c.withdrawLostAddresses(ctx, p.kube), os.Remove(p.ReleasedFile)))
+			p.trigger()
 		case !leading.Load():
 			respond(w, []string{"waiting for the API server and the controllers' lease"}, nil)
 		default:

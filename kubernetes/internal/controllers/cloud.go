@@ -69,7 +69,7 @@ func (c *cloud) set(ctx context.Context, s *corev1.Service, nodes []*corev1.Node
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.released() {
-		return nil, errors.New("the cluster is being uninstalled")
+		return nil, cloudapi.NewRetryError("the load balancers were released; run the action wait", 15*time.Second)
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -77,13 +77,13 @@ func (c *cloud) set(ctx context.Context, s *corev1.Service, nodes []*corev1.Node
 	return resp.GetResource(), err
 }
 
-// EnsureLoadBalancer returns the address only once the load balancer is ready. Until then, the service's events have the reason.
+// EnsureLoadBalancer returns the address only once the load balancer listens. Until then, the service's events have the reason.
 func (c *cloud) EnsureLoadBalancer(ctx context.Context, _ string, s *corev1.Service, nodes []*corev1.Node) (*corev1.LoadBalancerStatus, error) {
 	r, err := c.set(ctx, s, nodes)
 	if err != nil {
 		return nil, err
 	}
-	if status := r.GetStatus(); !status.GetReady() || status.GetObservedGeneration() != r.GetGeneration() {
+	if status := r.GetStatus(); !balancer.Listening(r) {
 		return nil, cloudapi.NewRetryError(fmt.Sprintf("load balancer %s is not ready: %s", r.GetName(), cmp.Or(status.GetReason(), "it is being configured")), 5*time.Second)
 	}
 	return statusOf(r), nil

@@ -80,6 +80,11 @@ func Run(ctx context.Context, cfg Config) error {
 		Callbacks: leaderelection.LeaderCallbacks{
 			OnStartedLeading: func(ctx context.Context) {
 				leading.Store(true)
+				go func() {
+					if err := provider.audit(ctx, kube, cfg.Log); err != nil {
+						stop(err)
+					}
+				}()
 				if err := lead(ctx, workers, provider); err != nil {
 					stop(err)
 				}

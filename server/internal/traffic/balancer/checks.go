@@ -20,6 +20,7 @@ func checkNotes(replicas []replica) (notes []string) {
 }
 
 // checkProblem describes the failing addresses if every ready replica has a route without a working one, or returns "".
+// The Kubernetes cloud controller recognizes the start of the text.
 func checkProblem(replicas []replica) (text string) {
 	for _, r := range replicas {
 		if !r.ready {
