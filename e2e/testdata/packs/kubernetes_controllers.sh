@@ -137,13 +137,15 @@ tenant pack run k8s wait &
 waiting=$!
 join "$(output_of new_vm)"
 wait $waiting
-until_true backends
+prints address-lost kubectl describe service dns
+until_true service_address dns
 
 say 'A revoked token fails the job, and the uninstallation does not abandon the VMs'
 berth project service-account replace k8s >"$LAB/k8s.token"
 until_true prints k8s-cloud berth health
 until_true ready k8s-cloud 0
-refused 'the action release cannot run' tenant pack uninstall k8s -yes
+refused 'before-uninstall: .*berth pack stop' tenant pack uninstall k8s -yes
+prints '^k8s +deployed' berth pack status k8s
 
 say "An administrator's token is refused"
 store_token <(echo "$BERTH_TOKEN")

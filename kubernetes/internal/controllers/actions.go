@@ -19,7 +19,7 @@ func serveActions(ctx context.Context, p *pools, c *cloud, leading *atomic.Bool)
 	mux.HandleFunc("POST /wait", func(w http.ResponseWriter, _ *http.Request) {
 		switch {
 		case p.isReleased():
-			respond(w, []string{"creating the released workers and load balancers again"}, errors.Join(c.withdrawLostAddresses(ctx, p.kube), os.Remove(p.ReleasedFile)))
+			respond(w, []string{"creating the released workers and load balancers again"}, errors.Join(os.Remove(p.ReleasedFile), c.withdrawLostAddresses(ctx, p.kube)))
 			p.trigger()
 		case !leading.Load():
 			respond(w, []string{"waiting for the API server and the controllers' lease"}, nil)

@@ -43,7 +43,7 @@ func (c *cloud) audit(ctx context.Context, kube kubernetes.Interface, log *slog.
 func (c *cloud) withdrawLostAddresses(ctx context.Context, kube kubernetes.Interface) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	// Services come first, so that one without its load balancer has lost it.
+	// List the services first, so that a new load balancer is not taken for missing.
 	services, err := kube.CoreV1().Services("").List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return err

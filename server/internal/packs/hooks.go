@@ -117,26 +117,17 @@ func (s *session) runHooksBeforeUninstall(ctx context.Context) error {
 		return nil
 	}
 	for _, a := range hooksOf(r, hookBeforeUninstall) {
-		if job := r.Job(a.GetJob()); !s.isDown(ctx, job) {
-			err = s.runAction(ctx, job, a, &berthv1.RunPackActionRequest{})
-		} else if s.shouldRun(ctx, job) {
-			err = problem.New(problem.Conflict, "", "the action %s cannot run, because the job %s has no ready member", a.GetName(), a.GetJob())
-		} else {
-			s.report("warning", "", fmt.Sprintf("the action %s was not run, because the job %s has no ready member; do its work manually: %s", a.GetName(), a.GetJob(), a.GetDescription()))
-		}
-		if err != nil {
+		job := r.Job(a.GetJob())
+		current, err := s.api.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Namespace: cmp.Or(job.GetNamespace(), s.namespace), Job: job.GetName()})
+		if problem.Is(err, problem.NotFound) || current.GetStopped() {
+			s.report("warning", "", fmt.Sprintf("the action %s was not run, because the job %s is stopped or deleted; its purpose: %s", a.GetName(), a.GetJob(), a.GetDescription()))
+		} else if err := s.runAction(ctx, job, a, &berthv1.RunPackActionRequest{}); err != nil {
 			p := problem.From(err)
 			return problem.New(p.Kind, "", "%s: %s", hookBeforeUninstall, p.Reason).
-				WithRemedy("repair the job; to omit the action and clean up manually, first run %s %s", problem.Command("berth pack stop"), s.name)
+				WithRemedy("fix the cause and retry; to omit the action and clean up manually, first run %s %s", problem.Command("berth pack stop"), s.name)
 		}
 	}
 	return nil
-}
-
-// shouldRun reports whether a job has been deployed, and was neither stopped nor deleted since.
-func (s *session) shouldRun(ctx context.Context, job *berthv1.Job) bool {
-	current, err := s.api.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Namespace: cmp.Or(job.GetNamespace(), s.namespace), Job: job.GetName()})
-	return lastDeployed(s.record.GetHistory()) != nil && !problem.Is(err, problem.NotFound) && !current.GetStopped()
 }
 
 // isDown reports whether a job is missing, or has long-running members of which none is ready.

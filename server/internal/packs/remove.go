@@ -103,14 +103,13 @@ func (s *session) uninstall(ctx context.Context, q *berthv1.ChangePackRequest) e
 		s.releaseArchive(ctx, state, "", true)
 		return nil
 	}
-	installed := s.record.GetState() != stateUninstalled
+	if s.record.GetState() != stateUninstalled { // a failed action leaves the installation in its state
+		if err := s.runHooksBeforeUninstall(ctx); err != nil {
+			return err
+		}
+	}
 	if err := s.begin(ctx, opUninstall); err != nil {
 		return err
-	}
-	if installed {
-		if err := s.runHooksBeforeUninstall(ctx); err != nil {
-			return s.finish(ctx, err, stateUninstalled, nil)
-		}
 	}
 	kept, err := s.removeAll(ctx, objects, q)
 	if err == nil && kept == 0 {
