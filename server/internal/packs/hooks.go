@@ -110,8 +110,14 @@ func (d *deployment) runHook(ctx context.Context, when string, a *berthv1.PackAc
 }
 
 // runHooksBeforeUninstall runs the actions that delete what an installation's own programs have created.
-func (s *session) runHooksBeforeUninstall(ctx context.Context) error {
+func (s *session) runHooksBeforeUninstall(ctx context.Context, stopped bool) error {
 	r, err := s.rendered(ctx)
+	if deployed := lastDeployed(s.record.GetHistory()); err == nil && deployed != nil && deployed != latest(s.record) && len(hooksOf(r, hookBeforeUninstall)) == 0 {
+		r, err = s.renderRevision(ctx, deployed) // its programs may have outlived the failed upgrade
+	}
+	if ctx.Err() != nil || problem.Is(err, problem.Unavailable) || problem.Is(err, problem.Timeout) {
+		return cmp.Or(err, ctx.Err())
+	}
 	if err != nil { // a pack that no longer renders must remain removable
 		s.report("warning", "", fmt.Sprintf("no action runs before the uninstallation: %v", err))
 		return nil
@@ -119,7 +125,7 @@ func (s *session) runHooksBeforeUninstall(ctx context.Context) error {
 	for _, a := range hooksOf(r, hookBeforeUninstall) {
 		job := r.Job(a.GetJob())
 		current, err := s.api.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Namespace: cmp.Or(job.GetNamespace(), s.namespace), Job: job.GetName()})
-		if problem.Is(err, problem.NotFound) || current.GetStopped() {
+		if stopped || problem.Is(err, problem.NotFound) || current.GetStopped() {
 			s.report("warning", "", fmt.Sprintf("the action %s was not run, because the job %s is stopped or deleted; its purpose: %s", a.GetName(), a.GetJob(), a.GetDescription()))
 		} else if err := s.runAction(ctx, job, a, &berthv1.RunPackActionRequest{}); err != nil {
 			p := problem.From(err)

@@ -103,12 +103,7 @@ func (s *session) uninstall(ctx context.Context, q *berthv1.ChangePackRequest) e
 		s.releaseArchive(ctx, state, "", true)
 		return nil
 	}
-	if s.record.GetState() != stateUninstalled { // a failed action leaves the installation in its state
-		if err := s.runHooksBeforeUninstall(ctx); err != nil {
-			return err
-		}
-	}
-	if err := s.begin(ctx, opUninstall); err != nil {
+	if err := s.beginUninstall(ctx); err != nil {
 		return err
 	}
 	kept, err := s.removeAll(ctx, objects, q)
@@ -124,6 +119,23 @@ func (s *session) uninstall(ctx context.Context, q *berthv1.ChangePackRequest) e
 	}
 	s.report("done", "", fmt.Sprintf("Uninstalled %s. Its data is kept for the next installation with that name.", s.name))
 	return nil
+}
+
+// beginUninstall records the operation and runs its actions. If one fails, the installation returns to its earlier state.
+func (s *session) beginUninstall(ctx context.Context) error {
+	state, operation, reason := s.record.GetState(), s.record.GetOperation(), s.record.GetReason()
+	if err := s.begin(ctx, opUninstall); err != nil || state == stateUninstalled {
+		return err
+	}
+	err := s.runHooksBeforeUninstall(ctx, state == stateStopped)
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return s.finish(ctx, err, state, nil)
+	}
+	s.record.State, s.record.Operation, s.record.Reason = state, operation, reason
+	return cmp.Or(err, s.save(ctx))
 }
 
 // checkUnused refuses the objects if another job uses one of their volumes. Otherwise the secrets would be deleted, and the data would remain.

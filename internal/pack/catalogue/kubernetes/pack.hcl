@@ -121,7 +121,7 @@ pack "kubernetes" {
       description = "Delete the node pools' VMs and the services' load balancers (runs before the uninstallation)"
       job         = "${pack.name}-cloud"
       command     = ["/bin/sh", "/local/cloud.sh", "release"]
-      confirm     = "All pods of the node pools stop, and services lose their addresses. An upgrade creates both again."
+      confirm     = "All pods of the node pools stop, and services lose their addresses. The action wait creates both again."
       on          = ["before-uninstall"]
     }
   }
