@@ -49,6 +49,24 @@ step_special() {
 	client env MYSQL_PWD=Root.2 mariadb --no-defaults -h "$(endpoint db)" -u root -e 'DO 0'
 	berth var put db/root-password value="$unusual_password"
 	back_up db
+	members=1 restore_older_copy
+}
+
+restore_older_copy() {
+	local id='' n
+	note 'restore_backup selects an older copy in the backup target'
+	install source "$(source_of_pack)" "${backup_values[@]}"
+	until_true prepare source
+	for n in 1 2; do
+		until_true put source $n
+		back_up source
+		berth backup create volume/source-backups
+		id=${id:-$(berth backup list volume/source-backups | grep -oE '^[0-9a-f]{8}')}
+	done
+	berth pack uninstall source -yes -delete-data >/dev/null
+	install older "$(source_of_pack)" "${backup_values[@]}" -set restore_from=source -set restore_backup="$id"
+	[ "$(output_of records older)" = 1 ] || fail 'another copy was restored'
+	berth pack uninstall older -yes -delete-data >/dev/null
 }
 
 conform
