@@ -20,3 +20,15 @@ func TestNodeDoesNotExpireDuringItsRegistration(t *testing.T) {
 		t.Error("a node without any heartbeat does not expire")
 	}
 }
+
+func TestSweepKeepsHeartbeatsThatAreNewerThanItsView(t *testing.T) {
+	l, now := newLiveness(), time.Now()
+	l.touch("s1", now.Add(-time.Second), "deleted")
+	l.touch("s1", now.Add(time.Millisecond), "new")
+	l.expired(state.New().View(), now, time.Minute, now.Add(-time.Hour), Timing{})
+	for node, want := range map[string]bool{"deleted": false, "new": true} {
+		if _, kept := l.get(node); kept != want {
+			t.Errorf("the heartbeat of the %s node was kept: %t", node, kept)
+		}
+	}
+}
