@@ -147,7 +147,7 @@ func (tx *Tx) recordAllocChange(before, after *AllocRow) {
 		tx.markRevised(before)
 	}
 	// Build the Change in place, because it is large and would otherwise be copied twice.
-	c := tx.store.history.next()
+	c := tx.store.history.next(tx.time)
 	c.Revision, c.Time, c.Table, c.Kind = tx.revision, tx.time, TableAllocs, kindOf(before.Exists(), after.Exists())
 	c.Namespace, c.rowBefore, c.row = row.Namespace(), *before, *after
 	c.key, c.item, c.before = "", nil, nil

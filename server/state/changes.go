@@ -94,7 +94,7 @@ func (tx *Tx) recordChange(c change) {
 	if tx.store == nil { // see Draft
 		return
 	}
-	next := tx.store.history.next()
+	next := tx.store.history.next(tx.time)
 	*next = Change{
 		Revision: tx.revision, Time: tx.time, Table: c.table, Kind: kindOf(c.before != nil, c.after != nil),
 		Namespace: c.namespace, key: c.key, item: c.after, before: c.before,
@@ -150,26 +150,41 @@ type history struct {
 	floor  uint64 // every change above this revision is in the ring
 }
 
-const historyChunk = 256
+const (
+	historyChunk = 256
+	// Each change keeps old versions of an item in memory, and only a burst needs the whole ring.
+	// Changes therefore expire after historyAge, except for the newest minHistory.
+	historyAge = 15 * time.Minute
+	minHistory = 4096
+)
 
 func newHistory(limit int) history {
 	return history{chunks: make([]*[historyChunk]Change, (limit+historyChunk-1)/historyChunk), limit: limit}
 }
 
-// next returns the position for the next change, which may overwrite the oldest.
-func (h *history) next() *Change {
+// next returns the position for the next change, after dropping old ones.
+func (h *history) next(now time.Time) *Change {
+	for h.len == h.limit || h.len >= minHistory && now.Sub(h.at(0).Time) > historyAge {
+		h.dropOldest()
+	}
 	i := h.position(h.len)
 	if h.chunks[i/historyChunk] == nil {
 		h.chunks[i/historyChunk] = new([historyChunk]Change)
 	}
-	c := &h.chunks[i/historyChunk][i%historyChunk]
-	if h.len < h.limit {
-		h.len++
-	} else {
-		h.floor = c.Revision
-		h.head = h.position(1)
+	h.len++
+	return &h.chunks[i/historyChunk][i%historyChunk]
+}
+
+func (h *history) dropOldest() {
+	chunk, oldest := h.head/historyChunk, h.at(0)
+	h.floor, h.head = oldest.Revision, h.position(1)
+	if h.len--; h.len+1 == h.limit { // the next change overwrites it
+		return
 	}
-	return c
+	*oldest = Change{}
+	if h.head%historyChunk == 0 && h.limit-h.len >= historyChunk {
+		h.chunks[chunk] = nil
+	}
 }
 
 func (h *history) reset(floor uint64) {

@@ -30,7 +30,7 @@ type Store struct {
 	revisionWaiters map[uint64]chan struct{} // by revision; see Reached
 }
 
-// DefaultHistory is the number of changes that a Store retains for Changes.
+// DefaultHistory is the largest number of changes that a Store retains for Changes.
 const DefaultHistory = 1 << 15
 
 // New returns an empty store at revision 0 that retains DefaultHistory changes.
