@@ -28,7 +28,7 @@ func (r *nodeFinder) explainNode(slot int32, report *explain.Report, relaxer *re
 	var static []explain.Check
 	r.g.checks.failures(n, r.f.reserved[n.GetId()], func(name, detail string) bool {
 		static = append(static, explain.Check{Name: name, Detail: detail})
-		return len(static) < 2
+		return len(static) < 2 && name != "volume"
 	})
 	if len(static) > 0 {
 		report.Add(n, m, static[0], nil)

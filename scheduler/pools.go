@@ -52,10 +52,13 @@ func (b *BoundVolume) key() string {
 }
 
 func (b *BoundVolume) refuses(n *berthv1.Node) string {
-	if b.Blocked == "" && b.NodeID != "" && b.NodeID != n.GetId() {
+	if b.Blocked != "" {
+		return b.Blocked
+	}
+	if b.NodeID != "" && b.NodeID != n.GetId() {
 		return b.Grant.Describe() + " is on node " + b.NodeName
 	}
-	return cmp.Or(b.Blocked, GrantRefuses(n, b.Grant), b.Refusals[n.GetId()])
+	return cmp.Or(GrantRefuses(n, b.Grant), b.Refusals[n.GetId()])
 }
 
 // GrantRefuses returns the reason why a node cannot use a volume in a pool, or "" if it can.
@@ -102,7 +105,7 @@ func FailedConstraint(n *berthv1.Node, constraints []*berthv1.Constraint) (faile
 func (r *nodeFinder) poolRemedies() (remedies []string) {
 	for _, b := range r.g.checks.bound {
 		switch {
-		case slices.ContainsFunc(r.f.nodes, func(n fleetNode) bool {
+		case b.Blocked == "" && slices.ContainsFunc(r.f.nodes, func(n fleetNode) bool {
 			return n.node != nil && n.node.GetStatus() == berthv1.Node_ready && n.node.GetEligibility() == berthv1.Node_eligible && b.refuses(n.node) == ""
 		}):
 		case b.Remedy != "":
