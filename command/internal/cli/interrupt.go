@@ -18,6 +18,9 @@ import (
 // input or busy computing does not notice its cancelled context, and is then abandoned.
 const interruptGrace = 750 * time.Millisecond
 
+// duplicateWindow is how long further signals count as the first. timeout(1) signals both its child and its process group.
+var duplicateWindow = 200 * time.Millisecond
+
 // slowToStop lists the commands, other than daemons, that undo changes to the host or save a file after a signal.
 var slowToStop = []string{"berth bench", "berth machine ramdisk", "berth network capture"}
 
@@ -46,7 +49,7 @@ func (a *App) RunInterruptibly(ctx context.Context, patient bool, run func(conte
 		return code
 	case received = <-signals:
 	}
-	signal.Stop(signals)
+	time.AfterFunc(duplicateWindow, func() { signal.Stop(signals) })
 	cancel()
 	var timeout <-chan time.Time
 	if !patient && !a.Patient.Load() {
