@@ -39,7 +39,7 @@ berth volume delete -yes -purge orders-backups-0
 say 'A restore needs the ID, and leaves no fetched archive'
 id=$(refused 'several volumes' install copy -set restore_from=orders | sed -E 's/.*an earlier volume has (\w+).*/\1/')
 for release in 'uninstall copy' 'berth pack upgrade copy -unset restore_from -unset restore_backup'; do
-	install copy -set restore_from=orders -set restore_backup="$id"
+	prints "backup $id of 2.*without any later writes" eval "install copy -set restore_from=orders -set restore_backup=$id 2>&1"
 	prints '^42$' sql copy 'table ledger'
 	prints '^volume/orders-backups-0 .*deleted' eval "$release -dry-run"
 	prints '^volume/orders-backups-0 +deleted' eval "$release"

@@ -115,8 +115,8 @@ func (s *session) runHooksBeforeUninstall(ctx context.Context, stopped bool) err
 	if deployed := lastDeployed(s.record.GetHistory()); err == nil && deployed != nil && deployed != latest(s.record) && len(hooksOf(r, hookBeforeUninstall)) == 0 {
 		r, err = s.renderRevision(ctx, deployed) // its programs may have outlived the failed upgrade
 	}
-	if ctx.Err() != nil || problem.Is(err, problem.Unavailable) || problem.Is(err, problem.Timeout) {
-		return cmp.Or(err, ctx.Err())
+	if err != nil && ctx.Err() != nil || problem.Is(err, problem.Unavailable) || problem.Is(err, problem.Timeout) {
+		return err
 	}
 	if err != nil { // a pack that no longer renders must remain removable
 		s.report("warning", "", fmt.Sprintf("no action runs before the uninstallation: %v", err))

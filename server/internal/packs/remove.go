@@ -135,7 +135,8 @@ func (s *session) beginUninstall(ctx context.Context) error {
 		return s.finish(ctx, err, state, nil)
 	}
 	s.record.State, s.record.Operation, s.record.Reason = state, operation, reason
-	return cmp.Or(err, s.save(ctx))
+	saveErr := s.save(ctx)
+	return cmp.Or(err, saveErr)
 }
 
 // checkUnused refuses the objects if another job uses one of their volumes. Otherwise the secrets would be deleted, and the data would remain.

@@ -86,6 +86,7 @@ func (d *deployment) planRestores(ctx context.Context, store *berthv1.PackStore)
 			}
 			d.report("warning", "", p.Reason)
 		}
+		d.report("warning", "", fmt.Sprintf("volume %s is restored from the backup %s, without any later writes", q.GetName(), describeBackup(b)))
 		q.Spec.Restore, q.Spec.SizeMib = b.GetVolume()+"@"+b.GetId(), max(q.GetSpec().GetSizeMib(), b.GetSizeMib())
 		if backup := q.GetSpec().GetBackup(); owner != d.name && backup != nil { // the copy of another's archive never changes
 			backup.Schedule = ""

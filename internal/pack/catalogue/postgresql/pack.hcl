@@ -157,6 +157,6 @@ pack "postgresql" {
   notes = <<-END
     Connect to ${pack.name}-rw.${local.domain}:${local.ports.sql} as the user ${var.user}, database ${var.database}.
     The password is in the variable ${pack.name}/password: berth var get -n ${pack.namespace} -key value ${pack.name}/password
-    Outside the cluster, `berth service status -n ${pack.namespace} ${pack.name}-rw` shows the primary's address.
+    Outside the cluster, connect through a load balancer that routes to the service ${pack.name}-rw.
   END
 }
