@@ -644,7 +644,9 @@ type VolumeSurvey struct {
 	// Space that a backup's temporary copy needs. 0 if it shares the volume's blocks.
 	CopyMib uint64 `protobuf:"varint,4,opt,name=copy_mib,json=copyMib,proto3" json:"copy_mib,omitempty"`
 	// The pool holds a temporary copy.
-	HasCopy       bool `protobuf:"varint,5,opt,name=has_copy,json=hasCopy,proto3" json:"has_copy,omitempty"`
+	HasCopy bool `protobuf:"varint,5,opt,name=has_copy,json=hasCopy,proto3" json:"has_copy,omitempty"`
+	// Capacity of the volume's own filesystem. 0: the node has not mounted one.
+	FilesystemMib uint64 `protobuf:"varint,6,opt,name=filesystem_mib,json=filesystemMib,proto3" json:"filesystem_mib,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -712,6 +714,13 @@ func (x *VolumeSurvey) GetHasCopy() bool {
 		return x.HasCopy
 	}
 	return false
+}
+
+func (x *VolumeSurvey) GetFilesystemMib() uint64 {
+	if x != nil {
+		return x.FilesystemMib
+	}
+	return 0
 }
 
 // OpenVolumeRequest asks for access to a volume that an allocation on the calling node has claimed.
@@ -1049,13 +1058,14 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\acontent\x18\xa7\x01 \x01(\tR\acontent\x1a9\n" +
 	"\vHandleEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb7\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xde\x01\n" +
 	"\fVolumeSurvey\x12\x16\n" +
 	"\x06listed\x18\x01 \x01(\bR\x06listed\x126\n" +
 	"\tsnapshots\x18\x02 \x03(\v2\x18.berth.v1.VolumeSnapshotR\tsnapshots\x12!\n" +
 	"\fsnapshot_mib\x18\x03 \x01(\x04R\vsnapshotMib\x12\x19\n" +
 	"\bcopy_mib\x18\x04 \x01(\x04R\acopyMib\x12\x19\n" +
-	"\bhas_copy\x18\x05 \x01(\bR\ahasCopy\"\x9f\x01\n" +
+	"\bhas_copy\x18\x05 \x01(\bR\ahasCopy\x12%\n" +
+	"\x0efilesystem_mib\x18\x06 \x01(\x04R\rfilesystemMib\"\x9f\x01\n" +
 	"\x11OpenVolumeRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x19\n" +
 	"\balloc_id\x18\x02 \x01(\tR\aallocId\x12\x12\n" +

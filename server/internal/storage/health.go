@@ -26,7 +26,9 @@ func (a *Service) health() feature.HealthSource {
 			}
 		}
 		for v := range volumerules.Live(r.View, "") {
-			addVolume(r, v, a.Volumes.UsedMiB(v))
+			usage := a.Volumes.Usage(v)
+			addVolume(r, v, usage.UsedMiB)
+			addFullVolume(r, v, usage)
 		}
 	}}
 }
@@ -89,5 +91,20 @@ func addVolume(r *feature.Report, v *berthv1.Volume, usedMiB uint64) {
 		add("size", "holds more than its size", fmt.Sprintf("%d of %d MiB are in use", usedMiB, size), false)
 	} else if v.GetSpec().GetShared() && usedMiB == 0 && r.Leading < measureGrace {
 		r.Add(feature.Problem{Kind: "volume", Namespace: v.GetNamespace(), Name: v.GetName(), Check: "size", Settling: true})
+	}
+}
+
+// addFullVolume reports a mounted filesystem that has little space left.
+func addFullVolume(r *feature.Report, v *berthv1.Volume, usage volumes.Usage) {
+	p := feature.Problem{Kind: "volume", Namespace: v.GetNamespace(), Name: v.GetName(), Check: "full"}
+	switch {
+	case len(v.GetState().GetWriters()) == 0:
+	case usage == volumes.Usage{} && r.Leading < measureGrace:
+		p.Settling = true
+		r.Add(p)
+	case usage.FilesystemMiB > 0 && usage.UsedMiB > usage.FilesystemMiB/2: // most volumes need no text
+		p.Summary, p.Cause = "is %d%% full", fmt.Sprintf("%d of %d MiB are in use", usage.UsedMiB, usage.FilesystemMiB)
+		p.NextStep = feature.Command("volume status", v.GetNamespace(), v.GetName())
+		r.Full(p, float64(usage.UsedMiB), float64(usage.FilesystemMiB))
 	}
 }

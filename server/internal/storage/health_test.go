@@ -64,3 +64,23 @@ func TestSharedVolumeSize(t *testing.T) {
 		}
 	}
 }
+
+func TestFullVolume(t *testing.T) {
+	for _, c := range []struct {
+		writers             int
+		usedMiB, mountedMiB uint64
+		leading             time.Duration
+		want                string
+	}{
+		{1, 78, 80, time.Hour, "is 97% full"}, {1, 60, 80, time.Hour, ""},
+		{0, 78, 80, time.Hour, ""}, // no longer in use
+		{1, 100, 0, time.Hour, ""}, // a disk whose blocks are all allocated
+		{1, 0, 0, time.Minute, "full?"}, {1, 0, 0, time.Hour, ""},
+	} {
+		v := &berthv1.Volume{Name: "data", State: &berthv1.VolumeState{SizeMib: 100, Writers: make([]*berthv1.VolumeWriter, c.writers)}}
+		usage := volumes.Usage{UsedMiB: c.usedMiB, FilesystemMiB: c.mountedMiB}
+		if got := shownProblems(c.leading, func(r *feature.Report) { addFullVolume(r, v, usage) }); got != c.want {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+}

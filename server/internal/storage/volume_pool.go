@@ -40,7 +40,7 @@ func (s volumeService) describe(v *berthv1.Volume, err error) (*berthv1.Volume, 
 // withUsage sets the last known usage in the result of describeVolume.
 func (s volumeService) withUsage(v *berthv1.Volume) *berthv1.Volume {
 	if v.GetState() != nil {
-		v.State.UsedMib = s.a.Volumes.UsedMiB(v)
+		v.State.UsedMib = s.a.Volumes.Usage(v).UsedMiB
 		v.State.SizeWarning = volumerules.SizeWarning(s.a.Store.View(), v, v.GetState().GetUsedMib())
 	}
 	return v

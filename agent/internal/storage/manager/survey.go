@@ -21,7 +21,7 @@ func (m *Manager) stat(ctx context.Context, v *volume) (*berthv1.VolumeResult, e
 	case a == nil || !a.Ready || v.isDisk():
 	case !v.isShared():
 		if mounted, err := a.stack().Check(); err == nil {
-			usage.Used = mounted.Used
+			usage.Used, survey.FilesystemMib = mounted.Used, uint64((mounted.Bytes+1<<20-1)>>20)
 		}
 	case !measured:
 		usage.Used = tree.Usage(ctx, a.stack().Mountpoint())

@@ -64,7 +64,7 @@ func (m *Manager) Collector(mayRead func(namespace string) bool) prometheus.Coll
 				}
 			}
 			gauge(volumeSize, float64(x.GetSizeMib()<<20), labels...)
-			gauge(volumeUsed, float64(m.UsedMiB(v)<<20), labels...)
+			gauge(volumeUsed, float64(m.Usage(v).UsedMiB<<20), labels...)
 			gauge(volumeFenced, fenced, labels...)
 			if last := x.GetLastBackup(); last != nil {
 				gauge(backupAge, time.Since(last.GetCreateTime().AsTime()).Seconds(), labels...)

@@ -37,7 +37,7 @@ func (m *Manager) surveyVolume(ctx context.Context, v *berthv1.Volume) (*berthv1
 		}
 		return nil, err
 	}
-	m.usage.volumes.Store(v.GetState().GetId(), result.GetUsedMib())
+	m.usage.volumes.Store(v.GetState().GetId(), Usage{result.GetUsedMib(), result.GetSurvey().GetFilesystemMib()})
 	next, survey := proto.CloneOf(v), result.GetSurvey()
 	next.State.Missing = false
 	if v.GetState().GetOperation() == nil && v.GetState().GetMove() == nil {

@@ -28,7 +28,7 @@ const (
 // usageCache holds the usage that nodes have reported to this server. It is never written to the log.
 type usageCache struct {
 	pools    sync.Map // volumerules.Place to *probed
-	volumes  sync.Map // ID to MiB
+	volumes  sync.Map // ID to Usage
 	surveyed sync.Map // ID to the revision of the record that was last compared with its pool
 }
 
@@ -47,11 +47,14 @@ func (c *usageCache) pool(place volumerules.Place) *probed {
 	return p
 }
 
-// UsedMiB returns the last known usage of a volume, or 0.
-func (m *Manager) UsedMiB(v *berthv1.Volume) uint64 {
+// Usage is a measurement of a volume. FilesystemMiB is 0 unless the node had mounted the volume's own filesystem.
+type Usage struct{ UsedMiB, FilesystemMiB uint64 }
+
+// Usage returns the last known usage of a volume, or zeros.
+func (m *Manager) Usage(v *berthv1.Volume) Usage {
 	value, _ := m.usage.volumes.Load(v.GetState().GetId())
-	mib, _ := value.(uint64)
-	return mib
+	usage, _ := value.(Usage)
+	return usage
 }
 
 // Stat asks a node for the usage and the snapshots of a volume. After a failure, the last known usage stays.
@@ -163,8 +166,8 @@ func (m *Manager) pollUsage(ctx context.Context, _ struct{}) (time.Duration, err
 // reportUsage passes the known usages to Config.Measured.
 func (m *Manager) reportUsage() {
 	for v := range m.cfg.Store.View().Volumes("") {
-		if mib, known := m.usage.volumes.Load(v.GetState().GetId()); known && v.GetSpec() != nil && m.cfg.Measured != nil {
-			m.cfg.Measured(v, time.Now(), mib.(uint64))
+		if usage, known := m.usage.volumes.Load(v.GetState().GetId()); known && v.GetSpec() != nil && m.cfg.Measured != nil {
+			m.cfg.Measured(v, time.Now(), usage.(Usage).UsedMiB)
 		}
 	}
 }
