@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"cmp"
 	"fmt"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -13,6 +14,11 @@ const checkHeld = "held"
 
 // explain describes why no more instances of the ask fit.
 func (r *nodeFinder) explain() *berthv1.Explanation {
+	if b := r.g.checks.blockedVolume(); b != nil && len(r.f.slots) > 0 {
+		nodes := uint32(cmp.Or(len(r.only), len(r.f.slots)))
+		return &berthv1.Explanation{Needs: explain.Needs(r.g.req), Nodes: nodes, Remedies: []string{b.remedy()},
+			Failed: []*berthv1.FailedCheck{{Check: "volume", Detail: b.Blocked, Nodes: nodes}}}
+	}
 	report, relaxer := explain.NewReport(r.g.req), relaxer{finder: r}
 	for slot := range int32(len(r.f.nodes)) {
 		if r.f.nodes[slot].node != nil && (r.only == nil || r.only[slot]) {

@@ -104,15 +104,26 @@ func FailedConstraint(n *berthv1.Node, constraints []*berthv1.Constraint) (faile
 // poolRemedies returns a remedy for each volume in a pool that no ready, eligible node can use.
 func (r *nodeFinder) poolRemedies() (remedies []string) {
 	for _, b := range r.g.checks.bound {
-		switch {
-		case b.Blocked == "" && slices.ContainsFunc(r.f.nodes, func(n fleetNode) bool {
+		if !slices.ContainsFunc(r.f.nodes, func(n fleetNode) bool {
 			return n.node != nil && n.node.GetStatus() == berthv1.Node_ready && n.node.GetEligibility() == berthv1.Node_eligible && b.refuses(n.node) == ""
-		}):
-		case b.Remedy != "":
-			remedies = append(remedies, b.Remedy)
-		default:
-			remedies = append(remedies, "no node can use "+b.Grant.Describe()+" in storage pool "+b.Grant.GetPool()+": see berth volume pools")
+		}) {
+			remedies = append(remedies, b.remedy())
 		}
 	}
 	return remedies
+}
+
+func (b *BoundVolume) remedy() string {
+	return cmp.Or(b.Remedy, "no node can use "+b.Grant.Describe()+" in storage pool "+b.Grant.GetPool()+": see berth volume pools")
+}
+
+// blockedVolume returns a volume that rules out every node, or nil. Many instances wait for one after an
+// outage, so they must not cost a visit to each node.
+func (s *staticChecks) blockedVolume() *BoundVolume {
+	for _, b := range s.bound {
+		if b.Blocked != "" {
+			return b
+		}
+	}
+	return nil
 }

@@ -181,10 +181,8 @@ func (s *staticChecks) overcommitFailures(n *berthv1.Node, yield func(name, deta
 }
 
 func (s *staticChecks) ok(n *berthv1.Node, reserved *berthv1.Reservation) bool {
-	for _, b := range s.bound {
-		if b.Blocked != "" { // common after an outage, and known without reading the node
-			return false
-		}
+	if s.blockedVolume() != nil {
+		return false
 	}
 	ok := true
 	s.failures(n, reserved, func(string, string) bool {
