@@ -166,16 +166,22 @@ func (f *Fleet) SetQuotaIsDefault(namespace string, isDefault bool) {
 	}
 }
 
-// remedies returns the remedies for a job that a namespace's quota blocks.
-func (l *Ledger) remedies(namespace string) []string {
-	stop, set := "stop a job in namespace "+namespace, "berth namespace apply "+namespace+" -quota ..."
-	switch a := l.accounts[namespace]; {
+// remedies returns the remedies for a job that a namespace's quota blocks. each is the usage of one instance.
+func (l *Ledger) remedies(namespace string, each *Use) []string {
+	own, set := "stop a job in namespace "+namespace, "berth namespace apply "+namespace+" -quota ..."
+	a, resources := l.limits(namespace)
+	for _, r := range resources {
+		if limit := l.limit(a, r); r.of(each) > limit {
+			own = fmt.Sprintf("request at most %s %s: one instance exceeds the whole quota", r.format(limit), r.name)
+		}
+	}
+	switch {
 	case a == nil || !a.isDefault:
-		return []string{stop, "raise the quota: " + set}
+		return []string{own, "raise the quota: " + set}
 	case a.shareOfNothing():
 		return []string{"join a node to one of the namespace's node pools"}
 	}
-	return []string{stop, fmt.Sprintf("ask an operator to raise max_share_percent in limits %q, or to set a quota: %s", namespace, set)}
+	return []string{own, fmt.Sprintf("ask an operator to raise max_share_percent in limits %q, or to set a quota: %s", namespace, set)}
 }
 
 // Borrows reports whether a job must borrow quota to start. It tests all asks of a gang, and
@@ -253,7 +259,7 @@ func (f *Fleet) overQuota(g *Group, remaining int, reason string) *berthv1.Expla
 	if over := f.quotas.OverUse(g.Key.Namespace, &all); over != "" {
 		reason = over
 	}
-	return &berthv1.Explanation{Needs: explain.Needs(g.req), Failed: []*berthv1.FailedCheck{{Check: quotaCheck, Detail: reason}}, Remedies: f.quotas.remedies(g.Key.Namespace)}
+	return &berthv1.Explanation{Needs: explain.Needs(g.req), Failed: []*berthv1.FailedCheck{{Check: quotaCheck, Detail: reason}}, Remedies: f.quotas.remedies(g.Key.Namespace, &minimum)}
 }
 
 // quotaCheck is the name of the failed check for an exceeded quota.

@@ -180,9 +180,19 @@ func TestDefaultQuotaReasons(t *testing.T) {
 		f := NewFleet()
 		f.SetQuota("lab", &berthv1.Quota{CpuMilli: cpu}, func(func(*berthv1.Alloc) bool) {})
 		f.SetQuotaIsDefault("lab", true)
-		reason, remedies := f.quotas.OverUse("lab", &Use{CPUMilli: 1000}), strings.Join(f.quotas.remedies("lab"), "; ")
+		reason, remedies := f.quotas.OverUse("lab", &Use{CPUMilli: 1000}), strings.Join(f.quotas.remedies("lab", &Use{CPUMilli: 1000}), "; ")
 		if !strings.Contains(reason, want[0]) || !strings.Contains(remedies, want[1]) {
 			t.Errorf("quota of %dm: got %q and %q, want %q", cpu, reason, remedies, want)
+		}
+	}
+}
+
+func TestQuotaRemedyDependsOnTheRequest(t *testing.T) {
+	f := NewFleet()
+	f.SetQuota("lab", &berthv1.Quota{MemoryMib: 512}, func(func(*berthv1.Alloc) bool) {})
+	for mib, want := range map[uint64]string{512: "stop a job", 513: "request at most 512"} {
+		if got := f.quotas.remedies("lab", &Use{MemoryMiB: mib})[0]; !strings.HasPrefix(got, want) {
+			t.Errorf("%d MiB: got %q, want %q", mib, got, want)
 		}
 	}
 }
