@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -47,7 +48,7 @@ func (a *app) backupCommands() *cobra.Command {
 	restore.Flags().StringVar(&size, "size", "", "`size` of the new volume (default: the original size)")
 	restore.Flags().String("disk", "", "restore only the VM's disk with this `name`, as the volume that -to names")
 	return a.Group("backup", "Manage backups of volumes and VMs",
-		"SOURCE is volume/NAME, or the allocation of a VM. Backups at a backup_target resource are incremental and encrypted.", create, list, verify, restore, a.backupAdopt())
+		"SOURCE is volume/NAME, or a VM's name or allocation. Backups at a backup_target resource are incremental and encrypted.", create, list, verify, restore, a.backupAdopt())
 }
 
 // The flags of the backup commands that apply only to volumes, and to both volumes and VMs.
@@ -61,7 +62,7 @@ func (a *app) backupCommand(forVM func(*cli.Output) *cobra.Command, use, short, 
 	var o cli.Output
 	cmd := forVM(&o)
 	vm := cmd.RunE
-	cmd.Use, cmd.Short, cmd.Long = use, short, strings.TrimSpace("SOURCE is volume/NAME, or the allocation of a VM. "+long)
+	cmd.Use, cmd.Short, cmd.Long = use, short, strings.TrimSpace("SOURCE is volume/NAME, or a VM's name or allocation. "+long)
 	output := &cobra.Command{}
 	new(cli.Output).Register(output)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
@@ -88,7 +89,7 @@ func (a *app) backupCommand(forVM func(*cli.Output) *cobra.Command, use, short, 
 		case misplaced != "":
 			return cli.UsageError(cmd, "-%s applies only to volumes", misplaced)
 		case !isVolume && !isTarget:
-			return vm(cmd, args)
+			return a.orVMName(cmd, args, vm)
 		}
 		c, err := a.API()
 		if err != nil {
@@ -102,6 +103,18 @@ func (a *app) backupCommand(forVM func(*cli.Output) *cobra.Command, use, short, 
 		return forVolume(cmd.Context(), c, ref, &o)
 	}
 	return cmd
+}
+
+// orVMName runs a command whose argument is an allocation or, failing that, the name of a VM.
+func (a *app) orVMName(cmd *cobra.Command, args []string, run func(*cobra.Command, []string) error) error {
+	if c, err := a.API(); err == nil && len(args) > 0 {
+		if _, err := c.Allocs.GetAlloc(cmd.Context(), &berthv1.GetAllocRequest{AllocId: args[0]}); problem.Is(err, problem.NotFound) || problem.Is(err, problem.Invalid) {
+			if _, err := getVM(cmd.Context(), c, args[0]); err == nil {
+				return a.forVM(&cobra.Command{RunE: run}).RunE(cmd, args)
+			}
+		}
+	}
+	return run(cmd, args)
 }
 
 func (a *app) backUpVolume(ctx context.Context, c *client.Client, ref *berthv1.VolumeRef, o *cli.Output) error {
