@@ -41,6 +41,9 @@ type Streams struct {
 func (a *App) Execute(ctx context.Context, root *cobra.Command) int {
 	defer a.Close()
 	cmd, err := root.ExecuteContextC(ctx)
+	if err == nil {
+		err = unknownSubcommand(cmd)
+	}
 	a.printStaleness()
 	if err == nil {
 		return ExitOK

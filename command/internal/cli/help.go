@@ -14,6 +14,9 @@ import (
 
 // Help prints a command's description, usage, subcommands, flags and examples.
 func (a *App) Help(cmd *cobra.Command, _ []string) {
+	if unknownSubcommand(cmd) != nil {
+		return // Execute reports it
+	}
 	width := a.Term.Width
 	if width == 0 {
 		width = 100

@@ -46,6 +46,15 @@ func (a *App) Group(use, short, long string, commands ...*cobra.Command) *cobra.
 	return cmd
 }
 
+// unknownSubcommand returns an error if -help follows a word that is no subcommand of a group.
+func unknownSubcommand(cmd *cobra.Command) error {
+	f := cmd.Flags()
+	if !f.Changed("help") || !cmd.HasSubCommands() || cmd.Use != cmd.Name() || f.NArg() == 0 || f.Arg(0) == "help" || Child(cmd, f.Arg(0)) != nil {
+		return nil
+	}
+	return UnknownCommand(cmd, f.Arg(0))
+}
+
 // UnknownCommand returns a usage error that suggests a subcommand of parent.
 func UnknownCommand(parent *cobra.Command, typed string) error {
 	var names []string
