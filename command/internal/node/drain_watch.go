@@ -300,7 +300,7 @@ func (w *drainWatch) waitReason(ctx context.Context, n *berthv1.Node, allocs []*
 				if slices.ContainsFunc(g.GetExplanation().GetFailed(), func(f *berthv1.FailedCheck) bool { return f.GetCheck() == "quota" }) {
 					return "the replacement exceeds the namespace's quota", g.GetExplanation(), nil
 				}
-				return "no other node has capacity", g.GetExplanation(), nil
+				return "the replacement cannot be placed yet", g.GetExplanation(), nil
 			}
 		}
 	}
