@@ -171,7 +171,7 @@ func (l *Ledger) remedies(namespace string, each *Use) []string {
 	own, set := "stop a job in namespace "+namespace, "berth namespace apply "+namespace+" -quota ..."
 	a, resources := l.limits(namespace)
 	for _, r := range resources {
-		if limit := l.limit(a, r); r.of(each) > limit {
+		if limit := r.of(&a.quota); r.of(each) > limit && !a.mayBorrow(r) {
 			own = fmt.Sprintf("request at most %s %s: one instance exceeds the whole quota", r.format(limit), r.name)
 		}
 	}

@@ -195,4 +195,8 @@ func TestQuotaRemedyDependsOnTheRequest(t *testing.T) {
 			t.Errorf("%d MiB: got %q, want %q", mib, got, want)
 		}
 	}
+	f.SetBorrowing("lab", true)
+	if got := f.quotas.remedies("lab", &Use{MemoryMiB: 513})[0]; strings.Contains(got, "whole quota") {
+		t.Errorf("a namespace that may borrow got %q", got)
+	}
 }
