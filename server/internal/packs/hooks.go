@@ -112,10 +112,13 @@ func (d *deployment) runHook(ctx context.Context, when string, a *berthv1.PackAc
 // runHooksBeforeUninstall runs the actions that delete what an installation's own programs have created.
 func (s *session) runHooksBeforeUninstall(ctx context.Context, stopped bool) error {
 	r, err := s.rendered(ctx)
-	if deployed := lastDeployed(s.record.GetHistory()); err == nil && deployed != nil && deployed != latest(s.record) && len(hooksOf(r, hookBeforeUninstall)) == 0 {
+	transient := func() bool {
+		return err != nil && ctx.Err() != nil || problem.Is(err, problem.Unavailable) || problem.Is(err, problem.Timeout)
+	}
+	if deployed := lastDeployed(s.record.GetHistory()); !transient() && deployed != nil && deployed != latest(s.record) && (err != nil || len(hooksOf(r, hookBeforeUninstall)) == 0) {
 		r, err = s.renderRevision(ctx, deployed) // its programs may have outlived the failed upgrade
 	}
-	if err != nil && ctx.Err() != nil || problem.Is(err, problem.Unavailable) || problem.Is(err, problem.Timeout) {
+	if transient() {
 		return err
 	}
 	if err != nil { // a pack that no longer renders must remain removable

@@ -135,6 +135,8 @@ func (s *session) beginUninstall(ctx context.Context) error {
 		return s.finish(ctx, err, state, nil)
 	}
 	s.record.State, s.record.Operation, s.record.Reason = state, operation, reason
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), saveTimeout)
+	defer cancel()
 	saveErr := s.save(ctx)
 	return cmp.Or(err, saveErr)
 }
