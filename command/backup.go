@@ -30,7 +30,7 @@ func (a *app) backupCommands() *cobra.Command {
 	create := a.backupCommand(a.allocBackupCreate, "create SOURCE", "Back up a volume or a VM",
 		"A VM's backup has all of its disks at one instant, including its volumes. The backup block of the volume, or of the VM's group, sets the default target and the number of backups to keep.", a.backUpVolume, nil)
 	list := a.backupCommand(a.allocBackupList, "list [SOURCE]", "List the backups of a volume or a VM, or all backups at the targets",
-		"The volume or VM does not have to exist. Without SOURCE, the list covers the selected namespace, or else all that you may read.", a.listVolumeBackups, a.listStoredBackups)
+		"A volume does not have to exist. For a deleted VM, omit SOURCE or use -machine. Without SOURCE, the list covers the selected namespace, or else all that you may read.", a.listVolumeBackups, a.listStoredBackups)
 	verify := a.backupCommand(a.allocBackupVerify, "verify [SOURCE]", "Read a backup or a whole target completely and check it",
 		"Without SOURCE, all data at the target is checked.", a.verifyVolumeBackup, a.verifyBackupTarget)
 	restore = a.backupCommand(a.allocBackupRestore, "restore [SOURCE]", "Restore a volume or a VM from a backup",
@@ -105,16 +105,21 @@ func (a *app) backupCommand(forVM func(*cli.Output) *cobra.Command, use, short, 
 	return cmd
 }
 
-// orVMName runs a command whose argument is an allocation or, failing that, the name of a VM.
+// orVMName runs a command whose argument is an allocation or the name of a VM.
 func (a *app) orVMName(cmd *cobra.Command, args []string, run func(*cobra.Command, []string) error) error {
-	if c, err := a.API(); err == nil && len(args) > 0 {
-		if _, err := c.Allocs.GetAlloc(cmd.Context(), &berthv1.GetAllocRequest{AllocId: args[0]}); problem.Is(err, problem.NotFound) || problem.Is(err, problem.Invalid) {
-			if _, err := getVM(cmd.Context(), c, args[0]); err == nil {
-				return a.forVM(&cobra.Command{RunE: run}).RunE(cmd, args)
-			}
-		}
+	c, err := a.API()
+	if err != nil || len(args) == 0 {
+		return run(cmd, args)
 	}
-	return run(cmd, args)
+	vm, err := getVM(cmd.Context(), c, args[0])
+	if err != nil {
+		return run(cmd, args)
+	}
+	if other, err := c.Allocs.GetAlloc(cmd.Context(), &berthv1.GetAllocRequest{AllocId: args[0]}); err == nil && other.GetId() != vm.GetAllocId() {
+		return problem.New(problem.Invalid, "SOURCE", "%q matches both a VM and the allocation %s", args[0], other.GetId()).
+			WithRemedy("use the whole ID, or %s", a.vmHint("backup "+cmd.Name(), vm))
+	}
+	return a.forVM(&cobra.Command{RunE: run}).RunE(cmd, args)
 }
 
 func (a *app) backUpVolume(ctx context.Context, c *client.Client, ref *berthv1.VolumeRef, o *cli.Output) error {
