@@ -98,6 +98,9 @@ for ((round = 1; round <= 3 || SECONDS < end; round++)); do
 	say "Tenant $round"
 	tenant "tenant-$round"
 	sample | sed "s/^/$round /" >>"$LAB/samples"
+	(cd "$LAB" && { du -akx -d 3 h?/agent 2>/dev/null || true; }) >"$LAB/sizes-$round"
 done
+say "The largest growth in the agents' data directories in the second half, in KiB"
+awk 'NR == FNR { before[$2] = $1; next } { print $1 - before[$2], $2 }' "$LAB/sizes-$((round / 2))" "$LAB/sizes-$((round - 1))" | sort -nr | sed -n 1,40p
 say 'The lowest values in each third of the run'
 compare $((round - 1))
