@@ -318,4 +318,10 @@ func (c *cluster) showLogs() {
 		const most = 6 << 10
 		c.t.Logf("%s:\n%s", filepath.Base(name), text[max(0, len(text)-most):])
 	}
+	tasks, _ := filepath.Glob(filepath.Join(c.work, "*/allocs/*/logs/*.std*.0"))
+	for _, name := range tasks[:min(len(tasks), 20)] {
+		if text, _ := os.ReadFile(name); len(text) > 0 {
+			c.t.Logf("%s: %q", strings.TrimPrefix(name, c.work+"/"), text[max(0, len(text)-1024):])
+		}
+	}
 }
