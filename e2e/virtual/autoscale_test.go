@@ -158,8 +158,11 @@ func TestAutoscalingKeepsVersionsAndRollouts(t *testing.T) {
 		if _, err := c.jobs().RevertJob(ctx, &berthv1.RevertJobRequest{Job: "web", Version: 1}); err != nil {
 			t.Fatal(err)
 		}
-		c.want(3, 7, 7)
+		if count := c.newest("web").Groups[0].GetCount(); count != 7 { // before the autoscaler could correct it
+			t.Fatalf("the revert has set the count to %d, want 7", count)
+		}
 		time.Sleep(time.Minute)
+		c.want(3, 7, 7)
 		bad := autoscaled("c")
 		bad.Groups[0].Tasks[0].Config.Fields = map[string]*structpb.Value{"start_error": structpb.NewStringValue("broken")}
 		c.register(bad)
