@@ -2,7 +2,6 @@ package qemu
 
 import (
 	"context"
-	"errors"
 	"strconv"
 	"time"
 
@@ -80,7 +79,7 @@ func (t *task) pause(ctx context.Context) error {
 		return err
 	}
 	if err := mon.Stop(ctx); err != nil {
-		return asProblem(ctx, err)
+		return t.actionError(ctx, mon, err)
 	}
 	t.watchers.setState(statePaused, "")
 	return nil
@@ -105,11 +104,11 @@ func (t *task) resume(ctx context.Context) error {
 		if status == "guest-panicked" {
 			// Only a reset leaves this state.
 			if err := mon.Reset(ctx); err != nil {
-				return asProblem(ctx, err)
+				return t.actionError(ctx, mon, err)
 			}
 		}
 		if err := mon.Continue(ctx); err != nil {
-			return asProblem(ctx, err)
+			return t.actionError(ctx, mon, err)
 		}
 	}
 	t.watchers.setState(stateRunning, "")
@@ -134,7 +133,12 @@ func (t *task) sendAction(ctx context.Context, action drivers.Action) error {
 	default:
 		err = mon.NMI(ctx)
 	}
-	if refusal := (*qmp.Error)(nil); err != nil && !errors.As(err, &refusal) {
+	return t.actionError(ctx, mon, err)
+}
+
+// actionError is like asProblem, but reports that the task has exited if that caused err.
+func (t *task) actionError(ctx context.Context, mon *qmp.Monitor, err error) error {
+	if err != nil && !mon.Connected() {
 		select { // the connection breaks before the supervisor publishes an exit
 		case <-t.exited:
 			return t.checkNotExited()

@@ -38,14 +38,14 @@ func (t *task) suspend(ctx context.Context) error {
 		return err
 	}
 	if err := t.resolveHotplug(ctx, mon, r); err != nil {
-		return asProblem(ctx, err)
+		return t.actionError(ctx, mon, err)
 	}
 	if _, err := t.update(func(r *record) { r.Phase = phaseSuspending }); err != nil {
 		return err
 	}
 	if err := t.saveState(ctx, mon); err != nil {
 		t.abortSuspend(mon)
-		return asProblem(ctx, err)
+		return t.actionError(ctx, mon, err)
 	}
 	if _, err = t.update(func(r *record) { r.Phase, r.PID = phaseSuspended, 0 }); err != nil {
 		t.abortSuspend(mon)

@@ -264,13 +264,15 @@ func (f *fixture) condition(t *drivers.Task, state string) {
 func TestExitDuringAction(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
-	task := f.task(qemutest.Machine(f.g))
-	h := f.start(task)
-	f.act(task, drivers.ActionReset) // the monitor is connected
-	f.must(syscall.Kill(h.PID, syscall.SIGSTOP))
-	time.AfterFunc(time.Second, func() { _ = syscall.Kill(h.PID, syscall.SIGKILL) })
-	if err := f.d.Control(f.ctx(), task.ID, drivers.ActionPowerdown); !problem.Is(err, problem.NotFound) {
-		t.Errorf("Control = %v, want that the task has exited", err)
+	for _, action := range []drivers.Action{drivers.ActionPowerdown, drivers.ActionPause, drivers.ActionResume, drivers.ActionSuspend} {
+		task := f.task(qemutest.Machine(f.g))
+		h := f.start(task)
+		f.act(task, drivers.ActionReset) // the monitor is connected
+		f.must(syscall.Kill(h.PID, syscall.SIGSTOP))
+		time.AfterFunc(time.Second, func() { _ = syscall.Kill(h.PID, syscall.SIGKILL) })
+		if err := f.d.Control(f.ctx(), task.ID, action); !problem.Is(err, problem.NotFound) {
+			t.Errorf("%s: %v, want that the task has exited", action, err)
+		}
 	}
 }
 

@@ -73,6 +73,13 @@ func (m *Monitor) Version() string {
 	return m.conn.version
 }
 
+// Connected reports whether the latest connection still works.
+func (m *Monitor) Connected() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.conn.failure() == nil
+}
+
 // Run executes a command and decodes its return value into result, which may be nil. A command
 // whose response is lost with the connection is not retried, because it may have been executed.
 func (m *Monitor) Run(ctx context.Context, command string, args, result any) error {
