@@ -18,7 +18,9 @@ step_special() {
 	last=$(member_alloc db 0)
 	for i in $(seq $((members - 1))); do berth alloc exec "$(member_alloc db "$i")" -- bash -c 'kill -STOP -1'; done
 	berth pack stop db >/dev/null
-	until_true prints 'exit code 143' berth alloc status "$last"
+	# An earlier exit of the task must not count.
+	until_true prints '^dead.* 143:0( 0:0)*$' berth alloc status "$last" \
+		-t '{{range .tasks}}{{if eq .task "kafka"}}{{.phase}}{{range .events}} {{.exit_code}}:{{.signal}}{{end}}{{end}}{{end}}'
 	show berth pack start db
 	note 'An empty member does not replace the copies of members that crashed'
 	write db
