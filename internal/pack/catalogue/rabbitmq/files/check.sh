@@ -7,6 +7,9 @@ holds() {
 	[[ $(RES_OPTIONS=attempts:0 timeout 8 erl_call -address "127.0.0.1:$BERTH_PORT_CLUSTER" -R -e <<<"All = rabbit_nodes:all(), $1." 2>&1) == '{ok, true}'* ]]
 }
 
+# The majority does not call the node monitor, which can block during a partition.
+split='2 * length(mnesia:system_info(running_db_nodes)) =< length(All) andalso rabbit_node_monitor:partitions() =/= []'
+
 case $1 in
 ready) # a paused member closes its listeners
 	sh /local/store.sh usable || exit
@@ -14,12 +17,17 @@ ready) # a paused member closes its listeners
 		echo "joining the cluster$(find /tmp/hosts -mmin +1 -printf '; if the member that stopped last is lost, run the action force-boot' 2>/dev/null)"
 		exit 1
 	fi
-	exec 3<>"/dev/tcp/127.0.0.1/$BERTH_PORT_AMQP" && : >/tmp/served
+	exec 3<>"/dev/tcp/127.0.0.1/$BERTH_PORT_AMQP" && : >/tmp/served || exit
+	exec 3>&-
+	if holds "$split"; then
+		echo "split from the majority; the member will restart"
+		exit 1
+	fi
 	;;
 connected) # RabbitMQ does not always recover from a partition without a restart
 	[[ -e /tmp/served ]] || exit 0
 	if holds 'case rabbit:is_running() of
-		true -> rabbit_node_monitor:partitions() =/= [] andalso 2 * length(mnesia:system_info(running_db_nodes)) =< length(All);
+		true -> '"$split"';
 		false -> length(All) > 1 andalso 2 * length([N || N <- [node() | nodes()], lists:member(N, All)]) > length(All) end'; then
 		echo "split from the majority, or still paused although it is reachable"
 		exit 1
