@@ -114,23 +114,27 @@ func (a *app) orVMName(cmd *cobra.Command, args []string, run func(*cobra.Comman
 	}
 	noMatch := func(err error) bool { return problem.Is(err, problem.NotFound) || problem.Is(err, problem.Denied) }
 	vm, err := getVM(cmd.Context(), c, args[0])
-	if noMatch(err) || problem.Is(err, problem.Invalid) || problem.Is(err, problem.Unsupported) {
+	if noMatch(err) || problem.Is(err, problem.Unsupported) {
 		return run(cmd, args)
 	} else if err != nil {
 		return err
 	}
+	task, _ := cmd.Flags().GetString("task")
+	otherTask := task != "" && task != vm.GetTask()
 	if len(args[0]) >= minIDPrefix {
 		switch other, err := c.Allocs.GetAlloc(cmd.Context(), &berthv1.GetAllocRequest{AllocId: args[0]}); {
 		case err == nil && other.GetId() == vm.GetAllocId():
-			return run(cmd, args)
-		case err == nil || problem.Is(err, problem.Invalid): // several allocations match
+			if otherTask {
+				return run(cmd, args)
+			}
+		case err == nil || problem.Is(err, problem.Invalid): // one other allocation matches, or several
 			return problem.New(problem.Invalid, "SOURCE", "%q matches both a VM and the ID of another allocation", args[0]).
-				WithRemedy("use the whole ID, or %s", a.vmHint("backup "+cmd.Name(), vm))
+				WithRemedy("use the allocation's whole ID, or %s", a.vmHint("backup "+cmd.Name(), vm))
 		case !noMatch(err):
 			return err
 		}
 	}
-	if task, _ := cmd.Flags().GetString("task"); task != "" && task != vm.GetTask() {
+	if otherTask {
 		return cli.UsageError(cmd, "VM %s is task %q, not %q", args[0], vm.GetTask(), task)
 	}
 	return a.forVM(&cobra.Command{RunE: run}).RunE(cmd, args)

@@ -29,18 +29,26 @@ func (s sourceLookups) GetAlloc(context.Context, *berthv1.GetAllocRequest, ...gr
 
 // A source that may be ambiguous must not be restored.
 func TestBackupSourceLookupFails(t *testing.T) {
-	failure := problem.New(problem.Unavailable, "", "no leader")
-	for name, lookups := range map[string]sourceLookups{"VM": {vmErr: failure}, "allocation": {allocErr: failure}} {
+	failure := func(kind problem.Kind) error { return problem.New(kind, "", "the lookup failed") }
+	for name, tc := range map[string]struct {
+		lookups sourceLookups
+		runs    bool
+	}{
+		"the VM is unavailable":         {lookups: sourceLookups{vmErr: failure(problem.Unavailable)}},
+		"the allocation is unavailable": {lookups: sourceLookups{allocErr: failure(problem.Unavailable)}},
+		"a job has several VMs":         {lookups: sourceLookups{vmErr: failure(problem.Invalid)}},
+		"the server has no VM service":  {lookups: sourceLookups{vmErr: failure(problem.Unsupported)}, runs: true},
+	} {
 		a, _, _ := testApp()
-		a.Client = &client.Client{VMs: lookups, Allocs: lookups}
-		cmd := &cobra.Command{}
+		a.Client = &client.Client{VMs: tc.lookups, Allocs: tc.lookups}
+		cmd, ran := &cobra.Command{}, false
 		cmd.SetContext(t.Context())
 		err := a.orVMName(cmd, []string{"cafe"}, func(*cobra.Command, []string) error {
-			t.Errorf("the command ran after a failed lookup of the %s", name)
+			ran = true
 			return nil
 		})
-		if !problem.Is(err, problem.Unavailable) {
-			t.Errorf("lookup of the %s: got %v, want its error", name, err)
+		if ran != tc.runs || (err == nil) != tc.runs {
+			t.Errorf("%s: ran = %t with error %v, want %t", name, ran, err, tc.runs)
 		}
 	}
 }
