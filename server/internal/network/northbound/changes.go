@@ -258,7 +258,7 @@ func (p *projector) applyResources(changed map[owner]bool) {
 	for namespace := range reached {
 		if s := w.spaces[namespace]; s != nil {
 			previous = append(previous, s)
-			p.markKind(s, "") // the view may already lack one whose notification a reload will replace
+			p.markKind(s, "") // the view may already lack a deleted resource whose notification a reload will replace
 			delete(w.spaces, namespace)
 		}
 	}
