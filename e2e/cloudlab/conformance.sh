@@ -96,11 +96,12 @@ step_write() {
 	[ -z "${metric:-}" ] || until_true prints "$metric" scrape db
 }
 
+# scrape NAME [ADDRESS] prints the metrics of a member.
 scrape() {
 	local address port
 	read -r address port < <(address_of "$1-metrics") || return
 	# shellcheck disable=SC2016 # expanded in the client
-	client timeout 30 bash -c 'exec 3<>"/dev/tcp/$0/$1" && printf "GET /metrics HTTP/1.0\r\n\r\n" >&3 && cat <&3' "$address" "$port"
+	client timeout 30 bash -c 'exec 3<>"/dev/tcp/$0/$1" && printf "GET /metrics HTTP/1.0\r\n\r\n" >&3 && cat <&3' "${2:-$address}" "$port"
 }
 
 # python_client FILE ARG... runs a program of testdata/packs/stores in the client.

@@ -7,7 +7,7 @@
 . "$(dirname "$0")/../../cloudlab/conformance.sh"
 
 pack=rabbitmq tls_port=5671 private_port=25672 partitioned=1 client_packages='python3-pika python3-stomp' values=(-set size=512MiB -set cpu=500m -set memory=512MiB)
-metric='^rabbitmq_queues [1-9]' unusual_password=$'a "b" \\c \'d\' #{1} ${e}'
+metric='^rabbitmq_queues [0-9]' unusual_password=$'a "b" \\c \'d\' #{1} ${e}'
 
 amqp() { python_client rabbitmq.py "$(endpoint "$1")" "$(password "$1")" "${@:2}"; }
 prepare() { amqp "$1" declare; }
@@ -15,7 +15,13 @@ put() { amqp "$1" put "$2"; }
 put_bulk() { amqp "$1" bulk; }
 records() { amqp "$1" get; }
 
+# A member's metrics count only the queues that it leads.
+queue_counts() { for i in $(seq 0 $((members - 1))); do scrape db "$(member_address db "$i")" | grep '^rabbitmq_queues '; done; }
+
 step_special() {
+	note 'The metrics count the queues'
+	until_true prints '^rabbitmq_queues [1-9]' queue_counts
+	queue_counts
 	note 'AMQP and the management UI have TLS, and the tools find their member'
 	berth pack run db ca >"$LAB/ca.pem"
 	over_tls() { amqp db get "$(<"$LAB/ca.pem")"; }
