@@ -21,7 +21,7 @@ func (a *Agent) copies(m *runner.Manager) (access.Copies, error) {
 	if err := os.MkdirAll(temp, 0o700); err != nil {
 		return access.Copies{}, problem.New(problem.Unavailable, "data_dir", "creating the directory for disk copies: %w", err)
 	}
-	backups := &backup.Keeper{Places: a.cfg.Backups, Temp: temp, Cache: filepath.Join(a.cfg.DataDir, "backup-cache"), Egress: a.cfg.Egress}
+	backups := &backup.Keeper{Places: a.cfg.Backups, Temp: temp, Cache: a.backupCache(), Egress: a.cfg.Egress}
 	backups.Tidy()
 	return access.Copies{Backups: backups, Retain: m.RetainDisks, Driver: func(name string) drivers.Driver { return a.drivers[name] }}, nil
 }

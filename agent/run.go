@@ -50,6 +50,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	wg.Go(func() { a.runConditions(runCtx) })
 	wg.Go(func() { a.sampleUsage(runCtx) })
 	wg.Go(func() { a.runGovernor(runCtx) })
+	wg.Go(func() { a.trimBackupCache(runCtx) })
 	a.runStorage(runCtx, &wg)
 	wg.Go(func() { a.watch(runCtx, responded) })
 	wg.Go(func() { a.runner.WatchDisk(runCtx, a.setDiskPressure) })

@@ -57,8 +57,7 @@ type Repository struct {
 	s3    *s3Store
 	scope *berthv1.BackupScope
 	env   []string
-	// cache holds the options for restic's metadata cache.
-	cache    []string
+	// cacheDir is "" if nothing is cached.
 	cacheDir string
 	// sumKey is the key of the cached checksums of disks.
 	sumKey []byte
@@ -82,7 +81,7 @@ func OpenAccess(access *berthv1.BackupAccess, namespace, cacheDir string) (*Repo
 		return nil, err
 	}
 	if r.namespace = namespace; cacheDir != "" {
-		r.cache, r.cacheDir = []string{"--cache-dir", cacheDir, "--cleanup-cache"}, cacheDir
+		r.cacheDir = cacheDir
 		r.sumKey = []byte(access.GetCredentials()["password"])
 	}
 	return r, nil
@@ -90,7 +89,7 @@ func OpenAccess(access *berthv1.BackupAccess, namespace, cacheDir string) (*Repo
 
 func openTarget(access *berthv1.BackupAccess) (*Repository, error) {
 	location, credentials := access.GetTarget().GetLocation(), access.GetCredentials()
-	r := &Repository{root: strings.TrimSuffix(location, "/"), scope: access.GetScope(), cache: []string{"--no-cache"}}
+	r := &Repository{root: strings.TrimSuffix(location, "/"), scope: access.GetScope()}
 	items := [][2]string{{"password", "RESTIC_PASSWORD"}}
 	switch {
 	case strings.HasPrefix(location, "s3:"):
@@ -142,12 +141,14 @@ func (r *Repository) run(ctx context.Context, c command) error {
 			return err
 		}
 	}
-	options := r.cache
-	if c.uncached {
-		options = []string{"--no-cache"}
+	options := []string{"--no-cache"}
+	if r.cacheDir != "" && !c.uncached {
+		dir, release := r.useCache()
+		defer release()
+		options = []string{"--cache-dir", dir, "--cleanup-cache"}
 	}
 	var stderr tail
-	cmd := exec.CommandContext(ctx, "restic", append(options[:len(options):len(options)], c.args...)...)
+	cmd := exec.CommandContext(ctx, "restic", append(options, c.args...)...)
 	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = c.dir, append(slices.Clone(r.env), "RESTIC_REPOSITORY="+r.location(c.repository)), c.stdout, &stderr
 	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(os.Interrupt) }, exitWait
 	// The kernel sends the death signal when the creating thread exits.

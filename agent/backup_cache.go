@@ -1,0 +1,25 @@
+package agent
+
+import (
+	"context"
+	"path/filepath"
+	"time"
+
+	"github.com/berthd/berth/internal/backup"
+	"github.com/berthd/berth/internal/delay"
+)
+
+const cacheTrimInterval = 5 * time.Minute
+
+func (a *Agent) backupCache() string { return filepath.Join(a.cfg.DataDir, "backup-cache") }
+
+// trimBackupCache evicts the backup metadata of namespaces without allocations on the node, until ctx is cancelled.
+func (a *Agent) trimBackupCache(ctx context.Context) {
+	for delay.Sleep(ctx, cacheTrimInterval) == nil {
+		local := map[string]bool{}
+		for _, alloc := range a.runner.Allocs() {
+			local[alloc.GetNamespace()] = true
+		}
+		backup.TrimCache(a.backupCache(), local)
+	}
+}

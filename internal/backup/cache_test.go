@@ -1,0 +1,56 @@
+package backup
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func wantCached(t *testing.T, dir, want string) {
+	t.Helper()
+	if names, _ := fs.Glob(os.DirFS(dir), "*"); strings.Join(names, " ") != want {
+		t.Fatalf("the cache has %q, want %q", names, want)
+	}
+}
+
+func TestTrimCache(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		for _, name := range []string{"0123abcd", "blocks", "restic-busy", "restic-gone", "restic-local"} {
+			must(t, os.MkdirAll(filepath.Join(dir, name, "data"), 0o700))
+			must(t, os.Chtimes(filepath.Join(dir, name), time.Time{}, time.Now()))
+		}
+		trimAfter := func(d time.Duration, want string) {
+			t.Helper()
+			time.Sleep(d)
+			TrimCache(dir, map[string]bool{"local": true})
+			wantCached(t, dir, want)
+		}
+		busy := &Repository{cacheDir: dir, namespace: "busy"}
+		_, releaseFirst := busy.useCache()
+		_, releaseSecond := busy.useCache()
+		releaseFirst()
+		trimAfter(time.Hour, "blocks restic-busy restic-local")
+		releaseSecond()
+		trimAfter(cacheGrace, "blocks restic-busy restic-local")
+		trimAfter(time.Second, "blocks restic-local")
+	})
+}
+
+// restic fills the namespace's directory, and fills it again after its removal.
+func TestBackupAfterTrimCache(t *testing.T) {
+	t.Parallel()
+	r := open(t, t.TempDir(), "p")
+	for seed := range byte(2) {
+		_, err := r.SaveVolume(t.Context(), volume("1", 0), disk(random(seed, 1<<20)))
+		must(t, err)
+		wantCached(t, r.cacheDir, "blocks restic-default")
+		must(t, os.Chtimes(filepath.Join(r.cacheDir, "restic-default"), time.Time{}, time.Now().Add(-time.Hour)))
+		TrimCache(r.cacheDir, nil)
+		wantCached(t, r.cacheDir, "blocks")
+	}
+}
