@@ -54,7 +54,23 @@ tenant() {
 	until_true admin berth project delete "$1"
 }
 
-# sample prints "DAEMON MEASURE VALUE" for all daemons. The records that have a retention or size limit of their own are counted apart.
+# sample_disk DIR measures a data directory. "records" have a retention or size limit of their own, and "disk" is all else.
+# "state" also omits what would hide a slow leak: images, rotated logs and OVSDB's journals. "ovsdb" is the rows in those.
+sample_disk() {
+	{ find "$1" -xdev -printf '%k %P\n' 2>/dev/null || true; } | awk '
+		$2 ~ /^server\/(raft|audit|history|usage)/ { records += $1; next }
+		{ disk += $1 }
+		$2 !~ /^(server\/)?ovn\/.*\.(db|log)|^containerd\/(root|containerd\.log)|images\// { state += $1 }
+		END { printf "records-MiB %d\ndisk-MiB %d\nstate-KiB %d\n", records / 1024, disk / 1024, state }'
+	if [ -d "$1/server" ]; then
+		ovsdb-client --no-leader-only backup "unix:$1/server/ovn/northbound.sock" OVN_Northbound
+		ovsdb-client --no-leader-only backup "unix:$1/server/ovn/southbound.sock" OVN_Southbound
+	else
+		ovsdb-client backup "unix:$1/ovn/db.sock"
+	fi | wc -c | awk '{ print "ovsdb-KiB", int($1 / 1024) }'
+}
+
+# sample prints "DAEMON MEASURE VALUE" for all daemons.
 sample() {
 	local host role pid
 	rm -rf "$LAB/bundle"
@@ -67,20 +83,20 @@ sample() {
 				cloudlab on "$host" cat "/proc/$pid/status" | awk '$1 == "RssAnon:" { print "memory-MiB", int($2 / 1024) }'
 				echo "descriptors $(cloudlab on "$host" ls "/proc/$pid/fd" | wc -l)"
 				find "$LAB/bundle" -path "*/${role}s/$host/goroutines*" -exec head -n 1 {} + | awk '{ print "goroutines", $NF }' | grep .
-				{ find "$LAB/$host/$role" -xdev -printf '%k %P\n' 2>/dev/null || true; } |
-					awk '{ kib[$2 ~ /^server\/(raft|audit|history|usage)/] += $1 } END { printf "disk-MiB %d\nrecords-MiB %d\n", kib[0] / 1024, kib[1] / 1024 }'
+				sample_disk "$LAB/$host/$role"
 			} | sed "s/^/$host-$role /"
 		done
 	done
 }
 
 # compare prints each measure's lowest value in each third of the run. It fails if the last exceeds the second by 10% and 5 units.
+# The state gets 256 KiB instead, because it includes the caches of the last minutes' tenants.
 compare() {
 	awk -v rounds="$1" '
 		{ key = $2 " " $3; keys[key]; third = int(3 * ($1 - 1) / rounds); if (!((key, third) in low) || $4 < low[key, third]) low[key, third] = $4 }
 		END {
 			for (key in keys) {
-				failed += grows = key !~ /records/ && low[key, 2] > 1.1 * low[key, 1] + 5
+				failed += grows = key !~ /records/ && low[key, 2] > 1.1 * low[key, 1] + (key ~ /state/ ? 256 : 5)
 				printf "%-24s %6d %6d %6d%s\n", key, low[key, 0], low[key, 1], low[key, 2], grows ? "  grows" : ""
 			}
 			exit failed > 0
