@@ -41,20 +41,19 @@ func (r *Repository) useCache() (dir string, release func()) {
 // TrimCache removes restic's unused metadata from a cache directory, except that of the namespaces in keep.
 // This includes the directories of feature level 3, which are named after repository IDs.
 func TrimCache(cacheDir string, keep map[string]bool) {
-	cacheUsers.Lock()
-	defer cacheUsers.Unlock()
-	evict(cacheDir, func(info os.FileInfo) bool {
-		name := info.Name()
-		return info.IsDir() && name != sumsDir && !keep[strings.TrimPrefix(name, metadataPrefix)] &&
-			cacheUsers.count[filepath.Join(cacheDir, name)] == 0 && time.Since(info.ModTime()) > cacheGrace
-	})
-}
-
-func evict(dir string, match func(os.FileInfo) bool) {
-	entries, _ := os.ReadDir(dir) // missing before the first backup
+	entries, _ := os.ReadDir(cacheDir) // missing before the first backup
 	for _, e := range entries {
-		if info, err := e.Info(); err == nil && match(info) {
-			_ = os.RemoveAll(filepath.Join(dir, e.Name()))
+		dir := filepath.Join(cacheDir, e.Name())
+		if e.IsDir() && e.Name() != sumsDir && !keep[strings.TrimPrefix(e.Name(), metadataPrefix)] && renameUnused(dir, dir+".old") {
+			_ = os.RemoveAll(dir + ".old") // the next call finds any remainder
 		}
 	}
+}
+
+// renameUnused renames a directory unless it is in use, so that no backup has to wait for its deletion.
+func renameUnused(dir, to string) bool {
+	cacheUsers.Lock()
+	defer cacheUsers.Unlock()
+	info, err := os.Stat(dir)
+	return err == nil && cacheUsers.count[dir] == 0 && time.Since(info.ModTime()) > cacheGrace && os.Rename(dir, to) == nil
 }

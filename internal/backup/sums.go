@@ -43,6 +43,15 @@ func EvictCache(cacheDir, volumeID string) {
 	evict(filepath.Join(cacheDir, sumsDir), func(info os.FileInfo) bool { return strings.HasPrefix(info.Name(), volumeID+".") })
 }
 
+func evict(dir string, match func(os.FileInfo) bool) {
+	entries, _ := os.ReadDir(dir) // missing before the first backup of a disk
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil && match(info) {
+			_ = os.Remove(filepath.Join(dir, e.Name()))
+		}
+	}
+}
+
 // readTrailer returns the end of the checksums of a disk with this many bytes. link is "" if f is nil.
 func readTrailer(f *os.File, size uint64) (changed uint64, link string) {
 	trailer, err := io.ReadAll(io.NewSectionReader(f, int64(size/blockSize*sumSize), 128))
