@@ -24,7 +24,7 @@ func (s sourceLookups) GetVM(context.Context, *berthv1.GetVMRequest, ...grpc.Cal
 }
 
 func (s sourceLookups) GetAlloc(context.Context, *berthv1.GetAllocRequest, ...grpc.CallOption) (*berthv1.Alloc, error) {
-	return nil, s.allocErr
+	return &berthv1.Alloc{Id: "a1"}, s.allocErr
 }
 
 // A source that may be ambiguous must not be restored.
@@ -49,6 +49,24 @@ func TestBackupSourceLookupFails(t *testing.T) {
 		})
 		if ran != tc.runs || (err == nil) != tc.runs {
 			t.Errorf("%s: ran = %t with error %v, want %t", name, ran, err, tc.runs)
+		}
+	}
+}
+
+// A VM whose name also selects its own allocation is the source, unless another task is named.
+func TestBackupSourceMatchesOwnAllocation(t *testing.T) {
+	for task, want := range map[string]string{"": "a1", "other": "cafe"} {
+		a, _, _ := testApp()
+		a.Client = &client.Client{VMs: sourceLookups{}, Allocs: sourceLookups{}}
+		cmd, source := &cobra.Command{}, ""
+		cmd.SetContext(t.Context())
+		cmd.Flags().String("task", task, "")
+		err := a.orVMName(cmd, []string{"cafe"}, func(_ *cobra.Command, args []string) error {
+			source = args[0]
+			return nil
+		})
+		if source != want || err != nil {
+			t.Errorf("-task %q: source %q with error %v, want %q", task, source, err, want)
 		}
 	}
 }
