@@ -8,7 +8,7 @@ holds() {
 }
 
 # The majority does not call the node monitor, which can block during a partition.
-split='2 * length(mnesia:system_info(running_db_nodes)) =< length(All) andalso rabbit_node_monitor:partitions() =/= []'
+minority='2 * length(mnesia:system_info(running_db_nodes)) =< length(All)'
 
 case $1 in
 ready) # a paused member closes its listeners
@@ -19,7 +19,7 @@ ready) # a paused member closes its listeners
 	fi
 	exec 3<>"/dev/tcp/127.0.0.1/$BERTH_PORT_AMQP" && : >/tmp/served || exit
 	exec 3>&-
-	if holds "$split"; then
+	if holds "$minority" && ! holds 'rabbit_node_monitor:partitions() =:= []'; then
 		echo "split from the majority; the member will restart"
 		exit 1
 	fi
@@ -27,7 +27,7 @@ ready) # a paused member closes its listeners
 connected) # RabbitMQ does not always recover from a partition without a restart
 	[[ -e /tmp/served ]] || exit 0
 	if holds 'case rabbit:is_running() of
-		true -> '"$split"';
+		true -> '"$minority"' andalso rabbit_node_monitor:partitions() =/= [];
 		false -> length(All) > 1 andalso 2 * length([N || N <- [node() | nodes()], lists:member(N, All)]) > length(All) end'; then
 		echo "split from the majority, or still paused although it is reachable"
 		exit 1
