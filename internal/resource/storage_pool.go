@@ -216,3 +216,6 @@ func validateFilesystem(fs *berthv1.FilesystemPool) error {
 	}
 	return cmp.Or(matchAll("filesystem.source", source.pattern, source.example, fs.GetSource()), matchAll("filesystem.options", mountOption, "vers=4.1", fs.GetOptions()...))
 }
+
+// NoOnlineGrowth starts an agent's error for a filesystem that grows only at its next mount. Servers match it.
+const NoOnlineGrowth = "cannot grow the mounted filesystem"

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -117,6 +118,8 @@ func (d *deployment) growVolumes(ctx context.Context) error {
 			d.report("write", "volume/"+q.GetName(), grown(q))
 		case problem.Is(err, problem.Timeout) && ctx.Err() == nil:
 			d.report("warning", "volume/"+q.GetName(), "its node has not grown it yet")
+		case problem.Is(err, problem.Unavailable) && strings.Contains(err.Error(), resource.NoOnlineGrowth):
+			d.report("warning", "volume/"+q.GetName(), problem.From(err).Error())
 		default:
 			return errGrowing(q, err)
 		}
