@@ -80,7 +80,7 @@ say 'A member that stays split from the others is not ready until it has restart
 # A healed partition leaves this state only sometimes.
 berth alloc exec "$first" -- rabbitmqctl eval 'mnesia_lib:set({current, db_nodes}, [node()]),
 	rabbit_node_monitor ! {mnesia_system_event, {inconsistent_database, running_partitioned_network, hd(nodes())}}.'
-until_true prints 'the member will restart' berth alloc exec "$first" -- bash /local/check.sh ready
+until_true prints 'split from the majority' berth alloc exec "$first" -- bash /local/check.sh ready
 until_true ready mq 2
 until_true replicas 3
 acknowledged_more 5

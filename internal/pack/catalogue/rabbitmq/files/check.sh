@@ -20,7 +20,7 @@ ready) # a paused member closes its listeners
 	exec 3<>"/dev/tcp/127.0.0.1/$BERTH_PORT_AMQP" && : >/tmp/served || exit
 	exec 3>&-
 	if holds "$minority" && ! holds 'rabbit_node_monitor:partitions() =:= []'; then
-		echo "split from the majority; the member will restart"
+		echo "split from the majority"
 		exit 1
 	fi
 	;;
