@@ -2,7 +2,6 @@ package runner
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -101,7 +100,10 @@ func (r *shutdownRun) note(object string, err error) {
 	if err != nil {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.err = errors.Join(r.err, fmt.Errorf("%s: %w", object, err))
+		if err = fmt.Errorf("%s: %w", object, err); r.err != nil {
+			err = fmt.Errorf("%w; %w", r.err, err) // the CLI prints one line
+		}
+		r.err = err
 	}
 }
 
