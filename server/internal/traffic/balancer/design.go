@@ -79,7 +79,8 @@ func (b *balancer) design() (placement, *berthv1.Job, error) {
 	case p.network == "" && len(b.spec.GetVirtualAddresses()) > 0:
 		return p, nil, problem.New(problem.Invalid, "virtual_addresses", "virtual_addresses needs a tenant network, and no routed service is on one").WithRemedy("set network")
 	case p == (placement{}) && b.spec.GetAddress() != "":
-		return p, nil, problem.New(problem.Invalid, "address", "address needs an address pool or a tenant network").WithRemedy("set address_pool or network, or remove address")
+		return p, nil, problem.New(problem.Invalid, "address", "address needs an address pool or a tenant network, and no routed service is on one").
+			WithRemedy("run the service on a tenant network, set address_pool or network, or remove address")
 	case p == (placement{}) && b.spec.GetDualStack():
 		return p, nil, problem.New(problem.Invalid, "dual_stack", "dual_stack needs an address pool or a tenant network").WithRemedy("set address_pool or network, or remove dual_stack")
 	}
