@@ -2,6 +2,7 @@ package command
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -21,6 +22,8 @@ import (
 // maxFollowedTasks limits the tasks whose output is streamed concurrently.
 const maxFollowedTasks = 100
 
+var errAllocLost = errors.New("the allocation was lost")
+
 func (a *app) jobLogs() *cobra.Command {
 	var selected instanceFlags
 	var req berthv1.LogsRequest
@@ -28,7 +31,8 @@ func (a *app) jobLogs() *cobra.Command {
 	cmd = a.Leaf("logs JOB [TASK]", "Print the output of a job's tasks",
 		"Prints the last 10 KiB of each task's standard output and standard error, to the corresponding stream. If several tasks are selected, "+
 			"each line starts with its instance and task. For a periodic or parameterized job, shows the latest run.\n"+
-			fmt.Sprintf("With -f, also streams instances that start later, up to %d tasks at a time, until the job finishes.", maxFollowedTasks),
+			fmt.Sprintf("With -f, also streams instances that start later, up to %d tasks at a time, until the job finishes. ", maxFollowedTasks)+
+			"From feature level 4, an interrupted stream continues where it stopped if its node is reachable again within 5 minutes.",
 		func(ctx context.Context, args []string) error {
 			if req.GetTailLines() < 0 {
 				return problem.New(problem.Invalid, "-tail", "the number of lines must not be negative")
@@ -95,7 +99,7 @@ type logStreams struct {
 	prefixed bool
 	onlyNew  bool // skip the existing output of tasks that have already started
 
-	started map[string]context.CancelFunc // by allocation ID and task
+	started map[string]context.CancelCauseFunc // by allocation ID and task
 	slots   chan struct{}
 	wg      sync.WaitGroup
 	writeMu sync.Mutex // serializes writes to Out and Err
@@ -118,7 +122,7 @@ func (a *app) newLogStreams(c *client.Client, job *berthv1.Job, selected *instan
 		}
 	}
 	return &logStreams{app: a, client: c, job: job, selected: selected, req: req, prefixed: tasks != 1,
-		started: map[string]context.CancelFunc{}, slots: make(chan struct{}, maxFollowedTasks)}
+		started: map[string]context.CancelCauseFunc{}, slots: make(chan struct{}, maxFollowedTasks)}
 }
 
 // print prints the current output of one task after another.
@@ -193,19 +197,21 @@ func (l *logStreams) start(ctx context.Context, allocs []*berthv1.Alloc, fromSta
 			if l.started[key] != nil {
 				continue
 			}
-			ctx, cancel := context.WithCancel(ctx)
+			ctx, cancel := context.WithCancelCause(ctx)
 			l.started[key] = cancel
 			l.wg.Go(func() { l.stream(ctx, alloc, task, fromStart) })
 		}
 	}
 }
 
-// cancelLost cancels the streams of lost allocations, whose agents will never close them.
+// cancelLost cancels the streams of lost allocations, whose agents will never close them. An allocation
+// that is stopped while its node is down counts as lost.
 func (l *logStreams) cancelLost(allocs []*berthv1.Alloc) {
 	for _, alloc := range allocs {
+		lost := alloc.GetStatus() == berthv1.Alloc_lost || alloc.GetStatus() == berthv1.Alloc_unknown && !alloc.Wanted()
 		for _, t := range alloc.GetTasks() {
-			if cancel := l.started[alloc.GetId()+"/"+t.GetTask()]; cancel != nil && alloc.GetStatus() == berthv1.Alloc_lost {
-				cancel()
+			if cancel := l.started[alloc.GetId()+"/"+t.GetTask()]; cancel != nil && lost {
+				cancel(errAllocLost)
 			}
 		}
 	}
@@ -249,7 +255,9 @@ func (l *logStreams) copy(ctx context.Context, alloc *berthv1.Alloc, task, strea
 		_, err := out.Write(f.GetData())
 		return err
 	})
-	if err != nil && ctx.Err() == nil {
+	if err != nil && errors.Is(context.Cause(ctx), errAllocLost) { // no failure: a replacement repeats the work
+		fmt.Fprintf(l.stderr(), "Warning: the %s of %s may be incomplete, because its node is down\n", stream, name)
+	} else if err != nil && ctx.Err() == nil {
 		l.failed.Store(true)
 		fmt.Fprintf(l.stderr(), "Warning: cannot read the %s of %s: %s\n", stream, name, ui.OneLine(problem.From(err).Error()))
 	}

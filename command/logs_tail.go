@@ -22,7 +22,7 @@ var errHasOutput = errors.New("the log is not empty")
 func readLogs(ctx context.Context, c *client.Client, req *berthv1.LogsRequest, onlyNew bool, each func(*berthv1.LogFrame) error) error {
 	each = withLogTimes(req, each)
 	if !onlyNew || req.GetFromStart() || req.GetTailLines() > 0 || req.GetTailBytes() > 0 {
-		return c.FollowLogs(ctx, req, each)
+		return resumeLogs(ctx, c.FollowLogs, req, each)
 	}
 	last := proto.CloneOf(req)
 	last.TailBytes, last.Follow = 1, false
@@ -41,7 +41,7 @@ func readLogs(ctx context.Context, c *client.Client, req *berthv1.LogsRequest, o
 		return err
 	}
 	last.Follow, last.FromStart = true, !skip
-	return c.FollowLogs(ctx, last, func(f *berthv1.LogFrame) error {
+	return resumeLogs(ctx, c.FollowLogs, last, func(f *berthv1.LogFrame) error {
 		if skip && len(f.GetData()) > 0 {
 			f.Data, skip = f.GetData()[1:], false
 		}

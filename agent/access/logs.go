@@ -20,6 +20,11 @@ import (
 // defaultTail is the number of trailing log bytes that are returned by default.
 const defaultTail = 10 << 10
 
+const noticeSkipped = "output was skipped: it was rotated away before it could be read"
+
+// errInterrupted ends a followed stream before its end. A normal result would look like the end.
+var errInterrupted error = problem.New(problem.Unavailable, "", "the agent's session has ended").WithRemedy("try again when the node is ready")
+
 // logReader concatenates the files of one stream, <task>.<stream>.<n>. A file stays open until its
 // successor exists, so no output is missed.
 type logReader struct {
@@ -31,6 +36,8 @@ type logReader struct {
 	out    *sender
 	buf    []byte
 	timing *logTiming // nil unless the request needs times
+	// cursors is set if frames have cursors.
+	cursors bool
 }
 
 func (s *Server) logs(ctx context.Context, req *berthv1.LogsRequest, out *sender) error {
@@ -63,7 +70,7 @@ func (s *Server) logs(ctx context.Context, req *berthv1.LogsRequest, out *sender
 	defer root.Close()
 	r := &logReader{root: root, prefix: path.Join(path.Base(info.Logs), task+"."+stream+"."), index: -1, out: out, buf: make([]byte, chunkSize), timing: timingOf(req)}
 	defer r.close()
-	if err := r.seek(req); err != nil {
+	if err := r.start(req); err != nil {
 		return err
 	}
 	for {
@@ -73,8 +80,11 @@ func (s *Server) logs(ctx context.Context, req *berthv1.LogsRequest, out *sender
 		if err := r.drain(); err != nil {
 			return err
 		}
-		if !req.GetFollow() || ended || !s.awaitGrowth(ctx, info.ID) && ctx.Err() != nil {
+		if !req.GetFollow() || ended {
 			return nil
+		}
+		if !s.awaitGrowth(ctx, info.ID) && ctx.Err() != nil {
+			return errInterrupted
 		}
 	}
 }
@@ -83,6 +93,9 @@ func (s *Server) logs(ctx context.Context, req *berthv1.LogsRequest, out *sender
 func (s *Server) waitForDir(ctx context.Context, alloc string) (*os.Root, error) {
 	for {
 		if !s.awaitGrowth(ctx, alloc) {
+			if ctx.Err() != nil {
+				return nil, errInterrupted
+			}
 			return s.openAlloc(alloc)
 		}
 		if root, err := s.openAlloc(alloc); !problem.Is(err, problem.NotFound) {
@@ -235,7 +248,7 @@ func (r *logReader) drain() error {
 			return err
 		}
 		if before >= 0 && all[i] != before+1 {
-			if err := r.sendNotice("output was skipped: it was rotated away before it could be read"); err != nil {
+			if err := r.sendNotice(noticeSkipped); err != nil {
 				return err
 			}
 		}
@@ -250,7 +263,7 @@ func (r *logReader) drainFile() error {
 		n, err := r.file.ReadAt(r.buf, r.offset)
 		if n > 0 {
 			frame := &berthv1.LogFrame{Data: r.buf[:n]}
-			if err := r.out.send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Log{Log: frame}}); err != nil {
+			if err := r.send(frame, r.offset+int64(n)); err != nil {
 				return err
 			}
 			r.offset += int64(n)
@@ -271,5 +284,5 @@ func (r *logReader) drainFile() error {
 }
 
 func (r *logReader) sendNotice(message string) error {
-	return r.out.send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Log{Log: &berthv1.LogFrame{Notice: message}}})
+	return r.send(&berthv1.LogFrame{Notice: message}, r.offset)
 }

@@ -99,7 +99,7 @@ func (r *logReader) sendRange(end int64, written time.Time) error {
 			return nil // truncated meanwhile
 		}
 		frame := &berthv1.LogFrame{Data: r.buf[:n], Time: at}
-		if err := r.out.send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Log{Log: frame}}); err != nil {
+		if err := r.send(frame, offset+int64(n)); err != nil {
 			return err
 		}
 		offset += int64(n)

@@ -43,7 +43,10 @@ type LogsRequest struct {
 	// all such lines are returned.
 	Since *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=since,proto3" json:"since,omitempty"`
 	// Set the time of each frame.
-	Timestamps    bool `protobuf:"varint,9,opt,name=timestamps,proto3" json:"timestamps,omitempty"`
+	Timestamps bool `protobuf:"varint,9,opt,name=timestamps,proto3" json:"timestamps,omitempty"`
+	// Continue after the frame with this cursor, instead of at the start or the tail. If it is present, even if empty,
+	// all frames have a cursor, and one without data marks the start. Agents below feature level 4 ignore it.
+	Cursor        *string `protobuf:"bytes,10,opt,name=cursor,proto3,oneof" json:"cursor,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -141,6 +144,13 @@ func (x *LogsRequest) GetTimestamps() bool {
 	return false
 }
 
+func (x *LogsRequest) GetCursor() string {
+	if x != nil && x.Cursor != nil {
+		return *x.Cursor
+	}
+	return ""
+}
+
 type LogFrame struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Data  []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
@@ -148,7 +158,9 @@ type LogFrame struct {
 	Notice string `protobuf:"bytes,2,opt,name=notice,proto3" json:"notice,omitempty"`
 	// With timestamps or since: when the lines that start in data were written, to within 10 ms. Absent if
 	// the time was not recorded.
-	Time          *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"`
+	Time *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"`
+	// If the request has a cursor: the opaque position after this frame.
+	Cursor        string `protobuf:"bytes,4,opt,name=cursor,proto3" json:"cursor,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -202,6 +214,13 @@ func (x *LogFrame) GetTime() *timestamppb.Timestamp {
 		return x.Time
 	}
 	return nil
+}
+
+func (x *LogFrame) GetCursor() string {
+	if x != nil {
+		return x.Cursor
+	}
+	return ""
 }
 
 // ExecFrame is one message of an exec session. The client's first frame is start.
@@ -2194,7 +2213,7 @@ var File_berth_v1_access_proto protoreflect.FileDescriptor
 
 const file_berth_v1_access_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/access.proto\x12\bberth.v1\x1a\x1aberth/v1/vm_snapshot.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9b\x02\n" +
+	"\x15berth/v1/access.proto\x12\bberth.v1\x1a\x1aberth/v1/vm_snapshot.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc3\x02\n" +
 	"\vLogsRequest\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x12\n" +
 	"\x04task\x18\x02 \x01(\tR\x04task\x12\x16\n" +
@@ -2209,11 +2228,15 @@ const file_berth_v1_access_proto_rawDesc = "" +
 	"\x05since\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x1e\n" +
 	"\n" +
 	"timestamps\x18\t \x01(\bR\n" +
-	"timestamps\"f\n" +
+	"timestamps\x12\x1b\n" +
+	"\x06cursor\x18\n" +
+	" \x01(\tH\x00R\x06cursor\x88\x01\x01B\t\n" +
+	"\a_cursor\"~\n" +
 	"\bLogFrame\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x16\n" +
 	"\x06notice\x18\x02 \x01(\tR\x06notice\x12.\n" +
-	"\x04time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\"\x8b\x02\n" +
+	"\x04time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x16\n" +
+	"\x06cursor\x18\x04 \x01(\tR\x06cursor\"\x8b\x02\n" +
 	"\tExecFrame\x12+\n" +
 	"\x05start\x18\x01 \x01(\v2\x13.berth.v1.ExecStartH\x00R\x05start\x12\x16\n" +
 	"\x05stdin\x18\x02 \x01(\fH\x00R\x05stdin\x12!\n" +
@@ -2430,6 +2453,7 @@ func file_berth_v1_access_proto_init() {
 		return
 	}
 	file_berth_v1_vm_snapshot_proto_init()
+	file_berth_v1_access_proto_msgTypes[0].OneofWrappers = []any{}
 	file_berth_v1_access_proto_msgTypes[2].OneofWrappers = []any{
 		(*ExecFrame_Start)(nil),
 		(*ExecFrame_Stdin)(nil),

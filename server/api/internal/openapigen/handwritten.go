@@ -84,6 +84,7 @@ func logsRoute() object {
 		parameter("query", "from_start", "Start at the oldest retained output.", "boolean"),
 		parameter("query", "since", "Only lines written at or after this time (RFC 3339).", "string"),
 		parameter("query", "timestamps", "Set the time of each frame.", "boolean"),
+		parameter("query", "cursor", "Continue after the frame with this cursor. Frames have cursors if the parameter is present, even if it is empty.", "string"),
 	}, bytesOrFrames("text/plain", "berth.v1.LogFrame"))
 }
 
