@@ -34,8 +34,12 @@ use_vm() {
 	berth vm delete -yes vm
 }
 
+# use_pack takes the hosts in turn. A host that pulled the pack's image only late in the run would seem to leak.
 use_pack() {
+	local host others=("h$((round % 3 + 1))" "h$(((round + 1) % 3 + 1))")
+	for host in "${others[@]}"; do admin berth node eligibility -disable "$host"; done
 	berth pack install redis cache -set size=128MiB
+	for host in "${others[@]}"; do admin berth node eligibility -enable "$host"; done
 	berth pack uninstall cache -delete-data -yes
 }
 
@@ -70,7 +74,7 @@ sample_disk() {
 	fi | wc -c | awk '{ print "ovsdb-KiB", int($1 / 1024) }'
 }
 
-# sample prints "DAEMON MEASURE VALUE" for all daemons.
+# sample prints "DAEMON MEASURE VALUE" for all daemons. The agents' state is added up, because it follows the placement.
 sample() {
 	local host role pid
 	rm -rf "$LAB/bundle"
@@ -86,7 +90,7 @@ sample() {
 				sample_disk "$LAB/$host/$role"
 			} | sed "s/^/$host-$role /"
 		done
-	done
+	done | awk '/-agent state-/ { state += $3; next } { print } END { print "agents state-KiB", state }'
 }
 
 # compare prints each measure's lowest value in each third of the run. It fails if the last exceeds the second by 10% and 5 units.
