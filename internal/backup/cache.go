@@ -6,15 +6,21 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 // A cache directory holds the checksums of disks, and a directory of restic's metadata for each namespace.
 
 const (
-	metadataPrefix = "restic-"
+	metadataPrefix = "berth-metadata-"
 	// cacheGrace keeps a namespace's metadata between the commands of one operation.
 	cacheGrace = 5 * time.Minute
 )
+
+// metadataName matches the directories of metadata. Those of feature level 3 are named after repository IDs.
+// The cache may be a link to a disk with other data.
+var metadataName = lazyregexp.New(`^(` + metadataPrefix + `[^.]+|[0-9a-f]{64})(\.old)*$`)
 
 // cacheUsers counts the restic processes that use each directory. restic can hang if its cache is removed.
 var cacheUsers = struct {
@@ -39,12 +45,11 @@ func (r *Repository) useCache() (dir string, release func()) {
 }
 
 // TrimCache removes restic's unused metadata from a cache directory, except that of the namespaces in keep.
-// This includes the directories of feature level 3, which are named after repository IDs.
 func TrimCache(cacheDir string, keep map[string]bool) {
 	entries, _ := os.ReadDir(cacheDir) // missing before the first backup
 	for _, e := range entries {
 		dir := filepath.Join(cacheDir, e.Name())
-		if e.IsDir() && e.Name() != sumsDir && !keep[strings.TrimPrefix(e.Name(), metadataPrefix)] && renameUnused(dir, dir+".old") {
+		if e.IsDir() && metadataName.MatchString(e.Name()) && !keep[strings.TrimPrefix(e.Name(), metadataPrefix)] && renameUnused(dir, dir+".old") {
 			_ = os.RemoveAll(dir + ".old") // the next call finds any remainder
 		}
 	}
