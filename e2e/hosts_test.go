@@ -3,6 +3,7 @@ package e2e
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -71,12 +72,28 @@ func TestStandbyGuest(t *testing.T) {
 	}
 }
 
+// tscOption returns the kernel option that states the rate of an emulated x86 guest's TSC, which is the host's.
+// A guest that calibrates it on a busy host can run its clock many times too fast.
+func tscOption(t *testing.T) string {
+	cpuinfo, err := os.ReadFile("/proc/cpuinfo")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(cpuinfo)) {
+		var bogomips float64 // twice the rate in MHz; unlike "cpu MHz", it ignores frequency scaling
+		if _, err := fmt.Sscanf(line, "bogomips : %f", &bogomips); err == nil {
+			return fmt.Sprintf("tsc_early_khz=%.0f", bogomips*500)
+		}
+	}
+	return "" // not an x86 host
+}
+
 // runHost boots a guest that runs a script from testdata/hosts.
 func runHost(t *testing.T, g *guest.Guest, binary, script, qemu string) {
 	g = g.WithFiles(t, map[string]string{"bin/berth": binary, "host.sh": "testdata/hosts/host.sh", "test.sh": "testdata/hosts/" + script})
 	// The timer options keep the guest running if calibration fails on a busy host.
 	// pivot_root, which the exec driver needs, does not work on the initramfs mount itself.
-	cmdline := "intel_iommu=on nohz=off highres=off panic=-1 " + g.Cmdline("mount -o rbind / /mnt", "cd /mnt", "mount -o move . /", "exec chroot . sh /host.sh")
+	cmdline := tscOption(t) + " intel_iommu=on nohz=off highres=off panic=-1 " + g.Cmdline("mount -o rbind / /mnt", "cd /mnt", "mount -o move . /", "exec chroot . sh /host.sh")
 	args := append(strings.Fields(qemu), "-accel", "tcg", "-nodefaults", "-display", "none", "-serial", "stdio", "-no-reboot",
 		"-kernel", g.Kernel, "-initrd", g.Initrd, "-append", cmdline)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Minute)
