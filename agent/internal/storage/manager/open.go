@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -160,6 +161,9 @@ func (m *Manager) join(ctx context.Context, v *volume, c Claim) (*attachment, er
 		a = m.newAttachment(v, a.name(), v.key, a.Use)
 		a.Users = map[string]Claim{}
 	}
+	if err := a.checkOtherNames(c); err != nil {
+		return nil, err
+	}
 	_, known := a.Users[c.Alloc]
 	a.Users[c.Alloc], a.Unreported = c, a.Unreported || !known && len(a.Clients) > 0
 	if a.Ready {
@@ -169,6 +173,18 @@ func (m *Manager) join(ctx context.Context, v *volume, c Claim) (*attachment, er
 		return nil, errors.Join(err, a.cleanup(ctx))
 	}
 	return a, nil
+}
+
+// checkOtherNames refuses a claim that conflicts with a writer that knows the volume by another name, as after
+// the restore of a cluster snapshot that predates a rename. The volume hook compares the claims of one name.
+func (a *attachment) checkOtherNames(c Claim) error {
+	for alloc, held := range a.Users {
+		modes := []string{c.Access, held.Access}
+		if alloc != c.Alloc && held.Name != c.Name && slices.Contains(modes, berthv1.AccessSingleWriter) && !slices.Contains(modes, berthv1.AccessReadOnly) {
+			return problem.New(problem.Unavailable, BusyField, "waiting for allocation %s to release the volume, which it opened as %q", alloc, held.Name)
+		}
+	}
+	return nil
 }
 
 // choose returns the existing or new attachment for a claim. A node mounts a filesystem once, for
