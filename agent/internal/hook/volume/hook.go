@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/berthd/berth/agent/internal/hook"
+	"github.com/berthd/berth/agent/internal/storage/manager"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -97,9 +98,7 @@ func (m *Manager) claim(alloc string, claims []*berthv1.VolumeGrant) error {
 }
 
 func conflict(a, b *berthv1.VolumeGrant) bool {
-	modes := []string{a.GetAccess(), b.GetAccess()}
-	return a.GetNamespace() == b.GetNamespace() && a.GetName() == b.GetName() &&
-		slices.Contains(modes, berthv1.AccessSingleWriter) && !slices.Contains(modes, berthv1.AccessReadOnly)
+	return a.GetNamespace() == b.GetNamespace() && a.GetName() == b.GetName() && manager.AccessConflicts(a.GetAccess(), b.GetAccess())
 }
 
 // holder returns an allocation other than except that has a matching claim, or "". m.mu must be held.

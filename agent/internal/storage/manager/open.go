@@ -47,6 +47,12 @@ type Claim struct {
 	Fail func(reason string) `json:"-"`
 }
 
+// AccessConflicts reports whether two allocations with these access modes cannot use one volume together.
+func AccessConflicts(a, b string) bool {
+	modes := []string{a, b}
+	return slices.Contains(modes, berthv1.AccessSingleWriter) && !slices.Contains(modes, berthv1.AccessReadOnly)
+}
+
 // Opened is a volume that an allocation can use. Exactly one field is set.
 type Opened struct {
 	// Dir is the root of a filesystem.
@@ -179,8 +185,7 @@ func (m *Manager) join(ctx context.Context, v *volume, c Claim) (*attachment, er
 // the restore of a cluster snapshot that predates a rename. The volume hook compares the claims of one name.
 func (a *attachment) checkOtherNames(c Claim) error {
 	for alloc, held := range a.Users {
-		modes := []string{c.Access, held.Access}
-		if alloc != c.Alloc && held.Name != c.Name && slices.Contains(modes, berthv1.AccessSingleWriter) && !slices.Contains(modes, berthv1.AccessReadOnly) {
+		if alloc != c.Alloc && held.Name != c.Name && AccessConflicts(c.Access, held.Access) {
 			return problem.New(problem.Unavailable, BusyField, "waiting for allocation %s to release the volume, which it opened as %q", alloc, held.Name)
 		}
 	}
