@@ -167,7 +167,7 @@ func (m *Manager) join(ctx context.Context, v *volume, c Claim) (*attachment, er
 		a = m.newAttachment(v, a.name(), v.key, a.Use)
 		a.Users = map[string]Claim{}
 	}
-	if err := a.checkOtherNames(c); err != nil {
+	if err := a.checkWriters(c); err != nil {
 		return nil, err
 	}
 	_, known := a.Users[c.Alloc]
@@ -181,11 +181,11 @@ func (m *Manager) join(ctx context.Context, v *volume, c Claim) (*attachment, er
 	return a, nil
 }
 
-// checkOtherNames refuses a claim that conflicts with a writer that knows the volume by another name, as after
-// the restore of a cluster snapshot that predates a rename. The volume hook compares the claims of one name.
-func (a *attachment) checkOtherNames(c Claim) error {
+// checkWriters refuses a claim that conflicts with a user of the attachment. The volume hook compares only current
+// grants, by name. A restored cluster snapshot can undo a rename, or the grant of a disk that a VM still has open.
+func (a *attachment) checkWriters(c Claim) error {
 	for alloc, held := range a.Users {
-		if alloc != c.Alloc && held.Name != c.Name && AccessConflicts(c.Access, held.Access) {
+		if alloc != c.Alloc && AccessConflicts(c.Access, held.Access) {
 			return problem.New(problem.Unavailable, BusyField, "waiting for allocation %s to release the volume, which it opened as %q", alloc, held.Name)
 		}
 	}

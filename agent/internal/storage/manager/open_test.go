@@ -40,3 +40,18 @@ func TestRenamedVolumeHasOneWriter(t *testing.T) {
 		n.Release("restored")
 	}
 }
+
+// A restored cluster snapshot gives a disk to another allocation before a VM has unplugged it.
+func TestDiskHasOneWriterUntilUnplugged(t *testing.T) {
+	servers := &storagetest.Servers{}
+	n, v := storagetest.NewNode(t, servers, nil), servers.Volume(localPool(t.TempDir()), &berthv1.VolumeSpec{SizeMib: 8, Content: "disk"})
+	n.Do(berthv1.VolumeOrder_create, v, "")
+	n.Use(storagetest.Claim("vm", v))
+	_, err := n.Open(t.Context(), storagetest.Claim("restored", v))
+	wantError(t, err, problem.Unavailable, "waiting for allocation vm")
+	if err := n.CloseDetached(t.Context(), "vm", nil); err != nil {
+		t.Fatal(err)
+	}
+	n.Use(storagetest.Claim("restored", v))
+	n.Release("restored")
+}
