@@ -7,6 +7,7 @@
 #   put NAME NUMBER             stores a record, and succeeds only if that was acknowledged
 #   records NAME                prints the stored numbers
 #   back_up NAME                optional; the default copies a member's volume to the backup target
+#   flush NAME                  optional; precedes that copy, if the pack's manual says that it can lack the newest writes
 #   partitioned                 set if a restore needs a backup of each member
 #   metric                      optional; a regular expression for a line that the service NAME-metrics serves
 #   unusual_password            optional; a value for the variable with characters that need quoting
@@ -37,7 +38,11 @@ step_special() { fail 'the adapter must define step_special, or give a reason in
 put_bulk() { put_next "$1" && echo "$record $(now)" >>"$LAB/acknowledged"; }
 prepare() { :; }
 restored_members() { if [ -n "${partitioned:-}" ]; then echo "$members"; else echo 1; fi; }
-back_up() { for i in $(seq 0 $(($(restored_members) - 1))); do show berth backup create "volume/$1-$volume-$i"; done; }
+back_up() {
+	until_true flush "$1"
+	for i in $(seq 0 $(($(restored_members) - 1))); do show berth backup create "volume/$1-$volume-$i"; done
+}
+flush() { :; }
 password() { cat "$LAB/$1.password"; }
 endpoint() { echo "$1$service.$BERTH_NAMESPACE.berth"; }
 source_of_pack() { echo "${PACK_SOURCE:-$pack}"; }

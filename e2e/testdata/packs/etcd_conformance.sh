@@ -12,6 +12,9 @@ put() { ctl "$1" put "record/$2" x; }
 put_bulk() { ctl "$1" put "bulk/$RANDOM" "$(printf %0100000d 0)"; }
 records() { ctl "$1" get --prefix --keys-only record/ | sed -n 's|^record/||p'; }
 
+# A restore reads the database, which lags behind the log. The read waits until the member is current, and the snapshot forces a commit.
+flush() { berth alloc exec "$(member_alloc "$1" 0)" sh -ec '. /local/lib.sh; ctl 0 get health; ctl 0 snapshot save /tmp/snapshot; rm /tmp/snapshot'; }
+
 step_special() {
 	note 'A password that etcdctl would truncate does not lock the members out'
 	berth var put db/password value='two words'

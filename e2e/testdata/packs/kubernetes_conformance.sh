@@ -31,6 +31,14 @@ ctl() { client /local/kubectl --kubeconfig "/local/$1.kubeconfig" --cache-dir /t
 put() { ctl "$1" create secret generic "record-$2" --from-literal number="$2"; }
 records() { ctl "$1" get secrets -o 'go-template={{range .items}}{{base64decode .data.number}}{{"\n"}}{{end}}'; }
 
+# See etcd_conformance.sh.
+flush() {
+	# shellcheck disable=SC2016 # expanded in the member
+	berth alloc exec "$(member_alloc "$1" 0)" sh -ec 'cd /secrets
+		export ETCDCTL_CACERT=etcd-ca.crt ETCDCTL_CERT=member.crt ETCDCTL_KEY=member.key ETCDCTL_ENDPOINTS=https://$NAME:$BERTH_PORT_CLIENT
+		etcdctl get health; etcdctl snapshot save /tmp/snapshot; rm /tmp/snapshot'
+}
+
 step_write() {
 	intact db
 	refused 401 client curl -fsSk -H 'Authorization: Bearer wrong' "https://$(endpoint db):6443/api/v1/secrets"
