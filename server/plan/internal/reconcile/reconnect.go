@@ -87,7 +87,9 @@ func (r *reconciler) keepsOld(g *group, old, successor *berthv1.Alloc) bool {
 		return false
 	}
 	current := old.GetJobVersion() == successor.GetJobVersion() || r.updatesWithoutDisruption(g, old)
-	return current && (works(old) || !works(successor))
+	// A deployment or a drain may already have stopped another instance because the successor is healthy.
+	losesHealth := successor.GetHealth() == berthv1.Alloc_healthy && old.GetHealth() != berthv1.Alloc_healthy
+	return current && (works(old) && !losesHealth || !works(successor))
 }
 
 // works reports whether an allocation is running, is not unhealthy and has no task that is waiting
