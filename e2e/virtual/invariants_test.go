@@ -129,7 +129,9 @@ func (v *invariants) checkBudget(view *state.View) {
 	}
 	v.wanted = wanted
 	for index, at := range lost {
-		available[index] = available[index] || at > took // lost to a fault only after the stop
+		if at > took { // lost to a fault only after the stop
+			available[index] = true
+		}
 	}
 	if len(available) < v.count-v.budget && (took > 0 || v.grace == 0) {
 		v.k.c.t.Fatalf("revision %d: %d of %d instances of %s are serving, with a budget of %d:\n%s", view.Revision(), len(available), v.count, v.job, v.budget, v.k.c.describe())
