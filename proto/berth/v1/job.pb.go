@@ -3251,7 +3251,7 @@ type DisconnectPolicy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// How long a node may be down before its allocations are lost. 0: immediately. If unset, an
 	// outage of up to 60 s restarts nothing: only services get a replacement during the wait, and
-	// a running original is kept when its node returns.
+	// a healthy original is kept when its node returns.
 	LostAfter *durationpb.Duration `protobuf:"bytes,1,opt,name=lost_after,json=lostAfter,proto3" json:"lost_after,omitempty"`
 	// The agent stops the allocation after this long without contact to a server. 0: never.
 	StopAfter *durationpb.Duration `protobuf:"bytes,2,opt,name=stop_after,json=stopAfter,proto3" json:"stop_after,omitempty"`
