@@ -15,6 +15,9 @@ host=$(member_host orders "$member")
 on_primary() { berth alloc exec -task postgres "$primary" "$@"; }
 copies() { prints "^$1\$" on_primary psql -qAt -c 'select count(*) from pg_stat_progress_basebackup'; }
 
+say "PostgreSQL's own connections do not use the pack's service file"
+prints '^none$' on_primary psql -qAt -c "create temp table t (v text); copy t from program 'printenv PGSERVICEFILE || echo none'; table t"
+
 say 'Start a copy, which waits for a checkpoint'
 checkpointer=$(on_primary psql -qAt -c "select pid from pg_stat_activity where backend_type = 'checkpointer'")
 on_primary sh -c "kill -STOP $checkpointer"

@@ -184,9 +184,6 @@ def main() -> None:
     # A WAL sender that blocks on a dead replica keeps its slot, and the checkpointer then removes no WAL. The replica
     # requests the timeout for its own connection, because it would also disconnect applications that read slowly.
     os.environ["PGOPTIONS"] = "-c tcp_user_timeout=8000"
-    # pg_basebackup and pg_rewind would wait for two hours on a lost connection. libpq has no variables for keepalives.
-    (RUN / "service.conf").write_text("[member]\nkeepalives_idle=30\nkeepalives_interval=10\nkeepalives_count=3\n")
-    os.environ |= {"PGSERVICEFILE": str(RUN / "service.conf"), "PGSERVICE": "member"}
     command = ["python3", "/local/run_patroni.py"] if patroni_version().startswith(("3.0.2", "4.0.")) else ["patroni"]  # Debian's versions
     os.execvp(command[0], [*command, str(RUN / "patroni.yml")])
 

@@ -1,4 +1,4 @@
-"""Run Patroni, with fixes for a former primary that returns.
+"""Run Patroni, with fixes for a former primary that returns and for lost connections.
 
 After its lease has expired, Patroni 3.0.2 overwrites the lock if its cache still names it as the holder. The cache of a
 partitioned member does, so a former primary can take the lock from its successor, and promote itself without the newer commits.
@@ -6,17 +6,20 @@ partitioned member does, so a former primary can take the lock from its successo
 
 import json
 import logging
+from pathlib import Path
 from typing import Any
 
 from patroni.__main__ import main
 from patroni.dcs import ReturnFalseException
 from patroni.dcs.etcd3 import Etcd3, base64_decode, base64_encode
+from patroni.postgresql.config import ConfigHandler
 from patroni.postgresql.connection import get_connection_cursor
 from patroni.postgresql.rewind import Rewind
 from patroni.psycopg import Error
 from patroni.version import __version__
 
 pg_rewind = Rewind.pg_rewind
+write_pgpass = ConfigHandler.write_pgpass
 
 
 def renew_lock(dcs: Any, retry: Any) -> bool:
@@ -63,6 +66,18 @@ def rewind_and_commit(rewind: Any, primary: dict[str, Any]) -> bool:
     return True
 
 
+def client_environment(config: Any, record: dict[str, Any]) -> dict[str, str]:
+    """Give pg_basebackup and pg_rewind keepalives, or they wait for two hours on a lost connection.
+
+    libpq has no variables for keepalives. PostgreSQL must not inherit the service file, which would hide the user's from dblink.
+    """
+    services = Path("/run/postgresql/service.conf")
+    if not services.exists():
+        services.write_text("[member]\nkeepalives_idle=30\nkeepalives_interval=10\nkeepalives_count=3\n")
+    return {**write_pgpass(config, record), "PGSERVICEFILE": str(services), "PGSERVICE": "member"}
+
+
+ConfigHandler.write_pgpass = client_environment
 Rewind.pg_rewind = rewind_and_commit
 if __version__ == "3.0.2":  # 3.0.3 no longer overwrites the lock, and changes this method's signature
     Etcd3._update_leader = update_leader
