@@ -15,19 +15,19 @@ host=$(member_host orders "$member")
 on_primary() { berth alloc exec -task postgres "$primary" "$@"; }
 copies() { prints "^$1\$" on_primary psql -qAt -c 'select count(*) from pg_stat_progress_basebackup'; }
 
-say "PostgreSQL's own connections do not use the pack's service file"
-prints '^none$' on_primary psql -qAt -c "create temp table t (v text); copy t from program 'printenv PGSERVICEFILE || echo none'; table t"
-
 say 'Start a copy, which waits for a checkpoint'
 checkpointer=$(on_primary psql -qAt -c "select pid from pg_stat_activity where backend_type = 'checkpointer'")
 on_primary sh -c "kill -STOP $checkpointer"
 show berth pack run orders reinit -member "$member" -yes
 until_true copies 1
 
-say "Cut off the replica's host until the primary abandons the copy"
+say "Partition the replica's host until the primary abandons the copy"
 isolate "$host"
 until_true on_primary sh -c "kill -CONT $checkpointer"
 until_true copies 0
 rejoin "$host"
 output_of replicating 2
+
+say "PostgreSQL does not inherit the copy's service file"
+until_true berth alloc exec -task postgres "$(member_alloc orders "$member")" psql -c "copy (select where false) to program '! printenv PGSERVICEFILE'"
 say 'Done'

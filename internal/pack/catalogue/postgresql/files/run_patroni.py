@@ -73,7 +73,7 @@ def client_environment(config: Any, record: dict[str, Any]) -> dict[str, str]:
     """
     services = Path("/run/postgresql/service.conf")
     if not services.exists():
-        services.write_text("[member]\nkeepalives_idle=30\nkeepalives_interval=10\nkeepalives_count=3\n")
+        services.write_text("[member]\nkeepalives_idle=30\nkeepalives_interval=10\nkeepalives_count=3\ntcp_user_timeout=60000\n")
     return {**write_pgpass(config, record), "PGSERVICEFILE": str(services), "PGSERVICE": "member"}
 
 
