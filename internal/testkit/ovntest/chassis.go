@@ -95,6 +95,9 @@ func (c *Chassis) restartAborted() {
 	if aborts := strings.Count(string(log), "CT_CONN_TYPE_DEFAULT failed"); aborts > c.aborts {
 		c.aborts = aborts
 		err := c.Namespace.Do(func() error { return d.Start(t.Context()) })
+		if err == nil {
+			_, err = c.AvoidStaleFlows(t.Context())
+		}
 		t.Log("restarted ovs-vswitchd after it aborted; error:", err)
 	}
 }

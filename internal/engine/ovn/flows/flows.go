@@ -33,10 +33,10 @@ type Follower struct {
 
 	// version identifies the flows that the last complete pass has seen.
 	version string
-	// known are the NAT rules that may have connections. unsaved is set while their file is out of date.
+	// known are the translations that may have connections. unsaved is set while their file is out of date.
 	known   []translation
 	unsaved bool
-	// leaving are the NAT rules that the last pass has missed.
+	// leaving are the sorted translations that the last pass has missed.
 	leaving []translation
 	// balanced are the UDP load balancers of the last pass, and bypassing the connections that predate the new ones.
 	balanced  map[string]bool
@@ -61,9 +61,10 @@ func (f *Follower) Sync(ctx context.Context) error {
 		if f.Switch.Netdev && !slices.ContainsFunc(all, func(c flow) bool { return c.cookie&ownMask == ownCookie }) {
 			f.balanced = map[string]bool{} // without the copies, fragments have bypassed every load balancer
 		}
-		err = errors.Join(f.flushConnections(ctx, translations(all)), f.installCopies(ctx, all), f.flushBypassing(ctx, all))
+		err = f.installCopies(ctx, all)
+		err = errors.Join(err, f.flushConnections(ctx, translations(all, f.Switch.Netdev), err != nil), f.flushBypassing(ctx, all))
 	}
-	if err == nil {
+	if f.version = ""; err == nil {
 		f.version = version
 	}
 	return err
@@ -85,25 +86,24 @@ func (f *Follower) dump(ctx context.Context) (string, error) {
 	return strings.Join(parts, "\n"), nil
 }
 
-// flushConnections removes the connections of the rules that two passes have missed. Until the second, the
-// datapath's cache may still apply a rule. The rules are stored, because they also change while no agent runs.
-func (f *Follower) flushConnections(ctx context.Context, current []translation) error {
+// flushConnections removes the connections of the translations that two passes have missed. Until the second, the
+// datapath's cache may still apply them. They are stored, because they also change while no agent runs.
+// A pass with outdated copies does not count for backends, because a copy may still select them.
+func (f *Follower) flushConnections(ctx context.Context, current []translation, outdatedCopies bool) error {
 	file := filepath.Join(f.Dir, "nat.json")
 	if !f.unsaved {
 		data, _ := os.ReadFile(file)
 		f.known = nil
 		_ = json.Unmarshal(data, &f.known) // a missing or damaged file is replaced below
 	}
-	var leaving []translation
-	for _, t := range removed(f.known, current) {
-		if !slices.Contains(f.leaving, t) {
-			leaving = append(leaving, t)
-		} else if err := f.flush(ctx, t); err != nil {
-			return fmt.Errorf("removing the connections of a former NAT rule, which needs Open vSwitch 3.1: %w", err)
-		}
+	missed := removed(f.known, current)
+	slices.SortFunc(missed, translation.compare)
+	due, leaving := partition(missed, f.leaving, outdatedCopies)
+	if err := f.flush(ctx, due); err != nil {
+		return fmt.Errorf("removing the connections of a former NAT rule or backend, which needs Open vSwitch 3.1: %w", err)
 	}
 	f.leaving = leaving
-	if current = append(current, leaving...); !f.unsaved && slices.Equal(current, f.known) {
+	if current = append(current, removed(missed, due)...); !f.unsaved && slices.Equal(current, f.known) {
 		return nil
 	}
 	data, err := json.Marshal(current)
@@ -115,17 +115,19 @@ func (f *Follower) flushConnections(ctx context.Context, current []translation) 
 	return err
 }
 
-// flush removes the connections of a rule. The userspace datapath's cache could create them again, and
+// flush removes the connections of sorted translations. The userspace datapath's cache could create them again, and
 // deleting while it iterates may skip some.
-func (f *Follower) flush(ctx context.Context, t translation) error {
-	if f.Switch.Netdev {
+func (f *Follower) flush(ctx context.Context, rules []translation) error {
+	if f.Switch.Netdev && len(rules) > 0 {
 		if _, err := f.Switch.Forwarder().Control(ctx, "revalidator/purge"); err != nil {
 			return err
 		}
 	}
-	for range 2 {
-		if _, err := f.ofctl(ctx, "ct-flush", t.Original, t.Reply); err != nil {
-			return err
+	for _, s := range selectors(rules) {
+		for range 2 {
+			if _, err := f.ofctl(ctx, "ct-flush", s[0], s[1]); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

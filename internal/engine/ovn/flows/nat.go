@@ -12,13 +12,20 @@ import (
 	"github.com/berthd/berth/internal/lazyregexp"
 )
 
-// A tracked connection keeps its translation for as long as it has packets. OVN removes the connections of
-// a load balancer's former backend, but not those of a former NAT rule.
+// A tracked connection keeps its translation for as long as it has packets. OVN does not remove the connections
+// of a former NAT rule. It removes those of a load balancer's former backend, but an outdated copy for
+// fragments can create them again.
 
-// translation selects the connections of a NAT rule, by the arguments of "ovs-ofctl ct-flush".
+// translation is a NAT rule or a UDP backend.
 type translation struct {
+	// Original and Reply select its connections by address, as arguments of "ovs-ofctl ct-flush".
 	Original string `json:"original"`
 	Reply    string `json:"reply"`
+
+	// Only a backend has ports and the cookie of a load balancer, which distinguishes tenants with the same addresses.
+	Balancer uint64 `json:"balancer,omitempty"`
+	Port     string `json:"port,omitempty"`
+	To       string `json:"to,omitempty"`
 }
 
 var natAction = lazyregexp.New(`ct\(commit,[^()]*nat\((src|dst)=\[?([0-9a-f.:]+)\]?\)`)
@@ -45,10 +52,37 @@ func translationOf(f flow) (translation, bool) {
 	return t, from != ""
 }
 
-// translations returns the sorted NAT rules of a bridge.
-func translations(all []flow) (rules []translation) {
+var hairpinAction = lazyregexp.New(`,learn\(.*,ip(?:v6)?_dst=([0-9a-f.:]+),`)
+
+// backendOf returns the UDP backend of a hairpin flow. OVN has one for each port and backend of a switch's load
+// balancers. The groups also name the backends, but dumping a large group can abort ovs-vswitchd.
+func backendOf(f flow) (translation, bool) {
+	port, _, _ := strings.Cut(f.value(originalPort), "/") // the copies do not match on it
+	if port == "" || !f.isUDP() {
+		return translation{}, false
+	}
+	found := hairpinAction.FindStringSubmatch(f.actions)
+	if found == nil {
+		return translation{}, false
+	}
+	family := "nw_"
+	if strings.Contains(found[1], ":") {
+		family = "ipv6_"
+	}
+	return translation{
+		Original: "ct_nw_proto=17,ct_" + family + "dst=" + found[1], Reply: "ct_" + family + "src=" + f.value(family+"src"),
+		Balancer: f.cookie, Port: port, To: f.value("tp_dst"),
+	}, true
+}
+
+// translations returns the sorted NAT rules of a bridge. On the userspace datapath, it includes the UDP backends.
+func translations(all []flow, netdev bool) (rules []translation) {
 	for _, f := range all {
-		if t, ok := translationOf(f); ok {
+		t, ok := translationOf(f)
+		if !ok && netdev {
+			t, ok = backendOf(f)
+		}
+		if ok {
 			rules = append(rules, t)
 		}
 	}
@@ -57,7 +91,28 @@ func translations(all []flow) (rules []translation) {
 }
 
 func (t translation) compare(other translation) int {
-	return cmp.Or(strings.Compare(t.Original, other.Original), strings.Compare(t.Reply, other.Reply))
+	return cmp.Or(strings.Compare(t.Original, other.Original), strings.Compare(t.Reply, other.Reply),
+		cmp.Compare(t.Balancer, other.Balancer), strings.Compare(t.Port, other.Port), strings.Compare(t.To, other.To))
+}
+
+// maxPortSelectors is the maximum number of separate flushes for a pair of addresses, because each scans all
+// connections. Above it, one flush covers all their ports.
+const maxPortSelectors = 16
+
+// selectors returns the arguments of each "ovs-ofctl ct-flush" that the translations need.
+func selectors(rules []translation) (all [][2]string) {
+	ports := map[[2]string]int{}
+	for _, t := range rules {
+		ports[[2]string{t.Original, t.Reply}]++
+	}
+	for _, t := range rules {
+		s := [2]string{t.Original, t.Reply}
+		if t.Port != "" && ports[s] <= maxPortSelectors {
+			s = [2]string{t.Original + ",ct_tp_dst=" + t.Port, t.Reply + ",ct_tp_src=" + t.To}
+		}
+		all = append(all, s)
+	}
+	return slices.Compact(all)
 }
 
 // removed returns the rules that are not among the sorted current ones.
@@ -66,6 +121,14 @@ func removed(rules, current []translation) []translation {
 		_, found := slices.BinarySearchFunc(current, t, translation.compare)
 		return found
 	})
+}
+
+// partition returns the missed translations that are due for a flush, and those that the next pass may flush.
+// before is the second result of the previous pass. All lists are sorted.
+func partition(missed, before []translation, skipBackends bool) (due, leaving []translation) {
+	missed = slices.DeleteFunc(slices.Clone(missed), func(t translation) bool { return skipBackends && t.Port != "" })
+	leaving = removed(missed, before)
+	return removed(missed, leaving), leaving
 }
 
 // bypass selects the untranslated UDP flows from one port to a load balancer's address. Tenants share addresses,

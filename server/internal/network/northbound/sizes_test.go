@@ -62,6 +62,45 @@ func TestLargeDatagramsFollowTheirBackend(t *testing.T) {
 	}
 }
 
+// When two ports exchange their backends, OVN keeps both groups. Datagrams arrive after it has removed the old
+// connections, and before the copies for fragments are updated.
+func TestBusyFlowsFollowTheirBackend(t *testing.T) {
+	f := newLab(t)
+	f.set("", "public", publicNetwork(0))
+	out := f.outside(0, "outside", "203.0.113.1/24")
+	f.set("a", "shop", overlay("public", "10.1.0.0/24", "fd00:1::/120"))
+	f.set("a", "udp", allowing([]string{"82/udp"}))
+	client := f.run("a", "client", "n2", on("shop"), "10.1.0.9/24", "fd00:1::9/120")
+	backends := []*workload{
+		f.run("a", "first", "n1", on("shop", "udp"), "10.1.0.3/24", "fd00:1::3/120"),
+		f.run("a", "second", "n1", on("shop", "udp"), "10.1.0.4/24", "fd00:1::4/120"),
+	}
+	f.set("a", "web", &berthv1.VirtualIP{Network: "shop", Ports: []string{"53/udp"}})
+	f.wantVirtual("web", "10.1.0.254 fd00:1::ff")
+	f.set("a", "other", &berthv1.VirtualIP{Network: "shop", Ports: []string{"53/udp"}})
+	var probes []probe
+	for _, p := range []probe{{from: out, to: "203.0.113.51"}, {from: client.netns, to: "10.1.0.254"}, {from: client.netns, to: "fd00:1::ff"}} {
+		for _, p.size = range []int{1, 4000} {
+			p.port, p.comment = "53/udp", fmt.Sprint(p.size, " bytes")
+			p.flow = f.flow(p)
+			probes = append(probes, p)
+		}
+	}
+	for i := range 4 {
+		active, other := backends[i%2], backends[1-i%2]
+		f.register(active, "web", 82, true)
+		f.register(other, "other", 82, true)
+		f.set("a", "forward", &berthv1.FloatingIP{ExternalNetwork: "public", Address: "203.0.113.51", Forwards: []*berthv1.PortForward{
+			{Port: "53/udp", To: 82, Target: active.instance()}, {Port: "54/udp", To: 82, Target: other.instance()},
+		}})
+		for j := range probes {
+			probes[j].want = active.name
+		}
+		f.expect(probes...)
+		f.expect(probes...) // the first right answer was not an exception
+	}
+}
+
 func TestRoutingToSmallerMTU(t *testing.T) {
 	f := newLab(t)
 	f.set("a", "wide", overlay("", "10.1.0.0/24"))
