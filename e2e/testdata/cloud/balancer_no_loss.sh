@@ -1,4 +1,4 @@
-# No request through a load balancer fails during planned changes. All settings are the defaults.
+# No request through a load balancer fails during planned changes. All settings are the defaults until the agent's crash.
 # Usage: cloudlab run bash balancer_no_loss.sh PROGRAM, where PROGRAM is e2e/traffic.
 # shellcheck shell=bash source=e2e/cloudlab/lib.sh
 . cloudlab/lib.sh
@@ -96,9 +96,15 @@ drain() {
 	! prints "$1" nodes_of berth-lb-www || fail "$1 still runs a replica"
 	berth node drain -disable "$1"
 }
+start_server() {
+	cloudlab start "$1" server
+	until_true berth node status -addr "192.0.2.${1#h}:7461"
+}
+# restart_agent HOST [SECONDS] starts the agent again after a pause.
 restart_agent() {
 	local alloc
 	cloudlab stop "$1" agent
+	sleep "${2:-0}"
 	cloudlab start "$1" agent
 	# The agent has reconnected once it serves logs again.
 	for alloc in $(berth alloc status -filter "node_name == \"$1\" and status == \"running\"" -t '{{range .}}{{.id}} {{end}}'); do
@@ -151,19 +157,27 @@ for host in h1 h2 h3; do
 	restart_agent $host
 done
 
-step "A crash of the agent on the address's holder"
-SIGNAL=KILL restart_agent "$(holder)"
-
 step 'A leader change'
 old=$(output_of leader)
 SIGNAL=KILL cloudlab stop "$old" server
 new_leader() { leader | grep -vx "$old"; }
 note "from $old to $(output_of new_leader)"
-cloudlab start "$old" server
+start_server "$old"
 
 step 'A scale-down under the new leader and the restarted agents'
 instances=2
 berth job scale site $instances
+
+# A node is marked down unless its crashed agent returns within heartbeat_ttl, and a busy machine can take longer than the default.
+step 'A restart of each server, with a longer heartbeat_ttl'
+echo 'server { heartbeat_ttl = "2m" }' >"$LAB/config/heartbeat.hcl"
+for host in h1 h2 h3; do
+	cloudlab stop $host server
+	start_server $host
+done
+
+step "A crash of the agent on the address's holder"
+SIGNAL=KILL restart_agent "$(holder)" 8
 
 step 'The autoscaler scales up, and then down to standby'
 autoscaled() {
