@@ -62,3 +62,10 @@ func TestReleaseSoak(t *testing.T) {
 	releaseInputs(t)
 	runPackTest(t, "testdata/release/soak.sh")
 }
+
+// TestReleaseAtLimits checks that logs and databases stay within their limits during the same churn. The writes that
+// fill them also raise the servers' memory use, which would hide a small leak from TestReleaseSoak.
+func TestReleaseAtLimits(t *testing.T) {
+	releaseInputs(t)
+	runPackTest(t, "testdata/release/soak.sh", "SOAK_AT_LIMITS=1", "BERTH_SERVER_HISTORY_MAX_SIZE=16MiB")
+}

@@ -1,13 +1,17 @@
 #!/usr/bin/env bash
 # For an hour, or for $SOAK_MINUTES, tenants arrive, use the cluster's features and leave. Each has a new name, so that
 # anything that a daemon keeps per object accumulates. Between tenants, the daemons must return to the same size.
+# With SOAK_AT_LIMITS=1, the files that have limits are also filled, and checked separately.
 # hosts: 3
 # pack: redis
 # shellcheck source=e2e/testdata/release/site.sh
 . "$(dirname "$0")/site.sh"
+# shellcheck source=e2e/testdata/release/limits.sh
+. "$here/limits.sh"
 admin_token=$BERTH_TOKEN
 
 admin() { BERTH_TOKEN=$admin_token BERTH_NAMESPACE=default "$@"; }
+at_limits() { [ -z "${SOAK_AT_LIMITS:-}" ] || "$@"; }
 
 use_site() {
 	local host
@@ -61,7 +65,8 @@ tenant() {
 # sample_disk DIR measures a data directory. "records" have a retention or size limit of their own, and "disk" is all else.
 # "state" also omits what would hide a slow leak: images, rotated logs and OVSDB's journals. "ovsdb" is the rows in those.
 sample_disk() {
-	{ find "$1" -xdev -printf '%k %P\n' 2>/dev/null || true; } | awk '
+	{ find "$1" -xdev -printf '%k %P\n' 2>/dev/null || true; } | awk -v omit="${SOAK_AT_LIMITS:+$bounded}" '
+		omit && $2 ~ omit { next }
 		$2 ~ /^server\/(raft|audit|history|usage)/ { records += $1; next }
 		{ disk += $1 }
 		$2 !~ /^(server\/)?ovn\/.*\.(db|log)|^containerd\/(root|containerd\.log)|images\// { state += $1 }
@@ -113,14 +118,21 @@ mkdir "$LAB/www"
 touch "$LAB/www/heartbeat"
 busybox httpd -p 192.0.2.254:8080 -h "$LAB/www"
 berth apply -f "$here/soak.hcl"
+at_limits start_filling
 end=$((SECONDS + 60 * ${SOAK_MINUTES:-60}))
 for ((round = 1; round <= 3 || SECONDS < end; round++)); do
 	say "Tenant $round"
+	at_limits pad
 	tenant "tenant-$round"
+	at_limits admin sample_limits
 	sample | sed "s/^/$round /" >>"$LAB/samples"
 	(cd "$LAB" && { du -akx -d 3 h?/agent 2>/dev/null || true; }) >"$LAB/sizes-$round"
 done
 say "The largest growth in the agents' data directories in the second half, in KiB"
 awk 'NR == FNR { before[$2] = $1; next } { print $1 - before[$2], $2 }' "$LAB/sizes-$((round / 2))" "$LAB/sizes-$((round - 1))" | sort -nr | sed -n 1,40p
+status=0
+at_limits check_sizes || status=1
+at_limits admin check_writes || status=1
 say 'The lowest values in each third of the run'
-compare $((round - 1))
+compare $((round - 1)) || status=1
+exit $status
