@@ -93,7 +93,8 @@ step_upgrade() {
 	export BERTH_NAMESPACE=default
 	show berth pack install "$LAB/released" old "${small[@]}"
 	until_true prints ',"1"\]' berth pack run old query expr='sum(berth_leader)'
-	before=$(date +%s)
+	# The current time in whole seconds can precede the first sample.
+	before=$(output_of prints ',"[0-9.]+"\]' berth pack run old query expr='max(timestamp(berth_leader))' | grep -oP ',"\K[0-9.]+(?="\])')
 	show berth pack upgrade old "$(source_of_pack)"
 	prints ',"1"\]' berth pack run old query expr="sum(berth_leader @ $before)"
 	until_true prints ',"1"\]' berth pack run old query expr="sum(berth_leader and timestamp(berth_leader) > $(date +%s))"
