@@ -180,15 +180,16 @@ func checkExecutable(path string) error {
 	return nil
 }
 
-// joinCgroups moves this process into the task's cgroups and sets its inherited attributes.
+// joinCgroups sets this process's OOM score and moves it into the task's cgroups. The score comes first,
+// because the agent raises it once the process is in a best-effort task's cgroup.
 func joinCgroups(spec *Spec) *Failure {
+	if err := os.WriteFile("/proc/self/oom_score_adj", []byte(itoa(spec.OOMScoreAdj)), 0); err != nil {
+		return failure(kindUnavailable, "config.oom_score_adj", "setting oom_score_adj", err)
+	}
 	for _, procs := range spec.TaskProcs {
 		if err := os.WriteFile(procs, []byte("0"), 0); err != nil {
 			return failure(kindUnavailable, "", "joining the task's cgroup", err)
 		}
-	}
-	if err := os.WriteFile("/proc/self/oom_score_adj", []byte(itoa(spec.OOMScoreAdj)), 0); err != nil {
-		return failure(kindUnavailable, "config.oom_score_adj", "setting oom_score_adj", err)
 	}
 	return nil
 }
