@@ -49,8 +49,6 @@ func init() {
 }
 
 func guard(args []string) int {
-	// Make the OOM killer choose the program, which is what uses the memory.
-	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("-900"), 0)
 	term, err := time.ParseDuration(args[3])
 	files, ferr := strconv.Atoi(args[5])
 	if err != nil || ferr != nil {
@@ -75,6 +73,8 @@ func guard(args []string) int {
 	if err != nil {
 		return fail("starting " + args[6] + ": " + err.Error())
 	}
+	// Make the OOM killer choose the program, which is what uses the memory. A child inherits the score.
+	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("-900"), 0)
 	go func() {
 		if l == nil {
 			l = awaitHandover(wake, dir, holder)

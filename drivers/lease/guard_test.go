@@ -32,7 +32,7 @@ func startGuarded(t *testing.T, pending bool) *guarded {
 			t.Fatal(err)
 		}
 	}
-	script := `readlink /proc/self >pid; while :; do echo >>beats; sleep 0.05; done`
+	script := `readlink /proc/self >pid; cat /proc/self/oom_score_adj >score; while :; do echo >>beats; sleep 0.05; done`
 	g.cmd = exec.Command("/proc/self/exe", Guarded(g.dir, me, pending, 0, "/bin/sh", []string{"-c", script})...)
 	g.cmd.Dir, g.cmd.Stderr = g.state, &g.message
 	g.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Cloneflags: syscall.CLONE_NEWPID}
@@ -70,6 +70,15 @@ func (g *guarded) running() bool {
 	n := g.beats()
 	time.Sleep(300 * time.Millisecond)
 	return g.beats() > n
+}
+
+// Only with CAP_SYS_RESOURCE does the guard's score differ from its starter's.
+func TestProgramKeepsItsOOMScore(t *testing.T) {
+	g := startGuarded(t, false)
+	want, _ := os.ReadFile("/proc/self/oom_score_adj")
+	if got, err := os.ReadFile(g.state + "/score"); err != nil || string(got) != string(want) {
+		t.Errorf("got %q, %v; want %q", got, err, want)
+	}
 }
 
 // The program is stopped while the storage hangs, and continues when it recovers.
