@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -46,6 +47,30 @@ func networkNamespace(t *testing.T) string {
 	check(t, cmd.Start())
 	t.Cleanup(func() { cmd.Wait() })
 	return fmt.Sprintf("/proc/%d/ns/net", cmd.Process.Pid)
+}
+
+func TestOOMScoreIsNotInherited(t *testing.T) {
+	n := newNode(t)
+	d := n.driver(t)
+	socket, err := syscall.Socket(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
+	check(t, err)
+	defer syscall.Close(socket)
+	check(t, syscall.Connect(socket, &syscall.SockaddrUnix{Name: n.cfg.Socket}))
+	containerd, err := syscall.GetsockoptUcred(socket, syscall.SOL_SOCKET, syscall.SO_PEERCRED)
+	check(t, err)
+	check(t, os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", containerd.Pid), []byte("777"), 0))
+	text, err := os.ReadFile("/proc/self/oom_score_adj")
+	check(t, err)
+	own, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	check(t, err)
+	for bestEffort, want := range map[*drivers.BestEffort]string{nil: strconv.Itoa(min(max(own, 0)+1, 1000)), {}: "1000"} {
+		task := n.task(t, d, n.shell("sleep 1000"))
+		task.BestEffort = bestEffort
+		start(t, d, task)
+		if got := inside(t, d, task, "cat /proc/1/oom_score_adj /proc/self/oom_score_adj"); got != want+" "+want {
+			t.Errorf("best effort %v: the task and a command in it have %q, want %s", bestEffort != nil, got, want)
+		}
+	}
 }
 
 func TestImageDefaults(t *testing.T) {

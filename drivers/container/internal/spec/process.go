@@ -3,8 +3,10 @@ package spec
 import (
 	"cmp"
 	"maps"
+	"os"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/moby/sys/userns"
@@ -109,4 +111,15 @@ func maxOpenFiles() uint64 {
 		return min(limit.Max, 1<<20)
 	}
 	return min(limit.Max, 1<<19)
+}
+
+// setOOMScore keeps the container from inheriting containerd's score, which is -999 under systemd. It gets the
+// agent's plus one, as the shim of a private containerd does. With less, the kernel could kill the shim first.
+func (b *Builder) setOOMScore() {
+	own, _ := os.ReadFile("/proc/self/oom_score_adj")
+	score, _ := strconv.Atoi(strings.TrimSpace(string(own)))
+	if b.task.BestEffort != nil {
+		score = 1000 // the agent sets this too, but the runtime may write later
+	}
+	b.Spec.Process.OOMScoreAdj = new(min(max(score, 0)+1, 1000))
 }

@@ -74,6 +74,7 @@ func New(ctx context.Context, t *drivers.Task, policy Policy) (*Builder, error) 
 	b := &Builder{Spec: s, Config: c, task: t, policy: policy}
 	b.setNetwork()
 	b.setUlimits()
+	b.setOOMScore()
 	if err := b.addMounts(); err != nil {
 		return nil, err
 	}
