@@ -24,6 +24,7 @@ age_audit_log() {
 
 # bounded_files DIR prints "BYTES NAME LIMIT" for those files. The limits, in MiB, follow from docs/operate/operate.md
 # and the rates of these functions: three Raft segments, 20 minutes of changes to an OVSDB file, and one padding of a log.
+# A log's previous file also gets what is appended during the rotation.
 bounded_files() {
 	{ find "$1" -xdev -type f -printf '%s %P\n' 2>/dev/null || true; } | awk -v bounded="$bounded" '
 		$2 !~ bounded { next }
@@ -31,7 +32,7 @@ bounded_files() {
 		$2 ~ /audit/ { print $1, "audit.log", 1100; next }
 		$2 ~ /history/ { print $1, "history.db", 16; next }
 		$2 ~ /[.]db$/ { print $1, $2, 30; next }
-		{ print $1, $2, $2 ~ /[.]1$/ ? 10 : 12 }'
+		{ print $1, $2, 12 }'
 }
 
 # sample_bounded prints "DAEMON NAME LIMIT MiB" for all daemons.
