@@ -2,7 +2,6 @@ package sriov
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -10,8 +9,6 @@ import (
 	"time"
 
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
-	"golang.org/x/sys/unix"
 	cdi "tags.cncf.io/container-device-interface/specs-go"
 
 	"github.com/berthd/berth/agent/internal/device"
@@ -21,6 +18,8 @@ import (
 
 // linkTimeout bounds the wait for a PF's carrier, and for a VF driver to create its interface.
 const linkTimeout = 30 * time.Second
+
+const pollInterval = 50 * time.Millisecond
 
 // interfacePrefix starts the name of a granted VF in the host's network namespace.
 const interfacePrefix = "berthvf"
@@ -75,20 +74,7 @@ func (p *Provider) attach(ctx context.Context, a *attachment, edits *cdi.Contain
 	if a.VFIO {
 		return a.BindVFIO(edits)
 	}
-	if err := a.Reprobe(); err != nil { // the VF driver reads its MAC address when it probes
-		return err
-	}
-	var links []netlink.Link
-	if !await(ctx, func() bool { links = p.links(a.Function); return len(links) > 0 }) {
-		return errors.New("no network interface appeared; load the VF driver or set vfio = true")
-	}
-	if a.Ask.GetRdma() {
-		if !await(ctx, func() bool { return len(p.bus.List(a.Function, "infiniband_verbs")) > 0 }) {
-			return errors.New("no RDMA verbs device appeared; load the kernel module ib_uverbs")
-		}
-		device.AddDeviceFiles(edits, p.bus.Root, p.bus.DeviceFiles(a.Function)...)
-	}
-	return p.connect(a, links[0], edits)
+	return p.initialize(ctx, a, edits)
 }
 
 // configure records the VF's settings and replaces them.
@@ -101,7 +87,7 @@ func (p *Provider) configure(ctx context.Context, a *attachment) error {
 		return err
 	}
 	want := original
-	if link.Attrs().EncapType == "ether" {
+	if isEthernet(link) {
 		want.MAC = derivedMAC(a.request.NodeID, a.Function)
 	} else {
 		a.config.DisableSpoofCheck = !original.SpoofCheck // InfiniBand has no such setting
@@ -122,68 +108,6 @@ func (p *Provider) configure(ctx context.Context, a *attachment) error {
 		return err
 	}
 	return p.apply(want)
-}
-
-// connect moves the interface into the group's namespace, if it has one, and brings it up.
-func (p *Provider) connect(a *attachment, link netlink.Link, edits *cdi.ContainerEdits) error {
-	// A name that is unique on the host prevents a collision with eth0 in the namespace.
-	name := fmt.Sprintf("%s%d", interfacePrefix, link.Attrs().Index)
-	if err := errors.Join(netlink.LinkSetDown(link), netlink.LinkSetName(link, name)); err != nil {
-		return fmt.Errorf("renaming the VF's interface: %w", err)
-	}
-	handle, err := p.move(a, link)
-	if err != nil {
-		return fmt.Errorf("moving the VF into the network namespace: %w", err)
-	}
-	defer handle.Close()
-	link, err = handle.LinkByName(name)
-	if err == nil && a.request.NetNS != "" {
-		name = fmt.Sprintf("vf%d", a.Index)
-		err = handle.LinkSetName(link, name)
-	}
-	if err == nil && a.config.MTU > 0 {
-		err = retryBusy(func() error { return handle.LinkSetMTU(link, a.config.MTU) })
-	}
-	if ip := a.address.Addr(); err == nil && ip.IsValid() {
-		err = handle.AddrAdd(link, &netlink.Addr{IPNet: &net.IPNet{IP: ip.AsSlice(), Mask: net.CIDRMask(a.address.Bits(), ip.BitLen())}, Flags: unix.IFA_F_NODAD})
-	}
-	if err == nil {
-		err = retryBusy(func() error { return handle.LinkSetUp(link) })
-	}
-	if err != nil {
-		return fmt.Errorf("configuring interface %s: %w", name, err)
-	}
-	a.export(edits, "INTERFACE", name)
-	return nil
-}
-
-// move moves the VF into the group's network namespace, if there is one, and returns a netlink
-// handle for the namespace that contains the VF.
-func (p *Provider) move(a *attachment, link netlink.Link) (*netlink.Handle, error) {
-	if a.request.NetNS == "" {
-		return netlink.NewHandle(unix.NETLINK_ROUTE)
-	}
-	ns, err := netns.GetFromPath(a.request.NetNS)
-	if err != nil {
-		return nil, err
-	}
-	defer ns.Close()
-	for _, name := range p.bus.List(a.Function, "infiniband") {
-		if mode, _ := netlink.RdmaSystemGetNetnsMode(); mode != "exclusive" { // in shared mode, RDMA devices are visible in every namespace
-			break
-		}
-		rdma, err := netlink.RdmaLinkByName(name)
-		if err == nil {
-			err = netlink.RdmaLinkSetNsFd(rdma, uint32(ns))
-		}
-		if err != nil {
-			return nil, fmt.Errorf("RDMA device %s: %w", name, err)
-		}
-	}
-	if err := netlink.LinkSetNsFd(link, int(ns)); err != nil {
-		return nil, err
-	}
-	return netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
 }
 
 // addressOf returns the address that the job requested, or else the PF's first address plus the
@@ -207,5 +131,5 @@ func addressOf(first netip.Prefix, number int, requested string) (netip.Prefix, 
 
 // await reports whether done became true within linkTimeout.
 func await(ctx context.Context, done func() bool) bool {
-	return delay.PollEvery(ctx, 50*time.Millisecond, linkTimeout, done)
+	return delay.PollEvery(ctx, pollInterval, linkTimeout, done)
 }

@@ -40,7 +40,7 @@ func TestVFNextToTenantNetworks(t *testing.T) {
 	pfDir, vfDir := h.Add(pf, "0200", "8086", "igb", "1"), h.Add(vf, "0200", "8086", "igbvf", "2")
 	h.Symlink(pfDir+"/virtfn0", "../"+vf)
 	h.Symlink(vfDir+"/physfn", "../"+pf)
-	netnstest.Shell(t, "ip link add pf0 up type veth peer name eth1 && ip address add 198.18.0.1/24 dev pf0")
+	netnstest.Shell(t, "ip link add pf0 up type veth peer name eth1 address "+derivedMAC("", vf).String()+" && ip address add 198.18.0.1/24 dev pf0")
 	for name, dir := range map[string]string{"pf0": pfDir, "eth1": vfDir} { // the allocation has an eth1 too
 		link, err := netlink.LinkByName(name)
 		check(err)
