@@ -1,12 +1,18 @@
 package lease
 
 import (
+	"context"
 	"os"
 	"os/exec"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/berthd/berth/drivers/internal/grant"
+	"github.com/berthd/berth/drivers/qemu/guest"
+	"github.com/berthd/berth/internal/testkit/suite"
 )
 
 // guarded is a program that writes its state to a file, under a guard.
@@ -72,12 +78,37 @@ func (g *guarded) running() bool {
 	return g.beats() > n
 }
 
-// Only with CAP_SYS_RESOURCE does the guard's score differ from its starter's.
+// The guard can lower its own score only with CAP_SYS_RESOURCE. Without it, the test runs in a guest.
 func TestProgramKeepsItsOOMScore(t *testing.T) {
+	if !grant.CanRaiseLimits() {
+		runInGuest(t)
+		return
+	}
 	g := startGuarded(t, false)
 	want, _ := os.ReadFile("/proc/self/oom_score_adj")
 	if got, err := os.ReadFile(g.state + "/score"); err != nil || string(got) != string(want) {
 		t.Errorf("got %q, %v; want %q", got, err, want)
+	}
+}
+
+// runInGuest runs the calling test as root in a guest.
+func runInGuest(t *testing.T) {
+	suite.Full(t)
+	if testing.Short() {
+		t.Skip("the instrumented binary of a -short run is not static")
+	}
+	self, err := os.Executable()
+	if _, missing := exec.LookPath("qemu-system-x86_64"); err != nil || missing != nil || runtime.GOARCH != "amd64" {
+		t.Skip("needs qemu-system-x86_64 on amd64")
+	}
+	g := guest.For(t, "amd64").WithFiles(t, map[string]string{"test": self})
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	defer cancel()
+	out, err := exec.CommandContext(ctx, "qemu-system-x86_64", "-M", "q35", "-m", "512M", "-accel", "tcg", "-nodefaults", "-display", "none",
+		"-serial", "stdio", "-no-reboot", "-kernel", g.Kernel, "-initrd", g.Initrd,
+		"-append", "panic=-1 quiet "+g.Cmdline("mkdir -p /tmp; chmod +x /test", "/test -test.v -test.run "+t.Name(), "poweroff -f")).CombinedOutput()
+	if err != nil || !strings.Contains(string(out), "--- PASS: "+t.Name()) {
+		t.Errorf("QEMU: %v\n%s", err, out)
 	}
 }
 
