@@ -30,28 +30,37 @@ var (
 )
 
 // initialize gives the task the VF's network interface. It repeats a failed probe.
-func (p *Provider) initialize(ctx context.Context, a *attachment, edits *cdi.ContainerEdits) error {
-	pf, want, err := p.read(a.pf.GetAddress(), a.number)
-	if err != nil {
-		return err
+func (p *Provider) initialize(ctx context.Context, a *attachment, edits *cdi.ContainerEdits) (err error) {
+	var pf netlink.Link
+	var want settings
+	if !await(ctx, func() bool { pf, want, err = p.read(a.pf.GetAddress(), a.number); return err == nil }) {
+		return err // some PFs do not list a VF while it resets
 	}
 	for attempt := 1; ; attempt++ {
 		var added cdi.ContainerEdits
-		err := p.probe(ctx, a, pf, want.MAC, &added)
-		if attempt < probeAttempts && ctx.Err() == nil && (errors.Is(err, errWrongMAC) || errors.Is(err, errNoCarrier)) {
+		err := p.probe(ctx, a, pf, want, &added)
+		switch {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case attempt < probeAttempts && (errors.Is(err, errWrongMAC) || errors.Is(err, errNoCarrier)):
+			// A trusted VF's driver can change the address that its PF stores.
+			if err := p.apply(want); err != nil {
+				return err
+			}
 			continue
-		}
-		if errors.Is(err, errNoCarrier) { // an operator can keep it off, and turn it on later
-			err = ctx.Err()
+		case errors.Is(err, errNoCarrier): // the operator may still bring up the VF's representor
+			a.request.Warn(fmt.Sprintf("VF %s has no carrier, although its PF %s has one; see the kernel log", a.GetId(), pf.Attrs().Name))
+		case err != nil:
+			return err
 		}
 		device.AppendEdits(edits, &added)
-		return err
+		return nil
 	}
 }
 
 // probe reinitializes the VF's driver, which then reads its MAC address from the PF, and connects
 // the new interface.
-func (p *Provider) probe(ctx context.Context, a *attachment, pf netlink.Link, mac net.HardwareAddr, edits *cdi.ContainerEdits) error {
+func (p *Provider) probe(ctx context.Context, a *attachment, pf netlink.Link, want settings, edits *cdi.ContainerEdits) error {
 	if err := a.Reprobe(); err != nil {
 		return err
 	}
@@ -60,9 +69,9 @@ func (p *Provider) probe(ctx context.Context, a *attachment, pf netlink.Link, ma
 		return errors.New("no network interface appeared; load the VF driver or set vfio = true")
 	}
 	// A PF that is down may not answer, and some do not report the address.
-	expected := isEthernet(pf) && pf.Attrs().Flags&net.FlagUp != 0 && len(bytes.Trim(mac, "\x00")) > 0
-	if got := links[0].Attrs().HardwareAddr; expected && !bytes.Equal(got, mac) {
-		return fmt.Errorf("%w: it has %s instead of %s; see the kernel log", errWrongMAC, got, mac)
+	expected := isEthernet(pf) && pf.Attrs().Flags&net.FlagUp != 0 && len(bytes.Trim(want.MAC, "\x00")) > 0
+	if got := links[0].Attrs().HardwareAddr; expected && !bytes.Equal(got, want.MAC) {
+		return fmt.Errorf("%w: it has %s instead of %s; see the kernel log", errWrongMAC, got, want.MAC)
 	}
 	if a.Ask.GetRdma() {
 		if !await(ctx, func() bool { return len(p.bus.List(a.Function, "infiniband_verbs")) > 0 }) {
@@ -70,12 +79,12 @@ func (p *Provider) probe(ctx context.Context, a *attachment, pf netlink.Link, ma
 		}
 		device.AddDeviceFiles(edits, p.bus.Root, p.bus.DeviceFiles(a.Function)...)
 	}
-	return p.connect(ctx, a, pf, links[0], edits)
+	needsCarrier := isEthernet(pf) && hasCarrier(pf) && want.LinkState != netlink.VF_LINK_STATE_DISABLE
+	return p.connect(ctx, a, links[0], needsCarrier, edits)
 }
 
-// connect moves the interface into the group's namespace, if it has one, and brings it up. If
-// the PF has a carrier, it waits for the VF's.
-func (p *Provider) connect(ctx context.Context, a *attachment, pf, link netlink.Link, edits *cdi.ContainerEdits) error {
+// connect moves the interface into the group's namespace, if it has one, and brings it up.
+func (p *Provider) connect(ctx context.Context, a *attachment, link netlink.Link, needsCarrier bool, edits *cdi.ContainerEdits) error {
 	// A name that is unique on the host prevents a collision with eth0 in the namespace.
 	name := fmt.Sprintf("%s%d", interfacePrefix, link.Attrs().Index)
 	if err := errors.Join(netlink.LinkSetDown(link), netlink.LinkSetName(link, name)); err != nil {
@@ -104,7 +113,7 @@ func (p *Provider) connect(ctx context.Context, a *attachment, pf, link netlink.
 		return fmt.Errorf("configuring interface %s: %w", name, err)
 	}
 	a.export(edits, "INTERFACE", name)
-	if isEthernet(pf) && hasCarrier(pf) && !delay.PollEvery(ctx, pollInterval, carrierTimeout, func() bool {
+	if needsCarrier && !delay.PollEvery(ctx, pollInterval, carrierTimeout, func() bool {
 		link, err := handle.LinkByName(name)
 		return err == nil && hasCarrier(link)
 	}) {

@@ -20,21 +20,29 @@ func TestFailedProbeIsRepeated(t *testing.T) {
 	}
 	const pf, vf = "0000:01:00.0", "0000:01:10.0"
 	mac := derivedMAC("", vf)
-	listVFs = func(netlink.Link) []netlink.VfInfo { return []netlink.VfInfo{{Mac: mac, Spoofchk: true}} }
 	carrierTimeout = 100 * time.Millisecond
 	netnstest.Shell(t, "ip link add pf0 type veth peer name switch")
 	for _, tc := range []struct{ name, pf, cable, probes, want string }{
-		{"healthy", "up", "up", "good", "LOWER_UP"},
-		{"recovers", "up", "up", "random dark good", "LOWER_UP"},
+		{"healthy", "up", "up", "good", "carrier: true, warnings: 0"},
+		{"recovers", "up", "up", "random dark good", "carrier: true, warnings: 0"},
 		{"keeps a wrong address", "up", "up", "random random random", "instead of " + mac.String()},
-		{"stays without a carrier", "up", "up", "dark dark dark", "NO-CARRIER"},
-		{"PF without a carrier", "up", "down", "random dark", "NO-CARRIER"},
-		{"PF down", "down", "up", "random", "LOWER_UP"},
+		{"stays without a carrier", "up", "up", "dark dark dark", "carrier: false, warnings: 1"},
+		{"disabled", "up", "up", "dark", "carrier: false, warnings: 0"},
+		{"resetting", "up", "up", "good", "carrier: true, warnings: 0"},
+		{"PF without a carrier", "up", "down", "random dark", "carrier: false, warnings: 0"},
+		{"PF down", "down", "up", "random", "carrier: true, warnings: 0"},
 	} {
 		h, probes := devicetest.NewHost(t), strings.Fields(tc.probes)
 		pfDir, vfDir := h.Add(pf, "0200", "8086", "igb", "1"), h.Add(vf, "0200", "8086", "igbvf", "2")
 		h.Symlink(pfDir+"/virtfn0", "../"+vf)
 		h.Symlink(vfDir+"/physfn", "../"+pf)
+		reads := 0
+		listVFs = func(netlink.Link) []netlink.VfInfo {
+			if reads++; tc.name == "resetting" && reads == 3 { // after the settings were read and applied
+				return nil
+			}
+			return []netlink.VfInfo{{Mac: mac, Spoofchk: true, LinkState: map[string]uint32{"disabled": netlink.VF_LINK_STATE_DISABLE}[tc.name]}}
+		}
 		list := func(dir, name string) {
 			link, err := netlink.LinkByName(name)
 			if err != nil {
@@ -59,11 +67,13 @@ func TestFailedProbeIsRepeated(t *testing.T) {
 			probes = probes[1:]
 			return nil
 		}
-		task := h.Task("a", "exec", "vf", vf)
+		task, warnings := h.Task("a", "exec", "vf", vf), 0
+		task.Event = func(string, string) { warnings++ }
 		granted, err := h.Manager(New(h.Bus, nil)).Setup(t.Context(), task)
 		got := fmt.Sprint(err)
 		if err == nil {
-			got = netnstest.Shell(t, "ip link show "+granted.Env["BERTH_VF0_INTERFACE"])
+			link := netnstest.Shell(t, "ip link show "+granted.Env["BERTH_VF0_INTERFACE"])
+			got = fmt.Sprintf("carrier: %t, warnings: %d", strings.Contains(link, "LOWER_UP"), warnings)
 		}
 		if !strings.Contains(got, tc.want) || len(probes) > 0 {
 			t.Errorf("%s: got %q with probes %q left, want %q", tc.name, got, probes, tc.want)
