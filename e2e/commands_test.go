@@ -68,10 +68,12 @@ func cmdPorts(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// cmdDev starts a cluster in one process and waits for its node: dev [flags]
+// cmdDev starts a cluster in one process, and waits for its node and drivers: dev [flags]. On a busy
+// host, a driver's first probe can time out, and the node is ready before the next one.
 func cmdDev(ts *testscript.TestScript, _ bool, args []string) {
 	cmdAgent(ts, false, append([]string{"dev", "-dev"}, args...))
-	cmdWaitFor(ts, false, []string{"20s", "-out", "^ready$", "berth", "node", "status", "-t", `{{range .}}{{.status}}{{"\n"}}{{end}}`})
+	cmdWaitFor(ts, false, []string{"2m", "-out", "^ready$", "-not", "no response within", "berth", "node", "status", "-t",
+		`{{range .}}{{.status}}{{"\n"}}{{range .drivers}}{{if not .healthy}}{{.name}}: {{.message}}{{"\n"}}{{end}}{{end}}{{end}}`})
 }
 
 // cmdServer starts a server: server s1 -bootstrap-expect 1
