@@ -29,7 +29,7 @@ var (
 	errNoCarrier = errors.New("no carrier")
 )
 
-// initialize gives the task the VF's network interface. It repeats a failed probe.
+// initialize sets up the VF's network interface for the task. It retries a failed probe.
 func (p *Provider) initialize(ctx context.Context, a *attachment, edits *cdi.ContainerEdits) (err error) {
 	var pf netlink.Link
 	var want settings
