@@ -44,7 +44,8 @@ func (p *Provider) initialize(ctx context.Context, a *attachment, edits *cdi.Con
 			return ctx.Err()
 		case attempt < probeAttempts && (errors.Is(err, errWrongMAC) || errors.Is(err, errNoCarrier)):
 			// A trusted VF's driver can change the address that its PF stores.
-			if err := p.apply(want); err != nil {
+			await(ctx, func() bool { err = p.apply(want); return !errors.Is(err, errNoVF) })
+			if err != nil {
 				return err
 			}
 			continue

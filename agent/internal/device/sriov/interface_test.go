@@ -29,6 +29,8 @@ func TestFailedProbeIsRepeated(t *testing.T) {
 		{"stays without a carrier", "up", "up", "dark dark dark", "carrier: false, warnings: 1"},
 		{"disabled", "up", "up", "dark", "carrier: false, warnings: 0"},
 		{"resetting", "up", "up", "good", "carrier: true, warnings: 0"},
+		{"resetting before a retry", "up", "up", "random good", "carrier: true, warnings: 0"},
+		{"changed before a retry", "up", "up", "random", "setting the MAC address on pf0"}, // veth refuses to restore it
 		{"PF without a carrier", "up", "down", "random dark", "carrier: false, warnings: 0"},
 		{"PF down", "down", "up", "random", "carrier: true, warnings: 0"},
 	} {
@@ -38,8 +40,12 @@ func TestFailedProbeIsRepeated(t *testing.T) {
 		h.Symlink(vfDir+"/physfn", "../"+pf)
 		reads := 0
 		listVFs = func(netlink.Link) []netlink.VfInfo {
-			if reads++; tc.name == "resetting" && reads == 3 { // after the settings were read and applied
+			// Two reads save and apply the settings. The third precedes the first probe.
+			switch reads++; {
+			case tc.name == "resetting" && reads == 3, tc.name == "resetting before a retry" && reads == 4:
 				return nil
+			case tc.name == "changed before a retry" && reads == 4:
+				return []netlink.VfInfo{{Mac: derivedMAC("other", vf), Spoofchk: true}}
 			}
 			return []netlink.VfInfo{{Mac: mac, Spoofchk: true, LinkState: map[string]uint32{"disabled": netlink.VF_LINK_STATE_DISABLE}[tc.name]}}
 		}
