@@ -114,7 +114,7 @@ func maxOpenFiles() uint64 {
 }
 
 // setOOMScore keeps the container from inheriting containerd's score, which is -999 under systemd. It gets the
-// agent's plus one and at least 1, as the shim of a private containerd does. With less, the kernel could kill the shim first.
+// agent's plus one, like the shim of a private containerd, but at least 1. With less, the kernel could kill the shim first.
 func (b *Builder) setOOMScore() {
 	own, _ := os.ReadFile("/proc/self/oom_score_adj")
 	score, _ := strconv.Atoi(strings.TrimSpace(string(own)))
