@@ -30,7 +30,7 @@ func TestFailedProbeIsRepeated(t *testing.T) {
 		{"disabled", "up", "up", "dark", "carrier: false, warnings: 0"},
 		{"resetting", "up", "up", "good", "carrier: true, warnings: 0"},
 		{"resetting before a retry", "up", "up", "random good", "carrier: true, warnings: 0"},
-		{"changed before a retry", "up", "up", "random", "setting the MAC address on pf0"}, // veth refuses to restore it
+		{"changed by a reset", "up", "up", "random", "setting the MAC address on pf0"}, // veth refuses to restore it
 		{"PF without a carrier", "up", "down", "random dark", "carrier: false, warnings: 0"},
 		{"PF down", "down", "up", "random", "carrier: true, warnings: 0"},
 	} {
@@ -42,9 +42,9 @@ func TestFailedProbeIsRepeated(t *testing.T) {
 		listVFs = func(netlink.Link) []netlink.VfInfo {
 			// Two reads save and apply the settings. The third precedes the first probe.
 			switch reads++; {
-			case tc.name == "resetting" && reads == 3, tc.name == "resetting before a retry" && reads == 4:
+			case tc.name == "resetting" && reads == 3, tc.name == "resetting before a retry" && reads == 4, tc.name == "changed by a reset" && reads == 4:
 				return nil
-			case tc.name == "changed before a retry" && reads == 4:
+			case tc.name == "changed by a reset" && reads == 5:
 				return []netlink.VfInfo{{Mac: derivedMAC("other", vf), Spoofchk: true}}
 			}
 			return []netlink.VfInfo{{Mac: mac, Spoofchk: true, LinkState: map[string]uint32{"disabled": netlink.VF_LINK_STATE_DISABLE}[tc.name]}}
