@@ -40,7 +40,11 @@ func (d *fakeDeployments) find(id string) (int, error) {
 	return 0, notFound("deployment", id)
 }
 
-func (d *fakeDeployments) ListDeployments(context.Context, *berthv1.ListDeploymentsRequest) (*berthv1.ListDeploymentsResponse, error) {
+func (d *fakeDeployments) ListDeployments(_ context.Context, q *berthv1.ListDeploymentsRequest) (*berthv1.ListDeploymentsResponse, error) {
+	if q.GetJob() == "goesback" {
+		failed := &berthv1.Deployment{JobVersion: 1, Status: berthv1.Deployment_failed, StatusReason: "web[0] is unhealthy"}
+		return &berthv1.ListDeploymentsResponse{Deployments: []*berthv1.Deployment{failed}}, nil
+	}
 	return &berthv1.ListDeploymentsResponse{Deployments: d.list}, nil
 }
 

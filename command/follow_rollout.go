@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
@@ -118,7 +117,7 @@ func analyzing(g *berthv1.DeploymentGroup) bool {
 // reportSuperseded prints that a newer version has replaced the watched one.
 func (f *follower) reportSuperseded(ctx context.Context, job *berthv1.Job) error {
 	if to := job.GetRevertedTo(); to != 0 {
-		f.printWorseCanaries(ctx)
+		f.printFailureReason(ctx)
 		f.Suggestf(f.job.GetNamespace(), "The deployment of v%d failed; reverting %s to v%d (as v%d). For details, run: %s -job %s\n",
 			f.version, job.GetName(), to, job.GetVersion(), problem.Command("berth deployment list"), job.GetName())
 	} else {
@@ -127,21 +126,16 @@ func (f *follower) reportSuperseded(ctx context.Context, job *berthv1.Job) error
 	return &cli.ExitStatus{Code: cli.ExitError}
 }
 
-// printWorseCanaries prints why the watched deployment failed, if its canaries had traffic.
-func (f *follower) printWorseCanaries(ctx context.Context) {
-	if !slices.ContainsFunc(f.printed, func(line string) bool { return strings.HasPrefix(line, trafficLine) }) {
-		return
-	}
+// printFailureReason prints why the watched deployment failed. The failure and the revert can both
+// happen between two observations.
+func (f *follower) printFailureReason(ctx context.Context) {
 	list, _ := f.client.Deployments.ListDeployments(ctx, &berthv1.ListDeploymentsRequest{Namespace: f.job.GetNamespace(), Job: f.job.GetName()})
 	for _, d := range list.GetDeployments() {
-		if d.GetJobVersion() == f.version {
+		if d.GetJobVersion() == f.version && d.GetStatus() == berthv1.Deployment_failed {
 			f.Printf("%s\n", ui.OneLine(d.GetStatusReason()))
 		}
 	}
 }
-
-// trafficLine starts the line that reports a traffic step.
-const trafficLine = "The canaries of "
 
 // rolloutStages returns the progress of the canaries until promotion, and of all instances after
 // it.
@@ -174,7 +168,7 @@ func pendingAction(d *berthv1.Deployment) string {
 				return ""
 			}
 			if analyzing(g) {
-				return fmt.Sprintf(trafficLine+"%s get %d%% of the requests. Skip the remaining steps with: berth deployment promote %s",
+				return fmt.Sprintf("The canaries of %s get %d%% of the requests. Skip the remaining steps with: berth deployment promote %s",
 					g.GetGroup(), g.GetTraffic().GetPercent(), ui.ShortID(d.GetId()))
 			}
 			waiting += int(g.GetCanaries())

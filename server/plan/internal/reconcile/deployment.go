@@ -284,10 +284,7 @@ func (r *reconciler) failure(g *group) string {
 	case ro.state.GetTraffic().GetWorse():
 		return g.spec.GetName() + ": " + ro.describeStep()
 	case timeout <= 0 && ro.unhealthy != nil:
-		if r.perNode() {
-			return fmt.Sprintf("%s on %s is unhealthy", g.spec.GetName(), cmp.Or(ro.unhealthy.GetNodeName(), ro.unhealthy.GetNodeId()))
-		}
-		return fmt.Sprintf("%s[%d] is unhealthy", g.spec.GetName(), ro.unhealthy.GetIndex())
+		return r.describeUnhealthy(ro.unhealthy)
 	case ro.state.GetProgressBy() != nil && !r.Now.Before(ro.state.GetProgressBy().AsTime()):
 		if ro.analyzing {
 			return fmt.Sprintf("%s: the progress deadline passed in %s", g.spec.GetName(), ro.describeStep())
@@ -298,6 +295,21 @@ func (r *reconciler) failure(g *group) string {
 		return fmt.Sprintf("no instance of %s became healthy for %s", g.spec.GetName(), timeout)
 	}
 	return ""
+}
+
+// describeUnhealthy names the instance that fails a rollout. It includes the error of an in-place
+// update, because a revert clears that from the allocation.
+func (r *reconciler) describeUnhealthy(a *berthv1.Alloc) string {
+	name := fmt.Sprintf("%s[%d]", a.GetGroup(), a.GetIndex())
+	if r.perNode() {
+		name = a.GetGroup() + " on " + cmp.Or(a.GetNodeName(), a.GetNodeId())
+	}
+	for _, t := range a.GetTasks() {
+		if u := t.GetUpdate(); u.GetFailedVersion() == r.Job.GetVersion() {
+			return fmt.Sprintf("%s is unhealthy: task %s cannot be updated: %s", name, t.GetTask(), u.GetError())
+		}
+	}
+	return name + " is unhealthy"
 }
 
 // describeProgress describes what a group's rollout is waiting for.

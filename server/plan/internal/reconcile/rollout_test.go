@@ -99,6 +99,7 @@ func TestRolloutTranscripts(t *testing.T) {
 //	                     submits the next version
 //	healthy [INDEX...]   instances of the newest version become healthy (default: all; c0 is a canary)
 //	unhealthy, fails, dies   likewise: becomes unhealthy; its tasks fail; its node goes down
+//	refuses, refused     likewise: becomes unhealthy, and cannot apply this version in place; or the previous one
 //	role INDEX SERVICE   only the instance with this index is ready in the service
 //	go DURATION          advances the clock
 //	promote, pause, resume, fail    operator actions
@@ -143,7 +144,7 @@ func (s *scenario) run(line string, out *strings.Builder) {
 		}
 	case "go":
 		s.in.Now = s.in.Now.Add(s.duration(parts[1]))
-	case "healthy", "unhealthy", "fails", "dies":
+	case "healthy", "unhealthy", "refuses", "refused", "fails", "dies":
 		for _, a := range s.named(parts[1:]) {
 			s.applyEvent(parts[0], a)
 		}
@@ -221,6 +222,13 @@ func (s *scenario) applyEvent(what string, a *berthv1.Alloc) {
 		a.Status, a.Health = berthv1.Alloc_running, berthv1.Alloc_healthy
 	case "unhealthy":
 		a.Status, a.Health = berthv1.Alloc_running, berthv1.Alloc_unhealthy
+	case "refuses", "refused":
+		update := &berthv1.TaskUpdate{FailedVersion: a.GetJobVersion(), Error: "no such image"}
+		if what == "refused" {
+			update.FailedVersion--
+		}
+		a.Tasks = []*berthv1.TaskState{{Task: "sidecar"}, {Task: "t", Update: update}}
+		s.applyEvent("unhealthy", a)
 	case "fails":
 		a.Status = berthv1.Alloc_failed
 	case "dies":
