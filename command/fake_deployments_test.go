@@ -102,7 +102,7 @@ func (f *fakeCluster) rollout(s *berthv1.JobStatus) {
 		Groups: []*berthv1.DeploymentGroup{{Group: "web", Desired: 2, Placed: min(2, n), Healthy: min(2, max(n, 2)-2)}}}
 	switch {
 	case j.GetName() == "rotten" && n > 2:
-		d.Status, d.StatusReason = berthv1.Deployment_failed, "no instance of web became healthy for 1m0s"
+		d.Status, d.StatusReason = berthv1.Deployment_failed, "no instance of web became healthy\nfor 1m0s"
 	case j.GetName() == "careful":
 		d.Groups[0].Canaries = 1
 		if d.GetGroups()[0].GetHealthy() > 0 {

@@ -49,7 +49,7 @@ func (f *follower) handleRollout(ctx context.Context, s observation) (bool, erro
 		if d.GetRevertedTo() != 0 {
 			return false, nil // the automatic revert is about to be submitted
 		}
-		f.Printf("The deployment of v%d failed: %s. For details, run: berth deployment status %s\n", f.version, d.GetStatusReason(), ui.ShortID(d.GetId()))
+		f.Printf("The deployment of v%d failed: %s. For details, run: berth deployment status %s\n", f.version, ui.OneLine(d.GetStatusReason()), ui.ShortID(d.GetId()))
 		return true, &cli.ExitStatus{Code: cli.ExitError}
 	case berthv1.Deployment_cancelled:
 		f.Printf("The deployment of v%d was cancelled: %s.\n", f.version, d.GetStatusReason())

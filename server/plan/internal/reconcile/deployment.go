@@ -306,7 +306,7 @@ func (r *reconciler) describeUnhealthy(a *berthv1.Alloc) string {
 	}
 	for _, t := range a.GetTasks() {
 		if u := t.GetUpdate(); u.GetFailedVersion() == r.Job.GetVersion() {
-			return fmt.Sprintf("%s is unhealthy: task %s cannot be updated: %s", name, t.GetTask(), u.GetError())
+			return fmt.Sprintf("%s is unhealthy: task %s cannot be updated: %.300s", name, t.GetTask(), u.GetError())
 		}
 	}
 	return name + " is unhealthy"
