@@ -68,8 +68,9 @@ func init() {
 	os.Exit(0)
 }
 
-// Probe reports whether KVM is usable on this host. If cache is not empty, the result is stored in
-// that file until the host reboots.
+// Probe reports whether KVM is usable on this host. If cache is not empty, a completed measurement is
+// stored in that file until the host reboots. An error is not stored, because its cause can end without
+// a reboot: another hypervisor may release the CPU, or an upgrade may correct the probe.
 func Probe(ctx context.Context, cache string) Result {
 	f, err := os.OpenFile("/dev/kvm", os.O_RDWR, 0)
 	if err != nil {
@@ -77,18 +78,17 @@ func Probe(ctx context.Context, cache string) Result {
 	}
 	f.Close()
 	boot := bootID()
-	if r, ok := load(cache, boot); ok {
-		return r
+	if s, ok := load(cache, boot); ok {
+		return evaluate(s, nil)
 	}
 	s, err := run(ctx)
 	if ctx.Err() != nil {
 		return Result{Reason: "the probe did not run"}
 	}
-	r := evaluate(s, err)
-	if !errors.Is(err, errTimeout) {
-		save(cache, boot, r)
+	if err == nil && s.Error == "" {
+		save(cache, boot, s)
 	}
-	return r
+	return evaluate(s, err)
 }
 
 func reasonOf(err error) string {
@@ -142,8 +142,8 @@ func evaluate(s sample, err error) Result {
 
 // cacheEntry is the content of the cache file.
 type cacheEntry struct {
-	Boot   string `json:"boot"`
-	Result Result `json:"result"`
+	Boot   string  `json:"boot"`
+	Sample *sample `json:"sample"`
 }
 
 func bootID() string {
@@ -151,21 +151,21 @@ func bootID() string {
 	return strings.TrimSpace(string(b))
 }
 
-func load(cache, boot string) (Result, bool) {
+func load(cache, boot string) (sample, bool) {
 	var entry cacheEntry
 	b, err := os.ReadFile(cache)
-	if err != nil || json.Unmarshal(b, &entry) != nil || boot == "" {
-		return Result{}, false
+	if err != nil || json.Unmarshal(b, &entry) != nil || entry.Sample == nil || boot == "" {
+		return sample{}, false
 	}
-	return entry.Result, entry.Boot == boot
+	return *entry.Sample, entry.Boot == boot
 }
 
-// save caches a result. If that fails, the next agent probes again.
-func save(cache, boot string, r Result) {
+// save caches a measurement. If that fails, the next agent probes again.
+func save(cache, boot string, s sample) {
 	if cache == "" {
 		return
 	}
-	b, err := json.Marshal(cacheEntry{boot, r})
+	b, err := json.Marshal(cacheEntry{boot, &s})
 	if err != nil || os.MkdirAll(filepath.Dir(cache), 0o700) != nil {
 		return
 	}

@@ -46,11 +46,24 @@ func TestProbe(t *testing.T) {
 	if _, err := os.Stat("/dev/kvm"); err != nil {
 		return
 	}
-	if again, ok := load(cache, bootID()); !ok || again != r {
+	if again, ok := load(cache, bootID()); !ok || evaluate(again, nil) != r {
 		t.Errorf("cached result is %+v, %v; want %+v", again, ok, r)
 	}
 	if _, ok := load(cache, "another boot"); ok {
 		t.Error("a cached result from an earlier boot was used")
+	}
+}
+
+// Release df3de830 cached its probe's failure on current kernels. An upgraded agent must probe again
+// without a reboot.
+func TestCachedFailureIsIgnored(t *testing.T) {
+	cache := filepath.Join(t.TempDir(), "kvm.json")
+	stored := `{"boot":"b","result":{"OK":false,"Reason":"setting up a vCPU: invalid argument"}}`
+	if err := os.WriteFile(cache, []byte(stored), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if s, ok := load(cache, "b"); ok {
+		t.Errorf("loaded %+v", s)
 	}
 }
 

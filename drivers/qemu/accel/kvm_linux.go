@@ -36,9 +36,9 @@ type memoryRegion struct {
 
 // vcpu is a VM with one vCPU and 2 MiB of memory.
 type vcpu struct {
-	vm, fd int
-	memory []byte
-	run    []byte
+	kvm, vm, fd int
+	memory      []byte
+	run         []byte
 }
 
 // measure runs the test loop once and returns the measurement.
@@ -54,7 +54,7 @@ func measure() sample {
 	}
 	started := cpuTime()
 	for {
-		_, err := ioctl(v.fd, runVCPU, 0)
+		_, err := ioctl(v.fd, runVCPU, nil)
 		if errors.Is(err, unix.EINTR) || errors.Is(err, unix.EAGAIN) {
 			continue
 		}
@@ -82,26 +82,26 @@ func newVCPU() (*vcpu, error) {
 	if err != nil {
 		return nil, fmt.Errorf("opening /dev/kvm: %w", err)
 	}
-	if n, err := ioctl(kvm, getAPIVersion, 0); err != nil {
+	if n, err := ioctl(kvm, getAPIVersion, nil); err != nil {
 		return nil, fmt.Errorf("reading the KVM API version: %w", err)
 	} else if n != apiVersion {
 		return nil, fmt.Errorf("unsupported KVM API version %d", n)
 	}
-	v := &vcpu{}
-	if v.vm, err = ioctl(kvm, createVM, 0); err != nil {
+	v := &vcpu{kvm: kvm}
+	if v.vm, err = ioctl(kvm, createVM, nil); err != nil {
 		return nil, fmt.Errorf("creating a VM: %w", err)
 	}
 	if v.memory, err = unix.Mmap(-1, 0, guestMemory, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_ANONYMOUS); err != nil {
 		return nil, fmt.Errorf("allocating guest memory: %w", err)
 	}
 	region := memoryRegion{guest: guestBase, size: guestMemory, userspaceAddr: uint64(uintptr(unsafe.Pointer(&v.memory[0])))}
-	if _, err = ioctl(v.vm, setUserMemory, uintptr(unsafe.Pointer(&region))); err != nil {
+	if _, err = ioctl(v.vm, setUserMemory, unsafe.Pointer(&region)); err != nil {
 		return nil, fmt.Errorf("registering guest memory: %w", err)
 	}
-	if v.fd, err = ioctl(v.vm, createVCPU, 0); err != nil {
+	if v.fd, err = ioctl(v.vm, createVCPU, nil); err != nil {
 		return nil, fmt.Errorf("creating a vCPU: %w", err)
 	}
-	size, err := ioctl(kvm, getVCPUMmapSize, 0)
+	size, err := ioctl(kvm, getVCPUMmapSize, nil)
 	if err != nil {
 		return nil, fmt.Errorf("querying the size of the vCPU state: %w", err)
 	}
@@ -115,7 +115,7 @@ func newVCPU() (*vcpu, error) {
 // statistics file has a header (flags, name length, count, offsets), then descriptors (16 bytes
 // and the name), then values.
 func (v *vcpu) emulatedCount() int64 {
-	fd, err := ioctl(v.fd, getStatsFD, 0)
+	fd, err := ioctl(v.fd, getStatsFD, nil)
 	if err != nil {
 		return -1
 	}
@@ -153,8 +153,9 @@ func findStatistic(stats []byte, name string) int64 {
 	return -1
 }
 
-func ioctl(fd int, request, argument uintptr) (int, error) {
-	n, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), request, argument)
+// ioctl takes its argument as a pointer, which stays valid if the goroutine's stack moves.
+func ioctl(fd int, request uintptr, argument unsafe.Pointer) (int, error) {
+	n, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), request, uintptr(argument))
 	if errno != 0 {
 		return 0, errno
 	}

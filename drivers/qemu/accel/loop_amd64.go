@@ -10,6 +10,9 @@ const (
 	getSregs = 0x8138ae83
 	setSregs = 0x4138ae84
 	setRegs  = 0x4090ae82
+	// getSupportedCPUID applies to /dev/kvm, and setCPUID to a vCPU.
+	getSupportedCPUID = 0xc008ae05
+	setCPUID          = 0x4008ae90
 	// loopExit is KVM_EXIT_HLT.
 	loopExit  = 5
 	guestBase = 0
@@ -45,8 +48,31 @@ type regs struct {
 	rflags  uint64
 }
 
+// cpuid is struct kvm_cpuid2, with space for KVM_MAX_CPUID_ENTRIES entries.
+type cpuid struct {
+	count, _ uint32
+	entries  [256][10]uint32
+}
+
+// enableFeatures gives the vCPU every feature that KVM supports. Since Linux 6.1.193 and 6.12.112,
+// KVM refuses long mode on a vCPU whose CPUID does not have it.
+func (v *vcpu) enableFeatures() error {
+	features := new(cpuid)
+	features.count = uint32(len(features.entries))
+	if _, err := ioctl(v.kvm, getSupportedCPUID, unsafe.Pointer(features)); err != nil {
+		return fmt.Errorf("reading the CPU features that KVM supports: %w", err)
+	}
+	if _, err := ioctl(v.fd, setCPUID, unsafe.Pointer(features)); err != nil {
+		return fmt.Errorf("setting the vCPU's features: %w", err)
+	}
+	return nil
+}
+
 // prepare loads the loop and puts the vCPU into long mode at its start.
 func (v *vcpu) prepare() error {
+	if err := v.enableFeatures(); err != nil {
+		return err
+	}
 	// PML4, PDPT and a page of 2 MiB, all present and writable.
 	for i, entry := range []uint64{pageTables + 0x1000 | 3, pageTables + 0x2000 | 3, 0x83} {
 		binary.LittleEndian.PutUint64(v.memory[pageTables+i*0x1000:], entry)
@@ -56,7 +82,7 @@ func (v *vcpu) prepare() error {
 	copy(v.memory[code:], program)
 
 	var s sregs
-	if _, err := ioctl(v.fd, getSregs, uintptr(unsafe.Pointer(&s))); err != nil {
+	if _, err := ioctl(v.fd, getSregs, unsafe.Pointer(&s)); err != nil {
 		return fmt.Errorf("reading the vCPU registers: %w", err)
 	}
 	s.cr3 = pageTables
@@ -66,11 +92,11 @@ func (v *vcpu) prepare() error {
 	s.cs = segment{limit: 0xffffffff, selector: 8, kind: 11, present: 1, s: 1, l: 1, g: 1}
 	data := segment{limit: 0xffffffff, selector: 16, kind: 3, present: 1, db: 1, s: 1, g: 1}
 	s.ds, s.es, s.fs, s.gs, s.ss = data, data, data, data, data
-	if _, err := ioctl(v.fd, setSregs, uintptr(unsafe.Pointer(&s))); err != nil {
+	if _, err := ioctl(v.fd, setSregs, unsafe.Pointer(&s)); err != nil {
 		return fmt.Errorf("setting up a vCPU: %w", err)
 	}
 	r := regs{rip: code, rflags: 2}
-	if _, err := ioctl(v.fd, setRegs, uintptr(unsafe.Pointer(&r))); err != nil {
+	if _, err := ioctl(v.fd, setRegs, unsafe.Pointer(&r)); err != nil {
 		return fmt.Errorf("setting up a vCPU: %w", err)
 	}
 	return nil

@@ -31,15 +31,15 @@ func (v *vcpu) prepare() error {
 		binary.LittleEndian.PutUint32(v.memory[4*i:], word)
 	}
 	var target [8]uint32 // struct kvm_vcpu_init
-	if _, err := ioctl(v.vm, preferredTarget, uintptr(unsafe.Pointer(&target))); err != nil {
+	if _, err := ioctl(v.vm, preferredTarget, unsafe.Pointer(&target)); err != nil {
 		return fmt.Errorf("querying the vCPU target: %w", err)
 	}
-	if _, err := ioctl(v.fd, vcpuInit, uintptr(unsafe.Pointer(&target))); err != nil {
+	if _, err := ioctl(v.fd, vcpuInit, unsafe.Pointer(&target)); err != nil {
 		return fmt.Errorf("setting up a vCPU: %w", err)
 	}
 	at := uint64(guestBase)
 	reg := struct{ id, addr uint64 }{programCounter, uint64(uintptr(unsafe.Pointer(&at)))}
-	if _, err := ioctl(v.fd, setOneReg, uintptr(unsafe.Pointer(&reg))); err != nil {
+	if _, err := ioctl(v.fd, setOneReg, unsafe.Pointer(&reg)); err != nil {
 		return fmt.Errorf("setting up a vCPU: %w", err)
 	}
 	return nil
