@@ -171,7 +171,7 @@ clean: ## Remove build output (tools stay in the user's cache)
 
 # The release of each feature level. The upgrade tests start from each of them. Protos and the Go API are
 # checked against the last.
-RELEASES := ab09a86 34ee38e9 02982b6b
+RELEASES := ab09a86 34ee38e9 02982b6b df3de830
 RELEASED := $(BUILD)/released-$(lastword $(RELEASES))
 RELEASED_BINARIES := $(RELEASES:%=$(BUILD)/released-%/.build/berth)
 

@@ -47,14 +47,14 @@ func TestReleaseTutorial(t *testing.T) {
 	})
 }
 
-// TestReleaseUpgrade upgrades a cluster of the level 3 release under load.
+// TestReleaseUpgrade upgrades a cluster of the last release under load.
 func TestReleaseUpgrade(t *testing.T) {
 	releaseInputs(t)
 	released := releases()
-	if len(released) < 3 {
+	if len(released) == 0 {
 		t.Skip("BERTH_RELEASED_BINARIES is not set")
 	}
-	runPackTest(t, "testdata/release/upgrade.sh", "BERTH_BINARY="+released[2], "BERTH_TEST_UPGRADE="+filepath.Join(bin, "berth"))
+	runPackTest(t, "testdata/release/upgrade.sh", "BERTH_BINARY="+released[len(released)-1], "BERTH_TEST_UPGRADE="+filepath.Join(bin, "berth"))
 }
 
 // TestReleaseSoak checks that an hour of churn does not make the daemons grow.

@@ -1,4 +1,4 @@
-# A web site with its content on a volume, behind a load balancer. Release 02982b6b must accept this file.
+# A web site with its content on a volume, behind a load balancer. Release df3de830 must accept this file.
 variable "image" {}
 variable "network" {}
 variable "pool" {}

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# A cluster of release 02982b6b upgrades as the manual describes, while clients use PostgreSQL and a load balancer.
+# A cluster of release df3de830 upgrades as the manual describes, while clients use PostgreSQL and a load balancer.
 # The lab starts with the release. $BERTH_TEST_UPGRADE is the new binary.
 # hosts: 3
 # pack: postgresql
@@ -10,7 +10,7 @@ processes() { berth alloc status -filter 'status == "running"' -t '{{range .}}{{
 server_is_back() { BERTH_ADDR=192.0.2.${1#h}:7461 berth operator raft list; }
 
 say 'The release runs a site on a tenant network, and PostgreSQL'
-prints 'feature level 3 of 3' berth version -server
+prints 'feature level 4 of 4' berth version -server
 set_up
 export BERTH_NAMESPACE=shop
 berth apply -f - <<'END'
@@ -48,11 +48,11 @@ for host in $(berth server list | awk '$1 ~ /^h/ { print $3 == "leader", $1 }' |
 	until_true server_is_back "$host"
 	acknowledged_more 5
 done
-until_true prints 'feature level 4 of 4' berth version -server
+until_true prints 'feature level 5 of 5' berth version -server
 for host in $lab_hosts; do
 	show cloudlab stop "$host" agent
 	cloudlab start "$host" agent
-	until_true prints '^4 ready$' berth node status -t '{{.feature_level}} {{.status}}' "$host"
+	until_true prints '^5 ready$' berth node status -t '{{.feature_level}} {{.status}}' "$host"
 	acknowledged_more 5
 done
 acknowledged_more 20

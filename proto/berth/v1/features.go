@@ -14,7 +14,7 @@ const BaseFeatureLevel = 1
 
 // FeatureLevel returns the highest feature level that this build supports. A release raises it
 // when it adds a log entry, FSM behaviour or job field that older builds would mishandle.
-func FeatureLevel() uint32 { return 4 }
+func FeatureLevel() uint32 { return 5 }
 
 // Requirement is the feature level that a message needs. The zero value is met by every level.
 type Requirement struct {
