@@ -60,14 +60,14 @@ $(NODE_MODULES): ui/package-lock.json
 	@hack/need npm nodejs npm
 	cd ui && npm ci --ignore-scripts --no-audit --no-fund
 
-CONSOLE := server/internal/console/static/app/index.html
+CONSOLE := server/internal/core/console/static/app/index.html
 .PHONY: console
 console: $(CONSOLE) ## Build the web console, which make build embeds
 $(CONSOLE): $(NODE_MODULES) $(wildcard ui/*.*) $(shell find ui/src -type f ! -name schema.d.ts)
 	cd ui && npm run --silent build
 
 TASK_TOOL := agent/internal/workload/interactive/program/berth-tool
-READER := internal/reader/program/berth-reader
+READER := internal/workload/reader/program/berth-reader
 .PHONY: build
 build: console ## Build the static binary .build/berth (VERSION=... to name it)
 	$(GO) build -trimpath -buildvcs=false -ldflags '-s -w' -o drivers/exec/program/berth-shim ./drivers/exec/program
@@ -102,7 +102,7 @@ $(VENV)/.tools: python/requirements.txt
 PYTHON_GENERATED := python/src/berth/models.py python/src/berth/api.py
 .PHONY: python
 python: $(firstword $(PYTHON_GENERATED)) ## Build the Python client's wheel into .build/wheel
-$(firstword $(PYTHON_GENERATED)): $(VENV)/.tools server/api/openapi.json python/pyproject.toml \
+$(firstword $(PYTHON_GENERATED)): $(VENV)/.tools server/internal/core/api/openapi.json python/pyproject.toml \
 		$(filter-out $(PYTHON_GENERATED),$(wildcard python/*.py python/src/berth/*.py))
 	@rm -rf $(BUILD)/wheel
 	$(PIP) wheel --no-build-isolation --no-deps --wheel-dir $(BUILD)/wheel ./python
@@ -192,12 +192,12 @@ compat: $(call tool,buf apidiff) | $(RELEASED) ## Check protos and Go API agains
 # PURE are those among them that start no goroutines. The full suite runs all the others. make test
 # runs RACE_QUICK: the packages that share the most state between goroutines, except those whose tests
 # boot guests or start the instrumented binary for every task. make race RACE=drivers runs one tree.
-RACE ?= server agent plugins drivers client e2e/virtual internal/backup internal/controller internal/daemon internal/debs internal/pki
-RACE_QUICK := server/consensus server/api agent/runner agent plugins server server/dispatch server/external \
-	server/internal/security/keyring server/state agent/access agent/artifact agent/dns agent/health agent/session \
-	agent/internal/device agent/internal/device/kubelet agent/internal/hook/volume agent/internal/metal/netboot \
-	drivers/exec/shim drivers/lease drivers/qemu/qmp client internal/controller
-PURE ?= server/api/internal server/fsm server/rows agent/disk agent/inventory agent/template \
+RACE ?= server agent plugins drivers client e2e/virtual internal/storage/backup internal/lib/controller internal/lib/daemon internal/lib/debs internal/security/pki
+RACE_QUICK := server/internal/core/consensus server/internal/core/api agent/internal/core/runner agent plugins server server/internal/core/dispatch server/internal/core/external \
+	server/internal/security/keyring server/internal/core/state agent/internal/core/access agent/internal/workload/artifact agent/internal/network/dns agent/internal/core/health agent/internal/core/session \
+	agent/internal/device agent/internal/device/kubelet agent/internal/storage/volume agent/internal/metal/netboot \
+	drivers/exec/shim drivers/lease drivers/qemu/qmp client internal/lib/controller
+PURE ?= server/internal/core/api/internal server/internal/core/fsm server/internal/core/rows agent/internal/storage/disk agent/internal/core/inventory agent/internal/workload/template \
 	drivers/cgroup drivers/cloudinit drivers/config drivers/logs drivers/qemu/guest
 # -race enables checkptr, which would abort the tests that corrupt bbolt pages instead of
 # letting bbolt return an error.
@@ -211,9 +211,9 @@ TESTFLAGS ?= -p $(shell echo $$(($$(nproc) + 2))) -vet=off -timeout $(if $(BERTH
 STRICT ?= $(and $(CI),$(filter 0,$(shell id -u)))
 TESTSUM = $(BUILD)/testsum $(if $(STRICT),-strict) -o $(BUILD)/results/$(AREA:%=%-)$@.json \
 	$(if $(AREA),-area $(AREA) $(if $(BERTH_TEST_RESUME),-resume $(BERTH_TEST_RESUME)/$(REVISION)/$(AREA)-$@))
-PACKAGES = $(GO) list ./... | grep -vE '^$(MODULE)/(e2e|e2e/chaos|internal/layering)$$'
+PACKAGES = $(GO) list ./... | grep -vE '^$(MODULE)/(e2e|e2e/chaos|hack/layering)$$'
 # SLOW packages start first, so that the unit stage does not end with one of them running alone.
-SLOW := drivers/qemu drivers/container e2e/virtual server/consensus command server/api server/plan server/fsm plugins
+SLOW := drivers/qemu drivers/container e2e/virtual server/internal/core/consensus command server/internal/core/api server/internal/core/plan server/internal/core/fsm plugins
 space := $(subst ,, )
 below = ^$(MODULE)/($(subst $(space),|,$(strip $(1))))(/|$$)
 RACE_PACKAGES = $(PACKAGES) | grep -E '$(call below,$(RACE))' | grep -vE '$(call below,$(PURE))'
@@ -381,7 +381,7 @@ java:
 # -count=1: Go's test cache does not track the files that go list reads.
 .PHONY: layering
 layering: testsum
-	$(TESTSUM) -- -count=1 ./internal/layering
+	$(TESTSUM) -- -count=1 ./hack/layering
 
 .PHONY: unit
 unit: testsum needs
@@ -554,7 +554,7 @@ fuzz: ## Run every fuzz target for FUZZTIME (10s) each
 
 BENCH ?= .
 BENCHTIME ?= 100ms
-BENCHMARKED ?= ./topology ./jobspec ./server/... ./agent ./drivers/exec
+BENCHMARKED ?= ./scheduler/topology ./jobspec ./server/... ./agent ./drivers/exec
 # Only the scheduler benchmarks that sim bench does not cover. All sizes take half an hour.
 BENCHSCHEDULER ?= Jobs/.*nodes=10000/count=100|OneMore/.*/running=100$$
 .PHONY: bench
@@ -565,7 +565,7 @@ bench: build needs $(RELEASED)/.build/berth ## Run the benchmarks and print thei
 
 SCRIPTS = hack/dist hack/sign examples/networks/ovs-switch-hook.sh $(wildcard packaging/scripts/*.sh e2e/testdata/systemd/*.sh e2e/testdata/package/*.sh) \
 	hack/bench-first-packet hack/bench-idle hack/bench-standby hack/bench-clone hack/bench-ceph hack/bench-best-effort e2e/testdata/tenant/vm.sh hack/compat hack/unpack hack/qemu-igb hack/runsc hack/released e2e/demo/workloads.sh e2e/demo/metal.sh e2e/demo/cloud.sh e2e/cloudlab/cloudlab e2e/demo/storage.sh $(wildcard e2e/cloudlab/*.sh e2e/testdata/cloud/*.sh e2e/testdata/storage/*.sh) \
-	e2e/cloudlab/packtest e2e/demo/postgresql.sh hack/bench-postgresql $(wildcard e2e/testdata/packs/*.sh internal/pack/catalogue/*/files/*.sh internal/pack/library/*/*.sh) \
+	e2e/cloudlab/packtest e2e/demo/postgresql.sh hack/bench-postgresql $(wildcard e2e/testdata/packs/*.sh internal/packs/pack/catalogue/*/files/*.sh internal/packs/pack/library/*/*.sh) \
 	e2e/testdata/container/journey.sh \
 	hack/bench-import examples/import/make-ova.sh \
 	hack/bench-slurm $(wildcard e2e/testdata/slurm/*.sh e2e/testdata/slurm/*.sbatch) examples/slurm/train.sbatch \
@@ -598,8 +598,8 @@ lint: $(call tool,golangci-lint) $(NODE_MODULES) ## Lint the Go code, the consol
 	CGO_ENABLED=1 $(TOOLS)/golangci-lint run ./cmd/berth-device-nvidia
 	cd ui && npm run --silent check
 	shellcheck $(SCRIPTS)
-	pyflakes3 drivers/cloudinit/testdata e2e/testdata/packs/postgresql_lock.py internal/pack/catalogue
-	for dir in $(sort $(dir $(wildcard internal/pack/catalogue/*/files/*.py))); do mypy --strict --ignore-missing-imports --cache-dir $(BUILD)/mypy $$dir; done
+	pyflakes3 drivers/cloudinit/testdata e2e/testdata/packs/postgresql_lock.py internal/packs/pack/catalogue
+	for dir in $(sort $(dir $(wildcard internal/packs/pack/catalogue/*/files/*.py))); do mypy --strict --ignore-missing-imports --cache-dir $(BUILD)/mypy $$dir; done
 	for dir in terraform hack/stargz; do (cd $$dir && $(abspath $(TOOLS))/golangci-lint run ./...); done
 	if [ -e examples/driver-plugin/go.mod ]; then cd examples/driver-plugin && $(abspath $(TOOLS))/golangci-lint run ./...; fi
 

@@ -5,8 +5,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/berthd/berth/internal/backup"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/storage/backup"
 )
 
 const cacheTrimInterval = 5 * time.Minute

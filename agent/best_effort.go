@@ -9,8 +9,8 @@ import (
 	"github.com/berthd/berth/agent/internal/fleet/telemetry"
 	"github.com/berthd/berth/agent/internal/workload/besteffort"
 	"github.com/berthd/berth/drivers/cgroup"
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
+	"github.com/berthd/berth/internal/lib/controller"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -21,7 +21,7 @@ func (a *Agent) newGovernor() *besteffort.Governor {
 		Runner: a.runner.BestEffort(), Node: a.node.Load, Submit: a.telemetry.Submit, Log: a.log,
 		Resctrl: filepath.Join(a.cfg.Root, "sys/fs/resctrl", fmt.Sprintf("berth-%.8s", a.NodeID())),
 		Policy: func() *berthv1.BestEffortPolicy {
-			return resource.PoolPolicy(a.resources.Get, a.cfg.Pool).GetBestEffort()
+			return fleetkind.PoolPolicy(a.resources.Get, a.cfg.Pool).GetBestEffort()
 		},
 		Threads: func(task string) ([]int, error) {
 			host, err := cgroups()
@@ -42,7 +42,7 @@ func (a *Agent) runGovernor(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() {
-		a.resources.Source(resource.NodePool.Name)(ctx, func(controller.Key) { a.governor.PolicyChanged() })
+		a.resources.Source(fleetkind.NodePool.Name)(ctx, func(controller.Key) { a.governor.PolicyChanged() })
 	})
 	controller.Supervise(ctx, a.log, "best-effort", func(ctx context.Context) error { a.governor.Run(ctx); return nil })
 }

@@ -3,9 +3,9 @@ package agent
 import (
 	"context"
 
-	"github.com/berthd/berth/agent/access"
-	"github.com/berthd/berth/agent/runner"
-	"github.com/berthd/berth/agent/session"
+	"github.com/berthd/berth/agent/internal/core/access"
+	"github.com/berthd/berth/agent/internal/core/runner"
+	"github.com/berthd/berth/agent/internal/core/session"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/berthd/berth/agent/internal/fleet/condition"
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
+	"github.com/berthd/berth/internal/lib/controller"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -36,7 +36,7 @@ func (a *Agent) newConditions() (*condition.Monitor, error) {
 }
 
 func (a *Agent) sharedDirectories() []string {
-	return resource.PoolPolicy(a.resources.Get, a.cfg.Pool).GetSharedDirectories()
+	return fleetkind.PoolPolicy(a.resources.Get, a.cfg.Pool).GetSharedDirectories()
 }
 
 func (a *Agent) runConditions(ctx context.Context) {

@@ -10,14 +10,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/berthd/berth/agent/internal/core/session"
 	"github.com/berthd/berth/agent/internal/storage/manager"
-	"github.com/berthd/berth/agent/session"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/egress"
-	"github.com/berthd/berth/internal/otlp"
+	"github.com/berthd/berth/internal/lib/otlp"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 const (
@@ -26,6 +26,14 @@ const (
 	defaultPool    = "default"
 	// defaultWatch is how often the node is fingerprinted.
 	defaultWatch = 30 * time.Second
+)
+
+// The parts of the agent's session that the daemon uses.
+type (
+	// Certificate is a node's certificate, which the session renews.
+	Certificate = session.Certificate
+	// Images downloads images from the servers.
+	Images = session.Images
 )
 
 // Config configures an agent.

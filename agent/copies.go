@@ -4,9 +4,9 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/berthd/berth/agent/access"
-	"github.com/berthd/berth/agent/backup"
-	"github.com/berthd/berth/agent/runner"
+	"github.com/berthd/berth/agent/internal/core/access"
+	"github.com/berthd/berth/agent/internal/core/runner"
+	"github.com/berthd/berth/agent/internal/storage/backup"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/problem"
 )

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/agent/internal/core/inventory"
 	"github.com/berthd/berth/agent/internal/device"
 	"github.com/berthd/berth/agent/internal/device/fake"
 	"github.com/berthd/berth/agent/internal/device/kubelet"
@@ -18,7 +19,6 @@ import (
 	"github.com/berthd/berth/agent/internal/device/pci"
 	"github.com/berthd/berth/agent/internal/device/pcibus"
 	"github.com/berthd/berth/agent/internal/device/sriov"
-	"github.com/berthd/berth/agent/inventory"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -1,6 +1,6 @@
 package agent
 
-import "github.com/berthd/berth/agent/runner"
+import "github.com/berthd/berth/agent/internal/core/runner"
 
 // drainer returns the session's client, which is created after the runner and before it runs.
 func (a *Agent) drainer() runner.Drainer {

@@ -3,7 +3,7 @@ package agent
 import (
 	"context"
 
-	"github.com/berthd/berth/agent/internal/hook"
+	"github.com/berthd/berth/agent/internal/core/hook"
 	"github.com/berthd/berth/agent/internal/traffic/peergateway"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

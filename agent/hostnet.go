@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/agent/runner"
+	"github.com/berthd/berth/agent/internal/core/runner"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

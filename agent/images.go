@@ -1,7 +1,7 @@
 package agent
 
 import (
-	"github.com/berthd/berth/agent/session"
+	"github.com/berthd/berth/agent/internal/core/session"
 	"github.com/berthd/berth/problem"
 )
 

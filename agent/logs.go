@@ -4,9 +4,9 @@ import (
 	"context"
 	"path/filepath"
 
-	"github.com/berthd/berth/agent/access"
+	"github.com/berthd/berth/agent/internal/core/access"
 	"github.com/berthd/berth/agent/internal/fleet/logexport"
-	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/lib/controller"
 )
 
 // exportLogs sends the tasks' output to the collector until ctx is cancelled.

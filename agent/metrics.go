@@ -9,12 +9,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/berthd/berth/agent/internal/core/runner"
 	"github.com/berthd/berth/agent/internal/fleet/telemetry"
-	"github.com/berthd/berth/agent/runner"
-	"github.com/berthd/berth/internal/controller"
 	"github.com/berthd/berth/internal/engine/ovn"
-	"github.com/berthd/berth/internal/otlp"
-	"github.com/berthd/berth/internal/panics"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/lib/otlp"
+	"github.com/berthd/berth/internal/lib/panics"
 )
 
 // scrapeTimeout bounds one scrape, so that a hung driver does not hold it open.

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/berthd/berth/agent/dns"
-	"github.com/berthd/berth/agent/internal/hook/network"
+	"github.com/berthd/berth/agent/internal/network"
+	"github.com/berthd/berth/agent/internal/network/dns"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

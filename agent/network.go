@@ -4,8 +4,8 @@ import (
 	"context"
 	"sync"
 
-	"github.com/berthd/berth/agent/dns"
-	"github.com/berthd/berth/agent/internal/hook/network"
+	"github.com/berthd/berth/agent/internal/network"
+	"github.com/berthd/berth/agent/internal/network/dns"
 )
 
 // Network configures the networks of allocations.

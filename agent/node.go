@@ -17,13 +17,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/agent/inventory"
+	"github.com/berthd/berth/agent/internal/core/inventory"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/startup"
+	"github.com/berthd/berth/internal/lib/startup"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 const (

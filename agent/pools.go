@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"sync"
 
+	"github.com/berthd/berth/agent/internal/core/session"
 	"github.com/berthd/berth/agent/internal/storage/manager"
-	"github.com/berthd/berth/agent/session"
 	"github.com/berthd/berth/drivers"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -3,8 +3,8 @@ package agent
 import (
 	"slices"
 
+	"github.com/berthd/berth/agent/internal/core/runner"
 	"github.com/berthd/berth/agent/internal/fleet/condition"
-	"github.com/berthd/berth/agent/runner"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

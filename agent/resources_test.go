@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/berthd/berth/agent/store"
+	"github.com/berthd/berth/agent/internal/core/store"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/berthd/berth/agent/session"
+	"github.com/berthd/berth/agent/internal/core/session"
 )
 
 // Run runs the agent until ctx is cancelled. Workloads keep running unless StopWorkloads was

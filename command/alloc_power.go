@@ -11,7 +11,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -93,7 +93,7 @@ func (a *app) watchPower(ctx context.Context, c *client.Client, ordered *berthv1
 		case state == berthv1.PowerStopped, state == "" && !current.PoweredOff() && current.Wanted() && current.GetStatus() == berthv1.Alloc_running:
 			return current, nil
 		case current.GetStatus() == berthv1.Alloc_unknown, current.GetStatus() == berthv1.Alloc_lost, current.Terminal() && (current.Wanted() || !current.Stopped()):
-			if a.vm.GetKind() == resource.VM.Name && !current.Terminal() {
+			if a.vm.GetKind() == vmkind.VM.Name && !current.Terminal() {
 				hint = afterHostFailure + "; " + hint
 			}
 			return nil, problem.New(problem.Unavailable, "", "the order is stored, but %s is %s: %s", a.named(current.Name()), current.GetStatus(),

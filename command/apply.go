@@ -10,7 +10,7 @@ import (
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/apply"
+	"github.com/berthd/berth/internal/core/apply"
 	"github.com/berthd/berth/problem"
 )
 

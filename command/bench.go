@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/command/bench"
-	"github.com/berthd/berth/command/internal/daemon"
+	"github.com/berthd/berth/command/daemon"
 	"github.com/berthd/berth/problem"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -29,9 +29,9 @@ func (a *app) certificateList() *cobra.Command {
 			return err
 		}
 		list, err := cli.Collect(func(token string) (page []*berthv1.Resource, _ string, _ error) {
-			resp, err := c.Resources.ListResources(ctx, &berthv1.ListResourcesRequest{Kind: resource.LoadBalancer.Name, PageToken: token})
+			resp, err := c.Resources.ListResources(ctx, &berthv1.ListResourcesRequest{Kind: traffickind.LoadBalancer.Name, PageToken: token})
 			for _, r := range resp.GetResources() {
-				if len(resource.LoadBalancerStatus(r).GetCertificates()) > 0 {
+				if len(traffickind.LoadBalancerStatus(r).GetCertificates()) > 0 {
 					page = append(page, r)
 				}
 			}
@@ -57,7 +57,7 @@ func (a *app) printCertificates(balancers []*berthv1.Resource) error {
 		ui.Column{Title: "HOSTS", Shrink: 16}, ui.Column{Title: "EXPIRES"}, ui.Column{Title: "RENEWS", Drop: 1})
 	var problems []string
 	for _, r := range balancers {
-		for _, c := range resource.LoadBalancerStatus(r).GetCertificates() {
+		for _, c := range traffickind.LoadBalancerStatus(r).GetCertificates() {
 			listener, source := r.GetName()+"/"+c.GetListener(), c.GetSource()
 			if source == "secret" {
 				source += " " + c.GetName()

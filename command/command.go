@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/grpclog"
 
 	"github.com/berthd/berth/command/internal/cli"
-	"github.com/berthd/berth/command/internal/slurm"
+	"github.com/berthd/berth/command/workload/slurm"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/command/internal/cli"
-	"github.com/berthd/berth/command/internal/interactive"
-	"github.com/berthd/berth/internal/filecopy"
+	"github.com/berthd/berth/command/workload/interactive"
+	"github.com/berthd/berth/internal/lib/filecopy"
 	"github.com/berthd/berth/problem"
 )
 

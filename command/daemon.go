@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/command/config"
+	"github.com/berthd/berth/command/daemon"
+	"github.com/berthd/berth/command/fleet/cluster"
 	"github.com/berthd/berth/command/internal/cli"
-	"github.com/berthd/berth/command/internal/cluster"
-	"github.com/berthd/berth/command/internal/daemon"
 	"github.com/berthd/berth/problem"
 )
 

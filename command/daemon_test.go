@@ -20,7 +20,7 @@ import (
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
-	"github.com/berthd/berth/internal/clienttls"
+	"github.com/berthd/berth/internal/lib/clienttls"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

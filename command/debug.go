@@ -4,7 +4,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/command/internal/cli"
-	"github.com/berthd/berth/internal/tasktool"
+	"github.com/berthd/berth/internal/workload/tasktool"
 )
 
 func (a *app) debugCommand() *cobra.Command {

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/command/config"
+	"github.com/berthd/berth/command/fleet/doctor"
 	"github.com/berthd/berth/command/internal/cli"
-	"github.com/berthd/berth/command/internal/doctor"
 	"github.com/berthd/berth/command/internal/ui"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/external"
+	"github.com/berthd/berth/server/inspect"
 )
 
 // GetNodeUsage adds the node g1, which has two cells and three GPUs, one of them unhealthy, and is
@@ -46,7 +46,7 @@ func (f *fakeCluster) GetNodeUsage(_ context.Context, r *berthv1.GetNodeRequest)
 		}, &berthv1.DeviceGrant{Kind: "gpu", Id: "gpu0", ShareMilli: 1000}),
 		alloc("a2", "notebook", []*berthv1.CellGrant{{Cell: 1, CpuMilli: 1250, MemoryMib: 2 << 10}}, &berthv1.DeviceGrant{Kind: "gpu", Id: "gpu1", ShareMilli: 250}),
 	}
-	u := external.Usage(n, held)
+	u := inspect.NodeUsage(n, held)
 	u.Allocs = held
 	return u, nil
 }

@@ -9,7 +9,8 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -68,7 +69,7 @@ func (v *fakeVMs) GetVM(ctx context.Context, q *berthv1.GetVMRequest) (*berthv1.
 	if err != nil {
 		return nil, err
 	}
-	spec, alloc := resource.VM.Spec(r), v.f.allocs["a0000000-aaaa-4000-8000-000000000000"]
+	spec, alloc := vmkind.VM.Spec(r), v.f.allocs["a0000000-aaaa-4000-8000-000000000000"]
 	vm := &berthv1.VMInfo{
 		Namespace: r.GetNamespace(), Name: r.GetName(), Kind: "vm", State: cmp.Or(alloc.PowerState(), berthv1.VMRunning), Size: cmp.Or(spec.GetSize(), "small"), Cpus: 1, MemoryMib: 1024,
 		Host: "n1", Addresses: []string{"10.20.0.4"}, Image: spec.GetImage(), Iso: spec.GetIso(), User: spec.GetUser(), Backup: spec.GetBackup(),
@@ -113,7 +114,7 @@ func (v *fakeVMs) EditVM(_ context.Context, q *berthv1.EditVMRequest) (*berthv1.
 	} else if resp.GetRestarts() && !q.GetAllowRestart() {
 		return nil, problem.New(problem.Conflict, "allow_restart", "the change needs a restart of the VM")
 	}
-	spec := resource.VM.Spec(r)
+	spec := vmkind.VM.Spec(r)
 	spec.Size, spec.Iso, spec.Backup = cmp.Or(q.GetSize(), spec.GetSize()), *cmp.Or(q.Iso, &spec.Iso), cmp.Or(q.GetBackup(), spec.GetBackup())
 	spec.Power = *cmp.Or(q.Power, &spec.Power)
 	spec.Disks = slices.DeleteFunc(append(spec.Disks, q.GetAddDisks()...), func(d *berthv1.VMDisk) bool { return slices.Contains(q.GetRemoveDisks(), d.GetName()) })

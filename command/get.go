@@ -11,8 +11,8 @@ import (
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/apply"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/apply"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -47,7 +47,7 @@ func (a *app) getCommand() *cobra.Command {
 				return err
 			}
 			if format == "" || format == "text" {
-				if len(args) == 2 && objects[0].Kind == resource.LoadBalancer.Name {
+				if len(args) == 2 && objects[0].Kind == traffickind.LoadBalancer.Name {
 					return a.showLoadBalancer(ctx, objects[0].Stored.(*berthv1.Resource), objects[0].Status)
 				}
 				return a.printObjects(objects, columns, args[0] == "all")

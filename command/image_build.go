@@ -4,7 +4,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/command/internal/cli"
-	"github.com/berthd/berth/internal/debimage"
+	"github.com/berthd/berth/internal/image/debimage"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/convert"
-	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/workload/convert"
+	"github.com/berthd/berth/internal/workload/convert/translate"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 )

@@ -5,14 +5,14 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/command/internal/cli"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // describeMatch returns a route's conditions.
 func describeMatch(r *berthv1.Route) string {
 	words := []string{cmp.Or(r.GetHost(), "*") + r.GetPath()}
-	if !resource.MatchesPrefix(r) {
+	if !traffickind.MatchesPrefix(r) {
 		words = append(words, "("+r.GetPathType()+")")
 	}
 	for _, name := range cli.SortedKeys(r.GetHeaders()) {

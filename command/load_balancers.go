@@ -10,7 +10,7 @@ import (
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -21,7 +21,7 @@ func (a *app) showLoadBalancer(ctx context.Context, r *berthv1.Resource, state s
 	if err != nil {
 		return err
 	}
-	spec, status := resource.LoadBalancer.Spec(r), resource.LoadBalancerStatus(r)
+	spec, status := traffickind.LoadBalancer.Spec(r), traffickind.LoadBalancerStatus(r)
 	a.Printf("%s  %s\n", a.Paint(ui.Bold, r.AsOwner()), a.Status(state))
 	field := func(name string, values ...string) {
 		for _, value := range values {
@@ -81,7 +81,7 @@ func replicaTable(ctx context.Context, c *client.Client, namespace string, statu
 	for _, i := range instances {
 		announces := ""
 		if i.GetNodeId() == status.GetAnnounced().GetNodeId() {
-			announces = strings.Join(resource.AnnouncedAddresses(status.GetAnnounced()), ",")
+			announces = strings.Join(traffickind.AnnouncedAddresses(status.GetAnnounced()), ",")
 		}
 		t.Add(fmt.Sprintf("%.8s", i.GetAllocId()), i.GetNodeName(), ui.Status(map[bool]string{true: "ready", false: "pending"}[i.GetReady()]), announces, i.GetReason())
 	}
@@ -106,7 +106,7 @@ func certificateTable(status *berthv1.LoadBalancerStatus) *ui.Table {
 // routeTable has one row for each backend of each route.
 func routeTable(ctx context.Context, c *client.Client, namespace string, spec *berthv1.LoadBalancer) (_ *ui.Table, err error) {
 	instances := map[string][]*berthv1.ServiceInstance{}
-	for _, name := range resource.RoutedServices(spec) {
+	for _, name := range traffickind.RoutedServices(spec) {
 		if instances[name], err = instancesOf(ctx, c, namespace, name); err != nil {
 			return nil, err
 		}
@@ -115,7 +115,7 @@ func routeTable(ctx context.Context, c *client.Client, namespace string, spec *b
 		ui.Column{Title: "WEIGHT", Right: true, Drop: 2}, ui.Column{Title: "READY", Right: true}, ui.Column{Title: "STANDBY", Right: true, Drop: 1})
 	for _, l := range spec.GetListeners() {
 		port := fmt.Sprint(l.GetPort())
-		if resource.IsUDP(l) {
+		if traffickind.IsUDP(l) {
 			port += "/udp"
 		}
 		for _, r := range l.GetRoutes() {
@@ -123,7 +123,7 @@ func routeTable(ctx context.Context, c *client.Client, namespace string, spec *b
 			if r.GetRedirect() != nil {
 				t.Add(l.GetName(), port, match, fmt.Sprint("redirect ", r.GetRedirect().GetStatus()), "", "-", "")
 			}
-			for _, b := range resource.RouteBackends(r) {
+			for _, b := range traffickind.RouteBackends(r) {
 				name, ready, standby := describeBackend(b, instances[b.GetService()])
 				if r.GetBackendTls() != nil {
 					name += " over TLS"

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/client"
-	"github.com/berthd/berth/command/internal/machine"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/command/metal"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -42,7 +42,7 @@ func ownedMachines(ctx context.Context, c *client.Client, job *berthv1.Job) (str
 	if !slices.ContainsFunc(job.GetGroups(), func(g *berthv1.Group) bool { return g.MetalTask() != nil }) {
 		return "", nil
 	}
-	machines, err := machine.List(ctx, c, &berthv1.ListMachinesRequest{})
+	machines, err := metal.List(ctx, c, &berthv1.ListMachinesRequest{})
 	var names []string
 	for _, m := range machines {
 		if m.GetOwner().GetNamespace() == job.GetNamespace() && m.GetOwner().GetJob() == job.GetName() {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -53,7 +53,7 @@ func (a *app) printCalls(resp *berthv1.ListCallsResponse) error {
 		if c.GetRequests() > 0 {
 			latency = fmt.Sprintf("%dms", c.GetMeanLatency().AsDuration().Milliseconds())
 		}
-		t.Add(resource.FormatCaller(c.GetCaller()), c.GetNamespace()+"/"+c.GetService(), fmt.Sprint(c.GetRequests()),
+		t.Add(traffickind.FormatCaller(c.GetCaller()), c.GetNamespace()+"/"+c.GetService(), fmt.Sprint(c.GetRequests()),
 			fmt.Sprintf("%.1f/s", c.GetRate()), fmt.Sprint(c.GetErrors()), fmt.Sprint(c.GetDenied()), latency)
 	}
 	return a.Table(t)

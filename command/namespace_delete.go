@@ -7,7 +7,7 @@ import (
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/apply"
+	"github.com/berthd/berth/internal/core/apply"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -147,7 +147,7 @@ func (a *app) projectStatus() *cobra.Command {
 			return err
 		}
 		return a.Show(&o, usage, func() error {
-			kind := resource.WorkloadDefaults
+			kind := workloadkind.WorkloadDefaults
 			r, err := c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: kind.Name, Namespace: name, Name: kind.FixedName})
 			if err != nil && !problem.Is(err, problem.NotFound) {
 				return err

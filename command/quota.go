@@ -9,7 +9,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/security/securitykind"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -85,7 +85,7 @@ func quotaWarnings(limits []string, hadDefault bool) (warnings []string) {
 
 // borrowWarnings warns if the default limits keep tenants from reclaiming the quota that they lend.
 func borrowWarnings(ctx context.Context, c *client.Client) []string {
-	kind := resource.DefaultLimits
+	kind := securitykind.DefaultLimits
 	r, _ := c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: kind.Name, Name: kind.FixedName}) // it need not exist
 	if l := kind.Spec(r); l == nil || l.Preempt == nil || l.GetPreempt() {
 		return nil

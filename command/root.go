@@ -3,22 +3,22 @@ package command
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/berthd/berth/command/internal/access"
+	"github.com/berthd/berth/command/fleet/cluster"
+	"github.com/berthd/berth/command/fleet/hostsetup"
+	"github.com/berthd/berth/command/fleet/node"
+	"github.com/berthd/berth/command/fleet/operator"
+	"github.com/berthd/berth/command/health"
+	"github.com/berthd/berth/command/history"
 	"github.com/berthd/berth/command/internal/cli"
-	"github.com/berthd/berth/command/internal/cluster"
-	"github.com/berthd/berth/command/internal/health"
-	"github.com/berthd/berth/command/internal/history"
-	"github.com/berthd/berth/command/internal/hostsetup"
-	"github.com/berthd/berth/command/internal/interactive"
-	"github.com/berthd/berth/command/internal/machine"
-	"github.com/berthd/berth/command/internal/network"
-	"github.com/berthd/berth/command/internal/node"
-	"github.com/berthd/berth/command/internal/operator"
-	"github.com/berthd/berth/command/internal/packs"
-	"github.com/berthd/berth/command/internal/peer"
-	"github.com/berthd/berth/command/internal/replication"
-	"github.com/berthd/berth/command/internal/slurm"
-	"github.com/berthd/berth/command/internal/storage"
+	"github.com/berthd/berth/command/metal"
+	"github.com/berthd/berth/command/network"
+	"github.com/berthd/berth/command/packs"
+	"github.com/berthd/berth/command/security/access"
+	"github.com/berthd/berth/command/storage/ceph"
+	"github.com/berthd/berth/command/storage/replication"
+	"github.com/berthd/berth/command/traffic/peer"
+	"github.com/berthd/berth/command/workload/interactive"
+	"github.com/berthd/berth/command/workload/slurm"
 )
 
 // section is a heading of the top-level help and its commands.
@@ -35,8 +35,8 @@ func (a *app) sections() []section {
 		{"Interactive work", list(interactive.ShellCommand(a.App), interactive.SessionCommands(a.App), a.copyCommand(), a.debugCommand())},
 		{"Declared configuration", list(a.applyCommand(), a.getCommand(), a.describeCommand(), a.deleteCommand(), packs.Commands(a.App))},
 		{"Workloads", list(a.vmCommands(), a.jobCommands(), a.allocCommands(), a.deploymentCommands(), a.sidecarCommands(), a.serviceCommands(), a.meshCommands(), network.Commands(a.App), slurm.Commands(a.App))},
-		{"Data", list(a.varCommands(), a.certificateCommands(), a.volumeCommands(), storage.Commands(a.App), replication.Commands(a.App), a.backupCommands(), a.imageCommands(), a.recycleCommands())},
-		{"Capacity and scheduling", list(node.Commands(a.App), node.IncidentCommands(a.App), machine.Commands(a.App), a.projectCommands(), a.namespaceCommands(), a.reservationCommands(), a.queueCommand(), a.evalCommands(), a.schedulerCommands())},
+		{"Data", list(a.varCommands(), a.certificateCommands(), a.volumeCommands(), ceph.Commands(a.App), replication.Commands(a.App), a.backupCommands(), a.imageCommands(), a.recycleCommands())},
+		{"Capacity and scheduling", list(node.Commands(a.App), node.IncidentCommands(a.App), metal.Commands(a.App), a.projectCommands(), a.namespaceCommands(), a.reservationCommands(), a.queueCommand(), a.evalCommands(), a.schedulerCommands())},
 		{"Monitoring", list(health.Command(a.App), history.Command(a.App), history.UsageCommand(a.App), health.NotificationCommands(a.App), health.SilenceCommand(a.App))},
 		{"Access control", list(access.LoginCommand(a.App), access.LogoutCommand(a.App), access.WhoamiCommand(a.App), access.AccountCommands(a.App), access.ContextCommands(a.App), access.UserCommands(a.App), access.TokenCommands(a.App), access.PolicyCommands(a.App))},
 		{"Cluster administration", list(a.agentCommand(), a.serverCommands(), cluster.Commands(a.App), peer.Commands(a.App), a.configCommands(), hostsetup.Commands(a.App), a.doctorCommand(),

@@ -9,7 +9,8 @@ import (
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -17,7 +18,7 @@ import (
 func (a *app) sidecarCommands() *cobra.Command {
 	setPaused := func(paused bool) func(*berthv1.Resource, *berthv1.Sidecar) error {
 		return func(r *berthv1.Resource, spec *berthv1.Sidecar) error {
-			if !paused && !spec.GetPaused() && resource.SidecarStatus(r).GetFailure() != "" {
+			if !paused && !spec.GetPaused() && workloadkind.SidecarStatus(r).GetFailure() != "" {
 				return problem.New(problem.Conflict, "", "the update of sidecar %q has failed", r.GetName()).
 					WithRemedy("apply a fix, or run: berth sidecar revert %s; to retry it unchanged, pause it first", r.GetName())
 			}
@@ -35,7 +36,7 @@ func (a *app) sidecarCommands() *cobra.Command {
 }
 
 func revertSidecar(r *berthv1.Resource, spec *berthv1.Sidecar) error {
-	status := resource.SidecarStatus(r)
+	status := workloadkind.SidecarStatus(r)
 	to := status.GetStable()
 	if proto.Equal(&berthv1.Sidecar{Tasks: to}, &berthv1.Sidecar{Tasks: spec.GetTasks()}) {
 		to = status.GetPrevious()
@@ -53,7 +54,7 @@ func (a *app) getSidecar(ctx context.Context, name string) (*berthv1.Resource, e
 	if err != nil {
 		return nil, err
 	}
-	return c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: resource.Sidecar.Name, Name: name})
+	return c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: workloadkind.Sidecar.Name, Name: name})
 }
 
 // sidecarChange returns a command that edits a sidecar's spec with check-and-set.
@@ -64,7 +65,7 @@ func (a *app) sidecarChange(use, short, long, done string, edit func(*berthv1.Re
 		if err != nil {
 			return err
 		}
-		spec := resource.Sidecar.Spec(r)
+		spec := workloadkind.Sidecar.Spec(r)
 		if err := edit(r, spec); err != nil {
 			return err
 		}
@@ -94,7 +95,7 @@ func (a *app) sidecarStatus() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		s := resource.SidecarStatus(r)
+		s := workloadkind.SidecarStatus(r)
 		if r.GetStatus().GetObservedGeneration() != r.GetGeneration() {
 			s.State, s.Failure = "pending", ""
 		}

@@ -10,18 +10,18 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/fleet/operator"
 	"github.com/berthd/berth/command/internal/cli"
-	"github.com/berthd/berth/command/internal/operator"
-	"github.com/berthd/berth/command/internal/queuesim"
-	"github.com/berthd/berth/command/internal/sim"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/command/sim"
+	"github.com/berthd/berth/command/sim/queuesim"
 	"github.com/berthd/berth/problem"
 	"github.com/berthd/berth/scheduler/sim/bench"
 	"github.com/berthd/berth/scheduler/sim/events"
 	"github.com/berthd/berth/scheduler/sim/replay"
 	"github.com/berthd/berth/scheduler/sim/trace"
 	"github.com/berthd/berth/scheduler/sim/vm"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/inspect"
 )
 
 func (a *app) simCommands() *cobra.Command {
@@ -170,7 +170,7 @@ func (a *app) simWhatif() *cobra.Command {
 }
 
 // clusterState reads the state from a snapshot file or, if live, from the servers.
-func (a *app) clusterState(ctx context.Context, file string, live bool) (*state.View, error) {
+func (a *app) clusterState(ctx context.Context, file string, live bool) (*inspect.View, error) {
 	if live == (file != "") {
 		return nil, problem.New(problem.Invalid, "sim whatif", "specify exactly one of -snapshot FILE and -live")
 	}
@@ -193,7 +193,7 @@ func (a *app) clusterState(ctx context.Context, file string, live bool) (*state.
 	return readSnapshotView(&saved, "the servers' snapshot")
 }
 
-func readSnapshotView(r io.Reader, name string) (*state.View, error) {
+func readSnapshotView(r io.Reader, name string) (*inspect.View, error) {
 	_, view, err := operator.ReadSnapshot(r, name)
 	return view, err
 }

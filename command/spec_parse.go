@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/unixuser"
+	"github.com/berthd/berth/internal/workload/unixuser"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"

@@ -8,13 +8,13 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode"
 
 	"github.com/berthd/berth/command/internal/cli"
-	"github.com/berthd/berth/internal/atomicfile"
-	"github.com/berthd/berth/internal/lazyregexp"
+	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/problem"
 )
 
@@ -26,8 +26,8 @@ type sshHost struct {
 }
 
 var (
-	notInHostName = lazyregexp.New(`[^a-z0-9._]+`)
-	plainWord     = lazyregexp.New(`^[A-Za-z0-9_@:,./=+-]+$`)
+	notInHostName = regexp.MustCompile(`[^a-z0-9._]+`)
+	plainWord     = regexp.MustCompile(`^[A-Za-z0-9_@:,./=+-]+$`)
 )
 
 // sshHost returns the settings with which ssh reaches a workload.

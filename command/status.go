@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/fleet/node"
 	"github.com/berthd/berth/command/internal/cli"
-	"github.com/berthd/berth/command/internal/node"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"

@@ -12,7 +12,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -145,7 +145,7 @@ func (a *app) checkPlaced(vm *berthv1.VMInfo) error {
 // checkUnprotected refuses to replace the disks' content if the command's VM is a protected vm resource. The server
 // would refuse only after the confirmation.
 func (a *app) checkUnprotected(verb string) error {
-	if a.vm.GetKind() != resource.VM.Name || !a.vm.GetProtected() {
+	if a.vm.GetKind() != vmkind.VM.Name || !a.vm.GetProtected() {
 		return nil
 	}
 	return problem.New(problem.Denied, "", "cannot %s VM %s: it is protected", verb, a.vm.GetName()).WithRemedy("remove protected = true first")

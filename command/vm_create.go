@@ -12,7 +12,8 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -82,7 +83,7 @@ func (f *vmCreateFlags) complete() (err error) {
 	for _, text := range f.disks {
 		name, size, named := strings.Cut(text, "=")
 		if !named {
-			name, size = resource.RootDisk, text
+			name, size = vmkind.RootDisk, text
 		}
 		d := &berthv1.VMDisk{Name: name, Pool: f.pool, Encrypted: f.encrypted}
 		if d.SizeMib, err = parseMiB("-disk", size); err != nil {
@@ -90,8 +91,8 @@ func (f *vmCreateFlags) complete() (err error) {
 		}
 		spec.Disks = append(spec.Disks, d)
 	}
-	if spec.Disk(resource.RootDisk) == nil && (f.pool != "" || f.encrypted) {
-		spec.Disks = slices.Insert(spec.Disks, 0, &berthv1.VMDisk{Name: resource.RootDisk, Pool: f.pool, Encrypted: f.encrypted})
+	if spec.Disk(vmkind.RootDisk) == nil && (f.pool != "" || f.encrypted) {
+		spec.Disks = slices.Insert(spec.Disks, 0, &berthv1.VMDisk{Name: vmkind.RootDisk, Pool: f.pool, Encrypted: f.encrypted})
 	}
 	for _, text := range f.mounts {
 		rest, readOnly := strings.CutSuffix(text, ":ro")
@@ -105,7 +106,7 @@ func (f *vmCreateFlags) complete() (err error) {
 		spec.Mounts = append(spec.Mounts, &berthv1.VMMount{Volume: parts[0], Destination: parts[1], ReadOnly: readOnly})
 	}
 	if len(f.networks) == 0 && len(f.securityGroups) > 0 {
-		f.networks = []string{resource.DefaultVMNetwork}
+		f.networks = []string{vmkind.DefaultVMNetwork}
 	}
 	for _, text := range f.networks {
 		name, address, _ := strings.Cut(text, "=")
@@ -121,13 +122,13 @@ func (f *vmCreateFlags) complete() (err error) {
 			return problem.New(problem.Invalid, "-user-data", "%s is not text", f.userData)
 		}
 	}
-	_, err = resource.VM.Check(spec)
+	_, err = vmkind.VM.Check(spec)
 	return err
 }
 
 func (a *app) createVM(ctx context.Context, f *vmCreateFlags, name string) error {
 	spec := f.spec
-	if err := cmp.Or(f.complete(), resource.VM.ValidateName(name)); err != nil {
+	if err := cmp.Or(f.complete(), vmkind.VM.ValidateName(name)); err != nil {
 		return err
 	}
 	f.keys.none = f.keys.none || spec.GetImage() == "" && len(f.keys.names)+len(f.keys.files) == 0 // an installer asks for the accounts
@@ -151,7 +152,7 @@ func (a *app) createVM(ctx context.Context, f *vmCreateFlags, name string) error
 			spec.User = cmp.Or(spec.GetUser(), defaultGuestUser)
 		}
 		var r *berthv1.SetResourceResponse
-		r, err = c.Resources.SetResource(ctx, &berthv1.SetResourceRequest{Kind: resource.VM.Name, Namespace: c.Namespace(), Name: name, Spec: resource.Encode(spec), Check: true})
+		r, err = c.Resources.SetResource(ctx, &berthv1.SetResourceRequest{Kind: vmkind.VM.Name, Namespace: c.Namespace(), Name: name, Spec: resource.Encode(spec), Check: true})
 		a.Warn(r.GetWarnings())
 	}
 	if err != nil {

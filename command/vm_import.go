@@ -15,8 +15,8 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/vmdef"
-	"github.com/berthd/berth/internal/vmimport"
+	"github.com/berthd/berth/internal/vm/vmdef"
+	"github.com/berthd/berth/internal/vm/vmimport"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -10,8 +10,8 @@ import (
 	"github.com/zclconf/go-cty/cty"
 
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/vmdef"
-	"github.com/berthd/berth/internal/vmimport"
+	"github.com/berthd/berth/internal/vm/vmdef"
+	"github.com/berthd/berth/internal/vm/vmimport"
 	"github.com/berthd/berth/problem"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/berthd/berth/internal/vmimport"
+	"github.com/berthd/berth/internal/vm/vmimport"
 )
 
 func TestReadImportMap(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/vmimport"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/vm/vmimport"
 	"github.com/berthd/berth/problem"
 )
 

@@ -15,7 +15,8 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -56,7 +57,7 @@ func (a *app) vmKeyList() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		keys, err := listResources(ctx, c, resource.SSHKey.Name)
+		keys, err := listResources(ctx, c, vmkind.SSHKey.Name)
 		if err != nil {
 			return err
 		}
@@ -67,7 +68,7 @@ func (a *app) vmKeyList() *cobra.Command {
 			}
 			t := ui.NewTable(ui.Column{Title: "KEY"}, cli.NamespaceColumn, ui.Column{Title: "TYPE"}, ui.Column{Title: "COMMENT", Drop: 1, Shrink: 12})
 			for _, r := range keys {
-				row := resource.SSHKey.Row(r)
+				row := vmkind.SSHKey.Row(r)
 				t.Add(r.GetName(), a.NamespaceCell(r.GetNamespace()), row[0], ui.OneLine(row[1]))
 			}
 			return a.Table(t)
@@ -102,9 +103,9 @@ func (a *app) vmKeyDelete() *cobra.Command {
 
 // releaseKey removes a key from the settings of the VMs that name it.
 func (a *app) releaseKey(ctx context.Context, c *client.Client, key string, yes bool) error {
-	vms, err := listResources(ctx, c, resource.VM.Name)
+	vms, err := listResources(ctx, c, vmkind.VM.Name)
 	vms = slices.DeleteFunc(vms, func(r *berthv1.Resource) bool {
-		return r.GetNamespace() != c.Namespace() || !slices.Contains(resource.VM.Spec(r).GetSshKeys(), key)
+		return r.GetNamespace() != c.Namespace() || !slices.Contains(vmkind.VM.Spec(r).GetSshKeys(), key)
 	})
 	if err != nil || len(vms) == 0 {
 		return err
@@ -140,20 +141,20 @@ func listResources(ctx context.Context, c *client.Client, kind string) ([]*berth
 }
 
 func savedKey(ctx context.Context, c *client.Client, name string) (string, error) {
-	r, err := c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: resource.SSHKey.Name, Namespace: c.Namespace(), Name: name})
-	return strings.TrimSpace(resource.SSHKey.Spec(r).GetPublicKey()), err
+	r, err := c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: vmkind.SSHKey.Name, Namespace: c.Namespace(), Name: name})
+	return strings.TrimSpace(vmkind.SSHKey.Spec(r).GetPublicKey()), err
 }
 
 // saveKey creates an ssh_key. It replaces none.
 func saveKey(ctx context.Context, c *client.Client, name, key string) (*berthv1.Resource, error) {
 	r, err := c.Resources.SetResource(ctx, &berthv1.SetResourceRequest{
-		Kind: resource.SSHKey.Name, Namespace: c.Namespace(), Name: name, Spec: resource.Encode(&berthv1.SSHKey{PublicKey: key}), Check: true,
+		Kind: vmkind.SSHKey.Name, Namespace: c.Namespace(), Name: name, Spec: resource.Encode(&berthv1.SSHKey{PublicKey: key}), Check: true,
 	})
 	return r.GetResource(), err
 }
 
 func deleteKey(ctx context.Context, c *client.Client, name string) (*berthv1.DeleteResourceResponse, error) {
-	return c.Resources.DeleteResource(ctx, &berthv1.DeleteResourceRequest{Kind: resource.SSHKey.Name, Namespace: c.Namespace(), Name: name})
+	return c.Resources.DeleteResource(ctx, &berthv1.DeleteResourceRequest{Kind: vmkind.SSHKey.Name, Namespace: c.Namespace(), Name: name})
 }
 
 // defaultKeyFile returns the first public key among those that ssh offers by default, or "".
@@ -231,13 +232,13 @@ func (f *keyFlags) save(ctx context.Context, c *client.Client) ([]string, error)
 	if len(f.lines) == 0 {
 		return f.names, nil
 	}
-	all, err := listResources(ctx, c, resource.SSHKey.Name)
+	all, err := listResources(ctx, c, vmkind.SSHKey.Name)
 	if err != nil {
 		return nil, err
 	}
 	saved, names := map[string]string{}, slices.Clone(f.names)
 	for _, r := range all {
-		saved[keyIdentity(resource.SSHKey.Spec(r).GetPublicKey())] = r.GetName()
+		saved[keyIdentity(vmkind.SSHKey.Spec(r).GetPublicKey())] = r.GetName()
 	}
 	for _, key := range f.lines {
 		id := keyIdentity(key)

@@ -12,7 +12,8 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -110,7 +111,7 @@ func (a *app) printVM(ctx context.Context, c *client.Client, vm *berthv1.VMInfo)
 	field("Host", vm.GetHost())
 	field("Addresses", vm.GetAddresses()...)
 	field("Public", vm.GetPublicAddress())
-	if vm.GetKind() == resource.VM.Name && vm.GetPublicAddress() != "" {
+	if vm.GetKind() == vmkind.VM.Name && vm.GetPublicAddress() != "" {
 		r, _ := c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: vm.GetKind(), Namespace: vm.GetNamespace(), Name: vm.GetName()}) // the line is optional
 		field("Warning", resource.Details(r, &berthv1.VMStatus{}).GetNote())
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -63,7 +63,7 @@ func (a *app) pollVM(ctx context.Context, c *client.Client, name string, limit t
 
 // awaitRevertedSettings waits until the command's VM has applied the settings that a revert has restored.
 func (a *app) awaitRevertedSettings(ctx context.Context, c *client.Client) error {
-	if a.vm.GetKind() != resource.VM.Name {
+	if a.vm.GetKind() != vmkind.VM.Name {
 		return nil
 	}
 	if vm, err := getVM(ctx, c, a.vm.GetName()); err == nil && !vm.GetUpdating() {

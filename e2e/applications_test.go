@@ -10,7 +10,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"github.com/berthd/berth/internal/debs"
+	"github.com/berthd/berth/internal/lib/debs"
 	"github.com/berthd/berth/internal/testkit/netnstest"
 	"github.com/berthd/berth/internal/testkit/suite"
 	"github.com/berthd/berth/internal/testkit/testimage"

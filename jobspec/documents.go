@@ -5,11 +5,11 @@ import (
 	"cmp"
 	"fmt"
 	"path/filepath"
+	"regexp"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/jobspec/internal/syntax"
 	"github.com/berthd/berth/jobspec/internal/tree"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -108,10 +108,10 @@ func (p *documentParser) kindNames() []string {
 }
 
 // yamlSeparator matches the marker that starts or ends a YAML document. Content may follow on its line.
-var yamlSeparator = lazyregexp.New(`(?m)^(---|\.\.\.)([ \t]|\r?$)`)
+var yamlSeparator = regexp.MustCompile(`(?m)^(---|\.\.\.)([ \t]|\r?$)`)
 
 // yamlContent matches text with more than comments and directives.
-var yamlContent = lazyregexp.New(`(?m)^[ \t]*[^#%\s]`)
+var yamlContent = regexp.MustCompile(`(?m)^[ \t]*[^#%\s]`)
 
 func (p *documentParser) parse() {
 	if !checkText(p.src, p.found) {
@@ -122,7 +122,7 @@ func (p *documentParser) parse() {
 		p.object(syntax.ReadJSON(p.src, p.found))
 	case YAML:
 		line := 0
-		for i, text := range yamlSeparator().Split(string(p.src), -1) {
+		for i, text := range yamlSeparator.Split(string(p.src), -1) {
 			if i > 0 {
 				text = "    " + text // in place of the marker, to keep the columns
 			}

@@ -19,6 +19,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	_ "github.com/berthd/berth/internal/core/kinds" // registers the kinds
 	"github.com/berthd/berth/jobspec/internal/schema"
 	"github.com/berthd/berth/jobspec/internal/syntax"
 	"github.com/berthd/berth/jobspec/internal/tree"

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/berthd/berth/internal/placeholder"
+	"github.com/berthd/berth/internal/workload/placeholder"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

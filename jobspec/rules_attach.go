@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/network/tenantnet"
 	"github.com/berthd/berth/jobspec/internal/syntax"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

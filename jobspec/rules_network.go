@@ -3,17 +3,17 @@ package jobspec
 import (
 	"maps"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/jobspec/internal/syntax"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 var (
-	networkMode    = lazyregexp.New(`^(host|bridge|none|tenant|cni/[A-Za-z0-9][\w.-]*)$`)
-	resolverOption = lazyregexp.New(`^[a-z0-9_-]+(:[0-9]+)?$`)
+	networkMode    = regexp.MustCompile(`^(host|bridge|none|tenant|cni/[A-Za-z0-9][\w.-]*)$`)
+	resolverOption = regexp.MustCompile(`^[a-z0-9_-]+(:[0-9]+)?$`)
 )
 
 // network checks the network of the group at path.

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/jobspec/cron"
 	"github.com/berthd/berth/jobspec/internal/syntax"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -116,7 +116,7 @@ func instanceVolume(job *berthv1.Job, g *berthv1.Group, v *berthv1.VolumeRequest
 // perInstance checks a volume block that creates a volume for each instance.
 func (c *checker) perInstance(job *berthv1.Job, g *berthv1.Group, v *berthv1.VolumeRequest, at string) {
 	spec, source := v.GetPerInstance(), v.Grant("").GetName()
-	if err := resource.CheckVolumeSpec(spec); err != nil {
+	if err := storagekind.CheckVolumeSpec(spec); err != nil {
 		c.add(at+"."+err.Field, err.Remedy, "%s", err.Reason)
 	}
 	for _, s := range [][2]string{{"snapshot", spec.GetSnapshot().GetSchedule()}, {"backup", spec.GetBackup().GetSchedule()}} {

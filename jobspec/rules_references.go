@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/berthd/berth/internal/placeholder"
+	"github.com/berthd/berth/internal/workload/placeholder"
 	"github.com/berthd/berth/jobspec/internal/syntax"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/jobspec/cron"
 	"github.com/berthd/berth/jobspec/internal/schema"
 	"github.com/berthd/berth/jobspec/internal/syntax"
@@ -122,7 +122,7 @@ func (c *checker) scalingTarget(g *berthv1.Group, t *berthv1.ScalingTarget, path
 		c.add(path+".query", `such as query = "sum(queue_length)"`, "a prometheus target needs a query")
 	case len(t.GetQuery()) > maxScalingQuery:
 		c.add(path+".query", "use a recording rule", "the query has %d bytes; the limit is %d", len(t.GetQuery()), maxScalingQuery)
-	case resource.MetricsSource.CheckName(t.SourceName()) != nil:
+	case workloadkind.MetricsSource.CheckName(t.SourceName()) != nil:
 		c.add(path+".source", "use the name of a metrics_source resource", "invalid source %q", syntax.Clip(t.GetSource()))
 	}
 }

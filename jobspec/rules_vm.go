@@ -2,21 +2,21 @@ package jobspec
 
 import (
 	"net"
+	"regexp"
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/jobspec/internal/syntax"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // vmDeviceName matches the name of a disk, CD-ROM drive or NIC. A disk's name is its serial number
 // in the guest, which is limited to 20 characters.
-var vmDeviceName = lazyregexp.New(`^[A-Za-z0-9][A-Za-z0-9._-]{0,19}$`)
+var vmDeviceName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,19}$`)
 
 const vmDeviceNameRule = `at most 20 letters, digits, "-", "_" and ".", starting with a letter or digit`
 
-var checksum = lazyregexp.New(`^(sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128})$`)
+var checksum = regexp.MustCompile(`^(sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128})$`)
 
 // machineTypes lists QEMU's machine types by architecture.
 var machineTypes = map[string][]string{"amd64": {"q35", "pc", "microvm"}, "arm64": {"virt"}}

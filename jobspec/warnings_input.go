@@ -3,18 +3,18 @@ package jobspec
 import (
 	"cmp"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/lazyregexp"
-	"github.com/berthd/berth/internal/placeholder"
+	"github.com/berthd/berth/internal/workload/placeholder"
 	"github.com/berthd/berth/jobspec/internal/schema"
 	"github.com/berthd/berth/jobspec/internal/syntax"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // numberWithUnit matches a size or a number of millicores.
-var numberWithUnit = lazyregexp.New(`\d[\d.]* ?(?:[kKMGTP]i?B?|B|m)\b`)
+var numberWithUnit = regexp.MustCompile(`\d[\d.]* ?(?:[kKMGTP]i?B?|B|m)\b`)
 
 // amountWithUnit is a number of MiB or millicores that a spec has with its unit.
 type amountWithUnit struct {

@@ -15,7 +15,7 @@ class GenerateHook(BuildHookInterface[Any]):
         root = Path(self.root)
         document = root / "openapi.json"
         if not document.exists():
-            document = root.parent / "server" / "api" / "openapi.json"
+            document = root.parent / "server" / "internal" / "core" / "api" / "openapi.json"
         if self.target_name == "sdist":
             build_data["force_include"][str(document)] = "openapi.json"
         else:

@@ -10,7 +10,7 @@ import (
 	"github.com/berthd/berth/scheduler/internal/explain"
 	"github.com/berthd/berth/scheduler/internal/fit"
 	"github.com/berthd/berth/scheduler/internal/units"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // relaxer finds the topology requirement that prevents a group from fitting on nodes with enough

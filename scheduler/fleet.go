@@ -11,7 +11,7 @@ import (
 	"github.com/berthd/berth/scheduler/internal/gpu"
 	"github.com/berthd/berth/scheduler/internal/index"
 	"github.com/berthd/berth/scheduler/internal/slotset"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // Fleet holds all nodes and their grants, organised for placement. The caller keeps it current

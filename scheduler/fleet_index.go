@@ -4,7 +4,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler/internal/gpu"
 	"github.com/berthd/berth/scheduler/internal/index"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // usageChanged records a change to a node's usage for the indexes.

@@ -8,7 +8,7 @@ import (
 	"github.com/berthd/berth/scheduler/internal/fit"
 	"github.com/berthd/berth/scheduler/internal/gpu"
 	"github.com/berthd/berth/scheduler/internal/index"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // Wanted is the number of running and pending instances of a group.

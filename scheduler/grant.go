@@ -3,7 +3,7 @@ package scheduler
 import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler/internal/convert"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // GrantOf converts an assignment to a grant that shares no memory with it. An error names the

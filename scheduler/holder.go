@@ -4,7 +4,7 @@ import (
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // Holder is an allocation that holds its grant, with the attributes that preemption and holds

@@ -6,7 +6,7 @@ import (
 	"strconv"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // Machines is a cache of converted inventories, which identical nodes share. The zero value is

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/berthd/berth/scheduler/internal/victim"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // maxPriority is the highest priority of a job.

@@ -3,7 +3,7 @@ package scheduler
 import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler/internal/fit"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // Result holds the outcome of PlaceInto. The next call with the same Result reuses its memory, and

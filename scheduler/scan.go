@@ -1,6 +1,6 @@
 package scheduler
 
-import "github.com/berthd/berth/topology"
+import "github.com/berthd/berth/scheduler/topology"
 
 // The full scan visits every node for every instance. It is the oracle for the index in tests and
 // in berth sim bench -verify, and a baseline in that benchmark.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // overcommittedThreads returns the CPU threads that a node needs for the group's largest VM, or 0 if

@@ -15,15 +15,15 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/berthd/berth/internal/flowcontrol"
+	"github.com/berthd/berth/internal/lib/flowcontrol"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/consensus"
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/consensus"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/peers"
 	"github.com/berthd/berth/server/internal/fleet/roster"
 	"github.com/berthd/berth/server/internal/history/actor"
-	"github.com/berthd/berth/server/peers"
 )
 
 var errNoLeader = problem.New(problem.Unavailable, "", "the cluster has no leader").

@@ -8,14 +8,46 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/berthd/berth/internal/otlp"
-	"github.com/berthd/berth/internal/pki"
+	"github.com/berthd/berth/internal/lib/otlp"
+	"github.com/berthd/berth/internal/security/pki"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/api"
-	"github.com/berthd/berth/server/consensus"
-	"github.com/berthd/berth/server/dispatch"
+	"github.com/berthd/berth/server/internal/core/api"
+	"github.com/berthd/berth/server/internal/core/consensus"
+	"github.com/berthd/berth/server/internal/core/dispatch"
 )
+
+// The parts of a Config that the core's packages define.
+type (
+	// ConsensusConfig configures Raft and gossip.
+	ConsensusConfig = consensus.Config
+	// ConsensusTiming holds the timeouts of Raft and gossip.
+	ConsensusTiming = consensus.Timing
+	// ConsensusStores replaces Raft's files, for tests.
+	ConsensusStores = consensus.Stores
+	// DispatchTiming holds the timeouts of agent sessions.
+	DispatchTiming = dispatch.Timing
+	// AuthConfig configures access control.
+	AuthConfig = api.AuthConfig
+	// AuthMode selects how callers without credentials are treated.
+	AuthMode = api.AuthMode
+	// OIDCConfig configures logins through an OpenID Connect provider.
+	OIDCConfig = api.OIDCConfig
+	// LDAPConfig configures logins through a directory.
+	LDAPConfig = api.LDAPConfig
+)
+
+// The values of AuthMode.
+const (
+	AuthOff        = api.AuthOff
+	AuthPermissive = api.AuthPermissive
+	AuthEnforce    = api.AuthEnforce
+)
+
+// PastAddresses returns the addresses that the server with a data directory has advertised before.
+func PastAddresses(dataDir string, logger *slog.Logger) []string {
+	return consensus.PastAddresses(dataDir, logger)
+}
 
 // Config configures a server.
 type Config struct {

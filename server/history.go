@@ -7,8 +7,8 @@ import (
 	"google.golang.org/grpc"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/consensus"
-	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/core/consensus"
+	"github.com/berthd/berth/server/internal/core/fsm"
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
 	"github.com/berthd/berth/server/internal/history"
 	"github.com/berthd/berth/server/internal/history/journal"

@@ -21,7 +21,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/consensus"
+	"github.com/berthd/berth/server/internal/core/consensus"
 )
 
 // rawDisk returns a disk with a boot sector and a partition.

@@ -7,10 +7,10 @@ import (
 	"io"
 	"time"
 
-	"github.com/berthd/berth/internal/pki"
+	"github.com/berthd/berth/internal/security/pki"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/keyring"
-	"github.com/berthd/berth/server/state"
 )
 
 const fingerprintTimeout = 3 * time.Second

@@ -8,17 +8,18 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/queuepolicy"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/security/securitykind"
+	"github.com/berthd/berth/internal/workload/queuepolicy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/consensus"
-	"github.com/berthd/berth/server/external"
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/consensus"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/external"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/plan"
+	"github.com/berthd/berth/server/internal/core/schedule"
 	"github.com/berthd/berth/server/internal/fleet/tracing"
-	"github.com/berthd/berth/server/plan"
-	"github.com/berthd/berth/server/schedule"
 )
 
 // leader runs the leader-only tasks: creating the cluster ID, placement, schedules, liveness and
@@ -89,7 +90,7 @@ func (l *leader) createCluster(ctx context.Context) error {
 	// and its state would diverge.
 	fairShare := s.cluster.features.checkServers(berthv1.RequirementOf(&berthv1.SchedulerConfig{FairShare: true})) == nil
 	created := &berthv1.ClusterCreated{ClusterId: uuid.NewString(), FairShare: fairShare}
-	if limits := resource.DefaultLimits; s.cfg.Keys != nil && s.cluster.features.checkServers(berthv1.Requirement{Level: limits.Since}) == nil {
+	if limits := securitykind.DefaultLimits; s.cfg.Keys != nil && s.cluster.features.checkServers(berthv1.Requirement{Level: limits.Since}) == nil {
 		created.Resources = append(created.Resources, &berthv1.ResourceChanged{
 			Ref:    limits.Ref("", limits.FixedName),
 			Change: &berthv1.ResourceChanged_Set{Set: &berthv1.ResourceSpecSet{Spec: resource.Encode(limits.Example)}},

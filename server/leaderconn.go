@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/berthd/berth/server/peers"
+	"github.com/berthd/berth/server/internal/core/peers"
 )
 
 // LeaderConn returns a connection to the leader. Its unary calls fail when leadership changes.

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/encoding/prototext"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/api"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/api"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 const bmcPassword = "correct-horse"

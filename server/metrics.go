@@ -4,10 +4,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
-	"github.com/berthd/berth/internal/controller"
 	"github.com/berthd/berth/internal/engine/ovn"
-	"github.com/berthd/berth/internal/otlp"
-	"github.com/berthd/berth/internal/panics"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/lib/otlp"
+	"github.com/berthd/berth/internal/lib/panics"
 )
 
 // registerMetrics adds the server's metrics to /v1/metrics. The API registers its own.

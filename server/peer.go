@@ -9,7 +9,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/consensus"
+	"github.com/berthd/berth/server/internal/core/consensus"
 	"github.com/berthd/berth/server/internal/security/trust"
 )
 

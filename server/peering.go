@@ -4,11 +4,11 @@ import (
 	"net"
 	"strconv"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/traffic/peering"
-	"github.com/berthd/berth/server/state"
 )
 
 // newPeering returns the manager of peerings. Its port is on the address of the gRPC API.
@@ -37,8 +37,8 @@ func (s *Server) serverHosts() (hosts []string) {
 // peerBundles returns the peers' bundles by trust domain. It omits a domain that several peers claim.
 func peerBundles(view *state.View) map[string]string {
 	bundles, claims := map[string]string{}, map[string]int{}
-	for r := range view.Resources(resource.Peering.Name, "") {
-		if info := resource.PeeringStatus(r).GetInfo(); info != nil && r.GetDeleteTime() == nil {
+	for r := range view.Resources(traffickind.Peering.Name, "") {
+		if info := traffickind.PeeringStatus(r).GetInfo(); info != nil && r.GetDeleteTime() == nil {
 			bundles[info.GetTrustDomain()] = info.GetBundle()
 			if claims[info.GetTrustDomain()]++; claims[info.GetTrustDomain()] > 1 {
 				delete(bundles, info.GetTrustDomain())

@@ -10,10 +10,10 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/berthd/berth/server/consensus"
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/images"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/consensus"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/image/imagestore"
 )
 
 // OpenSurvivor opens a stopped server's data directory for recovery and returns the state stored there.
@@ -39,8 +39,8 @@ func Seed(dataDir string, snapshot io.Reader) error {
 // SeedImages adds files to the image store in the data directory of a stopped server. read calls add
 // for each file.
 func SeedImages(dataDir string, read func(add func(digest string, content io.Reader) error) error) error {
-	dir := images.Dir(dataDir)
-	store, err := images.Open(dir)
+	dir := imagestore.Dir(dataDir)
+	store, err := imagestore.Open(dir)
 	if err != nil {
 		return err
 	}

@@ -19,25 +19,25 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
-	"github.com/berthd/berth/internal/debimage"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/image/debimage"
+	"github.com/berthd/berth/internal/lib/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/api"
-	"github.com/berthd/berth/server/consensus"
-	"github.com/berthd/berth/server/dispatch"
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/images"
+	"github.com/berthd/berth/server/internal/core/api"
+	"github.com/berthd/berth/server/internal/core/consensus"
+	"github.com/berthd/berth/server/internal/core/dispatch"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/features"
 	"github.com/berthd/berth/server/internal/fleet/rebalancer"
 	"github.com/berthd/berth/server/internal/fleet/roster"
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
 	"github.com/berthd/berth/server/internal/history"
+	"github.com/berthd/berth/server/internal/image/imagestore"
 	"github.com/berthd/berth/server/internal/network/ovndb"
 	"github.com/berthd/berth/server/internal/security/keyring"
 	"github.com/berthd/berth/server/internal/security/spiffe"
 	"github.com/berthd/berth/server/internal/security/trust"
 	"github.com/berthd/berth/server/internal/traffic/peering"
-	"github.com/berthd/berth/server/state"
 )
 
 // Server is a Berth server.
@@ -57,7 +57,7 @@ type Server struct {
 	history   history.Config
 	ovn       *ovndb.Service
 	leader    *leader
-	images    *images.Keeper // nil if this server has no data directory
+	images    *imagestore.Keeper // nil if this server has no data directory
 	api       *api.API
 	transport *trust.Transport // nil without Config.Keys
 	trust     *trust.Service
@@ -117,11 +117,11 @@ func (s *Server) openImages() error {
 	if s.cfg.Consensus.DataDir == "" {
 		return nil
 	}
-	files, err := images.Open(images.Dir(s.cfg.Consensus.DataDir))
+	files, err := imagestore.Open(imagestore.Dir(s.cfg.Consensus.DataDir))
 	if err != nil {
 		return err
 	}
-	s.images = images.NewKeeper(images.Config{Files: files, State: s.store, Others: s.cluster.otherConns, Log: s.log.With("part", "images")})
+	s.images = imagestore.NewKeeper(imagestore.Config{Files: files, State: s.store, Others: s.cluster.otherConns, Log: s.log.With("part", "images")})
 	return s.metrics.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "berth_image_files_missing", Help: "Files of the image store that this server lacks and could not fetch from another.",
 	}, func() float64 { return float64(s.images.Missing()) }))
@@ -140,7 +140,7 @@ func (s *Server) newDispatcher() *dispatch.Dispatcher {
 }
 
 func (s *Server) newAPI() (err error) {
-	var files *images.Store
+	var files *imagestore.Store
 	var builder *debimage.Builder
 	if s.images != nil {
 		files = s.images.Files()

@@ -10,10 +10,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/berthd/berth/internal/freeport"
+	"github.com/berthd/berth/internal/lib/freeport"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/consensus"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/consensus"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 func listen(t *testing.T) net.Listener {

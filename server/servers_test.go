@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/berthd/berth/internal/pki"
+	"github.com/berthd/berth/internal/security/pki"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/api"
+	"github.com/berthd/berth/server/internal/core/api"
 )
 
 func TestRevokeServerRotatesSecret(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/berthd/berth/server/api"
+	"github.com/berthd/berth/server/internal/core/api"
 	"github.com/berthd/berth/server/internal/security/trust"
 )
 

@@ -13,11 +13,11 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/berthd/berth/internal/identity"
-	"github.com/berthd/berth/internal/pki"
+	"github.com/berthd/berth/internal/security/identity"
+	"github.com/berthd/berth/internal/security/pki"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/api"
-	"github.com/berthd/berth/server/consensus"
+	"github.com/berthd/berth/server/internal/core/api"
+	"github.com/berthd/berth/server/internal/core/consensus"
 )
 
 func orPanic[T any](v T, err error) T {

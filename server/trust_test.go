@@ -12,10 +12,10 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/pki"
+	"github.com/berthd/berth/internal/security/pki"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/api"
-	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/core/api"
+	"github.com/berthd/berth/server/internal/core/fsm"
 )
 
 func TestJoinTokens(t *testing.T) {

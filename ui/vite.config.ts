@@ -3,7 +3,7 @@ import { defineConfig } from "vite";
 export default defineConfig({
   base: "/ui/",
   build: {
-    outDir: "../server/internal/console/static/app",
+    outDir: "../server/internal/core/console/static/app",
     emptyOutDir: true,
     target: "es2022",
     rollupOptions: {

@@ -15,7 +15,7 @@ import (
 
 	"github.com/NVIDIA/go-nvml/pkg/nvml"
 
-	"github.com/berthd/berth/internal/gpuwire"
+	"github.com/berthd/berth/internal/device/gpuwire"
 )
 
 func main() {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/NVIDIA/go-nvml/pkg/nvml"
 
-	"github.com/berthd/berth/internal/gpuwire"
+	"github.com/berthd/berth/internal/device/gpuwire"
 )
 
 func (s *session) migEnabled(d nvml.Device) (enabled, supported bool) {

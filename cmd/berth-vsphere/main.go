@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/term"
 
-	"github.com/berthd/berth/internal/vsphere"
+	"github.com/berthd/berth/internal/vm/vsphere"
 )
 
 func main() {

@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"github.com/berthd/berth/command"
-	_ "github.com/berthd/berth/internal/quickstart" // its init tunes the garbage collector
-	"github.com/berthd/berth/internal/slurm"
+	_ "github.com/berthd/berth/internal/lib/quickstart" // its init tunes the garbage collector
+	"github.com/berthd/berth/internal/workload/slurm"
 )
 
 func main() {

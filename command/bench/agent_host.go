@@ -14,8 +14,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/client"
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/freeport"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/freeport"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 )
 
 // memory is a process's memory usage in bytes.

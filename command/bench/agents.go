@@ -6,15 +6,14 @@ import (
 	"sync"
 	"time"
 
+	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/google/uuid"
-
-	"github.com/berthd/berth/internal/pki"
+	"github.com/berthd/berth/internal/security/pki"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/dispatch"
+	"github.com/berthd/berth/server/inspect"
 )
 
 // connsPerServer is the number of shared connections per server. One HTTP/2 connection could carry
@@ -60,7 +59,7 @@ func newNode(i, servers int) *berthv1.Node {
 }
 
 func connect(target string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
-	return grpc.NewClient(target, append(options, grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(64<<20), grpc.ForceCodecV2(dispatch.Codec())))...)
+	return grpc.NewClient(target, append(options, grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(64<<20), grpc.ForceCodecV2(inspect.SessionCodec())))...)
 }
 
 // run keeps a session open for each node until ctx is cancelled. It calls ready once all are open.

@@ -18,9 +18,9 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -122,8 +122,8 @@ func (a *featureAgent) session(ctx context.Context) {
 		}
 		a.accept(ctx, m.GetAssignments())
 		for _, r := range m.GetResources().GetResources() {
-			if r.GetKind() == resource.LoadBalancer.Name {
-				a.announce(resource.LoadBalancerStatus(r).GetAnnounced())
+			if r.GetKind() == traffickind.LoadBalancer.Name {
+				a.announce(traffickind.LoadBalancerStatus(r).GetAnnounced())
 			}
 		}
 	}

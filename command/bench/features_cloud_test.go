@@ -17,14 +17,17 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/security/securitykind"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/internal/testkit/ovntest"
+	"github.com/berthd/berth/internal/traffic/traffickind"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/jobspec"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server"
-	"github.com/berthd/berth/server/dispatch"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/inspect"
 )
 
 // The share of each project. Every network has one job, whose instances each need a node of their own.
@@ -48,7 +51,7 @@ type cloud struct {
 	ovn      *ovntest.OVN
 	// api and store belong to the leader.
 	api   *grpc.ClientConn
-	store *state.Store
+	store *inspect.Store
 }
 
 func startCloud(b *testing.B, projects int) *cloud {
@@ -58,7 +61,7 @@ func startCloud(b *testing.B, projects int) *cloud {
 	c.run = &run{dir: b.TempDir(), conns: map[string]*grpc.ClientConn{}, plane: Plane{Servers: 3, configure: new(func(cfg *server.Config) {
 		// A busy host must not cause elections or lose nodes.
 		cfg.Consensus.Timing.Heartbeat = 10 * time.Second
-		cfg.Dispatch = dispatch.Timing{Heartbeat: featureHeartbeat, TTL: 30 * time.Second, Redirect: time.Minute}
+		cfg.Dispatch = server.DispatchTiming{Heartbeat: featureHeartbeat, TTL: 30 * time.Second, Redirect: time.Minute}
 	})}}
 	if testing.Verbose() {
 		c.run.plane.Log = slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})
@@ -240,7 +243,7 @@ func (c *cloud) createBalancer(i int) error {
 }
 
 func (c *cloud) balancer(i int) *berthv1.ResourceRef {
-	return resource.LoadBalancer.Ref(c.project(i), fmt.Sprint("lb", i))
+	return traffickind.LoadBalancer.Ref(c.project(i), fmt.Sprint("lb", i))
 }
 
 func (c *cloud) balancers() int { return c.projects * 5 / 2 }
@@ -254,12 +257,12 @@ func (c *cloud) populate() {
 		Variable: &berthv1.Variable{Namespace: "default", Name: "storage", Items: map[string]string{"key": "simulated", "password": "simulated"}},
 	})
 	c.must(errors.Join(err,
-		c.set(resource.OVN.Ref("", "default"), `"external": {"northbound": [%q]}`, c.ovn.NB),
-		c.set(resource.StoragePool.Ref("", "shared"), `"credentials": "default/storage", "rbd": {"monitors": ["127.0.0.1"], "user": "berth"}`),
-		c.set(resource.BackupTarget.Ref("", "default"), `"credentials": "default/storage", "location": %q`, c.run.dir+"/backups"),
-		c.set(resource.AddressPool.Ref("", "public"), `"ranges": ["198.18.0.1-198.18.3.254"]`),
-		c.set(resource.Sidecar.Ref("", "logs"), `"match_meta": {"logs": "ship"}, "tasks": [{"name": "shipper", "driver": "mock"}]`),
-		c.set(resource.ProjectTemplate.Ref("", "default"), `"omit": ["network"], "quota": {"cpu_milli": 4000000, "storage_mib": 1000000},
+		c.set(networkkind.OVN.Ref("", "default"), `"external": {"northbound": [%q]}`, c.ovn.NB),
+		c.set(storagekind.StoragePool.Ref("", "shared"), `"credentials": "default/storage", "rbd": {"monitors": ["127.0.0.1"], "user": "berth"}`),
+		c.set(storagekind.BackupTarget.Ref("", "default"), `"credentials": "default/storage", "location": %q`, c.run.dir+"/backups"),
+		c.set(traffickind.AddressPool.Ref("", "public"), `"ranges": ["198.18.0.1-198.18.3.254"]`),
+		c.set(workloadkind.Sidecar.Ref("", "logs"), `"match_meta": {"logs": "ship"}, "tasks": [{"name": "shipper", "driver": "mock"}]`),
+		c.set(securitykind.ProjectTemplate.Ref("", "default"), `"omit": ["network"], "quota": {"cpu_milli": 4000000, "storage_mib": 1000000},
 			"limits": {"max_share_percent": 50}, "backup": {"schedule": "@every 720h"}`),
 	))
 	c.each(c.projects, c.createProject, nil)
@@ -285,18 +288,18 @@ func (c *cloud) createProject(i int) error {
 	name := c.project(i)
 	_, err := berthv1.NewProjectServiceClient(c.api).CreateProject(c.ctx, &berthv1.CreateProjectRequest{Name: name})
 	for n := range projectNetworks {
-		err = errors.Join(err, c.set(resource.Network.Ref(name, fmt.Sprint("n", n)), `"subnets": ["10.0.%d.0/24"]`, n))
+		err = errors.Join(err, c.set(networkkind.Network.Ref(name, fmt.Sprint("n", n)), `"subnets": ["10.0.%d.0/24"]`, n))
 	}
 	return errors.Join(err,
-		c.set(resource.SecurityGroup.Ref(name, "web"), `"ingress": [{"ports": ["8080/tcp"]}]`),
-		c.set(resource.DNSZone.Ref(name, "corp"), `"domain": "corp.example", "networks": ["n0", "n1"]`))
+		c.set(networkkind.SecurityGroup.Ref(name, "web"), `"ingress": [{"ports": ["8080/tcp"]}]`),
+		c.set(networkkind.DNSZone.Ref(name, "corp"), `"domain": "corp.example", "networks": ["n0", "n1"]`))
 }
 
 // verify fails unless every feature is at work.
 func (c *cloud) verify() {
 	for kind, want := range map[string]int{
-		resource.Network.Name: c.projects * projectNetworks, resource.LoadBalancer.Name: c.balancers(), resource.DNSZone.Name: c.projects,
-		resource.Sidecar.Name: 1, resource.StoragePool.Name: 1,
+		networkkind.Network.Name: c.projects * projectNetworks, traffickind.LoadBalancer.Name: c.balancers(), networkkind.DNSZone.Name: c.projects,
+		workloadkind.Sidecar.Name: 1, storagekind.StoragePool.Name: 1,
 	} {
 		all := slices.Collect(c.store.View().Resources(kind, ""))
 		c.must(expect(kind, len(all), want))

@@ -8,7 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -194,7 +195,7 @@ func (m *meter) loseNodes() {
 		}
 		for i := range m.balancers() {
 			m.await(func() error {
-				if node := resource.LoadBalancerStatus(m.store.View().Resource(m.balancer(i))).GetAnnounced().GetNodeId(); slices.Contains(lost, node) {
+				if node := traffickind.LoadBalancerStatus(m.store.View().Resource(m.balancer(i))).GetAnnounced().GetNodeId(); slices.Contains(lost, node) {
 					return fmt.Errorf("the lost node %s still announces %s", node, m.balancer(i).Key())
 				}
 				return nil
@@ -221,7 +222,7 @@ func (m *meter) changeLeader() {
 			m.runJob(m.project(0), "elected")
 		})
 		m.record("leader-job-ms", wall)
-		network := resource.Network.Ref(m.project(0), "elected")
+		network := networkkind.Network.Ref(m.project(0), "elected")
 		m.must(m.set(network, `"subnets": ["10.1.0.0/24"]`))
 		m.must(m.createBalancer(m.balancers() + 1))
 		m.must(m.createVolume(m.project(0), "elected", "shared", "720h"))

@@ -20,7 +20,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/berthd/berth/server"
-	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/inspect"
 )
 
 // Plane configures the control plane benchmark.
@@ -151,7 +151,7 @@ func (r *run) measure(ctx context.Context, group *errgroup.Group) error {
 	if err := r.measureOne(ctx, result); err != nil {
 		return err
 	}
-	result.DoubleGrants = len(fsm.Audit(leader.Store().View()))
+	result.DoubleGrants = len(inspect.Audit(leader.Store().View()))
 	if err := r.measureRestart(ctx, result); err != nil {
 		return err
 	}

@@ -8,8 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/inspect"
 )
 
 // measureRestart snapshots the state and restores it into an empty store. It then restarts a
@@ -39,9 +38,9 @@ func (r *run) measureRestart(ctx context.Context, result *Result) error {
 	if _, err := file.Seek(0, io.SeekStart); err != nil {
 		return err
 	}
-	restored := state.New()
+	restored := inspect.NewStore()
 	began = time.Now()
-	if err := fsm.New(restored, func(error) {}).Restore(file); err != nil {
+	if err := inspect.Restore(restored, file); err != nil {
 		return err
 	}
 	result.RestoreSeconds = time.Since(began).Seconds()
@@ -87,9 +86,9 @@ func (r *run) measureFailover(ctx context.Context, stopped int) (float64, error)
 
 // measureSnapshotPause returns the longest time, in milliseconds, to create a view of a
 // just-modified state over several runs. That is the only part of a snapshot that blocks the log.
-func measureSnapshotPause(store *state.Store) (longest float64) {
+func measureSnapshotPause(store *inspect.Store) (longest float64) {
 	for i := range 20 {
-		store.Update(store.Revision()+1, time.Now(), func(tx *state.Tx) { tx.SetClusterID(fmt.Sprint("c", i)) })
+		store.Update(store.Revision()+1, time.Now(), func(tx *inspect.Tx) { tx.SetClusterID(fmt.Sprint("c", i)) })
 		began := time.Now()
 		store.View()
 		longest = max(longest, float64(time.Since(began).Nanoseconds())/1e6)

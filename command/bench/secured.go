@@ -12,11 +12,10 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/identity"
-	"github.com/berthd/berth/internal/pki"
+	"github.com/berthd/berth/internal/security/identity"
+	"github.com/berthd/berth/internal/security/pki"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server"
-	"github.com/berthd/berth/server/api"
 )
 
 const credentialTTL = 24 * time.Hour
@@ -77,7 +76,7 @@ func secure(cfg *server.Config) (err error) {
 		return err
 	}
 	audit, err := os.Create(dir + ".audit") // closed when the server is garbage-collected
-	cfg.Auth = api.AuthConfig{Mode: api.AuthEnforce, Dir: dir, Audit: audit}
+	cfg.Auth = server.AuthConfig{Mode: server.AuthEnforce, Dir: dir, Audit: audit}
 	return err
 }
 

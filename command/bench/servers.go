@@ -11,11 +11,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/berthd/berth/internal/freeport"
+	"github.com/berthd/berth/internal/lib/freeport"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server"
-	"github.com/berthd/berth/server/consensus"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/inspect"
 )
 
 // startServer starts a server on loopback with on-disk stores.
@@ -66,7 +65,7 @@ func (p *Plane) newServer(dir string, addrs []string, join string) (*server.Serv
 	}
 	cfg := server.Config{
 		GRPCListener: listeners[0], HTTPListener: listeners[1], Logger: logger, Version: &berthv1.Version{Version: "bench"},
-		Consensus: consensus.Config{
+		Consensus: server.ConsensusConfig{
 			Name: dir, Cluster: "bench", DataDir: dir, Listener: listeners[2], GossipBind: addrs[gossipPort],
 			GRPCAddress: addrs[0], HTTPAddress: addrs[1], BootstrapExpect: p.Servers,
 		},
@@ -126,9 +125,9 @@ func (r *run) watchPlacements(ctx context.Context, leader *server.Server) error 
 	store, seen := leader.Store(), leader.Store().Revision()
 	placed, running := map[string]int{}, map[string]int{} // counts in the current batch of changes, by job
 	for {
-		watch := store.Watch(state.Topic{Table: state.TableAny})
+		watch := store.Watch(inspect.Topic{Table: inspect.TableAny})
 		before, now := seen, time.Time{}
-		ok := store.EachChange(seen, 1<<14, func(c *state.Change) {
+		ok := store.EachChange(seen, 1<<14, func(c *inspect.Change) {
 			if c.Revision != seen {
 				seen, now = c.Revision, time.Now()
 			}
@@ -158,16 +157,16 @@ func (r *run) watchPlacements(ctx context.Context, leader *server.Server) error 
 
 // count tallies a change that places an allocation of a large job or marks it as running. Jobs and
 // the allocations of small jobs are recorded immediately.
-func (r *run) count(c *state.Change, placed, running map[string]int, now time.Time) {
+func (r *run) count(c *inspect.Change, placed, running map[string]int, now time.Time) {
 	switch before, after := c.Allocs(); {
-	case c.Table == state.TableJobs:
+	case c.Table == inspect.TableJobs:
 		r.recordRegistration(c, now)
 	case !after.Exists():
-	case c.Kind == state.Created && strings.HasPrefix(after.Job(), smallPrefix):
+	case c.Kind == inspect.Created && strings.HasPrefix(after.Job(), smallPrefix):
 		r.small.add(after.Job(), 1, now)
 		r.legs.update(after.Job(), func(j *timeline) { j.placed = now })
 	case strings.HasPrefix(after.Job(), smallPrefix):
-	case c.Kind == state.Created:
+	case c.Kind == inspect.Created:
 		placed[after.Job()]++
 	case before.Status() != berthv1.Alloc_running && after.Status() == berthv1.Alloc_running:
 		running[after.Job()]++
@@ -175,14 +174,14 @@ func (r *run) count(c *state.Change, placed, running map[string]int, now time.Ti
 }
 
 // recordRegistration records that the leader has applied a job.
-func (r *run) recordRegistration(c *state.Change, now time.Time) {
-	if job, _ := c.Item().(*berthv1.Job); c.Kind == state.Created {
+func (r *run) recordRegistration(c *inspect.Change, now time.Time) {
+	if job, _ := c.Item().(*berthv1.Job); c.Kind == inspect.Created {
 		r.legs.update(job.GetName(), func(j *timeline) { j.proposed, j.registered = job.GetSubmitTime().AsTime(), now })
 	}
 }
 
 // recount derives the missed changes from a view.
-func (r *run) recount(view *state.View) {
+func (r *run) recount(view *inspect.View) {
 	placed, running := map[string]int{}, map[string]int{}
 	for a := range view.AllocRows() {
 		if strings.HasPrefix(a.Job(), smallPrefix) {

@@ -16,10 +16,10 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/flowcontrol"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/flowcontrol"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/rows"
+	"github.com/berthd/berth/server/inspect"
 )
 
 // link is a connection to a server.
@@ -35,7 +35,7 @@ type simAgent struct {
 	node     *berthv1.Node
 	server   int // index of the server that was dialed last
 	allocsMu sync.Mutex
-	allocs   map[rows.ID]struct{}
+	allocs   map[inspect.AllocID]struct{}
 	sequence uint64
 	// Like a real agent, a simAgent has at most one report in flight (reported), and resends that
 	// report until it is durable. Later updates accumulate, already encoded, in updates.
@@ -58,7 +58,7 @@ func (a *agents) session(ctx context.Context, links []link, next int, node *bert
 	if err != nil {
 		return err
 	}
-	s := &simAgent{agents: a, creds: creds, node: node, allocs: map[rows.ID]struct{}{}}
+	s := &simAgent{agents: a, creds: creds, node: node, allocs: map[inspect.AllocID]struct{}{}}
 	backoff := delay.Jittered(minBackoff, maxBackoff)
 	for ; ; next++ {
 		began, target := time.Now(), links[next%len(links)]
@@ -223,7 +223,7 @@ func (s *simAgent) accept(assignments []byte) error {
 				s.updates = appendUpdate(s.updates, a.idText, status, now)
 			}
 		case 6: // removed
-			if id, ok := rows.ParseID(value); ok {
+			if id, ok := inspect.ParseAllocID(value); ok {
 				delete(s.allocs, id)
 			}
 		}
@@ -245,7 +245,7 @@ func appendUpdate(b, id []byte, status berthv1.Alloc_Status, at time.Time) []byt
 
 // simAlloc holds the fields of an allocation that a simulated agent decodes.
 type simAlloc struct {
-	id          rows.ID
+	id          inspect.AllocID
 	idText, job []byte // slices of the message
 	status      berthv1.Alloc_Status
 	desired     berthv1.Alloc_Desired
@@ -273,7 +273,7 @@ func decodeAlloc(alloc []byte) (a simAlloc) {
 		switch field {
 		case 1:
 			a.idText, _ = protowire.ConsumeBytes(value)
-			a.id, _ = rows.ParseID(a.idText)
+			a.id, _ = inspect.ParseAllocID(a.idText)
 		case 3:
 			a.job, _ = protowire.ConsumeBytes(value)
 		case 11:

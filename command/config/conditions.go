@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/internal/lazyregexp"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -36,7 +35,7 @@ const (
 	maxConditionChecks = 64
 )
 
-var conditionType = lazyregexp.New(`^[a-z][a-z0-9-]{0,62}$`)
+var conditionType = regexp.MustCompile(`^[a-z][a-z0-9-]{0,62}$`)
 
 func (c Conditions) check(report func(field, remedy, format string, args ...any)) {
 	if len(c.Paths) > maxConditionPaths || len(c.Checks) > maxConditionChecks {

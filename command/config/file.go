@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"github.com/zclconf/go-cty/cty"
 
-	"github.com/berthd/berth/command/near"
+	"github.com/berthd/berth/command/internal/near"
 	"github.com/berthd/berth/jobspec"
 )
 

@@ -3,8 +3,7 @@ package config
 import (
 	"fmt"
 	"path/filepath"
-
-	"github.com/berthd/berth/internal/lazyregexp"
+	"regexp"
 )
 
 // Repair configures the commands that remediation and maintenance may have the agent run.
@@ -28,7 +27,7 @@ func (r Repair) Commands() map[string][]string {
 	return commands
 }
 
-var componentName = lazyregexp.New(`^[a-z0-9-]{1,64}$`)
+var componentName = regexp.MustCompile(`^[a-z0-9-]{1,64}$`)
 
 func (r Repair) check(report func(field, remedy, format string, args ...any)) {
 	const remedy = "start the list with a path that starts with /"

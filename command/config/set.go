@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 var (

@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 )
 
 const (

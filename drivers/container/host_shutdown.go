@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/drivers"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 )
 
 // shutdownTimeout applies to a container whose record has no kill timeout.

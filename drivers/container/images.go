@@ -6,7 +6,7 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/config"
 	"github.com/berthd/berth/drivers/container/internal/image"
-	"github.com/berthd/berth/internal/tenancy"
+	"github.com/berthd/berth/internal/security/tenancy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

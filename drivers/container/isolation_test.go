@@ -22,7 +22,7 @@ import (
 	"github.com/berthd/berth/drivers/drivertest"
 	"github.com/berthd/berth/internal/testkit/suite"
 	"github.com/berthd/berth/internal/testkit/testimage"
-	"github.com/berthd/berth/internal/userns"
+	"github.com/berthd/berth/internal/workload/userns"
 	"github.com/berthd/berth/problem"
 )
 

@@ -25,7 +25,7 @@ import (
 	"github.com/berthd/berth/drivers/container/internal/daemon"
 	"github.com/berthd/berth/drivers/container/internal/spec"
 	"github.com/berthd/berth/drivers/container/internal/stage"
-	"github.com/berthd/berth/internal/distro"
+	"github.com/berthd/berth/internal/lib/distro"
 	"github.com/berthd/berth/problem"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	goversion "github.com/hashicorp/go-version"
 
-	"github.com/berthd/berth/internal/distro"
+	"github.com/berthd/berth/internal/lib/distro"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -13,7 +13,7 @@ import (
 
 	"github.com/berthd/berth/drivers/container/internal/spec"
 	"github.com/berthd/berth/drivers/container/internal/stage"
-	"github.com/berthd/berth/internal/distro"
+	"github.com/berthd/berth/internal/lib/distro"
 )
 
 // checkUserNamespaces returns the reason why containers cannot run in a user namespace on this host.

@@ -13,7 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/berthd/berth/internal/linklocal"
+	"github.com/berthd/berth/internal/lib/linklocal"
 	"github.com/berthd/berth/problem"
 )
 

@@ -7,12 +7,12 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"regexp"
 	"slices"
 	"time"
 
 	"golang.org/x/net/idna"
 
-	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/problem"
 )
 
@@ -21,7 +21,7 @@ const fallbackDelay = 300 * time.Millisecond
 
 // numericHost matches the decimal, octal and hexadecimal forms of IPv4 addresses, which Go treats
 // as names and a proxy may treat as addresses.
-var numericHost = lazyregexp.New(`(?i)(^|\.)(\d+|0x[0-9a-f]*)\.?$`)
+var numericHost = regexp.MustCompile(`(?i)(^|\.)(\d+|0x[0-9a-f]*)\.?$`)
 
 // Transport returns a guarded copy of http.DefaultTransport.
 func (p *Policy) Transport() *http.Transport {

@@ -4,7 +4,7 @@ import (
 	"os"
 	"sync"
 
-	"github.com/berthd/berth/internal/memfd"
+	"github.com/berthd/berth/internal/lib/memfd"
 )
 
 var embeddedFile = sync.OnceValues(func() (*os.File, error) { return memfd.Executable("berth-shim", embedded) })

@@ -15,8 +15,8 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/exec/shim"
 	"github.com/berthd/berth/drivers/internal/grant"
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/memfd"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/memfd"
 	"github.com/berthd/berth/problem"
 )
 

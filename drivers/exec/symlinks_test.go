@@ -8,7 +8,7 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/drivertest"
-	"github.com/berthd/berth/internal/slurm/stepd"
+	"github.com/berthd/berth/internal/workload/slurm/stepd"
 )
 
 // privateDir returns a directory that only root can enter, in one that is open to all users.

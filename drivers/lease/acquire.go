@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/persist"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/storage/persist"
 )
 
 // Take acquires the lease on a directory. If another holder has the lease, Take waits until it is

@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/berthd/berth/internal/atomicfile"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/delay"
 )
 
 // A guard is a process that runs a program under a lease and outlives its starter. It is this

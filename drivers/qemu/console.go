@@ -17,7 +17,7 @@ import (
 	"github.com/berthd/berth/drivers/logs"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/sock"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 )
 
 // console copies a VM's output to the task's logs and shares its serial console.

@@ -10,7 +10,7 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/qemu/internal/query"
 	"github.com/berthd/berth/drivers/qemu/qmp"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 )
 
 // A mark is a checkpoint for incremental copies. It is a QEMU dirty bitmap, created on every disk

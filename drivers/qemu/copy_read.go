@@ -19,8 +19,8 @@ import (
 	"github.com/berthd/berth/drivers/qemu/internal/query"
 	"github.com/berthd/berth/drivers/qemu/qmp"
 	"github.com/berthd/berth/drivers/qemu/sock"
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/nbd"
+	"github.com/berthd/berth/internal/engine/nbd"
+	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/problem"
 )
 

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/agent/backup"
+	"github.com/berthd/berth/agent/agenttest"
 	"github.com/berthd/berth/drivers"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -141,7 +141,7 @@ type targetVM struct {
 	*fixture
 	vm     *drivers.Task
 	volume drivers.Volume
-	keeper *backup.Keeper
+	keeper *agenttest.BackupKeeper
 }
 
 const targetVMName = "default/db.g[0]/vm"
@@ -157,7 +157,7 @@ func (f *fixture) targetVM(mib uint64) *targetVM {
 	f.must(errors.Join(err, file.Sync(), file.Close()))
 	v.vm.Volumes = []drivers.Volume{v.volume}
 	f.start(v.vm)
-	v.keeper = (&backup.Keeper{Temp: f.TempDir(), Cache: f.TempDir()}).
+	v.keeper = (&agenttest.BackupKeeper{Temp: f.TempDir(), Cache: f.TempDir()}).
 		At(&berthv1.BackupAccess{Target: &berthv1.BackupTarget{Location: f.TempDir()}, Credentials: map[string]string{"password": "p"}})
 	return v
 }
@@ -212,7 +212,7 @@ func TestBackupAtTarget(t *testing.T) {
 
 func TestBackupOfVolumeAtDestination(t *testing.T) {
 	v := setUp(t).targetVM(8)
-	v.keeper = &backup.Keeper{Places: []string{t.TempDir()}, Temp: t.TempDir()}
+	v.keeper = &agenttest.BackupKeeper{Places: []string{t.TempDir()}, Temp: t.TempDir()}
 	first, _ := v.backUp()
 	v.change()
 	if second, _ := v.backUp(); second.GetParent() != first.GetId() {

@@ -11,12 +11,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/diskimage"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/drivertest"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qemutest"
 	"github.com/berthd/berth/drivers/qemu/qmp"
+	"github.com/berthd/berth/internal/image/diskimage"
 	"github.com/berthd/berth/internal/testkit/suite"
 	"github.com/berthd/berth/problem"
 )

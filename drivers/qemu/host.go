@@ -6,6 +6,7 @@ import (
 	"maps"
 	"os"
 	"os/exec"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -14,8 +15,7 @@ import (
 
 	"github.com/berthd/berth/drivers/qemu/accel"
 	"github.com/berthd/berth/drivers/qemu/machine"
-	"github.com/berthd/berth/internal/distro"
-	"github.com/berthd/berth/internal/lazyregexp"
+	"github.com/berthd/berth/internal/lib/distro"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -89,7 +89,7 @@ func isAMD() bool {
 	return strings.Contains(string(b[:min(len(b), 4096)]), "AuthenticAMD")
 }
 
-var versionPattern = lazyregexp.New(`version (\d+\.\d+\.\d+)`)
+var versionPattern = regexp.MustCompile(`version (\d+\.\d+\.\d+)`)
 
 // probeProgram probes a QEMU binary and caches the result. Probing takes seconds on a busy host, so
 // after a timeout the next probe continues with the remaining binaries.
@@ -109,7 +109,7 @@ func (p *hostProbe) probeProgram(ctx context.Context, path string) (program, err
 	if err != nil {
 		return info, err
 	}
-	m := versionPattern().FindSubmatch(out)
+	m := versionPattern.FindSubmatch(out)
 	if m == nil {
 		return info, fmt.Errorf("%s did not report its version", path)
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/qemu/machine"
-	"github.com/berthd/berth/internal/persist"
+	"github.com/berthd/berth/internal/storage/persist"
 )
 
 // A VM owns more than its config lists: disks that were detached, and UEFI variables and TPM state

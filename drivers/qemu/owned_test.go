@@ -17,7 +17,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu/guest"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qemutest"
-	"github.com/berthd/berth/internal/persist"
+	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/internal/testkit/powercut"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"

@@ -20,8 +20,8 @@ import (
 	"github.com/berthd/berth/drivers/config"
 	"github.com/berthd/berth/drivers/qemu/image"
 	"github.com/berthd/berth/drivers/qemu/machine"
-	"github.com/berthd/berth/internal/atomicfile"
-	"github.com/berthd/berth/internal/persist"
+	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -12,8 +12,8 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/qemu/image"
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/persist"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/problem"
 )
 

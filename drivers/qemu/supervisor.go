@@ -13,7 +13,7 @@ import (
 	"github.com/berthd/berth/drivers/lease"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qmp"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 )
 
 // supervisor owns the connections to one QEMU. It runs until QEMU exits or the driver detaches.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/berthd/berth/drivers/qemu/internal/migration"
 	"github.com/berthd/berth/drivers/qemu/qmp"
-	"github.com/berthd/berth/internal/persist"
+	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/problem"
 )
 

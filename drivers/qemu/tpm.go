@@ -11,7 +11,7 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/cgroup"
 	"github.com/berthd/berth/drivers/qemu/machine"
-	"github.com/berthd/berth/internal/distro"
+	"github.com/berthd/berth/internal/lib/distro"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

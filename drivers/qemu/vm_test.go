@@ -20,7 +20,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu"
 	"github.com/berthd/berth/drivers/qemu/guest"
 	"github.com/berthd/berth/drivers/qemu/qemutest"
-	"github.com/berthd/berth/internal/freeport"
+	"github.com/berthd/berth/internal/lib/freeport"
 	"github.com/berthd/berth/internal/testkit/suite"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"

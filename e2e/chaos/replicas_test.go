@@ -18,14 +18,13 @@ import (
 	"google.golang.org/protobuf/encoding/protodelim"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/consensus"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/inspect"
 )
 
 // commonState waits until all servers are at the same revision, and returns their state. Different
 // states at one revision fail the test immediately, because a later write could hide the difference.
-func (c *cluster) commonState() *state.View {
-	views := make([]*state.View, len(c.servers))
+func (c *cluster) commonState() *inspect.View {
+	views := make([]*inspect.View, len(c.servers))
 	// Shortly after a snapshot is saved, the history's record of that adds a log entry. The servers are
 	// therefore asked together, once they have applied the entries of the previous attempt.
 	var settled uint64
@@ -84,7 +83,7 @@ func (c *cluster) commonIndex(least uint64) (uint64, error) {
 }
 
 // fetchState saves a server's own snapshot to path and returns its state.
-func fetchState(ctx context.Context, conn *grpc.ClientConn, path string) (*state.View, error) {
+func fetchState(ctx context.Context, conn *grpc.ClientConn, path string) (*inspect.View, error) {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	var file, content bytes.Buffer
@@ -100,10 +99,10 @@ func fetchState(ctx context.Context, conn *grpc.ClientConn, path string) (*state
 	if err := os.WriteFile(path, file.Bytes(), 0o600); err != nil {
 		return nil, err
 	}
-	if _, err := consensus.ReadSnapshot(&file, &content); err != nil {
+	if _, err := inspect.ReadSnapshot(&file, &content); err != nil {
 		return nil, err
 	}
-	restored, err := state.Read(&content)
+	restored, err := inspect.ReadState(&content)
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +110,7 @@ func fetchState(ctx context.Context, conn *grpc.ClientConn, path string) (*state
 }
 
 // differingRecords returns the snapshot records that only a has (-) and that only b has (+).
-func differingRecords(t *testing.T, a, b *state.View) (lines []string) {
+func differingRecords(t *testing.T, a, b *inspect.View) (lines []string) {
 	inA, inB := records(t, a), records(t, b)
 	for record := range inA {
 		if !inB[record] {
@@ -126,7 +125,7 @@ func differingRecords(t *testing.T, a, b *state.View) (lines []string) {
 	return lines
 }
 
-func records(t *testing.T, view *state.View) map[string]bool {
+func records(t *testing.T, view *inspect.View) map[string]bool {
 	var content bytes.Buffer
 	must(t, view.Write(&content))
 	set := map[string]bool{}
@@ -141,9 +140,9 @@ func records(t *testing.T, view *state.View) map[string]bool {
 }
 
 func TestDifferingRecords(t *testing.T) {
-	view := func(id string) *state.View {
-		store := state.New()
-		store.Update(1, time.Time{}, func(tx *state.Tx) {
+	view := func(id string) *inspect.View {
+		store := inspect.NewStore()
+		store.Update(1, time.Time{}, func(tx *inspect.Tx) {
 			tx.PutNode(&berthv1.Node{Id: "shared"})
 			tx.PutNode(&berthv1.Node{Id: id})
 		})

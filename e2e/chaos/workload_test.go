@@ -15,7 +15,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/inspect"
 )
 
 var registers = []string{"register-a", "register-b"}
@@ -109,7 +109,7 @@ func (w *workload) check() {
 		t.Errorf("lost writes: %v", lost)
 	}
 
-	for _, err := range fsm.Audit(view) {
+	for _, err := range inspect.Audit(view) {
 		w.grants.doubles[err.Error()] = true
 	}
 	t.Logf("%d allocations, %d double grants", len(w.grants.allocs), len(w.grants.doubles))

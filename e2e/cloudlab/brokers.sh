@@ -12,7 +12,7 @@ in_java() { in_image "PACK:$pack" java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC 
 # compile FILE... compiles the classes of the pack with files of $sources, and fails on any warning about them.
 compile() {
 	mkdir -p "$LAB/classes"
-	cp "$examples"/../../internal/pack/{library/java,catalogue/"$pack"/files}/*.java "$LAB/classes"
+	cp "$examples"/../../internal/packs/pack/{library/java,catalogue/"$pack"/files}/*.java "$LAB/classes"
 	for file in Relay.java "$@"; do cp "$sources/$file" "$LAB/classes"; done
 	in_java com.sun.tools.javac.Main -proc:none -Xlint:all,-path,-classfile -Werror "$LAB"/classes/*.java
 }

@@ -36,7 +36,7 @@ refused() {
 secret() { berth var get -key value "$1"; }
 
 # copy_pack NAME copies a built-in pack to $LAB/NAME, for a test to change, and prints that path.
-copy_pack() { cp -r "$examples/../../internal/pack/catalogue/$1" "$LAB" && echo "$LAB/$1"; }
+copy_pack() { cp -r "$examples/../../internal/packs/pack/catalogue/$1" "$LAB" && echo "$LAB/$1"; }
 
 # image_dir KEY prints the directory of an image of the script's header: "PACKAGE..." or "PACK:NAME".
 image_dir() { awk -F '\t' -v key="$1" '$1 == key || index($1, key " ") == 1 && key ~ /^PACK:/ { print $2 }' <<<"$BERTH_TEST_IMAGES" | first_line; }

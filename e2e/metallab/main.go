@@ -26,7 +26,7 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/berthd/berth/internal/debs"
+	"github.com/berthd/berth/internal/lib/debs"
 	"github.com/berthd/berth/internal/testkit/bmcsim"
 )
 

@@ -18,7 +18,7 @@ import (
 	"syscall"
 
 	"github.com/berthd/berth/drivers/qemu/guest"
-	"github.com/berthd/berth/internal/debs"
+	"github.com/berthd/berth/internal/lib/debs"
 	"github.com/berthd/berth/internal/testkit/cephtest"
 	"github.com/berthd/berth/internal/testkit/testimage"
 )

@@ -10,8 +10,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server"
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/inspect"
 )
 
 // checker verifies invariants: no resource is granted twice, no instance is desired twice, and no
@@ -19,15 +18,15 @@ import (
 type checker struct {
 	c        *cluster
 	last     map[*server.Server]uint64 // last checked revision of each server
-	seen     map[state.AllocID]bool    // allocations in the newest state, and whether each may be garbage-collected
+	seen     map[inspect.AllocID]bool  // allocations in the newest state, and whether each may be garbage-collected
 	revision uint64                    // revision of that state
 	// evicted holds all preempted allocations. full is set once the quota has been exhausted.
-	evicted map[state.AllocID]bool
+	evicted map[inspect.AllocID]bool
 	full    bool
 }
 
 func newChecker(c *cluster) *checker {
-	return &checker{c: c, last: map[*server.Server]uint64{}, seen: map[state.AllocID]bool{}, evicted: map[state.AllocID]bool{}}
+	return &checker{c: c, last: map[*server.Server]uint64{}, seen: map[inspect.AllocID]bool{}, evicted: map[inspect.AllocID]bool{}}
 }
 
 // check verifies the state of each server that has changed since the last check.
@@ -42,7 +41,7 @@ func (k *checker) check() {
 			continue
 		}
 		k.last[s.proc] = view.Revision()
-		for _, err := range fsm.Audit(view) {
+		for _, err := range inspect.Audit(view) {
 			k.c.t.Fatalf("%s: %v", s.name, err)
 		}
 		k.instances(s.name, view)
@@ -55,14 +54,14 @@ func (k *checker) check() {
 }
 
 // instances checks that each instance of a service has at most one desired allocation.
-func (k *checker) instances(name string, view *state.View) {
+func (k *checker) instances(name string, view *inspect.View) {
 	k.c.t.Helper()
 	type instance struct {
 		namespace, job, group string
 		index                 uint32
 		canary                bool
 	}
-	wanted := map[instance]state.AllocID{}
+	wanted := map[instance]inspect.AllocID{}
 	for a := range view.AllocRows() {
 		if !a.Wanted() || a.Terminal() || a.Status() == berthv1.Alloc_unknown || view.Job(a.Namespace(), a.Job()).GetType() != berthv1.Job_service {
 			continue
@@ -80,7 +79,7 @@ func (k *checker) instances(name string, view *state.View) {
 
 // returned reports whether a wanted allocation was replaced while its node was down. It runs next
 // to its replacement until the next evaluation chooses one of them.
-func returned(row *state.AllocRow) bool { return !row.Plain() && row.Alloc().GetNextAlloc() != "" }
+func returned(row *inspect.AllocRow) bool { return !row.Plain() && row.Alloc().GetNextAlloc() != "" }
 
 // stoppedByOutage reports whether an allocation was stopped because a node was down: it was lost, or
 // it was one of two copies when the node returned.
@@ -91,7 +90,7 @@ func stoppedByOutage(a *berthv1.Alloc) bool {
 
 // moving reports whether an allocation is the inactive side of a live migration: a destination
 // before the switchover, or a source after it.
-func moving(view *state.View, row *state.AllocRow) bool {
+func moving(view *inspect.View, row *inspect.AllocRow) bool {
 	if row.Plain() {
 		return false
 	}
@@ -101,7 +100,7 @@ func moving(view *state.View, row *state.AllocRow) bool {
 }
 
 // checkDisappeared checks that only terminal allocations have disappeared since the last check.
-func (k *checker) checkDisappeared(name string, view *state.View) {
+func (k *checker) checkDisappeared(name string, view *inspect.View) {
 	k.c.t.Helper()
 	for id, over := range k.seen {
 		if row := view.AllocRowOf(id); !over && !row.Exists() {
@@ -144,7 +143,7 @@ func (c *cluster) converged(jobs map[string]int) string {
 
 // jobDiffers describes how a job falls short of its count or, for the random workload, of the
 // instances that fit. It returns "" if it does not.
-func jobDiffers(view *state.View, name string, count int) string {
+func jobDiffers(view *inspect.View, name string, count int) string {
 	running, namespace := 0, job(name, 0).GetNamespace()
 	if namespace == "" {
 		namespace = "default"
@@ -169,7 +168,7 @@ func jobDiffers(view *state.View, name string, count int) string {
 }
 
 // hostDiffers compares a host's running tasks with its allocations.
-func (c *cluster) hostDiffers(view *state.View, a *agentHost) string {
+func (c *cluster) hostDiffers(view *inspect.View, a *agentHost) string {
 	if a.proc == nil {
 		return a.name + " is down"
 	}

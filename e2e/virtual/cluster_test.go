@@ -18,8 +18,7 @@ import (
 	"github.com/berthd/berth/drivers/mock"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server"
-	"github.com/berthd/berth/server/consensus"
-	"github.com/berthd/berth/server/consensus/consensustest"
+	"github.com/berthd/berth/server/consensustest"
 )
 
 // cluster consists of servers s1, s2, ..., agents a1, a2, ..., and the network between them.
@@ -39,7 +38,7 @@ type serverHost struct {
 
 	c      *cluster
 	name   string
-	stores *consensus.Stores
+	stores *server.ConsensusStores
 	disk   *consensustest.SlowLog
 	starts int
 	proc   *server.Server // nil while the server is down
@@ -123,7 +122,7 @@ func (s *serverHost) start() {
 		GRPCListener: s.c.fabric.listen(s.name), HTTPListener: s.c.fabric.listen(s.name + "-http"),
 		Logger:      s.c.log.With("host", s.name),
 		PeerOptions: []grpc.DialOption{grpc.WithContextDialer(s.c.fabric.dialer(s.name))},
-		Consensus: consensus.Config{
+		Consensus: server.ConsensusConfig{
 			ID: s.name, Name: s.name, Cluster: "virtual", BootstrapExpect: len(s.c.servers),
 			GRPCAddress: s.name, HTTPAddress: s.name + "-http", Stores: s.stores,
 			Transport:   s.c.net.Transport(s.name, raft.ServerAddress(fmt.Sprintf("%s.%d", s.name, s.starts))),

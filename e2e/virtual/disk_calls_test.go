@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/persist"
+	"github.com/berthd/berth/internal/storage/persist"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

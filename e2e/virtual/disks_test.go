@@ -15,7 +15,7 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/mock"
-	"github.com/berthd/berth/internal/persist"
+	"github.com/berthd/berth/internal/storage/persist"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

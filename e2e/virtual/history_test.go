@@ -23,8 +23,7 @@ import (
 	"github.com/berthd/berth/internal/testkit/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server"
-	"github.com/berthd/berth/server/consensus"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/inspect"
 )
 
 // historyLab is a cluster whose servers keep a history. They truncate their logs so soon that a server which
@@ -69,7 +68,7 @@ func (l *historyLab) follow() {
 		}
 		changes, _ := s.proc.Store().Changes(l.seen, math.MaxInt)
 		for _, c := range changes {
-			if l.seen = c.Revision; c.Table != state.TableAllocs {
+			if l.seen = c.Revision; c.Table != inspect.TableAllocs {
 				continue
 			}
 			a, _ := c.Item().(*berthv1.Alloc)
@@ -322,16 +321,16 @@ func withFeatureLevel(t *testing.T, file []byte, level uint32) []byte {
 		return file
 	}
 	var content bytes.Buffer
-	info, err := consensus.ReadSnapshot(bytes.NewReader(file), &content)
+	info, err := inspect.ReadSnapshot(bytes.NewReader(file), &content)
 	if err != nil {
 		t.Fatal(err)
 	}
-	saved, err := state.Read(&content)
+	saved, err := inspect.ReadState(&content)
 	if err != nil {
 		t.Fatal(err)
 	}
-	store := state.New()
-	store.Update(saved.Revision(), time.Now(), func(tx *state.Tx) {
+	store := inspect.NewStore()
+	store.Update(saved.Revision(), time.Now(), func(tx *inspect.Tx) {
 		tx.SetClusterID(saved.ClusterID())
 		tx.SetFeatureLevel(level)
 		tx.PutNamespace(saved.View().Namespace("default"))

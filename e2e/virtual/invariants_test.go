@@ -7,7 +7,7 @@ import (
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/inspect"
 )
 
 // invariants checks the invariants of deployments and drains of one group after each step. The
@@ -21,23 +21,23 @@ type invariants struct {
 	// host faults, when every unavailable instance is Berth's doing.
 	grace time.Duration
 
-	served   map[state.AllocID]time.Time // when each allocation last served
-	wanted   map[state.AllocID]bool      // desired allocations in the newest state
-	canary   map[state.AllocID]bool      // current or former canaries that were not promoted
+	served   map[inspect.AllocID]time.Time // when each allocation last served
+	wanted   map[inspect.AllocID]bool      // desired allocations in the newest state
+	canary   map[inspect.AllocID]bool      // current or former canaries that were not promoted
 	revision uint64
 	listed   int // template lines read so far
 }
 
 func (k *checker) watch(job, reader string, count, budget int, grace time.Duration) *invariants {
 	return &invariants{k: k, job: job, reader: reader, count: count, budget: budget, grace: grace,
-		served: map[state.AllocID]time.Time{}, wanted: map[state.AllocID]bool{}, canary: map[state.AllocID]bool{}}
+		served: map[inspect.AllocID]time.Time{}, wanted: map[inspect.AllocID]bool{}, canary: map[inspect.AllocID]bool{}}
 }
 
 // check verifies the newest state on any server.
 func (v *invariants) check() {
 	v.k.c.t.Helper()
 	v.k.check()
-	var newest *state.View
+	var newest *inspect.View
 	for _, s := range v.k.c.servers {
 		if s.proc == nil {
 			continue
@@ -57,7 +57,7 @@ func (v *invariants) check() {
 }
 
 // trackCanaries tracks each canary until its deployment is promoted.
-func (v *invariants) trackCanaries(view *state.View) {
+func (v *invariants) trackCanaries(view *inspect.View) {
 	for a := range view.AllocRowsByJob("default", v.job) {
 		switch d := view.DeploymentOf("default", v.job, a.JobVersion()); {
 		case d.GroupNamed(a.Group()).GetPromoted():
@@ -70,17 +70,17 @@ func (v *invariants) trackCanaries(view *state.View) {
 
 // checkCanaryTraffic checks that no unpromoted canary is ready, regardless of its deployment's
 // outcome.
-func (v *invariants) checkCanaryTraffic(view *state.View) {
+func (v *invariants) checkCanaryTraffic(view *inspect.View) {
 	v.k.c.t.Helper()
 	for i := range view.ServiceInstances("default", v.job) {
-		if id, _ := state.ParseAllocID(i.GetAllocId()); i.GetReady() && v.canary[id] {
+		if id, _ := inspect.ParseAllocID(i.GetAllocId()); i.GetReady() && v.canary[id] {
 			v.k.c.t.Fatalf("revision %d: unpromoted canary %s is ready:\n%s", view.Revision(), i.GetAllocId(), v.k.c.describe())
 		}
 	}
 }
 
 // checkTemplates checks the same for the templates that agents render.
-func (v *invariants) checkTemplates(view *state.View) {
+func (v *invariants) checkTemplates(view *inspect.View) {
 	v.k.c.t.Helper()
 	for a := range view.AllocsByJob("default", v.reader) {
 		for _, h := range v.k.c.agents {
@@ -90,7 +90,7 @@ func (v *invariants) checkTemplates(view *state.View) {
 			}
 			for line := range strings.Lines(string(text)) {
 				v.listed++
-				if id, ok := state.ParseAllocID(strings.TrimSpace(line)); !ok || v.canary[id] {
+				if id, ok := inspect.ParseAllocID(strings.TrimSpace(line)); !ok || v.canary[id] {
 					v.k.c.t.Fatalf("%s lists the unpromoted canary %q:\n%s", h.name, line, v.k.c.describe())
 				}
 			}
@@ -100,10 +100,10 @@ func (v *invariants) checkTemplates(view *state.View) {
 
 // checkBudget checks the budget: whenever Berth stops a serving instance, enough others must have
 // been available.
-func (v *invariants) checkBudget(view *state.View) {
+func (v *invariants) checkBudget(view *inspect.View) {
 	v.k.c.t.Helper()
 	now, took := time.Now(), uint64(0) // revision of the latest stop
-	available, wanted := map[uint32]bool{}, map[state.AllocID]bool{}
+	available, wanted := map[uint32]bool{}, map[inspect.AllocID]bool{}
 	lost := map[uint32]uint64{} // revision at which an instance's node went down, since the last check
 	for a := range view.AllocRowsByJob("default", v.job) {
 		id := a.ID()

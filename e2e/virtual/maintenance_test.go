@@ -17,7 +17,8 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/berthd/berth/agent"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -79,11 +80,11 @@ func (m *maintained) delete() {
 }
 
 func (m *maintained) stored() *berthv1.Resource {
-	return m.leader().proc.Store().View().Resource(resource.Maintenance.Ref("", "m"))
+	return m.leader().proc.Store().View().Resource(fleetkind.Maintenance.Ref("", "m"))
 }
 
 func (m *maintained) status() *berthv1.MaintenanceStatus {
-	return resource.MaintenanceStatus(m.stored())
+	return fleetkind.MaintenanceStatus(m.stored())
 }
 
 // until reboots the hosts that ask for it until a condition holds.

@@ -11,7 +11,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/drivers/mock"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
 	"github.com/berthd/berth/internal/testkit/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -42,11 +43,11 @@ func freeAHost(t *testing.T, delay time.Duration) {
 	}
 	short := durationpb.New(5 * time.Second)
 	policy := &berthv1.RebalancePolicy{Goals: []string{berthv1.GoalWaiting}, Cooldown: short, After: short, Interval: short}
-	if _, err := call(c, set, &berthv1.SetResourceRequest{Kind: resource.RebalancePolicy.Name, Name: "p", Spec: resource.Encode(policy)}); err != nil {
+	if _, err := call(c, set, &berthv1.SetResourceRequest{Kind: fleetkind.RebalancePolicy.Name, Name: "p", Spec: resource.Encode(policy)}); err != nil {
 		t.Fatal(err)
 	}
 	status := func() *berthv1.RebalanceStatus {
-		return resource.RebalanceStatus(c.leader().proc.Store().View().Resource(resource.RebalancePolicy.Ref("", "p")))
+		return fleetkind.RebalanceStatus(c.leader().proc.Store().View().Resource(fleetkind.RebalancePolicy.Ref("", "p")))
 	}
 	for deadline := time.Now().Add(time.Minute); len(status().GetMoves()) == 0; time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {

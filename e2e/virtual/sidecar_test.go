@@ -13,8 +13,9 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/testkit/suite"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -75,11 +76,11 @@ func (l *sidecarLab) setTask(version string, config map[string]any, edit ...func
 }
 
 func (l *sidecarLab) status() *berthv1.SidecarStatus {
-	r := l.leader().proc.Store().View().Resource(resource.Sidecar.Ref("", "logs"))
+	r := l.leader().proc.Store().View().Resource(workloadkind.Sidecar.Ref("", "logs"))
 	if r.GetStatus().GetObservedGeneration() != r.GetGeneration() {
 		return nil
 	}
-	return resource.SidecarStatus(r)
+	return workloadkind.SidecarStatus(r)
 }
 
 // with returns how many instances are assigned a version of the sidecar's task, and how many of them have not applied it.
@@ -109,7 +110,7 @@ func (l *sidecarLab) awaitVersion(version string) {
 	l.t.Helper()
 	l.await("version "+version, func() bool {
 		n, updating := l.with(version)
-		return n == len(l.jobs)*sidecarInstances && updating == 0 && l.status().GetState() == resource.SidecarCurrent && l.status().GetBlocked() == 0
+		return n == len(l.jobs)*sidecarInstances && updating == 0 && l.status().GetState() == workloadkind.SidecarCurrent && l.status().GetBlocked() == 0
 	})
 }
 
@@ -135,7 +136,7 @@ func TestSidecarUpdatesInPlace(t *testing.T) {
 			l.apply()
 			before, _ := l.with("2")
 			time.Sleep(90 * time.Second) // beyond the progress deadlines
-			if after, _ := l.with("2"); after != before || l.status().GetState() != resource.SidecarPaused {
+			if after, _ := l.with("2"); after != before || l.status().GetState() != workloadkind.SidecarPaused {
 				l.t.Fatalf("the pause at %d instances ended at %d: %v", before, after, l.status())
 			}
 			l.spec.Paused = false
@@ -168,7 +169,7 @@ func TestBadSidecarStopsAtTheFirstInstance(t *testing.T) {
 				{templates: []*berthv1.Template{{Destination: "local/x", Data: `{{ (var "missing").x }}`}}},
 			} {
 				l.setTask("bad", bad.config, func(task *berthv1.Task) { task.Templates = bad.templates })
-				l.await("the failure", func() bool { return l.status().GetState() == resource.SidecarFailed })
+				l.await("the failure", func() bool { return l.status().GetState() == workloadkind.SidecarFailed })
 				time.Sleep(90 * time.Second)
 				if n, _ := l.with("bad"); n > 1 {
 					l.t.Fatalf("%v has spread to %d instances of %s", bad, n, job)
@@ -177,7 +178,7 @@ func TestBadSidecarStopsAtTheFirstInstance(t *testing.T) {
 				l.apply()
 				l.await("the revert", func() bool {
 					n, updating := l.with("1")
-					return n == 16 && updating == 0 && l.status().GetState() == resource.SidecarCurrent
+					return n == 16 && updating == 0 && l.status().GetState() == workloadkind.SidecarCurrent
 				})
 				l.wantUndisturbed()
 			}
@@ -202,7 +203,9 @@ func TestSidecarReplacesAllocationsOnlyIfAllowed(t *testing.T) {
 		if err != nil {
 			l.t.Fatal(err)
 		}
-		l.await("the deletion", func() bool { return l.leader().proc.Store().View().Resource(resource.Sidecar.Ref("", "logs")) == nil })
+		l.await("the deletion", func() bool {
+			return l.leader().proc.Store().View().Resource(workloadkind.Sidecar.Ref("", "logs")) == nil
+		})
 		if n, _ := l.with(""); n != 16 {
 			l.t.Fatalf("%d instances run without the sidecar\n%s", n, l.describe())
 		}

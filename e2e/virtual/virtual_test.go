@@ -17,7 +17,7 @@ import (
 	"github.com/berthd/berth/internal/testkit/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server"
-	"github.com/berthd/berth/server/consensus/consensustest"
+	"github.com/berthd/berth/server/consensustest"
 )
 
 // TestMain tunes the garbage collector as servers do. With Go's default, it takes a seventh of

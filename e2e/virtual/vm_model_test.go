@@ -16,7 +16,7 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/mock"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

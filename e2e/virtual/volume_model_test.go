@@ -20,10 +20,9 @@ import (
 	"github.com/berthd/berth/agent/agenttest"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/mock"
-	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/internal/security/identity"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server"
-	"github.com/berthd/berth/server/api"
 )
 
 // TestVolumesMatchTheirModel applies the operations of two tenants and the faults of three nodes in random
@@ -138,7 +137,7 @@ func newVolumeModel(t *testing.T, seed uint64) *volumeModel {
 	m.must(nil, err)
 	m.operator = &tenant{token: secret}
 	s.crash()
-	s.configure = func(cfg *server.Config) { cfg.Auth.Mode, cfg.Consensus.DataDir = api.AuthPermissive, dir }
+	s.configure = func(cfg *server.Config) { cfg.Auth.Mode, cfg.Consensus.DataDir = server.AuthPermissive, dir }
 	s.start()
 	for _, a := range m.agents {
 		a.crash()

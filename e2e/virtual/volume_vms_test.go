@@ -9,10 +9,10 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/inspect"
 )
 
-func (m *volumeModel) view() *state.View { return m.leader().proc.Store().View() }
+func (m *volumeModel) view() *inspect.View { return m.leader().proc.Store().View() }
 
 // record returns the servers' record of a volume, or nil.
 func (m *volumeModel) record(v *volume) *berthv1.Volume {

@@ -7,8 +7,7 @@ import (
 	"google.golang.org/grpc"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/plan"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/inspect"
 )
 
 // team is a namespace whose quota is less than its job may request.
@@ -52,7 +51,7 @@ func (c *cluster) createTeam() {
 
 // evictions checks that every preempted allocation had a lower priority than its preemptor. The
 // workload's priorities never change.
-func (k *checker) evictions(name string, view *state.View) {
+func (k *checker) evictions(name string, view *inspect.View) {
 	k.c.t.Helper()
 	for row := range view.AllocRows() {
 		if row.Desired() != berthv1.Alloc_evict || k.evicted[row.ID()] {
@@ -74,7 +73,7 @@ func (k *checker) evictions(name string, view *state.View) {
 }
 
 // quotas checks that the team is within its quota.
-func (k *checker) quotas(name string, view *state.View) {
+func (k *checker) quotas(name string, view *inspect.View) {
 	k.c.t.Helper()
 	allocs, milli := uint64(0), uint64(0)
 	for a := range view.AllocRowsByJob(team, "kept") {
@@ -96,8 +95,8 @@ func (k *checker) quotas(name string, view *state.View) {
 
 // couldPlace returns how many more instances of a job a fresh scheduler would place on the current
 // state. A positive result reveals a leaked claim or a blocked job that was never woken.
-func couldPlace(view *state.View, namespace, name string) (n uint32, err error) {
-	outcomes, err := plan.DryRun(view, view.Job(namespace, name), time.Now())
+func couldPlace(view *inspect.View, namespace, name string) (n uint32, err error) {
+	outcomes, err := inspect.DryRun(view, view.Job(namespace, name), time.Now())
 	for _, o := range outcomes {
 		n += o.GetPlaced() + uint32(len(o.GetPreemptions()))
 	}

@@ -17,8 +17,8 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/berthd/berth/internal/debimage"
-	"github.com/berthd/berth/internal/pack"
+	"github.com/berthd/berth/internal/image/debimage"
+	"github.com/berthd/berth/internal/packs/pack"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

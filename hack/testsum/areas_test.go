@@ -84,12 +84,12 @@ func TestMakefileHasEveryArea(t *testing.T) {
 
 func TestPackageArea(t *testing.T) {
 	for dir, want := range map[string]string{
-		"server/internal/storage/new": "storage",
-		"internal/backup":             "backup",
-		"server/fsm":                  "cluster",
-		"server/api/internal/gateway": "core",
-		"internal/pack":               "packs",
-		"internal/packet":             "core",
+		"server/internal/storage/new":               "storage",
+		"internal/storage/backup":                   "backup",
+		"server/internal/core/fsm":                  "cluster",
+		"server/internal/core/api/internal/gateway": "core",
+		"internal/packs/pack":                       "packs",
+		"internal/packet":                           "core",
 	} {
 		if got := packageArea(module + "/" + dir); got != want {
 			t.Errorf("%s is in area %s, want %s", dir, got, want)

@@ -27,8 +27,8 @@ def run(*command: object, cwd: Path) -> None:
 def test_install(source: str, tmp_path: Path) -> None:
     clone = tmp_path / "berth"
     shutil.copytree(ROOT / "python", clone / "python", ignore=shutil.ignore_patterns("api.py", "models.py"))
-    (clone / "server/api").mkdir(parents=True)
-    shutil.copy(ROOT / "server/api/openapi.json", clone / "server/api")
+    (clone / "server/internal/core/api").mkdir(parents=True)
+    shutil.copy(ROOT / "server/internal/core/api/openapi.json", clone / "server/internal/core/api")
     if source == "wheel":
         (requirement,) = ROOT.glob(".build/wheel/*.whl")
     elif source == "sdist":

@@ -1,4 +1,4 @@
-// Measures page loads against the two servers of BenchmarkConsole in server/api.
+// Measures page loads against the two servers of BenchmarkConsole in server/internal/core/api.
 import { test } from "@playwright/test";
 
 const rounds = 9;

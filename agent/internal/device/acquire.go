@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/berthd/berth/agent/internal/hook"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/agent/internal/core/hook"
+	"github.com/berthd/berth/internal/lib/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 const (

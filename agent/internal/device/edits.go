@@ -13,7 +13,7 @@ import (
 	cdicache "tags.cncf.io/container-device-interface/pkg/cdi"
 	cdi "tags.cncf.io/container-device-interface/specs-go"
 
-	"github.com/berthd/berth/agent/internal/hook"
+	"github.com/berthd/berth/agent/internal/core/hook"
 	"github.com/berthd/berth/drivers"
 )
 

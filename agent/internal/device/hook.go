@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/agent/internal/hook"
+	"github.com/berthd/berth/agent/internal/core/hook"
 	"github.com/berthd/berth/drivers"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

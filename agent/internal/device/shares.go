@@ -8,10 +8,10 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/berthd/berth/agent/internal/hook"
+	"github.com/berthd/berth/agent/internal/core/hook"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/cgroup"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 const (

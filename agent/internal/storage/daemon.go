@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/berthd/berth/internal/daemon"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/daemon"
+	"github.com/berthd/berth/internal/lib/delay"
 )
 
 // Daemon is a process that outlives the agent. The value is the path, without an extension, of its

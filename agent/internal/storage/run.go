@@ -11,7 +11,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/berthd/berth/internal/distro"
+	"github.com/berthd/berth/internal/lib/distro"
 	"github.com/berthd/berth/problem"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/berthd/berth/client"
-	"github.com/berthd/berth/internal/clienttls"
+	"github.com/berthd/berth/internal/lib/clienttls"
 	"github.com/berthd/berth/problem"
 )
 

@@ -11,8 +11,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/berthd/berth/internal/atomicfile"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/delay"
 )
 
 const (

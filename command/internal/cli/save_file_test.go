@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/internal/security/identity"
 	"github.com/berthd/berth/internal/testkit/powercut"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/berthd/berth/command/near"
+	"github.com/berthd/berth/command/internal/near"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

@@ -5,10 +5,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"regexp"
 	"strconv"
 	"strings"
-
-	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 // YAMLWriter converts JSON to YAML. A write that is a whole JSON object or array becomes a YAML
@@ -77,9 +76,9 @@ func yamlLines(d *json.Decoder) (lines []string, block bool, err error) {
 }
 
 var (
-	plainYAML = lazyregexp.New(`^[A-Za-z_/]([\w./ -]*[\w./-])?$`)
+	plainYAML = regexp.MustCompile(`^[A-Za-z_/]([\w./ -]*[\w./-])?$`)
 	// yamlKeyword matches the words that YAML 1.1 or 1.2 does not read as strings.
-	yamlKeyword = lazyregexp.New(`^(?i:y|n|yes|no|on|off|true|false|null|_[\d_.]*)$`)
+	yamlKeyword = regexp.MustCompile(`^(?i:y|n|yes|no|on|off|true|false|null|_[\d_.]*)$`)
 )
 
 // yamlScalar quotes every string that any YAML version might read differently.

@@ -6,9 +6,9 @@ package main
 import (
 	"os"
 
-	_ "github.com/berthd/berth/drivers/exec/shim"        // its init runs the shim and never returns
-	_ "github.com/berthd/berth/drivers/internal/logcopy" // likewise, for a container's logs
-	_ "github.com/berthd/berth/internal/slurm/stepd"     // likewise, for tasks that run as their submitter
+	_ "github.com/berthd/berth/drivers/exec/shim"             // its init runs the shim and never returns
+	_ "github.com/berthd/berth/drivers/internal/logcopy"      // likewise, for a container's logs
+	_ "github.com/berthd/berth/internal/workload/slurm/stepd" // likewise, for tasks that run as their submitter
 )
 
 func main() {

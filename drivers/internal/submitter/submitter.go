@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/berthd/berth/drivers"
-	"github.com/berthd/berth/internal/slurm/stepd"
+	"github.com/berthd/berth/internal/workload/slurm/stepd"
 )
 
 // SharedDirectories returns the shared directories of a task, and whether it runs as its submitter. The agent

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/berthd/berth/internal/debs"
+	"github.com/berthd/berth/internal/lib/debs"
 )
 
 // agentPackages are qemu-guest-agent and the libraries that it is linked with.

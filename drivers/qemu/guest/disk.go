@@ -10,7 +10,7 @@ import (
 	"runtime"
 	"strings"
 
-	"github.com/berthd/berth/internal/debs"
+	"github.com/berthd/berth/internal/lib/debs"
 )
 
 // Layout of a bootable disk: one FAT partition, aligned so that a CD boot entry can reference it.

@@ -20,7 +20,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/berthd/berth/internal/debs"
+	"github.com/berthd/berth/internal/lib/debs"
 )
 
 // Greeting is the line that the guest prints after booting, before it runs its commands. Prompt is

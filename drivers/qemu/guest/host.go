@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/berthd/berth/internal/debs"
+	"github.com/berthd/berth/internal/lib/debs"
 )
 
 // FastHost holds kernel parameters for an emulated guest that starts many programs. With norandmaps, QEMU need not

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/berthd/berth/internal/debs"
+	"github.com/berthd/berth/internal/lib/debs"
 )
 
 // run returns a program's output. An error includes the end of its stderr.

@@ -6,8 +6,8 @@ import (
 	"os"
 	"strings"
 
-	"github.com/berthd/berth/internal/atomicfile"
-	"github.com/berthd/berth/internal/tenancy"
+	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/security/tenancy"
 	"github.com/berthd/berth/problem"
 )
 

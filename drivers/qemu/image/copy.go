@@ -8,7 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 
-	"github.com/berthd/berth/diskimage"
+	"github.com/berthd/berth/internal/image/diskimage"
 )
 
 // Create creates an empty target for a disk copy. backing, if not empty, is the relative name of

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/berthd/berth/diskimage"
+	"github.com/berthd/berth/internal/image/diskimage"
 	"github.com/berthd/berth/problem"
 )
 

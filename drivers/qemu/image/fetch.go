@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/berthd/berth/diskimage"
-	"github.com/berthd/berth/internal/atomicfile"
+	"github.com/berthd/berth/internal/image/diskimage"
+	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/problem"
 )
 

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/drivers/egress"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/problem"
 )
 

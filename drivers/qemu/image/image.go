@@ -17,9 +17,9 @@ import (
 	"io"
 	"log/slog"
 
-	"github.com/berthd/berth/diskimage"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/egress"
+	"github.com/berthd/berth/internal/image/diskimage"
 )
 
 // Config configures a Store. Zero values select the defaults.

@@ -16,7 +16,7 @@ import (
 
 	"aead.dev/minisign"
 
-	"github.com/berthd/berth/diskimage"
+	"github.com/berthd/berth/internal/image/diskimage"
 	"github.com/berthd/berth/problem"
 )
 

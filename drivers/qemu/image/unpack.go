@@ -5,7 +5,7 @@ import (
 	"errors"
 	"os"
 
-	"github.com/berthd/berth/diskimage"
+	"github.com/berthd/berth/internal/image/diskimage"
 	"github.com/berthd/berth/problem"
 )
 

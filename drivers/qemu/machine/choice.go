@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/distro"
+	"github.com/berthd/berth/internal/lib/distro"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/berthd/berth/drivers/cloudinit"
-	"github.com/berthd/berth/internal/distro"
+	"github.com/berthd/berth/internal/lib/distro"
 )
 
 // channels emits the serial console, the QMP sockets and the guest agent's channel.

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 )
 
 // Freeze flushes and freezes the guest's file systems, and returns how many it froze. The agent

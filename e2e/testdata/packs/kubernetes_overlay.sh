@@ -17,7 +17,7 @@ for n in 1 2; do
 	ip -n w$n route add default via 10.64.0.254
 	for chain in INPUT FORWARD; do inside w$n iptables -w -A $chain -i eth0 ! -s 10.64.0.0/24 -j DROP; done
 	echo "SERVER=none POD_CIDR=10.244.0.0/16 NODE=w$n" >"$dir/kubernetes/settings"
-	sed -n "/^cat .*overlay.sh/,/^END/{s|/etc/|$dir/|g; s/^\t//p}" "$examples/../../internal/pack/catalogue/kubernetes/files/pool.sh" >"$dir/overlay.sh"
+	sed -n "/^cat .*overlay.sh/,/^END/{s|/etc/|$dir/|g; s/^\t//p}" "$examples/../../internal/packs/pack/catalogue/kubernetes/files/pool.sh" >"$dir/overlay.sh"
 	inside w$n sh "$dir/overlay.sh" &
 	output_of jq --arg dir "$dir" '.plugins[0] + {cniVersion, name} | .ipam.dataDir = $dir' "$dir/cni/net.d/99-berth.conflist" |
 		CNI_COMMAND=ADD CNI_CONTAINERID=pod CNI_NETNS=/run/netns/pod$n CNI_IFNAME=eth0 CNI_PATH=/usr/lib/cni inside w$n /usr/lib/cni/bridge >/dev/null

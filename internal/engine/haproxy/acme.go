@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -48,7 +48,7 @@ func (in *Input) acmeHosts() (hosts []string) {
 		if !l.GetTls().GetAcme() {
 			continue
 		}
-		for _, host := range resource.RoutedHosts(l) {
+		for _, host := range traffickind.RoutedHosts(l) {
 			_, parent, _ := strings.Cut(host, ".")
 			if !slices.ContainsFunc(in.Status.GetCertificates(), func(c *berthv1.CertificateStatus) bool {
 				return c.GetListener() == l.GetName() && (c.GetSource() == "secret" && c.GetVariable() != "" || c.GetChallenge() != "") &&

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -39,7 +39,7 @@ func (r *renderer) addressCheck(route *berthv1.Route) {
 // an ejected server back, so their number and interval set the duration, to within one interval.
 func (b Backend) checkOptions(s Server) (options string) {
 	const probes = 5
-	ejection := resource.EjectionTime(b.Route).Milliseconds()
+	ejection := traffickind.EjectionTime(b.Route).Milliseconds()
 	if b.Route.GetEjectAfter() == 0 || s.backup {
 		ejection = 0
 	}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -41,7 +41,7 @@ func frontendName(l *berthv1.Listener) string { return fmt.Sprintf("%s%d", mode(
 func directVariable(l *berthv1.Listener) string { return "proc.direct_" + frontendName(l) }
 
 func matchesAll(route *berthv1.Route) bool {
-	return route.GetHost() == "" && pathPrefix(route) == "" && resource.MatchesPrefix(route) && len(route.GetHeaders()) == 0
+	return route.GetHost() == "" && pathPrefix(route) == "" && traffickind.MatchesPrefix(route) && len(route.GetHeaders()) == 0
 }
 
 // listener renders two frontends with the same routes. Clients connect to the first. The second is a

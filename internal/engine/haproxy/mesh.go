@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -61,7 +61,7 @@ func (r *renderer) inbound(s Inbound) {
 	r.config.Inbound[name] = s.Service
 	// A resumed session would outlive the caller's certificate.
 	tls := r.tls + " no-tls-tickets"
-	if resource.Permissive(policy) {
+	if traffickind.Permissive(policy) {
 		r.detectTLS(s)
 		r.section("frontend %s", name)
 		r.line("bind unix@%s_tls.sock mode 666 accept-proxy%s", name, tls)
@@ -176,7 +176,7 @@ func (r *renderer) inboundBackend(s Inbound, policy *berthv1.ServicePolicy) {
 	r.line("%s set-var-fmt(txn.caller) %%[%s]/", keyword, caller)
 	r.line("%s track-sc2 var(txn.caller)", keyword)
 	r.line("%s sc-inc-gpc0(2)", keyword)
-	if !resource.Permissive(policy) {
+	if !traffickind.Permissive(policy) {
 		r.line("%s %s", keyword, refusal)
 	}
 	if s.listener != nil {
@@ -194,7 +194,7 @@ func (r *renderer) inboundBackend(s Inbound, policy *berthv1.ServicePolicy) {
 // method and the path.
 func (r *renderer) ruleEntries(rule *berthv1.ServiceRule) (entries []string) {
 	trustDomain, _, _ := strings.Cut(strings.TrimPrefix(r.in.SVID.GetId(), "spiffe://"), "/")
-	path := strings.TrimSuffix(resource.RuleCaller(rule, r.in.Namespace).Path(), "/"+resource.AnyNamespace)
+	path := strings.TrimSuffix(traffickind.RuleCaller(rule, r.in.Namespace).Path(), "/"+traffickind.AnyNamespace)
 	pattern := "^" + literal("spiffe://"+trustDomain+path+"/") + anyLine + `\n`
 	var methods []string
 	for _, method := range rule.GetMethods() {

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -99,10 +99,10 @@ func hostPattern(host string) string {
 
 func (r *renderer) pathPattern(route *berthv1.Route) string {
 	switch {
-	case route.GetPathType() == resource.PathExact:
+	case route.GetPathType() == traffickind.PathExact:
 		return literal(route.GetPath())
-	case route.GetPathType() == resource.PathRegex:
-		re, err := resource.ParsePathRegex(route.GetPath())
+	case route.GetPathType() == traffickind.PathRegex:
+		re, err := traffickind.ParsePathRegex(route.GetPath())
 		if r.fail(err); err != nil {
 			return ""
 		}

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"pgregory.net/rapid"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/jobspec"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -204,7 +204,7 @@ func TestWhichChangesReload(t *testing.T) {
 		"instances":  {false, func(in *Input, _ *berthv1.Listener) { in.Instances = nil }},
 		"order":      {false, func(_ *Input, l *berthv1.Listener) { slices.Reverse(l.Routes) }},
 		"removal":    {false, func(_ *Input, l *berthv1.Listener) { l.Routes = l.Routes[:1] }},
-		"addition":   {false, func(_ *Input, l *berthv1.Listener) { l.Routes = append(l.Routes, resource.DefaultRoute("new")) }},
+		"addition":   {false, func(_ *Input, l *berthv1.Listener) { l.Routes = append(l.Routes, traffickind.DefaultRoute("new")) }},
 		"conditions": {false, func(_ *Input, l *berthv1.Listener) { l.Routes[1].Host, l.Routes[1].Path = "", "/longer" }},
 		"values":     {false, func(_ *Input, l *berthv1.Listener) { l.Routes[1].RateLimit, l.Routes[1].Rewrite.Host = 9, "other" }},
 		"allow_from": {false, func(_ *Input, l *berthv1.Listener) { l.AllowFrom = []string{"192.0.2.0/24"} }},

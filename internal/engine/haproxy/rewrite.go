@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -29,7 +29,7 @@ func (r *renderer) stickyCookie(l *berthv1.Listener, route *berthv1.Route) {
 		attributes += "; Secure"
 	}
 	path := cmp.Or(pathPrefix(route), "/")
-	if route.GetPathType() == resource.PathRegex || strings.Contains(path, ";") { // not allowed in an attribute
+	if route.GetPathType() == traffickind.PathRegex || strings.Contains(path, ";") { // not allowed in an attribute
 		path = "/"
 	}
 	r.line("use-server %%[var(txn.sticky)] if { var(txn.sticky) -m found }")
@@ -41,7 +41,7 @@ func (r *renderer) replacePrefix(route *berthv1.Route, replacement string) {
 	if replacement == "" {
 		return
 	}
-	if !resource.MatchesPrefix(route) {
+	if !traffickind.MatchesPrefix(route) {
 		r.line("http-request set-path %s", r.slotValue(replacement))
 		return
 	}

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -31,7 +31,7 @@ func (r *renderer) slot(l *berthv1.Listener, name string, s Slot, label string) 
 	route := s.Route
 	r.slotName, r.slotValues = name, 0
 	if s.State == routed {
-		for _, to := range resource.RouteBackends(route) {
+		for _, to := range traffickind.RouteBackends(route) {
 			fmt.Fprintln(&r.revision, name, to.GetService(), to.GetTag(), to.GetAddresses(), to.GetWeight(), route.GetArchWeights())
 		}
 		if r.in.Spec.GetAccessLog() {

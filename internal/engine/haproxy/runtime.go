@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 )
 
 // runtimeState is the part of a configuration that Sync can change. Text and Files hold it too, for a new worker.
@@ -100,7 +100,7 @@ func (r *renderer) patternMap(name string, entries []string, otherwise string) s
 func (r *renderer) addressSet(name string, sources []string) string {
 	var lines []string
 	for _, text := range sources {
-		source, err := resource.ParseSource(text)
+		source, err := traffickind.ParseSource(text)
 		r.fail(err)
 		lines = append(lines, source.String())
 	}

@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -65,7 +65,7 @@ type share struct {
 // servers returns a route's servers, sorted by name.
 func (in *Input) servers(route *berthv1.Route) ([]Server, error) {
 	byName := map[string]share{}
-	for _, b := range resource.RouteBackends(route) {
+	for _, b := range traffickind.RouteBackends(route) {
 		shares := in.instanceShares(b, route.GetArchWeights())
 		for _, text := range b.GetAddresses() {
 			address, err := netip.ParseAddrPort(text)

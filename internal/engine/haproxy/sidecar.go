@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -47,12 +47,12 @@ func UpstreamListener(namespace string, i int, u *berthv1.MeshUpstream, routes *
 	if u.GetProtocol() == "tcp" {
 		l.Protocol, l.IdleTimeout = "tcp", durationpb.New(24*time.Hour)
 	}
-	for _, route := range append(slices.Clip(routes.GetRoutes()), resource.DefaultRoute(u.GetService())) {
+	for _, route := range append(slices.Clip(routes.GetRoutes()), traffickind.DefaultRoute(u.GetService())) {
 		if !isHTTP(l) && (!matchesAll(route) || route.GetRedirect() != nil) {
 			continue
 		}
 		route = proto.CloneOf(route)
-		route.Service, route.Backends = "", resource.RouteBackends(route)
+		route.Service, route.Backends = "", traffickind.RouteBackends(route)
 		for _, b := range route.GetBackends() {
 			b.Service = key(b.GetService())
 		}

@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -109,13 +109,13 @@ var slotPreferences = []func(slot, route shaped) bool{
 		a, b := slot.Route, route.Route
 		return slot.State != free && changedValues(slot, route) <= 1 &&
 			a.GetHost() == b.GetHost() && a.GetPath() == b.GetPath() && a.GetPathType() == b.GetPathType() && maps.Equal(a.GetHeaders(), b.GetHeaders()) &&
-			slices.EqualFunc(resource.RouteBackends(a), resource.RouteBackends(b), func(x, y *berthv1.RouteBackend) bool {
+			slices.EqualFunc(traffickind.RouteBackends(a), traffickind.RouteBackends(b), func(x, y *berthv1.RouteBackend) bool {
 				return x.GetService() == y.GetService() && x.GetTag() == y.GetTag()
 			})
 	},
 	func(slot, route shaped) bool { // only the conditions differ
 		return changedValues(slot, route) == 0 &&
-			slices.EqualFunc(resource.RouteBackends(slot.Route), resource.RouteBackends(route.Route), func(x, y *berthv1.RouteBackend) bool { return proto.Equal(x, y) })
+			slices.EqualFunc(traffickind.RouteBackends(slot.Route), traffickind.RouteBackends(route.Route), func(x, y *berthv1.RouteBackend) bool { return proto.Equal(x, y) })
 	},
 	func(slot, _ shaped) bool { return slot.State == free },
 }
@@ -161,7 +161,7 @@ func (r *renderer) spares(l *berthv1.Listener, routes, previous []shaped) (spare
 	wanted, kept, least := map[string]int{}, map[string]int{}, minSpares
 	if !r.in.Sidecar {
 		least *= 2
-		common = append(common, r.shapeOf(l, Slot{Route: resource.DefaultRoute("")}))
+		common = append(common, r.shapeOf(l, Slot{Route: traffickind.DefaultRoute("")}))
 		wanted[common[0].shape] = plainSpares
 		if isHTTP(l) && l.GetTls() == nil {
 			common = append(common, r.shapeOf(l, Slot{Route: &berthv1.Route{Redirect: &berthv1.RouteRedirect{Scheme: "https", Status: 308}}}))

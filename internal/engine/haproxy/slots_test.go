@@ -6,14 +6,14 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // Without a reload, a slot that may have requests keeps its service. Rendering the same routes again changes nothing.
 func TestSlotsInUseKeepTheirService(t *testing.T) {
 	routes := rapid.SliceOfNDistinct(rapid.Custom(func(t *rapid.T) *berthv1.Route {
-		r := resource.DefaultRoute(rapid.StringMatching("[a-d]").Draw(t, "service"))
+		r := traffickind.DefaultRoute(rapid.StringMatching("[a-d]").Draw(t, "service"))
 		r.Path, r.RateLimit = rapid.StringMatching("/[a-f]").Draw(t, "path"), rapid.Uint32Max(2).Draw(t, "rate")
 		return r
 	}), 1, 5, (*berthv1.Route).GetPath)

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -14,7 +14,7 @@ func TestReloadsDieOut(t *testing.T) {
 	r, l, random := &renderer{in: &Input{}}, &berthv1.Listener{Port: 80, Protocol: "http"}, rand.New(rand.NewPCG(4, 8))
 	var reloads []int
 	for n := range 200 {
-		route := resource.DefaultRoute(fmt.Sprint("s", n))
+		route := traffickind.DefaultRoute(fmt.Sprint("s", n))
 		route.MaxInstanceRequests = uint32(max(0, random.IntN(7)-3))
 		if i := random.IntN(8); len(l.Routes) == 8 {
 			l.Routes = slices.Delete(l.Routes, i, i+1)

@@ -5,7 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -91,7 +92,7 @@ func (r *renderer) describeClient() {
 // ClientCertificate returns the certificate and key that a route presents to its backends, or "".
 func (in *Input) ClientCertificate(route *berthv1.Route) string {
 	for _, c := range in.Status.GetCertificates() {
-		if c.GetListener() == resource.BackendCertificates && c.GetName() == route.GetBackendTls().GetSecret() {
+		if c.GetListener() == traffickind.BackendCertificates && c.GetName() == route.GetBackendTls().GetSecret() {
 			return in.Certificates[c.GetVariable()]
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -27,7 +27,7 @@ const (
 func RelayTask(spec *berthv1.LoadBalancer) *berthv1.Task {
 	const stepMiB, flowsPerStep = 64, 4096
 	var flows uint64
-	for _, l := range resource.UDPPart(spec).GetListeners() {
+	for _, l := range traffickind.UDPPart(spec).GetListeners() {
 		flows += uint64(l.GetMaxConnections())
 	}
 	if flows == 0 {

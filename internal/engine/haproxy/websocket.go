@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 )
 
 // A server that speaks HTTP/2 accepts WebSockets either over HTTP/2 (RFC 8441) or over HTTP/1.1, and HAProxy
@@ -68,7 +68,7 @@ func (r *renderer) taskServers(s Inbound) {
 		r.line("server task %s", s.Target)
 		return
 	}
-	b := Backend{Name: s.name(), Route: resource.DefaultRoute(s.Service), Servers: []Server{{Name: "task", Address: s.Target, Weight: 1}}}
+	b := Backend{Name: s.name(), Route: traffickind.DefaultRoute(s.Service), Servers: []Server{{Name: "task", Address: s.Target, Weight: 1}}}
 	r.setVariable(b.probeVariable(), r.probeSettings(b))
 	r.line("server task %s%s", s.Target, http2Server)
 	r.line("server task_h1 %s%s weight 0", s.Target, dualServer)

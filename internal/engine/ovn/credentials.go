@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/berthd/berth/internal/atomicfile"
-	"github.com/berthd/berth/internal/pki/certs"
+	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/security/pki/certs"
 )
 
 // Credentials is the common prefix of the paths of a daemon's TLS files. The daemons reload a file

@@ -13,9 +13,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sys/unix"
 
-	"github.com/berthd/berth/internal/atomicfile"
-	"github.com/berthd/berth/internal/daemon"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/daemon"
+	"github.com/berthd/berth/internal/lib/delay"
 )
 
 // stopTimeout is how long a daemon has to exit before it is killed.

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/daemon"
+	"github.com/berthd/berth/internal/lib/daemon"
 )
 
 func TestSupervisor(t *testing.T) {

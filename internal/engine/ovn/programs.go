@@ -19,7 +19,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/internal/distro"
+	"github.com/berthd/berth/internal/lib/distro"
 	"github.com/berthd/berth/problem"
 )
 

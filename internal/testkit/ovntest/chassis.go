@@ -8,10 +8,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/engine/ovn"
 	"github.com/berthd/berth/internal/engine/ovn/flows"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/network/tenantnet"
 	"github.com/berthd/berth/internal/testkit/wiring"
 )
 

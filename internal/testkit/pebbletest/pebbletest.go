@@ -21,7 +21,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/freeport"
+	"github.com/berthd/berth/internal/lib/freeport"
 )
 
 // CA is a running pebble.

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/berthd/berth/internal/atomicfile"
+	"github.com/berthd/berth/internal/lib/atomicfile"
 )
 
 func TestDurabilityLevels(t *testing.T) {

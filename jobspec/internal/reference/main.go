@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/jobspec/internal/schema"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/invisible"
+	"github.com/berthd/berth/internal/lib/invisible"
 	"github.com/berthd/berth/jobspec/internal/tree"
 )
 

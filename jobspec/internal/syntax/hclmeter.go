@@ -2,12 +2,11 @@ package syntax
 
 import (
 	"fmt"
+	"regexp"
 
 	"github.com/hashicorp/hcl/v2"
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"github.com/zclconf/go-cty/cty"
-
-	"github.com/berthd/berth/internal/lazyregexp"
 )
 
 // maxConcatenated bounds the bytes that the HCL parser copies. It concatenates the pieces of a
@@ -98,7 +97,7 @@ func isLarge(v cty.Value) bool {
 }
 
 // largeNumber matches strings that would convert to a number with too many digits.
-var largeNumber = lazyregexp.New(`^\s*[+-]?\d*\.?\d*[eE][+-]?\d{4,}\s*$`)
+var largeNumber = regexp.MustCompile(`^\s*[+-]?\d*\.?\d*[eE][+-]?\d{4,}\s*$`)
 
 // checkExhausted reports whether the budget is exhausted, and records the error once.
 func (m *meter) checkExhausted(found *Findings, r hcl.Range) bool {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"path"
+	"regexp"
 	"strings"
 
 	"github.com/hashicorp/hcl/v2"
@@ -12,8 +13,7 @@ import (
 	"github.com/zclconf/go-cty/cty"
 	"github.com/zclconf/go-cty/cty/convert"
 
-	"github.com/berthd/berth/internal/envfile"
-	"github.com/berthd/berth/internal/lazyregexp"
+	"github.com/berthd/berth/internal/lib/envfile"
 	"github.com/berthd/berth/jobspec/internal/tree"
 )
 
@@ -282,7 +282,7 @@ func dataReader(f File) func([]byte, *Findings) *tree.Node {
 }
 
 // emptyYAML matches a file that has only comments and document markers.
-var emptyYAML = lazyregexp.New(`^(?:\s|#.*(?:\n|$)|---(?:\s|$))*$`)
+var emptyYAML = regexp.MustCompile(`^(?:\s|#.*(?:\n|$)|---(?:\s|$))*$`)
 
 // readYAMLValues is ReadYAML, except that an empty file sets no variables.
 func readYAMLValues(src []byte, found *Findings) *tree.Node {
@@ -302,7 +302,7 @@ func envVariables(f File) map[string]string {
 	return env
 }
 
-var hclAssignment = lazyregexp.New(`(?m)^\s*[\w-]+ += `)
+var hclAssignment = regexp.MustCompile(`(?m)^\s*[\w-]+ += `)
 
 // ctyOf converts a tree to an HCL value.
 func ctyOf(n *tree.Node) cty.Value {

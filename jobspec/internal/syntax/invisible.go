@@ -2,17 +2,17 @@ package syntax
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
 
-	"github.com/berthd/berth/internal/invisible"
-	"github.com/berthd/berth/internal/lazyregexp"
+	"github.com/berthd/berth/internal/lib/invisible"
 	"github.com/berthd/berth/jobspec/internal/tree"
 )
 
 // heredocTrailer matches a heredoc's opening marker with whitespace after it.
-var heredocTrailer = lazyregexp.New(`(<<-?[\pL_][\pL\pN_-]*)[\t\p{Zs}]+$`)
+var heredocTrailer = regexp.MustCompile(`(<<-?[\pL_][\pL\pN_-]*)[\t\p{Zs}]+$`)
 
 // wholeFileCause returns an error that makes all other errors of a file meaningless.
 func wholeFileCause(src []byte, errs []Finding) (Finding, bool) {
@@ -28,7 +28,7 @@ func wholeFileCause(src []byte, errs []Finding) (Finding, bool) {
 			continue
 		}
 		line := strings.TrimSuffix(lines[x.Pos.Line-1], "\r")
-		if m := heredocTrailer().FindStringSubmatchIndex(line); m != nil { // the heredoc's text was parsed as HCL
+		if m := heredocTrailer.FindStringSubmatchIndex(line); m != nil { // the heredoc's text was parsed as HCL
 			return Finding{
 				Pos:     tree.Pos{Line: x.Pos.Line, Col: utf8.RuneCountInString(line[:m[3]]) + 1},
 				Summary: fmt.Sprintf("there is a space or tab after the heredoc marker %s", Clip(line[m[2]:m[3]])),
@@ -40,4 +40,4 @@ func wholeFileCause(src []byte, errs []Finding) (Finding, bool) {
 }
 
 // misplacedSpace matches a non-ASCII space in a line's indentation or after its key.
-var misplacedSpace = lazyregexp.New(`^[ \t]*(?:-|[\w"'.-]+:)?[\x{a0}\x{2000}-\x{200b}\x{202f}\x{3000}\x{feff}]`)
+var misplacedSpace = regexp.MustCompile(`^[ \t]*(?:-|[\w"'.-]+:)?[\x{a0}\x{2000}-\x{200b}\x{202f}\x{3000}\x{feff}]`)

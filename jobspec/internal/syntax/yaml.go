@@ -3,18 +3,18 @@ package syntax
 import (
 	"errors"
 	"fmt"
+	"regexp"
 
 	"github.com/goccy/go-yaml/ast"
 	"github.com/goccy/go-yaml/lexer"
 	"github.com/goccy/go-yaml/parser"
 	"github.com/goccy/go-yaml/token"
 
-	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/jobspec/internal/tree"
 )
 
 // YAMLLine matches text whose first significant line is a YAML key or document marker.
-var YAMLLine = lazyregexp.New(`^(?:\s*#[^\n]*\n|\s*\n)*(?:---|["']?[A-Za-z_][\w.-]*["']?:(?:\s|$))`)
+var YAMLLine = regexp.MustCompile(`^(?:\s*#[^\n]*\n|\s*\n)*(?:---|["']?[A-Za-z_][\w.-]*["']?:(?:\s|$))`)
 
 // yamlReader builds a tree from a YAML document. Aliases are expanded, and each copy counts
 // against MaxNodes.
@@ -204,7 +204,7 @@ func (r *yamlReader) node(n ast.Node, depth int) (*tree.Node, error) {
 }
 
 // plainNumber matches the numbers on which all YAML versions agree.
-var plainNumber = lazyregexp.New(`^-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d{1,3})?$`)
+var plainNumber = regexp.MustCompile(`^-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d{1,3})?$`)
 
 func (r *yamlReader) number(t *token.Token, pos tree.Pos) (*tree.Node, error) {
 	if !plainNumber.MatchString(t.Value) {

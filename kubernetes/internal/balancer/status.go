@@ -6,7 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -23,5 +23,5 @@ func LostAddress(s *corev1.Service, r *berthv1.Resource) bool {
 	if s.Spec.Type != corev1.ServiceTypeLoadBalancer || s.Spec.LoadBalancerClass != nil || len(ingress) == 0 {
 		return false
 	}
-	return r == nil || !slices.Contains(resource.LoadBalancerStatus(r).GetAddresses(), ingress[0].IP)
+	return r == nil || !slices.Contains(traffickind.LoadBalancerStatus(r).GetAddresses(), ingress[0].IP)
 }

@@ -10,7 +10,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/kubernetes/internal/csidriver"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -49,13 +49,13 @@ func volumeError(err error) *storagev1.VolumeError {
 
 // isWorker reports whether a VM exists and belongs to the cluster.
 func (v *volumes) isWorker(ctx context.Context, name string) (bool, error) {
-	vm, err := v.API.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: resource.VM.Name, Name: name, Consistent: true})
+	vm, err := v.API.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: vmkind.VM.Name, Name: name, Consistent: true})
 	if problem.Is(err, problem.NotFound) {
 		return false, nil
 	} else if err != nil {
 		return false, err
 	}
-	_, own := v.Cluster.Owner(name, resource.VM.Spec(vm))
+	_, own := v.Cluster.Owner(name, vmkind.VM.Spec(vm))
 	return own, nil
 }
 

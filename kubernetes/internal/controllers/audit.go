@@ -11,8 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/kubernetes/internal/balancer"
 	"github.com/berthd/berth/kubernetes/internal/project"
 	"github.com/berthd/berth/problem"
@@ -48,7 +48,7 @@ func (c *cloud) withdrawLostAddresses(ctx context.Context, kube kubernetes.Inter
 	if err != nil {
 		return err
 	}
-	all, err := project.List(ctx, c.api, resource.LoadBalancer.Name, c.prefix)
+	all, err := project.List(ctx, c.api, traffickind.LoadBalancer.Name, c.prefix)
 	if err != nil {
 		return err
 	}

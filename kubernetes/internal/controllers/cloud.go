@@ -13,7 +13,8 @@ import (
 	cloudapi "k8s.io/cloud-provider/api"
 
 	"github.com/berthd/berth/client"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/kubernetes/internal/balancer"
 	"github.com/berthd/berth/kubernetes/internal/project"
 	"github.com/berthd/berth/problem"
@@ -54,7 +55,7 @@ func statusOf(r *berthv1.Resource) *corev1.LoadBalancerStatus {
 }
 
 func (c *cloud) GetLoadBalancer(ctx context.Context, _ string, s *corev1.Service) (*corev1.LoadBalancerStatus, bool, error) {
-	r, err := c.api.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: resource.LoadBalancer.Name, Name: balancer.Name(c.prefix, s), Consistent: true})
+	r, err := c.api.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: traffickind.LoadBalancer.Name, Name: balancer.Name(c.prefix, s), Consistent: true})
 	if problem.Is(err, problem.NotFound) {
 		return nil, false, nil
 	}
@@ -73,7 +74,7 @@ func (c *cloud) set(ctx context.Context, s *corev1.Service, nodes []*corev1.Node
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	resp, err := c.api.Resources.SetResource(ctx, &berthv1.SetResourceRequest{Kind: resource.LoadBalancer.Name, Name: balancer.Name(c.prefix, s), Spec: resource.Encode(spec)})
+	resp, err := c.api.Resources.SetResource(ctx, &berthv1.SetResourceRequest{Kind: traffickind.LoadBalancer.Name, Name: balancer.Name(c.prefix, s), Spec: resource.Encode(spec)})
 	return resp.GetResource(), err
 }
 
@@ -95,14 +96,14 @@ func (c *cloud) UpdateLoadBalancer(ctx context.Context, _ string, s *corev1.Serv
 }
 
 func (c *cloud) EnsureLoadBalancerDeleted(ctx context.Context, _ string, s *corev1.Service) error {
-	return deleteResource(ctx, c.api, resource.LoadBalancer.Name, balancer.Name(c.prefix, s))
+	return deleteResource(ctx, c.api, traffickind.LoadBalancer.Name, balancer.Name(c.prefix, s))
 }
 
 // release deletes all of the cluster's load balancers, and describes those that remain.
 func (c *cloud) release(ctx context.Context) (remaining []string, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	all, err := project.List(ctx, c.api, resource.LoadBalancer.Name, c.prefix)
+	all, err := project.List(ctx, c.api, traffickind.LoadBalancer.Name, c.prefix)
 	for _, r := range all {
 		remaining, err = append(remaining, "deleting the load balancer "+r.GetName()), errors.Join(err, deleteResource(ctx, c.api, r.GetKind(), r.GetName()))
 	}

@@ -15,7 +15,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/kubernetes/internal/nodepool"
 	"github.com/berthd/berth/kubernetes/internal/project"
 	"github.com/berthd/berth/problem"
@@ -100,7 +102,7 @@ func (p *pools) observe(ctx context.Context) (*inventory, error) {
 }
 
 func (p *pools) withVMs(ctx context.Context, nodes []corev1.Node) (*inventory, error) {
-	vms, err := project.List(ctx, p.API, resource.VM.Name, p.Cluster.Prefix())
+	vms, err := project.List(ctx, p.API, vmkind.VM.Name, p.Cluster.Prefix())
 	if err != nil {
 		return nil, err
 	}
@@ -112,7 +114,7 @@ func (p *pools) withVMs(ctx context.Context, nodes []corev1.Node) (*inventory, e
 	}
 	for _, vm := range vms {
 		inv.vms[vm.GetName()] = vm
-		owner, ok := p.Cluster.Owner(vm.GetName(), resource.VM.Spec(vm))
+		owner, ok := p.Cluster.Owner(vm.GetName(), vmkind.VM.Spec(vm))
 		if !ok {
 			continue
 		}
@@ -190,14 +192,14 @@ func (p *pools) create(ctx context.Context, pool string) error {
 	name, secret := p.Cluster.NewName(pool), strings.ToLower(rand.Text()[:16])
 	id := nodepool.TokenID(name)
 	vm := p.Cluster.VM(name, pool, p.Pools[pool], id+"."+secret)
-	defaults, err := p.API.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: resource.WorkloadDefaults.Name, Name: "default"})
+	defaults, err := p.API.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: workloadkind.WorkloadDefaults.Name, Name: "default"})
 	if err != nil && !problem.Is(err, problem.NotFound) {
 		return err
 	}
-	if policy := resource.WorkloadDefaults.Spec(defaults).GetBackup(); policy != nil { // a worker is never restored, and its volumes have their own backups
+	if policy := workloadkind.WorkloadDefaults.Spec(defaults).GetBackup(); policy != nil { // a worker is never restored, and its volumes have their own backups
 		vm.Backup = &berthv1.BackupPolicy{Target: policy.GetTarget()}
 	}
-	set := &berthv1.SetResourceRequest{Kind: resource.VM.Name, Name: name, Spec: resource.Encode(vm), Check: true}
+	set := &berthv1.SetResourceRequest{Kind: vmkind.VM.Name, Name: name, Spec: resource.Encode(vm), Check: true}
 	secrets := p.kube.CoreV1().Secrets(metav1.NamespaceSystem)
 	token, err := secrets.Create(ctx, &corev1.Secret{
 		ObjectMeta: metav1.ObjectMeta{Name: "bootstrap-token-" + id, Labels: map[string]string{vmLabel: name}},

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"os"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -36,7 +36,7 @@ func (p *pools) release(ctx context.Context) (pending []string, err error) {
 
 // deleteWorker deletes a VM, and marks its own disks for destroyDisks.
 func (p *pools) deleteWorker(ctx context.Context, name string) error {
-	for _, disk := range []string{resource.RootDisk, "_state"} {
+	for _, disk := range []string{vmkind.RootDisk, "_state"} {
 		v, err := p.API.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: name + "." + disk, Consistent: true})
 		if id := v.GetState().GetId(); id != "" {
 			p.discarded[id] = name
@@ -44,7 +44,7 @@ func (p *pools) deleteWorker(ctx context.Context, name string) error {
 			return err
 		}
 	}
-	return deleteResource(ctx, p.API, resource.VM.Name, name)
+	return deleteResource(ctx, p.API, vmkind.VM.Name, name)
 }
 
 // destroyDisks removes the marked disks from the recycle bin, where they would count against the quota.

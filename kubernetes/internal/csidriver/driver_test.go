@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 	"pgregory.net/rapid"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -30,7 +30,7 @@ func TestSizeMiB(t *testing.T) {
 func TestNamesAreValid(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		name := volumeName(rapid.String().Draw(t, "name"))
-		if err := resource.CheckVMDisk(&berthv1.VMDisk{Name: Serial(name), Volume: name}); err != nil {
+		if err := vmkind.CheckVMDisk(&berthv1.VMDisk{Name: Serial(name), Volume: name}); err != nil {
 			t.Fatal(err)
 		}
 	})

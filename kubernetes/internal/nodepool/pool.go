@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -99,7 +99,7 @@ func (c Cluster) VM(name, pool string, p Pool, token string) *berthv1.VM {
 	vm := &berthv1.VM{
 		Image: p.Image, Size: p.Size, NodePool: p.HostPool, Power: berthv1.VMRunning,
 		// The root disk keeps the SCSI controller plugged in. Removing it with the last volume would need the guest's consent.
-		Disks:    []*berthv1.VMDisk{{Name: resource.RootDisk, SizeMib: p.DiskGiB << 10, Pool: c.StoragePool, Bus: "scsi"}},
+		Disks:    []*berthv1.VMDisk{{Name: vmkind.RootDisk, SizeMib: p.DiskGiB << 10, Pool: c.StoragePool, Bus: "scsi"}},
 		Networks: []*berthv1.VMNetwork{{Name: c.Network, SecurityGroups: c.SecurityGroups}},
 		UserData: fmt.Sprintf("%s%s\nTOKEN=%s\nCA=%s\nNODE_LABELS=%s\nNODE_TAINTS=%s\n%s",
 			header, mark, quote(token), base64.StdEncoding.EncodeToString(c.CA), quote(strings.Join(labels, ",")), quote(strings.Join(p.Taints, ",")), c.Script),

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 )
 
 var cluster = Cluster{Name: strings.Repeat("k", 32), ID: "id", Network: "default", Script: `printf '%s|' "$TOKEN" "$CA" "$NODE_LABELS" "$NODE_TAINTS"`, CA: []byte("ca")}
@@ -15,10 +15,10 @@ func TestVM(t *testing.T) {
 	pool := strings.Repeat("p", 15)
 	name := cluster.NewName(pool)
 	vm := cluster.VM(name, pool, Pool{Image: "debian-12", DiskGiB: 1, Labels: map[string]string{"b": "it's $HOME", "a": "1"}, Taints: []string{"x:NoSchedule", "y:NoExecute"}}, "token")
-	if err := resource.VM.ValidateName(name); err != nil || !regexp.MustCompile(`^[a-z0-9]{6}$`).MatchString(TokenID(name)) {
+	if err := vmkind.VM.ValidateName(name); err != nil || !regexp.MustCompile(`^[a-z0-9]{6}$`).MatchString(TokenID(name)) {
 		t.Errorf("name %s: %v", name, err)
 	}
-	if err := resource.VM.Validate(vm); err != nil {
+	if err := vmkind.VM.Validate(vm); err != nil {
 		t.Error(err)
 	}
 	out, err := exec.Command("sh", "-c", vm.GetUserData()).Output()

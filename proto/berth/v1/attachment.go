@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Node attributes for tenant networks. Package internal/tenantnet describes their values.
+// Node attributes for tenant networks. Package internal/network/tenantnet describes their values.
 const (
 	AttributeOVNDatapath = "ovn.datapath"
 	AttributeOVNProblem  = "ovn.problem"

@@ -923,7 +923,7 @@ type Plan struct {
 	Atomic bool `protobuf:"varint,5,opt,name=atomic,proto3" json:"atomic,omitempty"`
 	// Scheduler that produced the plan. Empty: the built-in scheduler.
 	Scheduler string `protobuf:"bytes,6,opt,name=scheduler,proto3" json:"scheduler,omitempty"`
-	// More placements in compact rows (package server/rows); entry version 2.
+	// More placements in compact rows (package rows); entry version 2.
 	Rows []byte `protobuf:"bytes,7,opt,name=rows,proto3" json:"rows,omitempty"`
 	// For a gang that spans several entries: its name and the number of parts. Parts are staged
 	// until all have arrived, and are then committed or rejected together.

@@ -1944,7 +1944,7 @@ func (x *NodesChanged) GetBestEffort() *BestEffortOffersChanged {
 type AllocsReported struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Updates []*AllocStatusUpdate   `protobuf:"bytes,1,rep,name=updates,proto3" json:"updates,omitempty"`
-	// Further reports in compact rows (package server/rows), in order; entry version 2.
+	// Further reports in compact rows (package rows), in order; entry version 2.
 	Rows          []byte `protobuf:"bytes,2,opt,name=rows,proto3" json:"rows,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2791,7 +2791,7 @@ type SnapshotRecord_Reservation struct {
 }
 
 type SnapshotRecord_AllocRows struct {
-	// Allocations in compact rows (package server/state); header version 2.
+	// Allocations in compact rows (package state); header version 2.
 	AllocRows []byte `protobuf:"bytes,11,opt,name=alloc_rows,json=allocRows,proto3,oneof"`
 }
 

@@ -4,7 +4,7 @@
 // - protoc             (unknown)
 // source: berth/v1/resource.proto
 
-// Declarative resources. Package internal/resource declares their kinds.
+// Declarative resources. Package resource declares their kinds.
 
 package berthv1
 

@@ -12,7 +12,7 @@ import (
 	"github.com/berthd/berth/scheduler/internal/convert"
 	"github.com/berthd/berth/scheduler/internal/fit"
 	"github.com/berthd/berth/scheduler/internal/units"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // Suffixes of the shortfall texts of static ports and volumes.

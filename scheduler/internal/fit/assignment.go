@@ -2,7 +2,7 @@ package fit
 
 import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // Builder builds the assignments of one request. Instances in cells with the same ID share

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // brute is an exhaustive search that works from the spec, not from the compiled request.

@@ -1,6 +1,6 @@
 package fit
 
-import "github.com/berthd/berth/topology"
+import "github.com/berthd/berth/scheduler/topology"
 
 // canHold reports whether the aligned resources fit in the cells in set, and the other resources
 // fit anywhere on the node. It ignores devices. The test is exact, because CPU, memory and

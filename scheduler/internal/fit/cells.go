@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // cellSearch finds the best set of cells of a given size that can hold a request. See setCost for

@@ -1,6 +1,6 @@
 package fit
 
-import "github.com/berthd/berth/topology"
+import "github.com/berthd/berth/scheduler/topology"
 
 // Components of the distance between devices. Links matter most, then location.
 const (

@@ -9,7 +9,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler/internal/constraint"
 	"github.com/berthd/berth/scheduler/internal/units"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // DeviceNeed is a request for devices of one kind.

@@ -8,7 +8,7 @@ package fit
 import (
 	"slices"
 
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // Fitter finds the exact grant of a request on one node. The zero value is ready for use. It

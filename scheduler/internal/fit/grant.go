@@ -3,7 +3,7 @@ package fit
 import (
 	"slices"
 
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // grantWriter builds a grant task by task, and tracks the remaining capacity. Aligned resources

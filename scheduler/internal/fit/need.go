@@ -3,7 +3,7 @@ package fit
 import (
 	"slices"
 
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // taskNeed is the resource requirement of one task.

@@ -7,7 +7,7 @@ import (
 	"strconv"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // PortNeed is a requested port or range of ports.

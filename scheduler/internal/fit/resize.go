@@ -10,7 +10,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler/internal/convert"
 	"github.com/berthd/berth/scheduler/internal/units"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // Resize returns an assignment for req that keeps the cells of old and as many of its cores and

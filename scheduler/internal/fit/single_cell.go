@@ -1,6 +1,6 @@
 package fit
 
-import "github.com/berthd/berth/topology"
+import "github.com/berthd/berth/scheduler/topology"
 
 // pickCores picks up to n whole cores. It prefers the cores with the lowest IDs if lowest is set,
 // and otherwise the cores with the fewest threads.

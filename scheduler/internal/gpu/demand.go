@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/scheduler/internal/fit"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // Demand is the distribution of GPU requests. The distribution does not change once built, so the

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/berthd/berth/scheduler/internal/fit"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // Weights of the terms of the cost, tuned by replaying traces. See docs/adr/0007.

@@ -1,6 +1,6 @@
 package index
 
-import "github.com/berthd/berth/topology"
+import "github.com/berthd/berth/scheduler/topology"
 
 // fitting returns a bit for each shape that fits in a node's free capacity v. For a single-cell
 // shape, the bit is set only if one cell has enough free capacity.

@@ -6,7 +6,7 @@ import (
 	"math/bits"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // Index keeps nodes in the order in which they should be filled.

@@ -4,7 +4,7 @@ import (
 	"math"
 
 	"github.com/berthd/berth/scheduler/internal/fit"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // Shape summarises a request for the index. Requests with the same Key fit the same nodes. Floor

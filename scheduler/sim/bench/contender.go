@@ -7,7 +7,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // policy places one ask on a contender's fleet.

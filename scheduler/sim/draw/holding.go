@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // nodeHolding records the holders of a node's resources.

@@ -4,7 +4,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/scheduler/sim/draw"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // Load is a fleet's capacity and usage. Nodes with an invalid inventory have no capacity.

@@ -8,10 +8,10 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/berthd/berth/internal/queuepolicy"
+	"github.com/berthd/berth/internal/workload/queuepolicy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/fsm"
 	"github.com/berthd/berth/server/internal/fleet"
 	"github.com/berthd/berth/server/internal/fleet/rebalancer"
 	"github.com/berthd/berth/server/internal/health"

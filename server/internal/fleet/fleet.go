@@ -10,7 +10,8 @@ import (
 	"google.golang.org/grpc"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/conditions"
 	"github.com/berthd/berth/server/internal/fleet/maintenance"
 	"github.com/berthd/berth/server/internal/fleet/nodeops"
@@ -18,7 +19,6 @@ import (
 	"github.com/berthd/berth/server/internal/fleet/rebalancer"
 	"github.com/berthd/berth/server/internal/fleet/remediation"
 	"github.com/berthd/berth/server/internal/metal"
-	"github.com/berthd/berth/server/state"
 )
 
 // Service is the fleet feature.

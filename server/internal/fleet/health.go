@@ -9,7 +9,7 @@ import (
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/fleet/usage"
 )
 

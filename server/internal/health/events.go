@@ -7,9 +7,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/health/healthkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 const (
@@ -60,7 +60,7 @@ type result struct {
 
 func (e result) chosenBy(r *berthv1.Resource, spec *berthv1.Notification) bool {
 	jobs := spec.GetJobs()
-	return slices.Contains(spec.GetJobEvents(), e.GetType()) && (spec.GetScope() == resource.ScopeCluster || e.GetNamespace() == r.GetNamespace()) &&
+	return slices.Contains(spec.GetJobEvents(), e.GetType()) && (spec.GetScope() == healthkind.ScopeCluster || e.GetNamespace() == r.GetNamespace()) &&
 		(len(jobs) == 0 || matchesAny(jobs, e.GetJob()) || e.parent != "" && matchesAny(jobs, e.parent))
 }
 

@@ -12,10 +12,11 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/health/healthkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 )
 
@@ -45,7 +46,7 @@ func Feature(h *feature.Host, others []feature.Feature, core feature.HealthSourc
 			"health":        func(ctx context.Context) { s.changes.follow(ctx, h.Store) },
 			"notifications": s.runNotifications,
 		},
-		Kinds: map[string]feature.KindRules{resource.Notification.Name: {Authorize: authorize}, resource.Silence.Name: {Admit: admitSilence}},
+		Kinds: map[string]feature.KindRules{healthkind.Notification.Name: {Authorize: authorize}, healthkind.Silence.Name: {Admit: admitSilence}},
 	}
 }
 
@@ -93,7 +94,7 @@ func (s *service) ListProblems(ctx context.Context, q *berthv1.ListProblemsReque
 			resp.Silenced++
 			silenced = append(silenced, f.HealthProblem)
 			continue
-		case f.GetSeverity() == resource.Critical:
+		case f.GetSeverity() == healthkind.Critical:
 			resp.Critical++
 		default:
 			resp.Warnings++

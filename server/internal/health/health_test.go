@@ -10,12 +10,13 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/health/healthkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
-	"github.com/berthd/berth/server/state"
 )
 
 var epoch = time.Date(2030, 1, 5, 0, 0, 0, 0, time.UTC) // a Saturday
@@ -23,8 +24,8 @@ var epoch = time.Date(2030, 1, 5, 0, 0, 0, 0, time.UTC) // a Saturday
 // play observes problems every 5 s for 30 minutes with a delay of a minute, and returns the messages.
 // problems returns names: "a" is a warning, "A" is the same problem when critical, and "a?" when settling.
 func play(announced map[string]string, problems func(second int) string) (messages []string) {
-	t := &tracker{ref: resource.Notification.Ref("default", "ops"), warmAt: epoch.Add(warmUp)}
-	spec := &berthv1.Notification{Severity: resource.Warning, Delay: durationpb.New(time.Minute)}
+	t := &tracker{ref: healthkind.Notification.Ref("default", "ops"), warmAt: epoch.Add(warmUp)}
+	spec := &berthv1.Notification{Severity: healthkind.Warning, Delay: durationpb.New(time.Minute)}
 	for second := 0; second < 1800; second += 5 {
 		var all []feature.Problem
 		for _, name := range strings.Fields(problems(second)) {
@@ -67,7 +68,7 @@ func TestTracker(t *testing.T) {
 	} {
 		announced, current := map[string]string{}, ""
 		if c.inherited {
-			announced["node//a/down"] = resource.Warning
+			announced["node//a/down"] = healthkind.Warning
 		}
 		got := play(announced, func(second int) string {
 			if next, ok := c.from[second]; ok {
@@ -83,7 +84,7 @@ func TestTracker(t *testing.T) {
 
 // However many problems there are, the status fits in a log entry, and a later critical one is still named.
 func TestRecordIsBounded(t *testing.T) {
-	tr, spec := &tracker{ref: resource.Notification.Ref("default", "ops")}, &berthv1.Notification{Severity: resource.Warning}
+	tr, spec := &tracker{ref: healthkind.Notification.Ref("default", "ops")}, &berthv1.Notification{Severity: healthkind.Warning}
 	box := &berthv1.NotificationOutbox{Announced: map[string]string{}}
 	space := maxQueued
 	box.Events = fitting(slices.Repeat([]*berthv1.JobEvent{{Type: "failed", Namespace: "a", Job: "j", Version: 1, Reason: "r"}}, 1000), eventBytes, &space)
@@ -103,13 +104,13 @@ func TestRecordIsBounded(t *testing.T) {
 		}
 		return box.GetPending()
 	}
-	if m := add(5000, false, strings.Repeat("𝄞", 1000)); m.GetOmitted() == 0 || box.GetAnnounced()["notification/default/ops/more"] != resource.Warning {
+	if m := add(5000, false, strings.Repeat("𝄞", 1000)); m.GetOmitted() == 0 || box.GetAnnounced()["notification/default/ops/more"] != healthkind.Warning {
 		t.Errorf("%d problems are omitted, and %d announced", m.GetOmitted(), len(box.GetAnnounced()))
 	}
 	if m := add(1, true, "is down"); m.GetTitle() != "critical: job shop/j5000 is down" {
 		t.Error(m.GetTitle())
 	}
-	if add(5000, true, ""); box.GetAnnounced()["notification/default/ops/more"] != resource.Critical {
+	if add(5000, true, ""); box.GetAnnounced()["notification/default/ops/more"] != healthkind.Critical {
 		t.Error("the omitted critical problems are not announced")
 	}
 }
@@ -123,7 +124,7 @@ func TestAudiences(t *testing.T) {
 		}),
 		silences: []silence{
 			{"lab", "all", &berthv1.Silence{Match: []string{"*"}}},
-			{"ops", "shop", &berthv1.Silence{Scope: resource.ScopeCluster, Match: []string{"job/*/web/*"}}},
+			{"ops", "shop", &berthv1.Silence{Scope: healthkind.ScopeCluster, Match: []string{"job/*/web/*"}}},
 		},
 	}
 	for want, a := range map[string]audience{
@@ -165,8 +166,8 @@ func TestUsersTextIsOneLine(t *testing.T) {
 
 // An Alertmanager keeps the last real text of an alert whose problem is settling.
 func TestSettlingTextIsNotSent(t *testing.T) {
-	n, spec := &notifier{tracker: tracker{ref: resource.Notification.Ref("default", "ops")}}, &berthv1.Notification{Severity: resource.Warning}
-	record := &berthv1.NotificationStatus{Outbox: &berthv1.NotificationOutbox{Announced: map[string]string{"ceph//default/filling": resource.Warning}}}
+	n, spec := &notifier{tracker: tracker{ref: healthkind.Notification.Ref("default", "ops")}}, &berthv1.Notification{Severity: healthkind.Warning}
+	record := &berthv1.NotificationStatus{Outbox: &berthv1.NotificationOutbox{Announced: map[string]string{"ceph//default/filling": healthkind.Warning}}}
 	for _, step := range []struct{ summary, want string }{{"0 min", "ceph default (filling)"}, {"3 days", "ceph default 3 days"}, {"0 min", "ceph default 3 days"}} {
 		p := feature.Problem{Kind: "ceph", Name: "default", Check: "filling", Summary: step.summary, Settling: step.summary == "0 min"}
 		_, gone := n.observe(epoch, spec, findingsOf([]feature.Problem{p}), false, record.GetOutbox().GetAnnounced())

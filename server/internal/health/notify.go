@@ -10,13 +10,14 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/health/healthkind"
+	"github.com/berthd/berth/internal/lib/controller"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/health/deliver"
-	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 )
 
@@ -56,7 +57,7 @@ func (s *service) runNotifications(ctx context.Context) {
 	}
 	warmAt := time.Now().Add(warmUp)
 	c := controllers.ForKind[*berthv1.Notification]{
-		Kind: resource.Notification, Name: resource.Notification.Name,
+		Kind: healthkind.Notification, Name: healthkind.Notification.Name,
 		Apply: func(ctx context.Context, r *berthv1.Resource, spec *berthv1.Notification, status *berthv1.ResourceStatus) (time.Duration, error) {
 			stored, _ := notifiers.LoadOrStore(keyOf(r), &notifier{tracker: tracker{ref: r.Ref(), warmAt: warmAt}})
 			return s.notify(ctx, stored.(*notifier), r, spec, status), nil
@@ -78,7 +79,7 @@ func (s *service) notify(ctx context.Context, n *notifier, r *berthv1.Resource, 
 		record.EventRevision = max(record.GetEventRevision(), n.quietUntil) // the new spec does not apply to earlier events
 	}
 	// A record of the whole cluster must not reach a tenant, and is not resolved by a narrower view either.
-	if box := record.GetOutbox(); box == nil || box.GetScope() == resource.ScopeCluster && spec.GetScope() != box.GetScope() {
+	if box := record.GetOutbox(); box == nil || box.GetScope() == healthkind.ScopeCluster && spec.GetScope() != box.GetScope() {
 		record.Outbox = &berthv1.NotificationOutbox{}
 	}
 	record.Outbox.Scope = spec.GetScope()
@@ -86,7 +87,7 @@ func (s *service) notify(ctx context.Context, n *notifier, r *berthv1.Resource, 
 	to, err := s.destination(r, spec)
 	again = poll
 	switch pending := record.GetOutbox().GetPending(); {
-	case spec.GetType() == resource.NotifyHeartbeat:
+	case spec.GetType() == healthkind.NotifyHeartbeat:
 		interval := cmp.Or(spec.GetInterval().AsDuration(), defaultHeartbeat)
 		if record.Outbox = nil; err == nil && !time.Now().Before(n.repeatAt) && s.call(ctx, n, r, to, nil) {
 			n.repeatAt = time.Now().Add(interval)
@@ -99,7 +100,7 @@ func (s *service) notify(ctx context.Context, n *notifier, r *berthv1.Resource, 
 		}
 	case s.compose(ctx, n, r, spec, record):
 		again = time.Millisecond
-	case spec.GetType() == resource.NotifyAlertmanager && err == nil && !time.Now().Before(n.repeatAt):
+	case spec.GetType() == healthkind.NotifyAlertmanager && err == nil && !time.Now().Before(n.repeatAt):
 		if to.Active = n.active(record); len(to.Active) > 0 && s.call(ctx, n, r, to, newMessage(s.Store.View(), r)) {
 			n.repeatAt = time.Now().Add(deliver.RefreshInterval)
 		}
@@ -118,7 +119,7 @@ func (s *service) call(ctx context.Context, n *notifier, r *berthv1.Resource, to
 	if time.Now().Before(n.next) {
 		return false
 	}
-	if to.Spec.GetScope() != resource.ScopeCluster {
+	if to.Spec.GetScope() != healthkind.ScopeCluster {
 		release, ok := s.calls.acquire(r.GetNamespace())
 		if !ok {
 			return false
@@ -168,7 +169,7 @@ func (s *service) observe(ctx context.Context, n *notifier, r *berthv1.Resource,
 		return nil, nil
 	}
 	a := audience{permissions: acl.All()}
-	if spec.GetScope() != resource.ScopeCluster {
+	if spec.GetScope() != healthkind.ScopeCluster {
 		a = audience{acl.Compile([]string{"viewer:" + r.GetNamespace()}, nil), r.GetNamespace()}
 	}
 	current := s.survey(ctx)
@@ -228,12 +229,12 @@ func (s *service) destination(r *berthv1.Resource, spec *berthv1.Notification) (
 
 func (s *service) TestNotification(ctx context.Context, q *berthv1.TestNotificationRequest) (*berthv1.TestNotificationResponse, error) {
 	view := s.Store.View()
-	r := view.Resource(resource.Notification.Ref(rpc.NamespaceOf(q), q.GetName()))
+	r := view.Resource(healthkind.Notification.Ref(rpc.NamespaceOf(q), q.GetName()))
 	if r == nil {
 		return nil, problem.New(problem.NotFound, "name", "notification %.80q not found", q.GetName()).WithRemedy("list them with %s notification", problem.Command("berth get"))
 	}
-	spec := resource.Notification.Spec(r)
-	if spec.GetScope() == resource.ScopeCluster && rpc.PermissionsOf(ctx).Missing(acl.ClusterWrite) != 0 {
+	spec := healthkind.Notification.Spec(r)
+	if spec.GetScope() == healthkind.ScopeCluster && rpc.PermissionsOf(ctx).Missing(acl.ClusterWrite) != 0 {
 		return nil, rpc.CallerOf(ctx).Denied("name", acl.ClusterWrite, "")
 	}
 	m := newMessage(view, r)
@@ -250,7 +251,7 @@ func (s *service) TestNotification(ctx context.Context, q *berthv1.TestNotificat
 
 // authorize keeps the problems of all namespaces from an operator who may not read them.
 func authorize(ctx context.Context, _ *berthv1.ResourceRef, set *berthv1.ResourceSpecSet) error {
-	if resource.Notification.Spec(&berthv1.Resource{Spec: set.GetSpec()}).GetScope() == resource.ScopeCluster && !rpc.PermissionsOf(ctx).Allows(acl.Read, rpc.AnyNamespace) {
+	if healthkind.Notification.Spec(&berthv1.Resource{Spec: set.GetSpec()}).GetScope() == healthkind.ScopeCluster && !rpc.PermissionsOf(ctx).Allows(acl.Read, rpc.AnyNamespace) {
 		return rpc.CallerOf(ctx).Denied("scope", acl.Read, " in every namespace")
 	}
 	return nil

@@ -6,11 +6,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/health/healthkind"
 	"github.com/berthd/berth/jobspec/cron"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // silence is a silence resource that is in effect.
@@ -20,8 +21,8 @@ type silence struct {
 }
 
 func activeSilences(view *state.View, now time.Time) (all []silence) {
-	for r := range view.Resources(resource.Silence.Name, "") {
-		if spec := resource.Silence.Spec(r); inEffect(spec, now) {
+	for r := range view.Resources(healthkind.Silence.Name, "") {
+		if spec := healthkind.Silence.Spec(r); inEffect(spec, now) {
 			all = append(all, silence{r.GetNamespace(), r.GetName(), spec})
 		}
 	}
@@ -51,7 +52,7 @@ func scheduleOf(s *berthv1.Silence) (*cron.Schedule, error) {
 
 // matches reports whether the silence covers a problem. Tenants and operators cannot silence each other's notifications.
 func (s silence) matches(p *berthv1.HealthProblem, cluster bool) bool {
-	return (s.spec.GetScope() == resource.ScopeCluster) == cluster && (cluster || s.namespace == p.GetNamespace()) && matchesAny(s.spec.GetMatch(), p.GetId())
+	return (s.spec.GetScope() == healthkind.ScopeCluster) == cluster && (cluster || s.namespace == p.GetNamespace()) && matchesAny(s.spec.GetMatch(), p.GetId())
 }
 
 // matchesAny reports whether text matches a pattern in which "*" stands for any text.
@@ -72,12 +73,12 @@ func matchesAny(patterns []string, text string) bool {
 }
 
 func admitSilence(_ *state.View, r *berthv1.Resource, _ []*berthv1.ResourceRef) error {
-	s := resource.Silence.Spec(r)
+	s := healthkind.Silence.Spec(r)
 	if _, err := scheduleOf(s); s.GetSchedule() != "" && err != nil {
 		return problem.New(problem.Invalid, "spec.schedule", "invalid schedule or time zone: %w", err).WithRemedy(`use a cron expression such as "0 22 * * 6"`)
 	}
 	for _, pattern := range s.GetMatch() {
-		if err := checkPattern(pattern, r.GetNamespace(), s.GetScope() == resource.ScopeCluster); err != nil {
+		if err := checkPattern(pattern, r.GetNamespace(), s.GetScope() == healthkind.ScopeCluster); err != nil {
 			return err
 		}
 	}

@@ -12,10 +12,11 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/panics"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/health/healthkind"
+	"github.com/berthd/berth/internal/lib/panics"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
 )
 
 const (
@@ -93,7 +94,7 @@ func findingsOf(problems []feature.Problem) (all []finding) {
 	rank := func(f finding) int {
 		if f.settling {
 			return 2
-		} else if f.GetSeverity() == resource.Warning {
+		} else if f.GetSeverity() == healthkind.Warning {
 			return 1
 		}
 		return 0
@@ -112,12 +113,12 @@ func findingsOf(problems []feature.Problem) (all []finding) {
 
 func problemOf(p feature.Problem) *berthv1.HealthProblem {
 	out := &berthv1.HealthProblem{
-		Severity: resource.Warning, Kind: p.Kind, Namespace: p.Namespace, Name: oneLine(p.Name), Check: oneLine(strings.ReplaceAll(p.Check, "/", ":")),
+		Severity: healthkind.Warning, Kind: p.Kind, Namespace: p.Namespace, Name: oneLine(p.Name), Check: oneLine(strings.ReplaceAll(p.Check, "/", ":")),
 		Cause: oneLine(p.Cause), NextStep: oneLine(p.NextStep), Group: oneLine(p.Group),
 	}
 	out.Id, out.Summary = strings.Join([]string{p.Kind, p.Namespace, out.GetName(), out.GetCheck()}, "/"), oneLine(subject(out)+" "+p.Summary)
 	if p.Critical {
-		out.Severity = resource.Critical
+		out.Severity = healthkind.Critical
 	}
 	if !p.Since.IsZero() {
 		out.Since = timestamppb.New(p.Since)

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/health/healthkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
 )
 
 const (
@@ -122,16 +122,16 @@ func (t *tracker) selectNew(spec *berthv1.Notification, findings []finding, anno
 		used += len(id) + entryBytes
 	}
 	isNew := func(p *berthv1.HealthProblem) bool {
-		return announced[p.GetId()] != resource.Critical && announced[p.GetId()] != p.GetSeverity()
+		return announced[p.GetId()] != healthkind.Critical && announced[p.GetId()] != p.GetSeverity()
 	}
 	for _, f := range findings {
-		critical, size := f.GetSeverity() == resource.Critical, len(f.GetId())+entryBytes
+		critical, size := f.GetSeverity() == healthkind.Critical, len(f.GetId())+entryBytes
 		if present[f.GetId()] = f.HealthProblem; f.settling {
 			present[f.GetId()] = t.present[f.GetId()]
 		}
 		switch {
 		case f.settling, f.GetSilencedBy() != "", !isNew(f.HealthProblem), f.GetId() == t.ref.Key()+"/"+feature.CheckReady, f.GetKind() == "cluster" && f.GetCheck() == feature.CheckLeader:
-		case spec.GetSeverity() != resource.Warning && spec.GetSeverity() != f.GetSeverity():
+		case spec.GetSeverity() != healthkind.Warning && spec.GetSeverity() != f.GetSeverity():
 		case announced[f.GetId()] != "":
 			wanted = append(wanted, f.HealthProblem)
 		case used+size <= maxAnnounced*2/3 || critical && used+size <= maxAnnounced:

@@ -3,12 +3,12 @@ package history
 import (
 	"context"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/history/recorder"
-	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
-	"github.com/berthd/berth/server/state"
 )
 
 // reader is a caller, with the namespace that it has selected. Its current permissions apply to all records.

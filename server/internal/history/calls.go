@@ -10,15 +10,15 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/history/actor"
 	"github.com/berthd/berth/server/internal/history/recorder"
-	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/audit"
 	"github.com/berthd/berth/server/internal/storage/lineage"
-	"github.com/berthd/berth/server/state"
 )
 
 const (

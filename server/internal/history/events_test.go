@@ -12,12 +12,13 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/history/actor"
 	"github.com/berthd/berth/server/internal/history/journal"
-	"github.com/berthd/berth/server/state"
 )
 
 type query = berthv1.ListHistoryRequest
@@ -104,7 +105,7 @@ func TestVolumeAndResourceEvents(t *testing.T) {
 			tx.PutResource(&berthv1.Resource{Kind: "network", Namespace: "shop", Name: "net", Generation: uint64(i + 1), Spec: spec})
 		})
 	}
-	l.write(func(tx *state.Tx) { tx.DeleteResource(tx.Resource(resource.Network.Ref("shop", "net"))) })
+	l.write(func(tx *state.Tx) { tx.DeleteResource(tx.Resource(networkkind.Network.Ref("shop", "net"))) })
 	l.expect(l.events(as("viewer"), &query{Name: "net"}),
 		"alice: created network shop/net", "alice: updated network shop/net: changed subnets", "alice: deleted network shop/net")
 }

@@ -11,13 +11,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/panics"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/panics"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/history/actor"
 	"github.com/berthd/berth/server/internal/history/journal"
-	"github.com/berthd/berth/server/internal/rpc"
 )
 
 const (

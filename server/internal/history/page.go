@@ -12,8 +12,8 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/history/journal"
-	"github.com/berthd/berth/server/internal/rpc"
 )
 
 const (

@@ -5,14 +5,14 @@ import (
 	"slices"
 	"time"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/queuepolicy"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/workload/queuepolicy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/history/journal"
 	"github.com/berthd/berth/server/internal/history/recorder"
-	"github.com/berthd/berth/server/state"
 )
 
 const (

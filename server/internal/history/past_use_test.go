@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/queuepolicy"
+	"github.com/berthd/berth/internal/workload/queuepolicy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 func TestPastUse(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/keyring"
-	"github.com/berthd/berth/server/state"
 )
 
 // The last case is https://github.com/OctopusDeploy/Issues/issues/7295.

@@ -8,11 +8,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/history/historykind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/history/journal"
-	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 )
 
@@ -64,7 +64,7 @@ func (s *Service) GetUsageReport(ctx context.Context, q *berthv1.GetUsageReportR
 	t.measured.apportion()
 	resp := &berthv1.UsageAccounting{
 		Since: timestamp(p.since), Until: timestamp(p.until), Extent: extentOf(j, journal.Changes, p),
-		Prices: resource.Prices.Spec(r.view.Resource(resource.Prices.Ref("", resource.Prices.FixedName))),
+		Prices: historykind.Prices.Spec(r.view.Resource(historykind.Prices.Ref("", historykind.Prices.FixedName))),
 	}
 	t.fill(resp, q)
 	return resp, nil

@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/slurm"
+	"github.com/berthd/berth/internal/workload/slurm"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/history/journal"
 	"github.com/berthd/berth/server/internal/security/acl"

@@ -9,23 +9,23 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
-	"github.com/berthd/berth/internal/debimage"
-	"github.com/berthd/berth/internal/ocirepo"
+	"github.com/berthd/berth/internal/image/debimage"
+	"github.com/berthd/berth/internal/image/ocirepo"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/images"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/image/catalogue"
 	"github.com/berthd/berth/server/internal/image/imagepolicy"
+	"github.com/berthd/berth/server/internal/image/imagestore"
 	"github.com/berthd/berth/server/internal/image/registry"
-	"github.com/berthd/berth/server/state"
 )
 
 // Config holds the server's image store. Without Files, VM images are not supported; without Keeper,
 // container images; without Builder, builds.
 type Config struct {
-	Files   *images.Store
-	Keeper  *images.Keeper
+	Files   *imagestore.Store
+	Keeper  *imagestore.Keeper
 	Builder *debimage.Builder
 	// Catalogue lists the images that can be downloaded. The default is the built-in list.
 	Catalogue []*berthv1.CloudImage

@@ -9,17 +9,17 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/diskimage"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/image/diskimage"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/images"
+	"github.com/berthd/berth/server/internal/image/imagestore"
 )
 
 // unpackOVA extracts the disks of an OVA and fills in boot, the image of the first. It returns the
 // images of the others, NAME-disk2 and so on.
-func (u *Upload) unpackOVA(ctx context.Context, boot *berthv1.Image, ova *images.Incoming) ([]*berthv1.Image, error) {
+func (u *Upload) unpackOVA(ctx context.Context, boot *berthv1.Image, ova *imagestore.Incoming) ([]*berthv1.Image, error) {
 	u.release() // the archive is not kept, so only its content counts against the quota
-	disks, err := diskimage.Unpack(ova, ova.Size(), func() (*images.Incoming, error) {
+	disks, err := diskimage.Unpack(ova, ova.Size(), func() (*imagestore.Incoming, error) {
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
@@ -57,7 +57,7 @@ func exportedNames(ova io.Reader) (names []string) {
 	for i := 1; i < len(descriptor.Disks); i++ { // the export stores a disk as NAME.vmdk, and labels it "Disk NAME"
 		name := strings.TrimSuffix(descriptor.Files[i].Href, ".vmdk")
 		if descriptor.Disks[i].File != fmt.Sprintf("file%d", i) || !slices.Contains(descriptor.Items, "Disk "+name) ||
-			name == resource.RootDisk || slices.Contains(names, name) || resource.CheckVMDisk(&berthv1.VMDisk{Name: name}) != nil {
+			name == vmkind.RootDisk || slices.Contains(names, name) || vmkind.CheckVMDisk(&berthv1.VMDisk{Name: name}) != nil {
 			return nil
 		}
 		names = append(names, name)
@@ -66,7 +66,7 @@ func exportedNames(ova io.Reader) (names []string) {
 }
 
 // describeOVA fills in the boot image and returns the images of the other disks.
-func describeOVA(boot *berthv1.Image, disks []diskimage.UnpackedDisk[*images.Incoming]) (extras []*berthv1.Image, err error) {
+func describeOVA(boot *berthv1.Image, disks []diskimage.UnpackedDisk[*imagestore.Incoming]) (extras []*berthv1.Image, err error) {
 	if err := describeAs(boot, disks[0].File, disks[0].Info); err != nil {
 		return nil, err
 	}

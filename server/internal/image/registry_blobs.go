@@ -10,8 +10,8 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/image/registry"
-	"github.com/berthd/berth/server/internal/rpc"
 )
 
 // blobChunk is the number of bytes per message of a download.

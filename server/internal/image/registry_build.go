@@ -7,8 +7,8 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/image/registry"
-	"github.com/berthd/berth/server/internal/rpc"
 )
 
 func (s registryService) BuildContainerImage(q *berthv1.BuildContainerImageRequest, stream grpc.ServerStreamingServer[berthv1.BuildProgress]) error {

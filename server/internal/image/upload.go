@@ -10,15 +10,15 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/security/securitykind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/images"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/image/imagequota"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/image/imagestore"
 	"github.com/berthd/berth/server/internal/security/acl"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -57,7 +57,7 @@ type Upload struct {
 	namespace *berthv1.Namespace // nil for shared images
 	limits    *berthv1.Limits
 	operator  bool // the caller has image-write
-	files     []*images.Incoming
+	files     []*imagestore.Incoming
 
 	reserved, nextCheck int64
 	free                uint64
@@ -104,7 +104,7 @@ func authorizeWrite(ctx context.Context, namespace string) error {
 }
 
 // Begin starts a file. Its Write fails once the namespace's unfinished uploads exceed its quota.
-func (u *Upload) Begin() (*images.Incoming, error) {
+func (u *Upload) Begin() (*imagestore.Incoming, error) {
 	in, err := u.a.Files.Begin()
 	if err != nil {
 		return nil, err
@@ -113,7 +113,7 @@ func (u *Upload) Begin() (*images.Incoming, error) {
 	return in, nil
 }
 
-// Reserve implements images.Quota.
+// Reserve implements imagestore.Quota.
 func (u *Upload) Reserve(n int64) error {
 	if u.namespace == nil {
 		return nil
@@ -218,7 +218,7 @@ func (a *Service) register(ctx context.Context, cmd *berthv1.ImageRegistered) er
 func (u *Upload) registration(all []*berthv1.Image) *berthv1.ImageRegistered {
 	cmd := &berthv1.ImageRegistered{Image: all[len(all)-1], Others: all[:len(all)-1], NamespaceId: u.namespace.GetId(), MaxMib: u.maxMiB()}
 	if u.namespace != nil && (!u.operator || !u.ExpireUnused) {
-		cmd.MaxCount = resource.MaxCount(u.limits, "image")
+		cmd.MaxCount = securitykind.MaxCount(u.limits, "image")
 	}
 	for _, i := range all {
 		i.Namespace, i.ExpireTime = u.namespace.GetName(), nil

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,16 +15,15 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/diskimage"
-	"github.com/berthd/berth/internal/lazyregexp"
+	"github.com/berthd/berth/internal/image/diskimage"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/images"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/image/catalogue"
 	"github.com/berthd/berth/server/internal/image/imagequota"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/image/imagestore"
 	"github.com/berthd/berth/server/internal/security/acl"
-	"github.com/berthd/berth/server/state"
 )
 
 // retainedVersions is how many versions of an image are kept on import, in addition to those that jobs
@@ -36,7 +36,7 @@ type imageService struct {
 	a *Service
 }
 
-var imageName = lazyregexp.New(`^[a-z0-9][a-z0-9._-]{0,126}$`)
+var imageName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,126}$`)
 
 // ImportImage runs on the leader. The image is validated and stored on disk before it is added to
 // the state. The other servers then copy it.
@@ -82,7 +82,7 @@ func (s imageService) ImportImage(stream grpc.ClientStreamingServer[berthv1.Impo
 }
 
 // importFile checks, stores and registers a complete upload.
-func (u *Upload) importFile(ctx context.Context, image *berthv1.Image, in *images.Incoming) (*berthv1.Image, error) {
+func (u *Upload) importFile(ctx context.Context, image *berthv1.Image, in *imagestore.Incoming) (*berthv1.Image, error) {
 	image.ExtraDisks, image.Template = nil, nil // output only
 	var all []*berthv1.Image
 	var err error
@@ -119,7 +119,7 @@ func CheckImage(i *berthv1.Image) error {
 }
 
 // Describe fills in metadata from the content, and rejects metadata that contradicts it.
-func Describe(image *berthv1.Image, in *images.Incoming) error {
+func Describe(image *berthv1.Image, in *imagestore.Incoming) error {
 	info, err := diskimage.Inspect(in, in.Size(), diskimage.Format(image.GetFormat()))
 	if err != nil {
 		return err
@@ -133,7 +133,7 @@ func Describe(image *berthv1.Image, in *images.Incoming) error {
 }
 
 // describeAs is like Describe for a file that has already been inspected.
-func describeAs(image *berthv1.Image, in *images.Incoming, info *diskimage.Info) error {
+func describeAs(image *berthv1.Image, in *imagestore.Incoming, info *diskimage.Info) error {
 	image.Format, image.Digest = string(info.Format), in.Digest()
 	image.Size, image.VirtualSize = uint64(in.Size()), uint64(info.VirtualSize)
 	if h := info.Hints.Arch; h != "" && image.GetArch() != "" && h != image.GetArch() {

@@ -14,10 +14,10 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/keyring"
-	"github.com/berthd/berth/server/state"
 )
 
 // maxConflicts limits the retries of a change that lost a race.

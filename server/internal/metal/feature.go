@@ -6,7 +6,7 @@ import (
 	"google.golang.org/grpc"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
 )
 
 // Service is the bare-metal feature.

@@ -18,10 +18,10 @@ import (
 
 	"github.com/berthd/berth/jobspec"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/plan"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/keyring"
-	"github.com/berthd/berth/server/plan"
-	"github.com/berthd/berth/server/state"
 )
 
 // fixture is a leader in virtual time: the real FSM, plan loop and controller. The test plays the

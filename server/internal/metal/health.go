@@ -3,7 +3,7 @@ package metal
 import (
 	"context"
 
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
 )
 
 // health reports quarantined machines. The alarms of BMCs are conditions of their nodes.

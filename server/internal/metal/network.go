@@ -3,24 +3,24 @@ package metal
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/lazyregexp"
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 const maxVLAN = 4094
 
 // switchPattern excludes spaces, quotes and a leading hyphen, because hooks pass the names on to
 // other programs and to switches.
-var switchPattern = lazyregexp.New(`^[A-Za-z0-9][A-Za-z0-9._:/@+-]{0,127}$`)
+var switchPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._:/@+-]{0,127}$`)
 
 // checkCabling validates the settings that describe the boot interface's switch port.
 func checkCabling(spec *berthv1.MachineSpec, report reporter) {
@@ -66,7 +66,7 @@ func networkAttribute(spec *berthv1.MachineSpec) string {
 }
 
 func networkOf(view *state.View, namespace, name string) *berthv1.TenantNetwork {
-	return resource.Network.Spec(view.Resource(resource.Network.Ref(namespace, name)))
+	return networkkind.Network.Spec(view.Resource(networkkind.Network.Ref(namespace, name)))
 }
 
 // attachment returns the grant of the machine's allocation, which may be nil, and the VLAN on
@@ -139,8 +139,8 @@ func addressesOf(installed *berthv1.MachineInstallation, seen []string) (address
 func nameservers(view *state.View, namespace string, grant *berthv1.AttachmentGrant) (servers []string) {
 	network := networkOf(view, namespace, grant.GetNetwork())
 	routed := network.GetGateway() != ""
-	for user := range view.ResourceUsers(resource.Network.Ref(namespace, grant.GetNetwork())) {
-		routed = routed || user.GetKind() == resource.Router.Name
+	for user := range view.ResourceUsers(networkkind.Network.Ref(namespace, grant.GetNetwork())) {
+		routed = routed || user.GetKind() == networkkind.Router.Name
 	}
 	if len(network.GetDnsServers()) > 0 || !tenantnet.ServesMachines(network, routed) {
 		return network.GetDnsServers()

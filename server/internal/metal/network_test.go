@@ -6,9 +6,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // cabled returns a conductor, the available machine m1, and the networks "red" and "blue" on the
@@ -137,7 +138,7 @@ func TestNameservers(t *testing.T) {
 		})
 		want("[]", func(*state.Tx) { network.Ranges = []string{"10.2.1.3-10.2.1.9"} })
 		want("[10.2.1.2]", func(tx *state.Tx) {
-			tx.PutResource(&berthv1.Resource{Kind: "router", Namespace: "default", Name: "r", References: []*berthv1.ResourceRef{resource.Network.Ref("default", "rack")}})
+			tx.PutResource(&berthv1.Resource{Kind: "router", Namespace: "default", Name: "r", References: []*berthv1.ResourceRef{networkkind.Network.Ref("default", "rack")}})
 		})
 	})
 }

@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/berthd/berth/internal/identity"
-	"github.com/berthd/berth/internal/pki"
+	"github.com/berthd/berth/internal/security/identity"
+	"github.com/berthd/berth/internal/security/pki"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/security/trust"

@@ -11,7 +11,7 @@ import (
 
 	"github.com/berthd/berth/internal/testkit/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/core/fsm"
 )
 
 // handOver waits until next holds m1, and fails if both conductors may ever act on it.

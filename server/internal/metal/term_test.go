@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/lib/controller"
 )
 
 // reconciliations returns the number of keys that the process has reconciled.

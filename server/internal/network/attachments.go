@@ -10,14 +10,14 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/network/ipam"
-	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
-	"github.com/berthd/berth/server/state"
 )
 
 func (s networkService) ListAttachments(ctx context.Context, q *berthv1.ListAttachmentsRequest) (*berthv1.ListAttachmentsResponse, error) {
@@ -75,7 +75,7 @@ func checkAttachments(view *state.View, job *berthv1.Job) error {
 		var joined []netip.Prefix
 		for _, attach := range g.GetNetwork().GetAttachments() {
 			name, field := attach.GetNetwork(), attachField(g, attach)
-			network := resource.Network.Spec(view.Resource(resource.Network.Ref(job.GetNamespace(), name)))
+			network := networkkind.Network.Spec(view.Resource(networkkind.Network.Ref(job.GetNamespace(), name)))
 			subnets := tenantnet.Subnets(network)
 			if len(subnets) > 0 && g.MetalTask() != nil && (network.GetPhysical() == nil || network.GetPhysical().GetTrunk()) {
 				return problem.New(problem.Invalid, field, "network %q is an overlay or a trunk, which a bare-metal machine cannot join", name).
@@ -105,7 +105,7 @@ func checkPhysicalAttachments(ctx context.Context, view *state.View, job *berthv
 	}
 	for _, g := range job.GetGroups() {
 		for _, attach := range g.GetNetwork().GetAttachments() {
-			network := resource.Network.Spec(view.Resource(resource.Network.Ref(job.GetNamespace(), attach.GetNetwork())))
+			network := networkkind.Network.Spec(view.Resource(networkkind.Network.Ref(job.GetNamespace(), attach.GetNetwork())))
 			stored := view.Job(job.GetNamespace(), job.GetName()).GroupNamed(g.GetName()).Attachment(attach.GetNetwork())
 			if setting := operatorSetting(network, attach, stored); setting != "" {
 				return nil, problem.New(problem.Denied, attachField(g, attach), "%s on the physical network %q needs the capability cluster-write", setting, attach.GetNetwork()).
@@ -155,7 +155,7 @@ type addressCollector struct {
 func (addressCollector) Describe(ch chan<- *prometheus.Desc) { ch <- addressesMetric }
 
 func (c addressCollector) Collect(ch chan<- prometheus.Metric) {
-	for r := range rpc.FilterSeq(c.view.Resources(resource.Network.Name, ""), func(r *berthv1.Resource) bool { return c.mayRead(r.GetNamespace()) }) {
+	for r := range rpc.FilterSeq(c.view.Resources(networkkind.Network.Name, ""), func(r *berthv1.Resource) bool { return c.mayRead(r.GetNamespace()) }) {
 		for _, u := range ipam.UsageOf(c.view, r) {
 			ch <- prometheus.MustNewConstMetric(addressesMetric, prometheus.GaugeValue, u.Used, r.GetNamespace(), r.GetName(), u.Subnet.String(), "used")
 			ch <- prometheus.MustNewConstMetric(addressesMetric, prometheus.GaugeValue, u.Free, r.GetNamespace(), r.GetName(), u.Subnet.String(), "free")

@@ -9,8 +9,8 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/network/northbound"
-	"github.com/berthd/berth/server/internal/rpc"
 )
 
 func (s networkService) CapturePackets(q *berthv1.CapturePacketsRequest, stream grpc.ServerStreamingServer[berthv1.FileChunk]) error {

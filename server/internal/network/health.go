@@ -4,20 +4,21 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/network/ipam"
 )
 
 // sharedKinds are those on which the traffic of all tenants depends.
-var sharedKinds = []string{resource.OVN.Name, resource.ExternalNetwork.Name, resource.BGP.Name}
+var sharedKinds = []string{networkkind.OVN.Name, networkkind.ExternalNetwork.Name, networkkind.BGP.Name}
 
 var health = feature.HealthSource{Kinds: sharedKinds, Find: func(_ context.Context, r *feature.Report) {
 	for _, kind := range sharedKinds {
 		r.Unready(resource.Lookup(kind).About(), func(_ *berthv1.Resource, p *feature.Problem) { p.Critical = true })
 	}
-	for res := range r.View.Resources(resource.OVN.Name, "") {
+	for res := range r.View.Resources(networkkind.OVN.Name, "") {
 		for server, cause := range resource.Details(res, &berthv1.OVNStatus{}).GetProblems() {
 			r.Add(feature.Problem{
 				Kind: "server", Name: server, Check: "ovn", Summary: "does not serve OVN's databases", Cause: cause,
@@ -25,7 +26,7 @@ var health = feature.HealthSource{Kinds: sharedKinds, Find: func(_ context.Conte
 			})
 		}
 	}
-	for res := range r.View.Resources(resource.ExternalNetwork.Name, "") {
+	for res := range r.View.Resources(networkkind.ExternalNetwork.Name, "") {
 		status := resource.Details(res, &berthv1.ExternalNetworkStatus{})
 		for family, size := range status.GetSize() {
 			used := status.GetUsed()[family]
@@ -34,7 +35,7 @@ var health = feature.HealthSource{Kinds: sharedKinds, Find: func(_ context.Conte
 			r.Full(p, used, size)
 		}
 	}
-	for res := range r.View.Resources(resource.Network.Name, "") {
+	for res := range r.View.Resources(networkkind.Network.Name, "") {
 		for _, u := range ipam.UsageOf(r.View, res) {
 			p := feature.About(res, "addresses-"+u.Subnet.Addr().String(), "has %d%% of a subnet's addresses in use", fmt.Sprintf("%s has %.0f free addresses", u.Subnet, u.Free))
 			p.NextStep = feature.Command("network status", p.Namespace, p.Name)

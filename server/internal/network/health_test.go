@@ -7,10 +7,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 func TestExternalNetworkHealth(t *testing.T) {
@@ -29,7 +30,7 @@ func TestExternalNetworkHealth(t *testing.T) {
 		store.Update(1, time.Now(), func(tx *state.Tx) {
 			details := &berthv1.ExternalNetworkStatus{Size: map[string]float64{"ipv4": 100, "ipv6": 1 << 64}, Used: map[string]float64{"ipv4": c.ipv4, "ipv6": c.ipv6}}
 			tx.PutResource(&berthv1.Resource{
-				Kind: resource.ExternalNetwork.Name, Name: "public", Generation: 1,
+				Kind: networkkind.ExternalNetwork.Name, Name: "public", Generation: 1,
 				Status: &berthv1.ResourceStatus{Ready: c.reason == "", Reason: c.reason, ObservedGeneration: 1, Details: resource.Encode(details)},
 			})
 		})

@@ -9,11 +9,11 @@ import (
 	"google.golang.org/grpc"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/network/dnszone"
 	"github.com/berthd/berth/server/internal/network/northbound"
 	"github.com/berthd/berth/server/internal/network/ovndb"
-	"github.com/berthd/berth/server/state"
 )
 
 type networkService struct {

@@ -4,12 +4,13 @@ import (
 	"context"
 	"slices"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // OnDemand enables tenant networks on a development server when a resource first needs them.
@@ -22,7 +23,7 @@ type OnDemand struct {
 // Missing returns the ovn resource if Enable must create it before set is committed, and otherwise nil.
 // planned are the resources that a dry run assumes to exist.
 func (o OnDemand) Missing(set *berthv1.ResourceSpecSet, planned []*berthv1.ResourceRef) (*berthv1.ResourceRef, error) {
-	ref := resource.OVN.Ref("", resource.OVN.FixedName)
+	ref := networkkind.OVN.Ref("", networkkind.OVN.FixedName)
 	isOVN := func(r *berthv1.ResourceRef) bool { return r.Key() == ref.Key() }
 	if o.Check == nil || set.GetByTenant() || !slices.ContainsFunc(set.GetReferences(), isOVN) ||
 		slices.ContainsFunc(planned, isOVN) || o.Host.Store.View().Resource(ref) != nil {

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/client"
-	"github.com/berthd/berth/internal/pack"
+	"github.com/berthd/berth/internal/packs/pack"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

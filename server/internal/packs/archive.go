@@ -4,7 +4,7 @@ import (
 	"context"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/packs/packkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -68,7 +68,7 @@ func (s *session) releaseArchive(ctx context.Context, state storeState, restoreF
 		return
 	}
 	source, name, id := fetched[0], fetched[1], fetched[2]
-	if source == restoreFrom || s.cfg.Store.View().Resource(resource.Pack.Ref(s.namespace, source)) != nil {
+	if source == restoreFrom || s.cfg.Store.View().Resource(packkind.Pack.Ref(s.namespace, source)) != nil {
 		return
 	}
 	if v, err := s.api.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Namespace: s.namespace, Name: name}); err != nil || v.GetState().GetId() != id {

@@ -10,12 +10,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/pack"
-	"github.com/berthd/berth/internal/packref"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/packs/pack"
+	"github.com/berthd/berth/internal/packs/packkind"
+	"github.com/berthd/berth/internal/packs/packref"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // This file reads the catalogue: the built-in packs, and the versions that operators and projects have published.
@@ -31,9 +32,9 @@ type releaseStore struct {
 
 func storeOf(scope, namespace string) releaseStore {
 	if scope == packref.Cluster {
-		return releaseStore{scope, "", resource.ClusterPackRelease, resource.ClusterPackArchive}
+		return releaseStore{scope, "", packkind.ClusterPackRelease, packkind.ClusterPackArchive}
 	}
-	return releaseStore{scope, namespace, resource.PackRelease, resource.PackArchive}
+	return releaseStore{scope, namespace, packkind.PackRelease, packkind.PackArchive}
 }
 
 // releaseName returns the name of a version's resource. A version itself may not be valid in a name.
@@ -45,12 +46,12 @@ func releaseName(r *berthv1.PackRelease) string {
 const archivePrefix = "0-"
 
 func archiveName(r *berthv1.PackRelease, part uint32) string {
-	return resource.PackArchiveName(archivePrefix+releaseName(r), 0, part)
+	return packkind.PackArchiveName(archivePrefix+releaseName(r), 0, part)
 }
 
 // content returns the files and the description of a version that is not withdrawn.
 func (s releaseStore) content(view *state.View, r *berthv1.PackRelease) (*berthv1.PackContent, error) {
-	return resource.PackContentOf(archivePrefix+releaseName(r), &berthv1.PackRevision{Parts: r.GetParts()}, func(name string) (*berthv1.Resource, error) {
+	return packkind.PackContentOf(archivePrefix+releaseName(r), &berthv1.PackRevision{Parts: r.GetParts()}, func(name string) (*berthv1.Resource, error) {
 		return view.Resource(s.archives.Ref(s.namespace, name)), nil // a missing part fails the checksum
 	})
 }

@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/apply"
-	"github.com/berthd/berth/internal/pack"
+	"github.com/berthd/berth/internal/core/apply"
+	"github.com/berthd/berth/internal/packs/pack"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

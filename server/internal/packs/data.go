@@ -5,7 +5,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/berthd/berth/internal/pack"
+	"github.com/berthd/berth/internal/packs/pack"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/storage/volumerules"

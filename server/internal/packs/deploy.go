@@ -9,10 +9,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/apply"
-	"github.com/berthd/berth/internal/debimage"
-	"github.com/berthd/berth/internal/pack"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/apply"
+	"github.com/berthd/berth/internal/image/debimage"
+	"github.com/berthd/berth/internal/packs/pack"
+	"github.com/berthd/berth/internal/packs/packkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -87,7 +87,7 @@ func (d *deployment) run(ctx context.Context) error {
 	}
 	d.claimMembers()
 	if err := d.begin(ctx, d.q.GetOperation()); err != nil {
-		stored := resource.Pack.Spec(d.cfg.Store.View().Resource(resource.Pack.Ref(d.namespace, d.name)))
+		stored := packkind.Pack.Spec(d.cfg.Store.View().Resource(packkind.Pack.Ref(d.namespace, d.name)))
 		if problem.Is(err, problem.Exhausted) || problem.Is(err, problem.Invalid) { // after other errors, the write may yet succeed
 			_ = d.deleteArchives(ctx, stored.GetHistory()) // the next operation tries again
 		}
@@ -237,7 +237,7 @@ func (d *deployment) writeRevision(ctx context.Context, parts []*berthv1.PackArc
 		Time: time.Now().UTC().Format(time.RFC3339), User: d.user, Note: d.note, Parts: uint32(len(parts)),
 	}
 	for i, part := range parts {
-		if _, err := d.cfg.Write(ctx, resource.PackArchive.Ref(d.namespace, resource.PackArchiveName(d.name, r.GetNumber(), uint32(i))), part, nil); err != nil {
+		if _, err := d.cfg.Write(ctx, packkind.PackArchive.Ref(d.namespace, packkind.PackArchiveName(d.name, r.GetNumber(), uint32(i))), part, nil); err != nil {
 			return err
 		}
 	}

@@ -4,15 +4,15 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/internal/packs/packkind"
+	"github.com/berthd/berth/server/internal/core/feature"
 )
 
 // health reports the operations that have not finished, and the available updates. A pack's jobs and resources report their own problems.
 func (m *Manager) health() feature.HealthSource {
 	return feature.HealthSource{Find: func(_ context.Context, r *feature.Report) {
-		for res := range r.View.Resources(resource.Pack.Name, "") {
-			record := resource.Pack.Spec(res)
+		for res := range r.View.Resources(packkind.Pack.Name, "") {
+			record := packkind.Pack.Spec(res)
 			s := m.stateOf(key{res.GetNamespace(), res.GetName()}, record)
 			if s == stateFailed || s == stateInterrupted || s == stateChanging {
 				p := feature.About(res, "operation", "has an unfinished "+record.GetOperation(), cmp.Or(record.GetReason(), "the operation was interrupted"))

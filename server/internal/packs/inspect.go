@@ -3,7 +3,7 @@ package packs
 import (
 	"context"
 
-	"github.com/berthd/berth/internal/pack"
+	"github.com/berthd/berth/internal/packs/pack"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/workload/specparse"
 )

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -18,13 +18,13 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/client"
-	"github.com/berthd/berth/internal/apply"
-	"github.com/berthd/berth/internal/ocirepo"
-	"github.com/berthd/berth/internal/pack"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/apply"
+	"github.com/berthd/berth/internal/image/ocirepo"
+	"github.com/berthd/berth/internal/packs/pack"
+	"github.com/berthd/berth/internal/packs/packkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // Config connects a Manager to its server. The context of each call carries the caller's
@@ -194,8 +194,8 @@ func (*Manager) Describe(ch chan<- *prometheus.Desc) { ch <- packsMetric }
 // Collect implements prometheus.Collector. Only the leader knows which operations are running.
 func (m *Manager) Collect(ch chan<- prometheus.Metric) {
 	counts := map[string]int{stateChanging: 0, stateDeployed: 0, stateFailed: 0, stateInterrupted: 0, stateStopped: 0, stateUninstalled: 0}
-	for r := range m.cfg.Store.View().Resources(resource.Pack.Name, "") {
-		counts[m.stateOf(key{r.GetNamespace(), r.GetName()}, resource.Pack.Spec(r))]++
+	for r := range m.cfg.Store.View().Resources(packkind.Pack.Name, "") {
+		counts[m.stateOf(key{r.GetNamespace(), r.GetName()}, packkind.Pack.Spec(r))]++
 	}
 	for name, n := range counts {
 		ch <- prometheus.MustNewConstMetric(packsMetric, prometheus.GaugeValue, float64(n), name)

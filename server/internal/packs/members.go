@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/client"
-	"github.com/berthd/berth/internal/apply"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/apply"
+	"github.com/berthd/berth/internal/packs/packkind"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -50,11 +50,11 @@ func volumeSources(namespace string, docs []*jobspec.Document) (sources []string
 func (d *deployment) checkOwnership() error {
 	const remedy = "choose another name for the installation"
 	claimed := slices.Concat(d.declared(), volumeSources(d.namespace, d.result.Documents))
-	for r := range d.cfg.Store.View().Resources(resource.Pack.Name, "") {
+	for r := range d.cfg.Store.View().Resources(packkind.Pack.Name, "") {
 		if (key{r.GetNamespace(), r.GetName()}) == d.key {
 			continue
 		}
-		other := resource.Pack.Spec(r)
+		other := packkind.Pack.Spec(r)
 		for _, member := range slices.Concat(other.GetMembers(), other.GetVolumeSources()) {
 			if !slices.Contains(claimed, member) {
 				continue

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/berthd/berth/internal/pack"
+	"github.com/berthd/berth/internal/packs/pack"
 	"github.com/berthd/berth/jobspec"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -8,9 +8,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/apply"
-	"github.com/berthd/berth/internal/pack"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/apply"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/packs/pack"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -29,9 +30,9 @@ func (s *session) render(ctx context.Context, p *pack.Pack, in pack.Input) (*pac
 	switch declared := r.Manifest().GetNetwork(); {
 	case declared == nil && isTenant(s.record.GetNetwork()):
 		view := s.cfg.Store.View()
-		stayOnNetwork(r, s.membership(s.record.GetNetwork()), resource.SecurityGroup.Spec(view.Resource(resource.SecurityGroup.Ref(s.namespace, s.ownGroup()))))
+		stayOnNetwork(r, s.membership(s.record.GetNetwork()), networkkind.SecurityGroup.Spec(view.Resource(networkkind.SecurityGroup.Ref(s.namespace, s.ownGroup()))))
 	case declared == nil:
-		leaveHostNetwork(r, s.cfg.Limits(ctx, s.namespace), resource.DefaultsOf(s.cfg.Store.View().Resource, s.namespace))
+		leaveHostNetwork(r, s.cfg.Limits(ctx, s.namespace), workloadkind.DefaultsOf(s.cfg.Store.View().Resource, s.namespace))
 	default:
 		if network := cmp.Or(declared.GetName(), in.Network); isTenant(network) {
 			joinNetwork(r, s.membership(network))
@@ -54,14 +55,14 @@ func (s *session) membership(network string) membership {
 
 // ownGroup returns the name of the installation's security group.
 func (s *session) ownGroup() string {
-	exists := s.cfg.Store.View().Resource(resource.SecurityGroup.Ref(s.namespace, s.name)) != nil
+	exists := s.cfg.Store.View().Resource(networkkind.SecurityGroup.Ref(s.namespace, s.name)) != nil
 	return groupName(s.key, s.record, exists)
 }
 
 // groupName returns the installation's name, unless another security group has or had that.
 func groupName(k key, record *berthv1.InstalledPack, exists bool) string {
 	owns := func(name string) bool {
-		return slices.Contains(record.GetMembers(), apply.ID{Kind: resource.SecurityGroup.Name, Namespace: k.namespace, Name: name}.Key())
+		return slices.Contains(record.GetMembers(), apply.ID{Kind: networkkind.SecurityGroup.Name, Namespace: k.namespace, Name: name}.Key())
 	}
 	if other := k.name + "-pack"; owns(other) || exists && !owns(k.name) {
 		return other
@@ -84,7 +85,7 @@ func (d *deployment) chooseNetwork(ctx context.Context, declared *berthv1.PackNe
 			d.keptGroups = job.GetGroups()[0].GetNetwork().GetAttachments()[0].GetSecurityGroups()
 		}
 	}
-	d.network = cmp.Or(declared.GetName(), current, resource.DefaultsOf(d.cfg.Store.View().Resource, d.namespace).GetNetwork(), berthv1.NetworkHost)
+	d.network = cmp.Or(declared.GetName(), current, workloadkind.DefaultsOf(d.cfg.Store.View().Resource, d.namespace).GetNetwork(), berthv1.NetworkHost)
 	if d.network != current {
 		d.keptGroups = nil
 	}
@@ -182,7 +183,7 @@ func joinNetwork(r *pack.Rendered, m membership) {
 		group.Ingress = append(group.Ingress, clients)
 	}
 	attachAll(r, m.network, append([]string{m.group}, m.kept...))
-	r.Documents = append(r.Documents, &jobspec.Document{Kind: resource.SecurityGroup.Name, Name: m.group, Spec: group})
+	r.Documents = append(r.Documents, &jobspec.Document{Kind: networkkind.SecurityGroup.Name, Name: m.group, Spec: group})
 }
 
 // stayOnNetwork attaches a revision without a network block, such as the target of a rollback. It gets the security
@@ -190,7 +191,7 @@ func joinNetwork(r *pack.Rendered, m membership) {
 func stayOnNetwork(r *pack.Rendered, m membership, own *berthv1.SecurityGroup) {
 	if len(m.kept) == 0 && own != nil {
 		m.kept = []string{m.group}
-		r.Documents = append(r.Documents, &jobspec.Document{Kind: resource.SecurityGroup.Name, Name: m.group, Spec: proto.CloneOf(own)})
+		r.Documents = append(r.Documents, &jobspec.Document{Kind: networkkind.SecurityGroup.Name, Name: m.group, Spec: proto.CloneOf(own)})
 	}
 	attachAll(r, m.network, m.kept)
 }
@@ -201,7 +202,7 @@ func attach(g *berthv1.Group, to *berthv1.WorkloadDefaults) {
 	if static && !slices.ContainsFunc(g.GetConstraints(), func(c *berthv1.Constraint) bool { return c.GetOperator() == "distinct_hosts" }) {
 		g.Constraints = append(g.Constraints, &berthv1.Constraint{Operator: "distinct_hosts"}) // the port kept the members apart
 	}
-	resource.JoinDefaultNetwork(to, g)
+	workloadkind.JoinDefaultNetwork(to, g)
 }
 
 // leaveHostNetwork moves the groups of a pack without a network block from the mode "host" to the default

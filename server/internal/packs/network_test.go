@@ -8,8 +8,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/pack"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/packs/pack"
+	"github.com/berthd/berth/internal/security/securitykind"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/jobspec"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -50,11 +51,11 @@ func TestCatalogueInProjects(t *testing.T) {
 			if !ok {
 				continue
 			}
-			job, _ = resource.CompleteJob(defaults, job, nil)
+			job, _ = workloadkind.CompleteJob(defaults, job, nil)
 			if problems := jobspec.Validate(job); len(problems) > 0 {
 				t.Errorf("%s: %v", name, problems)
 			}
-			refused = refused || resource.CheckJob(limits, job) != nil
+			refused = refused || securitykind.CheckJob(limits, job) != nil
 			for _, g := range job.GetGroups() {
 				apart := slices.ContainsFunc(g.GetConstraints(), func(c *berthv1.Constraint) bool { return c.GetOperator() == "distinct_hosts" })
 				if name == "redis" && (!apart || g.NetworkMode() != berthv1.NetworkTenant) {
@@ -187,7 +188,7 @@ func TestOptionalPartsInProjects(t *testing.T) {
 		joinNetwork(r, membership{network: "shop", group: "db"})
 		for _, doc := range r.Documents {
 			if job, ok := doc.Spec.(*berthv1.Job); ok {
-				if problems, err := jobspec.Validate(job), resource.CheckJob(&berthv1.Limits{HostNetwork: new(false)}, job); len(problems) > 0 || err != nil {
+				if problems, err := jobspec.Validate(job), securitykind.CheckJob(&berthv1.Limits{HostNetwork: new(false)}, job); len(problems) > 0 || err != nil {
 					t.Errorf("%s: %v, %v", name, problems, err)
 				}
 			}

@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/berthd/berth/internal/debimage"
-	"github.com/berthd/berth/internal/ocirepo"
+	"github.com/berthd/berth/internal/image/debimage"
+	"github.com/berthd/berth/internal/image/ocirepo"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

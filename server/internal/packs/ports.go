@@ -8,11 +8,12 @@ import (
 	"math"
 	"slices"
 
-	"github.com/berthd/berth/internal/apply"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/apply"
+	"github.com/berthd/berth/internal/packs/packkind"
+	"github.com/berthd/berth/internal/security/securitykind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // choosePorts returns the installation's ports. A new port is free in the whole cluster, so that a
@@ -76,7 +77,7 @@ func ownPorts(job *berthv1.Job, chosen ...map[string]uint32) map[uint32]bool {
 func freePort(prefer uint32, used map[uint32]bool, limits *berthv1.Limits) uint32 {
 	for _, span := range [][2]uint32{{prefer, math.MaxUint16}, {1024, prefer}} {
 		for n := span[0]; n <= span[1]; n++ {
-			if !used[n] && resource.AllowsPort(limits, n) {
+			if !used[n] && securitykind.AllowsPort(limits, n) {
 				return n
 			}
 		}
@@ -133,8 +134,8 @@ func (m *Manager) usedPorts(view *state.View) map[uint32]bool {
 			used[n] = true
 		}
 	}
-	for r := range view.Resources(resource.Pack.Name, "") {
-		if record := resource.Pack.Spec(r); !isTenant(record.GetNetwork()) {
+	for r := range view.Resources(packkind.Pack.Name, "") {
+		if record := packkind.Pack.Spec(r); !isTenant(record.GetNetwork()) {
 			for _, n := range record.GetPorts() {
 				used[n] = true
 			}

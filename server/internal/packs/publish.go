@@ -7,14 +7,14 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/internal/identity"
-	"github.com/berthd/berth/internal/pack"
-	"github.com/berthd/berth/internal/packref"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/packs/pack"
+	"github.com/berthd/berth/internal/packs/packkind"
+	"github.com/berthd/berth/internal/packs/packref"
+	"github.com/berthd/berth/internal/security/identity"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/workload/specparse"
 )
@@ -49,7 +49,7 @@ var lint = specparse.InChild("berth-pack-linter", tooCostly, func(q *berthv1.Pub
 
 // store returns the store that a request changes, if the caller may do so.
 func (s catalogueService) store(ctx context.Context, namespace string, cluster bool) (releaseStore, error) {
-	if err := s.a.Require(berthv1.Requirement{Level: resource.PackRelease.Since, Feature: "publishing a pack"}); err != nil {
+	if err := s.a.Require(berthv1.Requirement{Level: packkind.PackRelease.Since, Feature: "publishing a pack"}); err != nil {
 		return releaseStore{}, err
 	}
 	if !cluster {

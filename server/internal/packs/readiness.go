@@ -7,13 +7,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/packs/packkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // watchStores records the members of stores as they become ready, so that the guard of their data
@@ -22,7 +22,7 @@ func (m *Manager) watchStores(ctx context.Context) {
 	feed := controllers.Feed[controller.Key]{
 		Store: m.cfg.Store, Tables: []state.Table{state.TableServices, state.TableVariables},
 		All: func(view *state.View, add func(controller.Key)) {
-			for r := range view.Resources(resource.Pack.Name, "") {
+			for r := range view.Resources(packkind.Pack.Name, "") {
 				add(controller.Key{Namespace: r.GetNamespace(), Name: r.GetName()})
 			}
 		},
@@ -54,7 +54,7 @@ func (m *Manager) watchStores(ctx context.Context) {
 // recordReadiness adds the ready members to a store's state. It writes only a variable that an operation has created.
 func (m *Manager) recordReadiness(ctx context.Context, k key) error {
 	view := m.cfg.Store.View()
-	stored, record := view.Variable(k.namespace, k.stateID().Name), resource.Pack.Spec(view.Resource(resource.Pack.Ref(k.namespace, k.name)))
+	stored, record := view.Variable(k.namespace, k.stateID().Name), packkind.Pack.Spec(view.Resource(packkind.Pack.Ref(k.namespace, k.name)))
 	if stored == nil || !slices.Contains(record.GetMembers(), k.stateID().Key()) {
 		return nil
 	}

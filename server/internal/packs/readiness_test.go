@@ -11,11 +11,12 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/packs/packkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // TestWatchStores follows a store of two members for which no operation waits.
@@ -43,7 +44,7 @@ func testWatchStores(t *testing.T, job string) {
 		}
 		record := &berthv1.InstalledPack{Pack: "p", Members: []string{k.stateID().Key()}, RefuseRevert: map[string]string{"db-data-": "replicated"}}
 		update(func(tx *state.Tx) {
-			tx.PutResource(&berthv1.Resource{Kind: resource.Pack.Name, Namespace: "shop", Name: "db", Spec: resource.Encode(record)})
+			tx.PutResource(&berthv1.Resource{Kind: packkind.Pack.Name, Namespace: "shop", Name: "db", Spec: resource.Encode(record)})
 			tx.PutJob(&berthv1.Job{Namespace: "shop", Name: job, Groups: []*berthv1.Group{{
 				Name: "member", Count: new(uint32(2)), Volumes: []*berthv1.VolumeRequest{{Name: "data", Source: "db-data", PerInstance: &berthv1.VolumeSpec{}}},
 			}}})
@@ -87,7 +88,7 @@ func testWatchStores(t *testing.T, job string) {
 			setState(tx, storeState{Phase: phaseExporting, Volume: "db-data", Members: "0,1,2"})
 		}, "exporting [0,1] [v0]", false)
 		expect("a user's variable", func(tx *state.Tx) {
-			tx.PutResource(&berthv1.Resource{Kind: resource.Pack.Name, Namespace: "shop", Name: "db", Spec: resource.Encode(&berthv1.InstalledPack{Pack: "p"})})
+			tx.PutResource(&berthv1.Resource{Kind: packkind.Pack.Name, Namespace: "shop", Name: "db", Spec: resource.Encode(&berthv1.InstalledPack{Pack: "p"})})
 			setState(tx, storeState{Phase: phaseNew, Volume: "db-data"})
 		}, "new [] []", false)
 	})

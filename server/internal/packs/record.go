@@ -13,8 +13,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/pack"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/packs/pack"
+	"github.com/berthd/berth/internal/packs/packkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -41,18 +41,18 @@ const (
 )
 
 func (s *session) load(ctx context.Context) error {
-	r, err := s.api.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: resource.Pack.Name, Namespace: s.namespace, Name: s.name})
+	r, err := s.api.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: packkind.Pack.Name, Namespace: s.namespace, Name: s.name})
 	if problem.Is(err, problem.NotFound) {
 		return problem.New(problem.NotFound, "name", "no pack is installed as %.80q in namespace %q", s.name, s.namespace).
 			WithRemedy("%s lists the installations", problem.Command("berth pack list"))
 	}
-	s.record, s.specRevision = resource.Pack.Spec(r), r.GetSpecRevision()
+	s.record, s.specRevision = packkind.Pack.Spec(r), r.GetSpecRevision()
 	s.keptGroups = s.record.GetSecurityGroups()
 	return err
 }
 
 func (s *session) save(ctx context.Context) error {
-	revision, err := s.cfg.Write(ctx, resource.Pack.Ref(s.namespace, s.name), s.record, &s.specRevision)
+	revision, err := s.cfg.Write(ctx, packkind.Pack.Ref(s.namespace, s.name), s.record, &s.specRevision)
 	if err == nil {
 		s.specRevision = revision
 	}
@@ -138,8 +138,8 @@ func split(content *berthv1.PackContent) (parts []*berthv1.PackArchive, _ error)
 
 // content returns the files and values of a revision.
 func (s *session) content(ctx context.Context, revision *berthv1.PackRevision) (*pack.Pack, *berthv1.PackContent, error) {
-	content, err := resource.PackContentOf(s.name, revision, func(name string) (*berthv1.Resource, error) {
-		return s.api.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: resource.PackArchive.Name, Namespace: s.namespace, Name: name})
+	content, err := packkind.PackContentOf(s.name, revision, func(name string) (*berthv1.Resource, error) {
+		return s.api.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: packkind.PackArchive.Name, Namespace: s.namespace, Name: name})
 	})
 	if err != nil {
 		return nil, nil, err
@@ -163,9 +163,9 @@ func (s *session) renderRevision(ctx context.Context, revision *berthv1.PackRevi
 
 // deleteArchives deletes the installation's archives that belong to none of the given revisions.
 func (s *session) deleteArchives(ctx context.Context, keep []*berthv1.PackRevision) error {
-	for r := range s.cfg.Store.View().Resources(resource.PackArchive.Name, s.namespace) {
+	for r := range s.cfg.Store.View().Resources(packkind.PackArchive.Name, s.namespace) {
 		var number, part uint32
-		if _, err := fmt.Sscanf(strings.TrimPrefix(r.GetName(), s.name), "-%d-%d", &number, &part); err != nil || r.GetName() != resource.PackArchiveName(s.name, number, part) {
+		if _, err := fmt.Sscanf(strings.TrimPrefix(r.GetName(), s.name), "-%d-%d", &number, &part); err != nil || r.GetName() != packkind.PackArchiveName(s.name, number, part) {
 			continue // another installation's
 		}
 		if !slices.ContainsFunc(keep, func(kept *berthv1.PackRevision) bool { return kept.GetNumber() == number && part < kept.GetParts() }) {

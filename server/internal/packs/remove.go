@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/berthd/berth/internal/apply"
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/apply"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/packs/packkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
@@ -109,7 +109,7 @@ func (s *session) uninstall(ctx context.Context, q *berthv1.ChangePackRequest) e
 	kept, err := s.removeAll(ctx, objects, q)
 	if err == nil && kept == 0 {
 		s.releaseArchive(ctx, state, "", false)
-		if _, err = s.cfg.Write(ctx, resource.Pack.Ref(s.namespace, s.name), nil, &s.specRevision); err == nil {
+		if _, err = s.cfg.Write(ctx, packkind.Pack.Ref(s.namespace, s.name), nil, &s.specRevision); err == nil {
 			s.report("done", "", fmt.Sprintf("Uninstalled %s.", s.name))
 			return s.deleteArchives(context.WithoutCancel(ctx), nil)
 		}

@@ -12,9 +12,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/berthd/berth/internal/apply"
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/pack"
+	"github.com/berthd/berth/internal/core/apply"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/packs/pack"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

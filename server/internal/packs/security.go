@@ -11,12 +11,12 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/debimage"
-	"github.com/berthd/berth/internal/debs"
-	"github.com/berthd/berth/internal/ocirepo"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/image/debimage"
+	"github.com/berthd/berth/internal/image/ocirepo"
+	"github.com/berthd/berth/internal/lib/debs"
+	"github.com/berthd/berth/internal/packs/packkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 const (
@@ -210,13 +210,13 @@ func (c *securityChecker) describe(k key, revision *berthv1.PackRevision, u *ber
 // installedImages returns the images of all installations. It omits those whose files cannot be read.
 func installedImages(view *state.View) map[key]installedImage {
 	images := map[key]installedImage{}
-	for res := range view.Resources(resource.Pack.Name, "") {
-		record := resource.Pack.Spec(res)
+	for res := range view.Resources(packkind.Pack.Name, "") {
+		record := packkind.Pack.Spec(res)
 		if record.GetState() == stateUninstalled {
 			continue
 		}
-		content, err := resource.PackContentOf(res.GetName(), running(record), func(name string) (*berthv1.Resource, error) {
-			return view.Resource(resource.PackArchive.Ref(res.GetNamespace(), name)), nil
+		content, err := packkind.PackContentOf(res.GetName(), running(record), func(name string) (*berthv1.Resource, error) {
+			return view.Resource(packkind.PackArchive.Ref(res.GetNamespace(), name)), nil
 		})
 		if err == nil {
 			images[key{res.GetNamespace(), res.GetName()}] = installedImage{idOf(running(record)), content.GetImage()}

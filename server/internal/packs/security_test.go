@@ -8,10 +8,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/berthd/berth/internal/debimage"
-	"github.com/berthd/berth/internal/debs"
+	"github.com/berthd/berth/internal/image/debimage"
+	"github.com/berthd/berth/internal/lib/debs"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
 )
 
 func TestSecurityChecker(t *testing.T) {

@@ -8,15 +8,16 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/identity"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/packs/packkind"
+	"github.com/berthd/berth/internal/security/identity"
+	"github.com/berthd/berth/internal/security/securitykind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/internal/feature"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/peers"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
-	"github.com/berthd/berth/server/peers"
-	"github.com/berthd/berth/server/state"
 )
 
 // packService installs and operates packs.
@@ -43,8 +44,8 @@ func Feature(h *feature.Host, c Config) feature.Feature {
 	}
 	c.Write = func(ctx context.Context, ref *berthv1.ResourceRef, spec proto.Message, check *uint64) (uint64, error) {
 		var maxCount *uint32
-		if ref.GetKind() == resource.Pack.Name || ref.GetKind() == resource.PackRelease.Name { // these bound the archives
-			maxCount = resource.MaxCount(c.Limits(ctx, ref.GetNamespace()), ref.GetKind())
+		if ref.GetKind() == packkind.Pack.Name || ref.GetKind() == packkind.PackRelease.Name { // these bound the archives
+			maxCount = securitykind.MaxCount(c.Limits(ctx, ref.GetNamespace()), ref.GetKind())
 		}
 		return h.Core.WriteResource(ctx, ref, spec, check, maxCount)
 	}
@@ -81,7 +82,7 @@ func (s packService) GetPack(ctx context.Context, q *berthv1.GetPackRequest) (*b
 }
 
 func (s packService) ChangePack(q *berthv1.ChangePackRequest, stream grpc.ServerStreamingServer[berthv1.PackProgress]) error {
-	if err := s.a.Require(berthv1.Requirement{Level: resource.Pack.Since, Feature: "a pack"}); err != nil {
+	if err := s.a.Require(berthv1.Requirement{Level: packkind.Pack.Since, Feature: "a pack"}); err != nil {
 		return err
 	}
 	ctx, user := stream.Context(), ""

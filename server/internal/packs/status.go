@@ -10,9 +10,10 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/client"
-	"github.com/berthd/berth/internal/apply"
-	"github.com/berthd/berth/internal/pack"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/apply"
+	"github.com/berthd/berth/internal/packs/pack"
+	"github.com/berthd/berth/internal/packs/packkind"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -42,14 +43,14 @@ func (m *Manager) List(ctx context.Context, namespace string, uninstalled bool) 
 	}
 	defer s.api.Close()
 	for r, err := range client.Pages(func(token string) ([]*berthv1.Resource, string, error) {
-		page, err := s.api.Resources.ListResources(ctx, &berthv1.ListResourcesRequest{Kind: resource.Pack.Name, PageToken: token})
+		page, err := s.api.Resources.ListResources(ctx, &berthv1.ListResourcesRequest{Kind: packkind.Pack.Name, PageToken: token})
 		return page.GetResources(), page.GetNextPageToken(), err
 	}) {
 		if err != nil {
 			return nil, err
 		}
 		one := s.sibling(key{r.GetNamespace(), r.GetName()})
-		if one.record = resource.Pack.Spec(r); one.record.GetState() == stateUninstalled && !uninstalled {
+		if one.record = packkind.Pack.Spec(r); one.record.GetState() == stateUninstalled && !uninstalled {
 			continue
 		}
 		objects, err := one.objects(ctx, false)
@@ -181,7 +182,7 @@ func describe(o *apply.Object) *berthv1.PackObject {
 func uses(o *apply.Object, volumes map[string][]string) (keys []string) {
 	switch spec := o.Spec.(type) {
 	case *berthv1.LoadBalancer:
-		for _, name := range resource.RoutedServices(spec) {
+		for _, name := range traffickind.RoutedServices(spec) {
 			keys = append(keys, "service/"+name)
 		}
 	case *berthv1.Job:

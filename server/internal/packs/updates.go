@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/berthd/berth/internal/packref"
+	"github.com/berthd/berth/internal/packs/packref"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // States in PackUpdates.

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/berthd/berth/internal/pack"
+	"github.com/berthd/berth/internal/packs/pack"
 )
 
 // dropRefusedEntries removes the entries that a pack refuses from the maps in in.Stored, and returns them

@@ -10,9 +10,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/apply"
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/apply"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -118,7 +118,7 @@ func (d *deployment) growVolumes(ctx context.Context) error {
 			d.report("write", "volume/"+q.GetName(), grown(q))
 		case problem.Is(err, problem.Timeout) && ctx.Err() == nil:
 			d.report("warning", "volume/"+q.GetName(), "its node has not grown it yet")
-		case problem.Is(err, problem.Unavailable) && strings.Contains(err.Error(), resource.NoOnlineGrowth):
+		case problem.Is(err, problem.Unavailable) && strings.Contains(err.Error(), storagekind.NoOnlineGrowth):
 			d.report("warning", "volume/"+q.GetName(), problem.From(err).Error())
 		default:
 			return errGrowing(q, err)
@@ -174,7 +174,7 @@ func errGrowing(q *berthv1.UpdateVolumeRequest, err error) error {
 func (d *deployment) checkBackupTargets() error {
 	for _, v := range declaredVolumes(d.namespace, d.result.Documents) {
 		target := cmp.Or(v.backup.GetTarget(), "default")
-		declared := slices.ContainsFunc(d.changes, func(c *apply.Change) bool { return c.Kind == resource.BackupTarget.Name && c.Name == target })
+		declared := slices.ContainsFunc(d.changes, func(c *apply.Change) bool { return c.Kind == storagekind.BackupTarget.Name && c.Name == target })
 		if v.backup == nil || v.block != nil || declared || d.q.GetOperation() == opStart || d.q.GetOperation() == opRollback {
 			continue
 		}

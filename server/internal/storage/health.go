@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/storage/volumes"
 )
@@ -18,8 +18,8 @@ import (
 const measureGrace = 30 * time.Minute
 
 func (a *Service) health() feature.HealthSource {
-	return feature.HealthSource{Kinds: []string{resource.StoragePool.Name}, Find: func(_ context.Context, r *feature.Report) {
-		r.Unready(resource.StoragePool.About(), func(_ *berthv1.Resource, p *feature.Problem) { p.Critical = true })
+	return feature.HealthSource{Kinds: []string{storagekind.StoragePool.Name}, Find: func(_ context.Context, r *feature.Report) {
+		r.Unready(storagekind.StoragePool.About(), func(_ *berthv1.Resource, p *feature.Problem) { p.Critical = true })
 		for _, f := range a.Volumes.Forecasts(r.View) {
 			if f.GetName() != volumerules.LocalPool || f.GetProvisionedMib() > 0 {
 				addPool(r, f)
@@ -34,7 +34,7 @@ func (a *Service) health() feature.HealthSource {
 }
 
 func addPool(r *feature.Report, f volumes.Forecast) {
-	p := feature.Problem{Kind: resource.StoragePool.Name, Name: strings.TrimSuffix(f.GetName()+"@"+f.GetNodeName(), "@"), NextStep: "berth volume pools"}
+	p := feature.Problem{Kind: storagekind.StoragePool.Name, Name: strings.TrimSuffix(f.GetName()+"@"+f.GetNodeName(), "@"), NextStep: "berth volume pools"}
 	unknown := func(checks ...string) {
 		for _, check := range checks {
 			r.Add(feature.Problem{Kind: p.Kind, Name: p.Name, Check: check, Settling: true})
@@ -42,7 +42,7 @@ func addPool(r *feature.Report, f volumes.Forecast) {
 	}
 	if f.GetProblem() != "" {
 		// A silent node, and a pool that no node can use, are problems of their own.
-		res, access := r.View.Resource(resource.StoragePool.Ref("", f.GetName())), p
+		res, access := r.View.Resource(storagekind.StoragePool.Ref("", f.GetName())), p
 		access.Settling = r.Changing(res) || res != nil && !res.Ready() || f.NodeID != "" && r.View.Node(f.NodeID).GetStatus() != berthv1.Node_ready
 		access.Check, access.Summary, access.Cause = "access", "is unusable on a node", f.GetProblem()
 		r.Add(access)

@@ -13,17 +13,18 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/internal/feature"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/keyring"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/storage/volumes"
-	"github.com/berthd/berth/server/state"
 )
 
 var errNoLUN = problem.New(problem.Exhausted, "", "a snapshot of volume default/data needs a free LUN")
@@ -57,7 +58,7 @@ func newSAN(t *testing.T, x *berthv1.VolumeState) *san {
 	s.write(func(tx *state.Tx) {
 		tx.SetFeatureLevel(berthv1.FeatureLevel())
 		tx.PutNamespace(&berthv1.Namespace{Name: "default", Quota: &berthv1.Quota{StorageMib: 100}})
-		tx.PutResource(&berthv1.Resource{Kind: resource.StoragePool.Name, Name: "san", Spec: resource.Encode(&berthv1.StoragePool{Lun: &berthv1.LUNPool{Wwids: []string{"3600a"}}})})
+		tx.PutResource(&berthv1.Resource{Kind: storagekind.StoragePool.Name, Name: "san", Spec: resource.Encode(&berthv1.StoragePool{Lun: &berthv1.LUNPool{Wwids: []string{"3600a"}}})})
 		tx.PutNode(&berthv1.Node{
 			Id: "n1", Name: "n1", Status: berthv1.Node_ready, FeatureLevel: berthv1.FeatureLevel(),
 			StoragePools: []*berthv1.NodePool{{Name: "san"}, {Name: "fast"}}, Drivers: []*berthv1.DriverInfo{{Name: "qemu", Capabilities: []string{"snapshot"}}},

@@ -8,10 +8,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 func TestSharedPoolHealth(t *testing.T) {
@@ -22,7 +22,7 @@ func TestSharedPoolHealth(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newSAN(t, &berthv1.VolumeState{Pool: "san"})
-			pool := proto.CloneOf(s.Store.View().Resource(resource.StoragePool.Ref("", "san")))
+			pool := proto.CloneOf(s.Store.View().Resource(storagekind.StoragePool.Ref("", "san")))
 			pool.Status = &berthv1.ResourceStatus{Ready: true, ObservedGeneration: pool.GetGeneration()}
 			s.write(func(tx *state.Tx) {
 				tx.PutResource(pool)

@@ -2,9 +2,9 @@ package storage
 
 import (
 	"github.com/berthd/berth/problem"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/lineage"
-	"github.com/berthd/berth/server/state"
 )
 
 // ErrProtected refuses an operation that would replace or abandon the disks of a protected job.

@@ -10,9 +10,9 @@ import (
 
 	"github.com/berthd/berth/jobspec"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // addStateVolumes is the admission step that adds a state volume to a new VM that has nowhere else to keep its

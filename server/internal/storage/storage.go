@@ -9,9 +9,9 @@ import (
 	"google.golang.org/grpc"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumes"
-	"github.com/berthd/berth/server/state"
 )
 
 // Service is the storage feature.

@@ -5,14 +5,14 @@ import (
 	"context"
 	"slices"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/security/securitykind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
-	"github.com/berthd/berth/server/internal/feature"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // checkVolumeContents refuses a job that mounts a disk, or attaches a filesystem to a VM as a disk.
@@ -83,7 +83,7 @@ func mountsOf(g *berthv1.Group, label string) (inVM, populated bool) {
 func checkInstanceVolumes(ctx context.Context, s *feature.Submission) error {
 	view, job := s.View, s.Job
 	l := rpc.LimitsOf(ctx, view, job.GetNamespace())
-	namespace, limit, missing := job.GetNamespace(), resource.MaxCount(l, "volume"), map[string]bool{}
+	namespace, limit, missing := job.GetNamespace(), securitykind.MaxCount(l, "volume"), map[string]bool{}
 	addMissing := func(job *berthv1.Job) {
 		for _, g := range job.GetGroups() {
 			count := scheduler.GroupSize(job, g)

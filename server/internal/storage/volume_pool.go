@@ -8,14 +8,15 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/packs/packkind"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/storage/volumes"
-	"github.com/berthd/berth/server/state"
 )
 
 // optionalNode returns a node, or nil if nameOrID is empty.
@@ -70,7 +71,7 @@ func (s volumeService) createInPool(ctx context.Context, view *state.View, q *be
 			return nil, err
 		}
 	}
-	spec.Backup = cmp.Or(spec.GetBackup(), resource.DefaultsOf(view.Resource, q.GetNamespace()).GetBackup())
+	spec.Backup = cmp.Or(spec.GetBackup(), workloadkind.DefaultsOf(view.Resource, q.GetNamespace()).GetBackup())
 	return s.describe(s.a.Volumes.Create(ctx, q.GetNamespace(), q.GetName(), spec, node, q.GetDryRun()))
 }
 
@@ -143,8 +144,8 @@ func (s volumeService) DeleteVolumeSnapshot(ctx context.Context, q *berthv1.Volu
 
 func (s volumeService) RevertVolume(ctx context.Context, q *berthv1.VolumeRef) (*berthv1.Volume, error) {
 	prefix := strings.TrimRight(q.GetName(), "0123456789")
-	for r := range s.a.Store.View().Resources(resource.Pack.Name, rpc.NamespaceOf(q)) {
-		if reason := resource.Pack.Spec(r).GetRefuseRevert()[prefix]; reason != "" && prefix != q.GetName() {
+	for r := range s.a.Store.View().Resources(packkind.Pack.Name, rpc.NamespaceOf(q)) {
+		if reason := packkind.Pack.Spec(r).GetRefuseRevert()[prefix]; reason != "" && prefix != q.GetName() {
 			return nil, problem.New(problem.Conflict, "name", "volume %q of the installation %q cannot be reverted: %s", q.GetName(), r.GetName(), reason)
 		}
 	}

@@ -9,10 +9,10 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/storage/volumes"
-	"github.com/berthd/berth/server/state"
 )
 
 // volumeReportTimeout limits the wait for a node to report a volume change that it has made.

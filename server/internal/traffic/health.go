@@ -6,32 +6,32 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
 )
 
 // A user must replace a certificate in a secret. The others are renewed long before their notice.
 const secretNotice, renewedNotice = 14 * 24 * time.Hour, 24 * time.Hour
 
-var health = feature.HealthSource{Kinds: []string{resource.LoadBalancer.Name, resource.Peering.Name}, Find: func(_ context.Context, r *feature.Report) {
-	r.Unready(resource.LoadBalancer.About(), func(res *berthv1.Resource, p *feature.Problem) {
-		p.Critical = resource.LoadBalancerStatus(res).GetReadyReplicas() == 0
+var health = feature.HealthSource{Kinds: []string{traffickind.LoadBalancer.Name, traffickind.Peering.Name}, Find: func(_ context.Context, r *feature.Report) {
+	r.Unready(traffickind.LoadBalancer.About(), func(res *berthv1.Resource, p *feature.Problem) {
+		p.Critical = traffickind.LoadBalancerStatus(res).GetReadyReplicas() == 0
 	})
-	for res := range r.View.Resources(resource.LoadBalancer.Name, "") {
+	for res := range r.View.Resources(traffickind.LoadBalancer.Name, "") {
 		if res.GetStatus().GetDetails().GetFields()["certificates"] != nil {
 			addCertificates(r, res)
 		}
 	}
-	r.Unready(resource.Peering.About(), func(res *berthv1.Resource, p *feature.Problem) {
-		s := resource.PeeringStatus(res)
+	r.Unready(traffickind.Peering.About(), func(res *berthv1.Resource, p *feature.Problem) {
+		s := traffickind.PeeringStatus(res)
 		p.Summary, p.NextStep = "is not connected", "berth peer list"
 		p.Settling = p.Settling || s.GetEstablishTime() == nil && r.Now.Before(s.GetTokenExpireTime().AsTime()) // the peer may still join
 	})
 }}
 
 func addCertificates(r *feature.Report, res *berthv1.Resource) {
-	for _, c := range resource.LoadBalancerStatus(res).GetCertificates() {
+	for _, c := range traffickind.LoadBalancerStatus(res).GetCertificates() {
 		subject := strings.TrimSpace(fmt.Sprintf("listener %s, %s %s", c.GetListener(), c.GetSource(), c.GetName()))
 		check := strings.ReplaceAll("certificate:"+c.GetListener()+":"+c.GetName(), "/", ":")
 		p := feature.About(res, check, "has a certificate that is missing, invalid or not renewed", subject)

@@ -10,8 +10,8 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
-	"github.com/berthd/berth/server/internal/rpc"
 )
 
 // meshService reports calls between services, and manages the CA of X.509 identities.

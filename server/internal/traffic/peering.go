@@ -3,10 +3,10 @@ package traffic
 import (
 	"context"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/traffic/peering"
 )
@@ -22,7 +22,7 @@ func (s peeringService) manager() (*peering.Manager, error) {
 	if s.a.Peering == nil {
 		return nil, problem.New(problem.Unsupported, "", "this server does not support peering")
 	}
-	return s.a.Peering, s.a.Require(berthv1.Requirement{Level: resource.Peering.Since, Feature: "peering"})
+	return s.a.Peering, s.a.Require(berthv1.Requirement{Level: traffickind.Peering.Since, Feature: "peering"})
 }
 
 func (s peeringService) CreatePeeringToken(ctx context.Context, q *berthv1.CreatePeeringTokenRequest) (*berthv1.CreatePeeringTokenResponse, error) {

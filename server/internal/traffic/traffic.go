@@ -8,16 +8,16 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/spiffe"
 	"github.com/berthd/berth/server/internal/traffic/balancer"
 	"github.com/berthd/berth/server/internal/traffic/certificates"
 	"github.com/berthd/berth/server/internal/traffic/mesh"
 	"github.com/berthd/berth/server/internal/traffic/peering"
-	"github.com/berthd/berth/server/state"
 )
 
 // Config holds the components that the feature shares with the rest of the server.
@@ -46,7 +46,7 @@ func Feature(h *feature.Host, c Config) feature.Feature {
 			berthv1.RegisterMeshServiceServer(r, meshService{a: a})
 			berthv1.RegisterPeeringServiceServer(r, peeringService{a: a})
 		},
-		Kinds: map[string]feature.KindRules{resource.LoadBalancer.Name: {Admit: balancer.Admit}, resource.ServiceRoute.Name: {Admit: mesh.AdmitRoute}},
+		Kinds: map[string]feature.KindRules{traffickind.LoadBalancer.Name: {Admit: balancer.Admit}, traffickind.ServiceRoute.Name: {Admit: mesh.AdmitRoute}},
 		Loops: map[string]func(context.Context){
 			"acme":             certs.RunACME,
 			"peering":          c.Peering.Run,

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // CanaryWarnings reports the groups whose canaries would wait for requests that no load balancer
@@ -21,8 +21,8 @@ func CanaryWarnings(view *state.View, job *berthv1.Job) (warnings []string) {
 			continue
 		}
 		routed := isUpstream(view, job.GetNamespace(), g)
-		for r := range view.Resources(resource.LoadBalancer.Name, job.GetNamespace()) {
-			names := resource.RoutedServices(resource.LoadBalancer.Spec(r))
+		for r := range view.Resources(traffickind.LoadBalancer.Name, job.GetNamespace()) {
+			names := traffickind.RoutedServices(traffickind.LoadBalancer.Spec(r))
 			routed = routed || slices.ContainsFunc(g.GetServices(), func(s *berthv1.Service) bool { return slices.Contains(names, s.GetName()) })
 		}
 		if !routed {

@@ -5,10 +5,11 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // recovered returns the addresses that the VM has taken back on a network.
@@ -37,7 +38,7 @@ func (d definition) recoverAddresses(view *state.View, namespace string) (recove
 	for _, n := range d.networks() {
 		var free []string
 		name := n.GetName()
-		network := resource.Network.Spec(view.Resource(resource.Network.Ref(namespace, name)))
+		network := networkkind.Network.Spec(view.Resource(networkkind.Network.Ref(namespace, name)))
 		for _, s := range tenantnet.Subnets(network) {
 			for _, old := range resource.Details(d.r, &berthv1.VMStatus{}).GetAddresses() {
 				switch address, _ := netip.ParseAddr(old); {

@@ -11,17 +11,18 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
-	"github.com/berthd/berth/server/internal/feature"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/workload/owned"
-	"github.com/berthd/berth/server/state"
 )
 
 // admit resolves a new or changed VM, and refuses it unless the controller can build it.
@@ -99,7 +100,7 @@ func (s *service) checkDependencies(ctx context.Context, w *feature.Write, d def
 		}
 	}
 	if spec := d.floatingIP(); spec != nil {
-		if err := owned.CheckResource(w.View, d.r, resource.FloatingIP, floatingName(d.r), spec); err != nil {
+		if err := owned.CheckResource(w.View, d.r, networkkind.FloatingIP, floatingName(d.r), spec); err != nil {
 			return atField("public_ip", err)
 		}
 	}
@@ -118,7 +119,7 @@ func (d definition) withImages(job *berthv1.Job) *berthv1.Job {
 		name := text(disk, "name")
 		switch image := d.resolved.Disk(name).GetVolume().GetImage(); {
 		case image == "":
-		case name == resource.RootDisk:
+		case name == vmkind.RootDisk:
 			config.Fields["image"] = structpb.NewStringValue(image)
 		default:
 			disk.Fields["image"] = structpb.NewStringValue(image)
@@ -214,7 +215,7 @@ func (s *service) checkVolumes(ctx context.Context, w *feature.Write, d definiti
 	}
 	all := &withVolumes{View: w.View}
 	all.returning, _ = ctx.Value(returningKey{}).([]string)
-	for r := range w.View.Resources(resource.VM.Name, d.r.GetNamespace()) {
+	for r := range w.View.Resources(vmkind.VM.Name, d.r.GetNamespace()) {
 		if r.GetName() != d.r.GetName() && r.GetDeleteTime() == nil && r.GetStatus().GetObservedGeneration() != r.GetGeneration() {
 			_, _ = load(r).planVolumes(all) // the controller has yet to create them, and reports their errors
 		}
@@ -265,7 +266,7 @@ func checkQuota(w *feature.Write, d definition) error {
 			}
 		}
 	}
-	for r := range view.Resources(resource.VM.Name, name) {
+	for r := range view.Resources(vmkind.VM.Name, name) {
 		if !placed[r.GetName()] && r.GetDeleteTime() == nil {
 			other := load(r)
 			ledger.HoldUse(name, "", new(other.use(view, other.startsStopped())))
@@ -359,7 +360,7 @@ func checkForeignJob(ctx context.Context, s *feature.Submission) error {
 	if s.Owner != "" {
 		return nil
 	}
-	if s.Stored() == nil && s.View.Resource(resource.VM.Ref(namespace, name)) != nil {
+	if s.Stored() == nil && s.View.Resource(vmkind.VM.Ref(namespace, name)) != nil {
 		return problem.New(problem.Conflict, "job.name", "a VM is named %q", name).WithRemedy("choose another name")
 	}
 	for _, g := range s.Job.GetGroups() {

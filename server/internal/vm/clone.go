@@ -10,12 +10,13 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // A clone, a restored copy and an undeleted VM differ only in their origin (docs/adr/0063). One log entry stores
@@ -239,7 +240,7 @@ func recycledOrigin(view *state.View, namespace, name string) (*origin, error) {
 		return nil, problem.New(problem.NotFound, "name", "the recycle bin has no VM %.80q", name).
 			WithRemedy("for the VM of a job, see %s; otherwise restore a backup with %s -backup latest %s", problem.Command("berth recycle list"), problem.Command("berth vm recover"), name)
 	}
-	for _, disk := range resource.VMResolved(o.resource).GetDisks() {
+	for _, disk := range vmkind.VMResolved(o.resource).GetDisks() {
 		o.volumes[strings.TrimPrefix(disk.GetName(), stateDisk)] = disk.GetVolume()
 	}
 	return o, nil
@@ -248,7 +249,7 @@ func recycledOrigin(view *state.View, namespace, name string) (*origin, error) {
 // checkName refuses a name that a VM or a job has, even a stopped one, whose disks the new VM could inherit.
 func (c creation) checkName(view *state.View) error {
 	switch job := view.Job(c.namespace, c.name); {
-	case view.Resource(resource.VM.Ref(c.namespace, c.name)) != nil:
+	case view.Resource(vmkind.VM.Ref(c.namespace, c.name)) != nil:
 		return problem.New(problem.Exists, "name", "VM %q already exists", c.name).WithRemedy("choose another name, or delete that VM first")
 	case job != nil:
 		return errJobName(job)

@@ -14,11 +14,12 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 func (c creation) createJob(ctx context.Context, o *origin, dryRun bool) (_ []string, err error) {
@@ -141,7 +142,7 @@ func (c creation) jobOf(view *state.View, o *origin, images []*berthv1.CapturedI
 func (c creation) volumeDisk(view *state.View, config *berthv1.QemuConfig, name string) *berthv1.QemuDisk {
 	at := slices.IndexFunc(config.GetDisks(), func(d *berthv1.QemuDisk) bool { return d.GetName() == name })
 	if at < 0 {
-		if at = len(config.GetDisks()); name == resource.RootDisk {
+		if at = len(config.GetDisks()); name == vmkind.RootDisk {
 			at = 0
 		}
 		config.Disks = slices.Insert(config.Disks, at, &berthv1.QemuDisk{Name: name})
@@ -152,7 +153,7 @@ func (c creation) volumeDisk(view *state.View, config *berthv1.QemuConfig, name 
 	if view.ResolveImage(c.namespace, d.GetImage()) == nil {
 		d.Image, d.Checksum, d.Signature, d.ImageFormat = "", "", "", ""
 	}
-	if name == resource.RootDisk && view.ResolveImage(c.namespace, config.GetImage()) == nil {
+	if name == vmkind.RootDisk && view.ResolveImage(c.namespace, config.GetImage()) == nil {
 		config.Image, config.Checksum, config.Signature, config.ImageFormat = "", "", "", ""
 	}
 	return d

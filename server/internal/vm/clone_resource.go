@@ -10,12 +10,13 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -34,7 +35,7 @@ func (c creation) createResource(ctx context.Context, o *origin, dryRun bool) ([
 		return nil, err
 	}
 	resp, err := c.Core.SetResource(context.WithValue(ctx, seedKey{}, seed), &berthv1.SetResourceRequest{
-		Kind: resource.VM.Name, Namespace: c.namespace, Name: c.name, Spec: resource.Encode(seed.spec), Check: true, DryRun: dryRun,
+		Kind: vmkind.VM.Name, Namespace: c.namespace, Name: c.name, Spec: resource.Encode(seed.spec), Check: true, DryRun: dryRun,
 	})
 	if err == nil && !dryRun {
 		seed.r = resp.GetResource()
@@ -67,7 +68,7 @@ func (c creation) seedOf(view *state.View, o *origin) (_ definition, warnings []
 	}
 
 	// The resolved values replace the keys and the size, which may have been deleted since.
-	spec.SshKeys = slices.DeleteFunc(spec.SshKeys, func(name string) bool { return view.Resource(resource.SSHKey.Ref(c.namespace, name)) == nil })
+	spec.SshKeys = slices.DeleteFunc(spec.SshKeys, func(name string) bool { return view.Resource(vmkind.SSHKey.Ref(c.namespace, name)) == nil })
 	if sizeNamed(view, spec.GetSize()) == nil {
 		spec.Size = ""
 	}
@@ -95,7 +96,7 @@ func (c creation) seedOf(view *state.View, o *origin) (_ definition, warnings []
 				own.RecycledId = from.resolved.Disk(name).GetRecycledId()
 			}
 			fitBlock(block, volume)
-		case name == resource.RootDisk:
+		case name == vmkind.RootDisk:
 			return definition{}, nil, errNotCopied(name)
 		case name != stateDisk:
 			spec.Disks = slices.DeleteFunc(spec.Disks, func(other *berthv1.VMDisk) bool { return other == block })
@@ -114,7 +115,7 @@ func fitBlock(block *berthv1.VMDisk, volume *berthv1.VolumeSpec) {
 	if block.GetPool() != "" {
 		block.Pool = volume.GetPool()
 	}
-	if block.GetSizeMib() != 0 || block.GetName() != resource.RootDisk && block.GetClone()+block.GetRestore() == "" {
+	if block.GetSizeMib() != 0 || block.GetName() != vmkind.RootDisk && block.GetClone()+block.GetRestore() == "" {
 		block.SizeMib = max(block.GetSizeMib(), volume.GetSizeMib())
 	}
 }

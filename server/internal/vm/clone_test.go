@@ -5,10 +5,11 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 func clonesOf(disks ...string) map[string]*berthv1.VolumeSpec {
@@ -61,7 +62,7 @@ func TestCloneHasTheSnapshotsSize(t *testing.T) {
 	sized := func(name string, memoryMiB uint64) *berthv1.Resource {
 		return &berthv1.Resource{
 			Kind: "vm", Name: "db", Spec: resource.Encode(&berthv1.VM{Size: name, MemoryMib: memoryMiB}),
-			Resolved: resource.Encode(&berthv1.VMResolved{SizeName: name, Size: resource.BuiltinVMSizes[name]}),
+			Resolved: resource.Encode(&berthv1.VMResolved{SizeName: name, Size: vmkind.BuiltinVMSizes[name]}),
 		}
 	}
 	then := load(sized("tiny", 256))

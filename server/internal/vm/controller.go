@@ -11,14 +11,16 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/workload/owned"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -30,9 +32,9 @@ const (
 
 // controller returns the controller for one term.
 func (s *service) controller() *controller.Controller[controller.Key] {
-	c := controllers.ForKind[*berthv1.VM]{Kind: resource.VM, Name: resource.VM.Name, Apply: s.apply, Cleanup: s.cleanup}.Controller(s.Leader())
+	c := controllers.ForKind[*berthv1.VM]{Kind: vmkind.VM, Name: vmkind.VM.Name, Apply: s.apply, Cleanup: s.cleanup}.Controller(s.Leader())
 	tables := []state.Table{state.TableJobs, state.TableAllocs, state.TableEvaluations, state.TableVolumes, state.TableResources}
-	c.Sources = append(c.Sources, controllers.FeedOf(s.Store, resource.VM.Name, tables, addAffected))
+	c.Sources = append(c.Sources, controllers.FeedOf(s.Store, vmkind.VM.Name, tables, addAffected))
 	return c
 }
 
@@ -46,7 +48,7 @@ func addAffected(c *state.Change, add func(controller.Key)) {
 		name = v.GetState().GetVm()
 	case state.TableResources:
 		r, _ := cmp.Or(c.Item(), c.Before()).(*berthv1.Resource)
-		if owner, ok := strings.CutPrefix(r.GetOwner(), resource.VM.Name+"/"); ok {
+		if owner, ok := strings.CutPrefix(r.GetOwner(), vmkind.VM.Name+"/"); ok {
 			name = owner
 		}
 	default:
@@ -58,7 +60,7 @@ func addAffected(c *state.Change, add func(controller.Key)) {
 }
 
 func (s *service) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.VM, status *berthv1.ResourceStatus) (again time.Duration, _ error) {
-	d, details := definition{r, spec, resource.VMResolved(r)}, &berthv1.VMStatus{}
+	d, details := definition{r, spec, vmkind.VMResolved(r)}, &berthv1.VMStatus{}
 	// A step that fails does not delay the others. The VM keeps running as it is.
 	for _, step := range []func(context.Context, definition) error{s.stop, s.syncJob, s.start, s.changeVolumes, s.syncAddress, s.recycleVolumes} {
 		err := step(ctx, d)
@@ -84,8 +86,8 @@ func (s *service) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.
 		s.uploads.delete(d.resolved.GetId())
 	}
 	details.State, details.Addresses, details.PublicAddress, details.Host = info.GetState(), info.GetAddresses(), info.GetPublicAddress(), info.GetHost()
-	if floating := owned.Resource(view, r, resource.FloatingIP, floatingName(r)); floating != nil && info.GetState() == berthv1.VMRunning {
-		details.Note = resource.FloatingIP.Health(floating).Summary
+	if floating := owned.Resource(view, r, networkkind.FloatingIP, floatingName(r)); floating != nil && info.GetState() == berthv1.VMRunning {
+		details.Note = networkkind.FloatingIP.Health(floating).Summary
 	}
 	settled := []string{berthv1.VMRunning, berthv1.VMStopped, berthv1.VMPaused, berthv1.VMSuspended, berthv1.VMMigrating}
 	status.Ready, status.Details = slices.Contains(settled, info.GetState()) && !info.GetUpdating() && info.GetReason() == "", resource.Encode(details)
@@ -183,12 +185,12 @@ func (s *service) power(ctx context.Context, d definition, wanted, action string
 func (s *service) syncAddress(ctx context.Context, d definition) error {
 	spec, name := d.floatingIP(), floatingName(d.r)
 	if spec == nil {
-		return owned.DeleteResource(ctx, s.Leader(), d.r, resource.FloatingIP, name)
+		return owned.DeleteResource(ctx, s.Leader(), d.r, networkkind.FloatingIP, name)
 	}
-	if err := owned.SetResource(ctx, s.Leader(), d.r, resource.FloatingIP, name, spec); err != nil {
+	if err := owned.SetResource(ctx, s.Leader(), d.r, networkkind.FloatingIP, name, spec); err != nil {
 		return err
 	}
-	if floating := owned.Resource(s.Store.View(), d.r, resource.FloatingIP, name); resource.Details(floating, &berthv1.FloatingIPStatus{}).GetAddress() == "" {
+	if floating := owned.Resource(s.Store.View(), d.r, networkkind.FloatingIP, name); resource.Details(floating, &berthv1.FloatingIPStatus{}).GetAddress() == "" {
 		return controllers.Waiting(strings.TrimSuffix("waiting for the public address: "+floating.GetStatus().GetReason(), ": "))
 	}
 	return nil
@@ -210,7 +212,7 @@ func (s *service) cleanup(ctx context.Context, r *berthv1.Resource, _ *berthv1.V
 			return err
 		}
 	}
-	if err := owned.DeleteResource(ctx, s.Leader(), r, resource.FloatingIP, floatingName(r)); err != nil {
+	if err := owned.DeleteResource(ctx, s.Leader(), r, networkkind.FloatingIP, floatingName(r)); err != nil {
 		return err
 	}
 	s.uploads.delete(d.resolved.GetId())

@@ -10,12 +10,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/rpc"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 func (s *service) EditVM(ctx context.Context, q *berthv1.EditVMRequest) (*berthv1.EditVMResponse, error) {
@@ -33,14 +34,14 @@ func (s *service) EditVM(ctx context.Context, q *berthv1.EditVMRequest) (*berthv
 // checkEdit validates the parts of an edit that mean the same for both sorts of VM.
 func checkEdit(view *state.View, q *berthv1.EditVMRequest) error {
 	parts := &berthv1.VM{Boot: q.GetBoot(), Power: q.GetPower(), Cpus: q.GetCpus(), MemoryMib: q.GetMemoryMib(), Disks: q.GetAddDisks(), Networks: q.GetSetNetworks()}
-	if err := cmp.Or(problem.Join(problem.Invalid, "the edit has several problems", jobspec.ValidateMessage(parts, "vm")), resource.VM.Validate(parts)); err != nil {
+	if err := cmp.Or(problem.Join(problem.Invalid, "the edit has several problems", jobspec.ValidateMessage(parts, "vm")), vmkind.VM.Validate(parts)); err != nil {
 		return err
 	}
 	switch {
 	case q.GetSize() != "" && sizeNamed(view, q.GetSize()) == nil:
 		return problem.New(problem.NotFound, "size", "size %.80q not found", q.GetSize()).
-			WithRemedy("use %s, or one from berth get vm_size", strings.Join(slices.Sorted(maps.Keys(resource.BuiltinVMSizes)), ", "))
-	case slices.Contains(q.GetRemoveDisks(), resource.RootDisk) && !slices.ContainsFunc(q.GetAddDisks(), func(d *berthv1.VMDisk) bool { return d.GetName() == resource.RootDisk }):
+			WithRemedy("use %s, or one from berth get vm_size", strings.Join(slices.Sorted(maps.Keys(vmkind.BuiltinVMSizes)), ", "))
+	case slices.Contains(q.GetRemoveDisks(), vmkind.RootDisk) && !slices.ContainsFunc(q.GetAddDisks(), func(d *berthv1.VMDisk) bool { return d.GetName() == vmkind.RootDisk }):
 		return problem.New(problem.Invalid, "remove_disks", "the root disk cannot be removed").WithRemedy("delete the VM instead")
 	case slices.Contains(slices.Collect(maps.Values(q.GetGrowDisks())), 0):
 		return problem.New(problem.Invalid, "grow_disks", "a disk needs a size")
@@ -217,7 +218,7 @@ func editDisks(d definition, spec *berthv1.VM, q *berthv1.EditVMRequest) error {
 		} else if d.resolved.Disk(name).GetImplied() {
 			return problem.New(problem.Invalid, "remove_disks", "disk %s is part of the VM's image, and cannot be removed", name)
 		}
-		if spec.Disks = slices.DeleteFunc(spec.Disks, func(disk *berthv1.VMDisk) bool { return disk.GetName() == name }); name == resource.RootDisk {
+		if spec.Disks = slices.DeleteFunc(spec.Disks, func(disk *berthv1.VMDisk) bool { return disk.GetName() == name }); name == vmkind.RootDisk {
 			spec.Image = ""
 		}
 	}

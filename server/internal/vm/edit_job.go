@@ -9,12 +9,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // jobEdit applies an edit to a copy of a VM's job.
@@ -192,7 +193,7 @@ func (e *jobEdit) blockIndex(name string) int {
 func (e *jobEdit) removeDisks() error {
 	for _, name := range e.q.GetRemoveDisks() {
 		at := e.blockIndex(name)
-		if name == resource.RootDisk {
+		if name == vmkind.RootDisk {
 			return problem.New(problem.Unsupported, "remove_disks", "only the job's file can replace the root disk")
 		} else if at < 0 {
 			return errNoDisk("remove_disks", name)

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
 )
 
 // changeGrace is how long a VM may take to be created, started, stopped or updated. Its job reports faults meanwhile.
@@ -20,7 +20,7 @@ const (
 )
 
 func (s *service) health(_ context.Context, r *feature.Report) {
-	r.Unready(resource.VM.About(), func(res *berthv1.Resource, p *feature.Problem) {
+	r.Unready(vmkind.VM.About(), func(res *berthv1.Resource, p *feature.Problem) {
 		p.NextStep = feature.Command("vm status", p.Namespace, p.Name)
 		switch text(res.GetStatus().GetDetails(), "state") {
 		case berthv1.VMFailed:

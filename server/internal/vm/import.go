@@ -8,12 +8,14 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // An import is an ordinary VM whose volumes stay in creation until a client has uploaded them (docs/adr/0080).
@@ -26,7 +28,7 @@ func (s *service) ImportVM(ctx context.Context, q *berthv1.ImportVMRequest) (*be
 	if err := checkImport(q); err != nil {
 		return nil, err
 	}
-	if d := load(view.Resource(resource.VM.Ref(c.namespace, c.name))); d.importing(view) {
+	if d := load(view.Resource(vmkind.VM.Ref(c.namespace, c.name))); d.importing(view) {
 		if d.resolved.GetOrigin().GetFingerprint() != q.GetOrigin().GetFingerprint() {
 			return nil, problem.New(problem.Conflict, "name", "the unfinished import of VM %q has other settings or another source, or its source has changed", c.name).
 				WithRemedy("choose another name, or discard it with: %s %s", problem.Command("berth vm delete"), c.name)
@@ -51,7 +53,7 @@ func (s *service) ImportVM(ctx context.Context, q *berthv1.ImportVMRequest) (*be
 		return nil, err
 	}
 	written, err := s.Core.SetResource(context.WithValue(ctx, seedKey{}, seed), &berthv1.SetResourceRequest{
-		Kind: resource.VM.Name, Namespace: c.namespace, Name: c.name, Spec: resource.Encode(seed.spec), Check: true, DryRun: q.GetDryRun(),
+		Kind: vmkind.VM.Name, Namespace: c.namespace, Name: c.name, Spec: resource.Encode(seed.spec), Check: true, DryRun: q.GetDryRun(),
 	})
 	if err != nil {
 		return nil, err
@@ -76,8 +78,8 @@ func checkImport(q *berthv1.ImportVMRequest) error {
 		return problem.New(problem.Invalid, "origin", "the origin needs a fingerprint, and each of its fields has at most %d bytes", maxOriginBytes)
 	case !slices.Contains([]string{"", "amd64", "arm64"}, q.GetArch()):
 		return problem.New(problem.Invalid, "arch", "unsupported architecture %.40q", q.GetArch()).WithRemedy("use amd64 or arm64")
-	case spec.Disk(resource.RootDisk) == nil || spec.GetImage() != "" || slices.ContainsFunc(spec.GetDisks(), hasOtherContent):
-		return problem.New(problem.Invalid, "spec.disks", "an imported VM needs a disk %q, and each disk needs a size and no other content", resource.RootDisk)
+	case spec.Disk(vmkind.RootDisk) == nil || spec.GetImage() != "" || slices.ContainsFunc(spec.GetDisks(), hasOtherContent):
+		return problem.New(problem.Invalid, "spec.disks", "an imported VM needs a disk %q, and each disk needs a size and no other content", vmkind.RootDisk)
 	case spec.GetCpus() == 0 || spec.GetMemoryMib() == 0 || spec.GetSize() != "":
 		return problem.New(problem.Invalid, "spec.size", "an imported VM needs cpus and memory instead of a size")
 	case len(spec.GetSshKeys()) > 0 || spec.GetUser()+spec.GetUserData() != "":
@@ -91,7 +93,7 @@ func checkImport(q *berthv1.ImportVMRequest) error {
 // importSeed returns the definition of an imported VM, without a resource. It has no cloud-init seed, which would
 // reconfigure the guest.
 func importSeed(view *state.View, namespace string, q *berthv1.ImportVMRequest) definition {
-	spec, defaults := proto.CloneOf(q.GetSpec()), resource.DefaultsOf(view.Resource, namespace)
+	spec, defaults := proto.CloneOf(q.GetSpec()), workloadkind.DefaultsOf(view.Resource, namespace)
 	resolved := &berthv1.VMResolved{
 		Id: uuid.NewString(), Origin: q.GetOrigin(), Arch: q.GetArch(), Installed: true, CreatedStopped: q.GetStopped(), Isolated: q.GetRehearsal(),
 	}
@@ -104,7 +106,7 @@ func importSeed(view *state.View, namespace string, q *berthv1.ImportVMRequest) 
 		}
 	}
 	for _, d := range spec.GetDisks() {
-		pool := cmp.Or(d.GetPool(), spec.Disk(resource.RootDisk).GetPool(), volumerules.LocalPool)
+		pool := cmp.Or(d.GetPool(), spec.Disk(vmkind.RootDisk).GetPool(), volumerules.LocalPool)
 		volume := &berthv1.VolumeSpec{Pool: pool, SizeMib: d.GetSizeMib(), Content: volumerules.Disk, Encrypted: d.GetEncrypted(), Follow: true}
 		resolved.Disks = append(resolved.Disks, &berthv1.VMOwnedDisk{Name: d.GetName(), Volume: volume, Upload: true})
 	}

@@ -5,13 +5,13 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/disksum"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/vm/disksum"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler/topology"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
-	"github.com/berthd/berth/topology"
 )
 
 // checkOnlyRehearsals refuses a network on which a rehearsal would reach real workloads.
@@ -21,7 +21,7 @@ func checkOnlyRehearsals(view *state.View, namespace, network string) error {
 			WithRemedy("map the NIC to a network that has only rehearsals, or leave it unmapped")
 	}
 	rehearsals := map[string]bool{}
-	for r := range view.Resources(resource.VM.Name, namespace) { // one that is importing has no job yet
+	for r := range view.Resources(vmkind.VM.Name, namespace) { // one that is importing has no job yet
 		d := load(r)
 		rehearsals[r.GetName()] = d.resolved.GetIsolated()
 		if !d.resolved.GetIsolated() && slices.ContainsFunc(d.networks(), func(n *berthv1.VMNetwork) bool { return n.GetName() == network }) {
@@ -71,8 +71,8 @@ func checkFree(view *state.View, namespace string, n *berthv1.VMNetwork) error {
 			WithRemedy("free the address, or choose another network")
 	}
 	addresses := attachmentOf(n).FixedAddresses()
-	for r := range view.Resources(resource.VM.Name, namespace) { // one that is importing has no job yet
-		for _, other := range resource.VM.Spec(r).GetNetworks() {
+	for r := range view.Resources(vmkind.VM.Name, namespace) { // one that is importing has no job yet
+		for _, other := range vmkind.VM.Spec(r).GetNetworks() {
 			if other.GetName() != n.GetName() {
 				continue
 			}

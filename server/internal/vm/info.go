@@ -8,12 +8,13 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/jobspec"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/workload/owned"
-	"github.com/berthd/berth/server/state"
 )
 
 // A list reads specs and configs in their stored JSON form, because decoding them would dominate its cost.
@@ -63,7 +64,7 @@ func (x *reader) ofResource(r *berthv1.Resource) *berthv1.VMInfo {
 	i.group = i.job.GetGroups()[0]
 	i.task = i.group.GetTasks()[0]
 	info := x.describe(i, job != nil)
-	info.Kind, info.Owner, info.CreateTime = resource.VM.Name, text(resolved, "creator"), r.GetCreateTime()
+	info.Kind, info.Owner, info.CreateTime = vmkind.VM.Name, text(resolved, "creator"), r.GetCreateTime()
 	info.Image, info.Power = text(spec, "image"), text(spec, "power")
 	if o := block(resolved, "origin"); o != nil {
 		info.Origin = &berthv1.VMOrigin{Format: text(o, "format"), Location: text(o, "location"), Fingerprint: text(o, "fingerprint")}
@@ -71,7 +72,7 @@ func (x *reader) ofResource(r *berthv1.Resource) *berthv1.VMInfo {
 	if number(spec, "cpus")+number(spec, "memory_mib")+number(spec, "gpus") == 0 {
 		info.Size = text(resolved, "size_name")
 	}
-	if floating := owned.Resource(x.view, r, resource.FloatingIP, floatingName(r)); floating != nil {
+	if floating := owned.Resource(x.view, r, networkkind.FloatingIP, floatingName(r)); floating != nil {
 		info.PublicAddress = text(floating.GetStatus().GetDetails(), "address")
 	} else {
 		info.PublicAddress = x.publicAddress(info)
@@ -271,8 +272,8 @@ func (i instance) volumeOf(label string) (name string, perInstance *berthv1.Volu
 func (x *reader) disks(i instance) (all []*berthv1.VMDiskInfo) {
 	config, namespace := i.task.GetConfig(), i.job.GetNamespace()
 	disks := blocks(config, "disks")
-	if text(config, "image") != "" && !slices.ContainsFunc(disks, func(d *structpb.Struct) bool { return text(d, "name") == resource.RootDisk }) {
-		disks = slices.Insert(disks, 0, &structpb.Struct{Fields: map[string]*structpb.Value{"name": structpb.NewStringValue(resource.RootDisk)}})
+	if text(config, "image") != "" && !slices.ContainsFunc(disks, func(d *structpb.Struct) bool { return text(d, "name") == vmkind.RootDisk }) {
+		disks = slices.Insert(disks, 0, &structpb.Struct{Fields: map[string]*structpb.Value{"name": structpb.NewStringValue(vmkind.RootDisk)}})
 	}
 	for _, d := range disks {
 		disk := &berthv1.VMDiskInfo{Name: text(d, "name"), Bus: cmp.Or(text(d, "bus"), "virtio"), ReadOnly: d.GetFields()["read_only"].GetBoolValue()}
@@ -282,7 +283,7 @@ func (x *reader) disks(i instance) (all []*berthv1.VMDiskInfo) {
 			disk.Attached = v != nil && v.GetState().GetVm() == ""
 		} else {
 			image := text(d, "image")
-			if disk.GetName() == resource.RootDisk {
+			if disk.GetName() == vmkind.RootDisk {
 				image = i.task.BootImage()
 			}
 			disk.SizeMib = cmp.Or(number(d, "size_mib"), toMiB(x.view.ResolveImage(namespace, image).GetVirtualSize()))
@@ -335,7 +336,7 @@ func (x *reader) publicAddress(info *berthv1.VMInfo) string {
 	targets := x.floating[info.GetNamespace()]
 	if targets == nil {
 		targets = map[string]string{}
-		for r := range x.view.Resources(resource.FloatingIP.Name, info.GetNamespace()) {
+		for r := range x.view.Resources(networkkind.FloatingIP.Name, info.GetNamespace()) {
 			if target := text(r.GetSpec(), "target"); strings.HasSuffix(target, "]") {
 				targets[target] = text(r.GetStatus().GetDetails(), "address")
 			} else {

@@ -9,11 +9,11 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // instance is a VM of a job.
@@ -157,7 +157,7 @@ func (d definition) alloc(view *state.View) *berthv1.Alloc {
 // find returns the resource with a name, or else the VM of a job.
 func find(view *state.View, namespace, name string) (*berthv1.Resource, instance, error) {
 	short := strings.TrimSuffix(name, instanceName("", groupName, "0"))
-	if r := view.Resource(resource.VM.Ref(namespace, short)); r != nil {
+	if r := view.Resource(vmkind.VM.Ref(namespace, short)); r != nil {
 		return r, instance{}, nil
 	}
 	// The names of jobs and groups may contain dots.

@@ -9,11 +9,12 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/network/tenantnet"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/workload/owned"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -57,7 +58,7 @@ func (d definition) startsStopped() bool {
 
 // sizeNamed returns an operator's size or a built-in one, or nil.
 func sizeNamed(view *state.View, name string) *berthv1.VMSize {
-	return cmp.Or(resource.VMSize.Spec(view.Resource(resource.VMSize.Ref("", name))), resource.BuiltinVMSizes[name])
+	return cmp.Or(vmkind.VMSize.Spec(view.Resource(vmkind.VMSize.Ref("", name))), vmkind.BuiltinVMSizes[name])
 }
 
 // resources returns the VM's size with the spec's own values.
@@ -208,7 +209,7 @@ func (d definition) qemuDisks() (disks []*berthv1.QemuDisk) {
 			})
 		}
 	}
-	add(resource.RootDisk, d.resolved.GetBus())
+	add(vmkind.RootDisk, d.resolved.GetBus())
 	for _, disk := range d.resolved.GetDisks() {
 		if disk.GetImplied() {
 			add(disk.GetName(), disks[0].GetBus())

@@ -8,11 +8,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
-	"github.com/berthd/berth/server/state"
 )
 
 // topics are the tables that a VMInfo derives from.
@@ -62,7 +62,7 @@ func (s *service) ListVMs(ctx context.Context, q *berthv1.ListVMsRequest) (*bert
 // inNamespace iterates over the VMs whose names have a prefix, from start to the end of its namespace.
 func (x *reader) inNamespace(start position, prefix string) iter.Seq2[position, *berthv1.VMInfo] {
 	return func(yield func(position, *berthv1.VMInfo) bool) {
-		resources := slices.Collect(x.view.ResourcesFrom(resource.VM.Ref(start.namespace, start.job), false))
+		resources := slices.Collect(x.view.ResourcesFrom(vmkind.VM.Ref(start.namespace, start.job), false))
 		// flush yields the resources that precede a job, or all that remain if job is nil.
 		flush := func(job *berthv1.Job) bool {
 			for ; len(resources) > 0 && (job == nil || resources[0].GetName() <= job.GetName()); resources = resources[1:] {
@@ -105,11 +105,11 @@ func (s *service) GetVM(ctx context.Context, q *berthv1.GetVMRequest) (*berthv1.
 
 func (s *service) ListVMSizes(context.Context, *berthv1.ListVMSizesRequest) (*berthv1.ListVMSizesResponse, error) {
 	sizes := map[string]*berthv1.NamedVMSize{}
-	for name, size := range resource.BuiltinVMSizes {
+	for name, size := range vmkind.BuiltinVMSizes {
 		sizes[name] = &berthv1.NamedVMSize{Name: name, Size: size, Builtin: true}
 	}
-	for r := range s.Store.View().Resources(resource.VMSize.Name, "") {
-		sizes[r.GetName()] = &berthv1.NamedVMSize{Name: r.GetName(), Size: resource.VMSize.Spec(r)}
+	for r := range s.Store.View().Resources(vmkind.VMSize.Name, "") {
+		sizes[r.GetName()] = &berthv1.NamedVMSize{Name: r.GetName(), Size: vmkind.VMSize.Spec(r)}
 	}
 	return &berthv1.ListVMSizesResponse{Sizes: slices.SortedFunc(maps.Values(sizes), func(a, b *berthv1.NamedVMSize) int {
 		x, y := a.GetSize(), b.GetSize()

@@ -8,13 +8,17 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/storage/storagekind"
+	"github.com/berthd/berth/internal/traffic/traffickind"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // Replicas moves VMs between sites (docs/adr/0068). A VM's resource exists only at its primary site.
@@ -23,7 +27,7 @@ type Replicas struct{ *feature.Host }
 // Capture returns a VM's definition with the names of the volumes that it writes, and the operation that pauses it.
 // The operation is nil if the VM has no allocation.
 func (Replicas) Capture(view *state.View, namespace, name string) (*berthv1.ReplicationRound, *berthv1.VMOperation, error) {
-	r := view.Resource(resource.VM.Ref(namespace, name))
+	r := view.Resource(vmkind.VM.Ref(namespace, name))
 	if r == nil || r.GetDeleteTime() != nil {
 		return nil, nil, problem.New(problem.NotFound, "vm", "there is no VM %q of the kind vm", name)
 	}
@@ -53,7 +57,7 @@ func (Replicas) Capture(view *state.View, namespace, name string) (*berthv1.Repl
 // originOf returns the VM in a round, without its volumes.
 func originOf(namespace, name string, round *berthv1.ReplicationRound) *origin {
 	return &origin{volumes: map[string]*berthv1.VolumeSpec{}, resource: &berthv1.Resource{
-		Kind: resource.VM.Name, Namespace: namespace, Name: name, Spec: resource.Encode(round.GetVm()), Resolved: resource.Encode(round.GetResolved()),
+		Kind: vmkind.VM.Name, Namespace: namespace, Name: name, Spec: resource.Encode(round.GetVm()), Resolved: resource.Encode(round.GetResolved()),
 		Status: &berthv1.ResourceStatus{Details: resource.Encode(&berthv1.VMStatus{Addresses: round.GetAddresses()})},
 	}}
 }
@@ -61,7 +65,7 @@ func originOf(namespace, name string, round *berthv1.ReplicationRound) *origin {
 // Revive creates the VM of a round on its own volumes, as the caller. It succeeds if that VM exists.
 func (x Replicas) Revive(ctx context.Context, namespace, name string, round *berthv1.ReplicationRound, dryRun bool) (warnings []string, _ error) {
 	view, c := x.Store.View(), creation{service: &service{Host: x.Host}, namespace: namespace, name: name, stopped: round.GetResolved().GetCreatedStopped()}
-	if r := view.Resource(resource.VM.Ref(namespace, name)); r != nil && resource.VMResolved(r).GetId() == round.GetResolved().GetId() {
+	if r := view.Resource(vmkind.VM.Ref(namespace, name)); r != nil && vmkind.VMResolved(r).GetId() == round.GetResolved().GetId() {
 		if r.GetDeleteTime() != nil {
 			return nil, problem.New(problem.Conflict, "name", "VM %q is still stopping", name).WithRemedy("try again when it has stopped")
 		}
@@ -91,7 +95,7 @@ func (x Replicas) Revive(ctx context.Context, namespace, name string, round *ber
 	dropBackup := func(reason string) {
 		seed.spec.Backup, seed.resolved.DefaultBackup, warnings = nil, nil, append(warnings, "the VM has no backups here: "+reason)
 	}
-	if policy != nil && view.Resource(resource.BackupTarget.Ref("", policy.GetTarget())) == nil {
+	if policy != nil && view.Resource(storagekind.BackupTarget.Ref("", policy.GetTarget())) == nil {
 		dropBackup("backup target " + policy.GetTarget() + " does not exist")
 	}
 	more, err := c.writeWithAddress(ctx, seed, dryRun)
@@ -106,14 +110,14 @@ func (x Replicas) Revive(ctx context.Context, namespace, name string, round *ber
 func (c creation) writeWithAddress(ctx context.Context, seed definition, dryRun bool) (warnings []string, err error) {
 	write := func() error {
 		resp, err := c.Core.SetResource(context.WithValue(ctx, seedKey{}, seed), &berthv1.SetResourceRequest{
-			Kind: resource.VM.Name, Namespace: c.namespace, Name: c.name, Spec: resource.Encode(seed.spec), Check: true, DryRun: dryRun,
+			Kind: vmkind.VM.Name, Namespace: c.namespace, Name: c.name, Spec: resource.Encode(seed.spec), Check: true, DryRun: dryRun,
 		})
 		warnings = append(warnings, resp.GetWarnings()...)
 		return err
 	}
 	spec := seed.spec
 	unfit := func() bool {
-		missing := spec.GetExternalNetwork() != "" && c.Store.View().Resource(resource.ExternalNetwork.Ref("", spec.GetExternalNetwork())) == nil
+		missing := spec.GetExternalNetwork() != "" && c.Store.View().Resource(networkkind.ExternalNetwork.Ref("", spec.GetExternalNetwork())) == nil
 		return err != nil && (missing || problem.From(err).Field == "public_ip" && !problem.Is(err, problem.Denied))
 	}
 	if err = write(); unfit() && spec.GetPublicAddress()+spec.GetExternalNetwork() != "" {
@@ -157,14 +161,14 @@ func (x Replicas) Rehearse(ctx context.Context, namespace, name string, round *b
 }
 
 func checkIsolated(view *state.View, namespace, name string) error {
-	r := view.Resource(resource.Network.Ref(namespace, name))
+	r := view.Resource(networkkind.Network.Ref(namespace, name))
 	if r == nil {
 		return problem.New(problem.NotFound, "network", "network %.80q not found", name).WithRemedy("declare a network without a gateway")
 	}
-	spec := resource.Network.Spec(r)
+	spec := networkkind.Network.Spec(r)
 	routed := spec.GetGateway() != "" || spec.GetPhysical() != nil
 	for user := range view.ResourceUsers(r.Ref()) {
-		routed = routed || slices.Contains([]string{resource.Router.Name, resource.VPN.Name, resource.PeerGateway.Name}, user.GetKind())
+		routed = routed || slices.Contains([]string{networkkind.Router.Name, networkkind.VPN.Name, traffickind.PeerGateway.Name}, user.GetKind())
 	}
 	if routed {
 		return problem.New(problem.Conflict, "network", "network %q is not isolated", name).WithRemedy("use a network without a gateway, a router or a physical network")
@@ -175,7 +179,7 @@ func checkIsolated(view *state.View, namespace, name string) error {
 // Remove deletes a VM whose volumes have become standby copies, even a protected one. It returns
 // controllers.Waiting until the VM has stopped.
 func (x Replicas) Remove(ctx context.Context, namespace, name, id string) error {
-	r := x.Store.View().Resource(resource.VM.Ref(namespace, name))
+	r := x.Store.View().Resource(vmkind.VM.Ref(namespace, name))
 	d := load(r)
 	if r == nil || d.resolved.GetId() != id {
 		return nil
@@ -199,7 +203,7 @@ func (s *service) admitDeletion(_ context.Context, r *berthv1.Resource) error {
 	view := s.Store.View()
 	for _, v := range load(r).ownedVolumes(view) {
 		// The volumes go to the recycle bin once a deleted replication has released them.
-		if name := v.GetState().GetReplication(); name != "" && view.Resource(resource.Replication.Ref(r.GetNamespace(), name)).GetDeleteTime() == nil {
+		if name := v.GetState().GetReplication(); name != "" && view.Resource(storagekind.Replication.Ref(r.GetNamespace(), name)).GetDeleteTime() == nil {
 			return problem.New(problem.Conflict, "name", "VM %q is replicated to another site", r.GetName()).
 				WithRemedy("delete its copy first, with %s replication %s", problem.Command("berth delete"), name)
 		}

@@ -9,12 +9,16 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/identity"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/security/identity"
+	"github.com/berthd/berth/internal/traffic/traffickind"
+	"github.com/berthd/berth/internal/vm/vmkind"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
-	"github.com/berthd/berth/server/internal/resourcerules"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/resourcerules"
 )
 
 const (
@@ -58,7 +62,7 @@ func (s *service) resolve(ctx context.Context, w *feature.Write) (definition, er
 }
 
 func newResolver(w *feature.Write, old definition) resolver {
-	return resolver{Write: w, definition: definition{w.Next, resource.VM.Spec(w.Next), proto.CloneOf(old.resolved)}, old: old}
+	return resolver{Write: w, definition: definition{w.Next, vmkind.VM.Spec(w.Next), proto.CloneOf(old.resolved)}, old: old}
 }
 
 func (x resolver) run() (definition, error) {
@@ -126,7 +130,7 @@ func (x resolver) media() error {
 
 // guest sets the values that are fixed when the VM is created.
 func (x resolver) guest() error {
-	spec, old, root := x.spec, x.old.spec, x.spec.Disk(resource.RootDisk)
+	spec, old, root := x.spec, x.old.spec, x.spec.Disk(vmkind.RootDisk)
 	if !x.isNew() {
 		if !slices.Equal(spec.GetSshKeys(), old.GetSshKeys()) || spec.GetUser() != old.GetUser() || spec.GetUserData() != old.GetUserData() {
 			x.Warn("ssh_keys, user and user_data apply only at a VM's first boot, so the guest does not change")
@@ -153,11 +157,11 @@ func (x resolver) guest() error {
 	}
 	var keys []string
 	for _, name := range spec.GetSshKeys() {
-		key, err := x.reference(resource.SSHKey.Ref(x.r.GetNamespace(), name))
+		key, err := x.reference(vmkind.SSHKey.Ref(x.r.GetNamespace(), name))
 		if err != nil {
 			return err
 		}
-		keys = append(keys, literal(strings.TrimSpace(resource.SSHKey.Spec(key).GetPublicKey())))
+		keys = append(keys, literal(strings.TrimSpace(vmkind.SSHKey.Spec(key).GetPublicKey())))
 	}
 	init := &berthv1.QemuCloudInit{Hostname: x.r.GetName(), UserData: literal(spec.GetUserData()), SshKeys: keys}
 	if spec.GetUser() != "" {
@@ -188,10 +192,10 @@ func (x resolver) size() error {
 	if t := x.template(); t != nil && x.spec.GetSize() == "" {
 		x.resolved.Size = &berthv1.VMSize{Cpus: t.GetCpus(), ReservedCpuMilli: t.GetReservedCpuMilli(), MemoryMib: t.GetMemoryMib()}
 	} else if x.isNew() || x.spec.GetSize() != x.old.spec.GetSize() {
-		if _, err := x.reference(resource.VMSize.Ref("", name)); err != nil && resource.BuiltinVMSizes[name] == nil {
+		if _, err := x.reference(vmkind.VMSize.Ref("", name)); err != nil && vmkind.BuiltinVMSizes[name] == nil {
 			return err
 		}
-		x.resolved.SizeName, x.resolved.Size = name, cmp.Or(sizeNamed(x.View, name), resource.BuiltinVMSizes["tiny"]) // or a stand-in for a planned one
+		x.resolved.SizeName, x.resolved.Size = name, cmp.Or(sizeNamed(x.View, name), vmkind.BuiltinVMSizes["tiny"]) // or a stand-in for a planned one
 	}
 	if x.spec.GetGpuModel() != "" && x.resources().GetGpus() == 0 {
 		return problem.New(problem.Invalid, "gpu_model", "gpu_model has no effect without gpus")
@@ -203,7 +207,7 @@ func (x resolver) backup() error {
 	if x.spec.GetBackup() != nil {
 		x.resolved.DefaultBackup = nil
 	} else if x.isNew() {
-		x.resolved.DefaultBackup = resource.DefaultsOf(x.View.Resource, x.r.GetNamespace()).GetBackup()
+		x.resolved.DefaultBackup = workloadkind.DefaultsOf(x.View.Resource, x.r.GetNamespace()).GetBackup()
 	}
 	return nil
 }
@@ -212,9 +216,9 @@ func (x resolver) network() error {
 	namespace := x.r.GetNamespace()
 	if len(x.spec.GetNetworks())+len(x.spec.GetNats()) > 0 {
 		x.resolved.DefaultNetwork, x.resolved.DefaultSecurityGroups = "", nil
-	} else if d := resource.DefaultsOf(x.View.Resource, namespace); x.isNew() && d.GetNetwork() != "" {
+	} else if d := workloadkind.DefaultsOf(x.View.Resource, namespace); x.isNew() && d.GetNetwork() != "" {
 		x.resolved.DefaultNetwork, x.resolved.DefaultSecurityGroups = d.GetNetwork(), d.GetSecurityGroups()
-	} else if ref := resource.Network.Ref(namespace, resource.DefaultVMNetwork); x.isNew() && (x.View.Resource(ref) != nil || x.IsPlanned(ref)) {
+	} else if ref := networkkind.Network.Ref(namespace, vmkind.DefaultVMNetwork); x.isNew() && (x.View.Resource(ref) != nil || x.IsPlanned(ref)) {
 		x.resolved.DefaultNetwork = ref.GetName()
 	}
 	networks := x.networks()
@@ -224,11 +228,11 @@ func (x resolver) network() error {
 		return nil
 	case len(networks) == 0:
 		return problem.New(problem.Invalid, "public_ip", "a public IP needs a tenant network, and the VM has none").
-			WithRemedy("declare a network with a gateway for berth apply (%s), and connect the VM to it; a new VM joins the network %q", networksPage, resource.DefaultVMNetwork)
+			WithRemedy("declare a network with a gateway for berth apply (%s), and connect the VM to it; a new VM joins the network %q", networksPage, vmkind.DefaultVMNetwork)
 	}
-	first := x.View.Resource(resource.Network.Ref(namespace, networks[0].GetName()))
+	first := x.View.Resource(networkkind.Network.Ref(namespace, networks[0].GetName()))
 	if x.resolved.ExternalNetwork = x.spec.GetExternalNetwork(); x.resolved.GetExternalNetwork() == "" && first != nil {
-		x.resolved.ExternalNetwork = resource.ExternalNetworkOf(x.View, first)
+		x.resolved.ExternalNetwork = traffickind.ExternalNetworkOf(x.View, first)
 	}
 	if x.resolved.GetExternalNetwork() == "" && len(x.Planned) == 0 {
 		return problem.New(problem.Conflict, "public_ip", "network %q has no gateway", networks[0].GetName()).

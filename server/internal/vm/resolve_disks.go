@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
@@ -24,7 +24,7 @@ const stateDisk = "_state"
 // disks lists the volumes that the VM owns, the root disk's first.
 func (x resolver) disks() error {
 	x.resolved.Disks = nil
-	root := cmp.Or(x.spec.Disk(resource.RootDisk), &berthv1.VMDisk{Name: resource.RootDisk})
+	root := cmp.Or(x.spec.Disk(vmkind.RootDisk), &berthv1.VMDisk{Name: vmkind.RootDisk})
 	if err := x.disk(root, x.spec.GetImage(), false); err != nil {
 		return err
 	}
@@ -38,7 +38,7 @@ func (x resolver) disks() error {
 			}
 		}
 	}
-	volume := cmp.Or(x.resolved.Disk(resource.RootDisk).GetVolume(), volumerules.Find(x.View, x.r.GetNamespace(), root.GetVolume()).GetSpec())
+	volume := cmp.Or(x.resolved.Disk(vmkind.RootDisk).GetVolume(), volumerules.Find(x.View, x.r.GetNamespace(), root.GetVolume()).GetSpec())
 	pool, previous := cmp.Or(volume.GetPool(), volumerules.LocalPool), x.old.resolved.Disk(stateDisk)
 	needed := x.tpm() || cmp.Or(x.firmware(), "bios") != "bios" || x.resolved.GetArch() == "arm64"
 	state := cmp.Or(proto.CloneOf(previous.GetVolume()), &berthv1.VolumeSpec{Content: volumerules.Disk, SizeMib: berthv1.StateVolumeMiB, Encrypted: volume.GetEncrypted(), Follow: true})
@@ -69,7 +69,7 @@ func (x resolver) impliedDisks() error {
 		if previous := x.old.resolved.Disk(e.GetName()); previous != nil {
 			d.Encrypted = d.GetEncrypted() || previous.GetVolume().GetEncrypted()
 		} else if x.spec.Disk(e.GetName()) == nil {
-			d.Encrypted = x.spec.Disk(resource.RootDisk).GetEncrypted()
+			d.Encrypted = x.spec.Disk(vmkind.RootDisk).GetEncrypted()
 		}
 		if err := x.disk(d, e.GetImage(), true); err != nil {
 			return err
@@ -113,7 +113,7 @@ func aboutDisk(name string, err error) error {
 // newVolume returns the settings and the initial content of a new disk.
 func (x resolver) newVolume(d *berthv1.VMDisk, imageName string) (*berthv1.VolumeSpec, error) {
 	v := &berthv1.VolumeSpec{Pool: d.GetPool(), SizeMib: d.GetSizeMib(), Content: volumerules.Disk, Encrypted: d.GetEncrypted(), Clone: d.GetClone(), Follow: true}
-	isRoot := d.GetName() == resource.RootDisk
+	isRoot := d.GetName() == vmkind.RootDisk
 	switch {
 	case v.GetClone() != "":
 		_, err := volumerules.InheritFromClone(x.View, x.r.GetNamespace(), v)
@@ -144,7 +144,7 @@ func (x resolver) newVolume(d *berthv1.VMDisk, imageName string) (*berthv1.Volum
 	default:
 		return nil, problem.New(problem.Invalid, "size", "a new disk needs a size").WithRemedy(`set size, such as "10GiB", or volume`)
 	}
-	v.Pool = cmp.Or(v.GetPool(), x.resolved.Disk(resource.RootDisk).GetVolume().GetPool(), volumerules.LocalPool)
+	v.Pool = cmp.Or(v.GetPool(), x.resolved.Disk(vmkind.RootDisk).GetVolume().GetPool(), volumerules.LocalPool)
 	return v, nil
 }
 

@@ -10,15 +10,16 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/internal/feature"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // Settings saves a VM's hardware in its snapshots, and restores it in a revert (docs/adr/0058). It implements
@@ -27,7 +28,7 @@ type Settings struct{ *feature.Host }
 
 // definitionOf returns the resource that declares a VM, if there is one.
 func definitionOf(view *state.View, vm *volumerules.VM) (_ definition, ok bool) {
-	d := load(view.Resource(resource.VM.Ref(vm.Alloc.GetNamespace(), vm.Alloc.GetJob())))
+	d := load(view.Resource(vmkind.VM.Ref(vm.Alloc.GetNamespace(), vm.Alloc.GetJob())))
 	return d, d.r != nil && d.r.GetDeleteTime() == nil && taskName(d.resolved.GetId()) == vm.Task.GetName()
 }
 
@@ -197,7 +198,7 @@ func (x reverter) revertDisks(vm *volumerules.VM) {
 
 // remove records that the VM loses a disk.
 func (x reverter) remove(d *berthv1.VMDisk) {
-	if r := x.after.Reverted; d.GetName() != resource.RootDisk {
+	if r := x.after.Reverted; d.GetName() != vmkind.RootDisk {
 		r.RemovedDisks = append(r.RemovedDisks, d.GetName())
 	}
 	if d.GetVolume() != "" {
@@ -252,7 +253,7 @@ func (s Settings) Admit(ctx context.Context, vm *volumerules.VM) (err error) {
 	}
 	if namespace := vm.Alloc.GetNamespace(); rpc.PermissionsOf(ctx).Allows(acl.Submit, namespace) {
 		_, err = s.Core.SetResource(context.WithValue(ctx, returningKey{}, vm.Reverted.Returning), &berthv1.SetResourceRequest{
-			Kind: resource.VM.Name, Namespace: namespace, Name: vm.Alloc.GetJob(), Spec: resource.Encode(vm.Reverted.Spec), DryRun: true,
+			Kind: vmkind.VM.Name, Namespace: namespace, Name: vm.Alloc.GetJob(), Spec: resource.Encode(vm.Reverted.Spec), DryRun: true,
 		})
 	} else {
 		err = problem.New(problem.Denied, "", "the token lacks the capability submit")
@@ -267,7 +268,7 @@ func (s Settings) Admit(ctx context.Context, vm *volumerules.VM) (err error) {
 // Redefine writes the spec of a revert, unless the VM has changed since the revert began. It returns an error
 // only if the write must be repeated.
 func (s Settings) Redefine(ctx context.Context, namespace string, op *berthv1.VMOperation) error {
-	view, ref := s.Store.View(), resource.VM.Ref(namespace, op.GetSnapshot().GetJob())
+	view, ref := s.Store.View(), vmkind.VM.Ref(namespace, op.GetSnapshot().GetJob())
 	stored := view.Resource(ref)
 	if stored.GetSpecRevision() != op.GetSpecRevision() {
 		return nil
@@ -296,13 +297,13 @@ func revertedSpec(view *state.View, stored *berthv1.Resource, encoded []byte) (*
 	if err := proto.Unmarshal(encoded, spec); err != nil {
 		return nil, err
 	}
-	spec.UserData = resource.VM.Spec(stored).GetUserData()
+	spec.UserData = vmkind.VM.Spec(stored).GetUserData()
 	next.Spec = resource.Encode(spec)
 	if _, err := newResolver(&feature.Write{View: view, Stored: stored, Next: next}, load(stored)).run(); err != nil {
 		return nil, err
 	}
-	set := &berthv1.ResourceSpecSet{Spec: next.GetSpec(), Resolved: next.GetResolved(), Finalizers: resource.VM.Controllers, ByTenant: stored.GetByTenant()}
-	refs, err := resource.VM.Check(spec)
+	set := &berthv1.ResourceSpecSet{Spec: next.GetSpec(), Resolved: next.GetResolved(), Finalizers: vmkind.VM.Controllers, ByTenant: stored.GetByTenant()}
+	refs, err := vmkind.VM.Check(spec)
 	for _, r := range refs {
 		set.References = append(set.References, resource.Lookup(r.Kind).About().Ref(stored.GetNamespace(), r.Name))
 	}

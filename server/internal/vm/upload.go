@@ -13,13 +13,13 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/disksum"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/vm/disksum"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/rpc"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // idleTimeout is how long the uploads of a VM may all wait for data. Each holds a process and a lock on its node.
@@ -165,7 +165,7 @@ func (s *service) UploadVMDisk(stream grpc.BidiStreamingServer[berthv1.UploadVMD
 func (s *service) uploadTarget(ctx context.Context, q *berthv1.UploadVMDiskRequest) (*berthv1.Volume, error) {
 	for {
 		view := s.Store.View()
-		d := load(view.Resource(resource.VM.Ref(rpc.NamespaceOf(q), q.GetName())))
+		d := load(view.Resource(vmkind.VM.Ref(rpc.NamespaceOf(q), q.GetName())))
 		switch {
 		case !d.importing(view) || d.resolved.GetId() != q.GetId():
 			return nil, problem.New(problem.NotFound, "name", "VM %.80q is not being imported, or was deleted", q.GetName())

@@ -11,11 +11,11 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // Config holds what the feature needs from the storage and backup features.
@@ -58,11 +58,11 @@ type service struct {
 func Feature(h *feature.Host, c Config) feature.Feature {
 	s := &service{Host: h, Config: c}
 	return feature.Feature{
-		Health: feature.HealthSource{Kinds: []string{resource.VM.Name}, Find: s.health},
+		Health: feature.HealthSource{Kinds: []string{vmkind.VM.Name}, Find: s.health},
 
 		Register:  func(r grpc.ServiceRegistrar) { berthv1.RegisterVMServiceServer(r, s) },
 		Loops:     map[string]func(context.Context){"vms": func(ctx context.Context) { s.controller().Run(ctx) }},
-		Kinds:     map[string]feature.KindRules{resource.VM.Name: {Resolve: s.admit, AdmitDeletion: s.admitDeletion}},
+		Kinds:     map[string]feature.KindRules{vmkind.VM.Name: {Resolve: s.admit, AdmitDeletion: s.admitDeletion}},
 		Admission: []feature.Step{{Phase: feature.Validate, On: feature.OpSubmit | feature.OpRevert, Run: checkForeignJob}},
 	}
 }
@@ -76,7 +76,7 @@ type definition struct {
 
 // load decodes a resource, which may be nil.
 func load(r *berthv1.Resource) definition {
-	return definition{r, resource.VM.Spec(r), resource.VMResolved(r)}
+	return definition{r, vmkind.VM.Spec(r), vmkind.VMResolved(r)}
 }
 
 // stale reports whether the spec has changed since the definition was loaded.

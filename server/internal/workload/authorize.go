@@ -5,9 +5,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/workload/sidecar"
 )
@@ -15,8 +16,8 @@ import (
 // authorizeSidecar requires the capabilities that submitting a sidecar's tasks would need in each of
 // its namespaces. The submitters of jobs need none of them.
 func (a *Service) authorizeSidecar(ctx context.Context, _ *berthv1.ResourceRef, set *berthv1.ResourceSpecSet) error {
-	spec := resource.Sidecar.Spec(&berthv1.Resource{Spec: set.GetSpec()})
-	return a.Core.AuthorizeTasks(ctx, spec.GetNamespaces(), &berthv1.Group{Name: "*", Tasks: sidecar.NewSet(resource.Sidecar.Name, spec.GetTasks(), nil)})
+	spec := workloadkind.Sidecar.Spec(&berthv1.Resource{Spec: set.GetSpec()})
+	return a.Core.AuthorizeTasks(ctx, spec.GetNamespaces(), &berthv1.Group{Name: "*", Tasks: sidecar.NewSet(workloadkind.Sidecar.Name, spec.GetTasks(), nil)})
 }
 
 // authorizeSet removes the new members of an apply_set that the caller may not delete. Otherwise a

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
 )
 
 const (
@@ -24,7 +24,7 @@ const (
 )
 
 func (a *Service) health() feature.HealthSource {
-	return feature.HealthSource{Kinds: []string{resource.Sidecar.Name}, Find: func(_ context.Context, r *feature.Report) {
+	return feature.HealthSource{Kinds: []string{workloadkind.Sidecar.Name}, Find: func(_ context.Context, r *feature.Report) {
 		for job := range r.View.Jobs("", "") {
 			addIdleGPUs(r, job)
 			// A parent reports the latest result of its runs, and the exit code of a session or a Slurm job is for its user.
@@ -33,9 +33,9 @@ func (a *Service) health() feature.HealthSource {
 				addJob(r, job, a.Core.JobHealth(r.View, job))
 			}
 		}
-		r.Unready(resource.Sidecar.About(), func(res *berthv1.Resource, p *feature.Problem) {
+		r.Unready(workloadkind.Sidecar.About(), func(res *berthv1.Resource, p *feature.Problem) {
 			p.Critical, p.NextStep = false, "berth sidecar status "+res.GetName()
-			p.Settling = p.Settling || res.GetStatus().GetObservedGeneration() == res.GetGeneration() && resource.SidecarStatus(res).GetState() == resource.SidecarUpdating
+			p.Settling = p.Settling || res.GetStatus().GetObservedGeneration() == res.GetGeneration() && workloadkind.SidecarStatus(res).GetState() == workloadkind.SidecarUpdating
 		})
 	}}
 }

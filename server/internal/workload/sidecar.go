@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/workload/sidecar"
 )
 

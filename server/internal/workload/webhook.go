@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/internal/security/identity"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/rpc"
 )
 
 // webhookOperations names the operations as AdmissionRequest.operation does.

@@ -7,9 +7,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/security/securitykind"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/workload/autoscale"
 	"github.com/berthd/berth/server/internal/workload/depends"
 	"github.com/berthd/berth/server/internal/workload/idlegpu"
@@ -17,7 +20,6 @@ import (
 	"github.com/berthd/berth/server/internal/workload/share"
 	"github.com/berthd/berth/server/internal/workload/sidecar"
 	"github.com/berthd/berth/server/internal/workload/webhook"
-	"github.com/berthd/berth/server/state"
 )
 
 // Service is the workload feature.
@@ -56,11 +58,11 @@ func (a *Service) Feature() feature.Feature {
 			{Phase: feature.Review, On: feature.OpSubmit | feature.OpRevert | feature.OpLaunch | feature.OpScale, Run: a.callWebhooks},
 		},
 		Kinds: map[string]feature.KindRules{
-			resource.ApplySet.Name: {Authorize: a.authorizeSet},
-			resource.Sidecar.Name:  {Authorize: a.authorizeSidecar},
+			resource.ApplySet.Name:    {Authorize: a.authorizeSet},
+			workloadkind.Sidecar.Name: {Authorize: a.authorizeSidecar},
 
-			resource.ProjectTemplate.Name:  {Authorize: checkBackupSchedule},
-			resource.WorkloadDefaults.Name: {Authorize: checkBackupSchedule},
+			securitykind.ProjectTemplate.Name:  {Authorize: checkBackupSchedule},
+			workloadkind.WorkloadDefaults.Name: {Authorize: checkBackupSchedule},
 		},
 		Metrics: []prometheus.Collector{a.Autoscaler, recurring.Metrics{Store: a.Store}, sidecar.Collector{Store: a.Store}},
 	}

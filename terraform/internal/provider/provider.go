@@ -16,9 +16,9 @@ import (
 	"github.com/hashicorp/terraform-plugin-framework/types"
 
 	"github.com/berthd/berth/client"
-	"github.com/berthd/berth/internal/apply"
-	"github.com/berthd/berth/internal/clienttls"
-	kinds "github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/apply"
+	kinds "github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/clienttls"
 )
 
 type berth struct{}

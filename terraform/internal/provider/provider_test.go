@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/testing/protocmp"
 
-	"github.com/berthd/berth/internal/apply"
-	kinds "github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/apply"
+	kinds "github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"

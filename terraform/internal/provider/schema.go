@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	kinds "github.com/berthd/berth/internal/resource"
+	kinds "github.com/berthd/berth/internal/core/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

@@ -13,10 +13,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/berthd/berth/agent/internal/core/hook"
+	"github.com/berthd/berth/agent/internal/core/inventory"
 	"github.com/berthd/berth/agent/internal/device"
 	"github.com/berthd/berth/agent/internal/device/pcibus"
-	"github.com/berthd/berth/agent/internal/hook"
-	"github.com/berthd/berth/agent/inventory"
 	"github.com/berthd/berth/drivers"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

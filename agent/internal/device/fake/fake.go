@@ -16,7 +16,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/device"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // Every profile has two cells, each with two PCIe root complexes and one PF per root complex.

@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/agent/internal/device"
-	"github.com/berthd/berth/internal/gpuwire"
+	"github.com/berthd/berth/internal/device/gpuwire"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 const kernelDriver = "nvidia"

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/berthd/berth/internal/gpuwire"
+	"github.com/berthd/berth/internal/device/gpuwire"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/agent/internal/device"
-	"github.com/berthd/berth/internal/gpuwire"
+	"github.com/berthd/berth/internal/device/gpuwire"
 	"github.com/berthd/berth/problem"
 )
 

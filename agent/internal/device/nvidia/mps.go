@@ -15,8 +15,8 @@ import (
 	cdi "tags.cncf.io/container-device-interface/specs-go"
 
 	"github.com/berthd/berth/agent/internal/device"
-	"github.com/berthd/berth/internal/gpuwire"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/internal/device/gpuwire"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 const (

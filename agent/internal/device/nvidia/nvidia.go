@@ -15,8 +15,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/agent/internal/device"
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/gpuwire"
+	"github.com/berthd/berth/internal/device/gpuwire"
+	"github.com/berthd/berth/internal/lib/delay"
 )
 
 const (

@@ -10,9 +10,9 @@ import (
 
 	cdi "tags.cncf.io/container-device-interface/specs-go"
 
+	"github.com/berthd/berth/agent/internal/core/hook"
 	"github.com/berthd/berth/agent/internal/device"
 	"github.com/berthd/berth/agent/internal/device/devicetest"
-	"github.com/berthd/berth/agent/internal/hook"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/testkit/nvmltest"
 )

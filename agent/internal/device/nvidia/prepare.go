@@ -14,7 +14,7 @@ import (
 	cdi "tags.cncf.io/container-device-interface/specs-go"
 
 	"github.com/berthd/berth/agent/internal/device"
-	"github.com/berthd/berth/internal/gpuwire"
+	"github.com/berthd/berth/internal/device/gpuwire"
 )
 
 // Prepare implements device.Provider.

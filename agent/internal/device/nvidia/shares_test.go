@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/berthd/berth/agent/internal/core/hook"
 	"github.com/berthd/berth/agent/internal/device/devicetest"
-	"github.com/berthd/berth/agent/internal/hook"
 	"github.com/berthd/berth/drivers"
 )
 

@@ -17,7 +17,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/berthd/berth/agent/internal/device"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

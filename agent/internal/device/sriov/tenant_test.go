@@ -11,12 +11,12 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"github.com/berthd/berth/agent/dns"
 	"github.com/berthd/berth/agent/internal/device/devicetest"
-	"github.com/berthd/berth/agent/internal/hook/network"
+	"github.com/berthd/berth/agent/internal/network"
+	"github.com/berthd/berth/agent/internal/network/dns"
 	"github.com/berthd/berth/agent/internal/network/netns"
 	"github.com/berthd/berth/drivers"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/network/tenantnet"
 	"github.com/berthd/berth/internal/testkit/netnstest"
 	"github.com/berthd/berth/internal/testkit/ovntest"
 	"github.com/berthd/berth/internal/testkit/suite"

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/uplink"
+	"github.com/berthd/berth/internal/network/uplink"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

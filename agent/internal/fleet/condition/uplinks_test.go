@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/uplink"
+	"github.com/berthd/berth/internal/network/uplink"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

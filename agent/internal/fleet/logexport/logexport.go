@@ -14,11 +14,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/agent/access"
-	"github.com/berthd/berth/agent/runner"
-	"github.com/berthd/berth/internal/atomicfile"
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/otlp"
+	"github.com/berthd/berth/agent/internal/core/access"
+	"github.com/berthd/berth/agent/internal/core/runner"
+	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/otlp"
 )
 
 const (

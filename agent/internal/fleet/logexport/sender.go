@@ -13,8 +13,8 @@ import (
 	sdk "go.opentelemetry.io/otel/sdk/log"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/berthd/berth/agent/access"
-	"github.com/berthd/berth/internal/otlp"
+	"github.com/berthd/berth/agent/internal/core/access"
+	"github.com/berthd/berth/internal/lib/otlp"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

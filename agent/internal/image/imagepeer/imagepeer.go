@@ -28,7 +28,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/berthd/berth/drivers"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/drivers"
-	"github.com/berthd/berth/internal/atomicfile"
+	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/problem"
 )
 

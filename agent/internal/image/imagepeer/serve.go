@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/berthd/berth/drivers"
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/security/identity"
 	"github.com/berthd/berth/problem"
 )
 

@@ -13,7 +13,7 @@ import (
 	"io"
 	"net"
 
-	"github.com/berthd/berth/internal/pki/certs"
+	"github.com/berthd/berth/internal/security/pki/certs"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

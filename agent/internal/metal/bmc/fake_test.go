@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"github.com/bougou/go-ipmi/pkg/types"
 	"golang.org/x/time/rate"
 
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/debs"
+	"github.com/berthd/berth/internal/lib/debs"
 	"github.com/berthd/berth/internal/testkit/suite"
 )
 

@@ -16,8 +16,8 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/agent/internal/metal/order"
-	"github.com/berthd/berth/internal/debs"
-	"github.com/berthd/berth/internal/distro"
+	"github.com/berthd/berth/internal/lib/debs"
+	"github.com/berthd/berth/internal/lib/distro"
 	"github.com/berthd/berth/problem"
 )
 

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/berthd/berth/internal/debs"
+	"github.com/berthd/berth/internal/lib/debs"
 )
 
 func debian(t *testing.T) string {

@@ -15,7 +15,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/metal/modules"
 	"github.com/berthd/berth/agent/internal/metal/ramdisk"
-	"github.com/berthd/berth/internal/distro"
+	"github.com/berthd/berth/internal/lib/distro"
 	"github.com/berthd/berth/problem"
 )
 

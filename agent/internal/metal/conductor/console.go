@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 )
 
 const (

@@ -5,8 +5,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/agent/internal/core/inventory"
 	"github.com/berthd/berth/agent/internal/metal/order"
-	"github.com/berthd/berth/agent/inventory"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"net/netip"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"time"
 
 	"github.com/berthd/berth/agent/internal/metal/netboot"
 	"github.com/berthd/berth/agent/internal/metal/order"
-	"github.com/berthd/berth/internal/lazyregexp"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -92,7 +92,7 @@ func (o *operation) await(ctx context.Context, check func(bootState) (done bool,
 		case <-tick.C:
 			if offset := o.conn.console.offset(); offset != scanned {
 				scanned = offset
-				if line := kernelPanic().Find(o.conn.console.since(o.poweredOn)); line != nil {
+				if line := kernelPanic.Find(o.conn.console.since(o.poweredOn)); line != nil {
 					return o.errPanic(strings.TrimSpace(string(line)))
 				}
 			}
@@ -102,7 +102,7 @@ func (o *operation) await(ctx context.Context, check func(bootState) (done bool,
 	}
 }
 
-var kernelPanic = lazyregexp.New(`Kernel panic - [^\r\n]*[\r\n]`)
+var kernelPanic = regexp.MustCompile(`Kernel panic - [^\r\n]*[\r\n]`)
 
 func (o *operation) errPanic(line string) error {
 	remedy := "read the recorded console, and rebuild the ramdisk with a kernel that supports the machine"

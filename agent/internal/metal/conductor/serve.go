@@ -16,8 +16,8 @@ import (
 	"golang.org/x/net/netutil"
 
 	"github.com/berthd/berth/agent/internal/metal/netboot"
-	"github.com/berthd/berth/internal/atomicfile"
-	"github.com/berthd/berth/internal/pki/certs"
+	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/security/pki/certs"
 	"github.com/berthd/berth/problem"
 )
 

@@ -20,7 +20,7 @@ import (
 	"github.com/insomniacslk/dhcp/iana"
 
 	"github.com/berthd/berth/agent/internal/metal/order"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

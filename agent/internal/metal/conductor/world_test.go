@@ -22,7 +22,7 @@ import (
 	"github.com/berthd/berth/agent/internal/metal/bmc"
 	"github.com/berthd/berth/agent/internal/metal/netboot"
 	"github.com/berthd/berth/agent/internal/metal/order"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

@@ -20,7 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/agent/internal/metal/order"
-	"github.com/berthd/berth/diskimage"
+	"github.com/berthd/berth/internal/image/diskimage"
 	"github.com/berthd/berth/problem"
 )
 

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/berthd/berth/internal/atomicfile"
+	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/problem"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/metal/bootdir"
 	"github.com/berthd/berth/agent/internal/metal/order"
-	"github.com/berthd/berth/internal/debs"
+	"github.com/berthd/berth/internal/lib/debs"
 	"github.com/berthd/berth/internal/testkit/suite"
 )
 

@@ -7,11 +7,11 @@ import (
 	"runtime"
 	"strings"
 
+	"github.com/berthd/berth/agent/internal/core/inventory"
 	"github.com/berthd/berth/agent/internal/device/pci"
 	"github.com/berthd/berth/agent/internal/device/pcibus"
 	"github.com/berthd/berth/agent/internal/metal/disk"
 	"github.com/berthd/berth/agent/internal/metal/order"
-	"github.com/berthd/berth/agent/inventory"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

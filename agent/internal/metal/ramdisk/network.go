@@ -14,7 +14,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/berthd/berth/agent/internal/metal/order"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 )
 
 // raiseLinks brings every interface up, so that it reports its link and receives LLDP.

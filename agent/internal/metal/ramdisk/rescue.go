@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/problem"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/metal/disk"
 	"github.com/berthd/berth/agent/internal/metal/order"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/problem"
 )
 

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/internal/engine/ovn"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/network/tenantnet"
 )
 
 // layout is the bridges of a switch.

@@ -15,15 +15,15 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/berthd/berth/agent/internal/resources"
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/daemon"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/agent/internal/core/resources"
 	"github.com/berthd/berth/internal/engine/ovn"
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/startup"
-	"github.com/berthd/berth/internal/tenantnet"
-	"github.com/berthd/berth/internal/uplink"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/lib/daemon"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/startup"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
+	"github.com/berthd/berth/internal/network/uplink"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -92,7 +92,7 @@ func New(cfg Config) *Chassis {
 // Run reconciles the host until ctx is cancelled.
 func (c *Chassis) Run(ctx context.Context) {
 	resources.ForKind[*berthv1.OVN]{
-		Kind: resource.OVN, Name: "chassis",
+		Kind: networkkind.OVN, Name: "chassis",
 		Apply: func(ctx context.Context, r *berthv1.Resource, spec *berthv1.OVN) (time.Duration, error) {
 			c.check(ctx, r, spec)
 			return checkInterval, nil
@@ -100,7 +100,7 @@ func (c *Chassis) Run(ctx context.Context) {
 		Remove: func(ctx context.Context, _ controller.Key) error { return c.remove(ctx) },
 		Existing: func(_ context.Context, add func(controller.Key)) {
 			if _, err := os.Stat(c.cfg.Dir); err == nil {
-				add(controller.Key{Name: resource.OVN.FixedName})
+				add(controller.Key{Name: networkkind.OVN.FixedName})
 			}
 		},
 	}.Controller(c.cfg.Resources, c.cfg.Log).Run(ctx)

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/internal/engine/ovn"
-	"github.com/berthd/berth/internal/uplink"
+	"github.com/berthd/berth/internal/network/uplink"
 )
 
 // indexKey in an uplink's external_ids holds the index of the device that Open vSwitch has opened.

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/engine/ovn"
+	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/internal/testkit/netnstest"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -12,10 +12,10 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/engine/ovn"
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -47,7 +47,7 @@ type desired struct {
 
 // reconcile makes the host match the resource, and publishes the result.
 func (c *Chassis) reconcile(ctx context.Context, r *berthv1.Resource, spec *berthv1.OVN) {
-	d := &desired{spec: spec, status: resource.OVNStatus(r), node: c.cfg.Node(), external: spec.GetExternal() != nil}
+	d := &desired{spec: spec, status: networkkind.OVNStatus(r), node: c.cfg.Node(), external: spec.GetExternal() != nil}
 	d.address = cmp.Or(c.cfg.Address, d.node.GetAddress())
 	c.enabled = cmp.Or(c.enabled, time.Now())
 	attributes := map[string]string{}

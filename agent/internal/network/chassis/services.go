@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/internal/atomicfile"
+	"github.com/berthd/berth/internal/lib/atomicfile"
 )
 
 const (

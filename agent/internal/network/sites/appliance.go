@@ -16,9 +16,9 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/berthd/berth/agent/internal/hook/network"
+	"github.com/berthd/berth/agent/internal/network"
 	"github.com/berthd/berth/agent/internal/network/netns"
-	"github.com/berthd/berth/internal/daemon"
+	"github.com/berthd/berth/internal/lib/daemon"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

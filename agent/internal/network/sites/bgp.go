@@ -14,8 +14,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/berthd/berth/internal/atomicfile"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/network/networkkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -43,7 +44,7 @@ type speaker struct {
 }
 
 func (sp *speaker) check(ctx context.Context, a *appliance, r *berthv1.Resource, s *state) error {
-	spec := resource.BGP.Spec(r)
+	spec := networkkind.BGP.Spec(r)
 	neighbors := neighborsOf(spec, a.layout)
 	if err := sp.configure(ctx, a, spec, neighbors); err != nil {
 		return err

@@ -8,7 +8,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -146,7 +146,7 @@ type filter struct {
 }
 
 func newFilter(spec *berthv1.BGP, layout *berthv1.Appliance) filter {
-	return filter{spec.GetAsn(), slices.Concat(subnetsOf(layout.GetPorts()...), slices.Collect(maps.Keys(onLinkOf(layout))), resource.BGPSubnets(spec))}
+	return filter{spec.GetAsn(), slices.Concat(subnetsOf(layout.GetPorts()...), slices.Collect(maps.Keys(onLinkOf(layout))), networkkind.BGPSubnets(spec))}
 }
 
 func within(p, outer netip.Prefix) bool { return outer.Bits() <= p.Bits() && outer.Contains(p.Addr()) }

@@ -14,9 +14,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/berthd/berth/internal/daemon"
-	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/engine/ovn"
+	"github.com/berthd/berth/internal/lib/daemon"
+	"github.com/berthd/berth/internal/lib/delay"
 )
 
 const (

@@ -4,9 +4,10 @@ import (
 	"context"
 	"slices"
 
-	"github.com/berthd/berth/agent/internal/hook/network"
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/agent/internal/network"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -22,7 +23,7 @@ func (machineResolver) check(_ context.Context, a *appliance, r *berthv1.Resourc
 // machineLayouts returns the appliance of a network. Its node is empty if the network needs none.
 func machineLayouts(r *berthv1.Resource) []*berthv1.Appliance {
 	status := resource.Details(r, &berthv1.TenantNetworkStatus{})
-	subnets := tenantnet.Subnets(resource.Network.Spec(r))
+	subnets := tenantnet.Subnets(networkkind.Network.Spec(r))
 	for _, former := range tenantnet.Subnets(&berthv1.TenantNetwork{Subnets: status.GetFormerSubnets()}) {
 		if !slices.ContainsFunc(subnets, func(s tenantnet.Subnet) bool { return s.DNS == former.DNS }) {
 			subnets = append(subnets, former)
@@ -39,7 +40,7 @@ func machineLayouts(r *berthv1.Resource) []*berthv1.Appliance {
 
 // serveDNS answers at the addresses of the layout's resolvers.
 func (a *appliance) serveDNS(r *berthv1.Resource) error {
-	d := network.ApplianceDNS{Namespace: a.ns, Tenant: r.GetNamespace(), Remote: r.GetKind() == resource.VPN.Name}
+	d := network.ApplianceDNS{Namespace: a.ns, Tenant: r.GetNamespace(), Remote: r.GetKind() == networkkind.VPN.Name}
 	for _, resolver := range a.layout.GetResolvers() {
 		d.Add(resolver)
 	}

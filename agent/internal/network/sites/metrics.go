@@ -3,7 +3,7 @@ package sites
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
 )
 
 var (
@@ -37,9 +37,9 @@ func (m *Manager) Collect(ch chan<- prometheus.Metric) {
 	for n, s := range m.states {
 		up, bytes := tunnelMetric, tunnelBytesMetric
 		switch n.kind {
-		case resource.TrafficMirror.Name: // its status has the state
+		case networkkind.TrafficMirror.Name: // its status has the state
 			continue
-		case resource.BGP.Name:
+		case networkkind.BGP.Name:
 			gauge(announcedMetric, float64(s.announced), n.Name)
 			for _, session := range s.report.GetSessions() {
 				gauge(sessionMetric, one[session.GetUp()], n.Name, session.GetNeighbor())
@@ -47,10 +47,10 @@ func (m *Manager) Collect(ch chan<- prometheus.Metric) {
 				gauge(receivedMetric, float64(session.GetIgnored()), n.Name, session.GetNeighbor(), "ignored")
 			}
 			continue
-		case resource.Network.Name:
+		case networkkind.Network.Name:
 			gauge(resolverMetric, one[s.report.GetUp()], n.Namespace, n.Name)
 			continue
-		case resource.NAT64.Name:
+		case networkkind.NAT64.Name:
 			up, bytes = translatorMetric, translatorBytesMetric
 		}
 		gauge(up, one[s.report.GetUp()], n.Namespace, n.Name)

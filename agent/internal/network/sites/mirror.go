@@ -12,8 +12,9 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/berthd/berth/agent/internal/hook/network"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/agent/internal/network"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -46,7 +47,7 @@ var mirrorDirections = []struct {
 func (a *appliance) mirrorDevice(direction string) string { return "bm" + a.id + direction[:1] }
 
 func (m *mirror) check(ctx context.Context, a *appliance, r *berthv1.Resource, s *state) error {
-	spec, status := resource.TrafficMirror.Spec(r), resource.Details(r, &berthv1.TrafficMirrorStatus{})
+	spec, status := networkkind.TrafficMirror.Spec(r), resource.Details(r, &berthv1.TrafficMirrorStatus{})
 	if err := a.aimAt(spec, status); err != nil {
 		return fmt.Errorf("configuring the path to the target: %w", err)
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -41,7 +41,7 @@ func taygaConfig(spec *berthv1.NAT64, prefix, pool netip.Prefix) string {
 }
 
 func (translator) check(ctx context.Context, a *appliance, r *berthv1.Resource, s *state) error {
-	spec := resource.NAT64.Spec(r)
+	spec := networkkind.NAT64.Spec(r)
 	prefix, errPrefix := netip.ParsePrefix(spec.GetPrefix())
 	pool, errPool := netip.ParsePrefix(spec.GetPool())
 	if err := errors.Join(errPrefix, errPool); err != nil {

@@ -24,14 +24,15 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/agent/internal/hook/network"
-	"github.com/berthd/berth/agent/internal/resources"
-	"github.com/berthd/berth/internal/atomicfile"
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/daemon"
+	"github.com/berthd/berth/agent/internal/core/resources"
+	"github.com/berthd/berth/agent/internal/network"
+	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/engine/ovn"
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/lib/daemon"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -131,19 +132,21 @@ func (m *Manager) appliance(n name) *appliance {
 // Run reconciles the appliances until ctx is cancelled.
 func (m *Manager) Run(ctx context.Context) {
 	var wg sync.WaitGroup
-	wg.Go(func() { runKind(ctx, m, resource.Network, func() engine { return machineResolver{} }, machineLayouts) })
 	wg.Go(func() {
-		runKind(ctx, m, resource.BGP, func() engine { return &speaker{} }, func(r *berthv1.Resource) []*berthv1.Appliance {
+		runKind(ctx, m, networkkind.Network, func() engine { return machineResolver{} }, machineLayouts)
+	})
+	wg.Go(func() {
+		runKind(ctx, m, networkkind.BGP, func() engine { return &speaker{} }, func(r *berthv1.Resource) []*berthv1.Appliance {
 			return resource.Details(r, &berthv1.BGPStatus{}).GetSpeakers()
 		})
 	})
 	wg.Go(func() {
-		runKind(ctx, m, resource.VPN, func() engine { return &tunnel{} }, func(r *berthv1.Resource) []*berthv1.Appliance {
+		runKind(ctx, m, networkkind.VPN, func() engine { return &tunnel{} }, func(r *berthv1.Resource) []*berthv1.Appliance {
 			return []*berthv1.Appliance{resource.Details(r, &berthv1.VPNStatus{}).GetAppliance()}
 		})
 	})
-	wg.Go(func() { runKind(ctx, m, resource.TrafficMirror, func() engine { return &mirror{} }, mirrorLayouts) })
-	runKind(ctx, m, resource.NAT64, func() engine { return translator{} }, func(r *berthv1.Resource) []*berthv1.Appliance {
+	wg.Go(func() { runKind(ctx, m, networkkind.TrafficMirror, func() engine { return &mirror{} }, mirrorLayouts) })
+	runKind(ctx, m, networkkind.NAT64, func() engine { return translator{} }, func(r *berthv1.Resource) []*berthv1.Appliance {
 		return []*berthv1.Appliance{resource.Details(r, &berthv1.NAT64Status{}).GetAppliance()}
 	})
 	wg.Wait()
@@ -257,8 +260,8 @@ func (m *Manager) AddTo(node *berthv1.Node) {
 	maps.DeleteFunc(node.Attributes, func(key, _ string) bool { return strings.HasPrefix(key, tenantnet.AttrSite) })
 	if node.Attributes[tenantnet.AttrDatapath] != "" {
 		for kind, installed := range map[string]bool{
-			resource.BGP.Name: ovn.Path("gobgpd") != "" && ovn.Path("gobgp") != "", resource.VPN.Name: hasStrongSwan(), resource.NAT64.Name: ovn.Path("tayga") != "",
-			resource.Network.Name: true,
+			networkkind.BGP.Name: ovn.Path("gobgpd") != "" && ovn.Path("gobgp") != "", networkkind.VPN.Name: hasStrongSwan(), networkkind.NAT64.Name: ovn.Path("tayga") != "",
+			networkkind.Network.Name: true,
 		} {
 			if installed {
 				node.Attributes[tenantnet.AttrSite+kind] = "true"

@@ -13,9 +13,10 @@ import (
 	"github.com/strongswan/govici/vici"
 	"github.com/vishvananda/netlink"
 
+	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/engine/ovn"
 	"github.com/berthd/berth/internal/engine/strongswan"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -47,7 +48,7 @@ func (t *tunnel) check(ctx context.Context, a *appliance, r *berthv1.Resource, s
 
 func (t *tunnel) connect(ctx context.Context, a *appliance, r *berthv1.Resource, s *state) error {
 	a.reassemble()
-	spec, status := resource.VPN.Spec(r), resource.Details(r, &berthv1.VPNStatus{})
+	spec, status := networkkind.VPN.Spec(r), resource.Details(r, &berthv1.VPNStatus{})
 	if err := t.route(a, spec); err != nil {
 		return err
 	}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/network/tenantnet"
 )
 
 // Some gateways accept only one local and one remote subnet in a child SA. They narrow the child that has

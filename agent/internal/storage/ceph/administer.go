@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -90,11 +90,11 @@ func (c client) configureCluster(ctx context.Context, osds *osdMap, order *berth
 func (o osdEntry) state() string {
 	switch {
 	case o.Up == 1:
-		return resource.DiskUp
+		return storagekind.DiskUp
 	case o.UpFrom == 0:
-		return resource.DiskPending
+		return storagekind.DiskPending
 	}
-	return resource.DiskDown
+	return storagekind.DiskDown
 }
 
 func resize(pool string, copies uint32) string {
@@ -107,7 +107,7 @@ func (c client) ensurePool(ctx context.Context, osds *osdMap, want uint32) (uint
 	switch {
 	case copies == 0 && want > 0:
 		err := c.do(ctx, "osd set-require-min-compat-client mimic", // for clones
-			fmt.Sprint("osd pool create ", resource.CephPool, " ", initialGroups), resize(resource.CephPool, want), "osd pool application enable "+resource.CephPool+" rbd")
+			fmt.Sprint("osd pool create ", storagekind.CephPool, " ", initialGroups), resize(storagekind.CephPool, want), "osd pool application enable "+storagekind.CephPool+" rbd")
 		if err != nil {
 			return 0, err
 		}
@@ -118,14 +118,14 @@ func (c client) ensurePool(ctx context.Context, osds *osdMap, want uint32) (uint
 			return copies, err
 		}
 		if mayGrow(groups, copies) {
-			if err := c.do(ctx, resize(resource.CephPool, copies+1)); err != nil {
+			if err := c.do(ctx, resize(storagekind.CephPool, copies+1)); err != nil {
 				return copies, err
 			}
 			copies++
 		}
 	}
 	for _, p := range osds.Pools {
-		if p.isOwn() && p.Name != resource.CephPool && copies > 0 && p.Size != copies {
+		if p.isOwn() && p.Name != storagekind.CephPool && copies > 0 && p.Size != copies {
 			if err := c.do(ctx, resize(p.Name, copies)); err != nil {
 				return copies, err
 			}
@@ -172,7 +172,7 @@ func (c client) readState(ctx context.Context, report *berthv1.CephReport) error
 	report.Problems, report.Serving, report.Quorum = append(problems, report.GetProblems()...), state.serving(), uint32(len(state.Quorum))
 	report.RawCapacityMib, report.RawUsedMib, report.StoredMib = state.PGMap.Total>>20, state.PGMap.Used>>20, state.PGMap.Stored>>20
 	pools, err := c.usage(ctx)
-	if p, found := pools[resource.CephPool]; found && state.PGMap.Total > 0 { // without a manager, all figures are 0
+	if p, found := pools[storagekind.CephPool]; found && state.PGMap.Total > 0 { // without a manager, all figures are 0
 		// While copies are missing, Ceph assumes that new data will lack them too.
 		free := (state.PGMap.Total - min(state.PGMap.Used, state.PGMap.Total)) / uint64(max(report.GetCopies(), 1))
 		report.Figures = &berthv1.CephFigures{AvailableMib: min(p.Available, free) >> 20, Recovery: state.recovery()}

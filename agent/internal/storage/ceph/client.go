@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/agent/internal/storage"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 )
 
@@ -84,13 +84,13 @@ type poolEntry struct {
 
 // isOwn reports whether Berth, or a daemon that it runs, creates the pool.
 func (p poolEntry) isOwn() bool {
-	return p.Name == resource.CephPool || slices.Contains(managerPools, p.Name) || p.holdsBuckets() || p.holdsFiles()
+	return p.Name == storagekind.CephPool || slices.Contains(managerPools, p.Name) || p.holdsBuckets() || p.holdsFiles()
 }
 
 // copies returns the size of the pool for volumes, or 0 until its creation is complete.
 func (m *osdMap) copies() uint32 {
 	for _, p := range m.Pools {
-		if p.Name == resource.CephPool && p.Applications["rbd"] != nil {
+		if p.Name == storagekind.CephPool && p.Applications["rbd"] != nil {
 			return p.Size
 		}
 	}
@@ -161,7 +161,7 @@ func (c client) checkEmpty(ctx context.Context) error {
 	}
 	for _, list := range [][]string{{"ls"}, {"trash", "ls"}, {"namespace", "ls"}} {
 		var found []any
-		out, err := c.rbd(ctx, append(list, "--pool", resource.CephPool, "--format=json")...)
+		out, err := c.rbd(ctx, append(list, "--pool", storagekind.CephPool, "--format=json")...)
 		if err == nil {
 			err = json.Unmarshal(out, &found)
 		}

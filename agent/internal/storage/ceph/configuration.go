@@ -14,9 +14,9 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/agent/internal/storage"
-	"github.com/berthd/berth/internal/atomicfile"
-	"github.com/berthd/berth/internal/persist"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/storage/persist"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -35,9 +35,9 @@ var modules = []string{"balancer", "crash", "devicehealth", "orchestrator", "pg_
 
 // capabilities has the lines of each entity in a keyring.
 var capabilities = map[string]string{
-	"mon.":                        "caps mon = \"allow *\"\n",
-	adminUser:                     "caps mon = \"allow *\"\ncaps osd = \"allow *\"\ncaps mgr = \"allow *\"\ncaps mds = \"allow *\"\n",
-	"client." + resource.CephUser: "caps mon = \"profile rbd\"\ncaps osd = \"profile rbd pool=" + resource.CephPool + "\"\n",
+	"mon.":                           "caps mon = \"allow *\"\n",
+	adminUser:                        "caps mon = \"allow *\"\ncaps osd = \"allow *\"\ncaps mgr = \"allow *\"\ncaps mds = \"allow *\"\n",
+	"client." + storagekind.CephUser: "caps mon = \"profile rbd\"\ncaps osd = \"profile rbd pool=" + storagekind.CephPool + "\"\n",
 }
 
 // checkHost returns an error if the host cannot run the daemons.

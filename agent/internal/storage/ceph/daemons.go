@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/berthd/berth/agent/internal/storage"
-	"github.com/berthd/berth/internal/daemon"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/daemon"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -103,7 +103,7 @@ func (h *Host) Stop(ctx context.Context) error {
 // stopAll stops the monitor last, because the OSDs need one to announce that they are leaving.
 func (h *Host) stopAll(ctx context.Context) error {
 	var errs []error
-	for _, kind := range slices.Backward(resource.CephDaemons) {
+	for _, kind := range slices.Backward(storagekind.CephDaemons) {
 		all, err := h.processes(kind)
 		errs = append(errs, err, stop(ctx, all...))
 	}

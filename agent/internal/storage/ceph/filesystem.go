@@ -8,15 +8,15 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/agent/internal/storage"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // The pools of the filesystem for shared volumes.
 const (
-	metadataPool = "cephfs." + resource.CephFS + ".meta"
-	filesPool    = resource.CephFilesPool
+	metadataPool = "cephfs." + storagekind.CephFS + ".meta"
+	filesPool    = storagekind.CephFilesPool
 	// metadataGroups is the least number of placement groups that Ceph allows in a metadata pool.
 	metadataGroups = 16
 )
@@ -43,7 +43,7 @@ type mdsEntry struct {
 // describe returns the state of Berth's filesystem, or nil if that does not exist.
 func (m *fsMap) describe() (state *berthv1.CephFilesystem) {
 	for _, fs := range m.Filesystems {
-		if fs.MDSMap.Name != resource.CephFS {
+		if fs.MDSMap.Name != storagekind.CephFS {
 			continue
 		}
 		state = &berthv1.CephFilesystem{}
@@ -71,13 +71,13 @@ func (c client) readFilesystem(ctx context.Context) (_ *berthv1.CephFilesystem, 
 // createFilesystem creates the filesystem last, so that its existence shows that all steps are complete.
 func (c client) createFilesystem(ctx context.Context, copies uint32) error {
 	// The permissions p and s are for quotas and snapshots.
-	_, err := c.ceph(ctx, "auth", "caps", "client."+resource.CephUser, "mon", "profile rbd, allow r fsname="+resource.CephFS,
-		"osd", "profile rbd pool="+resource.CephPool+", allow rw pool="+filesPool, "mds", "allow rwps fsname="+resource.CephFS)
+	_, err := c.ceph(ctx, "auth", "caps", "client."+storagekind.CephUser, "mon", "profile rbd, allow r fsname="+storagekind.CephFS,
+		"osd", "profile rbd pool="+storagekind.CephPool+", allow rw pool="+filesPool, "mds", "allow rwps fsname="+storagekind.CephFS)
 	if err != nil {
 		return err
 	}
 	return c.do(ctx, fmt.Sprintf("osd pool create %s %d --size %d", metadataPool, metadataGroups, copies),
-		fmt.Sprintf("osd pool create %s %d --size %d", filesPool, initialGroups, copies), "fs new "+resource.CephFS+" "+metadataPool+" "+filesPool)
+		fmt.Sprintf("osd pool create %s %d --size %d", filesPool, initialGroups, copies), "fs new "+storagekind.CephFS+" "+metadataPool+" "+filesPool)
 }
 
 // ensureFilesystem adds the filesystem's state to a report. If wanted, it creates a missing one once a metadata

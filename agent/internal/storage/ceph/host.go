@@ -22,8 +22,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/agent/internal/storage/hostdisk"
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/daemon"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/lib/daemon"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

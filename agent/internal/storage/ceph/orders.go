@@ -7,9 +7,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/atomicfile"
-	"github.com/berthd/berth/internal/persist"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/storage/persist"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -44,7 +44,7 @@ func (h *Host) Serve(ctx context.Context, order *berthv1.CephOrder) (*berthv1.Ce
 		err = h.client().checkEmpty(ctx)
 	case order.GetCheckStopOf() != nil:
 		result.Stop, err = h.client().checkStop(ctx, order.GetCheckStopOf(), "osd", "mon", "mds")
-	case slices.Contains(resource.CephDaemons, order.GetRestart()):
+	case slices.Contains(storagekind.CephDaemons, order.GetRestart()):
 		err = h.restart(ctx, m, order.GetRestart())
 	case setsGateway:
 		err = holding(ctx, h.building, func() error { return h.setGateway(ctx, m, order.GetGateway()) })

@@ -16,9 +16,9 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/berthd/berth/agent/internal/storage/hostdisk"
-	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/internal/engine/cephx"
-	"github.com/berthd/berth/internal/persist"
+	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/problem"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 )
 
 const (
@@ -76,8 +76,8 @@ func placementCommands(crush *crushMap, pools []poolEntry, racks map[string]stri
 	}
 	// The rule would drop the copies on a host without a rack, and those that have no rack of their own.
 	names := slices.Compact(slices.Sorted(maps.Values(placed)))
-	begun := slices.ContainsFunc(pools, func(p poolEntry) bool { return p.Name == resource.CephPool && p.Rule == rackID })
-	acrossRacks = len(racks) > 0 && (begun || len(names) >= resource.CephCopies && names[0] != "")
+	begun := slices.ContainsFunc(pools, func(p poolEntry) bool { return p.Name == storagekind.CephPool && p.Rule == rackID })
+	acrossRacks = len(racks) > 0 && (begun || len(names) >= storagekind.CephCopies && names[0] != "")
 	if acrossRacks && rackID < 0 {
 		commands = append(commands, "osd crush rule create-replicated "+rackRule+" default rack")
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/agent/internal/storage"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 )
 
 const smartInterval = time.Hour
@@ -48,13 +48,13 @@ func assess(output []byte) (state, reason string) {
 	}
 	switch {
 	case !*r.Status.Passed:
-		return resource.SmartFailing, "it reports that it is about to fail"
+		return storagekind.SmartFailing, "it reports that it is about to fail"
 	case unreadable || r.NVMe.MediaErrors > 0:
-		return resource.SmartWarning, "it has had unreadable sectors"
+		return storagekind.SmartWarning, "it has had unreadable sectors"
 	case r.NVMe.PercentUsed >= 90:
-		return resource.SmartWarning, fmt.Sprintf("it has used %d%% of its rated writes", r.NVMe.PercentUsed)
+		return storagekind.SmartWarning, fmt.Sprintf("it has used %d%% of its rated writes", r.NVMe.PercentUsed)
 	}
-	return resource.SmartPassed, ""
+	return storagekind.SmartPassed, ""
 }
 
 func (h *Host) assessment(o *osd) assessment {

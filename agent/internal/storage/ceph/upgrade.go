@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/berthd/berth/agent/internal/storage"
-	"github.com/berthd/berth/internal/lazyregexp"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -18,7 +18,7 @@ import (
 var (
 	versioned = []string{"ceph-mon", "ceph-mgr", "ceph-osd"}
 	// The programs have no structured form of their version.
-	versionLine = lazyregexp.New(`^ceph version ([0-9][!-~]{0,40}) \(\w+\) ([a-z]{1,20}) `)
+	versionLine = regexp.MustCompile(`^ceph version ([0-9][!-~]{0,40}) \(\w+\) ([a-z]{1,20}) `)
 )
 
 // installation is the version of the programs, whose files had the sizes and times in stamp.
@@ -57,7 +57,7 @@ func isOutdated(p storage.Daemon) bool {
 }
 
 func (h *Host) outdatedTypes() (kinds []string) {
-	for _, kind := range resource.CephDaemons {
+	for _, kind := range storagekind.CephDaemons {
 		if all, _ := h.processes(kind); slices.ContainsFunc(all, isOutdated) { // the report has the error
 			kinds = append(kinds, kind)
 		}

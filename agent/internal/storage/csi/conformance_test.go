@@ -8,7 +8,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage/csi"
 	"github.com/berthd/berth/agent/internal/storage/storagetest"
-	"github.com/berthd/berth/internal/csidir"
+	"github.com/berthd/berth/internal/storage/csidir"
 	"github.com/berthd/berth/internal/testkit/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

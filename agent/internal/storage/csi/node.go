@@ -13,8 +13,8 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/window"
-	"github.com/berthd/berth/internal/csidir"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/storage/csidir"
 	"github.com/berthd/berth/problem"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/csi/fileplugin"
-	"github.com/berthd/berth/internal/csidir"
+	"github.com/berthd/berth/internal/storage/csidir"
 	"github.com/berthd/berth/problem"
 )
 

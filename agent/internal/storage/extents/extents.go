@@ -21,7 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/agent/internal/storage"
-	"github.com/berthd/berth/internal/disksum"
+	"github.com/berthd/berth/internal/vm/disksum"
 )
 
 // MaxChunk is the size of the aligned chunks in which data is read.

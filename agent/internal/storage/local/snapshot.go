@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 
 	"github.com/berthd/berth/agent/internal/storage"
-	"github.com/berthd/berth/internal/atomicfile"
-	"github.com/berthd/berth/internal/persist"
+	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/problem"
 )
 

@@ -4,14 +4,14 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/internal/distro"
-	"github.com/berthd/berth/internal/lazyregexp"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/distro"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 )
 
@@ -49,7 +49,7 @@ func (f *Fabric) paths(wwid string) (dirs []string) {
 		if id == "" {
 			id = readLine(dir, "device", "wwid")
 		}
-		if id != "" && resource.NormalWWID(id) == resource.NormalWWID(wwid) {
+		if id != "" && storagekind.NormalWWID(id) == storagekind.NormalWWID(wwid) {
 			dirs = append(dirs, dir)
 		}
 	}
@@ -83,7 +83,7 @@ func (f *Fabric) IsPath(wwid, name string) bool {
 	return slices.Contains(f.paths(wwid), filepath.Join(f.sys, "block", name))
 }
 
-var iscsiSession = lazyregexp.New(`/session[0-9]+/`)
+var iscsiSession = regexp.MustCompile(`/session[0-9]+/`)
 
 // LimitOutage makes a LUN's requests fail once their iSCSI or NVMe connection has been lost for limit, unless they
 // fail sooner. The setting lasts as long as the connection, and applies to all its LUNs.

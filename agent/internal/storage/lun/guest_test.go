@@ -15,8 +15,8 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/drivers/qemu/guest"
-	"github.com/berthd/berth/internal/debs"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/debs"
+	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/internal/testkit/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/agent/internal/storage/hostdisk"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/problem"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/berthd/berth/agent/internal/storage/lvm"
 	"github.com/berthd/berth/agent/internal/storage/storagetest"
 	"github.com/berthd/berth/drivers/qemu/guest"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/internal/testkit/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

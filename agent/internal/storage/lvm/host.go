@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/berthd/berth/agent/internal/storage"
-	"github.com/berthd/berth/internal/atomicfile"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/problem"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage/extents"
 	"github.com/berthd/berth/drivers"
-	"github.com/berthd/berth/internal/backup"
+	"github.com/berthd/berth/internal/storage/backup"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

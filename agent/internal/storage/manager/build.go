@@ -12,8 +12,8 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/stack"
-	"github.com/berthd/berth/internal/atomicfile"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -59,7 +59,7 @@ func (m *Manager) build(ctx context.Context, v *volume, r recipe) (*berthv1.Volu
 // handle returns the VolumeState.handle of a complete volume.
 func (v *volume) handle(ctx context.Context) map[string]string {
 	if limiter, ok := v.backend.(storage.Limiter); ok && limiter.EnforcesSize(ctx, v.image) {
-		return map[string]string{resource.QuotaHandle: "true"}
+		return map[string]string{storagekind.QuotaHandle: "true"}
 	}
 	return v.image.Handle
 }

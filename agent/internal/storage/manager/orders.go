@@ -8,7 +8,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/drivers/lease"
-	"github.com/berthd/berth/internal/backup"
+	"github.com/berthd/berth/internal/storage/backup"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -10,12 +10,12 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/agent/internal/resources"
+	"github.com/berthd/berth/agent/internal/core/resources"
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/lvm"
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/startup"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/lib/startup"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -159,7 +159,7 @@ func (m *Manager) changePool(name string, change func()) {
 // Controller returns the controller of the declared pools.
 func (m *Manager) Controller(cache *resources.Cache) *controller.Controller[controller.Key] {
 	return resources.ForKind[*berthv1.StoragePool]{
-		Kind: resource.StoragePool, Name: "storage-pools", Apply: m.applyPool, Remove: m.removePool,
+		Kind: storagekind.StoragePool, Name: "storage-pools", Apply: m.applyPool, Remove: m.removePool,
 		Existing: func(_ context.Context, add func(controller.Key)) {
 			entries, _ := os.ReadDir(m.poolDir("")) // usually missing
 			for _, e := range entries {

@@ -8,8 +8,8 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/extents"
-	"github.com/berthd/berth/internal/disksum"
-	"github.com/berthd/berth/internal/flowcontrol"
+	"github.com/berthd/berth/internal/lib/flowcontrol"
+	"github.com/berthd/berth/internal/vm/disksum"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	vmbackup "github.com/berthd/berth/agent/backup"
+	vmbackup "github.com/berthd/berth/agent/internal/storage/backup"
 	"github.com/berthd/berth/agent/internal/storage/extents"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/problem"

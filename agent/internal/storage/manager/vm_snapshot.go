@@ -9,10 +9,10 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/berthd/berth/agent/backup"
 	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/agent/internal/storage/backup"
 	"github.com/berthd/berth/drivers"
-	"github.com/berthd/berth/internal/panics"
+	"github.com/berthd/berth/internal/lib/panics"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -15,7 +15,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
-	"github.com/berthd/berth/internal/nbd"
+	"github.com/berthd/berth/internal/engine/nbd"
 )
 
 // Export is the name of the NBD export.

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/agent/internal/storage"
-	"github.com/berthd/berth/internal/atomicfile"
+	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/problem"
 )
 

@@ -22,7 +22,7 @@ import (
 	"syscall"
 
 	"github.com/berthd/berth/agent/internal/storage"
-	"github.com/berthd/berth/internal/atomicfile"
+	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/problem"
 )
 

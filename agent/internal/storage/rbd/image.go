@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/agent/internal/storage"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 )
 
@@ -52,7 +52,7 @@ func (b *Backend) Probe(ctx context.Context) (storage.Usage, error) {
 	var usage storage.Usage
 	var shared int64 // the pool's shared volumes
 	for _, p := range df.Pools {
-		if p.Name == resource.CephFilesPool {
+		if p.Name == storagekind.CephFilesPool {
 			shared = p.Stats.Stored
 		}
 	}

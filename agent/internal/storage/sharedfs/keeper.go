@@ -14,7 +14,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage/local"
 	"github.com/berthd/berth/drivers/lease"
-	"github.com/berthd/berth/internal/atomicfile"
+	"github.com/berthd/berth/internal/lib/atomicfile"
 )
 
 const keeperName = "berth-volume-lease"

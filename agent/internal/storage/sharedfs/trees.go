@@ -12,8 +12,8 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/tree"
-	"github.com/berthd/berth/internal/atomicfile"
-	"github.com/berthd/berth/internal/persist"
+	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/problem"
 )
 

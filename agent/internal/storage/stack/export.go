@@ -14,8 +14,8 @@ import (
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/nbdfile"
 	"github.com/berthd/berth/drivers/qemu/qmp"
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 )
 
@@ -189,7 +189,7 @@ func (s *Stack) growExport(ctx context.Context) error {
 		return nil
 	}
 	if s.nbdDaemon().Started() { // QEMU does not resize a node that it serves with NBD
-		return problem.New(problem.Unavailable, "", resource.NoOnlineGrowth+", because the node's QEMU has no FUSE export").
+		return problem.New(problem.Unavailable, "", storagekind.NoOnlineGrowth+", because the node's QEMU has no FUSE export").
 			WithRemedy("it grows when its allocation is replaced")
 	}
 	if err := s.command(ctx, "block_resize", map[string]any{"node-name": "top", "size": s.Bytes}); err != nil {

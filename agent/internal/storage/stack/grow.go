@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/berthd/berth/agent/internal/storage"
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 )
 
@@ -44,7 +44,7 @@ func (s *Stack) Grow(ctx context.Context) (err error) {
 		return err
 	}
 	if _, err = storage.Run(ctx, "resize2fs", mount.Source); err != nil {
-		return problem.New(problem.Unavailable, "", resource.NoOnlineGrowth+": %w", err).WithRemedy("it grows when its allocation is replaced")
+		return problem.New(problem.Unavailable, "", storagekind.NoOnlineGrowth+": %w", err).WithRemedy("it grows when its allocation is replaced")
 	}
 	return nil
 }

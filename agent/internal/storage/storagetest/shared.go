@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/agent/internal/storage"
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -113,7 +113,7 @@ func (f *fixture) awaitUsage(v *berthv1.VolumeAccess, mib uint64) {
 // Without a quota, the usage shows the excess.
 func testExcess(t *testing.T, f *fixture) {
 	v := f.create(sharedSpec())
-	if v.GetVolume().GetState().GetHandle()[resource.QuotaHandle] != "" {
+	if v.GetVolume().GetState().GetHandle()[storagekind.QuotaHandle] != "" {
 		t.Error("the volume claims to have a quota")
 	}
 	check(t, os.WriteFile(f.share("a", v)+"/big", bytes.Repeat([]byte("x"), 10<<20), 0o600))
@@ -147,7 +147,7 @@ func fillUp(t *testing.T, path string, free int64) (mib int64, err error) {
 
 func testQuota(t *testing.T, f *fixture) {
 	v := f.create(sharedSpec())
-	if v.GetVolume().GetState().GetHandle()[resource.QuotaHandle] == "" {
+	if v.GetVolume().GetState().GetHandle()[storagekind.QuotaHandle] == "" {
 		t.Error("the volume does not report its quota")
 	}
 	dir := f.share("a", v)

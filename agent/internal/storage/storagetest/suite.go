@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/berthd/berth/agent/internal/storage/manager"
-	"github.com/berthd/berth/internal/atomicfile"
+	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -21,9 +21,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/berthd/berth/agent/internal/resources"
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/agent/internal/core/resources"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -86,7 +86,7 @@ func New(cfg Config) *Announcer {
 // Controller returns the controller of the node's load balancers.
 func (a *Announcer) Controller(cache *resources.Cache) *controller.Controller[controller.Key] {
 	c := resources.ForKind[*berthv1.LoadBalancer]{
-		Kind: resource.LoadBalancer, Name: "announce", Apply: a.apply,
+		Kind: traffickind.LoadBalancer, Name: "announce", Apply: a.apply,
 		Remove: func(_ context.Context, key controller.Key) error {
 			return errors.Join(a.remove(key), a.remove(secondKey(key)))
 		},
@@ -170,7 +170,7 @@ func secondKey(key controller.Key) controller.Key {
 }
 
 func (a *Announcer) apply(_ context.Context, r *berthv1.Resource, _ *berthv1.LoadBalancer) (time.Duration, error) {
-	key, want := controller.Key{Namespace: r.GetNamespace(), Name: r.GetName()}, resource.LoadBalancerStatus(r).GetAnnounced()
+	key, want := controller.Key{Namespace: r.GetNamespace(), Name: r.GetName()}, traffickind.LoadBalancerStatus(r).GetAnnounced()
 	// In both cases, an address that changes its key is recorded under the new one first, and so stays on the host.
 	if want.GetIpv6Address() == "" {
 		again, err := a.applyAddress(key, want.GetAddress(), want)

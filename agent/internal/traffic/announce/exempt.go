@@ -9,7 +9,7 @@ import (
 
 	"github.com/coreos/go-iptables/iptables"
 
-	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/lib/controller"
 )
 
 // exemptInterval is how often an address's exemption is checked, since other programs change the firewall.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/lib/controller"
 	"github.com/berthd/berth/internal/testkit/netnstest"
 )
 

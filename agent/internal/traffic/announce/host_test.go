@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/lib/controller"
 	"github.com/berthd/berth/internal/testkit/netnstest"
 )
 

@@ -18,12 +18,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/berthd/berth/agent/discovery"
-	"github.com/berthd/berth/agent/internal/hook"
-	"github.com/berthd/berth/agent/internal/resources"
+	"github.com/berthd/berth/agent/internal/core/discovery"
+	"github.com/berthd/berth/agent/internal/core/hook"
+	"github.com/berthd/berth/agent/internal/core/resources"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -107,7 +107,7 @@ func owner(t *hook.Task) (name string, ok bool) {
 	if t.Spec.IsMeshSidecar() {
 		return cmp.Or(t.Job.GetParent(), t.Job.GetName()), true
 	}
-	name, ok = strings.CutPrefix(t.Job.GetOwner(), resource.LoadBalancer.Name+"/")
+	name, ok = strings.CutPrefix(t.Job.GetOwner(), traffickind.LoadBalancer.Name+"/")
 	return name, ok && t.Spec.GetName() == haproxy.TaskName
 }
 

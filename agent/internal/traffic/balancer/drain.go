@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -68,7 +68,7 @@ func (r *replica) startDrain(d *drain) {
 			}
 		}
 		for _, b := range w.backends {
-			if slices.ContainsFunc(resource.RouteBackends(b.Route), func(to *berthv1.RouteBackend) bool {
+			if slices.ContainsFunc(traffickind.RouteBackends(b.Route), func(to *berthv1.RouteBackend) bool {
 				return slices.ContainsFunc(r.accepted.Instances[to.GetService()], func(i *berthv1.ServiceInstance) bool { return i.GetAllocId() == d.allocID })
 			}) {
 				timeout = max(timeout, w.drainTimeout(b.Name))

@@ -1,9 +1,9 @@
 package balancer
 
 import (
-	"github.com/berthd/berth/agent/internal/hook"
+	"github.com/berthd/berth/agent/internal/core/hook"
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/startup"
+	"github.com/berthd/berth/internal/lib/startup"
 )
 
 // setOutcome has the task's goroutine report a changed outcome.

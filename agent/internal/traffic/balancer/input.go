@@ -8,9 +8,9 @@ import (
 	"os"
 	"slices"
 
-	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -26,9 +26,9 @@ func (r *replica) desired() (*haproxy.Input, error) {
 	if r.isSidecar() {
 		return r.desiredSidecar()
 	}
-	lb := r.m.cfg.Resources.Get(resource.LoadBalancer.Ref(r.namespace, r.name))
+	lb := r.m.cfg.Resources.Get(traffickind.LoadBalancer.Ref(r.namespace, r.name))
 	in := &haproxy.Input{
-		Spec: resource.TCPPart(resource.LoadBalancer.Spec(lb)), Status: resource.LoadBalancerStatus(lb), Root: os.Geteuid() == 0, Namespace: r.namespace,
+		Spec: traffickind.TCPPart(traffickind.LoadBalancer.Spec(lb)), Status: traffickind.LoadBalancerStatus(lb), Root: os.Geteuid() == 0, Namespace: r.namespace,
 		Salt: fmt.Sprint(lb.GetCreateTime().AsTime().UnixNano(), lb.GetCreateRevision()),
 	}
 	r.sub.Want(append(r.topics(in), r.topics(r.accepted)...))
@@ -48,7 +48,7 @@ func (r *replica) topics(in *haproxy.Input) (topics []*berthv1.Topic) {
 	if in == nil {
 		return nil
 	}
-	for _, service := range resource.RoutedServices(in.Spec) {
+	for _, service := range traffickind.RoutedServices(in.Spec) {
 		topics = append(topics, r.serviceTopic(service))
 	}
 	for _, c := range in.Status.GetCertificates() {
@@ -73,7 +73,7 @@ func (r *replica) addAddresses(in *haproxy.Input) {
 		in.Network, addresses = tenant[0].GetNetwork(), append(addresses, a.GetAddress())
 	}
 	if len(tenant) == 0 {
-		addresses = resource.AnnouncedAddresses(in.Status.GetAnnounced())
+		addresses = traffickind.AnnouncedAddresses(in.Status.GetAnnounced())
 	}
 	for _, address := range addresses {
 		for _, port := range ports {
@@ -100,7 +100,7 @@ func (r *replica) addAddresses(in *haproxy.Input) {
 // addDiscovered sets the latest known instances of the routed services, identity and policies.
 func (r *replica) addDiscovered(in *haproxy.Input) error {
 	instances := map[string][]*berthv1.ServiceInstance{}
-	for _, service := range resource.RoutedServices(in.Spec) {
+	for _, service := range traffickind.RoutedServices(in.Spec) {
 		var ok bool
 		if known := r.sub.Get(r.serviceTopic(service)); known != nil {
 			instances[service], ok = known.GetInstances(), true

@@ -25,12 +25,13 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/berthd/berth/agent/discovery"
-	"github.com/berthd/berth/agent/internal/hook"
-	"github.com/berthd/berth/agent/internal/resources"
+	"github.com/berthd/berth/agent/internal/core/discovery"
+	"github.com/berthd/berth/agent/internal/core/hook"
+	"github.com/berthd/berth/agent/internal/core/resources"
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/jobspec"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -104,8 +105,8 @@ func (l *lab) declare(text string, args ...any) {
 	spec := &berthv1.LoadBalancer{}
 	check(l.t, protojson.Unmarshal([]byte(strings.ReplaceAll(fmt.Sprintf(text, args...), "'", `"`)), spec))
 	jobspec.ApplyDefaults(spec)
-	check(l.t, resource.LoadBalancer.Validate(spec))
-	for _, service := range resource.RoutedServices(spec) {
+	check(l.t, traffickind.LoadBalancer.Validate(spec))
+	for _, service := range traffickind.RoutedServices(spec) {
 		if l.known[berthv1.ServiceTopic("default", service).Key()] == nil {
 			l.serve(service)
 		}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -38,7 +38,7 @@ func providedServices(in *haproxy.Input) (names []string) {
 
 // needsIdentity reports whether a replica is in the mesh. A load balancer joins with its first meshed instance.
 func (r *replica) needsIdentity(in *haproxy.Input) bool {
-	return in.Sidecar || in.SVID != nil || len(providedServices(in)) > 0 || slices.ContainsFunc(resource.RoutedServices(in.Spec), func(key string) bool {
+	return in.Sidecar || in.SVID != nil || len(providedServices(in)) > 0 || slices.ContainsFunc(traffickind.RoutedServices(in.Spec), func(key string) bool {
 		return slices.ContainsFunc(r.sub.Get(r.serviceTopic(key)).GetInstances(), (*berthv1.ServiceInstance).GetMesh)
 	})
 }

@@ -20,10 +20,10 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/agent/internal/hook"
+	"github.com/berthd/berth/agent/internal/core/hook"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/jobspec"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -101,7 +101,7 @@ func parseJSON[M proto.Message](t testing.TB, m M, text string) M {
 
 func (l *meshLab) policy(service string, policy *berthv1.ServicePolicy) {
 	l.t.Helper()
-	check(l.t, resource.ServicePolicy.Validate(policy))
+	check(l.t, traffickind.ServicePolicy.Validate(policy))
 	l.know(&berthv1.Known{Topic: berthv1.PolicyTopic("default", service), Policy: policy})
 }
 
@@ -109,7 +109,7 @@ func (l *meshLab) policy(service string, policy *berthv1.ServicePolicy) {
 func (l *meshLab) route(service, routes string, instances ...*berthv1.ServiceInstance) {
 	l.t.Helper()
 	route := parseJSON(l.t, &berthv1.ServiceRoute{}, `{'routes': [`+routes+`]}`)
-	check(l.t, resource.ServiceRoute.Validate(route))
+	check(l.t, traffickind.ServiceRoute.Validate(route))
 	l.know(&berthv1.Known{Topic: berthv1.ServiceTopic("default", service), Instances: instances, Route: route})
 }
 

@@ -13,11 +13,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/berthd/berth/agent/discovery"
-	"github.com/berthd/berth/agent/internal/hook"
-	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/agent/internal/core/discovery"
+	"github.com/berthd/berth/agent/internal/core/hook"
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -140,7 +140,7 @@ func (r *replica) run(ctx context.Context) {
 		r.unpinAll()
 	}()
 	wg.Go(func() {
-		r.m.cfg.Resources.Source(resource.LoadBalancer.Name)(ctx, func(key controller.Key) {
+		r.m.cfg.Resources.Source(traffickind.LoadBalancer.Name)(ctx, func(key controller.Key) {
 			if key.Namespace == r.namespace && key.Name == r.name {
 				signal(r.changed)
 			}

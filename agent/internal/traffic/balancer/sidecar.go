@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/berthd/berth/agent/internal/hook"
+	"github.com/berthd/berth/agent/internal/core/hook"
 	"github.com/berthd/berth/internal/engine/haproxy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -51,7 +51,7 @@ func TestTLSToBackends(t *testing.T) {
 	l, ca := newLab(t), newTestCA(t)
 	present := func(name string) {
 		svid := ca.issue(name, time.Hour)
-		l.setCertificate(resource.BackendCertificates, "client", svid.GetChain(), svid.GetKey())
+		l.setCertificate(traffickind.BackendCertificates, "client", svid.GetChain(), svid.GetKey())
 		l.status.Certificates[0].Name = "client"
 	}
 	present("/first")
@@ -159,7 +159,7 @@ func TestIntermediateCAWithoutRoot(t *testing.T) {
 	l, root := newLab(t), newTestCA(t)
 	ca, sibling := root.intermediate("ours"), root.intermediate("theirs")
 	own := ca.issue("/lb", time.Hour)
-	l.setCertificate(resource.BackendCertificates, "client", own.GetChain(), own.GetKey())
+	l.setCertificate(traffickind.BackendCertificates, "client", own.GetChain(), own.GetKey())
 	l.status.Certificates[0].Name = "client"
 	server := l.certify("https", "a.test")
 	l.serve("web", l.secureInstance(ca))

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -56,7 +56,7 @@ func (s *serviceTraffic) instance(allocID string) *berthv1.InstanceTraffic {
 
 // servicesOf returns the services that can get a route's requests.
 func servicesOf(b haproxy.Backend) (names []string) {
-	for _, to := range resource.RouteBackends(b.Route) {
+	for _, to := range traffickind.RouteBackends(b.Route) {
 		if to.GetWeight() > 0 && !slices.Contains(names, to.GetService()) {
 			names = append(names, to.GetService())
 		}
@@ -242,7 +242,7 @@ func (t *traffic) urgent() bool {
 // report submits the traffic of every routed service, and starts a new period.
 func (r *replica) report() {
 	report, urgent, now := &berthv1.UsageReport{}, r.urgent(), time.Now()
-	routed := resource.RoutedServices(r.accepted.Spec)
+	routed := traffickind.RoutedServices(r.accepted.Spec)
 	for _, name := range routed {
 		s := r.service(name)
 		t := &berthv1.ServiceTraffic{

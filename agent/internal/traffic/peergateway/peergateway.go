@@ -13,11 +13,11 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/berthd/berth/agent/discovery"
-	"github.com/berthd/berth/agent/internal/hook"
+	"github.com/berthd/berth/agent/internal/core/discovery"
+	"github.com/berthd/berth/agent/internal/core/hook"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -38,7 +38,7 @@ func (*Hook) Name() string { return "peer gateway" }
 func (*Hook) PerTask() {}
 
 func isReplica(t *hook.Task) bool {
-	return strings.HasPrefix(t.Job.GetOwner(), resource.PeerGateway.Name+"/") && t.Spec.GetName() == haproxy.TaskName
+	return strings.HasPrefix(t.Job.GetOwner(), traffickind.PeerGateway.Name+"/") && t.Spec.GetName() == haproxy.TaskName
 }
 
 // Setup waits for a replica's routes and identity, and writes its configuration.

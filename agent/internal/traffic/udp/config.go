@@ -5,7 +5,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/traffic/udp/relay"
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -15,7 +15,7 @@ func (r *replica) desired(spec *berthv1.LoadBalancer, status *berthv1.LoadBalanc
 	if spec == nil {
 		return nil, nil
 	}
-	in := &haproxy.Input{Namespace: r.namespace, Instances: r.instances(resource.RoutedServices(spec))}
+	in := &haproxy.Input{Namespace: r.namespace, Instances: r.instances(traffickind.RoutedServices(spec))}
 	if in.Instances == nil {
 		return nil, nil
 	}
@@ -25,7 +25,7 @@ func (r *replica) desired(spec *berthv1.LoadBalancer, status *berthv1.LoadBalanc
 		in.Network, addresses = a.GetNetwork(), append(addresses, a.GetAddress())
 	}
 	if in.Network == "" {
-		addresses = resource.AnnouncedAddresses(status.GetAnnounced())
+		addresses = traffickind.AnnouncedAddresses(status.GetAnnounced())
 	}
 	config, granted := &relay.Config{}, map[uint32]netip.AddrPort{}
 	for _, p := range grant.GetPorts() {
@@ -80,7 +80,7 @@ func (r *replica) instances(services []string) map[string][]*berthv1.ServiceInst
 func listener(in *haproxy.Input, l *berthv1.Listener) (relay.Listener, error) {
 	c := relay.Listener{Name: l.GetName(), MaxFlows: int(l.GetMaxConnections()), IdleTimeout: l.GetIdleTimeout().AsDuration()}
 	for _, text := range l.GetAllowFrom() {
-		source, err := resource.ParseSource(text)
+		source, err := traffickind.ParseSource(text)
 		if err != nil {
 			return c, err
 		}

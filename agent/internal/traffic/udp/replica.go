@@ -12,13 +12,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/berthd/berth/agent/discovery"
+	"github.com/berthd/berth/agent/internal/core/discovery"
 	"github.com/berthd/berth/agent/internal/traffic/udp/relay"
-	"github.com/berthd/berth/internal/atomicfile"
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -57,7 +57,7 @@ func (r *replica) run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() {
-		r.hook.Resources.Source(resource.LoadBalancer.Name)(ctx, func(key controller.Key) {
+		r.hook.Resources.Source(traffickind.LoadBalancer.Name)(ctx, func(key controller.Key) {
 			if key.Namespace == r.namespace && key.Name == r.name {
 				r.requestSync()
 			}
@@ -68,10 +68,10 @@ func (r *replica) run(ctx context.Context) {
 	ticker := time.NewTicker(reportInterval)
 	defer ticker.Stop()
 	for due := false; ; {
-		lb := r.hook.Resources.Get(resource.LoadBalancer.Ref(r.namespace, r.name))
-		spec := resource.LoadBalancer.Spec(lb)
+		lb := r.hook.Resources.Get(traffickind.LoadBalancer.Ref(r.namespace, r.name))
+		spec := traffickind.LoadBalancer.Spec(lb)
 		// A relay that cannot be measured reports nothing, which differs from being idle.
-		if report := r.sync(ctx, resource.UDPPart(spec), resource.LoadBalancerStatus(lb)); report != nil {
+		if report := r.sync(ctx, traffickind.UDPPart(spec), traffickind.LoadBalancerStatus(lb)); report != nil {
 			if r.count(spec, report); due {
 				r.submit(spec)
 			}

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/agent/internal/traffic/udp/relay"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -35,9 +35,9 @@ func (h *Hook) SubmitWithFlows(report *berthv1.UsageReport, urgent bool) {
 
 // submit reports on the services that only UDP listeners route to.
 func (r *replica) submit(spec *berthv1.LoadBalancer) {
-	report, now, shared := &berthv1.UsageReport{}, time.Now(), resource.RoutedServices(resource.TCPPart(spec))
+	report, now, shared := &berthv1.UsageReport{}, time.Now(), traffickind.RoutedServices(traffickind.TCPPart(spec))
 	urgent := false
-	for _, name := range resource.RoutedServices(spec) {
+	for _, name := range traffickind.RoutedServices(spec) {
 		if !slices.Contains(shared, name) {
 			t := &berthv1.ServiceTraffic{ReplicaId: r.id, Namespace: r.namespace, LoadBalancer: r.name, Service: name, Period: durationpb.New(now.Sub(r.since))}
 			r.moveTo(t)
@@ -54,7 +54,7 @@ func (t *traffic) count(spec *berthv1.LoadBalancer, report *relay.Report) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	services := map[string]*berthv1.ServiceTraffic{}
-	for _, name := range resource.RoutedServices(spec) {
+	for _, name := range traffickind.RoutedServices(spec) {
 		old := t.services[name]
 		services[name] = &berthv1.ServiceTraffic{Requests: old.GetRequests(), Held: old.GetHeld(), Instances: old.GetInstances()}
 		for _, i := range old.GetInstances() {
@@ -73,7 +73,7 @@ func (t *traffic) count(spec *berthv1.LoadBalancer, report *relay.Report) {
 			continue
 		}
 		// The number of waiting clients is unknown. One is enough to start an instance.
-		for _, name := range resource.RoutedServices(&berthv1.LoadBalancer{Listeners: []*berthv1.Listener{l}}) {
+		for _, name := range traffickind.RoutedServices(&berthv1.LoadBalancer{Listeners: []*berthv1.Listener{l}}) {
 			services[name].Requests++
 			services[name].Held = 1
 		}

@@ -14,13 +14,13 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/berthd/berth/agent/discovery"
-	"github.com/berthd/berth/agent/internal/hook"
-	"github.com/berthd/berth/agent/internal/resources"
+	"github.com/berthd/berth/agent/internal/core/discovery"
+	"github.com/berthd/berth/agent/internal/core/hook"
+	"github.com/berthd/berth/agent/internal/core/resources"
 	"github.com/berthd/berth/agent/internal/traffic/udp/relay"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -57,7 +57,7 @@ func (*Hook) PerTask() {}
 
 // owner returns the name of the load balancer of which a task is a relay.
 func owner(t *hook.Task) (name string, ok bool) {
-	name, ok = strings.CutPrefix(t.Job.GetOwner(), resource.LoadBalancer.Name+"/")
+	name, ok = strings.CutPrefix(t.Job.GetOwner(), traffickind.LoadBalancer.Name+"/")
 	return name, ok && t.Spec.GetName() == haproxy.RelayTaskName
 }
 

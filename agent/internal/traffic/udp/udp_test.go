@@ -16,15 +16,16 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/berthd/berth/agent/discovery"
-	"github.com/berthd/berth/agent/internal/hook"
-	"github.com/berthd/berth/agent/internal/resources"
+	"github.com/berthd/berth/agent/internal/core/discovery"
+	"github.com/berthd/berth/agent/internal/core/hook"
+	"github.com/berthd/berth/agent/internal/core/resources"
 	"github.com/berthd/berth/agent/internal/traffic/udp/relay"
 	"github.com/berthd/berth/drivers"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/internal/testkit/netnstest"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/jobspec"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -82,7 +83,7 @@ func (l *lab) declare(listener string) {
 	spec := &berthv1.LoadBalancer{}
 	l.must(protojson.Unmarshal([]byte(`{"listeners": [{"name": "u", "port": 53, "protocol": "udp", `+listener+`}]}`), spec))
 	jobspec.ApplyDefaults(spec)
-	l.must(resource.LoadBalancer.Validate(spec))
+	l.must(traffickind.LoadBalancer.Validate(spec))
 	status := &berthv1.LoadBalancerStatus{Announced: &berthv1.AnnouncedAddress{Address: "127.0.0.100", Ipv6Address: "::1"}}
 	l.must(l.cache.Apply(&berthv1.ResourceUpdate{Resources: []*berthv1.Resource{{
 		Kind: "load_balancer", Namespace: "default", Name: "www", Spec: resource.Encode(spec), Status: &berthv1.ResourceStatus{Details: resource.Encode(status)},

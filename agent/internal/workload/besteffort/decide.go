@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -22,7 +22,7 @@ type policy struct {
 
 // withDefaults returns the given policy, or the default one for work that has outlived its policy.
 func withDefaults(p *berthv1.BestEffortPolicy) policy {
-	d := resource.NodePool.Example.GetBestEffort()
+	d := fleetkind.NodePool.Example.GetBestEffort()
 	return policy{
 		cpu: int64(cmp.Or(p.GetCpuPercent(), d.GetCpuPercent())), memory: int64(cmp.Or(p.GetMemoryPercent(), d.GetMemoryPercent())),
 		cache: int64(cmp.Or(p.GetCachePercent(), d.GetCachePercent())), bandwidth: int64(cmp.Or(p.GetMemoryBandwidthPercent(), d.GetMemoryBandwidthPercent())),

@@ -13,10 +13,10 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/agent/internal/hook"
-	"github.com/berthd/berth/agent/internal/workload/taskfile"
+	"github.com/berthd/berth/agent/internal/core/hook"
+	"github.com/berthd/berth/agent/internal/core/taskfile"
 	"github.com/berthd/berth/drivers"
-	"github.com/berthd/berth/internal/tasktool"
+	"github.com/berthd/berth/internal/workload/tasktool"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/drivers"
-	"github.com/berthd/berth/internal/tasktool"
+	"github.com/berthd/berth/internal/workload/tasktool"
 	"github.com/berthd/berth/problem"
 )
 

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/problem"
 )
 

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	supervise "github.com/berthd/berth/internal/daemon"
+	supervise "github.com/berthd/berth/internal/lib/daemon"
 )
 
 const logFile = "containerd.log"

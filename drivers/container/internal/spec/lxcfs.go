@@ -9,7 +9,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 
 	"github.com/berthd/berth/drivers"
-	"github.com/berthd/berth/internal/distro"
+	"github.com/berthd/berth/internal/lib/distro"
 	"github.com/berthd/berth/problem"
 )
 

@@ -18,8 +18,8 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/container/internal/hostpath"
 	"github.com/berthd/berth/drivers/internal/grant"
-	"github.com/berthd/berth/internal/csidir"
-	"github.com/berthd/berth/internal/distro"
+	"github.com/berthd/berth/internal/lib/distro"
+	"github.com/berthd/berth/internal/storage/csidir"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -10,7 +10,7 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/internal/submitter"
-	"github.com/berthd/berth/internal/slurm/stepd"
+	"github.com/berthd/berth/internal/workload/slurm/stepd"
 	"github.com/berthd/berth/problem"
 )
 

@@ -15,8 +15,8 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
-	"github.com/berthd/berth/internal/daemon"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/daemon"
+	"github.com/berthd/berth/internal/lib/delay"
 )
 
 // bindfs shifts the IDs in user space where the kernel cannot: on NFS, CIFS and FUSE, and before Linux 6.3

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/drivers/qemu/qmp"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/delay"
 )
 
 // BlockNode is the relevant part of a query-named-block-nodes entry.

@@ -15,8 +15,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/internal/engine/ovn"
+	"github.com/berthd/berth/internal/lib/atomicfile"
 )
 
 // minFragment is the lowest size that the userspace datapath can be set to accept for a fragment

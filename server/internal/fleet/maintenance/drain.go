@@ -11,7 +11,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
-	"github.com/berthd/berth/server/plan"
+	"github.com/berthd/berth/server/internal/core/plan"
 )
 
 // A drain has two phases. The first moves every allocation that can move. If all the remaining ones

@@ -2,9 +2,9 @@ package maintenance
 
 import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/plan"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/plan"
-	"github.com/berthd/berth/server/state"
 )
 
 // explainFollow completes the record of an instance with a volume that has follow. The survey expects all

@@ -9,13 +9,13 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenancy"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
+	"github.com/berthd/berth/internal/security/tenancy"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/schedule"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/schedule"
 )
 
 // runID names the job of a node's current step. A new leader derives the same name, so it finds the
@@ -28,12 +28,12 @@ func (r *run) runID(n *berthv1.NodeMaintenance) string {
 // runJob dispatches a job on a node, and waits for its result.
 func (r *run) runJob(ctx context.Context, n *berthv1.NodeMaintenance, template string) outcome {
 	ref := template + "." + r.runID(n)
-	if started := r.view().Job(resource.SplitJob(n.GetJob())); started.GetName() == started.GetParent()+"."+r.runID(n) {
+	if started := r.view().Job(fleetkind.SplitJob(n.GetJob())); started.GetName() == started.GetParent()+"."+r.runID(n) {
 		ref = n.GetJob() // the spec may name another job by now
 	} else if template == "" {
 		return outcome{}
 	}
-	job := r.view().Job(resource.SplitJob(ref))
+	job := r.view().Job(fleetkind.SplitJob(ref))
 	switch {
 	case job == nil && n.GetJob() == ref:
 		return failing("job %s was deleted before its result was recorded", ref)
@@ -91,7 +91,7 @@ func (r *run) dispatch(ctx context.Context, n *berthv1.NodeMaintenance, parent *
 // stopJobOf stops the job that runs on a node, including one that the status does not name yet.
 func (r *run) stopJobOf(ctx context.Context, n *berthv1.NodeMaintenance) error {
 	for _, ref := range []string{n.GetJob(), r.spec.GetJob() + "." + r.runID(n), r.spec.GetVerifyJob() + "." + r.runID(n)} {
-		if job := r.view().Job(resource.SplitJob(ref)); job.GetOwner() == r.owner && !job.GetStopped() && job.GetStatus() != berthv1.Job_dead {
+		if job := r.view().Job(fleetkind.SplitJob(ref)); job.GetOwner() == r.owner && !job.GetStopped() && job.GetStatus() != berthv1.Job_dead {
 			return r.stopJob(ctx, job, false)
 		}
 	}
@@ -146,10 +146,10 @@ func failedConstraint(job *berthv1.Job, node *berthv1.Node) string {
 
 // template returns the job whose copies run on the nodes, or why it is unsuitable.
 func (r *run) template(ref string) (*berthv1.Job, string) {
-	if namespace, _ := resource.SplitJob(ref); tenancy.IsRetired(namespace) {
+	if namespace, _ := fleetkind.SplitJob(ref); tenancy.IsRetired(namespace) {
 		return nil, "the namespace of job " + ref + " was deleted; apply the maintenance with the job to run and resume it, or delete it"
 	}
-	job := r.view().Job(resource.SplitJob(ref))
+	job := r.view().Job(fleetkind.SplitJob(ref))
 	p := job.GetParameters()
 	switch {
 	case job == nil || job.GetStopped():

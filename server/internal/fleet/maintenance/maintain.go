@@ -15,13 +15,14 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/plan"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/nodeops"
-	"github.com/berthd/berth/server/plan"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -52,7 +53,7 @@ type Config struct {
 // Run reconciles all maintenances until ctx is cancelled.
 func Run(ctx context.Context, c Config) {
 	controllers.ForKind[*berthv1.Maintenance]{
-		Kind: resource.Maintenance, Name: resource.Maintenance.Name, Apply: c.apply, Cleanup: c.cleanup,
+		Kind: fleetkind.Maintenance, Name: fleetkind.Maintenance.Name, Apply: c.apply, Cleanup: c.cleanup,
 	}.Controller(c.Leader).Run(ctx)
 }
 
@@ -72,7 +73,7 @@ type run struct {
 }
 
 func (c Config) newRun(r *berthv1.Resource, spec *berthv1.Maintenance) *run {
-	return &run{Config: c, resource: r, spec: spec, status: resource.MaintenanceStatus(r), owner: r.AsOwner(), now: time.Now()}
+	return &run{Config: c, resource: r, spec: spec, status: fleetkind.MaintenanceStatus(r), owner: r.AsOwner(), now: time.Now()}
 }
 
 func (r *run) view() *state.View { return r.Leader.Store.View() }
@@ -100,7 +101,7 @@ func (c Config) apply(ctx context.Context, stored *berthv1.Resource, spec *berth
 		c.Leader.Log.Info("maintenance is "+s.GetState(), "maintenance", stored.GetName(), "progress", s.GetProgress(), "reason", s.GetReason())
 	}
 	out.Details = resource.Encode(s)
-	if s.GetState() == resource.MaintenanceFailed {
+	if s.GetState() == fleetkind.MaintenanceFailed {
 		out.Ready, out.Reason = false, s.GetReason()
 	}
 	switch {
@@ -233,19 +234,19 @@ func (r *run) summarize(invalid string) {
 	s.Progress, s.Reason = fmt.Sprintf("%d/%d", s.GetDone()+s.GetSkipped(), s.GetTotal()), ""
 	switch failed := r.failure(); {
 	case r.spec.GetCancelled() && idle:
-		s.State, s.EndTime, s.Next = resource.MaintenanceCancelled, timestamppb.New(r.now), nil
+		s.State, s.EndTime, s.Next = fleetkind.MaintenanceCancelled, timestamppb.New(r.now), nil
 	case r.spec.GetCancelled():
-		s.State = resource.MaintenanceCancelling
+		s.State = fleetkind.MaintenanceCancelling
 	case invalid != "":
-		s.State, s.Reason = resource.MaintenanceFailed, invalid
+		s.State, s.Reason = fleetkind.MaintenanceFailed, invalid
 	case idle && s.GetDone()+s.GetSkipped() == s.GetTotal():
-		s.State, s.EndTime = resource.MaintenanceComplete, timestamppb.New(r.now)
+		s.State, s.EndTime = fleetkind.MaintenanceComplete, timestamppb.New(r.now)
 	case failed != nil:
-		s.State, s.Reason = resource.MaintenanceFailed, fmt.Sprintf("node %s, step %s: %s", failed.GetName(), failed.GetStep(), failed.GetMessage())
+		s.State, s.Reason = fleetkind.MaintenanceFailed, fmt.Sprintf("node %s, step %s: %s", failed.GetName(), failed.GetStep(), failed.GetMessage())
 	case r.spec.GetPaused():
-		s.State = resource.MaintenancePaused
+		s.State = fleetkind.MaintenancePaused
 	default:
-		s.State, s.Reason = resource.MaintenanceRunning, r.blocked
+		s.State, s.Reason = fleetkind.MaintenanceRunning, r.blocked
 		if !idle && !slices.ContainsFunc(s.GetActive(), func(n *berthv1.NodeMaintenance) bool { return n.GetStep() != stepWait }) {
 			s.Reason = s.GetActive()[0].GetMessage()
 		}

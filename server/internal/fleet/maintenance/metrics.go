@@ -3,8 +3,8 @@ package maintenance
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 var (
@@ -15,8 +15,8 @@ var (
 // Collector returns the metrics of all maintenances.
 func Collector(view *state.View) prometheus.Collector {
 	return prometheus.CollectorFunc(func(ch chan<- prometheus.Metric) {
-		for r := range view.Resources(resource.Maintenance.Name, "") {
-			s := resource.MaintenanceStatus(r)
+		for r := range view.Resources(fleetkind.Maintenance.Name, "") {
+			s := fleetkind.MaintenanceStatus(r)
 			if s.GetState() == "" {
 				continue
 			}

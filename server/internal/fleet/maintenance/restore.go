@@ -6,17 +6,18 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // Distrust stops the unfinished maintenances of a restored state, and reports whether there are any.
 // They may have completed since the snapshot was saved, and would patch and reboot their hosts again.
 func Distrust(store *state.Store) (changed bool) {
 	view := store.View()
-	for _, stored := range slices.Collect(view.Resources(resource.Maintenance.Name, "")) {
-		spec, status := resource.Maintenance.Spec(stored), resource.MaintenanceStatus(stored)
+	for _, stored := range slices.Collect(view.Resources(fleetkind.Maintenance.Name, "")) {
+		spec, status := fleetkind.Maintenance.Spec(stored), fleetkind.MaintenanceStatus(stored)
 		if status.GetEndTime() != nil {
 			continue
 		}

@@ -8,9 +8,9 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
 	"github.com/berthd/berth/server/internal/fleet/nodeops"
 )
 
@@ -81,7 +81,7 @@ func (r *run) retry(n *berthv1.NodeMaintenance) {
 		step, n.BootId = stepWait, ""
 	}
 	// After a restore, the job may still be running. A second one must not start next to it.
-	if job := r.view().Job(resource.SplitJob(n.GetJob())); job == nil || job.GetStopped() || job.Failed() || job.GetStatus() == berthv1.Job_dead {
+	if job := r.view().Job(fleetkind.SplitJob(n.GetJob())); job == nil || job.GetStopped() || job.Failed() || job.GetStatus() == berthv1.Job_dead {
 		n.Attempt++
 	}
 	r.enter(n, step)

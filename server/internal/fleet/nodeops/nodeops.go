@@ -11,9 +11,9 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // ErrNoReply reports that an agent received an order, but the stream broke before its reply.

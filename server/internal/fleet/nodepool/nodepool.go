@@ -13,12 +13,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
+	"github.com/berthd/berth/internal/lib/controller"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -33,7 +33,7 @@ func Run(ctx context.Context, l controllers.Leader, measured *telemetry.Store) {
 	defer wg.Wait()
 	wg.Go(func() { offers(l, measured).Run(ctx) })
 	controllers.ForKind[*berthv1.NodePoolPolicy]{
-		Kind: resource.NodePool, Name: "node_pool",
+		Kind: fleetkind.NodePool, Name: "node_pool",
 		Apply: func(_ context.Context, _ *berthv1.Resource, _ *berthv1.NodePoolPolicy, status *berthv1.ResourceStatus) (time.Duration, error) {
 			status.NodeIds = []string{berthv1.EveryNode}
 			return 0, nil
@@ -48,7 +48,7 @@ func offers(l controllers.Leader, measured *telemetry.Store) *controller.Control
 		Name: "best-effort-offers", Log: l.Log,
 		Sources: []controller.Source[struct{}]{func(ctx context.Context, add func(struct{})) {
 			add(struct{}{}) // the previous leader may not have withdrawn the offers of a deleted pool
-			controllers.Resources(l.Store, resource.NodePool.Name)(ctx, func(controller.Key) { add(struct{}{}) })
+			controllers.Resources(l.Store, fleetkind.NodePool.Name)(ctx, func(controller.Key) { add(struct{}{}) })
 		}},
 		Reconcile: func(ctx context.Context, _ struct{}) (again time.Duration, err error) {
 			view, now, offering := l.Store.View(), time.Now(), map[string]bool{}
@@ -71,8 +71,8 @@ func offers(l controllers.Leader, measured *telemetry.Store) *controller.Control
 
 func policies(view *state.View) iter.Seq2[string, *berthv1.NodePoolPolicy] {
 	return func(yield func(string, *berthv1.NodePoolPolicy) bool) {
-		for r := range view.Resources(resource.NodePool.Name, "") {
-			if !yield(r.GetName(), resource.NodePool.Spec(r)) {
+		for r := range view.Resources(fleetkind.NodePool.Name, "") {
+			if !yield(r.GetName(), fleetkind.NodePool.Spec(r)) {
 				return
 			}
 		}

@@ -19,12 +19,13 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/nodeops"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -60,9 +61,9 @@ func (c *Controller) Run(ctx context.Context, loop Loop) {
 	c.leading.Store(true)
 	defer c.leading.Store(false)
 	controllers.ForKind[*berthv1.RebalancePolicy]{
-		Kind: resource.RebalancePolicy, Name: resource.RebalancePolicy.Name,
+		Kind: fleetkind.RebalancePolicy, Name: fleetkind.RebalancePolicy.Name,
 		Apply: func(ctx context.Context, r *berthv1.Resource, spec *berthv1.RebalancePolicy, out *berthv1.ResourceStatus) (time.Duration, error) {
-			p := &policy{Controller: c, loop: loop, resource: r, spec: spec, status: resource.RebalanceStatus(r), view: c.ops.Store.View(), now: time.Now()}
+			p := &policy{Controller: c, loop: loop, resource: r, spec: spec, status: fleetkind.RebalanceStatus(r), view: c.ops.Store.View(), now: time.Now()}
 			p.journal = scheduler.MoveJournal(p.status.GetJournal()).Since(p.now.Add(-spec.GetPeriod().AsDuration()))
 			for _, goal := range spec.GetGoals() { // an alert on the increase needs the counter before the first failure
 				c.finished.WithLabelValues(r.GetName(), goal, berthv1.RebalanceMove_failed.String())

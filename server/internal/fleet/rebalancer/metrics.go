@@ -3,7 +3,7 @@ package rebalancer
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
 )
 
 var (
@@ -23,9 +23,9 @@ func (c *Controller) Collect(ch chan<- prometheus.Metric) {
 	if c.finished.Collect(ch); !c.leading.Load() {
 		return
 	}
-	for r := range c.ops.Store.View().Resources(resource.RebalancePolicy.Name, "") {
-		p := policy{status: resource.RebalanceStatus(r)}
-		left := float64(resource.RebalancePolicy.Spec(r).GetMaxMoves()) - float64(p.status.GetBudgetUsed())
+	for r := range c.ops.Store.View().Resources(fleetkind.RebalancePolicy.Name, "") {
+		p := policy{status: fleetkind.RebalanceStatus(r)}
+		left := float64(fleetkind.RebalancePolicy.Spec(r).GetMaxMoves()) - float64(p.status.GetBudgetUsed())
 		ch <- prometheus.MustNewConstMetric(budgetMetric, prometheus.GaugeValue, max(0, left), r.GetName())
 		ch <- prometheus.MustNewConstMetric(activeMetric, prometheus.GaugeValue, float64(len(p.active())), r.GetName())
 	}

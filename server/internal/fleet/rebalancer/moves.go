@@ -12,8 +12,8 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
-	"github.com/berthd/berth/server/consensus"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/consensus"
+	"github.com/berthd/berth/server/internal/core/controllers"
 	"github.com/berthd/berth/server/internal/fleet/nodeops"
 )
 

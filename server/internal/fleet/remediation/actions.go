@@ -12,9 +12,9 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/outbound"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/nodeops"
-	"github.com/berthd/berth/server/internal/outbound"
-	"github.com/berthd/berth/server/state"
 )
 
 // webhookTimeout limits one attempt.

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // suspect reports whether a node may have a fault or is held.
@@ -88,7 +88,7 @@ func (c *census) catchUp(store *state.Store) *state.View {
 			changes = append(changes, [2]*berthv1.Node{before, after})
 		case change.Table == state.TableResources:
 			r, _ := cmp.Or(change.Item(), change.Before()).(*berthv1.Resource)
-			samePolicies = samePolicies && r.GetKind() != resource.Remediation.Name
+			samePolicies = samePolicies && r.GetKind() != fleetkind.Remediation.Name
 		}
 	})
 	c.revision = 0 // in case of a panic
@@ -107,8 +107,8 @@ func (c *census) catchUp(store *state.Store) *state.View {
 func (c *census) rebuild(view *state.View) {
 	c.policies, c.tally = nil, Tally{Selected: map[string]int{}}
 	c.byName, c.suspects = map[string][]*berthv1.Node{}, map[*berthv1.Node]bool{}
-	for r := range view.Resources(resource.Remediation.Name, "") {
-		c.policies = append(c.policies, Policy{r.GetName(), resource.Remediation.Spec(r)})
+	for r := range view.Resources(fleetkind.Remediation.Name, "") {
+		c.policies = append(c.policies, Policy{r.GetName(), fleetkind.Remediation.Spec(r)})
 	}
 	for n := range view.Nodes("") {
 		c.insert(n)

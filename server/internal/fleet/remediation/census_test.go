@@ -7,10 +7,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/nodeops"
-	"github.com/berthd/berth/server/state"
 )
 
 func TestHealthyNodesAreOnlyCounted(t *testing.T) {
@@ -47,7 +48,7 @@ func TestCensusDecidesLikeAScan(t *testing.T) {
 			tx.DeleteNode(n.GetId())
 			return
 		case 1:
-			tx.PutResource(&berthv1.Resource{Kind: resource.Remediation.Name, Name: pick(2), Spec: resource.Encode(&berthv1.Remediation{
+			tx.PutResource(&berthv1.Resource{Kind: fleetkind.Remediation.Name, Name: pick(2), Spec: resource.Encode(&berthv1.Remediation{
 				Pool: pick(2), MaxFaultyPercent: 25, Rules: []*berthv1.RemediationRule{{Conditions: []string{fault, berthv1.ConditionNodeSilent}}},
 			})})
 		case 2:

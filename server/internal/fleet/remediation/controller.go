@@ -10,14 +10,14 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -89,7 +89,7 @@ func relevant(item any) bool {
 	case *berthv1.Node:
 		return suspect(x)
 	case *berthv1.Resource:
-		return x.GetKind() == Kind || x.GetKind() == resource.Remediation.Name
+		return x.GetKind() == Kind || x.GetKind() == fleetkind.Remediation.Name
 	}
 	return false
 }
@@ -116,7 +116,7 @@ func (t *term) input(ctx context.Context) (Input, *state.View, error) {
 }
 
 func (t *term) reconcile(ctx context.Context, _ struct{}) (time.Duration, error) {
-	if t.Records.Ops.Store.FeatureLevel() < resource.Remediation.Since {
+	if t.Records.Ops.Store.FeatureLevel() < fleetkind.Remediation.Since {
 		return time.Minute, nil
 	}
 	in, _, err := t.input(ctx)

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/fleet/nodeops"
@@ -231,7 +231,7 @@ func (r *round) pause() {
 // prune deletes the oldest ended incidents. The newest always remains, so IDs are never reused.
 func (r *round) prune(ended int) {
 	for _, in := range r.Incidents[:max(0, len(r.Incidents)-maxEnded/2)] {
-		counts := len(in.GetSteps()) > 0 && r.Now.Sub(in.GetEndTime().AsTime()) < resource.MaxFlapWindow
+		counts := len(in.GetSteps()) > 0 && r.Now.Sub(in.GetEndTime().AsTime()) < fleetkind.MaxFlapWindow
 		if in.Ended() && ended > maxEnded && (!counts || ended > 2*maxEnded) {
 			r.Delete, ended = append(r.Delete, in), ended-1
 		}

@@ -15,13 +15,14 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/nodeops"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -88,9 +89,9 @@ func inFleet(t *testing.T, nodes int, policy string, test func(*fleet)) {
 			f.policy = &berthv1.Remediation{}
 			f.must(prototext.Unmarshal([]byte(policy), f.policy))
 			jobspec.ApplyDefaults(f.policy)
-			f.must(resource.Remediation.Validate(f.policy))
+			f.must(fleetkind.Remediation.Validate(f.policy))
 			f.write(&berthv1.LogEntry{Fact: &berthv1.LogEntry_ResourceChanged{ResourceChanged: &berthv1.ResourceChanged{
-				Ref: resource.Remediation.Ref("", "p"), Change: &berthv1.ResourceChanged_Set{Set: &berthv1.ResourceSpecSet{Spec: resource.Encode(f.policy)}},
+				Ref: fleetkind.Remediation.Ref("", "p"), Change: &berthv1.ResourceChanged_Set{Set: &berthv1.ResourceSpecSet{Spec: resource.Encode(f.policy)}},
 			}}})
 		}
 		f.stop = func() {}

@@ -3,7 +3,7 @@ package remediation
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -49,7 +49,7 @@ func (c *Controller) Collect(ch chan<- prometheus.Metric) {
 	if n := states[berthv1.Incident_resolved]; n > 0 {
 		gauge(recoveryMetric, seconds/n)
 	}
-	for r := range view.Resources(resource.Remediation.Name, "") {
+	for r := range view.Resources(fleetkind.Remediation.Name, "") {
 		gauge(pausedMetric, map[bool]float64{true: 1}[latest.Paused[r.GetName()] != ""], r.GetName())
 	}
 }

@@ -15,8 +15,8 @@ import (
 
 	"github.com/berthd/berth/internal/testkit/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/outbound"
 	"github.com/berthd/berth/server/internal/fleet/nodeops"
-	"github.com/berthd/berth/server/internal/outbound"
 )
 
 func TestEscalation(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/consensus"
+	"github.com/berthd/berth/server/internal/core/consensus"
 )
 
 type server = berthv1.ServerRoster_Server

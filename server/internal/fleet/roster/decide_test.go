@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/consensus"
+	"github.com/berthd/berth/server/internal/core/consensus"
 )
 
 // observe parses servers such as "a1:dead,removed". The letter is the server's name and address.

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/consensus"
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/consensus"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 type fakeCluster struct {

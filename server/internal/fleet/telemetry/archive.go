@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"github.com/berthd/berth/server/internal/boltfile"
+	"github.com/berthd/berth/server/internal/core/boltfile"
 )
 
 const (

@@ -19,7 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/boltfile"
+	"github.com/berthd/berth/server/internal/core/boltfile"
 )
 
 var n1 = &berthv1.Node{Id: "n1"}

@@ -7,9 +7,9 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 const (
@@ -67,9 +67,9 @@ func excludes(view *state.View, service Service, from string) bool {
 	if from == service.Namespace {
 		return false
 	}
-	policy := resource.ServicePolicy.Spec(view.Resource(resource.ServicePolicy.Ref(service.Namespace, service.Name)))
-	return !resource.Permissive(policy) && !slices.ContainsFunc(policy.GetRules(), func(r *berthv1.ServiceRule) bool {
-		return r.GetNamespace() == from || r.GetNamespace() == resource.AnyNamespace
+	policy := traffickind.ServicePolicy.Spec(view.Resource(traffickind.ServicePolicy.Ref(service.Namespace, service.Name)))
+	return !traffickind.Permissive(policy) && !slices.ContainsFunc(policy.GetRules(), func(r *berthv1.ServiceRule) bool {
+		return r.GetNamespace() == from || r.GetNamespace() == traffickind.AnyNamespace
 	})
 }
 

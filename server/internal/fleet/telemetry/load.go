@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // replica holds the recent reports on a service from one load balancer replica or sidecar.

@@ -14,7 +14,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"github.com/berthd/berth/server/internal/boltfile"
+	"github.com/berthd/berth/server/internal/core/boltfile"
 )
 
 // saveInterval is how often the leader saves its measurements, and how often a follower copies them.

@@ -10,7 +10,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/otlp"
+	"github.com/berthd/berth/internal/lib/otlp"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

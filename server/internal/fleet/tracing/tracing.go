@@ -14,10 +14,10 @@ import (
 	sdk "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/berthd/berth/internal/otlp"
+	"github.com/berthd/berth/internal/lib/otlp"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 const (

@@ -2,7 +2,7 @@ package usage
 
 import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // CapacityOf returns the total resources that a node can grant.

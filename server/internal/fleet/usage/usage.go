@@ -12,7 +12,7 @@ import (
 	"weak"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // maxRanges bounds the size of a fleet summary.

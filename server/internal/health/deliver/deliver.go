@@ -19,9 +19,9 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/health/healthkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/outbound"
+	"github.com/berthd/berth/server/internal/core/outbound"
 )
 
 // timeout limits one attempt.
@@ -37,7 +37,7 @@ type Destination struct {
 
 // Check returns an error if the credentials cannot work. It opens no connection.
 func (d Destination) Check() error {
-	if _, err := outbound.TLSConfig(d.Credentials); err != nil || d.Spec.GetType() == resource.NotifyMail {
+	if _, err := outbound.TLSConfig(d.Credentials); err != nil || d.Spec.GetType() == healthkind.NotifyMail {
 		return err
 	}
 	_, err := d.url()
@@ -62,7 +62,7 @@ type refusal struct{ error }
 func (d Destination) Send(ctx context.Context, m *berthv1.NotificationMessage) error {
 	err := d.send(ctx, m)
 	// A filter or a size limit would refuse the message forever, and all later ones would wait for it.
-	if n := len(m.GetProblems()) + len(m.GetResolved()) + len(m.GetEvents()); n > 0 && errors.As(err, new(refusal)) && d.Spec.GetType() != resource.NotifyAlertmanager {
+	if n := len(m.GetProblems()) + len(m.GetResolved()) + len(m.GetEvents()); n > 0 && errors.As(err, new(refusal)) && d.Spec.GetType() != healthkind.NotifyAlertmanager {
 		brief := &berthv1.NotificationMessage{
 			Id: m.GetId(), ClusterId: m.GetClusterId(), Notification: m.GetNotification(), Time: m.GetTime(), Omitted: m.GetOmitted() + uint32(n),
 			Title: fmt.Sprintf("the destination has refused the text of a message (problems: %d, recoveries: %d, events: %d)", len(m.GetProblems()), len(m.GetResolved()), len(m.GetEvents())),
@@ -81,7 +81,7 @@ func (d Destination) send(ctx context.Context, m *berthv1.NotificationMessage) (
 		d.Credentials = maps.Clone(d.Credentials)
 		d.Credentials["password"] = strings.TrimRight(password, "\r\n")
 	}
-	if d.Spec.GetType() == resource.NotifyMail {
+	if d.Spec.GetType() == healthkind.NotifyMail {
 		err = d.mail(ctx, m)
 	} else {
 		err = d.request(ctx, m)
@@ -119,11 +119,11 @@ func (d Destination) request(ctx context.Context, m *berthv1.NotificationMessage
 	}
 	method, body := http.MethodPost, []byte(nil)
 	switch d.Spec.GetType() {
-	case resource.NotifyHeartbeat:
+	case healthkind.NotifyHeartbeat:
 		method = http.MethodGet
-	case resource.NotifyChat:
+	case healthkind.NotifyChat:
 		body, err = chatBody(m)
-	case resource.NotifyAlertmanager:
+	case healthkind.NotifyAlertmanager:
 		if !strings.HasSuffix(u.Path, alertsPath) {
 			u = u.JoinPath(alertsPath)
 		}

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/health/healthkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -86,9 +86,9 @@ func alertsBody(m *berthv1.NotificationMessage, active []*berthv1.HealthProblem,
 		alerts = append(alerts, a)
 	}
 	for _, p := range m.GetProblems() {
-		if p.GetSeverity() == resource.Critical { // the severity is a label, so an earlier warning is another alert
+		if p.GetSeverity() == healthkind.Critical { // the severity is a label, so an earlier warning is another alert
 			warning := proto.CloneOf(p)
-			warning.Severity = resource.Warning
+			warning.Severity = healthkind.Warning
 			add("BerthProblem", warning, 0)
 		}
 	}

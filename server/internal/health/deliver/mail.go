@@ -14,7 +14,7 @@ import (
 	"github.com/wneessen/go-mail"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/outbound"
+	"github.com/berthd/berth/server/internal/core/outbound"
 )
 
 // maxReplies bounds the bytes that a mail server may send, including its certificates.

@@ -20,8 +20,8 @@ import (
 	bolt "go.etcd.io/bbolt"
 	"golang.org/x/sys/unix"
 
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/server/internal/boltfile"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/server/internal/core/boltfile"
 )
 
 // The defaults and limits of Config.

@@ -9,7 +9,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/berthd/berth/problem"
-	"github.com/berthd/berth/server/internal/boltfile"
+	"github.com/berthd/berth/server/internal/core/boltfile"
 )
 
 // chunkSize is the number of bytes that one transaction reads, so that writes never wait long.

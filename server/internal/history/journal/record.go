@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/berthd/berth/server/internal/boltfile"
+	"github.com/berthd/berth/server/internal/core/boltfile"
 )
 
 // Stream is a class of records with its own retention and share of the size limit. The values are stored.

@@ -8,9 +8,9 @@ import (
 
 	"github.com/berthd/berth/jobspec"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/history/journal"
 	"github.com/berthd/berth/server/internal/workload/slurm/record"
-	"github.com/berthd/berth/server/state"
 )
 
 // The values of FinishedJob.result.

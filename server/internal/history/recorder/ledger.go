@@ -6,12 +6,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/usage"
 	"github.com/berthd/berth/server/internal/history/journal"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -228,7 +229,7 @@ func (l *ledger) holding(s tables, a *account) *berthv1.Holdings_Holding {
 		job := s.Job(a.namespace, a.name)
 		user, h.Created = l.submitter(s, job), job.GetCreateRevision()
 	case KindVolume:
-		user, h.Created = s.Resource(resource.VM.Ref(a.namespace, a.vm)).GetCreatedBy(), a.created
+		user, h.Created = s.Resource(vmkind.VM.Ref(a.namespace, a.vm)).GetCreatedBy(), a.created
 	default:
 		user = s.Resource(&berthv1.ResourceRef{Kind: a.kind, Namespace: a.namespace, Name: a.name}).GetCreatedBy()
 	}

@@ -12,10 +12,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/panics"
+	"github.com/berthd/berth/internal/lib/panics"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/history/journal"
-	"github.com/berthd/berth/server/state"
 )
 
 // Recorder implements fsm.Observer.

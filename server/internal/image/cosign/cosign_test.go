@@ -16,7 +16,7 @@ import (
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/image/imagekind"
 	"github.com/berthd/berth/server/internal/image/cosign/cosigntest"
 )
 
@@ -52,7 +52,7 @@ func signed(t *testing.T, repo cosigntest.Repository, image string, kinds Kind, 
 
 func TestOutputOfCosign(t *testing.T) {
 	r := recorded(t)
-	key, err := resource.ParseImageKey(r.Key)
+	key, err := imagekind.ParseImageKey(r.Key)
 	if err != nil {
 		t.Fatal(err)
 	}

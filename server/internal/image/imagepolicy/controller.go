@@ -10,12 +10,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/image/imagekind"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/lib/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // scanTimeout limits one check of all existing jobs. Images that were not reached count as violations.
@@ -25,7 +26,7 @@ const scanTimeout = 5 * time.Minute
 // never changes a job.
 func (c *Checker) Controller(l controllers.Leader) *controller.Controller[controller.Key] {
 	return controllers.ForKind[*berthv1.ImagePolicy]{
-		Kind: resource.ImagePolicy, Name: "image_policy",
+		Kind: imagekind.ImagePolicy, Name: "image_policy",
 		Apply: func(ctx context.Context, r *berthv1.Resource, p *berthv1.ImagePolicy, status *berthv1.ResourceStatus) (time.Duration, error) {
 			if r.GetStatus().GetObservedGeneration() != r.GetGeneration() {
 				// The policy is in effect already, so its readiness does not wait for registries.
@@ -86,10 +87,10 @@ func (StatusCollector) Describe(ch chan<- *prometheus.Desc) { ch <- violatingMet
 
 // Collect implements prometheus.Collector.
 func (c StatusCollector) Collect(ch chan<- prometheus.Metric) {
-	for r := range c.View.Resources(resource.ImagePolicy.Name, "") {
+	for r := range c.View.Resources(imagekind.ImagePolicy.Name, "") {
 		status := &berthv1.ImagePolicyStatus{}
 		if details := r.GetStatus().GetDetails(); details != nil && resource.Decode(details, status) == nil {
-			ch <- prometheus.MustNewConstMetric(violatingMetric, prometheus.GaugeValue, float64(status.GetViolatingJobs()), r.GetName(), resource.ImagePolicy.Spec(r).GetMode())
+			ch <- prometheus.MustNewConstMetric(violatingMetric, prometheus.GaugeValue, float64(status.GetViolatingJobs()), r.GetName(), imagekind.ImagePolicy.Spec(r).GetMode())
 		}
 	}
 }

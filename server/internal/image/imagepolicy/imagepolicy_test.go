@@ -17,13 +17,14 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/berthd/berth/internal/ocirepo"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/image/imagekind"
+	"github.com/berthd/berth/internal/image/ocirepo"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/image/cosign/cosigntest"
-	"github.com/berthd/berth/server/state"
 )
 
 const web = "registry.test/shop/web"
@@ -80,12 +81,12 @@ func (f *fixture) policy(fields string, keys ...string) {
 	for _, name := range keys {
 		p.Keys = append(p.Keys, &berthv1.ImageKey{Name: name, PublicKey: cosigntest.PEM(f.keys[name])})
 	}
-	if _, err := resource.ImagePolicy.Check(p); err != nil {
+	if _, err := imagekind.ImagePolicy.Check(p); err != nil {
 		f.t.Fatal(err)
 	}
 	f.apply(func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_ResourceChanged{ResourceChanged: &berthv1.ResourceChanged{
-			Ref: resource.ImagePolicy.Ref("", "p"), Change: &berthv1.ResourceChanged_Set{Set: &berthv1.ResourceSpecSet{Spec: resource.Encode(p)}},
+			Ref: imagekind.ImagePolicy.Ref("", "p"), Change: &berthv1.ResourceChanged_Set{Set: &berthv1.ResourceSpecSet{Spec: resource.Encode(p)}},
 		}}
 	})
 }

@@ -8,11 +8,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/image/imagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/image/cosign"
-	"github.com/berthd/berth/server/state"
 )
 
 // The modes of a policy.
@@ -42,8 +42,8 @@ type policy struct {
 
 // policiesFor returns the policies of a namespace.
 func policiesFor(view *state.View, namespace string) (policies []policy) {
-	for r := range view.Resources(resource.ImagePolicy.Name, "") {
-		p := resource.ImagePolicy.Spec(r)
+	for r := range view.Resources(imagekind.ImagePolicy.Name, "") {
+		p := imagekind.ImagePolicy.Spec(r)
 		if r.GetDeleteTime() == nil && (len(p.GetNamespaces()) == 0 || slices.Contains(p.GetNamespaces(), namespace)) {
 			p.Mode = cmp.Or(p.GetMode(), enforce)
 			policies = append(policies, policy{p, r.GetName(), r.GetSpecRevision()})
@@ -60,7 +60,7 @@ func (p policy) violation(rule, remedy, format string, args ...any) *berthv1.Ima
 
 // restricts reports whether the policy restricts what may run, which other drivers would evade.
 func (p policy) restricts() bool {
-	return len(p.GetRegistries()) > 0 || resource.VerifiesImages(p.ImagePolicy)
+	return len(p.GetRegistries()) > 0 || imagekind.VerifiesImages(p.ImagePolicy)
 }
 
 // request describes why a subject is evaluated.
@@ -142,7 +142,7 @@ func checkDriver(policies []policy, driver string) (violations []*berthv1.ImageV
 // image's digest.
 func checkName(policies []policy, image string, name imageName, existing bool) (violations []*berthv1.ImageViolation, remaining []policy) {
 	for _, p := range policies {
-		verifies := resource.VerifiesImages(p.ImagePolicy)
+		verifies := imagekind.VerifiesImages(p.ImagePolicy)
 		switch {
 		case !name.under(p.GetRegistries()):
 			violations = append(violations, p.violation(ruleRegistry, "use an image from "+strings.Join(p.GetRegistries(), ", "),

@@ -7,10 +7,10 @@ import (
 
 	"github.com/distribution/reference"
 
-	"github.com/berthd/berth/internal/ocirepo"
+	"github.com/berthd/berth/internal/image/ocirepo"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 const containerDriver = "container"

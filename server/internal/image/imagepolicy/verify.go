@@ -10,11 +10,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/image/imagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/image/cosign"
 	"github.com/berthd/berth/server/internal/image/sbom"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -57,7 +57,7 @@ func (c *verdictCache) set(key verdictKey, passed bool) {
 // verifyCached checks the signatures and attestations of a digest.
 func (c *Checker) verifyCached(ctx context.Context, view *state.View, p policy, s subject, name imageName, cached bool) []*berthv1.ImageViolation {
 	key := verdictKey{p.name, p.revision, s.namespace, s.authVariable, name.repository, name.digest}
-	if !resource.VerifiesImages(p.ImagePolicy) || cached && c.verdicts.has(key) {
+	if !imagekind.VerifiesImages(p.ImagePolicy) || cached && c.verdicts.has(key) {
 		return nil
 	}
 	e := newEvidence(p, name)
@@ -78,7 +78,7 @@ type evidence struct {
 	policy
 	name  imageName
 	image string // for messages
-	keys  map[string]resource.ImageKey
+	keys  map[string]imagekind.ImageKey
 
 	// untrusted and foreign are the kinds that had an attachment without an accepted signature, or with
 	// an accepted signature for another image.
@@ -92,13 +92,13 @@ type evidence struct {
 }
 
 func newEvidence(p policy, name imageName) *evidence {
-	e := &evidence{policy: p, name: name, image: name.repository, keys: map[string]resource.ImageKey{}, signers: map[string]bool{}}
+	e := &evidence{policy: p, name: name, image: name.repository, keys: map[string]imagekind.ImageKey{}, signers: map[string]bool{}}
 	if name.tag != "" {
 		e.image += ":" + name.tag
 	}
 	e.image += "@" + name.digest
 	for _, k := range p.GetKeys() {
-		e.keys[k.GetName()], _ = resource.ParseImageKey(k.GetPublicKey()) // a nil key verifies nothing
+		e.keys[k.GetName()], _ = imagekind.ParseImageKey(k.GetPublicKey()) // a nil key verifies nothing
 	}
 	return e
 }
@@ -240,7 +240,7 @@ func (e *evidence) checkReport(now time.Time) *berthv1.ImageViolation {
 func (e *evidence) exceptedUntil(f sbom.Finding) (until time.Time) {
 	for _, x := range e.GetVulnerabilities().GetExceptions() {
 		if slices.ContainsFunc(f.IDs, func(id string) bool { return strings.EqualFold(id, x.GetId()) }) && e.name.under(x.GetImages()) {
-			if at := resource.ExceptionExpiry(x); at.After(until) {
+			if at := imagekind.ExceptionExpiry(x); at.After(until) {
 				until = at
 			}
 		}

@@ -13,10 +13,10 @@ import (
 	"github.com/opencontainers/image-spec/specs-go"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/berthd/berth/internal/debimage"
-	"github.com/berthd/berth/internal/ocirepo"
+	"github.com/berthd/berth/internal/image/debimage"
+	"github.com/berthd/berth/internal/image/ocirepo"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // Build is a request for an image of Debian packages.

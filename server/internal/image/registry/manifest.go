@@ -6,12 +6,12 @@ import (
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/berthd/berth/internal/ocirepo"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/image/ocirepo"
+	"github.com/berthd/berth/internal/security/securitykind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/resourcerules"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/resourcerules"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // maxTags bounds the tags of one image.
@@ -33,7 +33,7 @@ func (r *Registry) PutManifest(ctx context.Context, ref berthv1.StoreImage, m *o
 	}
 	switch stored := view.ContainerImage(ref); {
 	case stored == nil:
-		err = resourcerules.CheckCount(view.ContainerImages(ref.Namespace, ""), resource.MaxCount(limits, "image"), "image", ref.Namespace)
+		err = resourcerules.CheckCount(view.ContainerImages(ref.Namespace, ""), securitykind.MaxCount(limits, "image"), "image", ref.Namespace)
 	case len(stored.GetTags()) >= maxTags && ref.Tag != "" && !slices.Contains(stored.GetTags(), ref.Tag):
 		err = problem.New(problem.Exhausted, "tag", "the image has %d tags, which is the maximum", maxTags).WithRemedy("delete some of its tags")
 	}

@@ -1,7 +1,7 @@
 // Package registry keeps the container images of namespaces in the cluster's image store.
 //
 // Names, tags and sizes are in the replicated state. Manifests and layers are files of package
-// server/images, which every server copies. A file is on a majority of the live servers before the
+// server/internal/image/imagestore, which every server copies. A file is on a majority of the live servers before the
 // state names it. The FSM ensures that nothing is deleted while a manifest or a job version needs it.
 //
 // Package api calls a Registry on the leader, after it has authorized the caller.
@@ -12,27 +12,27 @@ import (
 	"context"
 	"errors"
 	"io"
+	"regexp"
 	"strings"
 	"sync"
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/berthd/berth/drivers/egress"
-	"github.com/berthd/berth/internal/debimage"
-	"github.com/berthd/berth/internal/lazyregexp"
-	"github.com/berthd/berth/internal/ocirepo"
+	"github.com/berthd/berth/internal/image/debimage"
+	"github.com/berthd/berth/internal/image/ocirepo"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/images"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/image/imagestore"
 )
 
 // Registry reads and changes repositories.
 type Registry struct {
 	Store *state.Store
 	// Files is nil on a server without a data directory, which refuses pushes.
-	Files *images.Keeper
+	Files *imagestore.Keeper
 	// Builder is nil on a server that builds no images.
 	Builder *debimage.Builder
 	// Propose commits an entry, and returns the FSM's error if it was rejected.
@@ -43,9 +43,9 @@ type Registry struct {
 }
 
 var (
-	repositoryPattern  = lazyregexp.New(`^[a-z0-9]+(([._]|__|-+)[a-z0-9]+)*(/[a-z0-9]+(([._]|__|-+)[a-z0-9]+)*)*$`)
-	shortDigestPattern = lazyregexp.New(`^sha256:[0-9a-f]{12,63}$`)
-	tagPattern         = lazyregexp.New(`^\w[\w.-]*$`)
+	repositoryPattern  = regexp.MustCompile(`^[a-z0-9]+(([._]|__|-+)[a-z0-9]+)*(/[a-z0-9]+(([._]|__|-+)[a-z0-9]+)*)*$`)
+	shortDigestPattern = regexp.MustCompile(`^sha256:[0-9a-f]{12,63}$`)
+	tagPattern         = regexp.MustCompile(`^\w[\w.-]*$`)
 )
 
 // CheckName validates the parts of a reference. The tag and the digest are optional.
@@ -147,7 +147,7 @@ func (r *Registry) open(ctx context.Context, digest string, offset int64) (io.Re
 		return nil, errNoStore()
 	}
 	f, err := r.Files.Open(ctx, digest, offset)
-	if errors.Is(err, images.ErrNoCopy) {
+	if errors.Is(err, imagestore.ErrNoCopy) {
 		return nil, problem.New(problem.NotFound, "content", "no reachable server has the content of %s", digest).WithRemedy("push the image again")
 	}
 	return f, err

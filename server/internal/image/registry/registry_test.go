@@ -20,12 +20,12 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/berthd/berth/internal/ocirepo"
+	"github.com/berthd/berth/internal/image/ocirepo"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/images"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/image/imagestore"
 )
 
 // world is a Registry on a real FSM and file store.
@@ -42,9 +42,9 @@ func named(name string) berthv1.StoreImage { return berthv1.StoreImageIn("shop",
 
 func newWorld(t *testing.T) *world {
 	w := &world{Registry: &Registry{Store: state.New()}, t: t, dir: t.TempDir()}
-	files, err := images.Open(w.dir)
+	files, err := imagestore.Open(w.dir)
 	w.must(err)
-	w.Files = images.NewKeeper(images.Config{Files: files, State: w.Store, Others: func() []grpc.ClientConnInterface { return nil }})
+	w.Files = imagestore.NewKeeper(imagestore.Config{Files: files, State: w.Store, Others: func() []grpc.ClientConnInterface { return nil }})
 	machine, index := fsm.New(w.Store, func(err error) { t.Error(err) }), uint64(0)
 	w.Propose = func(_ context.Context, set func(*berthv1.LogEntry)) (fsm.Result, error) {
 		data, err := fsm.Encode(fsm.NewEntry(time.Now(), set))

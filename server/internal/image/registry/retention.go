@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/lib/controller"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

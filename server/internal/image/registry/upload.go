@@ -6,11 +6,11 @@ import (
 	"crypto/rand"
 	"time"
 
-	"github.com/berthd/berth/internal/ocirepo"
+	"github.com/berthd/berth/internal/image/ocirepo"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/images"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/image/imagestore"
 )
 
 const (
@@ -27,7 +27,7 @@ type Upload struct {
 
 	registry *Registry
 	repo     berthv1.StoreImage
-	file     *images.Incoming
+	file     *imagestore.Incoming
 	// allowed is the limit minus the namespace's usage when the upload was acquired, or -1.
 	allowed int64
 	limits  *berthv1.Limits
@@ -167,7 +167,7 @@ func blobAdded(digest string, size uint64) *berthv1.RegistryChanged {
 }
 
 // store makes a file durable, and then commits the change that names it.
-func (r *Registry) store(ctx context.Context, repo berthv1.StoreImage, file *images.Incoming, limits *berthv1.Limits, c *berthv1.RegistryChanged) error {
+func (r *Registry) store(ctx context.Context, repo berthv1.StoreImage, file *imagestore.Incoming, limits *berthv1.Limits, c *berthv1.RegistryChanged) error {
 	if err := checkUsage(r.Store.View(), repo.Namespace, limits, file.Digest(), uint64(file.Size())); err != nil {
 		return err
 	}

@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/internal/security/identity"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

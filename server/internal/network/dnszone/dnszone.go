@@ -9,17 +9,18 @@ import (
 	"slices"
 	"time"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/network/networkkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // Controller returns the controller for one term.
 func Controller(l controllers.Leader) *controller.Controller[controller.Key] {
 	c := controllers.ForKind[*berthv1.DNSZone]{
-		Kind: resource.DNSZone, Name: "dns_zone",
+		Kind: networkkind.DNSZone, Name: "dns_zone",
 		Apply: func(_ context.Context, r *berthv1.Resource, zone *berthv1.DNSZone, status *berthv1.ResourceStatus) (time.Duration, error) {
 			status.NodeIds = nil
 			view := l.Store.View()
@@ -27,8 +28,8 @@ func Controller(l controllers.Leader) *controller.Controller[controller.Key] {
 				for p := range view.Ports(r.GetNamespace(), network) {
 					status.NodeIds = append(status.NodeIds, nodesOf(p)...)
 				}
-				status.NodeIds = append(status.NodeIds, resolverNodes(view.Resource(resource.Network.Ref(r.GetNamespace(), network)), network)...)
-				for vpn := range view.Resources(resource.VPN.Name, r.GetNamespace()) {
+				status.NodeIds = append(status.NodeIds, resolverNodes(view.Resource(networkkind.Network.Ref(r.GetNamespace(), network)), network)...)
+				for vpn := range view.Resources(networkkind.VPN.Name, r.GetNamespace()) {
 					status.NodeIds = append(status.NodeIds, resolverNodes(vpn, network)...)
 				}
 			}
@@ -40,7 +41,7 @@ func Controller(l controllers.Leader) *controller.Controller[controller.Key] {
 	c.Sources = append(c.Sources, controllers.Feed[controller.Key]{
 		Store: l.Store, Tables: []state.Table{state.TablePorts, state.TableResources},
 		All: func(view *state.View, add func(controller.Key)) {
-			for r := range view.Resources(resource.DNSZone.Name, "") {
+			for r := range view.Resources(networkkind.DNSZone.Name, "") {
 				add(controller.Key{Namespace: r.GetNamespace(), Name: r.GetName()})
 			}
 		},
@@ -53,7 +54,7 @@ func Controller(l controllers.Leader) *controller.Controller[controller.Key] {
 // costs no scan. The status that it is compared with may be about to change, so a new status is
 // checked once more.
 func addAffected(view *state.View, c *state.Change, add func(controller.Key)) {
-	if r, _ := c.Item().(*berthv1.Resource); r.GetKind() == resource.DNSZone.Name {
+	if r, _ := c.Item().(*berthv1.Resource); r.GetKind() == networkkind.DNSZone.Name {
 		add(controller.Key{Namespace: r.GetNamespace(), Name: r.GetName()})
 	}
 	addForResolvers(view, c, add)
@@ -63,8 +64,8 @@ func addAffected(view *state.View, c *state.Change, add func(controller.Key)) {
 	if p == nil {
 		return
 	}
-	for r := range view.ResourceUsers(resource.Network.Ref(p.GetNamespace(), p.GetGrant().GetNetwork())) {
-		if r.GetKind() == resource.DNSZone.Name && !(containsAll(nodesOf(after), nodesOf(before)) && containsAll(r.GetStatus().GetNodeIds(), nodesOf(after))) {
+	for r := range view.ResourceUsers(networkkind.Network.Ref(p.GetNamespace(), p.GetGrant().GetNetwork())) {
+		if r.GetKind() == networkkind.DNSZone.Name && !(containsAll(nodesOf(after), nodesOf(before)) && containsAll(r.GetStatus().GetNodeIds(), nodesOf(after))) {
 			add(controller.Key{Namespace: r.GetNamespace(), Name: r.GetName()})
 		}
 	}
@@ -75,14 +76,14 @@ func addForResolvers(view *state.View, c *state.Change, add func(controller.Key)
 	before, _ := c.Before().(*berthv1.Resource)
 	after, _ := c.Item().(*berthv1.Resource)
 	changed := cmp.Or(after, before)
-	if changed.GetKind() != resource.VPN.Name && changed.GetKind() != resource.Network.Name {
+	if changed.GetKind() != networkkind.VPN.Name && changed.GetKind() != networkkind.Network.Name {
 		return
 	}
 	moved := func(network string) bool {
 		return !slices.Equal(resolverNodes(before, network), resolverNodes(after, network))
 	}
-	for r := range view.Resources(resource.DNSZone.Name, changed.GetNamespace()) {
-		if slices.ContainsFunc(resource.DNSZone.Spec(r).GetNetworks(), moved) {
+	for r := range view.Resources(networkkind.DNSZone.Name, changed.GetNamespace()) {
+		if slices.ContainsFunc(networkkind.DNSZone.Spec(r).GetNetworks(), moved) {
 			add(controller.Key{Namespace: r.GetNamespace(), Name: r.GetName()})
 		}
 	}
@@ -90,7 +91,7 @@ func addForResolvers(view *state.View, c *state.Change, add func(controller.Key)
 
 // resolverNodes returns the node, if any, on which the appliance of a vpn or network resource answers for a network.
 func resolverNodes(r *berthv1.Resource, network string) []string {
-	if r.GetKind() == resource.VPN.Name {
+	if r.GetKind() == networkkind.VPN.Name {
 		a := resource.Details(r, &berthv1.VPNStatus{}).GetAppliance()
 		if slices.ContainsFunc(a.GetResolvers(), func(s *berthv1.ApplianceResolver) bool { return s.GetNetwork() == network }) {
 			return []string{a.GetNodeId()}

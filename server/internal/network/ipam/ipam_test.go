@@ -9,9 +9,10 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // fixture is a state with the network "net", and the leader's allocator.
@@ -26,7 +27,7 @@ type fixture struct {
 func newFixture(t *testing.T, subnets ...string) *fixture {
 	f := &fixture{Allocator: New(uuid.NewString), t: t, store: state.New(), spec: &berthv1.TenantNetwork{Subnets: append(subnets, "10.0.0.0/29")}}
 	f.update(func(tx *state.Tx) {
-		tx.PutResource(&berthv1.Resource{Kind: resource.Network.Name, Namespace: "default", Name: "net", Spec: resource.Encode(f.spec)})
+		tx.PutResource(&berthv1.Resource{Kind: networkkind.Network.Name, Namespace: "default", Name: "net", Spec: resource.Encode(f.spec)})
 	})
 	return f
 }
@@ -155,7 +156,7 @@ func TestVirtualAddressesComeFromTheEnd(t *testing.T) {
 	f := newFixture(t)
 	f.run(f.job("web"), "10.0.0.3/")
 	f.job("db", fixed("10.0.0.6"))
-	r := &berthv1.Resource{Kind: resource.VirtualIP.Name, Namespace: "default", Name: "v", Spec: resource.Encode(&berthv1.VirtualIP{Network: "net"})}
+	r := &berthv1.Resource{Kind: networkkind.VirtualIP.Name, Namespace: "default", Name: "v", Spec: resource.Encode(&berthv1.VirtualIP{Network: "net"})}
 	chosen := map[netip.Addr]bool{}
 	for _, want := range []string{"[10.0.0.5] <nil>", "[10.0.0.4] <nil>", "no free address"} {
 		if got := fmt.Sprintln(Virtual(f.store.View(), r, f.spec, chosen)); !strings.Contains(got, want) {
@@ -163,7 +164,7 @@ func TestVirtualAddressesComeFromTheEnd(t *testing.T) {
 		}
 	}
 	view := f.store.View()
-	if got := fmt.Sprint(UsageOf(view, view.Resource(resource.Network.Ref("default", "net")))); got != "[{10.0.0.0/29 1 3}]" {
+	if got := fmt.Sprint(UsageOf(view, view.Resource(networkkind.Network.Ref("default", "net")))); got != "[{10.0.0.0/29 1 3}]" {
 		t.Errorf("the usage is %s", got)
 	}
 }
@@ -183,7 +184,7 @@ func TestWideningReservesTheFormerBroadcastAddress(t *testing.T) {
 func (f *fixture) setSubnet(subnet string, ranges ...string) {
 	f.spec.Subnets, f.spec.Ranges = []string{subnet}, ranges
 	f.update(func(tx *state.Tx) {
-		tx.PutResource(&berthv1.Resource{Kind: resource.Network.Name, Namespace: "default", Name: "net", Spec: resource.Encode(f.spec), Generation: 2, SpecRevision: tx.Revision()})
+		tx.PutResource(&berthv1.Resource{Kind: networkkind.Network.Name, Namespace: "default", Name: "net", Spec: resource.Encode(f.spec), Generation: 2, SpecRevision: tx.Revision()})
 	})
 }
 

@@ -5,10 +5,10 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // network is a decoded network.
@@ -23,7 +23,7 @@ type network struct {
 
 // network returns a network, or nil if it does not exist or is being deleted.
 func (a *Allocator) network(view *state.View, key Network) *network {
-	r, ovn := view.Resource(resource.Network.Ref(key.Namespace, key.Name)), view.Resource(resource.OVN.Ref("", resource.OVN.FixedName))
+	r, ovn := view.Resource(networkkind.Network.Ref(key.Namespace, key.Name)), view.Resource(networkkind.OVN.Ref("", networkkind.OVN.FixedName))
 	if r == nil || r.GetDeleteTime() != nil {
 		return nil
 	}
@@ -31,9 +31,9 @@ func (a *Allocator) network(view *state.View, key Network) *network {
 	if n := a.networks[key]; n != nil && n.revisions == revisions {
 		return n
 	}
-	spec := resource.Network.Spec(r)
-	n := &network{revisions: revisions, subnets: resource.SubnetsOf(view, r), template: &berthv1.AttachmentGrant{
-		Network: key.Name, Mtu: tenantnet.MTU(spec, resource.OVN.Spec(ovn)), DnsServers: spec.GetDnsServers(),
+	spec := networkkind.Network.Spec(r)
+	n := &network{revisions: revisions, subnets: networkkind.SubnetsOf(view, r), template: &berthv1.AttachmentGrant{
+		Network: key.Name, Mtu: tenantnet.MTU(spec, networkkind.OVN.Spec(ovn)), DnsServers: spec.GetDnsServers(),
 	}}
 	for _, s := range n.subnets {
 		n.pools = append(n.pools, s.Pool(spec))
@@ -128,8 +128,8 @@ type Usage struct {
 
 // UsageOf returns the usage of each subnet of a network.
 func UsageOf(view *state.View, r *berthv1.Resource) (all []Usage) {
-	spec, used := resource.Network.Spec(r), addressesOn(view, r)
-	for _, s := range resource.SubnetsOf(view, r) {
+	spec, used := networkkind.Network.Spec(r), addressesOn(view, r)
+	for _, s := range networkkind.SubnetsOf(view, r) {
 		u, pool := Usage{Subnet: s.Prefix}, s.Pool(spec)
 		for _, span := range pool {
 			u.Free += span.Size()

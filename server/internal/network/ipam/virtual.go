@@ -5,10 +5,11 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // Virtual returns the addresses that a virtual IP should have on its network, one in each subnet. A
@@ -53,7 +54,7 @@ func addressesOn(view *state.View, network *berthv1.Resource) (all []netip.Addr)
 	for p := range view.Ports(network.GetNamespace(), network.GetName()) {
 		all = append(all, p.GetGrant().IPs()...)
 	}
-	for r := range view.Resources(resource.VirtualIP.Name, network.GetNamespace()) {
+	for r := range view.Resources(networkkind.VirtualIP.Name, network.GetNamespace()) {
 		if on, addresses := r.VirtualAddresses(); on == network.GetName() {
 			all = append(all, addresses...)
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/berthd/berth/internal/engine/ovn"
 	"github.com/berthd/berth/internal/testkit/wiring"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 func cpuTime() time.Duration {

@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -67,7 +67,7 @@ func (w *world) learned(e *external) []route {
 		return routes
 	}
 	if r := w.bgpOf(e); r != nil {
-		speakers := slices.DeleteFunc(w.speakers(e, resource.BGP.Spec(r)), func(s speaker) bool { return s.withdrawn })
+		speakers := slices.DeleteFunc(w.speakers(e, networkkind.BGP.Spec(r)), func(s speaker) bool { return s.withdrawn })
 		if slices.ContainsFunc(speakers, func(s speaker) bool { return !silent(s.node) }) { // a silent node may still forward
 			speakers = slices.DeleteFunc(speakers, func(s speaker) bool { return silent(s.node) })
 		}
@@ -117,7 +117,7 @@ func (p *projection) bgp(r *berthv1.Resource) {
 	if r == nil {
 		return
 	}
-	spec, status := resource.BGP.Spec(r), &berthv1.BGPStatus{}
+	spec, status := networkkind.BGP.Spec(r), &berthv1.BGPStatus{}
 	e := p.external(spec.GetExternalNetwork())
 	if p.details = status; e == nil || p.bgpOf(e).GetName() != r.GetName() {
 		p.notReady("external network %q does not exist, or has another bgp resource", spec.GetExternalNetwork())

@@ -5,8 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/network/tenantnet"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -104,14 +104,14 @@ func (w *world) poolAnnouncements(pools []string) (routes []*berthv1.SiteRoute) 
 	if len(pools) == 0 {
 		return nil
 	}
-	for r := range w.view.Resources(resource.LoadBalancer.Name, "") {
-		status := resource.LoadBalancerStatus(r)
+	for r := range w.view.Resources(traffickind.LoadBalancer.Name, "") {
+		status := traffickind.LoadBalancerStatus(r)
 		held := status.GetAnnounced()
 		if status.GetReadyReplicas() == 0 || !slices.Contains(pools, held.GetPool()) {
 			continue
 		}
 		node := w.view.Node(held.GetNodeId())
-		for _, a := range parseAddresses(resource.AnnouncedAddresses(held)...) {
+		for _, a := range parseAddresses(traffickind.AnnouncedAddresses(held)...) {
 			if node.GetAnnouncements()[a.String()] != "" { // the node reports why it cannot hold the address
 				continue
 			}

@@ -5,9 +5,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 func TestPoolAnnouncementsOfBothFamilies(t *testing.T) {
@@ -18,7 +19,7 @@ func TestPoolAnnouncementsOfBothFamilies(t *testing.T) {
 		store := state.NewSized(64)
 		store.Update(1, time.Now(), func(tx *state.Tx) {
 			tx.PutNode(&berthv1.Node{Id: "n1", Address: "192.0.2.1", HostAddresses: []string{"2001:db8::1"}, Announcements: map[string]string{"2001:db8::100": failure}})
-			tx.PutResource(&berthv1.Resource{Kind: resource.LoadBalancer.Name, Namespace: "a", Name: "www", Status: &berthv1.ResourceStatus{
+			tx.PutResource(&berthv1.Resource{Kind: traffickind.LoadBalancer.Name, Namespace: "a", Name: "www", Status: &berthv1.ResourceStatus{
 				Details: resource.Encode(&berthv1.LoadBalancerStatus{ReadyReplicas: 1, Announced: &berthv1.AnnouncedAddress{
 					Pool: "lb", NodeId: "n1", Address: "192.0.2.100", Ipv6Address: "2001:db8::100",
 				}}),

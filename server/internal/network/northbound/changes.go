@@ -8,10 +8,11 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // pending is what the sources have seen and the projector has not.
@@ -62,9 +63,9 @@ func (p *projector) noteChange(c *state.Change) {
 		after, _ := c.Item().(*berthv1.Resource)
 		o, spec := ownerOf(item), versionOf(before) != versionOf(after)
 		switch {
-		case spec && (o.kind == resource.OVN.Name || o.kind == kindExternal || o.kind == kindBGP):
+		case spec && (o.kind == networkkind.OVN.Name || o.kind == kindExternal || o.kind == kindBGP):
 			p.note(func(n *pending) { n.everything = true })
-		case o.kind == resource.LoadBalancer.Name:
+		case o.kind == traffickind.LoadBalancer.Name:
 			for r := range p.Store.View().Resources(kindBGP, "") {
 				p.note(func(n *pending) { n.edited[ownerOf(r)] = true })
 			}

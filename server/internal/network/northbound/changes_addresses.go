@@ -3,7 +3,7 @@ package northbound
 import (
 	"slices"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -14,7 +14,7 @@ func (p *projector) applyFormer(o owner) {
 	if n == nil {
 		return
 	}
-	if former := formerOf(n.subnets); len(former) > 0 && !slices.Equal(former, formerOf(resource.SubnetsOf(p.world.view, s.resources[o]))) {
+	if former := formerOf(n.subnets); len(former) > 0 && !slices.Equal(former, formerOf(networkkind.SubnetsOf(p.world.view, s.resources[o]))) {
 		p.applyResources(map[owner]bool{o: true})
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/engine/ovn"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/network/tenantnet"
 	"github.com/berthd/berth/internal/testkit/ovntest"
 	"github.com/berthd/berth/internal/testkit/suite"
 	"github.com/berthd/berth/internal/testkit/wiring"

@@ -1,14 +1,14 @@
 package northbound
 
 import (
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // addFloating adds a floating IP, and completes its claim.
 func (s *space) addFloating(w *world, r *berthv1.Resource) {
-	f := &floatingIP{owner: ownerOf(r), spec: resource.FloatingIP.Spec(r)}
-	s.openListeners(r, resource.ForwardedPorts(f.spec)...)
+	f := &floatingIP{owner: ownerOf(r), spec: networkkind.FloatingIP.Spec(r)}
+	s.openListeners(r, networkkind.ForwardedPorts(f.spec)...)
 	c := s.claims[f.owner]
 	c.external, c.fixed = s.usableExternal(w, f.owner, f.spec.GetExternalNetwork()), parseAddresses(f.spec.GetAddress())
 	switch {
@@ -38,7 +38,7 @@ func (s *space) lenderOf(f *floatingIP, e *external) *claim {
 	}
 	lender := s.claims[n.router.owner]
 	for _, older := range s.floating {
-		if ports, ok := resource.SharedPorts(f.spec, older.spec); ok && s.claims[older.owner].lender == lender {
+		if ports, ok := networkkind.SharedPorts(f.spec, older.spec); ok && s.claims[older.owner].lender == lender {
 			s.problem(f.owner, "floating IP %q already forwards a port of %s on the router's address; choose another port", older.name, ports)
 			return nil
 		}

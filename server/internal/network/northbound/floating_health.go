@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
 )
 
 // checkGateways makes the owner unready if no node can forward between a router and its external network.
@@ -45,7 +45,7 @@ func (p *projection) noAddress(router owner, f family) {
 func (p *projection) noteClosed(s *space, f *floatingIP, targets map[string]string) {
 	b := p.bind(s, f)
 	note := func(target, why string) {
-		if key := target + resource.FloatingWarning; why != "" && targets[key] == "" {
+		if key := target + networkkind.FloatingWarning; why != "" && targets[key] == "" {
 			targets[key] = "accepts no connections from outside: " + why
 		}
 	}

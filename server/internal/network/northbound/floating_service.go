@@ -7,8 +7,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -70,7 +70,7 @@ func (s *space) sparePort(o owner) uint16 {
 			skip = seen
 		}
 		if f.owner == o || lender != nil && s.claims[f.owner].lender == lender {
-			used, seen = append(used, resource.ForwardedPorts(f.spec)...), seen+1
+			used, seen = append(used, networkkind.ForwardedPorts(f.spec)...), seen+1
 		}
 	}
 	for i := range uint16(math.MaxUint16) {

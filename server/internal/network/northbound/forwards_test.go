@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -78,7 +78,7 @@ func TestForwardsReportWhyTheyCarryNothing(t *testing.T) {
 	warns := func(want string) {
 		t.Helper()
 		f.eventually(func() string {
-			return fmt.Sprintf("<%s>", resource.FloatingIP.Health(f.get(kindFloating, "a", "ports")).Summary)
+			return fmt.Sprintf("<%s>", networkkind.FloatingIP.Health(f.get(kindFloating, "a", "ports")).Summary)
 		}, want)
 	}
 	warns("no running instance has the address 10.1.0.3")
@@ -88,7 +88,7 @@ func TestForwardsReportWhyTheyCarryNothing(t *testing.T) {
 	f.set("a", "game", allowing([]string{"9009/udp"}))
 	warns("<>")
 	f.wantDetail(kindFloating, "a", "ports", "address:203.0.113.10 router:network/shop")
-	if held := resource.FloatingIP.Addressing.Held(f.get(kindFloating, "a", "ports"), nil); len(held["address"]) > 0 {
+	if held := networkkind.FloatingIP.Addressing.Held(f.get(kindFloating, "a", "ports"), nil); len(held["address"]) > 0 {
 		t.Errorf("an export would fix the router's address: %v", held)
 	}
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/berthd/berth/internal/testkit/ovntest"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 func TestMachine(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/network/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

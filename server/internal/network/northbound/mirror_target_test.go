@@ -5,9 +5,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 func TestMirrorTargetStatus(t *testing.T) {
@@ -38,7 +38,9 @@ func TestMirrorTargetStatus(t *testing.T) {
 		f.wantStatus(kindMirror, "a", "m", c.want)
 	}
 
-	warning := func() string { return "<" + resource.TrafficMirror.Health(f.get(kindMirror, "a", "m")).Summary + ">" }
+	warning := func() string {
+		return "<" + networkkind.TrafficMirror.Health(f.get(kindMirror, "a", "m")).Summary + ">"
+	}
 	f.eventually(warning, "<>")
 	f.set("a", "m", &berthv1.TrafficMirror{Network: "shop", Sources: []string{"typo"}, Target: "ids.g[0]"})
 	f.eventually(warning, "nothing is copied")

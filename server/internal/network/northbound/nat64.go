@@ -5,8 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -16,7 +16,7 @@ import (
 // addNAT64 connects a gateway to its router. Without an IPv6 subnet, the gateway can only serve floating IPs, for
 // which the router needs an external IPv6 address.
 func (s *space) addNAT64(res *berthv1.Resource) {
-	s.addSite(res, resource.NAT64.Spec(res).GetRouter())
+	s.addSite(res, networkkind.NAT64.Spec(res).GetRouter())
 	if added := s.sites[ownerOf(res)]; added != nil && added.router.hasOutsideIPv6() {
 		if c := s.claims[added.router.owner]; !slices.Contains(c.families, ipv6) {
 			c.families = append(c.families, ipv6)
@@ -113,7 +113,7 @@ func (p *projection) checkTranslator(b *binding) {
 // crossTranslator follows an IPv6 packet through a NAT64 gateway to an IPv4 address.
 func (t *tracer) crossTranslator(s *site, dst netip.Addr) bool {
 	src, how := tenantnet.Hosts(s.prefixes[1]).Last, "an address of the pool, such as "
-	for _, m := range resource.NAT64.Spec(s.resource).GetMappings() {
+	for _, m := range networkkind.NAT64.Spec(s.resource).GetMappings() {
 		if pair := parseAddresses(m.GetIpv6(), m.GetIpv4()); len(pair) == 2 && pair[0] == t.src {
 			src, how = pair[1], ""
 		}
@@ -128,7 +128,7 @@ func (p *projection) nat64(s *site) {
 		return
 	}
 	sw, _ := p.linkSite(s)
-	r, spec, space := s.router, resource.NAT64.Spec(s.resource), p.space(s.namespace)
+	r, spec, space := s.router, networkkind.NAT64.Spec(s.resource), p.space(s.namespace)
 	// The pool is translated even with snat = false, because a tenant chooses it.
 	if own, ok := first(p.active(space.claims[r.owner]), ipv4.has); ok {
 		for _, pool := range ipv4.prefixes(s.prefixes) {

@@ -18,13 +18,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/startup"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/startup"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/network/ovndb"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -62,7 +62,7 @@ func awaitUse(ctx context.Context, store *state.Store) (used bool) {
 	for !used && ctx.Err() == nil {
 		watch := store.Watch(state.Topic{Table: state.TableResources})
 		view := store.View()
-		for _, kind := range append([]string{resource.OVN.Name, kindExternal}, namespacedKinds...) {
+		for _, kind := range append([]string{networkkind.OVN.Name, kindExternal}, namespacedKinds...) {
 			for range view.Resources(kind, "") {
 				used = true
 				break
@@ -159,11 +159,11 @@ func newProjector(cfg Config) *projector {
 		}.Run},
 	}
 	p.kinds = map[string]*controller.Controller[controller.Key]{
-		kindNetwork: reporter(p, resource.Network), kindRouter: reporter(p, resource.Router),
-		kindGroup: reporter(p, resource.SecurityGroup), kindFloating: reporter(p, resource.FloatingIP),
-		kindMirror: reporter(p, resource.TrafficMirror), kindExternal: reporter(p, resource.ExternalNetwork),
-		kindVirtual: reporter(p, resource.VirtualIP), kindVPN: reporter(p, resource.VPN),
-		kindNAT64: reporter(p, resource.NAT64), kindBGP: reporter(p, resource.BGP),
+		kindNetwork: reporter(p, networkkind.Network), kindRouter: reporter(p, networkkind.Router),
+		kindGroup: reporter(p, networkkind.SecurityGroup), kindFloating: reporter(p, networkkind.FloatingIP),
+		kindMirror: reporter(p, networkkind.TrafficMirror), kindExternal: reporter(p, networkkind.ExternalNetwork),
+		kindVirtual: reporter(p, networkkind.VirtualIP), kindVPN: reporter(p, networkkind.VPN),
+		kindNAT64: reporter(p, networkkind.NAT64), kindBGP: reporter(p, networkkind.BGP),
 	}
 	return p
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/ovn-kubernetes/libovsdb/model"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -24,16 +24,16 @@ const (
 
 // The kinds of owners.
 var (
-	kindNetwork  = resource.Network.Name
-	kindRouter   = resource.Router.Name
-	kindGroup    = resource.SecurityGroup.Name
-	kindFloating = resource.FloatingIP.Name
-	kindMirror   = resource.TrafficMirror.Name
-	kindVirtual  = resource.VirtualIP.Name
-	kindExternal = resource.ExternalNetwork.Name
-	kindVPN      = resource.VPN.Name
-	kindNAT64    = resource.NAT64.Name
-	kindBGP      = resource.BGP.Name
+	kindNetwork  = networkkind.Network.Name
+	kindRouter   = networkkind.Router.Name
+	kindGroup    = networkkind.SecurityGroup.Name
+	kindFloating = networkkind.FloatingIP.Name
+	kindMirror   = networkkind.TrafficMirror.Name
+	kindVirtual  = networkkind.VirtualIP.Name
+	kindExternal = networkkind.ExternalNetwork.Name
+	kindVPN      = networkkind.VPN.Name
+	kindNAT64    = networkkind.NAT64.Name
+	kindBGP      = networkkind.BGP.Name
 	// namespacedKinds are the kinds of resources in a space.
 	namespacedKinds = []string{kindNetwork, kindRouter, kindGroup, kindFloating, kindMirror, kindVirtual, kindVPN, kindNAT64}
 )
@@ -121,7 +121,7 @@ func (w *world) project(o owner) *projection {
 		return p
 	}
 	if o.kind == kindBGP {
-		p.bgp(live(w.view.Resource(resource.BGP.Ref("", o.name))))
+		p.bgp(live(w.view.Resource(networkkind.BGP.Ref("", o.name))))
 		return p
 	}
 	s := w.space(o.namespace)

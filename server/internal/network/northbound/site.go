@@ -9,9 +9,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/berthd/berth/internal/distro"
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/lib/distro"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -19,7 +19,7 @@ import (
 // resource's router. The status describes the appliance to the node's agent, which reports back in
 // Node.sites.
 
-var siteDaemons = map[string]distro.Component{resource.BGP.Name: distro.GoBGP, resource.VPN.Name: distro.StrongSwan, resource.NAT64.Name: distro.Tayga}
+var siteDaemons = map[string]distro.Component{networkkind.BGP.Name: distro.GoBGP, networkkind.VPN.Name: distro.StrongSwan, networkkind.NAT64.Name: distro.Tayga}
 
 // site is a vpn or nat64 resource on a router.
 type site struct {
@@ -32,7 +32,7 @@ type site struct {
 
 // addSite connects a resource to its router, unless the router already has a use for its prefixes.
 func (s *space) addSite(res *berthv1.Resource, routerName string) {
-	o, r, prefixes := ownerOf(res), s.routers[routerName], resource.SitePrefixes(res)
+	o, r, prefixes := ownerOf(res), s.routers[routerName], networkkind.SitePrefixes(res)
 	if r == nil {
 		s.problem(o, "router %q does not exist", routerName)
 		return

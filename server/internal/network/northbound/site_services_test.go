@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/network/tenantnet"
 	"github.com/berthd/berth/internal/testkit/ovntest"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 func rackNetwork() *berthv1.TenantNetwork {

@@ -5,8 +5,9 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -96,18 +97,18 @@ func (w *world) space(name string) *space {
 func (s *space) add(w *world, r *berthv1.Resource) {
 	switch o := ownerOf(r); o.kind {
 	case kindNetwork:
-		spec := resource.Network.Spec(r)
-		s.networks[o.name] = &network{owner: o, revision: r.GetSpecRevision(), spec: spec, subnets: resource.SubnetsOf(w.view, r)}
+		spec := networkkind.Network.Spec(r)
+		s.networks[o.name] = &network{owner: o, revision: r.GetSpecRevision(), spec: spec, subnets: networkkind.SubnetsOf(w.view, r)}
 		if spec.GetGateway() != "" {
 			s.addRouter(w, r, &berthv1.Router{Networks: []string{o.name}, Gateway: spec.GetGateway(), ExternalAddresses: spec.GetExternalAddresses()})
 		}
 	case kindRouter:
-		s.routers[o.name] = s.addRouter(w, r, resource.Router.Spec(r))
+		s.routers[o.name] = s.addRouter(w, r, networkkind.Router.Spec(r))
 		s.routers[o.name].peered = detailsOf(r, &berthv1.RouterStatus{}).GetPeers()
 	case kindGroup:
-		s.groups[o.name] = resource.SecurityGroup.Spec(r)
+		s.groups[o.name] = networkkind.SecurityGroup.Spec(r)
 	case kindMirror:
-		s.mirrors[o.name] = resource.TrafficMirror.Spec(r)
+		s.mirrors[o.name] = networkkind.TrafficMirror.Spec(r)
 	case kindVirtual:
 		s.addVirtual(r)
 	case kindVPN:

@@ -10,10 +10,11 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/network/networkkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
 )
 
 var errDisabled = errors.New("tenant networks are not enabled; run berth network enable")
@@ -66,13 +67,13 @@ func (p *projector) publish(b *batch, owners []owner) {
 func (b *batch) outcome(o owner) *outcome {
 	r := b.world.space(o.namespace).resources[o]
 	if o.kind == kindExternal {
-		r = b.world.view.Resource(resource.ExternalNetwork.Ref("", o.name))
+		r = b.world.view.Resource(networkkind.ExternalNetwork.Ref("", o.name))
 		if e := b.world.external(o.name); e != nil {
 			r = e.resource
 		}
 	}
 	if o.kind == kindBGP {
-		r = b.world.view.Resource(resource.BGP.Ref("", o.name))
+		r = b.world.view.Resource(networkkind.BGP.Ref("", o.name))
 	}
 	if r == nil {
 		return nil

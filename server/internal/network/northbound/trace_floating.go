@@ -4,13 +4,13 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
 )
 
 // floatingAt returns the floating IP with an address, or nil. On a router's address, the port selects it.
 func (t *tracer) floatingAt(s *space, a netip.Addr) (found *floatingIP) {
 	for _, f := range s.floating {
-		if slices.Contains(t.active(s.claims[f.owner]), a) && (found == nil || slices.ContainsFunc(resource.ForwardedPorts(f.spec), t.ports.Overlaps)) {
+		if slices.Contains(t.active(s.claims[f.owner]), a) && (found == nil || slices.ContainsFunc(networkkind.ForwardedPorts(f.spec), t.ports.Overlaps)) {
 			found = f
 		}
 	}

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/network/ipam"
 )
@@ -29,8 +29,8 @@ type virtualIP struct {
 }
 
 func (s *space) addVirtual(r *berthv1.Resource) {
-	spec := resource.VirtualIP.Spec(r)
-	v := &virtualIP{owner: ownerOf(r), resource: r, network: s.networks[spec.GetNetwork()], ports: resource.VirtualPorts(spec)}
+	spec := networkkind.VirtualIP.Spec(r)
+	v := &virtualIP{owner: ownerOf(r), resource: r, network: s.networks[spec.GetNetwork()], ports: networkkind.VirtualPorts(spec)}
 	if v.network == nil || v.network.spec.GetPhysical() != nil {
 		s.problem(v.owner, "network %q does not exist or is not an overlay", spec.GetNetwork())
 		return

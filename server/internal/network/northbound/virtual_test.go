@@ -8,10 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
 	"github.com/berthd/berth/internal/testkit/wiring"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // register reports a workload as an instance of a service.
@@ -42,7 +43,7 @@ func TestVirtualAddresses(t *testing.T) {
 	f.wantStatus(kindVirtual, "a", "fourth", "no free address")
 	for name, address := range map[string]string{"fourth": "10.1.0.5", "first": "10.1.0.6"} {
 		status := &berthv1.ResourceStatus{Details: resource.Encode(&berthv1.VirtualIPStatus{Network: "shop", Addresses: []string{address}})}
-		if resource.VirtualIP.AdmitStatus(resource.Admission{State: f.store.View(), Ref: resource.VirtualIP.Ref("a", name)}, status) == nil {
+		if networkkind.VirtualIP.AdmitStatus(resource.Admission{State: f.store.View(), Ref: networkkind.VirtualIP.Ref("a", name)}, status) == nil {
 			t.Errorf("%s may take %s", name, address)
 		}
 	}

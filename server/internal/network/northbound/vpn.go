@@ -5,8 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -14,7 +14,7 @@ import (
 const resolverLevel = 4
 
 func (s *space) addVPN(w *world, r *berthv1.Resource) {
-	spec, c := resource.VPN.Spec(r), s.claims[ownerOf(r)]
+	spec, c := networkkind.VPN.Spec(r), s.claims[ownerOf(r)]
 	remote, _ := tenantnet.ParseAddress(spec.GetRemoteAddress())
 	c.external, c.families = s.usableExternal(w, c.owner, spec.GetExternalNetwork()), []family{familyOf(remote)}
 	c.fixed = parseAddresses(spec.GetAddress())
@@ -24,7 +24,7 @@ func (s *space) addVPN(w *world, r *berthv1.Resource) {
 // tunnelled returns the subnets of the router that use a tunnel: those of the chosen networks that have
 // the family of a remote subnet.
 func (s *site) tunnelled() (subnets []tenantnet.Subnet) {
-	chosen := resource.VPN.Spec(s.resource).GetNetworks()
+	chosen := networkkind.VPN.Spec(s.resource).GetNetworks()
 	for _, n := range s.router.networks {
 		for _, subnet := range n.subnets {
 			if (len(chosen) == 0 || slices.Contains(chosen, n.name)) && len(familyOf(subnet.Gateway).prefixes(s.prefixes)) > 0 {
@@ -46,7 +46,7 @@ func (p *projection) vpn(space *space) {
 		return
 	}
 	sw, port := p.linkSite(s)
-	spec, subnets := resource.VPN.Spec(s.resource), s.tunnelled()
+	spec, subnets := networkkind.VPN.Spec(s.resource), s.tunnelled()
 	status.LocalSubnets = texts(prefixesOf(subnets))
 	p.guardTunnel(s, port, prefixesOf(subnets))
 	for _, name := range spec.GetNetworks() {

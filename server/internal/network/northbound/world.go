@@ -10,10 +10,10 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // world is the input of projections and traces: the replicated state, decoded on demand.
@@ -35,7 +35,7 @@ type world struct {
 
 func newWorld(view *state.View) *world {
 	return &world{
-		view: view, cluster: view.ClusterID(), ovn: resource.OVN.Spec(live(view.Resource(resource.OVN.Ref("", resource.OVN.FixedName)))),
+		view: view, cluster: view.ClusterID(), ovn: networkkind.OVN.Spec(live(view.Resource(networkkind.OVN.Ref("", networkkind.OVN.FixedName)))),
 		spaces: map[string]*space{}, externals: map[string]*external{}, gateways: map[string][]*berthv1.Node{}, routes: map[string][]route{},
 	}
 }
@@ -74,11 +74,11 @@ func (w *world) external(name string) *external {
 	if e := w.externals[name]; e != nil {
 		return e
 	}
-	r := live(w.view.Resource(resource.ExternalNetwork.Ref("", name)))
+	r := live(w.view.Resource(networkkind.ExternalNetwork.Ref("", name)))
 	if r == nil {
 		return nil
 	}
-	spec := resource.ExternalNetwork.Spec(r)
+	spec := networkkind.ExternalNetwork.Spec(r)
 	w.externals[name] = &external{r, spec, tenantnet.Blocks(spec)}
 	return w.externals[name]
 }

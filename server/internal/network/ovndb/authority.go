@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/engine/ovn"
-	"github.com/berthd/berth/internal/pki/certs"
+	"github.com/berthd/berth/internal/security/pki/certs"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

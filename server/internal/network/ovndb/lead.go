@@ -8,11 +8,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/engine/ovn"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 const (
@@ -41,14 +42,14 @@ type leader struct {
 // Lead reconciles the ovn resource until ctx is cancelled.
 func (s *Service) Lead(ctx context.Context) {
 	l := &leader{Service: s}
-	c := controllers.ForKind[*berthv1.OVN]{Kind: resource.OVN, Name: "ovn", Apply: l.apply, Cleanup: l.cleanup}.
+	c := controllers.ForKind[*berthv1.OVN]{Kind: networkkind.OVN, Name: "ovn", Apply: l.apply, Cleanup: l.cleanup}.
 		Controller(controllers.Leader{Store: s.cfg.Store, Propose: s.cfg.Cluster.Propose, Log: s.cfg.Log})
 	c.MaxBackoff = checkInterval
 	c.Run(ctx)
 }
 
 func countNetworks(view *state.View) (n uint64) {
-	for r := range view.Resources(resource.Network.Name, "") {
+	for r := range view.Resources(networkkind.Network.Name, "") {
 		if r.GetDeleteTime() == nil {
 			n++
 		}
@@ -66,7 +67,7 @@ func (l *leader) lasted(d time.Duration, condition ...any) bool {
 
 func (l *leader) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.OVN, status *berthv1.ResourceStatus) (time.Duration, error) {
 	l.since, l.seen = l.seen, map[string]time.Time{}
-	details := resource.OVNStatus(r)
+	details := networkkind.OVNStatus(r)
 	status.NodeIds = []string{berthv1.EveryNode}
 	if spec.GetExternal() != nil {
 		if details.GetEpoch() != "" {

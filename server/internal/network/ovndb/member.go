@@ -13,11 +13,11 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/atomicfile"
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/engine/ovn"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/network/networkkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -71,7 +71,7 @@ func (s *Service) Run(ctx context.Context) {
 			return 0, nil
 		}
 		// The server may have been down when the resource was deleted.
-		if r := stored(s.cfg.Store.View()); orphaned.IsZero() || !s.cfg.Cluster.Current() || r != nil && resource.OVN.Spec(r).GetExternal() == nil {
+		if r := stored(s.cfg.Store.View()); orphaned.IsZero() || !s.cfg.Cluster.Current() || r != nil && networkkind.OVN.Spec(r).GetExternal() == nil {
 			orphaned = time.Now()
 		} else if time.Since(orphaned) > orphanGrace {
 			return 0, s.remove()

@@ -17,13 +17,13 @@ import (
 	"sync"
 	"time"
 
-	"github.com/berthd/berth/internal/daemon"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/daemon"
+	"github.com/berthd/berth/internal/network/networkkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/keyring"
-	"github.com/berthd/berth/server/state"
 )
 
 // Server is a server in the Raft configuration.
@@ -97,7 +97,7 @@ type Endpoints struct {
 }
 
 func stored(view *state.View) *berthv1.Resource {
-	return view.Resource(resource.OVN.Ref("", resource.OVN.FixedName))
+	return view.Resource(networkkind.OVN.Ref("", networkkind.OVN.FixedName))
 }
 
 // Endpoints returns the addresses of the databases, which may still be empty.
@@ -107,10 +107,10 @@ func (s *Service) Endpoints() (Endpoints, error) {
 	if r == nil || r.GetDeleteTime() != nil {
 		return Endpoints{}, ErrDisabled
 	}
-	if external := resource.OVN.Spec(r).GetExternal(); external != nil {
+	if external := networkkind.OVN.Spec(r).GetExternal(); external != nil {
 		return s.externalEndpoints(view, external)
 	}
-	status, credentials := resource.OVNStatus(r), s.credentials(serversCA)
+	status, credentials := networkkind.OVNStatus(r), s.credentials(serversCA)
 	authorities, _ := os.ReadFile(credentials.CAFile())
 	cert := credentials.Certificate()
 	if len(status.GetMembers()) == 0 || cert == nil || cert.Issuer.SerialNumber != status.GetAuthority() {

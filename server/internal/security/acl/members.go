@@ -1,6 +1,6 @@
 package acl
 
-import "github.com/berthd/berth/internal/tenancy"
+import "github.com/berthd/berth/internal/security/tenancy"
 
 // unprivileged holds the namespace capabilities of a developer.
 const unprivileged = allNamespaced &^ (HostMount | Privileged | Members)

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
 )
 
 func TestUserSecretsFollowTheActiveKey(t *testing.T) {

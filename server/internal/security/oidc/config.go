@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/internal/security/identity"
 	"github.com/berthd/berth/problem"
 )
 

@@ -6,11 +6,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenancy"
+	"github.com/berthd/berth/internal/security/tenancy"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
-	"github.com/berthd/berth/server/state"
 )
 
 // report collects the remnants of a namespace.
@@ -112,8 +112,8 @@ func (r *report) data(release Release, bin []*berthv1.RetainedDisk) {
 		effect := fmt.Sprintf("kept on node %s until %s, for operators only", d.GetNodeName(), until)
 		r.add("disk", strings.TrimSpace(d.Instance()+" "+d.GetDisk()), d.GetId(), r.effect(effect), "berth recycle delete "+d.GetId())
 	}
-	for target := range r.view.Resources(resource.BackupTarget.Name, "") {
-		if allowed := resource.BackupTarget.Spec(target).GetNamespaces(); len(allowed) == 0 || slices.Contains(allowed, r.namespace) {
+	for target := range r.view.Resources(storagekind.BackupTarget.Name, "") {
+		if allowed := storagekind.BackupTarget.Spec(target).GetNamespaces(); len(allowed) == 0 || slices.Contains(allowed, r.namespace) {
 			r.add("backups", target.GetName(), "", r.effect("any at this target are kept, for operators only"), "berth backup list -A -target "+target.GetName())
 		}
 	}

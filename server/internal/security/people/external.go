@@ -12,12 +12,12 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/lib/controller"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/oidc"
 	"github.com/berthd/berth/server/internal/security/people/directory"
-	"github.com/berthd/berth/server/state"
 )
 
 // OIDCCreator starts Token.created_by of an OIDC login.

@@ -1,6 +1,7 @@
 package people
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -8,12 +9,11 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/berthd/berth/internal/lazyregexp"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -24,8 +24,8 @@ const (
 )
 
 var (
-	validName      = lazyregexp.New(`^[a-z0-9_][a-z0-9._@+-]*$`)
-	invalidInNames = lazyregexp.New(`[^a-z0-9._@+-]+`)
+	validName      = regexp.MustCompile(`^[a-z0-9_][a-z0-9._@+-]*$`)
+	invalidInNames = regexp.MustCompile(`[^a-z0-9._@+-]+`)
 )
 
 // isName reports whether a user can have the name. No name looks like an ID, because calls accept both.
@@ -58,7 +58,7 @@ func isText(text string) bool {
 
 func isGroup(name string) bool { return name != "" && isText(name) }
 
-func checkKey(key string) error { return resource.SSHKey.Validate(&berthv1.SSHKey{PublicKey: key}) }
+func checkKey(key string) error { return vmkind.SSHKey.Validate(&berthv1.SSHKey{PublicKey: key}) }
 
 // set applies the fields of an update, other than disabled.
 func (a *account) set(view *state.View, q *berthv1.UpdateUserRequest) error {

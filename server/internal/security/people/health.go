@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
 )
 
 // outageGrace is how long rechecks may fail before that is a problem.

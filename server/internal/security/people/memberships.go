@@ -4,9 +4,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/tenancy"
+	"github.com/berthd/berth/internal/security/tenancy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // CheckName returns an error unless a new user can have a name.

@@ -4,12 +4,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/berthd/berth/internal/tenancy"
+	"github.com/berthd/berth/internal/security/tenancy"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/security/ownership"
-	"github.com/berthd/berth/server/state"
 )
 
 // oidcTrust is how long after a login the tokens of an OIDC user remain usable. A provider cannot be

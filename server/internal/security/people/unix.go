@@ -3,10 +3,10 @@ package people
 import (
 	"slices"
 
-	"github.com/berthd/berth/internal/unixuser"
+	"github.com/berthd/berth/internal/workload/unixuser"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 func sortedIDs(ids []uint32) []uint32 { return slices.Compact(slices.Sorted(slices.Values(ids))) }

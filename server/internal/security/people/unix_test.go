@@ -6,7 +6,7 @@ import (
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 func TestDirectoryCannotAssignSystemOrTakenIDs(t *testing.T) {

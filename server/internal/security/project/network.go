@@ -8,37 +8,38 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/security/securitykind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // network plans the network, its gateway and its security group. It reports whether the project has a network.
 func (p *planner) network() bool {
-	const name, effect = resource.ProjectPartName, ", so workloads use the nodes' network, where other tenants can reach them"
-	stored, outcome := p.View.Resource(resource.Network.Ref(p.name, name)), Unchanged
-	switch ovn := p.View.Resource(resource.OVN.Ref("", resource.OVN.FixedName)); {
+	const name, effect = securitykind.ProjectPartName, ", so workloads use the nodes' network, where other tenants can reach them"
+	stored, outcome := p.View.Resource(networkkind.Network.Ref(p.name, name)), Unchanged
+	switch ovn := p.View.Resource(networkkind.OVN.Ref("", networkkind.OVN.FixedName)); {
 	case stored != nil:
 	case p.omits("network"):
 		p.skip("network", "the template omits it"+effect, "")
 		return false
 	case ovn == nil && !p.StartsOVN || ovn.GetDeleteTime() != nil:
-		p.skip("network", "tenant networks are not enabled"+effect, "run "+resource.OVN.EnabledBy)
+		p.skip("network", "tenant networks are not enabled"+effect, "run "+networkkind.OVN.EnabledBy)
 		return false
 	}
-	n := proto.CloneOf(cmp.Or(resource.Network.Spec(stored), p.template.GetNetwork(), resource.BuiltinProjectTemplate.GetNetwork()))
+	n := proto.CloneOf(cmp.Or(networkkind.Network.Spec(stored), p.template.GetNetwork(), securitykind.BuiltinProjectTemplate.GetNetwork()))
 	gateway := p.gateway(stored, n)
 	if stored == nil || gateway.GetOutcome() == Created || stored.GetDeleteTime() != nil { // the last is refused until the network is gone
-		outcome = p.set(resource.Network, name, n)
+		outcome = p.set(networkkind.Network, name, n)
 	}
 	p.part("network", outcome, "%q with %s, which new workloads join", name, strings.Join(n.GetSubnets(), " and "))
 	p.Parts = append(p.Parts, gateway)
 
 	outcome, detail := Unchanged, "for the workloads that join the network by default"
-	if p.View.Resource(resource.SecurityGroup.Ref(p.name, name)) == nil {
+	if p.View.Resource(networkkind.SecurityGroup.Ref(p.name, name)) == nil {
 		if p.template.GetSecurityGroup() == nil {
 			detail = "admits connections only from the project's network"
 		}
-		outcome = p.set(resource.SecurityGroup, name, cmp.Or(p.template.GetSecurityGroup(), resource.BuiltinProjectTemplate.GetSecurityGroup()))
+		outcome = p.set(networkkind.SecurityGroup, name, cmp.Or(p.template.GetSecurityGroup(), securitykind.BuiltinProjectTemplate.GetSecurityGroup()))
 	}
 	p.part("security_group", outcome, "%q %s", name, detail)
 	if p.defaults.GetNetwork() == "" {
@@ -61,15 +62,15 @@ func (p *planner) gateway(stored *berthv1.Resource, n *berthv1.TenantNetwork) *b
 			return part(Unchanged, fmt.Sprintf(through, n.GetGateway()), "")
 		}
 		for user := range p.View.ResourceUsers(stored.Ref()) {
-			if user.GetKind() == resource.Router.Name {
+			if user.GetKind() == networkkind.Router.Name {
 				return part(Unchanged, fmt.Sprintf("the network is on router %q", user.GetName()), "")
 			}
 		}
 	}
 	wanted := p.template.GetNetwork().GetGateway()
 	var open []string
-	for r := range p.View.Resources(resource.ExternalNetwork.Name, "") {
-		allowed := resource.ExternalNetwork.Spec(r).GetNamespaces()
+	for r := range p.View.Resources(networkkind.ExternalNetwork.Name, "") {
+		allowed := networkkind.ExternalNetwork.Spec(r).GetNamespaces()
 		if r.GetDeleteTime() == nil && cmp.Or(wanted, r.GetName()) == r.GetName() && (len(allowed) == 0 || slices.Contains(allowed, p.name)) {
 			open = append(open, r.GetName())
 		}

@@ -10,10 +10,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/security/securitykind"
+	"github.com/berthd/berth/internal/storage/storagekind"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // DefaultTemplate is the template of a project that names none. Without such a resource, the built-in one applies.
@@ -57,7 +60,7 @@ type planner struct {
 func NewPlan(c Cluster, q *berthv1.CreateProjectRequest) (*Plan, error) {
 	stored := c.View.Namespace(q.GetName())
 	name := cmp.Or(q.GetTemplate(), stored.GetTemplate(), DefaultTemplate)
-	template := c.View.Resource(resource.ProjectTemplate.Ref("", name))
+	template := c.View.Resource(securitykind.ProjectTemplate.Ref("", name))
 	switch {
 	case stored != nil && stored.GetTemplate() == "":
 		return nil, problem.New(problem.Exists, "name", "namespace %q exists, and was not created as a project", q.GetName()).
@@ -67,15 +70,15 @@ func NewPlan(c Cluster, q *berthv1.CreateProjectRequest) (*Plan, error) {
 	case template == nil && name != DefaultTemplate:
 		return nil, problem.New(problem.NotFound, "template", "project_template %.80q not found", name).WithRemedy("list them with berth get project_template")
 	}
-	p := &planner{Cluster: c, name: q.GetName(), template: resource.ProjectTemplate.Spec(template)}
-	p.defaults = cmp.Or(resource.DefaultsOf(c.View.Resource, p.name), &berthv1.WorkloadDefaults{})
+	p := &planner{Cluster: c, name: q.GetName(), template: securitykind.ProjectTemplate.Spec(template)}
+	p.defaults = cmp.Or(workloadkind.DefaultsOf(c.View.Resource, p.name), &berthv1.WorkloadDefaults{})
 	before := proto.CloneOf(p.defaults)
 	if err := p.settings(stored, q, name); err != nil {
 		return nil, err
 	}
 	p.limits(p.network())
 	if p.backup(); !proto.Equal(before, p.defaults) {
-		p.set(resource.WorkloadDefaults, resource.WorkloadDefaults.FixedName, p.defaults)
+		p.set(workloadkind.WorkloadDefaults, workloadkind.WorkloadDefaults.FixedName, p.defaults)
 	}
 	return &p.Plan, nil
 }
@@ -106,7 +109,7 @@ func (p *planner) settings(stored *berthv1.Namespace, q *berthv1.CreateProjectRe
 	next, outcome := proto.CloneOf(stored), Unchanged
 	if stored == nil {
 		next, outcome = &berthv1.Namespace{Name: p.name, Template: template}, Created
-		if next.Quota, err = resource.QuotaOf(cmp.Or(p.template.GetQuota(), resource.BuiltinProjectTemplate.GetQuota())); err != nil {
+		if next.Quota, err = securitykind.QuotaOf(cmp.Or(p.template.GetQuota(), securitykind.BuiltinProjectTemplate.GetQuota())); err != nil {
 			return err
 		}
 	}
@@ -140,16 +143,16 @@ func describeQuota(q *berthv1.Quota) string {
 
 // limits plans the project's limits. isolated is set if its workloads have a network to join.
 func (p *planner) limits(isolated bool) {
-	stored := resource.Limits.Spec(p.View.Resource(resource.Limits.Ref("", p.name)))
+	stored := securitykind.Limits.Spec(p.View.Resource(securitykind.Limits.Ref("", p.name)))
 	limits, detail := proto.CloneOf(cmp.Or(stored, p.template.GetLimits())), "those of the template"
 	switch {
 	case stored != nil:
 		detail = "berth describe limits " + p.name + " shows them"
 	case limits != nil:
-	case p.View.Resource(resource.DefaultLimits.Ref("", resource.DefaultLimits.FixedName)) != nil:
+	case p.View.Resource(securitykind.DefaultLimits.Ref("", securitykind.DefaultLimits.FixedName)) != nil:
 		limits, detail = &berthv1.Limits{}, "the cluster's default limits" // a copy would hide later changes
 	default:
-		limits, detail = proto.CloneOf(resource.DefaultLimits.Example), "the built-in limits"
+		limits, detail = proto.CloneOf(securitykind.DefaultLimits.Example), "the built-in limits"
 	}
 	if stored == nil && limits.EnforceDisk == nil {
 		limits.EnforceDisk = new(true) // so that a container cannot fill its node's disk
@@ -163,7 +166,7 @@ func (p *planner) limits(isolated bool) {
 	}
 	outcome := Unchanged
 	if !proto.Equal(stored, limits) {
-		outcome = p.set(resource.Limits, p.name, limits)
+		outcome = p.set(securitykind.Limits, p.name, limits)
 	}
 	p.part("limits", outcome, "%s", detail)
 }
@@ -182,12 +185,12 @@ func (p *planner) backup() {
 	const effect = ", so VMs and volumes have no scheduled backups"
 	outcome := Unchanged
 	if p.defaults.GetBackup() == nil {
-		policy := cmp.Or(p.template.GetBackup(), resource.BuiltinProjectTemplate.GetBackup())
+		policy := cmp.Or(p.template.GetBackup(), securitykind.BuiltinProjectTemplate.GetBackup())
 		if p.omits("backup") {
 			p.skip("backup", "the template omits it"+effect, "")
 			return
 		}
-		if p.View.Resource(resource.BackupTarget.Ref("", policy.GetTarget())) == nil {
+		if p.View.Resource(storagekind.BackupTarget.Ref("", policy.GetTarget())) == nil {
 			p.skip("backup", fmt.Sprintf("the cluster has no backup_target %q", policy.GetTarget())+effect, "declare the backup_target with berth apply")
 			return
 		}

@@ -14,11 +14,11 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/pki/certs"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/security/pki/certs"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // oidDescription is the attribute of the subject that repeats the ID, because HAProxy 2.6 cannot read a
@@ -114,12 +114,12 @@ func requestOf(job *berthv1.Job, g *berthv1.Group, name *berthv1.SVIDName) (req 
 	taskPath := berthv1.CallerOf(job, g.GetName()).Path() + "/task/" + task.GetName()
 	switch {
 	case peer != "":
-		if owner != "" && !strings.HasPrefix(owner, resource.LoadBalancer.Name+"/") && resource.LoadBalancer.CheckName(peer) == nil {
+		if owner != "" && !strings.HasPrefix(owner, traffickind.LoadBalancer.Name+"/") && traffickind.LoadBalancer.CheckName(peer) == nil {
 			req.Path, req.TTL = (&berthv1.ServiceCaller{Peer: peer}).Path(), berthv1.MaxIdentityTTL
 		}
 	case owner != "":
 		req.Path, req.TTL = "/ns/"+job.GetNamespace()+"/"+owner, berthv1.MaxIdentityTTL
-		if gateway, ok := strings.CutPrefix(owner, resource.PeerGateway.Name+"/"); ok {
+		if gateway, ok := strings.CutPrefix(owner, traffickind.PeerGateway.Name+"/"); ok {
 			req.DNSNames = append(req.DNSNames, "*."+haproxy.GatewayDomain(job.GetNamespace()+"/"+gateway))
 		}
 	case task.IsMeshSidecar():

@@ -9,11 +9,11 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/identity"
-	"github.com/berthd/berth/internal/pki"
+	"github.com/berthd/berth/internal/security/identity"
+	"github.com/berthd/berth/internal/security/pki"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 const defaultCertificateTTL = 90 * 24 * time.Hour

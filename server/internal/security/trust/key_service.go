@@ -10,8 +10,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/pki"
-	"github.com/berthd/berth/internal/pki/transit"
+	"github.com/berthd/berth/internal/security/pki"
+	"github.com/berthd/berth/internal/security/pki/transit"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -6,7 +6,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/internal/security/identity"
 )
 
 // peerConn is an incoming connection that Transport.peers may track.

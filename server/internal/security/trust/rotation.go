@@ -9,8 +9,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/pki"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/security/pki"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -13,12 +13,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/berthd/berth/internal/identity"
-	"github.com/berthd/berth/internal/pki"
+	"github.com/berthd/berth/internal/security/identity"
+	"github.com/berthd/berth/internal/security/pki"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 const (

@@ -10,15 +10,15 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
 	"github.com/berthd/berth/server/internal/image"
 	"github.com/berthd/berth/server/internal/storage/clusterbackup"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/storage/volumes"
-	"github.com/berthd/berth/server/state"
 )
 
 // Service is the backup feature.
@@ -43,7 +43,7 @@ func (a *Service) Feature() feature.Feature {
 
 		Register: func(r grpc.ServiceRegistrar) { berthv1.RegisterBackupServiceServer(r, backupService{a: a}) },
 		Loops:    map[string]func(context.Context){"vm-backups": a.RunBackups},
-		Kinds:    map[string]feature.KindRules{resource.BackupTarget.Name: {Admit: AdmitTarget, Resolve: warnOfSharedDisks}},
+		Kinds:    map[string]feature.KindRules{storagekind.BackupTarget.Name: {Admit: AdmitTarget, Resolve: warnOfSharedDisks}},
 		LeaderMetrics: func(_ *state.View, mayRead func(string) bool) []prometheus.Collector {
 			return []prometheus.Collector{a.vmBackups.collector(mayRead)}
 		},

@@ -9,18 +9,18 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/images"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/image"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/image/imagestore"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // capturedDisk is a VM disk that is being written to the image store.
 type capturedDisk struct {
 	disk  string
 	size  uint64
-	in    *images.Incoming
+	in    *imagestore.Incoming
 	image *berthv1.Image
 }
 

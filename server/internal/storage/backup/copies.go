@@ -6,10 +6,11 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/storage/volumes"
 )
@@ -46,8 +47,8 @@ func (a *Service) DiskSpec(ctx context.Context, namespace string, spec *berthv1.
 // describeTemplate makes the first of a VM's images a template that has the others as its disks.
 func describeTemplate(disks []*capturedDisk, task *berthv1.Task) error {
 	config, resources := &berthv1.QemuConfig{}, task.GetResources()
-	if len(disks) == 0 || disks[0].disk != resource.RootDisk || task == nil || resource.Decode(task.GetConfig(), config) != nil {
-		return problem.New(problem.Unsupported, "template", "a template needs a VM that has a disk %q", resource.RootDisk)
+	if len(disks) == 0 || disks[0].disk != vmkind.RootDisk || task == nil || resource.Decode(task.GetConfig(), config) != nil {
+		return problem.New(problem.Unsupported, "template", "a template needs a VM that has a disk %q", vmkind.RootDisk)
 	}
 	t := &berthv1.ImageTemplate{
 		Cpus:             cmp.Or(resources.GetCores(), config.GetCpu().GetCount(), (resources.GetCpuMilli()+999)/1000),
@@ -64,7 +65,7 @@ func describeTemplate(disks []*capturedDisk, task *berthv1.Task) error {
 		t.Firmware, root.Firmware = firmware, "uefi"
 	}
 	for _, d := range config.GetDisks() {
-		if d.GetName() == resource.RootDisk {
+		if d.GetName() == vmkind.RootDisk {
 			t.Bus = d.GetBus()
 		}
 	}

@@ -6,9 +6,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/storage/storagekind"
+	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/storage/volumes"
 )
@@ -40,7 +41,7 @@ func (a *Service) health() feature.HealthSource {
 
 // addTargets reports missing credentials. A target without backups is ready although it lacks them.
 func addTargets(r *feature.Report) {
-	for target := range r.View.Resources(resource.BackupTarget.Name, "") {
+	for target := range r.View.Resources(storagekind.BackupTarget.Name, "") {
 		for _, v := range resource.VariablesOf(target) {
 			if target.Ready() && r.View.Variable(v.Namespace, v.Name) == nil {
 				p := feature.About(target, "credentials", "has no credentials", "variable "+v.Namespace+"/"+v.Name+" does not exist")

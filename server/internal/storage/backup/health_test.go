@@ -5,10 +5,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 func TestTargetWithoutCredentials(t *testing.T) {
@@ -17,7 +18,7 @@ func TestTargetWithoutCredentials(t *testing.T) {
 		tx.PutVariable(&berthv1.Variable{Namespace: "default", Name: "present"})
 		for name, credentials := range map[string]string{"complete": "default/present", "anonymous": "", "unused": "default/absent", "unready": "default/absent"} {
 			tx.PutResource(&berthv1.Resource{
-				Kind: resource.BackupTarget.Name, Name: name, Generation: 1,
+				Kind: storagekind.BackupTarget.Name, Name: name, Generation: 1,
 				Spec:   resource.Encode(&berthv1.BackupTarget{Location: "s3:https://s3.test/backups", Credentials: credentials}),
 				Status: &berthv1.ResourceStatus{Ready: name != "unready", ObservedGeneration: 1},
 			})

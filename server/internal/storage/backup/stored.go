@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/storage/volumes"
 )

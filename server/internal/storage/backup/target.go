@@ -3,18 +3,18 @@ package backup
 import (
 	"context"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/jobspec/cron"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // AdmitTarget refuses a backup target with an invalid verification schedule.
 func AdmitTarget(_ *state.View, r *berthv1.Resource, _ []*berthv1.ResourceRef) error {
-	schedule := resource.BackupTarget.Spec(r).GetVerify()
+	schedule := storagekind.BackupTarget.Spec(r).GetVerify()
 	if schedule == "" || schedule == "never" {
 		return nil
 	}

@@ -11,12 +11,13 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 const (
@@ -28,8 +29,8 @@ const (
 )
 
 func (s *Service) runBuckets(ctx context.Context) {
-	c := controllers.ForKind[*berthv1.Bucket]{Kind: resource.Bucket, Name: resource.Bucket.Name, Apply: s.applyBucket, Cleanup: s.deleteBucket}.Controller(s.h.Leader())
-	c.Sources = append(c.Sources, controllers.FeedOf(s.h.Store, resource.Bucket.Name, []state.Table{state.TableVariables}, func(c *state.Change, add func(controller.Key)) {
+	c := controllers.ForKind[*berthv1.Bucket]{Kind: storagekind.Bucket, Name: storagekind.Bucket.Name, Apply: s.applyBucket, Cleanup: s.deleteBucket}.Controller(s.h.Leader())
+	c.Sources = append(c.Sources, controllers.FeedOf(s.h.Store, storagekind.Bucket.Name, []state.Table{state.TableVariables}, func(c *state.Change, add func(controller.Key)) {
 		v, _ := c.Before().(*berthv1.Variable)
 		if name, ok := strings.CutPrefix(v.GetName(), bucketVariables); ok {
 			add(controller.Key{Namespace: v.GetNamespace(), Name: name})
@@ -41,7 +42,7 @@ func (s *Service) runBuckets(ctx context.Context) {
 // orderBucket has a host with a gateway perform an order.
 func (s *Service) orderBucket(ctx context.Context, timeout time.Duration, order *berthv1.BucketOrder) (*berthv1.BucketReport, error) {
 	view := s.h.Store.View()
-	status := resource.CephStatus(view.Resource(ref))
+	status := storagekind.CephStatus(view.Resource(ref))
 	for _, h := range status.GetHosts() {
 		if node := view.Node(h.GetNodeId()); h.GetGateway().GetReady() && node.GetStatus() == berthv1.Node_ready {
 			result, err := s.send(ctx, node, timeout, &berthv1.CephOrder{Fsid: status.GetFsid(), Action: &berthv1.CephOrder_Bucket{Bucket: order}})
@@ -57,7 +58,7 @@ func (s *Service) bucketVariable(view *state.View, r *berthv1.Resource) (*berthv
 }
 
 func (s *Service) applyBucket(ctx context.Context, r *berthv1.Resource, spec *berthv1.Bucket, out *berthv1.ResourceStatus) (time.Duration, error) {
-	status, view := resource.BucketStatus(r), s.h.Store.View()
+	status, view := storagekind.BucketStatus(r), s.h.Store.View()
 	order := &berthv1.BucketOrder{Action: berthv1.BucketOrder_update, Id: cmp.Or(spec.GetAdopt(), status.GetId()), Name: r.GetName(), QuotaMib: spec.GetQuotaMib(), KeyVersion: spec.GetKeyVersion()}
 	if order.GetId() == "" { // the ID is committed before Ceph knows it
 		status.Id = strings.ReplaceAll(uuid.NewString(), "-", "")
@@ -67,7 +68,7 @@ func (s *Service) applyBucket(ctx context.Context, r *berthv1.Resource, spec *be
 	if !status.GetCreated() && spec.GetAdopt() == "" {
 		order.Action = berthv1.BucketOrder_create
 	}
-	cluster, name := resource.CephStatus(view.Resource(ref)), bucketVariables+r.GetName()
+	cluster, name := storagekind.CephStatus(view.Resource(ref)), bucketVariables+r.GetName()
 	stored, err := s.bucketVariable(view, r)
 	if err == nil && stored != nil && stored.GetItems()["id"] != order.GetId() {
 		err = controllers.Waiting(fmt.Sprintf("the variable %s exists, and is not this bucket's; delete it", name))
@@ -132,8 +133,8 @@ func (s *Service) updateBucket(ctx context.Context, order *berthv1.BucketOrder, 
 
 // admitBucketDeletion refuses the deletion of a bucket that may have objects, unless its spec allows that.
 func (s *Service) admitBucketDeletion(ctx context.Context, r *berthv1.Resource) error {
-	status := resource.BucketStatus(r)
-	if !status.GetCreated() || resource.Bucket.Spec(r).GetForceDestroy() || r.GetDeleteTime() != nil {
+	status := storagekind.BucketStatus(r)
+	if !status.GetCreated() || storagekind.Bucket.Spec(r).GetForceDestroy() || r.GetDeleteTime() != nil {
 		return nil
 	}
 	const force = "set force_destroy = true to delete the bucket with its objects"
@@ -149,7 +150,7 @@ func (s *Service) admitBucketDeletion(ctx context.Context, r *berthv1.Resource) 
 
 // deleteBucket deletes a bucket and then its variable. The gateway checks again that it is empty.
 func (s *Service) deleteBucket(ctx context.Context, r *berthv1.Resource, spec *berthv1.Bucket) error {
-	status, view := resource.BucketStatus(r), s.h.Store.View()
+	status, view := storagekind.BucketStatus(r), s.h.Store.View()
 	v, err := s.bucketVariable(view, r)
 	if err != nil {
 		return err
@@ -164,7 +165,7 @@ func (s *Service) deleteBucket(ctx context.Context, r *berthv1.Resource, spec *b
 		_, err = s.orderBucket(ctx, cephTimeout, order)
 	}
 	// A bucket whose keys no client has had is empty, and a cluster without hosts has nothing left to delete.
-	hasHosts := slices.ContainsFunc(resource.CephStatus(view.Resource(ref)).GetHosts(), func(h *host) bool { return view.Node(h.GetNodeId()) != nil })
+	hasHosts := slices.ContainsFunc(storagekind.CephStatus(view.Resource(ref)).GetHosts(), func(h *host) bool { return view.Node(h.GetNodeId()) != nil })
 	if err != nil && (status.GetCreated() || delivered) && hasHosts {
 		return err
 	}

@@ -15,14 +15,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/internal/feature"
-	"github.com/berthd/berth/server/internal/rpc"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 const (
@@ -31,7 +31,7 @@ const (
 	hostTimeout = 30 * time.Second
 )
 
-var ref = resource.Ceph.Ref("", resource.Ceph.FixedName)
+var ref = storagekind.Ceph.Ref("", storagekind.Ceph.FixedName)
 
 // Service is the feature.
 type Service struct {
@@ -58,7 +58,7 @@ func (s *Service) Feature() feature.Feature {
 			berthv1.RegisterCephServiceServer(r, s)
 		},
 		Loops: map[string]func(context.Context){"ceph": s.run, "buckets": s.runBuckets},
-		Kinds: map[string]feature.KindRules{resource.Ceph.Name: {Admit: admitRacks}, resource.Bucket.Name: {AdmitDeletion: s.admitBucketDeletion}},
+		Kinds: map[string]feature.KindRules{storagekind.Ceph.Name: {Admit: admitRacks}, storagekind.Bucket.Name: {AdmitDeletion: s.admitBucketDeletion}},
 		LeaderMetrics: func(view *state.View, mayRead func(string) bool) []prometheus.Collector {
 			return []prometheus.Collector{collector{view, s.latest.Load().GetFigures(), mayRead}}
 		},
@@ -68,19 +68,19 @@ func (s *Service) Feature() feature.Feature {
 func (s *Service) run(ctx context.Context) {
 	l := &leader{Service: s, began: time.Now()}
 	defer s.latest.Store(nil)
-	c := controllers.ForKind[*berthv1.Ceph]{Kind: resource.Ceph, Name: resource.Ceph.Name, Apply: l.apply, Cleanup: s.cleanup}.Controller(s.h.Leader())
+	c := controllers.ForKind[*berthv1.Ceph]{Kind: storagekind.Ceph, Name: storagekind.Ceph.Name, Apply: l.apply, Cleanup: s.cleanup}.Controller(s.h.Leader())
 	// The status follows the nodes, and the pools, shared volumes and buckets that use the cluster.
-	c.Sources = append(c.Sources, controllers.FeedOf(s.h.Store, resource.Ceph.Name, []state.Table{state.TableNodes, state.TableResources, state.TableVolumes},
+	c.Sources = append(c.Sources, controllers.FeedOf(s.h.Store, storagekind.Ceph.Name, []state.Table{state.TableNodes, state.TableResources, state.TableVolumes},
 		func(c *state.Change, add func(controller.Key)) {
 			before, _ := c.Before().(*berthv1.Node)
 			after, _ := c.Item().(*berthv1.Node)
 			old, _ := c.Before().(*berthv1.Resource)
 			r, _ := c.Item().(*berthv1.Resource)
-			deleted := (old.GetKind() == resource.StoragePool.Name || old.GetKind() == resource.Bucket.Name) && s.h.Store.View().Resource(old.Ref()) == nil
+			deleted := (old.GetKind() == storagekind.StoragePool.Name || old.GetKind() == storagekind.Bucket.Name) && s.h.Store.View().Resource(old.Ref()) == nil
 			v, _ := c.Item().(*berthv1.Volume)
 			was, _ := c.Before().(*berthv1.Volume)
 			if before.GetStatus() != after.GetStatus() || willReturn(time.Now(), before) != willReturn(time.Now(), after) || before.Rack() != after.Rack() ||
-				was == nil && v.GetSpec().GetShared() || deleted || old == nil && r.GetKind() == resource.Bucket.Name {
+				was == nil && v.GetSpec().GetShared() || deleted || old == nil && r.GetKind() == storagekind.Bucket.Name {
 				add(controller.Key{Name: ref.GetName()})
 			}
 		}))
@@ -94,7 +94,7 @@ func (s *Service) send(ctx context.Context, node *berthv1.Node, timeout time.Dur
 		return nil, problem.New(problem.NotFound, "", "its node was removed")
 	case node.GetStatus() != berthv1.Node_ready:
 		return nil, problem.New(problem.Conflict, "", "the node is %s", node.GetStatus())
-	case node.GetFeatureLevel() < resource.Ceph.Since:
+	case node.GetFeatureLevel() < storagekind.Ceph.Since:
 		return nil, problem.New(problem.Unsupported, "", "the agent is too old").WithRemedy("upgrade it")
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, problem.New(problem.Timeout, "", "the agent did not respond within %v", timeout))

@@ -5,14 +5,14 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // cleanup takes the cluster apart. The FSM has refused the deletion if the status showed data, but
 // that may be outdated, so Ceph is asked again before the first daemon stops.
 func (s *Service) cleanup(ctx context.Context, r *berthv1.Resource, spec *berthv1.Ceph) error {
-	p := &pass{Service: s, view: s.h.Store.View(), spec: spec, status: resource.CephStatus(r)}
+	p := &pass{Service: s, view: s.h.Store.View(), spec: spec, status: storagekind.CephStatus(r)}
 	fsid := p.status.GetFsid()
 	keys, err := loadKeys(p.view, s.h.Keyring, fsid)
 	if keys == nil { // the resource has never controlled a host

@@ -7,10 +7,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/rpc"
 )
 
 // listWorkers is the number of agents that read their disks concurrently.
@@ -62,7 +62,7 @@ func (s *Service) WipeHostDisk(ctx context.Context, q *berthv1.WipeHostDiskReque
 		return nil, err
 	}
 	order := &berthv1.WipeOrder{Disk: q.GetDisk(), Content: q.GetContent()}
-	for _, h := range resource.CephStatus(view.Resource(ref)).GetHosts() {
+	for _, h := range storagekind.CephStatus(view.Resource(ref)).GetHosts() {
 		for _, d := range h.GetDisks() {
 			order.ProtectedOsds = append(order.ProtectedOsds, d.GetUuid())
 		}

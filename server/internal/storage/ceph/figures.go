@@ -9,13 +9,13 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -77,9 +77,9 @@ func (t *trend) estimate(now time.Time, report *berthv1.CephReport) {
 func (s *Service) GetCephStatus(ctx context.Context, q *berthv1.GetCephStatusRequest) (*berthv1.CephStatus, error) {
 	view, report := s.h.Store.View(), s.latest.Load()
 	if view.Resource(ref) == nil {
-		return nil, problem.New(problem.NotFound, "", "storage on the hosts' disks is not enabled").WithRemedy("run %s", resource.Ceph.EnabledBy)
+		return nil, problem.New(problem.NotFound, "", "storage on the hosts' disks is not enabled").WithRemedy("run %s", storagekind.Ceph.EnabledBy)
 	}
-	status := resource.CephStatus(view.Resource(ref))
+	status := storagekind.CephStatus(view.Resource(ref))
 	status.Figures, status.Warnings = report.GetFigures(), append(sharedRacks(status), sharedDisks(view)...)
 	if rpc.PermissionsOf(ctx).Allows(acl.Read, rpc.AnyNamespace) { // the names are those of tenants' buckets
 		status.Warnings = append(status.Warnings, orphans(view, report.GetBuckets())...)
@@ -109,7 +109,7 @@ func sharedRacks(status *berthv1.CephStatus) (warnings []string) {
 
 // sharedDisks warns about the backup targets that are buckets of this cluster.
 func sharedDisks(view *state.View) (warnings []string) {
-	for r := range view.Resources(resource.BackupTarget.Name, "") {
+	for r := range view.Resources(storagekind.BackupTarget.Name, "") {
 		if text := volumerules.SharedDisksWarning(view, r); text != "" {
 			warnings = append(warnings, text)
 		}
@@ -120,8 +120,8 @@ func sharedDisks(view *state.View) (warnings []string) {
 // orphans warns about the buckets, given as "ID/NAME", that have no resource.
 func orphans(view *state.View, buckets []string) (warnings []string) {
 	known := map[string]bool{}
-	for r := range view.Resources(resource.Bucket.Name, "") {
-		known[resource.BucketStatus(r).GetId()] = true
+	for r := range view.Resources(storagekind.Bucket.Name, "") {
+		known[storagekind.BucketStatus(r).GetId()] = true
 	}
 	for _, text := range buckets {
 		if id, name, ours := strings.Cut(text, "/"); ours && !known[id] {

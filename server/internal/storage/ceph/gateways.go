@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 const (
@@ -18,7 +18,7 @@ const (
 )
 
 func hasBuckets(view *state.View) bool {
-	for range view.Resources(resource.Bucket.Name, "") {
+	for range view.Resources(storagekind.Bucket.Name, "") {
 		return true
 	}
 	return false

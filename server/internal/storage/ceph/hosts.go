@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -41,7 +41,7 @@ func followSpec(status *berthv1.CephStatus, spec *berthv1.Ceph) {
 		}
 		for _, name := range declared.GetDisks() {
 			if named(h.GetDisks(), name) == nil {
-				h.Disks = append(h.Disks, &disk{Name: name, State: resource.DiskPending})
+				h.Disks = append(h.Disks, &disk{Name: name, State: storagekind.DiskPending})
 			}
 		}
 	}
@@ -126,12 +126,12 @@ func mergeHost(h, report *host) {
 		h.Gateway.Problem = clip(h.GetGateway().GetProblem())
 	}
 	h.Disks = slices.DeleteFunc(h.Disks, func(d *disk) bool {
-		return (d.GetState() == resource.DiskRemoved || d.GetUndeclared()) && named(report.GetDisks(), d.GetName()).GetUuid() != d.GetUuid()
+		return (d.GetState() == storagekind.DiskRemoved || d.GetUndeclared()) && named(report.GetDisks(), d.GetName()).GetUuid() != d.GetUuid()
 	})
 	for _, r := range report.GetDisks() {
 		d := named(h.GetDisks(), r.GetName())
 		if d == nil {
-			d = &disk{Name: r.GetName(), State: resource.DiskUnknown, Undeclared: true}
+			d = &disk{Name: r.GetName(), State: storagekind.DiskUnknown, Undeclared: true}
 			h.Disks = append(h.Disks, d)
 		}
 		// A host that has lost an OSD's directory must not make the cluster lose track of the OSD.
@@ -145,7 +145,7 @@ func mergeHost(h, report *host) {
 func wantedDisks(h *host) (disks, removed []string) {
 	for _, d := range h.GetDisks() {
 		switch {
-		case d.GetState() == resource.DiskRemoved:
+		case d.GetState() == storagekind.DiskRemoved:
 			removed = append(removed, d.GetUuid())
 		case !d.GetRemoving() && !d.GetUndeclared() && d.GetOsd() == "":
 			disks = append(disks, d.GetName())
@@ -166,7 +166,7 @@ func adminOrder(status *berthv1.CephStatus, spec *berthv1.Ceph) *berthv1.CephAdm
 		stores, cleared := false, true
 		for _, d := range h.GetDisks() {
 			switch declared := slices.Contains(named(spec.GetHosts(), h.GetName()).GetDisks(), d.GetName()); {
-			case d.GetState() == resource.DiskRemoved:
+			case d.GetState() == storagekind.DiskRemoved:
 				continue
 			case d.GetRemoving() && declared:
 				order.RestoreOsds = append(order.RestoreOsds, d.GetUuid())
@@ -190,7 +190,7 @@ func adminOrder(status *berthv1.CephStatus, spec *berthv1.Ceph) *berthv1.CephAdm
 		}
 	}
 	order.RemainingHosts = uint32(len(domains))
-	order.Copies = min(order.GetRemainingHosts(), resource.CephCopies)
+	order.Copies = min(order.GetRemainingHosts(), storagekind.CephCopies)
 	return order
 }
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -33,7 +33,7 @@ func running(disks ...string) *berthv1.CephStatus {
 			s.Monitors[h.GetName()] = "192.0.2.1"
 		}
 		for _, d := range h.GetDisks() {
-			d.Uuid, d.Osd, d.State = h.GetName()+":"+d.GetName(), "osd", resource.DiskUp
+			d.Uuid, d.Osd, d.State = h.GetName()+":"+d.GetName(), "osd", storagekind.DiskUp
 		}
 	}
 	return s
@@ -126,14 +126,16 @@ func TestHostRemoval(t *testing.T) {
 func TestNotReady(t *testing.T) {
 	for want, change := range map[string]func(*berthv1.CephStatus, *host, *disk){
 		"": func(s *berthv1.CephStatus, h *host, d *disk) {
-			s.Health, h.Problem, d.State = degraded, "the node is down", resource.DiskDown
+			s.Health, h.Problem, d.State = degraded, "the node is down", storagekind.DiskDown
 		},
 		"host a: no space; disk a:1: timed out": func(_ *berthv1.CephStatus, h *host, d *disk) {
-			d.State, d.Problem, h.Problem = resource.DiskPending, "timed out", "no space"
+			d.State, d.Problem, h.Problem = storagekind.DiskPending, "timed out", "no space"
 		},
-		"preparing disk a:1":                             func(_ *berthv1.CephStatus, _ *host, d *disk) { d.State = resource.DiskPending },
-		"disk a:1: not empty":                            func(_ *berthv1.CephStatus, _ *host, d *disk) { d.State, d.Problem = resource.DiskPending, "not empty" },
-		"host a: no Ceph":                                func(_ *berthv1.CephStatus, h *host, d *disk) { d.State, h.Problem = resource.DiskPending, "no Ceph" },
+		"preparing disk a:1": func(_ *berthv1.CephStatus, _ *host, d *disk) { d.State = storagekind.DiskPending },
+		"disk a:1: not empty": func(_ *berthv1.CephStatus, _ *host, d *disk) {
+			d.State, d.Problem = storagekind.DiskPending, "not empty"
+		},
+		"host a: no Ceph":                                func(_ *berthv1.CephStatus, h *host, d *disk) { d.State, h.Problem = storagekind.DiskPending, "no Ceph" },
 		"starting the monitor on a":                      func(s *berthv1.CephStatus, _ *host, _ *disk) { delete(s.Monitors, "a") },
 		"waiting until all data can be read and written": func(s *berthv1.CephStatus, _ *host, _ *disk) { s.Health, s.Problems = unavailable, []string{"full"} },
 		"copying the data to more hosts":                 func(s *berthv1.CephStatus, _ *host, _ *disk) { s.Copies = 2 },

@@ -5,12 +5,12 @@ import (
 	"maps"
 
 	"github.com/berthd/berth/internal/engine/cephx"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/keyring"
-	"github.com/berthd/berth/server/state"
 )
 
 // itemEmpty, among the keys, records that Ceph was empty when its deletion began.
@@ -18,16 +18,16 @@ const itemEmpty = "empty"
 
 // loadKeys returns a cluster's keys by entity, or nil if there are none yet.
 func loadKeys(view *state.View, ring *keyring.Keyring, fsid string) (map[string]string, error) {
-	v, err := ring.Decrypt(view, view.Variable(fsm.DefaultNamespace, resource.CephKeys(fsid)))
+	v, err := ring.Decrypt(view, view.Variable(fsm.DefaultNamespace, storagekind.CephKeys(fsid)))
 	return maps.Clone(v.GetItems()), err
 }
 
 func newKeys() map[string]string {
-	return map[string]string{"mon.": cephx.NewKey(), "client.admin": cephx.NewKey(), "client." + resource.CephUser: cephx.NewKey()}
+	return map[string]string{"mon.": cephx.NewKey(), "client.admin": cephx.NewKey(), "client." + storagekind.CephUser: cephx.NewKey()}
 }
 
 func (s *Service) storeKeys(ctx context.Context, view *state.View, fsid string, keys map[string]string) error {
-	return s.storeVariable(ctx, view, &berthv1.Variable{Namespace: fsm.DefaultNamespace, Name: resource.CephKeys(fsid), Items: keys})
+	return s.storeVariable(ctx, view, &berthv1.Variable{Namespace: fsm.DefaultNamespace, Name: storagekind.CephKeys(fsid), Items: keys})
 }
 
 // storeVariable writes a variable, unless it has changed since view.
@@ -42,6 +42,6 @@ func (s *Service) storeVariable(ctx context.Context, view *state.View, v *berthv
 
 func (s *Service) deleteKeys(ctx context.Context, fsid string) error {
 	return controllers.Commit(ctx, s.h.Proposer, func(e *berthv1.LogEntry) {
-		e.Fact = &berthv1.LogEntry_VariableDeleted{VariableDeleted: &berthv1.VariableDeleted{Namespace: fsm.DefaultNamespace, Name: resource.CephKeys(fsid)}}
+		e.Fact = &berthv1.LogEntry_VariableDeleted{VariableDeleted: &berthv1.VariableDeleted{Namespace: fsm.DefaultNamespace, Name: storagekind.CephKeys(fsid)}}
 	})
 }

@@ -5,9 +5,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 var (
@@ -40,7 +40,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(desc *prometheus.Desc, value uint64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(value), labels...)
 	}
-	s := resource.CephStatus(c.view.Resource(ref))
+	s := storagekind.CephStatus(c.view.Resource(ref))
 	gauge(healthMetric, 1, cmp.Or(s.GetHealth(), starting))
 	gauge(capacityMetric, s.GetCapacityMib()<<20)
 	gauge(usedMetric, s.GetUsedMib()<<20)
@@ -59,8 +59,8 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 			gauge(smartMetric, 1, h.GetName(), d.GetName(), cmp.Or(d.GetSmart(), unknown))
 		}
 	}
-	for r := range c.view.Resources(resource.Bucket.Name, "") {
-		if b := resource.BucketStatus(r); b.GetCreated() && c.mayRead(r.GetNamespace()) {
+	for r := range c.view.Resources(storagekind.Bucket.Name, "") {
+		if b := storagekind.BucketStatus(r); b.GetCreated() && c.mayRead(r.GetNamespace()) {
 			gauge(quotaMetric, b.GetQuotaMib()<<20, r.GetNamespace(), r.GetName())
 			gauge(bucketMetric, b.GetUsedMib()<<20, r.GetNamespace(), r.GetName())
 		}

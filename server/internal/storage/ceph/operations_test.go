@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -17,7 +17,7 @@ func upgraded(disks ...string) (*berthv1.CephStatus, *berthv1.CephReport) {
 	for _, h := range s.GetHosts() {
 		h.Version, h.Release, h.Outdated = "18.2.7", "reef", []string{"osd"}
 		if h.GetMonitor() {
-			h.Outdated, h.Gateway = slices.Clone(resource.CephDaemons), &berthv1.CephGateway{Address: h.GetName(), Ready: true}
+			h.Outdated, h.Gateway = slices.Clone(storagekind.CephDaemons), &berthv1.CephGateway{Address: h.GetName(), Ready: true}
 		}
 	}
 	return s, &berthv1.CephReport{RequiredRelease: "quincy", Quorum: 3, Serving: true, Figures: &berthv1.CephFigures{}}
@@ -56,7 +56,7 @@ func TestUpgradeWaits(t *testing.T) {
 		"from the release octopus": func(_ *status, _ *host, r *report) { r.RequiredRelease = "octopus" },
 		"from the release squid":   func(_ *status, _ *host, r *report) { r.RequiredRelease = "squid" },
 		"all monitors are up":      func(_ *status, _ *host, r *report) { r.Quorum = 2 },
-		"disk c:1 is up":           func(_ *status, c *host, _ *report) { c.Disks[0].State = resource.DiskDown },
+		"disk c:1 is up":           func(_ *status, c *host, _ *report) { c.Disks[0].State = storagekind.DiskDown },
 		"gateway on c is ready":    func(_ *status, c *host, _ *report) { c.Gateway.Ready, c.Outdated = false, nil },
 		"data has its copies":      func(_ *status, _ *host, r *report) { r.Figures.Recovery = &berthv1.CephRecovery{Missing: 1} },
 		"has its copies":           func(_ *status, _ *host, r *report) { r.Figures = nil },
@@ -74,7 +74,7 @@ func TestUpgradeWaits(t *testing.T) {
 
 func TestRacks(t *testing.T) {
 	s, spec := running("a:1", "b:1", "c:1", "d:1"), specOf("a:1", "b:1", "c:1", "d:1")
-	spec.FailureDomain = resource.CephRack
+	spec.FailureDomain = storagekind.CephRack
 	for _, tc := range []struct{ labels, want string }{
 		{"xxy!", "map[a:x b:x c:y] 0 problems, host d true"},
 		{"xxyz", "map[a:x b:x c:y d:z] 0 problems, host d false"},

@@ -12,13 +12,14 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -60,7 +61,7 @@ func (l *leader) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.C
 	if err := l.h.Leadership.VerifyLeader(ctx); err != nil { // a deposed leader's orders may be outdated
 		return 0, err
 	}
-	p := &pass{Service: l.Service, view: l.h.Store.View(), spec: spec, status: resource.CephStatus(r), responded: map[string]*host{}}
+	p := &pass{Service: l.Service, view: l.h.Store.View(), spec: spec, status: storagekind.CephStatus(r), responded: map[string]*host{}}
 	p.sharesFiles = p.status.GetFilesystem() != nil || hasSharedVolumes(p.view)
 	err := p.run(ctx)
 	if p.report != nil {
@@ -73,7 +74,7 @@ func (l *leader) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.C
 	l.chooseEndpoint(time.Now(), p.status, spec)
 	if out.Reason = notReady(p.status); err != nil { // a returned error would discard the details
 		out.Reason = clip(err.Error())
-	} else if out.GetReason() == "" && resource.SpreadsOverRacks(spec) && !p.status.GetAcrossRacks() {
+	} else if out.GetReason() == "" && storagekind.SpreadsOverRacks(spec) && !p.status.GetAcrossRacks() {
 		out.Reason = "waiting until every host has a rack, and three racks have disks"
 	}
 	out.Ready, out.Details = out.GetReason() == "", resource.Encode(p.status)
@@ -98,7 +99,7 @@ func (p *pass) run(ctx context.Context) error {
 	p.bind()
 	p.problems = assignRacks(s, p.spec, func(h *host) string { return p.view.Node(h.GetNodeId()).Rack() })
 	if s.GetFsid() == "" || adopt != "" && adopt != s.GetFsid() && len(s.GetMonitors()) == 0 {
-		if p.view.Variable(fsm.DefaultNamespace, resource.CephKeys(s.GetFsid())) != nil { // no host has used these keys
+		if p.view.Variable(fsm.DefaultNamespace, storagekind.CephKeys(s.GetFsid())) != nil { // no host has used these keys
 			if err := p.deleteKeys(ctx, s.GetFsid()); err != nil {
 				return err
 			}

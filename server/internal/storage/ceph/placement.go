@@ -4,24 +4,24 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/lazyregexp"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/rpc"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // validRack matches the names that Ceph accepts.
-var validRack = lazyregexp.New(`^[A-Za-z0-9._-]{1,63}$`)
+var validRack = regexp.MustCompile(`^[A-Za-z0-9._-]{1,63}$`)
 
 // admitRacks refuses a new host without a rack, and the change to racks while there are too few.
 func admitRacks(view *state.View, r *berthv1.Resource, _ []*berthv1.ResourceRef) error {
-	spec, status := resource.Ceph.Spec(r), resource.CephStatus(r)
-	if !resource.SpreadsOverRacks(spec) {
+	spec, status := storagekind.Ceph.Spec(r), storagekind.CephStatus(r)
+	if !storagekind.SpreadsOverRacks(spec) {
 		return nil
 	}
 	racks := map[string]bool{}
@@ -38,8 +38,8 @@ func admitRacks(view *state.View, r *berthv1.Resource, _ []*berthv1.ResourceRef)
 		}
 		racks[rack] = true
 	}
-	if len(racks) < resource.CephCopies && !resource.SpreadsOverRacks(resource.Ceph.Spec(view.Resource(ref))) {
-		return problem.New(problem.Conflict, "failure_domain", "%d copies need hosts in %[1]d racks, but the hosts are only in %s", resource.CephCopies,
+	if len(racks) < storagekind.CephCopies && !storagekind.SpreadsOverRacks(storagekind.Ceph.Spec(view.Resource(ref))) {
+		return problem.New(problem.Conflict, "failure_domain", "%d copies need hosts in %[1]d racks, but the hosts are only in %s", storagekind.CephCopies,
 			strings.Join(slices.Sorted(maps.Keys(racks)), " and ")).WithRemedy(`add hosts in other racks, or use the failure domain "host"`)
 	}
 	return nil
@@ -50,7 +50,7 @@ func admitRacks(view *state.View, r *berthv1.Resource, _ []*berthv1.ResourceRef)
 func assignRacks(status *berthv1.CephStatus, spec *berthv1.Ceph, label func(*host) string) (problems []string) {
 	next, before, after := map[*host]string{}, map[string]bool{}, map[string]bool{}
 	for _, h := range status.GetHosts() {
-		if !resource.SpreadsOverRacks(spec) {
+		if !storagekind.SpreadsOverRacks(spec) {
 			h.Rack = ""
 			continue
 		}
@@ -66,7 +66,7 @@ func assignRacks(status *berthv1.CephStatus, spec *berthv1.Ceph, label func(*hos
 		case !spreads || h.GetRemoving():
 		case rack == "":
 			h.Problem = cmp.Or(h.GetProblem(), "the node has no valid rack; set meta.rack in its agent's configuration")
-		case h.GetRack() == "" || len(after) >= min(len(before), resource.CephCopies):
+		case h.GetRack() == "" || len(after) >= min(len(before), storagekind.CephCopies):
 			h.Rack = rack
 		case rack != h.GetRack():
 			problems = append(problems, fmt.Sprintf("host %s has moved from rack %s to %s, which leaves too few racks for the copies", h.GetName(), h.GetRack(), rack))
@@ -77,5 +77,5 @@ func assignRacks(status *berthv1.CephStatus, spec *berthv1.Ceph, label func(*hos
 
 // hasRun reports whether a disk's OSD has started, and is still in the cluster.
 func hasRun(d *disk) bool {
-	return d.GetOsd() != "" && d.GetState() != resource.DiskPending && d.GetState() != resource.DiskRemoved
+	return d.GetOsd() != "" && d.GetState() != storagekind.DiskPending && d.GetState() != storagekind.DiskRemoved
 }

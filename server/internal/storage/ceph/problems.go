@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/feature"
 )
 
 // joinGrace is how long hosts and disks may take to join the cluster.
@@ -18,14 +18,14 @@ const joinGrace = 30 * time.Minute
 const statusCommand = "berth storage status"
 
 func (s *Service) health() feature.HealthSource {
-	return feature.HealthSource{Kinds: []string{resource.Ceph.Name}, Find: func(_ context.Context, r *feature.Report) {
+	return feature.HealthSource{Kinds: []string{storagekind.Ceph.Name}, Find: func(_ context.Context, r *feature.Report) {
 		res := r.View.Resource(ref)
 		if res == nil {
 			return
 		}
-		status := resource.CephStatus(res)
+		status := storagekind.CephStatus(res)
 		faulty := slices.Contains([]string{unavailable, unknown}, status.GetHealth())
-		r.Unready(resource.Ceph.About(), func(_ *berthv1.Resource, p *feature.Problem) {
+		r.Unready(storagekind.Ceph.About(), func(_ *berthv1.Resource, p *feature.Problem) {
 			p.NextStep = statusCommand
 			p.Settling = p.Settling || faulty || r.Within(p.Since, joinGrace) || r.Within(res.GetCreateTime().AsTime(), joinGrace)
 		})
@@ -35,8 +35,8 @@ func (s *Service) health() feature.HealthSource {
 		r.Filling(p, s.latest.Load().GetFigures().GetFullIn().AsDuration())
 		p.Critical = true
 		r.Full(p, float64(status.GetUsedMib()), float64(status.GetCapacityMib()))
-		for bucket := range r.View.Resources(resource.Bucket.Name, "") {
-			b := resource.BucketStatus(bucket)
+		for bucket := range r.View.Resources(storagekind.Bucket.Name, "") {
+			b := storagekind.BucketStatus(bucket)
 			r.Full(feature.About(bucket, "full", "is %d%% full", fmt.Sprintf("%d of its quota of %d MiB are in use", b.GetUsedMib(), b.GetQuotaMib())),
 				float64(b.GetUsedMib()), float64(b.GetQuotaMib()))
 		}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -51,9 +51,9 @@ func mergeReport(status *berthv1.CephStatus, order *berthv1.CephAdminOrder, repo
 				d.State, d.Problem = state, cmp.Or(clip(report.GetWaiting()[d.GetUuid()]), d.GetProblem())
 				d.Removing = d.GetRemoving() && !slices.Contains(order.GetRestoreOsds(), d.GetUuid())
 			case d.GetRemoving():
-				d.State, d.Problem = resource.DiskRemoved, ""
+				d.State, d.Problem = storagekind.DiskRemoved, ""
 			case d.GetOsd() != "":
-				d.State, d.Problem = resource.DiskDown, "Ceph no longer knows the OSD; remove the disk"
+				d.State, d.Problem = storagekind.DiskDown, "Ceph no longer knows the OSD; remove the disk"
 			}
 		}
 	}
@@ -69,7 +69,7 @@ func addProblems(status *berthv1.CephStatus, problems []string) {
 			problems = append(problems, fmt.Sprintf("the S3 gateway on %s: %s", h.GetName(), text))
 		}
 		for _, d := range h.GetDisks() {
-			if d.GetSmart() == resource.SmartFailing && d.GetState() != resource.DiskRemoved {
+			if d.GetSmart() == storagekind.SmartFailing && d.GetState() != storagekind.DiskRemoved {
 				problems = append(problems, fmt.Sprintf("disk %s:%s reports that it is about to fail; replace it", h.GetName(), d.GetName()))
 			}
 		}
@@ -86,8 +86,8 @@ func markUnknown(status *berthv1.CephStatus, err error) {
 	status.Health, status.Problems = unknown, []string{clip("cannot read Ceph's state: " + err.Error())}
 	for _, h := range status.GetHosts() {
 		for _, d := range h.GetDisks() {
-			if d.GetState() == resource.DiskUp || d.GetState() == resource.DiskDown {
-				d.State = resource.DiskUnknown
+			if d.GetState() == storagekind.DiskUp || d.GetState() == storagekind.DiskDown {
+				d.State = storagekind.DiskUnknown
 			}
 		}
 	}
@@ -103,7 +103,7 @@ func notReady(status *berthv1.CephStatus) string {
 			steps = append(steps, "starting the monitor on "+h.GetName())
 		}
 		for _, d := range h.GetDisks() {
-			switch pending := d.GetState() == resource.DiskPending && !d.GetRemoving() && !d.GetUndeclared(); {
+			switch pending := d.GetState() == storagekind.DiskPending && !d.GetRemoving() && !d.GetUndeclared(); {
 			case pending && d.GetProblem() != "" && h.GetProblem() != "": // without its monitor, a disk only times out
 				return fmt.Sprintf("host %s: %s; disk %[1]s:%[3]s: %[4]s", h.GetName(), h.GetProblem(), d.GetName(), d.GetProblem())
 			case pending && d.GetProblem() != "":
@@ -133,7 +133,7 @@ func notReady(status *berthv1.CephStatus) string {
 		return clip("creating the pool" + strings.TrimSuffix(": "+problems, ": "))
 	case status.GetHealth() == unavailable:
 		return "waiting until all data can be read and written"
-	case int(status.GetCopies()) < min(hosts, resource.CephCopies):
+	case int(status.GetCopies()) < min(hosts, storagekind.CephCopies):
 		return "copying the data to more hosts"
 	}
 	return ""

@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -27,8 +27,8 @@ const (
 // StopRisk returns why Ceph cannot spare a node's host now, or "". A cluster with fewer than three copies
 // never can, so it holds nothing up.
 func (s *Service) StopRisk(ctx context.Context, node *berthv1.Node) string {
-	status := resource.CephStatus(s.h.Store.View().Resource(ref))
-	if hostOn(status, node.GetId()) == nil || status.GetCopies() < resource.CephCopies {
+	status := storagekind.CephStatus(s.h.Store.View().Resource(ref))
+	if hostOn(status, node.GetId()) == nil || status.GetCopies() < storagekind.CephCopies {
 		return ""
 	}
 	s.stops.Lock()
@@ -54,7 +54,7 @@ func (s *Service) askStop(ctx context.Context, view *state.View, status *berthv1
 	for _, h := range status.GetHosts() {
 		switch {
 		case h == target || view.Node(h.GetNodeId()).GetStatus() != berthv1.Node_ready:
-		case slices.ContainsFunc(h.GetDisks(), func(d *disk) bool { return d.GetState() == resource.DiskUp }):
+		case slices.ContainsFunc(h.GetDisks(), func(d *disk) bool { return d.GetState() == storagekind.DiskUp }):
 			working = append(working, h)
 		default:
 			faulty = append(faulty, h)

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -60,14 +60,14 @@ func planUpgrade(status *berthv1.CephStatus, report *berthv1.CephReport, unavail
 	if step := awaitHealth(status, report); step.text != "" {
 		return step
 	}
-	for _, daemon := range resource.CephDaemons {
+	for _, daemon := range storagekind.CephDaemons {
 		for _, h := range hosts {
 			switch {
 			case !slices.Contains(h.GetOutdated(), daemon):
 			case daemon == "mds" && h.GetName() == status.GetFilesystem().GetActive() && slices.ContainsFunc(hosts, func(other *host) bool {
 				return other != h && slices.Contains(other.GetOutdated(), daemon)
 			}): // the standbys go first, so that there is one failover, and it is to the new version
-			case (daemon == "mon" || daemon == "mds") && len(status.GetMonitors()) < 3, daemon == "osd" && status.GetCopies() < resource.CephCopies:
+			case (daemon == "mon" || daemon == "mds") && len(status.GetMonitors()) < 3, daemon == "osd" && status.GetCopies() < storagekind.CephCopies:
 				return waitUntil("you reboot %s: with fewer than three hosts, a restart of its %s pauses all I/O", h.GetName(), daemonTitles[daemon])
 			default:
 				return upgradeStep{text: fmt.Sprintf("restarting the %s on %s", daemonTitles[daemon], h.GetName()), host: h, daemon: daemon}
@@ -83,7 +83,7 @@ func awaitHealth(status *berthv1.CephStatus, report *berthv1.CephReport) upgrade
 		return waitUntil("all monitors are up")
 	}
 	for _, h := range status.GetHosts() {
-		if i := slices.IndexFunc(h.GetDisks(), func(d *disk) bool { return hasRun(d) && d.GetState() != resource.DiskUp }); i >= 0 {
+		if i := slices.IndexFunc(h.GetDisks(), func(d *disk) bool { return hasRun(d) && d.GetState() != storagekind.DiskUp }); i >= 0 {
 			return waitUntil("disk %s:%s is up, or removed", h.GetName(), h.GetDisks()[i].GetName())
 		}
 		if g := h.GetGateway(); g.GetAddress() != "" && !g.GetReady() && !slices.Contains(h.GetOutdated(), "rgw") {

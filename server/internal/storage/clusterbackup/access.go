@@ -6,12 +6,12 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/berthd/berth/internal/backup/cluster"
-	"github.com/berthd/berth/internal/identity"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/security/identity"
+	"github.com/berthd/berth/internal/storage/backup/cluster"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 )
 
@@ -26,14 +26,14 @@ func (s *Service) checkToken(ctx context.Context) error {
 
 // authorize checks what the kind's declaration cannot.
 func (s *Service) authorize(ctx context.Context, _ *berthv1.ResourceRef, set *berthv1.ResourceSpecSet) error {
-	_, err := ParseSchedule(resource.ClusterBackup.Spec(&berthv1.Resource{Spec: set.GetSpec()}))
+	_, err := ParseSchedule(storagekind.ClusterBackup.Spec(&berthv1.Resource{Spec: set.GetSpec()}))
 	return cmp.Or(s.checkToken(ctx), err)
 }
 
 // CheckVariable checks a write of the variable resource.ClusterPassphrase, and accepts all others.
 func (s *Service) CheckVariable(ctx context.Context, v *berthv1.Variable) error {
 	switch {
-	case v.GetName() != resource.ClusterPassphrase:
+	case v.GetName() != storagekind.ClusterPassphrase:
 		return nil
 	case rpc.PermissionsOf(ctx).Missing(acl.Admin) != 0:
 		return problem.New(problem.Denied, "variable.name", "setting the passphrase of the cluster backups requires the capability admin").WithRemedy("use an admin token")

@@ -9,15 +9,15 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/internal/backup/cluster"
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/storage/backup/cluster"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/images"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/internal/feature"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/image/imagestore"
 )
 
 // maxRetryDelay limits the delay after a failed backup.
@@ -30,7 +30,7 @@ type Config struct {
 	// Keys returns the server's key file, or nil if the cluster is not secured.
 	Keys func() ([]byte, error)
 	// Images is nil if the server has no data directory.
-	Images *images.Keeper
+	Images *imagestore.Keeper
 }
 
 // Service is the feature.
@@ -60,12 +60,12 @@ func (s *Service) Feature() feature.Feature {
 		Health: health,
 
 		Loops: map[string]func(context.Context){"cluster-backup": s.run},
-		Kinds: map[string]feature.KindRules{resource.ClusterBackup.Name: {Authorize: s.authorize}},
+		Kinds: map[string]feature.KindRules{storagekind.ClusterBackup.Name: {Authorize: s.authorize}},
 	}
 }
 
 func (s *Service) run(ctx context.Context) {
-	kind := resource.ClusterBackup
+	kind := storagekind.ClusterBackup
 	c := controllers.ForKind[*berthv1.ClusterBackupPolicy]{Kind: kind, Name: kind.Controllers[0], Apply: s.apply}.Controller(s.Leader())
 	c.MaxBackoff = maxRetryDelay
 	c.Sources = append(c.Sources, func(ctx context.Context, add func(controller.Key)) {
@@ -92,8 +92,8 @@ func (s *Service) List(ctx context.Context) ([]*berthv1.ClusterBackup, error) {
 
 // Stored lists the cluster backups if they are at this target.
 func (s *Service) Stored(ctx context.Context, target string) (stored []*berthv1.StoredBackup, err error) {
-	r, _ := resource.ClusterBackupOf(s.Store.View())
-	if r == nil || target != resource.ClusterBackup.Spec(r).GetTarget() {
+	r, _ := storagekind.ClusterBackupOf(s.Store.View())
+	if r == nil || target != storagekind.ClusterBackup.Spec(r).GetTarget() {
 		return nil, nil
 	}
 	all, err := s.List(ctx)
@@ -127,20 +127,20 @@ type target struct {
 }
 
 func (s *Service) open(view *state.View) (t *target, err error) {
-	r, _ := resource.ClusterBackupOf(view)
+	r, _ := storagekind.ClusterBackupOf(view)
 	if r == nil {
 		return nil, problem.New(problem.NotFound, "", "the cluster has no cluster_backup resource").
 			WithRemedy("declare one with berth apply, or save a file with berth operator snapshot save")
 	}
-	t = &target{policy: resource.ClusterBackup.Spec(r)}
-	t.spec = resource.BackupTarget.Spec(view.Resource(resource.BackupTarget.Ref("", t.policy.GetTarget())))
+	t = &target{policy: storagekind.ClusterBackup.Spec(r)}
+	t.spec = storagekind.BackupTarget.Spec(view.Resource(storagekind.BackupTarget.Ref("", t.policy.GetTarget())))
 	ofTarget, err := s.items(view, t.spec.GetCredentials())
 	if err != nil {
 		return nil, err
 	}
-	own, err := s.items(view, resource.PassphraseOf(t.policy))
+	own, err := s.items(view, storagekind.PassphraseOf(t.policy))
 	if err == nil {
-		t.passphrase, err = passphraseIn(resource.PassphraseOf(t.policy), own)
+		t.passphrase, err = passphraseIn(storagekind.PassphraseOf(t.policy), own)
 	}
 	if err != nil {
 		return nil, err

@@ -8,11 +8,11 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/berthd/berth/internal/backup/backupfile"
-	"github.com/berthd/berth/internal/backup/cluster"
+	"github.com/berthd/berth/internal/storage/backup/backupfile"
+	"github.com/berthd/berth/internal/storage/backup/cluster"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/images"
+	"github.com/berthd/berth/server/internal/image/imagestore"
 )
 
 // create stages a backup next to the image store, and uploads it. The images are hard links, so the
@@ -36,7 +36,7 @@ func (s *Service) create(ctx context.Context, t *target) (*berthv1.ClusterBackup
 	}
 	// The saved state is between the two views.
 	after := s.Store.View()
-	digests := slices.Concat(images.Referenced(before), images.Referenced(after))
+	digests := slices.Concat(imagestore.Referenced(before), imagestore.Referenced(after))
 	slices.Sort(digests)
 	b := &berthv1.ClusterBackup{ClusterId: after.ClusterID(), Revision: before.Revision(), Size: uint64(size)}
 	if err := s.linkImages(ctx, b, slices.Compact(digests), filepath.Join(dir, cluster.ImagesDir)); err != nil {
@@ -83,7 +83,7 @@ func (s *Service) linkImages(ctx context.Context, b *berthv1.ClusterBackup, dige
 	}
 	for _, digest := range digests {
 		switch size, err := s.Images.Link(ctx, digest, dir); {
-		case errors.Is(err, images.ErrNoCopy):
+		case errors.Is(err, imagestore.ErrNoCopy):
 			b.MissingImageFiles++
 		case err != nil:
 			return fmt.Errorf("reading image file %s: %w", digest, err)

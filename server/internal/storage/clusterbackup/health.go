@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/internal/storage/storagekind"
+	"github.com/berthd/berth/server/internal/core/feature"
 )
 
 // backupGrace is how long a scheduled backup may take.
@@ -13,8 +13,8 @@ const backupGrace = 2 * time.Hour
 
 // health adds to the readiness of the resource, which shows a failed backup.
 var health = feature.HealthSource{Find: func(_ context.Context, r *feature.Report) {
-	res, status := resource.ClusterBackupOf(r.View)
-	if warning := resource.ClusterBackupWarning(res); warning != "" {
+	res, status := storagekind.ClusterBackupOf(r.View)
+	if warning := storagekind.ClusterBackupWarning(res); warning != "" {
 		r.Add(feature.About(res, "passphrase", "has a readable passphrase", warning))
 	}
 	if due := status.GetDueTime(); due != nil && res.Ready() && !r.Within(due.AsTime(), backupGrace) {

@@ -10,12 +10,13 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/jobspec/cron"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/images"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/image/imagestore"
 )
 
 const (
@@ -65,7 +66,7 @@ func (s *Service) sync(ctx context.Context, force bool) (*berthv1.ClusterBackupS
 	if err != nil {
 		return nil, err
 	}
-	r, stored := resource.ClusterBackupOf(view)
+	r, stored := storagekind.ClusterBackupOf(view)
 	if s.specRevision != r.GetSpecRevision() || s.status.GetLocation() != t.spec.GetLocation() {
 		if s.status, s.specRevision = stored, r.GetSpecRevision(); stored.GetLocation() != t.spec.GetLocation() {
 			s.status = &berthv1.ClusterBackupStatus{Location: t.spec.GetLocation()}
@@ -93,7 +94,7 @@ func (s *Service) advance(ctx context.Context, view *state.View, t *target, stat
 			WithRemedy("mount it; to start again without them, delete the cluster_backup resource and apply it again")
 	}
 	var last *berthv1.ClusterBackup
-	if lost := func() int { return len(s.Images.Lost(ctx, images.Referenced(view))) }; force || s.failed || isDue(own, schedule, time.Now(), lost) {
+	if lost := func() int { return len(s.Images.Lost(ctx, imagestore.Referenced(view))) }; force || s.failed || isDue(own, schedule, time.Now(), lost) {
 		last, err = s.create(ctx, t)
 		if s.failed = err != nil; err == nil {
 			last, err = s.checkAndExpire(ctx, t, last, status)
@@ -119,7 +120,7 @@ func (t *target) backupsOf(ctx context.Context, clusterID string) ([]*berthv1.Cl
 
 // lostRepositories reports whether the target is an empty directory, although nodes have stored backups in it.
 func (t *target) lostRepositories(view *state.View) bool {
-	status := resource.Details(view.Resource(resource.BackupTarget.Ref("", t.policy.GetTarget())), &berthv1.BackupTargetStatus{})
+	status := resource.Details(view.Resource(storagekind.BackupTarget.Ref("", t.policy.GetTarget())), &berthv1.BackupTargetStatus{})
 	entries, err := os.ReadDir(t.spec.GetLocation())
 	return err == nil && len(entries) == 0 && status.GetLocation() == t.spec.GetLocation() && len(status.GetRepositories()) > 0
 }

@@ -10,9 +10,9 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/backup/cluster"
+	"github.com/berthd/berth/internal/storage/backup/cluster"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 var midnight = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)

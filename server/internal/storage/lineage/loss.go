@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // hasRun reports whether an allocation has started, and so may have created disks.

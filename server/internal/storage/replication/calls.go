@@ -8,13 +8,17 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/security/securitykind"
+	"github.com/berthd/berth/internal/storage/storagekind"
+	"github.com/berthd/berth/internal/traffic/traffickind"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/storage/volumes"
-	"github.com/berthd/berth/server/state"
 )
 
 // Limits of what a peer can offer. A VM has 16 disks, which may all have been replaced since the last round.
@@ -22,9 +26,9 @@ const maxVolumes, maxSnapshots, maxAddresses, keyBytes = 64, 512, 64, 32
 
 // checkPaired returns an error unless a pool has a mirror to the cluster that is now the peer in a region.
 func checkPaired(view *state.View, region, pool string) error {
-	r := view.Resource(resource.PoolMirror.Ref("", pool))
+	r := view.Resource(storagekind.PoolMirror.Ref("", pool))
 	switch pinned := resource.Details(r, &berthv1.PoolMirrorStatus{}).GetTrustDomain(); {
-	case r == nil || r.GetDeleteTime() != nil || resource.PoolMirror.Spec(r).GetPeer() != region:
+	case r == nil || r.GetDeleteTime() != nil || storagekind.PoolMirror.Spec(r).GetPeer() != region:
 		return problem.New(problem.Denied, "", "storage pool %.64q is not mirrored to the other site", pool).WithRemedy("ask an operator to apply a pool_mirror")
 	case pinned == "" || pinned != trustDomainOf(view, region):
 		return problem.New(problem.Unavailable, "", "storage pool %s is not paired with the other site", pool).WithRemedy("ask an operator to inspect the pool_mirror")
@@ -33,7 +37,7 @@ func checkPaired(view *state.View, region, pool string) error {
 }
 
 func trustDomainOf(view *state.View, region string) string {
-	return resource.PeeringStatus(view.Resource(resource.Peering.Ref("", region))).GetInfo().GetTrustDomain()
+	return traffickind.PeeringStatus(view.Resource(traffickind.Peering.Ref("", region))).GetInfo().GetTrustDomain()
 }
 
 // checkAllowed returns an error unless this site's operator lets a namespace replicate to and from a region.
@@ -41,7 +45,7 @@ func checkAllowed(view *state.View, region string, key *berthv1.ReplicationKey) 
 	if err := checkPaired(view, region, key.GetPool()); err != nil {
 		return err
 	}
-	if !slices.Contains(resource.PoolMirror.Spec(view.Resource(resource.PoolMirror.Ref("", key.GetPool()))).GetNamespaces(), key.GetNamespace()) {
+	if !slices.Contains(storagekind.PoolMirror.Spec(view.Resource(storagekind.PoolMirror.Ref("", key.GetPool()))).GetNamespaces(), key.GetNamespace()) {
 		return problem.New(problem.Denied, "", "the mirror of storage pool %s does not allow namespace %.64q", key.GetPool(), key.GetNamespace()).
 			WithRemedy("ask an operator to add the namespace to the pool_mirror")
 	}
@@ -140,17 +144,17 @@ func (s *Service) answerOffer(ctx context.Context, region string, name controlle
 // createStandby stores the peer's new replication. It takes over a resource that names the same subject and has no role,
 // because that has no data.
 func (s *Service) createStandby(ctx context.Context, region string, name controller.Key, offer *berthv1.ReplicationOffer) (*unit, error) {
-	view, spec, ref := s.Store.View(), offer.GetSpec(), resource.Replication.Ref(name.Namespace, name.Name)
-	taken := view.Resource(resource.VM.Ref(name.Namespace, spec.GetVm())) != nil || volumerules.Find(view, name.Namespace, spec.GetVolume()) != nil
+	view, spec, ref := s.Store.View(), offer.GetSpec(), storagekind.Replication.Ref(name.Namespace, name.Name)
+	taken := view.Resource(vmkind.VM.Ref(name.Namespace, spec.GetVm())) != nil || volumerules.Find(view, name.Namespace, spec.GetVolume()) != nil
 	if taken {
-		return nil, problem.New(problem.Exists, "", "that site has another %s", resource.ReplicationSubject(spec)).WithRemedy("delete or rename it")
+		return nil, problem.New(problem.Exists, "", "that site has another %s", storagekind.ReplicationSubject(spec)).WithRemedy("delete or rename it")
 	}
-	for r := range view.Resources(resource.Replication.Name, name.Namespace) {
-		if resource.ReplicationStatus(r).GetId() == offer.GetKey().GetId() {
+	for r := range view.Resources(storagekind.Replication.Name, name.Namespace) {
+		if storagekind.ReplicationStatus(r).GetId() == offer.GetKey().GetId() {
 			return nil, problem.New(problem.Exists, "", "replication %q has the same ID", r.GetName())
 		}
 	}
-	limit := resource.MaxCount(resource.LimitsFor(view.Resource, name.Namespace, true), resource.Replication.Name)
+	limit := securitykind.MaxCount(securitykind.LimitsFor(view.Resource, name.Namespace, true), storagekind.Replication.Name)
 	if _, err := s.Core.WriteResource(ctx, ref, spec, new(view.Resource(ref).GetSpecRevision()), limit); err != nil {
 		return nil, err
 	}
@@ -174,7 +178,7 @@ func errOffer(what string) error {
 // checkOffer validates what a peer has sent, and applies the defaults of its volumes.
 func checkOffer(offer *berthv1.ReplicationOffer) error {
 	spec := offer.GetSpec()
-	if _, err := resource.Replication.Check(spec); err != nil {
+	if _, err := storagekind.Replication.Check(spec); err != nil {
 		return err
 	}
 	if !isUUID(offer.GetKey().GetId()) || !isUUID(offer.GetSubjectId()) || len(offer.GetVolumes()) > maxVolumes {
@@ -205,7 +209,7 @@ func checkOffer(offer *berthv1.ReplicationOffer) error {
 	case (round.GetVm() == nil) != (spec.GetVm() == "") || spec.GetVm() != "" && round.GetResolved().GetId() != offer.GetSubjectId():
 		return errOffer("VM")
 	case spec.GetVm() != "":
-		if _, err := resource.VM.Check(round.GetVm()); err != nil {
+		if _, err := vmkind.VM.Check(round.GetVm()); err != nil {
 			return err
 		}
 	}

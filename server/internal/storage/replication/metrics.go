@@ -5,8 +5,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/internal/storage/storagekind"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 var (
@@ -27,8 +27,8 @@ func (collector) Describe(chan<- *prometheus.Desc) {}
 
 func (c collector) Collect(ch chan<- prometheus.Metric) {
 	number := map[bool]float64{true: 1}
-	for r := range c.view.Resources(resource.Replication.Name, "") {
-		s := resource.ReplicationStatus(r)
+	for r := range c.view.Resources(storagekind.Replication.Name, "") {
+		s := storagekind.ReplicationStatus(r)
 		if s.GetRole() == "" || !c.mayRead(r.GetNamespace()) {
 			continue
 		}
@@ -36,7 +36,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 			ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, append([]string{r.GetNamespace(), r.GetName(), s.GetPeer()}, more...)...)
 		}
 		gauge(roleMetric, 1, s.GetRole())
-		gauge(lateMetric, number[late(s, resource.Replication.Spec(r).GetSchedule(), time.Now())])
+		gauge(lateMetric, number[late(s, storagekind.Replication.Spec(r).GetSchedule(), time.Now())])
 		gauge(divergedMetric, number[s.GetDiverged()])
 		if s.GetCopyId() != "" {
 			gauge(ageMetric, max(time.Since(s.GetCopyTime().AsTime()), 0).Seconds())

@@ -11,14 +11,15 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/storage/volumes"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -50,7 +51,7 @@ type daemon struct {
 
 func (s *Service) runMirrors(ctx context.Context) {
 	m := &mirrors{Service: s, term: ctx}
-	m.controller = controllers.ForKind[*berthv1.PoolMirror]{Kind: resource.PoolMirror, Name: resource.PoolMirror.Name, Apply: m.apply, Cleanup: m.cleanUp}.Controller(s.Leader())
+	m.controller = controllers.ForKind[*berthv1.PoolMirror]{Kind: storagekind.PoolMirror, Name: storagekind.PoolMirror.Name, Apply: m.apply, Cleanup: m.cleanUp}.Controller(s.Leader())
 	m.controller.Run(ctx)
 	m.wg.Wait()
 }
@@ -96,13 +97,13 @@ func checkPool(view *state.View, pool string, spec *berthv1.PoolMirror) error {
 		return problem.New(problem.Invalid, "credentials", "Berth creates the peer's user in the Ceph cluster that it runs").WithRemedy("remove credentials")
 	}
 	// A mirror can be admitted before its pool exists.
-	return resource.PoolMirror.Admit(resource.Admission{State: view, Ref: resource.PoolMirror.Ref("", pool)}, spec)
+	return storagekind.PoolMirror.Admit(resource.Admission{State: view, Ref: storagekind.PoolMirror.Ref("", pool)}, spec)
 }
 
 // site returns what the peer in a region needs to read a pool.
 func (s *Service) site(ctx context.Context, region, pool string) (*berthv1.MirrorSite, error) {
 	view := s.Store.View()
-	spec := resource.PoolMirror.Spec(view.Resource(resource.PoolMirror.Ref("", pool)))
+	spec := storagekind.PoolMirror.Spec(view.Resource(storagekind.PoolMirror.Ref("", pool)))
 	if err := cmp.Or(checkPaired(view, region, pool), checkPool(view, pool, spec)); err != nil {
 		return nil, err
 	}

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
 )
 
 var errDiverged = errors.New("the sites have diverged")
@@ -23,7 +23,7 @@ func (u *unit) lead(ctx context.Context, now bool) (time.Duration, error) {
 		}
 	}
 	// The pool may have been paired with a replacement of the other site.
-	u.status.Peer = cmp.Or(resource.PoolMirror.Spec(u.Store.View().Resource(resource.PoolMirror.Ref("", u.status.GetPool()))).GetPeer(), u.status.GetPeer())
+	u.status.Peer = cmp.Or(storagekind.PoolMirror.Spec(u.Store.View().Resource(storagekind.PoolMirror.Ref("", u.status.GetPool()))).GetPeer(), u.status.GetPeer())
 	x, unready := u.subject()
 	if unready == nil {
 		unready = u.include(ctx, x)

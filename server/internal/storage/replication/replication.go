@@ -15,15 +15,16 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/storage/storagekind"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/jobspec/cron"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumes"
-	"github.com/berthd/berth/server/state"
 )
 
 // workers is the number of replications that take or offer a round concurrently.
@@ -65,7 +66,7 @@ func (s *Service) Feature() feature.Feature {
 		Register: func(r grpc.ServiceRegistrar) { berthv1.RegisterReplicationServiceServer(r, s) },
 		Loops:    map[string]func(context.Context){"replications": s.run, "pool-mirrors": s.runMirrors},
 		Health:   health,
-		Kinds:    map[string]feature.KindRules{resource.Replication.Name: {Admit: admit, AdmitDeletion: admitDeletion}},
+		Kinds:    map[string]feature.KindRules{storagekind.Replication.Name: {Admit: admit, AdmitDeletion: admitDeletion}},
 		LeaderMetrics: func(view *state.View, mayRead func(string) bool) []prometheus.Collector {
 			return []prometheus.Collector{collector{view, mayRead}}
 		},
@@ -73,10 +74,10 @@ func (s *Service) Feature() feature.Feature {
 }
 
 func (s *Service) run(ctx context.Context) {
-	c := &controller.Controller[controller.Key]{Name: resource.Replication.Name, Log: s.Log, Workers: workers, Reconcile: s.reconcile}
+	c := &controller.Controller[controller.Key]{Name: storagekind.Replication.Name, Log: s.Log, Workers: workers, Reconcile: s.reconcile}
 	c.Sources = []controller.Source[controller.Key]{
-		controllers.Resources(s.Store, resource.Replication.Name),
-		controllers.FeedOf(s.Store, resource.Replication.Name, []state.Table{state.TableResources}, s.addAffected),
+		controllers.Resources(s.Store, storagekind.Replication.Name),
+		controllers.FeedOf(s.Store, storagekind.Replication.Name, []state.Table{state.TableResources}, s.addAffected),
 	}
 	s.controller.Store(c)
 	c.Run(ctx)
@@ -86,12 +87,12 @@ func (s *Service) run(ctx context.Context) {
 func (s *Service) addAffected(c *state.Change, add func(controller.Key)) {
 	before, _ := c.Before().(*berthv1.Resource)
 	after, _ := c.Item().(*berthv1.Resource)
-	mirror := after.GetKind() == resource.PoolMirror.Name
-	if !mirror && (after.GetKind() != resource.VM.Name || after.GetSpecRevision() == before.GetSpecRevision()) {
+	mirror := after.GetKind() == storagekind.PoolMirror.Name
+	if !mirror && (after.GetKind() != vmkind.VM.Name || after.GetSpecRevision() == before.GetSpecRevision()) {
 		return
 	}
-	for r := range s.Store.View().Resources(resource.Replication.Name, after.GetNamespace()) {
-		if mirror || resource.Replication.Spec(r).GetVm() == after.GetName() {
+	for r := range s.Store.View().Resources(storagekind.Replication.Name, after.GetNamespace()) {
+		if mirror || storagekind.Replication.Spec(r).GetVm() == after.GetName() {
 			add(controller.Key{Namespace: r.GetNamespace(), Name: r.GetName()})
 		}
 	}
@@ -119,7 +120,7 @@ func (s *Service) lock(ctx context.Context, key controller.Key) (unlock func(), 
 }
 
 func admit(_ *state.View, r *berthv1.Resource, _ []*berthv1.ResourceRef) error {
-	return checkSchedule(resource.Replication.Spec(r).GetSchedule())
+	return checkSchedule(storagekind.Replication.Spec(r).GetSchedule())
 }
 
 func checkSchedule(schedule string) error {
@@ -131,7 +132,7 @@ func checkSchedule(schedule string) error {
 
 // admitDeletion protects a copy that may be the only one, and an unfinished operation.
 func admitDeletion(_ context.Context, r *berthv1.Resource) error {
-	s := resource.ReplicationStatus(r)
+	s := storagekind.ReplicationStatus(r)
 	switch s.GetRole() {
 	case "", berthv1.RolePrimary, berthv1.RoleDiscarding: // the remaining volumes become ordinary ones
 		return nil

@@ -7,10 +7,10 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
@@ -43,7 +43,7 @@ func reverting(v *berthv1.Volume) bool {
 }
 
 func (u *unit) checkMirror() error {
-	if mirror := u.Store.View().Resource(resource.PoolMirror.Ref("", u.status.GetPool())); !mirror.Ready() {
+	if mirror := u.Store.View().Resource(storagekind.PoolMirror.Ref("", u.status.GetPool())); !mirror.Ready() {
 		return problem.New(problem.Unavailable, "", "the mirror of storage pool %s is not ready", u.status.GetPool()).WithRemedy("ask an operator to inspect the pool_mirror")
 	}
 	return nil

@@ -8,11 +8,14 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/storage/storagekind"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // follow checks the standby's copy, and the primary's state.
@@ -47,17 +50,17 @@ func lacking(view *state.View, namespace string, round *berthv1.ReplicationRound
 	if round.GetVm() == nil {
 		return nil
 	}
-	refs, _ := resource.VM.Check(round.GetVm()) // the offer was checked
+	refs, _ := vmkind.VM.Check(round.GetVm()) // the offer was checked
 	if name := round.GetResolved().GetDefaultNetwork(); name != "" {
-		refs = append(refs, resource.Ref{Kind: resource.Network.Name, Name: name})
+		refs = append(refs, resource.Ref{Kind: networkkind.Network.Name, Name: name})
 	}
 	for _, ref := range refs {
-		needed := ref.Kind == resource.Network.Name || ref.Kind == resource.SecurityGroup.Name
+		needed := ref.Kind == networkkind.Network.Name || ref.Kind == networkkind.SecurityGroup.Name
 		if needed && view.Resource(&berthv1.ResourceRef{Kind: ref.Kind, Namespace: namespace, Name: ref.Name}) == nil {
 			warnings = append(warnings, fmt.Sprintf("a failover needs the %s %.64q at this site", ref.Kind, ref.Name))
 		}
 	}
-	if policy := cmp.Or(round.GetVm().GetBackup(), round.GetResolved().GetDefaultBackup()); policy != nil && view.Resource(resource.BackupTarget.Ref("", policy.GetTarget())) == nil {
+	if policy := cmp.Or(round.GetVm().GetBackup(), round.GetResolved().GetDefaultBackup()); policy != nil && view.Resource(storagekind.BackupTarget.Ref("", policy.GetTarget())) == nil {
 		warnings = append(warnings, fmt.Sprintf("without the backup target %.64q at this site, the VM loses its backup policy when it moves", policy.GetTarget()))
 	}
 	for _, m := range round.GetVm().GetMounts() {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
@@ -55,7 +55,7 @@ func (u *unit) subject() (x subject, err error) {
 		}
 	}
 	if x.id != cmp.Or(u.status.GetSubjectId(), x.id) {
-		return x, problem.New(problem.Conflict, "", "%s has been replaced by another of that name", resource.ReplicationSubject(u.spec)).WithRemedy("delete the replication, and create it again")
+		return x, problem.New(problem.Conflict, "", "%s has been replaced by another of that name", storagekind.ReplicationSubject(u.spec)).WithRemedy("delete the replication, and create it again")
 	}
 	return x, nil
 }
@@ -70,7 +70,7 @@ func (u *unit) bind(ctx context.Context) error {
 	if volumerules.PoolNamed(view, x.pool).Spec.GetRbd() == nil {
 		return problem.New(problem.Unsupported, "", "storage pool %s is not in Ceph, so its volumes cannot replicate", x.pool).WithRemedy("move them to an rbd pool")
 	}
-	peer := resource.PoolMirror.Spec(view.Resource(resource.PoolMirror.Ref("", x.pool))).GetPeer()
+	peer := storagekind.PoolMirror.Spec(view.Resource(storagekind.PoolMirror.Ref("", x.pool))).GetPeer()
 	if err := checkAllowed(view, peer, &berthv1.ReplicationKey{Namespace: u.r.GetNamespace(), Pool: x.pool}); err != nil {
 		return err
 	}

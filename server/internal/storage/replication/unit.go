@@ -12,13 +12,15 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/storage/storagekind"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -40,11 +42,11 @@ type unit struct {
 
 // load returns a replication, or nil.
 func (s *Service) load(key controller.Key) *unit {
-	r := s.Store.View().Resource(resource.Replication.Ref(key.Namespace, key.Name))
+	r := s.Store.View().Resource(storagekind.Replication.Ref(key.Namespace, key.Name))
 	if r == nil {
 		return nil
 	}
-	return &unit{s, r, resource.Replication.Spec(r), resource.ReplicationStatus(r)}
+	return &unit{s, r, storagekind.Replication.Spec(r), storagekind.ReplicationStatus(r)}
 }
 
 func (u *unit) key() *berthv1.ReplicationKey {
@@ -65,7 +67,7 @@ func (s *Service) reconcile(ctx context.Context, key controller.Key) (again time
 		return 0, nil
 	case u.r.GetDeleteTime() != nil:
 		if err = u.cleanUp(ctx); err == nil {
-			return 0, u.change(ctx, &berthv1.ResourceChanged{Change: &berthv1.ResourceChanged_Finalized{Finalized: resource.Replication.Name}})
+			return 0, u.change(ctx, &berthv1.ResourceChanged{Change: &berthv1.ResourceChanged_Finalized{Finalized: storagekind.Replication.Name}})
 		}
 	case role == berthv1.RoleStandby:
 		again, err = idlePoll, u.follow(ctx)
@@ -112,7 +114,7 @@ func (u *unit) save(ctx context.Context, outcome error) error {
 	if err := u.change(ctx, &berthv1.ResourceChanged{Change: &berthv1.ResourceChanged_Status{Status: status}}); err != nil {
 		// Nothing may act on a decision that might not be stored, and a later save must not overwrite one that is.
 		if stored := u.Store.View().Resource(u.r.Ref()); stored != nil {
-			u.r, u.status = stored, resource.ReplicationStatus(stored)
+			u.r, u.status = stored, storagekind.ReplicationStatus(stored)
 		}
 		return err
 	}
@@ -206,7 +208,7 @@ func (u *unit) release(ctx context.Context, all []*berthv1.Volume) error {
 	}
 	return u.edit(ctx, all, func(v *berthv1.Volume) error {
 		x := v.GetState()
-		if x.GetStandby() && u.Store.View().Resource(resource.VM.Ref(v.GetNamespace(), x.GetVm())) == nil { // an unfinished operation has deleted the VM
+		if x.GetStandby() && u.Store.View().Resource(vmkind.VM.Ref(v.GetNamespace(), x.GetVm())) == nil { // an unfinished operation has deleted the VM
 			x.Vm, x.VmId = "", ""
 		}
 		x.Replication, x.ReplicationId, x.Standby = "", "", false

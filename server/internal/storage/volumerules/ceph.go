@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // OnCephFS reports whether a volume is a shared one in the Ceph cluster that Berth runs.
@@ -18,17 +18,17 @@ func OnCephFS(s State, v *berthv1.Volume) bool {
 // SharedDisksWarning returns a warning if a backup target is a bucket of the Ceph cluster that Berth runs, while
 // that also has a pool for volumes.
 func SharedDisksWarning(view *state.View, target *berthv1.Resource) string {
-	status := resource.CephStatus(view.Resource(resource.Ceph.Ref("", resource.Ceph.FixedName)))
+	status := storagekind.CephStatus(view.Resource(storagekind.Ceph.Ref("", storagekind.Ceph.FixedName)))
 	endpoints, pools := []string{status.GetS3Endpoint()}, []string(nil)
 	for _, h := range status.GetHosts() {
 		endpoints = append(endpoints, "http://"+h.GetGateway().GetAddress())
 	}
-	for r := range view.Resources(resource.StoragePool.Name, "") {
-		if resource.StoragePool.Spec(r).GetRbd().GetCeph() != "" {
+	for r := range view.Resources(storagekind.StoragePool.Name, "") {
+		if storagekind.StoragePool.Spec(r).GetRbd().GetCeph() != "" {
 			pools = append(pools, r.GetName())
 		}
 	}
-	location := resource.BackupTarget.Spec(target).GetLocation()
+	location := storagekind.BackupTarget.Spec(target).GetLocation()
 	if len(pools) == 0 || !slices.ContainsFunc(endpoints, func(url string) bool { return strings.HasPrefix(location, "s3:"+url+"/") }) {
 		return ""
 	}

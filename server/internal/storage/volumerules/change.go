@@ -10,7 +10,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/footprint"
+	"github.com/berthd/berth/server/internal/storage/footprint"
 )
 
 // The kinds of content.

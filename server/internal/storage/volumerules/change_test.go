@@ -6,14 +6,16 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/security/securitykind"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 func TestCheckChange(t *testing.T) {
 	tenant := []any{
 		&berthv1.Namespace{Name: "tenant", DefaultQuota: &berthv1.Quota{}},
-		declared(resource.Limits.Info, "tenant", &berthv1.Limits{MaxSharePercent: new(uint32(10))}),
+		declared(securitykind.Limits.Info, "tenant", &berthv1.Limits{MaxSharePercent: new(uint32(10))}),
 	}
 	moved := node("n1", retains("small", 60))
 	moved.RetainedDisks[0].CopiedTo = "successor"
@@ -52,8 +54,8 @@ func TestCheckChange(t *testing.T) {
 
 		{"a move needs space at its destination", []any{volume("w", 950, on("n2"))}, volume("v", 100), volume("v", 100, movingTo(LocalPool, "n2")), "on node n2 has 50 MiB"},
 		{"but no quota", nil, volume("small/v", 100), volume("small/v", 100, movingTo(LocalPool, "n2")), ""},
-		{"overcommitted pool", []any{declared(resource.StoragePool.Info, "fast", &berthv1.StoragePool{OvercommitPercent: 200})}, nil, volume("v", 1000), ""},
-		{"pool of another namespace", []any{declared(resource.StoragePool.Info, "fast", &berthv1.StoragePool{Namespaces: []string{"small"}})}, nil, volume("v", 1), "may not use"},
+		{"overcommitted pool", []any{declared(storagekind.StoragePool.Info, "fast", &berthv1.StoragePool{OvercommitPercent: 200})}, nil, volume("v", 1000), ""},
+		{"pool of another namespace", []any{declared(storagekind.StoragePool.Info, "fast", &berthv1.StoragePool{Namespaces: []string{"small"}})}, nil, volume("v", 1), "may not use"},
 
 		{"within the default share", tenant, nil, volume("tenant/v", 50), ""},
 		{"snapshot over the default share", tenant, volume("tenant/v", 30, snapshot("s", 15)), volume("tenant/v", 30, snapshot("s", 15), snapshotting(6)), "uses 45 MiB of its default quota"},
@@ -149,7 +151,7 @@ func TestCheckResource(t *testing.T) {
 	ceph := func(pool string, monitors ...string) *berthv1.StoragePool {
 		return &berthv1.StoragePool{Rbd: &berthv1.RBDPool{Pool: pool, Monitors: monitors}}
 	}
-	pool := declared(resource.StoragePool.Info, "fast", ceph("rbd", "a", "b"))
+	pool := declared(storagekind.StoragePool.Info, "fast", ceph("rbd", "a", "b"))
 	for _, c := range []struct {
 		name   string
 		holder *berthv1.Volume
@@ -163,7 +165,7 @@ func TestCheckResource(t *testing.T) {
 		{"deleted during a move into it", volume("v", 1, on("n1"), movingTo("fast", "")), nil, "cannot be deleted"},
 		{"deleted when empty", volume("v", 1, on("n1")), nil, ""},
 	} {
-		change := &berthv1.ResourceChanged{Ref: resource.StoragePool.Ref("", "fast"), Change: &berthv1.ResourceChanged_Delete{Delete: true}}
+		change := &berthv1.ResourceChanged{Ref: storagekind.StoragePool.Ref("", "fast"), Change: &berthv1.ResourceChanged_Delete{Delete: true}}
 		if c.next != nil {
 			change.Change = &berthv1.ResourceChanged_Set{Set: &berthv1.ResourceSpecSet{Spec: resource.Encode(c.next)}}
 		}
@@ -194,7 +196,7 @@ func TestContentWarning(t *testing.T) {
 		{"clone of a suspect volume", clone, []any{suspect}, true},
 		{"clone of a deleted volume", clone, nil, true},
 		{"clone of an earlier namesake", clone, []any{volume("source", 1, encrypted("", "", 3))}, true},
-		{"clone that a LUN pool has copied", clone, []any{sound, declared(resource.StoragePool.Info, "fast", &berthv1.StoragePool{Lun: &berthv1.LUNPool{}})}, true},
+		{"clone that a LUN pool has copied", clone, []any{sound, declared(storagekind.StoragePool.Info, "fast", &berthv1.StoragePool{Lun: &berthv1.LUNPool{}})}, true},
 	} {
 		if got := ContentWarning(world(c.others...), c.v); (got != "") != c.want {
 			t.Errorf("%s: got %q", c.name, got)

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/footprint"
+	"github.com/berthd/berth/server/internal/storage/footprint"
 )
 
 // A local volume is usually created before the job that uses it, so the servers choose its node without

@@ -3,9 +3,9 @@ package volumerules
 import (
 	"iter"
 
-	"github.com/berthd/berth/internal/tenancy"
+	"github.com/berthd/berth/internal/security/tenancy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/footprint"
+	"github.com/berthd/berth/server/internal/storage/footprint"
 )
 
 // AccountingLevel is the feature level from which snapshots have IDs, and from which snapshots,

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/packs/packkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // memberGroup returns the group that has the volumes PREFIX-INDEX, in the job INSTALLATION or else PREFIX. Both may be nil.
@@ -47,8 +47,8 @@ func ReadyMembers(view *state.View, namespace, installation, prefix string) (rea
 // backup would be the store's newest, but lack the newest data.
 func Lags(view *state.View, v *berthv1.Volume) bool {
 	prefix := strings.TrimRight(v.GetName(), "0123456789")
-	for r := range view.Resources(resource.Pack.Name, v.GetNamespace()) {
-		if resource.Pack.Spec(r).GetRefuseRevert()[prefix] != "" {
+	for r := range view.Resources(packkind.Pack.Name, v.GetNamespace()) {
+		if packkind.Pack.Spec(r).GetRefuseRevert()[prefix] != "" {
 			ready, _ := ReadyMembers(view, r.GetNamespace(), r.GetName(), strings.TrimSuffix(prefix, "-"))
 			return len(ready) > 0 && !slices.ContainsFunc(ready, func(i uint32) bool { return fmt.Sprint(prefix, i) == v.GetName() })
 		}

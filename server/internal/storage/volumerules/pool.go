@@ -8,11 +8,11 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
-	"github.com/berthd/berth/server/internal/footprint"
+	"github.com/berthd/berth/server/internal/storage/footprint"
 )
 
 // LocalPool is the pool that every node has on its own disk.
@@ -27,12 +27,12 @@ type Pool struct {
 
 // PoolNamed returns a pool without checking that it exists.
 func PoolNamed(s State, name string) Pool {
-	return Pool{name, resource.StoragePool.Spec(s.Resource(resource.StoragePool.Ref("", name)))}
+	return Pool{name, storagekind.StoragePool.Spec(s.Resource(storagekind.StoragePool.Ref("", name)))}
 }
 
 // UsablePool returns a pool in which a namespace may create volumes.
 func UsablePool(s State, namespace, name string) (Pool, error) {
-	p, r := PoolNamed(s, name), s.Resource(resource.StoragePool.Ref("", name))
+	p, r := PoolNamed(s, name), s.Resource(storagekind.StoragePool.Ref("", name))
 	exists := name == LocalPool || r != nil
 	for n := range s.Nodes("") {
 		if exists = exists || NodePool(n, name) != nil; exists {
@@ -156,7 +156,7 @@ func (x *Space) Check(nodeID string, mib uint64) error {
 // CheckResource returns an error if a change would take a pool or a backup target away from its volumes.
 func CheckResource(s State, change *berthv1.ResourceChanged) error {
 	ref, set := change.GetRef(), change.GetSet()
-	if ref.GetKind() == resource.BackupTarget.Name && change.GetDelete() {
+	if ref.GetKind() == storagekind.BackupTarget.Name && change.GetDelete() {
 		for v := range Live(s, "") {
 			if v.GetSpec().GetBackup().GetTarget() == ref.GetName() {
 				return problem.New(problem.Conflict, "name", "backup_target %q is used by volume %s/%s", ref.GetName(), v.GetNamespace(), v.GetName()).
@@ -164,16 +164,16 @@ func CheckResource(s State, change *berthv1.ResourceChanged) error {
 			}
 		}
 	}
-	if ref.GetKind() == resource.Ceph.Name && change.GetDelete() && resource.CephStatus(s.Resource(ref)).GetHoldsData() {
+	if ref.GetKind() == storagekind.Ceph.Name && change.GetDelete() && storagekind.CephStatus(s.Resource(ref)).GetHoldsData() {
 		return problem.New(problem.Conflict, "name", "ceph %q holds data, or has not yet confirmed that it is empty", ref.GetName()).
 			WithRemedy("delete its volumes and its storage pool, and try again; berth volume pools lists data that has no volume")
 	}
-	if ref.GetKind() != resource.StoragePool.Name || set == nil && !change.GetDelete() {
+	if ref.GetKind() != storagekind.StoragePool.Name || set == nil && !change.GetDelete() {
 		return nil
 	}
 	action := "deleted"
 	if set != nil {
-		next := resource.StoragePool.Spec(&berthv1.Resource{Spec: set.GetSpec()})
+		next := storagekind.StoragePool.Spec(&berthv1.Resource{Spec: set.GetSpec()})
 		if ref.GetName() == LocalPool {
 			return problem.New(problem.Invalid, "name", "the pool %q is built in", LocalPool).WithRemedy("choose another name")
 		}
@@ -209,7 +209,7 @@ func sameStorage(old, next *berthv1.StoragePool) bool {
 	case old.GetLun() != nil:
 		return !slices.ContainsFunc(old.GetLun().GetWwids(), func(wwid string) bool { return !slices.Contains(next.GetLun().GetWwids(), wwid) })
 	case old.GetLvm() != nil:
-		return resource.NormalWWID(old.GetLvm().GetWwid()) == resource.NormalWWID(next.GetLvm().GetWwid())
+		return storagekind.NormalWWID(old.GetLvm().GetWwid()) == storagekind.NormalWWID(next.GetLvm().GetWwid())
 	case old.GetCsi() != nil:
 		return old.GetCsi().GetPlugin() == next.GetCsi().GetPlugin()
 	}

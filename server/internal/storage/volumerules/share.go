@@ -1,7 +1,7 @@
 package volumerules
 
 import (
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/security/securitykind"
 	"github.com/berthd/berth/problem"
 )
 
@@ -23,7 +23,7 @@ func checkShare(s State, namespace string, p Pool, more uint64) error {
 	} else {
 		capacity = p.Capacity(s, "")
 	}
-	percent := uint64(resource.TenantLimits(s.Resource, namespace).GetMaxSharePercent())
+	percent := uint64(securitykind.TenantLimits(s.Resource, namespace).GetMaxSharePercent())
 	if capacity == 0 || percent == 0 {
 		return nil
 	}

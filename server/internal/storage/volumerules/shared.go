@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -39,7 +39,7 @@ func checkShared(s State, stored, next *berthv1.Volume) error {
 	if !spec.GetShared() || proto.Equal(spec, stored.GetSpec()) {
 		return nil
 	}
-	if err := resource.CheckVolumeSpec(spec); err != nil {
+	if err := storagekind.CheckVolumeSpec(spec); err != nil {
 		return err
 	}
 	switch pool := PoolNamed(s, spec.GetPool()); {
@@ -61,8 +61,8 @@ func SizeWarning(s State, v *berthv1.Volume, usedMiB uint64) string {
 		return ""
 	case usedMiB > Size(v):
 		return fmt.Sprintf("the volume holds %d MiB, which exceeds its size of %d MiB; delete files, or grow it", usedMiB, Size(v))
-	case v.GetState().GetHandle()[resource.QuotaHandle] != "":
+	case v.GetState().GetHandle()[storagekind.QuotaHandle] != "":
 		return ""
 	}
-	return resource.SizeWarning(PoolNamed(s, v.GetState().GetPool()).Spec)
+	return storagekind.SizeWarning(PoolNamed(s, v.GetState().GetPool()).Spec)
 }

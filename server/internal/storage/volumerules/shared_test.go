@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -60,7 +60,7 @@ func TestFencesWithASharedVolume(t *testing.T) {
 }
 
 func TestCheckShared(t *testing.T) {
-	rbd := declared(resource.StoragePool.Info, "fast", &berthv1.StoragePool{Rbd: &berthv1.RBDPool{}})
+	rbd := declared(storagekind.StoragePool.Info, "fast", &berthv1.StoragePool{Rbd: &berthv1.RBDPool{}})
 	stored := volume("data", 1, isShared)
 	for _, c := range []struct {
 		items  []any
@@ -82,7 +82,7 @@ func TestCheckShared(t *testing.T) {
 }
 
 func TestSizeWarning(t *testing.T) {
-	quota := func(v *berthv1.Volume) { v.State.Handle = map[string]string{resource.QuotaHandle: "true"} }
+	quota := func(v *berthv1.Volume) { v.State.Handle = map[string]string{storagekind.QuotaHandle: "true"} }
 	for _, c := range []struct {
 		kind string
 		v    *berthv1.Volume
@@ -96,7 +96,7 @@ func TestSizeWarning(t *testing.T) {
 		{"mounted", volume("data", 8, isShared), 8, "unless its pool is on CephFS"},
 		{"mounted", volume("data", 8, isShared, quota), 8, ""},
 	} {
-		pool := declared(resource.StoragePool.Info, "fast", &berthv1.StoragePool{Filesystem: &berthv1.FilesystemPool{Type: c.kind, Source: "/x"}})
+		pool := declared(storagekind.StoragePool.Info, "fast", &berthv1.StoragePool{Filesystem: &berthv1.FilesystemPool{Type: c.kind, Source: "/x"}})
 		if got := SizeWarning(world(pool), c.v, c.used); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%d MiB on %s: got %q, want %q", c.used, c.kind, got, c.want)
 		}

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/footprint"
+	"github.com/berthd/berth/server/internal/storage/footprint"
 )
 
 // VMSnapshotLevel is the feature level from which a VM's snapshots include its volumes, and from which

@@ -7,12 +7,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/berthd/berth/internal/csidir"
+	"github.com/berthd/berth/internal/storage/csidir"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 const (

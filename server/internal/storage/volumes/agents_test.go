@@ -3,11 +3,12 @@ package volumes
 import (
 	"testing"
 
-	"github.com/berthd/berth/internal/csidir"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/storage/csidir"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // The successor of a dead node needs its ID to unpublish the volume.
@@ -18,7 +19,7 @@ func TestCSINodeOutlivesItsWriter(t *testing.T) {
 	v.Status, v.State.Handle = berthv1.Volume_ready, map[string]string{"volume_id": "v"}
 	f.write(func(tx *state.Tx) {
 		tx.PutVolume(v)
-		tx.PutResource(&berthv1.Resource{Kind: resource.StoragePool.Name, Name: "fast", Spec: resource.Encode(&berthv1.StoragePool{Csi: &berthv1.CSIPool{Plugin: "a/b"}})})
+		tx.PutResource(&berthv1.Resource{Kind: storagekind.StoragePool.Name, Name: "fast", Spec: resource.Encode(&berthv1.StoragePool{Csi: &berthv1.CSIPool{Plugin: "a/b"}})})
 	})
 	if _, err := f.OpenVolume(t.Context(), &berthv1.OpenVolumeRequest{NodeId: "n1", AllocId: f.writer, Name: "data", Clients: []string{"i-1"}}); err != nil {
 		t.Fatal(err)

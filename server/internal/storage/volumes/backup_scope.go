@@ -9,11 +9,12 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -93,7 +94,7 @@ func (m *Manager) BackupAccess(view *state.View, namespace, name string) (*berth
 
 // adminAccess is like BackupAccess for any namespace, or none.
 func (m *Manager) adminAccess(view *state.View, namespace, name string) (*berthv1.BackupAccess, error) {
-	target := resource.BackupTarget.Spec(targetResource(view, name))
+	target := storagekind.BackupTarget.Spec(targetResource(view, name))
 	if target == nil {
 		return nil, errNoTarget(name)
 	}
@@ -102,7 +103,7 @@ func (m *Manager) adminAccess(view *state.View, namespace, name string) (*berthv
 }
 
 func targetResource(view *state.View, name string) *berthv1.Resource {
-	return view.Resource(resource.BackupTarget.Ref("", name))
+	return view.Resource(storagekind.BackupTarget.Ref("", name))
 }
 
 func errNoTarget(name string) error {

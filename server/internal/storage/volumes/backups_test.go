@@ -10,10 +10,11 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 func TestSelectBackup(t *testing.T) {
@@ -103,7 +104,7 @@ func TestBackupScope(t *testing.T) {
 		tx.PutNamespace(&berthv1.Namespace{Name: "old", CreateRevision: 7})
 		tx.PutNamespace(&berthv1.Namespace{Name: "new", Id: "id"})
 		tx.PutResource(&berthv1.Resource{
-			Kind: resource.BackupTarget.Name, Name: "default", Generation: 1, CreateTime: timestamppb.New(declared), Spec: resource.Encode(resource.BackupTarget.Example),
+			Kind: storagekind.BackupTarget.Name, Name: "default", Generation: 1, CreateTime: timestamppb.New(declared), Spec: resource.Encode(storagekind.BackupTarget.Example),
 		})
 		tx.PutVolume(&berthv1.Volume{Namespace: "old", Name: "db", State: &berthv1.VolumeState{
 			Id: "v", LastBackup: &berthv1.VolumeBackup{CreateTime: timestamppb.New(declared.Add(time.Hour))},

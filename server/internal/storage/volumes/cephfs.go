@@ -1,11 +1,11 @@
 package volumes
 
 import (
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // The Ceph cluster that Berth runs gets its filesystem when the first shared volume is created.
@@ -17,7 +17,7 @@ func cephOf(view *state.View, v *berthv1.Volume) *berthv1.CephStatus {
 	if !volumerules.OnCephFS(view, v) {
 		return nil
 	}
-	return resource.CephStatus(view.Resource(resource.Ceph.Ref("", resource.Ceph.FixedName)))
+	return storagekind.CephStatus(view.Resource(storagekind.Ceph.Ref("", storagekind.Ceph.FixedName)))
 }
 
 // awaitsFilesystem reports whether a volume's creation waits for a metadata server. It fails if no host can run one.

@@ -11,14 +11,14 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/jobspec/cron"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -35,7 +35,7 @@ func canonical(spec *berthv1.VolumeSpec) (*berthv1.VolumeSpec, error) {
 	if err := problem.Join(problem.Invalid, "the volume's settings have several problems", jobspec.ValidateMessage(spec, "volume")); err != nil {
 		return nil, err
 	}
-	if err := resource.CheckVolumeSpec(spec); err != nil {
+	if err := storagekind.CheckVolumeSpec(spec); err != nil {
 		return nil, err
 	}
 	for _, s := range [][2]string{{"snapshot", spec.GetSnapshot().GetSchedule()}, {"backup", spec.GetBackup().GetSchedule()}} {
@@ -144,7 +144,7 @@ func (m *Manager) checkTarget(view *state.View, namespace string, spec *berthv1.
 func (m *Manager) awaitPool(ctx context.Context, name string) {
 	for ctx.Err() == nil {
 		view := m.cfg.Store.View()
-		r := view.Resource(resource.StoragePool.Ref("", name))
+		r := view.Resource(storagekind.StoragePool.Ref("", name))
 		if r == nil || time.Since(r.GetCreateTime().AsTime()) > probeWait || slices.ContainsFunc(slices.Collect(view.Nodes("")), volumerules.Pool{Name: name}.Serves) {
 			return
 		}

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // fleetOf returns n nodes. Node i has i MiB on its disk and in the pool "fast", which only node 1 can use.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // The growth of a pool is that since the oldest sample, which is between minWindow and maxWindow old.

@@ -7,12 +7,12 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // maxHostID is sanlock's limit.
@@ -45,7 +45,7 @@ func assignHostIDs(view *state.View, pool volumerules.Pool, old map[string]uint3
 }
 
 func hostIDs(view *state.View, pool string) map[string]uint32 {
-	return resource.PoolStatus(view.Resource(resource.StoragePool.Ref("", pool))).GetHostIds()
+	return storagekind.PoolStatus(view.Resource(storagekind.StoragePool.Ref("", pool))).GetHostIds()
 }
 
 // FormatPool has the first node that reaches a pool's LUN format it. Nothing on the LUN keeps two nodes from
@@ -91,13 +91,13 @@ func checkFormat(view *state.View, pool volumerules.Pool, wipe bool) error {
 	case pool.Spec == nil:
 		return problem.New(problem.NotFound, "name", "storage pool %.80q is not declared", pool.Name).WithRemedy("list the pools with berth volume pools")
 	case pool.Spec.GetLvm() == nil:
-		return problem.New(problem.Invalid, "name", "storage pool %s has the type %s, which needs no formatting", pool.Name, resource.PoolType(pool.Spec))
+		return problem.New(problem.Invalid, "name", "storage pool %s has the type %s, which needs no formatting", pool.Name, storagekind.PoolType(pool.Spec))
 	}
 	same := func(wwid string) bool {
-		return resource.NormalWWID(wwid) == resource.NormalWWID(pool.Spec.GetLvm().GetWwid())
+		return storagekind.NormalWWID(wwid) == storagekind.NormalWWID(pool.Spec.GetLvm().GetWwid())
 	}
-	for r := range view.Resources(resource.StoragePool.Name, "") {
-		if spec := resource.StoragePool.Spec(r); r.GetName() != pool.Name && (same(spec.GetLvm().GetWwid()) || slices.ContainsFunc(spec.GetLun().GetWwids(), same)) {
+	for r := range view.Resources(storagekind.StoragePool.Name, "") {
+		if spec := storagekind.StoragePool.Spec(r); r.GetName() != pool.Name && (same(spec.GetLvm().GetWwid()) || slices.ContainsFunc(spec.GetLun().GetWwids(), same)) {
 			return problem.New(problem.Conflict, "name", "LUN %s also belongs to storage pool %s", pool.Spec.GetLvm().GetWwid(), r.GetName()).WithRemedy("give each pool its own LUN")
 		}
 	}

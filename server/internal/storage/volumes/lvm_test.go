@@ -8,11 +8,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 func sanNode(id string) *berthv1.Node {
@@ -21,7 +22,7 @@ func sanNode(id string) *berthv1.Node {
 
 // declare stores a pool, with the status that its controller gives it.
 func (f *failover) declare(t *testing.T, name string, spec *berthv1.StoragePool) {
-	r := &berthv1.Resource{Kind: resource.StoragePool.Name, Name: name, Spec: resource.Encode(spec)}
+	r := &berthv1.Resource{Kind: storagekind.StoragePool.Name, Name: name, Spec: resource.Encode(spec)}
 	f.write(func(tx *state.Tx) { tx.PutResource(r) })
 	status := &berthv1.ResourceStatus{}
 	if _, err := f.poolStatus(t.Context(), r, spec, status); err != nil {

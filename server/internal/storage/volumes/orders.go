@@ -12,12 +12,12 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // maxCandidates is the number of nodes among which nodeIn chooses.
@@ -220,18 +220,18 @@ func (m *Manager) poolAccess(view *state.View, name string) (*berthv1.PoolAccess
 
 // cephAccess describes a pool in the Ceph cluster that Berth runs as nodes know one of an existing cluster.
 func (m *Manager) cephAccess(view *state.View, name string, spec *berthv1.StoragePool) (*berthv1.PoolAccess, error) {
-	status := resource.CephStatus(view.Resource(resource.Ceph.Ref("", spec.GetRbd().GetCeph())))
+	status := storagekind.CephStatus(view.Resource(storagekind.Ceph.Ref("", spec.GetRbd().GetCeph())))
 	if status.GetCopies() == 0 {
 		return nil, problem.New(problem.Conflict, "", "Ceph has no pool yet").WithRemedy("see berth storage status")
 	}
-	keys, err := m.credentials(view, "default/"+resource.CephKeys(status.GetFsid()), "Ceph")
+	keys, err := m.credentials(view, "default/"+storagekind.CephKeys(status.GetFsid()), "Ceph")
 	spec = proto.CloneOf(spec)
 	spec.Rbd = &berthv1.RBDPool{
-		Monitors: slices.Sorted(maps.Values(status.GetMonitors())), Pool: resource.CephPool, User: resource.CephUser, Client: spec.GetRbd().GetClient(),
+		Monitors: slices.Sorted(maps.Values(status.GetMonitors())), Pool: storagekind.CephPool, User: storagekind.CephUser, Client: spec.GetRbd().GetClient(),
 	}
-	access := &berthv1.PoolAccess{Name: name, Spec: spec, Credentials: map[string]string{"key": keys["client."+resource.CephUser]}}
+	access := &berthv1.PoolAccess{Name: name, Spec: spec, Credentials: map[string]string{"key": keys["client."+storagekind.CephUser]}}
 	if status.GetFilesystem() != nil {
-		access.Cephfs = resource.CephFS
+		access.Cephfs = storagekind.CephFS
 	}
 	return access, err
 }
@@ -251,7 +251,7 @@ func (m *Manager) access(view *state.View, v *berthv1.Volume) (_ *berthv1.Volume
 
 // Target returns a backup target that a namespace may use, and its credentials.
 func (m *Manager) Target(view *state.View, namespace, name string) (*berthv1.BackupTarget, map[string]string, error) {
-	target := resource.BackupTarget.Spec(targetResource(view, name))
+	target := storagekind.BackupTarget.Spec(targetResource(view, name))
 	switch allowed := target.GetNamespaces(); {
 	case target == nil:
 		return nil, nil, errNoTarget(name)

@@ -8,12 +8,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // poolEntry is the state of one place.
@@ -55,7 +56,7 @@ func (m *Manager) OpenPools(name string, mayRead func(namespace string) bool) (a
 // survey returns the state of one pool, or of all if name is empty, with the last known usage.
 func (m *Manager) survey(view *state.View, name string) (all []poolEntry) {
 	names := map[string]bool{volumerules.LocalPool: true}
-	for r := range view.Resources(resource.StoragePool.Name, "") {
+	for r := range view.Resources(storagekind.StoragePool.Name, "") {
 		names[r.GetName()] = true
 	}
 	nodes := slices.DeleteFunc(slices.Collect(view.Nodes("")), (*berthv1.Node).IsMachine)
@@ -135,7 +136,7 @@ func entriesOf(pool volumerules.Pool, nodes []*berthv1.Node) (all []poolEntry) {
 
 func typeOf(pool volumerules.Pool) string {
 	if pool.Spec != nil {
-		return resource.PoolType(pool.Spec)
+		return storagekind.PoolType(pool.Spec)
 	}
 	if pool.Local() {
 		return "local"
@@ -156,7 +157,7 @@ func (m *Manager) poolStatus(_ context.Context, r *berthv1.Resource, spec *berth
 	}
 	total.UsedMib -= total.GetUsedMib() % max(total.GetCapacityMib()/100, 1)
 	if spec.GetLvm() != nil {
-		total.HostIds = assignHostIDs(view, volumerules.Pool{Name: r.GetName(), Spec: spec}, resource.PoolStatus(r).GetHostIds())
+		total.HostIds = assignHostIDs(view, volumerules.Pool{Name: r.GetName(), Spec: spec}, storagekind.PoolStatus(r).GetHostIds())
 	}
 	status.NodeIds, status.Details = []string{berthv1.EveryNode}, resource.Encode(total)
 	if _, err := m.credentials(view, spec.GetCredentials(), "the pool"); err != nil {

@@ -5,11 +5,11 @@ import (
 	"context"
 	"slices"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // This file has the operations with which package replication changes volumes and their pools.
@@ -46,7 +46,7 @@ func (m *Manager) Mirror(ctx context.Context, all []*berthv1.Volume, step *berth
 
 // MirrorNode returns a node that can perform the steps of replication in a pool. The choice depends on seed.
 func MirrorNode(view *state.View, pool, seed string) (string, error) {
-	return nodeIn(view, volumerules.Place{Pool: pool}, seed, func(n *berthv1.Node) bool { return n.AgentFeatureLevel() >= resource.PoolMirror.Since })
+	return nodeIn(view, volumerules.Place{Pool: pool}, seed, func(n *berthv1.Node) bool { return n.AgentFeatureLevel() >= storagekind.PoolMirror.Since })
 }
 
 // ConfigureMirror performs the step prepare or pair. In the Ceph cluster that Berth runs, it does so as the
@@ -60,7 +60,7 @@ func (m *Manager) ConfigureMirror(ctx context.Context, pool string, step *berthv
 	node, err := MirrorNode(view, pool, pool)
 	if name := volumerules.PoolNamed(view, pool).Spec.GetRbd().GetCeph(); name != "" {
 		step.CreateUser = true
-		node, err = m.asAdministrator(view, resource.CephStatus(view.Resource(resource.Ceph.Ref("", name))), access)
+		node, err = m.asAdministrator(view, storagekind.CephStatus(view.Resource(storagekind.Ceph.Ref("", name))), access)
 	}
 	if err != nil {
 		return nil, err
@@ -77,7 +77,7 @@ func (m *Manager) asAdministrator(view *state.View, ceph *berthv1.CephStatus, ac
 	if at < 0 {
 		return "", problem.New(problem.Unavailable, "", "no host of Ceph is ready")
 	}
-	keys, err := m.credentials(view, "default/"+resource.CephKeys(ceph.GetFsid()), "Ceph")
+	keys, err := m.credentials(view, "default/"+storagekind.CephKeys(ceph.GetFsid()), "Ceph")
 	access.Spec.Rbd.User, access.Credentials = "admin", map[string]string{"key": keys["client.admin"]}
 	return ceph.GetHosts()[at].GetNodeId(), err
 }

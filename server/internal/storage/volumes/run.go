@@ -8,11 +8,11 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 const (
@@ -33,12 +33,12 @@ func (m *Manager) Run(ctx context.Context) {
 		Sources: m.volumesWhere(func(v *berthv1.Volume) bool { return v.GetSpec().GetBackup().GetSchedule() != "" }),
 	}
 	usage := &controller.Controller[struct{}]{Name: "volume-usage", Log: m.cfg.Log, Reconcile: m.pollUsage, Sources: []controller.Source[struct{}]{controller.Once}}
-	pools := controllers.ForKind[*berthv1.StoragePool]{Kind: resource.StoragePool, Name: resource.StoragePool.Name, Apply: m.poolStatus}.
+	pools := controllers.ForKind[*berthv1.StoragePool]{Kind: storagekind.StoragePool, Name: storagekind.StoragePool.Name, Apply: m.poolStatus}.
 		Controller(controllers.Leader{Store: m.cfg.Store, Propose: m.cfg.Propose, Log: m.cfg.Log})
 	pools.Sources = append(pools.Sources, m.changedNodes(poolsOfNode))
 	targets := &controller.Controller[controller.Key]{
 		Name: "backup-targets", Log: m.cfg.Log, Workers: backupWorkers, Reconcile: m.reconcileTarget,
-		Sources: []controller.Source[controller.Key]{controllers.Resources(m.cfg.Store, resource.BackupTarget.Name), controllers.Feed[controller.Key]{
+		Sources: []controller.Source[controller.Key]{controllers.Resources(m.cfg.Store, storagekind.BackupTarget.Name), controllers.Feed[controller.Key]{
 			Store: m.cfg.Store, Tables: []state.Table{state.TableResources}, All: func(*state.View, func(controller.Key)) {}, Changed: failedTarget,
 		}.Run},
 	}
@@ -98,7 +98,7 @@ func poolsChanged(c *state.Change) bool {
 func failedTarget(c *state.Change, add func(controller.Key)) {
 	before, _ := c.Before().(*berthv1.Resource)
 	after, _ := c.Item().(*berthv1.Resource)
-	if after.GetKind() == resource.BackupTarget.Name && before.GetStatus().GetReady() && !after.GetStatus().GetReady() {
+	if after.GetKind() == storagekind.BackupTarget.Name && before.GetStatus().GetReady() && !after.GetStatus().GetReady() {
 		add(controller.Key{Name: after.GetName()})
 	}
 }

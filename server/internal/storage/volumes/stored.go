@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -37,7 +37,7 @@ func (m *Manager) Stored(ctx context.Context, q StoredQuery) (*berthv1.ListStore
 		return nil, errNoTarget(q.Target)
 	}
 	var failures []error
-	for r := range view.Resources(resource.BackupTarget.Name, "") {
+	for r := range view.Resources(storagekind.BackupTarget.Name, "") {
 		if q.Target != "" && q.Target != r.GetName() {
 			continue
 		}
@@ -96,7 +96,7 @@ func (m *Manager) storedAt(ctx context.Context, target *berthv1.Resource, q Stor
 
 // namespacesAt returns the namespaces whose repositories at a target a query selects.
 func (m *Manager) namespacesAt(ctx context.Context, target *berthv1.Resource, q StoredQuery) (selected []string, err error) {
-	view, allowed := m.cfg.Store.View(), resource.BackupTarget.Spec(target).GetNamespaces()
+	view, allowed := m.cfg.Store.View(), storagekind.BackupTarget.Spec(target).GetNamespaces()
 	visible := func(namespace string) bool {
 		return q.Admin || view.Namespace(namespace) != nil && q.MayRead(namespace) && (len(allowed) == 0 || slices.Contains(allowed, namespace))
 	}

@@ -8,11 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // resultStream is an agent that answers with a result.
@@ -37,7 +38,7 @@ func withTarget(result *berthv1.VolumeResult) *Manager {
 		tx.SetFeatureLevel(scopeLevel)
 		tx.PutNamespace(&berthv1.Namespace{Name: "default", Id: "id"})
 		tx.PutNode(&berthv1.Node{Id: "n1", Name: "n1", Status: berthv1.Node_ready, FeatureLevel: scopeLevel})
-		tx.PutResource(&berthv1.Resource{Kind: resource.BackupTarget.Name, Name: "default", Spec: resource.Encode(&berthv1.BackupTarget{Location: "/mnt/backups"})})
+		tx.PutResource(&berthv1.Resource{Kind: storagekind.BackupTarget.Name, Name: "default", Spec: resource.Encode(&berthv1.BackupTarget{Location: "/mnt/backups"})})
 	})
 	return New(Config{
 		Store: store, Log: slog.New(slog.DiscardHandler), VerifyLeader: func(context.Context) error { return nil },

@@ -11,12 +11,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // The status of a backup target lists its repositories. The target itself records damage, by giving the
@@ -25,7 +26,7 @@ import (
 // targetStatus returns a copy of what the cluster knows about a target's current location.
 func targetStatus(view *state.View, name string) *berthv1.BackupTargetStatus {
 	r, status := targetResource(view, name), &berthv1.BackupTargetStatus{}
-	location := strings.TrimSuffix(resource.BackupTarget.Spec(r).GetLocation(), "/")
+	location := strings.TrimSuffix(storagekind.BackupTarget.Spec(r).GetLocation(), "/")
 	if resource.Decode(r.GetStatus().GetDetails(), status) == nil && status.GetLocation() == location {
 		return status
 	}

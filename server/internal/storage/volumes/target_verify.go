@@ -10,8 +10,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
@@ -30,7 +30,7 @@ const (
 // verifyDue returns when a target's next verification is due, or the zero time.
 func verifyDue(r *berthv1.Resource, status *berthv1.BackupTargetStatus) time.Time {
 	last := cmp.Or(status.GetVerifyTime(), r.GetCreateTime())
-	if schedule := resource.BackupTarget.Spec(r).GetVerify(); schedule != "" {
+	if schedule := storagekind.BackupTarget.Spec(r).GetVerify(); schedule != "" {
 		return nextRun(schedule, last) // zero for "never"
 	}
 	return last.AsTime().Add(verifyInterval)

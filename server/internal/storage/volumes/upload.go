@@ -5,12 +5,12 @@ import (
 	"errors"
 	"io"
 
-	"github.com/berthd/berth/internal/disksum"
-	"github.com/berthd/berth/internal/flowcontrol"
+	"github.com/berthd/berth/internal/lib/flowcontrol"
+	"github.com/berthd/berth/internal/vm/disksum"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // Upload relays the content of a volume that awaits it to a node, and marks the volume ready. next returns the

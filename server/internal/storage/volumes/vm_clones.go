@@ -6,10 +6,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 // ReserveTemporary returns a name with which SnapshotVM takes a temporary snapshot. The leader deletes that snapshot
@@ -51,11 +51,11 @@ func pendingClone(view *state.View, v *berthv1.Volume) string {
 		source, snapshot, _ := strings.Cut(spec.GetClone(), "@")
 		return source == v.GetName() && volumerules.SnapshotOf(v, snapshot).GetVm() != nil && volumerules.Find(view, namespace, name) == nil
 	}
-	for r := range view.Resources(resource.VM.Name, namespace) {
+	for r := range view.Resources(vmkind.VM.Name, namespace) {
 		if r.GetDeleteTime() != nil || view.Job(namespace, r.GetName()) != nil {
 			continue
 		}
-		for _, disk := range resource.VMResolved(r).GetDisks() {
+		for _, disk := range vmkind.VMResolved(r).GetDisks() {
 			if name := r.GetName() + "." + disk.GetName(); pending(name, disk.GetVolume()) {
 				return name
 			}

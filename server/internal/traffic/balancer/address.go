@@ -7,14 +7,16 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 func (b *balancer) pool(name string) *berthv1.AddressPool {
-	return resource.AddressPool.Spec(b.view.Resource(resource.AddressPool.Ref("", name)))
+	return traffickind.AddressPool.Spec(b.view.Resource(traffickind.AddressPool.Ref("", name)))
 }
 
 // need is one address that a load balancer needs from its pool.
@@ -40,7 +42,7 @@ func (b *balancer) checkFamilies(kind resource.Definition, name string) error {
 		return nil
 	}
 	for _, n := range b.needs() {
-		if !slices.ContainsFunc(resource.StoredRanges(source), func(r tenantnet.Range) bool { return n.inFamily(r.First) }) {
+		if !slices.ContainsFunc(networkkind.StoredRanges(source), func(r tenantnet.Range) bool { return n.inFamily(r.First) }) {
 			return problem.New(problem.Conflict, "dual_stack", "%s %q has no %s", source.GetKind(), name, n.noun).WithRemedy("ask an operator to add a range, or remove dual_stack")
 		}
 	}
@@ -73,7 +75,7 @@ func (b *balancer) adopt(p placement) (claimed bool, err error) {
 // heldFor returns the address of a pool that the load balancer already has for a need, or "".
 func (b *balancer) heldFor(n need, pool string) string {
 	fixed, _ := netip.ParseAddr(n.fixed)
-	for _, text := range resource.AnnouncedAddresses(b.details.GetAnnounced()) {
+	for _, text := range traffickind.AnnouncedAddresses(b.details.GetAnnounced()) {
 		if a, _ := netip.ParseAddr(text); b.details.GetAnnounced().GetPool() == pool && n.inFamily(a) && cmp.Or(fixed, a) == a {
 			return text
 		}
@@ -84,7 +86,7 @@ func (b *balancer) heldFor(n need, pool string) string {
 // claim returns a new address of a pool.
 func (b *balancer) claim(n need, pool string) (string, error) {
 	address, _ := netip.ParseAddr(n.fixed)
-	if err := resource.CheckPoolUse(resource.Admission{State: b.view, Ref: b.r.Ref(), ByTenant: true}, pool, n.field, address); err != nil {
+	if err := traffickind.CheckPoolUse(resource.Admission{State: b.view, Ref: b.r.Ref(), ByTenant: true}, pool, n.field, address); err != nil {
 		return "", err
 	}
 	if !address.IsValid() {
@@ -100,13 +102,13 @@ func (b *balancer) claim(n need, pool string) (string, error) {
 // freeAddress returns the first address of a pool that no load balancer or node uses, or the zero value.
 func (b *balancer) freeAddress(n need, name string) netip.Addr {
 	used := map[netip.Addr]bool{}
-	for r := range b.view.Resources(resource.LoadBalancer.Name, "") {
-		addresses, _ := resource.PoolClaims(r, name)
+	for r := range b.view.Resources(traffickind.LoadBalancer.Name, "") {
+		addresses, _ := traffickind.PoolClaims(r, name)
 		for _, a := range addresses {
 			used[a] = true
 		}
 	}
-	for _, r := range resource.PoolRanges(b.pool(name)) {
+	for _, r := range networkkind.PoolRanges(b.pool(name)) {
 		for a := r.First; n.inFamily(a) && r.Contains(a); a = a.Next() {
 			if !used[a] && !b.isNodeAddress(a) {
 				return a
@@ -170,7 +172,7 @@ func (b *balancer) rank(r replica) uint64 {
 
 // announceable counts the addresses that a node can announce.
 func (b *balancer) announceable(node *berthv1.Node) (n int) {
-	for _, address := range resource.AnnouncedAddresses(b.details.GetAnnounced()) {
+	for _, address := range traffickind.AnnouncedAddresses(b.details.GetAnnounced()) {
 		if node.GetAnnouncements()[address] == "" {
 			n++
 		}
@@ -181,7 +183,7 @@ func (b *balancer) announceable(node *berthv1.Node) (n int) {
 // announcementProblem describes why no node holds an address of the pool, or returns "".
 func (b *balancer) announcementProblem() string {
 	a := b.details.GetAnnounced()
-	for _, address := range resource.AnnouncedAddresses(a) {
+	for _, address := range traffickind.AnnouncedAddresses(a) {
 		if failure, ok := b.view.Node(a.GetNodeId()).GetAnnouncements()[address]; ok && failure == "" {
 			continue
 		}

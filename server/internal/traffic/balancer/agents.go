@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -23,7 +23,7 @@ func (b *balancer) requirement() berthv1.Requirement {
 // passed. Changing them restarts no replica.
 func (b *balancer) constraints() []*berthv1.Constraint {
 	all := []*berthv1.Constraint{{Operator: "distinct_hosts"}}
-	if level := b.requirement().Level; level > resource.LoadBalancer.Since {
+	if level := b.requirement().Level; level > traffickind.LoadBalancer.Since {
 		all = append(all, &berthv1.Constraint{Attribute: haproxy.Attribute + ".feature_level", Operator: ">=", Value: fmt.Sprint(level)})
 	}
 	return all
@@ -32,7 +32,7 @@ func (b *balancer) constraints() []*berthv1.Constraint {
 // checkAgents returns an error if an agent that runs or may run a replica would ignore a field of the spec.
 func (b *balancer) checkAgents() (err error) {
 	needed := b.requirement()
-	if needed.Level <= resource.LoadBalancer.Since {
+	if needed.Level <= traffickind.LoadBalancer.Since {
 		return nil
 	}
 	if b.oldestAgent >= needed.Level {

@@ -15,13 +15,16 @@ import (
 	"sync"
 	"time"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
+	"github.com/berthd/berth/internal/security/securitykind"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/workload/owned"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -63,7 +66,7 @@ type term struct {
 
 // Controller returns the controller for one term.
 func Controller(cfg Config) *controller.Controller[controller.Key] {
-	kind, t := resource.LoadBalancer, &term{Config: cfg, index: index{store: cfg.Store}}
+	kind, t := traffickind.LoadBalancer, &term{Config: cfg, index: index{store: cfg.Store}}
 	c := controllers.ForKind[*berthv1.LoadBalancer]{Kind: kind, Name: kind.Name, Apply: t.apply, Cleanup: t.cleanup}.Controller(cfg.Leader)
 	c.Sources = append(c.Sources, owned.Source(cfg.Store, kind.Name), cfg.Certificates.Source(),
 		controllers.FeedOf(cfg.Store, kind.Name, []state.Table{state.TableJobs, state.TableNodes, state.TableResources, state.TableServices}, t.addAffected))
@@ -89,7 +92,7 @@ type balancer struct {
 // load reads a load balancer. jobs must include all that declare a routed service.
 func load(view *state.View, r *berthv1.Resource, spec *berthv1.LoadBalancer, jobs iter.Seq[*berthv1.Job]) *balancer {
 	return &balancer{
-		view: view, r: r, spec: spec, details: resource.LoadBalancerStatus(r), oldestAgent: view.OldestAgentLevel(),
+		view: view, r: r, spec: spec, details: traffickind.LoadBalancerStatus(r), oldestAgent: view.OldestAgentLevel(),
 		job: owned.Job(view, r, tenantnet.LoadBalancerName(r.GetName())), services: servicesOf(jobs, spec),
 	}
 }
@@ -163,7 +166,7 @@ func (t *term) cleanup(ctx context.Context, r *berthv1.Resource, _ *berthv1.Load
 // addAffected adds the load balancers that depend on a changed job, instance, node or resource.
 func (t *term) addAffected(c *state.Change, add func(controller.Key)) {
 	addAll := func(namespace string, affected func(*berthv1.Resource) bool) {
-		for r := range t.Store.View().Resources(resource.LoadBalancer.Name, namespace) {
+		for r := range t.Store.View().Resources(traffickind.LoadBalancer.Name, namespace) {
 			if affected == nil || affected(r) {
 				add(keyOf(r))
 			}
@@ -191,20 +194,20 @@ func (t *term) addAffected(c *state.Change, add func(controller.Key)) {
 		t.addForNode(c, item, add)
 	case *berthv1.Resource:
 		switch before, _ := c.Before().(*berthv1.Resource); item.GetKind() {
-		case resource.AddressPool.Name, resource.Limits.Name, resource.DefaultLimits.Name:
+		case traffickind.AddressPool.Name, securitykind.Limits.Name, securitykind.DefaultLimits.Name:
 			addAll(item.GetNamespace(), nil)
-		case resource.Network.Name, resource.Router.Name, resource.SecurityGroup.Name, resource.ExternalNetwork.Name:
+		case networkkind.Network.Name, networkkind.Router.Name, networkkind.SecurityGroup.Name, networkkind.ExternalNetwork.Name:
 			if before.GetSpecRevision() != item.GetSpecRevision() || item.GetDeleteTime() != nil {
 				addAll(item.GetNamespace(), nil)
 			}
-		case resource.VirtualIP.Name, resource.FloatingIP.Name:
-			if name, ok := strings.CutPrefix(item.GetOwner(), resource.LoadBalancer.Name+"/"); ok {
+		case networkkind.VirtualIP.Name, networkkind.FloatingIP.Name:
+			if name, ok := strings.CutPrefix(item.GetOwner(), traffickind.LoadBalancer.Name+"/"); ok {
 				add(controller.Key{Namespace: item.GetNamespace(), Name: name})
 			}
 			if c.Kind == state.Deleted || before.GetStatus().GetObservedGeneration() != item.GetStatus().GetObservedGeneration() {
 				addAll(item.GetNamespace(), unready) // one of them may be waiting for the address
 			}
-		case resource.LoadBalancer.Name:
+		case traffickind.LoadBalancer.Name:
 			if c.Kind == state.Deleted {
 				t.nodeWatches.Delete(keyOf(item))
 			}
@@ -230,7 +233,7 @@ func (t *term) addForNode(c *state.Change, node *berthv1.Node, add func(controll
 		}
 	}
 	for r := range t.Store.View().ResourcesForNode(node.GetId()) {
-		if r.GetKind() == resource.LoadBalancer.Name {
+		if r.GetKind() == traffickind.LoadBalancer.Name {
 			add(keyOf(r))
 		}
 	}
@@ -241,7 +244,7 @@ func keyOf(r *berthv1.Resource) controller.Key {
 }
 
 func poolAddresses(r *berthv1.Resource) []string {
-	return resource.AnnouncedAddresses(resource.LoadBalancerStatus(r).GetAnnounced())
+	return traffickind.AnnouncedAddresses(traffickind.LoadBalancerStatus(r).GetAnnounced())
 }
 
 // sameCapacity reports whether two versions of a node can run the same replicas.

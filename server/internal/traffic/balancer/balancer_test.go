@@ -17,14 +17,16 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/security/securitykind"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/jobspec"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // fixture runs the controller on a real FSM. The tests act as the scheduler and the agents.
@@ -113,7 +115,7 @@ func (f *fixture) set(kind resource.Definition, name, text string) {
 	f.must(protojson.Unmarshal([]byte("{"+text+"}"), spec))
 	jobspec.ApplyDefaults(spec)
 	f.must(f.change(kind, name, &berthv1.ResourceChanged{Change: &berthv1.ResourceChanged_Set{Set: &berthv1.ResourceSpecSet{
-		Spec: resource.Encode(spec), Finalizers: kind.About().Controllers, ByTenant: kind == resource.LoadBalancer,
+		Spec: resource.Encode(spec), Finalizers: kind.About().Controllers, ByTenant: kind == traffickind.LoadBalancer,
 	}}}))
 }
 
@@ -127,11 +129,11 @@ const toWeb = `"listeners": [{"name": "l", "port": 443, "routes": [{"service": "
 func (f *fixture) status(name, reason string) *berthv1.LoadBalancerStatus {
 	f.Helper()
 	time.Sleep(time.Second)
-	r := f.store.View().Resource(resource.LoadBalancer.Ref("default", name))
+	r := f.store.View().Resource(traffickind.LoadBalancer.Ref("default", name))
 	if got := r.GetStatus().GetReason(); r.Ready() != (reason == "") || !strings.Contains(got, reason) {
 		f.Fatalf("%s: ready %t, reason %q; want %q", name, r.Ready(), got, reason)
 	}
-	return resource.LoadBalancerStatus(r)
+	return traffickind.LoadBalancerStatus(r)
 }
 
 func (f *fixture) job() *berthv1.Job { return f.store.View().Job("default", "berth-lb-www") }
@@ -172,7 +174,7 @@ func (f *fixture) service(job, name string, networks ...string) {
 func TestJobFollowsResource(t *testing.T) {
 	run(t, func(f *fixture) {
 		f.node("n1", func(n *berthv1.Node) { n.Attributes = nil })
-		f.set(resource.LoadBalancer, "www", toWeb)
+		f.set(traffickind.LoadBalancer, "www", toWeb)
 		f.status("www", "install the package haproxy")
 		f.node("n1", nil)
 		f.status("www", "0 of 1 replicas are ready: held by another job")
@@ -180,22 +182,22 @@ func TestJobFollowsResource(t *testing.T) {
 		if s := f.status("www", ""); fmt.Sprint(s.GetUrls(), s.GetNotes()) != `[http://192.0.2.1:443] [service "web" does not exist yet]` {
 			t.Error(s)
 		}
-		f.set(resource.LoadBalancer, "www", strings.Replace(toWeb, `"web"`, `"api", "host": "a.example"`, 1))
+		f.set(traffickind.LoadBalancer, "www", strings.Replace(toWeb, `"web"`, `"api", "host": "a.example"`, 1))
 		if f.status("www", ""); f.job().GetVersion() != 1 {
 			t.Error("a route changed the job")
 		}
 
-		f.set(resource.Limits, "default", `"static_ports": ["none"]`)
+		f.set(securitykind.Limits, "default", `"static_ports": ["none"]`)
 		if f.status("www", "does not allow static port 443"); f.job().GetStopped() {
 			t.Error("new limits stopped the replicas")
 		}
-		f.must(f.delete(resource.Limits, "default"))
+		f.must(f.delete(securitykind.Limits, "default"))
 		f.must(f.write(&berthv1.LogEntry{Fact: &berthv1.LogEntry_JobStopped{JobStopped: &berthv1.JobStopped{Namespace: "default", Job: "berth-lb-www"}}}))
 		if f.status("www", "0 of 1"); f.job().GetStopped() {
 			t.Error("the job was not repaired")
 		}
 
-		f.must(f.delete(resource.LoadBalancer, "www"))
+		f.must(f.delete(traffickind.LoadBalancer, "www"))
 		if f.status("www", "waiting for job"); !f.job().GetPurge() {
 			t.Error("the job was not purged")
 		}
@@ -210,9 +212,9 @@ func TestJobNameInUse(t *testing.T) {
 	run(t, func(f *fixture) {
 		f.service("berth-lb-www", "other")
 		before := f.job()
-		f.set(resource.LoadBalancer, "www", toWeb)
+		f.set(traffickind.LoadBalancer, "www", toWeb)
 		f.status("www", "needs the job name")
-		f.must(f.delete(resource.LoadBalancer, "www"))
+		f.must(f.delete(traffickind.LoadBalancer, "www"))
 		if time.Sleep(time.Second); !proto.Equal(before, f.job()) {
 			t.Error("the controller changed a user's job")
 		}
@@ -222,7 +224,7 @@ func TestJobNameInUse(t *testing.T) {
 func TestNetworkIsInferred(t *testing.T) {
 	run(t, func(f *fixture) {
 		f.node("n1", nil)
-		f.set(resource.LoadBalancer, "www", `"listeners": [{"name": "l", "port": 80, "routes": [{"backends": [{"service": "web"}, {"service": "api"}]}]}]`)
+		f.set(traffickind.LoadBalancer, "www", `"listeners": [{"name": "l", "port": 80, "routes": [{"backends": [{"service": "web"}, {"service": "api"}]}]}]`)
 		f.service("web", "web", "front", "back")
 		f.replica("n1", nil)
 		if s := f.status("www", ""); s.GetNetwork() != "front" || f.job().GetGroups()[0].Attachment("front") == nil || !strings.Contains(fmt.Sprint(s.GetNotes()), "scaled to zero") {
@@ -242,10 +244,10 @@ func TestNetworkIsInferred(t *testing.T) {
 func TestAddressesAreGrantedOnce(t *testing.T) {
 	run(t, func(f *fixture) {
 		f.node("n1", nil)
-		f.set(resource.AddressPool, "default", `"ranges": ["192.0.2.1-192.0.2.7"]`)
+		f.set(traffickind.AddressPool, "default", `"ranges": ["192.0.2.1-192.0.2.7"]`)
 		var granted []string
 		for i := range 6 {
-			f.set(resource.LoadBalancer, fmt.Sprint("lb", i), toWeb)
+			f.set(traffickind.LoadBalancer, fmt.Sprint("lb", i), toWeb)
 		}
 		for i := range 6 {
 			granted = append(granted, f.status(fmt.Sprint("lb", i), "0 of 1").GetAddresses()...)
@@ -253,15 +255,15 @@ func TestAddressesAreGrantedOnce(t *testing.T) {
 		if got := fmt.Sprint(slices.Sorted(slices.Values(granted))); got != "[192.0.2.2 192.0.2.3 192.0.2.4 192.0.2.5 192.0.2.6 192.0.2.7]" {
 			t.Fatal(got)
 		}
-		f.set(resource.LoadBalancer, "www", toWeb)
+		f.set(traffickind.LoadBalancer, "www", toWeb)
 		f.status("www", "no free address")
 		taken := &berthv1.LoadBalancerStatus{Announced: &berthv1.AnnouncedAddress{Pool: "default", Address: granted[0]}}
-		if f.change(resource.LoadBalancer, "www", &berthv1.ResourceChanged{Change: &berthv1.ResourceChanged_Status{
+		if f.change(traffickind.LoadBalancer, "www", &berthv1.ResourceChanged{Change: &berthv1.ResourceChanged_Status{
 			Status: &berthv1.ResourceStatus{ObservedGeneration: 1, Details: resource.Encode(taken)},
-		}}) == nil || f.delete(resource.AddressPool, "default") == nil {
+		}}) == nil || f.delete(traffickind.AddressPool, "default") == nil {
 			t.Error("the FSM granted an address twice, or deleted a pool that is in use")
 		}
-		f.must(f.delete(resource.LoadBalancer, "lb0"))
+		f.must(f.delete(traffickind.LoadBalancer, "lb0"))
 		time.Sleep(time.Second)
 		f.update(func(tx *state.Tx) { tx.DeleteJob("default", "berth-lb-lb0") })
 		if got := f.status("www", "0 of 1").GetAddresses(); !slices.Equal(got, granted[:1]) {
@@ -285,8 +287,8 @@ func TestAddressFailsOver(t *testing.T) {
 		}
 		f.node("n1", nil)
 		f.node("n2", nil)
-		f.set(resource.AddressPool, "default", `"ranges": ["`+address+`"]`)
-		f.set(resource.LoadBalancer, "www", toWeb)
+		f.set(traffickind.AddressPool, "default", `"ranges": ["`+address+`"]`)
+		f.set(traffickind.LoadBalancer, "www", toWeb)
 		holder("0 of 2", "")
 		f.replica("n1", nil)
 		f.replica("n2", nil)

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -19,7 +19,7 @@ func TestRouteWithoutWorkingAddress(t *testing.T) {
 		}
 		f.node("n1", nil)
 		f.node("n2", nil)
-		f.set(resource.LoadBalancer, "www", toWeb)
+		f.set(traffickind.LoadBalancer, "www", toWeb)
 		f.status("www", "0 of 2")
 		report("n1", haproxy.EventRouteFailing)
 		report("n2", haproxy.EventAddressesFailing)

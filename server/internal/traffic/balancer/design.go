@@ -11,12 +11,14 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
+	"github.com/berthd/berth/internal/security/securitykind"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/workload/owned"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -35,12 +37,12 @@ type placement struct{ network, pool string }
 // Admit refuses a spec that the controller would not run. planned is as in SetResourceRequest.
 // A load balancer whose network or pool is not known yet passes, and the controller checks it later.
 func Admit(view *state.View, r *berthv1.Resource, planned []*berthv1.ResourceRef) error {
-	spec := resource.LoadBalancer.Spec(r)
+	spec := traffickind.LoadBalancer.Spec(r)
 	for _, l := range spec.GetListeners() {
 		if err := haproxy.CheckConditions("listeners["+l.GetName()+"].routes", l.GetRoutes()); err != nil {
 			return err
 		}
-		for _, host := range resource.RoutedHosts(l) {
+		for _, host := range traffickind.RoutedHosts(l) {
 			// The list changes with Berth's version, so the FSM cannot use it.
 			domain, wildcard := strings.CutPrefix(host, "*.")
 			if suffix, _ := publicsuffix.PublicSuffix(domain); wildcard && suffix == domain && r.GetByTenant() {
@@ -55,7 +57,7 @@ func Admit(view *state.View, r *berthv1.Resource, planned []*berthv1.ResourceRef
 	}
 	if slices.ContainsFunc(planned, func(ref *berthv1.ResourceRef) bool {
 		// The plan may add the family that dual_stack needs.
-		return ref.GetKind() == resource.AddressPool.Name || spec.GetDualStack() && (ref.GetKind() == resource.Network.Name || ref.GetKind() == resource.ExternalNetwork.Name)
+		return ref.GetKind() == traffickind.AddressPool.Name || spec.GetDualStack() && (ref.GetKind() == networkkind.Network.Name || ref.GetKind() == networkkind.ExternalNetwork.Name)
 	}) {
 		return nil
 	}
@@ -70,8 +72,8 @@ func Admit(view *state.View, r *berthv1.Resource, planned []*berthv1.ResourceRef
 // design returns the load balancer's placement and the job of its replicas.
 func (b *balancer) design() (placement, *berthv1.Job, error) {
 	p := placement{network: b.network(), pool: b.spec.GetAddressPool()}
-	if p == (placement{}) && resource.PoolOpen(b.pool(resource.DefaultAddressPool), b.r.GetNamespace()) {
-		p.pool = resource.DefaultAddressPool
+	if p == (placement{}) && traffickind.PoolOpen(b.pool(traffickind.DefaultAddressPool), b.r.GetNamespace()) {
+		p.pool = traffickind.DefaultAddressPool
 	}
 	switch {
 	case p.network == "" && b.spec.GetExternalNetwork() != "":
@@ -84,7 +86,7 @@ func (b *balancer) design() (placement, *berthv1.Job, error) {
 	case p == (placement{}) && b.spec.GetDualStack():
 		return p, nil, problem.New(problem.Invalid, "dual_stack", "dual_stack needs an address pool or a tenant network").WithRemedy("set address_pool or network, or remove dual_stack")
 	}
-	if err := cmp.Or(b.checkAgents(), b.checkPorts(p), b.checkFamilies(resource.AddressPool, p.pool), b.checkAddresses(p.network)); err != nil {
+	if err := cmp.Or(b.checkAgents(), b.checkPorts(p), b.checkFamilies(traffickind.AddressPool, p.pool), b.checkAddresses(p.network)); err != nil {
 		return p, nil, err
 	}
 	job, err := owned.Admit(b.view, b.r, b.build(p))
@@ -101,10 +103,10 @@ type listenPort struct {
 }
 
 func (b *balancer) ports() (all []listenPort) {
-	for _, number := range haproxy.Ports(resource.TCPPart(b.spec)) {
+	for _, number := range haproxy.Ports(traffickind.TCPPart(b.spec)) {
 		all = append(all, listenPort{number, "tcp"})
 	}
-	for _, number := range haproxy.Ports(resource.UDPPart(b.spec)) {
+	for _, number := range haproxy.Ports(traffickind.UDPPart(b.spec)) {
 		all = append(all, listenPort{number, "udp"})
 	}
 	return all
@@ -112,7 +114,7 @@ func (b *balancer) ports() (all []listenPort) {
 
 // transport returns the protocol of a listener's port.
 func transport(l *berthv1.Listener) string {
-	if resource.IsUDP(l) {
+	if traffickind.IsUDP(l) {
 		return "udp"
 	}
 	return "tcp"
@@ -121,13 +123,13 @@ func transport(l *berthv1.Listener) string {
 // checkPorts checks the ports of replicas in the nodes' network. A port on a pool's address also
 // keeps other programs from listening on all addresses, so limits apply, except to HTTP and HTTPS.
 func (b *balancer) checkPorts(p placement) error {
-	limits := resource.LimitsFor(b.view.Resource, b.r.GetNamespace(), b.r.GetByTenant())
+	limits := securitykind.LimitsFor(b.view.Resource, b.r.GetNamespace(), b.r.GetByTenant())
 	for _, l := range b.ports() {
 		switch port := l.number; {
 		case p.network != "":
 		case firstOwnPort <= port && port <= lastOwnPort:
 			return problem.New(problem.Invalid, "listeners", "port %d is reserved for Berth", port).WithRemedy("use a port outside %d-%d", firstOwnPort, lastOwnPort)
-		case p.pool != "" && port != 80 && port != 443 && !resource.AllowsPort(limits, port):
+		case p.pool != "" && port != 80 && port != 443 && !securitykind.AllowsPort(limits, port):
 			return problem.New(problem.Denied, "listeners", "namespace %q does not allow port %d (allowed: 80, 443, %s)", b.r.GetNamespace(), port, strings.Join(limits.GetStaticPorts(), ", ")).
 				WithRemedy("use another port, or ask an operator to change the namespace's limits")
 		}
@@ -171,7 +173,7 @@ func (b *balancer) build(p placement) *berthv1.Job {
 		g.Network.Mode, health.HostAddress = "host", "node"
 	}
 	b.addRelay(g, p)
-	tcp := resource.TCPPart(b.spec)
+	tcp := traffickind.TCPPart(b.spec)
 	for _, port := range haproxy.Ports(tcp) {
 		granted := &berthv1.Port{Name: fmt.Sprint("p", port), Static: port, Protocol: "tcp", HostAddress: "node"}
 		if p.network != "" {
@@ -202,7 +204,7 @@ func (b *balancer) addRelay(g *berthv1.Group, p placement) {
 	g.Tasks, g.Network.Ports = append(g.Tasks, task), append(g.Network.Ports, health)
 	g.Services[0].Checks = append(g.Services[0].Checks, haproxy.RelayCheck())
 	if p == (placement{}) {
-		for _, port := range haproxy.Ports(resource.UDPPart(b.spec)) {
+		for _, port := range haproxy.Ports(traffickind.UDPPart(b.spec)) {
 			g.Network.Ports = append(g.Network.Ports, &berthv1.Port{Name: fmt.Sprint("u", port), Static: port, Protocol: "udp", HostAddress: "node"})
 		}
 	}

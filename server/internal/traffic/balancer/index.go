@@ -8,10 +8,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // index relates load balancers to jobs and nodes. Each lookup first applies the changes since the last one.
@@ -66,7 +66,7 @@ func (x *index) load(r *berthv1.Resource, spec *berthv1.LoadBalancer) *balancer 
 	defer x.mu.Unlock()
 	view := x.catchUp()
 	var jobs []*berthv1.Job
-	for _, name := range x.jobs.find(r.GetNamespace(), resource.RoutedServices(spec)) {
+	for _, name := range x.jobs.find(r.GetNamespace(), traffickind.RoutedServices(spec)) {
 		jobs = append(jobs, view.Job(r.GetNamespace(), name))
 	}
 	b := load(view, r, spec, slices.Values(jobs))
@@ -119,7 +119,7 @@ func (x *index) rebuild(view *state.View) {
 	for node := range view.Nodes("") {
 		x.count(node, 1)
 	}
-	for r := range view.Resources(resource.LoadBalancer.Name, "") {
+	for r := range view.Resources(traffickind.LoadBalancer.Name, "") {
 		x.count(r, 1)
 	}
 }
@@ -134,8 +134,8 @@ func (x *index) count(item proto.Message, delta int) {
 			x.agents.add(item.AgentFeatureLevel(), delta)
 		}
 	case *berthv1.Resource:
-		if item.GetKind() == resource.LoadBalancer.Name {
-			x.balancers.add(item.GetNamespace(), backendServices(resource.LoadBalancer.Spec(item)), item.GetName(), delta)
+		if item.GetKind() == traffickind.LoadBalancer.Name {
+			x.balancers.add(item.GetNamespace(), backendServices(traffickind.LoadBalancer.Spec(item)), item.GetName(), delta)
 		}
 	}
 }
@@ -153,7 +153,7 @@ func declaredServices(job *berthv1.Job) (names []string) {
 func backendServices(spec *berthv1.LoadBalancer) (names []string) {
 	for _, l := range spec.GetListeners() {
 		for _, route := range l.GetRoutes() {
-			for _, backend := range resource.RouteBackends(route) {
+			for _, backend := range traffickind.RouteBackends(route) {
 				names = append(names, backend.GetService())
 			}
 		}

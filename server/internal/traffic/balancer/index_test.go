@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // wakes checks whether a change causes a reconciliation.
@@ -24,7 +24,7 @@ func TestOnlyAffectedBalancersWake(t *testing.T) {
 	run(t, func(f *fixture) {
 		down := func(n *berthv1.Node) { n.Status = berthv1.Node_down }
 		f.node("n1", nil)
-		f.set(resource.LoadBalancer, "www", toWeb)
+		f.set(traffickind.LoadBalancer, "www", toWeb)
 		f.status("www", "0 of 1")
 		f.replica("n1", nil)
 		if f.node("n2", nil); f.job().GroupNamed(group).GetCount() != 2 {
@@ -36,7 +36,7 @@ func TestOnlyAffectedBalancersWake(t *testing.T) {
 		f.wakes(false, func() { f.service("a", "api") })
 		f.wakes(true, func() { f.service("a", "web") })
 		f.wakes(true, func() { f.service("a", "api") })
-		f.set(resource.LoadBalancer, "www", strings.Replace(toWeb, "web", "api", 1))
+		f.set(traffickind.LoadBalancer, "www", strings.Replace(toWeb, "web", "api", 1))
 		f.status("www", "")
 		f.wakes(false, func() { f.service("b", "web") })
 		f.wakes(true, func() { f.update(func(tx *state.Tx) { tx.DeleteJob("default", "a") }) })
@@ -50,11 +50,11 @@ func TestOnlyAffectedBalancersWake(t *testing.T) {
 func TestOldAgentWakesBalancerWithNewFeatures(t *testing.T) {
 	run(t, func(f *fixture) {
 		f.node("n1", nil)
-		f.set(resource.LoadBalancer, "www", `"replicas": 1, `+strings.Replace(toWeb, `"port"`, `"trusted_proxies": ["192.0.2.0/24"], "port"`, 1))
+		f.set(traffickind.LoadBalancer, "www", `"replicas": 1, `+strings.Replace(toWeb, `"port"`, `"trusted_proxies": ["192.0.2.0/24"], "port"`, 1))
 		f.status("www", "0 of 1")
 		f.replica("n1", nil)
 		f.wakes(false, func() { f.node("n2", nil) })
-		f.node("n3", func(n *berthv1.Node) { n.FeatureLevel = resource.LoadBalancer.Since })
+		f.node("n3", func(n *berthv1.Node) { n.FeatureLevel = traffickind.LoadBalancer.Since })
 		f.status("www", "node n3 is too old")
 		f.node("n3", nil)
 		f.status("www", "")

@@ -6,9 +6,9 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // Tracer evaluates the rules of a namespace's tenant networks for a connection.
@@ -25,7 +25,7 @@ func (b *balancer) securityProblem(replicas []replica, trace Tracer) string {
 	refusals := map[string]string{} // routes often share a backend
 	for _, l := range b.spec.GetListeners() {
 		for _, route := range l.GetRoutes() {
-			for _, backend := range resource.RouteBackends(route) {
+			for _, backend := range traffickind.RouteBackends(route) {
 				refusal, accepted := "", false
 				for _, to := range b.samples(backend) {
 					key := to.String() + transport(l)
@@ -94,5 +94,5 @@ func (b *balancer) refusal(from replica, to netip.AddrPort, protocol string, tra
 		return ""
 	}
 	return fmt.Sprintf("the replicas cannot reach %s.%s: %s; allow the port from %q",
-		port.GetJob(), port.GetGroup(), steps[len(steps)-1].GetReason(), resource.LoadBalancer.Name+":"+b.r.GetName())
+		port.GetJob(), port.GetGroup(), steps[len(steps)-1].GetReason(), traffickind.LoadBalancer.Name+":"+b.r.GetName())
 }

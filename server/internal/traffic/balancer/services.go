@@ -6,7 +6,7 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -23,7 +23,7 @@ type service struct {
 }
 
 func servicesOf(jobs iter.Seq[*berthv1.Job], spec *berthv1.LoadBalancer) (services []service) {
-	names := resource.RoutedServices(spec)
+	names := traffickind.RoutedServices(spec)
 	for _, name := range names {
 		services = append(services, service{name: name})
 	}
@@ -91,7 +91,7 @@ func (b *balancer) network() string {
 
 // serviceProblem describes a service that the replicas cannot reach, or returns "".
 func (b *balancer) serviceProblem() string {
-	tcp, udp := resource.RoutedServices(resource.TCPPart(b.spec)), resource.RoutedServices(resource.UDPPart(b.spec))
+	tcp, udp := traffickind.RoutedServices(traffickind.TCPPart(b.spec)), traffickind.RoutedServices(traffickind.UDPPart(b.spec))
 	for _, s := range b.services {
 		switch network := b.details.GetNetwork(); {
 		case !s.declared:
@@ -114,7 +114,7 @@ func (b *balancer) serviceProblem() string {
 func (b *balancer) sendsProxyHeader(service string) bool {
 	return slices.ContainsFunc(b.spec.GetListeners(), func(l *berthv1.Listener) bool {
 		return slices.ContainsFunc(l.GetRoutes(), func(r *berthv1.Route) bool {
-			return r.GetProxyProtocol() != "" && slices.ContainsFunc(resource.RouteBackends(r), func(to *berthv1.RouteBackend) bool { return to.GetService() == service })
+			return r.GetProxyProtocol() != "" && slices.ContainsFunc(traffickind.RouteBackends(r), func(to *berthv1.RouteBackend) bool { return to.GetService() == service })
 		})
 	})
 }

@@ -7,12 +7,12 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/distro"
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/distro"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // replica is an allocation of the job that may still run.
@@ -79,7 +79,7 @@ func (b *balancer) describe(replicas []replica) (nodeIDs []string) {
 // addresses returns the addresses at which clients reach the load balancer.
 func (b *balancer) addresses(replicas []replica) (addresses []string) {
 	if a := b.details.GetAnnounced(); a != nil {
-		return resource.AnnouncedAddresses(a)
+		return traffickind.AnnouncedAddresses(a)
 	}
 	if addresses = b.tenantAddresses(); b.stored(frontsOf(b.r)[virtualFront]) != nil {
 		return addresses

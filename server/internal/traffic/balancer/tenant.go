@@ -10,11 +10,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
 	"github.com/berthd/berth/server/internal/workload/owned"
 )
 
@@ -33,7 +35,7 @@ const virtualFront = 2
 // frontsOf returns a load balancer's fronts, without specs.
 func frontsOf(r *berthv1.Resource) []front {
 	names := tenantnet.LoadBalancerFloatingNames(r.GetName())
-	return []front{{kind: resource.FloatingIP, name: names[0]}, {kind: resource.FloatingIP, name: names[1]}, {kind: resource.VirtualIP, name: tenantnet.LoadBalancerName(r.GetName())}}
+	return []front{{kind: networkkind.FloatingIP, name: names[0]}, {kind: networkkind.FloatingIP, name: names[1]}, {kind: networkkind.VirtualIP, name: tenantnet.LoadBalancerName(r.GetName())}}
 }
 
 func (b *balancer) stored(f front) *berthv1.Resource {
@@ -62,7 +64,7 @@ func (b *balancer) fronts(network string) ([]front, error) {
 	// replicas' ports are open only while a front has their name.
 	holds := func(f front, spec proto.Message) bool {
 		wanted, ok := spec.(*berthv1.FloatingIP)
-		return ok && b.stored(f) != nil && isIPv6(resource.FloatingIP.Spec(b.stored(f))) == isIPv6(wanted)
+		return ok && b.stored(f) != nil && isIPv6(networkkind.FloatingIP.Spec(b.stored(f))) == isIPv6(wanted)
 	}
 	if holds(all[0], all[1].spec) || holds(all[1], floating) && virtual != nil {
 		all[0].spec, all[1].spec = all[1].spec, all[0].spec
@@ -77,12 +79,12 @@ func isIPv6(f *berthv1.FloatingIP) bool {
 
 // checkDualStack returns an error if dual_stack cannot take effect on a network. floating may be nil.
 func (b *balancer) checkDualStack(name string, floating *berthv1.FloatingIP) error {
-	network := b.view.Resource(resource.Network.Ref(b.r.GetNamespace(), name))
+	network := b.view.Resource(networkkind.Network.Ref(b.r.GetNamespace(), name))
 	if network == nil || !b.spec.GetDualStack() {
 		return nil
 	}
 	for _, n := range b.needs() {
-		if !slices.ContainsFunc(tenantnet.Subnets(resource.Network.Spec(network)), func(s tenantnet.Subnet) bool { return n.inFamily(s.Prefix.Addr()) }) {
+		if !slices.ContainsFunc(tenantnet.Subnets(networkkind.Network.Spec(network)), func(s tenantnet.Subnet) bool { return n.inFamily(s.Prefix.Addr()) }) {
 			return problem.New(problem.Conflict, "dual_stack", "network %q has no %s", name, n.noun).WithRemedy("add a subnet, or remove dual_stack")
 		}
 	}
@@ -90,17 +92,17 @@ func (b *balancer) checkDualStack(name string, floating *berthv1.FloatingIP) err
 		return problem.New(problem.Conflict, "ipv6_address", "ipv6_address selects a floating IP, and the load balancer has no external network").
 			WithRemedy("use virtual_addresses, or set external_network")
 	}
-	return b.checkFamilies(resource.ExternalNetwork, floating.GetExternalNetwork())
+	return b.checkFamilies(networkkind.ExternalNetwork, floating.GetExternalNetwork())
 }
 
 // tenantSpecs returns the virtual IP and the floating IP that the load balancer needs on a network. Either
 // may be nil. An address inside the network keeps it private, unless external_network is set.
 func (b *balancer) tenantSpecs(name string) (virtual *berthv1.VirtualIP, floating *berthv1.FloatingIP, err error) {
-	network := b.view.Resource(resource.Network.Ref(b.r.GetNamespace(), name))
+	network := b.view.Resource(networkkind.Network.Ref(b.r.GetNamespace(), name))
 	if network == nil {
 		return nil, nil, nil
 	}
-	spec, gateway := resource.Network.Spec(network), resource.ExternalNetworkOf(b.view, network)
+	spec, gateway := networkkind.Network.Spec(network), traffickind.ExternalNetworkOf(b.view, network)
 	address, _ := netip.ParseAddr(b.spec.GetAddress())
 	inside := slices.ContainsFunc(tenantnet.Subnets(spec), func(s tenantnet.Subnet) bool { return s.Prefix.Contains(address) })
 	virtual = &berthv1.VirtualIP{Network: name, Addresses: b.spec.GetVirtualAddresses()}
@@ -132,7 +134,7 @@ func (b *balancer) tenantSpecs(name string) (virtual *berthv1.VirtualIP, floatin
 
 // withAddress returns the fixed addresses of a virtual IP together with another.
 func withAddress(virtual *berthv1.VirtualIP, address netip.Addr) []string {
-	if slices.Contains(resource.FixedAddresses(virtual), address) {
+	if slices.Contains(networkkind.FixedAddresses(virtual), address) {
 		return virtual.GetAddresses()
 	}
 	return append(slices.Clip(virtual.GetAddresses()), address.String())
@@ -145,14 +147,14 @@ func (b *balancer) checkAddresses(network string) error {
 		admission, field := resource.Admission{State: b.view, Ref: f.kind.About().Ref(b.r.GetNamespace(), f.name), ByTenant: b.r.GetByTenant()}, "address"
 		switch spec := f.spec.(type) {
 		case *berthv1.VirtualIP:
-			if err = resource.VirtualIP.Validate(spec); err == nil {
-				err = resource.VirtualIP.Admit(admission, spec)
+			if err = networkkind.VirtualIP.Validate(spec); err == nil {
+				err = networkkind.VirtualIP.Admit(admission, spec)
 			}
 			if len(b.spec.GetVirtualAddresses()) > 0 {
 				field = "virtual_addresses"
 			}
 		case *berthv1.FloatingIP:
-			if err = resource.FloatingIP.Admit(admission, spec); spec.GetIpv6() {
+			if err = networkkind.FloatingIP.Admit(admission, spec); spec.GetIpv6() {
 				field = "ipv6_address"
 			}
 		}

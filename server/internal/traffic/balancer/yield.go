@@ -6,8 +6,10 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/traffic/traffickind"
+	"github.com/berthd/berth/server/internal/core/controllers"
 	"github.com/berthd/berth/server/internal/workload/owned"
 )
 
@@ -23,13 +25,13 @@ func (b *balancer) yield(ctx context.Context, l controllers.Leader) error {
 				*address = ""
 			}
 		}
-		if len(resource.AnnouncedAddresses(a)) == 0 {
+		if len(traffickind.AnnouncedAddresses(a)) == 0 {
 			b.details.Announced = nil
 		}
 	}
 	for _, f := range frontsOf(b.r) {
 		namespace := ""
-		if f.kind == resource.VirtualIP { // other tenants' networks have the same addresses
+		if f.kind == networkkind.VirtualIP { // other tenants' networks have the same addresses
 			namespace = b.r.GetNamespace()
 		}
 		for _, held := range f.kind.About().Addressing.Held(b.stored(f), b.view.Resource) {
@@ -52,7 +54,7 @@ func (b *balancer) wantedElsewhere(text, namespace string) bool {
 	if err != nil || resource.Requests(b.r, address) {
 		return false
 	}
-	if !resource.LoadBalancer.Addressing.Releases(b.r, b.r.GetSpec(), b.view.Resource) {
+	if !traffickind.LoadBalancer.Addressing.Releases(b.r, b.r.GetSpec(), b.view.Resource) {
 		return resource.HandsOver(b.view, b.r, address)
 	}
 	for _, kind := range resource.Kinds() {

@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/crypto/acme"
 
-	"github.com/berthd/berth/internal/pki/certs"
+	"github.com/berthd/berth/internal/security/pki/certs"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/traffic/dns01"
 )

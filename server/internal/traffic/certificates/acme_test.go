@@ -11,9 +11,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/controller"
 	"github.com/berthd/berth/internal/testkit/pebbletest"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -29,7 +30,7 @@ func TestPebble(t *testing.T) {
 	}))
 	defer replica.Close()
 	ca := pebbletest.Start(t, netip.MustParseAddrPort(replica.Listener.Addr().String()), 9*time.Second)
-	f.must(f.set(resource.ACMEIssuer, "default", &berthv1.ACMEIssuer{Directory: ca.Directory, Ca: ca.ServerCA, Email: "ops@example.com"}))
+	f.must(f.set(traffickind.ACMEIssuer, "default", &berthv1.ACMEIssuer{Directory: ca.Directory, Ca: ca.ServerCA, Email: "ops@example.com"}))
 	f.must(f.balance(&berthv1.ListenerTLS{Acme: true}, "elsewhere.example.com", "shop.example.com", "www.example.com"))
 	f.await("the orders", func() bool {
 		return f.sources() == "[cluster[elsewhere.example.com] acme[shop.example.com] acme[www.example.com]]" && strings.Contains(f.reason(), "challenge failed")
@@ -50,7 +51,7 @@ func TestPebble(t *testing.T) {
 func (f *fixture) mockIssuer(handler http.HandlerFunc) {
 	s := httptest.NewTLSServer(handler)
 	f.t.Cleanup(s.Close)
-	f.must(f.set(resource.ACMEIssuer, "default", &berthv1.ACMEIssuer{Directory: s.URL + "/dir", Ca: encode("CERTIFICATE", s.Certificate().Raw)}))
+	f.must(f.set(traffickind.ACMEIssuer, "default", &berthv1.ACMEIssuer{Directory: s.URL + "/dir", Ca: encode("CERTIFICATE", s.Certificate().Raw)}))
 	f.must(f.balance(&berthv1.ListenerTLS{Acme: true}, "shop.example.com"))
 }
 

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 )
 
 // lookupTimeout limits the resolution of a host.
@@ -32,7 +32,7 @@ func backoff(attempts int) time.Duration {
 // servers do, so the result only shortens a backoff.
 func (m *Manager) resolvesHere(ctx context.Context, key controller.Key) bool {
 	balancer, _, host := parseName(key.Name)
-	own := resource.LoadBalancerStatus(m.leader.Store.View().Resource(resource.LoadBalancer.Ref(key.Namespace, balancer))).GetAddresses()
+	own := traffickind.LoadBalancerStatus(m.leader.Store.View().Resource(traffickind.LoadBalancer.Ref(key.Namespace, balancer))).GetAddresses()
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	found, _ := m.lookup(ctx, "ip", host+".") // the host may not exist yet

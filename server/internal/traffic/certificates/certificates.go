@@ -15,12 +15,12 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/keyring"
-	"github.com/berthd/berth/server/state"
 )
 
 // The values of CertificateStatus.source.
@@ -123,13 +123,13 @@ func (m *Manager) Source() controller.Source[controller.Key] {
 	return controllers.Feed[controller.Key]{
 		Store: store, Tables: []state.Table{state.TableVariables, state.TableResources},
 		All: func(view *state.View, add func(controller.Key)) {
-			for r := range view.Resources(resource.LoadBalancer.Name, "") {
+			for r := range view.Resources(traffickind.LoadBalancer.Name, "") {
 				add(controller.Key{Namespace: r.GetNamespace(), Name: r.GetName()})
 			}
 		},
 		Changed: func(c *state.Change, add func(controller.Key)) {
 			if c.Table == state.TableResources {
-				if r, _ := c.Item().(*berthv1.Resource); r.GetKind() == resource.ACMEIssuer.Name {
+				if r, _ := c.Item().(*berthv1.Resource); r.GetKind() == traffickind.ACMEIssuer.Name {
 					for user := range store.View().ResourceUsers(r.Ref()) {
 						add(controller.Key{Namespace: user.GetNamespace(), Name: user.GetName()})
 					}
@@ -139,8 +139,8 @@ func (m *Manager) Source() controller.Source[controller.Key] {
 			if balancer, source, _ := parseName(c.Key()); source == sourceACME {
 				add(controller.Key{Namespace: c.Namespace, Name: balancer})
 			} else if source == "" {
-				for r := range store.View().Resources(resource.LoadBalancer.Name, c.Namespace) {
-					if slices.Contains(resource.TLSSecrets(resource.LoadBalancer.Spec(r)), c.Key()) {
+				for r := range store.View().Resources(traffickind.LoadBalancer.Name, c.Namespace) {
+					if slices.Contains(traffickind.TLSSecrets(traffickind.LoadBalancer.Spec(r)), c.Key()) {
 						add(controller.Key{Namespace: c.Namespace, Name: r.GetName()})
 					}
 				}

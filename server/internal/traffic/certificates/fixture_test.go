@@ -17,13 +17,14 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/pki/certs"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/security/pki/certs"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/keyring"
-	"github.com/berthd/berth/server/state"
 )
 
 // fixture is a secured cluster's state with a load balancer controller that only calls the Manager.
@@ -58,7 +59,7 @@ func (f *fixture) elect() {
 		WrappingKeys: func() ([][]byte, int) { return [][]byte{make([]byte, 32)}, 0 },
 	}))
 	c := controllers.ForKind[*berthv1.LoadBalancer]{
-		Kind: resource.LoadBalancer, Name: "load_balancer",
+		Kind: traffickind.LoadBalancer, Name: "load_balancer",
 		Apply: func(ctx context.Context, r *berthv1.Resource, spec *berthv1.LoadBalancer, status *berthv1.ResourceStatus) (again time.Duration, err error) {
 			details := &berthv1.LoadBalancerStatus{Addresses: []string{"127.0.0.1"}, ReadyReplicas: 1}
 			again, status.Reason, err = m.Sync(ctx, r, spec, details)
@@ -123,15 +124,15 @@ func (f *fixture) balance(config *berthv1.ListenerTLS, hosts ...string) error {
 	for _, host := range hosts {
 		l.Routes = append(l.Routes, &berthv1.Route{Host: host, Service: "web"})
 	}
-	return f.set(resource.LoadBalancer, "www", &berthv1.LoadBalancer{Listeners: []*berthv1.Listener{l}})
+	return f.set(traffickind.LoadBalancer, "www", &berthv1.LoadBalancer{Listeners: []*berthv1.Listener{l}})
 }
 
 func (f *fixture) resource() *berthv1.Resource {
-	return f.store.View().Resource(resource.LoadBalancer.Ref("default", "www"))
+	return f.store.View().Resource(traffickind.LoadBalancer.Ref("default", "www"))
 }
 
 func (f *fixture) status() *berthv1.LoadBalancerStatus {
-	return resource.LoadBalancerStatus(f.resource())
+	return traffickind.LoadBalancerStatus(f.resource())
 }
 
 func (f *fixture) reason() string { return f.resource().GetStatus().GetReason() }

@@ -5,9 +5,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
-	"github.com/berthd/berth/server/state"
 )
 
 var (
@@ -19,11 +19,11 @@ var (
 // Collector returns the metrics of the certificates in the namespaces that mayRead accepts.
 func Collector(view *state.View, mayRead func(namespace string) bool) prometheus.Collector {
 	return prometheus.CollectorFunc(func(ch chan<- prometheus.Metric) {
-		for r := range view.Resources(resource.LoadBalancer.Name, "") {
+		for r := range view.Resources(traffickind.LoadBalancer.Name, "") {
 			if !mayRead(r.GetNamespace()) {
 				continue
 			}
-			for _, c := range resource.LoadBalancerStatus(r).GetCertificates() {
+			for _, c := range traffickind.LoadBalancerStatus(r).GetCertificates() {
 				labels, failing := []string{r.GetNamespace(), r.GetName(), c.GetListener(), c.GetSource(), c.GetName()}, 0.0
 				if c.GetProblem() != "" {
 					failing = 1
@@ -39,8 +39,8 @@ func Collector(view *state.View, mayRead func(namespace string) bool) prometheus
 
 // Deadlines returns the expiry times of the load balancers' certificates.
 func Deadlines(view *state.View) (all []upgradecheck.Deadline) {
-	for r := range view.Resources(resource.LoadBalancer.Name, "") {
-		for _, c := range resource.LoadBalancerStatus(r).GetCertificates() {
+	for r := range view.Resources(traffickind.LoadBalancer.Name, "") {
+		for _, c := range traffickind.LoadBalancerStatus(r).GetCertificates() {
 			if c.GetExpireTime() != nil {
 				all = append(all, upgradecheck.Deadline{
 					Subject: fmt.Sprintf("a certificate of load balancer %s/%s", r.GetNamespace(), r.GetName()), Time: c.GetExpireTime().AsTime(),

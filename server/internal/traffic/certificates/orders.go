@@ -9,13 +9,14 @@ import (
 	"sync"
 	"time"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // The items that hold the state of a host's orders.
@@ -48,7 +49,7 @@ func retryTime(items map[string]string) time.Time {
 func (m *Manager) RunACME(ctx context.Context) {
 	store := m.leader.Store
 	addHosts := func(r *berthv1.Resource, add func(controller.Key)) {
-		for _, c := range resource.LoadBalancerStatus(r).GetCertificates() {
+		for _, c := range traffickind.LoadBalancerStatus(r).GetCertificates() {
 			if c.GetSource() == sourceACME {
 				add(controller.Key{Namespace: r.GetNamespace(), Name: variableName(r.GetName(), sourceACME, c.GetName())})
 			}
@@ -57,12 +58,12 @@ func (m *Manager) RunACME(ctx context.Context) {
 	feed := controllers.Feed[controller.Key]{
 		Store: store, Tables: []state.Table{state.TableResources, state.TableVariables},
 		All: func(view *state.View, add func(controller.Key)) {
-			for r := range view.Resources(resource.LoadBalancer.Name, "") {
+			for r := range view.Resources(traffickind.LoadBalancer.Name, "") {
 				addHosts(r, add)
 			}
 		},
 		Changed: func(c *state.Change, add func(controller.Key)) {
-			if r, _ := c.Item().(*berthv1.Resource); r.GetKind() == resource.LoadBalancer.Name {
+			if r, _ := c.Item().(*berthv1.Resource); r.GetKind() == traffickind.LoadBalancer.Name {
 				addHosts(r, add)
 			}
 			for _, issuer := range changedIssuers(store, c) {
@@ -84,13 +85,13 @@ func (m *Manager) RunACME(ctx context.Context) {
 
 // changedIssuers returns the issuers whose spec or credentials a change affects.
 func changedIssuers(store *state.Store, c *state.Change) (all []*berthv1.Resource) {
-	if r, _ := c.Item().(*berthv1.Resource); r.GetKind() == resource.ACMEIssuer.Name {
+	if r, _ := c.Item().(*berthv1.Resource); r.GetKind() == traffickind.ACMEIssuer.Name {
 		return append(all, r)
 	}
 	if c.Table != state.TableVariables || berthv1.IsGeneratedVariable(c.Key()) {
 		return nil
 	}
-	for r := range store.View().Resources(resource.ACMEIssuer.Name, "") {
+	for r := range store.View().Resources(traffickind.ACMEIssuer.Name, "") {
 		if slices.Contains(resource.VariablesOf(r), resource.Variable{Namespace: c.Namespace, Name: c.Key()}) {
 			all = append(all, r)
 		}
@@ -101,14 +102,14 @@ func changedIssuers(store *state.Store, c *state.Change) (all []*berthv1.Resourc
 // domainFor returns the dns block for the host of a variable, or nil for HTTP-01.
 func domainFor(issuer *berthv1.Resource, v *berthv1.Variable) *berthv1.ACMEDomain {
 	_, _, host := parseName(v.GetName())
-	return resource.ChallengeDomain(resource.ACMEIssuer.Spec(issuer), v.GetNamespace(), host)
+	return traffickind.ChallengeDomain(traffickind.ACMEIssuer.Spec(issuer), v.GetNamespace(), host)
 }
 
 // issuerFor returns the issuer of a host, or nil unless the host's challenge can be answered.
 func issuerFor(view *state.View, key controller.Key) *berthv1.Resource {
 	balancer, _, host := parseName(key.Name)
-	r := view.Resource(resource.LoadBalancer.Ref(key.Namespace, balancer))
-	status := resource.LoadBalancerStatus(r)
+	r := view.Resource(traffickind.LoadBalancer.Ref(key.Namespace, balancer))
+	status := traffickind.LoadBalancerStatus(r)
 	serving := status.GetReadyReplicas() > 0 && len(status.GetAddresses()) > 0
 	if r == nil || r.GetDeleteTime() != nil || r.GetStatus().GetObservedGeneration() != r.GetGeneration() ||
 		!slices.ContainsFunc(status.GetCertificates(), func(c *berthv1.CertificateStatus) bool {
@@ -116,13 +117,13 @@ func issuerFor(view *state.View, key controller.Key) *berthv1.Resource {
 		}) {
 		return nil
 	}
-	return view.Resource(resource.ACMEIssuer.Ref("", resource.IssuerOf(resource.LoadBalancer.Spec(r))))
+	return view.Resource(traffickind.ACMEIssuer.Ref("", traffickind.IssuerOf(traffickind.LoadBalancer.Spec(r))))
 }
 
 // nextOrder returns the time of a host's next order, and the number of attempts that precede it.
 // A change of the issuer ends the backoff, and a change of its directory replaces the certificate.
 func nextOrder(items map[string]string, issuer *berthv1.Resource) (due time.Time, attempts int) {
-	if leaf := leafOf(items); leaf != nil && items[itemDirectory] == resource.ACMEIssuer.Spec(issuer).GetDirectory() {
+	if leaf := leafOf(items); leaf != nil && items[itemDirectory] == traffickind.ACMEIssuer.Spec(issuer).GetDirectory() {
 		due = renewTime(leaf)
 	}
 	if items[itemIssuer] != fmt.Sprint(issuer.GetSpecRevision()) {
@@ -191,7 +192,7 @@ func (m *Manager) attempt(ctx context.Context, v *berthv1.Variable, issuer *bert
 		return err
 	}
 	_, _, host := parseName(v.GetName())
-	spec := resource.ACMEIssuer.Spec(issuer)
+	spec := traffickind.ACMEIssuer.Spec(issuer)
 	issued, retryAfter, err := m.order(ctx, spec, domain, account, host)
 	if ctx.Err() != nil {
 		return ctx.Err()

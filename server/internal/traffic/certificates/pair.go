@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/internal/pki/certs"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/security/pki/certs"
 )
 
 // pair is a private key and its chain, which starts with the key's certificate.

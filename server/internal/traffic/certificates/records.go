@@ -9,12 +9,12 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/lib/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/traffic/dns01"
-	"github.com/berthd/berth/server/state"
 )
 
 // A variable describes each TXT record from before it is published until it is deleted. It outlives the order's

@@ -9,11 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/internal/testkit/knottest"
 	"github.com/berthd/berth/internal/testkit/netnstest"
 	"github.com/berthd/berth/internal/testkit/pebbletest"
 	"github.com/berthd/berth/internal/testkit/suite"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/traffic/dns01"
 )
@@ -32,7 +32,7 @@ func testDomain(name, namespace string) *berthv1.ACMEDomain {
 func (f *fixture) dnsIssuer(records string, d *berthv1.ACMEDomain) *pebbletest.CA {
 	knottest.Start(f.t, nameserver, records)
 	ca := pebbletest.StartWithDNS(f.t, nameserver+":53", 80, time.Hour)
-	f.must(f.set(resource.ACMEIssuer, "default", &berthv1.ACMEIssuer{Directory: ca.Directory, Ca: ca.ServerCA, Domains: []*berthv1.ACMEDomain{d}}))
+	f.must(f.set(traffickind.ACMEIssuer, "default", &berthv1.ACMEIssuer{Directory: ca.Directory, Ca: ca.ServerCA, Domains: []*berthv1.ACMEDomain{d}}))
 	return ca
 }
 
@@ -121,7 +121,7 @@ func TestNewLeaderDeletesRecords(t *testing.T) {
 		t.Fatal("the old leader left no record")
 	}
 	f.must(f.balance(nil, "example.test"))
-	f.must(f.set(resource.ACMEIssuer, "default", &berthv1.ACMEIssuer{Directory: "https://ca.example.test"}))
+	f.must(f.set(traffickind.ACMEIssuer, "default", &berthv1.ACMEIssuer{Directory: "https://ca.example.test"}))
 	f.elect()
 	f.awaitCleanup(name)
 }
@@ -132,12 +132,12 @@ func TestDomainsBelongToNamespaces(t *testing.T) {
 	issuer := &berthv1.ACMEIssuer{Directory: "https://ca.example.test", Domains: []*berthv1.ACMEDomain{
 		testDomain("example.test", "default"), testDomain("bank.example.test", "bank"), testDomain("ads.bank.example.test", "default"),
 	}}
-	f.must(f.set(resource.ACMEIssuer, "default", issuer))
+	f.must(f.set(traffickind.ACMEIssuer, "default", issuer))
 	for host, want := range map[string]string{
 		"example.test": "example.test", "*.shop.example.test": "example.test", "*.ads.bank.example.test": "ads.bank.example.test",
 		"bank.example.test": "", "www.bank.example.test": "", "*.bank.example.test": "", "*.example.test": "", "*.myexample.test": "",
 	} {
-		got, err := resource.ChallengeDomain(issuer, "default", host).GetName(), f.balance(&berthv1.ListenerTLS{Acme: true}, host)
+		got, err := traffickind.ChallengeDomain(issuer, "default", host).GetName(), f.balance(&berthv1.ListenerTLS{Acme: true}, host)
 		if got != want || (err != nil) != (want == "" && host[0] == '*') {
 			t.Errorf("%s: got the block %q and %v, want %q", host, got, err, want)
 		}
@@ -154,7 +154,7 @@ func TestDomainsBelongToNamespaces(t *testing.T) {
 	} {
 		issuer.Domains = []*berthv1.ACMEDomain{testDomain("example.test", "default")}
 		edit(issuer.Domains[0])
-		if err := f.set(resource.ACMEIssuer, "default", issuer); !strings.Contains(fmt.Sprint(err), want) {
+		if err := f.set(traffickind.ACMEIssuer, "default", issuer); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/crypto/acme"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -41,7 +41,7 @@ type pass struct {
 // problem of a certificate. The caller must call Sync again after at most again, if that is positive.
 func (m *Manager) Sync(ctx context.Context, r *berthv1.Resource, spec *berthv1.LoadBalancer, status *berthv1.LoadBalancerStatus) (again time.Duration, reason string, err error) {
 	p := &pass{Manager: m, r: r, status: status, now: time.Now(), used: map[string]bool{}}
-	p.issuer = resource.ACMEIssuer.Spec(m.leader.Store.View().Resource(resource.ACMEIssuer.Ref("", resource.IssuerOf(spec))))
+	p.issuer = traffickind.ACMEIssuer.Spec(m.leader.Store.View().Resource(traffickind.ACMEIssuer.Ref("", traffickind.IssuerOf(spec))))
 	var all []*berthv1.CertificateStatus
 	for _, l := range spec.GetListeners() {
 		if l.GetTls() == nil {
@@ -56,15 +56,15 @@ func (m *Manager) Sync(ctx context.Context, r *berthv1.Resource, spec *berthv1.L
 		}
 		all = append(all, list...)
 	}
-	for _, name := range resource.BackendSecrets(spec) {
+	for _, name := range traffickind.BackendSecrets(spec) {
 		c, err := p.secret(ctx, name, x509.ExtKeyUsageClientAuth)
 		if err != nil {
 			return 0, "", fmt.Errorf("cannot store the client certificate %s: %w", name, err)
 		}
-		c.Listener, reason, all = resource.BackendCertificates, cmp.Or(reason, c.GetProblem()), append(all, c)
+		c.Listener, reason, all = traffickind.BackendCertificates, cmp.Or(reason, c.GetProblem()), append(all, c)
 	}
 	status.Certificates, status.AcmeThumbprint = all, ""
-	if resource.IssuerOf(spec) != "" {
+	if traffickind.IssuerOf(spec) != "" {
 		key, err := m.accountKey(ctx, r.GetNamespace())
 		if err != nil {
 			return 0, "", err
@@ -115,12 +115,12 @@ func (p *pass) listener(ctx context.Context, l *berthv1.Listener) ([]*berthv1.Ce
 	if !hasDefault && slices.ContainsFunc(l.GetRoutes(), func(r *berthv1.Route) bool { return r.GetHost() == "" }) {
 		names = addressNames(p.status.GetAddresses())
 	}
-	for _, host := range resource.RoutedHosts(l) {
+	for _, host := range traffickind.RoutedHosts(l) {
 		if slices.ContainsFunc(list, func(c *berthv1.CertificateStatus) bool { return served(c) && covers(c.GetHosts(), host) }) {
 			continue
 		}
 		c := &berthv1.CertificateStatus{Source: sourceCluster, Name: host, Hosts: []string{host}}
-		if err := resource.CheckIssuable(host); err != nil {
+		if err := traffickind.CheckIssuable(host); err != nil {
 			c.Problem, list = fmt.Sprintf("%v; provide it in secrets", err), append(list, c)
 			continue
 		}
@@ -166,7 +166,7 @@ func (p *pass) secrets(ctx context.Context, l *berthv1.Listener) (list []*berthv
 	if complete {
 		return list, nil
 	}
-	for _, c := range resource.LoadBalancerStatus(p.r).GetCertificates() {
+	for _, c := range traffickind.LoadBalancerStatus(p.r).GetCertificates() {
 		if c.GetListener() == l.GetName() && c.GetSource() == sourceSecret && served(c) && !slices.Contains(l.GetTls().GetSecrets(), c.GetName()) {
 			c.Problem, p.used[c.GetVariable()] = "", true
 			list = append(list, c)
@@ -228,7 +228,7 @@ func (p *pass) ordered(ctx context.Context, c *berthv1.CertificateStatus) error 
 	items := stored.GetItems()
 	leaf := leafOf(items)
 	c.Source = sourceACME
-	if resource.ChallengeDomain(p.issuer, p.r.GetNamespace(), c.GetName()) != nil {
+	if traffickind.ChallengeDomain(p.issuer, p.r.GetNamespace(), c.GetName()) != nil {
 		c.Challenge = challengeDNS
 	}
 	p.describe(c, variable, leaf)
@@ -280,7 +280,7 @@ func (p *pass) issued(ctx context.Context, listener string, names []string) (*be
 // prune deletes unused variables once the stored status no longer lists them. It keeps valid
 // certificates from ACME, so that removing and restoring a route does not count against rate limits.
 func (p *pass) prune(ctx context.Context) error {
-	listed, spare := resource.LoadBalancerStatus(p.r).GetCertificates(), 0
+	listed, spare := traffickind.LoadBalancerStatus(p.r).GetCertificates(), 0
 	for _, v := range variablesOf(p.leader.Store.View(), p.r) {
 		if p.used[v.GetName()] {
 			continue

@@ -10,7 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -167,14 +167,14 @@ func TestIssuerRules(t *testing.T) {
 		f.resign() // no order is placed
 		acme := &berthv1.ListenerTLS{Acme: true}
 		refused(f.balance(acme, "shop.example.com"), `acme_issuer "default", which does not exist`)
-		refused(f.set(resource.ACMEIssuer, "default", &berthv1.ACMEIssuer{}), "not an HTTPS URL")
-		refused(f.set(resource.ACMEIssuer, "default", &berthv1.ACMEIssuer{Directory: directory, Ca: "ca.pem"}), "not a certificate")
-		f.must(f.set(resource.ACMEIssuer, "default", &berthv1.ACMEIssuer{Directory: directory, Namespaces: []string{"shop"}}))
+		refused(f.set(traffickind.ACMEIssuer, "default", &berthv1.ACMEIssuer{}), "not an HTTPS URL")
+		refused(f.set(traffickind.ACMEIssuer, "default", &berthv1.ACMEIssuer{Directory: directory, Ca: "ca.pem"}), "not a certificate")
+		f.must(f.set(traffickind.ACMEIssuer, "default", &berthv1.ACMEIssuer{Directory: directory, Namespaces: []string{"shop"}}))
 		refused(f.balance(acme, "shop.example.com"), "may not use")
-		f.must(f.set(resource.ACMEIssuer, "default", &berthv1.ACMEIssuer{Directory: directory}))
+		f.must(f.set(traffickind.ACMEIssuer, "default", &berthv1.ACMEIssuer{Directory: directory}))
 		refused(f.balance(acme, "*.example.com"), "wildcard")
 		f.must(f.balance(acme, "shop.example.com"))
-		refused(f.set(resource.ACMEIssuer, "default", &berthv1.ACMEIssuer{Directory: directory, Namespaces: []string{"shop"}}), "uses the issuer")
+		refused(f.set(traffickind.ACMEIssuer, "default", &berthv1.ACMEIssuer{Directory: directory, Namespaces: []string{"shop"}}), "uses the issuer")
 
 		ours, err := f.accountKey(t.Context(), "default")
 		f.must(err)

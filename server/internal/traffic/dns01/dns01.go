@@ -13,7 +13,7 @@ import (
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/outbound"
+	"github.com/berthd/berth/server/internal/core/outbound"
 )
 
 const changeTimeout = time.Minute

@@ -9,7 +9,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 )
 
 const (
@@ -32,7 +32,7 @@ func exchange(ctx context.Context, client *dns.Client, server string, m *dns.Msg
 // query returns an answer that states whether the records exist.
 func query(ctx context.Context, server string, m *dns.Msg) (answer *dns.Msg, err error) {
 	for _, network := range []string{"udp", "tcp"} {
-		if answer, err = exchange(ctx, &dns.Client{Net: network, Timeout: queryTimeout}, resource.DNSAddress(server), m); err == nil && !answer.Truncated {
+		if answer, err = exchange(ctx, &dns.Client{Net: network, Timeout: queryTimeout}, traffickind.DNSAddress(server), m); err == nil && !answer.Truncated {
 			break
 		}
 	}
@@ -105,7 +105,7 @@ func (p Provider) RecordName(ctx context.Context, host string) (string, error) {
 		}
 		// The host's owner chooses the target, which must be safe to pass to a hook.
 		name = dns.CanonicalName(aliases[0].Target)
-		if resource.InDomain(name, domain+".") && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789._-") == "" && name[0] != '-' {
+		if traffickind.InDomain(name, domain+".") && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789._-") == "" && name[0] != '-' {
 			return name, nil
 		}
 	}

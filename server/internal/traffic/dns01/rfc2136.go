@@ -12,7 +12,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 )
 
 const (
@@ -64,7 +64,7 @@ func (p Provider) update(ctx context.Context, r Record, add bool) error {
 	if err != nil {
 		return fmt.Errorf("variable %s: %w", p.Domain.GetCredentials(), err)
 	}
-	server := resource.DNSAddress(p.Domain.GetRfc2136())
+	server := traffickind.DNSAddress(p.Domain.GetRfc2136())
 	zone, err := findZone(r.Name, func(m *dns.Msg) (*dns.Msg, error) {
 		m.RecursionDesired = false
 		return key.send(ctx, server, m)

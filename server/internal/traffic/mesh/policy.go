@@ -10,11 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // maxListed bounds the groups in a status.
@@ -22,7 +23,7 @@ const maxListed = 20
 
 // Controller returns the controller for one term.
 func Controller(l controllers.Leader) *controller.Controller[controller.Key] {
-	kind := resource.ServicePolicy
+	kind := traffickind.ServicePolicy
 	c := controllers.ForKind[*berthv1.ServicePolicy]{
 		Kind: kind, Name: kind.Name,
 		Apply: func(_ context.Context, r *berthv1.Resource, policy *berthv1.ServicePolicy, status *berthv1.ResourceStatus) (time.Duration, error) {
@@ -67,7 +68,7 @@ func describe(view *state.View, r *berthv1.Resource, policy *berthv1.ServicePoli
 	switch {
 	case len(details.GetMeshed())+len(details.GetUnmeshed()) == 0:
 		details.State = "no service"
-	case resource.Permissive(policy):
+	case traffickind.Permissive(policy):
 		details.State = "permissive"
 	case len(details.GetUnmeshed()) > 0:
 		details.State = "not enforced"
@@ -80,10 +81,10 @@ func describe(view *state.View, r *berthv1.Resource, policy *berthv1.ServicePoli
 }
 
 func servesTCP(view *state.View, job *berthv1.Job, s *berthv1.Service) bool {
-	name, ok := strings.CutPrefix(job.GetOwner(), resource.LoadBalancer.Name+"/")
+	name, ok := strings.CutPrefix(job.GetOwner(), traffickind.LoadBalancer.Name+"/")
 	if !ok {
 		return s.GetProtocol() == "tcp"
 	}
-	lb := resource.LoadBalancer.Spec(view.Resource(resource.LoadBalancer.Ref(job.GetNamespace(), name)))
+	lb := traffickind.LoadBalancer.Spec(view.Resource(traffickind.LoadBalancer.Ref(job.GetNamespace(), name)))
 	return slices.ContainsFunc(lb.GetListeners(), func(l *berthv1.Listener) bool { return l.GetMeshService() == s.GetName() && l.GetProtocol() == "tcp" })
 }

@@ -2,16 +2,16 @@ package mesh
 
 import (
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // AdmitRoute refuses a service_route that the callers' sidecars could not load, or with a field that the agent of one
 // could ignore.
 func AdmitRoute(view *state.View, r *berthv1.Resource, _ []*berthv1.ResourceRef) error {
-	spec := resource.ServiceRoute.Spec(r)
+	spec := traffickind.ServiceRoute.Spec(r)
 	if err := haproxy.CheckConditions("routes", spec.GetRoutes()); err != nil {
 		return err
 	}

@@ -6,10 +6,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 func TestAdmitRoute(t *testing.T) {
@@ -29,7 +30,7 @@ func TestAdmitRoute(t *testing.T) {
 		store.Update(1, time.Now(), func(tx *state.Tx) {
 			tx.PutNode(&berthv1.Node{Id: "n1", Name: "n1", FeatureLevel: c.level, Attributes: map[string]string{haproxy.Attribute: "true"}})
 		})
-		r := &berthv1.Resource{Kind: resource.ServiceRoute.Name, Spec: resource.Encode(&berthv1.ServiceRoute{Routes: []*berthv1.Route{c.route}})}
+		r := &berthv1.Resource{Kind: traffickind.ServiceRoute.Name, Spec: resource.Encode(&berthv1.ServiceRoute{Routes: []*berthv1.Route{c.route}})}
 		if err := AdmitRoute(store.View(), r, nil); !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("level %d, %.80v: got %v, want %q", c.level, c.route, err, c.want)
 		}

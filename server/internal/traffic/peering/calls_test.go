@@ -4,7 +4,7 @@ import (
 	"context"
 	"testing"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -43,6 +43,6 @@ func TestCalls(t *testing.T) {
 	_, err = call(a, "us", "pool")
 	refused(t, err, "does not support replication")
 
-	a.delete(resource.Peering, "us")
+	a.delete(traffickind.Peering, "us")
 	refused(t, <-slow, "not connected")
 }

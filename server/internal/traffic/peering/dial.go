@@ -13,9 +13,9 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -70,8 +70,8 @@ func (t *term) fail(ctx context.Context, region string, f *failure) {
 // connect tries all of a peer's servers concurrently. Only its leader listens.
 func (t *term) connect(ctx context.Context, region string) (*wire, *failure) {
 	r := t.peering(region)
-	s := resource.PeeringStatus(r)
-	addresses := resource.Peering.Spec(r).GetAddresses()
+	s := traffickind.PeeringStatus(r)
+	addresses := traffickind.Peering.Spec(r).GetAddresses()
 	for _, fallback := range [][]string{s.GetInfo().GetAddresses(), s.GetTokenAddresses()} {
 		if len(addresses) == 0 {
 			addresses = fallback

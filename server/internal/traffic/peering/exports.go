@@ -6,24 +6,25 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/traffic/peerroutes"
-	"github.com/berthd/berth/server/state"
 )
 
 // exportController returns the controller that chooses each exported service's gateway, and tracks whether
 // the service has a ready instance. Peers learn nothing else about its instances.
 func (m *Manager) exportController() *controller.Controller[controller.Key] {
-	kind, store := resource.ExportedService, m.cfg.Store
+	kind, store := traffickind.ExportedService, m.cfg.Store
 	c := controllers.ForKind[*berthv1.ExportedService]{Kind: kind, Name: kind.Name, Apply: m.applyExport}.Controller(m.cfg.Leader)
 	c.Sources = append(c.Sources, controllers.FeedOf(store, kind.Name, []state.Table{state.TableServices, state.TableResources},
 		func(c *state.Change, add func(controller.Key)) {
 			if i, ok := cmp.Or(c.Item(), c.Before()).(*berthv1.ServiceInstance); ok {
 				add(controller.Key{Namespace: i.GetNamespace(), Name: i.GetService()})
-			} else if kindOf(c) == resource.PeerGateway.Name {
+			} else if kindOf(c) == traffickind.PeerGateway.Name {
 				for r := range store.View().Resources(kind.Name, "") {
 					add(controller.Key{Namespace: r.GetNamespace(), Name: r.GetName()})
 				}
@@ -35,12 +36,12 @@ func (m *Manager) exportController() *controller.Controller[controller.Key] {
 func (m *Manager) applyExport(_ context.Context, r *berthv1.Resource, _ *berthv1.ExportedService, status *berthv1.ResourceStatus) (time.Duration, error) {
 	view := m.cfg.Store.View()
 	gateways := map[string]*berthv1.Resource{} // by network
-	for g := range view.Resources(resource.PeerGateway.Name, "") {
-		if network := resource.PeerGateway.Spec(g).GetNetwork(); g.GetDeleteTime() == nil && (network == "" || g.GetNamespace() == r.GetNamespace()) {
+	for g := range view.Resources(traffickind.PeerGateway.Name, "") {
+		if network := traffickind.PeerGateway.Spec(g).GetNetwork(); g.GetDeleteTime() == nil && (network == "" || g.GetNamespace() == r.GetNamespace()) {
 			gateways[network] = g
 		}
 	}
-	details := resource.ExportStatus(r) // the gateway stays while the service has no ready instance
+	details := traffickind.ExportStatus(r) // the gateway stays while the service has no ready instance
 	details.DnsName, details.Available = peerroutes.DNSName(m.cfg.Region, r.GetNamespace(), r.GetName()), false
 	status.Reason = fmt.Sprintf("service %q has no ready instance", r.GetName())
 	for i := range view.ServiceInstances(r.GetNamespace(), r.GetName()) {
@@ -59,7 +60,7 @@ func (m *Manager) applyExport(_ context.Context, r *berthv1.Resource, _ *berthv1
 			status.Reason = fmt.Sprintf("network %q has no gateway to peers; apply a peer_gateway with network = %[1]q", i.GetNetwork())
 		default:
 			details.Gateway, details.Available, status.Reason = peerroutes.GatewayID(gateway), true, ""
-			if resource.GatewayStatus(gateway).GetReadyReplicas() == 0 {
+			if traffickind.GatewayStatus(gateway).GetReadyReplicas() == 0 {
 				status.Reason = "the gateway has no ready replica; see berth get peer_gateway"
 			}
 		}

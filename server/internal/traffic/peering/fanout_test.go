@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/server/internal/traffic/peerroutes"
 )
 
@@ -47,7 +47,7 @@ func (f *fanout) changeOne() {
 	f.export("s0", protocol, "*")
 	for _, p := range f.peers {
 		p.eventually("the change", func() bool {
-			return resource.ImportOf(p.store.View().Resource(peerroutes.ImportRef("hub", "default", "s0"))).GetService().GetProtocol() == protocol
+			return traffickind.ImportOf(p.store.View().Resource(peerroutes.ImportRef("hub", "default", "s0"))).GetService().GetProtocol() == protocol
 		})
 	}
 }

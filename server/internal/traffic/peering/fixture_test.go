@@ -18,13 +18,14 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/jobspec"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/keyring"
-	"github.com/berthd/berth/server/state"
 )
 
 // cluster is a manager on a real FSM, with real links on loopback.
@@ -133,7 +134,7 @@ func (c *cluster) set(kind resource.Definition, name string, spec proto.Message)
 }
 
 func (c *cluster) export(name, protocol string, peers ...string) {
-	c.set(resource.ExportedService, name, &berthv1.ExportedService{Peers: peers, Protocol: protocol})
+	c.set(traffickind.ExportedService, name, &berthv1.ExportedService{Peers: peers, Protocol: protocol})
 }
 
 func (c *cluster) delete(kind resource.Definition, name string) {

@@ -11,15 +11,17 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/workload/owned"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -31,12 +33,12 @@ const (
 
 // gatewayController returns the controller that maintains each gateway's job and floating IP.
 func (m *Manager) gatewayController() *controller.Controller[controller.Key] {
-	kind, store := resource.PeerGateway, m.cfg.Store
+	kind, store := traffickind.PeerGateway, m.cfg.Store
 	c := controllers.ForKind[*berthv1.PeerGateway]{Kind: kind, Name: kind.Name, Apply: m.applyGateway, Cleanup: m.deleteGateway}.Controller(m.cfg.Leader)
 	c.Sources = append(c.Sources, owned.Source(store, kind.Name), controllers.FeedOf(store, kind.Name, []state.Table{state.TableResources, state.TableServices},
 		func(c *state.Change, add func(controller.Key)) {
 			i, _ := cmp.Or(c.Item(), c.Before()).(*berthv1.ServiceInstance)
-			if changed := kindOf(c); changed == resource.FloatingIP.Name || changed == resource.Router.Name || tenantnet.IsProxyName(i.GetService()) {
+			if changed := kindOf(c); changed == networkkind.FloatingIP.Name || changed == networkkind.Router.Name || tenantnet.IsProxyName(i.GetService()) {
 				for r := range store.View().Resources(kind.Name, c.Namespace) {
 					add(controller.Key{Namespace: r.GetNamespace(), Name: r.GetName()})
 				}
@@ -66,7 +68,7 @@ func gatewayJob(name string, spec *berthv1.PeerGateway) *berthv1.Job {
 		g.Network.Ports = append(g.Network.Ports,
 			&berthv1.Port{Name: haproxy.GatewayPeerPort, Static: spec.GetPort(), Protocol: "tcp", HostAddress: "node"},
 			&berthv1.Port{Name: haproxy.GatewayHTTPPort, Static: spec.GetHttpPort(), Protocol: "tcp", HostAddress: "node"},
-			&berthv1.Port{Name: haproxy.GatewayTCPPort, Static: spec.GetTcpPort(), Count: resource.GatewayTCPPorts, Protocol: "tcp", HostAddress: "node"})
+			&berthv1.Port{Name: haproxy.GatewayTCPPort, Static: spec.GetTcpPort(), Count: traffickind.GatewayTCPPorts, Protocol: "tcp", HostAddress: "node"})
 	}
 	return &berthv1.Job{Name: name, NodePool: spec.GetNodePool(), Groups: []*berthv1.Group{g}}
 }
@@ -89,7 +91,7 @@ func (m *Manager) applyGateway(ctx context.Context, r *berthv1.Resource, spec *b
 	if spec.GetNetwork() != "" {
 		hosts = public
 	}
-	for _, host := range hosts[:min(len(hosts), resource.MaxPeerAddresses)] {
+	for _, host := range hosts[:min(len(hosts), traffickind.MaxPeerAddresses)] {
 		details.Endpoints = append(details.Endpoints, net.JoinHostPort(host, fmt.Sprint(spec.GetPort())))
 	}
 	if len(spec.GetAdvertise()) > 0 {
@@ -134,21 +136,21 @@ func (m *Manager) syncFloatingIP(ctx context.Context, r *berthv1.Resource, spec 
 	view, name := m.cfg.Store.View(), tenantnet.PeerGatewayName(r.GetName())
 	external := ""
 	if spec.GetNetwork() != "" {
-		if external = resource.ExternalNetworkOf(view, view.Resource(resource.Network.Ref(r.GetNamespace(), spec.GetNetwork()))); external == "" {
+		if external = traffickind.ExternalNetworkOf(view, view.Resource(networkkind.Network.Ref(r.GetNamespace(), spec.GetNetwork()))); external == "" {
 			reason = fmt.Sprintf("network %q has no route to peers; set its gateway to an external network", spec.GetNetwork())
 		}
 	}
 	if external == "" {
-		if err := owned.DeleteResource(ctx, m.cfg.Leader, r, resource.FloatingIP, name); err != nil && !errors.As(err, new(controllers.Waiting)) {
+		if err := owned.DeleteResource(ctx, m.cfg.Leader, r, networkkind.FloatingIP, name); err != nil && !errors.As(err, new(controllers.Waiting)) {
 			return nil, err.Error()
 		}
 		return nil, reason
 	}
-	err := owned.SetResource(ctx, m.cfg.Leader, r, resource.FloatingIP, name, &berthv1.FloatingIP{
+	err := owned.SetResource(ctx, m.cfg.Leader, r, networkkind.FloatingIP, name, &berthv1.FloatingIP{
 		Network: spec.GetNetwork(), ExternalNetwork: external, Address: r.GetSpec().GetFields()["address"].GetStringValue(),
 		Forwards: []*berthv1.PortForward{{Port: fmt.Sprint(spec.GetPort(), "/tcp"), Target: tenantnet.ServiceTarget + name}},
 	})
-	floating := owned.Resource(m.cfg.Store.View(), r, resource.FloatingIP, name)
+	floating := owned.Resource(m.cfg.Store.View(), r, networkkind.FloatingIP, name)
 	if address := floating.GetStatus().GetDetails().GetFields()["address"].GetStringValue(); address != "" {
 		addresses = append(addresses, address)
 	}
@@ -165,5 +167,5 @@ func (m *Manager) deleteGateway(ctx context.Context, r *berthv1.Resource, _ *ber
 	if err := owned.Delete(ctx, m.cfg.Leader, r, name); err != nil {
 		return err
 	}
-	return owned.DeleteResource(ctx, m.cfg.Leader, r, resource.FloatingIP, name)
+	return owned.DeleteResource(ctx, m.cfg.Leader, r, networkkind.FloatingIP, name)
 }

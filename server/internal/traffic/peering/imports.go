@@ -16,14 +16,15 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/traffic/peerroutes"
 )
 
 const (
 	// A peer causes at most maxWriteRate log entries a second, after a burst of maxWriteBurst.
-	maxWriteRate, maxWriteBurst = 50, 4 * resource.MaxExports
+	maxWriteRate, maxWriteBurst = 50, 4 * traffickind.MaxExports
 	// infoCost is what a change of a peer's info counts for, because it reloads the gateways.
 	infoCost    = 50
 	maxBundle   = 16 << 10
@@ -35,7 +36,7 @@ func errInvalid(err error) error {
 }
 
 func checkAddresses(addresses []string) (err error) {
-	if len(addresses) > resource.MaxPeerAddresses {
+	if len(addresses) > traffickind.MaxPeerAddresses {
 		return errors.New("too many addresses")
 	}
 	for _, a := range addresses {
@@ -57,7 +58,7 @@ func cleanInfo(info *berthv1.PeerInfo, ownDomain string) (*berthv1.PeerInfo, err
 		return nil, fmt.Errorf("invalid trust domain %.80q", info.GetTrustDomain())
 	case info.GetTrustDomain() == ownDomain:
 		return nil, errors.New("it has this cluster's trust domain, as a cluster that was restored from this one's backup does")
-	case len(info.GetBundle()) > maxBundle || len(info.GetGateways()) > resource.MaxGateways:
+	case len(info.GetBundle()) > maxBundle || len(info.GetGateways()) > traffickind.MaxGateways:
 		return nil, errors.New("its bundle or its list of gateways is too large")
 	}
 	for block, rest := pem.Decode([]byte(info.GetBundle())); block != nil; block, rest = pem.Decode(rest) {
@@ -71,13 +72,13 @@ func cleanInfo(info *berthv1.PeerInfo, ownDomain string) (*berthv1.PeerInfo, err
 	}
 	seen := map[string]bool{}
 	for _, g := range info.GetGateways() {
-		if !isGatewayID(g.GetId()) || seen[g.GetId()] || len(g.GetEndpoints()) > resource.MaxPeerAddresses {
+		if !isGatewayID(g.GetId()) || seen[g.GetId()] || len(g.GetEndpoints()) > traffickind.MaxPeerAddresses {
 			return nil, fmt.Errorf("invalid gateway %.80q", g.GetId())
 		}
 		seen[g.GetId()] = true
 		gateway := &berthv1.GatewayInfo{Id: g.GetId(), Tenant: g.GetTenant()}
 		for _, text := range g.GetEndpoints() {
-			if a, err := resource.ParseEndpoint(text); err == nil && !slices.Contains(gateway.Endpoints, a.String()) {
+			if a, err := traffickind.ParseEndpoint(text); err == nil && !slices.Contains(gateway.Endpoints, a.String()) {
 				gateway.Endpoints = append(gateway.Endpoints, a.String())
 			}
 		}
@@ -89,7 +90,7 @@ func cleanInfo(info *berthv1.PeerInfo, ownDomain string) (*berthv1.PeerInfo, err
 func checkService(s *berthv1.PeerService) error {
 	badRegion := func(region string) bool { return resource.CheckRegion(region) != nil }
 	if !resource.IsLabel(s.GetNamespace()) || !resource.IsLabel(s.GetName()) || s.GetGateway() != "" && !isGatewayID(s.GetGateway()) ||
-		len(s.GetFailover()) > resource.MaxFailover || slices.ContainsFunc(s.GetFailover(), badRegion) {
+		len(s.GetFailover()) > traffickind.MaxFailover || slices.ContainsFunc(s.GetFailover(), badRegion) {
 		return errInvalid(fmt.Errorf("invalid service %.130q", s.Key()))
 	}
 	return nil
@@ -98,7 +99,7 @@ func checkService(s *berthv1.PeerService) error {
 // check returns an error unless the link's peering still exists. The caller holds Manager.writing.
 func (l *link) check() error {
 	r := l.peering(l.peer.region)
-	if r.GetDeleteTime() != nil || !slices.Equal(resource.PeeringStatus(r).GetPeerKey(), keyOf(l.ConnectionState())) {
+	if r.GetDeleteTime() != nil || !slices.Equal(traffickind.PeeringStatus(r).GetPeerKey(), keyOf(l.ConnectionState())) {
 		return errors.New("the peering has ended")
 	}
 	return l.ctx.Err()
@@ -109,7 +110,7 @@ func (l *link) receiveInfo(received *berthv1.PeerInfo) error {
 	if err != nil {
 		return errInvalid(err)
 	}
-	if proto.Equal(info, resource.PeeringStatus(l.peering(l.peer.region)).GetInfo()) {
+	if proto.Equal(info, traffickind.PeeringStatus(l.peering(l.peer.region)).GetInfo()) {
 		return nil
 	}
 	if err := l.peer.writes.WaitN(l.ctx, infoCost); err != nil {
@@ -122,7 +123,7 @@ func (l *link) receiveInfo(received *berthv1.PeerInfo) error {
 }
 
 func (l *link) receiveServices(update *berthv1.LinkServices) error {
-	if len(update.GetChanged()) > resource.MaxExports || len(update.GetRemoved()) > resource.MaxExports {
+	if len(update.GetChanged()) > traffickind.MaxExports || len(update.GetRemoved()) > traffickind.MaxExports {
 		return errTooMany()
 	}
 	for _, s := range update.GetChanged() {
@@ -149,7 +150,7 @@ func (l *link) receiveServices(update *berthv1.LinkServices) error {
 }
 
 func errTooMany() error {
-	return errInvalid(fmt.Errorf("it exports more than %d services", resource.MaxExports))
+	return errInvalid(fmt.Errorf("it exports more than %d services", traffickind.MaxExports))
 }
 
 // storeImports writes the services of a peer that an update changes. The caller holds Manager.writing.
@@ -166,10 +167,10 @@ func (m *Manager) storeImports(ctx context.Context, region string, update *berth
 		namespace, name, _ := strings.Cut(key, "/")
 		next[peerroutes.ImportRef(region, namespace, name).GetName()] = nil
 	}
-	ports := &portPool{resources: view.Resources(resource.KindImport, "")}
+	ports := &portPool{resources: view.Resources(traffickind.KindImport, "")}
 	for _, s := range update.GetChanged() {
 		name := peerroutes.ImportRef(region, s.GetNamespace(), s.GetName()).GetName()
-		next[name] = m.importOf(region, s, resource.ImportOf(stored[name]), ports)
+		next[name] = m.importOf(region, s, traffickind.ImportOf(stored[name]), ports)
 	}
 	count := len(stored)
 	maps.DeleteFunc(next, func(name string, i *berthv1.ImportedService) bool {
@@ -178,15 +179,15 @@ func (m *Manager) storeImports(ctx context.Context, region string, update *berth
 		} else if i != nil && stored[name] == nil {
 			count++
 		}
-		return proto.Equal(i, resource.ImportOf(stored[name]))
+		return proto.Equal(i, traffickind.ImportOf(stored[name]))
 	})
-	if count > resource.MaxExports {
+	if count > traffickind.MaxExports {
 		return errTooMany()
 	}
 	var group errgroup.Group
 	group.SetLimit(maxInFlight)
 	for name, i := range next {
-		c := &berthv1.ResourceChanged{Ref: &berthv1.ResourceRef{Kind: resource.KindImport, Name: name}, Change: &berthv1.ResourceChanged_Delete{Delete: true}}
+		c := &berthv1.ResourceChanged{Ref: &berthv1.ResourceRef{Kind: traffickind.KindImport, Name: name}, Change: &berthv1.ResourceChanged_Delete{Delete: true}}
 		if i != nil {
 			c.Change = &berthv1.ResourceChanged_Set{Set: &berthv1.ResourceSpecSet{Spec: resource.Encode(i)}}
 		}
@@ -226,15 +227,15 @@ func (p *portPool) take(name string) (offset uint32, ok bool) {
 	if p.used == nil {
 		p.used = map[uint32]bool{}
 		for r := range p.resources {
-			if i := resource.ImportOf(r); i.GetService().GetProtocol() == "tcp" {
+			if i := traffickind.ImportOf(r); i.GetService().GetProtocol() == "tcp" {
 				p.used[i.GetPortOffset()] = true
 			}
 		}
 	}
 	hash := fnv.New32a()
 	hash.Write([]byte(name))
-	for n := range uint32(resource.GatewayTCPPorts) {
-		if offset = (hash.Sum32() + n) % resource.GatewayTCPPorts; !p.used[offset] {
+	for n := range uint32(traffickind.GatewayTCPPorts) {
+		if offset = (hash.Sum32() + n) % traffickind.GatewayTCPPorts; !p.used[offset] {
 			p.used[offset] = true
 			return offset, true
 		}

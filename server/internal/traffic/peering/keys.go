@@ -7,9 +7,9 @@ import (
 	"encoding/hex"
 	"errors"
 
-	"github.com/berthd/berth/internal/pki/certs"
+	"github.com/berthd/berth/internal/security/pki/certs"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
 )
 
 // Each side of a peering has a key, and pins the other's. The keys are independent of every CA, so a link

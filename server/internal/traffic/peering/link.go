@@ -9,8 +9,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/panics"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/panics"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/traffic/peerroutes"
 )
@@ -123,7 +123,7 @@ func (l *link) sendChanges() error {
 		return nil
 	}
 	info, services := o.to(p)
-	if !resource.PeeringStatus(r).GetDials() && o.port != "" {
+	if !traffickind.PeeringStatus(r).GetDials() && o.port != "" {
 		info.Addresses = l.advertised(p.Spec, o.port)
 	}
 	if !proto.Equal(info, l.info) {

@@ -12,9 +12,9 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/panics"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/panics"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -58,8 +58,8 @@ func (t *term) closeUnusedPort() (port string) {
 	if t.listener == nil {
 		return ""
 	}
-	for r := range t.cfg.Store.View().Resources(resource.Peering.Name, "") {
-		if listens(resource.PeeringStatus(r)) {
+	for r := range t.cfg.Store.View().Resources(traffickind.Peering.Name, "") {
+		if listens(traffickind.PeeringStatus(r)) {
 			return t.listener.port
 		}
 	}
@@ -77,7 +77,7 @@ func (t *term) advertised(spec *berthv1.Peering, port string) (addresses []strin
 		addresses = append(addresses, net.JoinHostPort(host, port))
 	}
 	addresses = slices.Compact(slices.Sorted(slices.Values(addresses)))
-	return addresses[:min(len(addresses), resource.MaxPeerAddresses)]
+	return addresses[:min(len(addresses), traffickind.MaxPeerAddresses)]
 }
 
 func (t *term) acceptAll(ctx context.Context, l net.Listener) {
@@ -118,7 +118,7 @@ func (t *term) accept(conn net.Conn) (_ *wire, region string, _ error) {
 	w := newWire(tls.Server(progressConn{conn, t.timing.timeout}, &tls.Config{
 		MinVersion: tls.VersionTLS13, ClientAuth: tls.RequireAnyClientCert, SessionTicketsDisabled: true, NextProtos: []string{alpn},
 		GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-			if region = hello.ServerName; !listens(resource.PeeringStatus(t.peering(region))) {
+			if region = hello.ServerName; !listens(traffickind.PeeringStatus(t.peering(region))) {
 				return nil, nil // the alert is "unrecognized name"
 			}
 			c, err := t.loadKey(region)

@@ -16,12 +16,12 @@ import (
 	"golang.org/x/sync/semaphore"
 	"golang.org/x/time/rate"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/keyring"
-	"github.com/berthd/berth/server/state"
 )
 
 // Trust is the cluster's SPIFFE authority. *spiffe.Authority implements it.
@@ -113,8 +113,8 @@ func New(cfg Config) *Manager {
 func (m *Manager) Run(ctx context.Context) {
 	t := &term{Manager: m, ctx: ctx, peers: map[string]*peer{}}
 	t.peerings = &controller.Controller[controller.Key]{
-		Name: resource.Peering.Name, Log: m.cfg.Log, Workers: 8, MaxBackoff: m.timing.maxBackoff, Reconcile: t.reconcile,
-		Sources: []controller.Source[controller.Key]{controllers.Resources(m.cfg.Store, resource.Peering.Name)},
+		Name: traffickind.Peering.Name, Log: m.cfg.Log, Workers: 8, MaxBackoff: m.timing.maxBackoff, Reconcile: t.reconcile,
+		Sources: []controller.Source[controller.Key]{controllers.Resources(m.cfg.Store, traffickind.Peering.Name)},
 	}
 	t.publisher = t.newPublisher()
 	m.setTerm(t)
@@ -169,5 +169,5 @@ func (t *term) disconnect(region string) {
 func (t *term) requeue(region string) { t.peerings.Add(controller.Key{Name: region}) }
 
 func (m *Manager) peering(region string) *berthv1.Resource {
-	return m.cfg.Store.View().Resource(resource.Peering.Ref("", region))
+	return m.cfg.Store.View().Resource(traffickind.Peering.Ref("", region))
 }

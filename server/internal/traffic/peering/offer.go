@@ -6,12 +6,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/traffic/peerroutes"
-	"github.com/berthd/berth/server/state"
 )
 
 // offerInterval is how often the bundle and the servers' addresses are checked.
@@ -55,7 +55,7 @@ func (t *term) newPublisher() *controller.Controller[struct{}] {
 			Store: t.cfg.Store, Tables: []state.Table{state.TableResources},
 			All: func(_ *state.View, add func(struct{})) { add(struct{}{}) },
 			Changed: func(c *state.Change, add func(struct{})) {
-				if kind := kindOf(c); kind == resource.ExportedService.Name || kind == resource.PeerGateway.Name {
+				if kind := kindOf(c); kind == traffickind.ExportedService.Name || kind == traffickind.PeerGateway.Name {
 					add(struct{}{})
 				}
 			},
@@ -76,8 +76,8 @@ func (t *term) publish(context.Context, struct{}) (again time.Duration, err erro
 	previous := cmp.Or(t.offer, &offer{})
 	t.mu.Unlock()
 	needed := false
-	for r := range view.Resources(resource.Peering.Name, "") {
-		if s := resource.PeeringStatus(r); listens(s) || s.GetDials() {
+	for r := range view.Resources(traffickind.Peering.Name, "") {
+		if s := traffickind.PeeringStatus(r); listens(s) || s.GetDials() {
 			needed = true
 			break
 		}
@@ -103,18 +103,18 @@ func (t *term) publish(context.Context, struct{}) (again time.Duration, err erro
 }
 
 func (o *offer) fill(view *state.View, previous *offer) {
-	for r := range view.Resources(resource.PeerGateway.Name, "") {
+	for r := range view.Resources(traffickind.PeerGateway.Name, "") {
 		if r.GetDeleteTime() == nil {
 			o.gateways = append(o.gateways, &berthv1.GatewayInfo{
-				Id: peerroutes.GatewayID(r), Tenant: resource.PeerGateway.Spec(r).GetNetwork() != "", Endpoints: resource.GatewayStatus(r).GetEndpoints(),
+				Id: peerroutes.GatewayID(r), Tenant: traffickind.PeerGateway.Spec(r).GetNetwork() != "", Endpoints: traffickind.GatewayStatus(r).GetEndpoints(),
 			})
 		}
 	}
-	for r := range view.Resources(resource.ExportedService.Name, "") {
+	for r := range view.Resources(traffickind.ExportedService.Name, "") {
 		if e, ok := previous.exports[r]; ok {
 			o.exports[r] = e
 		} else if r.GetDeleteTime() == nil && r.GetStatus() != nil {
-			spec, status := resource.ExportedService.Spec(r), resource.ExportStatus(r)
+			spec, status := traffickind.ExportedService.Spec(r), traffickind.ExportStatus(r)
 			o.exports[r] = export{spec, &berthv1.PeerService{
 				Namespace: r.GetNamespace(), Name: r.GetName(), Protocol: spec.GetProtocol(), Failover: spec.GetFailover(),
 				Gateway: status.GetGateway(), Available: status.GetAvailable(),

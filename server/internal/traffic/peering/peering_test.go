@@ -10,7 +10,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/traffic/peerroutes"
 )
@@ -22,7 +23,7 @@ func refused(t *testing.T, err error, want string) {
 }
 
 func (c *cluster) bundleOf(region string) string {
-	return resource.PeeringStatus(c.peering(region)).GetInfo().GetBundle()
+	return traffickind.PeeringStatus(c.peering(region)).GetInfo().GetBundle()
 }
 
 func TestEitherSideEndsAPeering(t *testing.T) {
@@ -44,7 +45,7 @@ func TestEitherSideEndsAPeering(t *testing.T) {
 			a.awaitImports("db/tcp")
 			b.eventually("health", func() bool { return b.describeAll()[0].GetHealth().GetVersion() == "v-"+ra })
 
-			a.delete(resource.Peering, rb)
+			a.delete(traffickind.Peering, rb)
 			b.await(ra, stateEnded, "the peer has ended")
 			for _, c := range []*cluster{a, b} {
 				c.eventually("the deletion of imports, keys and the port", func() bool {
@@ -109,7 +110,7 @@ func TestOlderPeer(t *testing.T) {
 	us.must(us.join(secret, web.Listener.Addr().String()))
 	us.await("eu", stateJoining, "not the peering port")
 
-	us.set(resource.Peering, "eu", &berthv1.Peering{})
+	us.set(traffickind.Peering, "eu", &berthv1.Peering{})
 	us.await("eu", stateIncompatible, "Berth v-eu, which needs protocol 2 (this cluster has 1); upgrade this cluster")
 	eu.await("us", stateIncompatible, "Berth v-us, which is too old")
 
@@ -131,7 +132,7 @@ func TestLinkRecovers(t *testing.T) {
 	network.cut.Store(true)
 	us.await("eu", stateDisconnected, "")
 	eu.await("us", stateDisconnected, "")
-	eu.delete(resource.ExportedService, "old")
+	eu.delete(traffickind.ExportedService, "old")
 	eu.export("new", "tcp", "us")
 	eu.rotate()
 	if got := us.imports(); got != "kept/http old/http" {
@@ -177,9 +178,9 @@ func TestSharedNamespaces(t *testing.T) {
 		peer string
 	}{{eu, "us"}, {us, "eu"}} {
 		us.awaitImports("web/http")
-		c.set(resource.Peering, c.peer, &berthv1.Peering{Namespaces: []string{"shop"}})
+		c.set(traffickind.Peering, c.peer, &berthv1.Peering{Namespaces: []string{"shop"}})
 		us.awaitImports("")
-		c.set(resource.Peering, c.peer, &berthv1.Peering{})
+		c.set(traffickind.Peering, c.peer, &berthv1.Peering{})
 	}
 }
 
@@ -210,7 +211,7 @@ func TestInvalidData(t *testing.T) {
 		}
 	}
 	update := &berthv1.LinkServices{}
-	for i := range resource.MaxExports + 1 {
+	for i := range traffickind.MaxExports + 1 {
 		update.Changed = append(update.Changed, &berthv1.PeerService{Namespace: "a", Name: fmt.Sprint("s", i), Protocol: "tcp"})
 	}
 	refused(t, us.storeImports(t.Context(), "asia", update), "more than 256 services")
@@ -218,10 +219,10 @@ func TestInvalidData(t *testing.T) {
 	us.must(us.storeImports(t.Context(), "asia", update))
 	ports := map[uint32]bool{}
 	for r := range peerroutes.Stored(us.store.View(), "asia") {
-		ports[resource.ImportOf(r).GetPortOffset()] = true
+		ports[traffickind.ImportOf(r).GetPortOffset()] = true
 	}
-	if len(ports) != resource.MaxExports {
-		t.Errorf("%d services share %d ports", resource.MaxExports, len(ports))
+	if len(ports) != traffickind.MaxExports {
+		t.Errorf("%d services share %d ports", traffickind.MaxExports, len(ports))
 	}
 }
 

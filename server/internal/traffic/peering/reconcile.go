@@ -9,12 +9,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/internal/resourcerules"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/resourcerules"
 )
 
 // The values of PeeringStatus.state, and stateSlow, which is never stored.
@@ -66,7 +67,7 @@ func (t *term) reconcile(ctx context.Context, key controller.Key) (again time.Du
 	if r == nil || r.GetDeleteTime() != nil {
 		return 0, t.remove(ctx, region)
 	}
-	s := resource.PeeringStatus(r)
+	s := traffickind.PeeringStatus(r)
 	switch {
 	case final(s):
 		err = t.discard(ctx, region)
@@ -95,7 +96,7 @@ func (t *term) remove(ctx context.Context, region string) error {
 		return err
 	}
 	if r := t.peering(region); r.GetDeleteTime() != nil {
-		return t.change(ctx, &berthv1.ResourceChanged{Ref: r.Ref(), Change: &berthv1.ResourceChanged_Finalized{Finalized: resource.Peering.Name}})
+		return t.change(ctx, &berthv1.ResourceChanged{Ref: r.Ref(), Change: &berthv1.ResourceChanged_Finalized{Finalized: traffickind.Peering.Name}})
 	}
 	return nil
 }
@@ -103,7 +104,7 @@ func (t *term) remove(ctx context.Context, region string) error {
 // discard deletes the link, the key and the imports of a peering that has ended.
 func (t *term) discard(ctx context.Context, region string) error {
 	return t.exclusively(ctx, func() error {
-		if r := t.peering(region); r != nil && r.GetDeleteTime() == nil && !final(resource.PeeringStatus(r)) {
+		if r := t.peering(region); r != nil && r.GetDeleteTime() == nil && !final(traffickind.PeeringStatus(r)) {
 			return nil // a new token has replaced it
 		}
 		t.disconnect(region)
@@ -127,9 +128,9 @@ func (t *term) update(ctx context.Context, region string, edit func(*record) err
 			if edit == nil {
 				return nil
 			}
-			return resourcerules.NotFound(resource.Peering.Ref("", region))
+			return resourcerules.NotFound(traffickind.Peering.Ref("", region))
 		}
-		rec := &record{resource.PeeringStatus(r), r.GetStatus().GetReason()}
+		rec := &record{traffickind.PeeringStatus(r), r.GetStatus().GetReason()}
 		if edit != nil {
 			if err := edit(rec); err != nil {
 				return err
@@ -144,7 +145,7 @@ func (t *term) update(ctx context.Context, region string, edit func(*record) err
 		if proto.Equal(status, r.GetStatus()) {
 			return nil
 		}
-		if before := resource.PeeringStatus(r).GetState(); before != rec.GetState() {
+		if before := traffickind.PeeringStatus(r).GetState(); before != rec.GetState() {
 			t.cfg.Log.Info("a peering has changed its state", "peer", region, "state", rec.GetState(), "reason", rec.reason)
 		}
 		return t.change(ctx, &berthv1.ResourceChanged{Ref: r.Ref(), Change: &berthv1.ResourceChanged_Status{Status: status}})

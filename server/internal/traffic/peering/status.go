@@ -10,10 +10,10 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/traffic/peerroutes"
-	"github.com/berthd/berth/server/state"
 )
 
 // List implements PeeringService.ListPeers.
@@ -23,14 +23,14 @@ func (m *Manager) List() *berthv1.ListPeersResponse {
 
 func (m *Manager) describeAll() (peers []*berthv1.Peer) {
 	view := m.cfg.Store.View()
-	for r := range view.Resources(resource.Peering.Name, "") {
+	for r := range view.Resources(traffickind.Peering.Name, "") {
 		peers = append(peers, m.describe(view, r))
 	}
 	return peers
 }
 
 func (m *Manager) describe(view *state.View, r *berthv1.Resource) *berthv1.Peer {
-	s := resource.PeeringStatus(r)
+	s := traffickind.PeeringStatus(r)
 	out := &berthv1.Peer{Region: r.GetName(), State: cmp.Or(s.GetState(), stateWaiting), Reason: r.GetStatus().GetReason(), TrustDomain: s.GetInfo().GetTrustDomain()}
 	var o *offer
 	m.mu.Lock()
@@ -58,7 +58,7 @@ func (m *Manager) describe(view *state.View, r *berthv1.Resource) *berthv1.Peer 
 
 // Imports lists the imported services of the namespaces that pass a test.
 func Imports(view *state.View, selected func(namespace string) bool) (all []*berthv1.Import) {
-	for r := range view.Resources(resource.Peering.Name, "") {
+	for r := range view.Resources(traffickind.Peering.Name, "") {
 		p, ok := peerroutes.PeerOf(r)
 		for _, i := range p.Imports(view) {
 			s := i.GetService()

@@ -15,10 +15,11 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 const (
@@ -89,7 +90,7 @@ func (t *term) reset(ctx context.Context, region string, change *berthv1.Peering
 		}
 		return problem.New(problem.Conflict, "region", "this cluster already has a peering with %s", region).WithRemedy("to replace it, run berth peer delete %s first", region)
 	}
-	spec := proto.CloneOf(cmp.Or(resource.Peering.Spec(r), &berthv1.Peering{}))
+	spec := proto.CloneOf(cmp.Or(traffickind.Peering.Spec(r), &berthv1.Peering{}))
 	replace := func(field *[]string, with []string) {
 		if len(with) > 0 {
 			*field = with
@@ -98,14 +99,14 @@ func (t *term) reset(ctx context.Context, region string, change *berthv1.Peering
 	replace(&spec.Namespaces, change.GetNamespaces())
 	replace(&spec.Advertise, change.GetAdvertise())
 	replace(&spec.Addresses, change.GetAddresses())
-	if err := cmp.Or(refuse(resource.PeeringStatus(r)), resource.Peering.Validate(spec)); err != nil {
+	if err := cmp.Or(refuse(traffickind.PeeringStatus(r)), traffickind.Peering.Validate(spec)); err != nil {
 		return c, err
 	}
 	if err := t.cfg.Trust.Ensure(ctx); err != nil {
 		return c, err
 	}
-	set := &berthv1.ResourceSpecSet{Spec: resource.Encode(spec), Finalizers: resource.Peering.Controllers}
-	if err := t.change(ctx, &berthv1.ResourceChanged{Ref: resource.Peering.Ref("", region), Change: &berthv1.ResourceChanged_Set{Set: set}}); err != nil {
+	set := &berthv1.ResourceSpecSet{Spec: resource.Encode(spec), Finalizers: traffickind.Peering.Controllers}
+	if err := t.change(ctx, &berthv1.ResourceChanged{Ref: traffickind.Peering.Ref("", region), Change: &berthv1.ResourceChanged_Set{Set: set}}); err != nil {
 		return c, err
 	}
 	defer t.requeue(region)
@@ -147,7 +148,7 @@ func (m *Manager) CreateToken(ctx context.Context, q *berthv1.CreatePeeringToken
 	if err != nil {
 		return nil, err
 	}
-	token.Key, token.Addresses = c.public(), t.advertised(resource.Peering.Spec(t.peering(q.GetRegion())), port)
+	token.Key, token.Addresses = c.public(), t.advertised(traffickind.Peering.Spec(t.peering(q.GetRegion())), port)
 	secret, err := encodeToken(token)
 	return &berthv1.CreatePeeringTokenResponse{Secret: secret, ExpireTime: token.GetExpireTime(), Addresses: token.GetAddresses()}, err
 }
@@ -163,7 +164,7 @@ func (m *Manager) Join(ctx context.Context, q *berthv1.JoinPeeringRequest) (*ber
 	case token.GetRegion() != m.cfg.Region:
 		return nil, problem.New(problem.Invalid, "token", "the token is for region %q, but this cluster is in region %q", token.GetRegion(), m.cfg.Region).
 			WithRemedy("use it in that cluster, or run berth peer token %s in region %s", m.cfg.Region, region)
-	case slices.Equal(resource.PeeringStatus(m.peering(region)).GetPeerKey(), token.GetKey()) && established(resource.PeeringStatus(m.peering(region))):
+	case slices.Equal(traffickind.PeeringStatus(m.peering(region)).GetPeerKey(), token.GetKey()) && established(traffickind.PeeringStatus(m.peering(region))):
 		return nil, problem.New(problem.Conflict, "token", "this cluster has already used the token").WithRemedy("show the peering with berth peer list")
 	case time.Now().After(expiry):
 		return nil, problem.New(problem.Denied, "token", "the token expired at %s", expiry.Format(time.RFC3339)).
@@ -186,7 +187,7 @@ func (t *term) awaitJoin(ctx context.Context, region string) (*berthv1.Peer, err
 	wait, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	for {
-		watch := t.cfg.Store.Watch(state.ResourceTopic(resource.Peering.Ref("", region)))
+		watch := t.cfg.Store.Watch(state.ResourceTopic(traffickind.Peering.Ref("", region)))
 		r := t.peering(region)
 		p := t.describe(t.cfg.Store.View(), r)
 		if p.GetState() == stateJoining && p.GetReason() == reasonConnecting && wait.Err() == nil {

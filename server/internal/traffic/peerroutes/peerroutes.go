@@ -12,10 +12,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/engine/haproxy"
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/internal/network/tenantnet"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // Peer is a peering.
@@ -26,7 +26,7 @@ type Peer struct {
 
 // PeerOf returns the peering in r, which may be nil. ok is false if there is none, or it is being deleted.
 func PeerOf(r *berthv1.Resource) (p Peer, ok bool) {
-	return Peer{r.GetName(), resource.Peering.Spec(r)}, r != nil && r.GetDeleteTime() == nil
+	return Peer{r.GetName(), traffickind.Peering.Spec(r)}, r != nil && r.GetDeleteTime() == nil
 }
 
 // Shares reports whether a namespace exchanges services with the peer.
@@ -36,7 +36,7 @@ func (p Peer) Shares(namespace string) bool {
 
 // MayCall reports whether the peer may call a namespace's exported service.
 func (p Peer) MayCall(namespace string, export *berthv1.ExportedService) bool {
-	return p.Shares(namespace) && (slices.Contains(export.GetPeers(), resource.AllPeers) || slices.Contains(export.GetPeers(), p.Region))
+	return p.Shares(namespace) && (slices.Contains(export.GetPeers(), traffickind.AllPeers) || slices.Contains(export.GetPeers(), p.Region))
 }
 
 // GatewayID returns the GatewayInfo.id of a gateway.
@@ -49,13 +49,13 @@ func DNSName(region, namespace, service string) string {
 
 // ImportRef returns where an imported service is stored.
 func ImportRef(region, namespace, service string) *berthv1.ResourceRef {
-	return &berthv1.ResourceRef{Kind: resource.KindImport, Name: region + "." + namespace + "." + service}
+	return &berthv1.ResourceRef{Kind: traffickind.KindImport, Name: region + "." + namespace + "." + service}
 }
 
 // Stored iterates over the resources that hold a peer's services.
 func Stored(view *state.View, region string) iter.Seq[*berthv1.Resource] {
 	return func(yield func(*berthv1.Resource) bool) {
-		for r := range view.ResourcesFrom(&berthv1.ResourceRef{Kind: resource.KindImport, Name: region + "."}, false) {
+		for r := range view.ResourcesFrom(&berthv1.ResourceRef{Kind: traffickind.KindImport, Name: region + "."}, false) {
 			if !strings.HasPrefix(r.GetName(), region+".") || !yield(r) {
 				return
 			}
@@ -66,7 +66,7 @@ func Stored(view *state.View, region string) iter.Seq[*berthv1.Resource] {
 // Imports returns the peer's services in the shared namespaces.
 func (p Peer) Imports(view *state.View) (all []*berthv1.ImportedService) {
 	for r := range Stored(view, p.Region) {
-		if i := resource.ImportOf(r); p.Shares(i.GetService().GetNamespace()) {
+		if i := traffickind.ImportOf(r); p.Shares(i.GetService().GetNamespace()) {
 			all = append(all, i)
 		}
 	}
@@ -81,12 +81,12 @@ func serves(gateway *berthv1.Resource, namespace string) bool {
 // Routes returns the routes of the gateway that has an allocation on a node, or nil. region is the cluster's own.
 func Routes(view *state.View, region, nodeID, allocID string) *berthv1.GatewayRoutes {
 	alloc := view.Alloc(allocID)
-	name, ok := strings.CutPrefix(view.Job(alloc.GetNamespace(), alloc.GetJob()).GetOwner(), resource.PeerGateway.Name+"/")
-	gateway := view.Resource(resource.PeerGateway.Ref(alloc.GetNamespace(), name))
+	name, ok := strings.CutPrefix(view.Job(alloc.GetNamespace(), alloc.GetJob()).GetOwner(), traffickind.PeerGateway.Name+"/")
+	gateway := view.Resource(traffickind.PeerGateway.Ref(alloc.GetNamespace(), name))
 	if !ok || gateway == nil || alloc.GetNodeId() != nodeID {
 		return nil
 	}
-	routes := &berthv1.GatewayRoutes{Spec: resource.PeerGateway.Spec(gateway), Region: region, Id: GatewayID(gateway)}
+	routes := &berthv1.GatewayRoutes{Spec: traffickind.PeerGateway.Spec(gateway), Region: region, Id: GatewayID(gateway)}
 	if spec := routes.GetSpec(); spec.GetNetwork() == "" && len(spec.GetClients()) == 0 {
 		var addresses []string
 		for n := range view.Nodes("") {
@@ -96,9 +96,9 @@ func Routes(view *state.View, region, nodeID, allocID string) *berthv1.GatewayRo
 		routes.Spec.Clients = haproxy.DefaultClients(addresses)
 	}
 	var peers []Peer
-	for r := range view.Resources(resource.Peering.Name, "") {
+	for r := range view.Resources(traffickind.Peering.Name, "") {
 		p, ok := PeerOf(r)
-		info := resource.PeeringStatus(r).GetInfo()
+		info := traffickind.PeeringStatus(r).GetInfo()
 		if !ok || info == nil {
 			continue
 		}
@@ -110,11 +110,11 @@ func Routes(view *state.View, region, nodeID, allocID string) *berthv1.GatewayRo
 			}
 		}
 	}
-	for r := range view.Resources(resource.ExportedService.Name, "") {
-		if r.GetDeleteTime() != nil || resource.ExportStatus(r).GetGateway() != routes.GetId() || !serves(gateway, r.GetNamespace()) {
+	for r := range view.Resources(traffickind.ExportedService.Name, "") {
+		if r.GetDeleteTime() != nil || traffickind.ExportStatus(r).GetGateway() != routes.GetId() || !serves(gateway, r.GetNamespace()) {
 			continue
 		}
-		export, spec := &berthv1.GatewayExport{Namespace: r.GetNamespace(), Name: r.GetName()}, resource.ExportedService.Spec(r)
+		export, spec := &berthv1.GatewayExport{Namespace: r.GetNamespace(), Name: r.GetName()}, traffickind.ExportedService.Spec(r)
 		for _, p := range peers {
 			if p.MayCall(r.GetNamespace(), spec) {
 				export.Peers = append(export.Peers, p.Region)
@@ -128,8 +128,8 @@ func Routes(view *state.View, region, nodeID, allocID string) *berthv1.GatewayRo
 // Gateways iterates over the gateways that serve an imported service, with its port on each.
 func Gateways(view *state.View, i *berthv1.ImportedService) iter.Seq2[*berthv1.Resource, uint32] {
 	return func(yield func(*berthv1.Resource, uint32) bool) {
-		for r := range view.Resources(resource.PeerGateway.Name, "") {
-			if serves(r, i.GetService().GetNamespace()) && !yield(r, i.PortOn(resource.PeerGateway.Spec(r))) {
+		for r := range view.Resources(traffickind.PeerGateway.Name, "") {
+			if serves(r, i.GetService().GetNamespace()) && !yield(r, i.PortOn(traffickind.PeerGateway.Spec(r))) {
 				return
 			}
 		}
@@ -142,10 +142,10 @@ func Instances(view *state.View, region, namespace, service string) (all []*bert
 	if stored == nil {
 		return nil
 	}
-	if p, ok := PeerOf(view.Resource(resource.Peering.Ref("", region))); !ok || !p.Shares(namespace) {
+	if p, ok := PeerOf(view.Resource(traffickind.Peering.Ref("", region))); !ok || !p.Shares(namespace) {
 		return nil
 	}
-	for gateway, port := range Gateways(view, resource.ImportOf(stored)) {
+	for gateway, port := range Gateways(view, traffickind.ImportOf(stored)) {
 		job := tenantnet.PeerGatewayName(gateway.GetName())
 		for i := range view.ServiceInstances(gateway.GetNamespace(), job) {
 			if i.GetJob() == job { // any job can register a service of that name
@@ -160,12 +160,12 @@ func Instances(view *state.View, region, namespace, service string) (all []*bert
 
 // Names returns the DNS data of all imported services. It returns false if there are more than limit.
 func Names(view *state.View, limit int) (names []*berthv1.Known, complete bool) {
-	stored := slices.Collect(view.Resources(resource.KindImport, ""))
+	stored := slices.Collect(view.Resources(traffickind.KindImport, ""))
 	if len(stored) > limit {
 		return nil, false
 	}
 	for _, r := range stored {
-		i := resource.ImportOf(r)
+		i := traffickind.ImportOf(r)
 		region, namespace, service := i.GetRegion(), i.GetService().GetNamespace(), i.GetService().GetName()
 		names = append(names, &berthv1.Known{Topic: berthv1.ImportTopic(region, namespace, service), Instances: Instances(view, region, namespace, service)})
 	}
@@ -175,7 +175,7 @@ func Names(view *state.View, limit int) (names []*berthv1.Known, complete bool) 
 // Topics returns the parts of the state that Instances depends on.
 func Topics(view *state.View) []state.Topic {
 	topics := []state.Topic{{Table: state.TableResources}}
-	for r := range view.Resources(resource.PeerGateway.Name, "") {
+	for r := range view.Resources(traffickind.PeerGateway.Name, "") {
 		topics = append(topics, state.Topic{Table: state.TableServices, Key: state.JobKey(r.GetNamespace(), tenantnet.PeerGatewayName(r.GetName()))})
 	}
 	return topics

@@ -16,11 +16,12 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
-	"github.com/berthd/berth/server/state"
 )
 
 // world is a leader with the job web behind a load balancer with replicas on n0 and n1.
@@ -48,7 +49,7 @@ func newWorld(t *testing.T, scaling *berthv1.Scaling) *world {
 			tx.PutAlloc(&berthv1.Alloc{Id: allocID(i), Namespace: "default", Job: "proxy", NodeId: fmt.Sprint("n", i), Status: berthv1.Alloc_running})
 		}
 		tx.PutResource(&berthv1.Resource{
-			Kind: resource.LoadBalancer.Name, Namespace: "default", Name: "www", Status: &berthv1.ResourceStatus{NodeIds: []string{"n0", "n1"}},
+			Kind: traffickind.LoadBalancer.Name, Namespace: "default", Name: "www", Status: &berthv1.ResourceStatus{NodeIds: []string{"n0", "n1"}},
 			Spec: resource.Encode(&berthv1.LoadBalancer{Listeners: []*berthv1.Listener{{Routes: []*berthv1.Route{{Service: "web"}}}}}),
 		})
 	})

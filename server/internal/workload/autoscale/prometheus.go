@@ -14,18 +14,18 @@ import (
 	promv1 "github.com/prometheus/client_golang/api/prometheus/v1"
 	"github.com/prometheus/common/model"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/outbound"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/outbound"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 const queryTimeout = 5 * time.Second
 
 // SourceFor returns a metrics source, or an error unless it exists and the namespace may query it.
 func SourceFor(view *state.View, namespace, name string) (*berthv1.MetricsSource, error) {
-	source := resource.MetricsSource.Spec(view.Resource(resource.MetricsSource.Ref("", name)))
+	source := workloadkind.MetricsSource.Spec(view.Resource(workloadkind.MetricsSource.Ref("", name)))
 	if source == nil || len(source.GetNamespaces()) > 0 && !slices.Contains(source.GetNamespaces(), namespace) {
 		return nil, problem.New(problem.NotFound, "scaling.targets[prometheus].source", "namespace %q has no access to a metrics_source %q", namespace, name).
 			WithRemedy("ask an operator to create it, or to add the namespace to it")

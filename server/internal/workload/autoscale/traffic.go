@@ -6,10 +6,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -39,7 +39,7 @@ func (c *routeCache) routes(lb *berthv1.Resource, service string) bool {
 		if c.services == nil || len(c.services) >= maxCachedRoutes {
 			c.services = map[routeKey][]string{}
 		}
-		services = resource.RoutedServices(resource.LoadBalancer.Spec(lb))
+		services = traffickind.RoutedServices(traffickind.LoadBalancer.Spec(lb))
 		c.services[key] = services
 	}
 	return slices.Contains(services, service)
@@ -68,7 +68,7 @@ func (a *Autoscaler) traffic(view *state.View, job *berthv1.Job, g *berthv1.Grou
 	for _, name := range serviceNames(g) {
 		key, routed := telemetry.Service{Namespace: job.GetNamespace(), Name: name}, false
 		load := a.cfg.Telemetry.Load(key, now)
-		for lb := range view.Resources(resource.LoadBalancer.Name, key.Namespace) {
+		for lb := range view.Resources(traffickind.LoadBalancer.Name, key.Namespace) {
 			if a.routes.routes(lb, name) {
 				routed = true
 				if len(load.Replicas) == 0 || hasSilentReplica(view, lb, load.Replicas) {
@@ -81,7 +81,7 @@ func (a *Autoscaler) traffic(view *state.View, job *berthv1.Job, g *berthv1.Grou
 		if !routed && !meshOnly {
 			continue
 		}
-		t.peered = t.peered || meshOnly && view.Resource(resource.ExportedService.Ref(key.Namespace, name)) != nil
+		t.peered = t.peered || meshOnly && view.Resource(traffickind.ExportedService.Ref(key.Namespace, name)) != nil
 		if t.missing == "" && hasSilentSidecar(view, load) {
 			t.missing = fmt.Sprintf("a sidecar that called service %s does not report", name)
 		}
@@ -115,7 +115,7 @@ func hasSilentReplica(view *state.View, lb *berthv1.Resource, reporting []state.
 	for _, node := range lb.GetStatus().GetNodeIds() {
 		for row := range view.AllocRowsByNode(node) {
 			if row.Namespace() == lb.GetNamespace() && row.Wanted() && !row.Terminal() && row.Status() != berthv1.Alloc_pending &&
-				!slices.Contains(reporting, row.ID()) && view.Job(row.Namespace(), row.Job()).GetOwner() == resource.LoadBalancer.Name+"/"+lb.GetName() {
+				!slices.Contains(reporting, row.ID()) && view.Job(row.Namespace(), row.Job()).GetOwner() == traffickind.LoadBalancer.Name+"/"+lb.GetName() {
 				return true
 			}
 		}

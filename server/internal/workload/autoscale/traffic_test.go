@@ -8,9 +8,10 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 func byConcurrency() *berthv1.Scaling {
@@ -63,8 +64,8 @@ func TestMeshOnlyService(t *testing.T) {
 		job.Groups[0].Mesh, job.Groups[0].Services[0].Port = &berthv1.Mesh{}, "http"
 		w.update(func(tx *state.Tx) {
 			tx.PutJob(job)
-			tx.DeleteResource(tx.Resource(resource.LoadBalancer.Ref("default", "www")))
-			tx.PutResource(&berthv1.Resource{Kind: resource.ServicePolicy.Name, Namespace: "default", Name: "web",
+			tx.DeleteResource(tx.Resource(traffickind.LoadBalancer.Ref("default", "www")))
+			tx.PutResource(&berthv1.Resource{Kind: traffickind.ServicePolicy.Name, Namespace: "default", Name: "web",
 				Spec: resource.Encode(&berthv1.ServicePolicy{Rules: []*berthv1.ServiceRule{{Namespace: "friend"}}})})
 			for id, namespace := range map[int]string{friend: "friend", stranger: "stranger"} {
 				tx.PutJob(&berthv1.Job{Namespace: namespace, Name: "caller", Version: 1, Groups: []*berthv1.Group{{
@@ -85,8 +86,8 @@ func TestMeshOnlyService(t *testing.T) {
 		w.want(1, 0, "")
 
 		w.update(func(tx *state.Tx) { // without a policy no other namespace counts, and an exported service stays up
-			tx.DeleteResource(tx.Resource(resource.ServicePolicy.Ref("default", "web")))
-			tx.PutResource(&berthv1.Resource{Kind: resource.ExportedService.Name, Namespace: "default", Name: "web"})
+			tx.DeleteResource(tx.Resource(traffickind.ServicePolicy.Ref("default", "web")))
+			tx.PutResource(&berthv1.Resource{Kind: traffickind.ExportedService.Name, Namespace: "default", Name: "web"})
 		})
 		w.repeat(20*time.Minute, stranger, &berthv1.ServiceTraffic{Requests: 100, Active: 100})
 		w.want(1, 0, "keeps 1 instance")

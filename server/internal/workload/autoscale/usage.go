@@ -5,8 +5,8 @@ import (
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
-	"github.com/berthd/berth/server/state"
 )
 
 // maxStartup is how long an instance that is not ready counts as starting. After that it is probably

@@ -16,14 +16,15 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
-	"github.com/berthd/berth/server/internal/rpc"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -43,8 +44,8 @@ type enforcer struct {
 // Controller returns the controller for one term.
 func Controller(l controllers.Leader, t *telemetry.Store) *controller.Controller[controller.Key] {
 	c := &enforcer{Leader: l, Telemetry: t}
-	policies := controllers.ForKind[*berthv1.IdleGPUPolicy]{Kind: resource.IdleGPUPolicy, Name: resource.IdleGPUPolicy.Name, Apply: c.apply, Cleanup: c.cleanup}.Controller(l)
-	policies.Sources = append(policies.Sources, controllers.FeedOf(l.Store, resource.IdleGPUPolicy.Name, []state.Table{state.TableJobs}, c.wake))
+	policies := controllers.ForKind[*berthv1.IdleGPUPolicy]{Kind: workloadkind.IdleGPUPolicy, Name: workloadkind.IdleGPUPolicy.Name, Apply: c.apply, Cleanup: c.cleanup}.Controller(l)
+	policies.Sources = append(policies.Sources, controllers.FeedOf(l.Store, workloadkind.IdleGPUPolicy.Name, []state.Table{state.TableJobs}, c.wake))
 	return policies
 }
 
@@ -154,7 +155,7 @@ func (c *enforcer) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1
 			due = append(due, job)
 		}
 	}
-	details := &berthv1.IdleGPUStatus{Warned: uint32(len(s.idle)), StopTimes: recentStops(now, resource.IdleGPUStatus(r).GetStopTimes(), s.stops)}
+	details := &berthv1.IdleGPUStatus{Warned: uint32(len(s.idle)), StopTimes: recentStops(now, workloadkind.IdleGPUStatus(r).GetStopTimes(), s.stops)}
 	if limit := int(spec.GetMaxStops()); len(due) > 0 && len(s.idle) > limit && 2*len(s.idle) > s.measured {
 		status.Ready, status.Reason = false, fmt.Sprintf(
 			"stops are suspended, because %d of %d measured jobs are idle; look for a common cause such as a storage outage, or raise max_stops", len(s.idle), s.measured)

@@ -14,12 +14,13 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -86,7 +87,7 @@ func (l *lab) write(change func(*state.Tx)) {
 }
 
 func (l *lab) changePolicy(name string, c *berthv1.ResourceChanged) {
-	c.Ref = resource.IdleGPUPolicy.Ref("", name)
+	c.Ref = workloadkind.IdleGPUPolicy.Ref("", name)
 	if err := controllers.Commit(l.t.Context(), l.propose, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ResourceChanged{ResourceChanged: c} }); err != nil {
 		l.t.Fatal(err)
 	}
@@ -98,7 +99,7 @@ func (l *lab) policy(name string, modify ...func(*berthv1.IdleGPUPolicy)) {
 	for _, m := range modify {
 		m(spec)
 	}
-	set := &berthv1.ResourceSpecSet{Spec: resource.Encode(spec), Finalizers: resource.IdleGPUPolicy.Controllers}
+	set := &berthv1.ResourceSpecSet{Spec: resource.Encode(spec), Finalizers: workloadkind.IdleGPUPolicy.Controllers}
 	l.changePolicy(name, &berthv1.ResourceChanged{Change: &berthv1.ResourceChanged_Set{Set: set}})
 }
 
@@ -253,7 +254,7 @@ func TestManyIdleJobsAreNotStoppedTogether(t *testing.T) {
 			l.run(name, 0)
 		}
 		l.after(60, "a:due b:due c:due")
-		if r := l.store.View().Resource(resource.IdleGPUPolicy.Ref("", "p")); r.Ready() || !strings.Contains(r.GetStatus().GetReason(), "3 of 3 measured jobs are idle") {
+		if r := l.store.View().Resource(workloadkind.IdleGPUPolicy.Ref("", "p")); r.Ready() || !strings.Contains(r.GetStatus().GetReason(), "3 of 3 measured jobs are idle") {
 			t.Errorf("status: %v", r.GetStatus())
 		}
 		for _, name := range []string{"x", "y", "z"} { // so the measurements work
@@ -294,9 +295,9 @@ func TestPollsOnlyWhileAJobHasGPUs(t *testing.T) {
 	withLab(t, func(l *lab) {
 		l.policy("p")
 		again := func() time.Duration {
-			r := l.store.View().Resource(resource.IdleGPUPolicy.Ref("", "p"))
+			r := l.store.View().Resource(workloadkind.IdleGPUPolicy.Ref("", "p"))
 			c := &enforcer{Leader: controllers.Leader{Store: l.store}, Telemetry: l.telemetry}
-			again, _ := c.apply(t.Context(), r, resource.IdleGPUPolicy.Spec(r), &berthv1.ResourceStatus{})
+			again, _ := c.apply(t.Context(), r, workloadkind.IdleGPUPolicy.Spec(r), &berthv1.ResourceStatus{})
 			return again
 		}
 		if l.after(3, ""); again() != 0 {

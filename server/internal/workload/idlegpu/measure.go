@@ -4,16 +4,16 @@ import (
 	"slices"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // covered returns the test for the jobs that a policy covers.
 func covered(view *state.View, name string, spec *berthv1.IdleGPUPolicy) func(*berthv1.Job) bool {
 	listedBy := map[string]string{}
-	for r := range view.Resources(resource.IdleGPUPolicy.Name, "") {
-		for _, namespace := range resource.IdleGPUPolicy.Spec(r).GetNamespaces() {
+	for r := range view.Resources(workloadkind.IdleGPUPolicy.Name, "") {
+		for _, namespace := range workloadkind.IdleGPUPolicy.Spec(r).GetNamespaces() {
 			listedBy[namespace] = r.GetName()
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/plan"
+	"github.com/berthd/berth/server/internal/core/plan"
 )
 
 // tally aggregates the instances of a job.

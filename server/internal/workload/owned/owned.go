@@ -12,13 +12,13 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/security/securitykind"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/workload/share"
-	"github.com/berthd/berth/server/state"
 )
 
 // Job returns the job with a name if the resource owns it, or nil.
@@ -43,13 +43,13 @@ func Admit(view *state.View, r *berthv1.Resource, built *berthv1.Job) (*berthv1.
 	}
 	job := jobspec.Canonicalize(built)
 	job.Owner = r.AsOwner()
-	limits := resource.LimitsFor(view.Resource, r.GetNamespace(), r.GetByTenant())
+	limits := securitykind.LimitsFor(view.Resource, r.GetNamespace(), r.GetByTenant())
 	if limits == nil {
 		return job, nil
 	}
 	limits.Drivers, limits.MinOomScoreAdj, limits.RequireUserNamespace = nil, nil, nil
-	job = resource.LimitPreemption(limits, resource.LimitDefaultPriority(limits, job, built))
-	return job, resource.CheckJob(AllowOffline(limits, job), job)
+	job = securitykind.LimitPreemption(limits, securitykind.LimitDefaultPriority(limits, job, built))
+	return job, securitykind.CheckJob(AllowOffline(limits, job), job)
 }
 
 // Sync writes a new version of an admitted job if the stored one differs, was stopped, or has a
@@ -67,7 +67,7 @@ func Sync(ctx context.Context, l controllers.Leader, r *berthv1.Resource, job *b
 		}
 		return nil
 	}
-	if first := share.First(view, namespace, resource.LimitsFor(view.Resource, namespace, r.GetByTenant())); first != nil {
+	if first := share.First(view, namespace, securitykind.LimitsFor(view.Resource, namespace, r.GetByTenant())); first != nil {
 		if err := controllers.Commit(ctx, l.Propose, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_DefaultQuotaSet{DefaultQuotaSet: first} }); err != nil {
 			return err
 		}

@@ -6,11 +6,12 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/security/securitykind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/internal/resourcerules"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/resourcerules"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // Resource returns the resource of a kind with a name if r owns it, or nil.
@@ -45,7 +46,7 @@ func changeOf(view *state.View, r *berthv1.Resource, kind resource.Definition, n
 	info := kind.About()
 	set := &berthv1.ResourceSpecSet{
 		Spec: resource.Encode(spec), Finalizers: info.Controllers, ByTenant: r.GetByTenant(), Author: r.GetModifiedBy(),
-		MaxCount: resource.MaxCount(resource.LimitsFor(view.Resource, r.GetNamespace(), r.GetByTenant()), info.Name),
+		MaxCount: securitykind.MaxCount(securitykind.LimitsFor(view.Resource, r.GetNamespace(), r.GetByTenant()), info.Name),
 	}
 	if stored := Resource(view, r, kind, name); stored != nil && proto.Equal(stored.GetSpec(), set.GetSpec()) {
 		return nil, nil

@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"strings"
 
-	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/lib/controller"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // jobPrefix starts the name of every owned job. It lets Source skip other jobs without a lookup.

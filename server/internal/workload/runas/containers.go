@@ -9,13 +9,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/unixuser"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
+	"github.com/berthd/berth/internal/workload/unixuser"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
-	"github.com/berthd/berth/server/internal/feature"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // isolate gives the ordinary containers in a pool with shared directories a user namespace. It refuses more
@@ -73,8 +73,8 @@ func mayUse(job *berthv1.Job, pool string) bool {
 
 // sharingPool returns a pool with shared directories that a job may use, or "".
 func sharingPool(view *state.View, job *berthv1.Job) string {
-	for r := range view.Resources(resource.NodePool.Name, "") {
-		if mayUse(job, r.GetName()) && len(resource.NodePool.Spec(r).GetSharedDirectories()) > 0 {
+	for r := range view.Resources(fleetkind.NodePool.Name, "") {
+		if mayUse(job, r.GetName()) && len(fleetkind.NodePool.Spec(r).GetSharedDirectories()) > 0 {
 			return r.GetName()
 		}
 	}
@@ -84,7 +84,7 @@ func sharingPool(view *state.View, job *berthv1.Job) string {
 // checkPool refuses a pool's first shared directories while it has containers without a user namespace.
 func checkPool(view *state.View, r *berthv1.Resource, _ []*berthv1.ResourceRef) error {
 	const field, maxNamed = "shared_directories", 5
-	dirs := resource.NodePool.Spec(r).GetSharedDirectories()
+	dirs := fleetkind.NodePool.Spec(r).GetSharedDirectories()
 	if err := unixuser.CheckDirectories(field, dirs); err != nil || len(dirs) == 0 || len(SharedDirectories(view, r.GetName())) > 0 {
 		return err
 	}

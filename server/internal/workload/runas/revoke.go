@@ -7,14 +7,14 @@ import (
 	"slices"
 	"time"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/unixuser"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/workload/unixuser"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/internal/feature"
-	"github.com/berthd/berth/server/internal/rpc"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 func unfinished(job *berthv1.Job) bool {
@@ -90,7 +90,7 @@ func revoker(h *feature.Host) *controller.Controller[controller.Key] {
 		},
 	}
 	pools := func(ctx context.Context, add func(controller.Key)) {
-		controllers.Resources(h.Store, resource.NodePool.Name)(ctx, func(controller.Key) { all(h.Store.View(), add) })
+		controllers.Resources(h.Store, fleetkind.NodePool.Name)(ctx, func(controller.Key) { all(h.Store.View(), add) })
 	}
 	return &controller.Controller[controller.Key]{
 		Name: "unix-users", Log: h.Log, Sources: []controller.Source[controller.Key]{changes.Run, pools},

@@ -8,14 +8,14 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/internal/unixuser"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
+	"github.com/berthd/berth/internal/workload/unixuser"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
-	"github.com/berthd/berth/server/state"
 )
 
 const field = "job.run_as_submitter"
@@ -29,7 +29,7 @@ func Feature(h *feature.Host) feature.Feature {
 			// After the project's default network, and before the limits.
 			{Phase: feature.Validate, On: feature.OpAny &^ feature.OpInject, Run: isolate},
 		},
-		Kinds:  map[string]feature.KindRules{resource.NodePool.Name: {Admit: checkPool}},
+		Kinds:  map[string]feature.KindRules{fleetkind.NodePool.Name: {Admit: checkPool}},
 		Loops:  map[string]func(context.Context){"unix-users": func(ctx context.Context) { revoker(h).Run(ctx) }},
 		Health: feature.HealthSource{Find: findOutdated},
 	}
@@ -127,5 +127,5 @@ func Identity(ctx context.Context, view *state.View, pool string, stated *berthv
 
 // SharedDirectories returns those of a node pool.
 func SharedDirectories(view *state.View, pool string) []string {
-	return resource.PoolPolicy(view.Resource, pool).GetSharedDirectories()
+	return fleetkind.PoolPolicy(view.Resource, pool).GetSharedDirectories()
 }

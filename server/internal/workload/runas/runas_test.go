@@ -7,10 +7,11 @@ import (
 
 	"google.golang.org/protobuf/encoding/prototext"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/feature"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 const (
@@ -28,7 +29,7 @@ func parseJob(t *testing.T, text string) *berthv1.Job {
 }
 
 func pool(name string, dirs ...string) *berthv1.Resource {
-	return &berthv1.Resource{Kind: resource.NodePool.Name, Name: name, Spec: resource.Encode(&berthv1.NodePoolPolicy{SharedDirectories: dirs})}
+	return &berthv1.Resource{Kind: fleetkind.NodePool.Name, Name: name, Spec: resource.Encode(&berthv1.NodePoolPolicy{SharedDirectories: dirs})}
 }
 
 func user(uid, gid uint32, groups ...uint32) *berthv1.UserRecord {

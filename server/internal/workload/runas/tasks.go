@@ -3,7 +3,7 @@ package runas
 import (
 	"path"
 
-	"github.com/berthd/berth/internal/unixuser"
+	"github.com/berthd/berth/internal/workload/unixuser"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

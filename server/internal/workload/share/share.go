@@ -11,13 +11,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/security/securitykind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/usage"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/state"
 )
 
 const (
@@ -94,12 +94,12 @@ func outdated(view *state.View) (changes []*berthv1.DefaultQuotaSet) {
 		if ns.GetQuota() != nil && ns.GetDefaultQuota() != nil {
 			continue
 		}
-		own := resource.Limits.Spec(view.Resource(resource.Limits.Ref("", ns.GetName())))
+		own := securitykind.Limits.Spec(view.Resource(securitykind.Limits.Ref("", ns.GetName())))
 		if ns.GetDefaultQuota() == nil && own.GetMaxSharePercent() == 0 {
 			continue
 		}
 		var want *berthv1.Quota
-		if l := resource.TenantLimits(view.Resource, ns.GetName()); l.GetMaxSharePercent() != 0 {
+		if l := securitykind.TenantLimits(view.Resource, ns.GetName()); l.GetMaxSharePercent() != 0 {
 			if pools == nil {
 				pools = capacitiesOf(view)
 			}

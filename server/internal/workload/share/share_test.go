@@ -4,9 +4,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/security/securitykind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 func TestOverriddenDefaultQuotaIsNotRewritten(t *testing.T) {
@@ -15,7 +16,7 @@ func TestOverriddenDefaultQuotaIsNotRewritten(t *testing.T) {
 		tx.PutNode(&berthv1.Node{Id: "n"})
 		for _, ns := range []*berthv1.Namespace{{Name: "applies", DefaultQuota: one}, {Name: "first", Quota: one}, {Name: "overridden", Quota: one, DefaultQuota: one}} {
 			tx.PutNamespace(ns)
-			tx.PutResource(&berthv1.Resource{Kind: resource.Limits.Name, Namespace: ns.GetName(), Name: ns.GetName(), Spec: resource.Encode(&berthv1.Limits{MaxSharePercent: new(uint32(50))})})
+			tx.PutResource(&berthv1.Resource{Kind: securitykind.Limits.Name, Namespace: ns.GetName(), Name: ns.GetName(), Spec: resource.Encode(&berthv1.Limits{MaxSharePercent: new(uint32(50))})})
 		}
 	})
 	got := outdated(store.View())

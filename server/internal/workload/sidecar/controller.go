@@ -10,12 +10,13 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/delay"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 const (
@@ -54,12 +55,12 @@ func (s *sidecars) cacheOf(r *berthv1.Resource) *cache {
 // Controller returns the controller of the kind sidecar.
 func Controller(l controllers.Leader, w Writer) *controller.Controller[controller.Key] {
 	s := &sidecars{Leader: l, writer: w}
-	c := controllers.ForKind[*berthv1.Sidecar]{Kind: resource.Sidecar, Name: "sidecar", Apply: s.apply, Cleanup: s.cleanup}.Controller(l)
+	c := controllers.ForKind[*berthv1.Sidecar]{Kind: workloadkind.Sidecar, Name: "sidecar", Apply: s.apply, Cleanup: s.cleanup}.Controller(l)
 	c.Sources = append(c.Sources, s.afterJobChanges)
 	reconcile := c.Reconcile
 	c.Reconcile = func(ctx context.Context, key controller.Key) (time.Duration, error) {
 		again, err := reconcile(ctx, key)
-		if l.Store.View().Resource(resource.Sidecar.Ref("", key.Name)).GetDeleteTime() != nil {
+		if l.Store.View().Resource(workloadkind.Sidecar.Ref("", key.Name)).GetDeleteTime() != nil {
 			again = activePoll
 		}
 		return again, err
@@ -72,7 +73,7 @@ func Controller(l controllers.Leader, w Writer) *controller.Controller[controlle
 func (s *sidecars) afterJobChanges(ctx context.Context, add func(controller.Key)) {
 	for ctx.Err() == nil {
 		watch := s.Store.Watch(state.Topic{Table: state.TableJobs}, state.Topic{Table: state.TableAllocs}, state.Topic{Table: state.TableDeployments})
-		for r := range s.Store.View().Resources(resource.Sidecar.Name, "") {
+		for r := range s.Store.View().Resources(workloadkind.Sidecar.Name, "") {
 			add(controller.Key{Name: r.GetName()})
 		}
 		select {
@@ -86,7 +87,7 @@ func (s *sidecars) afterJobChanges(ctx context.Context, add func(controller.Key)
 
 // step advances a sidecar's rollout, and returns its new status without the state.
 func (s *sidecars) step(ctx context.Context, r *berthv1.Resource, spec *berthv1.Sidecar, now time.Time) (*berthv1.SidecarStatus, error) {
-	old, deleting := resource.SidecarStatus(r), r.GetDeleteTime() != nil
+	old, deleting := workloadkind.SidecarStatus(r), r.GetDeleteTime() != nil
 	next := &berthv1.SidecarStatus{Stable: old.GetStable(), Previous: old.GetPrevious(), StartTime: old.GetStartTime(), Failure: old.GetFailure()}
 	changed := r.GetStatus().GetObservedGeneration() != r.GetGeneration()
 	if changed {
@@ -101,14 +102,14 @@ func (s *sidecars) step(ctx context.Context, r *berthv1.Resource, spec *berthv1.
 	if b := (basis{r.GetSpecRevision(), rollout.Start.UnixNano(), deleting, rollout.Held, rollout.Proven}); b != kept.basis {
 		kept.basis, kept.jobs = b, Tracker{}
 	}
-	if old.GetState() == resource.SidecarCurrent && old.GetBlocked() == 0 && !deleting && !changed {
+	if old.GetState() == workloadkind.SidecarCurrent && old.GetBlocked() == 0 && !deleting && !changed {
 		rollout.Settled = r.GetModifyRevision()
 	}
 	err := rollout.Step(ctx, s.Store, now)
 	record(next, rollout.Jobs)
 	// If no job has the tasks, admission may refuse them, and with them every job that is submitted.
 	if err == nil && !rollout.Proven && !rollout.Held && int(next.GetBlocked()) == len(rollout.Jobs.jobs) {
-		if p, transient := rollout.probe(ctx, rollout.Jobs.in(resource.SidecarBlocked).Items()); transient {
+		if p, transient := rollout.probe(ctx, rollout.Jobs.in(workloadkind.SidecarBlocked).Items()); transient {
 			next.Blocked, next.Queued = 0, next.GetBlocked()
 		} else if p != nil {
 			next.Failure = fmt.Sprintf("admission refuses its tasks in job %s/%s: %s", p.Job.GetNamespace(), p.Job.GetName(), shorten(p.Reason))
@@ -122,12 +123,12 @@ func shorten(reason string) string { return string([]rune(fmt.Sprintf("%.300s", 
 
 func record(status *berthv1.SidecarStatus, t *Tracker) {
 	count := func(state string) uint32 { return uint32(t.in(state).Len()) }
-	status.Current, status.Queued, status.Blocked = count(resource.SidecarCurrent), count(resource.SidecarQueued), count(resource.SidecarBlocked)
-	status.Updating, status.Progress = count(resource.SidecarUpdating)+count(resource.SidecarFailed), fmt.Sprintf("%d/%d", status.GetCurrent(), len(t.jobs))
-	if p, ok := t.in(resource.SidecarFailed).Min(); ok {
+	status.Current, status.Queued, status.Blocked = count(workloadkind.SidecarCurrent), count(workloadkind.SidecarQueued), count(workloadkind.SidecarBlocked)
+	status.Updating, status.Progress = count(workloadkind.SidecarUpdating)+count(workloadkind.SidecarFailed), fmt.Sprintf("%d/%d", status.GetCurrent(), len(t.jobs))
+	if p, ok := t.in(workloadkind.SidecarFailed).Min(); ok {
 		status.Failure = cmp.Or(status.GetFailure(), fmt.Sprintf("job %s/%s: %s", p.Job.GetNamespace(), p.Job.GetName(), shorten(p.Reason)))
 	}
-	for _, state := range []string{resource.SidecarFailed, resource.SidecarUpdating, resource.SidecarBlocked} {
+	for _, state := range []string{workloadkind.SidecarFailed, workloadkind.SidecarUpdating, workloadkind.SidecarBlocked} {
 		for _, p := range t.first(state, maxListed-len(status.GetJobs())) {
 			status.Jobs = append(status.Jobs, &berthv1.SidecarJob{Namespace: p.Job.GetNamespace(), Job: p.Job.GetName(), State: state, Reason: shorten(p.Reason)})
 		}
@@ -142,14 +143,14 @@ func (s *sidecars) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1
 	var again time.Duration
 	switch {
 	case next.GetFailure() != "":
-		next.State, status.Ready, status.Reason = resource.SidecarFailed, false, "the update has stopped: "+next.GetFailure()
+		next.State, status.Ready, status.Reason = workloadkind.SidecarFailed, false, "the update has stopped: "+next.GetFailure()
 	case spec.GetPaused():
-		next.State = resource.SidecarPaused
+		next.State = workloadkind.SidecarPaused
 	case next.GetUpdating()+next.GetQueued() > 0:
-		next.State, status.Ready, status.Reason = resource.SidecarUpdating, false, next.GetProgress()+" jobs are updated"
+		next.State, status.Ready, status.Reason = workloadkind.SidecarUpdating, false, next.GetProgress()+" jobs are updated"
 		again = activePoll
 	default:
-		if next.State = resource.SidecarCurrent; !sameTasks(next.GetStable(), spec.GetTasks()) {
+		if next.State = workloadkind.SidecarCurrent; !sameTasks(next.GetStable(), spec.GetTasks()) {
 			next.Stable, next.Previous = spec.GetTasks(), next.GetStable()
 		}
 	}

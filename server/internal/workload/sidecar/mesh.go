@@ -3,7 +3,7 @@ package sidecar
 import (
 	"github.com/berthd/berth/internal/engine/haproxy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // meshSources returns the source of the mesh's sidecar. It has no rollout: the task depends only on the

@@ -3,8 +3,8 @@ package sidecar
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/berthd/berth/internal/resource"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/internal/workload/workloadkind"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 var (
@@ -23,10 +23,10 @@ func (Collector) Describe(ch chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c Collector) Collect(ch chan<- prometheus.Metric) {
-	for r := range c.Store.View().Resources(resource.Sidecar.Name, "") {
-		s, failed := resource.SidecarStatus(r), 0.0
+	for r := range c.Store.View().Resources(workloadkind.Sidecar.Name, "") {
+		s, failed := workloadkind.SidecarStatus(r), 0.0
 		for state, n := range map[string]uint32{
-			resource.SidecarCurrent: s.GetCurrent(), resource.SidecarUpdating: s.GetUpdating(), resource.SidecarQueued: s.GetQueued(), resource.SidecarBlocked: s.GetBlocked(),
+			workloadkind.SidecarCurrent: s.GetCurrent(), workloadkind.SidecarUpdating: s.GetUpdating(), workloadkind.SidecarQueued: s.GetQueued(), workloadkind.SidecarBlocked: s.GetBlocked(),
 		} {
 			ch <- prometheus.MustNewConstMetric(jobsMetric, prometheus.GaugeValue, float64(n), r.GetName(), state)
 		}

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // maxCrashes is the number of crashes of an updated task that fails the rollout.
@@ -32,12 +32,12 @@ func (r *Rollout) inspect(view *state.View, job *berthv1.Job, now time.Time) *Pr
 		state, reason, polled := r.await(view, job, now)
 		return &Progress{Job: job, State: state, Reason: reason, polled: polled}
 	case job.GetUpdatedBy() == r.Name && job.GetSpecRevision() > r.Settled && !job.IsParent():
-		if p := r.follow(view, job, now); affected || p.State != resource.SidecarCurrent {
-			p.polled = p.State != resource.SidecarCurrent
+		if p := r.follow(view, job, now); affected || p.State != workloadkind.SidecarCurrent {
+			p.polled = p.State != workloadkind.SidecarCurrent
 			return p
 		}
 	case affected:
-		return &Progress{Job: job, State: resource.SidecarCurrent}
+		return &Progress{Job: job, State: workloadkind.SidecarCurrent}
 	}
 	return nil
 }
@@ -49,30 +49,30 @@ func (r *Rollout) await(view *state.View, job *berthv1.Job, now time.Time) (_, r
 	if failed := view.JobVersion(namespace, name, job.GetVersion()-1); job.GetRevertedTo() != 0 && failed.GetUpdatedBy() == r.Name && job.GetSubmitTime().AsTime().After(r.Start) {
 		d := view.DeploymentOf(namespace, name, failed.GetVersion())
 		if _, outdated := r.compare(failed); !outdated && d.GetStatus() == berthv1.Deployment_failed {
-			return resource.SidecarFailed, "its deployment failed: " + d.GetStatusReason(), false
+			return workloadkind.SidecarFailed, "its deployment failed: " + d.GetStatusReason(), false
 		}
 	}
 	for _, g := range job.GetGroups() {
 		if reason := r.obstacle(job, g); reason != "" {
-			return resource.SidecarBlocked, "waits for its next submission: " + reason, false
+			return workloadkind.SidecarBlocked, "waits for its next submission: " + reason, false
 		}
 	}
 	if refusal := r.Refusals[state.JobKey(namespace, name)]; refusal.revision == job.GetSpecRevision() && now.Before(refusal.until) {
-		return resource.SidecarBlocked, refusal.reason, true
+		return workloadkind.SidecarBlocked, refusal.reason, true
 	}
 	polled = job.GetType() == berthv1.Job_system // see updatable
 	if job.GetUpdatedBy() == r.Name || job.IsParent() {
-		return resource.SidecarQueued, "", polled
+		return workloadkind.SidecarQueued, "", polled
 	}
 	if d := view.DeploymentOf(namespace, name, job.GetVersion()); d != nil && d.GetStatus() != berthv1.Deployment_successful {
-		return resource.SidecarBlocked, fmt.Sprintf("the deployment of its version %d is %s", job.GetVersion(), d.GetStatus()), false
+		return workloadkind.SidecarBlocked, fmt.Sprintf("the deployment of its version %d is %s", job.GetVersion(), d.GetStatus()), false
 	}
 	for a := range view.AllocsByJob(namespace, name) {
 		if updatable(view, job, a) && (a.GetJobVersion() != job.GetVersion() || a.GetStatus() == berthv1.Alloc_pending) {
-			return resource.SidecarBlocked, fmt.Sprintf("not all instances run its version %d yet", job.GetVersion()), polled
+			return workloadkind.SidecarBlocked, fmt.Sprintf("not all instances run its version %d yet", job.GetVersion()), polled
 		}
 	}
-	return resource.SidecarQueued, "", polled
+	return workloadkind.SidecarQueued, "", polled
 }
 
 // updatable reports whether the plan loop brings an allocation to its job's version.
@@ -93,7 +93,7 @@ func (r *Rollout) follow(view *state.View, job *berthv1.Job, now time.Time) *Pro
 					continue
 				}
 				if reason := taskFailure(a, st, last); reason != "" {
-					return &Progress{Job: job, State: resource.SidecarFailed, Reason: fmt.Sprintf("task %q of %s %s", st.GetTask(), a.Name(), reason)}
+					return &Progress{Job: job, State: workloadkind.SidecarFailed, Reason: fmt.Sprintf("task %q of %s %s", st.GetTask(), a.Name(), reason)}
 				}
 			}
 		}
@@ -107,14 +107,14 @@ func (r *Rollout) follow(view *state.View, job *berthv1.Job, now time.Time) *Pro
 	reason := fmt.Sprintf("%d of %d instances are updated", done, total)
 	switch d := view.DeploymentOf(job.GetNamespace(), job.GetName(), job.GetVersion()); {
 	case d.GetStatus() == berthv1.Deployment_failed:
-		return &Progress{Job: job, State: resource.SidecarFailed, Reason: "its deployment failed: " + d.GetStatusReason()}
+		return &Progress{Job: job, State: workloadkind.SidecarFailed, Reason: "its deployment failed: " + d.GetStatusReason()}
 	case d.Active():
 	case done == total:
-		return &Progress{Job: job, State: resource.SidecarCurrent}
+		return &Progress{Job: job, State: workloadkind.SidecarCurrent}
 	case !r.Held && now.Sub(latest(last, lastStart(view, job))) > r.Deadline:
-		return &Progress{Job: job, State: resource.SidecarFailed, Reason: fmt.Sprintf("no progress for %s; %s", r.Deadline, reason)}
+		return &Progress{Job: job, State: workloadkind.SidecarFailed, Reason: fmt.Sprintf("no progress for %s; %s", r.Deadline, reason)}
 	}
-	return &Progress{Job: job, State: resource.SidecarUpdating, Reason: reason}
+	return &Progress{Job: job, State: workloadkind.SidecarUpdating, Reason: reason}
 }
 
 // taskFailure returns why an updated task does not work, or "". It ignores crashes before since.

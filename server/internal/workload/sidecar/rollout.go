@@ -4,10 +4,10 @@ import (
 	"context"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 const (
@@ -74,17 +74,17 @@ func (r *Rollout) Step(ctx context.Context, store *state.Store, now time.Time) e
 		p := r.inspect(view, job, now)
 		switch {
 		case p == nil:
-		case p.State == resource.SidecarQueued:
+		case p.State == workloadkind.SidecarQueued:
 			p.rank = r.rank(view, job)
-		case p.State == resource.SidecarFailed && r.Proven:
-			p.State = resource.SidecarBlocked
+		case p.State == workloadkind.SidecarFailed && r.Proven:
+			p.State = workloadkind.SidecarBlocked
 		}
 		return p
 	})
 	if r.Held {
 		return nil
 	}
-	updating := r.Jobs.in(resource.SidecarUpdating)
+	updating := r.Jobs.in(workloadkind.SidecarUpdating)
 	if r.Resumed {
 		for _, p := range updating.Items() {
 			if err := r.Writer.Evaluate(ctx, p.Job); err != nil {
@@ -92,10 +92,10 @@ func (r *Rollout) Step(ctx context.Context, store *state.Store, now time.Time) e
 			}
 		}
 	}
-	if r.Jobs.in(resource.SidecarFailed).Len() > 0 {
+	if r.Jobs.in(workloadkind.SidecarFailed).Len() > 0 {
 		return nil
 	}
-	for _, p := range r.Jobs.first(resource.SidecarQueued, maxWrites) {
+	for _, p := range r.Jobs.first(workloadkind.SidecarQueued, maxWrites) {
 		if updating.Len() >= r.MaxParallel || updating.Len() > 0 && p.Job.IsParent() {
 			break
 		}
@@ -110,7 +110,7 @@ func (r *Rollout) rank(view *state.View, job *berthv1.Job) int {
 	if job.IsParent() {
 		return 2
 	}
-	if job.GetUpdatedBy() == r.Name && r.follow(view, job, r.Start).State != resource.SidecarCurrent {
+	if job.GetUpdatedBy() == r.Name && r.follow(view, job, r.Start).State != workloadkind.SidecarCurrent {
 		return 0
 	}
 	return 1
@@ -118,15 +118,15 @@ func (r *Rollout) rank(view *state.View, job *berthv1.Job) int {
 
 // write updates a queued job, and returns its new state.
 func (r *Rollout) write(ctx context.Context, job *berthv1.Job, now time.Time) *Progress {
-	key, p := state.JobKey(job.GetNamespace(), job.GetName()), &Progress{Job: job, State: resource.SidecarQueued, polled: true}
+	key, p := state.JobKey(job.GetNamespace(), job.GetName()), &Progress{Job: job, State: workloadkind.SidecarQueued, polled: true}
 	delete(r.Refusals, key)
 	switch err := r.Writer.UpdateInjected(ctx, job, r.Source); {
 	case err == nil && job.IsParent():
-		p.State = resource.SidecarCurrent
+		p.State = workloadkind.SidecarCurrent
 	case err == nil:
-		p.State = resource.SidecarUpdating
+		p.State = workloadkind.SidecarUpdating
 	case !problem.Is(err, problem.Conflict): // otherwise the next step sees the job's new version
-		p.State, p.Reason = resource.SidecarBlocked, problem.From(err).Reason
+		p.State, p.Reason = workloadkind.SidecarBlocked, problem.From(err).Reason
 		r.Refusals[key] = Refusal{p.Reason, job.GetSpecRevision(), now.Add(refusalRetry)}
 	}
 	return p

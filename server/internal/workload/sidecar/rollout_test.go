@@ -17,13 +17,14 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/controller"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // cluster is a Writer that changes the store directly.
@@ -88,7 +89,7 @@ func TestStepInspectsOnlyChangedJobs(t *testing.T) {
 		t.Helper()
 		clear(inspected)
 		err := r.Step(t.Context(), c.Store, time.Now())
-		if got := fmt.Sprint(slices.Sorted(maps.Keys(inspected)), r.Jobs.in(resource.SidecarBlocked).Len()); err != nil || got != want {
+		if got := fmt.Sprint(slices.Sorted(maps.Keys(inspected)), r.Jobs.in(workloadkind.SidecarBlocked).Len()); err != nil || got != want {
 			t.Fatalf("inspected and blocked jobs: got %s, %v; want %s", got, err, want)
 		}
 	}
@@ -114,7 +115,7 @@ func TestControllerWaitsForEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{Store: state.New()}
 		c.write(func(tx *state.Tx) {
-			tx.PutResource(&berthv1.Resource{Kind: resource.Sidecar.Name, Name: "logs", Generation: 1, Spec: resource.Encode(&berthv1.Sidecar{
+			tx.PutResource(&berthv1.Resource{Kind: workloadkind.Sidecar.Name, Name: "logs", Generation: 1, Spec: resource.Encode(&berthv1.Sidecar{
 				Tasks: []*berthv1.Task{{Name: "logs"}}, ReplaceAllocations: true, MaxParallel: 1, ProgressDeadline: durationpb.New(time.Minute),
 			})})
 		})
@@ -130,7 +131,7 @@ func TestControllerWaitsForEvents(t *testing.T) {
 			t.Helper()
 			time.Sleep(d)
 			synctest.Wait()
-			s := resource.SidecarStatus(c.View().Resource(resource.Sidecar.Ref("", "logs")))
+			s := workloadkind.SidecarStatus(c.View().Resource(workloadkind.Sidecar.Ref("", "logs")))
 			if got := fmt.Sprintf("%s %s, %d blocked", s.GetState(), s.GetProgress(), s.GetBlocked()); got != want {
 				t.Fatalf("got %s, want %s", got, want)
 			}

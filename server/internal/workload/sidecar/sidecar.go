@@ -4,14 +4,14 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 func sidecarSources(view *state.View) (sources []Source) {
-	for r := range view.Resources(resource.Sidecar.Name, "") {
-		sources = append(sources, sidecarSource(r, resource.Sidecar.Spec(r)))
+	for r := range view.Resources(workloadkind.Sidecar.Name, "") {
+		sources = append(sources, sidecarSource(r, workloadkind.Sidecar.Spec(r)))
 	}
 	return sources
 }
@@ -22,7 +22,7 @@ func sidecarSource(r *berthv1.Resource, spec *berthv1.Sidecar) Source {
 		s.Tasks = func(*berthv1.Job, *berthv1.Group) Set { return nil }
 		return s
 	}
-	set, status := NewSet(s.Name, spec.GetTasks(), spec.GetMinHealthyTime()), resource.SidecarStatus(r)
+	set, status := NewSet(s.Name, spec.GetTasks(), spec.GetMinHealthyTime()), workloadkind.SidecarStatus(r)
 	s.Tasks = func(job *berthv1.Job, g *berthv1.Group) Set {
 		if selects(spec, job, g) {
 			return set

@@ -7,10 +7,10 @@ import (
 
 	"github.com/tidwall/btree"
 
-	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/lib/controller"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/workload/owned"
-	"github.com/berthd/berth/server/state"
 )
 
 // Tracker holds the progress of the jobs that a source affects, so that a step inspects only the jobs

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/slurm"
-	"github.com/berthd/berth/internal/unixuser"
+	"github.com/berthd/berth/internal/workload/slurm"
+	"github.com/berthd/berth/internal/workload/unixuser"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -9,16 +9,16 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/slurm"
-	"github.com/berthd/berth/internal/slurm/stepd"
+	"github.com/berthd/berth/internal/workload/slurm"
+	"github.com/berthd/berth/internal/workload/slurm/stepd"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/security/people"
 	"github.com/berthd/berth/server/internal/workload/runas"
 	"github.com/berthd/berth/server/internal/workload/slurm/record"
-	"github.com/berthd/berth/server/state"
 )
 
 // controlAttempts bounds the retries after concurrent changes of a job.

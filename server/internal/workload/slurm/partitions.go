@@ -8,8 +8,8 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/workload/runas"
-	"github.com/berthd/berth/server/state"
 )
 
 // featuresKey is the key of the node meta that --constraint selects by.

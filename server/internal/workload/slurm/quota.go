@@ -3,7 +3,7 @@ package slurm
 import (
 	"fmt"
 
-	"github.com/berthd/berth/internal/slurm"
+	"github.com/berthd/berth/internal/workload/slurm"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

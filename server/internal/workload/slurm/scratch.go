@@ -2,7 +2,7 @@ package slurm
 
 import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // The bounds of a job's default disk, in MiB.

@@ -7,8 +7,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/berthd/berth/internal/slurm"
-	"github.com/berthd/berth/internal/slurm/stepd"
+	"github.com/berthd/berth/internal/workload/slurm"
+	"github.com/berthd/berth/internal/workload/slurm/stepd"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

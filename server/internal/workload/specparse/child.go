@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/heaplimit"
+	"github.com/berthd/berth/internal/lib/heaplimit"
 	"github.com/berthd/berth/problem"
 )
 

@@ -6,8 +6,8 @@ import (
 	"path"
 	"strings"
 
-	"github.com/berthd/berth/internal/convert"
-	"github.com/berthd/berth/internal/convert/translate"
+	"github.com/berthd/berth/internal/workload/convert"
+	"github.com/berthd/berth/internal/workload/convert/translate"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"

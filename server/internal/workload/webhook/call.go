@@ -15,8 +15,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/outbound"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/outbound"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // maxText bounds the characters of each text that a webhook returns.

@@ -16,10 +16,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // maxWarnings bounds the warnings of one webhook.
@@ -63,8 +63,8 @@ func (r *Reviewer) Review(ctx context.Context, view *state.View, q *berthv1.Admi
 	var verdicts []*verdict
 	var wg sync.WaitGroup
 	body := sync.OnceValues(func() ([]byte, error) { return encode(q) })
-	for stored := range view.Resources(resource.AdmissionWebhook.Name, "") {
-		if w := resource.AdmissionWebhook.Spec(stored); applies(w, q) {
+	for stored := range view.Resources(workloadkind.AdmissionWebhook.Name, "") {
+		if w := workloadkind.AdmissionWebhook.Spec(stored); applies(w, q) {
 			v := &verdict{}
 			verdicts = append(verdicts, v)
 			wg.Go(func() { *v = r.review(ctx, view, stored.GetName(), w, body) })

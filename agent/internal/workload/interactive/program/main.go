@@ -5,7 +5,7 @@ package main
 import (
 	"os"
 
-	_ "github.com/berthd/berth/internal/tasktool" // its init runs the tool and never returns
+	_ "github.com/berthd/berth/internal/workload/tasktool" // its init runs the tool and never returns
 )
 
 func main() {

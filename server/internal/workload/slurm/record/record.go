@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/slurm"
+	"github.com/berthd/berth/internal/workload/slurm"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

@@ -1,0 +1,175 @@
+package disks
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/berthd/berth/agent/internal/core/hook"
+	"github.com/berthd/berth/internal/storage/persist"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Retain moves a persistent directory that was unpacked from a backup into the bin. d names its
+// instance and the reason. data must be on the file system of the agent's data directory.
+func (m *Manager) Retain(d *berthv1.RetainedDisk, data string) (*berthv1.RetainedDisk, error) {
+	owner := &record{Namespace: d.GetNamespace(), Job: d.GetJob(), Group: d.GetGroup(), Index: d.GetIndex(), Created: time.Now()}
+	e := owner.newBinEntry(d.GetReason())
+	if err := os.Chmod(data, 0o777); err != nil { // as in createDataDir
+		return nil, err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return e.proto(), m.put(e, data)
+}
+
+// takeRestored gives an allocation the bin entry that its job version restores, if there is one.
+// The disks of its predecessors stay where they are, and expire like other unused disks.
+func (m *Manager) takeRestored(ctx context.Context, o *Owner, t *hook.Task) error {
+	restore := t.Job.GetRestore()
+	if !restore.AppliesTo(o.Alloc) || o.ran() || exists(m.dataDir(t.ID)) {
+		return nil
+	}
+	done := false
+	err := m.withRecord(t.ID, func(r *record) error {
+		src := m.binSource(restore.GetDiskId())
+		if done = r.StartEmpty || src != nil; src == nil || r.StartEmpty {
+			return m.save(r)
+		}
+		return errors.Join(m.save(r), persist.Move(src.data, m.dataDir(t.ID)))
+	})
+	if err == nil && !done {
+		err = m.fetchRemote(ctx, t, &remoteDisks{required: true, disk: restore.GetDiskId()})
+	}
+	if err != nil {
+		return fmt.Errorf("restoring %s from the recycle bin: %w", restore.GetDiskId(), err)
+	}
+	if exists(m.dataDir(t.ID)) {
+		t.Event(eventKind, "starting with the restored disks "+restore.GetDiskId())
+	}
+	return nil
+}
+
+// localDisks returns the disks that the allocation keeps in its persistent directory.
+func (r *record) localDisks() []berthv1.PersistentDisk {
+	return slices.DeleteFunc(slices.Clone(r.Disks), func(d berthv1.PersistentDisk) bool { return d.Storage != "" })
+}
+
+// renamedTask returns the old and new name of a VM task, if data and the allocation each have one
+// and their names differ.
+func (r *record) renamedTask(data string) (from, to string) {
+	have, disks := persist.DiskTasks(data), r.localDisks()
+	if len(have) != 1 || len(disks) == 0 || have[0] == disks[0].Task ||
+		slices.ContainsFunc(r.Disks, func(d berthv1.PersistentDisk) bool { return d.Task != disks[0].Task }) {
+		return "", ""
+	}
+	return have[0], disks[0].Task
+}
+
+// checkUsable refuses to restore a persistent directory in which the allocation would find none of
+// its disks.
+func (r *record) checkUsable(data string) error {
+	renamed, _ := r.renamedTask(data)
+	var names []string
+	for _, d := range r.localDisks() {
+		if persist.HasDisk(persist.DiskDir(data, d.Task), d.Name) || renamed != "" && persist.HasDisk(persist.DiskDir(data, renamed), d.Name) {
+			return nil
+		}
+		names = append(names, d.Task+"/"+d.Name)
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return problem.New(problem.Conflict, "disk_id", "the entry has none of the instance's disks: %s", strings.Join(names, ", ")).
+		WithRemedy("give the job's tasks and disks the names that they had, or choose another entry")
+}
+
+// adoptRenamedTask gives the disks in data to the allocation's VM task, if that has another name. It
+// is idempotent.
+func (r *record) adoptRenamedTask(data string) error {
+	from, to := r.renamedTask(data)
+	if from == "" {
+		return nil
+	}
+	dir := persist.DiskDir(data, to)
+	if exists(dir) { // it has no disks, but may have the firmware state of an earlier task
+		if err := persist.Move(dir, persist.DiskDir(data, uuid.NewString())); err != nil {
+			return err
+		}
+	}
+	return persist.Move(persist.DiskDir(data, from), dir)
+}
+
+// lostDisks returns the allocation's local disks whose files have disappeared.
+func (m *Manager) lostDisks(r *record) []berthv1.PersistentDisk {
+	return slices.DeleteFunc(r.localDisks(), func(d berthv1.PersistentDisk) bool {
+		return !persist.IsLost(persist.DiskDir(m.dataDir(r.ID), d.Task), d.Name)
+	})
+}
+
+// checkLost keeps an allocation from starting without a disk that existed, unless an operator has
+// allowed that.
+func (m *Manager) checkLost(r *record, t *hook.Task) error {
+	for _, d := range m.lostDisks(r) {
+		dir := persist.DiskDir(m.dataDir(r.ID), d.Task)
+		if !r.Recreate {
+			return fmt.Errorf("disk %q existed, but its file is missing from %s; put it back, or run berth alloc start-empty %s", d.Name, dir, t.ID)
+		}
+		t.Event(eventKind, fmt.Sprintf("starting with empty disks: the file of disk %q was lost", d.Name))
+		if err := renewLineage(dir); err != nil {
+			return err
+		}
+		if err := os.Remove(persist.CreatedMarker(dir, d.Name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	if !r.Recreate {
+		return nil
+	}
+	r.Recreate = false
+	return m.save(r)
+}
+
+// renewLineage assigns a new backup identity to the VM whose disks are in dir, so that backups of an
+// empty disk do not expire those of the lost one.
+func renewLineage(dir string) error {
+	var identity struct {
+		ID      string           `json:"id"`
+		Lineage string           `json:"lineage"`
+		Disks   map[string]int64 `json:"disks,omitempty"`
+	}
+	if text, err := os.ReadFile(filepath.Join(dir, persist.IdentityFile)); err == nil && json.Unmarshal(text, &identity) == nil {
+		identity.Lineage = uuid.NewString()
+		return writeJSON(dir, persist.IdentityFile, identity)
+	}
+	return nil // without a readable file, the VM has no identity to keep
+}
+
+// unlistedDisks returns the disks in data that neither its manifest nor the allocation's spec lists:
+// those that were attached and detached in place, or that a live migration brought.
+func (r *record) unlistedDisks(data string, contents *manifest) (all []berthv1.PersistentDisk) {
+	if len(contents.Disks) == 0 {
+		return nil // without a manifest, nothing is recycled
+	}
+	for _, task := range persist.DiskTasks(data) {
+		files, _ := persist.DiskFiles(persist.DiskDir(data, task)) // unreadable disks stay where they are
+		for _, file := range files {
+			d := berthv1.PersistentDisk{Task: task}
+			d.Name, _ = persist.SplitDiskFile(file)
+			if !slices.ContainsFunc(contents.Disks, d.SameName) && !slices.ContainsFunc(r.Disks, d.SameName) {
+				all = append(all, d)
+			}
+		}
+	}
+	return all
+}

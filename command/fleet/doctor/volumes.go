@@ -1,0 +1,96 @@
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/berthd/berth/internal/lib/distro"
+)
+
+// probeTimeout limits a program that only tests a capability.
+const probeTimeout = 30 * time.Second
+
+func (h *host) checkVolumes() Result {
+	const check, affected = "volumes", "encryption, I/O limits, backups and shared pools are unavailable: "
+	if missing := h.missing("mkfs.xfs", "mkfs.ext4", "blkid", "fsfreeze"); missing != "" {
+		return Result{check, Warn, "filesystem volumes in pools are limited or unavailable: " + missing + " not found", h.Remedy(distro.Filesystems)}
+	}
+	if _, err := fs.Stat(h.root, "dev/loop-control"); err != nil {
+		return Result{check, Warn, "filesystem volumes in pools are unavailable: the host has no loop devices", "run modprobe loop"}
+	}
+	if missing := h.missing("qemu-storage-daemon"); missing != "" {
+		return Result{check, Warn, affected + missing + " not found", h.Remedy(distro.StorageDaemon)}
+	}
+	if _, err := fs.Stat(h.root, "dev/fuse"); err != nil {
+		return Result{check, Warn, affected + "the host has no /dev/fuse", "run modprobe fuse"}
+	}
+	if h.uid != 0 {
+		return pass(check, "the programs are installed; testing them needs root")
+	}
+	if noFUSE := h.export("fuse"); noFUSE != nil {
+		if err := h.export("nbd"); err != nil {
+			return Result{check, Warn, affected + "QEMU exports neither with FUSE nor with NBD: " + err.Error(), "reinstall QEMU's tools; " + h.Remedy(distro.StorageDaemon)}
+		}
+		return Result{check, Warn, "QEMU exports only with NBD, so filesystems that it serves cannot grow while mounted: " + noFUSE.Error(),
+			"replace the allocation after resizing such a volume, or use a QEMU that is built with FUSE"}
+	}
+	if h.missing("rbd", "rados", "ceph") != "" || h.rbd() != nil {
+		return pass(check, "QEMU's FUSE export works; for RBD pools, %s", h.Remedy(distro.Ceph))
+	}
+	return pass(check, "QEMU's FUSE export works, and RBD pools are available")
+}
+
+func (h *host) checkBackups() Result {
+	if h.missing("restic") != "" {
+		return Result{"backups", Warn, "backups are unavailable: restic not found", h.Remedy(distro.Restic)}
+	}
+	return pass("backups", "restic is installed")
+}
+
+// probeExport exports an empty device, in a scratch mount namespace.
+func probeExport(ctx context.Context, kind string) error {
+	dir, err := os.MkdirTemp("", "berth-doctor-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	if err := os.WriteFile(filepath.Join(dir, "file"), nil, 0o600); err != nil {
+		return err
+	}
+	args := []string{"--chardev", "stdio,id=qmp", "--monitor", "chardev=qmp", "--blockdev", "driver=null-co,node-name=probe,read-zeroes=on"}
+	export := "id=probe,node-name=probe,type=" + kind
+	if kind == "nbd" {
+		args = append(args, "--nbd-server", "addr.type=unix,addr.path=socket")
+	} else {
+		export += ",mountpoint=file"
+	}
+	return runProbe(ctx, func(cmd *exec.Cmd) {
+		cmd.Dir, cmd.Stdin = dir, strings.NewReader(`{"execute": "qmp_capabilities"} {"execute": "quit"}`)
+		cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS}
+	}, "qemu-storage-daemon", append(args, "--export", export)...)
+}
+
+// probeRBD loads QEMU's RBD driver, which is packaged separately. It contacts no cluster.
+func probeRBD(ctx context.Context) error {
+	return runProbe(ctx, func(*exec.Cmd) {}, "qemu-img", "create", "-f", "rbd", "-o", "help")
+}
+
+func runProbe(ctx context.Context, prepare func(*exec.Cmd), program string, args ...string) error {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	var stderr strings.Builder
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Stderr, cmd.WaitDelay = &stderr, time.Second
+	prepare(cmd)
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("%.200s (%w)", strings.Join(strings.Fields(stderr.String()), " "), err)
+	}
+	return nil
+}

@@ -1,0 +1,188 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func (a *app) maintainStatus() *cobra.Command {
+	var o cli.Output
+	var monitor bool
+	cmd := a.Leaf("status [NAME]", "Show the progress of a maintenance", "Without NAME, lists all maintenances.", nil)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if monitor && (len(args) == 0 || o.Structured()) {
+			return cli.UsageError(cmd, "-monitor needs NAME, and prints only text")
+		}
+		c, err := a.API()
+		switch {
+		case err != nil:
+			return err
+		case len(args) == 0:
+			return a.listMaintenances(cmd.Context(), c, &o)
+		case monitor:
+			return a.followMaintenance(cmd.Context(), args[0])
+		}
+		r, err := c.Resources.GetResource(cmd.Context(), &berthv1.GetResourceRequest{Kind: fleetkind.Maintenance.Name, Name: args[0]})
+		if err != nil {
+			return err
+		}
+		return a.Show(&o, r, func() error { return a.printMaintenance(r) })
+	}
+	cmd.Flags().BoolVar(&monitor, "monitor", false, "print each step until the maintenance stops, and exit as start does")
+	o.Register(cmd)
+	return cmd
+}
+
+func (a *app) listMaintenances(ctx context.Context, c *client.Client, o *cli.Output) error {
+	all, err := cli.Collect(func(token string) ([]*berthv1.Resource, string, error) {
+		resp, err := c.Resources.ListResources(ctx, &berthv1.ListResourcesRequest{Kind: fleetkind.Maintenance.Name, PageToken: token})
+		return resp.GetResources(), resp.GetNextPageToken(), err
+	})
+	if err != nil {
+		return err
+	}
+	return cli.ShowList(a.App, o, all, func() error {
+		if len(all) == 0 {
+			a.Printf("No maintenances. Start one with: berth node maintain start\n")
+			return nil
+		}
+		t := ui.NewTable(ui.Column{Title: "NAME", Shrink: 10}, ui.Column{Title: "STATE"}, ui.Column{Title: "NODES"},
+			ui.Column{Title: "CREATED", Drop: 1}, ui.Column{Title: "REASON", Shrink: 20, Drop: 2})
+		for _, r := range all {
+			s := fleetkind.MaintenanceStatus(r)
+			t.Add(r.GetName(), ui.Status(cmp.Or(s.GetState(), "pending")), s.GetProgress(), ui.Ago(r.GetCreateTime(), time.Now()), ui.OneLine(s.GetReason()))
+		}
+		return a.Table(t)
+	})
+}
+
+func (a *app) printMaintenance(r *berthv1.Resource) error {
+	s := fleetkind.MaintenanceStatus(r)
+	a.printMaintenanceState(r.GetName(), s)
+	if nodes := slices.Concat(s.GetFinished(), s.GetActive()); len(nodes) > 0 {
+		t := ui.NewTable(ui.Column{Title: "NODE", Shrink: 10}, ui.Column{Title: "RACK", Drop: 1}, ui.Column{Title: "STEP"},
+			ui.Column{Title: "SINCE", Drop: 2}, ui.Column{Title: "MESSAGE", Shrink: 20, Drop: 3})
+		for _, n := range nodes {
+			t.Add(n.GetName(), n.GetRack(), stepText(n), ui.Ago(n.GetStepTime(), time.Now()), ui.OneLine(n.GetMessage()))
+		}
+		if err := a.Table(t); err != nil {
+			return err
+		}
+	}
+	if next := s.GetNext(); len(next) > 0 {
+		a.Printf("Next: %s", strings.Join(next, ", "))
+		if more := int(s.GetTotal()-s.GetDone()-s.GetSkipped()) - len(s.GetActive()) - len(next); more > 0 {
+			a.Printf(" and %d more", more)
+		}
+		a.Printf("\n")
+	}
+	a.printMaintenanceAdvice(r.GetName(), s)
+	return nil
+}
+
+func stepText(n *berthv1.NodeMaintenance) string {
+	if n.GetFailed() {
+		return n.GetStep() + " failed"
+	}
+	return n.GetStep()
+}
+
+func (a *app) printMaintenanceState(name string, s *berthv1.MaintenanceStatus) {
+	a.Printf("Maintenance %s: %s, %d of %s done", name, a.Status(cmp.Or(s.GetState(), "pending")), s.GetDone(), ui.Count(s.GetTotal(), "node"))
+	if s.GetSkipped() > 0 {
+		a.Printf(", %d skipped", s.GetSkipped())
+	}
+	if s.GetEndTime() != nil {
+		a.Printf(", in %s", s.GetEndTime().AsTime().Sub(s.GetStartTime().AsTime()).Round(time.Second))
+	}
+	a.Printf(".\n")
+	if s.GetReason() != "" {
+		a.Printf("Reason: %s\n", ui.OneLine(s.GetReason()))
+	}
+}
+
+func (a *app) printMaintenanceAdvice(name string, s *berthv1.MaintenanceStatus) {
+	for _, n := range s.GetActive() {
+		if !n.GetFailed() {
+			continue
+		}
+		if namespace, job := fleetkind.SplitJob(n.GetJob()); job != "" && strings.HasSuffix(n.GetStep(), "job") {
+			a.Printf("Show the job:  berth job status -n %s %s\n", namespace, job)
+		}
+		a.Printf("Retry:         berth node maintain resume %s\nSkip the node: berth node maintain skip %[1]s %s\n", name, n.GetName())
+		return
+	}
+	switch s.GetState() {
+	case fleetkind.MaintenancePaused:
+		a.Printf("Continue with: berth node maintain resume %s\n", name)
+	case fleetkind.MaintenanceFailed:
+		a.Printf("Remove it with: berth delete maintenance %s\n", name)
+	}
+}
+
+// stopped reports whether a maintenance has ended, or waits for an operator with no node in progress.
+func stopped(s *berthv1.MaintenanceStatus) bool {
+	moving := slices.ContainsFunc(s.GetActive(), func(n *berthv1.NodeMaintenance) bool { return !n.GetFailed() && n.GetStep() != "wait" })
+	return s.GetEndTime() != nil || !moving && (s.GetState() == fleetkind.MaintenanceFailed || s.GetState() == fleetkind.MaintenancePaused)
+}
+
+// followMaintenance prints each step until the maintenance stops. It outlasts elections and restarts
+// of servers, which a maintenance may cause.
+func (a *app) followMaintenance(ctx context.Context, name string) error {
+	c, err := a.API()
+	if err != nil {
+		return err
+	}
+	var status *berthv1.MaintenanceStatus
+	shown, reachable := map[string]string{}, true
+	err = client.Watch(ctx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
+		var header metadata.MD
+		r, err := c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: fleetkind.Maintenance.Name, Name: name, Index: index, Wait: wait}, grpc.Header(&header))
+		if status != nil && (problem.Is(err, problem.Unavailable) || problem.Is(err, problem.Timeout)) && ctx.Err() == nil {
+			if reachable {
+				a.Note("Warning: %s; retrying.", ui.OneLine(problem.From(err).Reason))
+			}
+			reachable = false
+			return index, false, nil
+		} else if err != nil {
+			return 0, false, err
+		}
+		status, reachable = fleetkind.MaintenanceStatus(r), true
+		current := r.GetStatus().GetObservedGeneration() == r.GetGeneration()
+		for _, n := range slices.Concat(status.GetFinished(), status.GetActive()) {
+			line := strings.TrimSuffix(stepText(n)+": "+ui.OneLine(n.GetMessage()), ": ")
+			if current && shown[n.GetNodeId()] != line && (n.GetMessage() != "" || line == "done" || line == "skipped") {
+				shown[n.GetNodeId()] = line
+				a.Printf("  %s  %s  %s\n", time.Now().Format(time.TimeOnly), n.GetName(), line)
+			}
+		}
+		return client.FreshnessOf(header).Index, current && stopped(status), nil
+	})
+	if ctx.Err() != nil {
+		a.Note("The maintenance continues. Pause it with: berth node maintain pause %s", name)
+	}
+	if err != nil {
+		return err
+	}
+	a.printMaintenanceState(name, status)
+	a.printMaintenanceAdvice(name, status)
+	if status.GetState() != fleetkind.MaintenanceComplete {
+		return &cli.ExitStatus{Code: cli.ExitError}
+	}
+	return nil
+}

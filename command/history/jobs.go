@@ -1,0 +1,185 @@
+package history
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/jobspec"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func jobsCommand(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var limit uint
+	q := &berthv1.ListFinishedJobsRequest{}
+	cmd := a.Leaf("jobs [NAME]", "List finished and stopped jobs",
+		"Lists each run of a job, oldest first, even after the job was purged or garbage-collected. NAME also selects the runs of a scheduled or parameterized job.",
+		func(ctx context.Context, args []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			q.Namespace, q.Name = namespace(a), strings.Join(args, "")
+			jobs, more, extent, err := listJobs(ctx, c, q, limit)
+			if err != nil {
+				return err
+			}
+			defer noteExtent(a, extent, q.GetSince(), more)
+			return cli.ShowList(a, &o, jobs, func() error { return printJobs(a, jobs) })
+		})
+	o.Register(cmd)
+	registerPeriod(cmd, &q.Since, &q.Until)
+	f := cmd.Flags()
+	f.UintVar(&limit, "limit", defaultLimit, "list at most this `number` of jobs; 0 lists all")
+	f.StringVar(&q.User, "user", "", "list only the jobs of the user or token with this `name`")
+	f.StringVar(&q.Result, "result", "", "list only this `result`: succeeded, failed or stopped")
+	f.StringVar(&q.Search, "search", "", "list only jobs whose name, reason or last node contains this `text`")
+	return cmd
+}
+
+func listJobs(ctx context.Context, c *client.Client, q *berthv1.ListFinishedJobsRequest, limit uint) (jobs []*berthv1.FinishedJob, more bool, extent *berthv1.HistoryExtent, err error) {
+	jobs, more, err = latest(limit, func(token string, size uint32) ([]*berthv1.FinishedJob, string, error) {
+		q.PageToken, q.PageSize = token, size
+		resp, err := c.History.ListFinishedJobs(ctx, q)
+		extent = resp.GetExtent()
+		return resp.GetJobs(), resp.GetNextPageToken(), err
+	})
+	return jobs, more, extent, err
+}
+
+func printJobs(a *cli.App, jobs []*berthv1.FinishedJob) error {
+	if len(jobs) == 0 {
+		a.Printf("No finished jobs match.\n")
+		return nil
+	}
+	t := ui.NewTable(ui.Column{Title: "ID"}, ui.Column{Title: "NAMESPACE", Drop: 1}, ui.Column{Title: "JOB", Shrink: 16}, ui.Column{Title: "USER", Drop: 2},
+		ui.Column{Title: "RESULT"}, ui.Column{Title: "FINISHED"}, ui.Column{Title: "RAN", Drop: 3}, ui.Column{Title: "REASON", Drop: 4, Shrink: 20})
+	for _, f := range jobs {
+		var reason string
+		if f.GetReason() != "" {
+			reason = cmp.Or(f.GetLast().GetReason(), f.GetReason())
+		}
+		t.Add(f.GetId(), f.GetNamespace(), f.GetName(), formatUser(f.GetUser()), ui.Status(f.GetResult()), formatTime(f.GetFinishTime()), runTime(f), reason)
+	}
+	return a.Table(t)
+}
+
+func runTime(f *berthv1.FinishedJob) string {
+	if f.GetStartTime() == nil {
+		return ""
+	}
+	return ui.Age(max(0, f.GetFinishTime().AsTime().Sub(f.GetStartTime().AsTime())))
+}
+
+var finishedID = regexp.MustCompile(`^\d+-\d+$`)
+
+func resultCommand(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var spec bool
+	cmd := a.Leaf("result JOB|ID", "Show the result, last output or spec of a finished job",
+		"Shows the run with an ID from berth history jobs, or the latest run of a job in the current namespace.",
+		func(ctx context.Context, args []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			f, err := findJob(ctx, c, args[0])
+			if err != nil {
+				return err
+			}
+			return a.Show(&o, f, func() error {
+				if spec {
+					return printSpec(a, f)
+				}
+				printResult(a, f)
+				return nil
+			})
+		})
+	o.Register(cmd)
+	cmd.Flags().BoolVar(&spec, "spec", false, "print the job's spec as HCL, which berth run accepts")
+	return cmd
+}
+
+func findJob(ctx context.Context, c *client.Client, nameOrID string) (*berthv1.FinishedJob, error) {
+	if finishedID.MatchString(nameOrID) {
+		if f, err := c.History.GetFinishedJob(ctx, &berthv1.GetFinishedJobRequest{Id: nameOrID}); !problem.Is(err, problem.NotFound) {
+			return f, err
+		}
+	}
+	jobs, _, _, err := listJobs(ctx, c, &berthv1.ListFinishedJobsRequest{Name: cmp.Or(nameOrID, " "), Namespace: c.Namespace()}, 1)
+	if err != nil {
+		return nil, err
+	}
+	if len(jobs) == 0 {
+		return nil, problem.New(problem.NotFound, "", "the history has no finished job %q in namespace %q", nameOrID, c.Namespace()).
+			WithRemedy("list the finished jobs with berth history jobs")
+	}
+	return c.History.GetFinishedJob(ctx, &berthv1.GetFinishedJobRequest{Id: jobs[0].GetId()})
+}
+
+func printSpec(a *cli.App, f *berthv1.FinishedJob) error {
+	if f.GetSpec() == nil {
+		return problem.New(problem.NotFound, "", "the spec of job %s has been deleted to keep the history within its size limit", f.GetName())
+	}
+	text, err := jobspec.Marshal(f.GetSpec().WithoutInjected(), jobspec.HCL)
+	if err == nil {
+		_, err = a.Out.Write(text)
+	}
+	return err
+}
+
+func printResult(a *cli.App, f *berthv1.FinishedJob) {
+	field := func(name, value string) {
+		if value != "" {
+			a.Printf("%-11s %s\n", name, ui.OneLine(value))
+		}
+	}
+	field("Job", fmt.Sprintf("%s/%s, version %d", f.GetNamespace(), f.GetName(), f.GetVersion()))
+	field("ID", f.GetId())
+	field("Result", strings.TrimSuffix(f.GetResult()+": "+f.GetReason(), ": "))
+	field("User", formatUser(f.GetUser()))
+	field("Submitted", formatTime(f.GetSubmitTime()))
+	field("Finished", formatTime(f.GetFinishTime()))
+	field("Ran", runTime(f))
+	if last := f.GetLast(); last != nil {
+		field("Allocations", fmt.Sprintf("%d, of which %d failed", f.GetAllocs(), f.GetFailedAllocs()))
+		field("Last", strings.TrimSuffix(fmt.Sprintf("%s[%d] on %s, %s: %s", last.GetGroup(), last.GetIndex(), last.GetNodeName(), last.GetStatus(), last.GetReason()), ": "))
+		for _, t := range last.GetTasks() {
+			field("Task", t.GetName()+": "+formatExit(t))
+		}
+	}
+	if f.GetNoOutputReason() != "" {
+		a.Printf("\nNo output: %s.\n", ui.OneLine(f.GetNoOutputReason()))
+	}
+	for _, output := range f.GetOutput() {
+		a.Printf("\nEnd of the %s of task %s:\n", output.GetStream(), ui.OneLine(output.GetTask()))
+		for line := range strings.Lines(output.GetText()) { // another user's task must not control the terminal
+			a.Printf("  %s\n", strings.TrimRight(ui.OneLine(line), " "))
+		}
+	}
+}
+
+func formatExit(t *berthv1.FinishedAlloc_Task) string {
+	text := fmt.Sprint("exit code ", t.GetExitCode())
+	switch {
+	case t.ExitCode == nil:
+		text = "no exit code"
+	case t.GetOomKilled():
+		text = "out of memory"
+	case t.GetSignal() != 0:
+		text = fmt.Sprint("signal ", t.GetSignal())
+	}
+	if t.GetRestarts() > 0 {
+		text += ", " + ui.Count(t.GetRestarts(), "restart")
+	}
+	return text
+}

@@ -1,0 +1,74 @@
+package metal
+
+import (
+	"context"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func (a *app) conductorCommands() *cobra.Command {
+	return a.Group("conductor", "Manage which agents may act as conductors",
+		"A conductor receives BMC passwords. In a cluster that enforces authentication, it needs an admin's approval.",
+		a.conductorList(), a.conductorApprove(), a.conductorRevoke())
+}
+
+func (a *app) conductorList() *cobra.Command {
+	var o cli.Output
+	cmd := a.ClusterLeaf("list", "List the conductors that are approved or waiting", "", func(ctx context.Context, c berthv1.ClusterServiceClient, _ []string) error {
+		r, err := c.ListConductors(ctx, &berthv1.ListConductorsRequest{})
+		if err != nil {
+			return err
+		}
+		return cli.ShowList(a.App, &o, r.GetConductors(), func() error {
+			t := ui.NewTable(ui.Column{Title: "ID"}, ui.Column{Title: "NODE", Shrink: 8}, ui.Column{Title: "ZONE"}, ui.Column{Title: "STATUS"},
+				ui.Column{Title: "APPROVED", Drop: 1}, ui.Column{Title: "BY", Drop: 2})
+			for _, c := range r.GetConductors() {
+				status, when := ui.Cell{Text: "waiting", Style: ui.Warn}, ""
+				if c.GetApproveTime() != nil {
+					status, when = ui.Cell{Text: "approved", Style: ui.Good}, ui.Ago(c.GetApproveTime(), time.Now())
+				}
+				t.Add(ui.ShortID(c.GetNodeId()), c.GetNodeName(), c.GetZone(), status, when, c.GetApprovedBy())
+			}
+			return a.Table(t)
+		})
+	})
+	o.Register(cmd)
+	return cmd
+}
+
+func (a *app) conductorApprove() *cobra.Command {
+	return a.ClusterLeaf("approve NODE", "Let a node manage machines and receive their BMC passwords",
+		"The node must have joined the cluster, but need not be running. The approval covers every zone.",
+		func(ctx context.Context, c berthv1.ClusterServiceClient, args []string) error {
+			approval, err := c.ApproveConductor(ctx, &berthv1.ApproveConductorRequest{Node: args[0]})
+			if err != nil {
+				return err
+			}
+			a.Printf("Approved node %s (%s) as a conductor.\n", approval.GetNodeName(), ui.ShortID(approval.GetNodeId()))
+			return nil
+		})
+}
+
+func (a *app) conductorRevoke() *cobra.Command {
+	var yes bool
+	cmd := a.ClusterLeaf("revoke NODE", "Withdraw the approval of a conductor",
+		"Other conductors take over its machines when its lease has expired. The node keeps running its allocations.",
+		func(ctx context.Context, c berthv1.ClusterServiceClient, args []string) error {
+			if err := a.Confirm(yes, "Stop node %s from managing machines?", args[0]); err != nil {
+				return err
+			}
+			approval, err := c.RevokeConductor(ctx, &berthv1.RevokeConductorRequest{Node: args[0]})
+			if err != nil {
+				return err
+			}
+			a.Printf("Revoked conductor %s. If it is no longer trusted, change the BMC passwords that it has received.\n", approval.GetNodeName())
+			return nil
+		})
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	return cmd
+}

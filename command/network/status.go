@@ -1,0 +1,162 @@
+package network
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/network/networkkind"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func (a *app) listCommand() *cobra.Command {
+	var o cli.Output
+	cmd := a.Leaf("list", "List tenant networks", "", func(ctx context.Context, _ []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		networks, err := cli.Collect(func(token string) ([]*berthv1.Resource, string, error) {
+			page, err := c.Resources.ListResources(ctx, &berthv1.ListResourcesRequest{Kind: networkkind.Network.Name, Namespace: c.Namespace(), PageToken: token})
+			return page.GetResources(), page.GetNextPageToken(), err
+		})
+		if err != nil {
+			return err
+		}
+		return cli.ShowList(a.App, &o, networks, func() error { return a.printNetworks(ctx, c, networks) })
+	})
+	o.Register(cmd)
+	return cmd
+}
+
+func listAttachments(ctx context.Context, c *client.Client, network string) ([]*berthv1.Attachment, error) {
+	return cli.Collect(func(token string) ([]*berthv1.Attachment, string, error) {
+		page, err := c.Networks.ListAttachments(ctx, &berthv1.ListAttachmentsRequest{Namespace: c.Namespace(), Network: network, PageToken: token})
+		return page.GetAttachments(), page.GetNextPageToken(), err
+	})
+}
+
+func (a *app) printNetworks(ctx context.Context, c *client.Client, networks []*berthv1.Resource) error {
+	if len(networks) == 0 {
+		a.Printf("No networks. Declare one in a file, and run berth apply.\n")
+		return nil
+	}
+	attachments, err := listAttachments(ctx, c, "")
+	if err != nil {
+		return err
+	}
+	counts := map[[2]string]int{}
+	for _, attachment := range attachments {
+		counts[[2]string{attachment.GetNamespace(), attachment.GetGrant().GetNetwork()}]++
+	}
+	t := ui.NewTable(ui.Column{Title: "NETWORK"}, ui.Column{Title: "NAMESPACE", Drop: 1}, ui.Column{Title: "TYPE", Drop: 1}, ui.Column{Title: "SUBNETS"},
+		ui.Column{Title: "GATEWAY", Drop: 2}, ui.Column{Title: "ATTACHMENTS", Right: true}, ui.Column{Title: "STATUS"})
+	for _, r := range networks {
+		spec := networkkind.Network.Spec(r)
+		t.Add(r.GetName(), a.NamespaceCell(r.GetNamespace()), typeOf(spec), strings.Join(spec.GetSubnets(), " "), spec.GetGateway(),
+			counts[[2]string{r.GetNamespace(), r.GetName()}], ui.Status(statusOf(r)))
+	}
+	return a.Table(t)
+}
+
+func typeOf(spec *berthv1.TenantNetwork) string {
+	switch physical := spec.GetPhysical(); {
+	case physical == nil:
+		return "overlay"
+	case physical.GetTrunk():
+		return "trunk"
+	case physical.GetVlan() != 0:
+		return fmt.Sprint("vlan ", physical.GetVlan())
+	}
+	return "flat"
+}
+
+func statusOf(r *berthv1.Resource) string {
+	switch {
+	case r.GetDeleteTime() != nil:
+		return "deleting"
+	case r.Ready():
+		return "ready"
+	}
+	return "pending"
+}
+
+func (a *app) statusCommand() *cobra.Command {
+	var o cli.Output
+	cmd := a.Leaf("status [NETWORK]", "Show a network and its attachments",
+		"Without a network, lists the attachments of all networks in the namespace. The JSON output is the list of attachments.",
+		func(ctx context.Context, args []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			var r *berthv1.Resource
+			if len(args) > 0 {
+				if r, err = c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: networkkind.Network.Name, Namespace: c.Namespace(), Name: args[0]}); err != nil {
+					return err
+				}
+			}
+			attachments, err := listAttachments(ctx, c, r.GetName())
+			if err != nil {
+				return err
+			}
+			return cli.ShowList(a.App, &o, attachments, func() error {
+				if r != nil {
+					a.printNetwork(r)
+				}
+				return a.printAttachments(attachments)
+			})
+		})
+	o.Register(cmd)
+	return cmd
+}
+
+func (a *app) printNetwork(r *berthv1.Resource) {
+	spec, status := networkkind.Network.Spec(r), &berthv1.TenantNetworkStatus{}
+	_ = resource.Decode(r.GetStatus().GetDetails(), status) // a newer server may add fields
+	a.Printf("%s  %s  %s\n", a.Paint(ui.Bold, r.GetName()), typeOf(spec), a.Status(statusOf(r)))
+	if reason := r.GetStatus().GetReason(); reason != "" {
+		a.Printf("reason   %s\n", ui.OneLine(reason))
+	}
+	a.Printf("subnets  %s\n", strings.Join(spec.GetSubnets(), " "))
+	if former := status.GetFormerSubnets(); len(former) > 0 {
+		a.Printf("former   %s (older instances keep these until their next allocation)\n", strings.Join(former, " "))
+	}
+	if status.GetMtu() != 0 {
+		a.Printf("mtu      %d\n", status.GetMtu())
+	}
+	if spec.GetGateway() != "" {
+		a.Printf("gateway  %s\n", strings.Join(append([]string{spec.GetGateway()}, status.GetExternalAddresses()...), " "))
+	}
+	for _, user := range r.GetUsedBy() {
+		if strings.HasPrefix(user, networkkind.Router.Name+"/") {
+			a.Printf("router   %s\n", user[strings.LastIndex(user, "/")+1:])
+		}
+	}
+	a.Printf("\n")
+}
+
+func (a *app) printAttachments(attachments []*berthv1.Attachment) error {
+	if len(attachments) == 0 {
+		a.Printf("No attachments.\n")
+		return nil
+	}
+	t := ui.NewTable(ui.Column{Title: "INSTANCE"}, ui.Column{Title: "NAMESPACE", Drop: 1}, ui.Column{Title: "NETWORK"}, ui.Column{Title: "ADDRESSES"},
+		ui.Column{Title: "MAC", Drop: 2}, ui.Column{Title: "NODE"}, ui.Column{Title: "ALLOC", Drop: 1}, ui.Column{Title: "SECURITY GROUPS", Shrink: 15})
+	for _, at := range attachments {
+		var addresses []string
+		for _, address := range at.GetGrant().IPs() {
+			addresses = append(addresses, address.String())
+		}
+		t.Add(at.GetInstance(), a.NamespaceCell(at.GetNamespace()), at.GetGrant().GetNetwork(), strings.Join(addresses, " "), at.GetGrant().GetMac(),
+			at.GetNodeName(), cmp.Or(ui.ShortID(at.GetAllocId()), "reserved"), strings.Join(at.GetSecurityGroups(), " "))
+	}
+	return a.Table(t)
+}

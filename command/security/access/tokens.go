@@ -1,0 +1,150 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/berthd/berth/command/daemon"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/security/identity"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// TokenCommands returns `berth token`.
+func TokenCommands(core *cli.App) *cobra.Command {
+	a := &app{App: core}
+	return a.Group("token", "Manage API tokens and logins", "Without the admin capability, a user who has logged in manages only the user's own.", a.tokenCreate(), a.tokenList(), a.tokenRevoke(), a.tokenRecover())
+}
+
+func (a *app) tokenCreate() *cobra.Command {
+	var o cli.Output
+	var q berthv1.CreateTokenRequest
+	var ttl time.Duration
+	cmd := a.Leaf("create NAME POLICY...", "Create a token and print its secret",
+		"POLICY is a built-in role (admin, operator, developer, viewer, scheduler) or a custom policy. "+
+			"POLICY:NAMESPACE limits the policy to a namespace, as in `berth token create alice developer:shop`. "+
+			"A token that a user creates never allows more than that user may do, and ends when the user is disabled.",
+		func(ctx context.Context, args []string) error {
+			if a.Flags.Namespace != "" {
+				return problem.New(problem.Invalid, "-namespace", "this flag does not limit a token").WithRemedy("use POLICY:%s", a.Flags.Namespace)
+			}
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			q.Name, q.Policies, q.Ttl = args[0], args[1:], durationpb.New(ttl)
+			issued, err := c.Auth.CreateToken(ctx, &q)
+			if err != nil {
+				return err
+			}
+			return a.Show(&o, issued, func() error {
+				a.Note("Created token %s, which %s. The secret is shown only once.", issued.GetToken().GetId(), tokenStatus(issued.GetToken()))
+				a.Printf("%s\n", issued.GetSecret())
+				return nil
+			})
+		})
+	cmd.Flags().DurationVar(&ttl, "ttl", 30*24*time.Hour, "lifetime of the token")
+	cmd.Flags().Uint32Var(&q.RateLimit, "rate-limit", 0, "maximum `requests` per second (default: the servers' auth.rate_limit)")
+	cmd.Flags().BoolVar(&q.Standalone, "standalone", false, "create a token that does not depend on your user; needs the admin capability")
+	o.Register(cmd)
+	return cmd
+}
+
+func tokenStatus(t *berthv1.Token) string {
+	switch now := time.Now(); {
+	case t.GetRevokeTime() != nil:
+		return "revoked " + ui.Ago(t.GetRevokeTime(), now)
+	case !t.ActiveAt(now):
+		return "expired " + ui.Ago(t.GetExpireTime(), now)
+	}
+	return "expires " + t.EndTime().Local().Format(timeFormat)
+}
+
+func (a *app) tokenList() *cobra.Command {
+	var o cli.Output
+	var user string
+	cmd := a.Leaf("list", "List tokens and logins", "Expired and revoked tokens are listed for at least 7 days, up to 100 for each user.", func(ctx context.Context, _ []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		tokens, err := cli.Collect(func(page string) ([]*berthv1.Token, string, error) {
+			r, err := c.Auth.ListTokens(ctx, &berthv1.ListTokensRequest{PageToken: page, User: user})
+			return r.GetTokens(), r.GetNextPageToken(), err
+		})
+		if err != nil {
+			return err
+		}
+		return cli.ShowList(a.App, &o, tokens, func() error {
+			t := ui.NewTable(ui.Column{Title: "ID"}, ui.Column{Title: "NAME", Shrink: 12}, ui.Column{Title: "POLICIES", Shrink: 12},
+				ui.Column{Title: "STATUS"}, ui.Column{Title: "CREATED BY", Drop: 1})
+			for _, token := range tokens {
+				policies := strings.Join(token.GetPolicies(), ",")
+				if token.GetLogin() {
+					policies = "(login from " + ui.OneLine(token.GetSource()) + ")"
+				}
+				if deleted := token.GetDeletedNamespaces(); len(deleted) > 0 {
+					policies += " (deleted: " + strings.Join(deleted, ",") + ")"
+				}
+				t.Add(token.GetId(), token.GetName(), policies, tokenStatus(token), ui.OneLine(token.GetCreatedBy()))
+			}
+			return a.Table(t)
+		})
+	})
+	cmd.Flags().StringVar(&user, "user", "", "list only the logins and tokens of the user with this `name`")
+	o.Register(cmd)
+	return cmd
+}
+
+func (a *app) tokenRevoke() *cobra.Command {
+	return a.Leaf("revoke TOKEN", "Revoke a token and close its open streams", "TOKEN is an ID, a unique name or the secret.", func(ctx context.Context, args []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		id, _ := identity.TokenID(args[0])
+		token, err := c.Auth.RevokeToken(ctx, &berthv1.RevokeTokenRequest{TokenId: cmp.Or(id, args[0])})
+		if err == nil {
+			a.Printf("Revoked token %s (%s).\n", token.GetId(), token.GetName())
+		}
+		return err
+	})
+}
+
+func (a *app) tokenRecover() *cobra.Command {
+	var f daemon.Flags
+	var ttl time.Duration
+	cmd := a.Leaf("recover", "Create an admin token on a server's host",
+		"Use this when every admin token is lost or has expired. The command needs write access to a server's data directory. The server can keep running.",
+		func(context.Context, []string) error {
+			cfg, err := f.Load(a.Getenv)
+			if err != nil {
+				return err
+			}
+			dir := filepath.Join(cfg.DataDir, "server")
+			if _, err := os.Stat(dir); err != nil {
+				return problem.New(problem.Invalid, "-data-dir", "cannot find a server's data: %w", err).
+					WithRemedy("run this as root on a server, with its -data-dir (/var/lib/berth-server for the packages)")
+			}
+			secret, err := identity.IssueAdminToken(dir, ttl)
+			if err != nil {
+				return err
+			}
+			a.Note("Created an admin token. Save it with: berth login -token-file -")
+			a.Printf("%s\n", secret)
+			return nil
+		})
+	f.Register(cmd, []string{"data-dir"})
+	cmd.Flags().Lookup("data-dir").Usage = "data `directory` of the server (default: data_dir from the configuration)"
+	cmd.Flags().DurationVar(&ttl, "ttl", 24*time.Hour, "lifetime of the token")
+	return cmd
+}

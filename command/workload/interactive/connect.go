@@ -1,0 +1,94 @@
+package interactive
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"io"
+	"net"
+	"strings"
+
+	"golang.org/x/crypto/ssh"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/workload/tasktool"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Task is a running task.
+type Task struct {
+	Client *client.Client
+	// Name may be empty if the allocation has one task.
+	AllocID, Name string
+}
+
+// maxMessageBytes bounds the warnings and errors that are kept from the tool.
+const maxMessageBytes = 64 << 10
+
+// messages keeps the end of the tool's standard error.
+type messages struct{ data []byte }
+
+func (m *messages) Write(b []byte) (int, error) {
+	m.data = append(m.data, b...)
+	m.data = m.data[max(0, len(m.data)-maxMessageBytes):]
+	return len(b), nil
+}
+
+// tool runs a command of package tasktool. Its standard error has warnings, and after a failure the cause.
+func (t Task) tool(ctx context.Context, in io.Reader, out io.Writer, warn func(string), args ...string) error {
+	var stderr messages
+	exit, err := t.Client.Exec(ctx, client.Exec{
+		Start: &berthv1.ExecStart{AllocId: t.AllocID, Task: t.Name, Tool: true, Command: append([]string{tasktool.Name}, args...)},
+		Stdin: in, Stdout: out, Stderr: &stderr,
+	})
+	if p := problem.From(err); err != nil && p.Kind == problem.Invalid && strings.Contains(p.Reason, `"`+tasktool.Name+`"`) {
+		return problem.New(problem.Unsupported, "", "the node's agent is too old for this command").WithRemedy("upgrade the agent")
+	} else if err != nil {
+		return err
+	}
+	lines := strings.Split(string(bytes.TrimSpace(stderr.data)), "\n")
+	if exit.GetCode() != 0 || exit.GetSignal() != 0 {
+		return problem.New(problem.Conflict, "", "in the task: %s", cmp.Or(ui.OneLine(lines[len(lines)-1]), "the program was killed"))
+	}
+	for _, line := range lines {
+		if line != "" {
+			warn(ui.OneLine(line))
+		}
+	}
+	return nil
+}
+
+// ConnectSSH connects two streams to the SSH server of a session, until either side closes the connection.
+func (t Task) ConnectSSH(ctx context.Context, in io.Reader, out io.Writer) error {
+	err := t.tool(ctx, in, out, func(string) {}, "connect")
+	if problem.Is(err, problem.NotFound) {
+		return problem.New(problem.NotFound, "", "the session has ended")
+	}
+	return err
+}
+
+// dial opens an SSH connection to a session. It is closed when ctx is cancelled.
+func (t Task) dial(ctx context.Context) (ssh.Conn, error) {
+	local, remote := net.Pipe()
+	ctx, cancel := context.WithCancel(ctx)
+	context.AfterFunc(ctx, func() { _ = remote.Close() })
+	result := make(chan error, 1)
+	go func() {
+		result <- t.ConnectSSH(ctx, remote, remote)
+		cancel()
+	}()
+	// The API has authenticated the other end.
+	conn, channels, requests, err := ssh.NewClientConn(local, "", &ssh.ClientConfig{User: "berth", HostKeyCallback: ssh.InsecureIgnoreHostKey()})
+	if err != nil {
+		select {
+		case cause := <-result:
+			err = cmp.Or(cause, err)
+		default:
+			cancel()
+		}
+		return nil, err
+	}
+	return ssh.NewClient(conn, channels, requests), nil
+}

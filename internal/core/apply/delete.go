@@ -1,0 +1,146 @@
+package apply
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const (
+	// releaseTimeout is how long a deleted object may take to release the objects that it uses. A job
+	// also gets the time that its tasks may take to stop.
+	releaseTimeout      = time.Minute
+	releasePollInterval = 250 * time.Millisecond
+)
+
+// Deleter deletes objects that may use each other. A job uses objects until its allocations have
+// stopped, and a resource until its finalizers have run.
+type Deleter struct {
+	cluster *Cluster
+	// OnWait, if set, is called once for each deleted object that delays a deletion.
+	OnWait func(*Object)
+	// leaving are the deleted objects that may still exist.
+	leaving []*deletion
+	// volumesUntil is the time until which a deleted job may still have its volumes attached.
+	volumesUntil time.Time
+}
+
+type deletion struct {
+	*Object
+	deadline time.Time
+	reported bool
+}
+
+// Deleter returns a Deleter for one command.
+func (c *Cluster) Deleter() *Deleter { return &Deleter{cluster: c} }
+
+// Delete deletes an object. While the object is in use, it waits for those that it deleted earlier.
+func (d *Deleter) Delete(ctx context.Context, o *Object) error {
+	kind, _ := d.cluster.Kind(o.Kind)
+	err := kind.delete(ctx, o)
+	if problem.Is(err, problem.Conflict) {
+		d.addLeavingUsers(ctx, o)
+	}
+	for problem.Is(err, problem.Conflict) && (len(d.leaving) > 0 || o.Kind == "volume" && time.Now().Before(d.volumesUntil)) {
+		if delay.Sleep(ctx, releasePollInterval) != nil {
+			return ctx.Err()
+		}
+		d.dropGone(ctx)
+		if err = kind.delete(ctx, o); problem.Is(err, problem.Conflict) && len(d.leaving) > 0 && !d.leaving[0].reported && d.OnWait != nil {
+			d.leaving[0].reported = true
+			d.OnWait(d.leaving[0].Object)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	job, isJob := o.Stored.(*berthv1.Job)
+	deadline := time.Now().Add(releaseTimeout + stopTime(job))
+	if d.leaving = append(d.leaving, &deletion{Object: o, deadline: deadline}); isJob && deadline.After(d.volumesUntil) {
+		d.volumesUntil = deadline
+	}
+	return nil
+}
+
+// Wait returns once the deleted objects are gone, or have exceeded their time to stop.
+func (d *Deleter) Wait(ctx context.Context) error {
+	for d.dropGone(ctx); len(d.leaving) > 0; d.dropGone(ctx) {
+		if first := d.leaving[0]; !first.reported && d.OnWait != nil {
+			first.reported = true
+			d.OnWait(first.Object)
+		}
+		delay.Sleep(ctx, releasePollInterval)
+	}
+	return ctx.Err()
+}
+
+// getAfterCleanup returns a change's object. With OnWait, a deleted resource first gets time to release its name.
+func (c *Cluster) getAfterCleanup(ctx context.Context, change *Change) (*Object, error) {
+	live, err := change.kind.get(ctx, change.ID)
+	if err != nil || live.Status != "deleting" || c.OnWait == nil {
+		return live, err
+	}
+	d := &Deleter{cluster: c, OnWait: c.OnWait, leaving: []*deletion{{Object: live, deadline: time.Now().Add(releaseTimeout)}}}
+	if err := d.Wait(ctx); err != nil {
+		return nil, err
+	}
+	return change.kind.get(ctx, change.ID)
+}
+
+// addLeavingUsers adds the users of a resource that an earlier command has deleted.
+func (d *Deleter) addLeavingUsers(ctx context.Context, o *Object) {
+	r, _ := o.Stored.(*berthv1.Resource)
+	for _, key := range r.GetUsedBy() {
+		parts := strings.SplitN(key, "/", 3)
+		kind, err := d.cluster.Kind(parts[0])
+		if err != nil || len(parts) < 3 { // hidden from the caller
+			continue
+		}
+		id := kind.ID(parts[1], parts[2])
+		if slices.ContainsFunc(d.leaving, func(other *deletion) bool { return other.ID == id }) {
+			continue
+		}
+		if user, err := kind.get(ctx, id); problem.Is(err, problem.NotFound) || err == nil && user.Status == "deleting" {
+			d.leaving = append(d.leaving, &deletion{Object: cmp.Or(user, &Object{ID: id}), deadline: time.Now().Add(releaseTimeout)})
+		}
+	}
+}
+
+// dropGone drops deleted objects up to the first that is still leaving.
+func (d *Deleter) dropGone(ctx context.Context) {
+	i := slices.IndexFunc(d.leaving, func(o *deletion) bool { return time.Now().Before(o.deadline) && d.isLeaving(ctx, o.Object) })
+	if i < 0 {
+		i = len(d.leaving)
+	}
+	d.leaving = d.leaving[i:]
+}
+
+func (d *Deleter) isLeaving(ctx context.Context, o *Object) bool {
+	kind, _ := d.cluster.Kind(o.Kind)
+	current, err := kind.get(ctx, o.ID)
+	if err != nil {
+		return problem.Is(err, problem.Unavailable)
+	}
+	if job, ok := current.Stored.(*berthv1.Job); ok {
+		return !o.KeepsDisks() || job.GetStatus() != berthv1.Job_dead
+	}
+	return current.Status == "deleting"
+}
+
+// stopTime returns an upper bound of the time that a job, which may be nil, asks for to stop.
+func stopTime(job *berthv1.Job) (longest time.Duration) {
+	for _, g := range job.GetGroups() {
+		sum := g.GetShutdownDelay().AsDuration()
+		for _, t := range g.GetTasks() {
+			sum += t.GetShutdownDelay().AsDuration() + t.GetKillTimeout().AsDuration()
+		}
+		longest = max(longest, sum)
+	}
+	return longest
+}

@@ -1,0 +1,226 @@
+package apply
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/network/tenantnet"
+	"github.com/berthd/berth/internal/security/securitykind"
+	"github.com/berthd/berth/internal/workload/workloadkind"
+	"github.com/berthd/berth/jobspec"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// stopped is the status of a job that was stopped.
+const stopped = berthv1.JobHealthStopped
+
+type jobs struct{ *client.Client }
+
+func (h jobs) get(ctx context.Context, id ID) (*Object, error) {
+	s, err := h.Jobs.GetJobStatus(ctx, &berthv1.GetJobStatusRequest{Namespace: id.Namespace, Job: id.Name})
+	if err != nil {
+		return nil, err
+	}
+	job, health := s.GetJob(), s.GetHealth()
+	o := &Object{
+		ID: id, Spec: declared(job), Stored: job, Status: cmp.Or(health.GetState(), job.GetStatus().String()), Reason: health.GetReason(),
+		Columns: []string{job.GetType().String(), fmt.Sprintf("%d/%d", health.GetReady(), health.GetDesired())},
+	}
+	deployment, eval := s.GetDeployment(), s.GetEvaluation()
+	current := deployment.GetJobVersion() == job.GetVersion()
+	updating := eval != nil && eval.GetStatus() == berthv1.Evaluation_pending || current && deployment.GetStatus() <= berthv1.Deployment_paused
+	switch {
+	case job.GetStopped():
+		o.Status = stopped
+	case job.IsParent():
+		o.Ready = true
+	case current && deployment.GetStatus() == berthv1.Deployment_failed:
+		o.Status, o.Reason, o.Failed = berthv1.JobFailed, deployment.GetStatusReason(), true
+	case o.Status == berthv1.JobCrashLooping: // a job without an update block is rolled out without a deployment
+		o.Failed = !h.outdated(ctx, health.GetAllocId(), job)
+	case o.Status == berthv1.JobFailed:
+		o.Failed = !updating || !h.outdated(ctx, health.GetAllocId(), job)
+	case updating:
+		if o.Status == berthv1.JobHealthy { // the health may still describe the previous version
+			if o.Status, o.Reason = berthv1.JobStarting, ""; current {
+				o.Reason = deployment.GetStatusReason()
+			}
+		}
+	default: // servers before feature level 3 report no health
+		o.Ready = o.Status == berthv1.JobHealthy || o.Status == berthv1.JobComplete || health == nil && job.GetStatus() != berthv1.Job_pending
+	}
+	return o, nil
+}
+
+// outdated reports whether an allocation runs an earlier version of the job. Its crashes are no
+// evidence against the update that replaces it.
+func (h jobs) outdated(ctx context.Context, allocID string, job *berthv1.Job) bool {
+	if allocID == "" {
+		return false
+	}
+	alloc, err := h.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: allocID})
+	return err == nil && (alloc.GetJobVersion() < job.GetVersion() || alloc.Updating())
+}
+
+// declared returns a job without the counts that the autoscaler owns, so that scaling does not change
+// an export.
+func declared(job *berthv1.Job) *berthv1.Job {
+	if !slices.ContainsFunc(job.GetGroups(), (*berthv1.Group).Autoscaled) {
+		return job
+	}
+	job = proto.CloneOf(job)
+	for _, g := range job.GetGroups() {
+		if g.Autoscaled() {
+			g.Count, g.StandbyCount = nil, nil
+		}
+	}
+	return job
+}
+
+// list omits the children of scheduled and parameterized jobs, which no file declares.
+func (h jobs) list(ctx context.Context, namespace string) (objects []*Object, _ error) {
+	for job, err := range client.Pages(func(token string) ([]*berthv1.JobSummary, string, error) {
+		r, err := h.Jobs.ListJobs(ctx, &berthv1.ListJobsRequest{Namespace: namespace, PageToken: token, Filter: `parent == ""`})
+		return r.GetJobs(), r.GetNextPageToken(), err
+	}) {
+		var o *Object
+		if err == nil {
+			o, err = h.get(ctx, ID{"job", job.GetNamespace(), job.GetName()})
+		}
+		if err == nil {
+			objects = append(objects, o)
+		} else if job == nil || !problem.Is(err, problem.NotFound) {
+			return nil, err
+		}
+	}
+	return objects, nil
+}
+
+func (h jobs) plan(ctx context.Context, c *Change, p *Plan) error {
+	job, live := c.spec.(*berthv1.Job), stored[*berthv1.Job](c.Live)
+	if defaults := p.pending(ID{workloadkind.WorkloadDefaults.Name, c.Namespace, workloadkind.WorkloadDefaults.FixedName}); defaults != nil {
+		job, _ = workloadkind.CompleteJob(defaults.spec.(*berthv1.WorkloadDefaults), job, live) // the servers do not know them yet
+		c.spec = job
+	}
+	limits := p.limits(c.Namespace)
+	admitted := securitykind.LimitPreemption(limits, securitykind.LimitDefaultPriority(limits, jobspec.Canonicalize(job), job))
+	admitted = securitykind.LimitContainers(limits, admitted)
+	newLimits := p.pending(ID{Kind: securitykind.Limits.Name, Name: c.Namespace}) != nil
+	if newLimits {
+		if err := securitykind.CheckJob(limits, admitted); err != nil {
+			return err
+		}
+	}
+	var err error
+	if !c.Unbuilt {
+		var r *berthv1.PlanJobResponse
+		r, err = h.Jobs.PlanJob(ctx, &berthv1.PlanJobRequest{Job: job, Diff: true})
+		c.Diff, c.Warnings = r.GetDiff(), r.GetWarnings()
+	}
+	namespace := ID{Kind: "namespace", Name: c.Namespace}
+	// The servers judge the job by objects that this plan has yet to write. They check it again then.
+	if c.Unbuilt || problem.Is(err, problem.NotFound) && slices.ContainsFunc(append(c.references(), namespace), p.creates) ||
+		problem.Is(err, problem.Denied) && (p.changesLimits(c.Namespace) || p.pending(namespace) != nil || p.changesKind(workloadkind.AdmissionWebhook.Name)) ||
+		problem.Is(err, problem.Invalid) && p.changesKind(workloadkind.Sidecar.Name) || p.outdatesCount(c, err) || p.awaitsNetwork(c, err) {
+		c.Diff, c.Warnings, err = jobspec.Diff(live.WithoutInjected(), admitted), jobspec.Warnings(job), h.validate(ctx, job)
+	} else if newLimits && live != nil && len(c.Diff) == 0 {
+		c.Diff = limitedDiff(live, admitted)
+	}
+	if live.GetStopped() {
+		c.Diff = append(c.Diff, &berthv1.FieldDiff{Kind: berthv1.FieldDiff_edited, Path: "stopped", Old: "true", New: "false"})
+	}
+	if c.Retry && len(c.Diff) == 0 && c.Live != nil && c.Live.Status == berthv1.JobFailed {
+		c.Diff = []*berthv1.FieldDiff{{Kind: berthv1.FieldDiff_edited, Path: "status", Old: berthv1.JobFailed, New: "retried"}}
+	}
+	if err := cmp.Or(err, p.checkFixedAddresses(c)); err != nil {
+		return err
+	}
+	return h.checkVolumes(ctx, c, p)
+}
+
+// awaitsNetwork reports whether err refuses a job's attachment to a network that an earlier change writes.
+func (p *Plan) awaitsNetwork(c *Change, err error) bool {
+	return problem.Is(err, problem.Invalid) && slices.ContainsFunc(c.references(), func(id ID) bool {
+		return id.Kind == networkkind.Network.Name && p.pending(id) != nil && strings.HasSuffix(problem.From(err).Field, ".attachments["+id.Name+"]")
+	})
+}
+
+// checkFixedAddresses checks a job against the subnets that earlier changes write, which the servers do not know yet.
+func (p *Plan) checkFixedAddresses(c *Change) error {
+	for _, g := range c.spec.(*berthv1.Job).GetGroups() {
+		for _, attach := range g.GetNetwork().GetAttachments() {
+			network := p.pending(ID{networkkind.Network.Name, c.Namespace, attach.GetNetwork()})
+			if network == nil {
+				continue
+			}
+			subnets := tenantnet.Subnets(network.spec.(*berthv1.TenantNetwork))
+			for _, address := range attach.FixedAddresses() {
+				if !slices.ContainsFunc(subnets, func(s tenantnet.Subnet) bool { return s.Prefix.Contains(address) && s.Assignable(address) }) {
+					return problem.New(problem.Invalid, "groups["+g.GetName()+"].network.attachments["+network.Name+"]",
+						"address %s is reserved or not in a subnet of network %q", address, network.Name).WithRemedy("choose another address, or change the network's subnets")
+				}
+			}
+		}
+	}
+	return nil
+}
+
+func (h jobs) validate(ctx context.Context, job *berthv1.Job) error {
+	r, err := h.Jobs.ValidateJob(ctx, &berthv1.ValidateJobRequest{Job: job})
+	var found []*problem.Error
+	for _, p := range r.GetProblems() {
+		found = append(found, problem.FromProto(p))
+	}
+	return cmp.Or(err, join(found))
+}
+
+// checkVolumes refuses a job whose named volume is neither declared nor in the cluster. The servers
+// would accept it, and it would wait forever.
+func (h jobs) checkVolumes(ctx context.Context, c *Change, p *Plan) error {
+	for _, g := range jobspec.Canonicalize(c.spec.(*berthv1.Job)).GetGroups() {
+		for _, v := range g.GetVolumes() {
+			id := ID{"volume", c.Namespace, cmp.Or(v.GetSource(), v.GetName())}
+			if v.GetType() == berthv1.VolumeHost || v.GetPerInstance() != nil || p.byID[id] != nil {
+				continue
+			}
+			if _, err := (volumes(h)).get(ctx, id); problem.Is(err, problem.NotFound) {
+				return problem.New(problem.NotFound, "groups["+g.GetName()+"].volumes["+v.GetName()+"]", "volume %q does not exist", id.Name).
+					WithRemedy("add the block volume %q {}", id.Name)
+			}
+		}
+	}
+	return nil
+}
+
+func (h jobs) write(ctx context.Context, c *Change) error {
+	_, err := h.Jobs.RegisterJob(ctx, &berthv1.RegisterJobRequest{
+		Job: c.spec.(*berthv1.Job), Check: true, CheckRevision: stored[*berthv1.Job](c.Live).GetSpecRevision(), Retry: c.Retry,
+	})
+	return err
+}
+
+// delete purges a job. A job with disks is only stopped, because a purge starts their expiry.
+func (h jobs) delete(ctx context.Context, o *Object) error {
+	_, err := h.Jobs.StopJob(ctx, &berthv1.StopJobRequest{Namespace: o.Namespace, Job: o.Name, Purge: !o.KeepsDisks(), Children: stored[*berthv1.Job](o).IsParent()})
+	return err
+}
+
+// KeepsDisks reports whether the object is a job that deletion only stops.
+func (o *Object) KeepsDisks() bool {
+	job, _ := o.Stored.(*berthv1.Job)
+	return slices.ContainsFunc(job.GetGroups(), func(g *berthv1.Group) bool { return job.KeepsDisks(g.GetName()) })
+}
+
+// purged reports whether the object is a job that awaits deletion.
+func (o *Object) purged() bool {
+	job, _ := o.Stored.(*berthv1.Job)
+	return job.GetPurge()
+}

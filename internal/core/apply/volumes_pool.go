@@ -1,0 +1,183 @@
+package apply
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/storage/storagekind"
+	"github.com/berthd/berth/internal/workload/workloadkind"
+	"github.com/berthd/berth/jobspec"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// volumeTimeout bounds a call that may copy a whole volume.
+const volumeTimeout = 24 * time.Hour
+
+// copyFields copies the fields that two messages have in common by name.
+func copyFields[T proto.Message](to T, from proto.Message) T {
+	fields := to.ProtoReflect().Descriptor().Fields()
+	for field, value := range from.ProtoReflect().Range {
+		if same := fields.ByName(field.Name()); same != nil {
+			to.ProtoReflect().Set(same, value)
+		}
+	}
+	return to
+}
+
+// poolSpec returns the settings of a volume in a pool, or nil if the manifest declares a directory.
+func poolSpec(m *berthv1.VolumeManifest) *berthv1.VolumeSpec {
+	spec := copyFields(&berthv1.VolumeSpec{}, m)
+	if proto.Equal(spec, &berthv1.VolumeSpec{Owner: m.GetOwner(), Mode: m.GetMode()}) {
+		return nil
+	}
+	return spec
+}
+
+// planInPool plans a volume that is, or will be, in a pool.
+func (h volumes) planInPool(ctx context.Context, c *Change, p *Plan) error {
+	m, live := c.spec.(*berthv1.VolumeManifest), stored[*berthv1.Volume](c.Live)
+	if jobspec.ApplyDefaults(m); live != nil && live.GetSpec() == nil {
+		return errImmutable(c, "pool")
+	}
+	if live == nil && p.usesAsDisk(c.ID) {
+		m.Content = cmp.Or(m.GetContent(), "disk")
+	}
+	if old := live.GetSpec(); old != nil { // what the block omits was decided at the creation
+		m.Pool, m.SizeMib, m.Content = cmp.Or(m.GetPool(), old.GetPool()), cmp.Or(m.GetSizeMib(), old.GetSizeMib()), cmp.Or(m.GetContent(), old.GetContent())
+		m.Thick, m.Encrypted, m.Owner, m.Mode = m.GetThick() || old.GetThick(), m.GetEncrypted() || old.GetEncrypted(), cmp.Or(m.GetOwner(), old.GetOwner()), cmp.Or(m.GetMode(), old.GetMode())
+		m.Shared = m.GetShared() || old.GetShared()
+		m.Clone, m.Image, m.Restore = "", "", "" // the initial content no longer matters
+		if m.GetNode() == "" || m.GetFollow() || strings.HasPrefix(live.GetNodeId(), m.GetNode()) {
+			m.Node = live.GetNodeName()
+		}
+		if m.GetBackup() == nil && old.GetBackup() != nil {
+			defaults, err := h.defaults(ctx, c.Namespace)
+			if err != nil {
+				return err
+			}
+			m.Backup = defaults.GetBackup()
+		}
+	}
+	c.compare()
+	spec := poolSpec(m)
+	if err := storagekind.CheckVolumeSpec(spec); err != nil {
+		return err
+	}
+	if live == nil {
+		c.Warnings = append(c.Warnings, h.renamedFrom(ctx, c.ID)...)
+	}
+	source, _, _ := strings.Cut(m.GetClone(), "@")
+	target := ID{Kind: storagekind.BackupTarget.Name, Name: cmp.Or(m.GetBackup().GetTarget(), "default")}
+	needs := []ID{{Kind: storagekind.StoragePool.Name, Name: m.GetPool()}}
+	if m.GetBackup() != nil {
+		needs = append(needs, target)
+	}
+	if !c.Writes() {
+		return nil
+	}
+	if err := p.checkCredentials(needs); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(needs, func(id ID) bool { return p.pending(id) != nil }) ||
+		p.creates(ID{"volume", c.Namespace, source}) || p.checkIn(c.Namespace) != c.Namespace {
+		return nil // the servers cannot check it yet
+	}
+	err := h.writeInPool(ctx, c, true)
+	if err != nil && problem.From(err).Field == "credentials" && slices.ContainsFunc(p.Changes, func(v *Change) bool { return v.Kind == "var" && v.Writes() }) {
+		return nil // the variable may be among those that this plan has yet to write
+	}
+	return err
+}
+
+// defaults returns the workload defaults of a namespace, or nil.
+func (h volumes) defaults(ctx context.Context, namespace string) (*berthv1.WorkloadDefaults, error) {
+	kind := workloadkind.WorkloadDefaults
+	r, err := h.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: kind.Name, Namespace: namespace, Name: kind.FixedName})
+	if problem.Is(err, problem.NotFound) || problem.Is(err, problem.Invalid) { // older servers do not know the kind
+		return nil, nil
+	}
+	return kind.Spec(r), err
+}
+
+// renamedFrom warns that the data that had a new volume's name is now under another name.
+func (h volumes) renamedFrom(ctx context.Context, id ID) (warnings []string) {
+	// Older servers refuse the filter, and cannot rename.
+	r, _ := h.Volumes.ListVolumes(ctx, &berthv1.ListVolumesRequest{Namespace: id.Namespace, Filter: fmt.Sprintf("state.former_name == %q", id.Name)})
+	for _, v := range r.GetVolumes() {
+		warnings = append(warnings, fmt.Sprintf("volume %s was renamed to %s, so this creates a new volume; to use the old data, change the name in the files", id.Name, v.GetName()))
+	}
+	return warnings
+}
+
+// checkCredentials refuses declared pools and backup targets whose credentials are an exported
+// variable that the cluster does not have.
+func (p *Plan) checkCredentials(ids []ID) error {
+	for _, id := range ids {
+		if p.byID[id] == nil {
+			continue
+		}
+		for _, used := range p.byID[id].references() {
+			if v := p.byID[used]; v != nil && v.Kind == "var" && v.Skipped && v.Live == nil {
+				return problem.New(problem.Invalid, "", "the credentials of %s are in %s, which has no values", id, v.ID).
+					WithRemedy("set items at %s, or first create the namespace and run berth var put -namespace %s %s", v.doc.Place(""), v.Namespace, v.Name)
+			}
+		}
+	}
+	return nil
+}
+
+// usesAsDisk reports whether a declared job gives a volume to a VM as a disk.
+func (p *Plan) usesAsDisk(id ID) bool {
+	for _, c := range p.Changes {
+		job, _ := c.spec.(*berthv1.Job)
+		if job == nil || c.Namespace != id.Namespace {
+			continue
+		}
+		for _, g := range job.GetGroups() {
+			sources := map[string]string{}
+			for _, v := range g.GetVolumes() {
+				sources[v.GetName()] = v.GetSource()
+			}
+			for _, t := range g.GetTasks() {
+				for _, d := range t.VMVolumes() {
+					if cmp.Or(sources[d.Volume], d.Volume) == id.Name {
+						return true
+					}
+				}
+			}
+		}
+	}
+	return false
+}
+
+func (h volumes) writeInPool(ctx context.Context, c *Change, dryRun bool) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, volumeTimeout)
+	defer cancel()
+	m, live := c.spec.(*berthv1.VolumeManifest), stored[*berthv1.Volume](c.Live)
+	if live == nil {
+		var v *berthv1.Volume
+		v, err = h.Volumes.CreateVolume(ctx, &berthv1.CreateVolumeRequest{Namespace: c.Namespace, Name: c.Name, Node: m.GetNode(), Spec: poolSpec(m), DryRun: dryRun})
+		if warning := v.GetState().GetSizeWarning(); warning != "" && !slices.Contains(c.Warnings, warning) {
+			c.Warnings = append(c.Warnings, warning)
+		}
+	} else {
+		q := &berthv1.UpdateVolumeRequest{Namespace: c.Namespace, Name: c.Name, Spec: poolSpec(m), Previous: live.GetSpec(), DryRun: dryRun}
+		if m.GetNode() != live.GetNodeName() {
+			q.Node = m.GetNode()
+		}
+		_, err = h.Volumes.UpdateVolume(ctx, q)
+	}
+	if err != nil && problem.From(err).Field == "size" {
+		located := *problem.From(err)
+		located.Field = "size_mib"
+		return &located
+	}
+	return err
+}

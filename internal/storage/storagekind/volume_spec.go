@@ -1,0 +1,100 @@
+package storagekind
+
+import (
+	"regexp"
+	"strings"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const (
+	maxVolumeMiB = 1 << 30 // 1 PiB
+	maxIOLimit   = 1 << 30
+)
+
+var (
+	// poolName also matches the names of storage in an agent's configuration.
+	poolName    = regexp.MustCompile(`^[A-Za-z0-9_-]{0,64}$`)
+	volumeOwner = regexp.MustCompile(`^(\d{1,9}:\d{1,9})?$`)
+	volumeMode  = regexp.MustCompile(`^0?[0-7]{0,4}$`)
+	volumeImage = regexp.MustCompile(`^([A-Za-z0-9][A-Za-z0-9._:@/-]{0,255})?$`)
+)
+
+// CheckVolumeSpec checks what the options of a volume's settings cannot express, except for the
+// schedules. The size may be unset.
+func CheckVolumeSpec(s *berthv1.VolumeSpec) *problem.Error {
+	invalid := func(field, format string, args ...any) *problem.Error {
+		return problem.New(problem.Invalid, field, format, args...)
+	}
+	for _, source := range [][2]string{{"clone", s.GetClone()}, {"restore", s.GetRestore()}} {
+		name, item, hasItem := strings.Cut(source[1], "@")
+		if source[1] != "" && (!berthv1.ValidVolumeName(name) || hasItem && !berthv1.ValidVolumeName(item) && !backupID.MatchString(item)) {
+			return invalid(source[0], "invalid source %.80q", source[1]).WithRemedy(`use the name of a volume, optionally followed by "@" and a snapshot or backup`)
+		}
+	}
+	switch disk := s.GetContent() == "disk" || s.GetImage() != ""; {
+	case !poolName.MatchString(s.GetPool()):
+		return invalid("pool", "invalid pool name %.80q", s.GetPool())
+	case !poolName.MatchString(s.GetBackup().GetTarget()):
+		return invalid("backup.target", "invalid backup target %.80q", s.GetBackup().GetTarget())
+	case !volumeImage.MatchString(s.GetImage()):
+		return invalid("image", "invalid image name %.80q", s.GetImage()).WithRemedy("use the name of a cluster image")
+	case s.GetSizeMib() > maxVolumeMiB:
+		return invalid("size_mib", "the size exceeds the limit of 1 PiB")
+	case max(s.GetIops(), s.GetBandwidthMib()) > maxIOLimit:
+		return invalid("iops", "the I/O limits must be at most %d", maxIOLimit)
+	case min(len(s.GetClone()), 1)+min(len(s.GetImage()), 1)+min(len(s.GetRestore()), 1) > 1:
+		return invalid("clone", "a volume can have only one of clone, image and restore")
+	case s.GetImage() != "" && s.GetContent() == "filesystem":
+		return invalid("content", "a volume with an image is a disk").WithRemedy("omit the content")
+	case !volumeOwner.MatchString(s.GetOwner()):
+		return invalid("owner", "invalid owner %.80q", s.GetOwner()).WithRemedy("use numeric IDs, such as 999:999")
+	case !volumeMode.MatchString(s.GetMode()):
+		return invalid("mode", "invalid mode %.80q", s.GetMode()).WithRemedy(`use octal permissions, such as "0750"`)
+	case s.GetOwner()+s.GetMode() != "" && (disk || s.GetClone() != ""):
+		return invalid("owner", "only a new filesystem has an owner and a mode")
+	}
+	return checkSharedVolume(s)
+}
+
+// checkSharedVolume refuses the settings that need a block device, which a shared volume does not have.
+func checkSharedVolume(s *berthv1.VolumeSpec) *problem.Error {
+	for _, setting := range []struct {
+		field, what string
+		set         bool
+	}{
+		{"content", "be a disk", s.GetContent() == "disk"},
+		{"image", "be a disk", s.GetImage() != ""},
+		{"thick", "be thick", s.GetThick()},
+		{"encrypted", "be encrypted", s.GetEncrypted()},
+		{"iops", "have I/O limits", s.GetIops() > 0},
+		{"bandwidth_mib", "have I/O limits", s.GetBandwidthMib() > 0},
+		{"follow", "follow a drain, because it has no node", s.GetFollow()},
+	} {
+		if s.GetShared() && setting.set {
+			return problem.New(problem.Invalid, setting.field, "a shared volume cannot %s", setting.what).WithRemedy("remove that setting, or use a volume that is not shared")
+		}
+	}
+	return nil
+}
+
+var backupID = regexp.MustCompile(`^[0-9a-f]{1,64}$`)
+
+// QuotaHandle is the key in VolumeState.handle that is set if the pool enforces the size of a shared volume.
+const QuotaHandle = "quota"
+
+// SizeWarning returns the warning for a new shared volume in a pool, or "" if the pool enforces its size. pool
+// is nil for storage in the agents' configuration.
+func SizeWarning(pool *berthv1.StoragePool) string {
+	const effect = "; Berth measures the usage and reports an excess"
+	switch kind := pool.GetFilesystem().GetType(); {
+	case kind == "cephfs" || pool.GetRbd().GetCeph() != "":
+		return ""
+	case pool.GetCsi() != nil:
+		return "only the CSI plugin can enforce the size of this volume" + effect
+	case kind == "" || kind == "mounted":
+		return "the size of this volume is not enforced unless its pool is on CephFS" + effect
+	}
+	return "the size of this volume is not enforced, because its pool is not on CephFS" + effect
+}

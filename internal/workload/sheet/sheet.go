@@ -1,0 +1,198 @@
+// Package sheet reads tables from CSV files and xlsx workbooks as spreadsheets save them. The
+// caller passes the known column names, which are used to find the header and the delimiter. All
+// values are returned as text. The CLI uses the package for `job run -rows` and `machine import`.
+package sheet
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Limits of a table.
+const (
+	MaxBytes = 64 << 20
+	MaxRows  = 100_000
+	// maxTitleRows is the number of non-empty rows that may precede the header.
+	maxTitleRows = 20
+	maxColumns   = 1024
+)
+
+var errTooManyRows = fmt.Errorf("the table has more than %d rows; split the file", MaxRows)
+
+// Row is one non-empty row below the header.
+type Row struct {
+	// Line is the line of a CSV file or the row number of a worksheet, starting at 1.
+	Line int
+	// Values holds the non-empty cells, keyed by the column names that were passed to Read.
+	Values map[string]string
+}
+
+// record is a non-empty row before its cells are matched to columns.
+type record struct {
+	line  int
+	cells []string
+}
+
+// Read returns the rows of a CSV file or workbook. Every heading must match one of columns.
+func Read(r io.Reader, columns []string) ([]Row, error) {
+	data, err := io.ReadAll(io.LimitReader(r, MaxBytes+1))
+	if err != nil {
+		return nil, err
+	}
+	in := Input{data, columns}
+	switch {
+	case len(data) > MaxBytes:
+		return nil, fmt.Errorf("the file is larger than %d MiB; split it", MaxBytes>>20)
+	case bytes.HasPrefix(data, []byte("\xd0\xcf\x11\xe0")):
+		return nil, errors.New("the file is an .xls or encrypted workbook; save it as .xlsx without a password, or as CSV")
+	case bytes.HasPrefix(data, []byte("PK\x03\x04")):
+		return ReadWorkbook(in)
+	}
+	return in.rows(readCSV)
+}
+
+// Input is a file and its known column names.
+type Input struct {
+	Data    []byte
+	Columns []string
+}
+
+func (in Input) rows(read func([]byte, []string) ([]record, error)) ([]Row, error) {
+	records, err := read(in.Data, in.Columns)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(records) == 0:
+		return nil, errors.New("the file is empty; it needs a header and at least one row")
+	}
+	names, err := headings(records[0], in.Columns)
+	if err != nil {
+		return nil, err
+	}
+	return rowsOf(names, records[1:])
+}
+
+// appendRecord adds a row to records unless the row is empty.
+func appendRecord(records []record, line int, cells []string) ([]record, error) {
+	switch {
+	case !slices.ContainsFunc(cells, nonEmpty):
+		return records, nil
+	case len(cells) > maxColumns:
+		return records, fmt.Errorf("line %d has more than %d columns", line, maxColumns)
+	case len(records) > MaxRows+maxTitleRows:
+		return records, errTooManyRows
+	}
+	return append(records, record{line, cells}), nil
+}
+
+func nonEmpty(cell string) bool { return strings.TrimSpace(cell) != "" }
+
+// findHeader returns the index of the first record with the most known column names, and the
+// number of those names.
+func findHeader(records []record, columns []string) (index, matches int) {
+	for i, r := range records[:min(len(records), maxTitleRows+1)] {
+		named := map[string]bool{}
+		for _, cell := range r.cells {
+			if found := match(cell, columns); len(found) > 0 {
+				named[found[0]] = true
+			}
+		}
+		if len(named) > matches {
+			index, matches = i, len(named)
+		}
+	}
+	return index, matches
+}
+
+var separators = strings.NewReplacer(" ", "_", "\u00a0", "_", "-", "_")
+
+// match returns the columns that match a heading. An exact match takes precedence. Otherwise, case
+// and the kind of word separator are ignored.
+func match(heading string, columns []string) (found []string) {
+	heading = strings.TrimSpace(heading)
+	if slices.Contains(columns, heading) {
+		return []string{heading}
+	}
+	for _, c := range columns {
+		if strings.EqualFold(separators.Replace(c), separators.Replace(heading)) {
+			found = append(found, c)
+		}
+	}
+	return found
+}
+
+// headings returns the column name of each cell of the header, or "" for an empty cell.
+func headings(header record, columns []string) ([]string, error) {
+	names := make([]string, len(header.cells))
+	for i, cell := range header.cells {
+		switch found := match(cell, columns); {
+		case !nonEmpty(cell):
+		case len(found) == 0:
+			return nil, fmt.Errorf("line %d: unknown column %.80q; the valid columns are: %s", header.line, cell, strings.Join(columns, ", "))
+		case len(found) > 1:
+			return nil, fmt.Errorf("line %d: column %q is ambiguous; use %s", header.line, cell, strings.Join(found, " or "))
+		case slices.Contains(names, found[0]):
+			return nil, fmt.Errorf("line %d: column %q appears twice", header.line, found[0])
+		default:
+			names[i] = found[0]
+		}
+	}
+	return names, nil
+}
+
+func rowsOf(names []string, records []record) ([]Row, error) {
+	switch {
+	case len(records) == 0:
+		return nil, errors.New("the table has a header but no rows")
+	case len(records) > MaxRows:
+		return nil, errTooManyRows
+	case endsWithTotals(records):
+		return nil, fmt.Errorf("line %d is a row of totals; delete it", records[len(records)-1].line)
+	}
+	rows := make([]Row, len(records))
+	for n, r := range records {
+		rows[n] = Row{Line: r.line, Values: map[string]string{}}
+		for i, cell := range r.cells {
+			switch named := i < len(names) && names[i] != ""; {
+			case named && cell != "":
+				rows[n].Values[names[i]] = cell
+			case nonEmpty(cell):
+				return nil, fmt.Errorf("line %d: the value %.80q is in column %d, which has no heading", r.line, cell, i+1)
+			}
+		}
+	}
+	return rows, nil
+}
+
+var totalLabel = regexp.MustCompile(`(?i)^(grand |sub)?(total|sum)s?:?$`)
+
+// endsWithTotals reports whether the last record is labelled as a total and contains the sum of a column.
+func endsWithTotals(records []record) bool {
+	last := records[len(records)-1]
+	if len(records) < 3 || !slices.ContainsFunc(last.cells, totalLabel.MatchString) {
+		return false
+	}
+	for i, cell := range last.cells {
+		remainder, err := strconv.ParseFloat(cell, 64)
+		if err != nil || remainder == 0 {
+			continue
+		}
+		for _, r := range records[:len(records)-1] {
+			if i < len(r.cells) {
+				x, _ := strconv.ParseFloat(r.cells[i], 64) // a spreadsheet's SUM skips text too
+				remainder -= x
+			}
+		}
+		if math.Abs(remainder) < 0.01 {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,71 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/berthd/berth/internal/security/identity"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/internal/workload/runas"
+	"github.com/berthd/berth/server/internal/workload/slurm"
+)
+
+// orSlurmJob also admits the commands inside a Slurm job.
+func (r rule) orSlurmJob() rule { r.slurmJobs = true; return r }
+
+// authenticateSlurmJob verifies the token of a Slurm job. The job may do what its user may do as a
+// developer of the job's namespace, and only in calls whose rule admits it.
+func (c *call) authenticateSlurmJob(allocID, token string) error {
+	view := c.api.store.View()
+	alloc, job, err := slurm.VerifyToken(view, c.api.keyring, allocID, token)
+	if err != nil {
+		return err
+	}
+	if job.GetUnixUser().GetUserId() == "" {
+		return problem.New(problem.Unauthenticated, "", "job %q was submitted without credentials", job.GetName())
+	}
+	c.principal = identity.Principal{Kind: identity.Workload, ID: alloc.GetId(), Name: alloc.GetJob(), Namespace: alloc.GetNamespace()}
+	c.rights, err = c.api.auth.rules.Resolve(view, &berthv1.Token{
+		Name: job.GetName(), UserId: job.GetUnixUser().GetUserId(), Policies: []string{"developer:" + job.GetNamespace()},
+		ExpireTime: timestamppb.New(time.Now().Add(defaultTimeout)),
+	})
+	c.permissions = c.rights.Permissions
+	return err
+}
+
+// drivingAlloc is like onAlloc, for a call that signals a task or runs it again.
+func drivingAlloc(needs acl.Capability) rule {
+	return checked(needs, func(ctx context.Context, c *call, req proto.Message) error {
+		alloc, err := c.authorizeAlloc(ctx, req, needs)
+		if err != nil {
+			return err
+		}
+		return runas.Authorize(ctx, rpc.JobOfAlloc(c.api.store.View(), alloc))
+	})
+}
+
+// authorizeRunAs keeps other users out of an allocation that runs as its submitter, and keeps every tenant from
+// becoming another user of a node with shared directories.
+func (c *call) authorizeRunAs(ctx context.Context, alloc *berthv1.Alloc, req proto.Message) error {
+	view := c.api.store.View()
+	job := rpc.JobOfAlloc(view, alloc)
+	if err := runas.Authorize(ctx, job); err != nil {
+		return err
+	}
+	exec, _ := req.(*berthv1.ExecFrame)
+	attach, _ := req.(*berthv1.AttachFrame)
+	if job.GetRunAsSubmitter() && exec.GetStart().GetUser() != "" {
+		return problem.New(problem.Denied, "user", "permission denied: the commands in job %q run as user %q", job.GetName(), job.GetUnixUser().GetName())
+	}
+	if runas.NeedsPrivilege(view, job, job.GroupNamed(alloc.GetGroup()), cmp.Or(exec.GetStart().GetTask(), attach.GetStart().GetTask())) {
+		return c.require(acl.Privileged, alloc.GetNamespace(), "task")
+	}
+	return nil
+}

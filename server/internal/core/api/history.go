@@ -1,0 +1,73 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/security/identity"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/history"
+	"github.com/berthd/berth/server/internal/history/actor"
+	"github.com/berthd/berth/server/internal/security/people"
+)
+
+// Actor implements actor.Caller.
+func (c *call) Actor() *berthv1.Actor {
+	if c.rule.peer != identity.Anonymous || c.api.store.FeatureLevel() < actor.Level {
+		return nil
+	}
+	by := &berthv1.Actor{Author: people.Author(c.token, c.User()), Method: c.method, Source: strings.ToValidUTF8(fmt.Sprintf("%.64s", c.source), "?")}
+	if host, _, err := net.SplitHostPort(by.GetSource()); err == nil {
+		by.Source = host
+	}
+	if c.User() != nil && !c.token.GetLogin() {
+		by.Token = fmt.Sprintf("%.130s", c.token.GetName())
+	}
+	return by
+}
+
+// noteUnary wraps the handler of an authorized call, so that the history gets the calls that the log does not show.
+func (c *call) noteUnary(handler grpc.UnaryHandler) grpc.UnaryHandler {
+	if !history.Notes(c.method) {
+		return handler
+	}
+	return func(ctx context.Context, req any) (any, error) {
+		before := c.api.store.View()
+		resp, err := handler(ctx, req)
+		if q, ok := req.(interface{ GetDryRun() bool }); err == nil && (!ok || !q.GetDryRun()) {
+			c.api.features.History.Called(ctx, before, req.(proto.Message))
+		}
+		return resp, err
+	}
+}
+
+// noteStream is like noteUnary for a stream, which is noted when it starts.
+func (c *call) noteStream(handler grpc.StreamHandler) grpc.StreamHandler {
+	if !history.Notes(c.method) {
+		return handler
+	}
+	return func(srv any, ss grpc.ServerStream) error {
+		return handler(srv, &notedStream{ServerStream: ss, history: c.api.features.History})
+	}
+}
+
+// notedStream passes its first message to the history.
+type notedStream struct {
+	grpc.ServerStream
+	history *history.Service
+	noted   bool
+}
+
+func (s *notedStream) RecvMsg(m any) error {
+	err := s.ServerStream.RecvMsg(m)
+	if err == nil && !s.noted {
+		s.noted = true
+		s.history.Called(s.Context(), s.history.Store.View(), m.(proto.Message))
+	}
+	return err
+}

@@ -1,0 +1,59 @@
+package api
+
+import (
+	"context"
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/security/securitykind"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/resourcerules"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/workload/owned"
+	"github.com/berthd/berth/server/internal/workload/share"
+)
+
+// isolateContainers is the admission step that gives containers the isolation that the limits require.
+func isolateContainers(ctx context.Context, s *feature.Submission) error {
+	job := securitykind.LimitContainers(rpc.LimitsOf(ctx, s.View, s.Job.GetNamespace()), s.Job)
+	if s.Op != feature.OpInject || job == s.Job {
+		s.Job = job
+		return nil
+	}
+	// Only the source's tasks are stored, so the limits must see the rest of the job unchanged.
+	s.Job = proto.CloneOf(s.Job)
+	for i, g := range job.GetGroups() {
+		for j, t := range g.GetTasks() {
+			if t.GetInjected().GetSource() == s.Source {
+				s.Job.Groups[i].Tasks[j] = t
+			}
+		}
+	}
+	return nil
+}
+
+// applyLimits is the admission step for a namespace's limits. Every call that adds work uses it.
+func applyLimits(ctx context.Context, view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
+	l, ns := rpc.LimitsOf(ctx, view, job.GetNamespace()), job.GetNamespace()
+	if l == nil {
+		return job, nil
+	}
+	err := securitykind.CheckJob(owned.AllowOffline(l, job), job)
+	if err == nil && view.Job(ns, job.GetName()) == nil {
+		err = resourcerules.CheckCount(securitykind.CountedJobs(view.Jobs(ns, "")), securitykind.MaxCount(l, "job"), "job", ns)
+	}
+	return securitykind.LimitPreemption(l, job), err
+}
+
+// shareWarnings announces the default quota that limitShare would set. A dry run does not know it.
+func shareWarnings(ctx context.Context, view *state.View, namespace string) []string {
+	first := share.First(view, namespace, rpc.LimitsOf(ctx, view, namespace))
+	if first == nil {
+		return nil
+	}
+	return []string{fmt.Sprintf("with this job, namespace %q gets a default quota (%g CPU threads, %d MiB of memory); the plan does not check it",
+		namespace, float64(first.GetQuota().GetCpuMilli())/1000, first.GetQuota().GetMemoryMib())}
+}

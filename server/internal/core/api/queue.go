@@ -1,0 +1,50 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/security/acl"
+)
+
+// Limits on the number of jobs in a GetQueue response.
+const (
+	defaultQueueLimit = 1000
+	maxQueueLimit     = 10000
+)
+
+// maxNamespaceWeight is the highest fair-share weight.
+const maxNamespaceWeight = 10000
+
+// QueueReporter is the optional part of a Planner that reports the scheduling queue.
+type QueueReporter interface {
+	// Queue returns the waiting jobs and the shares of all namespaces.
+	Queue(ctx context.Context) (*berthv1.Queue, error)
+}
+
+func (s evaluationService) GetQueue(ctx context.Context, q *berthv1.GetQueueRequest) (*berthv1.Queue, error) {
+	reporter, ok := s.a.planner.(QueueReporter)
+	if !ok {
+		return nil, problem.New(problem.Unsupported, "", "this server's planner does not report its queue")
+	}
+	if q.GetLimit() > maxQueueLimit {
+		return nil, problem.New(problem.Invalid, "limit", "limit %d exceeds the maximum of %d", q.GetLimit(), maxQueueLimit)
+	}
+	queue, err := reporter.Queue(ctx)
+	if err != nil {
+		return nil, err
+	}
+	selected, allowed := rpc.NamespaceOf(q), rpc.PermissionsOf(ctx)
+	omit := func(namespace string) bool {
+		return selected != rpc.AnyNamespace && namespace != selected || !allowed.Allows(acl.Read, namespace)
+	}
+	queue.Shares = slices.DeleteFunc(queue.Shares, func(s *berthv1.NamespaceShare) bool { return omit(s.GetNamespace()) })
+	queue.Jobs = slices.DeleteFunc(queue.Jobs, func(j *berthv1.QueuedJob) bool { return omit(j.GetNamespace()) })
+	queue.Total = uint32(len(queue.GetJobs()))
+	queue.Jobs = queue.Jobs[:min(queue.GetTotal(), cmp.Or(q.GetLimit(), defaultQueueLimit))]
+	return queue, nil
+}

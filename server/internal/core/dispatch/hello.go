@@ -1,0 +1,94 @@
+package dispatch
+
+import (
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/mem"
+
+	"github.com/berthd/berth/internal/security/tenancy"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// The range of agent protocol versions that this server speaks.
+const (
+	minProtocol = 1
+	maxProtocol = identityProtocol
+)
+
+// identityProtocol is the first version in which Hello has a cluster id and an instance id.
+const identityProtocol = 2
+
+// negotiate returns the newest protocol version that both sides speak.
+func negotiate(hello *berthv1.Hello) (uint32, error) {
+	oldest, newest := hello.GetProtocol(), max(hello.GetProtocol(), hello.GetMaxProtocol())
+	if oldest <= maxProtocol && newest >= minProtocol {
+		return min(newest, maxProtocol), nil
+	}
+	remedy := "upgrade the servers first, then the agents"
+	if newest < minProtocol {
+		remedy = "upgrade the agent"
+	}
+	return 0, problem.New(problem.Unsupported, "hello.protocol", "the agent speaks protocol versions %d to %d, this server %d to %d",
+		oldest, newest, minProtocol, maxProtocol).WithRemedy("%s", remedy)
+}
+
+// checkHello validates the first message of a session and returns the negotiated protocol.
+func (d *Dispatcher) checkHello(hello *berthv1.Hello) (uint32, error) {
+	if hello == nil {
+		return 0, problem.New(problem.Invalid, "hello", "the first message of a session must be hello")
+	}
+	protocol, err := negotiate(hello)
+	switch node, cluster := hello.GetNode(), d.cfg.Store.ClusterID(); {
+	case err != nil:
+	case node.GetId() == "" || node.GetName() == "":
+		err = problem.New(problem.Invalid, "hello.node", "a node needs an id and a name")
+	case d.cfg.Cluster.LastContact() > d.cfg.Timing.Redirect:
+		err = problem.New(problem.Unavailable, "", "%w", errLeaderless).WithRemedy("dial another server")
+	case cluster == "":
+		err = problem.New(problem.Unavailable, "", "this server has not loaded the cluster's state yet").WithRemedy("dial again")
+	case hello.GetClusterId() != "" && hello.GetClusterId() != cluster:
+		err = problem.New(problem.Conflict, "", "node %s belongs to cluster %s, but this server belongs to cluster %s", node.GetName(), hello.GetClusterId(), cluster).
+			WithRemedy("correct the agent's server addresses, restore a snapshot of the node's cluster, or start the agent with an empty data directory")
+	default:
+		err = d.checkDowngrade(node)
+	}
+	return protocol, err
+}
+
+// checkDowngrade refuses an agent that was downgraded while its node has allocations that need
+// a newer one. The agent would run them and ignore the fields that it does not know.
+func (d *Dispatcher) checkDowngrade(node *berthv1.Node) error {
+	level := node.AgentFeatureLevel()
+	if level >= berthv1.FeatureLevel() {
+		return nil
+	}
+	rows, _ := d.cfg.Store.OnNode(node.GetId())
+	for _, row := range rows {
+		alloc := row.Alloc()
+		if !alloc.Wanted() || alloc.Ended() || alloc.GetStatus() == berthv1.Alloc_lost {
+			continue
+		}
+		job := d.cfg.Store.JobVersion(row.Namespace(), row.Job(), row.JobVersion())
+		if need := tenancy.GroupRequirement(job, job.GroupNamed(alloc.GetGroup())); need.Level > level {
+			return problem.New(problem.Unsupported, "", "job %q on node %s uses %s, which needs feature level %d, but the agent supports level %d",
+				row.Job(), node.GetName(), need.Feature, need.Level, level).WithRemedy("upgrade the agent, or stop the job")
+		}
+	}
+	return nil
+}
+
+// confirmCluster prevents the registration of a protocol 1 agent that belongs to another cluster.
+// Such an agent does not name its cluster, but disconnects if the Welcome names a different one.
+// An unknown node that has assignments is therefore sent the Welcome first, and is registered only
+// if it replies. The reply is returned for the session to handle; it is nil if no confirmation was
+// needed.
+func (s *session) confirmCluster(hello *berthv1.Hello, stream grpc.ServerStream) (reply mem.Buffer, err error) {
+	if s.protocol >= identityProtocol || hello.GetRevision() == 0 || s.storedNode() != nil {
+		return nil, nil
+	}
+	if err := stream.SendMsg(s.welcome()); err != nil {
+		return nil, err
+	}
+	err = stream.RecvMsg(&reply)
+	return reply, err
+}
