@@ -357,7 +357,9 @@ type Alloc struct {
 	// The allocation runs out of service. Its grant is reduced once it is warm (assignment.standby).
 	Standby bool `protobuf:"varint,47,opt,name=standby,proto3" json:"standby,omitempty"`
 	// Desired power state of a VM. Absent: it has never been stopped or rebooted.
-	Power         *Power `protobuf:"bytes,60,opt,name=power,proto3" json:"power,omitempty"`
+	Power *Power `protobuf:"bytes,60,opt,name=power,proto3" json:"power,omitempty"`
+	// The platform of each VM, by task. It is not stored: servers add it when they send the allocation to its agent.
+	VmPlatforms   map[string]*VMPlatform `protobuf:"bytes,70,rep,name=vm_platforms,json=vmPlatforms,proto3" json:"vm_platforms,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -644,6 +646,13 @@ func (x *Alloc) GetPower() *Power {
 	return nil
 }
 
+func (x *Alloc) GetVmPlatforms() map[string]*VMPlatform {
+	if x != nil {
+		return x.VmPlatforms
+	}
+	return nil
+}
+
 // TaskState is the state of a task, as reported by its agent.
 type TaskState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -685,7 +694,9 @@ type TaskState struct {
 	// Set while the task runs with the reduced grant of a standby instance.
 	Standby *TaskStandby `protobuf:"bytes,37,opt,name=standby,proto3" json:"standby,omitempty"`
 	// Progress toward the allocation's power state.
-	Power         *TaskPower `protobuf:"bytes,60,opt,name=power,proto3" json:"power,omitempty"`
+	Power *TaskPower `protobuf:"bytes,60,opt,name=power,proto3" json:"power,omitempty"`
+	// Virtual hardware of a VM. Agents before feature level 5 omit it.
+	Hardware      *VMHardware `protobuf:"bytes,70,opt,name=hardware,proto3" json:"hardware,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -863,6 +874,13 @@ func (x *TaskState) GetStandby() *TaskStandby {
 func (x *TaskState) GetPower() *TaskPower {
 	if x != nil {
 		return x.Power
+	}
+	return nil
+}
+
+func (x *TaskState) GetHardware() *VMHardware {
+	if x != nil {
+		return x.Hardware
 	}
 	return nil
 }
@@ -1427,7 +1445,7 @@ var File_berth_v1_alloc_proto protoreflect.FileDescriptor
 
 const file_berth_v1_alloc_proto_rawDesc = "" +
 	"\n" +
-	"\x14berth/v1/alloc.proto\x12\bberth.v1\x1a\x14berth/v1/power.proto\x1a\x16berth/v1/problem.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb6\r\n" +
+	"\x14berth/v1/alloc.proto\x12\bberth.v1\x1a\x14berth/v1/power.proto\x1a\x16berth/v1/problem.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x1aberth/v1/vm_hardware.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd1\x0e\n" +
 	"\x05Alloc\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x10\n" +
@@ -1474,7 +1492,11 @@ const file_berth_v1_alloc_proto_rawDesc = "" +
 	"\x0fassign_revision\x184 \x01(\x04R\x0eassignRevision\x124\n" +
 	"\x13not_migrated_reason\x18. \x01(\tB\x04\xf0\xe0\x18\x03R\x11notMigratedReason\x12\x1e\n" +
 	"\astandby\x18/ \x01(\bB\x04\xf0\xe0\x18\x03R\astandby\x12+\n" +
-	"\x05power\x18< \x01(\v2\x0f.berth.v1.PowerB\x04\xf0\xe0\x18\x04R\x05power\"'\n" +
+	"\x05power\x18< \x01(\v2\x0f.berth.v1.PowerB\x04\xf0\xe0\x18\x04R\x05power\x12C\n" +
+	"\fvm_platforms\x18F \x03(\v2 .berth.v1.Alloc.VmPlatformsEntryR\vvmPlatforms\x1aT\n" +
+	"\x10VmPlatformsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12*\n" +
+	"\x05value\x18\x02 \x01(\v2\x14.berth.v1.VMPlatformR\x05value:\x028\x01\"'\n" +
 	"\aDesired\x12\a\n" +
 	"\x03run\x10\x00\x12\b\n" +
 	"\x04stop\x10\x01\x12\t\n" +
@@ -1495,7 +1517,7 @@ const file_berth_v1_alloc_proto_rawDesc = "" +
 	"\bno_cause\x10\x00\x12\x0f\n" +
 	"\vgang_failed\x10\x01\x12\x14\n" +
 	"\x10gang_interrupted\x10\x02\x12\x12\n" +
-	"\x0edrain_deadline\x10\x03\"\x8f\a\n" +
+	"\x0edrain_deadline\x10\x03\"\xc1\a\n" +
 	"\tTaskState\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\tR\x04task\x12/\n" +
 	"\x05phase\x18\x02 \x01(\x0e2\x19.berth.v1.TaskState.PhaseR\x05phase\x12\x16\n" +
@@ -1521,7 +1543,8 @@ const file_berth_v1_alloc_proto_rawDesc = "" +
 	"\vlive_update\x18$ \x01(\v2\x14.berth.v1.TaskUpdateR\n" +
 	"liveUpdate\x12/\n" +
 	"\astandby\x18% \x01(\v2\x15.berth.v1.TaskStandbyR\astandby\x12/\n" +
-	"\x05power\x18< \x01(\v2\x13.berth.v1.TaskPowerB\x04\xf0\xe0\x18\x04R\x05power\":\n" +
+	"\x05power\x18< \x01(\v2\x13.berth.v1.TaskPowerB\x04\xf0\xe0\x18\x04R\x05power\x120\n" +
+	"\bhardware\x18F \x01(\v2\x14.berth.v1.VMHardwareR\bhardware\":\n" +
 	"\x05Phase\x12\v\n" +
 	"\awaiting\x10\x00\x12\r\n" +
 	"\tpreparing\x10\x01\x12\v\n" +
@@ -1591,7 +1614,7 @@ func file_berth_v1_alloc_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_alloc_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_berth_v1_alloc_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_berth_v1_alloc_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_berth_v1_alloc_proto_goTypes = []any{
 	(Alloc_Desired)(0),            // 0: berth.v1.Alloc.Desired
 	(Alloc_Status)(0),             // 1: berth.v1.Alloc.Status
@@ -1607,56 +1630,62 @@ var file_berth_v1_alloc_proto_goTypes = []any{
 	(*Guest)(nil),                 // 11: berth.v1.Guest
 	(*TaskEvent)(nil),             // 12: berth.v1.TaskEvent
 	(*AllocStatusUpdate)(nil),     // 13: berth.v1.AllocStatusUpdate
-	(*Assignment)(nil),            // 14: berth.v1.Assignment
-	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
-	(*Power)(nil),                 // 16: berth.v1.Power
-	(*Problem)(nil),               // 17: berth.v1.Problem
-	(*TaskPower)(nil),             // 18: berth.v1.TaskPower
-	(*durationpb.Duration)(nil),   // 19: google.protobuf.Duration
-	(*ServiceInstance)(nil),       // 20: berth.v1.ServiceInstance
+	nil,                           // 14: berth.v1.Alloc.VmPlatformsEntry
+	(*Assignment)(nil),            // 15: berth.v1.Assignment
+	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
+	(*Power)(nil),                 // 17: berth.v1.Power
+	(*Problem)(nil),               // 18: berth.v1.Problem
+	(*TaskPower)(nil),             // 19: berth.v1.TaskPower
+	(*VMHardware)(nil),            // 20: berth.v1.VMHardware
+	(*durationpb.Duration)(nil),   // 21: google.protobuf.Duration
+	(*ServiceInstance)(nil),       // 22: berth.v1.ServiceInstance
+	(*VMPlatform)(nil),            // 23: berth.v1.VMPlatform
 }
 var file_berth_v1_alloc_proto_depIdxs = []int32{
-	14, // 0: berth.v1.Alloc.assignment:type_name -> berth.v1.Assignment
+	15, // 0: berth.v1.Alloc.assignment:type_name -> berth.v1.Assignment
 	0,  // 1: berth.v1.Alloc.desired:type_name -> berth.v1.Alloc.Desired
 	1,  // 2: berth.v1.Alloc.status:type_name -> berth.v1.Alloc.Status
-	15, // 3: berth.v1.Alloc.status_time:type_name -> google.protobuf.Timestamp
+	16, // 3: berth.v1.Alloc.status_time:type_name -> google.protobuf.Timestamp
 	6,  // 4: berth.v1.Alloc.tasks:type_name -> berth.v1.TaskState
-	15, // 5: berth.v1.Alloc.reschedules:type_name -> google.protobuf.Timestamp
-	15, // 6: berth.v1.Alloc.reschedule_after:type_name -> google.protobuf.Timestamp
+	16, // 5: berth.v1.Alloc.reschedules:type_name -> google.protobuf.Timestamp
+	16, // 6: berth.v1.Alloc.reschedule_after:type_name -> google.protobuf.Timestamp
 	2,  // 7: berth.v1.Alloc.health:type_name -> berth.v1.Alloc.Health
-	15, // 8: berth.v1.Alloc.health_time:type_name -> google.protobuf.Timestamp
+	16, // 8: berth.v1.Alloc.health_time:type_name -> google.protobuf.Timestamp
 	3,  // 9: berth.v1.Alloc.stop_cause:type_name -> berth.v1.Alloc.StopCause
-	15, // 10: berth.v1.Alloc.create_time:type_name -> google.protobuf.Timestamp
-	15, // 11: berth.v1.Alloc.modify_time:type_name -> google.protobuf.Timestamp
-	16, // 12: berth.v1.Alloc.power:type_name -> berth.v1.Power
-	4,  // 13: berth.v1.TaskState.phase:type_name -> berth.v1.TaskState.Phase
-	15, // 14: berth.v1.TaskState.start_time:type_name -> google.protobuf.Timestamp
-	15, // 15: berth.v1.TaskState.finish_time:type_name -> google.protobuf.Timestamp
-	12, // 16: berth.v1.TaskState.events:type_name -> berth.v1.TaskEvent
-	11, // 17: berth.v1.TaskState.guest:type_name -> berth.v1.Guest
-	10, // 18: berth.v1.TaskState.migration:type_name -> berth.v1.Migration
-	17, // 19: berth.v1.TaskState.stays:type_name -> berth.v1.Problem
-	9,  // 20: berth.v1.TaskState.update:type_name -> berth.v1.TaskUpdate
-	8,  // 21: berth.v1.TaskState.crashes:type_name -> berth.v1.TaskCrashes
-	9,  // 22: berth.v1.TaskState.live_update:type_name -> berth.v1.TaskUpdate
-	7,  // 23: berth.v1.TaskState.standby:type_name -> berth.v1.TaskStandby
-	18, // 24: berth.v1.TaskState.power:type_name -> berth.v1.TaskPower
-	12, // 25: berth.v1.TaskCrashes.last:type_name -> berth.v1.TaskEvent
-	15, // 26: berth.v1.Migration.start_time:type_name -> google.protobuf.Timestamp
-	15, // 27: berth.v1.Migration.finish_time:type_name -> google.protobuf.Timestamp
-	19, // 28: berth.v1.Migration.downtime:type_name -> google.protobuf.Duration
-	15, // 29: berth.v1.TaskEvent.time:type_name -> google.protobuf.Timestamp
-	1,  // 30: berth.v1.AllocStatusUpdate.status:type_name -> berth.v1.Alloc.Status
-	15, // 31: berth.v1.AllocStatusUpdate.status_time:type_name -> google.protobuf.Timestamp
-	6,  // 32: berth.v1.AllocStatusUpdate.tasks:type_name -> berth.v1.TaskState
-	2,  // 33: berth.v1.AllocStatusUpdate.health:type_name -> berth.v1.Alloc.Health
-	15, // 34: berth.v1.AllocStatusUpdate.health_time:type_name -> google.protobuf.Timestamp
-	20, // 35: berth.v1.AllocStatusUpdate.services:type_name -> berth.v1.ServiceInstance
-	36, // [36:36] is the sub-list for method output_type
-	36, // [36:36] is the sub-list for method input_type
-	36, // [36:36] is the sub-list for extension type_name
-	36, // [36:36] is the sub-list for extension extendee
-	0,  // [0:36] is the sub-list for field type_name
+	16, // 10: berth.v1.Alloc.create_time:type_name -> google.protobuf.Timestamp
+	16, // 11: berth.v1.Alloc.modify_time:type_name -> google.protobuf.Timestamp
+	17, // 12: berth.v1.Alloc.power:type_name -> berth.v1.Power
+	14, // 13: berth.v1.Alloc.vm_platforms:type_name -> berth.v1.Alloc.VmPlatformsEntry
+	4,  // 14: berth.v1.TaskState.phase:type_name -> berth.v1.TaskState.Phase
+	16, // 15: berth.v1.TaskState.start_time:type_name -> google.protobuf.Timestamp
+	16, // 16: berth.v1.TaskState.finish_time:type_name -> google.protobuf.Timestamp
+	12, // 17: berth.v1.TaskState.events:type_name -> berth.v1.TaskEvent
+	11, // 18: berth.v1.TaskState.guest:type_name -> berth.v1.Guest
+	10, // 19: berth.v1.TaskState.migration:type_name -> berth.v1.Migration
+	18, // 20: berth.v1.TaskState.stays:type_name -> berth.v1.Problem
+	9,  // 21: berth.v1.TaskState.update:type_name -> berth.v1.TaskUpdate
+	8,  // 22: berth.v1.TaskState.crashes:type_name -> berth.v1.TaskCrashes
+	9,  // 23: berth.v1.TaskState.live_update:type_name -> berth.v1.TaskUpdate
+	7,  // 24: berth.v1.TaskState.standby:type_name -> berth.v1.TaskStandby
+	19, // 25: berth.v1.TaskState.power:type_name -> berth.v1.TaskPower
+	20, // 26: berth.v1.TaskState.hardware:type_name -> berth.v1.VMHardware
+	12, // 27: berth.v1.TaskCrashes.last:type_name -> berth.v1.TaskEvent
+	16, // 28: berth.v1.Migration.start_time:type_name -> google.protobuf.Timestamp
+	16, // 29: berth.v1.Migration.finish_time:type_name -> google.protobuf.Timestamp
+	21, // 30: berth.v1.Migration.downtime:type_name -> google.protobuf.Duration
+	16, // 31: berth.v1.TaskEvent.time:type_name -> google.protobuf.Timestamp
+	1,  // 32: berth.v1.AllocStatusUpdate.status:type_name -> berth.v1.Alloc.Status
+	16, // 33: berth.v1.AllocStatusUpdate.status_time:type_name -> google.protobuf.Timestamp
+	6,  // 34: berth.v1.AllocStatusUpdate.tasks:type_name -> berth.v1.TaskState
+	2,  // 35: berth.v1.AllocStatusUpdate.health:type_name -> berth.v1.Alloc.Health
+	16, // 36: berth.v1.AllocStatusUpdate.health_time:type_name -> google.protobuf.Timestamp
+	22, // 37: berth.v1.AllocStatusUpdate.services:type_name -> berth.v1.ServiceInstance
+	23, // 38: berth.v1.Alloc.VmPlatformsEntry.value:type_name -> berth.v1.VMPlatform
+	39, // [39:39] is the sub-list for method output_type
+	39, // [39:39] is the sub-list for method input_type
+	39, // [39:39] is the sub-list for extension type_name
+	39, // [39:39] is the sub-list for extension extendee
+	0,  // [0:39] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_alloc_proto_init() }
@@ -1669,13 +1698,14 @@ func file_berth_v1_alloc_proto_init() {
 	file_berth_v1_resources_proto_init()
 	file_berth_v1_service_proto_init()
 	file_berth_v1_spec_proto_init()
+	file_berth_v1_vm_hardware_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_alloc_proto_rawDesc), len(file_berth_v1_alloc_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   9,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -712,6 +712,7 @@ type DriverTask struct {
 	NamespaceId   string               `protobuf:"bytes,300,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
 	Stopped       bool                 `protobuf:"varint,60,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	UserNamespace *DriverUserNamespace `protobuf:"bytes,61,opt,name=user_namespace,json=userNamespace,proto3" json:"user_namespace,omitempty"`
+	Platform      *VMPlatform          `protobuf:"bytes,70,opt,name=platform,proto3" json:"platform,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -973,6 +974,13 @@ func (x *DriverTask) GetStopped() bool {
 func (x *DriverTask) GetUserNamespace() *DriverUserNamespace {
 	if x != nil {
 		return x.UserNamespace
+	}
+	return nil
+}
+
+func (x *DriverTask) GetPlatform() *VMPlatform {
+	if x != nil {
+		return x.Platform
 	}
 	return nil
 }
@@ -3457,6 +3465,7 @@ type DriverCondition struct {
 	Os            string                 `protobuf:"bytes,5,opt,name=os,proto3" json:"os,omitempty"`
 	Addresses     []string               `protobuf:"bytes,6,rep,name=addresses,proto3" json:"addresses,omitempty"`
 	Stays         *Problem               `protobuf:"bytes,7,opt,name=stays,proto3" json:"stays,omitempty"`
+	Hardware      *VMHardware            `protobuf:"bytes,8,opt,name=hardware,proto3" json:"hardware,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3536,6 +3545,13 @@ func (x *DriverCondition) GetAddresses() []string {
 func (x *DriverCondition) GetStays() *Problem {
 	if x != nil {
 		return x.Stays
+	}
+	return nil
+}
+
+func (x *DriverCondition) GetHardware() *VMHardware {
+	if x != nil {
+		return x.Hardware
 	}
 	return nil
 }
@@ -4063,7 +4079,7 @@ var File_berth_v1_driver_proto protoreflect.FileDescriptor
 
 const file_berth_v1_driver_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/driver.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x98\x06\n" +
+	"\x15berth/v1/driver.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x1aberth/v1/vm_hardware.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x98\x06\n" +
 	"\n" +
 	"ExecConfig\x12 \n" +
 	"\acommand\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\acommand\x12\x12\n" +
@@ -4138,7 +4154,7 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\"\n" +
 	"\fcapabilities\x18\x03 \x03(\tR\fcapabilities\"\x14\n" +
-	"\x12ProbeDriverRequest\"\x86\v\n" +
+	"\x12ProbeDriverRequest\"\xb8\v\n" +
 	"\n" +
 	"DriverTask\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
@@ -4178,7 +4194,8 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"bestEffort\x12\"\n" +
 	"\fnamespace_id\x18\xac\x02 \x01(\tR\vnamespaceId\x12\x18\n" +
 	"\astopped\x18< \x01(\bR\astopped\x12D\n" +
-	"\x0euser_namespace\x18= \x01(\v2\x1d.berth.v1.DriverUserNamespaceR\ruserNamespace\x1a6\n" +
+	"\x0euser_namespace\x18= \x01(\v2\x1d.berth.v1.DriverUserNamespaceR\ruserNamespace\x120\n" +
+	"\bplatform\x18F \x01(\v2\x14.berth.v1.VMPlatformR\bplatform\x1a6\n" +
 	"\bEnvEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"B\n" +
@@ -4373,7 +4390,7 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"consistent\x12\x14\n" +
 	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\"I\n" +
 	"\x0fDriverSnapshots\x126\n" +
-	"\tsnapshots\x18\x01 \x03(\v2\x18.berth.v1.DriverSnapshotR\tsnapshots\"\xc6\x01\n" +
+	"\tsnapshots\x18\x01 \x03(\v2\x18.berth.v1.DriverSnapshotR\tsnapshots\"\xf8\x01\n" +
 	"\x0fDriverCondition\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x14\n" +
 	"\x05ready\x18\x02 \x01(\bR\x05ready\x12\x14\n" +
@@ -4381,7 +4398,8 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"\bhostname\x18\x04 \x01(\tR\bhostname\x12\x0e\n" +
 	"\x02os\x18\x05 \x01(\tR\x02os\x12\x1c\n" +
 	"\taddresses\x18\x06 \x03(\tR\taddresses\x12'\n" +
-	"\x05stays\x18\a \x01(\v2\x11.berth.v1.ProblemR\x05stays\"\xb7\x02\n" +
+	"\x05stays\x18\a \x01(\v2\x11.berth.v1.ProblemR\x05stays\x120\n" +
+	"\bhardware\x18\b \x01(\v2\x14.berth.v1.VMHardwareR\bhardware\"\xb7\x02\n" +
 	"\x14CopyTaskDisksRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x10\n" +
 	"\x03dir\x18\x02 \x01(\tR\x03dir\x12\x16\n" +
@@ -4535,13 +4553,15 @@ var file_berth_v1_driver_proto_goTypes = []any{
 	(*PortGrant)(nil),               // 60: berth.v1.PortGrant
 	(*Device)(nil),                  // 61: berth.v1.Device
 	(*Cell)(nil),                    // 62: berth.v1.Cell
-	(*timestamppb.Timestamp)(nil),   // 63: google.protobuf.Timestamp
-	(*Check)(nil),                   // 64: berth.v1.Check
-	(*TerminalSize)(nil),            // 65: berth.v1.TerminalSize
-	(*Problem)(nil),                 // 66: berth.v1.Problem
-	(*CopyProgress)(nil),            // 67: berth.v1.CopyProgress
-	(*DriverInfo)(nil),              // 68: berth.v1.DriverInfo
-	(*Migration)(nil),               // 69: berth.v1.Migration
+	(*VMPlatform)(nil),              // 63: berth.v1.VMPlatform
+	(*timestamppb.Timestamp)(nil),   // 64: google.protobuf.Timestamp
+	(*Check)(nil),                   // 65: berth.v1.Check
+	(*TerminalSize)(nil),            // 66: berth.v1.TerminalSize
+	(*Problem)(nil),                 // 67: berth.v1.Problem
+	(*VMHardware)(nil),              // 68: berth.v1.VMHardware
+	(*CopyProgress)(nil),            // 69: berth.v1.CopyProgress
+	(*DriverInfo)(nil),              // 70: berth.v1.DriverInfo
+	(*Migration)(nil),               // 71: berth.v1.Migration
 }
 var file_berth_v1_driver_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.ExecConfig.mounts:type_name -> berth.v1.ExecMount
@@ -4568,94 +4588,96 @@ var file_berth_v1_driver_proto_depIdxs = []int32{
 	10, // 21: berth.v1.DriverTask.standby:type_name -> berth.v1.DriverStandby
 	9,  // 22: berth.v1.DriverTask.best_effort:type_name -> berth.v1.DriverBestEffort
 	8,  // 23: berth.v1.DriverTask.user_namespace:type_name -> berth.v1.DriverUserNamespace
-	15, // 24: berth.v1.DriverNetwork.taps:type_name -> berth.v1.DriverTap
-	53, // 25: berth.v1.DriverVolume.secrets:type_name -> berth.v1.DriverVolume.SecretsEntry
-	56, // 26: berth.v1.DriverOCIHook.timeout:type_name -> google.protobuf.Duration
-	54, // 27: berth.v1.DriverDirs.storage:type_name -> berth.v1.DriverDirs.StorageEntry
-	63, // 28: berth.v1.DriverHandle.started_at:type_name -> google.protobuf.Timestamp
-	64, // 29: berth.v1.DriverHandle.image_check:type_name -> berth.v1.Check
-	63, // 30: berth.v1.DriverExit.at:type_name -> google.protobuf.Timestamp
-	63, // 31: berth.v1.DriverStats.time:type_name -> google.protobuf.Timestamp
-	56, // 32: berth.v1.DriverStats.cpu_time:type_name -> google.protobuf.Duration
-	7,  // 33: berth.v1.TaskAndHandle.task:type_name -> berth.v1.DriverTask
-	21, // 34: berth.v1.TaskAndHandle.handle:type_name -> berth.v1.DriverHandle
-	56, // 35: berth.v1.StopTaskRequest.timeout:type_name -> google.protobuf.Duration
-	31, // 36: berth.v1.ExecTaskFrame.start:type_name -> berth.v1.ExecTaskStart
-	65, // 37: berth.v1.ExecTaskFrame.resize:type_name -> berth.v1.TerminalSize
-	22, // 38: berth.v1.ExecTaskFrame.exit:type_name -> berth.v1.DriverExit
-	55, // 39: berth.v1.ExecTaskStart.env:type_name -> berth.v1.ExecTaskStart.EnvEntry
-	65, // 40: berth.v1.ExecTaskStart.size:type_name -> berth.v1.TerminalSize
-	33, // 41: berth.v1.AttachTaskFrame.start:type_name -> berth.v1.AttachTaskStart
-	7,  // 42: berth.v1.ReceiveTaskRequest.task:type_name -> berth.v1.DriverTask
-	63, // 43: berth.v1.DriverSnapshot.at:type_name -> google.protobuf.Timestamp
-	42, // 44: berth.v1.DriverSnapshots.snapshots:type_name -> berth.v1.DriverSnapshot
-	66, // 45: berth.v1.DriverCondition.stays:type_name -> berth.v1.Problem
-	67, // 46: berth.v1.CopyTaskDisksFrame.progress:type_name -> berth.v1.CopyProgress
-	47, // 47: berth.v1.CopyTaskDisksFrame.copy:type_name -> berth.v1.DriverCopy
-	63, // 48: berth.v1.DriverCopy.at:type_name -> google.protobuf.Timestamp
-	48, // 49: berth.v1.DriverCopy.files:type_name -> berth.v1.DriverDiskFile
-	50, // 50: berth.v1.RestoreTaskDisksRequest.disks:type_name -> berth.v1.DriverDiskLayers
-	4,  // 51: berth.v1.DriverService.GetDriver:input_type -> berth.v1.GetDriverRequest
-	6,  // 52: berth.v1.DriverService.ProbeDriver:input_type -> berth.v1.ProbeDriverRequest
-	7,  // 53: berth.v1.DriverService.PrepareTask:input_type -> berth.v1.DriverTask
-	7,  // 54: berth.v1.DriverService.PrefetchTask:input_type -> berth.v1.DriverTask
-	7,  // 55: berth.v1.DriverService.StartTask:input_type -> berth.v1.DriverTask
-	26, // 56: berth.v1.DriverService.RecoverTask:input_type -> berth.v1.TaskAndHandle
-	25, // 57: berth.v1.DriverService.WaitTask:input_type -> berth.v1.TaskRef
-	28, // 58: berth.v1.DriverService.StopTask:input_type -> berth.v1.StopTaskRequest
-	26, // 59: berth.v1.DriverService.RemoveTask:input_type -> berth.v1.TaskAndHandle
-	29, // 60: berth.v1.DriverService.SignalTask:input_type -> berth.v1.SignalTaskRequest
-	30, // 61: berth.v1.DriverService.ExecTask:input_type -> berth.v1.ExecTaskFrame
-	25, // 62: berth.v1.DriverService.GetTaskStats:input_type -> berth.v1.TaskRef
-	7,  // 63: berth.v1.DriverService.UpdateTask:input_type -> berth.v1.DriverTask
-	11, // 64: berth.v1.DriverService.PageOutTask:input_type -> berth.v1.PageOutTaskRequest
-	32, // 65: berth.v1.DriverService.AttachTask:input_type -> berth.v1.AttachTaskFrame
-	34, // 66: berth.v1.DriverService.ControlTask:input_type -> berth.v1.ControlTaskRequest
-	25, // 67: berth.v1.DriverService.ScreenshotTask:input_type -> berth.v1.TaskRef
-	40, // 68: berth.v1.DriverService.SnapshotTask:input_type -> berth.v1.SnapshotTaskRequest
-	25, // 69: berth.v1.DriverService.ListTaskSnapshots:input_type -> berth.v1.TaskRef
-	41, // 70: berth.v1.DriverService.RevertTask:input_type -> berth.v1.TaskSnapshotRef
-	41, // 71: berth.v1.DriverService.DeleteTaskSnapshot:input_type -> berth.v1.TaskSnapshotRef
-	25, // 72: berth.v1.DriverService.ObserveTask:input_type -> berth.v1.TaskRef
-	25, // 73: berth.v1.DriverService.DescribeTask:input_type -> berth.v1.TaskRef
-	37, // 74: berth.v1.DriverService.ReceiveTask:input_type -> berth.v1.ReceiveTaskRequest
-	39, // 75: berth.v1.DriverService.SendTask:input_type -> berth.v1.SendTaskRequest
-	45, // 76: berth.v1.DriverService.CopyTaskDisks:input_type -> berth.v1.CopyTaskDisksRequest
-	49, // 77: berth.v1.DriverService.RestoreTaskDisks:input_type -> berth.v1.RestoreTaskDisksRequest
-	51, // 78: berth.v1.DriverService.JoinDisk:input_type -> berth.v1.JoinDiskRequest
-	5,  // 79: berth.v1.DriverService.GetDriver:output_type -> berth.v1.GetDriverResponse
-	68, // 80: berth.v1.DriverService.ProbeDriver:output_type -> berth.v1.DriverInfo
-	24, // 81: berth.v1.DriverService.PrepareTask:output_type -> berth.v1.PrepareProgress
-	24, // 82: berth.v1.DriverService.PrefetchTask:output_type -> berth.v1.PrepareProgress
-	21, // 83: berth.v1.DriverService.StartTask:output_type -> berth.v1.DriverHandle
-	27, // 84: berth.v1.DriverService.RecoverTask:output_type -> berth.v1.DriverTaskDone
-	22, // 85: berth.v1.DriverService.WaitTask:output_type -> berth.v1.DriverExit
-	27, // 86: berth.v1.DriverService.StopTask:output_type -> berth.v1.DriverTaskDone
-	27, // 87: berth.v1.DriverService.RemoveTask:output_type -> berth.v1.DriverTaskDone
-	27, // 88: berth.v1.DriverService.SignalTask:output_type -> berth.v1.DriverTaskDone
-	30, // 89: berth.v1.DriverService.ExecTask:output_type -> berth.v1.ExecTaskFrame
-	23, // 90: berth.v1.DriverService.GetTaskStats:output_type -> berth.v1.DriverStats
-	27, // 91: berth.v1.DriverService.UpdateTask:output_type -> berth.v1.DriverTaskDone
-	12, // 92: berth.v1.DriverService.PageOutTask:output_type -> berth.v1.DriverResidency
-	32, // 93: berth.v1.DriverService.AttachTask:output_type -> berth.v1.AttachTaskFrame
-	27, // 94: berth.v1.DriverService.ControlTask:output_type -> berth.v1.DriverTaskDone
-	35, // 95: berth.v1.DriverService.ScreenshotTask:output_type -> berth.v1.DriverScreenshot
-	42, // 96: berth.v1.DriverService.SnapshotTask:output_type -> berth.v1.DriverSnapshot
-	43, // 97: berth.v1.DriverService.ListTaskSnapshots:output_type -> berth.v1.DriverSnapshots
-	27, // 98: berth.v1.DriverService.RevertTask:output_type -> berth.v1.DriverTaskDone
-	27, // 99: berth.v1.DriverService.DeleteTaskSnapshot:output_type -> berth.v1.DriverTaskDone
-	44, // 100: berth.v1.DriverService.ObserveTask:output_type -> berth.v1.DriverCondition
-	36, // 101: berth.v1.DriverService.DescribeTask:output_type -> berth.v1.TaskDescription
-	38, // 102: berth.v1.DriverService.ReceiveTask:output_type -> berth.v1.TaskOffer
-	69, // 103: berth.v1.DriverService.SendTask:output_type -> berth.v1.Migration
-	46, // 104: berth.v1.DriverService.CopyTaskDisks:output_type -> berth.v1.CopyTaskDisksFrame
-	27, // 105: berth.v1.DriverService.RestoreTaskDisks:output_type -> berth.v1.DriverTaskDone
-	27, // 106: berth.v1.DriverService.JoinDisk:output_type -> berth.v1.DriverTaskDone
-	79, // [79:107] is the sub-list for method output_type
-	51, // [51:79] is the sub-list for method input_type
-	51, // [51:51] is the sub-list for extension type_name
-	51, // [51:51] is the sub-list for extension extendee
-	0,  // [0:51] is the sub-list for field type_name
+	63, // 24: berth.v1.DriverTask.platform:type_name -> berth.v1.VMPlatform
+	15, // 25: berth.v1.DriverNetwork.taps:type_name -> berth.v1.DriverTap
+	53, // 26: berth.v1.DriverVolume.secrets:type_name -> berth.v1.DriverVolume.SecretsEntry
+	56, // 27: berth.v1.DriverOCIHook.timeout:type_name -> google.protobuf.Duration
+	54, // 28: berth.v1.DriverDirs.storage:type_name -> berth.v1.DriverDirs.StorageEntry
+	64, // 29: berth.v1.DriverHandle.started_at:type_name -> google.protobuf.Timestamp
+	65, // 30: berth.v1.DriverHandle.image_check:type_name -> berth.v1.Check
+	64, // 31: berth.v1.DriverExit.at:type_name -> google.protobuf.Timestamp
+	64, // 32: berth.v1.DriverStats.time:type_name -> google.protobuf.Timestamp
+	56, // 33: berth.v1.DriverStats.cpu_time:type_name -> google.protobuf.Duration
+	7,  // 34: berth.v1.TaskAndHandle.task:type_name -> berth.v1.DriverTask
+	21, // 35: berth.v1.TaskAndHandle.handle:type_name -> berth.v1.DriverHandle
+	56, // 36: berth.v1.StopTaskRequest.timeout:type_name -> google.protobuf.Duration
+	31, // 37: berth.v1.ExecTaskFrame.start:type_name -> berth.v1.ExecTaskStart
+	66, // 38: berth.v1.ExecTaskFrame.resize:type_name -> berth.v1.TerminalSize
+	22, // 39: berth.v1.ExecTaskFrame.exit:type_name -> berth.v1.DriverExit
+	55, // 40: berth.v1.ExecTaskStart.env:type_name -> berth.v1.ExecTaskStart.EnvEntry
+	66, // 41: berth.v1.ExecTaskStart.size:type_name -> berth.v1.TerminalSize
+	33, // 42: berth.v1.AttachTaskFrame.start:type_name -> berth.v1.AttachTaskStart
+	7,  // 43: berth.v1.ReceiveTaskRequest.task:type_name -> berth.v1.DriverTask
+	64, // 44: berth.v1.DriverSnapshot.at:type_name -> google.protobuf.Timestamp
+	42, // 45: berth.v1.DriverSnapshots.snapshots:type_name -> berth.v1.DriverSnapshot
+	67, // 46: berth.v1.DriverCondition.stays:type_name -> berth.v1.Problem
+	68, // 47: berth.v1.DriverCondition.hardware:type_name -> berth.v1.VMHardware
+	69, // 48: berth.v1.CopyTaskDisksFrame.progress:type_name -> berth.v1.CopyProgress
+	47, // 49: berth.v1.CopyTaskDisksFrame.copy:type_name -> berth.v1.DriverCopy
+	64, // 50: berth.v1.DriverCopy.at:type_name -> google.protobuf.Timestamp
+	48, // 51: berth.v1.DriverCopy.files:type_name -> berth.v1.DriverDiskFile
+	50, // 52: berth.v1.RestoreTaskDisksRequest.disks:type_name -> berth.v1.DriverDiskLayers
+	4,  // 53: berth.v1.DriverService.GetDriver:input_type -> berth.v1.GetDriverRequest
+	6,  // 54: berth.v1.DriverService.ProbeDriver:input_type -> berth.v1.ProbeDriverRequest
+	7,  // 55: berth.v1.DriverService.PrepareTask:input_type -> berth.v1.DriverTask
+	7,  // 56: berth.v1.DriverService.PrefetchTask:input_type -> berth.v1.DriverTask
+	7,  // 57: berth.v1.DriverService.StartTask:input_type -> berth.v1.DriverTask
+	26, // 58: berth.v1.DriverService.RecoverTask:input_type -> berth.v1.TaskAndHandle
+	25, // 59: berth.v1.DriverService.WaitTask:input_type -> berth.v1.TaskRef
+	28, // 60: berth.v1.DriverService.StopTask:input_type -> berth.v1.StopTaskRequest
+	26, // 61: berth.v1.DriverService.RemoveTask:input_type -> berth.v1.TaskAndHandle
+	29, // 62: berth.v1.DriverService.SignalTask:input_type -> berth.v1.SignalTaskRequest
+	30, // 63: berth.v1.DriverService.ExecTask:input_type -> berth.v1.ExecTaskFrame
+	25, // 64: berth.v1.DriverService.GetTaskStats:input_type -> berth.v1.TaskRef
+	7,  // 65: berth.v1.DriverService.UpdateTask:input_type -> berth.v1.DriverTask
+	11, // 66: berth.v1.DriverService.PageOutTask:input_type -> berth.v1.PageOutTaskRequest
+	32, // 67: berth.v1.DriverService.AttachTask:input_type -> berth.v1.AttachTaskFrame
+	34, // 68: berth.v1.DriverService.ControlTask:input_type -> berth.v1.ControlTaskRequest
+	25, // 69: berth.v1.DriverService.ScreenshotTask:input_type -> berth.v1.TaskRef
+	40, // 70: berth.v1.DriverService.SnapshotTask:input_type -> berth.v1.SnapshotTaskRequest
+	25, // 71: berth.v1.DriverService.ListTaskSnapshots:input_type -> berth.v1.TaskRef
+	41, // 72: berth.v1.DriverService.RevertTask:input_type -> berth.v1.TaskSnapshotRef
+	41, // 73: berth.v1.DriverService.DeleteTaskSnapshot:input_type -> berth.v1.TaskSnapshotRef
+	25, // 74: berth.v1.DriverService.ObserveTask:input_type -> berth.v1.TaskRef
+	25, // 75: berth.v1.DriverService.DescribeTask:input_type -> berth.v1.TaskRef
+	37, // 76: berth.v1.DriverService.ReceiveTask:input_type -> berth.v1.ReceiveTaskRequest
+	39, // 77: berth.v1.DriverService.SendTask:input_type -> berth.v1.SendTaskRequest
+	45, // 78: berth.v1.DriverService.CopyTaskDisks:input_type -> berth.v1.CopyTaskDisksRequest
+	49, // 79: berth.v1.DriverService.RestoreTaskDisks:input_type -> berth.v1.RestoreTaskDisksRequest
+	51, // 80: berth.v1.DriverService.JoinDisk:input_type -> berth.v1.JoinDiskRequest
+	5,  // 81: berth.v1.DriverService.GetDriver:output_type -> berth.v1.GetDriverResponse
+	70, // 82: berth.v1.DriverService.ProbeDriver:output_type -> berth.v1.DriverInfo
+	24, // 83: berth.v1.DriverService.PrepareTask:output_type -> berth.v1.PrepareProgress
+	24, // 84: berth.v1.DriverService.PrefetchTask:output_type -> berth.v1.PrepareProgress
+	21, // 85: berth.v1.DriverService.StartTask:output_type -> berth.v1.DriverHandle
+	27, // 86: berth.v1.DriverService.RecoverTask:output_type -> berth.v1.DriverTaskDone
+	22, // 87: berth.v1.DriverService.WaitTask:output_type -> berth.v1.DriverExit
+	27, // 88: berth.v1.DriverService.StopTask:output_type -> berth.v1.DriverTaskDone
+	27, // 89: berth.v1.DriverService.RemoveTask:output_type -> berth.v1.DriverTaskDone
+	27, // 90: berth.v1.DriverService.SignalTask:output_type -> berth.v1.DriverTaskDone
+	30, // 91: berth.v1.DriverService.ExecTask:output_type -> berth.v1.ExecTaskFrame
+	23, // 92: berth.v1.DriverService.GetTaskStats:output_type -> berth.v1.DriverStats
+	27, // 93: berth.v1.DriverService.UpdateTask:output_type -> berth.v1.DriverTaskDone
+	12, // 94: berth.v1.DriverService.PageOutTask:output_type -> berth.v1.DriverResidency
+	32, // 95: berth.v1.DriverService.AttachTask:output_type -> berth.v1.AttachTaskFrame
+	27, // 96: berth.v1.DriverService.ControlTask:output_type -> berth.v1.DriverTaskDone
+	35, // 97: berth.v1.DriverService.ScreenshotTask:output_type -> berth.v1.DriverScreenshot
+	42, // 98: berth.v1.DriverService.SnapshotTask:output_type -> berth.v1.DriverSnapshot
+	43, // 99: berth.v1.DriverService.ListTaskSnapshots:output_type -> berth.v1.DriverSnapshots
+	27, // 100: berth.v1.DriverService.RevertTask:output_type -> berth.v1.DriverTaskDone
+	27, // 101: berth.v1.DriverService.DeleteTaskSnapshot:output_type -> berth.v1.DriverTaskDone
+	44, // 102: berth.v1.DriverService.ObserveTask:output_type -> berth.v1.DriverCondition
+	36, // 103: berth.v1.DriverService.DescribeTask:output_type -> berth.v1.TaskDescription
+	38, // 104: berth.v1.DriverService.ReceiveTask:output_type -> berth.v1.TaskOffer
+	71, // 105: berth.v1.DriverService.SendTask:output_type -> berth.v1.Migration
+	46, // 106: berth.v1.DriverService.CopyTaskDisks:output_type -> berth.v1.CopyTaskDisksFrame
+	27, // 107: berth.v1.DriverService.RestoreTaskDisks:output_type -> berth.v1.DriverTaskDone
+	27, // 108: berth.v1.DriverService.JoinDisk:output_type -> berth.v1.DriverTaskDone
+	81, // [81:109] is the sub-list for method output_type
+	53, // [53:81] is the sub-list for method input_type
+	53, // [53:53] is the sub-list for extension type_name
+	53, // [53:53] is the sub-list for extension extendee
+	0,  // [0:53] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_driver_proto_init() }
@@ -4670,6 +4692,7 @@ func file_berth_v1_driver_proto_init() {
 	file_berth_v1_resources_proto_init()
 	file_berth_v1_service_proto_init()
 	file_berth_v1_spec_proto_init()
+	file_berth_v1_vm_hardware_proto_init()
 	file_berth_v1_driver_proto_msgTypes[0].OneofWrappers = []any{}
 	file_berth_v1_driver_proto_msgTypes[2].OneofWrappers = []any{}
 	file_berth_v1_driver_proto_msgTypes[30].OneofWrappers = []any{

@@ -1705,7 +1705,9 @@ type DriverInfo struct {
 	// Detected properties, exposed as node attributes "driver.<name>.<key>".
 	Attributes map[string]string `protobuf:"bytes,6,rep,name=attributes,proto3" json:"attributes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The driver runs out of process.
-	Plugin        bool `protobuf:"varint,7,opt,name=plugin,proto3" json:"plugin,omitempty"`
+	Plugin bool `protobuf:"varint,7,opt,name=plugin,proto3" json:"plugin,omitempty"`
+	// Set by a healthy driver that runs VMs. Agents before feature level 5 omit it.
+	VmHost        *VMHost `protobuf:"bytes,8,opt,name=vm_host,json=vmHost,proto3" json:"vm_host,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1787,6 +1789,13 @@ func (x *DriverInfo) GetPlugin() bool {
 		return x.Plugin
 	}
 	return false
+}
+
+func (x *DriverInfo) GetVmHost() *VMHost {
+	if x != nil {
+		return x.VmHost
+	}
+	return nil
 }
 
 // NodeUsage is a node with its free resources.
@@ -2013,7 +2022,7 @@ var File_berth_v1_node_proto protoreflect.FileDescriptor
 
 const file_berth_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x16berth/v1/recycle.proto\x1a\x18berth/v1/resources.proto\x1a\x13berth/v1/site.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xec\x0e\n" +
+	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x16berth/v1/recycle.proto\x1a\x18berth/v1/resources.proto\x1a\x13berth/v1/site.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1aberth/v1/vm_hardware.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xec\x0e\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12-\n" +
@@ -2204,7 +2213,7 @@ const file_berth_v1_node_proto_rawDesc = "" +
 	"rotational\x12\x1f\n" +
 	"\vpci_address\x18\a \x01(\tR\n" +
 	"pciAddress\x12\x12\n" +
-	"\x04cell\x18\b \x01(\x05R\x04cell\"\xaf\x02\n" +
+	"\x04cell\x18\b \x01(\x05R\x04cell\"\xda\x02\n" +
 	"\n" +
 	"DriverInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
@@ -2215,7 +2224,8 @@ const file_berth_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"attributes\x18\x06 \x03(\v2$.berth.v1.DriverInfo.AttributesEntryR\n" +
 	"attributes\x12\x16\n" +
-	"\x06plugin\x18\a \x01(\bR\x06plugin\x1a=\n" +
+	"\x06plugin\x18\a \x01(\bR\x06plugin\x12)\n" +
+	"\avm_host\x18\b \x01(\v2\x10.berth.v1.VMHostR\x06vmHost\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe3\x01\n" +
@@ -2288,7 +2298,8 @@ var file_berth_v1_node_proto_goTypes = []any{
 	(*BestEffortOffer)(nil),       // 31: berth.v1.BestEffortOffer
 	(*SiteReport)(nil),            // 32: berth.v1.SiteReport
 	(*Hugepages)(nil),             // 33: berth.v1.Hugepages
-	(*Alloc)(nil),                 // 34: berth.v1.Alloc
+	(*VMHost)(nil),                // 34: berth.v1.VMHost
+	(*Alloc)(nil),                 // 35: berth.v1.Alloc
 }
 var file_berth_v1_node_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Node.status:type_name -> berth.v1.Node.Status
@@ -2326,16 +2337,17 @@ var file_berth_v1_node_proto_depIdxs = []int32{
 	22, // 32: berth.v1.Device.attributes:type_name -> berth.v1.Device.AttributesEntry
 	12, // 33: berth.v1.Device.links:type_name -> berth.v1.DeviceLink
 	23, // 34: berth.v1.DriverInfo.attributes:type_name -> berth.v1.DriverInfo.AttributesEntry
-	3,  // 35: berth.v1.NodeUsage.node:type_name -> berth.v1.Node
-	17, // 36: berth.v1.NodeUsage.cells:type_name -> berth.v1.CellFree
-	18, // 37: berth.v1.NodeUsage.devices:type_name -> berth.v1.DeviceFree
-	34, // 38: berth.v1.NodeUsage.allocs:type_name -> berth.v1.Alloc
-	33, // 39: berth.v1.CellFree.hugepages:type_name -> berth.v1.Hugepages
-	40, // [40:40] is the sub-list for method output_type
-	40, // [40:40] is the sub-list for method input_type
-	40, // [40:40] is the sub-list for extension type_name
-	40, // [40:40] is the sub-list for extension extendee
-	0,  // [0:40] is the sub-list for field type_name
+	34, // 35: berth.v1.DriverInfo.vm_host:type_name -> berth.v1.VMHost
+	3,  // 36: berth.v1.NodeUsage.node:type_name -> berth.v1.Node
+	17, // 37: berth.v1.NodeUsage.cells:type_name -> berth.v1.CellFree
+	18, // 38: berth.v1.NodeUsage.devices:type_name -> berth.v1.DeviceFree
+	35, // 39: berth.v1.NodeUsage.allocs:type_name -> berth.v1.Alloc
+	33, // 40: berth.v1.CellFree.hugepages:type_name -> berth.v1.Hugepages
+	41, // [41:41] is the sub-list for method output_type
+	41, // [41:41] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_node_proto_init() }
@@ -2352,6 +2364,7 @@ func file_berth_v1_node_proto_init() {
 	file_berth_v1_site_proto_init()
 	file_berth_v1_spec_proto_init()
 	file_berth_v1_storage_proto_init()
+	file_berth_v1_vm_hardware_proto_init()
 	file_berth_v1_volume_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -48,7 +48,7 @@ type QemuConfig struct {
 	// Architecture of the guest, which also constrains the node. Default: the node's. With accel
 	// "tcg", any node with a QEMU for the architecture is eligible.
 	Arch string `protobuf:"bytes,10,opt,name=arch,proto3" json:"arch,omitempty"`
-	// Accelerator. "auto" uses KVM if it works, and emulation (TCG) otherwise.
+	// Accelerator. "auto" uses KVM, or emulation (TCG) on a node without KVM whose operator allows that.
 	Accel string `protobuf:"bytes,11,opt,name=accel,proto3" json:"accel,omitempty"`
 	// QEMU machine type. Default: q35 on amd64, virt on arm64.
 	Machine string `protobuf:"bytes,12,opt,name=machine,proto3" json:"machine,omitempty"`
@@ -66,7 +66,7 @@ type QemuConfig struct {
 	Boot   []string    `protobuf:"bytes,18,rep,name=boot,proto3" json:"boot,omitempty"`
 	Cpu    *QemuCpu    `protobuf:"bytes,20,opt,name=cpu,proto3" json:"cpu,omitempty"`
 	Memory *QemuMemory `protobuf:"bytes,21,opt,name=memory,proto3" json:"memory,omitempty"`
-	// Number of I/O threads for the disks. 0: use the main thread.
+	// Number of I/O threads for the disks. Default: 1, or none with hardware version 1.
 	IoThreads uint32 `protobuf:"varint,22,opt,name=io_threads,json=ioThreads,proto3" json:"io_threads,omitempty"`
 	// Where QEMU's own threads run if the task has exclusive cores: on the node's shared cores, or
 	// on the first granted core together with its vCPU.
@@ -98,9 +98,15 @@ type QemuConfig struct {
 	// 8 MiB that the guest does not see. Default: they are kept with the VM's own disks.
 	StateVolume string `protobuf:"bytes,65,opt,name=state_volume,json=stateVolume,proto3" json:"state_volume,omitempty"`
 	// SMBIOS UUID of the guest, for a group with one instance. Default: a generated one.
-	Uuid          string `protobuf:"bytes,66,opt,name=uuid,proto3" json:"uuid,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Uuid string `protobuf:"bytes,66,opt,name=uuid,proto3" json:"uuid,omitempty"`
+	// Version of QEMU's machine type, such as "9.2". Set it to upgrade a VM. Default: the version of the
+	// VM's first boot.
+	MachineVersion string `protobuf:"bytes,70,opt,name=machine_version,json=machineVersion,proto3" json:"machine_version,omitempty"`
+	// Version of Berth's virtual hardware. Version 2 adds a generation ID, faster devices and a CPU that all hosts
+	// of the node pool can provide, and removes sleep states. Default: the version of the VM's first boot.
+	HardwareVersion uint32 `protobuf:"varint,71,opt,name=hardware_version,json=hardwareVersion,proto3" json:"hardware_version,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *QemuConfig) Reset() {
@@ -362,6 +368,20 @@ func (x *QemuConfig) GetUuid() string {
 		return x.Uuid
 	}
 	return ""
+}
+
+func (x *QemuConfig) GetMachineVersion() string {
+	if x != nil {
+		return x.MachineVersion
+	}
+	return ""
+}
+
+func (x *QemuConfig) GetHardwareVersion() uint32 {
+	if x != nil {
+		return x.HardwareVersion
+	}
+	return 0
 }
 
 // QemuMigration limits the impact of a live migration.
@@ -739,7 +759,8 @@ type QemuNic struct {
 	// MAC address. By default it is generated, and stays the same across restarts.
 	Mac   string `protobuf:"bytes,4,opt,name=mac,proto3" json:"mac,omitempty"`
 	Model string `protobuf:"bytes,5,opt,name=model,proto3" json:"model,omitempty"`
-	// Queue pairs, with mode "bridge". 0: one per vCPU, at most 8.
+	// Queue pairs, on a bridge or a tenant network. Default: one per vCPU, at most 8. On a tenant network, that
+	// default needs hardware_version = 2 in the config; otherwise it is 1.
 	Queues uint32 `protobuf:"varint,6,opt,name=queues,proto3" json:"queues,omitempty"`
 	// Rate limit for both directions, with mode "bridge". 0: unlimited.
 	RateMbit  uint32 `protobuf:"varint,7,opt,name=rate_mbit,json=rateMbit,proto3" json:"rate_mbit,omitempty"`
@@ -856,7 +877,8 @@ func (x *QemuNic) GetNetwork() string {
 // QemuCpu is the guest's CPU configuration.
 type QemuCpu struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// QEMU CPU model and flags, such as "EPYC-v4,+svm". Default: "host" with kvm, "max" with tcg.
+	// QEMU CPU model and flags, such as "EPYC-v4,-rdrand". Default: the features that the hosts of the node
+	// pool share, or all of the host's with hardware version 1.
 	Model string `protobuf:"bytes,1,opt,name=model,proto3" json:"model,omitempty"`
 	// Number of vCPUs with shared cores. Default: the task's cpu, rounded up. With exclusive cores,
 	// it equals the number of granted CPUs.
@@ -866,7 +888,9 @@ type QemuCpu struct {
 	// Default: one per NUMA cell of the grant.
 	Sockets uint32 `protobuf:"varint,4,opt,name=sockets,proto3" json:"sockets,omitempty"`
 	// Threads per core. Default: as granted.
-	Threads       uint32 `protobuf:"varint,5,opt,name=threads,proto3" json:"threads,omitempty"`
+	Threads uint32 `protobuf:"varint,5,opt,name=threads,proto3" json:"threads,omitempty"`
+	// Let the guest run VMs of its own, on amd64.
+	Nested        bool `protobuf:"varint,6,opt,name=nested,proto3" json:"nested,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -934,6 +958,13 @@ func (x *QemuCpu) GetThreads() uint32 {
 		return x.Threads
 	}
 	return 0
+}
+
+func (x *QemuCpu) GetNested() bool {
+	if x != nil {
+		return x.Nested
+	}
+	return false
 }
 
 // QemuMemory is the guest's memory configuration. The size is the task's memory.
@@ -1207,7 +1238,7 @@ var File_berth_v1_qemu_proto protoreflect.FileDescriptor
 
 const file_berth_v1_qemu_proto_rawDesc = "" +
 	"\n" +
-	"\x13berth/v1/qemu.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\"\xe7\f\n" +
+	"\x13berth/v1/qemu.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\"\xcd\r\n" +
 	"\n" +
 	"QemuConfig\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x1a\n" +
@@ -1254,7 +1285,10 @@ const file_berth_v1_qemu_proto_rawDesc = "" +
 	"\x02os\x182 \x01(\tB\x18\xea\xe0\x18\x102\x05linux2\awindows\xf0\xe0\x18\x03R\x02os\x12-\n" +
 	"\fstate_volume\x18A \x01(\tB\n" +
 	"\xea\xe0\x18\x02P\x01\xf0\xe0\x18\x04R\vstateVolume\x12\x18\n" +
-	"\x04uuid\x18B \x01(\tB\x04\xf0\xe0\x18\x04R\x04uuidB\x0e\n" +
+	"\x04uuid\x18B \x01(\tB\x04\xf0\xe0\x18\x04R\x04uuid\x12-\n" +
+	"\x0fmachine_version\x18F \x01(\tB\x04\xf0\xe0\x18\x05R\x0emachineVersion\x125\n" +
+	"\x10hardware_version\x18G \x01(\rB\n" +
+	"\xea\xe0\x18\x02H\x02\xf0\xe0\x18\x05R\x0fhardwareVersionB\x0e\n" +
 	"\f_guest_agentB\x06\n" +
 	"\x04_rng\"\xd8\x01\n" +
 	"\rQemuMigration\x128\n" +
@@ -1313,13 +1347,14 @@ const file_berth_v1_qemu_proto_rawDesc = "" +
 	"\x04link\x18\t \x01(\bB\f\xea\xe0\x18\b:\x04trueP\x01H\x00R\x04link\x88\x01\x01\x12\x1e\n" +
 	"\anetwork\x18\n" +
 	" \x01(\tB\x04\xf0\xe0\x18\x03R\anetworkB\a\n" +
-	"\x05_link\"\x9f\x01\n" +
+	"\x05_link\"\xbd\x01\n" +
 	"\aQemuCpu\x12\x14\n" +
 	"\x05model\x18\x01 \x01(\tR\x05model\x12\x1f\n" +
 	"\x05count\x18\x02 \x01(\rB\t\xea\xe0\x18\x05H\x80\bP\x01R\x05count\x12\x19\n" +
 	"\x03max\x18\x03 \x01(\rB\a\xea\xe0\x18\x03H\x80\bR\x03max\x12 \n" +
 	"\asockets\x18\x04 \x01(\rB\x06\xea\xe0\x18\x02H@R\asockets\x12 \n" +
-	"\athreads\x18\x05 \x01(\rB\x06\xea\xe0\x18\x02H\bR\athreads\"x\n" +
+	"\athreads\x18\x05 \x01(\rB\x06\xea\xe0\x18\x02H\bR\athreads\x12\x1c\n" +
+	"\x06nested\x18\x06 \x01(\bB\x04\xf0\xe0\x18\x05R\x06nested\"x\n" +
 	"\n" +
 	"QemuMemory\x12$\n" +
 	"\amax_mib\x18\x01 \x01(\x04B\v\xea\xe0\x18\a\n" +

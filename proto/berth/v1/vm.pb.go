@@ -49,6 +49,10 @@ type VM struct {
 	Gpus uint32 `protobuf:"varint,15,opt,name=gpus,proto3" json:"gpus,omitempty"`
 	// Model of the GPUs, with * as wildcard. Default: the size's.
 	GpuModel string `protobuf:"bytes,16,opt,name=gpu_model,json=gpuModel,proto3" json:"gpu_model,omitempty"`
+	// QEMU CPU model and flags, such as "EPYC-v4,-rdrand". Default: the features that the hosts of the node pool share.
+	CpuModel string `protobuf:"bytes,17,opt,name=cpu_model,json=cpuModel,proto3" json:"cpu_model,omitempty"`
+	// Let the guest run VMs of its own, on amd64.
+	Nested bool `protobuf:"varint,18,opt,name=nested,proto3" json:"nested,omitempty"`
 	// Disks. The disk "root" always exists, and a block of that name configures it.
 	Disks []*VMDisk `protobuf:"bytes,20,rep,name=disks,proto3" json:"disks,omitempty"`
 	// Tenant networks. The first provides the default route. Default: the network of the namespace's
@@ -80,6 +84,12 @@ type VM struct {
 	Uuid string `protobuf:"bytes,43,opt,name=uuid,proto3" json:"uuid,omitempty"`
 	// Chipset on amd64. "pc" is the i440FX, to which no device can be added while it runs. Default: "q35".
 	Machine string `protobuf:"bytes,44,opt,name=machine,proto3" json:"machine,omitempty"`
+	// Version of QEMU's machine type, such as "9.2". Set it to upgrade the VM. Default: the version that the VM has,
+	// which for a new VM is the newest one that all hosts of the node pool support.
+	MachineVersion string `protobuf:"bytes,45,opt,name=machine_version,json=machineVersion,proto3" json:"machine_version,omitempty"`
+	// Version of Berth's virtual hardware. Set it to 2 to upgrade a VM of an earlier release. Default: the version
+	// that the VM has.
+	HardwareVersion uint32 `protobuf:"varint,46,opt,name=hardware_version,json=hardwareVersion,proto3" json:"hardware_version,omitempty"`
 	// Node pool that the VM runs in. Default: "default".
 	NodePool string `protobuf:"bytes,50,opt,name=node_pool,json=nodePool,proto3" json:"node_pool,omitempty"`
 	// Constraints on the host, as in a job. With among, they keep VMs together or apart.
@@ -204,6 +214,20 @@ func (x *VM) GetGpuModel() string {
 	return ""
 }
 
+func (x *VM) GetCpuModel() string {
+	if x != nil {
+		return x.CpuModel
+	}
+	return ""
+}
+
+func (x *VM) GetNested() bool {
+	if x != nil {
+		return x.Nested
+	}
+	return false
+}
+
 func (x *VM) GetDisks() []*VMDisk {
 	if x != nil {
 		return x.Disks
@@ -307,6 +331,20 @@ func (x *VM) GetMachine() string {
 		return x.Machine
 	}
 	return ""
+}
+
+func (x *VM) GetMachineVersion() string {
+	if x != nil {
+		return x.MachineVersion
+	}
+	return ""
+}
+
+func (x *VM) GetHardwareVersion() uint32 {
+	if x != nil {
+		return x.HardwareVersion
+	}
+	return 0
 }
 
 func (x *VM) GetNodePool() string {
@@ -894,9 +932,12 @@ type VMResolved struct {
 	// The backup policy of a VM without a backup block, from the namespace's workload_defaults.
 	DefaultBackup *BackupPolicy `protobuf:"bytes,101,opt,name=default_backup,json=defaultBackup,proto3" json:"default_backup,omitempty"`
 	// Set if the VM was imported.
-	Origin        *VMOrigin `protobuf:"bytes,102,opt,name=origin,proto3" json:"origin,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Origin *VMOrigin `protobuf:"bytes,102,opt,name=origin,proto3" json:"origin,omitempty"`
+	// The versions that the VM was created with or last upgraded to. Empty or 0: its host has recorded them.
+	MachineVersion  string `protobuf:"bytes,110,opt,name=machine_version,json=machineVersion,proto3" json:"machine_version,omitempty"`
+	HardwareVersion uint32 `protobuf:"varint,111,opt,name=hardware_version,json=hardwareVersion,proto3" json:"hardware_version,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *VMResolved) Reset() {
@@ -1081,6 +1122,20 @@ func (x *VMResolved) GetOrigin() *VMOrigin {
 		return x.Origin
 	}
 	return nil
+}
+
+func (x *VMResolved) GetMachineVersion() string {
+	if x != nil {
+		return x.MachineVersion
+	}
+	return ""
+}
+
+func (x *VMResolved) GetHardwareVersion() uint32 {
+	if x != nil {
+		return x.HardwareVersion
+	}
+	return 0
 }
 
 // VMOrigin describes the source of an imported VM, as the client reported it.
@@ -1320,8 +1375,7 @@ var File_berth_v1_vm_proto protoreflect.FileDescriptor
 
 const file_berth_v1_vm_proto_rawDesc = "" +
 	"\n" +
-	"\x11berth/v1/vm.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/qemu.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\"\xd9\n" +
-	"\n" +
+	"\x11berth/v1/vm.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/qemu.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\"\x80\f\n" +
 	"\x02VM\x12\"\n" +
 	"\x05image\x18\x01 \x01(\tB\f\xea\xe0\x18\b\xd2\x05\x05imageR\x05image\x12\x1e\n" +
 	"\x03iso\x18\x02 \x01(\tB\f\xea\xe0\x18\b\xd2\x05\x05imageR\x03iso\x12+\n" +
@@ -1341,7 +1395,9 @@ const file_berth_v1_vm_proto_rawDesc = "" +
 	"\n" +
 	"max_memory\x10\x01R\fmaxMemoryMib\x12\x1a\n" +
 	"\x04gpus\x18\x0f \x01(\rB\x06\xea\xe0\x18\x02H@R\x04gpus\x12\x1b\n" +
-	"\tgpu_model\x18\x10 \x01(\tR\bgpuModel\x122\n" +
+	"\tgpu_model\x18\x10 \x01(\tR\bgpuModel\x12!\n" +
+	"\tcpu_model\x18\x11 \x01(\tB\x04\xf0\xe0\x18\x05R\bcpuModel\x12\x1c\n" +
+	"\x06nested\x18\x12 \x01(\bB\x04\xf0\xe0\x18\x05R\x06nested\x122\n" +
 	"\x05disks\x18\x14 \x03(\v2\x10.berth.v1.VMDiskB\n" +
 	"\xea\xe0\x18\x06\n" +
 	"\x04diskR\x05disks\x12>\n" +
@@ -1363,6 +1419,9 @@ const file_berth_v1_vm_proto_rawDesc = "" +
 	"\x03tpm\x18* \x01(\bR\x03tpm\x12\x12\n" +
 	"\x04uuid\x18+ \x01(\tR\x04uuid\x12'\n" +
 	"\amachine\x18, \x01(\tB\r\xea\xe0\x18\t2\x03q352\x02pcR\amachine\x12-\n" +
+	"\x0fmachine_version\x18- \x01(\tB\x04\xf0\xe0\x18\x05R\x0emachineVersion\x125\n" +
+	"\x10hardware_version\x18. \x01(\rB\n" +
+	"\xea\xe0\x18\x02H\x02\xf0\xe0\x18\x05R\x0fhardwareVersion\x12-\n" +
 	"\tnode_pool\x182 \x01(\tB\x10\xea\xe0\x18\f\xd2\x05\tnode_poolR\bnodePool\x12H\n" +
 	"\vconstraints\x183 \x03(\v2\x14.berth.v1.ConstraintB\x10\xea\xe0\x18\f\n" +
 	"\n" +
@@ -1417,7 +1476,7 @@ const file_berth_v1_vm_proto_rawDesc = "" +
 	"\vdescription\x18\x06 \x01(\tR\vdescription\"2\n" +
 	"\x06SSHKey\x12(\n" +
 	"\n" +
-	"public_key\x18\x01 \x01(\tB\t\xea\xe0\x18\x05 \x01\xd8\x05\x01R\tpublicKey\"\x92\x06\n" +
+	"public_key\x18\x01 \x01(\tB\t\xea\xe0\x18\x05 \x01\xd8\x05\x01R\tpublicKey\"\xe6\x06\n" +
 	"\n" +
 	"VMResolved\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -1444,7 +1503,9 @@ const file_berth_v1_vm_proto_rawDesc = "" +
 	"\bisolated\x18\xa8\x01 \x01(\bR\bisolated\x126\n" +
 	"\x17default_security_groups\x18d \x03(\tR\x15defaultSecurityGroups\x12=\n" +
 	"\x0edefault_backup\x18e \x01(\v2\x16.berth.v1.BackupPolicyR\rdefaultBackup\x12*\n" +
-	"\x06origin\x18f \x01(\v2\x12.berth.v1.VMOriginR\x06origin\"`\n" +
+	"\x06origin\x18f \x01(\v2\x12.berth.v1.VMOriginR\x06origin\x12'\n" +
+	"\x0fmachine_version\x18n \x01(\tR\x0emachineVersion\x12)\n" +
+	"\x10hardware_version\x18o \x01(\rR\x0fhardwareVersion\"`\n" +
 	"\bVMOrigin\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\tR\x06format\x12\x1a\n" +
 	"\blocation\x18\x02 \x01(\tR\blocation\x12 \n" +

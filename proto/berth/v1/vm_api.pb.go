@@ -83,6 +83,8 @@ type VMInfo struct {
 	Origin *VMOrigin `protobuf:"bytes,40,opt,name=origin,proto3" json:"origin,omitempty"`
 	// Set while the VM is importing.
 	ImportProgress *VMImportProgress `protobuf:"bytes,41,opt,name=import_progress,json=importProgress,proto3" json:"import_progress,omitempty"`
+	// The virtual hardware that the VM's host reports, without the CPU.
+	Hardware *VMHardware `protobuf:"bytes,50,opt,name=hardware,proto3" json:"hardware,omitempty"`
 	// The VM's task, and its current allocation for AllocService and BackupService. alloc_id is empty if the VM has none.
 	Job           string `protobuf:"bytes,30,opt,name=job,proto3" json:"job,omitempty"`
 	Group         string `protobuf:"bytes,31,opt,name=group,proto3" json:"group,omitempty"`
@@ -329,6 +331,13 @@ func (x *VMInfo) GetOrigin() *VMOrigin {
 func (x *VMInfo) GetImportProgress() *VMImportProgress {
 	if x != nil {
 		return x.ImportProgress
+	}
+	return nil
+}
+
+func (x *VMInfo) GetHardware() *VMHardware {
+	if x != nil {
+		return x.Hardware
 	}
 	return nil
 }
@@ -918,6 +927,11 @@ type EditVMRequest struct {
 	// As in VM. Only for the kind vm.
 	PublicIp *bool   `protobuf:"varint,16,opt,name=public_ip,json=publicIp,proto3,oneof" json:"public_ip,omitempty"`
 	Power    *string `protobuf:"bytes,17,opt,name=power,proto3,oneof" json:"power,omitempty"`
+	// As in VM. Only for the kind vm. An empty cpu_model restores the default.
+	CpuModel        *string `protobuf:"bytes,30,opt,name=cpu_model,json=cpuModel,proto3,oneof" json:"cpu_model,omitempty"`
+	Nested          *bool   `protobuf:"varint,31,opt,name=nested,proto3,oneof" json:"nested,omitempty"`
+	MachineVersion  string  `protobuf:"bytes,32,opt,name=machine_version,json=machineVersion,proto3" json:"machine_version,omitempty"`
+	HardwareVersion uint32  `protobuf:"varint,33,opt,name=hardware_version,json=hardwareVersion,proto3" json:"hardware_version,omitempty"`
 	// Namespace; empty means "default".
 	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1071,6 +1085,34 @@ func (x *EditVMRequest) GetPower() string {
 		return *x.Power
 	}
 	return ""
+}
+
+func (x *EditVMRequest) GetCpuModel() string {
+	if x != nil && x.CpuModel != nil {
+		return *x.CpuModel
+	}
+	return ""
+}
+
+func (x *EditVMRequest) GetNested() bool {
+	if x != nil && x.Nested != nil {
+		return *x.Nested
+	}
+	return false
+}
+
+func (x *EditVMRequest) GetMachineVersion() string {
+	if x != nil {
+		return x.MachineVersion
+	}
+	return ""
+}
+
+func (x *EditVMRequest) GetHardwareVersion() uint32 {
+	if x != nil {
+		return x.HardwareVersion
+	}
+	return 0
 }
 
 func (x *EditVMRequest) GetNamespace() string {
@@ -1787,7 +1829,7 @@ var File_berth_v1_vm_api_proto protoreflect.FileDescriptor
 
 const file_berth_v1_vm_api_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/vm_api.proto\x12\bberth.v1\x1a\x15berth/v1/backup.proto\x1a\x16berth/v1/storage.proto\x1a\x11berth/v1/vm.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc2\b\n" +
+	"\x15berth/v1/vm_api.proto\x12\bberth.v1\x1a\x15berth/v1/backup.proto\x1a\x16berth/v1/storage.proto\x1a\x11berth/v1/vm.proto\x1a\x1aberth/v1/vm_hardware.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf4\b\n" +
 	"\x06VMInfo\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -1823,7 +1865,8 @@ const file_berth_v1_vm_api_proto_rawDesc = "" +
 	"\n" +
 	"start_time\x18\x1b \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\x12*\n" +
 	"\x06origin\x18( \x01(\v2\x12.berth.v1.VMOriginR\x06origin\x12C\n" +
-	"\x0fimport_progress\x18) \x01(\v2\x1a.berth.v1.VMImportProgressR\x0eimportProgress\x12\x10\n" +
+	"\x0fimport_progress\x18) \x01(\v2\x1a.berth.v1.VMImportProgressR\x0eimportProgress\x120\n" +
+	"\bhardware\x182 \x01(\v2\x14.berth.v1.VMHardwareR\bhardware\x12\x10\n" +
 	"\x03job\x18\x1e \x01(\tR\x03job\x12\x14\n" +
 	"\x05group\x18\x1f \x01(\tR\x05group\x12\x14\n" +
 	"\x05index\x18  \x01(\rR\x05index\x12\x12\n" +
@@ -1877,7 +1920,7 @@ const file_berth_v1_vm_api_proto_rawDesc = "" +
 	"\x05stale\x18g \x01(\bR\x05stale\x12\x1e\n" +
 	"\n" +
 	"consistent\x18h \x01(\bR\n" +
-	"consistent\"\xe7\x05\n" +
+	"consistent\"\x93\a\n" +
 	"\rEditVMRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12#\n" +
@@ -1898,7 +1941,11 @@ const file_berth_v1_vm_api_proto_rawDesc = "" +
 	"\tprotected\x18\x0e \x01(\bH\x01R\tprotected\x88\x01\x01\x12.\n" +
 	"\x06backup\x18\x0f \x01(\v2\x16.berth.v1.BackupPolicyR\x06backup\x12 \n" +
 	"\tpublic_ip\x18\x10 \x01(\bH\x02R\bpublicIp\x88\x01\x01\x12\x19\n" +
-	"\x05power\x18\x11 \x01(\tH\x03R\x05power\x88\x01\x01\x12\x1c\n" +
+	"\x05power\x18\x11 \x01(\tH\x03R\x05power\x88\x01\x01\x12 \n" +
+	"\tcpu_model\x18\x1e \x01(\tH\x04R\bcpuModel\x88\x01\x01\x12\x1b\n" +
+	"\x06nested\x18\x1f \x01(\bH\x05R\x06nested\x88\x01\x01\x12'\n" +
+	"\x0fmachine_version\x18  \x01(\tR\x0emachineVersion\x12)\n" +
+	"\x10hardware_version\x18! \x01(\rR\x0fhardwareVersion\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\x1a<\n" +
 	"\x0eGrowDisksEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -1908,7 +1955,10 @@ const file_berth_v1_vm_api_proto_rawDesc = "" +
 	"_protectedB\f\n" +
 	"\n" +
 	"_public_ipB\b\n" +
-	"\x06_power\"f\n" +
+	"\x06_powerB\f\n" +
+	"\n" +
+	"_cpu_modelB\t\n" +
+	"\a_nested\"f\n" +
 	"\x0eEditVMResponse\x12\x1c\n" +
 	"\tunchanged\x18\x01 \x01(\bR\tunchanged\x12\x1a\n" +
 	"\brestarts\x18\x02 \x01(\bR\brestarts\x12\x1a\n" +
@@ -2006,13 +2056,14 @@ var file_berth_v1_vm_api_proto_goTypes = []any{
 	(*BackupPolicy)(nil),          // 19: berth.v1.BackupPolicy
 	(*timestamppb.Timestamp)(nil), // 20: google.protobuf.Timestamp
 	(*VMOrigin)(nil),              // 21: berth.v1.VMOrigin
-	(*durationpb.Duration)(nil),   // 22: google.protobuf.Duration
-	(*VMDisk)(nil),                // 23: berth.v1.VMDisk
-	(*VMNetwork)(nil),             // 24: berth.v1.VMNetwork
-	(*BackupRef)(nil),             // 25: berth.v1.BackupRef
-	(*VM)(nil),                    // 26: berth.v1.VM
-	(*VMSize)(nil),                // 27: berth.v1.VMSize
-	(*CopyFrame)(nil),             // 28: berth.v1.CopyFrame
+	(*VMHardware)(nil),            // 22: berth.v1.VMHardware
+	(*durationpb.Duration)(nil),   // 23: google.protobuf.Duration
+	(*VMDisk)(nil),                // 24: berth.v1.VMDisk
+	(*VMNetwork)(nil),             // 25: berth.v1.VMNetwork
+	(*BackupRef)(nil),             // 26: berth.v1.BackupRef
+	(*VM)(nil),                    // 27: berth.v1.VM
+	(*VMSize)(nil),                // 28: berth.v1.VMSize
+	(*CopyFrame)(nil),             // 29: berth.v1.CopyFrame
 }
 var file_berth_v1_vm_api_proto_depIdxs = []int32{
 	2,  // 0: berth.v1.VMInfo.disks:type_name -> berth.v1.VMDiskInfo
@@ -2023,40 +2074,41 @@ var file_berth_v1_vm_api_proto_depIdxs = []int32{
 	20, // 5: berth.v1.VMInfo.start_time:type_name -> google.protobuf.Timestamp
 	21, // 6: berth.v1.VMInfo.origin:type_name -> berth.v1.VMOrigin
 	1,  // 7: berth.v1.VMInfo.import_progress:type_name -> berth.v1.VMImportProgress
-	20, // 8: berth.v1.VMImportProgress.update_time:type_name -> google.protobuf.Timestamp
-	22, // 9: berth.v1.ListVMsRequest.wait:type_name -> google.protobuf.Duration
-	0,  // 10: berth.v1.ListVMsResponse.vms:type_name -> berth.v1.VMInfo
-	22, // 11: berth.v1.GetVMRequest.wait:type_name -> google.protobuf.Duration
-	23, // 12: berth.v1.EditVMRequest.add_disks:type_name -> berth.v1.VMDisk
-	18, // 13: berth.v1.EditVMRequest.grow_disks:type_name -> berth.v1.EditVMRequest.GrowDisksEntry
-	24, // 14: berth.v1.EditVMRequest.set_networks:type_name -> berth.v1.VMNetwork
-	19, // 15: berth.v1.EditVMRequest.backup:type_name -> berth.v1.BackupPolicy
-	25, // 16: berth.v1.RestoreVMRequest.backup:type_name -> berth.v1.BackupRef
-	26, // 17: berth.v1.ImportVMRequest.spec:type_name -> berth.v1.VM
-	21, // 18: berth.v1.ImportVMRequest.origin:type_name -> berth.v1.VMOrigin
-	17, // 19: berth.v1.ListVMSizesResponse.sizes:type_name -> berth.v1.NamedVMSize
-	27, // 20: berth.v1.NamedVMSize.size:type_name -> berth.v1.VMSize
-	4,  // 21: berth.v1.VMService.ListVMs:input_type -> berth.v1.ListVMsRequest
-	6,  // 22: berth.v1.VMService.GetVM:input_type -> berth.v1.GetVMRequest
-	7,  // 23: berth.v1.VMService.EditVM:input_type -> berth.v1.EditVMRequest
-	9,  // 24: berth.v1.VMService.CloneVM:input_type -> berth.v1.CloneVMRequest
-	10, // 25: berth.v1.VMService.RestoreVM:input_type -> berth.v1.RestoreVMRequest
-	11, // 26: berth.v1.VMService.ImportVM:input_type -> berth.v1.ImportVMRequest
-	13, // 27: berth.v1.VMService.UploadVMDisk:input_type -> berth.v1.UploadVMDiskRequest
-	15, // 28: berth.v1.VMService.ListVMSizes:input_type -> berth.v1.ListVMSizesRequest
-	5,  // 29: berth.v1.VMService.ListVMs:output_type -> berth.v1.ListVMsResponse
-	0,  // 30: berth.v1.VMService.GetVM:output_type -> berth.v1.VMInfo
-	8,  // 31: berth.v1.VMService.EditVM:output_type -> berth.v1.EditVMResponse
-	28, // 32: berth.v1.VMService.CloneVM:output_type -> berth.v1.CopyFrame
-	28, // 33: berth.v1.VMService.RestoreVM:output_type -> berth.v1.CopyFrame
-	12, // 34: berth.v1.VMService.ImportVM:output_type -> berth.v1.ImportVMResponse
-	14, // 35: berth.v1.VMService.UploadVMDisk:output_type -> berth.v1.UploadVMDiskResponse
-	16, // 36: berth.v1.VMService.ListVMSizes:output_type -> berth.v1.ListVMSizesResponse
-	29, // [29:37] is the sub-list for method output_type
-	21, // [21:29] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	22, // 8: berth.v1.VMInfo.hardware:type_name -> berth.v1.VMHardware
+	20, // 9: berth.v1.VMImportProgress.update_time:type_name -> google.protobuf.Timestamp
+	23, // 10: berth.v1.ListVMsRequest.wait:type_name -> google.protobuf.Duration
+	0,  // 11: berth.v1.ListVMsResponse.vms:type_name -> berth.v1.VMInfo
+	23, // 12: berth.v1.GetVMRequest.wait:type_name -> google.protobuf.Duration
+	24, // 13: berth.v1.EditVMRequest.add_disks:type_name -> berth.v1.VMDisk
+	18, // 14: berth.v1.EditVMRequest.grow_disks:type_name -> berth.v1.EditVMRequest.GrowDisksEntry
+	25, // 15: berth.v1.EditVMRequest.set_networks:type_name -> berth.v1.VMNetwork
+	19, // 16: berth.v1.EditVMRequest.backup:type_name -> berth.v1.BackupPolicy
+	26, // 17: berth.v1.RestoreVMRequest.backup:type_name -> berth.v1.BackupRef
+	27, // 18: berth.v1.ImportVMRequest.spec:type_name -> berth.v1.VM
+	21, // 19: berth.v1.ImportVMRequest.origin:type_name -> berth.v1.VMOrigin
+	17, // 20: berth.v1.ListVMSizesResponse.sizes:type_name -> berth.v1.NamedVMSize
+	28, // 21: berth.v1.NamedVMSize.size:type_name -> berth.v1.VMSize
+	4,  // 22: berth.v1.VMService.ListVMs:input_type -> berth.v1.ListVMsRequest
+	6,  // 23: berth.v1.VMService.GetVM:input_type -> berth.v1.GetVMRequest
+	7,  // 24: berth.v1.VMService.EditVM:input_type -> berth.v1.EditVMRequest
+	9,  // 25: berth.v1.VMService.CloneVM:input_type -> berth.v1.CloneVMRequest
+	10, // 26: berth.v1.VMService.RestoreVM:input_type -> berth.v1.RestoreVMRequest
+	11, // 27: berth.v1.VMService.ImportVM:input_type -> berth.v1.ImportVMRequest
+	13, // 28: berth.v1.VMService.UploadVMDisk:input_type -> berth.v1.UploadVMDiskRequest
+	15, // 29: berth.v1.VMService.ListVMSizes:input_type -> berth.v1.ListVMSizesRequest
+	5,  // 30: berth.v1.VMService.ListVMs:output_type -> berth.v1.ListVMsResponse
+	0,  // 31: berth.v1.VMService.GetVM:output_type -> berth.v1.VMInfo
+	8,  // 32: berth.v1.VMService.EditVM:output_type -> berth.v1.EditVMResponse
+	29, // 33: berth.v1.VMService.CloneVM:output_type -> berth.v1.CopyFrame
+	29, // 34: berth.v1.VMService.RestoreVM:output_type -> berth.v1.CopyFrame
+	12, // 35: berth.v1.VMService.ImportVM:output_type -> berth.v1.ImportVMResponse
+	14, // 36: berth.v1.VMService.UploadVMDisk:output_type -> berth.v1.UploadVMDiskResponse
+	16, // 37: berth.v1.VMService.ListVMSizes:output_type -> berth.v1.ListVMSizesResponse
+	30, // [30:38] is the sub-list for method output_type
+	22, // [22:30] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_vm_api_proto_init() }
@@ -2067,6 +2119,7 @@ func file_berth_v1_vm_api_proto_init() {
 	file_berth_v1_backup_proto_init()
 	file_berth_v1_storage_proto_init()
 	file_berth_v1_vm_proto_init()
+	file_berth_v1_vm_hardware_proto_init()
 	file_berth_v1_vm_api_proto_msgTypes[7].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
