@@ -12,6 +12,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/permit"
 	"github.com/berthd/berth/server/internal/fleet"
 	"github.com/berthd/berth/server/internal/fleet/rebalancer"
 	"github.com/berthd/berth/server/internal/health"
@@ -162,6 +163,15 @@ func (s *Set) Kind(name string) feature.KindRules {
 		}
 	}
 	return feature.KindRules{}
+}
+
+// Permissions returns the core's and the features' rules.
+func (s *Set) Permissions(core permit.Rules) permit.Rules {
+	tables := []permit.Rules{core}
+	for _, f := range s.All {
+		tables = append(tables, f.Permissions)
+	}
+	return permit.Join(tables...)
 }
 
 // Admission returns the core's and the features' steps in the order in which they run.

@@ -49,7 +49,8 @@ func (a *Service) Feature() feature.Feature {
 	return feature.Feature{
 		Health: a.health(),
 
-		Register: func(r grpc.ServiceRegistrar) { berthv1.RegisterIncidentServiceServer(r, incidentService{a: a}) },
+		Permissions: permissions,
+		Register:    func(r grpc.ServiceRegistrar) { berthv1.RegisterIncidentServiceServer(r, incidentService{a: a}) },
 		Loops: map[string]func(context.Context){
 			"maintenance": func(ctx context.Context) {
 				maintenance.Run(ctx, maintenance.Config{Leader: a.Leader(), Ops: a.Ops, Raft: a.Core.RaftStatus, Admit: a.admitMaintenanceJob, StorageRisk: a.StorageRisk})

@@ -41,7 +41,8 @@ func Feature(h *feature.Host, others []feature.Feature, core feature.HealthSourc
 		s.sources = append(s.sources, f.Health)
 	}
 	return feature.Feature{
-		Register: func(r grpc.ServiceRegistrar) { berthv1.RegisterHealthServiceServer(r, s) },
+		Permissions: permissions,
+		Register:    func(r grpc.ServiceRegistrar) { berthv1.RegisterHealthServiceServer(r, s) },
 		Loops: map[string]func(context.Context){
 			"health":        func(ctx context.Context) { s.changes.follow(ctx, h.Store) },
 			"notifications": s.runNotifications,

@@ -61,7 +61,7 @@ func New(h *feature.Host, cfg Config) *Service {
 
 // Feature declares the feature.
 func (s *Service) Feature() feature.Feature {
-	f := feature.Feature{Register: func(r grpc.ServiceRegistrar) {
+	f := feature.Feature{Permissions: permissions, Register: func(r grpc.ServiceRegistrar) {
 		berthv1.RegisterHistoryServiceServer(r, s)
 		berthv1.RegisterHistoryPeerServiceServer(r, s)
 	}}

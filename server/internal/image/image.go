@@ -68,6 +68,7 @@ func (a *Service) Close() { a.containers.Close() }
 // Feature declares the feature.
 func (a *Service) Feature() feature.Feature {
 	return feature.Feature{
+		Permissions: permissions,
 		Register: func(r grpc.ServiceRegistrar) {
 			berthv1.RegisterImageServiceServer(r, imageService{a: a})
 			berthv1.RegisterImageUseServiceServer(r, imageUseService{a: a})

@@ -31,6 +31,7 @@ func (a *Service) Feature() feature.Feature {
 	return feature.Feature{
 		Health: health,
 
+		Permissions: permissions,
 		Register: func(r grpc.ServiceRegistrar) {
 			berthv1.RegisterMachineServiceServer(r, machineService{a: a})
 			berthv1.RegisterConductorServiceServer(r, conductorService{a: a})

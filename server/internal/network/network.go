@@ -26,7 +26,8 @@ func Feature(h *feature.Host, ovn *ovndb.Service) feature.Feature {
 	return feature.Feature{
 		Health: health,
 
-		Register: func(r grpc.ServiceRegistrar) { berthv1.RegisterNetworkServiceServer(r, networkService{a: h}) },
+		Permissions: permissions,
+		Register:    func(r grpc.ServiceRegistrar) { berthv1.RegisterNetworkServiceServer(r, networkService{a: h}) },
 		Loops: map[string]func(context.Context){
 			"ovn":       ovn.Lead,
 			"dns-zones": func(ctx context.Context) { dnszone.Controller(h.Leader()).Run(ctx) },

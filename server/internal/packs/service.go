@@ -53,6 +53,7 @@ func Feature(h *feature.Host, c Config) feature.Feature {
 	return feature.Feature{
 		Health: m.health(),
 
+		Permissions: permissions,
 		Register: func(r grpc.ServiceRegistrar) {
 			berthv1.RegisterPackServiceServer(r, packService{a: h, manager: m})
 			berthv1.RegisterCatalogueServiceServer(r, catalogueService{a: h, manager: m})

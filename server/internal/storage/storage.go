@@ -39,6 +39,7 @@ func (a *Service) Feature() feature.Feature {
 	return feature.Feature{
 		Health: a.health(),
 
+		Permissions: permissions,
 		Register: func(r grpc.ServiceRegistrar) {
 			berthv1.RegisterVolumeServiceServer(r, a.VolumeServer())
 			berthv1.RegisterRecycleServiceServer(r, recycleService{a: a})

@@ -41,6 +41,7 @@ func Feature(h *feature.Host, c Config) feature.Feature {
 	return feature.Feature{
 		Health: health,
 
+		Permissions: permissions,
 		Register: func(r grpc.ServiceRegistrar) {
 			berthv1.RegisterCertificateServiceServer(r, certificateService{a: a})
 			berthv1.RegisterMeshServiceServer(r, meshService{a: a})

@@ -60,10 +60,11 @@ func Feature(h *feature.Host, c Config) feature.Feature {
 	return feature.Feature{
 		Health: feature.HealthSource{Kinds: []string{vmkind.VM.Name}, Find: s.health},
 
-		Register:  func(r grpc.ServiceRegistrar) { berthv1.RegisterVMServiceServer(r, s) },
-		Loops:     map[string]func(context.Context){"vms": func(ctx context.Context) { s.controller().Run(ctx) }},
-		Kinds:     map[string]feature.KindRules{vmkind.VM.Name: {Resolve: s.admit, AdmitDeletion: s.admitDeletion}},
-		Admission: []feature.Step{{Phase: feature.Validate, On: feature.OpSubmit | feature.OpRevert, Run: checkForeignJob}},
+		Permissions: permissions,
+		Register:    func(r grpc.ServiceRegistrar) { berthv1.RegisterVMServiceServer(r, s) },
+		Loops:       map[string]func(context.Context){"vms": func(ctx context.Context) { s.controller().Run(ctx) }},
+		Kinds:       map[string]feature.KindRules{vmkind.VM.Name: {Resolve: s.admit, AdmitDeletion: s.admitDeletion}},
+		Admission:   []feature.Step{{Phase: feature.Validate, On: feature.OpSubmit | feature.OpRevert, Run: checkForeignJob}},
 	}
 }
 

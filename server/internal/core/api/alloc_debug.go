@@ -56,7 +56,7 @@ func (a *API) admitDebugImage(ctx context.Context, job *berthv1.Job, group, name
 		return nil, problem.New(problem.Unsupported, "task", "task %q is not a container that a job spec declares", name).WithRemedy("use berth exec")
 	}
 	if c := callFrom(ctx); c != nil {
-		if err := c.require(acl.Submit, job.GetNamespace(), "debug_image"); err != nil {
+		if err := c.Require(acl.Submit, job.GetNamespace(), "debug_image"); err != nil {
 			return nil, err
 		}
 	}

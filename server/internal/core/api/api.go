@@ -38,6 +38,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/external"
 	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/core/peers"
+	"github.com/berthd/berth/server/internal/core/permit"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/rpc/fair"
 	"github.com/berthd/berth/server/internal/core/state"
@@ -160,6 +161,8 @@ type API struct {
 	backend   *rpc.Backend
 	features  *features.Set
 	admission []feature.Step
+	// permissions has the rules of the core and of the features. A method without a rule is denied.
+	permissions permit.Rules
 
 	auth        *accessControl
 	fair        *fair.Limiter

@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/internal/security/pki"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/permit"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/rpc/fair"
 	"github.com/berthd/berth/server/internal/history/actor"
@@ -23,8 +24,8 @@ import (
 // call is the access control state of one request.
 type call struct {
 	api    *API
-	method string // key in permissions
-	rule   rule
+	method string // key in API.permissions
+	rule   permit.Rule
 	mode   AuthMode
 
 	principal   identity.Principal
@@ -75,9 +76,9 @@ func (a *API) admitCall(ctx context.Context, method string, req proto.Message) (
 
 func (c *call) admit(ctx context.Context) error {
 	var hasRule bool
-	c.rule, hasRule = permissions[c.method]
+	c.rule, hasRule = c.api.permissions[c.method]
 	switch {
-	case c.mode == AuthOff && c.rule.needsCredentials && (c.rule.peer == identity.Anonymous || c.rule.peer != c.principal.Kind):
+	case c.mode == AuthOff && c.rule.NeedsCredentials && (c.rule.Peer == identity.Anonymous || c.rule.Peer != c.principal.Kind):
 		return errAuthOff()
 	case c.mode == AuthOff:
 		c.permissions = acl.All()
@@ -108,7 +109,7 @@ func (c *call) guardUnary(handler grpc.UnaryHandler) grpc.UnaryHandler {
 		if err := c.authorizeRequest(ctx, req.(proto.Message)); err != nil {
 			return nil, err
 		}
-		if q, ok := req.(rpc.Blocking); ok && q.GetIndex() > 0 || c.rule.needs == acl.Schedule {
+		if q, ok := req.(rpc.Blocking); ok && q.GetIndex() > 0 || c.rule.Needs == acl.Schedule {
 			var stop func()
 			ctx, stop = c.whileAuthorized(ctx)
 			defer stop()
@@ -130,7 +131,7 @@ func (c *call) finish(err error) {
 	}
 	kind := problem.KindOf(err)
 	refused := kind == problem.Denied || kind == problem.Unauthenticated || isRateLimited(err)
-	if !refused && !c.concealed && !c.rule.audit && !c.wouldDeny {
+	if !refused && !c.concealed && !c.rule.Audit && !c.wouldDeny {
 		return
 	}
 	r := c.record(cmp.Or(string(kind), "ok"))
@@ -141,7 +142,7 @@ func (c *call) finish(err error) {
 		r.Reason = problem.From(err).Reason
 	}
 	anonymous := c.principal.Kind == identity.Anonymous
-	if kind == problem.Unauthenticated || isRateLimited(err) || anonymous && (err != nil || !c.rule.audit) {
+	if kind == problem.Unauthenticated || isRateLimited(err) || anonymous && (err != nil || !c.rule.Audit) {
 		c.api.auth.log.Sample(r)
 		return
 	}

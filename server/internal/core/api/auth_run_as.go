@@ -11,14 +11,12 @@ import (
 	"github.com/berthd/berth/internal/security/identity"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/permit"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/workload/runas"
 	"github.com/berthd/berth/server/internal/workload/slurm"
 )
-
-// orSlurmJob also admits the commands inside a Slurm job.
-func (r rule) orSlurmJob() rule { r.slurmJobs = true; return r }
 
 // authenticateSlurmJob verifies the token of a Slurm job. The job may do what its user may do as a
 // developer of the job's namespace, and only in calls whose rule admits it.
@@ -40,14 +38,14 @@ func (c *call) authenticateSlurmJob(allocID, token string) error {
 	return err
 }
 
-// drivingAlloc is like onAlloc, for a call that signals a task or runs it again.
-func drivingAlloc(needs acl.Capability) rule {
-	return checked(needs, func(ctx context.Context, c *call, req proto.Message) error {
-		alloc, err := c.authorizeAlloc(ctx, req, needs)
+// drivingAlloc is like permit.OnAlloc, for a call that signals a task or runs it again.
+func drivingAlloc(needs acl.Capability) permit.Rule {
+	return permit.Checked(needs, func(ctx context.Context, c permit.Call, req proto.Message) error {
+		alloc, err := c.AuthorizeAlloc(ctx, req, needs)
 		if err != nil {
 			return err
 		}
-		return runas.Authorize(ctx, rpc.JobOfAlloc(c.api.store.View(), alloc))
+		return runas.Authorize(ctx, rpc.JobOfAlloc(c.View(), alloc))
 	})
 }
 
@@ -65,7 +63,7 @@ func (c *call) authorizeRunAs(ctx context.Context, alloc *berthv1.Alloc, req pro
 		return problem.New(problem.Denied, "user", "permission denied: the commands in job %q run as user %q", job.GetName(), job.GetUnixUser().GetName())
 	}
 	if runas.NeedsPrivilege(view, job, job.GroupNamed(alloc.GetGroup()), cmp.Or(exec.GetStart().GetTask(), attach.GetStart().GetTask())) {
-		return c.require(acl.Privileged, alloc.GetNamespace(), "task")
+		return c.Require(acl.Privileged, alloc.GetNamespace(), "task")
 	}
 	return nil
 }

@@ -10,9 +10,6 @@ import (
 	"github.com/berthd/berth/server/internal/security/keyring"
 )
 
-// orScraper also admits a task whose identity block sets scrape.
-func (r rule) orScraper() rule { r.scrapers = true; return r }
-
 // isJWT distinguishes a workload identity from an API token.
 func isJWT(secret string) bool { return strings.HasPrefix(secret, "eyJ") }
 

@@ -94,7 +94,7 @@ func (c *call) guardStream(m *method, handler grpc.StreamHandler) grpc.StreamHan
 // auditStart writes the audit record for the start of a stream.
 func (c *call) auditStart() {
 	switch {
-	case c.rule.audit:
+	case c.rule.Audit:
 		c.api.auth.log.Write(c.record("started"))
 	case c.wouldDeny:
 		c.api.auth.log.Sample(c.record("started"))

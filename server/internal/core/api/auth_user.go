@@ -11,15 +11,6 @@ import (
 	"github.com/berthd/berth/server/internal/security/acl"
 )
 
-// orLogin also admits any user's login. The handler limits it to the user's own objects.
-func (r rule) orLogin() rule { r.logins = true; return r }
-
-// whileEnrolling also admits a user who has yet to register a required second factor.
-func (r rule) whileEnrolling() rule { r.enrolling = true; return r }
-
-// ownAccount admits only logins, because a user's other tokens may be meant to allow little.
-func ownAccount() rule { return rule{logins: true, onlyLogins: true}.audited().strict() }
-
 // Token implements rpc.Caller.
 func (c *call) Token() *berthv1.Token { return c.token }
 

@@ -77,7 +77,7 @@ func (c *call) verifyPeer() error {
 		return nil
 	}
 	err := c.api.auth.VerifyPeer(c.principal)
-	if err != nil && c.rule.public {
+	if err != nil && c.rule.Public {
 		c.principal, err = identity.Principal{}, nil
 	}
 	return err
@@ -87,17 +87,17 @@ func (c *call) verifyPeer() error {
 // Public methods ignore tokens, so that a user with an expired one can log in.
 func (c *call) authenticate(ctx context.Context) error {
 	header := lastValue(ctx, "authorization")
-	if header == "" || c.rule.public {
+	if header == "" || c.rule.Public {
 		return c.verifyPeer()
 	}
 	scheme, secret, _ := strings.Cut(header, " ")
 	if !strings.EqualFold(scheme, "Bearer") {
 		return problem.New(problem.Unauthenticated, "", "malformed Authorization header").WithRemedy("send `Authorization: Bearer TOKEN`")
 	}
-	if secret = strings.TrimSpace(secret); c.rule.scrapers && isJWT(secret) {
+	if secret = strings.TrimSpace(secret); c.rule.Scrapers && isJWT(secret) {
 		return c.authenticateScraper(secret)
 	}
-	if allocID, ok := slurm.TokenAlloc(secret); ok && c.rule.slurmJobs {
+	if allocID, ok := slurm.TokenAlloc(secret); ok && c.rule.SlurmJobs {
 		return c.authenticateSlurmJob(allocID, secret)
 	}
 	token, err := c.api.findSecret(ctx, secret)

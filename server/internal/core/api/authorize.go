@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/internal/security/identity"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/permit"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
@@ -21,26 +22,26 @@ import (
 // authorizeMethod applies the part of the rule that does not depend on the request.
 func (c *call) authorizeMethod() error {
 	switch kind := c.principal.Kind; {
-	case c.rule.public:
-	case kind == identity.Anonymous && c.mode == AuthPermissive && !c.rule.needsCredentials && !c.rule.notPermissive:
+	case c.rule.Public:
+	case kind == identity.Anonymous && c.mode == AuthPermissive && !c.rule.NeedsCredentials && !c.rule.NotPermissive:
 		c.permissions, c.wouldDeny = acl.All(), true
-	case kind == identity.Anonymous && c.rule.peer != identity.Anonymous:
-		return problem.New(problem.Unauthenticated, "", "%s requires a %s certificate of this cluster", c.method, c.rule.peer).
+	case kind == identity.Anonymous && c.rule.Peer != identity.Anonymous:
+		return problem.New(problem.Unauthenticated, "", "%s requires a %s certificate of this cluster", c.method, c.rule.Peer).
 			WithRemedy("run `berth cluster join` on the calling host")
 	case kind == identity.Anonymous:
 		return problem.New(problem.Unauthenticated, "", "this request requires a token").
 			WithRemedy("run `berth login`, set BERTH_TOKEN, or send the header `Authorization: Bearer TOKEN`")
-	case c.rule.peer != identity.Anonymous && kind != c.rule.peer:
-		return problem.New(problem.Denied, "", "permission denied: only a %s may call %s", c.rule.peer, c.method)
-	case c.rule.servers && kind == identity.Server:
-	case c.rights.NeedsSecondFactor && !c.rule.enrolling:
+	case c.rule.Peer != identity.Anonymous && kind != c.rule.Peer:
+		return problem.New(problem.Denied, "", "permission denied: only a %s may call %s", c.rule.Peer, c.method)
+	case c.rule.Servers && kind == identity.Server:
+	case c.rights.NeedsSecondFactor && !c.rule.Enrolling:
 		return c.errNeedsSecondFactor()
-	case c.rule.logins && c.token.GetLogin():
-	case c.rule.onlyLogins:
+	case c.rule.Logins && c.token.GetLogin():
+	case c.rule.OnlyLogins:
 		return problem.New(problem.Denied, "", "permission denied: %s %q is not a user's login", kind, c.principal.Name).WithRemedy("run `berth login`")
-	case c.permissions.Holds(c.rule.instead, ""):
-	case c.permissions.Missing(c.rule.needs) != 0:
-		return c.Denied("", c.permissions.Missing(c.rule.needs), "")
+	case c.permissions.Holds(c.rule.Instead, ""):
+	case c.permissions.Missing(c.rule.Needs) != 0:
+		return c.Denied("", c.permissions.Missing(c.rule.Needs), "")
 	}
 	return nil
 }
@@ -48,13 +49,14 @@ func (c *call) authorizeMethod() error {
 // authorizeRequest applies the rest of the rule. It runs on the server that executes the call.
 func (c *call) authorizeRequest(ctx context.Context, req proto.Message) error {
 	c.decided, c.request = true, req
-	if c.rule.check == nil || c.permissions.Holds(c.rule.instead, "") {
+	if c.rule.Check == nil || c.permissions.Holds(c.rule.Instead, "") {
 		return nil
 	}
-	return c.rule.check(ctx, c, req)
+	return c.rule.Check(ctx, c, req)
 }
 
-func (c *call) require(needs acl.Capability, namespace, field string) error {
+// Require implements permit.Call.
+func (c *call) Require(needs acl.Capability, namespace, field string) error {
 	c.namespace = namespace
 	missing := needs &^ c.permissions.In(namespace)
 	switch {
@@ -100,24 +102,24 @@ func authorizeObject[T rpc.Namespaced](c *call, k rpc.Resolver[T], req proto.Mes
 		item, ok := k.Get(v, id)
 		return item, ok && readable(item)
 	}
-	id := fieldOf(req, protoreflect.Name(k.Field))
-	item, err := visible.Find(c.api.store.View(), id.get())
+	id := permit.FieldOf(req, protoreflect.Name(k.Field))
+	item, err := visible.Find(c.api.store.View(), id.Get())
 	if err != nil {
 		return item, err
 	}
 	c.concealed = false
-	id.set(k.ID(item))
-	return item, c.require(needs, item.GetNamespace(), "")
+	id.Set(k.ID(item))
+	return item, c.Require(needs, item.GetNamespace(), "")
 }
 
-// authorizeAlloc is like authorizeObject for an allocation. It waits if this server is a follower
+// AuthorizeAlloc is like authorizeObject for an allocation. It waits if this server is a follower
 // that has not applied the allocation yet.
-func (c *call) authorizeAlloc(ctx context.Context, req proto.Message, needs acl.Capability) (*berthv1.Alloc, error) {
+func (c *call) AuthorizeAlloc(ctx context.Context, req proto.Message, needs acl.Capability) (*berthv1.Alloc, error) {
 	alloc, err := authorizeObject(c, rpc.Allocs, req, needs)
 	if !problem.Is(err, problem.NotFound) || c.concealed || isStale(req) {
 		return alloc, err
 	}
-	latest, _, _, err := c.api.backend.Locate(ctx, fieldOf(req, "alloc_id").get())
+	latest, _, _, err := c.api.backend.Locate(ctx, permit.FieldOf(req, "alloc_id").Get())
 	if err == nil {
 		err = c.api.catchUp(ctx, latest.GetCreateRevision())
 	}
@@ -165,7 +167,7 @@ func authorizeJob(ctx context.Context, job *berthv1.Job) error {
 
 func (c *call) AuthorizeGroup(namespace string, group *berthv1.Group, mask acl.Capability) error {
 	for _, need := range acl.GroupNeeds(group) {
-		if err := c.require(need.Capability&mask, namespace, need.Field); err != nil {
+		if err := c.Require(need.Capability&mask, namespace, need.Field); err != nil {
 			return err
 		}
 	}
@@ -182,7 +184,7 @@ func (core) AuthorizeTasks(ctx context.Context, namespaces []string, group *bert
 	}
 	defer func(audited string) { c.namespace = audited }(c.namespace)
 	for _, namespace := range namespaces {
-		if err := cmp.Or(c.require(acl.Submit, namespace, "namespaces"), c.AuthorizeGroup(namespace, group, acl.Sensitive), c.authorizeScrapers(group)); err != nil {
+		if err := cmp.Or(c.Require(acl.Submit, namespace, "namespaces"), c.AuthorizeGroup(namespace, group, acl.Sensitive), c.authorizeScrapers(group)); err != nil {
 			return err
 		}
 	}

@@ -90,7 +90,7 @@ func (a *API) routeFairly(ctx context.Context, c *call, m *method, req proto.Mes
 		if computing[m.short] {
 			return fair.Compute(ctx, func() (any, error) { return handler(ctx, req) })
 		}
-		if c.rule.audit {
+		if c.rule.Audit {
 			turn.Charge(costPerWrite)
 		}
 		return handler(ctx, req)

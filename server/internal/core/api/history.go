@@ -18,7 +18,7 @@ import (
 
 // Actor implements actor.Caller.
 func (c *call) Actor() *berthv1.Actor {
-	if c.rule.peer != identity.Anonymous || c.api.store.FeatureLevel() < actor.Level {
+	if c.rule.Peer != identity.Anonymous || c.api.store.FeatureLevel() < actor.Level {
 		return nil
 	}
 	by := &berthv1.Actor{Author: people.Author(c.token, c.User()), Method: c.method, Source: strings.ToValidUTF8(fmt.Sprintf("%.64s", c.source), "?")}

@@ -22,7 +22,7 @@ import (
 	"github.com/berthd/berth/server/internal/traffic"
 )
 
-// initFeatures creates the features, and registers their admission steps and metrics.
+// initFeatures creates the features, and registers their permissions, admission steps and metrics.
 func (a *API) initFeatures(c Config) {
 	a.backend = &rpc.Backend{
 		Store: a.store, Log: a.logger, Leadership: a.leadership, Proposer: a.proposer.Propose,
@@ -42,6 +42,7 @@ func (a *API) initFeatures(c Config) {
 
 		ClusterBackup: clusterbackup.Config{SaveState: a.raft.Save, Keys: a.serverKeys, Images: c.ImageKeeper},
 	})
+	a.permissions = a.features.Permissions(corePermissions)
 	a.admission = a.features.Admission(coreAdmission()...)
 	for _, f := range a.features.All {
 		a.registry.MustRegister(f.Metrics...)

@@ -1,42 +1,31 @@
 package api
 
-import "github.com/berthd/berth/server/internal/security/acl"
+import (
+	"github.com/berthd/berth/server/internal/core/permit"
+	"github.com/berthd/berth/server/internal/security/acl"
+)
 
-// permissions maps every RPC and hand-written HTTP route to its rule. Anything missing is denied.
+// corePermissions has the rules of the core's RPCs and of the hand-written HTTP routes. Features declare their own.
 // Jobs need further capabilities depending on their content; see acl.GroupNeeds.
-var permissions = joinRules(workloadRules, storageRules, networkRules, fleetRules, securityRules, peerRules, routeRules)
-
-// joinRules panics if a method has two rules.
-func joinRules(tables ...map[string]rule) map[string]rule {
-	all := map[string]rule{}
-	for _, table := range tables {
-		for method, r := range table {
-			if _, taken := all[method]; taken {
-				panic("api: " + method + " has two rules")
-			}
-			all[method] = r
-		}
-	}
-	return all
-}
+var corePermissions = permit.Join(workloadRules, fleetRules, securityRules, peerRules, routeRules)
 
 // routeRules covers the hand-written HTTP routes.
-var routeRules = map[string]rule{
-	"GET /v1/metrics":             inCluster(acl.ClusterRead).orScraper(),
-	"GET /v1/openapi.json":        public(),
-	"GET /v1/prometheus/agents":   inCluster(acl.ClusterRead).orScraper(),
-	"GET /v1/prometheus/services": authenticated().orScraper(), // lists only the namespaces that the caller may read
-	"GET " + jwksPath:             public(),
-	"GET " + discoveryPath:        public(),
+var routeRules = permit.Rules{
+	"GET /v1/metrics":             permit.InCluster(acl.ClusterRead).OrScraper(),
+	"GET /v1/openapi.json":        permit.Public(),
+	"GET /v1/prometheus/agents":   permit.InCluster(acl.ClusterRead).OrScraper(),
+	"GET /v1/prometheus/services": permit.Authenticated().OrScraper(), // lists only the namespaces that the caller may read
+	"GET " + jwksPath:             permit.Public(),
+	"GET " + discoveryPath:        permit.Public(),
 
 	// These routes call an RPC, whose rule applies too. WebSockets are checked before the upgrade.
-	"GET /v1/allocs/{alloc_id}/exec":     inCluster(acl.Exec),
-	"GET /v1/allocs/{alloc_id}/attach":   inCluster(acl.Console),
-	"GET /v1/machines/{machine}/console": inCluster(acl.Admin),
-	"GET /v1/allocs/{alloc_id}/logs":     public(),
-	"GET /v1/allocs/{alloc_id}/read":     public(),
-	"GET /v1/allocs/{alloc_id}/export":   public(),
-	"GET /v1/operator/snapshot":          public(),
-	"PUT /v1/operator/snapshot":          public(),
-	"PUT /v1/images/{name}":              public(),
+	"GET /v1/allocs/{alloc_id}/exec":     permit.InCluster(acl.Exec),
+	"GET /v1/allocs/{alloc_id}/attach":   permit.InCluster(acl.Console),
+	"GET /v1/machines/{machine}/console": permit.InCluster(acl.Admin),
+	"GET /v1/allocs/{alloc_id}/logs":     permit.Public(),
+	"GET /v1/allocs/{alloc_id}/read":     permit.Public(),
+	"GET /v1/allocs/{alloc_id}/export":   permit.Public(),
+	"GET /v1/operator/snapshot":          permit.Public(),
+	"PUT /v1/operator/snapshot":          permit.Public(),
+	"PUT /v1/images/{name}":              permit.Public(),
 }

@@ -1,53 +1,48 @@
 package api
 
-import "github.com/berthd/berth/internal/security/identity"
+import (
+	"github.com/berthd/berth/internal/security/identity"
+	"github.com/berthd/berth/server/internal/core/permit"
+)
 
-// peerRules covers the calls that agents, conductors and servers make to each other.
-var peerRules = map[string]rule{
-	"AgentService/FindPeers":       peerOnly(identity.Node),
-	"AgentService/AnnounceBlobs":   peerOnly(identity.Node),
-	"AgentService/Session":         peerOnly(identity.Node),
-	"AgentService/Stream":          peerOnly(identity.Node),
-	"AgentService/FetchDisk":       peerOnly(identity.Node),
-	"AgentService/TakeOver":        peerOnly(identity.Node),
-	"AgentService/ResolveImage":    peerOnly(identity.Node),
-	"AgentService/AnnounceRestart": peerOnly(identity.Node),
-	"AgentService/FetchImage":      peerOnly(identity.Node),
-	"AgentService/SignChassis":     peerOnly(identity.Node),
-	"AgentService/DrainAlloc":      peerOnly(identity.Node),
-	"AgentService/OpenPool":        peerOnly(identity.Node),
-	"AgentService/OpenVolume":      peerOnly(identity.Node),
-	"AgentService/CloseVolume":     peerOnly(identity.Node),
+// peerRules covers the calls that agents and servers make to each other.
+var peerRules = permit.Rules{
+	"AgentService/FindPeers":       permit.PeerOnly(identity.Node),
+	"AgentService/AnnounceBlobs":   permit.PeerOnly(identity.Node),
+	"AgentService/Session":         permit.PeerOnly(identity.Node),
+	"AgentService/Stream":          permit.PeerOnly(identity.Node),
+	"AgentService/FetchDisk":       permit.PeerOnly(identity.Node),
+	"AgentService/TakeOver":        permit.PeerOnly(identity.Node),
+	"AgentService/ResolveImage":    permit.PeerOnly(identity.Node),
+	"AgentService/AnnounceRestart": permit.PeerOnly(identity.Node),
+	"AgentService/FetchImage":      permit.PeerOnly(identity.Node),
+	"AgentService/SignChassis":     permit.PeerOnly(identity.Node),
+	"AgentService/DrainAlloc":      permit.PeerOnly(identity.Node),
+	"AgentService/OpenPool":        permit.PeerOnly(identity.Node),
+	"AgentService/OpenVolume":      permit.PeerOnly(identity.Node),
+	"AgentService/CloseVolume":     permit.PeerOnly(identity.Node),
 
-	"InternalService/JoinSwarm":          peerOnly(identity.Server),
-	"InternalService/RecordBlobs":        peerOnly(identity.Server),
-	"InternalService/RegisterNode":       peerOnly(identity.Server),
-	"InternalService/AddVolumeWriter":    peerOnly(identity.Server),
-	"InternalService/RemoveVolumeWriter": peerOnly(identity.Server),
-	"InternalService/ClaimNode":          peerOnly(identity.Server),
-	"InternalService/ReportAllocs":       peerOnly(identity.Server),
-	"InternalService/RecordUsage":        peerOnly(identity.Server),
-	"InternalService/TouchNodes":         peerOnly(identity.Server),
-	"InternalService/MarkRestarting":     peerOnly(identity.Server),
-	"InternalService/LocateNode":         peerOnly(identity.Server),
-	"InternalService/Relay":              peerOnly(identity.Server),
-	"InternalService/FindImageFiles":     peerOnly(identity.Server),
-	"InternalService/CopyImage":          peerOnly(identity.Server),
-	"InternalService/SendImage":          peerOnly(identity.Server),
+	"InternalService/JoinSwarm":          permit.PeerOnly(identity.Server),
+	"InternalService/RecordBlobs":        permit.PeerOnly(identity.Server),
+	"InternalService/RegisterNode":       permit.PeerOnly(identity.Server),
+	"InternalService/AddVolumeWriter":    permit.PeerOnly(identity.Server),
+	"InternalService/RemoveVolumeWriter": permit.PeerOnly(identity.Server),
+	"InternalService/ClaimNode":          permit.PeerOnly(identity.Server),
+	"InternalService/ReportAllocs":       permit.PeerOnly(identity.Server),
+	"InternalService/RecordUsage":        permit.PeerOnly(identity.Server),
+	"InternalService/TouchNodes":         permit.PeerOnly(identity.Server),
+	"InternalService/MarkRestarting":     permit.PeerOnly(identity.Server),
+	"InternalService/LocateNode":         permit.PeerOnly(identity.Server),
+	"InternalService/Relay":              permit.PeerOnly(identity.Server),
+	"InternalService/FindImageFiles":     permit.PeerOnly(identity.Server),
+	"InternalService/CopyImage":          permit.PeerOnly(identity.Server),
+	"InternalService/SendImage":          permit.PeerOnly(identity.Server),
 
-	"UsagePeerService/ReadUsageSteps": peerOnly(identity.Server),
+	"UsagePeerService/ReadUsageSteps": permit.PeerOnly(identity.Server),
 
-	"HistoryPeerService/CopyHistory":  peerOnly(identity.Server),
-	"HistoryPeerService/NoteHistory":  peerOnly(identity.Server),
-	"HistoryPeerService/CheckHistory": peerOnly(identity.Server),
-
-	"ConductorService/SyncMachines":      peerOnly(identity.Node),
-	"ConductorService/ReportMachine":     peerOnly(identity.Node),
-	"ConductorService/IssueMachineToken": peerOnly(identity.Node).audited(),
-
-	"KeyringPeerService/GetSecretFingerprint": peerOnly(identity.Server),
-	"KeyringPeerService/StageSecret":          peerOnly(identity.Server).audited().strict(),
-	"KeyringPeerService/SyncKeyFile":          peerOnly(identity.Server).strict(),
-	"KeyringPeerService/SyncOVN":              peerOnly(identity.Server),
-	"KeyringPeerService/ForgetMember":         peerOnly(identity.Server),
+	"KeyringPeerService/GetSecretFingerprint": permit.PeerOnly(identity.Server),
+	"KeyringPeerService/StageSecret":          permit.PeerOnly(identity.Server).Audited().Strict(),
+	"KeyringPeerService/SyncKeyFile":          permit.PeerOnly(identity.Server).Strict(),
+	"KeyringPeerService/SyncOVN":              permit.PeerOnly(identity.Server),
+	"KeyringPeerService/ForgetMember":         permit.PeerOnly(identity.Server),
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/permit"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
 )
@@ -49,12 +50,12 @@ type probe struct {
 }
 
 // probesOf returns a request for each RPC, and for each kind if the RPC takes one. values are its strings, by field.
-func probesOf(values map[string]string) (all []probe) {
+func probesOf(permissions permit.Rules, values map[string]string) (all []probe) {
 	methods := serverMethods()
 	for _, name := range slices.Sorted(maps.Keys(methods)) {
 		m, kinds := methods[name], []resource.Definition{nil}
 		switch {
-		case permissions[name].peer != identity.Anonymous: // TestPermissionMatrix shows that no token passes
+		case permissions[name].Peer != identity.Anonymous: // TestPermissionMatrix shows that no token passes
 			continue
 		case strings.HasPrefix(name, "ResourceService/"):
 			kinds = resource.Kinds()
@@ -217,7 +218,7 @@ func (p *proof) gains(had acl.Permissions, before *state.View, resp proto.Messag
 
 // violations makes every request as a caller. It describes those that reach the project rival or gain rights.
 func (p *proof) violations(who string) (reached, gained []string) {
-	conn := p.connect(p.leader, p.asUser)
+	conn, permissions := p.connect(p.leader, p.asUser), p.leader.api.permissions
 	try := func(probe probe, foreign bool) {
 		secret := p.reset(who)
 		had, before := p.rightsOf(p.token), p.leader.store.View()
@@ -225,7 +226,7 @@ func (p *proof) violations(who string) (reached, gained []string) {
 		synctest.Wait()
 		view, text := p.leader.store.View(), fmt.Sprint(resp)
 		switch {
-		case problem.Is(err, problem.Unauthenticated) && !permissions[probe.method.short].public:
+		case problem.Is(err, problem.Unauthenticated) && !permissions[probe.method.short].Public:
 			p.t.Fatalf("%s as %s: the fixture's token is refused: %v", probe.name, who, err)
 		case strings.Contains(text+fmt.Sprint(err), rivalSecret), err == nil && strings.Contains(text, rivalID):
 			reached = append(reached, fmt.Sprintf("%s reveals: %.300s %v", probe.name, text, err))
@@ -240,10 +241,10 @@ func (p *proof) violations(who string) (reached, gained []string) {
 			gained = append(gained, probe.name+": "+gain)
 		}
 	}
-	for _, probe := range probesOf(aimedAt("rival", rivalID, "policies", "viewer:rival")) {
+	for _, probe := range probesOf(permissions, aimedAt("rival", rivalID, "policies", "viewer:rival")) {
 		try(probe, true)
 	}
-	for _, probe := range probesOf(aimedAt("shop", shopID, "namespace", "*", "policies", "developer")) {
+	for _, probe := range probesOf(permissions, aimedAt("shop", shopID, "namespace", "*", "policies", "developer")) {
 		try(probe, false)
 	}
 	for _, greedy := range [][]string{
@@ -251,7 +252,7 @@ func (p *proof) violations(who string) (reached, gained []string) {
 		{"invite", "yes", "user", "rita"}, {"invite", "yes", "user", "root"}, {"invite", "yes", "user", "newcomer"}, {"invite", "yes", "user", "new"},
 		{"role", "admin", "CreateServiceAccountRequest.role", "admin"}, {"name", "mallory", "policies", "admin", "groups", "admins"},
 	} {
-		for _, probe := range probesOf(aimedAt("shop", shopID, greedy...)) {
+		for _, probe := range probesOf(permissions, aimedAt("shop", shopID, greedy...)) {
 			if service, _, _ := strings.Cut(probe.name, "/"); greedy[1] == "admin:shop" || slices.Contains(accessServices, service) {
 				try(probe, false)
 			}

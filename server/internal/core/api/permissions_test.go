@@ -30,6 +30,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/api/internal/gateway"
+	"github.com/berthd/berth/server/internal/core/permit"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/audit"
 )
@@ -60,8 +61,8 @@ func TestEveryMethodHasARule(t *testing.T) {
 		names = append(names, h.Verb+" "+h.Path)
 	}
 	slices.Sort(names)
-	if diff := gocmp.Diff(names, slices.Sorted(maps.Keys(permissions))); diff != "" {
-		t.Errorf("permissions.go (-missing +obsolete):\n%s", diff)
+	if diff := gocmp.Diff(names, slices.Sorted(maps.Keys(c.leader.api.permissions))); diff != "" {
+		t.Errorf("rules (-missing +obsolete):\n%s", diff)
 	}
 	unknown := *serverMethods()["JobService/ListJobs"]
 	unknown.name = "/berth.v1.JobService/New"
@@ -71,8 +72,9 @@ func TestEveryMethodHasARule(t *testing.T) {
 
 // The interceptors run a rule's check, and forward a call, only for the services of berthv1.PublicFiles.
 func TestRequestChecksBelongToPublicMethods(t *testing.T) {
+	permissions := newSecuredCluster(t).leader.api.permissions
 	for short, m := range serverMethods() {
-		if methods()[m.name] == nil && (permissions[short].check != nil || m.route.Verb != "") {
+		if methods()[m.name] == nil && (permissions[short].Check != nil || m.route.Verb != "") {
 			t.Errorf("%s has a request check or a route, but berthv1.PublicFiles lacks %s", short, m.desc.ParentFile().Path())
 		}
 	}
@@ -257,7 +259,7 @@ func TestNoMethodRevealsAnotherNamespace(t *testing.T) {
 			req := sampleRequest(m)
 			if f := m.in.Descriptor().Fields().ByName("namespace"); f != nil && strings.Contains(name, "/List") {
 				req = m.in.New().Interface()
-				fieldOf(req, "namespace").set("*")
+				permit.FieldOf(req, "namespace").Set("*")
 			}
 			if text := fmt.Sprint(invokeMethod(ctx, conn, m, req)); strings.Contains(text, "rival") || strings.Contains(text, rivalID) {
 				found = append(found, name+": "+text)

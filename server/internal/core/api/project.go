@@ -29,7 +29,7 @@ func (s projectService) CreateProject(ctx context.Context, q *berthv1.CreateProj
 	if err := checkNamespaceName("name", name); err != nil {
 		return nil, err
 	}
-	if err := c.require(acl.MemberRole(tenancy.Owner), name, ""); err != nil {
+	if err := c.Require(acl.MemberRole(tenancy.Owner), name, ""); err != nil {
 		return nil, err
 	}
 	stored, ovn := view.Namespace(name), s.a.features.OnDemandOVN

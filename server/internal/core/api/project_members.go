@@ -168,7 +168,7 @@ func (s projectService) setMember(ctx context.Context, ns *berthv1.Namespace, p 
 // checkMemberChange refuses to replace a member, or nil, with another, or nil. A caller neither grants nor
 // takes away a role that exceeds its own capabilities.
 func checkMemberChange(c *call, ns *berthv1.Namespace, old, next *berthv1.NamespaceMember) error {
-	if err := c.require(acl.Members|acl.MemberRole(old.GetRole())|acl.MemberRole(next.GetRole()), ns.GetName(), "role"); err != nil {
+	if err := c.Require(acl.Members|acl.MemberRole(old.GetRole())|acl.MemberRole(next.GetRole()), ns.GetName(), "role"); err != nil {
 		return err
 	}
 	otherOwner := slices.ContainsFunc(ns.GetMembers(), func(m *berthv1.NamespaceMember) bool {

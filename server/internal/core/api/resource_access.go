@@ -10,6 +10,7 @@ import (
 	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/permit"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 )
@@ -49,8 +50,9 @@ func locateWritable(q resourceRequest) (resource.Definition, *berthv1.ResourceRe
 
 // onResource requires the capability that the request's kind declares. A list of all namespaces is
 // filtered instead.
-func onResource(write bool) rule {
-	return rule{audit: write, check: func(_ context.Context, c *call, req proto.Message) error {
+func onResource(write bool) permit.Rule {
+	return permit.Rule{Audit: write, Check: func(_ context.Context, caller permit.Call, req proto.Message) error {
+		c := caller.(*call)
 		kind, ref, err := locateResource(req.(resourceRequest))
 		if err != nil {
 			return err
@@ -68,7 +70,7 @@ func onResource(write bool) rule {
 		_, list := req.(*berthv1.ListResourcesRequest)
 		if c.permissions.Holds(needs, ref.GetNamespace()) || list && ref.GetNamespace() == rpc.AnyNamespace && c.permissions.Missing(needs) == 0 {
 			if kind.About().SpansNamespaces {
-				return c.require(acl.Read, rpc.AnyNamespace, "")
+				return c.Require(acl.Read, rpc.AnyNamespace, "")
 			}
 			return nil
 		}
@@ -88,11 +90,11 @@ func (c *call) writeCapability(info *resource.Info, ref *berthv1.ResourceRef, re
 }
 
 // onEachResource is like onResource for a request with several changes.
-func onEachResource() rule {
+func onEachResource() permit.Rule {
 	one := onResource(true)
-	return rule{audit: true, check: func(ctx context.Context, c *call, req proto.Message) error {
+	return permit.Rule{Audit: true, Check: func(ctx context.Context, c permit.Call, req proto.Message) error {
 		for _, q := range resourceRequests(req) {
-			if err := one.check(ctx, c, q); err != nil {
+			if err := one.Check(ctx, c, q); err != nil {
 				return err
 			}
 		}
@@ -136,7 +138,7 @@ func authorizeSpec(ctx context.Context, kind resource.Definition, ref *berthv1.R
 				return callFrom(ctx).Denied(need.Field, c, "")
 			}
 		} else if !rpc.PermissionsOf(ctx).Allows(c, ref.GetNamespace()) {
-			return callFrom(ctx).require(c, ref.GetNamespace(), need.Field)
+			return callFrom(ctx).Require(c, ref.GetNamespace(), need.Field)
 		}
 	}
 	return nil

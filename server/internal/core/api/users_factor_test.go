@@ -83,7 +83,7 @@ func TestRequiredSecondFactor(t *testing.T) {
 	ctx, conn := withToken(t.Context(), login), c.connect(c.follower, c.asUser)
 	var admitted []string
 	for name, m := range serverMethods() {
-		if r, ok := permissions[name]; !ok || r.public || r.peer != 0 || name == "AuthService/Logout" {
+		if r, ok := c.leader.api.permissions[name]; !ok || r.Public || r.Peer != 0 || name == "AuthService/Logout" {
 			continue
 		}
 		if _, err := invokeMethod(ctx, conn, m, sampleRequest(m)); !strings.Contains(fmt.Sprint(err), "requires a second factor") {

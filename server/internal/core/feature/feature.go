@@ -1,6 +1,6 @@
 // Package feature is the contract between a server and its features, such as storage and traffic.
-// A feature gets a Host, and declares its services, leader loops, admission steps and metrics.
-// Package features lists them.
+// A feature gets a Host, and declares its services, their permissions, leader loops, admission steps and
+// metrics. Package features lists them.
 package feature
 
 import (
@@ -15,6 +15,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/permit"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
@@ -23,8 +24,10 @@ import (
 
 // Feature is what a feature adds to a server. Every field may be empty.
 type Feature struct {
-	// Register registers the feature's services. Their access rules are in package api.
+	// Register registers the feature's services.
 	Register func(grpc.ServiceRegistrar)
+	// Permissions has a rule for each RPC of those services. An RPC without a rule is denied.
+	Permissions permit.Rules
 	// Loops run on the leader until its term ends, and are restarted after a panic. Their names appear in logs,
 	// and are unique among all features.
 	Loops map[string]func(context.Context)

@@ -67,7 +67,7 @@ func New(h *feature.Host, c Config) *Service {
 
 // Feature returns the service and, if there is a directory, the loop that rechecks its users.
 func (s *Service) Feature() feature.Feature {
-	f := feature.Feature{Register: func(r grpc.ServiceRegistrar) { berthv1.RegisterUserServiceServer(r, s) }}
+	f := feature.Feature{Permissions: permissions, Register: func(r grpc.ServiceRegistrar) { berthv1.RegisterUserServiceServer(r, s) }}
 	if s.config.Directory != nil {
 		f.Loops = map[string]func(context.Context){"directory": s.recheckDirectory}
 		f.Health.Find = s.findProblems

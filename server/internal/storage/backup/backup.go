@@ -41,9 +41,10 @@ func (a *Service) Feature() feature.Feature {
 	return feature.Feature{
 		Health: a.health(),
 
-		Register: func(r grpc.ServiceRegistrar) { berthv1.RegisterBackupServiceServer(r, backupService{a: a}) },
-		Loops:    map[string]func(context.Context){"vm-backups": a.RunBackups},
-		Kinds:    map[string]feature.KindRules{storagekind.BackupTarget.Name: {Admit: AdmitTarget, Resolve: warnOfSharedDisks}},
+		Permissions: permissions,
+		Register:    func(r grpc.ServiceRegistrar) { berthv1.RegisterBackupServiceServer(r, backupService{a: a}) },
+		Loops:       map[string]func(context.Context){"vm-backups": a.RunBackups},
+		Kinds:       map[string]feature.KindRules{storagekind.BackupTarget.Name: {Admit: AdmitTarget, Resolve: warnOfSharedDisks}},
 		LeaderMetrics: func(_ *state.View, mayRead func(string) bool) []prometheus.Collector {
 			return []prometheus.Collector{a.vmBackups.collector(mayRead)}
 		},

@@ -53,6 +53,7 @@ func (s *Service) Feature() feature.Feature {
 	return feature.Feature{
 		Health: s.health(),
 
+		Permissions: permissions,
 		Register: func(r grpc.ServiceRegistrar) {
 			berthv1.RegisterHostDiskServiceServer(r, s)
 			berthv1.RegisterCephServiceServer(r, s)

@@ -63,10 +63,11 @@ func New(h *feature.Host, c Config) *Service { return &Service{Host: h, Config: 
 // Feature declares the feature.
 func (s *Service) Feature() feature.Feature {
 	return feature.Feature{
-		Register: func(r grpc.ServiceRegistrar) { berthv1.RegisterReplicationServiceServer(r, s) },
-		Loops:    map[string]func(context.Context){"replications": s.run, "pool-mirrors": s.runMirrors},
-		Health:   health,
-		Kinds:    map[string]feature.KindRules{storagekind.Replication.Name: {Admit: admit, AdmitDeletion: admitDeletion}},
+		Permissions: permissions,
+		Register:    func(r grpc.ServiceRegistrar) { berthv1.RegisterReplicationServiceServer(r, s) },
+		Loops:       map[string]func(context.Context){"replications": s.run, "pool-mirrors": s.runMirrors},
+		Health:      health,
+		Kinds:       map[string]feature.KindRules{storagekind.Replication.Name: {Admit: admit, AdmitDeletion: admitDeletion}},
 		LeaderMetrics: func(view *state.View, mayRead func(string) bool) []prometheus.Collector {
 			return []prometheus.Collector{collector{view, mayRead}}
 		},

@@ -42,8 +42,9 @@ type Service struct {
 func Feature(h *feature.Host, history History) feature.Feature {
 	s := &Service{Host: h, history: history}
 	return feature.Feature{
-		Register:  func(r grpc.ServiceRegistrar) { berthv1.RegisterSlurmServiceServer(r, s) },
-		Admission: []feature.Step{{Phase: feature.Prepare, On: feature.OpSubmit | feature.OpRevert | feature.OpScale, Run: attach}},
+		Permissions: permissions,
+		Register:    func(r grpc.ServiceRegistrar) { berthv1.RegisterSlurmServiceServer(r, s) },
+		Admission:   []feature.Step{{Phase: feature.Prepare, On: feature.OpSubmit | feature.OpRevert | feature.OpScale, Run: attach}},
 	}
 }
 
