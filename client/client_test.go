@@ -177,6 +177,23 @@ func TestOnlyReadsAreRetried(t *testing.T) {
 	}
 }
 
+func TestReadsAreKnownByTheirRoutes(t *testing.T) {
+	for method, want := range map[string]bool{
+		berthv1.ResourceService_Search_FullMethodName:       true,
+		berthv1.JobService_ExplainJob_FullMethodName:        true,
+		berthv1.OperatorService_CheckUpgrade_FullMethodName: true,
+		berthv1.JobService_PlanJob_FullMethodName:           true,
+		berthv1.RegistryService_GetBlob_FullMethodName:      true,
+		berthv1.JobService_DispatchJob_FullMethodName:       false,
+		berthv1.RegistryService_PutManifest_FullMethodName:  false,
+		"/berth.v1.JobService/GetUnknown":                   false,
+	} {
+		if got := isRead(method); got != want {
+			t.Errorf("isRead(%s) = %t", method, got)
+		}
+	}
+}
+
 // TestWrongServers checks the errors for addresses that do not belong to a Berth server.
 func TestWrongServers(t *testing.T) {
 	web := httptest.NewServer(nil)

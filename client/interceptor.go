@@ -4,18 +4,22 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/genproto/googleapis/api/annotations"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // interceptor intercepts every call. It fills in request defaults, adds the token, retries reads and
@@ -137,15 +141,27 @@ func isRateLimited(err error) bool {
 	return problem.Is(err, problem.Exhausted) && problem.From(err).Field == "rate_limit"
 }
 
-// isRead reports whether a method has no side effects and is therefore safe to retry.
+// readsWithoutGet lists the methods that have no side effects although their route is not a GET. They
+// take a body, or have no route.
+var readsWithoutGet = []string{
+	berthv1.JobService_ParseJob_FullMethodName,
+	berthv1.JobService_ValidateJob_FullMethodName,
+	berthv1.JobService_PlanJob_FullMethodName,
+	berthv1.ResourceService_PlanResources_FullMethodName,
+	berthv1.RegistryService_GetManifest_FullMethodName,
+	berthv1.RegistryService_GetBlob_FullMethodName,
+}
+
+// isRead reports whether a method, such as "/berth.v1.JobService/GetJob", has no side effects and is
+// therefore safe to retry.
 func isRead(method string) bool {
-	name := method[strings.LastIndexByte(method, '/')+1:]
-	for _, verb := range []string{"Get", "List", "Plan", "Validate", "Parse", "Stat"} {
-		if strings.HasPrefix(name, verb) {
-			return true
-		}
+	name := strings.ReplaceAll(strings.TrimPrefix(method, "/"), "/", ".")
+	desc, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
+	if err != nil {
+		return false
 	}
-	return false
+	route, _ := proto.GetExtension(desc.Options(), annotations.E_Http).(*annotations.HttpRule)
+	return route.GetGet() != "" || slices.Contains(readsWithoutGet, method)
 }
 
 // decode converts a call's error to a *problem.Error. It passes nil and io.EOF through. cause is
