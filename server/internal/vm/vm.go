@@ -49,7 +49,7 @@ type service struct {
 	berthv1.UnimplementedVMServiceServer
 	*feature.Host
 	Config
-	// moves holds the recent attempts to move volumes.
+	// moves maps each recent move to the time of its last attempt.
 	moves   sync.Map
 	uploads uploads
 }

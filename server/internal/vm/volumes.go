@@ -33,12 +33,14 @@ const (
 // move identifies the attempts to move a volume to a pool.
 type move struct{ volumeID, pool string }
 
-// mayMove reports whether another attempt is due, and records it.
+// mayMove reports whether another attempt is due, and records its time.
 func (s *service) mayMove(m move) bool {
-	_, recent := s.moves.LoadOrStore(m, true)
-	if !recent {
-		time.AfterFunc(moveInterval, func() { s.moves.Delete(m) })
+	for attempt, started := range s.moves.Range {
+		if time.Since(started.(time.Time)) >= moveInterval {
+			s.moves.CompareAndDelete(attempt, started)
+		}
 	}
+	_, recent := s.moves.LoadOrStore(m, time.Now())
 	return !recent
 }
 

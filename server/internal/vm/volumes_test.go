@@ -3,6 +3,7 @@ package vm
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -15,6 +16,26 @@ import (
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
+
+func TestRefusedMoveDoesNotShortenTheNextInterval(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, attempt := &service{}, move{"volume", "fast"}
+		s.mayMove(attempt)
+		s.moves.Delete(attempt) // as changeVolumes does after a refusal
+		time.Sleep(moveInterval - time.Second)
+		if !s.mayMove(attempt) {
+			t.Fatal("a refused attempt delays the next one")
+		}
+		time.Sleep(moveInterval - time.Second)
+		if s.mayMove(attempt) {
+			t.Error("a move repeats before its interval has passed")
+		}
+		time.Sleep(time.Second)
+		if !s.mayMove(attempt) {
+			t.Error("a move does not repeat after its interval")
+		}
+	})
+}
 
 func TestDiscardFailedSparesOnlyCopies(t *testing.T) {
 	now := time.Now()
