@@ -32,7 +32,7 @@ func TestStorageSAN(t *testing.T) {
 	}
 	g := guest.For(t, "amd64").
 		WithFullKernel(t, strings.Fields("crc32c_generic virtio_pci virtio_net virtio_rng virtio_scsi sd_mod 9pnet_virtio 9p overlay fuse loop ext4 i6300esb dm_mirror")...).
-		WithFiles(t, map[string]string{"host.sh": "testdata/storage/san_host.sh"})
+		WithFiles(t, map[string]string{"host.sh": "cloudlab/guest_host.sh"})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 	defer cancel()
 	// The guests and the server exit with the script's PID namespace.

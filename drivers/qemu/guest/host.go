@@ -2,11 +2,8 @@ package guest
 
 import (
 	"bytes"
-	"context"
-	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/berthd/berth/internal/lib/debs"
@@ -55,29 +52,9 @@ func (g *Guest) withArchive(t testing.TB, files map[string][]byte) *Guest {
 // hardware. It loads only the given modules. The test is skipped if the kernel cannot be fetched.
 func (g *Guest) WithFullKernel(t testing.TB, modules ...string) *Guest {
 	t.Helper()
-	kernel, order, err := g.fullKernel(t.Context(), modules)
-	if err != nil {
+	packages := filepath.Join(filepath.Dir(g.dir), g.Arch+"-full-kernel")
+	if err := buildOnce(packages, func(part string) error { return debs.Unpack(t.Context(), g.Arch, part, "linux-image-"+g.Arch) }); err != nil {
 		t.Skipf("no guest with a full kernel: %v", err)
 	}
-	files := map[string][]byte{}
-	for _, m := range order {
-		files["modules/"+m.name+".ko"] = m.content
-		files["modules/order"] = fmt.Appendln(files["modules/order"], m.name)
-	}
-	extended := g.withArchive(t, files)
-	extended.Kernel = kernel
-	return extended
-}
-
-func (g *Guest) fullKernel(ctx context.Context, modules []string) (string, []module, error) {
-	packages := filepath.Join(filepath.Dir(g.dir), g.Arch+"-full-kernel")
-	if err := buildOnce(packages, func(part string) error { return debs.Unpack(ctx, g.Arch, part, "linux-image-"+g.Arch) }); err != nil {
-		return "", nil, err
-	}
-	found, _ := filepath.Glob(filepath.Join(packages, "boot", "vmlinuz-*"))
-	if len(found) != 1 {
-		return "", nil, fmt.Errorf("the kernel package has %d kernels", len(found))
-	}
-	order, err := loadOrder(filepath.Join(packages, "lib", "modules", strings.TrimPrefix(filepath.Base(found[0]), "vmlinuz-")), modules)
-	return found[0], order, err
+	return g.withKernel(t, packages, modules)
 }

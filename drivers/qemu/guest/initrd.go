@@ -68,9 +68,9 @@ type module struct {
 // built in or does not apply to the architecture.
 func loadOrder(dir string, names []string) ([]module, error) {
 	files := map[string]string{}
-	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err == nil && strings.HasSuffix(path, ".ko") {
-			files[moduleName(d.Name())] = path
+	err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+		if name := strings.TrimSuffix(filepath.Base(path), ".xz"); err == nil && strings.HasSuffix(name, ".ko") {
+			files[moduleName(name)] = path
 		}
 		return err
 	})
@@ -86,7 +86,7 @@ func loadOrder(dir string, names []string) ([]module, error) {
 			return nil
 		}
 		seen[name] = true
-		content, err := os.ReadFile(files[name])
+		content, err := readModule(files[name])
 		if err != nil {
 			return err
 		}

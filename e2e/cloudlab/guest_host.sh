@@ -1,6 +1,6 @@
 # shellcheck shell=dash
-# Runs as PID 1 of a guest of san.sh, whose root becomes the build host's, read-only. The kernel's command line sets
-# LAB, NUMBER and PACKAGES.
+# Runs an agent as PID 1 of a guest of san.sh or kvm.sh, whose root becomes the build host's, read-only. The kernel's
+# command line sets LAB, NUMBER and, optionally, a directory of unpacked PACKAGES.
 set -e
 hostname "h$NUMBER"
 ip link set lo up
@@ -9,7 +9,7 @@ ip address add "192.0.2.$NUMBER/24" dev eth0
 ip route add default via 192.0.2.254
 mount -t 9p -o trans=virtio,ro,cache=loose,msize=512000 host /mnt
 mount -t 9p -o trans=virtio,msize=512000 backups "/mnt$LAB/backups"
-mount -t overlay -o "lowerdir=/mnt$PACKAGES/sbin:/mnt$PACKAGES/usr/sbin:/mnt/usr/sbin" programs /mnt/usr/sbin
+[ -z "$PACKAGES" ] || mount -t overlay -o "lowerdir=/mnt$PACKAGES/sbin:/mnt$PACKAGES/usr/sbin:/mnt/usr/sbin" programs /mnt/usr/sbin
 mount -t cgroup2 cgroup2 /sys/fs/cgroup
 for dir in proc sys dev; do mount -o rbind /$dir /mnt/$dir; done
 for dir in run var/log var/tmp; do mount -t tmpfs -o size=16g tmpfs /mnt/$dir; done
