@@ -721,6 +721,8 @@ type CephHostStatus struct {
 	Outdated []string `protobuf:"bytes,11,rep,name=outdated,proto3" json:"outdated,omitempty"`
 	// The host's S3 gateway. Absent: it has none.
 	Gateway *CephGateway `protobuf:"bytes,12,opt,name=gateway,proto3" json:"gateway,omitempty"`
+	// The installed Ceph supports keys of type aes256k. Only an agent's report sets it, until the host has joined.
+	SupportsAes256K bool `protobuf:"varint,14,opt,name=supports_aes256k,json=supportsAes256k,proto3" json:"supports_aes256k,omitempty"`
 	// Why the host cannot run its metadata server.
 	MetadataServerProblem string `protobuf:"bytes,40,opt,name=metadata_server_problem,json=metadataServerProblem,proto3" json:"metadata_server_problem,omitempty"`
 	unknownFields         protoimpl.UnknownFields
@@ -846,6 +848,13 @@ func (x *CephHostStatus) GetGateway() *CephGateway {
 		return x.Gateway
 	}
 	return nil
+}
+
+func (x *CephHostStatus) GetSupportsAes256K() bool {
+	if x != nil {
+		return x.SupportsAes256K
+	}
+	return false
 }
 
 func (x *CephHostStatus) GetMetadataServerProblem() string {
@@ -1964,6 +1973,8 @@ type CephReport struct {
 	// The buckets, as "ID/NAME". The list is complete if buckets_known is set.
 	Buckets      []string `protobuf:"bytes,17,rep,name=buckets,proto3" json:"buckets,omitempty"`
 	BucketsKnown bool     `protobuf:"varint,18,opt,name=buckets_known,json=bucketsKnown,proto3" json:"buckets_known,omitempty"`
+	// As in CephStatus.
+	Warnings []string `protobuf:"bytes,19,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// Absent: Ceph has no filesystem for shared volumes.
 	Filesystem    *CephFilesystem `protobuf:"bytes,40,opt,name=filesystem,proto3" json:"filesystem,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2126,6 +2137,13 @@ func (x *CephReport) GetBucketsKnown() bool {
 	return false
 }
 
+func (x *CephReport) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 func (x *CephReport) GetFilesystem() *CephFilesystem {
 	if x != nil {
 		return x.Filesystem
@@ -2197,7 +2215,7 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\x06active\x18\x03 \x01(\bR\x06active\x12\x12\n" +
 	"\x04rate\x18\x04 \x01(\x01R\x04rate\x12!\n" +
 	"\fpercent_done\x18\x05 \x01(\rR\vpercentDone\x126\n" +
-	"\ttime_left\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\btimeLeft\"\xba\x03\n" +
+	"\ttime_left\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\btimeLeft\"\xe5\x03\n" +
 	"\x0eCephHostStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x18\n" +
@@ -2212,7 +2230,8 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	" \x01(\tR\aversion\x12\x18\n" +
 	"\arelease\x18\r \x01(\tR\arelease\x12\x1a\n" +
 	"\boutdated\x18\v \x03(\tR\boutdated\x12/\n" +
-	"\agateway\x18\f \x01(\v2\x15.berth.v1.CephGatewayR\agateway\x126\n" +
+	"\agateway\x18\f \x01(\v2\x15.berth.v1.CephGatewayR\agateway\x12)\n" +
+	"\x10supports_aes256k\x18\x0e \x01(\bR\x0fsupportsAes256k\x126\n" +
 	"\x17metadata_server_problem\x18( \x01(\tR\x15metadataServerProblem\"W\n" +
 	"\vCephGateway\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x14\n" +
@@ -2330,7 +2349,7 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\x04stop\x18( \x01(\v2\x17.berth.v1.CephStopCheckR\x04stop\"=\n" +
 	"\rCephStopCheck\x12\x12\n" +
 	"\x04idle\x18\x01 \x01(\bR\x04idle\x12\x18\n" +
-	"\arefusal\x18\x02 \x01(\tR\arefusal\"\x9b\a\n" +
+	"\arefusal\x18\x02 \x01(\tR\arefusal\"\xb7\a\n" +
 	"\n" +
 	"CephReport\x12>\n" +
 	"\bmonitors\x18\x01 \x03(\v2\".berth.v1.CephReport.MonitorsEntryR\bmonitors\x12\x16\n" +
@@ -2355,7 +2374,8 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\afigures\x18\x0f \x01(\v2\x15.berth.v1.CephFiguresR\afigures\x12!\n" +
 	"\fbucket_pools\x18\x10 \x01(\bR\vbucketPools\x12\x18\n" +
 	"\abuckets\x18\x11 \x03(\tR\abuckets\x12#\n" +
-	"\rbuckets_known\x18\x12 \x01(\bR\fbucketsKnown\x128\n" +
+	"\rbuckets_known\x18\x12 \x01(\bR\fbucketsKnown\x12\x1a\n" +
+	"\bwarnings\x18\x13 \x03(\tR\bwarnings\x128\n" +
 	"\n" +
 	"filesystem\x18( \x01(\v2\x18.berth.v1.CephFilesystemR\n" +
 	"filesystem\x1a;\n" +
