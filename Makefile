@@ -183,7 +183,7 @@ $(RELEASED_BINARIES): %/.build/berth: | %
 	$(MAKE) -C $* --assume-old=console build VERSION= BUILDVCS=false
 
 .PHONY: compat
-compat: $(call tool,buf apidiff) | $(RELEASED) ## Check protos and Go API against the release, and that go.mod is tidy
+compat: $(call tool,buf apidiff) | $(RELEASED) ## Check protos and promised Go packages against the release, and that go.mod is tidy
 	@hack/compat $(RELEASED)
 
 ##### Test
