@@ -7,7 +7,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -26,7 +25,7 @@ func needCloud(t *testing.T, programs ...string) {
 	}
 	for _, program := range append(append(programs, ovn.Central.Programs...), ovn.Host.Programs...) {
 		if _, err := exec.LookPath(program); err != nil {
-			t.Skipf("%s is not in PATH; make test provides it", program)
+			t.Skipf("%s is not in PATH; the Makefile provides it", program)
 		}
 	}
 }
@@ -45,7 +44,7 @@ func runLabScript(t *testing.T, script string, args ...string) {
 	ctx, cancel := context.WithTimeout(t.Context(), suite.Size(30*time.Minute, time.Hour))
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "cloudlab/cloudlab", append([]string{"run", "bash", script}, args...)...)
-	cmd.Env = append(os.Environ(), "BERTH_BINARY="+filepath.Join(bin, "berth"), "BERTH_TEST_QUICK="+suite.Size("1", ""))
+	cmd.Env = append(os.Environ(), "BERTH_BINARY="+filepath.Join(bin, "berth"))
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.Stdout = t.Output()
 	cmd.Stderr = cmd.Stdout
@@ -78,15 +77,12 @@ func TestBalancerDemo(t *testing.T) {
 func TestCloudFaults(t *testing.T) {
 	suite.Full(t)
 	needCloud(t, labPrograms...)
-	scripts, _ := filepath.Glob("testdata/cloud/test_*.sh")
-	for _, script := range scripts {
-		t.Run(strings.TrimSuffix(strings.TrimPrefix(filepath.Base(script), "test_"), ".sh"), func(t *testing.T) { runInLab(t, script) })
-	}
+	overlap(t, scriptNames("testdata/cloud/test_", ".sh"), func(t *testing.T, name string) { runInLab(t, "testdata/cloud/test_"+name+".sh") })
 }
 
-// TestBalancerFailover moves the addresses of load balancers between the hosts of a lab. Outside the
-// full suite, the holder only loses power once.
+// TestBalancerFailover moves the addresses of load balancers between the hosts of a lab.
 func TestBalancerFailover(t *testing.T) {
+	suite.Full(t)
 	needCloud(t, append(labPrograms, "haproxy", "wrk", "iptables")...)
 	runLabScript(t, "testdata/cloud/balancer_failover.sh")
 }

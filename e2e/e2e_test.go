@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"github.com/berthd/berth/internal/testkit/suite"
 )
 
 var (
@@ -109,6 +111,7 @@ func TestScripts(t *testing.T) {
 // TestIdleScripts runs the scripts in testdata/idle while no other script runs. Their best-effort
 // tasks get only the CPU time that nothing else uses.
 func TestIdleScripts(t *testing.T) {
+	suite.Full(t)
 	if why := unable(); why != "" {
 		t.Skip(why)
 	}

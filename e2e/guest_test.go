@@ -21,6 +21,8 @@ func condition(words string) (bool, error) {
 	switch words {
 	case "full":
 		return suite.IsFull(), nil
+	case "release":
+		return suite.IsRelease(), nil
 	case "arm64-guests":
 		_, err := exec.LookPath("qemu-system-aarch64")
 		return err == nil && isFile("/usr/share/AAVMF/AAVMF_CODE.fd"), nil

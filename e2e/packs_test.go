@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -15,19 +16,35 @@ import (
 	"github.com/berthd/berth/internal/testkit/suite"
 )
 
-// TestPacks runs each script in testdata/packs in its own lab. Only postgresql runs outside the full
-// suite. It does not run in parallel, because building the images would slow the guests of other tests.
+// briefConformance are the conformance steps that the full tier runs for every pack.
+const briefConformance = "STEPS=install write lose_member upgrade"
+
+// wholeConformance lists the scripts whose steps all run in the full tier. The release tier runs all steps of every script.
+var wholeConformance = []string{"postgresql_conformance", "redis_conformance"}
+
+// TestPacks runs each script in testdata/packs in its own lab. It does not run in parallel with other
+// tests, because building the images would slow their guests.
 func TestPacks(t *testing.T) {
-	scripts, _ := filepath.Glob("testdata/packs/*.sh")
-	for _, script := range scripts {
-		name := strings.TrimSuffix(filepath.Base(script), ".sh")
-		t.Run(name, func(t *testing.T) {
-			if name != "postgresql" {
-				suite.Full(t)
-			}
-			runPackTest(t, script)
+	suite.Full(t)
+	var others []string
+	for _, name := range scriptNames("testdata/packs/", ".sh") {
+		if !strings.HasPrefix(name, "kubernetes") {
+			others = append(others, name)
+			continue
+		}
+		t.Run(name, func(t *testing.T) { // alone, because its guests need the CPUs
+			suite.Release(t)
+			runPackTest(t, "testdata/packs/"+name+".sh")
 		})
 	}
+	overlap(t, others, func(t *testing.T, name string) {
+		var env []string
+		if strings.HasSuffix(name, "_conformance") && !slices.Contains(wholeConformance, name) && !suite.IsRelease() {
+			env = append(env, briefConformance)
+			t.Run("other_steps", func(t *testing.T) { suite.Release(t) })
+		}
+		runPackTest(t, "testdata/packs/"+name+".sh", env...)
+	})
 }
 
 // runPackTest runs a script with cloudlab/packtest, and returns its output.
@@ -37,10 +54,10 @@ func runPackTest(t *testing.T, script string, env ...string) string {
 	}
 	for _, program := range []string{"ip", "ethtool", "pgrep", "containerd", "runc", "apt-get", "mkfs.xfs"} {
 		if _, err := exec.LookPath(program); err != nil {
-			t.Skipf("%s is not in PATH; make test provides it", program)
+			t.Skipf("%s is not in PATH; the Makefile provides it", program)
 		}
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), suite.Size(45*time.Minute, 90*time.Minute))
+	ctx, cancel := context.WithTimeout(t.Context(), 90*time.Minute)
 	defer cancel()
 	var output bytes.Buffer
 	cmd := exec.CommandContext(ctx, "cloudlab/packtest", script)

@@ -1,9 +1,14 @@
 package e2e
 
-import "testing"
+import (
+	"testing"
 
-// TestPeeredClusters runs two clusters with the same subnets. The full suite also cuts the link between them.
+	"github.com/berthd/berth/internal/testkit/suite"
+)
+
+// TestPeeredClusters runs two clusters with the same subnets, and cuts the link between them.
 func TestPeeredClusters(t *testing.T) {
+	suite.Full(t)
 	needCloud(t, append(labPrograms, "haproxy", "iptables", "openssl")...)
 	t.Setenv("CLOUDLAB_HOSTS", "2")
 	t.Setenv("CLOUDLAB_EMPTY", "1")

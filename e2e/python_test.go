@@ -72,7 +72,7 @@ func TestSchemathesis(t *testing.T) {
 // TestTorchrun trains with PyTorch on two hosts, and powers one off. The run must resume from its
 // checkpoint, and reach the weights of an undisturbed run.
 func TestTorchrun(t *testing.T) {
-	suite.Full(t)
+	suite.Release(t)
 	prefix := built(t, "tools/pytorch-env", "pytorch")
 	t.Setenv("CLOUDLAB_CONFIG", `server { heartbeat_ttl = "30s" }`) // importing PyTorch keeps small hosts busy
 	runLabScript(t, "testdata/torchrun/run.sh", prefix)

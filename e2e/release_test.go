@@ -59,6 +59,7 @@ func TestReleaseUpgrade(t *testing.T) {
 
 // TestReleaseSoak checks that an hour of churn does not make the daemons grow.
 func TestReleaseSoak(t *testing.T) {
+	suite.Release(t)
 	releaseInputs(t)
 	runPackTest(t, "testdata/release/soak.sh")
 }
@@ -66,6 +67,7 @@ func TestReleaseSoak(t *testing.T) {
 // TestReleaseAtLimits checks that logs and databases stay within their limits during the same churn. The writes that
 // fill them also raise the servers' memory use, which would hide a small leak from TestReleaseSoak.
 func TestReleaseAtLimits(t *testing.T) {
+	suite.Release(t)
 	releaseInputs(t)
 	runPackTest(t, "testdata/release/soak.sh", "SOAK_AT_LIMITS=1", "BERTH_SERVER_HISTORY_MAX_SIZE=16MiB")
 }

@@ -17,7 +17,7 @@ import (
 
 // TestStorageSAN runs two agents in guests that share a LUN, with a task and a VM on an lvm pool.
 func TestStorageSAN(t *testing.T) {
-	suite.Full(t)
+	suite.Release(t)
 	if unable() != "" || runtime.GOARCH != "amd64" {
 		t.Skip("needs root on amd64")
 	}

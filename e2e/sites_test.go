@@ -9,29 +9,22 @@ import (
 )
 
 // TestSites connects a lab to BIRD and to a hand-configured strongSwan, translates with tayga, and serves a machine.
-// Outside the full suite, bgp, vpn and nat64 run together, and end once they have carried traffic.
 func TestSites(t *testing.T) {
-	for name, programs := range map[string][]string{
+	suite.Full(t)
+	programs := map[string][]string{
 		"bgp": {"gobgpd", "bird", "haproxy"}, "vpn": {"charon-systemd", "swanctl"}, "nat64": {"tayga"},
 		"failover": {"tayga"}, "machine": {"qemu-system-x86_64"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			if name == "failover" || name == "machine" {
-				suite.Full(t)
-			}
-			if !suite.IsFull() {
-				t.Parallel()
-			}
-			needCloud(t, append(programs, labPrograms...)...)
-			tools := t.TempDir()
-			if name == "machine" {
-				buildTool(t, tools, "metallab")
-			} else if suite.IsFull() {
-				buildTool(t, tools, "datagram")
-			}
-			runLabScript(t, "testdata/cloud/sites_"+name+".sh", tools)
-		})
 	}
+	overlap(t, scriptNames("testdata/cloud/sites_", ".sh"), func(t *testing.T, name string) {
+		needCloud(t, append(programs[name], labPrograms...)...)
+		tools := t.TempDir()
+		if name == "machine" {
+			buildTool(t, tools, "metallab")
+		} else {
+			buildTool(t, tools, "datagram")
+		}
+		runLabScript(t, "testdata/cloud/sites_"+name+".sh", tools)
+	})
 }
 
 // buildTool builds a program of this directory into dir, and returns its path.

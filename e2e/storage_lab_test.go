@@ -52,7 +52,12 @@ func TestStorageOnHosts(t *testing.T) {
 	needHostCeph(t, "losetup", "ceph-mds", "ceph-fuse", "faketime")
 	t.Setenv("CLOUDLAB_STORAGE", "1")
 	for _, part := range []string{"growth", "outages", "repairs"} {
-		t.Run(part, func(t *testing.T) { runLabScript(t, "testdata/storage/hosts.sh", part) })
+		t.Run(part, func(t *testing.T) {
+			if part != "growth" {
+				suite.Release(t)
+			}
+			runLabScript(t, "testdata/storage/hosts.sh", part)
+		})
 	}
 }
 
@@ -65,9 +70,10 @@ func needHostCeph(t *testing.T, programs ...string) {
 	}
 }
 
-// TestStorageBuckets builds Ceph on one host, and uses a volume and a bucket. The full suite adds tenants,
+// TestStorageBuckets builds Ceph on one host, and uses a volume and buckets, with tenants,
 // quotas, backups, a restored state and deletions.
 func TestStorageBuckets(t *testing.T) {
+	suite.Full(t)
 	needHostCeph(t, "radosgw", "s3cmd", "restic")
 	t.Setenv("CLOUDLAB_HOSTS", "1")
 	runLabScript(t, "testdata/storage/buckets.sh")
@@ -96,19 +102,16 @@ func TestStorageSecondSite(t *testing.T) {
 }
 
 // TestStorageFaults kills, pauses and partitions the host of an RBD volume's writer. BERTH_TEST_SEED
-// selects the order and timing of the faults, and BERTH_TEST_ROUNDS their number. Outside the full suite,
-// there is one fault, in which only the fence stops the writer.
+// selects the order and timing of the faults, and BERTH_TEST_ROUNDS their number.
 func TestStorageFaults(t *testing.T) {
-	if !suite.IsFull() { // most of one round is the wait for the fence
-		t.Parallel()
-	}
-	seed, rounds := cmp.Or(os.Getenv("BERTH_TEST_SEED"), "1"), cmp.Or(os.Getenv("BERTH_TEST_ROUNDS"), suite.Size("1", "6"))
+	suite.Full(t)
+	seed, rounds := cmp.Or(os.Getenv("BERTH_TEST_SEED"), "1"), cmp.Or(os.Getenv("BERTH_TEST_ROUNDS"), "6")
 	runInLab(t, "testdata/storage/faults.sh", buildStorageLab(t), seed, rounds)
 }
 
 // TestVMJourneyOnCeph takes a tenant through the life of a VM on RBD, in the CLI and in the console.
 func TestVMJourneyOnCeph(t *testing.T) {
-	suite.Full(t)
+	suite.Release(t)
 	needCloud(t, "restic", "ssh", "npx")
 	program, debian, tiny := buildStorageLab(t), guest.DebianFor(t), filepath.Join(t.TempDir(), "tiny.img")
 	if err := guest.For(t, runtime.GOARCH).Disk(t.Context(), tiny); err != nil {

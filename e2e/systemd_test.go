@@ -20,7 +20,7 @@ import (
 // needDebian returns the minimal guest and the disk of the Debian 13 host.
 func needDebian(t *testing.T) (*guest.Guest, string) {
 	t.Helper()
-	suite.Full(t)
+	suite.Release(t)
 	if why := unable(); why != "" {
 		t.Skip(why)
 	}

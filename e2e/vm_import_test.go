@@ -17,7 +17,8 @@ import (
 	"github.com/berthd/berth/internal/testkit/vmfixture"
 )
 
-// TestVMImportDebian imports and boots Debian from each file format, with both firmwares.
+// TestVMImportDebian imports and boots Debian from each file format, with both firmwares. The full tier has
+// one format for each firmware.
 func TestVMImportDebian(t *testing.T) {
 	if why := unable(); why != "" {
 		t.Skip(why)
@@ -28,6 +29,9 @@ func TestVMImportDebian(t *testing.T) {
 	for _, format := range []string{"ova", "ovf", "vmx", "proxmox", "vzdump", "libvirt"} {
 		for _, firmware := range []string{"bios", "uefi"} {
 			t.Run(format+"-"+firmware, func(t *testing.T) {
+				if name := format + "-" + firmware; name != "ova-uefi" && name != "vzdump-bios" {
+					suite.Release(t)
+				}
 				if !netnstest.Enter(t, "BERTH_BINARY="+filepath.Join(bin, "berth")) {
 					return
 				}

@@ -16,9 +16,6 @@ fail() {
 	exit 1
 }
 
-# quick succeeds in make test, which runs only the first part of a long script.
-quick() { [ -n "${BERTH_TEST_QUICK:-}" ]; }
-
 report() {
 	local code=$?
 	[ $code -ne 0 ] || return 0

@@ -3,10 +3,11 @@ package main
 import (
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/berthd/berth/internal/testkit/suite"
 )
 
 const repository = "../.."
@@ -19,7 +20,7 @@ func TestAreasDivideTheSuite(t *testing.T) {
 	must(t, err)
 	planned := map[testID]int{}
 	for _, a := range areas {
-		p, err := newPlan(a.name, packages, filepath.Join(repository, "e2e"), "")
+		p, err := newPlan(a.name, packages, filepath.Join(repository, "e2e"), journal{})
 		must(t, err)
 		if len(p.pending) == 0 {
 			t.Errorf("area %s has no tests", a.name)
@@ -66,19 +67,42 @@ func TestRulesAreUnambiguous(t *testing.T) {
 	}
 }
 
-func TestMakefileHasEveryArea(t *testing.T) {
-	data, err := os.ReadFile(filepath.Join(repository, "Makefile"))
-	must(t, err)
-	makefile := strings.ReplaceAll(string(data), "\\\n", "")
-	var names []string
+func TestNeedsAndStagesAreTargets(t *testing.T) {
+	var makefiles string
+	for _, name := range []string{"Makefile", "hack/needs.mk"} {
+		data, err := os.ReadFile(filepath.Join(repository, name))
+		must(t, err)
+		makefiles += string(data)
+	}
 	for _, a := range areas {
-		names = append(names, a.name)
-		if !strings.Contains(makefile, "\nneeds_"+a.name+" := ") {
-			t.Errorf("the Makefile lacks needs_%s", a.name)
+		for _, target := range strings.Fields(a.needs + " " + a.releaseNeeds + " " + a.stages) {
+			if !strings.Contains(makefiles, "\n"+target+":") {
+				t.Errorf("area %s: there is no target %s", a.name, target)
+			}
 		}
 	}
-	if got := strings.Fields(regexp.MustCompile(`\nAREAS := (.*)`).FindStringSubmatch(makefile)[1]); !slices.Equal(got, names) {
-		t.Errorf("AREAS is %q, want %q", got, names)
+}
+
+func TestList(t *testing.T) {
+	for _, tc := range []struct {
+		what, area, word string
+		full, release    bool
+	}{
+		{"areas", "", "vm", true, true},
+		{"areas", "", "soak", false, true},
+		{"needs", "scheduler", "mpi", true, true},
+		{"needs", "scheduler", "pytorch", false, true},
+		{"stages", "core", "layering", true, true},
+		{"stages", "vm", "layering", false, false},
+	} {
+		for tier, want := range map[string]bool{suite.FullTier: tc.full, suite.ReleaseTier: tc.release} {
+			if words, err := list(tc.what, tier, tc.area); err != nil || slices.Contains(words, tc.word) != want {
+				t.Errorf("%s of %q in the %s tier: got %q (%v), want %s listed = %v", tc.what, tc.area, tier, words, err, tc.word, want)
+			}
+		}
+	}
+	if _, err := list("needs", suite.FullTier, "storge"); err == nil {
+		t.Error("an unknown area was accepted")
 	}
 }
 
@@ -89,6 +113,8 @@ func TestPackageArea(t *testing.T) {
 		"server/internal/core/fsm":                  "cluster",
 		"server/internal/core/api/internal/gateway": "core",
 		"internal/packs/pack":                       "packs",
+		"command/storage/new":                       "storage",
+		"agent/internal/core/runner":                "workload",
 		"internal/packet":                           "core",
 	} {
 		if got := packageArea(module + "/" + dir); got != want {

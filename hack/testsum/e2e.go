@@ -40,8 +40,8 @@ func newE2ETest(name, key, text string) (e2eTest, error) {
 	if m == nil {
 		return e2eTest{name, nameArea(key)}, nil
 	}
-	if !isArea(m[1]) {
-		return e2eTest{}, fmt.Errorf("%s: unknown area %q: use one from AREAS in the Makefile", name, m[1])
+	if _, err := findArea(m[1]); err != nil {
+		return e2eTest{}, fmt.Errorf("%s: %w", name, err)
 	}
 	return e2eTest{name, m[1]}, nil
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -14,34 +13,51 @@ import (
 // wholePackage is the journal's entry for a package that has passed.
 const wholePackage = "."
 
-// journal is a directory with a file for each package, which lists the tests that have passed.
-// The empty journal records nothing.
-type journal string
+// partialMark follows the name of a test that has passed without its parts of the release tier.
+const partialMark = " partial"
 
-func (j journal) file(pkg string) string { return filepath.Join(string(j), url.PathEscape(pkg)) }
+// journal lists the tests that have passed, in a file for each package. The full and the release tier
+// share it, so that the latter runs only what the former has not.
+type journal struct {
+	// dir is empty if nothing is recorded.
+	dir     string
+	release bool
+}
+
+func (j journal) file(pkg string) string { return filepath.Join(j.dir, url.PathEscape(pkg)) }
 
 func (j journal) passed(pkg string) ([]string, error) {
-	if j == "" {
+	if j.dir == "" {
 		return nil, nil
 	}
 	data, err := os.ReadFile(j.file(pkg))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	// A full disk can truncate the last line to the name of another test.
-	return strings.Fields(string(data[:bytes.LastIndexByte(data, '\n')+1])), err
+	var tests []string
+	for line := range strings.Lines(string(data)) {
+		// A full disk can truncate the last line to the name of another test.
+		line, whole := strings.CutSuffix(line, "\n")
+		if test, partial := strings.CutSuffix(line, partialMark); whole && (!partial || !j.release) {
+			tests = append(tests, test)
+		}
+	}
+	return tests, err
 }
 
-func (j journal) record(pkg, test string) error {
-	if j == "" {
+func (j journal) record(pkg, test string, partial bool) error {
+	if j.dir == "" {
 		return nil
 	}
-	if err := os.MkdirAll(string(j), 0o755); err != nil {
+	if err := os.MkdirAll(j.dir, 0o755); err != nil {
 		return err
 	}
 	f, err := os.OpenFile(j.file(pkg), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
 	if err != nil {
 		return err
+	}
+	if partial {
+		test += partialMark
 	}
 	_, err = fmt.Fprintln(f, test)
 	return errors.Join(err, f.Close())
@@ -49,7 +65,7 @@ func (j journal) record(pkg, test string) error {
 
 // reset deletes a package's results, so that all its tests run again.
 func (j journal) reset(pkg string) error {
-	if j == "" {
+	if j.dir == "" {
 		return nil
 	}
 	return os.RemoveAll(j.file(pkg))

@@ -3,6 +3,11 @@
 //
 //	testsum [FLAGS] -- GOFLAGS... PACKAGES...   run go test
 //	testsum -report FILE...                     print the totals of files that -o wrote
+//	testsum -record FILE...                     record their durations in the repository
+//	testsum [-area AREA] -list WHAT             print the areas, or an area's needs or stages
+//
+// The environment selects the tier, as it does for the tests (package suite). Packages start in the
+// order of their recorded durations, so that a stage does not end with a long one running alone.
 //
 // It also divides the tests into areas (areas.go), resumes an interrupted area (plan.go), and
 // knows which skips are expected (skips.go). The Makefile uses it. Plain go test runs the same tests.
@@ -20,12 +25,17 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/berthd/berth/internal/testkit/durations"
+	"github.com/berthd/berth/internal/testkit/suite"
 )
 
 var (
 	dir    = flag.String("C", ".", "run go test in this `directory`")
 	out    = flag.String("o", "", "write the counts to this `file`")
 	report = flag.Bool("report", false, "print the sum of the files given")
+	update = flag.Bool("record", false, "record the durations in the files given")
+	query  = flag.String("list", "", "print the tier's areas, or the needs or stages of -area: `what`")
 	strict = flag.Bool("strict", false, "fail if a test is skipped unexpectedly")
 	short  = flag.Bool("short", false, "pass -short to go test, as the race stage does")
 	only   = flag.String("area", "", "run only the tests of this `area`")
@@ -35,8 +45,13 @@ var (
 func main() {
 	flag.Parse()
 	run := test
-	if *report {
+	switch {
+	case *report:
 		run = sum
+	case *update:
+		run = record
+	case *query != "":
+		run = printList
 	}
 	ok, err := run(flag.Args())
 	if err != nil {
@@ -56,17 +71,20 @@ func test(args []string) (ok bool, err error) {
 			return false, err
 		}
 	}
+	durations.Recorded().LongestFirst(suite.Tier(), packages, packageName)
+	r, runs := newReader(os.Stdout), [][]string{packages}
 	if *short {
 		flags = append(flags, "-short")
+	} else {
+		r.tier = suite.Tier()
 	}
-	r, runs := newReader(os.Stdout), [][]string{packages}
 	if *only != "" {
 		p, err := planArea(flags, packages)
 		if err != nil {
 			return false, err
 		}
 		fmt.Printf("%s: %d to run, %d passed earlier\n", *only, len(p.pending), p.earlier)
-		r.progress, runs = &progress{plan: p, journal: journal(*resume)}, p.runs
+		r.progress, runs = &progress{plan: p, journal: currentJournal()}, p.runs
 	}
 	ok = true
 	for _, run := range runs {
@@ -104,8 +122,8 @@ func checkComplete(flags []string) error {
 var selectsTests = regexp.MustCompile(`^--?(test\.)?(run|skip)(=|$)`)
 
 func planArea(flags, patterns []string) (*plan, error) {
-	if !isArea(*only) {
-		return nil, fmt.Errorf("unknown area %q: use one from AREAS in the Makefile", *only)
+	if _, err := findArea(*only); err != nil {
+		return nil, err
 	}
 	if slices.ContainsFunc(flags, selectsTests.MatchString) {
 		return nil, errors.New("an area cannot be combined with -run or -skip: omit AREA")
@@ -114,8 +132,10 @@ func planArea(flags, patterns []string) (*plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newPlan(*only, packages, filepath.Join(*dir, "e2e"), journal(*resume))
+	return newPlan(*only, packages, filepath.Join(*dir, "e2e"), currentJournal())
 }
+
+func currentJournal() journal { return journal{dir: *resume, release: suite.IsRelease()} }
 
 // goTest runs go test, passes its events to r, and reports whether it exited with 0.
 func goTest(r *reader, dir string, args []string) (bool, error) {
@@ -153,20 +173,37 @@ func write(file string, c counts) error {
 	return os.WriteFile(file, data, 0o644)
 }
 
-// sum prints the totals of count files.
-func sum(files []string) (ok bool, err error) {
-	var total counts
+// readCounts returns the totals of count files.
+func readCounts(files []string) (total counts, err error) {
 	for _, file := range files {
 		data, err := os.ReadFile(file)
 		if err != nil {
-			return false, err
+			return total, err
 		}
 		var c counts
 		if err := json.Unmarshal(data, &c); err != nil {
-			return false, fmt.Errorf("%s: %w", file, err)
+			return total, fmt.Errorf("%s: %w", file, err)
 		}
 		total.add(c)
 	}
+	return total, nil
+}
+
+// sum prints the totals of count files.
+func sum(files []string) (ok bool, err error) {
+	total, err := readCounts(files)
+	if err != nil {
+		return false, err
+	}
 	fmt.Print(total.summary())
 	return total.ok(*strict), nil
+}
+
+func printList([]string) (ok bool, err error) {
+	words, err := list(*query, suite.Tier(), *only)
+	if err != nil {
+		return false, err
+	}
+	fmt.Println(strings.Join(words, " "))
+	return true, nil
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -16,6 +17,8 @@ type plan struct {
 	// pending has the packages and e2e tests to run, and earlier counts those that have passed before.
 	pending map[testID]bool
 	earlier int
+	// resumed has the pending packages of which some tests have passed before.
+	resumed []string
 }
 
 // splitArgs separates the flags of go test from the packages that follow them.
@@ -58,6 +61,7 @@ func newPlan(area string, packages []string, e2eDir string, j journal) (*plan, e
 			p.earlier++
 		case len(passed) > 0: // runs alone, because other packages may have tests of the same names
 			p.pending[testID{pkg, ""}], p.runs = true, append(p.runs, []string{"-skip", pattern(passed), pkg})
+			p.resumed = append(p.resumed, pkg)
 		default:
 			p.pending[testID{pkg, ""}], fresh = true, append(fresh, pkg)
 		}
@@ -129,16 +133,21 @@ func (p *progress) hasRecordedParts(id testID) bool {
 // passed records a test or package, unless a part of it was skipped unexpectedly. Subtests are
 // recorded only if the plan lists them, as others may depend on each other.
 func (p *progress) passed(id testID, skipped []skip) error {
-	incomplete := func(s skip) bool {
-		return s.Package == id.pkg && (id.test == "" || strings.HasPrefix(s.Test, id.test+"/")) && s.kind() == ""
-	}
-	switch {
-	case p == nil || slices.ContainsFunc(skipped, incomplete):
+	if p == nil || id.pkg == e2ePackage && !p.pending[id] || id.pkg != e2ePackage && strings.Contains(id.test, "/") {
 		return nil
-	case id.pkg == e2ePackage && !p.pending[id], id.pkg != e2ePackage && strings.Contains(id.test, "/"):
-		return nil
-	case id.test == "":
-		return p.journal.record(id.pkg, wholePackage)
 	}
-	return p.journal.record(id.pkg, id.test)
+	partial := false
+	for _, s := range skipped {
+		if s.Package != id.pkg || id.test != "" && !strings.HasPrefix(s.Test, id.test+"/") {
+			continue
+		}
+		if s.kind() == "" {
+			return nil
+		}
+		partial = partial || s.kind() == releaseSkip
+	}
+	return p.journal.record(id.pkg, cmp.Or(id.test, wholePackage), partial)
 }
+
+// isResumed reports whether some tests of a package have passed earlier, and do not run.
+func (p *progress) isResumed(pkg string) bool { return p != nil && slices.Contains(p.resumed, pkg) }

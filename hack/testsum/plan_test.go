@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/berthd/berth/internal/testkit/suite"
 )
 
 // sample is the start of a test file. Its tests log their names, and misbehave until a file exists.
@@ -44,7 +46,7 @@ func TestScripts(t *testing.T) {
 }`,
 		"e2e/testdata/script/api.txtar": "", "e2e/testdata/script/api_fails.txtar": "", "e2e/testdata/script/volume.txtar": "",
 	})
-	j := journal(filepath.Join(dir, "journal"))
+	j := journal{dir: filepath.Join(dir, "journal")}
 	for _, want := range [][]string{
 		{"TestPasses", "TestSkips/part", "TestCrashes", "TestScripts/api", "TestScripts/api_fails"},
 		{"TestSkips/part", "TestCrashes", "TestScripts/api_fails"},
@@ -76,7 +78,7 @@ func TestFailureOutsideTestsRepeatsThePackage(t *testing.T) {
 		"another script":      {[]string{fails, "TestScripts", ""}, []string{passes}},
 		"another test":        {[]string{"TestOther", ""}, []string{passes}},
 	} {
-		j := journal(t.TempDir())
+		j := journal{dir: t.TempDir()}
 		r := newReader(io.Discard)
 		r.progress = &progress{plan: &plan{pending: map[testID]bool{{e2ePackage, passes}: true}}, journal: j}
 		must(t, r.handle(event{Action: "pass", Package: e2ePackage, Test: passes}))
@@ -89,8 +91,42 @@ func TestFailureOutsideTestsRepeatsThePackage(t *testing.T) {
 	}
 }
 
+func TestReleaseTierRunsOnlyWhatTheFullTierLeft(t *testing.T) {
+	const unit = module + "/unit"
+	j := journal{dir: t.TempDir()}
+	r := newReader(io.Discard)
+	r.progress = &progress{plan: &plan{pending: map[testID]bool{{e2ePackage, "TestWhole"}: true, {e2ePackage, "TestPart"}: true}}, journal: j}
+	for _, pkg := range []string{e2ePackage, unit} {
+		for _, e := range []event{
+			{Action: "pass", Test: "TestWhole"},
+			{Action: "output", Test: "TestPart/long", Output: "    a_test.go:1: " + suite.ReleaseSkipReason + "\n"},
+			{Action: "skip", Test: "TestPart/long"},
+			{Action: "pass", Test: "TestPart"},
+			{Action: "pass"},
+		} {
+			e.Package = pkg
+			must(t, r.handle(e))
+		}
+	}
+	for _, tc := range []struct {
+		pkg     string
+		release bool
+		want    []string
+	}{
+		{e2ePackage, false, []string{"TestWhole", "TestPart"}},
+		{e2ePackage, true, []string{"TestWhole"}},
+		{unit, false, []string{"TestWhole", "TestPart", wholePackage}},
+		{unit, true, []string{"TestWhole"}},
+	} {
+		j.release = tc.release
+		if passed, err := j.passed(tc.pkg); err != nil || !slices.Equal(passed, tc.want) {
+			t.Errorf("%s, release = %v: passed %q (%v), want %q", tc.pkg, tc.release, passed, err, tc.want)
+		}
+	}
+}
+
 func TestJournalIgnoresATruncatedLine(t *testing.T) {
-	j := journal(t.TempDir())
+	j := journal{dir: t.TempDir()}
 	must(t, os.WriteFile(j.file("p"), []byte("TestBackup\nTestVolume"), 0o644))
 	if passed, err := j.passed("p"); err != nil || !slices.Equal(passed, []string{"TestBackup"}) {
 		t.Errorf("recorded %q (%v), want only the complete line", passed, err)

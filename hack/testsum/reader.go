@@ -20,6 +20,7 @@ type counts struct {
 	FailedPackages int
 	Skipped        []skip
 	Failures       []failure
+	Timings        []timing
 }
 
 // failure is a failed test with its error and panic lines, which are repeated at the end of the
@@ -39,6 +40,7 @@ func (c *counts) add(o counts) {
 	c.FailedPackages += o.FailedPackages
 	c.Skipped = append(c.Skipped, o.Skipped...)
 	c.Failures = append(c.Failures, o.Failures...)
+	c.Timings = append(c.Timings, o.Timings...)
 }
 
 // ok reports whether the run has passed. If strict is set, every skip must be expected.
@@ -88,6 +90,8 @@ type reader struct {
 	failing map[testID]bool
 	// progress is nil unless an area runs.
 	progress *progress
+	// tier is the tier for which timings are kept. It is empty in the race stage.
+	tier string
 }
 
 func newReader(out io.Writer) *reader {
@@ -129,6 +133,7 @@ func (r *reader) handle(e event) error {
 		r.count(key, e.Action)
 		r.printResult(key, e)
 		if e.Action == "pass" {
+			r.keepTiming(key, e.Elapsed)
 			return r.progress.passed(key, r.counts.Skipped)
 		}
 		if e.Action == "fail" && r.progress.hasRecordedParts(key) && !r.failing[key] {

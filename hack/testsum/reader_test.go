@@ -99,6 +99,7 @@ func TestReasonOf(t *testing.T) {
 		"    cmd.go:380: needs curl\n" + script:                                  "needs curl",
 		"    guest_test.go:57: no guest\n" + script + "        > guest kernel\n": "no guest",
 		script + "        > [!full] skip\n":                                      "runs in make test-full",
+		script + "        > [!release] skip\n":                                   "runs in make test-release",
 		script + "        > [!full] skip\n        > skip\n":                      "",
 	} {
 		for _, output := range []string{output, child(output)} {

@@ -8,6 +8,9 @@ import (
 	"github.com/berthd/berth/internal/testkit/suite"
 )
 
+// releaseSkip is the kind of the skips that the release tier makes up for.
+const releaseSkip = "left to the release tier"
+
 // expectedSkips lists the reasons for which a test may be skipped on a Debian host that has everything
 // that the Makefile installs. A missing program, a failed download and a lack of privileges are not
 // among them.
@@ -15,6 +18,7 @@ var expectedSkips = []struct {
 	kind    string
 	reasons *regexp.Regexp
 }{
+	{releaseSkip, anyOf(suite.ReleaseSkipReason)},
 	{"run by another target or process", anyOf(
 		suite.SkipReason, "runs in the guests of",
 	)},
@@ -73,7 +77,7 @@ func skipLines(skipped []skip) string {
 		}
 	}
 	if unexpected.Len() > 0 {
-		unexpected.WriteString("Install what these tests need from the Makefile, or add their reason to hack/testsum/skips.go.\n")
+		unexpected.WriteString("Install what these tests need from hack/needs.mk, or add their reason to hack/testsum/skips.go.\n")
 	}
 	return expected.String() + unexpected.String()
 }
@@ -86,7 +90,7 @@ var (
 )
 
 // reasonOf returns the reason for a skip: an expected one, after which cleanups may have logged, or else
-// the test's last message. The log of a script is not a message, and [!full] skip needs none.
+// the test's last message. The log of a script is not a message, and the skip of a tier needs none.
 func reasonOf(output []string) string {
 	var reason, command string
 	for _, line := range output {
@@ -97,8 +101,11 @@ func reasonOf(output []string) string {
 			reason = strings.TrimSpace(line[len(at):])
 		}
 	}
-	if strings.HasPrefix(command, "[!full] skip") {
+	switch {
+	case strings.HasPrefix(command, "[!full] skip"):
 		return suite.SkipReason
+	case strings.HasPrefix(command, "[!release] skip"):
+		return suite.ReleaseSkipReason
 	}
 	return reason
 }

@@ -84,13 +84,6 @@ host=$(output_of holder $v4)
 cloudlab on "$host" ip address delete $v4/32 dev eth0
 until_true has "$host" $v4
 
-if quick; then
-	say 'The holder loses power'
-	fail_over "$host" "$host"
-	until_true answers "[$v6]"
-	exit 0
-fi
-
 say 'An update replaces all replicas'
 update() { both 96MiB | berth apply -f -; }
 without_loss update

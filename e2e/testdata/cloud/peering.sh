@@ -53,7 +53,6 @@ answers us eu eu
 answers eu us us
 show us peer list
 show us peer service list
-! quick || exit 0
 
 say 'A TCP service, and one that is not exported to this peer'
 cat >"$LAB/echo.hcl" <<'END'

@@ -71,7 +71,6 @@ cloudlab poweron h1
 logged batch 'start stop start'
 logged web 'start stop start'
 no_warnings
-! quick || exit 0
 
 say "The host's own containerd starts after the agent"
 start_containerd() {

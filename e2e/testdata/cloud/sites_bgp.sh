@@ -95,7 +95,6 @@ until_true prints 'from .*198\.18\.0\.80\W' from_job web 172.20.0.1
 not from_job web 172.21.0.1 || fail 'an ignored route carries traffic'
 until_true prints 'from .2001:db8:20::1' from_outside 2001:db8:20::1 '[2001:db8:18::80]'
 until_true big from_outside 172.20.0.1 198.18.0.80
-! quick || exit 0
 
 say 'An address in a further block is announced and reachable'
 sed 's|^  ranges.*= \[|  routed { subnet = "198.19.7.0/29" }\n&"198.19.7.0", |' "$examples/sites/bgp.hcl" | berth apply -f - -wait 5m

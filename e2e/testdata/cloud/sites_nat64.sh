@@ -23,7 +23,6 @@ until_true big from_job dynamic four.default.berth
 say 'An IPv4 workload reaches a mapped address'
 until_true prints 'from .fd64:ff9b::a28:a' from_job four 100.127.0.10
 until_true big from_job four 100.127.0.10
-! quick || exit 0
 
 say 'An IPv6 client outside reaches an IPv4 workload through floating IPs'
 outside ip address add 2001:db8::1/64 dev eth0 nodad

@@ -62,7 +62,6 @@ names
 until_true prints 'from .*192\.168\.7\.1\W' from_outside 192.168.7.1 10.20.0.254
 until_true big from_outside 192.168.7.1 10.20.0.254
 until_true prints 'forwarded to 10.20.0.10' berth network trace 192.168.7.1 web 8080/tcp
-! quick || exit 0
 not prints 10.20.0.254 outside timeout 5 busybox nslookup web.default.berth 203.0.113.50 || fail 'the public address answers DNS queries'
 
 say 'Packets of every size cross the tunnel, also to a narrow network'

@@ -177,7 +177,6 @@ restore() {
 	until_true prints 'not enabled' berth storage status
 }
 
-[ $# -gt 0 ] || ! quick || set -- first
 [ $# -gt 0 ] || set -- first tenants ownership network backups restore
 for step; do "$step"; done
 say 'Done'

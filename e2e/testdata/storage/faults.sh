@@ -50,7 +50,6 @@ progress 'h?'
 # Each fault occurs once, in random order, until another host has taken over. Later faults end at a
 # random time, which may be before, during or after the fence.
 all=(poweroff pause cut isolate) unused=("${all[@]}")
-! quick || unused=(isolate)
 for round in $(seq "$4"); do
 	delay=$((RANDOM % 3)).$((RANDOM % 10)) duration=
 	if [ ${#unused[@]} -gt 0 ]; then

@@ -1,5 +1,5 @@
-// Package suite separates the tests of `make test` from the slower ones that only
-// `make test-full` runs. Only tests import it.
+// Package suite assigns tests to the tiers `make test`, `make test-full` and `make test-release`.
+// Each tier includes the one before it. Only tests import this package.
 package suite
 
 import (
@@ -7,13 +7,40 @@ import (
 	"testing"
 )
 
-// SkipReason is the message of a test that is skipped outside the full suite.
-const SkipReason = "runs in make test-full"
+// The messages of a test that is skipped because it belongs to a later tier.
+const (
+	SkipReason        = "runs in make test-full"
+	ReleaseSkipReason = "runs in make test-release"
+)
 
-// IsFull reports whether the full suite is running, which BERTH_TEST_FULL=1 selects.
-func IsFull() bool { return os.Getenv("BERTH_TEST_FULL") == "1" }
+// IsFull reports whether the full or the release tier is running. BERTH_TEST_FULL=1 selects the former.
+func IsFull() bool { return os.Getenv("BERTH_TEST_FULL") == "1" || IsRelease() }
 
-// Full skips the test unless the full suite is running.
+// IsRelease reports whether the release tier is running, which BERTH_TEST_RELEASE=1 selects.
+//
+// A test that does less in the full tier must report the rest as a subtest that calls [Release].
+// Otherwise make test-release takes the full tier's result, and does not run the test again.
+func IsRelease() bool { return os.Getenv("BERTH_TEST_RELEASE") == "1" }
+
+// The names of the tiers.
+const (
+	QuickTier   = "quick"
+	FullTier    = "full"
+	ReleaseTier = "release"
+)
+
+// Tier returns the name of the tier that is running.
+func Tier() string {
+	switch {
+	case IsRelease():
+		return ReleaseTier
+	case IsFull():
+		return FullTier
+	}
+	return QuickTier
+}
+
+// Full skips the test in make test.
 func Full(t testing.TB) {
 	t.Helper()
 	if !IsFull() {
@@ -21,8 +48,16 @@ func Full(t testing.TB) {
 	}
 }
 
-// Quick reports whether a test should use fewer seeds and rounds. That is the case outside the
-// full suite, and with -short, which the race detector run sets.
+// Release skips the test unless the release tier is running.
+func Release(t testing.TB) {
+	t.Helper()
+	if !IsRelease() {
+		t.Skip(ReleaseSkipReason)
+	}
+}
+
+// Quick reports whether a test should use fewer seeds and rounds. That is the case in make test,
+// and with -short, which the race detector run sets.
 func Quick() bool { return !IsFull() || testing.Short() }
 
 // Size returns quick if Quick reports true, and full otherwise. Tests use it to scale the number

@@ -108,7 +108,7 @@ func useVolume(t *testing.T, b *Backend) {
 }
 
 func runInGuest(t *testing.T) {
-	suite.Full(t)
+	suite.Release(t)
 	if _, err := exec.LookPath("qemu-system-x86_64"); err != nil {
 		t.Skip("needs QEMU")
 	}

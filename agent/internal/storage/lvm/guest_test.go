@@ -128,7 +128,7 @@ func attach(t *testing.T, b *lvm.Backend, img storage.Image, use storage.Use) st
 
 func TestConformance(t *testing.T) {
 	if os.Getenv(packagesEnv) == "" {
-		suite.Full(t)
+		suite.Release(t)
 		t.Parallel()
 		g := host(t, newLUN(t), 1, "discard_granularity=4096", "^TestConformance$/"+os.Getenv(casesEnv))
 		if os.Getenv(casesEnv) == "" {

@@ -45,7 +45,7 @@ func TestTwoHosts(t *testing.T) {
 		map[string]func(*testing.T){"a": hostA, "b": hostB}[role](t)
 		return
 	}
-	suite.Full(t)
+	suite.Release(t)
 	t.Parallel()
 	var meetings sync.Map
 	gone, ended := context.WithCancel(t.Context())

@@ -48,7 +48,7 @@ func enter(t *testing.T, programs ...string) bool {
 	suite.Full(t)
 	t.Parallel()
 	if err := storage.Need(programs...); err != nil {
-		t.Skipf("%v: run BERTH_TEST_FULL=1 make storage", err)
+		t.Skipf("%v: run make ceph kernel-storage", err)
 	}
 	return netnstest.Enter(t)
 }
@@ -187,7 +187,7 @@ func TestKernelCrypt(t *testing.T) {
 	suite.Full(t)
 	t.Parallel()
 	if err := storage.Need("cryptsetup"); err != nil || os.Geteuid() != 0 {
-		t.Skip("needs root and cryptsetup: run make storage")
+		t.Skip("needs root and cryptsetup: run make kernel-storage")
 	}
 	modules := []string{"dm_crypt", "ecb", "xts", "aesni_intel"}
 	inGuest(t, &berthv1.PoolAccess{Name: "local"}, "Encrypted", modules...)
