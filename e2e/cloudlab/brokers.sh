@@ -60,7 +60,7 @@ check_actions() {
 	show berth pack run db delete-user name=shop
 	until_true eval "(denied shop $key put shop-orders 2)"
 	show berth pack run db delete-topic -yes name=shop-orders
-	! output_of berth pack run db topics | grep shop-orders || fail 'the topic remains'
+	omits shop-orders output_of berth pack run db topics || fail 'the topic remains'
 	[ "$(sh "$examples/../packs/$pack.sh" db | tail -n 2 | paste -sd ' ')" = 'hello world' ] || fail 'the example printed other messages'
 }
 
@@ -75,7 +75,7 @@ step_upgrade() {
 	show berth pack upgrade db -set "settings=$changed_settings"
 	acknowledged_more 3
 	stop_writer
-	! instances db-members | grep -F "$before" || fail 'the upgrade did not replace every member'
+	omits "$before" instances db-members || fail 'the upgrade did not replace every member'
 	intact db
 	[ "$(berth pack run db members | grep -cE ' (up|in-sync)$')" -eq "$members" ] || fail "$(berth pack run db members)"
 }

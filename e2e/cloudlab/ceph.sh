@@ -7,12 +7,6 @@
 original() { realpath "$(PATH=${PATH#"$LAB/bin:"} command -v "$1")"; }
 prefix_of() { dirname "$(dirname "$(original "$1")")"; }
 
-# lacks REGEXP COMMAND... succeeds if the command succeeds, and its output does not match.
-lacks() {
-	local out
-	out=$("${@:2}") && ! grep -E -- "$1" <<<"$out"
-}
-
 # use_gateway PROGRAM makes the agents run this radosgw. One that was only unpacked cannot find its library.
 use_gateway() {
 	printf '#!/bin/sh\nLD_LIBRARY_PATH=%s exec %s "$@"\n' "$(prefix_of radosgw)/lib/$(uname -m)-linux-gnu" "$1" >"$LAB/bin/radosgw"

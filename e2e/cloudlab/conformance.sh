@@ -172,7 +172,7 @@ step_fill() {
 	refused 'No space left' berth alloc exec "${task[@]}" "$alloc" sh -c \
 		'fallocate -l $(($(df --output=avail /data | tail -n 1) - 4096))K /data/filler; cat /dev/zero >>/data/filler'
 	# Another member may take the writes, but then the full one must not stay ready.
-	overflows() { ! put_bulk db || ! prints "^[0-9]+ true .* $alloc" instances db; }
+	overflows() { ! put_bulk db || omits "^[0-9]+ true .* $alloc" instances db; }
 	until_true overflows
 	for _ in 1 2 3; do ! put_next db || echo "$record $(now)" >>"$LAB/acknowledged"; done
 	show berth pack upgrade db -set size=2GiB
@@ -298,7 +298,7 @@ step_start_empty() {
 	refused 'volumes of all its members are missing' berth pack start db
 	show berth pack start db -start-empty -wait 0
 	until_true prepare db
-	[ -z "$(output_of records db)" ] || fail 'the store is not empty'
+	omits . output_of records db || fail 'the store is not empty'
 	: >"$LAB/acknowledged"
 	write db
 	until_true all_ready

@@ -32,12 +32,6 @@ store_token() { berth var put k8s-cloud address="$BERTH_ADDR" ca=@"$BERTH_CACERT
 # tenant COMMAND... runs berth with a developer's rights in the project.
 tenant() { BERTH_TOKEN=$(<"$LAB/k8s.token") timeout 40m berth "$@"; }
 
-# omits REGEXP COMMAND... succeeds if the command does, and prints no match.
-omits() {
-	local out
-	out=$("${@:2}") && ! grep -E -- "$1" <<<"$out"
-}
-
 # connect writes a kubeconfig for the API's floating IP.
 connect() {
 	local address

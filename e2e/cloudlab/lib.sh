@@ -37,8 +37,26 @@ output_of() {
 }
 until_true() { output_of "$@" >/dev/null; }
 
-# prints REGEXP COMMAND... succeeds if the command's output matches.
-prints() { grep -E -- "$1" <<<"$("${@:2}" 2>&1)"; }
+# prints REGEXP COMMAND... succeeds if the command succeeds, and its output matches.
+prints() {
+	local printed
+	if ! printed=$("${@:2}" 2>&1); then
+		echo "${*:2} failed: $printed" >&2
+		return 1
+	fi
+	grep -E -- "$1" <<<"$printed"
+}
+
+# omits REGEXP COMMAND... succeeds if the command succeeds, and its standard output does not match.
+# Use it instead of negating prints, which would pass whenever the command fails.
+omits() {
+	local printed
+	printed=$("${@:2}") && ! grep -E -- "$1" <<<"$printed"
+}
+
+# mentions REGEXP COMMAND... succeeds if the output matches, whatever the exit status. It is for error messages, and
+# for commands that can fail after they have printed the answer. An unrelated error must not match the expression.
+mentions() { grep -E -- "$1" <<<"$("${@:2}" 2>&1)"; }
 
 # attribute NODE NAME prints a node's attribute.
 attribute() { berth node status -t "{{index .attributes \"$2\"}}" "$1"; }

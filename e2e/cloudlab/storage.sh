@@ -56,4 +56,4 @@ none_lost() {
 one_writer() { [ "$(berth volume status -t '{{len .state.writers}}' "$1")" = 1 ]; }
 
 # released HOST succeeds if a host runs no VM and has no volume attached. Mounts outside its /run are inherited.
-released() { ! cloudlab on "$1" pgrep '^qemu-' && ! cloudlab on "$1" grep '^/dev/loop[0-9]* /run/' /proc/mounts; }
+released() { omits '^qemu-' cloudlab on "$1" ps -eo comm= && omits '^/dev/loop[0-9]* /run/' cloudlab on "$1" cat /proc/mounts; }

@@ -18,7 +18,7 @@ roll() {
 	before=$(allocs_of "$1")
 	show berth pack upgrade "$1" -set "$2"
 	settled "$1" 3
-	[ -z "$(comm -12 <(echo "$before") <(allocs_of "$1"))" ] || fail 'the upgrade did not replace every member'
+	omits "$before" allocs_of "$1" || fail 'the upgrade did not replace every member'
 }
 
 # scale NAME COUNT fails if it restarts member 0.

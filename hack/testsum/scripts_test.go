@@ -3,6 +3,7 @@ package main
 import (
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -62,4 +63,27 @@ func TestScriptsReportTheirSkips(t *testing.T) {
 			t.Errorf("%s can pass without running %q: skip the script unless the condition holds", path, line)
 		}
 	})
+}
+
+func TestLabScriptsDoNotNegateMatches(t *testing.T) {
+	negated := regexp.MustCompile(`(?m)^[^#\n]*(!|\bnot) (prints|mentions) .*`)
+	forEachScript(t, ".sh", func(path, text string) {
+		for _, line := range negated.FindAllString(text, -1) {
+			t.Errorf("%s: %q passes if its command fails: use omits", path, line)
+		}
+	})
+}
+
+func TestLabChecks(t *testing.T) {
+	for check, want := range map[string]bool{
+		"prints a answer 0": true, "prints b answer 0": false, "prints a answer 1": false,
+		"omits a answer 0": false, "omits b answer 0": true, "omits b answer 1": false,
+		"mentions a answer 0": true, "mentions b answer 1": false, "mentions a answer 1": true,
+	} {
+		const setUp = `. "$0"; trap - EXIT; answer() { echo a; return "$1"; }; `
+		out, err := exec.CommandContext(t.Context(), "bash", "-c", setUp+check, filepath.Join(repository, "e2e/cloudlab/lib.sh")).CombinedOutput()
+		if (err == nil) != want {
+			t.Errorf("%s: got %v, want success = %v\n%s", check, err, want, out)
+		}
+	}
 }

@@ -58,7 +58,7 @@ web new private 10.0.1.9 site | tenant apply -f - -wait 5m
 until_true prints 'from .*10\.0\.0\.5' inside box timeout 5 wget -qO- http://10.0.1.9:8080/cgi-bin/me
 until_true prints 'from .*10\.0\.0\.60' berth logs db
 until_true prints 'from ' from_job site new.red.berth
-until_true prints 'g-0.new.red.berth' inside site busybox nslookup 10.0.1.9
+until_true mentions 'g-0.new.red.berth' inside site busybox nslookup 10.0.1.9
 until_true prints 'hello from db' from_job new vm-0.db.red.berth
 until_true prints 'hello from red' page "$red:9000"
 
@@ -71,9 +71,9 @@ for address in 198.51.100.17 198.19.7.0; do
 	until_true big from_outside 203.0.113.1 $address
 done
 shows external_network public '1 of 8 addresses used'
-prints 'has the address 198.19.7.0' berth apply -f "$examples/cloud/public.hcl"
+mentions 'has the address 198.19.7.0' berth apply -f "$examples/cloud/public.hcl"
 printf 'floating_ip "db" {\n external_network = "public"\n target = "db.vm[0]"\n}\n' >"$LAB/closed.hcl"
-prints 'accepts no connections from outside' tenant apply -f "$LAB/closed.hcl" -wait 5m
+mentions 'accepts no connections from outside' tenant apply -f "$LAB/closed.hcl" -wait 5m
 
 say "A mirror copies the tenant's packets, and not those of a tenant with the same addresses"
 tenant apply -f "$examples/networks/mirror.hcl" -wait 5m
@@ -87,13 +87,13 @@ until_true full_size
 for host in h1 h2; do cloudlab stop $host agent; done
 until_true copied without-agents
 for host in h1 h2; do cloudlab start $host agent; done
-not prints blue sensed || fail "the mirror copied another tenant's packets"
+omits blue sensed || fail "the mirror copied another tenant's packets"
 
 say 'The VM is a target too, and the two mirrors do not copy their copies'
 printf 'traffic_mirror "vm" {\n network = "private"\n target = "db.vm[0]"\n}\n' | tenant apply -f - -wait 5m
 counted() { copied two-mirrors && prints 'datagrams [0-9]{2}' berth logs db; }
 until_true counted
-not prints '\\x02\\xbe\\x00T' sensed || fail 'a copy was copied'
+omits '\\x02\\xbe\\x00T' sensed || fail 'a copy was copied'
 
 say 'The VM migrates with its former subnet'
 berth alloc migrate "$(berth network status -t '{{range .}}{{if eq .instance "db.vm[0]"}}{{.alloc_id}}{{end}}{{end}}')"
@@ -104,11 +104,11 @@ tenant delete -yes traffic_mirror ids vm
 until_true no_appliances
 # shellcheck disable=SC2016 # expanded on the host
 leftovers() { cloudlab on "$1" sh -c 'ip link show type vxlan; for d in $(ip -o link | grep -o "bp[0-9a-v]\{13\}"); do tc filter show dev $d ingress; tc filter show dev $d egress; done'; }
-for host in h1 h2; do until_true not prints . leftovers $host; done
+for host in h1 h2; do until_true omits . leftovers $host; done
 
 say 'The former DNS address becomes an ordinary one'
 for job in site box db; do berth job stop -purge -yes $job; done
-until_true not prints '^former' tenant network status private
+until_true omits '^former' tenant network status private
 web heir private 10.0.0.50 site | tenant apply -f - -wait 5m
 until_true prints 'from .*10\.0\.0\.50' from_job heir new.red.berth
 

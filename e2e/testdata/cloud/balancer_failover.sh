@@ -30,7 +30,7 @@ END
 }
 both() { balancer four $v4 "$1" && balancer six $v6 "$1"; }
 has() { prints " $2/" cloudlab on "$1" ip -o address show dev eth0 >/dev/null; }
-lacks() { ! has "$@"; }
+lacks() { omits " $2/" cloudlab on "$1" ip -o address show dev eth0; }
 holders() { for host in h1 h2 h3; do if has "$host" "$1"; then echo "$host"; fi; done; }
 holder() { prints '^h[123]$' echo "$(holders "$1" | xargs)"; }
 answers() { [ "$(curl -gs --noproxy '*' -m 0.5 -o /dev/null -w '%{http_code}' "http://$1/")" = 308 ]; }
@@ -68,7 +68,7 @@ without_loss() {
 	wait "${pids[@]}"
 	for log in "$LAB"/wrk.[01]; do
 		note "$(grep 'requests in' "$log")"
-		! grep -E 'Socket errors|Non-2xx' "$log" || fail 'requests failed'
+		omits 'Socket errors|Non-2xx' cat "$log" || fail 'requests failed'
 	done
 }
 
@@ -88,7 +88,7 @@ say 'An update replaces all replicas'
 update() { both 96MiB | berth apply -f -; }
 without_loss update
 for host in h1 h2 h3; do
-	! prints "$v4|$v6" berth node status -t '{{.address}} {{.host_addresses}}' $host || fail "$host took a load balancer's address as its own"
+	omits "$v4|$v6" berth node status -t '{{.address}} {{.host_addresses}}' $host || fail "$host took a load balancer's address as its own"
 done
 
 say 'A drain moves the address, and an open connection continues through the previous holder'
@@ -111,7 +111,7 @@ drain() {
 without_loss drain $v4
 without_loss drain $v6
 for host in h1 h2 h3; do
-	no_rules() { ! prints berth-handover cloudlab on "$host" sh -c 'iptables-save; ip6tables-save'; }
+	no_rules() { omits berth-handover cloudlab on "$host" sh -c 'iptables-save && ip6tables-save'; }
 	until_true no_rules
 done
 

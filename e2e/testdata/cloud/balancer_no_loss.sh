@@ -92,8 +92,8 @@ step() {
 drain() {
 	show berth node drain -yes "$1"
 	settle
-	! prints "$1" nodes_of site || fail "$1 still runs an instance"
-	! prints "$1" nodes_of berth-lb-www || fail "$1 still runs a replica"
+	omits "$1" nodes_of site || fail "$1 still runs an instance"
+	omits "$1" nodes_of berth-lb-www || fail "$1 still runs a replica"
 	berth node drain -disable "$1"
 }
 start_server() {

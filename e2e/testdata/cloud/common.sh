@@ -13,8 +13,8 @@ crash() { for file in "${@:2}"; do cloudlab on "$1" kill -9 "$(cat "$file")"; do
 doctor() { cloudlab on "$1" berth doctor -role "$2" -config "$LAB/$1/$2.d" -config "$LAB/config"; }
 healthy() {
 	for host in "$@"; do
-		until_true prints '^ok +ovn server +both' doctor "$host" server
-		until_true prints '^ok +ovn node +connected' doctor "$host" agent
+		until_true mentions '^ok +ovn server +both' doctor "$host" server
+		until_true mentions '^ok +ovn node +connected' doctor "$host" agent
 	done
 	until_true prints 'default +ready' berth describe ovn default
 }
@@ -84,7 +84,7 @@ ticked_past() { [ "$(ticks)" -gt "$1" ]; }
 # flowing waits for more data on the client's connection.
 flowing() {
 	until_true ticked_past $(($(ticks) + 3))
-	! grep broken "$client_log" || fail 'the established connection broke'
+	omits broken cat "$client_log" || fail 'the established connection broke'
 }
 
 # accepts_new_ports NODE checks that the control plane works, with a new workload.

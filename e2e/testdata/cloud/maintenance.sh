@@ -105,6 +105,6 @@ cat "$LAB/load.log"
 [ $status -eq 0 ] || fail 'requests failed'
 [ "$(xargs <"$LAB/patched")" = 'h1 h2 h3' ] || fail "the script ran on: $(cat "$LAB/patched")"
 [ "$(cat "$LAB"/reboot-h? | wc -l)" -eq 3 ] || fail 'a host was not rebooted exactly once'
-! boot_ids | grep -xF "$before" || fail 'a host kept its boot ID'
+omits "$before" boot_ids || fail 'a host kept its boot ID'
 prints '^3$' berth node status -filter 'eligibility == "eligible"' -t '{{len .}}' >/dev/null || fail 'a node is still ineligible'
 prints '^0$' berth incident list -all -t '{{len .}}' >/dev/null || note "incidents: $(berth incident list -all)"

@@ -42,7 +42,7 @@ create_cluster eu
 create_cluster us
 token=$(eu peer token -advertise 192.0.2.1:7465 us)
 show us peer join "$token"
-prints 'already used' us peer join "$token"
+mentions 'already used' us peer join "$token"
 
 say 'Each cluster calls the other'
 for region in eu us; do
@@ -80,10 +80,10 @@ job "echo" {
 END
 eu apply -f "$LAB/echo.hcl"
 port=$(output_of prints '^[0-9]+$' us peer service list -t '{{range .}}{{if eq .name "echo"}}{{index .ports 0}}{{end}}{{end}}')
-until_true prints " $port .*addr.berth" at us busybox nslookup -type=srv echo.default.eu.berth
+until_true mentions " $port .*addr.berth" at us busybox nslookup -type=srv echo.default.eu.berth
 echoes() { [ "$( (echo hello && sleep 0.5) | at us timeout 3 busybox nc echo.default.eu.berth "$port")" = hello ]; }
 until_true echoes
-prints NXDOMAIN at us busybox nslookup private.default.eu.berth
+mentions NXDOMAIN at us busybox nslookup private.default.eu.berth
 prints 'no peer exports' at us curl -sS --noproxy '*' -H 'Host: private.default.eu.berth' http://10.0.0.1:7467/
 
 # hold opens a connection that prints a line every 0.1 s, and "closed" at its end.
@@ -101,7 +101,7 @@ flowing
 cloudlab start h1 agent
 eu apply -f "$LAB/eu.hcl"
 flowing
-! grep closed "$LAB/held" || fail 'a reload closed the connection'
+omits closed cat "$LAB/held" || fail 'a reload closed the connection'
 eu delete -yes exported_service echo
 until_true grep closed "$LAB/held"
 
@@ -213,7 +213,7 @@ job "ledger" {
 }
 END
 until_true prints '^balance$' inside us ledger.default.eu open
-until_true prints 403 inside us ledger.default.eu closed
+until_true mentions 403 inside us ledger.default.eu closed
 
 say 'The cluster that joined ends the peering'
 until_true state us connected
@@ -224,6 +224,6 @@ flowing
 us peer delete -yes eu
 until_true state eu ended
 until_true grep closed "$LAB/held"
-until_true prints NXDOMAIN at us busybox nslookup shop.default.eu.berth
+until_true mentions NXDOMAIN at us busybox nslookup shop.default.eu.berth
 until_true prints 'no peer exports' at eu curl -sS --noproxy '*' -H 'Host: shop.default.us.berth' http://10.0.0.1:7467/
 say Done

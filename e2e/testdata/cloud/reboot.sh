@@ -62,7 +62,7 @@ mounted >/dev/null || fail 'no volume is mounted'
 cloudlab stop h1 agent
 show cloudlab on h1 berth system shutdown-vms -config "$LAB/h1/agent.d" -config "$LAB/config"
 ! mounted || fail 'a volume is still mounted'
-! cloudlab on h1 pgrep -f '^qemu-storage-daemon' || fail 'a volume is still exported'
+omits '^qemu-storage-daemon' cloudlab on h1 ps -eo args= || fail 'a volume is still exported'
 cloudlab shutdown h1
 
 say 'The boot starts them again'

@@ -55,7 +55,7 @@ every_size() {
 	until_true "${@:2}" datagram send "$1:8080" 1232 1253 1273 1353 1373 1395 1415 1453 1473 4000 8900
 }
 # resolves NAME SERVER ADDRESS waits until a DNS server gives the outside host an address.
-resolves() { until_true prints "Address: $3\$" outside timeout 5 busybox nslookup -type=A "$1" "$2"; }
+resolves() { until_true mentions "Address: $3\$" outside timeout 5 busybox nslookup -type=A "$1" "$2"; }
 # from_job JOB HOST [PATH] and from_outside SOURCE HOST [PATH] request a page.
 from_job() { inside "$1" timeout 10 busybox wget -Y off -qO- "http://$2:8080/${3:-cgi-bin/me}"; }
 from_outside() { outside curl -gfsS --noproxy '*' --max-time 5 --interface "$1" "http://$2:8080/${3:-cgi-bin/me}"; }
@@ -66,7 +66,7 @@ shows() { output_of prints "$3" berth describe "$1" "$2" | cut -c 1-300; }
 ready() { shows "$1" "$2" "$2 +ready"; }
 # daemons PROGRAM prints the PIDs of the lab's processes of an engine.
 daemons() { pgrep -x "$1" || true; }
-no_appliances() { for host in "$LAB"/h?; do ! prints 'bs[0-9a-f]{13}' cloudlab on "${host##*/}" ip link || return; done; }
+no_appliances() { for host in "$LAB"/h?; do omits 'bs[0-9a-f]{13}' cloudlab on "${host##*/}" ip link || return; done; }
 # exports HOST REGEXP waits for a metric of an agent that the script has restarted.
 export BERTH_AGENT_METRICS_ADDRESS=127.0.0.1:7467
 exports() { until_true prints "$2" cloudlab on "$1" curl -fsS --noproxy '*' "http://$BERTH_AGENT_METRICS_ADDRESS/metrics"; }

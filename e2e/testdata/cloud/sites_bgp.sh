@@ -177,7 +177,7 @@ say 'A gateway loses its link'
 start=$SECONDS
 cloudlab cut h2 eth1
 until_true paths 198.18.0.80/32 1
-until_true not prints '"via": ?"198.18.0.3"' berth describe bgp edge
+until_true omits '"via": ?"198.18.0.3"' berth describe bgp edge
 for _ in $(seq 10); do until_true from_outside 172.20.0.1 198.18.0.80; done
 note "10 connections succeeded $((SECONDS - start)) s after the cut"
 shows bgp edge 'gateway h2 has no working link'

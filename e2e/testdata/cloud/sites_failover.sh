@@ -29,7 +29,7 @@ for host in h1 $other; do control "$host" northd resume; done
 say 'The host loses power'
 start=$SECONDS
 cloudlab poweroff $victim
-until_true not prints "\"$victim\"" berth describe nat64 mixed
+until_true omits "\"$victim\"" berth describe nat64 mixed
 until_true from_job six four.default.berth
 note "traffic returned after $((SECONDS - start)) s"
 ! grep -E 'inactivity probe after 6[0-9]' "$LAB"/h?/server/server/ovn/southbound.log || fail "ovn-northd's lock was held until the connection timed out"

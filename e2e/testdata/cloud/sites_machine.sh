@@ -87,6 +87,6 @@ exports "$node" '^berth_machine_dns_up.*"rack".* 1$'
 
 say 'Another node takes over when the link fails'
 cloudlab cut "$node" eth1
-until_true not prints "node $node" berth describe network rack
+until_true omits "node $node" berth describe network rack
 works
 say Done

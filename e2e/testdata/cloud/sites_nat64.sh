@@ -62,7 +62,7 @@ until_true from_job six four.default.berth
 
 say 'The gateway leaves a draining node'
 berth node drain -detach "$node" # the workloads have no other node, so they stay
-until_true not prints "\"$node\"" berth describe nat64 mixed
+until_true omits "\"$node\"" berth describe nat64 mixed
 ready nat64 mixed
 until_true from_job six four.default.berth
 
@@ -74,9 +74,12 @@ berth apply -f "$examples/sites/nat64.hcl" -wait 5m
 
 say 'Deletion removes the gateway and the synthesized records'
 lookup() { inside six busybox nslookup outside.corp.example fd60::2; }
-until_true prints 'fd64:ff9b::cb00:7101' lookup
+until_true mentions 'fd64:ff9b::cb00:7101' lookup
 berth delete -yes nat64 mixed
-only_ipv4() { prints '203\.0\.113\.1' lookup && not prints fd64 lookup; }
+only_ipv4() {
+	local answer
+	answer=$(mentions '203\.0\.113\.1|fd64' lookup) && omits fd64 echo "$answer"
+}
 until_true only_ipv4
 until_true no_appliances
 [ -z "$(daemons tayga)" ] || fail 'tayga still runs'

@@ -50,7 +50,7 @@ until_true prints 'from .*10\.20\.0\.10\W' from_job web 192.168.7.1
 until_true prints 'from .fd20::' from_job web '[fd77::1]'
 until_true big from_job web 192.168.7.1
 until_true big from_outside 192.168.7.1 10.20.0.10
-until_true prints 'carried by the tunnel' berth network trace 'web.g[0]' 192.168.7.1 8080/tcp
+until_true mentions 'carried by the tunnel' berth network trace 'web.g[0]' 192.168.7.1 8080/tcp
 ! grep -rq 'replace this key' "$LAB"/h*/agent "$LAB"/h*/*.log || fail "the key is on a node's disk"
 
 say 'The office resolves names and reaches a virtual IP'
@@ -61,8 +61,8 @@ names() {
 names
 until_true prints 'from .*192\.168\.7\.1\W' from_outside 192.168.7.1 10.20.0.254
 until_true big from_outside 192.168.7.1 10.20.0.254
-until_true prints 'forwarded to 10.20.0.10' berth network trace 192.168.7.1 web 8080/tcp
-not prints 10.20.0.254 outside timeout 5 busybox nslookup web.default.berth 203.0.113.50 || fail 'the public address answers DNS queries'
+until_true mentions 'forwarded to 10.20.0.10' berth network trace 192.168.7.1 web 8080/tcp
+not outside timeout 5 busybox nslookup -type=A web.default.berth 203.0.113.50 || fail 'the public address answers DNS queries'
 
 say 'Packets of every size cross the tunnel, also to a narrow network'
 office 's|remote_ts = |&10.22.0.0/24, fd22::/64, |'
@@ -83,11 +83,11 @@ outside ip route flush cache
 until_true outside datagram send 10.22.0.10:8080 4000 # fragments that are too large for the network
 
 say 'An open flow follows the backend of a virtual IP'
-until_true prints ': web' outside datagram flow 10.20.0.254:8080 4000
+until_true mentions ': web' outside datagram flow 10.20.0.254:8080 4000
 web next shop 10.20.0.11 office | sed 's/service "next"/service "web"/' | berth apply -f - -wait 5m
 echoes next
 berth job stop -yes web
-until_true prints ': next' outside datagram flow 10.20.0.254:8080 4000
+until_true mentions ': next' outside datagram flow 10.20.0.254:8080 4000
 for job in next thin; do berth job stop -yes $job; done
 web web shop 10.20.0.10 office | cat - "$examples/sites/vpn.hcl" | berth apply -f - -wait 5m
 
@@ -128,7 +128,7 @@ berth apply -f "$examples/sites/vpn.hcl" -detach
 say 'The remote site cannot widen the tunnel'
 office 's/local_ts = /local_ts = 192.168.8.0\/24, /'
 works
-not prints 192.168.8.0 swanctl --list-sas || fail 'the tunnel has a subnet that the resource does not list'
+omits 192.168.8.0 swanctl --list-sas || fail 'the tunnel has a subnet that the resource does not list'
 
 say 'A broken link'
 outside ip link set eth0 down
@@ -151,7 +151,7 @@ exports "$node" '^berth_vpn_bytes_total.*"received".* [1-9]'
 say 'The tunnel moves when its node loses the outside link'
 node=$(detail vpn office node) start=$SECONDS
 cloudlab cut "$node" eth1
-until_true not prints "\"$node\"" berth describe vpn office
+until_true omits "\"$node\"" berth describe vpn office
 works
 note "traffic returned after $((SECONDS - start)) s"
 names

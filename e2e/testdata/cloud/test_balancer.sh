@@ -67,7 +67,7 @@ until_true prints 'from 203.0.113.1\.' get 0 5
 site=$(running site | head -1)
 until_true prints 'from 10.0.0' berth alloc exec "$site" busybox wget -qO- 'http://berth-lb-www/cgi-bin/a?0'
 until_true prints 'from \.' berth alloc exec "$site" busybox wget -qO- 'http://site/cgi-bin/a?0'
-prints 'belongs to load_balancer' berth delete -yes floating_ip berth-lb-www || fail 'a user can delete the owned floating IP'
+mentions 'belongs to load_balancer' berth delete -yes floating_ip berth-lb-www || fail 'a user can delete the owned floating IP'
 
 say 'An instance is drained before it restarts, and before it stops'
 under_load berth alloc restart "$site"
@@ -90,5 +90,5 @@ note "10 requests in a row succeeded $((SECONDS - start)) s after $host died"
 
 say 'Deleting the load balancer releases its address'
 berth delete -yes load_balancer www
-until_true prints 'not found' berth describe floating_ip berth-lb-www
+until_true mentions 'not found' berth describe floating_ip berth-lb-www
 say Done

@@ -20,7 +20,7 @@ before=$(state)
 berth network enable -wait 5m
 { network; workload echo h2 10.0.0.7 'exec nc -ll -p 7 -e cat'; } | berth apply -f -
 accepts_new_ports h3
-until_true prints 'Open vSwitch in /run/openvswitch' doctor h2 agent
+until_true mentions 'Open vSwitch in /run/openvswitch' doctor h2 agent
 ! ls "$(chassis h2)"/*.pid 2>/dev/null || fail "the agent runs daemons in addition to the host's"
 
 say 'Disabling tenant networks undoes everything'
@@ -30,8 +30,8 @@ until_true berth delete -yes security_group echo
 until_true berth delete -yes ovn default
 for host in h1 h2 h3; do until_true test ! -e "$(chassis $host)" -a ! -e "$(databases $host)"; done
 [ "$(state)" = "$before" ] || fail "the host's switch has changed: $before -> $(state)"
-! cloudlab on h1 pgrep 'ovs|ovn' || fail 'a daemon is still running'
-! cloudlab on h1 ip link | grep -E 'br-int|bx-|ovs-' || fail 'a device is left'
+omits 'ovs|ovn' cloudlab on h1 ps -eo comm= || fail 'a daemon is still running'
+omits 'br-int|bx-|ovs-' cloudlab on h1 ip link || fail 'a device is left'
 
 say 'An existing OVN with TLS, of which only h2 is a chassis'
 mkdir "$LAB/own"
@@ -47,7 +47,7 @@ unset OVS_RUNDIR OVN_RUNDIR
 ovn-nbctl --db="unix:$LAB/own/nb.sock" ls-add not-berths
 vsctl set open . external_ids:ovn-remote=tcp:192.0.2.254:6642 external_ids:ovn-encap-type=geneve external_ids:ovn-encap-ip=192.0.2.2
 berth var put ovn ca=@"$LAB/own/cert" cert=@"$LAB/own/cert" key=@"$LAB/own/key"
-until_true prints '1 of 3 ready' berth network enable -northbound ssl:192.0.2.254:6641 -credentials default/ovn
+until_true mentions '1 of 3 ready' berth network enable -northbound ssl:192.0.2.254:6641 -credentials default/ovn
 { network; workload echo h2 10.0.0.7 'exec nc -ll -p 7 -e cat'; } | berth apply -f -
 accepts_new_ports h2
 prints own-name attribute h2 ovn.chassis

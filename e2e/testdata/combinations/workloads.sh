@@ -26,7 +26,7 @@ deploy() {
 	berth apply -f "$here/tenant.hcl" -wait 10m
 	berth pack install redis pack -set network=private -set pool=nas -set size=128MiB -set fsync=always
 	read -r address port < <(output_of address_of pack)
-	until_true prints OK.*OK.*OK redis "$address" "$port" "SET id $(cat /proc/sys/kernel/random/uuid)"
+	until_true mentions OK.*OK.*OK redis "$address" "$port" "SET id $(cat /proc/sys/kernel/random/uuid)"
 	for kind in "${kinds[@]}"; do output_of own_id "$kind" >"$LAB/$kind.id"; done
 }
 

@@ -19,7 +19,7 @@ berth volume create -size 32MiB data
 berth job run "$here/app.hcl"
 prints ' 65536$' berth exec -task app app cat /proc/self/uid_map
 prints 'sleep 1001' berth exec -task app app ps
-prints 'ID 70000 does not exist' berth job plan -var user=70000 "$here/app.hcl"
+mentions 'ID 70000 does not exist' berth job plan -var user=70000 "$here/app.hcl"
 
 say 'A restored backup has the same owners'
 berth exec -task app app sh -c 'touch /data/file; chown 70:71 /data/file'

@@ -19,13 +19,13 @@ prints '^change-me1$' in_web cat /config/redis/password /config/state/count
 refused 'Read-only' in_web touch /config/new
 
 say 'Redis has its password and its volume'
-prints NOAUTH in_web redis-cli -h redis-0.redis get visits
+mentions NOAUTH in_web redis-cli -h redis-0.redis get visits
 prints '^data-redis-0 ' berth volume list
 
 say 'The policy refuses what it does not list'
-until_true prints 'Failed to connect|Connection timed out' berth job exec redis -- curl -sS --max-time 5 http://web/
+until_true mentions 'Failed to connect|Connection timed out' berth job exec redis -- curl -sS --max-time 5 http://web/
 
 say 'The qualified hostname of a StatefulSet resolves in other pods'
 name=$(berth job exec redis -- hostname -f)
 [ "$name" = redis-0.redis.default.berth ] || fail "hostname -f prints $name"
-prints NOAUTH in_web redis-cli -h "$name" get visits
+mentions NOAUTH in_web redis-cli -h "$name" get visits

@@ -33,7 +33,7 @@ settled kv 3
 check_records records
 
 roll kv history=2h
-until_true prints auto-compaction-retention.2h berth alloc exec "$(member_alloc kv 0)" sh -c 'cat /proc/[0-9]*/cmdline | tr "\0" " "'
+until_true mentions auto-compaction-retention.2h berth alloc exec "$(member_alloc kv 0)" sh -c 'cat /proc/[0-9]*/cmdline | tr "\0" " "'
 lose_volume kv
 power_cut kv all_serve
 scale kv 1

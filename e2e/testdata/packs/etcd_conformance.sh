@@ -18,7 +18,7 @@ flush() { berth alloc exec "$(member_alloc "$1" 0)" sh -ec '. /local/lib.sh; ctl
 step_special() {
 	note 'A password that etcdctl would truncate does not lock the members out'
 	berth var put db/password value='two words'
-	until_true prints 'contains white space' berth alloc exec "$(member_alloc db 0)" sh /local/action.sh set-password
+	until_true mentions 'contains white space' berth alloc exec "$(member_alloc db 0)" sh /local/action.sh set-password
 	berth var put db/password value="$(password db)"
 	write db
 	until_true healthy db

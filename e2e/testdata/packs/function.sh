@@ -42,7 +42,7 @@ for runtime in python:py node:js; do
 	done
 	prints 'the function failed' call "$name" / -d 'not JSON'
 	prints unauthorized call "$name" / -u app:wrong
-	prints 'exceeds 16 MiB' call "$name" / --data-binary @<(head -c 17M /dev/zero)
+	mentions 'exceeds 16 MiB' call "$name" / --data-binary @<(head -c 17M /dev/zero)
 done
 berth pack uninstall node
 
@@ -71,7 +71,7 @@ for runtime in python:py node:js; do
 	refused 'set the status 500' berth pack run "$name" run
 	until_true prints degraded berth pack status "$name"
 	show berth pack upgrade "$name" -unset schedule
-	until_true prints 'not found' berth job status "$name-schedule"
+	until_true mentions 'not found' berth job status "$name-schedule"
 	note 'A new schedule does not inherit the failure'
 	show berth pack upgrade "$name" -set schedule=@yearly
 	prints "/$name-schedule +healthy" berth pack status "$name"

@@ -26,13 +26,13 @@ step_special() {
 	write db
 	# Kafka waits for the last two replicas that were in sync. Member 0 must be one of them.
 	berth alloc exec "$(member_alloc db 2)" -- bash -c 'kill -STOP -1'
-	until_true prints '^records .* under-replicated=[1-9]' berth pack run db topics
+	until_true mentions '^records .* under-replicated=[1-9]' berth pack run db topics
 	for i in $(seq 0 $((members - 1))); do berth alloc signal -s KILL "$(member_alloc db "$i")"; done
 	berth pack stop db >/dev/null
 	delete_volumes 0
 	berth pack start db -wait 0 >/dev/null
 	until_true prints 'run the action elect-leaders' berth pack status db
-	until_true prints '^records .* offline=[1-9]' berth pack run db topics
+	until_true mentions '^records .* offline=[1-9]' berth pack run db topics
 	show berth pack run db elect-leaders -yes
 	until_true ready db "$members"
 	write db

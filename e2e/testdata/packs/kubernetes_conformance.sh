@@ -67,7 +67,7 @@ step_fill() {
 	client truncate -s 1000000 /tmp/bulk
 	overflows() {
 		ctl db create configmap "bulk-$RANDOM" --from-file /tmp/bulk
-		! prints '^0 true' instances db-etcd
+		omits '^0 true' instances db-etcd
 	}
 	INTERVAL=0 until_true overflows
 	! put_next db || echo "$record $(now)" >>"$LAB/acknowledged"

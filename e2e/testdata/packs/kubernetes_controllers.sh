@@ -142,7 +142,7 @@ until_true service_address dns
 
 say 'A revoked token fails the job, and the uninstallation does not abandon the VMs'
 berth project service-account replace k8s >"$LAB/k8s.token"
-until_true prints k8s-cloud berth health
+until_true mentions k8s-cloud berth health
 until_true ready k8s-cloud 0
 refused 'before-uninstall: .*berth pack stop' tenant pack uninstall k8s -yes
 prints '^k8s +deployed' berth pack status k8s

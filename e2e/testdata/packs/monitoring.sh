@@ -44,7 +44,7 @@ END
 say 'Install'
 echo 'groups: [{name: own, rules: [{alert: Orders, expr: orders_total > 5, annotations: {summary: "{{ $value }} orders"}}]}]' >"$LAB/rules.yml"
 developer=$(berth token create dev developer:default -t '{{.secret}}')
-BERTH_TOKEN=$developer prints 'in every namespace' berth pack install monitoring prom || fail 'a tenant may monitor all namespaces'
+BERTH_TOKEN=$developer mentions 'in every namespace' berth pack install monitoring prom || fail 'a tenant may monitor all namespaces'
 show berth pack install monitoring prom -set size=512MiB -set cpu=1 -set memory=256MiB -set interval=2s -set-file rules="$LAB/rules.yml"
 password=$(secret prom/password) address=$(address_of prom | tr ' ' :)
 prints Unauthorized curl -s --noproxy '*' "http://$address/api/v1/query?query=up"
@@ -109,4 +109,6 @@ before=$(date +%s)
 show berth pack upgrade prom -set scope=namespace
 scraped 3
 returns 7 "sum(orders_total @ $before)"
-! prints 'namespace="shop"|"shop"' with_identity /v1/prometheus/services || fail 'the identity sees another namespace'
+targets=$(with_identity /v1/prometheus/services)
+prints '^\[' echo "$targets" >/dev/null || fail "the identity cannot list services: $targets"
+omits '"shop"' echo "$targets" || fail 'the identity sees another namespace'

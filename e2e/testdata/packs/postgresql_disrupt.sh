@@ -34,7 +34,7 @@ say 'A lower backup_keep frees a full archive'
 in_archive 'cat /dev/zero >/backups/filler' || true
 refused 'No space left' berth pack run orders backup
 switch_wal "$(role_of primary)" 3
-until_true prints 'WAL segments that are not archived' berth pack run orders status
+until_true mentions 'WAL segments that are not archived' berth pack run orders status
 show berth pack upgrade orders -set backup_keep=1
 [ "$(berth pack run orders backups | grep -c 'Z ')" = 1 ] || fail 'the old backups were kept'
 until_true archive_wal
@@ -84,7 +84,7 @@ token=$(berth token create alice developer:shop)
 tenant() { BERTH_TOKEN=$token BERTH_NAMESPACE=shop "$@"; }
 refused 'cannot find a backup of volume "orders-backups-0"' tenant berth pack install postgresql cart -set restore_from=orders
 refused 'permission denied' tenant berth var get -n default orders/password
-prints 'another job also has the static port 5432' tenant berth pack install postgresql cart -set port=5432 -dry-run
+mentions 'another job also has the static port 5432' tenant berth pack install postgresql cart -set port=5432 -dry-run
 show tenant berth pack install postgresql cart -set size=512MiB -set memory=256MiB
 tenant prints ' 9000$' address_of cart-rw
 tenant until_true sql cart 'create table if not exists items as select 7'

@@ -67,7 +67,7 @@ while [ -e "$LAB/isolated" ]; do
 done &
 prober=$!
 acknowledged_more 10
-until_true prints 'Connection refused' cloudlab on "$leader" bash -c ': </dev/tcp/127.0.0.1/5672'
+until_true mentions 'Connection refused' cloudlab on "$leader" bash -c ': </dev/tcp/127.0.0.1/5672'
 rm "$LAB/isolated"
 wait $prober
 [ ! -e "$LAB/two-leaders" ] || fail 'the isolated member confirmed a message'
@@ -80,7 +80,7 @@ say 'A member that stays split from the others is not ready until it has restart
 # A healed partition leaves this state only sometimes.
 berth alloc exec "$first" -- rabbitmqctl eval 'mnesia_lib:set({current, db_nodes}, [node()]),
 	rabbit_node_monitor ! {mnesia_system_event, {inconsistent_database, running_partitioned_network, hd(nodes())}}.'
-until_true prints 'split from the majority' berth alloc exec "$first" -- bash /local/check.sh ready
+until_true mentions 'split from the majority' berth alloc exec "$first" -- bash /local/check.sh ready
 until_true ready mq 2
 until_true replicas 3
 acknowledged_more 5
@@ -98,7 +98,7 @@ until_true replicas 3
 
 say 'Scaling down is refused while a leaving member has a classic queue'
 until_true amqp "$(member_address mq 2)" declare local classic
-prints 'classic queue .local.' berth pack upgrade mq -set replicas=1 || fail 'the scale-down was not refused'
+mentions 'classic queue .local.' berth pack upgrade mq -set replicas=1 || fail 'the scale-down was not refused'
 until_true amqp "$(brokers)" delete local
 
 say 'Scaling down, and up again on the old volumes'

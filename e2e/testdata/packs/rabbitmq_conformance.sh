@@ -20,7 +20,7 @@ queue_counts() { for i in $(seq 0 $((members - 1))); do scrape db "$(member_addr
 
 step_special() {
 	note 'The metrics count the queues'
-	until_true prints '^rabbitmq_queues [1-9]' queue_counts
+	until_true mentions '^rabbitmq_queues [1-9]' queue_counts
 	queue_counts
 	note 'AMQP and the management UI have TLS, and the tools find their member'
 	berth pack run db ca >"$LAB/ca.pem"

@@ -27,7 +27,7 @@ show berth pack install mariadb copy -set restore_from=db "${small[@]}"
 prints '^1$' mariadb copy 'SELECT n FROM t'
 prints '^14$' mariadb copy 'INSERT INTO t VALUES (seven()); SELECT MAX(n) FROM t'
 show berth pack uninstall copy -yes
-prints 'not found' berth pack run db restore backup=20000101-000000 -yes
+mentions 'not found' berth pack run db restore backup=20000101-000000 -yes
 prints '^2$' mariadb db 'SELECT n FROM t'
 show berth pack run db restore -yes
 prints '^1$' mariadb db 'SELECT n FROM t'
@@ -70,7 +70,7 @@ source=$(copy_pack etcd)
 sed -i 's/--snapshot-count/--quota-backend-bytes 4000000 &/' "$source/files/start.sh"
 show berth pack install "$source" etcd-a
 put_large() { head -c 1M /dev/zero | tr '\0' x | etcd etcd-a put large; }
-until_true prints 'database space exceeded' put_large
+until_true mentions 'database space exceeded' put_large
 until_true prints 'check no-alarm' berth pack status etcd-a
 etcd etcd-a del large
 show berth pack run etcd-a defragment

@@ -103,5 +103,5 @@ check_sizes() {
 check_writes() {
 	kill "${writers[@]}"
 	awk '{ at[NR] = $1 } END { print writes = at[NR] - at[int(NR * 2 / 3)], "writes in the last third"; exit writes < 16384 }' "$LAB/revisions" &&
-		prints 'the history has reached its limit' berth health -json
+		mentions 'the history has reached its limit' berth health -json
 }

@@ -1,4 +1,4 @@
-# Ceph on one host, with a volume and buckets. make test runs only the first step.
+# Ceph on one host, with a volume and buckets.
 # Usage: CLOUDLAB_HOSTS=1 cloudlab run bash buckets.sh [STEP...]
 # shellcheck shell=bash source=e2e/cloudlab/ceph.sh
 . cloudlab/ceph.sh
@@ -49,7 +49,7 @@ tenants() {
 	as red apply "$(bucket photos 'quota = "8MiB"')"
 	refused 'would have 11 MiB' as red apply "$(bucket more 'quota = "3MiB"')"
 	as red s3_login photos red
-	lacks . s3 red ls s3://photos || fail "the tenant sees another namespace's bucket of the same name"
+	omits . s3 red ls s3://photos || fail "the tenant sees another namespace's bucket of the same name"
 	refused 'TooManyBuckets' s3 red mb s3://second
 	refused 'secret-read' as blue berth var get -namespace red buckets/photos
 	refused 'cluster-write' as blue apply "$(bucket photos 'quota = "1MiB"' "adopt = \"$(bucket_item photos id)\"")"
@@ -82,7 +82,7 @@ ownership() {
 	say 'A bucket keeps its quota, whatever its owner does to the variable and the S3 name'
 	as blue apply "$(bucket swift 'quota = "8MiB"' 'force_destroy = true')"
 	refused 'still has bucket "swift"' berth namespace delete blue
-	lacks 'buckets/swift' as blue berth get all -o hcl || fail "the export has the bucket's variable"
+	omits 'buckets/swift' as blue berth get all -o hcl || fail "the export has the bucket's variable"
 	prints "adopt = \"$(as blue bucket_item swift id)\"" as blue berth get bucket -o hcl || fail 'the export lacks the ID'
 	as blue s3_login swift blue
 	s3 blue rb s3://swift
@@ -98,12 +98,12 @@ ownership() {
 	refused 'not empty \(objects: 2\)' as red berth delete -yes bucket photos
 	as red apply "$(bucket photos 'quota = "10MiB"' 'force_destroy = true')"
 	as red berth delete -yes bucket photos
-	until_true prints 'not found' as red berth describe bucket photos
+	until_true mentions 'not found' as red berth describe bucket photos
 	refused 'not found' as red bucket_item photos id
 	as red apply "$(bucket photos 'quota = "10MiB"')"
 	refused 'InvalidAccessKeyId' s3 red ls s3://photos
 	as red s3_login photos red
-	lacks . s3 red ls s3://photos || fail 'the new bucket has objects'
+	omits . s3 red ls s3://photos || fail 'the new bucket has objects'
 }
 
 network() {
@@ -145,7 +145,7 @@ backups() {
 	prints 'backup target default shares its disks with the pool ceph' berth storage status || fail 'there is no warning'
 	berth delete -yes backup_target default
 	berth delete -yes bucket backups
-	until_true prints 'not found' berth describe bucket backups
+	until_true mentions 'not found' berth describe bucket backups
 }
 
 restore() {
@@ -158,7 +158,7 @@ restore() {
 	berth apply -detach -f - <<<"$(bucket other 'quota = "1GiB"' "adopt = \"$id\"" 'force_destroy = true')"
 	until_true prints 'is named "photos"' berth describe bucket other
 	berth delete -yes bucket other
-	until_true prints 'not found' berth describe bucket other
+	until_true mentions 'not found' berth describe bucket other
 	berth volume delete -yes -purge data
 	berth delete -yes storage_pool ceph
 	refused 'holds data' berth delete -yes ceph default
@@ -174,7 +174,7 @@ restore() {
 	berth delete -yes bucket photos
 	until_true no_gateway
 	until_true berth delete -yes ceph default
-	until_true prints 'not enabled' berth storage status
+	until_true mentions 'not enabled' berth storage status
 }
 
 [ $# -gt 0 ] || set -- first tenants ownership network backups restore

@@ -208,7 +208,7 @@ delete() {
 	rm "$LAB/files/foreign"
 	umount "$LAB/files"
 	until_true berth delete -yes ceph default
-	until_true prints 'not enabled' berth storage status
+	until_true mentions 'not enabled' berth storage status
 	[ -z "$(daemons h1 h2 h3)" ] || fail 'Ceph is still running'
 	show berth storage disks
 }

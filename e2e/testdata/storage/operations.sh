@@ -59,7 +59,7 @@ racks() {
 	berth storage enable -yes -failure-domain rack | tee "$LAB/out"
 	grep -q '3 copies in different racks' "$LAB/out" || fail 'the racks are not reported'
 	prints 'rack _c' admin h1 ceph osd tree || fail 'Ceph does not know the racks'
-	lacks 'crush_rule 0|replicated size [12]' admin h1 ceph osd pool ls detail || fail 'a pool lacks a copy, or ignores the racks'
+	omits 'crush_rule 0|replicated size [12]' admin h1 ceph osd pool ls detail || fail 'a pool lacks a copy, or ignores the racks'
 	set_rack h3 a
 	until_true prints 'h3 has moved from rack c to a, which leaves too few' berth storage status
 	set_rack h3 c
@@ -121,7 +121,7 @@ maintenance() {
 }
 
 restarts() { grep -h 'restarting Ceph daemons' "$LAB"/h?/agent.log | sort | sed -E 's/.*type.{1,3}(mon|mgr|osd|rgw).*/\1/' | paste -sd' '; }
-upgraded() { [ "$(restarts | wc -w)" -ge 12 ] && lacks '^Upgrade' berth storage status; }
+upgraded() { [ "$(restarts | wc -w)" -ge 12 ] && omits '^Upgrade' berth storage status; }
 
 upgrade() {
 	say "After a package upgrade, the daemons restart in Ceph's order"
@@ -129,7 +129,7 @@ upgrade() {
 	output_of prints 'Upgrade +.* on h' berth storage status
 	LIMIT=1800 until_true upgraded
 	[ "$(restarts)" = 'mon mon mon mgr mgr mgr osd osd osd rgw rgw rgw' ] || fail "the order was: $(restarts)"
-	lacks '[23] osds down' cat "$LAB"/h?/agent/ceph/log/cluster.log || fail 'two hosts were down together'
+	omits '[23] osds down' cat "$LAB"/h?/agent/ceph/log/cluster.log || fail 'two hosts were down together'
 	until_true disks_up 3
 	intact
 }

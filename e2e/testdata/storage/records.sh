@@ -42,7 +42,8 @@ start_writers() {
 	no_loss
 	berth alloc exec "$(running cephfs id | sed -n 1p)" sh -c 'cat /proc/mounts; env' >"$LAB/visible"
 	! grep -Ff "$LAB/keys" "$LAB/visible" || fail 'a task sees a key'
-	! cloudlab on h1 pgrep -af ceph | grep -Ff "$LAB/keys" || fail 'a command line has a key'
+	cloudlab on h1 pgrep -af ceph >"$LAB/visible"
+	! grep -Ff "$LAB/keys" "$LAB/visible" || fail 'a command line has a key'
 }
 
 gang() {
@@ -59,7 +60,7 @@ dead_mount() {
 	local before
 	if before=$(fuse_of h2); then # the kernel's client cannot crash
 		cloudlab on h2 kill -9 "$before"
-		until_true lacks "^$before\$" fuse_of h2
+		until_true omits "^$before\$" fuse_of h2
 		progress h2 cephfs
 	fi
 	before=$(writers_on h3)
@@ -115,7 +116,7 @@ drain() {
 	cloudlab poweron h3
 	avoid none
 	whole
-	until_true lacks noout berth storage status
+	until_true omits noout berth storage status
 	no_loss
 }
 
@@ -154,7 +155,7 @@ site_shutdown() {
 
 storage_network() {
 	say 'Ceph uses only the storage network, and outlives the loss of a link to it'
-	for map in mon osd fs; do lacks '192\.0\.2\.' admin h1 ceph $map dump || fail 'a daemon uses the other network'; done
+	for map in mon osd fs; do omits '192\.0\.2\.' admin h1 ceph $map dump || fail 'a daemon uses the other network'; done
 	# The writer of a block volume could not be stopped without the link; see the limits in docs/operate/ceph.md.
 	berth node drain -ignore-system h1
 	berth node drain -disable h1
@@ -192,9 +193,9 @@ full_disk() {
 	for name in old-image old-tree; do refused 'MiB left|pool is full' berth volume snapshot create $name late; done
 	show berth volume snapshot delete old-tree last
 	for name in old-image old-tree; do show berth volume delete -yes -purge $name; done
-	until_true lacks "$image" admin h1 rbd ls
+	until_true omits "$image" admin h1 rbd ls
 	until_true mount_files
-	until_true lacks "$tree" find "$LAB/files" -maxdepth 3
+	until_true omits "$tree" find "$LAB/files" -maxdepth 3
 	umount "$LAB/files"
 	set_limits 0.85 0.9 0.95
 	whole
@@ -217,7 +218,7 @@ clock_skew() {
 	until_true prints 'the clock of h3 differs' berth storage status
 	rm "$LAB/bin/ceph-mon"
 	restart_monitor h3
-	until_true lacks 'MON_(CLOCK|DOWN)' berth storage status
+	until_true omits 'MON_(CLOCK|DOWN)' berth storage status
 	no_loss
 }
 
@@ -230,7 +231,7 @@ lost_monitor() {
 	show berth storage status
 	no_loss
 	rm -r "$LAB/h2/agent/ceph/mon"
-	until_true lacks 'MON_DOWN' berth storage status
+	until_true omits 'MON_DOWN' berth storage status
 	whole
 }
 

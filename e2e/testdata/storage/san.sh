@@ -80,7 +80,10 @@ output_of berth vm migrate db # on a busy host, a step may time out
 until_true runs_on $target
 before=$(berth alloc logs -all "$old" | tr -d '\r' | grep -Ex '[0-9]{5}' | tail -n 1)
 [ "$(first)" -eq $((10#$before + 1)) ] || fail "the VM stopped at $before, and continued at $(first)" # a reboot would repeat the number
-released() { ! on "$1" 'dmsetup ls' | grep -v -e '-lvmlock'; }
+released() {
+	local devices
+	devices=$(mentions . on "$1" 'dmsetup ls') && ! grep -v -e '-lvmlock' <<<"$devices"
+}
 until_true released "$source"
 
 say "Cut the power of $target"
@@ -135,8 +138,8 @@ show berth job stop -purge -yes diary
 until_true berth volume delete -purge -yes diary
 for id in $(berth recycle list -disks -t '{{range .}}{{println .id}}{{end}}'); do berth recycle delete -yes "$id"; done
 until_true berth delete -yes storage_pool san
-until_true prints '^No devices found' on "$source" 'dmsetup ls'
+until_true mentions '^No devices found' on "$source" 'dmsetup ls'
 declare_pool
 until_true serves "$source"
-until_true prints '^lvmlock $' on "$source" 'LVM_SYSTEM_DIR=/run/berth-lvm lvs --all --nolocking --noheadings -o lv_name 2>/dev/null | tr -d "[] " | tr "\n" " "'
+until_true mentions '^lvmlock $' on "$source" 'LVM_SYSTEM_DIR=/run/berth-lvm lvs --all --nolocking --noheadings -o lv_name 2>/dev/null | tr -d "[] " | tr "\n" " "'
 say Done

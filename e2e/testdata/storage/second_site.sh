@@ -83,17 +83,17 @@ replicate() {
 	show eu apply -detach -f "$examples/replication.hcl" -var image=records -var root=64MiB -var data=8MiB -var schedule='@every 1m'
 	local copy deadline=$((SECONDS + LIMIT))
 	until has_copy eu db; do
-		for region in eu us; do lacks . alerts $region || fail "the first copy raises an alert at $region"; done
+		for region in eu us; do omits . alerts $region || fail "the first copy raises an alert at $region"; done
 		((SECONDS < deadline)) || fail "no first copy: $(eu replication list 2>&1)"
 		sleep 10
 	done
 	follow eu db first
 	copy=$(output_of has_copy us db)
-	until_true lacks "$copy" has_copy us db
+	until_true omits "$copy" has_copy us db
 	show us replication list
 	eu apply -detach -f - <<<$'replication "db" {\nvm = "db"\nschedule = "@every 1h"\n}'
 	prints '^db\._state ' us volume list || fail "us lacks the VM's TPM state"
-	prints 'not found|no VM' us vm status db || fail 'the VM exists at the standby site'
+	mentions 'not found|no VM' us vm status db || fail 'the VM exists at the standby site'
 	refused 'standby copy' us volume snapshot create db.data
 	refused 'standby copy' us volume create -clone db.data torn
 	refused 'is replicated' eu vm delete -yes db
@@ -124,7 +124,7 @@ switch() {
 	follow "$2" db "$4"
 	lines "$3" acknowledged >"$LAB/acknowledged"
 	has_all "$4" "$LAB/acknowledged"
-	prints 'not found|no VM' "$1" vm status db || fail "$1 still has the VM"
+	mentions 'not found|no VM' "$1" vm status db || fail "$1 still has the VM"
 	checkpoint "$2" "$4"
 }
 
@@ -150,7 +150,7 @@ failover() {
 	say 'eu loses power, and us takes over only on command'
 	checkpoint eu third
 	cloudlab poweroff h1
-	until_true prints 'not connected' us replication list
+	until_true mentions 'not connected' us replication list
 	[ "$(field us db role)" = standby ] || fail 'us has failed over by itself'
 	refused 'not connected' us replication switchover -yes db
 	show us replication failover -yes db
@@ -175,10 +175,10 @@ discard() {
 	until_true has_copy eu db
 	switch us eu fourth fifth
 	until_true prints '^4$' count_images
-	for region in eu us; do until_true lacks . alerts $region; done
+	for region in eu us; do until_true omits . alerts $region; done
 	eu delete -yes replication db
 	eu vm delete -yes db
-	until_true lacks db us volume list
+	until_true omits db us volume list
 }
 # count_images counts the images at us that are not rehearsals.
 count_images() {
@@ -224,7 +224,7 @@ volume() {
 	done
 	eu volume create -token "${red[eu]}" -n red -pool ceph -size 300MiB notes
 	eu apply -token "${red[eu]}" -n red -detach -f - <<<"$spec"
-	until_true prints 'does not allow namespace "red"' eu replication list -token "${red[eu]}" -n red
+	until_true mentions 'does not allow namespace "red"' eu replication list -token "${red[eu]}" -n red
 
 	eu volume create -pool ceph -size 300MiB original
 	eu volume create -clone original notes # rbd-mirror cannot copy a clone as it is
@@ -236,7 +236,7 @@ volume() {
 	until_true eu volume snapshot revert -yes notes good
 	refused 'is replicated' eu volume delete -yes notes
 	refused 'permission|denied|may not' us replication failover -token "${red[us]}" -n default -yes notes
-	lacks '^(volume|replication) "notes"' us get all -o hcl || fail 'the export of a standby would create an empty original'
+	omits '^(volume|replication) "notes"' us get all -o hcl || fail 'the export of a standby would create an empty original'
 	prints '^replication "notes"' eu get all -o hcl || fail 'the export of the primary lacks the replication'
 }
 
@@ -260,7 +260,7 @@ recreate() {
 
 undo() {
 	say 'A failover is undone while the primary is running'
-	prints 'us is reachable' eu replication failover -yes notes || fail 'the failover gave no warning'
+	mentions 'us is reachable' eu replication failover -yes notes || fail 'the failover gave no warning'
 	notes eu 'echo mistake >note'
 	eu replication discard -yes notes
 	until_true has_copy eu notes
@@ -277,7 +277,7 @@ fence() {
 repair() {
 	say 'Copies continue after the pools were paired again'
 	eu delete -yes pool_mirror ceph
-	until_true lacks berth-peer admin h1 ceph auth ls
+	until_true omits berth-peer admin h1 ceph auth ls
 	eu apply -wait 10m -f "$examples/mirror.hcl" -var peer=us
 	notes us 'echo newer >note'
 	until_true us replication sync notes
@@ -302,7 +302,7 @@ abandon() {
 	ip address delete 192.0.2.254/24 dev underlay # and its Ceph
 	show eu replication failover -yes notes
 	eu delete -yes replication notes
-	until_true lacks notes eu replication list
+	until_true omits notes eu replication list
 	prints '^newer$' notes eu 'cat note' || fail 'eu does not have the last copy'
 }
 

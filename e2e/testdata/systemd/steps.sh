@@ -337,7 +337,7 @@ vlan() {
 	on h2 '[ "$(cat /sys/class/net/bond0.100/statistics/rx_packets)" -gt 0 ]'
 }
 
-is_whole() { prints '^up$' attribute "$1" uplink.state.bond0.100 && ! prints bond-degraded berth node status "$1"; }
+is_whole() { prints '^up$' attribute "$1" uplink.state.bond0.100 && omits bond-degraded berth node status "$1"; }
 
 degraded_bond() {
 	for host in h1 h2; do monitor $host 'set_link eth2 off'; done

@@ -1,5 +1,5 @@
 // Package cephtest runs a Ceph cluster of one monitor and one OSD, for tests and demos. It uses the
-// programs in PATH, which may be installed or unpacked (make storage).
+// programs in PATH, which may be installed or unpacked (make ceph).
 //
 // The cluster has no manager, so it reports a capacity of 0.
 package cephtest
@@ -45,7 +45,7 @@ type Cluster struct {
 func Available() error {
 	for _, program := range []string{"ceph-mon", "ceph-osd", "monmaptool", "ceph-authtool", "ceph", "rbd"} {
 		if _, err := exec.LookPath(program); err != nil {
-			return fmt.Errorf("%s is not in PATH: run make storage", program)
+			return fmt.Errorf("%s is not in PATH: run make ceph", program)
 		}
 	}
 	return nil

@@ -53,7 +53,7 @@ zone:
 func Start(t testing.TB, address, records string) {
 	t.Helper()
 	if _, err := exec.LookPath("knotd"); err != nil {
-		t.Skip("needs knotd (make components)")
+		t.Skip("needs knotd (make haproxy)")
 	}
 	dir := t.TempDir()
 	for name, text := range map[string]string{

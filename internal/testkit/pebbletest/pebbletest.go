@@ -111,7 +111,7 @@ func selfSigned(t testing.TB) (certPEM, keyPEM []byte) {
 
 func run(t testing.TB, dir, program string, args ...string) {
 	if _, err := exec.LookPath(program); err != nil {
-		t.Skipf("needs %s (make components)", program)
+		t.Skipf("needs %s (make haproxy)", program)
 	}
 	cmd := exec.Command(program, args...)
 	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = dir, append(os.Environ(), "PEBBLE_VA_NOSLEEP=1"), t.Output(), t.Output()
