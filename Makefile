@@ -195,7 +195,7 @@ test: export RAPID_SEED ?= 1
 endif
 
 QUICK_STAGES := lint check-generate compat layering unit plugin-example e2e
-QUICK_NEEDS := utilities qemu containers ovn lab storage haproxy directory prometheus browser skopeo protoc-gen-openapiv3 python
+QUICK_NEEDS := utilities qemu containers ovn lab storage haproxy directory prometheus browser skopeo protoc-gen-openapiv3 python releases
 AREA :=
 STAGES :=
 

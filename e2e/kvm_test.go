@@ -17,7 +17,7 @@ import (
 
 // TestReleaseKVM runs a VM on KVM, in an emulated host with the newest kernel of each supported Debian release.
 func TestReleaseKVM(t *testing.T) {
-	suite.Full(t)
+	suite.Release(t)
 	if why := unable(); why != "" {
 		t.Skip(why)
 	}
@@ -26,7 +26,7 @@ func TestReleaseKVM(t *testing.T) {
 	}
 	for _, program := range strings.Fields("qemu-system-x86_64 qemu-img qemu-storage-daemon restic busybox ip pgrep taskset") {
 		if _, err := exec.LookPath(program); err != nil {
-			t.Skipf("%s is not in PATH; make test provides it", program)
+			t.Skipf("%s is not in PATH; the Makefile provides it", program)
 		}
 	}
 	for _, release := range []string{"bookworm", "trixie"} {

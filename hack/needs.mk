@@ -118,7 +118,7 @@ browser:
 utilities:
 	@status=0; for need in 'gcc gcc libc6-dev' 'busybox busybox-static' 'ip iproute2' 'lstopo-no-graphics hwloc-nox' 'python3 python3' \
 		'curl curl' 'openssl openssl' 'bzip2 bzip2' 'xz xz-utils' 'zstd zstd' 'sfdisk fdisk' 'mke2fs e2fsprogs' 'mtype mtools' \
-		'minisign minisign' 'mkfs.xfs xfsprogs' 'restic restic' 'tcpdump tcpdump' 'ssh openssh-client' 'rsync rsync'; do hack/need $$need || status=1; done; exit $$status
+		'isoinfo genisoimage' 'minisign minisign' 'mkfs.xfs xfsprogs' 'restic restic' 'tcpdump tcpdump' 'ssh openssh-client' 'rsync rsync'; do hack/need $$need || status=1; done; exit $$status
 
 # Some tests compile programs in a network namespace, where Go cannot download anything.
 .PHONY: modules

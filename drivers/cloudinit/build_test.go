@@ -142,34 +142,41 @@ func TestOtherReaders(t *testing.T) {
 		if datasource == ConfigDrive {
 			file, label = "/openstack/latest/user_data", "config-2"
 		}
-		if tool, err := exec.LookPath("isoinfo"); err != nil {
-			t.Log("isoinfo is not installed: skipping its check")
-		} else {
-			description, err := exec.Command(tool, "-d", "-i", path).CombinedOutput()
-			if err != nil || !strings.Contains(string(description), "Volume id: "+label) {
-				t.Errorf("%v\n%s", err, description)
+		t.Run(datasource+"/isoinfo", func(t *testing.T) {
+			if out := runReader(t, "isoinfo", "-d", "-i", path); !strings.Contains(out, "Volume id: "+label) {
+				t.Errorf("the label is not %s:\n%s", label, out)
 			}
-			list, err := exec.Command(tool, "-f", "-i", path).CombinedOutput()
-			if err != nil || !strings.Contains(strings.ToLower(string(list)), file) {
-				t.Errorf("%v\n%s", err, list)
+			if out := runReader(t, "isoinfo", "-f", "-i", path); !strings.Contains(strings.ToLower(out), file) {
+				t.Errorf("%s is missing:\n%s", file, out)
 			}
-		}
-		if tool, err := exec.LookPath("blkid"); err != nil {
-			t.Log("blkid is not installed: skipping the label check")
-		} else if out, err := exec.Command(tool, "-p", "-o", "value", "-s", "LABEL", path).CombinedOutput(); err != nil || strings.TrimSpace(string(out)) != label {
-			t.Errorf("label %q, %v", out, err)
-		}
-		if tool, err := exec.LookPath("cloud-init"); err != nil {
-			t.Log("cloud-init is not installed: skipping the schema check")
-		} else {
+		})
+		t.Run(datasource+"/blkid", func(t *testing.T) {
+			if out := runReader(t, "blkid", "-p", "-o", "value", "-s", "LABEL", path); strings.TrimSpace(out) != label {
+				t.Errorf("the label is %q, want %s", out, label)
+			}
+		})
+		t.Run(datasource+"/schema", func(t *testing.T) {
 			config := filepath.Join(t.TempDir(), "user-data")
 			added, _ := in.additions().config()
-			_ = os.WriteFile(config, added, 0o600)
-			if out, err := exec.Command(tool, "schema", "-c", config).CombinedOutput(); err != nil {
-				t.Errorf("%v\n%s", err, out)
+			if err := os.WriteFile(config, added, 0o600); err != nil {
+				t.Fatal(err)
 			}
-		}
+			runReader(t, "cloud-init", "schema", "-c", config)
+		})
 	}
+}
+
+// runReader returns the output of a program, or skips the test if the program is missing.
+func runReader(t *testing.T, program string, args ...string) string {
+	t.Helper()
+	if _, err := exec.LookPath(program); err != nil {
+		t.Skipf("%s is not installed", program)
+	}
+	out, err := exec.CommandContext(t.Context(), program, args...).CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", program, err, out)
+	}
+	return string(out)
 }
 
 func TestInvalidInput(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/berthd/berth/agent/agenttest"
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/testkit/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -54,6 +55,7 @@ func (f *fixture) readDisks(t *drivers.Task, marks drivers.Marks, check func(dis
 // A view of an own disk or a volume ignores later writes, and knows its changes until another process could
 // have written to the disk.
 func TestReadDisks(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	f.dropPrivileges()
 	task := f.task(f.haltedVM(disk("root", nil), volumeDisk("plain"), volumeDisk("secret")))

@@ -223,11 +223,10 @@ func TestMigrateErrors(t *testing.T) {
 func TestMigratePaused(t *testing.T) {
 	suite.Full(t)
 	f, dest := setUp(t), anotherHost(t)
-	more := drivertest.Config{"firmware": "uefi"}
-	if _, err := exec.LookPath("swtpm"); err == nil {
-		more["tpm"] = true
+	if _, err := exec.LookPath("swtpm"); err != nil {
+		t.Skip("swtpm is not installed")
 	}
-	config := qemutest.With(qemutest.Machine(f.g, "tick"), more)
+	config := qemutest.With(qemutest.Machine(f.g, "tick"), drivertest.Config{"firmware": "uefi", "tpm": true})
 	from, to := f.task(config), dest.task(config)
 	for _, t := range []*drivers.Task{from, to} {
 		t.Resources.MemoryMib, t.Grant.Cells[0].MemoryMib = 256, 512 // UEFI needs this much to boot a kernel
@@ -238,7 +237,7 @@ func TestMigratePaused(t *testing.T) {
 	kept := func(t *drivers.Task) (sums []string) {
 		for _, file := range []string{machine.FirmwareVars, "tpm/tpm2-00.permall"} {
 			b, err := os.ReadFile(filepath.Join(t.Dirs.Task, "machine", file))
-			if err != nil && more["tpm"] != nil {
+			if err != nil {
 				f.Error(err)
 			}
 			sums = append(sums, fmt.Sprintf("%s %x", file, sha256.Sum256(b)))

@@ -19,6 +19,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu/qemutest"
 	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/internal/testkit/powercut"
+	"github.com/berthd/berth/internal/testkit/suite"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -148,6 +149,7 @@ var diskSettings = map[string]any{
 // Whatever its config says now, a VM keeps all its data through a restart, a live migration, and a
 // backup that is restored in place or unpacked.
 func TestEveryDiskSettingKeepsData(t *testing.T) {
+	suite.Full(t)
 	f, dest := setUp(t), anotherHost(t)
 	linked := qemutest.Program(f.g, guest.Program{AwaitButton: true})["image"]
 	before := []block{disk("was.removed", block{"image": linked}), disk("raw-and-read-only", block{"format": "raw"})}
@@ -215,6 +217,7 @@ func TestEveryDiskSettingKeepsData(t *testing.T) {
 
 // A restore brings back the snapshots and the identity, and never shrinks a disk.
 func TestRestoreKeepsSnapshotsIdentityAndSize(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	config, chain := f.haltedVM(disk("data", nil)), &backupChain{dir: t.TempDir()}
 	first := f.task(config)

@@ -36,6 +36,7 @@ func (f *fixture) sharedTask(dir, node string, config drivertest.Config) *driver
 // Another host gets a lost host's disk once the lease has expired, but not while only the agent is
 // down.
 func TestSharedHostLost(t *testing.T) {
+	suite.Full(t)
 	f, dest := setUp(t), anotherHost(t)
 	dir := sharedStorage(t)
 	config := qemutest.With(qemutest.Machine(f.g, "boots /dev/vda", "tick"), drivertest.Config{"disk": []any{map[string]any{"name": "data", "size": 16}}})

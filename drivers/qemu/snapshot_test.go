@@ -46,6 +46,7 @@ func (f *fixture) names(t *drivers.Task) string {
 
 // Reverting to a disk-only snapshot restarts the VM.
 func TestSnapshotOfDisks(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	task := f.bootCounterTask()
 	f.start(task)

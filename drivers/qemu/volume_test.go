@@ -115,6 +115,7 @@ func TestRootVolume(t *testing.T) {
 
 // An unprivileged QEMU attaches a volume, changes it and moves it, and loses no write.
 func TestVolumeMove(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	f.dropPrivileges()
 	task := f.task(f.haltedVM())

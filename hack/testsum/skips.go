@@ -12,7 +12,7 @@ import (
 const releaseSkip = "left to the release tier"
 
 // expectedSkips lists the reasons for which a test may be skipped on a Debian host that has everything
-// that the Makefile installs. A missing program, a failed download and a lack of privileges are not
+// that the Makefile installs. A failed installation, a failed download and a lack of privileges are not
 // among them.
 var expectedSkips = []struct {
 	kind    string
@@ -32,6 +32,7 @@ var expectedSkips = []struct {
 	{"need optional data", anyOf(
 		"BERTH_TESTDATA", "no captured machines", "no sysfs snapshots",
 	)},
+	{"need a program whose package would reconfigure the host", anyOf("cloud-init is not installed")},
 	{"need hardware or a kernel feature", anyOf(
 		"tests do not use KVM", "needs passthrough devices", "needs vhost", "free hugepages", "this cgroup version is not mounted",
 		"this kernel cannot", "needs amd64",

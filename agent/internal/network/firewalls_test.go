@@ -163,6 +163,7 @@ func TestBesideFirewalld(t *testing.T) {
 }
 
 func TestBesideDockersRules(t *testing.T) {
+	suite.Full(t)
 	onHost(t, Config{}, func(h *host) {
 		if _, err := os.Stat("/proc/sys/net/bridge"); err != nil {
 			h.Skip("this kernel cannot filter bridged frames without the module br_netfilter")

@@ -54,7 +54,8 @@ func TestSummarize(t *testing.T) {
 // share, and the other team uses what it leaves. One gang can be a fifth of a small run's GPU time,
 // so the share is compared as a mean over the seeds. Utilisation is compared for each.
 func TestPastUseLowersAShareAndKeepsUtilisation(t *testing.T) {
-	for _, size := range []struct{ nodes, jobs, seeds int }{{16, 800, suite.Size(2, 20)}, {32, 1500, suite.Size(1, 4)}} {
+	suite.Full(t)
+	for _, size := range []struct{ nodes, jobs, seeds int }{{16, 800, 20}, {32, 1500, 4}} {
 		var before, after float64
 		for seed := 1; seed <= size.seeds; seed++ {
 			fair, past := comparePastUse(t, &Config{

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/berthd/berth/internal/lib/debs"
+	"github.com/berthd/berth/internal/testkit/suite"
 )
 
 func debian(t *testing.T) string {
@@ -36,6 +37,7 @@ func withFirmware(t *testing.T, debian string) string {
 }
 
 func TestBuild(t *testing.T) {
+	suite.Full(t)
 	root, dir := withFirmware(t, debian(t)), t.TempDir()
 	if _, err := exec.LookPath("busybox"); err != nil {
 		t.Skip("busybox is not installed")

@@ -24,8 +24,7 @@ func toPKCS7(t *testing.T, chain string) string {
 	}
 	out, err := exec.Command("openssl", "crl2pkcs7", "-nocrl", "-certfile", file).Output()
 	if errors.Is(err, exec.ErrNotFound) {
-		t.Log("PKCS #7 is not tested: openssl is not installed")
-		return chain
+		t.Skip("openssl is not installed")
 	} else if err != nil {
 		t.Fatal(err)
 	}
