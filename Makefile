@@ -197,7 +197,6 @@ endif
 QUICK_STAGES := lint check-generate compat layering unit plugin-example e2e
 QUICK_NEEDS := utilities qemu containers ovn lab storage haproxy directory prometheus browser skopeo protoc-gen-openapiv3 python releases
 AREA :=
-STAGES :=
 
 # $(call ask_testsum,FLAGS) returns a list from hack/testsum/areas.go. Only recipes that depend on testsum can use it.
 ask_testsum = $(shell BERTH_TEST_RELEASE=$(BERTH_TEST_RELEASE) $(BUILD)/testsum $(1))
