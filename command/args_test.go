@@ -41,7 +41,7 @@ func TestNormalize(t *testing.T) {
 		{"__complete job status -json w", "__complete job status --json w"},
 	} {
 		a, _, _ := testApp()
-		if got := strings.Join(cli.Normalize(a.root(), strings.Fields(c.in)), " "); got != c.want {
+		if got := strings.Join(cli.Normalize(root(a), strings.Fields(c.in)), " "); got != c.want {
 			t.Errorf("normalize(%q) = %q, want %q", c.in, got, c.want)
 		}
 	}
@@ -56,7 +56,7 @@ func FuzzNormalize(f *testing.F) {
 	f.Fuzz(func(t *testing.T, line string) {
 		args := strings.Split(line, " ")
 		a, _, _ := testApp()
-		root := a.root()
+		root := root(a)
 		once := cli.Normalize(root, args)
 		bare := func(words []string) (out []string) {
 			for _, w := range words {

@@ -14,14 +14,15 @@ import (
 
 	"github.com/berthd/berth/command/bench"
 	"github.com/berthd/berth/command/daemon"
+	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/problem"
 )
 
-func (a *app) benchCommands() *cobra.Command {
-	return a.Group("bench", "Run benchmarks on this host", "", a.benchPlane(), a.benchAgent(), a.benchContainer(), a.benchDispatch(), a.benchFleet(), a.benchMember())
+func benchCommands(a *cli.App) *cobra.Command {
+	return a.Group("bench", "Run benchmarks on this host", "", benchPlane(a), benchAgent(a), benchContainer(a), benchDispatch(a), benchFleet(a), benchMember(a))
 }
 
-func (a *app) benchPlane() *cobra.Command {
+func benchPlane(a *cli.App) *cobra.Command {
 	p := bench.Plane{Apart: true}
 	var asJSON, verbose, compare, compareUsage, compareHistory bool
 	cmd := a.Leaf("plane", "Benchmark the control plane: placement, Raft and dispatch",
@@ -40,27 +41,27 @@ func (a *app) benchPlane() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return a.printBench(cost, asJSON)
+				return printBench(a, cost, asJSON)
 			}
 			if compareHistory {
 				cost, err := p.CompareHistory(ctx)
 				if err != nil {
 					return err
 				}
-				return a.printBench(cost, asJSON)
+				return printBench(a, cost, asJSON)
 			}
 			if compareUsage {
 				cost, err := p.CompareUsage(ctx)
 				if err != nil {
 					return err
 				}
-				return a.printBench(cost, asJSON)
+				return printBench(a, cost, asJSON)
 			}
 			result, err := p.Run(ctx)
 			if err != nil {
 				return err
 			}
-			return a.printBench(result, asJSON)
+			return printBench(a, result, asJSON)
 		})
 	f := cmd.Flags()
 	f.IntVar(&p.Servers, "servers", 3, "`number` of servers")
@@ -81,7 +82,7 @@ func (a *app) benchPlane() *cobra.Command {
 }
 
 // benchFleet is the subprocess in which `bench plane` runs its simulated agents.
-func (a *app) benchFleet() *cobra.Command {
+func benchFleet(a *cli.App) *cobra.Command {
 	f := bench.Fleet{}
 	cmd := a.Leaf("fleet ADDRESSES", "Run simulated agents for bench plane until standard input closes", "",
 		func(ctx context.Context, args []string) error {
@@ -98,7 +99,7 @@ func (a *app) benchFleet() *cobra.Command {
 }
 
 // benchMember is the subprocess in which `bench plane` restarts a server.
-func (a *app) benchMember() *cobra.Command {
+func benchMember(a *cli.App) *cobra.Command {
 	m := bench.Member{}
 	var verbose bool
 	cmd := a.Leaf("member DIRECTORY", "Run a restarted server for bench plane until standard input closes", "",
@@ -120,9 +121,9 @@ func (a *app) benchMember() *cobra.Command {
 	return cmd
 }
 
-func (a *app) benchAgent() *cobra.Command {
+func benchAgent(a *cli.App) *cobra.Command {
 	b := bench.Agent{Single: 30, Settle: 5 * time.Second, Nap: 10 * time.Second}
-	cmd := a.benchOnHost("agent", "Benchmark the agent: task start time, memory and idle CPU",
+	cmd := benchOnHost(a, "agent", "Benchmark the agent: task start time, memory and idle CPU",
 		"Starts a server and an agent as separate processes on loopback, runs tasks with the exec driver, and measures the agent's processes. Requires root. All processes and data are removed on exit.\n"+
 			"Start time is measured until the API reports the tasks as running. Memory per task is the overhead of the agent and the task supervisors (shims), and excludes the task's own memory.",
 		5*time.Minute, func(ctx context.Context, h benchHost) (fmt.Stringer, error) {
@@ -134,9 +135,9 @@ func (a *app) benchAgent() *cobra.Command {
 	return cmd
 }
 
-func (a *app) benchDispatch() *cobra.Command {
+func benchDispatch(a *cli.App) *cobra.Command {
 	b := bench.Dispatch{}
-	cmd := a.benchOnHost("dispatch", "Benchmark the throughput of short dispatched jobs",
+	cmd := benchOnHost(a, "dispatch", "Benchmark the throughput of short dispatched jobs",
 		"Starts a server and an agent as separate processes on loopback and dispatches a parameterized exec job many times. Fails unless every run executes exactly once, then waits until all runs are garbage-collected. Requires root. All processes and data are removed on exit.",
 		30*time.Minute, func(ctx context.Context, h benchHost) (fmt.Stringer, error) {
 			b.Dir, b.Timeout, b.Progress = h.dir, h.timeout, h.progress
@@ -153,7 +154,7 @@ type benchHost struct {
 	progress io.Writer
 }
 
-func (a *app) benchOnHost(name, short, long string, timeout time.Duration, run func(context.Context, benchHost) (fmt.Stringer, error)) *cobra.Command {
+func benchOnHost(a *cli.App, name, short, long string, timeout time.Duration, run func(context.Context, benchHost) (fmt.Stringer, error)) *cobra.Command {
 	h := benchHost{progress: a.Err}
 	var dir string
 	var asJSON bool
@@ -173,7 +174,7 @@ func (a *app) benchOnHost(name, short, long string, timeout time.Duration, run f
 		if err != nil {
 			return err
 		}
-		return a.printBench(result, asJSON)
+		return printBench(a, result, asJSON)
 	})
 	f := cmd.Flags()
 	f.StringVar(&dir, "dir", "", "parent `directory` for temporary data (default $TMPDIR)")
@@ -182,7 +183,7 @@ func (a *app) benchOnHost(name, short, long string, timeout time.Duration, run f
 	return cmd
 }
 
-func (a *app) printBench(result fmt.Stringer, asJSON bool) error {
+func printBench(a *cli.App, result fmt.Stringer, asJSON bool) error {
 	if !asJSON {
 		a.Printf("%s", result)
 		return nil

@@ -8,11 +8,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/command/bench"
+	"github.com/berthd/berth/command/internal/cli"
 )
 
-func (a *app) benchContainer() *cobra.Command {
+func benchContainer(a *cli.App) *cobra.Command {
 	b := bench.Container{}
-	cmd := a.benchOnHost("container", "Benchmark container start time and agent memory",
+	cmd := benchOnHost(a, "container", "Benchmark container start time and agent memory",
 		"Starts a server, an agent and a private containerd on this host. Measures the time from submitting a job until its container runs, and compares it with ctr run. The image is cached in both cases. Requires root.",
 		10*time.Minute, func(ctx context.Context, h benchHost) (fmt.Stringer, error) {
 			b.Dir, b.Timeout, b.Progress = h.dir, h.timeout, h.progress

@@ -20,7 +20,6 @@ import (
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/workload/slurm"
-	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // Streams holds the standard streams and the environment of a process.
@@ -46,31 +45,23 @@ func Main(ctx context.Context, args []string, streams Streams) int {
 		grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
 	}
 	a := newApp(streams)
-	if code, ok := slurm.Main(ctx, a.App, args); ok {
+	if code, ok := slurm.Main(ctx, a, args); ok {
 		return code
 	}
 	if streams.Err == os.Stderr { // the environment is global too
 		_ = os.Setenv("PATH", withSystemDirs(os.Getenv("PATH"))) // fails only for an invalid name
 	}
 
-	root := a.root()
+	root := root(a)
 	args = cli.Normalize(root, args)
 	root.SetArgs(args)
-	a.args = args
+	a.Args = args
 	cmd, _, _ := root.Find(args) // Execute reports errors
 	return a.RunInterruptibly(ctx, cli.NeedsTimeToStop(cmd), func(ctx context.Context) int { return a.Execute(ctx, root) })
 }
 
-// app adds this package's commands to the state of an invocation.
-type app struct {
-	*cli.App
-	args []string
-	// vm is the VM that a `berth vm` command acts on, or nil.
-	vm *berthv1.VMInfo
-}
-
-func newApp(streams Streams) *app {
-	a := &app{App: cli.New(cli.Streams(streams))}
+func newApp(streams Streams) *cli.App {
+	a := cli.New(cli.Streams(streams))
 	a.Version = Version
 	return a
 }

@@ -28,7 +28,7 @@ type contextResult struct {
 
 // spanContexts makes a command that only reads run in each context that -context lists. Other commands,
 // except for apply, refuse a list.
-func (a *app) spanContexts(cmd *cobra.Command) {
+func spanContexts(a *cli.App, cmd *cobra.Command) {
 	path, run := cmd.CommandPath(), cmd.RunE
 	if run == nil || path == "berth apply" {
 		return
@@ -46,7 +46,7 @@ func (a *app) spanContexts(cmd *cobra.Command) {
 			return err
 		}
 		oneTable := len(args) == 0 || isGet && len(args) == 1 || cmd.Name() == "list" || cmd.Name() == "ps"
-		return a.printContexts(cmd, a.runInContexts(cmd.Context(), names, oneTable), oneTable)
+		return printContexts(a, cmd, runInContexts(cmd.Context(), a, names, oneTable), oneTable)
 	}
 }
 
@@ -58,14 +58,14 @@ func flagText(cmd *cobra.Command, name string) string {
 }
 
 // runInContexts runs the command line concurrently in each context.
-func (a *app) runInContexts(ctx context.Context, names []string, keepTables bool) (results []*contextResult) {
+func runInContexts(ctx context.Context, a *cli.App, names []string, keepTables bool) (results []*contextResult) {
 	var wg sync.WaitGroup
 	for _, name := range names {
 		r := &contextResult{name: name}
-		fork := &app{App: a.Fork(name, &r.out, &r.errors)}
+		fork := a.Fork(name, &r.out, &r.errors)
 		r.Capture, fork.Capture.KeepTables = fork.Capture, keepTables
-		root := fork.root()
-		root.SetArgs(a.args)
+		root := root(fork)
+		root.SetArgs(a.Args)
 		results = append(results, r)
 		wg.Go(func() { r.code = fork.Execute(ctx, root) })
 	}
@@ -74,7 +74,7 @@ func (a *app) runInContexts(ctx context.Context, names []string, keepTables bool
 }
 
 // printContexts prints what the contexts have returned, and then fails if one of them has failed.
-func (a *app) printContexts(cmd *cobra.Command, results []*contextResult, oneTable bool) (err error) {
+func printContexts(a *cli.App, cmd *cobra.Command, results []*contextResult, oneTable bool) (err error) {
 	structured := flagText(cmd, "json") == "true" || flagText(cmd, "template") != ""
 	if structured {
 		err = ui.PrintJSON(a.Out, mergeJSON(results), flagText(cmd, "template"))

@@ -16,7 +16,7 @@ import (
 )
 
 // runDaemon runs a server, an agent or both until ctx is cancelled.
-func (a *app) runDaemon(ctx context.Context, f *daemon.Flags) error {
+func runDaemon(ctx context.Context, a *cli.App, f *daemon.Flags) error {
 	err := daemon.Run(ctx, daemon.Options{
 		Load: func() (*config.Config, error) { return f.Load(a.Getenv) },
 		Dev:  f.Dev, FakeHardware: f.FakeHardware, FakeNodes: f.FakeNodes, Version: buildVersion(),
@@ -28,12 +28,12 @@ func (a *app) runDaemon(ctx context.Context, f *daemon.Flags) error {
 	return err
 }
 
-func (a *app) serverCommands() *cobra.Command {
+func serverCommands(a *cli.App) *cobra.Command {
 	f := &daemon.Flags{Role: "server"}
 	cmd := a.Leaf("server", "Run a server, or manage the cluster's servers",
 		"Without a subcommand, runs a server in the foreground until SIGTERM or SIGINT. SIGHUP reloads the configuration and logs the changes.\n"+
 			"For a single server, pass -bootstrap-expect 1. For three servers, pass -bootstrap-expect 3 to each, and -join with the address of another server.",
-		func(ctx context.Context, _ []string) error { return a.runDaemon(ctx, f) })
+		func(ctx context.Context, _ []string) error { return runDaemon(ctx, a, f) })
 	f.Register(cmd, daemon.CommonFlags, daemon.ServerFlags)
 	cmd.Annotations = map[string]string{cli.AnnotationDaemon: "yes"}
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
@@ -42,17 +42,17 @@ func (a *app) serverCommands() *cobra.Command {
 		}
 		return nil
 	}
-	cmd.AddCommand(cluster.MemberCommands(a.App)...)
+	cmd.AddCommand(cluster.MemberCommands(a)...)
 	return cmd
 }
 
-func (a *app) agentCommand() *cobra.Command {
+func agentCommand(a *cli.App) *cobra.Command {
 	f := &daemon.Flags{Role: "agent"}
 	cmd := a.Leaf("agent", "Run an agent, or a development cluster with -dev",
 		"Runs an agent in the foreground until SIGTERM or SIGINT. Workloads keep running after the agent exits, and are recovered when it restarts with the same data directory. "+
 			"SIGHUP reloads the configuration and logs the changes.\n"+
 			"With -dev, runs a server and an agent in one process on loopback, with a temporary data directory. On exit, it stops all workloads and removes the directory.",
-		func(ctx context.Context, _ []string) error { return a.runDaemon(ctx, f) })
+		func(ctx context.Context, _ []string) error { return runDaemon(ctx, a, f) })
 	f.Register(cmd, daemon.CommonFlags, daemon.AgentFlags, daemon.ServerFlags[:5])
 	cmd.Flags().StringVar(&f.FakeHardware, "fake-hardware", "", "simulate the CPUs and devices of a `profile`: h100, a100-pcie, a100-mig or sriov (requires -dev)")
 	cmd.Flags().IntVar(&f.FakeNodes, "fake-nodes", 0, "`number` of nodes to simulate, at most 64 (default 1; requires -fake-hardware)")
@@ -61,7 +61,7 @@ func (a *app) agentCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) configCommands() *cobra.Command {
+func configCommands(a *cli.App) *cobra.Command {
 	validate := a.Leaf("validate [FILE...]", "Validate server and agent configuration files",
 		"FILE is a file or a directory of *.hcl files (default "+config.DefaultDir+"). BERTH_* environment variables are applied as well.",
 		func(_ context.Context, args []string) error {

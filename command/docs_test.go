@@ -15,7 +15,7 @@ import (
 var update = flag.Bool("update", false, "rewrite golden files")
 
 // testApp returns an app that writes its output to strings.
-func testApp() (*app, *strings.Builder, *strings.Builder) {
+func testApp() (*cli.App, *strings.Builder, *strings.Builder) {
 	var out, err strings.Builder
 	none := func(string) string { return "" }
 	return newApp(Streams{In: strings.NewReader(""), Out: &out, Err: &err, Getenv: none, Environ: func() []string { return nil }}), &out, &err
@@ -25,7 +25,7 @@ func testApp() (*app, *strings.Builder, *strings.Builder) {
 func TestReference(t *testing.T) {
 	const file = "../docs/reference/cli.md"
 	a, _, _ := testApp()
-	want := reference(a.root())
+	want := reference(root(a))
 	if *update {
 		if err := os.WriteFile(file, []byte(want), 0o644); err != nil {
 			t.Fatal(err)
@@ -39,7 +39,7 @@ func TestReference(t *testing.T) {
 
 func TestReferenceListsEveryCommand(t *testing.T) {
 	a, _, _ := testApp()
-	root := a.root()
+	root := root(a)
 	text := reference(root)
 	walk(root, func(cmd *cobra.Command) {
 		visible := cmd.IsAvailableCommand()
@@ -90,5 +90,5 @@ func TestTree(t *testing.T) {
 			}
 		}
 	}
-	visit(a.root())
+	visit(root(a))
 }

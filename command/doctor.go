@@ -13,7 +13,7 @@ import (
 	"github.com/berthd/berth/command/internal/ui"
 )
 
-func (a *app) doctorCommand() *cobra.Command {
+func doctorCommand(a *cli.App) *cobra.Command {
 	var (
 		o     cli.Output
 		files []string
@@ -36,7 +36,7 @@ func (a *app) doctorCommand() *cobra.Command {
 			}
 			cfg.Server.Enabled, cfg.Agent.Enabled = role != "agent", role != "server"
 			results := doctor.Run(ctx, cfg)
-			if err := a.printChecks(&o, results); err != nil {
+			if err := printChecks(a, &o, results); err != nil {
 				return err
 			}
 			if slices.ContainsFunc(results, func(r doctor.Result) bool { return r.Status == doctor.Fail }) {
@@ -50,7 +50,7 @@ func (a *app) doctorCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) printChecks(o *cli.Output, results []doctor.Result) error {
+func printChecks(a *cli.App, o *cli.Output, results []doctor.Result) error {
 	if o.Structured() {
 		raw, err := json.Marshal(results)
 		if err != nil {

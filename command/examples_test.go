@@ -20,7 +20,7 @@ var shellWords = regexp.MustCompile(`'[^']*'|\S+`)
 func TestExamples(t *testing.T) {
 	a, _, _ := testApp()
 	paths := map[string]bool{}
-	walk(a.root(), func(cmd *cobra.Command) {
+	walk(root(a), func(cmd *cobra.Command) {
 		paths[strings.TrimPrefix(cmd.CommandPath(), "berth ")] = true
 		for line := range strings.Lines(cmd.Example) {
 			words := shellWords.FindAllString(line, -1)
@@ -49,7 +49,7 @@ func TestFilterExamples(t *testing.T) {
 	}
 	example := regexp.MustCompile(`'(\w+) == "(\w+)"'`)
 	a, _, _ := testApp()
-	walk(a.root(), func(cmd *cobra.Command) {
+	walk(root(a), func(cmd *cobra.Command) {
 		flag := cmd.Flags().Lookup("filter")
 		if flag == nil || !strings.Contains(flag.Usage, "such as") {
 			return
@@ -71,7 +71,7 @@ func parseOnly(words []string) error {
 		words[i] = strings.Trim(w, "'")
 	}
 	a, _, _ := testApp()
-	root := a.root()
+	root := root(a)
 	cmd, args, err := root.Find(cli.Normalize(root, words))
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/workload/follow"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -62,27 +63,6 @@ func TestInterrupt(t *testing.T) {
 	}
 }
 
-func TestRetriesArePrintedOnce(t *testing.T) {
-	task := &berthv1.TaskState{Task: "t", Restarts: 1, Events: []*berthv1.TaskEvent{{Type: "exited", ExitCode: 3}}}
-	alloc := &berthv1.Alloc{Id: "a0000000", Group: "g", NodeName: "n1", Status: berthv1.Alloc_running, Tasks: []*berthv1.TaskState{task}}
-	a, out, _ := testApp()
-	printed := map[string]bool{}
-	for _, change := range []func(){
-		func() {},
-		func() { task.Events = append(task.Events, &berthv1.TaskEvent{Type: "exited", ExitCode: 4}) },
-		func() { alloc.Status, alloc.StatusReason = berthv1.Alloc_failed, "task t failed" },
-		func() { alloc.NextAlloc = "b0000000" },
-		func() {},
-	} {
-		change()
-		a.printRetries([]*berthv1.Alloc{alloc}, printed)
-	}
-	const want = "g[0] on n1: t exited with code 3; restart 1\ng[0] failed on n1: task t failed; rescheduled as b0000000\n"
-	if out.String() != want {
-		t.Errorf("got %q, want %q", out, want)
-	}
-}
-
 func TestLiveUpdatesAreAwaited(t *testing.T) {
 	a, out, _ := testApp()
 	a.Flags.Address = serveFake(t, newFakeCluster())
@@ -94,16 +74,16 @@ func TestLiveUpdatesAreAwaited(t *testing.T) {
 	update := &berthv1.TaskUpdate{AppliedVersion: 1}
 	task := &berthv1.TaskState{Task: "vm", Phase: berthv1.TaskState_started, LiveUpdate: update}
 	allocs := []*berthv1.Alloc{{Id: "a0000000", Group: "g", JobVersion: 2, Status: berthv1.Alloc_running, Tasks: []*berthv1.TaskState{task}}}
-	f := &follower{app: a, client: c, job: &berthv1.Job{Update: &berthv1.UpdateStrategy{}}, version: 2, progress: a.NewProgress()}
-	if !f.awaitsUpdate(allocs[0]) || f.reportUpdates(t.Context(), allocs) {
+	f := &follow.Follower{App: a, Client: c, Job: &berthv1.Job{Update: &berthv1.UpdateStrategy{}}, Version: 2, Progress: a.NewProgress()}
+	if !f.AwaitsUpdate(allocs[0]) || f.ReportUpdates(t.Context(), allocs) {
 		t.Error("a change in progress is not awaited")
 	}
 	update.FailedVersion, update.Error = 2, "no such image"
-	if !f.reportUpdates(t.Context(), allocs) || !strings.Contains(out.String(), "no such image\n  stderr, last lines\n") {
+	if !f.ReportUpdates(t.Context(), allocs) || !strings.Contains(out.String(), "no such image\n  stderr, last lines\n") {
 		t.Errorf("a failed change is reported as %q", out)
 	}
 	task.LiveUpdate = &berthv1.TaskUpdate{AppliedVersion: 2}
-	if f.awaitsUpdate(allocs[0]) {
+	if f.AwaitsUpdate(allocs[0]) {
 		t.Error("an applied change is awaited")
 	}
 }

@@ -10,11 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/types/known/timestamppb"
-
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/problem"
-	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // A command that is blocked on its input exits at the first signal.
@@ -72,34 +69,6 @@ func TestParseSince(t *testing.T) {
 		at, err := cli.ParseTime(text, now)
 		if got := at.UTC().Format(time.TimeOnly); (err != nil) != (want == "") || err == nil && got != want {
 			t.Errorf("%q: %s, %v, want %q", text, got, err, want)
-		}
-	}
-}
-
-func TestTimestampsStartLines(t *testing.T) {
-	var got string
-	each := withLogTimes(&berthv1.LogsRequest{Timestamps: true}, func(f *berthv1.LogFrame) error { got += string(f.GetData()); return nil })
-	for i, text := range []string{"old\n", "a\nb", "b\nc\n"} {
-		f := &berthv1.LogFrame{Data: []byte(text)}
-		if i > 0 {
-			f.Time = timestamppb.New(time.Unix(int64(i), 0))
-		}
-		if err := each(f); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if want := "- old\n1970-01-01T00:00:01.000Z a\n1970-01-01T00:00:01.000Z bb\n1970-01-01T00:00:02.000Z c\n"; got != want {
-		t.Errorf("got %q", got)
-	}
-}
-
-func TestPlanShowsTotals(t *testing.T) {
-	for want, g := range map[string]*berthv1.GroupOutcome{
-		"2 of 2 placed": {Wanted: 2, Placed: 2, Totals: &berthv1.RolloutTotals{Added: 2}},
-		"4 to replace (first step: 1 of 1 placed, 1 stopped)": {Wanted: 1, Placed: 1, Stopped: 1, Totals: &berthv1.RolloutTotals{Replaced: 4}},
-	} {
-		if got := formatPlanned(g); got != want {
-			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }

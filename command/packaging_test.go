@@ -47,7 +47,7 @@ func TestUnits(t *testing.T) {
 		u := unit(t, file)
 		words := strings.Fields(strings.Join(u["Service.ExecStart"], " "))
 		a, _, _ := testApp()
-		root := a.root()
+		root := root(a)
 		cmd, rest, err := root.Find(cli.Normalize(root, words[1:]))
 		if err != nil || cmd.Annotations[cli.AnnotationDaemon] == "" || cmd.ParseFlags(rest) != nil {
 			t.Errorf("%s: %q does not start a daemon: %v", file, words, err)

@@ -1,6 +1,8 @@
 package command
 
-import "testing"
+import (
+	"testing"
+)
 
 func TestWithSystemDirs(t *testing.T) {
 	for path, want := range map[string]string{

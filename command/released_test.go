@@ -7,7 +7,7 @@ import (
 
 func TestReleasedCommandsStillResolve(t *testing.T) {
 	a, _, _ := testApp()
-	root := a.root()
+	root := root(a)
 	check := func(name, want string, hidden bool) {
 		cmd, rest, err := root.Find(strings.Fields(name))
 		if err != nil || len(rest) > 0 || cmd.CommandPath() != "berth "+want || cmd.Hidden != hidden {

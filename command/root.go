@@ -3,21 +3,31 @@ package command
 import (
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/declare"
 	"github.com/berthd/berth/command/fleet/cluster"
 	"github.com/berthd/berth/command/fleet/hostsetup"
 	"github.com/berthd/berth/command/fleet/node"
 	"github.com/berthd/berth/command/fleet/operator"
 	"github.com/berthd/berth/command/health"
 	"github.com/berthd/berth/command/history"
+	"github.com/berthd/berth/command/image"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/metal"
 	"github.com/berthd/berth/command/network"
 	"github.com/berthd/berth/command/packs"
+	"github.com/berthd/berth/command/security"
 	"github.com/berthd/berth/command/security/access"
+	"github.com/berthd/berth/command/storage"
+	"github.com/berthd/berth/command/storage/backup"
 	"github.com/berthd/berth/command/storage/ceph"
 	"github.com/berthd/berth/command/storage/replication"
+	"github.com/berthd/berth/command/traffic"
 	"github.com/berthd/berth/command/traffic/peer"
+	"github.com/berthd/berth/command/vm"
+	"github.com/berthd/berth/command/workload/alloc"
 	"github.com/berthd/berth/command/workload/interactive"
+	"github.com/berthd/berth/command/workload/job"
+	"github.com/berthd/berth/command/workload/queue"
 	"github.com/berthd/berth/command/workload/slurm"
 )
 
@@ -28,28 +38,28 @@ type section struct {
 }
 
 // sections lists all top-level commands by purpose.
-func (a *app) sections() []section {
+func sections(a *cli.App) []section {
 	list := func(commands ...*cobra.Command) []*cobra.Command { return commands }
 	return []section{
-		{"Common commands", list(interactive.ExtendRun(a.App, a.jobRun()), a.statusCommand(), a.psCommand(), a.topCommand(), a.jobLogs(), a.jobExec(), a.sshCommand(), a.portForwardCommand(), a.jobRestart(), a.jobStop(), a.explainCommand())},
-		{"Interactive work", list(interactive.ShellCommand(a.App), interactive.SessionCommands(a.App), a.copyCommand(), a.debugCommand())},
-		{"Declared configuration", list(a.applyCommand(), a.getCommand(), a.describeCommand(), a.deleteCommand(), packs.Commands(a.App))},
-		{"Workloads", list(a.vmCommands(), a.jobCommands(), a.allocCommands(), a.deploymentCommands(), a.sidecarCommands(), a.serviceCommands(), a.meshCommands(), network.Commands(a.App), slurm.Commands(a.App))},
-		{"Data", list(a.varCommands(), a.certificateCommands(), a.volumeCommands(), ceph.Commands(a.App), replication.Commands(a.App), a.backupCommands(), a.imageCommands(), a.recycleCommands())},
-		{"Capacity and scheduling", list(node.Commands(a.App), node.IncidentCommands(a.App), metal.Commands(a.App), a.projectCommands(), a.namespaceCommands(), a.reservationCommands(), a.queueCommand(), a.evalCommands(), a.schedulerCommands())},
-		{"Monitoring", list(health.Command(a.App), history.Command(a.App), history.UsageCommand(a.App), health.NotificationCommands(a.App), health.SilenceCommand(a.App))},
-		{"Access control", list(access.LoginCommand(a.App), access.LogoutCommand(a.App), access.WhoamiCommand(a.App), access.AccountCommands(a.App), access.ContextCommands(a.App), access.UserCommands(a.App), access.TokenCommands(a.App), access.PolicyCommands(a.App))},
-		{"Cluster administration", list(a.agentCommand(), a.serverCommands(), cluster.Commands(a.App), peer.Commands(a.App), a.configCommands(), hostsetup.Commands(a.App), a.doctorCommand(),
-			operator.Commands(a.App), operator.SystemCommands(a.App), operator.EventsCommand(a.App))},
-		{"Tools", list(a.simCommands(), a.benchCommands(), a.CompletionCommand(), a.versionCommand())},
+		{"Common commands", list(interactive.ExtendRun(a, job.RunCommand(a)), job.StatusCommand(a), job.PsCommand(a), job.TopCommand(a), job.LogsCommand(a), job.ExecCommand(a), alloc.SSHCommand(a), alloc.PortForwardCommand(a), job.RestartCommand(a), job.StopCommand(a), queue.ExplainCommand(a))},
+		{"Interactive work", list(interactive.ShellCommand(a), interactive.SessionCommands(a), alloc.CopyCommand(a), alloc.DebugCommand(a))},
+		{"Declared configuration", list(declare.ApplyCommand(a), declare.GetCommand(a), declare.DescribeCommand(a), declare.DeleteCommand(a), packs.Commands(a))},
+		{"Workloads", list(vm.Commands(a), job.Commands(a), alloc.Commands(a), job.DeploymentCommands(a), job.SidecarCommands(a), traffic.ServiceCommands(a), traffic.MeshCommands(a), network.Commands(a), slurm.Commands(a))},
+		{"Data", list(security.VarCommands(a), traffic.CertificateCommands(a), storage.VolumeCommands(a), ceph.Commands(a), replication.Commands(a), backup.Commands(a), image.Commands(a), storage.RecycleCommands(a))},
+		{"Capacity and scheduling", list(node.Commands(a), node.IncidentCommands(a), metal.Commands(a), security.ProjectCommands(a), security.NamespaceCommands(a), queue.ReservationCommands(a), queue.Command(a), queue.EvalCommands(a), queue.SchedulerCommands(a))},
+		{"Monitoring", list(health.Command(a), history.Command(a), history.UsageCommand(a), health.NotificationCommands(a), health.SilenceCommand(a))},
+		{"Access control", list(access.LoginCommand(a), access.LogoutCommand(a), access.WhoamiCommand(a), access.AccountCommands(a), access.ContextCommands(a), access.UserCommands(a), access.TokenCommands(a), access.PolicyCommands(a))},
+		{"Cluster administration", list(agentCommand(a), serverCommands(a), cluster.Commands(a), peer.Commands(a), configCommands(a), hostsetup.Commands(a), doctorCommand(a),
+			operator.Commands(a), operator.SystemCommands(a), operator.EventsCommand(a))},
+		{"Tools", list(simCommands(a), benchCommands(a), a.CompletionCommand(), versionCommand(a))},
 	}
 }
 
 // root returns the command tree.
-func (a *app) root() *cobra.Command {
+func root(a *cli.App) *cobra.Command {
 	root := a.Group("berth", "Run containers, VMs and processes on a pool of hosts and bare-metal machines",
 		"To try Berth, run `sudo berth agent -dev` in one terminal, then `berth job init` and `berth run example.hcl` in another.")
-	for _, s := range a.sections() {
+	for _, s := range sections(a) {
 		root.AddGroup(&cobra.Group{ID: s.title, Title: s.title})
 		for _, cmd := range s.commands {
 			cmd.GroupID = s.title
@@ -57,7 +67,7 @@ func (a *app) root() *cobra.Command {
 		}
 	}
 	walk(root, func(cmd *cobra.Command) {
-		a.spanContexts(cmd)
+		spanContexts(a, cmd)
 		a.AddWatchFlag(cmd)
 		a.AddAllNamespacesFlag(cmd)
 		a.AddFormatFlag(cmd)
@@ -71,7 +81,7 @@ func (a *app) root() *cobra.Command {
 	version, dispatch := root.Flags().Bool("version", false, "print the version"), root.RunE
 	root.RunE = func(cmd *cobra.Command, args []string) error {
 		if *version && len(args) == 0 {
-			a.printVersion(buildVersion())
+			printVersion(a, buildVersion())
 			return nil
 		}
 		return dispatch(cmd, args)

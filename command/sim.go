@@ -15,6 +15,7 @@ import (
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/command/sim"
 	"github.com/berthd/berth/command/sim/queuesim"
+	"github.com/berthd/berth/command/workload/specfile"
 	"github.com/berthd/berth/problem"
 	"github.com/berthd/berth/scheduler/sim/bench"
 	"github.com/berthd/berth/scheduler/sim/events"
@@ -24,14 +25,14 @@ import (
 	"github.com/berthd/berth/server/inspect"
 )
 
-func (a *app) simCommands() *cobra.Command {
+func simCommands(a *cli.App) *cobra.Command {
 	return a.Group("sim", "Simulate and benchmark the scheduler",
 		"These commands run the servers' scheduling code in this process. They never change a cluster.",
-		a.simBench(), a.simQueue(), a.simReplay(), a.simWhatif())
+		simBench(a), simQueue(a), simReplay(a), simWhatif(a))
 }
 
 // simLeaf returns a sim command with a -json flag.
-func (a *app) simLeaf(use, short, long string, do func(context.Context, sim.Output) error) *cobra.Command {
+func simLeaf(a *cli.App, use, short, long string, do func(context.Context, sim.Output) error) *cobra.Command {
 	var asJSON bool
 	cmd := a.Leaf(use, short, long, func(ctx context.Context, _ []string) error {
 		return do(ctx, sim.Output{W: a.Out, JSON: asJSON, Table: a.Table})
@@ -40,10 +41,10 @@ func (a *app) simLeaf(use, short, long string, do func(context.Context, sim.Outp
 	return cmd
 }
 
-func (a *app) simBench() *cobra.Command {
+func simBench(a *cli.App) *cobra.Command {
 	var cfg bench.Config
 	var quiet bool
-	cmd := a.simLeaf("bench", "Benchmark placement on a generated cluster",
+	cmd := simLeaf(a, "bench", "Benchmark placement on a generated cluster",
 		"Generates nodes and asks (placement requests) from -seed, and fills the cluster to the utilisation set by -util. Then releases and places asks at a steady rate. All times are CPU time of one thread.\n"+
 			"Berth's scheduler (the engine column) is compared with reference policies, each on its own copy of the cluster. Slow policies place fewer asks. The policies differ in the nodes that they score:\n  full_scan         every node\n  log2_sample       the first log2(n) nodes that fit, in random order\n  power_of_two      two random nodes that fit\n  sample_5_percent  the next 5 % of nodes that fit, in round-robin order\n"+
 			"To show fragmentation, the cluster is finally brought to 70 % utilisation. The result counts the empty nodes, and how many asks for two whole NUMA cells or for 4 GPUs still fit. See docs/develop/bench.md.",
@@ -71,9 +72,9 @@ func (a *app) simBench() *cobra.Command {
 	return cmd
 }
 
-func (a *app) simQueue() *cobra.Command {
+func simQueue(a *cli.App) *cobra.Command {
 	var cfg queuesim.Config
-	cmd := a.simLeaf("queue", "Simulate a job queue and report utilisation and waiting times",
+	cmd := simLeaf(a, "queue", "Simulate a job queue and report utilisation and waiting times",
 		"Generates a stream of batch jobs, from one GPU to gangs of 64, and runs it in simulated time on nodes with 8 GPUs.\n"+
 			"The same stream runs under three policies. The fair-share and fifo policies are Berth's queue with and without fair share. Both hold capacity for the job at the head of the queue, and backfill with other jobs. The greedy policy starts every job that fits and holds no capacity.\n"+
 			"With -half-life, the past-use policy follows: fair share that also weighs past use. Each policy then shows the namespaces' shares of the GPU time.\n"+
@@ -99,9 +100,9 @@ const replayHelp = "Replays a trace in the format given by -trace. Files may be 
 	"events (the output of /v1/events, one JSON object per line): places and releases the allocations in -pods at their recorded times. -nodes optionally names a snapshot with the initial state. Quotas and reservations are ignored.\n" +
 	"With -rebalance, a VM trace is replayed with and without a rebalancing policy, and the result compares the gain with the moves. A round follows each arrival time of azure, and each VM of huawei that does not fit."
 
-func (a *app) simReplay() *cobra.Command {
+func simReplay(a *cli.App) *cobra.Command {
 	o := sim.Replay{ReadSnapshot: readSnapshotView}
-	cmd := a.simLeaf("replay", "Replay a recorded workload with a placement policy", replayHelp,
+	cmd := simLeaf(a, "replay", "Replay a recorded workload with a placement policy", replayHelp,
 		func(_ context.Context, out sim.Output) error { return o.Run(out) })
 	cmd.Example = "  berth sim replay -nodes nodes.csv -pods pods.csv -policy FGD\n  berth sim replay -trace events -nodes a.snap -pods events.ndjson"
 	f := cmd.Flags()
@@ -131,19 +132,19 @@ func (a *app) simReplay() *cobra.Command {
 	return cmd
 }
 
-func (a *app) simWhatif() *cobra.Command {
+func simWhatif(a *cli.App) *cobra.Command {
 	w := sim.WhatIf{PrintExplanation: a.PrintExplanation}
 	var snapshot, jobFile string
 	var live bool
-	var spec specFlags
-	cmd := a.simLeaf("whatif", "Preview the effect of adding, removing or draining nodes, or running a job",
+	var spec specfile.SpecFlags
+	cmd := simLeaf(a, "whatif", "Preview the effect of adding, removing or draining nodes, or running a job",
 		"Applies the change to a copy of the cluster state, from a snapshot file or from the servers. Then places the instances of the job set by -job, the instances that lose their node and the pending instances. The cluster is not changed.\n"+
 			"-svg draws the resulting NUMA cells, cores, memory, hugepages and devices. In a browser, hover over a resource to see its holder.\n"+
 			"Exit codes: 0 if all instances can be placed, 2 if some cannot, 1 on error.",
 		func(ctx context.Context, out sim.Output) error {
-			view, err := a.clusterState(ctx, snapshot, live)
+			view, err := clusterState(ctx, a, snapshot, live)
 			if err == nil && jobFile != "" {
-				w.Job, err = a.loadJob(jobFile, &spec)
+				w.Job, err = specfile.LoadJob(a, jobFile, &spec)
 			}
 			if err != nil {
 				return err
@@ -165,12 +166,12 @@ func (a *app) simWhatif() *cobra.Command {
 	f.StringVar(&jobFile, "job", "", "spec `file` of a job to run or update")
 	f.StringVar(&w.SVG, "svg", "", "draw the cluster to this `file` as SVG; use - for standard output")
 	f.BoolVar(&w.ByPriority, "by-priority", false, "colour the drawing by priority instead of by job")
-	spec.register(cmd)
+	spec.Register(cmd)
 	return cmd
 }
 
 // clusterState reads the state from a snapshot file or, if live, from the servers.
-func (a *app) clusterState(ctx context.Context, file string, live bool) (*inspect.View, error) {
+func clusterState(ctx context.Context, a *cli.App, file string, live bool) (*inspect.View, error) {
 	if live == (file != "") {
 		return nil, problem.New(problem.Invalid, "sim whatif", "specify exactly one of -snapshot FILE and -live")
 	}

@@ -35,7 +35,7 @@ func TestSuggestedCommandsAcceptNamespace(t *testing.T) {
 		t.Fatalf("found only %v", names)
 	}
 	a, _, _ := testApp()
-	root := a.root()
+	root := root(a)
 	for name := range names {
 		cmd, rest, err := root.Find(strings.Fields(name))
 		if err != nil || len(rest) > 0 {

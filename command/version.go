@@ -33,7 +33,7 @@ func buildVersion() *berthv1.Version {
 	return v
 }
 
-func (a *app) versionCommand() *cobra.Command {
+func versionCommand(a *cli.App) *cobra.Command {
 	var o cli.Output
 	var server bool
 	cmd := a.Leaf("version", "Show the version of this program or of a server", "",
@@ -48,14 +48,14 @@ func (a *app) versionCommand() *cobra.Command {
 					return err
 				}
 			}
-			return a.Show(&o, v, func() error { a.printVersion(v); return nil })
+			return a.Show(&o, v, func() error { printVersion(a, v); return nil })
 		})
 	cmd.Flags().BoolVar(&server, "server", false, "show the server's version")
 	o.Register(cmd)
 	return cmd
 }
 
-func (a *app) printVersion(v *berthv1.Version) {
+func printVersion(a *cli.App, v *berthv1.Version) {
 	a.Printf("berth %s  %s  %s", v.GetVersion(), v.GetPlatform(), v.GetGo())
 	if c := v.GetCommit(); c != "" {
 		a.Printf("  commit %s", c)

@@ -15,6 +15,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // Exit codes. `alloc exec` and `job run -follow` also pass on the exit code of the task.
@@ -87,6 +88,10 @@ type App struct {
 	Client *client.Client
 	// Version is the release version of the program.
 	Version string
+	// Args are the program's arguments, without its name.
+	Args []string
+	// VM is the VM that a `berth vm` command acts on, or nil. Messages then name it instead of its allocation.
+	VM *berthv1.VMInfo
 	// SpecNamespace is the namespace of the job spec that the command loaded, if any.
 	SpecNamespace string
 	// Capture, if set, receives tables and structured results instead of Out.

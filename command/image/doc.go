@@ -1,0 +1,2 @@
+// Package image implements `berth image`, which manages VM and container images.
+package image

@@ -1,0 +1,156 @@
+package image
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// jobsPerRegistryPage is the page size of requests that read from registries.
+const jobsPerRegistryPage = 100
+
+func listImageUses(ctx context.Context, a *cli.App, q *berthv1.ListImageUsesRequest) ([]*berthv1.ImageUse, error) {
+	c, err := a.API()
+	if err != nil {
+		return nil, err
+	}
+	return cli.Collect(func(token string) ([]*berthv1.ImageUse, string, error) {
+		q.PageToken = token
+		r, err := c.ImageUses.ListImageUses(ctx, q)
+		return r.GetUses(), r.GetNextPageToken(), err
+	})
+}
+
+// withImageUses adds the images that jobs use to the command that lists stored images.
+func withImageUses(a *cli.App, cmd *cobra.Command, o *cli.Output, prefix *string) {
+	only, listStored := cmd.Flags().Bool("jobs", false, "list only the images that jobs use, with their digests"), cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if !*only {
+			if err := listStored(cmd, args); err != nil || o.Structured() || cmd.Flags().Changed("containers") || cmd.Flags().Changed("manifests") {
+				return err
+			}
+		}
+		uses, err := listImageUses(cmd.Context(), a, &berthv1.ListImageUsesRequest{})
+		uses = slices.DeleteFunc(uses, func(u *berthv1.ImageUse) bool { return !strings.HasPrefix(u.GetImage(), *prefix) })
+		switch {
+		case *only && err != nil:
+			return err
+		case *only:
+		case problem.Is(err, problem.Denied) || problem.Is(err, problem.Unsupported): // no access to jobs, or an older server
+			return nil
+		case err != nil || len(uses) == 0:
+			return err
+		default:
+			a.Printf("\n")
+		}
+		return cli.ShowList(a, o, uses, func() error {
+			if len(uses) == 0 {
+				a.Note("No active job uses an image.")
+				return nil
+			}
+			t := usesTable(a, ui.Column{Title: "PINNED", Drop: 2}, ui.Column{Title: "INSTANCES", Right: true, Drop: 3})
+			for _, u := range uses {
+				t.Add(useRow(a, u, map[bool]string{true: "yes", false: "no"}[u.GetPinned()], u.GetInstances())...)
+			}
+			return a.Table(t)
+		})
+	}
+}
+
+func usesTable(a *cli.App, more ...ui.Column) *ui.Table {
+	return ui.NewTable(append([]ui.Column{
+		cli.NamespaceColumn, {Title: "JOB", Shrink: 10}, {Title: "TASK", Shrink: 10}, {Title: "IMAGE", Shrink: 16}, {Title: "DIGEST"},
+	}, more...)...)
+}
+
+func useRow(a *cli.App, u *berthv1.ImageUse, more ...any) []any {
+	image, _, _ := strings.Cut(u.GetImage(), "@")
+	return append([]any{a.NamespaceCell(u.GetNamespace()), u.GetJob(), u.GetGroup() + "/" + u.GetTask(), ui.OneLine(image), cmp.Or(shortDigest(u.GetDigest()), "-")}, more...)
+}
+
+func imageSearch(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var version string
+	cmd := a.Leaf("search PACKAGE", "Find the jobs whose container images contain a package",
+		"Searches the SPDX and CycloneDX SBOMs that are attached to the images of active jobs, whether or not they are signed. "+
+			"Images without a readable SBOM are listed too, because they may contain the package.",
+		func(ctx context.Context, args []string) error {
+			if args[0] == "" {
+				return problem.New(problem.Invalid, "PACKAGE", "no package specified")
+			}
+			uses, err := listImageUses(ctx, a, &berthv1.ListImageUsesRequest{Package: args[0], Version: version, PageSize: jobsPerRegistryPage})
+			if err != nil {
+				return err
+			}
+			return cli.ShowList(a, &o, uses, func() error { return printPackages(a, uses, strings.TrimSpace(args[0]+" "+version)) })
+		})
+	cmd.Flags().StringVar(&version, "version", "", "only this `version`, or versions that satisfy comparisons such as \">= 2.0, < 2.17.1\"")
+	o.Register(cmd)
+	return cmd
+}
+
+func printPackages(a *cli.App, uses []*berthv1.ImageUse, query string) error {
+	matches, found := usesTable(a, ui.Column{Title: "PACKAGE", Shrink: 12}, ui.Column{Title: "VERSION"}), false
+	for _, u := range uses {
+		for _, p := range u.GetPackages() {
+			matches.Add(useRow(a, u, ui.OneLine(p.GetName()), cmp.Or(ui.OneLine(p.GetVersion()), "unknown"))...)
+			found = true
+		}
+	}
+	if !found {
+		a.Printf("No SBOM lists %s.\n", query)
+	} else if err := a.Table(matches); err != nil {
+		return err
+	}
+	header := "\nNot searched:\n"
+	for _, u := range uses {
+		if u.GetSearchError() != "" {
+			a.Printf("%s  %s: %s: %s\n", header, taskOf(a, u), ui.OneLine(u.GetImage()), ui.OneLine(u.GetSearchError()))
+			header = ""
+		}
+	}
+	return nil
+}
+
+// taskOf names the task of a use.
+func taskOf(a *cli.App, u *berthv1.ImageUse) string {
+	return strings.TrimPrefix(a.NamespaceCell(u.GetNamespace())+"/"+u.GetJob(), "/") + " " + u.GetGroup() + "/" + u.GetTask()
+}
+
+func imageCheck(a *cli.App) *cobra.Command {
+	var o cli.Output
+	cmd := a.Leaf("check", "Check active jobs against the image policies",
+		"Verifies the digests that run now, against the policies in every mode. It changes nothing. The exit code is 1 if there are violations.",
+		func(ctx context.Context, _ []string) error {
+			uses, err := listImageUses(ctx, a, &berthv1.ListImageUsesRequest{Check: true, PageSize: jobsPerRegistryPage})
+			if err != nil {
+				return err
+			}
+			err = cli.ShowList(a, &o, uses, func() error {
+				if len(uses) == 0 {
+					a.Printf("No active job violates an image policy.\n")
+				}
+				for _, u := range uses {
+					a.Printf("%s, version %d\n", a.Paint(ui.Bold, taskOf(a, u)), u.GetJobVersion())
+					for _, v := range u.GetViolations() {
+						a.Printf("  %s (%s): %s\n", v.GetPolicy(), v.GetMode(), ui.OneLine(v.GetReason()))
+					}
+				}
+				return nil
+			})
+			if err == nil && len(uses) > 0 {
+				return &cli.ExitStatus{Code: cli.ExitError}
+			}
+			return err
+		})
+	o.Register(cmd)
+	return cmd
+}

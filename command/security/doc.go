@@ -1,0 +1,2 @@
+// Package security implements `berth project`, `berth namespace` and `berth var`.
+package security

@@ -1,0 +1,191 @@
+package security
+
+import (
+	"context"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// NamespaceCommands returns `berth namespace`.
+func NamespaceCommands(a *cli.App) *cobra.Command {
+	return a.Group("namespace", "Manage namespaces and their quotas", "",
+		namespaceList(a), namespaceStatus(a), namespaceApply(a), namespaceDelete(a), namespaceAllowGroup(a))
+}
+
+func allNamespaces(ctx context.Context, a *cli.App) ([]*berthv1.Namespace, error) {
+	c, err := a.API()
+	if err != nil {
+		return nil, err
+	}
+	return cli.Collect(func(token string) ([]*berthv1.Namespace, string, error) {
+		r, err := c.Namespaces.ListNamespaces(ctx, &berthv1.ListNamespacesRequest{PageToken: token})
+		return r.GetNamespaces(), r.GetNextPageToken(), err
+	})
+}
+
+func namespaceList(a *cli.App) *cobra.Command {
+	var o cli.Output
+	cmd := a.Leaf("list", "List namespaces", "", func(ctx context.Context, _ []string) error {
+		list, err := allNamespaces(ctx, a)
+		if err != nil {
+			return err
+		}
+		return cli.ShowList(a, &o, list, func() error {
+			t := ui.NewTable(ui.Column{Title: "NAMESPACE"}, ui.Column{Title: "DESCRIPTION", Shrink: 11})
+			for _, n := range list {
+				t.Add(n.GetName(), n.GetDescription())
+			}
+			return a.Table(t)
+		})
+	})
+	o.Register(cmd)
+	return cmd
+}
+
+func namespaceStatus(a *cli.App) *cobra.Command {
+	var o cli.Output
+	cmd := a.Leaf("status NAME", "Show a namespace and its quota usage", "", func(ctx context.Context, args []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		n, err := c.Namespaces.GetNamespace(ctx, &berthv1.GetNamespaceRequest{Name: args[0]})
+		if err != nil {
+			return err
+		}
+		return a.Show(&o, n, func() error {
+			a.Printf("%s", a.Paint(ui.Bold, n.GetName()))
+			if n.GetDescription() != "" {
+				a.Printf("  %s", ui.OneLine(n.GetDescription()))
+			}
+			a.Printf("\n")
+			for _, k := range cli.SortedKeys(n.GetMeta()) {
+				a.Printf("meta %s = %s\n", k, ui.OneLine(n.GetMeta()[k]))
+			}
+			if d := n.GetAllowedDrivers(); len(d) > 0 {
+				a.Printf("drivers %s\n", strings.Join(d, " "))
+			}
+			if n.GetWeight() > 1 {
+				a.Printf("weight %d\n", n.GetWeight())
+			}
+			if n.GetQuota() == nil && n.GetDefaultQuota() != nil {
+				a.Printf("has the default quota, from the limit max_share_percent\n")
+			}
+			if n.GetBorrow() {
+				a.Printf("may borrow idle quota\n")
+			}
+			usage, err := c.Namespaces.GetNamespaceUsage(ctx, &berthv1.GetNamespaceUsageRequest{Name: n.GetName()})
+			if err != nil {
+				return err
+			}
+			a.Printf("\n")
+			return printQuota(a, usage)
+		})
+	})
+	o.Register(cmd)
+	cmd.ValidArgsFunction = a.CompleteNamespaces
+	return cmd
+}
+
+func namespaceApply(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var f namespaceFlags
+	cmd := a.Leaf("apply NAME", "Create or update a namespace", "Only the settings that you specify are changed. To remove a metadata key, use -meta key=.\n"+quotaHelp, nil)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		ctx := cmd.Context()
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		n, err := c.Namespaces.GetNamespace(ctx, &berthv1.GetNamespaceRequest{Name: args[0]})
+		if problem.Is(err, problem.NotFound) {
+			n, err = &berthv1.Namespace{Name: args[0]}, nil
+		}
+		if err != nil {
+			return err
+		}
+		if cmd.Flags().Changed("description") {
+			n.Description = f.description
+		}
+		if cmd.Flags().Changed("weight") {
+			n.Weight = f.weight
+		}
+		if cmd.Flags().Changed("borrow") || f.noQuota && len(f.quota) == 0 {
+			n.Borrow = f.borrow
+		}
+		hadDefault := n.GetQuota() == nil && n.GetDefaultQuota() != nil
+		if err := f.apply(n); err != nil {
+			return err
+		}
+		a.Warn(quotaWarnings(f.quota, hadDefault))
+		if f.borrow {
+			a.Warn(borrowWarnings(ctx, c))
+		}
+		n, err = c.Namespaces.SetNamespace(ctx, &berthv1.SetNamespaceRequest{Namespace: n})
+		if err != nil {
+			return err
+		}
+		return a.Show(&o, n, func() error { a.Printf("Applied namespace %s.\n", n.GetName()); return nil })
+	}
+	cmd.Flags().StringVar(&f.description, "description", "", "`text` that describes the namespace")
+	cmd.Flags().StringArrayVar(&f.meta, "meta", nil, "metadata as `key=value`; repeatable")
+	cmd.Flags().StringSliceVar(&f.quota, "quota", nil, "limit as `resource=amount`, such as cpu=64 or gpu=16; comma-separated or repeated")
+	cmd.Flags().StringSliceVar(&f.drivers, "allow-drivers", nil, "restrict jobs to these `drivers`; comma-separated or repeated")
+	cmd.Flags().BoolVar(&f.anyDriver, "allow-any-driver", false, "allow all drivers")
+	cmd.Flags().BoolVar(&f.noQuota, "no-quota", false, "remove all limits")
+	cmd.Flags().Uint32Var(&f.weight, "weight", 1, "fair-share weight, a `number` up to 10000")
+	cmd.Flags().BoolVar(&f.borrow, "borrow", false, "allow the namespace to use the idle quota of other namespaces until they reclaim it; -borrow=false disables this")
+	o.Register(cmd)
+	cmd.ValidArgsFunction = a.CompleteNamespaces
+	return cmd
+}
+
+// namespaceFlags are the flags of `namespace apply`.
+type namespaceFlags struct {
+	description          string
+	meta, quota, drivers []string
+	noQuota, anyDriver   bool
+	borrow               bool
+	weight               uint32
+}
+
+// apply applies the flags to n, except for those whose zero value is a valid setting.
+func (f *namespaceFlags) apply(n *berthv1.Namespace) error {
+	for _, pair := range f.meta {
+		key, value, ok := strings.Cut(pair, "=")
+		if !ok || key == "" {
+			return problem.New(problem.Invalid, "-meta", "expected key=value, got %q", pair)
+		}
+		if n.Meta == nil {
+			n.Meta = map[string]string{}
+		}
+		n.Meta[key] = value
+		if value == "" {
+			delete(n.Meta, key)
+		}
+	}
+	if f.anyDriver {
+		n.AllowedDrivers = nil
+	}
+	if len(f.drivers) > 0 {
+		n.AllowedDrivers = f.drivers
+	}
+	if f.noQuota {
+		n.Quota = nil
+	}
+	for _, limit := range f.quota {
+		if n.Quota == nil {
+			n.Quota = &berthv1.Quota{}
+		}
+		if err := setQuota(n.Quota, limit); err != nil {
+			return err
+		}
+	}
+	return nil
+}

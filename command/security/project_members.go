@@ -1,0 +1,178 @@
+package security
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/security/tenancy"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const (
+	expiryLayout      = "2006-01-02 15:04 MST"
+	confirmMemberHelp = "accept a user whom another tenant invited, or invite a local user although the cluster has an OIDC provider"
+)
+
+func memberCommands(a *cli.App) *cobra.Command {
+	return a.Group("member", "Manage the users and groups of a project",
+		"A viewer can read. A developer can also run and debug unprivileged workloads, and manage their data and networks. An owner can also manage the members.",
+		memberList(a, "List the members and service accounts", ""), memberAdd(a), memberRemove(a))
+}
+
+func serviceAccountCommands(a *cli.App) *cobra.Command {
+	return a.Group("service-account", "Manage the tokens that belong to a project", "A service account is a member for automation. It outlives the membership of its creator.",
+		serviceAccountIssue(a, "create NAME", "Create a service account and print its token", false),
+		serviceAccountIssue(a, "replace NAME", "Revoke a service account's token and print a new one", true),
+		memberList(a, "List the service accounts", tenancy.ServiceAccount),
+		a.Leaf("delete NAME", "Delete a service account and revoke its token", "", func(ctx context.Context, args []string) error {
+			return removeMember(ctx, a, tenancy.ServiceAccount, args[0])
+		}))
+}
+
+// members returns the current project's members of a kind, or of all kinds.
+func members(ctx context.Context, a *cli.App, kind string) (members []*berthv1.ProjectMember, _ error) {
+	c, err := a.API()
+	if err != nil {
+		return nil, err
+	}
+	r, err := c.Projects.ListProjectMembers(ctx, &berthv1.ListProjectMembersRequest{})
+	for _, m := range r.GetMembers() {
+		if kind == "" || m.GetKind() == kind {
+			members = append(members, m)
+		}
+	}
+	return members, err
+}
+
+func kindText(kind string) string { return strings.ReplaceAll(kind, "_", " ") }
+
+func memberList(a *cli.App, short, kind string) *cobra.Command {
+	var o cli.Output
+	cmd := a.Leaf("list", short, "", func(ctx context.Context, _ []string) error {
+		members, err := members(ctx, a, kind)
+		if err != nil {
+			return err
+		}
+		return cli.ShowList(a, &o, members, func() error {
+			if len(members) == 0 {
+				a.Note("Project %s has none.", currentProject(a))
+				return nil
+			}
+			t := ui.NewTable(ui.Column{Title: "NAME", Shrink: 12}, ui.Column{Title: "KIND"}, ui.Column{Title: "ROLE"}, ui.Column{Title: "STATUS"}, ui.Column{Title: "ADDED BY", Drop: 1})
+			for _, m := range members {
+				status := m.GetStatus()
+				if status == "active" && m.GetExpireTime() != nil {
+					status = "expires " + m.GetExpireTime().AsTime().Local().Format(time.DateOnly)
+				}
+				t.Add(ui.OneLine(m.GetName()), kindText(m.GetKind()), m.GetRole(), status, ui.OneLine(m.GetAddedBy()))
+			}
+			return a.Table(t)
+		})
+	})
+	o.Register(cmd)
+	return cmd
+}
+
+func memberAdd(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var group bool
+	q := &berthv1.SetProjectMemberRequest{}
+	cmd := a.Leaf("add NAME", "Add a user or a group, or change a member's role", "", func(ctx context.Context, args []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		if q.User = args[0]; group {
+			q.User, q.Group = "", args[0]
+		}
+		r, err := c.Projects.SetProjectMember(ctx, q)
+		if err != nil {
+			return err
+		}
+		return a.Show(&o, r, func() error { printMember(a, currentProject(a), r); return nil })
+	})
+	cmd.Example = "  berth project member add bob -invite\n  berth project member add auditors -group -role viewer"
+	cmd.Flags().StringVar(&q.Role, "role", "", "`role`: owner, developer or viewer (default: the member's, or developer)")
+	cmd.Flags().BoolVar(&q.Confirm, "confirm", false, confirmMemberHelp)
+	cmd.Flags().BoolVar(&group, "group", false, "NAME is a group of users")
+	cmd.Flags().BoolVar(&q.Invite, "invite", false, "create the user if there is none of this name, or replace an invitation that was not accepted")
+	cmd.MarkFlagsMutuallyExclusive("group", "invite")
+	o.Register(cmd)
+	return cmd
+}
+
+func printMember(a *cli.App, project string, r *berthv1.SetProjectMemberResponse) {
+	m, name := r.GetMember(), ui.OneLine(r.GetMember().GetName())
+	a.Printf("The %s %s has the role %s in project %s.\n", m.GetKind(), name, m.GetRole(), project)
+	if i := r.GetInvitation(); i != nil {
+		a.Printf("Send this invitation to %s only. It works once, until %s:\n\n  %s\n", name, i.GetExpireTime().AsTime().Local().Format(expiryLayout), i.GetUrl())
+	} else if m.GetStatus() == "invited" {
+		a.Printf("The invitation has not been accepted. To replace it, run: berth project member add -n %s %s -invite\n", project, name)
+	} else if m.GetStatus() == "pending" {
+		a.Printf("No invitation is needed: the user joins at the first OIDC login with this verified email address.\n")
+	}
+	a.Warn(r.GetWarnings())
+}
+
+func memberRemove(a *cli.App) *cobra.Command {
+	var group bool
+	cmd := a.Leaf("remove NAME", "Remove a user or a group, and close their open streams", "Their workloads keep running.", func(ctx context.Context, args []string) error {
+		if group {
+			return removeMember(ctx, a, tenancy.Group, args[0])
+		}
+		return removeMember(ctx, a, tenancy.User, strings.ToLower(args[0]))
+	})
+	cmd.Flags().BoolVar(&group, "group", false, "NAME is a group of users")
+	return cmd
+}
+
+func removeMember(ctx context.Context, a *cli.App, kind, name string) error {
+	members, err := members(ctx, a, kind)
+	if err != nil {
+		return err
+	}
+	for _, m := range members {
+		if m.GetName() == name {
+			r, err := a.Client.Projects.RemoveProjectMember(ctx, &berthv1.RemoveProjectMemberRequest{Kind: kind, MemberId: m.GetId()})
+			if err == nil {
+				a.Printf("Removed the %s %s from project %s.\n", kindText(kind), ui.OneLine(name), currentProject(a))
+				a.Warn(r.GetWarnings())
+			}
+			return err
+		}
+	}
+	return problem.New(problem.NotFound, "", "project %q has no %s %q", currentProject(a), kindText(kind), name).WithRemedy("see %s", problem.Command("berth project member list"))
+}
+
+func serviceAccountIssue(a *cli.App, use, short string, replace bool) *cobra.Command {
+	var o cli.Output
+	var ttl time.Duration
+	q := &berthv1.CreateServiceAccountRequest{Replace: replace}
+	cmd := a.Leaf(use, short, "", func(ctx context.Context, args []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		q.Name, q.Ttl = args[0], durationpb.New(ttl)
+		issued, err := c.Projects.CreateServiceAccount(ctx, q)
+		if err != nil {
+			return err
+		}
+		return a.Show(&o, issued, func() error {
+			a.Note("The token of %s expires %s. It is shown only once.", issued.GetToken().GetName(), issued.GetToken().EndTime().Local().Format(expiryLayout))
+			a.Printf("%s\n", issued.GetSecret())
+			return nil
+		})
+	})
+	cmd.Flags().StringVar(&q.Role, "role", "", "`role`: developer or viewer (default: the account's, or developer)")
+	cmd.Flags().DurationVar(&ttl, "ttl", 90*24*time.Hour, "lifetime of the token")
+	o.Register(cmd)
+	return cmd
+}

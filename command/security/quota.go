@@ -1,0 +1,131 @@
+package security
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/security/securitykind"
+	"github.com/berthd/berth/jobspec"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const quotaHelp = "A quota limits the total resources of the namespace's allocations: cpu (in threads, or as \"500m\"), memory (including hugepages), disk, allocs, storage (volumes in pools), " +
+	"and devices by kind, such as gpu=16. Best-effort work counts against best_effort_cpu and best_effort_memory, which default to cpu and memory. " +
+	"Resources without a limit are unrestricted. An empty amount (\"gpu=\") removes one limit, and -no-quota removes all."
+
+// setQuota applies a limit such as "gpu=16" to q.
+func setQuota(q *berthv1.Quota, limit string) error {
+	key, text, ok := strings.Cut(limit, "=")
+	if !ok || key == "" {
+		return problem.New(problem.Invalid, "-quota", "expected resource=amount, got %q", limit).WithRemedy("for example: cpu=64, memory=256GiB or gpu=16")
+	}
+	amount := func(unit berthv1.Unit) (n uint64, err error) {
+		if text == "" {
+			return 0, nil
+		}
+		if n, err = jobspec.Quantity(text, unit); err != nil {
+			err = problem.New(problem.Invalid, "-quota", "%s: %w", key, err)
+		}
+		return n, err
+	}
+	var err error
+	switch key {
+	case "cpu":
+		q.CpuMilli, err = amount(berthv1.Unit_UNIT_MILLI)
+	case "memory":
+		q.MemoryMib, err = amount(berthv1.Unit_UNIT_MIB)
+	case "best_effort_cpu":
+		q.BestEffortCpuMilli, err = amount(berthv1.Unit_UNIT_MILLI)
+	case "best_effort_memory":
+		q.BestEffortMemoryMib, err = amount(berthv1.Unit_UNIT_MIB)
+	case "disk":
+		q.DiskMib, err = amount(berthv1.Unit_UNIT_MIB)
+	case "storage":
+		q.StorageMib, err = amount(berthv1.Unit_UNIT_MIB)
+	case "allocs":
+		q.Allocs, err = 0, nil
+		if text != "" {
+			if q.Allocs, err = strconv.ParseUint(text, 10, 64); err != nil {
+				err = problem.New(problem.Invalid, "-quota", "invalid allocation count %q", text)
+			}
+		}
+	default:
+		var n uint64
+		n, err = amount(berthv1.Unit_UNIT_MILLI)
+		if q.DevicesMilli == nil {
+			q.DevicesMilli = map[string]uint64{}
+		}
+		if q.DevicesMilli[key] = n; text == "" {
+			delete(q.DevicesMilli, key)
+		}
+	}
+	return err
+}
+
+// quotaWarnings returns a warning for each way in which -quota flags leave a resource unlimited.
+func quotaWarnings(limits []string, hadDefault bool) (warnings []string) {
+	for _, limit := range limits {
+		var q berthv1.Quota
+		if key, text, _ := strings.Cut(limit, "="); text != "" && setQuota(&q, limit) == nil &&
+			q.GetCpuMilli()+q.GetMemoryMib()+q.GetDiskMib()+q.GetStorageMib()+q.GetAllocs()+q.GetBestEffortCpuMilli()+q.GetBestEffortMemoryMib()+q.GetDevicesMilli()[key] == 0 {
+			warnings = append(warnings, fmt.Sprintf("-quota %s sets no limit; to allow almost nothing, use the smallest amount", limit))
+		}
+	}
+	if hadDefault && len(limits) > 0 {
+		warnings = append(warnings, "this quota replaces the default quota, so the resources that it does not name are now unlimited")
+	}
+	return warnings
+}
+
+// borrowWarnings warns if the default limits keep tenants from reclaiming the quota that they lend.
+func borrowWarnings(ctx context.Context, c *client.Client) []string {
+	kind := securitykind.DefaultLimits
+	r, _ := c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: kind.Name, Name: kind.FixedName}) // it need not exist
+	if l := kind.Spec(r); l == nil || l.Preempt == nil || l.GetPreempt() {
+		return nil
+	}
+	return []string{"default_limits has preempt = false, so tenants cannot reclaim the quota that this namespace borrows; " +
+		"set preempt = true there, or in the limits of each lending namespace"}
+}
+
+// printQuota prints a namespace's usage and limits.
+func printQuota(a *cli.App, u *berthv1.NamespaceUsage) error {
+	t := ui.NewTable(ui.Column{Title: "RESOURCE"}, ui.Column{Title: "USED", Right: true}, ui.Column{Title: "QUOTA", Right: true}, ui.Column{Title: "LEFT", Right: true})
+	row := func(resource string, used, quota uint64, format func(uint64) string) {
+		limit, remaining := "-", "-"
+		if quota > 0 {
+			limit, remaining = format(quota), format(quota-min(used, quota))
+		}
+		t.Add(resource, format(used), limit, remaining)
+	}
+	q, used := u.GetQuota(), u.GetUsed()
+	formatMilli := func(n uint64) string { return strconv.FormatFloat(float64(n)/1000, 'f', -1, 64) }
+	row("cpu", used.GetCpuMilli(), q.GetCpuMilli(), formatMilli)
+	row("memory", used.GetMemoryMib(), q.GetMemoryMib(), ui.MiB)
+	if cpu, memory := q.BestEffortLimits(); used.GetBestEffortMemoryMib()+q.GetBestEffortCpuMilli()+q.GetBestEffortMemoryMib() > 0 {
+		row("best_effort_cpu", used.GetBestEffortCpuMilli(), cpu, formatMilli)
+		row("best_effort_memory", used.GetBestEffortMemoryMib(), memory, ui.MiB)
+	}
+	row("disk", used.GetDiskMib(), q.GetDiskMib(), ui.MiB)
+	if used.GetStorageMib()+q.GetStorageMib() > 0 {
+		row("storage", used.GetStorageMib(), q.GetStorageMib(), ui.MiB)
+	}
+	row("allocs", used.GetAllocs(), q.GetAllocs(), func(n uint64) string { return fmt.Sprint(n) })
+	kinds := map[string]bool{}
+	for kind := range q.GetDevicesMilli() {
+		kinds[kind] = true
+	}
+	for kind := range used.GetDevicesMilli() {
+		kinds[kind] = true
+	}
+	for _, kind := range cli.SortedKeys(kinds) {
+		row(kind, used.GetDevicesMilli()[kind], q.GetDevicesMilli()[kind], formatMilli)
+	}
+	return a.Table(t)
+}

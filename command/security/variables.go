@@ -1,0 +1,182 @@
+package security
+
+import (
+	"context"
+	"io"
+	"os"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// VarCommands returns `berth var`.
+func VarCommands(a *cli.App) *cobra.Command {
+	return a.Group("var", "Manage variables (key/value data for task templates)",
+		"A variable holds up to 60 KiB of keys and values under a path such as app/db. A secured cluster encrypts variables. To check the encryption, run: berth operator keyring status",
+		varList(a), varGet(a), varPut(a), varDelete(a))
+}
+
+func varList(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var prefix string
+	cmd := a.Leaf("list", "List variables", "", func(ctx context.Context, _ []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		list, err := cli.Collect(func(token string) ([]*berthv1.Variable, string, error) {
+			r, err := c.Variables.ListVariables(ctx, &berthv1.ListVariablesRequest{PageToken: token, Prefix: prefix})
+			return r.GetVariables(), r.GetNextPageToken(), err
+		})
+		if err != nil {
+			return err
+		}
+		return cli.ShowList(a, &o, list, func() error {
+			t := ui.NewTable(ui.Column{Title: "VARIABLE", Shrink: 12}, ui.Column{Title: "NAMESPACE", Drop: 2}, ui.Column{Title: "KEYS", Shrink: 10}, ui.Column{Title: "CHANGED", Drop: 1})
+			for _, v := range list {
+				t.Add(v.GetName(), v.GetNamespace(), strings.Join(cli.SortedKeys(v.GetItems()), " "), ui.Ago(v.GetModifyTime(), time.Now()))
+			}
+			return a.Table(t)
+		})
+	})
+	cmd.Flags().StringVar(&prefix, "prefix", "", "list only names that start with `prefix`")
+	o.Register(cmd)
+	return cmd
+}
+
+func varGet(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var key string
+	cmd := a.Leaf("get NAME", "Show a variable", "With -key, prints only that value, unmodified.", func(ctx context.Context, args []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		v, err := c.Variables.GetVariable(ctx, &berthv1.GetVariableRequest{Name: args[0]})
+		if err != nil {
+			return err
+		}
+		if key != "" {
+			value, ok := v.GetItems()[key]
+			if !ok {
+				return problem.New(problem.NotFound, "-key", "variable %q has no key %q", v.GetName(), key).WithRemedy("available keys: %s", strings.Join(cli.SortedKeys(v.GetItems()), ", "))
+			}
+			a.Printf("%s", value)
+			return nil
+		}
+		return a.Show(&o, v, func() error {
+			a.Printf("%s  revision %d  changed %s\n", a.Paint(ui.Bold, v.GetName()), v.GetModifyRevision(), ui.Ago(v.GetModifyTime(), time.Now()))
+			for _, k := range cli.SortedKeys(v.GetItems()) {
+				a.Printf("%s = %s\n", k, ui.OneLine(v.GetItems()[k]))
+			}
+			return nil
+		})
+	})
+	cmd.Flags().StringVar(&key, "key", "", "print only the value of this `key`")
+	o.Register(cmd)
+	return cmd
+}
+
+func varPut(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var check checkRevision
+	var force bool
+	cmd := a.Leaf("put NAME KEY=VALUE...", "Create or replace a variable",
+		"Replaces all keys of the variable. KEY=@FILE reads a value from a file, and KEY=@- from standard input.", nil)
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if len(args) < 2 {
+			return cli.UsageError(cmd, "missing argument %s", []string{"NAME", "KEY=VALUE"}[len(args)])
+		}
+		return nil
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		items, err := parseItems(a, args[1:])
+		if err != nil {
+			return err
+		}
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		v, err := c.Variables.SetVariable(cmd.Context(), &berthv1.SetVariableRequest{
+			Variable: &berthv1.Variable{Namespace: c.Namespace(), Name: args[0], Items: items}, Check: check.isSet(cmd), CheckRevision: check.revision, Force: force,
+		})
+		if err != nil {
+			return err
+		}
+		return a.Show(&o, v, func() error {
+			a.Printf("Wrote variable %s (revision %d).\n", v.GetName(), v.GetModifyRevision())
+			return nil
+		})
+	}
+	cmd.Flags().BoolVar(&force, "force", false, "also replace the password of a backup target, whose backups then cannot be read")
+	check.register(cmd)
+	o.Register(cmd)
+	return cmd
+}
+
+func parseItems(a *cli.App, pairs []string) (map[string]string, error) {
+	items := map[string]string{}
+	for i, pair := range pairs {
+		key, value, ok := strings.Cut(pair, "=")
+		if !ok || key == "" {
+			return nil, problem.New(problem.Invalid, "KEY=VALUE", "item %d is not key=value", i+1) // the text may be a secret
+		}
+		if file, ok := strings.CutPrefix(value, "@"); ok {
+			data, err := readValue(a, file)
+			if err != nil {
+				return nil, problem.New(problem.Invalid, key, "cannot read the value: %w", ui.PathCause(err))
+			}
+			value = string(data)
+		}
+		if !utf8.ValidString(value) {
+			return nil, problem.New(problem.Invalid, key, "the value is not UTF-8 text").WithRemedy("encode it with base64, and use base64Decode in the template")
+		}
+		items[key] = value
+	}
+	return items, nil
+}
+
+func readValue(a *cli.App, file string) ([]byte, error) {
+	if file == "-" {
+		return io.ReadAll(a.In)
+	}
+	return os.ReadFile(file)
+}
+
+func varDelete(a *cli.App) *cobra.Command {
+	var check checkRevision
+	var force bool
+	cmd := a.Leaf("delete NAME", "Delete a variable", "Refuses a variable that a job or a resource uses.", nil)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		q := &berthv1.DeleteVariableRequest{Name: args[0], Check: check.isSet(cmd), CheckRevision: check.revision, IfUnused: !force, Force: force}
+		if _, err := c.Variables.DeleteVariable(cmd.Context(), q); err != nil {
+			return err
+		}
+		a.Printf("Deleted variable %s.\n", args[0])
+		return nil
+	}
+	cmd.Flags().BoolVar(&force, "force", false, "delete the variable even if it is in use")
+	check.register(cmd)
+	return cmd
+}
+
+// checkRevision is -check, which makes a write conditional on the variable's revision.
+type checkRevision struct{ revision uint64 }
+
+func (f *checkRevision) register(cmd *cobra.Command) {
+	cmd.Flags().Uint64Var(&f.revision, "check", 0, "proceed only if the variable is at `revision`; with 0, proceed only if the variable does not exist")
+}
+
+func (f *checkRevision) isSet(cmd *cobra.Command) bool { return cmd.Flags().Changed("check") }

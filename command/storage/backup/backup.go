@@ -1,0 +1,222 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/command/storage"
+	"github.com/berthd/berth/command/vm"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// volumeAction performs a backup command on a volume.
+type volumeAction func(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef, o *cli.Output) error
+
+// Commands returns `berth backup`.
+func Commands(a *cli.App) *cobra.Command {
+	q := &berthv1.CreateVolumeRequest{Spec: &berthv1.VolumeSpec{}}
+	var restore *cobra.Command
+	var size string
+	create := backupCommand(a, vm.AllocBackupCreate, "create SOURCE", "Back up a volume or a VM",
+		"A VM's backup has all of its disks at one instant, including its volumes. The backup block of the volume, or of the VM's group, sets the default target and the number of backups to keep.", backUpVolume, nil)
+	list := backupCommand(a, vm.AllocBackupList, "list [SOURCE]", "List the backups of a volume or a VM, or all backups at the targets",
+		"A volume does not have to exist. For a deleted VM, omit SOURCE or use -machine. Without SOURCE, the list covers the selected namespace, or else all that you may read.", listVolumeBackups, storage.ListStoredBackups)
+	verify := backupCommand(a, vm.AllocBackupVerify, "verify [SOURCE]", "Read a backup or a whole target completely and check it",
+		"Without SOURCE, all data at the target is checked.", verifyVolumeBackup, storage.VerifyBackupTarget)
+	restore = backupCommand(a, vm.AllocBackupRestore, "restore [SOURCE]", "Restore a volume or a VM from a backup",
+		"A volume is restored as a new volume with the original's size, encryption and settings. If several volumes have had the name, -id must select the backup. With -id, SOURCE may be omitted for a volume. A VM restarts with the backup's disks, or is cloned with -job. With -disk, one of its disks becomes a new volume instead.",
+		func(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef, o *cli.Output) (err error) {
+			if q.Spec.SizeMib, err = storage.ParseMiB("-size", size); err != nil {
+				return err
+			}
+			q.Name, q.Node = cmp.Or(q.GetName(), ref.GetName()), restore.Flag("node").Value.String()
+			return restoreVolume(ctx, a, c, ref, q, restore.Flags().Changed("encrypted"), o)
+		}, nil)
+	restore.Flags().StringVar(&q.Name, "to", "", "`name` of the new volume (default: the original name)")
+	restore.Flags().StringVar(&q.Spec.Pool, "pool", "", "`pool` of the new volume (default: the original pool, or else local)")
+	restore.Flags().BoolVar(&q.Spec.Encrypted, "encrypted", false, "encrypt the new volume (default: as the original)")
+	restore.Flags().StringVar(&size, "size", "", "`size` of the new volume (default: the original size)")
+	restore.Flags().String("disk", "", "restore only the VM's disk with this `name`, as the volume that -to names")
+	return a.Group("backup", "Manage backups of volumes and VMs",
+		"SOURCE is volume/NAME, or a VM's name or allocation. Backups at a backup_target resource are incremental and encrypted.", create, list, verify, restore, storage.BackupAdopt(a))
+}
+
+// The flags of the backup commands that apply only to volumes, and to both volumes and VMs.
+var (
+	volumeBackupFlags = []string{"to", "pool", "encrypted", "size"}
+	sharedBackupFlags = []string{"target", "id", "node"}
+)
+
+// backupCommand extends a command for VMs to volumes and, unless forTarget is nil, to whole targets.
+func backupCommand(a *cli.App, forVM func(*cli.App, *cli.Output) *cobra.Command, use, short, long string, forVolume volumeAction, forTarget storage.TargetAction) *cobra.Command {
+	var o cli.Output
+	cmd := forVM(a, &o)
+	runForVM := cmd.RunE
+	cmd.Use, cmd.Short, cmd.Long = use, short, strings.TrimSpace("SOURCE is volume/NAME, or a VM's name or allocation. "+long)
+	output := &cobra.Command{}
+	new(cli.Output).Register(output)
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		changed := cmd.Flags().Changed
+		if len(args) == 0 && changed("id") && !changed("machine") && !changed("place") {
+			if args, err = storage.FindSource(a, cmd); err != nil {
+				return err
+			}
+		}
+		isVolume, misplaced := len(args) > 0 && strings.HasPrefix(args[0], storage.VolumePrefix), ""
+		cmd.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) {
+			shared := slices.Contains(sharedBackupFlags, f.Name) && (f.Name != "node" || cmd.Name() == "restore") || output.Flags().Lookup(f.Name) != nil
+			if changed("disk") && (f.Name == "to" || f.Name == "pool") {
+				shared = true
+			}
+			if f.Changed && !shared && slices.Contains(volumeBackupFlags, f.Name) != isVolume {
+				misplaced = f.Name
+			}
+		})
+		isTarget := forTarget != nil && len(args) == 0 && !slices.ContainsFunc([]string{"machine", "place", "task", "id"}, changed) && (changed("target") || !changed("node"))
+		switch {
+		case misplaced != "" && isVolume:
+			return cli.UsageError(cmd, "-%s applies only to VMs", misplaced)
+		case misplaced != "":
+			return cli.UsageError(cmd, "-%s applies only to volumes", misplaced)
+		case !isVolume && !isTarget:
+			return orVMName(a, cmd, args, runForVM)
+		}
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		flag := func(name string) string { value, _ := cmd.Flags().GetString(name); return value }
+		if isTarget {
+			return forTarget(cmd.Context(), a, c, flag("target"), &o)
+		}
+		ref := &berthv1.VolumeRef{Name: strings.TrimPrefix(args[0], storage.VolumePrefix), Item: flag("id"), Target: flag("target")}
+		return forVolume(cmd.Context(), a, c, ref, &o)
+	}
+	return cmd
+}
+
+// orVMName runs a command whose argument is an allocation or the name of a VM. A restore overwrites disks, so
+// the argument must be known to match only one of them.
+func orVMName(a *cli.App, cmd *cobra.Command, args []string, run func(*cobra.Command, []string) error) error {
+	c, err := a.API()
+	if err != nil || len(args) == 0 {
+		return run(cmd, args)
+	}
+	noMatch := func(err error) bool { return problem.Is(err, problem.NotFound) || problem.Is(err, problem.Denied) }
+	named, err := vm.GetVM(cmd.Context(), c, args[0])
+	if noMatch(err) || problem.Is(err, problem.Unsupported) {
+		return run(cmd, args)
+	} else if err != nil {
+		return err
+	}
+	task, _ := cmd.Flags().GetString("task")
+	otherTask := task != "" && task != named.GetTask()
+	if len(args[0]) >= cli.MinIDPrefix {
+		switch other, err := c.Allocs.GetAlloc(cmd.Context(), &berthv1.GetAllocRequest{AllocId: args[0]}); {
+		case err == nil && other.GetId() == named.GetAllocId():
+			if otherTask {
+				return run(cmd, args)
+			}
+		case err == nil || problem.Is(err, problem.Invalid): // one other allocation matches, or several
+			return problem.New(problem.Invalid, "SOURCE", "%q matches both a VM and the ID of another allocation", args[0]).
+				WithRemedy("use the allocation's whole ID, or %s", vm.Hint(a, "backup "+cmd.Name(), named))
+		case !noMatch(err):
+			return err
+		}
+	}
+	if otherTask {
+		return cli.UsageError(cmd, "VM %s is task %q, not %q", args[0], named.GetTask(), task)
+	}
+	return vm.ForVM(a, &cobra.Command{RunE: run}).RunE(cmd, args)
+}
+
+func backUpVolume(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef, o *cli.Output) error {
+	b, err := c.Volumes.BackupVolume(ctx, ref)
+	if err != nil {
+		return err
+	}
+	return a.Show(o, b, func() error {
+		a.Printf("Created backup %s of volume %s (%s of new data).\n", b.GetId(), ref.GetName(), ui.Bytes(b.GetUploadedBytes()))
+		return nil
+	})
+}
+
+func listVolumeBackups(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef, o *cli.Output) error {
+	r, err := c.Volumes.ListVolumeBackups(ctx, ref)
+	if err != nil {
+		return err
+	}
+	return cli.ShowList(a, o, r.GetBackups(), func() error {
+		if len(r.GetBackups()) == 0 {
+			a.Printf("No backups found. Create one with: berth backup create volume/%s\n", ref.GetName())
+			return nil
+		}
+		t := ui.NewTable(ui.Column{Title: "BACKUP"}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "CONTENT"},
+			ui.Column{Title: "VOLUME ID"}, ui.Column{Title: "NOTES"})
+		for _, b := range r.GetBackups() {
+			notes := storage.BackupNotes(b.GetSettings().GetEncrypted(), b.GetDamaged())
+			if b.GetVolume() != ref.GetName() {
+				notes = append(notes, "named "+b.GetVolume())
+			}
+			t.Add(b.GetId(), ui.Ago(b.GetCreateTime(), time.Now()), ui.MiB(b.GetSizeMib()), b.GetContent(), cmp.Or(ui.ShortID(b.GetVolumeId()), "-"), cmp.Or(strings.Join(notes, ", "), "-"))
+		}
+		return a.Table(t)
+	})
+}
+
+func verifyVolumeBackup(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef, o *cli.Output) error {
+	b, err := c.Volumes.VerifyVolumeBackup(ctx, ref)
+	if err != nil {
+		return err
+	}
+	return a.Show(o, b, func() error {
+		storage.PrintVerified(a, b.GetId(), "volume "+b.GetVolume(), b.GetVolumeId(), b.GetCreateTime())
+		return nil
+	})
+}
+
+func restoreVolume(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef, q *berthv1.CreateVolumeRequest, encryptionGiven bool, o *cli.Output) error {
+	listed, err := c.Volumes.ListVolumeBackups(ctx, &berthv1.VolumeRef{Name: ref.GetName(), Target: ref.GetTarget()})
+	if err != nil {
+		return err
+	}
+	recorded := true
+	for _, b := range listed.GetBackups() {
+		if strings.HasPrefix(b.GetId(), ref.GetItem()) {
+			recorded = b.GetSettings() != nil
+		}
+	}
+	q.Spec.Restore, q.RestoreSettings, q.Decrypt = strings.TrimSuffix(ref.GetName()+"@"+ref.GetItem(), "@"), true, encryptionGiven && !q.GetSpec().GetEncrypted()
+	original, _ := c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: ref.GetName()}) // the volume may be gone
+	if !recorded && !encryptionGiven {
+		q.Spec.Encrypted = original.GetSpec().GetEncrypted()
+	}
+	if target := cmp.Or(ref.GetTarget(), original.GetSpec().GetBackup().GetTarget()); target != "" {
+		q.Spec.Backup = &berthv1.BackupPolicy{Target: target}
+	}
+	v, err := c.Volumes.CreateVolume(ctx, q)
+	if err != nil {
+		return err
+	}
+	_, id, _ := strings.Cut(v.GetSpec().GetRestore(), "@")
+	encryption := "encrypted"
+	if !v.GetSpec().GetEncrypted() {
+		if encryption = "not encrypted"; !recorded && !encryptionGiven && original == nil {
+			a.Warn([]string{"the backup does not record whether the original was encrypted; to encrypt the volume, purge it and restore again with -encrypted"})
+		}
+	}
+	return a.Show(o, v, func() error {
+		a.Printf("Restored backup %s as volume %s (%s, %s, in %s).\n", id, v.GetName(), ui.MiB(v.GetSpec().GetSizeMib()), encryption, storage.VolumePlace(v))
+		return nil
+	})
+}

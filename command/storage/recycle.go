@@ -1,0 +1,153 @@
+package storage
+
+import (
+	"context"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/command/workload/follow"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// RecycleCommands returns `berth recycle`.
+func RecycleCommands(a *cli.App) *cobra.Command {
+	return a.Group("recycle", "List, restore and delete retained disks",
+		"VM disks and sticky disks that are no longer in use go to the recycle bin on their node. They are kept for 7 days, or for the time set by stateful.recycle. Deleted volumes in pools are kept for 7 days.",
+		recycleList(a), recycleRestore(a), recycleDelete(a))
+}
+
+func recycleList(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var disks bool
+	cmd := a.Leaf("list", "List retained disks", "Also lists the stopped and purged jobs that set stateful.recycle. With -json or -t, prints only the jobs. Add -disks to print the disks instead.", func(ctx context.Context, _ []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		bin, err := cli.RetainedDisks(ctx, c, &berthv1.ListRetainedDisksRequest{})
+		if err != nil {
+			return err
+		}
+		if disks {
+			return cli.ShowList(a, &o, bin.GetDisks(), func() error { return printDisks(a, bin.GetDisks()) })
+		}
+		jobs, err := cli.Collect(func(token string) ([]*berthv1.JobSummary, string, error) {
+			r, err := c.Jobs.ListJobs(ctx, &berthv1.ListJobsRequest{PageToken: token, Filter: "disks != 0"})
+			return r.GetJobs(), r.GetNextPageToken(), err
+		})
+		if err != nil {
+			return err
+		}
+		return cli.ShowList(a, &o, jobs, func() error {
+			if len(bin.GetDisks())+len(jobs) == 0 {
+				a.Printf("The recycle bin is empty.\n")
+				return nil
+			}
+			if len(bin.GetDisks()) > 0 {
+				if err := printDisks(a, bin.GetDisks()); err != nil || len(jobs) == 0 {
+					return err
+				}
+				a.Printf("\n")
+			}
+			t := ui.NewTable(ui.Column{Title: "JOB", Shrink: 12}, ui.Column{Title: "NAMESPACE", Drop: 1}, ui.Column{Title: "STATUS"}, ui.Column{Title: "DISKS", Right: true},
+				ui.Column{Title: "KEPT UNTIL"}, ui.Column{Title: "IN", Right: true})
+			for _, j := range jobs {
+				status := cli.JobStatusText(j.GetStatus(), j.GetStopped(), j.GetFailed())
+				if j.GetPurged() {
+					status = "purged"
+				}
+				t.Add(j.GetName(), j.GetNamespace(), ui.Status(status), j.GetDisks(), cli.LocalTime(j.GetDisksUntil()), cli.FormatUntil(j.GetDisksUntil()))
+			}
+			return a.Table(t)
+		})
+	})
+	cmd.Flags().BoolVar(&disks, "disks", false, "list only the disks")
+	o.Register(cmd)
+	return cmd
+}
+
+func recycleRestore(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var w follow.WatchFlags
+	var to string
+	cmd := a.Leaf("restore JOB|ID", "Restore a stopped job or a retained disk",
+		"With JOB, runs the job's last version again, with its disks.\n"+
+			"With an ID from `berth recycle list`, returns that disk to its instance and restarts the instance. The instance's current data is moved to the recycle bin.",
+		func(ctx context.Context, args []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: args[0]})
+			if problem.Is(err, problem.NotFound) || to != "" {
+				return restoreDisk(ctx, a, c, &o, args[0], to)
+			}
+			if err != nil {
+				return err
+			}
+			if !job.GetStopped() {
+				return problem.New(problem.Conflict, args[0], "the job is not stopped and still has its disks").
+					WithRemedy("to restore earlier disks, pass an ID from %s", problem.Command("berth recycle list"))
+			}
+			r, err := c.Jobs.RegisterJob(ctx, &berthv1.RegisterJobRequest{Job: job, Check: true, CheckRevision: job.GetSpecRevision()})
+			if err != nil {
+				return err
+			}
+			return follow.Version(ctx, a, c, args[0], r, &o, &w)
+		})
+	cmd.Flags().StringVar(&to, "to", "", "restore the disk to the instance of this `allocation` instead of its original instance")
+	w.Register(cmd)
+	o.Register(cmd)
+	cmd.ValidArgsFunction = a.CompleteJobs
+	return cmd
+}
+
+func recycleDelete(a *cli.App) *cobra.Command {
+	var yes bool
+	cmd := a.Leaf("delete JOB|ID", "Delete a retained disk, or a stopped job with all its disks", "", func(ctx context.Context, args []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: args[0]})
+		if problem.Is(err, problem.NotFound) {
+			return deleteDisks(ctx, a, c, args[0], yes)
+		}
+		if err != nil {
+			return err
+		}
+		if !job.GetStopped() {
+			return problem.New(problem.Conflict, args[0], "the job is not stopped").WithRemedy("stop it first with: %s %s", problem.Command("berth job stop"), args[0])
+		}
+		machines, err := follow.OwnedMachines(ctx, c, job)
+		if err != nil {
+			return err
+		}
+		WarnJobDisks(a, job, "deletes")
+		if err := a.Confirm(yes, "Permanently delete the disks of job %s%s?", args[0], machines); err != nil {
+			return err
+		}
+		_, err = c.Jobs.StopJob(ctx, &berthv1.StopJobRequest{Job: args[0], Purge: true, Discard: true, Check: true, CheckRevision: job.GetSpecRevision()})
+		if err == nil {
+			a.Printf("Deleting job %s and its disks.\n", args[0])
+		}
+		return err
+	})
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	cmd.ValidArgsFunction = a.CompleteJobs
+	return cmd
+}
+
+// DiskRetention returns the longest explicit retention of a job's disks, or 0.
+func DiskRetention(job *berthv1.Job) (longest time.Duration) {
+	for _, g := range job.GetGroups() {
+		if s := g.GetStateful(); job.KeepsDisks(g.GetName()) {
+			longest = max(longest, s.GetRecycle().AsDuration())
+		}
+	}
+	return longest
+}

@@ -1,0 +1,135 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// restoreTimeout bounds a restore, which may copy disks between nodes.
+const restoreTimeout = 24 * time.Hour
+
+func printDisks(a *cli.App, disks []*berthv1.RetainedDisk) error {
+	t := ui.NewTable(ui.Column{Title: "ID"}, ui.Column{Title: "INSTANCE", Shrink: 12}, ui.Column{Title: "DISK"}, ui.Column{Title: "NODE"},
+		ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "KEPT UNTIL"}, ui.Column{Title: "REASON", Shrink: 12})
+	for _, d := range disks {
+		expiry := "no expiry"
+		if d.GetExpireTime() != nil {
+			expiry = cli.LocalTime(d.GetExpireTime())
+		}
+		reason := ui.OneLine(d.GetReason())
+		if d.GetOrphaned() && d.GetCopiedTo() != "" {
+			reason = "copied to " + ui.ShortID(d.GetCopiedTo()) + "; " + reason
+		}
+		t.Add(ui.ShortID(d.GetId()), d.Instance(), cmp.Or(d.GetDisk(), "all"), cmp.Or(d.GetNodeName(), d.GetPool()), ui.MiB((d.GetBytes()+1<<20-1)>>20), expiry, reason)
+	}
+	return a.Table(t)
+}
+
+func restoreDisk(ctx context.Context, a *cli.App, c *client.Client, o *cli.Output, id, to string) error {
+	ctx, cancel := context.WithTimeout(ctx, restoreTimeout)
+	defer cancel()
+	warnReplacedByEntry(ctx, a, c, id, to)
+	r, err := c.Recycle.RestoreRetainedDisk(ctx, &berthv1.RestoreRetainedDiskRequest{DiskId: id, AllocId: to})
+	if problem.Is(err, problem.NotFound) {
+		if ids, _ := DiskIDsOfJob(ctx, c, id); len(ids) > 0 { // otherwise return err unchanged
+			return problem.New(problem.NotFound, id, "the job's disks are in the recycle bin, and must be restored by ID").
+				WithRemedy("run the job again if it was purged, then run %s with an ID from %s", problem.Command("berth recycle restore"), problem.Command("berth recycle list"))
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return a.Show(o, r, func() error {
+		if r.GetVolume() != "" {
+			a.Printf("Restored volume %s.\n", r.GetVolume())
+			return nil
+		}
+		effect := "is restarting with it"
+		if r.GetEvaluationId() == "" {
+			effect = "uses it at its next start"
+		}
+		a.Printf("Restored %s: %s %s. The data it replaces goes to the recycle bin.\n", id, r.GetInstance(), effect)
+		return nil
+	})
+}
+
+// DiskIDsOfJob returns the IDs of a job's retained disks.
+func DiskIDsOfJob(ctx context.Context, c *client.Client, job string) (ids []string, err error) {
+	bin, err := cli.RetainedDisks(ctx, c, &berthv1.ListRetainedDisksRequest{})
+	for _, d := range bin.GetDisks() {
+		if d.GetJob() == job && d.GetNamespace() == c.Namespace() {
+			ids = append(ids, d.GetId())
+		}
+	}
+	return ids, err
+}
+
+// deleteDisks deletes the retained disks of the purged job with the given name, or else the disk
+// with that ID.
+func deleteDisks(ctx context.Context, a *cli.App, c *client.Client, name string, yes bool) error {
+	ids, err := DiskIDsOfJob(ctx, c, name)
+	if err != nil {
+		return err
+	}
+	if len(ids) == 0 {
+		ids = []string{name}
+	}
+	if err := a.Confirm(yes, "Permanently delete %s from the recycle bin?", name); err != nil {
+		return err
+	}
+	for _, id := range ids {
+		if _, err := c.Recycle.DeleteRetainedDisk(ctx, &berthv1.DeleteRetainedDiskRequest{DiskId: id}); err != nil {
+			return err
+		}
+		a.Printf("Deleting %s.\n", ui.ShortID(id))
+	}
+	return nil
+}
+
+// AllocStartEmpty returns `berth alloc start-empty`.
+func AllocStartEmpty(a *cli.App) *cobra.Command {
+	var yes bool
+	cmd := a.Leaf("start-empty ALLOC", "Start an allocation without the disks it is waiting for",
+		"Use this when the node that has the disks will not return soon. If it does return, the old disks go to the recycle bin. "+
+			"If only the file of one disk was lost, that disk is created again and the others are kept.",
+		func(ctx context.Context, args []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			WarnAllocDisks(ctx, a, c, args[0], "", "abandons")
+			if err := a.Confirm(yes, "Start allocation %s with empty disks?", args[0]); err != nil {
+				return err
+			}
+			if _, err = c.Recycle.StartEmpty(ctx, &berthv1.StartEmptyRequest{AllocId: args[0]}); err == nil {
+				a.Printf("Starting %s with empty disks.\n", args[0])
+			}
+			return err
+		})
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	return cmd
+}
+
+// NoteKeptDisks tells the user what a stop does to disks that have the default retention.
+func NoteKeptDisks(a *cli.App, job *berthv1.Job, purge bool) {
+	for _, g := range job.GetGroups() {
+		switch _, explicit := g.DiskRetention(); {
+		case g.MetalTask() != nil:
+			a.Printf("The machines of group %s are powered off, and keep their disks until you run: berth machine clean NAME\n", g.GetName())
+		case explicit || !job.KeepsDisks(g.GetName()):
+		case purge:
+			a.Suggestf(job.GetNamespace(), "The disks of group %s go to the recycle bin. List them with: %s\n", g.GetName(), problem.Command("berth recycle list"))
+		default:
+			a.Printf("The disks of group %s are kept until the job is purged.\n", g.GetName())
+		}
+	}
+}

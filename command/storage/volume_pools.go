@@ -1,0 +1,208 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// lateBackup is how long after its time a scheduled backup is shown as late.
+const lateBackup = time.Hour
+
+// volumeLeaf returns a command whose call may copy a whole volume.
+func volumeLeaf(a *cli.App, use, short, long string, do func(context.Context, berthv1.VolumeServiceClient, *berthv1.VolumeRef) error) *cobra.Command {
+	return a.Leaf(use, short, long, func(ctx context.Context, args []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		ctx, cancel := context.WithTimeout(ctx, VolumeTimeout)
+		defer cancel()
+		return do(ctx, c.Volumes, &berthv1.VolumeRef{Name: args[0], Item: strings.Join(args[1:], "")})
+	})
+}
+
+func volumeSnapshotCommands(a *cli.App) *cobra.Command {
+	var created, listed cli.Output
+	var yes bool
+	create := volumeLeaf(a, "create VOLUME [NAME]", "Take a snapshot of a volume",
+		"A mounted filesystem is frozen meanwhile. A shared volume is not: except on CephFS and CSI, its snapshot is a copy of files that may be changing. The default name is the time.",
+		func(ctx context.Context, c berthv1.VolumeServiceClient, ref *berthv1.VolumeRef) error {
+			s, err := c.SnapshotVolume(ctx, ref)
+			if err != nil {
+				return err
+			}
+			return a.Show(&created, s, func() error { a.Printf("Created snapshot %s of volume %s.\n", s.GetName(), ref.GetName()); return nil })
+		})
+	created.Register(create)
+	list := volumeLeaf(a, "list VOLUME", "List the snapshots of a volume", "", func(ctx context.Context, c berthv1.VolumeServiceClient, ref *berthv1.VolumeRef) error {
+		v, err := c.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: ref.GetName()})
+		if err != nil {
+			return err
+		}
+		return cli.ShowList(a, &listed, v.GetState().GetSnapshots(), func() error {
+			if len(v.GetState().GetSnapshots()) == 0 {
+				a.Note("Volume %s has no snapshots.", v.GetName())
+				return nil
+			}
+			return printVolumeSnapshots(a, v)
+		})
+	})
+	listed.Register(list)
+	revert := volumeLeaf(a, "revert VOLUME NAME", "Replace the content of an unused volume with a snapshot", "",
+		func(ctx context.Context, c berthv1.VolumeServiceClient, ref *berthv1.VolumeRef) (err error) {
+			if err = a.Confirm(yes, "Discard all changes to volume %s since snapshot %s?", ref.GetName(), ref.GetItem()); err != nil {
+				return err
+			}
+			if _, err = c.RevertVolume(ctx, ref); err == nil {
+				a.Printf("Reverted volume %s to snapshot %s.\n", ref.GetName(), ref.GetItem())
+			}
+			return err
+		})
+	revert.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	remove := volumeLeaf(a, "delete VOLUME NAME", "Delete a snapshot of a volume", "", func(ctx context.Context, c berthv1.VolumeServiceClient, ref *berthv1.VolumeRef) (err error) {
+		if _, err = c.DeleteVolumeSnapshot(ctx, ref); err == nil {
+			a.Printf("Deleted snapshot %s of volume %s.\n", ref.GetItem(), ref.GetName())
+		}
+		return err
+	})
+	return a.Group("snapshot", "Manage the snapshots of a volume in a pool", "To read a snapshot, clone it: berth volume create -clone VOLUME@SNAPSHOT NAME", create, list, revert, remove)
+}
+
+func volumeRestore(a *cli.App) *cobra.Command {
+	var o cli.Output
+	cmd := volumeLeaf(a, "restore NAME [NEW_NAME]", "Take a deleted volume out of the recycle bin",
+		"Pass a new name if another volume has taken the old one. To restore a backup, use `berth backup restore`.",
+		func(ctx context.Context, c berthv1.VolumeServiceClient, ref *berthv1.VolumeRef) error {
+			v, err := c.RestoreVolume(ctx, &berthv1.VolumeRef{Name: ref.GetName(), NewName: ref.GetItem()})
+			if err != nil {
+				return err
+			}
+			return a.Show(&o, v, func() error { a.Printf("Restored volume %s.\n", v.GetName()); return nil })
+		})
+	o.Register(cmd)
+	return cmd
+}
+
+func optionalMiB(n uint64) string {
+	if n == 0 {
+		return "-"
+	}
+	return ui.MiB(n)
+}
+
+func volumePools(a *cli.App) *cobra.Command {
+	var o cli.Output
+	cmd := a.Leaf("pools [NAME]", "List storage pools with their capacity, usage and health", "", func(ctx context.Context, args []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		r, err := c.Volumes.ListPools(ctx, &berthv1.ListPoolsRequest{Name: strings.Join(args, "")})
+		if err != nil {
+			return err
+		}
+		return cli.ShowList(a, &o, r.GetPools(), func() error {
+			if len(r.GetPools()) == 0 {
+				a.Note("No storage pools found. Each node has the pool local; declare others with berth apply.")
+				return nil
+			}
+			t := ui.NewTable(ui.Column{Title: "POOL"}, ui.Column{Title: "TYPE", Drop: 1}, ui.Column{Title: "NODE", Shrink: 8}, ui.Column{Title: "CAPACITY", Right: true},
+				ui.Column{Title: "USED", Right: true}, ui.Column{Title: "PROVISIONED", Right: true}, ui.Column{Title: "STATUS", Shrink: 12})
+			for _, p := range r.GetPools() {
+				status := "ready"
+				if p.GetNodes() == 0 || p.GetProblem() != "" {
+					status = ui.OneLine(cmp.Or(p.GetProblem(), "no node can use it"))
+				} else if p.GetWarning() != "" {
+					status = "degraded: " + ui.OneLine(p.GetWarning())
+				}
+				t.Add(p.GetName(), p.GetType(), cmp.Or(p.GetNodeName(), ui.Count(p.GetNodes(), "node")), optionalMiB(p.GetCapacityMib()), optionalMiB(p.GetUsedMib()),
+					optionalMiB(p.GetProvisionedMib()), status)
+			}
+			err := a.Table(t)
+			for _, p := range r.GetPools() {
+				if ids := p.GetUnknownIds(); len(ids) > 0 {
+					a.Printf("\nPool %s holds data that the cluster has no record of, and keeps it: %s\n",
+						strings.TrimSuffix(p.GetName()+" on "+p.GetNodeName(), " on "), ui.OneLine(strings.Join(ids, ", ")))
+					a.Printf("Use it again with: berth volume create -pool %s -adopt ID NAME\n", p.GetName())
+				}
+			}
+			return err
+		})
+	})
+	o.Register(cmd)
+	return cmd
+}
+
+// printPoolVolume prints the lines of `volume status` that only a volume in a pool has.
+func printPoolVolume(a *cli.App, v *berthv1.Volume) {
+	spec, x := v.GetSpec(), v.GetState()
+	line := func(title string, parts ...string) {
+		var shown []string
+		for _, part := range parts {
+			if part != "" {
+				shown = append(shown, ui.OneLine(part))
+			}
+		}
+		if len(shown) > 0 {
+			a.Printf("%-8s %s\n", title, strings.Join(shown, ", "))
+		}
+	}
+	when := func(condition bool, format string, args ...any) string {
+		if !condition {
+			return ""
+		}
+		return fmt.Sprintf(format, args...)
+	}
+	line("Pool", x.GetPool(), when(x.GetMove() != nil, "moving to %s", strings.TrimSpace(x.GetMove().GetPool()+" "+cmp.Or(x.GetMove().GetNodeName(), ui.ShortID(x.GetMove().GetNodeId())))))
+	line("Node", when(v.GetNodeId() != "", "%s (%s)", v.GetNodeName(), ui.ShortID(v.GetNodeId())), when(spec.GetFollow() && v.GetNodeId() != "", "follows drains"))
+	line("Data ID", when(x.GetMissing(), "%s", x.GetId()))
+	line("Size", ui.MiB(x.GetSizeMib()), when(x.GetUsedMib() > 0, "%s used", ui.MiB(x.GetUsedMib())), when(spec.GetSizeMib() > x.GetSizeMib(), "growing to %s", ui.MiB(spec.GetSizeMib())))
+	line("Content", spec.GetContent(), when(spec.GetShared(), "shared"), when(spec.GetThick(), "thick"), when(spec.GetEncrypted(), "encrypted"))
+	line("Renamed", when(x.GetFormerName() != "", "from %s", x.GetFormerName()))
+	line("Limits", when(spec.GetIops() > 0, "%d IOPS", spec.GetIops()), when(spec.GetBandwidthMib() > 0, "%s/s", ui.MiB(spec.GetBandwidthMib())))
+	line("Snapshot", when(spec.GetSnapshot() != nil, "%q, keep %d", spec.GetSnapshot().GetSchedule(), spec.GetSnapshot().GetKeep()), when(x.GetSnapshotError() != "", "failed: %s", x.GetSnapshotError()))
+	policy, due := spec.GetBackup(), x.GetBackupDueTime()
+	line("Backup", when(x.GetLastBackup() != nil, "newest %s", ui.Ago(x.GetLastBackup().GetCreateTime(), time.Now())), when(policy != nil && x.GetLastBackup() == nil, "none yet"),
+		when(due != nil && time.Since(due.AsTime()) > lateBackup, "LATE (due %s)", ui.Ago(due, time.Now())), when(policy.GetSchedule() != "", "%q", policy.GetSchedule()),
+		when(policy != nil, "keep %d at %s", policy.GetKeep(), policy.GetTarget()), when(policy.GetHourly() > 0, "%d hourly", policy.GetHourly()),
+		when(policy.GetDaily() > 0, "%d daily", policy.GetDaily()), when(policy.GetWeekly() > 0, "%d weekly", policy.GetWeekly()), when(x.GetBackupError() != "", "failed: %s", x.GetBackupError()))
+	for _, w := range x.GetWriters() {
+		line("Fenced", when(w.GetFenceTime() != nil, "allocation %s on node %s, %s", ui.ShortID(w.GetAllocId()), cmp.Or(w.GetNodeName(), ui.ShortID(w.GetNodeId())),
+			ui.Ago(w.GetFenceTime(), time.Now())))
+	}
+}
+
+func printVolumeSnapshots(a *cli.App, v *berthv1.Volume) error {
+	t := ui.NewTable(ui.Column{Title: "SNAPSHOT", Shrink: 12}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "SCHEDULED", Drop: 1},
+		ui.Column{Title: "USED", Right: true, Drop: 2}, ui.Column{Title: "STATUS"})
+	found := false
+	for _, s := range v.GetState().GetSnapshots() {
+		t.Add(s.GetName(), ui.Ago(s.GetCreateTime(), time.Now()), ui.MiB(s.GetSizeMib()), map[bool]string{true: "yes", false: "no"}[s.GetScheduled()],
+			optionalMiB(s.GetUsedMib()), snapshotStatus(s))
+		found = found || s.GetFound()
+	}
+	err := a.Table(t)
+	if found {
+		a.Printf("\nThe pool held the snapshots marked \"found\" without a record. They are kept until you delete them.\n")
+	}
+	return err
+}
+
+func snapshotStatus(s *berthv1.VolumeSnapshot) string {
+	switch {
+	case s.GetMissing():
+		return "missing"
+	case s.GetFound():
+		return "found"
+	}
+	return "ready"
+}

@@ -1,0 +1,267 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const volumeNodeUsage = "name or ID of the `node`, if several nodes have a volume with this name"
+
+// VolumeCommands returns `berth volume`.
+func VolumeCommands(a *cli.App) *cobra.Command {
+	return a.Group("volume", "Manage volumes (filesystems and disks that outlive jobs)",
+		"A volume with a size is in a storage pool. One without is a directory on a node. Jobs run where their volumes are. Host volumes are declared in an agent's configuration.",
+		volumeCreate(a), volumeList(a), volumeStatus(a), volumeUpdate(a), volumeResize(a), volumeMove(a), volumeRename(a), volumeSnapshotCommands(a),
+		volumeDelete(a), volumeRestore(a), volumePools(a), volumeFormatPool(a))
+}
+
+func volumeCreate(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var q berthv1.CreateVolumeRequest
+	var f volumeFlags
+	var cmd *cobra.Command
+	spec := &berthv1.VolumeSpec{}
+	cmd = a.Leaf("create NAME", "Create a volume", "With a size or initial content, the volume is created in a storage pool. Otherwise it is an unlimited directory on a node.", func(ctx context.Context, args []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		if err := f.apply(cmd, spec); err != nil {
+			return err
+		}
+		if q.Name = args[0]; proto.Size(spec) > 0 || q.GetAdopt() != "" {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, VolumeTimeout)
+			defer cancel()
+			q.Spec = spec
+		}
+		v, err := c.Volumes.CreateVolume(ctx, &q)
+		if err != nil {
+			return err
+		}
+		if warning := v.GetState().GetSizeWarning(); warning != "" {
+			a.Warn([]string{warning})
+		}
+		return a.Show(&o, v, func() error {
+			if v.GetSpec() != nil {
+				verb := map[bool]string{false: "Created", true: "Adopted"}[q.GetAdopt() != ""]
+				a.Printf("%s volume %s with %s in %s.\n", verb, v.GetName(), ui.MiB(v.GetSpec().GetSizeMib()), VolumePlace(v))
+				return nil
+			}
+			a.Printf("Created volume %s on node %s.\n", v.GetName(), v.GetNodeName())
+			return nil
+		})
+	})
+	cmd.Flags().StringVar(&q.Node, "node", "", "name or ID of the `node`; optional in a pool, and in a cluster with one node")
+	cmd.Flags().StringVar(&q.Owner, "owner", "", "owner of the directory, as numeric `UID:GID`")
+	cmd.Flags().StringVar(&q.Mode, "mode", "", "`permissions` of the directory (default 0777, or 0700 with -owner)")
+	cmd.Flags().StringVar(&spec.Pool, "pool", "", "`name` of the storage pool (default \"local\")")
+	cmd.Flags().StringVar(&spec.Content, "content", "", "`kind` of content: filesystem for tasks (the default), or disk for VMs")
+	cmd.Flags().BoolVar(&spec.Shared, "shared", false, "let many nodes write the volume concurrently; needs a filesystem or CSI pool")
+	cmd.Flags().BoolVar(&spec.Thick, "thick", false, "allocate all space now")
+	cmd.Flags().BoolVar(&spec.Encrypted, "encrypted", false, "encrypt the volume with a key of its own")
+	cmd.Flags().StringVar(&spec.Clone, "clone", "", "copy this `source`: VOLUME or VOLUME@SNAPSHOT")
+	cmd.Flags().StringVar(&spec.Image, "image", "", "create a disk from the cluster image with this `name`")
+	cmd.Flags().StringVar(&spec.Restore, "from-backup", "", "restore this `backup`: VOLUME for the newest, or VOLUME@BACKUP")
+	cmd.Flags().StringVar(&q.Adopt, "adopt", "", "take over the data with this `ID`, which berth volume pools lists as having no record, or the directory of this name that a deleted namespace has left")
+	f.register(cmd)
+	o.Register(cmd)
+	return cmd
+}
+
+func volumeList(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var prefix string
+	cmd := a.Leaf("list", "List named volumes and host volumes", "", func(ctx context.Context, _ []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		list, err := cli.Collect(func(token string) ([]*berthv1.Volume, string, error) {
+			r, err := c.Volumes.ListVolumes(ctx, &berthv1.ListVolumesRequest{PageToken: token, Prefix: prefix})
+			return r.GetVolumes(), r.GetNextPageToken(), err
+		})
+		if err != nil {
+			return err
+		}
+		return cli.ShowList(a, &o, list, func() error {
+			if len(list) == 0 {
+				a.Note("No volumes found. Create one with: berth volume create NAME")
+				return nil
+			}
+			return printVolumes(a, list)
+		})
+	})
+	cmd.Flags().StringVar(&prefix, "prefix", "", "list only names that start with `prefix`")
+	o.Register(cmd)
+	return cmd
+}
+
+// printVolumes prints a table, which has columns for pools only if a volume is in one.
+func printVolumes(a *cli.App, list []*berthv1.Volume) error {
+	columns := []ui.Column{{Title: "VOLUME", Shrink: 12}, {Title: "NAMESPACE", Drop: 2}, {Title: "TYPE", Drop: 1}, {Title: "NODE", Shrink: 8}, {Title: "STATUS"}}
+	pools := slices.ContainsFunc(list, func(v *berthv1.Volume) bool { return v.GetSpec() != nil })
+	if pools {
+		columns = append(columns, ui.Column{Title: "POOL"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "USED", Right: true}, ui.Column{Title: "BACKUP", Drop: 3})
+	}
+	t := ui.NewTable(append(columns, ui.Column{Title: "USED BY", Shrink: 10})...)
+	for _, v := range list {
+		row := []any{v.GetName(), cmp.Or(v.GetNamespace(), "*"), cmp.Or(v.GetSpec().GetContent(), v.GetType()), cmp.Or(v.GetNodeName(), "-"), ui.Status(v.GetStatus().String())}
+		if v.GetSpec().GetShared() {
+			row[2] = "shared"
+		}
+		if x, backup := v.GetState(), "-"; pools {
+			if x.GetLastBackup() != nil {
+				backup = ui.Ago(x.GetLastBackup().GetCreateTime(), time.Now())
+			}
+			row = append(row, cmp.Or(x.GetPool(), "-"), optionalMiB(x.GetSizeMib()), optionalMiB(x.GetUsedMib()), backup)
+		}
+		var users []string
+		for _, claim := range v.GetClaims() {
+			users = append(users, claim.GetAllocName())
+		}
+		t.Add(append(row, strings.Join(users, " "))...)
+	}
+	err := a.Table(t)
+	for _, v := range list {
+		if warning := v.GetState().GetContentWarning(); warning != "" {
+			a.Printf("\nVolume %s is suspect: %s.\n", v.GetName(), ui.OneLine(warning))
+		}
+		if x := v.GetState(); x.GetSizeWarning() != "" && x.GetUsedMib() > v.GetSpec().GetSizeMib() {
+			a.Printf("\nVolume %s exceeds its size. Delete files, or grow it.\n", v.GetName())
+		}
+	}
+	return err
+}
+
+func volumeStatus(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var node string
+	cmd := a.Leaf("status NAME", "Show a volume and the allocations that use it", "", func(ctx context.Context, args []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		v, err := c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: args[0], Node: node})
+		if err != nil {
+			return err
+		}
+		return a.Show(&o, v, func() error { return printVolume(a, v) })
+	})
+	cmd.Flags().StringVar(&node, "node", "", volumeNodeUsage)
+	o.Register(cmd)
+	return cmd
+}
+
+func printVolume(a *cli.App, v *berthv1.Volume) error {
+	a.Printf("%s  %s volume  %s\n", a.Paint(ui.Bold, v.GetName()), v.GetType(), v.GetStatus())
+	if v.GetStatusReason() != "" {
+		a.Printf("Reason   %s\n", ui.OneLine(v.GetStatusReason()))
+	}
+	if warning := cmp.Or(v.GetState().GetContentWarning(), v.GetState().GetSizeWarning()); warning != "" {
+		a.Printf("Warning  %s\n", ui.OneLine(warning))
+	}
+	if v.GetSpec() != nil {
+		printPoolVolume(a, v)
+	} else {
+		a.Printf("Node     %s (%s)\nPath     %s\n", v.GetNodeName(), ui.ShortID(v.GetNodeId()), ui.OneLine(v.GetPath()))
+	}
+	if v.GetReadOnly() {
+		a.Printf("Access   read-only\n")
+	}
+	if v.GetCreateTime() != nil {
+		a.Printf("Created  %s\n", ui.Ago(v.GetCreateTime(), time.Now()))
+	}
+	if len(v.GetState().GetSnapshots()) > 0 {
+		a.Printf("\n")
+		if err := printVolumeSnapshots(a, v); err != nil {
+			return err
+		}
+	}
+	if len(v.GetClaims()) == 0 {
+		a.Printf("\nNot in use.\n")
+		return nil
+	}
+	a.Printf("\n")
+	columns := []ui.Column{{Title: "ALLOC"}, {Title: "NAME", Shrink: 12}, {Title: "NAMESPACE", Drop: 1}, {Title: "ACCESS"}}
+	if v.GetSpec().GetShared() {
+		columns = append(columns, ui.Column{Title: "NODE", Shrink: 8})
+	}
+	t := ui.NewTable(columns...)
+	for _, claim := range v.GetClaims() {
+		t.Add([]any{ui.ShortID(claim.GetAllocId()), claim.GetAllocName(), claim.GetNamespace(), claim.GetAccess(), claim.GetNodeName()}[:len(columns)]...)
+	}
+	return a.Table(t)
+}
+
+func volumeDelete(a *cli.App) *cobra.Command {
+	var q berthv1.DeleteVolumeRequest
+	var yes bool
+	cmd := a.Leaf("delete NAME", "Delete a named volume and its data", "Fails while an allocation uses the volume. A volume in a pool goes to the recycle bin for 7 days.", func(ctx context.Context, args []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		v, err := c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: args[0], Node: q.GetNode()})
+		if err != nil {
+			return err
+		}
+		if v.GetSpec() != nil {
+			return deletePoolVolume(ctx, a, c.Volumes, v, &q, yes)
+		}
+		if err := a.Confirm(yes, "Delete volume %s and its data on node %s?", v.GetName(), v.GetNodeName()); err != nil {
+			return err
+		}
+		q.Name, q.Node = v.GetName(), v.GetNodeId()
+		r, err := c.Volumes.DeleteVolume(ctx, &q)
+		if err != nil {
+			return err
+		}
+		if r.GetDataKept() {
+			a.Printf("Deleted the record of volume %s. Its data remains on node %s.\n", v.GetName(), v.GetNodeName())
+		} else {
+			a.Printf("Deleted volume %s.\n", v.GetName())
+		}
+		return nil
+	})
+	cmd.Flags().StringVar(&q.Node, "node", "", volumeNodeUsage)
+	cmd.Flags().BoolVar(&q.Force, "force", false, "if the node is down or was removed, delete only the volume's record and leave its data on the node")
+	cmd.Flags().BoolVar(&q.Purge, "purge", false, "destroy a volume in a pool now, instead of moving it to the recycle bin")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	return cmd
+}
+
+func deletePoolVolume(ctx context.Context, a *cli.App, c berthv1.VolumeServiceClient, v *berthv1.Volume, q *berthv1.DeleteVolumeRequest, yes bool) error {
+	question := "Move volume %s to the recycle bin?"
+	if q.GetPurge() {
+		question = "Permanently destroy volume %s and its snapshots?"
+	}
+	if err := a.Confirm(yes, question, v.GetName()); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, VolumeTimeout)
+	defer cancel()
+	q.Name = v.GetName()
+	switch r, err := c.DeleteVolume(ctx, q); {
+	case err != nil:
+		return err
+	case r.GetDataKept():
+		a.Printf("Deleted the record of volume %s. Its data remains in %s.\n", v.GetName(), VolumePlace(v))
+	case q.GetPurge() || v.GetStatus() == berthv1.Volume_creating:
+		a.Printf("Deleted volume %s.\n", v.GetName())
+	default:
+		a.Suggestf(v.GetNamespace(), "Moved volume %s to the recycle bin. Undo with: %s %s\n", v.GetName(), problem.Command("berth volume restore"), v.GetName())
+	}
+	return nil
+}

@@ -1,0 +1,110 @@
+package traffic
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/traffic/traffickind"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// MeshCommands returns `berth mesh`.
+func MeshCommands(a *cli.App) *cobra.Command {
+	return a.Group("mesh", "Inspect calls between services, and manage the CA of X.509 identities",
+		"A group joins the service mesh with a mesh block. Apply a service_policy to allow its callers.",
+		meshCalls(a), meshBundle(a), meshRotate(a))
+}
+
+func meshCalls(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var window time.Duration
+	cmd := a.Leaf("calls", "List the measured calls from and to the namespace",
+		"DENIED counts the calls that a service's policy has refused, or would refuse in strict mode. A TCP connection is one call.",
+		func(ctx context.Context, _ []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			resp, err := c.Mesh.ListCalls(ctx, &berthv1.ListCallsRequest{Window: durationpb.New(window)})
+			if err != nil {
+				return err
+			}
+			return cli.ShowList(a, &o, resp.GetCalls(), func() error { return printCalls(a, resp) })
+		})
+	cmd.Flags().DurationVar(&window, "window", time.Minute, "sum the calls of this `duration`, at most 1h")
+	o.Register(cmd)
+	return cmd
+}
+
+func printCalls(a *cli.App, resp *berthv1.ListCallsResponse) error {
+	if len(resp.GetCalls()) == 0 {
+		a.Printf("No sidecar or load balancer has reported calls in the last %s.\n", resp.GetWindow().AsDuration())
+		return nil
+	}
+	t := ui.NewTable(ui.Column{Title: "CALLER", Shrink: 16}, ui.Column{Title: "SERVICE", Shrink: 12}, ui.Column{Title: "CALLS"},
+		ui.Column{Title: "RATE", Drop: 1}, ui.Column{Title: "ERRORS"}, ui.Column{Title: "DENIED"}, ui.Column{Title: "LATENCY", Drop: 2})
+	for _, c := range resp.GetCalls() {
+		latency := "-"
+		if c.GetRequests() > 0 {
+			latency = fmt.Sprintf("%dms", c.GetMeanLatency().AsDuration().Milliseconds())
+		}
+		t.Add(traffickind.FormatCaller(c.GetCaller()), c.GetNamespace()+"/"+c.GetService(), fmt.Sprint(c.GetRequests()),
+			fmt.Sprintf("%.1f/s", c.GetRate()), fmt.Sprint(c.GetErrors()), fmt.Sprint(c.GetDenied()), latency)
+	}
+	return a.Table(t)
+}
+
+func meshBundle(a *cli.App) *cobra.Command {
+	var o cli.Output
+	cmd := a.Leaf("bundle", "Print the certificates that verify X.509 workload identities", "With -json, also prints the trust domain.",
+		func(ctx context.Context, _ []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			bundle, err := c.Mesh.GetTrustBundle(ctx, &berthv1.GetTrustBundleRequest{})
+			if err != nil {
+				return err
+			}
+			return a.Show(&o, bundle, func() error {
+				a.Printf("%s", bundle.GetCertificates())
+				return nil
+			})
+		})
+	o.Register(cmd)
+	return cmd
+}
+
+func meshRotate(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var revoke bool
+	cmd := a.Leaf("rotate", "Replace the CA of X.509 workload identities",
+		"Tasks and sidecars keep running and receive new certificates. The previous CA stays in the bundle for 24 hours.",
+		func(ctx context.Context, _ []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			bundle, err := c.Mesh.RotateTrustBundle(ctx, &berthv1.RotateTrustBundleRequest{Revoke: revoke})
+			if err != nil {
+				return err
+			}
+			return a.Show(&o, bundle, func() error {
+				if until := bundle.GetPreviousUntil(); until != nil {
+					a.Printf("Rotated the CA. The previous one is trusted until %s.\n", until.AsTime().UTC().Format(time.RFC3339))
+				} else {
+					a.Printf("Rotated the CA, and revoked the previous one.\n")
+				}
+				return nil
+			})
+		})
+	cmd.Flags().BoolVar(&revoke, "revoke", false, "stop trusting the previous CA immediately; new connections fail until both sides have their new certificates")
+	o.Register(cmd)
+	return cmd
+}

@@ -1,0 +1,152 @@
+package traffic
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/command/workload/follow"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// ServiceCommands returns `berth service`.
+func ServiceCommands(a *cli.App) *cobra.Command {
+	return a.Group("service", "Inspect registered services", "", serviceList(a), serviceInfo(a))
+}
+
+func serviceList(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var filter string
+	cmd := a.Leaf("list", "List services with their ready instances",
+		"A service is listed while an allocation provides it. Every agent resolves it in DNS as <service>.<namespace>.berth.",
+		func(ctx context.Context, _ []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			list, err := cli.Collect(func(token string) ([]*berthv1.ServiceSummary, string, error) {
+				r, err := c.Services.ListServices(ctx, &berthv1.ListServicesRequest{Filter: filter, PageToken: token})
+				return r.GetServices(), r.GetNextPageToken(), err
+			})
+			if err != nil {
+				return err
+			}
+			return cli.ShowList(a, &o, list, func() error {
+				if len(list) == 0 {
+					a.Printf("No services in namespace %s. Declare one in a job's group: service \"web\" { port = \"http\" }\n", c.Namespace())
+					return nil
+				}
+				t := ui.NewTable(ui.Column{Title: "SERVICE"}, ui.Column{Title: "NAMESPACE", Drop: 2}, ui.Column{Title: "READY", Right: true}, ui.Column{Title: "TAGS", Shrink: 8, Drop: 1})
+				for _, s := range list {
+					t.Add(s.GetName(), s.GetNamespace(), follow.FormatReadyCount(s.GetReady(), s.GetInstances()-s.GetStandby(), s.GetStandby()), strings.Join(s.GetTags(), " "))
+				}
+				return a.Table(t)
+			})
+		})
+	cli.RegisterFilter(cmd, &filter, `name == "web"`)
+	o.Register(cmd)
+	return cmd
+}
+
+func serviceInfo(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var tag string
+	var ready bool
+	cmd := a.Leaf("status SERVICE", "Show the instances of a service", "", func(ctx context.Context, args []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		s, err := c.Services.GetService(ctx, &berthv1.GetServiceRequest{Service: args[0], Tag: tag, Ready: ready})
+		if err != nil {
+			return err
+		}
+		return a.Show(&o, s, func() error { return printService(a, s) })
+	})
+	cmd.Flags().StringVar(&tag, "tag", "", "show only instances with this `tag`")
+	cmd.Flags().BoolVar(&ready, "ready", false, "show only ready instances")
+	o.Register(cmd)
+	cmd.ValidArgsFunction = completeServices(a)
+	return cmd
+}
+
+func printService(a *cli.App, s *berthv1.GetServiceResponse) error {
+	ready, standby, note := 0, 0, ""
+	for _, i := range s.GetInstances() {
+		if i.GetReady() {
+			ready++
+		}
+		if i.GetStandby() {
+			standby++
+			note = fmt.Sprintf(", %d on standby", standby)
+		}
+	}
+	a.Printf("%s  %d of %d ready%s  %s.%s.berth\n\n", a.Paint(ui.Bold, s.GetName()), ready, len(s.GetInstances())-standby, note, s.GetName(), s.GetNamespace())
+	t := ui.NewTable(ui.Column{Title: "ALLOC"}, ui.Column{Title: "JOB", Shrink: 8, Drop: 3}, ui.Column{Title: "ADDRESS"}, ui.Column{Title: "NODE", Shrink: 6, Drop: 2}, ui.Column{Title: "TAGS", Shrink: 6, Drop: 4}, ui.Column{Title: "READY"}, ui.Column{Title: "REASON", Shrink: 10, Drop: 1})
+	for _, i := range s.GetInstances() {
+		t.Add(ui.ShortID(i.GetAllocId()), fmt.Sprintf("%s.%s[%d]", i.GetJob(), i.GetGroup(), i.GetIndex()), endpoint(i), i.GetNodeName(), strings.Join(i.GetTags(), " "), ui.Status(readiness(i)), ui.OneLine(i.GetReason()))
+	}
+	return a.Table(t)
+}
+
+func endpoint(i *berthv1.ServiceInstance) string {
+	if i.GetPort() == 0 {
+		return i.GetAddress()
+	}
+	return net.JoinHostPort(i.GetAddress(), strconv.Itoa(int(i.GetPort())))
+}
+
+func readiness(i *berthv1.ServiceInstance) string {
+	switch {
+	case i.GetReady():
+		return "ready"
+	case i.GetCanaryPercent() > 0:
+		return fmt.Sprintf("canary (%d%%)", i.GetCanaryPercent())
+	case i.GetCanary():
+		return "canary"
+	case i.GetStandby():
+		return "standby"
+	}
+	return "not ready"
+}
+
+// PrintAllocServices prints an allocation's services and their checks.
+func PrintAllocServices(a *cli.App, instances []*berthv1.ServiceInstance) error {
+	for _, i := range instances {
+		a.Printf("\nservice %s  %s  %s", a.Paint(ui.Bold, i.GetService()), endpoint(i), a.Status(readiness(i)))
+		if i.GetReason() != "" {
+			a.Printf(" (%s)", ui.OneLine(i.GetReason()))
+		}
+		a.Printf("\n")
+		if len(i.GetChecks()) == 0 {
+			continue
+		}
+		t := ui.NewTable(ui.Column{Title: "CHECK"}, ui.Column{Title: "FOR", Drop: 2}, ui.Column{Title: "STATUS"}, ui.Column{Title: "SINCE", Drop: 1}, ui.Column{Title: "OUTPUT", Shrink: 10})
+		for _, k := range i.GetChecks() {
+			t.Add(k.GetCheck(), k.GetOn(), ui.Status(k.GetStatus().String()), ui.Ago(k.GetSince(), time.Now()), ui.OneLine(k.GetOutput()))
+		}
+		if err := a.Table(t); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func completeServices(a *cli.App) cobra.CompletionFunc {
+	return a.Complete(func(ctx context.Context, c *client.Client, prefix string) ([]string, error) {
+		r, err := c.Services.ListServices(ctx, &berthv1.ListServicesRequest{Prefix: prefix, PageSize: cli.CompleteCount, Stale: true})
+		var names []string
+		for _, s := range r.GetServices() {
+			names = append(names, s.GetName())
+		}
+		return names, err
+	})
+}

@@ -1,0 +1,111 @@
+package vm
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func vmBackups(a *cli.App) *cobra.Command {
+	return a.Group("backup", "Manage backups of a VM", "Backups go to a backup_target resource, which an operator declares. They are incremental and encrypted.",
+		ForVM(a, AllocBackupCreate(a, &cli.Output{})), vmBackupList(a), ForVM(a, AllocBackupVerify(a, &cli.Output{}), "node", "machine"),
+		vmBackupRestore(a), vmBackupAttach(a), vmBackupSchedule(a))
+}
+
+func vmBackupList(a *cli.App) *cobra.Command {
+	cmd := ForVM(a, AllocBackupList(a, &cli.Output{}), "node", "machine")
+	cmd.Short, cmd.Long = "List the backups of a VM", cmd.Long+" For those of a deleted VM, use berth backup list."
+	return cmd
+}
+
+func vmBackupRestore(a *cli.App) *cobra.Command {
+	cmd := ForVM(a, AllocBackupRestore(a, &cli.Output{}), "node", "machine", "job", "detach", "wait", "settle", "ready-timeout")
+	cmd.Short = "Restore a VM from a backup"
+	cmd.Long = "Overwrites the VM's disks, UEFI variables and TPM state, and restarts it. A stopped VM stays off. To restore a copy instead, use berth vm clone -backup. For a deleted VM, use berth vm recover."
+	return cmd
+}
+
+// checkVMHasBackup returns an error if the command's VM is known to lack a backup. The restore reports other faults.
+func checkVMHasBackup(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.BackupRef) error {
+	if a.VM == nil {
+		return nil
+	}
+	switch _, err := findBackup(ctx, c, ref); {
+	case !problem.Is(err, problem.NotFound) || problem.From(err).Field != "id":
+		return nil
+	case ref.GetId() == "":
+		return problem.New(problem.NotFound, "", "VM %s has no backups", a.VM.GetName()).WithRemedy("create one with: %s", Hint(a, "backup create", a.VM))
+	}
+	return problem.New(problem.NotFound, "", "VM %s has no backup %q", a.VM.GetName(), ref.GetId()).WithRemedy("see %s", Hint(a, "backup list", a.VM))
+}
+
+func vmBackupAttach(a *cli.App) *cobra.Command {
+	const disk = "recovery"
+	var f vmEditFlags
+	ref := &berthv1.BackupRef{}
+	cmd := vmLeaf(a, "attach VM DISK", "Attach a disk of a VM's backup read-only, to recover files",
+		"The VM gets a copy of DISK, named \""+disk+"\". Remove it afterwards with berth vm disk remove.",
+		func(ctx context.Context, c *client.Client, vm *berthv1.VMInfo, args []string) error {
+			if err := checkPlaced(a, vm); err != nil {
+				return err
+			}
+			if slices.ContainsFunc(vm.GetDisks(), func(d *berthv1.VMDiskInfo) bool { return d.GetName() == disk }) {
+				return problem.New(problem.Exists, "", "VM %s already has a disk %q", vm.GetName(), disk).WithRemedy("remove it first with %s %s", Hint(a, "disk remove", vm), disk)
+			}
+			ref.AllocId, ref.Task, ref.Definition = vm.GetAllocId(), vm.GetTask(), true
+			b, err := findBackup(ctx, c, ref)
+			if err != nil {
+				return err
+			}
+			at := slices.IndexFunc(b.Files(), func(d *berthv1.BackupDisk) bool { return d.GetName() == args[0] && d.GetRestore() != "" })
+			if at < 0 {
+				return problem.New(problem.NotFound, "DISK", "backup %s has no disk %q at a backup target", b.GetId(), args[0]).WithRemedy("see %s", Hint(a, "disk list", vm))
+			}
+			target := cmp.Or(strings.TrimPrefix(ref.GetPlace(), berthv1.TargetPlacePrefix), vm.GetBackup().GetTarget())
+			q := &berthv1.EditVMRequest{AddDisks: []*berthv1.VMDisk{{Name: disk, Restore: b.Files()[at].GetRestore(), BackupTarget: target, ReadOnly: true}}}
+			if err := editVM(ctx, a, c, vm, q, &f); err != nil {
+				return err
+			}
+			a.Note("The guest sees disk %s of backup %s with the serial number %q. Remove it with: %s %s", args[0], b.GetId(), disk, Hint(a, "disk remove", vm), disk)
+			return nil
+		})
+	registerBackupID(cmd, ref)
+	registerTarget(cmd, &ref.Place)
+	f.register(cmd)
+	return cmd
+}
+
+func vmBackupSchedule(a *cli.App) *cobra.Command {
+	var cmd *cobra.Command
+	given := &berthv1.BackupPolicy{}
+	cmd = vmEdit(a, "schedule VM CRON|off", "Set when a VM is backed up, and how many backups are kept", "CRON is a cron expression in UTC. Settings without a flag keep their values.",
+		func(q *berthv1.EditVMRequest, vm *berthv1.VMInfo, args []string) error {
+			b := cmp.Or(proto.CloneOf(vm.GetBackup()), &berthv1.BackupPolicy{})
+			if b.Schedule, b.Target = args[0], cmp.Or(given.GetTarget(), b.GetTarget()); args[0] == "off" {
+				b.Schedule = ""
+			}
+			for name, field := range map[string]*uint32{"keep": &b.Keep, "hourly": &b.Hourly, "daily": &b.Daily, "weekly": &b.Weekly} {
+				if cmd.Flags().Changed(name) {
+					*field, _ = cmd.Flags().GetUint32(name)
+				}
+			}
+			q.Backup = b
+			return nil
+		})
+	cmd.Example = "  berth vm backup schedule db '0 2 * * *'\n  berth vm backup schedule db '*/5 * * * *' -keep 12 -hourly 24 -daily 14"
+	cmd.Flags().StringVar(&given.Target, "target", "", "backup_target `resource` (default: \"default\")")
+	cmd.Flags().Uint32("keep", 0, "`number` of the newest backups to keep (default: 7)")
+	for name, period := range map[string]string{"hourly": "hours", "daily": "days", "weekly": "weeks"} {
+		cmd.Flags().Uint32(name, 0, "also keep the first backup of each of this `number` of "+period)
+	}
+	return cmd
+}

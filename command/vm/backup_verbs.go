@@ -1,0 +1,255 @@
+package vm
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/progress"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/command/storage"
+	"github.com/berthd/berth/command/workload/follow"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// AllocBackups returns `berth alloc backup`.
+func AllocBackups(a *cli.App) *cobra.Command {
+	return a.Group("backup", "Manage backups of a VM's disks",
+		"Backups go to a backup_target resource, or to a directory or web server in the node's agent.backups setting, where they omit encrypted volumes. "+
+			"If the VM no longer exists, select it with -machine and, outside a target, use -node to choose a node that can reach the destination.",
+		AllocBackupCreate(a, &cli.Output{}), AllocBackupList(a, &cli.Output{}), AllocBackupVerify(a, &cli.Output{}), AllocBackupRestore(a, &cli.Output{}))
+}
+
+// AllocBackupCreate returns `berth backup create` for a VM.
+func AllocBackupCreate(a *cli.App, o *cli.Output) *cobra.Command {
+	req := &berthv1.BackupAllocRequest{}
+	cmd := a.Leaf("create ALLOC", "Back up a VM",
+		"All disks, including volumes, read-only and detached disks, are captured at the same instant. The backup also has the VM's definition, the snapshots of its own disks, its identity, UEFI variables and TPM state. The backup is incremental if the changes since the previous one are known, and full otherwise.",
+		func(ctx context.Context, args []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			req.AllocId = args[0]
+			storage.WarnOmittedVolumes(ctx, a, c, args[0], "backup", false)
+			f := progress.New(a, o)
+			if err := f.Follow(c.Backups.BackupAlloc(ctx, req)); err != nil {
+				return err
+			}
+			for _, disk := range f.Backup.GetOmittedDisks() {
+				a.Warn([]string{fmt.Sprintf("the backup does not include disk %q, which is a volume; that needs an agent at feature level 4 and, if it is encrypted, a backup target", disk)})
+			}
+			return a.Show(o, f.Backup, func() error {
+				kind := "incremental from " + f.Backup.GetParent()
+				if f.Backup.GetParent() == "" {
+					kind = "full: " + ui.OneLine(f.Backup.GetReason())
+				}
+				a.Printf("Created backup %s of %s (%s; %s).\n", f.Backup.GetId(), cli.Named(a, f.Backup.GetMachine()), ui.Bytes(backupBytes(f.Backup)), kind)
+				if old := f.Backup.GetRemoved(); len(old) > 0 {
+					a.Printf("Removed: %s.\n", strings.Join(old, ", "))
+				}
+				return nil
+			})
+		})
+	cli.RegisterTask(cmd, &req.Task, "the only task")
+	registerPlace(cmd, &req.Place)
+	cmd.Flags().BoolVar(&req.Full, "full", false, "make a full backup even if an incremental one is possible")
+	cmd.Flags().BoolVar(&req.Consistent, "consistent", false, "freeze the guest's file systems through the guest agent during the capture")
+	cmd.Flags().BoolVar(&req.SkipSnapshots, "skip-snapshots", false, "omit the VM's snapshots")
+	cmd.Flags().Uint32Var(&req.Keep, "keep", 0, "keep the newest `n` backups and the backups that they depend on, and delete this VM's others (default: keep all)")
+	o.Register(cmd)
+	cmd.ValidArgsFunction = a.CompleteAllocs
+	return cmd
+}
+
+func backupBytes(b *berthv1.Backup) (bytes uint64) {
+	for _, d := range b.Files() {
+		bytes += d.GetSize()
+	}
+	return bytes
+}
+
+// registerPlace adds the flags that select where backups are stored.
+func registerPlace(cmd *cobra.Command, place *string) {
+	cmd.Flags().StringVar(place, "place", "", "backup destination: a `directory or URL` listed in the node's agent.backups (default: the backup block's target, the first listed, or the target default)")
+	registerTarget(cmd, place)
+}
+
+// registerRef adds the flags that select a set of backups.
+func registerRef(cmd *cobra.Command, ref *berthv1.BackupRef) {
+	cli.RegisterTask(cmd, &ref.Task, "the only task")
+	registerPlace(cmd, &ref.Place)
+	cmd.Flags().StringVar(&ref.Node, "node", "", "`node` that can reach the destination (default: the allocation's node)")
+	cmd.Flags().StringVar(&ref.Machine, "machine", "", "VM that was backed up, as `namespace/job.group[0]/task` (default: the allocation's VM)")
+}
+
+func registerBackupID(cmd *cobra.Command, ref *berthv1.BackupRef) {
+	cmd.Flags().StringVar(&ref.Id, "id", "", "backup `ID` (default: the VM's own newest)")
+}
+
+// prepareBackupRef sets ref's allocation from args and returns the API client.
+func prepareBackupRef(a *cli.App, ref *berthv1.BackupRef, args []string) (*client.Client, error) {
+	if len(args) > 0 {
+		ref.AllocId = args[0]
+	} else if ref.GetNode() == "" && ref.GetMachine() == "" {
+		return nil, problem.New(problem.Invalid, "ALLOC", "missing argument").WithRemedy("specify an allocation, a VM with -machine, or a node with -node")
+	}
+	return a.API()
+}
+
+// AllocBackupList returns `berth backup list` for a VM.
+func AllocBackupList(a *cli.App, o *cli.Output) *cobra.Command {
+	ref := &berthv1.BackupRef{}
+	cmd := a.Leaf("list [ALLOC]", "List the backups of a VM, or all backups at a destination",
+		"VMs that have had the same name differ in their VM ID.",
+		func(ctx context.Context, args []string) error {
+			c, err := prepareBackupRef(a, ref, args)
+			if err != nil {
+				return err
+			}
+			r, err := c.Backups.ListBackups(ctx, ref)
+			if err != nil {
+				return err
+			}
+			return cli.ShowList(a, o, r.GetBackups(), func() error { return printBackups(a, r.GetBackups()) })
+		})
+	registerRef(cmd, ref)
+	o.Register(cmd)
+	cmd.ValidArgsFunction = a.CompleteAllocs
+	return cmd
+}
+
+func printBackups(a *cli.App, backups []*berthv1.Backup) error {
+	if len(backups) == 0 {
+		create := "berth backup create ALLOC"
+		if a.VM != nil {
+			create = Hint(a, "backup create", a.VM)
+		}
+		a.Printf("No backups found. Create one with: %s\n", create)
+		if a.VM != nil {
+			a.Printf("For the backups of earlier VMs of this name, run: %s\n", a.Qualify(a.VM.GetNamespace(), problem.Command("berth backup list")))
+		}
+		return nil
+	}
+	t := ui.NewTable(ui.Column{Title: "BACKUP"}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "KIND"}, ui.Column{Title: "VM", Drop: 1},
+		ui.Column{Title: "VM ID", Drop: 2}, ui.Column{Title: "NOTE", Drop: 3})
+	for _, b := range backups {
+		kind := "full"
+		switch {
+		case b.GetBroken() != "":
+			kind = "broken: " + ui.OneLine(b.GetBroken())
+		case b.GetParent() != "":
+			kind = "incremental"
+		}
+		t.Add(b.GetId(), ui.Ago(b.GetTime(), time.Now()), ui.Bytes(backupBytes(b)), kind, cli.Named(a, b.GetMachine()), ui.ShortID(b.GetVmId()), backupNote(b))
+	}
+	return a.Table(t)
+}
+
+// backupNote marks a backup that only shares the name of the VM in question.
+func backupNote(b *berthv1.Backup) string {
+	switch {
+	case b.GetForeign():
+		return "other cluster or namespace"
+	case b.GetOtherVm():
+		return "other VM"
+	}
+	return ""
+}
+
+// AllocBackupVerify returns `berth backup verify` for a VM.
+func AllocBackupVerify(a *cli.App, o *cli.Output) *cobra.Command {
+	ref := &berthv1.BackupRef{}
+	cmd := a.Leaf("verify [ALLOC]", "Verify a backup against its checksums",
+		"Also verifies the backups that it depends on.",
+		func(ctx context.Context, args []string) error {
+			c, err := prepareBackupRef(a, ref, args)
+			if err != nil {
+				return err
+			}
+			f := progress.New(a, o)
+			if err := f.Follow(c.Backups.VerifyBackup(ctx, ref)); err != nil {
+				return err
+			}
+			return a.Show(o, f.Backup, func() error {
+				storage.PrintVerified(a, f.Backup.GetId(), "VM "+cli.Named(a, f.Backup.GetMachine()), f.Backup.GetVmId(), f.Backup.GetTime())
+				return nil
+			})
+		})
+	registerRef(cmd, ref)
+	registerBackupID(cmd, ref)
+	o.Register(cmd)
+	cmd.ValidArgsFunction = a.CompleteAllocs
+	return cmd
+}
+
+// AllocBackupRestore returns `berth backup restore` for a VM.
+func AllocBackupRestore(a *cli.App, o *cli.Output) *cobra.Command {
+	var w follow.WatchFlags
+	var job string
+	var yes bool
+	ref := &berthv1.BackupRef{}
+	var cmd *cobra.Command
+	cmd = a.Leaf("restore [ALLOC]", "Restore a VM's disks from a backup, or start a new VM from a backup",
+		"Without -job, the VM restarts with the disks, snapshots, UEFI variables and TPM state from the backup. Its previous persistent disks on the node, which contain its previous snapshots, are moved to the recycle bin. "+
+			"Volumes, disks on shared storage and ephemeral disks are overwritten permanently.\n"+
+			"With -job and the name of the backup's job, a stopped or lost VM starts from the backup with its original identity. With another name, a clone starts, as with berth alloc clone.",
+		func(ctx context.Context, args []string) error {
+			c, err := prepareBackupRef(a, ref, args)
+			if err != nil {
+				return err
+			}
+			if cmd.Flags().Changed("disk") { // only berth backup restore has the flag
+				return storage.RestoreBackupDisk(ctx, a, c, cmd, ref, cmd.Flag("disk").Value.String(), o)
+			}
+			if job != "" {
+				return restoreAsJob(ctx, a, c, ref, job, o, &w)
+			}
+			if ref.GetAllocId() == "" || ref.GetNode() != "" {
+				return problem.New(problem.Invalid, "ALLOC", "an in-place restore runs on the VM's own node").WithRemedy("specify an allocation without -node, or a new job with -job")
+			}
+			if err := checkUnprotected(a, "restore"); err != nil {
+				return err
+			}
+			if err := checkVMHasBackup(ctx, a, c, ref); err != nil {
+				return err
+			}
+			storage.WarnAllocDisks(ctx, a, c, ref.GetAllocId(), ref.GetTask(), "replaces")
+			a.Warn(restoreWarnings(ctx, c, ref))
+			if err := a.Confirm(yes, "Replace the disks of %s and its snapshots with the backup?", cli.Named(a, args[0])); err != nil {
+				return err
+			}
+			if a.VM != nil { // the verification of a volume reports no progress
+				a.Note("Verifying and restoring the backup of %s. This can take several minutes.", a.VM.GetName())
+			}
+			f := progress.New(a, o)
+			err = f.Follow(c.Backups.RestoreAlloc(ctx, &berthv1.RestoreAllocRequest{
+				AllocId: ref.GetAllocId(), Task: ref.GetTask(), Place: ref.GetPlace(), Id: ref.GetId(), Machine: ref.GetMachine(),
+			}))
+			if err != nil {
+				return err
+			}
+			return a.Show(o, f.Backup, func() error {
+				if alloc, _, _ := storage.AllocAndJob(ctx, c, args[0]); alloc.Stopped() {
+					a.Printf("Restored the disks of %s from backup %s. The VM stays stopped.\n", cli.Named(a, args[0]), f.Backup.GetId())
+				} else {
+					a.Printf("Restarted %s with the disks of backup %s.\n", cli.Named(a, args[0]), f.Backup.GetId())
+				}
+				return nil
+			})
+		})
+	registerRef(cmd, ref)
+	registerBackupID(cmd, ref)
+	cmd.Flags().StringVar(&job, "job", "", "start the VM as a job with this `name`; any name but its original one makes a clone")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	w.Register(cmd)
+	o.Register(cmd)
+	cmd.ValidArgsFunction = a.CompleteAllocs
+	return cmd
+}

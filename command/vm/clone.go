@@ -1,0 +1,234 @@
+package vm
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/image"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/progress"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// latestBackup is the value of -backup that selects a VM's newest backup.
+const latestBackup = "latest"
+
+// restoreFlags are the flags of a command that calls RestoreVM.
+type restoreFlags struct {
+	vmWaitFlags
+	backup, place, pool string
+	stopped             bool
+}
+
+func (f *restoreFlags) register(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.backup, "backup", "", "use the backup with this `ID`, or \""+latestBackup+"\"")
+	registerTarget(cmd, &f.place)
+	cmd.Flags().StringVar(&f.pool, "pool", "", "storage `pool` for the disks of the backup (default: their original pools)")
+	cmd.Flags().BoolVar(&f.stopped, "stopped", false, "do not start the new VM")
+	f.vmWaitFlags.register(cmd)
+}
+
+func (f *restoreFlags) check() error {
+	if f.backup == "" && f.place+f.pool != "" {
+		return problem.New(problem.Invalid, "", "-target and -pool apply only with -backup")
+	}
+	return nil
+}
+
+// id returns the prefix of the selected backup's ID, which is empty for the newest.
+func (f *restoreFlags) id() string { return strings.TrimPrefix(f.backup, latestBackup) }
+
+// followNewVM displays the progress of a call that creates a VM, and waits for the VM.
+func followNewVM(ctx context.Context, a *cli.App, c *client.Client, w *vmWaitFlags, stream grpc.ServerStreamingClient[berthv1.CopyFrame], err error) error {
+	f := progress.New(a, &w.Output)
+	f.ListSteps = true
+	if err := f.Follow(stream, err); err != nil {
+		return err
+	}
+	a.Warn(f.Created.GetWarnings())
+	return awaitNewVM(ctx, a, c, f.Created.GetName(), w, true)
+}
+
+func vmClone(a *cli.App) *cobra.Command {
+	var f restoreFlags
+	q := &berthv1.CloneVMRequest{}
+	cmd := vmLeaf(a, "clone VM NAME", "Create a VM from a copy of another, or of its snapshot or backup",
+		"Copies all disks at one instant, while the VM keeps running or stays stopped. The clone gets its own addresses and hostname.",
+		func(ctx context.Context, c *client.Client, vm *berthv1.VMInfo, args []string) error {
+			if err := f.check(); err != nil {
+				return err
+			}
+			if err := checkPlaced(a, vm); err != nil {
+				return err
+			}
+			if vm.GetOrigin() != nil {
+				a.Warn([]string{"an imported VM has no cloud-init seed, so the clone's guest keeps its hostname and any static address"})
+			}
+			if f.backup == "" {
+				q.Name, q.NewName, q.Stopped = vm.GetName(), args[0], f.stopped
+				stream, err := c.VMs.CloneVM(ctx, q)
+				return followNewVM(ctx, a, c, &f.vmWaitFlags, stream, err)
+			}
+			if q.GetSnapshot() != "" || q.GetConsistent() {
+				return problem.New(problem.Invalid, "-backup", "the flag excludes -snapshot and -consistent")
+			}
+			ref := &berthv1.BackupRef{AllocId: vm.GetAllocId(), Task: vm.GetTask(), Place: f.place, Id: f.id()}
+			stream, err := c.VMs.RestoreVM(ctx, &berthv1.RestoreVMRequest{Name: args[0], Backup: ref, Pool: f.pool, Stopped: f.stopped})
+			return followNewVM(ctx, a, c, &f.vmWaitFlags, stream, err)
+		})
+	cmd.Example = "  berth vm clone db db-test\n  berth vm clone db db-old -snapshot before-upgrade\n  berth vm clone db db-old -backup latest -stopped"
+	cmd.Flags().StringVar(&q.Snapshot, "snapshot", "", "copy the VM as it was at this `snapshot`")
+	cmd.Flags().BoolVar(&q.Consistent, "consistent", false, "freeze the guest's file systems through the guest agent while the copy starts")
+	f.register(cmd)
+	return cmd
+}
+
+func vmRecover(a *cli.App) *cobra.Command {
+	var f restoreFlags
+	cmd := a.Leaf("recover NAME", "Recover a deleted VM from the recycle bin or from a backup",
+		"If the VM's host is lost, first delete the VM, and have an operator remove the host. For the VM of a job, use berth recycle restore or berth backup restore -job.",
+		func(ctx context.Context, args []string) error {
+			if err := f.check(); err != nil {
+				return err
+			}
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			if vm, err := GetVM(ctx, c, args[0]); err == nil && vm.GetKind() != "job" { // RestoreVM reports other faults
+				return problem.New(problem.Exists, "", "VM %q already exists", args[0]).
+					WithRemedy("delete it first, or restore one of its own backups with: %s", Hint(a, "backup restore", vm))
+			}
+			q := &berthv1.RestoreVMRequest{Name: args[0], Pool: f.pool, Stopped: f.stopped}
+			if f.backup != "" {
+				if q.Backup, err = storedVMBackup(ctx, a, c, args[0], &f); err != nil {
+					return err
+				}
+			}
+			stream, err := c.VMs.RestoreVM(ctx, q)
+			return followNewVM(ctx, a, c, &f.vmWaitFlags, stream, err)
+		})
+	cmd.Example = "  berth vm recover db\n  berth vm recover db -backup latest"
+	f.register(cmd)
+	return cmd
+}
+
+// storedVMBackup finds the selected backup among those of the VMs of the kind vm that have had a name.
+func storedVMBackup(ctx context.Context, a *cli.App, c *client.Client, name string, f *restoreFlags) (*berthv1.BackupRef, error) {
+	r, err := c.Backups.ListStoredBackups(ctx, &berthv1.ListStoredBackupsRequest{Target: strings.TrimPrefix(f.place, berthv1.TargetPlacePrefix), Namespace: c.Namespace()})
+	if err != nil {
+		return nil, err
+	}
+	a.Warn(r.GetWarnings())
+	found := slices.DeleteFunc(r.GetBackups(), func(b *berthv1.StoredBackup) bool {
+		return b.GetKind() != "vm" || b.GetForeign() || !strings.HasPrefix(b.GetName(), name+".vm[0]/") || f.id() != "" && b.GetId() != f.id()
+	})
+	list := problem.Command("berth backup list")
+	if len(found) == 0 {
+		return nil, problem.New(problem.NotFound, "-backup", "VM %q has no backup %q", name, f.backup).WithRemedy("see %s", list)
+	}
+	b := slices.MaxFunc(found, func(x, y *berthv1.StoredBackup) int {
+		return x.GetCreateTime().AsTime().Compare(y.GetCreateTime().AsTime())
+	})
+	if slices.ContainsFunc(found, func(other *berthv1.StoredBackup) bool { return other.GetName() != b.GetName() }) {
+		return nil, problem.New(problem.Conflict, "-backup", "several VMs named %q have backups", name).WithRemedy("choose an ID from %s", list)
+	}
+	return &berthv1.BackupRef{Machine: b.GetNamespace() + "/" + b.GetName(), Place: berthv1.TargetPlacePrefix + b.GetTarget(), Id: b.GetId()}, nil
+}
+
+func vmTemplates(a *cli.App) *cobra.Command {
+	return a.Group("template", "Manage templates for new VMs",
+		"A template is an image with a VM's disks, size and firmware. Use it with berth vm create -image. An operator shares it with berth image publish.",
+		vmTemplateCreate(a), vmTemplateList(a), vmTemplateDelete(a))
+}
+
+func vmTemplateCreate(a *cli.App) *cobra.Command {
+	var o cli.Output
+	from := &berthv1.ExportAllocRequest{}
+	cmd := a.Leaf("create ALLOC NAME", "Create a template from a VM", "Copies all disks at one instant. Remove secrets from the guest first: every VM of the template gets them.",
+		func(ctx context.Context, args []string) error {
+			from.AllocId = args[0]
+			f := progress.New(a, &o)
+			err := f.Follow(a.Client.Backups.CaptureImages(ctx, &berthv1.CaptureImagesRequest{
+				Name: args[1], Namespace: a.Client.Namespace(), Private: true, Template: true,
+				Description: "template of " + cli.Named(a, args[0]), From: &berthv1.CaptureImagesRequest_Alloc{Alloc: from},
+			}))
+			if err != nil {
+				return err
+			}
+			return cli.ShowList(a, &o, f.Images, func() error {
+				a.Suggestf(a.Client.Namespace(), "Created template %s. Use it with: %s NAME -image %s\n", args[1], problem.Command("berth vm create"), args[1])
+				return nil
+			})
+		})
+	registerCopyFlags(cmd, from)
+	o.Register(cmd)
+	return ForVM(a, cmd)
+}
+
+func vmTemplateList(a *cli.App) *cobra.Command {
+	var o cli.Output
+	cmd := a.Leaf("list", "List templates", "", func(ctx context.Context, _ []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		list, err := listTemplates(ctx, c, "")
+		if err != nil {
+			return err
+		}
+		return cli.ShowList(a, &o, list, func() error {
+			if len(list) == 0 {
+				a.Suggestf(c.Namespace(), "No templates found. Create one with: %s VM NAME\n", problem.Command("berth vm template create"))
+				return nil
+			}
+			t := ui.NewTable(ui.Column{Title: "TEMPLATE"}, ui.Column{Title: "SIZE"}, ui.Column{Title: "DISKS", Right: true}, ui.Column{Title: "CREATED", Drop: 2}, ui.Column{Title: "OWNER", Drop: 1})
+			for _, i := range list {
+				t.Add(i.GetName(), formatVMSize(i.GetTemplate().GetCpus(), i.GetTemplate().GetMemoryMib(), 0), 1+len(i.GetExtraDisks()), ui.Ago(i.GetImportTime(), time.Now()), image.Owner(i))
+			}
+			return a.Table(t)
+		})
+	})
+	o.Register(cmd)
+	return cmd
+}
+
+func vmTemplateDelete(a *cli.App) *cobra.Command {
+	var o cli.Output
+	cmd := a.Leaf("delete NAME", "Delete a template of the namespace", "Existing VMs are not affected. To delete a shared template, use berth image delete.",
+		func(ctx context.Context, args []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			list, err := listTemplates(ctx, c, args[0])
+			if err != nil {
+				return err
+			}
+			if !slices.ContainsFunc(list, func(i *berthv1.Image) bool { return i.GetName() == args[0] && i.GetNamespace() == c.Namespace() }) {
+				return problem.New(problem.NotFound, "", "namespace %q has no template %q", c.Namespace(), args[0]).WithRemedy("see %s", problem.Command("berth vm template list"))
+			}
+			r, err := c.Images.DeleteImage(ctx, &berthv1.DeleteImageRequest{Name: args[0], Private: true})
+			if err != nil {
+				return err
+			}
+			return a.Show(&o, r, func() error { a.Printf("Deleted template %s.\n", args[0]); return nil })
+		})
+	o.Register(cmd)
+	return cmd
+}
+
+func listTemplates(ctx context.Context, c *client.Client, prefix string) ([]*berthv1.Image, error) {
+	return cli.Collect(func(token string) ([]*berthv1.Image, string, error) {
+		r, err := c.Images.ListImages(ctx, &berthv1.ListImagesRequest{Prefix: prefix, PageToken: token})
+		return slices.DeleteFunc(r.GetImages(), func(i *berthv1.Image) bool { return i.GetTemplate() == nil || !i.GetNewest() }), r.GetNextPageToken(), err
+	})
+}

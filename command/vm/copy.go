@@ -1,0 +1,249 @@
+package vm
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/image"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/progress"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/command/storage"
+	"github.com/berthd/berth/command/workload/follow"
+	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// registerCopyFlags adds the flags that select which state of the disks is copied.
+func registerCopyFlags(cmd *cobra.Command, req *berthv1.ExportAllocRequest) {
+	cli.RegisterTask(cmd, &req.Task, "the only task")
+	cmd.Flags().StringVar(&req.Snapshot, "snapshot", "", "copy the disks as they were at this `snapshot`")
+	cmd.Flags().BoolVar(&req.Consistent, "consistent", false, "freeze the guest's file systems through the guest agent during the capture")
+}
+
+// AllocExport returns `berth alloc export`.
+func AllocExport(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var imageName string
+	var private bool
+	req := &berthv1.ExportAllocRequest{}
+	cmd := a.Leaf("export ALLOC [FILE]", "Export a VM's disk to a file or to a cluster image",
+		"Takes a point-in-time copy while the VM keeps running. The format is set by -format or by the extension of FILE (.qcow2, .raw, .img or .ova). If FILE is -, the export is written to standard output. "+
+			"An OVA contains all disks, the UEFI variables and the TPM state, for use with other hypervisors. With -image, the disks become cluster images that jobs can reference. "+image.OwnerHelp,
+		func(ctx context.Context, args []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			req.AllocId = args[0]
+			if req.GetDisk() == "" {
+				storage.WarnOmittedVolumes(ctx, a, c, args[0], "export", storage.OmitsVolumes(ctx, c, req, exportFormat(req.GetFormat(), args[len(args)-1]) == "ova" || imageName != ""))
+			}
+			switch {
+			case imageName != "" && (len(args) > 1 || req.GetFormat() != "" || req.GetDisk() != ""):
+				return problem.New(problem.Invalid, "-image", "the flag exports all disks to the cluster, not to a file").WithRemedy("omit FILE, -format and -disk")
+			case imageName == "" && private:
+				return problem.New(problem.Invalid, "-private", "the flag applies only with -image")
+			case imageName != "":
+				req.Detached = true
+				storage.WarnOmittedSnapshots(ctx, a, c, req)
+				return capture(ctx, a, c, &o, &berthv1.CaptureImagesRequest{Name: imageName, Private: private, From: &berthv1.CaptureImagesRequest_Alloc{Alloc: req}})
+			case len(args) < 2:
+				return problem.New(problem.Invalid, "FILE", "missing argument").WithRemedy("specify a file, or an image name with -image")
+			}
+			req.Format = exportFormat(req.GetFormat(), args[1])
+			storage.WarnOmittedSnapshots(ctx, a, c, req)
+			return exportTo(ctx, a, c, &o, req, args[1])
+		})
+	registerCopyFlags(cmd, req)
+	cmd.Flags().StringVar(&req.Disk, "disk", "", "`name` of the disk; optional if the VM has one writable disk, or only one that is not a volume")
+	cmd.Flags().StringVar(&req.Format, "format", "", "file `format`: qcow2, raw or ova (default: from the file extension)")
+	cmd.Flags().StringVar(&imageName, "image", "", "create a cluster image with this `name`; additional disks become <name>-<disk>")
+	cmd.Flags().BoolVar(&private, "private", false, image.PrivateHelp)
+	o.Register(cmd)
+	cmd.ValidArgsFunction = a.CompleteAllocs
+	return cmd
+}
+
+// exportFormat returns the value of -format, or else the format that a file's extension implies.
+func exportFormat(flag, file string) string {
+	return cmp.Or(flag, map[string]string{".raw": "raw", ".img": "raw", ".ova": "ova"}[strings.ToLower(filepath.Ext(file))], "qcow2")
+}
+
+// exportTo writes the export to path atomically and durably.
+func exportTo(ctx context.Context, a *cli.App, c *client.Client, o *cli.Output, req *berthv1.ExportAllocRequest, path string) error {
+	if path == "-" {
+		if o.Structured() {
+			return problem.New(problem.Invalid, "FILE", "standard output cannot take both the export and JSON").WithRemedy("specify a file")
+		}
+		if a.Term.Out {
+			return problem.New(problem.Invalid, "FILE", "refusing to write a disk image to a terminal").WithRemedy("specify a file")
+		}
+		return receiveFile(ctx, a, c, req, &progress.Tracker{}, a.Out)
+	}
+	part, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".part-*")
+	if err != nil {
+		return problem.New(problem.Invalid, "FILE", "%w", err)
+	}
+	defer os.Remove(part.Name()) // already renamed on success
+	defer part.Close()
+	if err := receiveFile(ctx, a, c, req, progress.New(a, o), part); err != nil {
+		return err
+	}
+	info, err := part.Stat()
+	if err == nil {
+		err = part.Chmod(0o600)
+	}
+	if err == nil {
+		err = part.Sync()
+	}
+	if err == nil {
+		err = atomicfile.Rename(part.Name(), path)
+	}
+	if err != nil {
+		return problem.New(problem.Invalid, "FILE", "%w", err)
+	}
+	result := &structpb.Struct{Fields: map[string]*structpb.Value{
+		"file": structpb.NewStringValue(path), "format": structpb.NewStringValue(req.GetFormat()), "bytes": structpb.NewStringValue(strconv.FormatInt(info.Size(), 10)),
+	}}
+	return a.Show(o, result, func() error {
+		a.Printf("Exported %s to %s (%s, %s).\n", cli.Named(a, req.GetAllocId()), path, req.GetFormat(), ui.Bytes(uint64(info.Size())))
+		return nil
+	})
+}
+
+func receiveFile(ctx context.Context, a *cli.App, c *client.Client, req *berthv1.ExportAllocRequest, f *progress.Tracker, to io.Writer) error {
+	f.File = &client.CopyWriter{To: to}
+	if err := f.Follow(c.Backups.ExportAlloc(ctx, req)); err != nil {
+		return err
+	}
+	return f.File.Close()
+}
+
+// capture stores disks as cluster images.
+func capture(ctx context.Context, a *cli.App, c *client.Client, o *cli.Output, req *berthv1.CaptureImagesRequest) error {
+	f := progress.New(a, o)
+	if err := f.Follow(c.Backups.CaptureImages(ctx, req)); err != nil {
+		return err
+	}
+	return cli.ShowList(a, o, f.Images, func() error {
+		for _, i := range f.Images {
+			a.Printf("Created image %s from disk %s.\n", i.GetImage().Ref(), i.GetDisk())
+			image.NoteImageOwner(a, i.GetImage())
+		}
+		return nil
+	})
+}
+
+// AllocClone returns `berth alloc clone`.
+func AllocClone(a *cli.App) *cobra.Command {
+	var w follow.WatchFlags
+	var o cli.Output
+	req := &berthv1.ExportAllocRequest{}
+	cmd := a.Leaf("clone ALLOC JOB", "Start a new VM from a copy of another VM's disks",
+		"Copies all disks at one instant: volumes within their pools, and other disks as images of the namespace, named clone-JOB. Then creates JOB, with one instance of the VM's group. "+
+			"The clone of a vm resource is a vm resource. It gets new addresses and host ports, and a new cloud-init instance-id and hostname.",
+		func(ctx context.Context, args []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			alloc, job, err := storage.AllocAndJob(ctx, c, args[0])
+			if err != nil {
+				return err
+			}
+			req.AllocId = alloc.GetId()
+			task, err := onlyTask(job, alloc.GetGroup(), req.GetTask())
+			if err != nil {
+				return err
+			}
+			if g := job.GroupNamed(alloc.GetGroup()); storage.HasVMVolumes(g) {
+				if namespace := alloc.GetNamespace(); namespace != c.Namespace() {
+					return problem.New(problem.Invalid, "ALLOC", "the VM has volumes, so its clone must be in its namespace %q", namespace).WithRemedy("add -n %s", namespace)
+				}
+				q := &berthv1.CloneVMRequest{Namespace: c.Namespace(), Name: alloc.Name(), NewName: args[1], Snapshot: req.GetSnapshot(), Consistent: req.GetConsistent()}
+				if slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool { return t.GetName() != task && t.GetDriver() == "qemu" }) {
+					q.Name += "." + task
+				}
+				stream, err := c.VMs.CloneVM(ctx, q)
+				return followNewVM(ctx, a, c, vmWaitFlagsOf(&w, &o), stream, err)
+			}
+			from := &berthv1.CaptureImagesRequest{From: &berthv1.CaptureImagesRequest_Alloc{Alloc: req}, Description: "disks of " + alloc.Name()}
+			return runClone(ctx, a, c, from, args[1], func(*berthv1.Backup) (*berthv1.Job, string, string) { return job, alloc.GetGroup(), task }, &o, &w)
+		})
+	registerCopyFlags(cmd, req)
+	w.Register(cmd)
+	o.Register(cmd)
+	cmd.ValidArgsFunction = a.CompleteAllocs
+	return cmd
+}
+
+// vmWaitFlagsOf returns the flags with which a command waits for a VM that the servers have created.
+func vmWaitFlagsOf(w *follow.WatchFlags, o *cli.Output) *vmWaitFlags {
+	return &vmWaitFlags{Output: *o, detach: w.Detach, wait: cmp.Or(w.Wait, defaultVMWait)}
+}
+
+func onlyTask(job *berthv1.Job, group, task string) (string, error) {
+	tasks := job.GroupNamed(group).GetTasks()
+	if task == "" && len(tasks) == 1 {
+		return tasks[0].GetName(), nil
+	}
+	if task == "" {
+		return "", problem.New(problem.Invalid, "-task", "group %q has %d tasks", group, len(tasks)).WithRemedy("specify one")
+	}
+	return task, nil
+}
+
+// runClone captures disks as images and runs a new job that boots from them. source returns the
+// job, group and task that the disks belong to. Its argument is the captured backup, if any.
+func runClone(ctx context.Context, a *cli.App, c *client.Client, from *berthv1.CaptureImagesRequest, name string, source func(*berthv1.Backup) (*berthv1.Job, string, string), o *cli.Output, w *follow.WatchFlags) error {
+	if err := checkCloneName(ctx, c, name); err != nil {
+		return err
+	}
+	from.ForClone(c.Namespace(), name)
+	f, registered := progress.New(a, o), false
+	defer func() {
+		if !registered {
+			berthv1.DiscardImages(ctx, c.Images, f.Images)
+		}
+	}()
+	if err := f.Follow(c.Backups.CaptureImages(ctx, from)); err != nil {
+		return err
+	}
+	job, group, task := source(f.Backup)
+	clone := job.MachineClone(name, group, task, f.Images)
+	if clone == nil {
+		return problem.New(problem.NotFound, "-task", "job %q has no task %q", job.GetName(), task)
+	}
+	clone.Namespace = c.Namespace()
+	if storage.HasVMVolumes(clone.GetGroups()[0]) { // an older agent lists a backup without its job
+		return problem.New(problem.Unsupported, "-job", "the VM has volumes, which the backup does not include").WithRemedy("restore them as volumes, and run a job that uses them")
+	}
+	if err := checkNoSharedDisks(ctx, c, clone); err != nil {
+		return err
+	}
+	r, err := c.Jobs.RegisterJob(ctx, &berthv1.RegisterJobRequest{Job: clone})
+	if err != nil {
+		return err
+	}
+	registered = true
+	if len(f.Images) > 0 && f.Images[0].GetImage().GetNamespace() == "" {
+		r.Warnings = append(r.Warnings, "every namespace can read the image "+from.GetName()+", because the servers are below feature level 4")
+	}
+	if o.Structured() {
+		return a.Show(o, r, nil)
+	}
+	a.Warn(r.GetWarnings())
+	return follow.Follow(ctx, a, clone, r, w)
+}

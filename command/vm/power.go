@@ -1,0 +1,147 @@
+package vm
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/vm/vmkind"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// powerCommands are the commands that call PowerAlloc.
+var powerCommands = []struct{ name, action, short, long, doing, done string }{
+	{"poweroff", berthv1.PowerStop, "Shut a VM down and keep it stopped",
+		"Presses the power button, and cuts the power after the timeout. The VM keeps its disks and addresses, holds no CPU or memory, and stays stopped until poweron.",
+		"Stopping", "Stopped"},
+	{"poweron", berthv1.PowerStart, "Start a stopped VM",
+		"The VM starts on its node if it fits there, and otherwise on another, as a new allocation. A VM with local volumes waits for their node. Without capacity or quota, the command fails and the VM starts once they are available.",
+		"Starting", "Started"},
+	{"reboot", berthv1.PowerReboot, "Shut a VM down and boot it again",
+		"Presses the power button, and cuts the power after the timeout. The VM keeps its resources.",
+		"Rebooting", "Rebooted"},
+}
+
+func allocPower(a *cli.App) []*cobra.Command {
+	commands := make([]*cobra.Command, 0, len(powerCommands))
+	for _, p := range powerCommands {
+		var o cli.Output
+		var detach bool
+		var timeout time.Duration
+		var cmd *cobra.Command
+		req := &berthv1.PowerAllocRequest{Action: p.action}
+		cmd = a.Leaf(p.name+" ALLOC", p.short, p.long, func(ctx context.Context, args []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			if a.VM != nil && args[0] == "" { // preparePower has changed the VM's definition
+				return showResult(ctx, a, &o, nil, func() error { a.Printf("%s %s (on no host).\n", p.doing, a.VM.GetName()); return nil })
+			}
+			if req.AllocId = args[0]; cmd.Flags().Changed("grace") {
+				req.Timeout = durationpb.New(timeout)
+			}
+			alloc, err := c.Allocs.PowerAlloc(ctx, req)
+			verb := p.doing
+			if err == nil && !detach {
+				verb = p.done
+				alloc, err = watchPower(ctx, a, c, alloc)
+			}
+			if err != nil {
+				return err
+			}
+			return showResult(ctx, a, &o, alloc, func() error {
+				at := "on " + cli.NodeLabel(alloc.GetNodeName(), alloc.GetNodeId())
+				if a.VM == nil {
+					at = ui.ShortID(alloc.GetId()) + " " + at
+				}
+				a.Printf("%s %s (%s).\n", verb, cli.Named(a, alloc.Name()), at)
+				return nil
+			})
+		})
+		if p.action != berthv1.PowerStart {
+			cmd.Flags().BoolVar(&req.Force, "force", false, "cut the power immediately; the guest loses unsaved data")
+			cmd.Flags().DurationVar(&timeout, "grace", 0, "time that the guest has to shut down (default: the task's kill_timeout)")
+		}
+		cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for the VM")
+		o.Register(cmd)
+		cmd.ValidArgsFunction = a.CompleteAllocs
+		commands = append(commands, cmd)
+	}
+	return commands
+}
+
+// watchPower waits until an instance has reached the power state of ordered, and returns its
+// allocation, which may be a successor.
+func watchPower(ctx context.Context, a *cli.App, c *client.Client, ordered *berthv1.Alloc) (*berthv1.Alloc, error) {
+	const pollInterval = 2 * time.Second
+	for current, idle := ordered, false; ; {
+		req := &berthv1.GetAllocRequest{AllocId: current.GetId(), Index: current.GetModifyRevision(), Wait: durationpb.New(pollInterval)}
+		state, hint := current.PowerState(), "for details, run: "+hint(a, "status", ui.ShortID(current.GetId()))
+		switch {
+		case current.GetNextAlloc() != "":
+			req = &berthv1.GetAllocRequest{AllocId: current.GetNextAlloc()}
+		case current.PoweredOff() != ordered.PoweredOff():
+			return nil, problem.New(problem.Conflict, "", "the power state of %s was changed again", cli.Named(a, current.Name())).WithRemedy("%s", hint)
+		case state == berthv1.PowerStopped, state == "" && !current.PoweredOff() && current.Wanted() && current.GetStatus() == berthv1.Alloc_running:
+			return current, nil
+		case current.GetStatus() == berthv1.Alloc_unknown, current.GetStatus() == berthv1.Alloc_lost, current.Terminal() && (current.Wanted() || !current.Stopped()):
+			if a.VM.GetKind() == vmkind.VM.Name && !current.Terminal() {
+				hint = afterHostFailure + "; " + hint
+			}
+			return nil, problem.New(problem.Unavailable, "", "the order is stored, but %s is %s: %s", cli.Named(a, current.Name()), current.GetStatus(),
+				cmp.Or(ui.OneLine(cli.AllocReason(current)), "no reason given")).WithRemedy("%s", hint)
+		case current.Stopped() && !current.PoweredOff() && (current.Wanted() || current.Ended() && idle): // a successor waits for the volumes to close
+			if err := startObstacle(ctx, a, c, ordered); err != nil {
+				return nil, err
+			}
+		}
+		next, err := c.Allocs.GetAlloc(ctx, req)
+		if ctx.Err() != nil {
+			a.Note("Stopped watching; the order stays in effect. %s", cli.Capitalize(hint))
+			return nil, &cli.ExitStatus{Code: cli.ExitInterrupted}
+		}
+		if err != nil {
+			return nil, err
+		}
+		current, idle = next, next.GetId() == current.GetId() && next.GetModifyRevision() == current.GetModifyRevision()
+	}
+}
+
+// startObstacle returns an error if the scheduler has found no capacity or quota to start a VM since
+// it was ordered to. It prints the scheduler's explanation.
+func startObstacle(ctx context.Context, a *cli.App, c *client.Client, ordered *berthv1.Alloc) error {
+	if !explainBlocked(ctx, a, c, ordered.GetNamespace(), ordered.GetJob(), ordered.GetGroup(), ordered.GetModifyRevision(), false) {
+		return nil
+	}
+	return problem.New(problem.Exhausted, "", "%s cannot start now; it starts when capacity and quota are available", cli.Named(a, ordered.Name())).
+		WithRemedy("to cancel the start, run: %s", hint(a, "poweroff", ui.ShortID(ordered.GetId())))
+}
+
+// explainBlocked reports whether the scheduler has failed to place a group after a revision, and prints its explanation
+// unless quiet is set. A group that only waits for other allocations to exit is not blocked.
+func explainBlocked(ctx context.Context, a *cli.App, c *client.Client, namespace, job, group string, after uint64, quiet bool) bool {
+	s, _ := c.Jobs.GetJobStatus(ctx, &berthv1.GetJobStatusRequest{Namespace: namespace, Job: job}) // callers ask again
+	e := s.GetEvaluation()
+	if e.GetStatus() != berthv1.Evaluation_blocked || e.GetModifyRevision() <= after {
+		return false
+	}
+	for _, g := range e.GetGroups() {
+		x := g.GetExplanation()
+		if g.GetGroup() != group || x == nil || len(g.GetPreemptions()) > 0 || len(x.GetFailed()) > 0 && x.GetFailed()[0].GetCheck() == "predecessor" {
+			continue
+		}
+		if !quiet {
+			a.PrintExplanation(x)
+		}
+		return true
+	}
+	return false
+}

@@ -1,0 +1,274 @@
+package job
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/command/workload/follow"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// DeploymentCommands returns `berth deployment`.
+func DeploymentCommands(a *cli.App) *cobra.Command {
+	return a.Group("deployment", "Inspect and control deployments (rolling updates)", "",
+		deploymentList(a), deploymentStatus(a),
+		deploymentActionCommand(a, "promote", "Promote the canaries of a deployment", "All canaries must be healthy. Use -group to promote only some groups.",
+			berthv1.DeploymentAction_DEPLOYMENT_ACTION_PROMOTE),
+		deploymentActionCommand(a, "pause", "Pause a deployment", "",
+			berthv1.DeploymentAction_DEPLOYMENT_ACTION_PAUSE),
+		deploymentActionCommand(a, "resume", "Resume a paused deployment", "",
+			berthv1.DeploymentAction_DEPLOYMENT_ACTION_RESUME),
+		deploymentActionCommand(a, "fail", "Mark a deployment as failed", "Stops the canaries. A job with auto_revert reverts to its latest successfully deployed version.",
+			berthv1.DeploymentAction_DEPLOYMENT_ACTION_FAIL))
+}
+
+func deploymentList(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var job, filter string
+	cmd := a.Leaf("list", "List deployments", "", func(ctx context.Context, _ []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		list, err := cli.Collect(func(token string) ([]*berthv1.Deployment, string, error) {
+			r, err := c.Deployments.ListDeployments(ctx, &berthv1.ListDeploymentsRequest{Job: job, Filter: filter, PageToken: token})
+			return r.GetDeployments(), r.GetNextPageToken(), err
+		})
+		if err != nil {
+			return err
+		}
+		return cli.ShowList(a, &o, list, func() error {
+			if len(list) == 0 {
+				a.Printf("No deployments in namespace %s. Only jobs with an update block have deployments.\n", c.Namespace())
+				return nil
+			}
+			t := ui.NewTable(ui.Column{Title: "DEPLOYMENT"}, ui.Column{Title: "JOB", Shrink: 8}, cli.NamespaceColumn, ui.Column{Title: "VERSION", Right: true},
+				ui.Column{Title: "STATUS"}, ui.Column{Title: "HEALTHY", Right: true}, ui.Column{Title: "STARTED", Drop: 2}, ui.Column{Title: "REASON", Shrink: 8, Drop: 1})
+			for _, d := range list {
+				healthy, desired := deploymentTotals(d)
+				t.Add(ui.ShortID(d.GetId()), d.GetJob(), a.NamespaceCell(d.GetNamespace()), d.GetJobVersion(), ui.Status(d.GetStatus().String()), fmt.Sprintf("%d/%d", healthy, desired),
+					ui.Ago(d.GetCreateTime(), time.Now()), d.GetStatusReason())
+			}
+			return a.Table(t)
+		})
+	})
+	cmd.Flags().StringVar(&job, "job", "", "list only the deployments of this `job`")
+	cli.RegisterFilter(cmd, &filter, `status == "running"`)
+	o.Register(cmd)
+	return cmd
+}
+
+// deploymentTotals sums the healthy and desired instances of all groups.
+func deploymentTotals(d *berthv1.Deployment) (healthy, desired uint32) {
+	for _, g := range d.GetGroups() {
+		healthy, desired = healthy+g.GetHealthy(), desired+g.GetDesired()
+	}
+	return healthy, desired
+}
+
+func deploymentStatus(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var monitor bool
+	cmd := a.Leaf("status DEPLOYMENT", "Show the progress of a deployment",
+		"DEPLOYMENT is an ID or a unique prefix. With -monitor, waits until the deployment finishes, and exits with 0 on success, 1 on failure or 130 if interrupted.",
+		func(ctx context.Context, args []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			d, err := c.Deployments.GetDeployment(ctx, &berthv1.GetDeploymentRequest{DeploymentId: args[0]})
+			if err != nil {
+				return err
+			}
+			if monitor {
+				return monitorDeployment(ctx, a, c, &o, d)
+			}
+			return a.Show(&o, d, func() error { return printDeployment(a, d) })
+		})
+	cmd.Flags().BoolVar(&monitor, "monitor", false, "wait until the deployment finishes")
+	o.Register(cmd)
+	cmd.ValidArgsFunction = completeDeployments(a)
+	return cmd
+}
+
+func printDeployment(a *cli.App, d *berthv1.Deployment) error {
+	status := d.GetStatus().String()
+	a.Printf("%s v%d  %s", a.Paint(ui.Bold, d.GetJob()), d.GetJobVersion(), a.Status(status))
+	if r := d.GetStatusReason(); r != "" {
+		a.Printf(" (%s)", ui.OneLine(r))
+	}
+	a.Printf("\nid %s  started %s\n\n", d.GetId(), ui.Ago(d.GetCreateTime(), time.Now()))
+	number := func(title string, drop int) ui.Column { return ui.Column{Title: title, Right: true, Drop: drop} }
+	t := ui.NewTable(ui.Column{Title: "GROUP", Shrink: 8}, number("DESIRED", 0), number("PLACED", 3), number("HEALTHY", 0), number("UNHEALTHY", 2),
+		number("CANARIES", 1), ui.Column{Title: "PROMOTED", Drop: 4}, ui.Column{Title: "DEADLINE", Drop: 5})
+	for _, g := range d.GetGroups() {
+		promoted := "-"
+		switch {
+		case g.GetPromoted():
+			promoted = "yes"
+		case g.GetCanaries() > 0:
+			promoted = "no"
+		}
+		deadline := "-"
+		if g.GetProgressBy() != nil {
+			deadline = ui.Ago(g.GetProgressBy(), time.Now())
+		}
+		t.Add(g.GetGroup(), g.GetDesired(), g.GetPlaced(), g.GetHealthy(), nonZero(g.GetUnhealthy()), g.GetCanaries(), promoted, deadline)
+	}
+	if err := a.Table(t); err != nil {
+		return err
+	}
+	for _, g := range d.GetGroups() {
+		if err := printTrafficStep(a, g); err != nil {
+			return err
+		}
+	}
+	if line := follow.PendingAction(d); line != "" && d.Active() {
+		a.Printf("\n%s\n", line)
+	}
+	return nil
+}
+
+// printTrafficStep prints the figures of a group's canaries and stable instances, if there are any.
+func printTrafficStep(a *cli.App, g *berthv1.DeploymentGroup) error {
+	step := g.GetTraffic()
+	if step == nil {
+		return nil
+	}
+	outcome := ""
+	if step.GetPassed() {
+		outcome = " (passed)"
+	}
+	a.Printf("\n%s: step %d of %d, %d%% of the requests to the canaries%s\n", g.GetGroup(), step.GetStep(), step.GetSteps(), step.GetPercent(), outcome)
+	t := ui.NewTable(ui.Column{Title: "INSTANCES"}, ui.Column{Title: "REQUESTS", Right: true}, ui.Column{Title: "ERRORS", Right: true}, ui.Column{Title: "MEAN LATENCY", Right: true})
+	add := func(name string, c *berthv1.RequestCounts) {
+		if c.GetRequests() == 0 {
+			t.Add(name, 0, "-", "-")
+			return
+		}
+		t.Add(name, c.GetRequests(), fmt.Sprintf("%.1f%%", c.ErrorPercent()), fmt.Sprintf("%.1f ms", c.GetMeanLatency().AsDuration().Seconds()*1000))
+	}
+	add("canary", step.GetCanary())
+	add("stable", step.GetStable())
+	return a.Table(t)
+}
+
+// monitorDeployment displays a deployment's progress until it finishes.
+func monitorDeployment(ctx context.Context, a *cli.App, c *client.Client, o *cli.Output, d *berthv1.Deployment) error {
+	p, printed := a.NewProgress(), ""
+	if !o.Structured() {
+		a.Printf("%s v%d\n", d.GetJob(), d.GetJobVersion())
+	}
+	err := client.Watch(ctx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
+		var header metadata.MD
+		current, err := c.Deployments.GetDeployment(ctx, &berthv1.GetDeploymentRequest{DeploymentId: d.GetId(), Index: index, Wait: wait}, grpc.Header(&header))
+		if err != nil {
+			return 0, false, err
+		}
+		d = current
+		if !o.Structured() {
+			p.Update(follow.RolloutStages(d))
+			if line := follow.PendingAction(d); line != "" && line != printed && d.Active() {
+				printed = line
+				p.Printf("  %s", line)
+			}
+		}
+		return client.FreshnessOf(header).Index, !d.Active(), nil
+	})
+	if ctx.Err() != nil {
+		a.Printf("Stopped watching; the deployment continues. For details, run: berth deployment status %s\n", ui.ShortID(d.GetId()))
+		return &cli.ExitStatus{Code: cli.ExitInterrupted}
+	}
+	if err != nil {
+		return err
+	}
+	if err := a.Show(o, d, func() error { printDeploymentResult(a, d); return nil }); err != nil {
+		return err
+	}
+	if d.GetStatus() != berthv1.Deployment_successful {
+		return &cli.ExitStatus{Code: cli.ExitError}
+	}
+	return nil
+}
+
+func printDeploymentResult(a *cli.App, d *berthv1.Deployment) {
+	a.Printf("%s", a.Status(d.GetStatus().String()))
+	if r := d.GetStatusReason(); r != "" {
+		a.Printf(": %s", ui.OneLine(r))
+	}
+	a.Printf("\n")
+}
+
+func deploymentActionCommand(a *cli.App, name, short, long string, action berthv1.DeploymentAction) *cobra.Command {
+	var o cli.Output
+	var groups []string
+	cmd := a.Leaf(name+" DEPLOYMENT", short, long, func(ctx context.Context, args []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		r, err := c.Deployments.ChangeDeployment(ctx, &berthv1.ChangeDeploymentRequest{DeploymentId: args[0], Action: action, Groups: groups})
+		if err != nil {
+			return err
+		}
+		return a.Show(&o, r.GetDeployment(), func() error { printDeploymentChange(a, action, r.GetDeployment()); return nil })
+	})
+	if action == berthv1.DeploymentAction_DEPLOYMENT_ACTION_PROMOTE {
+		cmd.Flags().StringArrayVar(&groups, "group", nil, "`group` to promote; repeatable (default: all)")
+	}
+	o.Register(cmd)
+	cmd.ValidArgsFunction = completeDeployments(a)
+	return cmd
+}
+
+// printDeploymentChange confirms an action. It omits instance counts, which the action does not
+// update.
+func printDeploymentChange(a *cli.App, action berthv1.DeploymentAction, d *berthv1.Deployment) {
+	id, outcome := ui.ShortID(d.GetId()), ""
+	switch action {
+	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_PROMOTE:
+		outcome = fmt.Sprintf("is promoted. Watch it with: berth deployment status %s -monitor", id)
+	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_PAUSE:
+		outcome = fmt.Sprintf("is paused. Resume with: berth deployment resume %s", id)
+	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_RESUME:
+		outcome = fmt.Sprintf("is resumed. Watch it with: berth deployment status %s -monitor", id)
+	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_FAIL:
+		outcome = fmt.Sprintf("is marked as failed. For details, run: %s %s", a.Qualify(d.GetNamespace(), "berth job status"), d.GetJob())
+	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_NONE:
+	}
+	a.Printf("The deployment of %s v%d %s\n", d.GetJob(), d.GetJobVersion(), outcome)
+}
+
+func completeDeployments(a *cli.App) cobra.CompletionFunc {
+	return a.Complete(func(ctx context.Context, c *client.Client, prefix string) ([]string, error) {
+		r, err := c.Deployments.ListDeployments(ctx, &berthv1.ListDeploymentsRequest{Prefix: prefix, PageSize: cli.CompleteCount, Stale: true})
+		var names []string
+		for _, d := range r.GetDeployments() {
+			names = append(names, fmt.Sprintf("%s\t%s v%d, %s", d.GetId(), d.GetJob(), d.GetJobVersion(), d.GetStatus()))
+		}
+		return names, err
+	})
+}
+
+// printRollout prints a one-line summary of a job's latest deployment.
+func printRollout(a *cli.App, d *berthv1.Deployment) {
+	if d == nil {
+		return
+	}
+	healthy, desired := deploymentTotals(d)
+	status := d.GetStatus().String()
+	a.Printf("deployment of v%d  %s  %d/%d healthy", d.GetJobVersion(), a.Status(status), healthy, desired)
+	if r := d.GetStatusReason(); r != "" {
+		a.Printf("  (%s)", ui.OneLine(r))
+	}
+	a.Printf("  berth deployment status %s\n", ui.ShortID(d.GetId()))
+}

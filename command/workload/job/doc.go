@@ -1,0 +1,2 @@
+// Package job implements `berth job`, `berth deployment` and `berth sidecar`, and the overviews `status`, `ps` and `top`.
+package job

@@ -1,0 +1,267 @@
+package job
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/command/security"
+	"github.com/berthd/berth/command/storage"
+	"github.com/berthd/berth/command/workload/follow"
+	"github.com/berthd/berth/command/workload/queue"
+	"github.com/berthd/berth/command/workload/specfile"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Commands returns `berth job`.
+func Commands(a *cli.App) *cobra.Command {
+	return a.Group("job", "Submit, inspect and manage jobs", "",
+		specfile.JobInit(a), specfile.JobValidate(a), specfile.JobFmt(a), specfile.JobConvert(a), jobPlan(a), RunCommand(a),
+		cli.ListOf(jobStatus(a), "List jobs"), jobStatus(a), LogsCommand(a), ExecCommand(a), jobWait(a), jobStart(a), RestartCommand(a), StopCommand(a), jobHistory(a), jobRevert(a), jobScale(a), jobDispatch(a), jobPeriodic(a), jobInspect(a), jobEval(a),
+	)
+}
+
+func jobStatus(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var long, owned bool
+	cmd := a.Leaf("status [JOB]", "Show a job and its allocations",
+		"Shows the job's health, groups and allocations, and why any instances are not placed. Without JOB, lists the jobs in the namespace.",
+		func(ctx context.Context, args []string) error {
+			if len(args) == 0 {
+				return listJobs(ctx, a, &o, owned)
+			}
+			return showJob(ctx, a, &o, args[0], long)
+		})
+	o.Register(cmd)
+	cli.RegisterLong(cmd, &long)
+	cmd.Flags().BoolVar(&owned, "owned", false, "also list the jobs that resources own, such as the replicas of load balancers")
+	cmd.ValidArgsFunction = a.CompleteJobs
+	return cmd
+}
+
+func listJobs(ctx context.Context, a *cli.App, o *cli.Output, owned bool) error {
+	c, err := a.API()
+	if err != nil {
+		return err
+	}
+	jobs, err := cli.Collect(func(token string) ([]*berthv1.JobSummary, string, error) {
+		r, err := c.Jobs.ListJobs(ctx, &berthv1.ListJobsRequest{PageToken: token, Owned: owned})
+		return r.GetJobs(), r.GetNextPageToken(), err
+	})
+	if err != nil {
+		return err
+	}
+	return cli.ShowList(a, o, jobs, func() error {
+		if len(jobs) == 0 {
+			a.Printf("No jobs in namespace %s. Write an example spec with: berth job init\n", c.Namespace())
+			return nil
+		}
+		t := ui.NewTable(ui.Column{Title: "JOB", Shrink: 12}, cli.NamespaceColumn, ui.Column{Title: "TYPE", Drop: 5},
+			ui.Column{Title: "STATUS", Drop: 4}, ui.Column{Title: "RUNNING", Right: true, Drop: 6},
+			ui.Column{Title: "HEALTH", Drop: 1}, ui.Column{Title: "READY", Right: true, Drop: 2}, ui.Column{Title: "WAITING", Right: true, Drop: 7},
+			ui.Column{Title: "VERSION", Right: true, Drop: 8}, ui.Column{Title: "SUBMITTED", Drop: 9}, ui.Column{Title: "OWNER", Drop: 3},
+			ui.Column{Title: "REASON", Shrink: 24, Drop: 3})
+		for _, j := range jobs {
+			var sum berthv1.GroupSummary
+			for _, g := range j.GetGroups() {
+				sum.Wanted, sum.Running, sum.Queued = sum.Wanted+g.GetWanted(), sum.Running+g.GetRunning(), sum.Queued+g.GetQueued()
+			}
+			h := j.GetHealth() // older servers report none, and the empty columns are dropped
+			t.Add(j.GetName(), a.NamespaceCell(j.GetNamespace()), jobKind(j), ui.Status(cli.JobStatusText(j.GetStatus(), j.GetStopped(), j.GetFailed())),
+				fmt.Sprintf("%d/%d", sum.GetRunning(), sum.GetWanted()), ui.Status(h.GetState()), follow.FormatReady(h), nonZero(sum.GetQueued()),
+				j.GetVersion(), ui.Ago(j.GetSubmitTime(), time.Now()), j.GetOwner(), h.GetReason())
+		}
+		return a.Table(t)
+	})
+}
+
+// jobKind returns a job's type, with a suffix for periodic and parameterized jobs.
+func jobKind(j *berthv1.JobSummary) string {
+	switch {
+	case j.GetScheduled():
+		return j.GetType().String() + "/periodic"
+	case j.GetParameterized():
+		return j.GetType().String() + "/dispatch"
+	}
+	return j.GetType().String()
+}
+
+// nonZero highlights n, or returns a dash for 0.
+func nonZero(n uint32) ui.Cell {
+	if n == 0 {
+		return ui.Cell{Text: "-", Style: ui.Faint}
+	}
+	return ui.Cell{Text: fmt.Sprint(n), Style: ui.Warn}
+}
+
+func showJob(ctx context.Context, a *cli.App, o *cli.Output, name string, long bool) error {
+	c, err := a.API()
+	if err != nil {
+		return err
+	}
+	s, err := c.Jobs.GetJobStatus(ctx, &berthv1.GetJobStatusRequest{Job: name})
+	if err != nil {
+		return err
+	}
+	if s.GetEvaluation().GetStatus() == berthv1.Evaluation_blocked { // the stored explanation may be outdated
+		if s.Evaluation, err = c.Jobs.ExplainJob(ctx, &berthv1.ExplainJobRequest{Job: name}); err != nil {
+			return err
+		}
+	}
+	return a.Show(o, s, func() error {
+		allocs, err := follow.JobAllocs(ctx, c, s.GetJob().GetNamespace(), name)
+		if err != nil {
+			return err
+		}
+		printJob(a, s)
+		printRollout(a, s.GetDeployment())
+		if err := printChildren(a, s); err != nil {
+			return err
+		}
+		if !s.GetJob().IsParent() {
+			if err := printGroups(a, s); err != nil {
+				return err
+			}
+		}
+		printSizing(a, s)
+		if len(allocs) > 0 {
+			a.Printf("\n")
+			if err := a.PrintAllocs(allocs, long, false); err != nil {
+				return err
+			}
+		}
+		if e := s.GetEvaluation(); e.GetStatus() == berthv1.Evaluation_blocked {
+			follow.PrintWaiting(a, e.GetGroups())
+		} else if e.GetStatus() == berthv1.Evaluation_failed {
+			a.Printf("\n")
+			queue.PrintFailedEvaluation(a, e)
+		}
+		return nil
+	})
+}
+
+func printJob(a *cli.App, s *berthv1.JobStatus) {
+	j := s.GetJob()
+	status := cli.JobStatusText(j.GetStatus(), j.GetStopped(), j.Failed())
+	a.Printf("%s  v%d  %s  %s", a.Paint(ui.Bold, j.GetName()), j.GetVersion(), j.GetType(), a.Status(status))
+	if r := j.GetStatusReason(); r != "" {
+		a.Printf(" (%s)", ui.OneLine(r))
+	}
+	a.Printf("\n")
+	follow.PrintHealth(a, s.GetHealth())
+	a.Printf("namespace %s  priority %d  pool %s  submitted %s\n",
+		cmp.Or(j.GetNamespace(), "default"), j.GetPriority(), cmp.Or(j.GetNodePool(), "default"), ui.Ago(j.GetSubmitTime(), time.Now()))
+	if j.GetCreatedBy() != nil || j.GetModifiedBy() != nil {
+		a.Printf("created by %s  last changed by %s\n", ui.OneLine(cmp.Or(j.GetCreatedBy().GetName(), "-")), ui.OneLine(cmp.Or(j.GetModifiedBy().GetName(), "-")))
+	}
+	if idle := j.GetIdleGpus(); idle != nil {
+		a.Printf("%s %s\n", a.Paint(ui.Warn, "idle:"), ui.OneLine(idle.Summary()))
+	}
+	if j.GetProtected() {
+		a.Printf("protected: submit a version without protection before stopping it\n")
+	}
+	for _, g := range j.GetGroups() {
+		if policy := g.GetBackup(); policy.GetSchedule() != "" {
+			a.Printf("backups of group %s: %q to target %s, with %s\n", g.GetName(), policy.GetSchedule(), cmp.Or(policy.GetTarget(), "default"), storage.FormatBackupScope(g))
+		}
+	}
+	if j.GetParent() != "" {
+		a.Printf("launched by %s", j.GetParent())
+		if at := j.GetScheduledTime(); at != nil {
+			a.Printf(" for %s", cli.LocalTime(at))
+		}
+		a.Printf("\n")
+	}
+}
+
+func printGroups(a *cli.App, s *berthv1.JobStatus) error {
+	if len(s.GetGroups()) == 0 {
+		return nil
+	}
+	a.Printf("\n")
+	number := func(title string, drop int) ui.Column { return ui.Column{Title: title, Right: true, Drop: drop} }
+	t := ui.NewTable(ui.Column{Title: "GROUP", Shrink: 8}, number("DESIRED", 0), number("RUNNING", 0), number("READY", 1), number("PENDING", 5),
+		number("COMPLETE", 6), number("FAILED", 3), number("LOST", 7), number("UNKNOWN", 8), number("WAITING", 2))
+	for _, g := range s.GetGroups() {
+		ready := ""
+		if s.GetHealth() != nil {
+			ready = fmt.Sprint(g.GetReady())
+		}
+		if n := g.GetStopped(); n > 0 {
+			ready += fmt.Sprintf(" +%d stopped", n)
+		}
+		if n := g.GetWantedStandby(); n > 0 {
+			ready += fmt.Sprintf(" +%d/%d standby", g.GetStandby(), n)
+		}
+		t.Add(g.GetGroup(), g.GetWanted(), g.GetRunning(), ready, nonZero(g.GetPending()), g.GetComplete(),
+			nonZero(g.GetFailed()), nonZero(g.GetLost()), nonZero(g.GetUnknown()), nonZero(g.GetQueued()))
+	}
+	return a.Table(t)
+}
+
+func jobHistory(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var diff bool
+	cmd := a.Leaf("history JOB", "Show the versions of a job", "Lists the newest version first.",
+		func(ctx context.Context, args []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			r, err := c.Jobs.GetJobHistory(ctx, &berthv1.GetJobHistoryRequest{Job: args[0], Diff: diff})
+			if err != nil {
+				return err
+			}
+			return cli.ShowList(a, &o, r.GetVersions(), func() error {
+				for _, v := range r.GetVersions() {
+					a.Printf("v%d  %s%s\n", v.GetJob().GetVersion(), ui.Ago(v.GetJob().GetSubmitTime(), time.Now()), security.ByAuthor(v.GetJob().GetModifiedBy()))
+					a.PrintDiff(v.GetDiff())
+				}
+				return nil
+			})
+		})
+	cmd.Flags().BoolVar(&diff, "diff", false, "show the changes in each version")
+	o.Register(cmd)
+	cmd.ValidArgsFunction = a.CompleteJobs
+	return cmd
+}
+
+func jobInspect(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var version uint64
+	var source bool
+	cmd := a.Leaf("inspect JOB", "Print the stored definition of a job",
+		"Prints JSON, or the submitted spec with -source.",
+		func(ctx context.Context, args []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: args[0], Version: version})
+			if err != nil {
+				return err
+			}
+			if !source {
+				o.JSON = o.Template == ""
+				return a.Show(&o, job, nil)
+			}
+			if job.GetSource().GetText() == "" {
+				return problem.New(problem.NotFound, args[0], "the job was submitted without its source").
+					WithRemedy("omit -source to print it as JSON")
+			}
+			a.Printf("%s\n", strings.TrimRight(job.GetSource().GetText(), "\n"))
+			return nil
+		})
+	cmd.Flags().Uint64Var(&version, "version", 0, "job `version` (default: the latest)")
+	cmd.Flags().BoolVar(&source, "source", false, "print the submitted spec")
+	o.Register(cmd)
+	cmd.ValidArgsFunction = a.CompleteJobs
+	return cmd
+}

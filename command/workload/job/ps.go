@@ -1,0 +1,127 @@
+package job
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/command/workload/alloc"
+	"github.com/berthd/berth/command/workload/follow"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// PsCommand returns `berth ps`.
+func PsCommand(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var long, all bool
+	cmd := a.Leaf("ps [JOB]", "List running instances with their restarts and ports",
+		"Lists the allocations of JOB, or of the whole namespace, that have not terminated. For a periodic or parameterized job, shows the latest run.",
+		func(ctx context.Context, args []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			filter := `status == "pending" or status == "running" or status == "unknown"`
+			if all {
+				filter = ""
+			}
+			allocs, err := listInstances(ctx, c, args, &berthv1.ListAllocsRequest{Filter: filter})
+			if err != nil {
+				return err
+			}
+			return cli.ShowList(a, &o, allocs, func() error {
+				if len(allocs) == 0 {
+					a.Printf("No instances are running. For details, run: %s\n", strings.Join(append([]string{a.Qualify(c.Namespace(), "berth job status")}, args...), " "))
+					return nil
+				}
+				unready, err := unreadyInstances(ctx, c)
+				if err != nil {
+					return err
+				}
+				return printInstances(a, allocs, unready, alloc.NodesOfPorts(ctx, c.Nodes, allocs...), long)
+			})
+		})
+	cmd.Flags().BoolVarP(&all, "all", "a", false, "also list terminated allocations")
+	cli.RegisterLong(cmd, &long)
+	o.Register(cmd)
+	cmd.ValidArgsFunction = a.CompleteJobs
+	return cmd
+}
+
+// listInstances returns the allocations that req selects, by job and instance. args may name a job.
+func listInstances(ctx context.Context, c *client.Client, args []string, req *berthv1.ListAllocsRequest) ([]*berthv1.Alloc, error) {
+	if len(args) > 0 {
+		job, err := follow.JobOrLatestRun(ctx, c, args[0])
+		if err != nil {
+			return nil, err
+		}
+		req.Job = job.GetName()
+	}
+	allocs, err := cli.Collect(func(token string) ([]*berthv1.Alloc, string, error) {
+		req.PageToken = token
+		r, err := c.Allocs.ListAllocs(ctx, req)
+		return r.GetAllocs(), r.GetNextPageToken(), err
+	})
+	slices.SortStableFunc(allocs, func(a, b *berthv1.Alloc) int {
+		return cmp.Or(cmp.Compare(a.GetNamespace(), b.GetNamespace()), cmp.Compare(a.GetJob(), b.GetJob()), follow.CompareInstances(a, b))
+	})
+	return allocs, err
+}
+
+// unreadyInstances returns why service instances get no traffic, by allocation ID.
+func unreadyInstances(ctx context.Context, c *client.Client) (map[string]string, error) {
+	services, err := cli.Collect(func(token string) ([]*berthv1.ServiceSummary, string, error) {
+		r, err := c.Services.ListServices(ctx, &berthv1.ListServicesRequest{PageToken: token})
+		return r.GetServices(), r.GetNextPageToken(), err
+	})
+	reasons := map[string]string{}
+	for _, s := range services {
+		if s.GetReady() == s.GetInstances() {
+			continue
+		}
+		r, err := c.Services.GetService(ctx, &berthv1.GetServiceRequest{Namespace: s.GetNamespace(), Service: s.GetName()})
+		if err != nil && !problem.Is(err, problem.NotFound) {
+			return nil, err
+		}
+		for _, i := range r.GetInstances() {
+			if !i.GetReady() && !i.LacksOnlyRole() {
+				reasons[i.GetAllocId()] = i.GetReason()
+			}
+		}
+	}
+	return reasons, err
+}
+
+func printInstances(a *cli.App, allocs []*berthv1.Alloc, unready map[string]string, nodes map[string]*berthv1.Node, long bool) error {
+	t := ui.NewTable(ui.Column{Title: "ALLOC"}, cli.NamespaceColumn, ui.Column{Title: "JOB", Shrink: 8}, ui.Column{Title: "GROUP", Shrink: 8, Drop: 2},
+		ui.Column{Title: "NODE", Shrink: 6, Drop: 5}, ui.Column{Title: "STATUS"}, ui.Column{Title: "RESTARTS", Right: true, Drop: 3},
+		ui.Column{Title: "SINCE", Drop: 7}, ui.Column{Title: "PORTS", Shrink: 12, Drop: 4}, ui.Column{Title: "REASON", Shrink: 8, Drop: 6})
+	for _, instance := range allocs {
+		status, reason := cli.AllocStatusText(instance), cli.AllocReason(instance)
+		switch {
+		case instance.Terminal() || instance.GetStatus() == berthv1.Alloc_unknown:
+		case !instance.Wanted():
+			status = "stopping"
+		case follow.IsRestarting(instance):
+			status = "restarting"
+		case instance.GetStatus() == berthv1.Alloc_running && unready[instance.GetId()] != "":
+			status, reason = "not ready", unready[instance.GetId()]
+		}
+		var restarts uint32
+		for _, task := range instance.GetTasks() {
+			restarts += task.GetRestarts()
+		}
+		t.Add(cli.FormatID(instance.GetId(), long), a.NamespaceCell(instance.GetNamespace()), instance.GetJob(), cli.InstanceName(instance),
+			cli.NodeLabel(instance.GetNodeName(), instance.GetNodeId()), ui.Status(status), nonZero(restarts),
+			ui.Ago(cli.FirstNonNil(instance.GetStatusTime(), instance.GetCreateTime()), time.Now()), alloc.FormatPorts(instance, nodes[instance.GetId()]), reason)
+	}
+	return a.Table(t)
+}

@@ -1,0 +1,278 @@
+package job
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/command/workload/follow"
+	"github.com/berthd/berth/command/workload/specfile"
+	"github.com/berthd/berth/internal/workload/sheet"
+	"github.com/berthd/berth/jobspec"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// rowJob is the job for one row of a table, with the result of submitting it.
+type rowJob struct {
+	// Row is the line number in the file.
+	Row       int    `json:"row"`
+	Namespace string `json:"namespace"`
+	Job       string `json:"job"`
+	Version   uint64 `json:"version"`
+	EvalID    string `json:"evaluation_id"`
+	// Result is "placed", "not placed", "accepted", "unchanged" or "failed".
+	Result string `json:"result"`
+	Placed uint32 `json:"placed"`
+	Wanted uint32 `json:"wanted"`
+	// Problem is why the job failed or was not placed.
+	Problem string `json:"problem"`
+
+	job *berthv1.Job
+	// commands lists the namespaced commands that Problem suggests.
+	commands []string
+}
+
+// runRows submits the spec once for each row of a table whose columns are the spec's variables.
+// Nothing is submitted unless every row produces a valid job. w.wait bounds the total wait for all
+// rows.
+func runRows(ctx context.Context, a *cli.App, spec, file string, f *specfile.SpecFlags, o *cli.Output, w *follow.WatchFlags) error {
+	rows, err := loadRows(a, spec, file, f)
+	if err != nil {
+		return cli.NothingSubmitted(err)
+	}
+	c, err := a.API()
+	if err != nil {
+		return err
+	}
+	for _, r := range rows {
+		r.submit(ctx, c)
+	}
+	waitCtx, cancel := context.WithTimeout(ctx, w.Wait)
+	defer cancel()
+	for _, r := range rows {
+		if !w.Detach {
+			r.await(ctx, waitCtx, c)
+		}
+	}
+	if err := showRows(a, o, rows); err != nil {
+		return err
+	}
+	return rowsExit(ctx, rows)
+}
+
+// loadRows builds the jobs, and reports the errors of all rows together.
+func loadRows(a *cli.App, spec, file string, f *specfile.SpecFlags) ([]*rowJob, error) {
+	src, dir, err := specfile.ReadSpec(a, spec)
+	if err != nil {
+		return nil, err
+	}
+	variables, err := jobspec.VariableNames(src, spec)
+	if err != nil {
+		return nil, err
+	}
+	_ = specfile.SuggestConvert(a, spec, src, nil) // only warns
+	table, err := readRows(file, variables)
+	if err != nil {
+		return nil, err
+	}
+	var rows []*rowJob
+	var problems []*problem.Error
+	seen := map[string]int{}
+	for _, values := range table {
+		flags := &specfile.SpecFlags{Vars: slices.Clone(f.Vars), VarFiles: f.VarFiles}
+		for name, value := range values.Values {
+			flags.Vars = append(flags.Vars, name+"="+value)
+		}
+		job, err := specfile.ParseSpec(a, spec, dir, src, flags)
+		if err == nil {
+			job.Namespace = cmp.Or(job.GetNamespace(), cmp.Or(a.Flags.CurrentNamespace(a.Getenv), "default"))
+		}
+		location := fmt.Sprintf("%s:%d", file, values.Line)
+		if err != nil {
+			problems = append(problems, problem.New(problem.Invalid, location, "%s", summarizeErrors(err)))
+			continue
+		}
+		key := job.GetNamespace() + "/" + job.GetName()
+		if firstLine := seen[key]; firstLine > 0 {
+			problems = append(problems, problem.New(problem.Invalid, location, "job %q is already defined by line %d", job.GetName(), firstLine).
+				WithRemedy("compute the job's name from a column: job { name = \"vm-${var.name}\" ... }"))
+			continue
+		}
+		seen[key] = values.Line
+		rows = append(rows, &rowJob{Row: values.Line, Namespace: job.GetNamespace(), Job: job.GetName(), job: job})
+	}
+	if len(problems) > 0 {
+		return nil, problem.Join(problem.Invalid, ui.Count(len(problems), "row"), problems)
+	}
+	return rows, nil
+}
+
+// summarizeErrors formats a spec's errors without source snippets, which are the same for every
+// row.
+func summarizeErrors(err error) string {
+	var specErrs *jobspec.Errors
+	if !errors.As(err, &specErrs) {
+		return err.Error()
+	}
+	var parts []string
+	for _, d := range specErrs.Diagnostics {
+		parts = append(parts, d.Place()+": "+d.Summary)
+	}
+	return strings.Join(parts, "; ")
+}
+
+// readRows reads a table whose columns are the given variables.
+func readRows(file string, variables []string) ([]sheet.Row, error) {
+	if len(variables) == 0 {
+		return nil, problem.New(problem.Invalid, "-rows "+file, "the spec declares no variables").
+			WithRemedy(`use an HCL spec with a variable "name" {} block for each column`)
+	}
+	f, err := os.Open(file)
+	if err != nil {
+		return nil, problem.New(problem.Invalid, "-rows "+file, "cannot read the file: %w", ui.PathCause(err))
+	}
+	defer f.Close()
+	rows, err := sheet.Read(f, variables)
+	if err != nil {
+		return nil, problem.New(problem.Invalid, "-rows "+file, "%w", err)
+	}
+	return rows, nil
+}
+
+// submit registers the row's job.
+func (r *rowJob) submit(ctx context.Context, c *client.Client) {
+	resp, err := c.Jobs.RegisterJob(ctx, &berthv1.RegisterJobRequest{Job: r.job})
+	if err != nil {
+		r.fail(err)
+		return
+	}
+	r.Version, r.EvalID, r.Result = resp.GetVersion(), resp.GetEvaluationId(), "accepted"
+	if resp.GetUnchanged() {
+		r.Result = "unchanged"
+	}
+}
+
+func (r *rowJob) fail(err error) {
+	p := problem.From(err)
+	r.Result, r.Problem, r.commands = "failed", p.Error(), p.NamespacedCommands
+}
+
+// await waits for the job's first evaluation, and then for its placement until waitCtx is
+// cancelled.
+func (r *rowJob) await(ctx, waitCtx context.Context, c *client.Client) {
+	if r.Result != "accepted" || r.EvalID == "" {
+		return
+	}
+	eval, err := c.WaitEvaluation(ctx, r.EvalID)
+	if err != nil {
+		r.fail(err)
+		return
+	}
+	r.handle(eval)
+	if r.Result == "placed" {
+		return
+	}
+	err = client.Watch(waitCtx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
+		var header metadata.MD
+		s, err := c.Jobs.GetJobStatus(waitCtx, &berthv1.GetJobStatusRequest{Namespace: r.Namespace, Job: r.Job, Index: index, Wait: wait}, grpc.Header(&header))
+		if err != nil {
+			return 0, false, err
+		}
+		if s.GetEvaluation().GetStatus() != berthv1.Evaluation_pending {
+			r.handle(s.GetEvaluation())
+		}
+		return client.FreshnessOf(header).Index, r.Result == "placed", nil
+	})
+	if err != nil && (waitCtx.Err() == nil || ctx.Err() != nil) {
+		r.fail(err)
+	}
+}
+
+// handle records the result of an evaluation. Later evaluations cover only the instances that
+// remain unplaced.
+func (r *rowJob) handle(eval *berthv1.Evaluation) {
+	var wanted, missing uint32
+	r.Result, r.Problem = "placed", ""
+	for _, g := range eval.GetGroups() {
+		wanted, missing = wanted+g.GetWanted(), missing+g.GetWanted()-g.GetPlaced()
+		if r.Problem == "" && g.GetExplanation() != nil {
+			r.Problem = follow.FormatUnplaced(g) + " See berth explain " + r.Job
+			r.commands = []string{"berth explain"}
+		}
+	}
+	r.Wanted = max(r.Wanted, wanted)
+	r.Placed = r.Wanted - missing
+	if eval.GetStatus() == berthv1.Evaluation_blocked {
+		r.Result = "not placed"
+	}
+}
+
+func showRows(a *cli.App, o *cli.Output, rows []*rowJob) error {
+	if o.Structured() {
+		raw, err := json.Marshal(rows)
+		if err != nil {
+			return err
+		}
+		return ui.PrintJSON(a.Out, raw, o.Template)
+	}
+	t := ui.NewTable(ui.Column{Title: "ROW", Right: true}, ui.Column{Title: "JOB"}, ui.Column{Title: "VERSION", Right: true, Drop: 1},
+		ui.Column{Title: "RESULT"}, ui.Column{Title: "PLACED", Right: true, Drop: 2}, ui.Column{Title: "PROBLEM", Drop: 3, Shrink: 20})
+	tally := map[string]int{}
+	for _, r := range rows {
+		version := ""
+		if r.Version > 0 {
+			version = fmt.Sprintf("v%d", r.Version)
+		}
+		placed := ""
+		if r.Wanted > 0 {
+			placed = fmt.Sprintf("%d/%d", r.Placed, r.Wanted)
+		}
+		t.Add(r.Row, r.Job, version, ui.Status(r.Result), placed, a.QualifyIn(r.Namespace, r.Problem, r.commands))
+		tally[r.Result]++
+	}
+	if err := a.Table(t); err != nil {
+		return err
+	}
+	a.Printf("\n%s:", ui.Count(len(rows), "row"))
+	separator := " "
+	for _, result := range []string{"placed", "accepted", "unchanged", "not placed", "failed"} {
+		if n := tally[result]; n > 0 {
+			a.Printf("%s%d %s", separator, n, result)
+			separator = ", "
+		}
+	}
+	a.Printf("\n")
+	return nil
+}
+
+// rowsExit returns the exit status for the worst result.
+func rowsExit(ctx context.Context, rows []*rowJob) error {
+	code := 0
+	for _, r := range rows {
+		switch {
+		case r.Result == "failed" && ctx.Err() != nil:
+			return &cli.ExitStatus{Code: cli.ExitInterrupted}
+		case r.Result == "failed":
+			return &cli.ExitStatus{Code: cli.ExitError}
+		case r.Result == "not placed":
+			code = cli.ExitNotPlaced
+		}
+	}
+	if code != 0 {
+		return &cli.ExitStatus{Code: code}
+	}
+	return nil
+}

@@ -1,0 +1,242 @@
+package queue
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/command/workload/follow"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// EvalCommands returns `berth eval`.
+func EvalCommands(a *cli.App) *cobra.Command {
+	return a.Group("eval", "Inspect scheduler evaluations: their triggers and results", "",
+		evalStatus(a), evalList(a))
+}
+
+func evalStatus(a *cli.App) *cobra.Command {
+	var o cli.Output
+	cmd := a.Leaf("status EVALUATION", "Show an evaluation and why it is blocked", "EVALUATION is an ID or a unique prefix.",
+		func(ctx context.Context, args []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			e, err := c.Evaluations.GetEvaluation(ctx, &berthv1.GetEvaluationRequest{EvaluationId: args[0]})
+			if err != nil {
+				return err
+			}
+			return a.Show(&o, e, func() error { PrintEvaluation(a, e); return nil })
+		})
+	o.Register(cmd)
+	cmd.ValidArgsFunction = a.CompleteEvaluations
+	return cmd
+}
+
+func evalList(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var long bool
+	var job string
+	cmd := a.Leaf("list", "List evaluations", "",
+		func(ctx context.Context, _ []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			evals, err := cli.Collect(func(token string) ([]*berthv1.Evaluation, string, error) {
+				r, err := c.Evaluations.ListEvaluations(ctx, &berthv1.ListEvaluationsRequest{Job: job, PageToken: token})
+				return r.GetEvaluations(), r.GetNextPageToken(), err
+			})
+			if err != nil {
+				return err
+			}
+			return cli.ShowList(a, &o, evals, func() error { return printEvaluations(a, evals, long) })
+		})
+	cmd.Flags().StringVar(&job, "job", "", "list only the evaluations of this `job`")
+	cli.RegisterLong(cmd, &long)
+	o.Register(cmd)
+	return cmd
+}
+
+func printEvaluations(a *cli.App, evals []*berthv1.Evaluation, long bool) error {
+	if len(evals) == 0 {
+		a.Printf("No evaluations.\n")
+		return nil
+	}
+	t := ui.NewTable(ui.Column{Title: "EVALUATION"}, ui.Column{Title: "JOB", Shrink: 10}, cli.NamespaceColumn, ui.Column{Title: "VERSION", Right: true, Drop: 3},
+		ui.Column{Title: "TRIGGER", Drop: 2}, ui.Column{Title: "STATUS"}, ui.Column{Title: "PLACED", Right: true, Drop: 1}, ui.Column{Title: "CREATED", Drop: 4})
+	for _, e := range evals {
+		var wanted, placed uint32
+		for _, g := range e.GetGroups() {
+			wanted, placed = wanted+g.GetWanted(), placed+g.GetPlaced()
+		}
+		t.Add(cli.FormatID(e.GetId(), long), e.GetJob(), a.NamespaceCell(e.GetNamespace()), e.GetJobVersion(), formatEnum(e.GetTrigger().String()), ui.Status(e.GetStatus().String()),
+			fmt.Sprintf("%d/%d", placed, wanted), ui.Ago(e.GetCreateTime(), time.Now()))
+	}
+	return a.Table(t)
+}
+
+// formatEnum replaces the underscores in an enum value's name with spaces.
+func formatEnum(name string) string { return strings.ReplaceAll(name, "_", " ") }
+
+// PrintEvaluation prints the trigger and the result of an evaluation.
+func PrintEvaluation(a *cli.App, e *berthv1.Evaluation) {
+	status := e.GetStatus().String()
+	a.Printf("evaluation %s  %s v%d  %s", ui.ShortID(e.GetId()), a.Paint(ui.Bold, e.GetJob()), e.GetJobVersion(), a.Status(status))
+	if r := e.GetStatusReason(); r != "" {
+		a.Printf(" (%s)", ui.OneLine(r))
+	}
+	a.Printf("\n%s, %s\n", formatEnum(e.GetTrigger().String()), ui.Ago(e.GetCreateTime(), time.Now()))
+	if s := e.GetStatus(); s == berthv1.Evaluation_blocked || s == berthv1.Evaluation_superseded {
+		a.Suggestf(e.GetNamespace(), "last evaluated %s; for the current state, run: %s %s\n", ui.Ago(e.GetModifyTime(), time.Now()), problem.Command("berth explain"), e.GetJob())
+	}
+	for _, g := range e.GetGroups() {
+		a.Printf("\n%s: %s\n", g.GetGroup(), FormatOutcome(g))
+		follow.PrintBlocked(a, g)
+	}
+}
+
+// FormatOutcome summarizes the result for a group: "2 of 4 placed, 1 stopped".
+func FormatOutcome(g *berthv1.GroupOutcome) string {
+	var parts []string
+	if g.GetWanted() > 0 || g.GetPlaced() > 0 {
+		parts = append(parts, fmt.Sprintf("%d of %d placed", g.GetPlaced(), g.GetWanted()))
+	}
+	if g.GetStopped() > 0 {
+		parts = append(parts, fmt.Sprintf("%d stopped", g.GetStopped()))
+	}
+	if g.GetUpdated() > 0 {
+		parts = append(parts, fmt.Sprintf("%d updated in place", g.GetUpdated()))
+	}
+	return cmp.Or(strings.Join(parts, ", "), "nothing to do")
+}
+
+// ExplainCommand returns `berth explain`.
+func ExplainCommand(a *cli.App) *cobra.Command {
+	var o cli.Output
+	cmd := a.Leaf("explain JOB|EVALUATION", "Explain why a job is not placed, and what would help",
+		"Takes a job name or an evaluation ID. A blocked job is re-evaluated, so the explanation is current. For a finished evaluation, shows the original result.",
+		func(ctx context.Context, args []string) error {
+			e, err := findEvaluation(ctx, a, args[0])
+			if err != nil {
+				return err
+			}
+			return a.Show(&o, e, func() error { return printExplainResult(ctx, a, e) })
+		})
+	o.Register(cmd)
+	cmd.ValidArgsFunction = a.CompleteJobs
+	return cmd
+}
+
+func findEvaluation(ctx context.Context, a *cli.App, name string) (*berthv1.Evaluation, error) {
+	c, err := a.API()
+	if err != nil {
+		return nil, err
+	}
+	e, err := c.Jobs.ExplainJob(ctx, &berthv1.ExplainJobRequest{Job: name})
+	if err == nil || !problem.Is(err, problem.NotFound) {
+		return e, err
+	}
+	e, evalErr := c.Evaluations.GetEvaluation(ctx, &berthv1.GetEvaluationRequest{EvaluationId: name})
+	if evalErr != nil {
+		return nil, err // "job not found" is the more useful error
+	}
+	if e.GetStatus() == berthv1.Evaluation_blocked {
+		return c.Jobs.ExplainJob(ctx, &berthv1.ExplainJobRequest{Namespace: e.GetNamespace(), Job: e.GetJob()})
+	}
+	return e, nil
+}
+
+func printExplainResult(ctx context.Context, a *cli.App, e *berthv1.Evaluation) error {
+	job, evaluatedAt := fmt.Sprintf("%s v%d", e.GetJob(), e.GetJobVersion()), ui.Ago(e.GetModifyTime(), time.Now())
+	switch e.GetStatus() {
+	case berthv1.Evaluation_pending:
+		a.Printf("%s has not been evaluated yet.\n", job)
+	case berthv1.Evaluation_complete:
+		if found, err := printFailed(ctx, a, e); found || err != nil {
+			return err
+		}
+		a.Printf("%s: %s (evaluated %s).\n", job, follow.DescribeUnblocked(ctx, a, e), evaluatedAt)
+		return printBatchFailures(ctx, a, e)
+	case berthv1.Evaluation_superseded:
+		PrintEvaluation(a, e)
+	case berthv1.Evaluation_failed:
+		PrintFailedEvaluation(a, e)
+	case berthv1.Evaluation_blocked:
+		a.Printf("%s is blocked (evaluated %s).\n", job, evaluatedAt)
+		follow.PrintWaiting(a, e.GetGroups())
+	}
+	return nil
+}
+
+// PrintFailedEvaluation prints the error of an evaluation in which the scheduler panicked.
+func PrintFailedEvaluation(a *cli.App, e *berthv1.Evaluation) {
+	a.Printf("The evaluation of %s v%d failed: %s\n", e.GetJob(), e.GetJobVersion(), ui.OneLine(e.GetStatusReason()))
+	a.Printf("This is a bug in Berth; the leader's log has the stack trace. Running allocations continue, and the job can be changed or stopped.\n")
+}
+
+// printFailed prints the failed allocations of an evaluation's job that will be rescheduled, and
+// reports whether there are any.
+func printFailed(ctx context.Context, a *cli.App, e *berthv1.Evaluation) (found bool, err error) {
+	c, err := a.API()
+	if err != nil {
+		return false, err
+	}
+	allocs, err := cli.Collect(func(token string) ([]*berthv1.Alloc, string, error) {
+		r, err := c.Allocs.ListAllocs(ctx, &berthv1.ListAllocsRequest{Job: e.GetJob(), Namespace: e.GetNamespace(), Filter: `status == "failed"`, PageToken: token})
+		return r.GetAllocs(), r.GetNextPageToken(), err
+	})
+	for _, alloc := range allocs {
+		if at := cli.RescheduleTime(alloc); at != nil {
+			found = true
+			a.Printf("%s v%d: %s failed and will be rescheduled %s. For details, run: berth alloc status %s\n", e.GetJob(), e.GetJobVersion(), cli.InstanceName(alloc), ui.Ago(at, time.Now()), ui.ShortID(alloc.GetId()))
+		}
+	}
+	return found, err
+}
+
+// printBatchFailures prints the failed instances of an evaluation's job, if it is a batch job that
+// has not changed since the evaluation.
+func printBatchFailures(ctx context.Context, a *cli.App, e *berthv1.Evaluation) error {
+	c, err := a.API()
+	if err != nil {
+		return err
+	}
+	job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Namespace: e.GetNamespace(), Job: e.GetJob()})
+	if problem.Is(err, problem.NotFound) {
+		return nil // an evaluation can outlive its job
+	}
+	if err != nil || !follow.IsBatch(job) || job.GetStopped() || job.GetVersion() != e.GetJobVersion() {
+		return err
+	}
+	allocs, err := follow.JobAllocs(ctx, c, job.GetNamespace(), job.GetName())
+	if err != nil {
+		return err
+	}
+	failed := slices.DeleteFunc(follow.LatestAllocs(job, allocs), func(alloc *berthv1.Alloc) bool {
+		return !alloc.TimedOut() && (alloc.GetStatus() != berthv1.Alloc_failed || alloc.GetDesired() != berthv1.Alloc_run)
+	})
+	switch {
+	case job.Failed():
+		a.Printf("The job failed: %s.\n", ui.OneLine(job.GetStatusReason()))
+	case len(failed) == 0:
+		return nil
+	}
+	for _, alloc := range failed[:min(len(failed), follow.ShownFailures)] {
+		a.Printf("  %s; see berth alloc status %s\n", follow.FormatFailure(alloc), ui.ShortID(alloc.GetId()))
+	}
+	if more := len(failed) - follow.ShownFailures; more > 0 {
+		a.Printf("  ... and %d more\n", more)
+	}
+	a.Suggestf(job.GetNamespace(), "For the output of its tasks, run: %s %s\n", problem.Command("berth logs"), job.GetName())
+	return nil
+}

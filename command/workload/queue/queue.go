@@ -1,0 +1,188 @@
+package queue
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Command returns `berth queue`.
+func Command(a *cli.App) *cobra.Command {
+	var o cli.Output
+	var limit uint32
+	cmd := a.Leaf("queue", "Show the waiting jobs in order, and each namespace's share",
+		"Jobs are listed in the order in which they are offered free capacity, with the reason why each is waiting. "+
+			"With a half-life of past use, ORDER names the rule that puts a job behind the previous one, and the shares include past use and users. "+
+			"Without -namespace, the list covers every namespace that you may read. For details about one job, run `berth explain JOB`.", nil)
+	cmd.Example = "  berth queue\n  berth queue -namespace research -json"
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		req := &berthv1.GetQueueRequest{Limit: limit}
+		if !cmd.Flags().Changed("namespace") {
+			req.Namespace = "*"
+		}
+		return showQueue(cmd.Context(), a, &o, req)
+	}
+	cmd.Flags().Uint32Var(&limit, "limit", 100, "list at most this `number` of jobs, up to 10000")
+	o.Register(cmd)
+	return cmd
+}
+
+func showQueue(ctx context.Context, a *cli.App, o *cli.Output, req *berthv1.GetQueueRequest) error {
+	c, err := a.API()
+	if err != nil {
+		return err
+	}
+	q, err := c.Evaluations.GetQueue(ctx, req)
+	if err != nil {
+		return err
+	}
+	return a.Show(o, q, func() error {
+		if err := printQueuedJobs(a, q, time.Now()); err != nil {
+			return err
+		}
+		return printShares(a, q)
+	})
+}
+
+func printQueuedJobs(a *cli.App, q *berthv1.Queue, now time.Time) error {
+	if q.GetTotal() == 0 {
+		a.Printf("No jobs are waiting.\n")
+		return nil
+	}
+	t := ui.NewTable(slices.Concat(
+		[]ui.Column{{Title: "#", Right: true}, {Title: "NAMESPACE", Shrink: 9}, {Title: "JOB", Shrink: 12}},
+		withPastUse(q, ui.Column{Title: "USER", Shrink: 6}, ui.Column{Title: "ORDER"}),
+		[]ui.Column{{Title: "PRIORITY", Right: true, Drop: 2}, {Title: "INSTANCES", Right: true, Drop: 3}, {Title: "WAITING", Right: true, Drop: 1}, {Title: "REASON", Shrink: 24}},
+	)...)
+	for _, j := range q.GetJobs() {
+		instances := fmt.Sprint(j.GetInstances())
+		if j.GetGang() {
+			instances = "gang of " + instances
+		}
+		t.Add(slices.Concat(
+			[]any{fmt.Sprint(j.GetPosition()), j.GetNamespace(), j.GetJob()},
+			withPastUse[any](q, formatUser(j.GetUser()), strings.ReplaceAll(j.GetRule().String(), "_", " ")),
+			[]any{fmt.Sprint(j.GetPriority()), instances, ui.Age(now.Sub(j.GetQueueTime().AsTime())), formatQueueReason(j, now)},
+		)...)
+	}
+	if err := a.Table(t); err != nil {
+		return err
+	}
+	if more := int(q.GetTotal()) - len(q.GetJobs()); more > 0 {
+		a.Printf("... and %d more. Raise -limit to list them.\n", more)
+	}
+	return nil
+}
+
+// withPastUse returns cells or columns that are shown only if past use affects the order.
+func withPastUse[T any](q *berthv1.Queue, items ...T) []T {
+	if q.GetHalfLife() == nil {
+		return nil
+	}
+	return items
+}
+
+func formatUser(user *berthv1.Author) string { return cmp.Or(user.GetName(), "(none)") }
+
+func formatShare(fraction float64) string { return fmt.Sprintf("%.1f%%", 100*fraction) }
+
+// maxListedNodes is the maximum number of held nodes listed in one row of the queue.
+const maxListedNodes = 3
+
+func formatQueueReason(j *berthv1.QueuedJob, now time.Time) string {
+	text := j.GetReason().String() + ": " + ui.OneLine(j.GetDetail())
+	if nodes := j.GetHeldNodes(); len(nodes) > 0 {
+		text += "; holds " + strings.Join(nodes[:min(len(nodes), maxListedNodes)], ", ")
+		if len(nodes) > maxListedNodes {
+			text += ", ..."
+		}
+	}
+	if start := j.GetStartBy(); start != nil {
+		text += "; starts within " + ui.Age(max(time.Second, start.AsTime().Sub(now)))
+	}
+	return text
+}
+
+func printShares(a *cli.App, q *berthv1.Queue) error {
+	if len(q.GetShares()) == 0 {
+		return nil
+	}
+	a.Printf("\n")
+	t := ui.NewTable(slices.Concat(
+		[]ui.Column{{Title: "NAMESPACE", Shrink: 9}, {Title: "WEIGHT", Right: true}, {Title: "SHARE", Right: true}, {Title: "RESOURCE"}},
+		withPastUse(q, ui.Column{Title: "PAST", Right: true}),
+		[]ui.Column{{Title: "WEIGHTED", Right: true}, {Title: "WAITING", Right: true}, {Title: "BORROWED", Shrink: 8}},
+	)...)
+	for _, s := range q.GetShares() {
+		t.Add(slices.Concat(
+			[]any{s.GetNamespace(), fmt.Sprint(s.GetWeight()), formatShare(s.GetDominantShare()), cmp.Or(s.GetDominantResource(), "-")},
+			withPastUse[any](q, formatShare(s.GetPastShare())),
+			[]any{formatShare(s.GetWeightedShare()), fmt.Sprint(s.GetWaitingJobs()), formatBorrowed(s.GetBorrowed())},
+		)...)
+	}
+	if err := a.Table(t); err != nil {
+		return err
+	}
+	if !q.GetFairShare() {
+		a.Printf("\nFair share is off, so shares do not affect the order. Turn it on with: berth operator scheduler set -fair-share\n")
+	}
+	if q.GetHalfLife() == nil {
+		return nil
+	}
+	if err := printUserShares(a, q); err != nil {
+		return err
+	}
+	a.Printf("\nPAST is the mean share, with a half-life of %s. WEIGHTED is SHARE plus PAST, divided by WEIGHT.\n", q.GetHalfLife().AsDuration())
+	a.Printf("At equal priority, the namespace with the lowest WEIGHTED goes first, and in it the user with the lowest TOTAL.\n")
+	if q.GetPastUseTime() == nil {
+		a.Printf("Past use has not been read from the history yet, and counts as none.\n")
+	}
+	return nil
+}
+
+func printUserShares(a *cli.App, q *berthv1.Queue) error {
+	t := ui.NewTable(ui.Column{Title: "NAMESPACE", Shrink: 9}, ui.Column{Title: "USER", Shrink: 6}, ui.Column{Title: "SHARE", Right: true},
+		ui.Column{Title: "PAST", Right: true}, ui.Column{Title: "TOTAL", Right: true}, ui.Column{Title: "WAITING", Right: true})
+	rows := 0
+	for _, s := range q.GetShares() {
+		for _, u := range s.GetUsers() {
+			t.Add(s.GetNamespace(), formatUser(u.GetUser()), formatShare(u.GetDominantShare()), formatShare(u.GetPastShare()),
+				formatShare(u.GetDominantShare()+u.GetPastShare()), fmt.Sprint(u.GetWaitingJobs()))
+			rows++
+		}
+	}
+	if rows == 0 {
+		return nil
+	}
+	a.Printf("\n")
+	return a.Table(t)
+}
+
+// formatBorrowed returns the non-zero amounts in the syntax of -quota, or "-".
+func formatBorrowed(q *berthv1.Quota) string {
+	var parts []string
+	add := func(name string, n uint64, format func(uint64) string) {
+		if n > 0 {
+			parts = append(parts, name+"="+strings.ReplaceAll(format(n), " ", ""))
+		}
+	}
+	for _, kind := range cli.SortedKeys(q.GetDevicesMilli()) {
+		add(kind, q.GetDevicesMilli()[kind], ui.Milli)
+	}
+	add("cpu", q.GetCpuMilli(), ui.Milli)
+	add("memory", q.GetMemoryMib(), ui.MiB)
+	add("best_effort_cpu", q.GetBestEffortCpuMilli(), ui.Milli)
+	add("best_effort_memory", q.GetBestEffortMemoryMib(), ui.MiB)
+	add("disk", q.GetDiskMib(), ui.MiB)
+	add("allocs", q.GetAllocs(), func(n uint64) string { return fmt.Sprint(n) })
+	return cmp.Or(strings.Join(parts, ","), "-")
+}
