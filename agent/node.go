@@ -73,7 +73,7 @@ func (a *Agent) fingerprint(ctx context.Context) (responded bool) {
 	if n.Attributes["driver.exec"] == "true" { // replicas are exec tasks
 		maps.Copy(n.Attributes, a.balancers.Attributes(ctx))
 	}
-	if n.Attributes[haproxy.Attribute] == "true" { // replicas with newer settings have a constraint on it
+	if n.Attributes[haproxy.Attribute] == "true" { // servers at feature level 4 constrain replicas by it
 		n.Attributes[haproxy.Attribute+".feature_level"] = fmt.Sprint(berthv1.FeatureLevel())
 	}
 	a.nodeMu.Lock()

@@ -96,11 +96,6 @@ func NewFleet() *Fleet {
 // SetStrategy sets the default strategy for jobs that do not specify one.
 func (f *Fleet) SetStrategy(s berthv1.SchedulerConfig_Strategy) { f.strategy = s }
 
-// SetAdvice does nothing.
-//
-// Deprecated: the fleet no longer requests huge pages for its own memory.
-func (f *Fleet) SetAdvice(func(slice any)) {}
-
 // Len returns the number of nodes.
 func (f *Fleet) Len() int { return len(f.slots) }
 

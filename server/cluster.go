@@ -254,9 +254,7 @@ func (c *cluster) Restore(ctx context.Context, r io.Reader) error {
 	// An entry without changes moves the revision past every earlier one, which wakes blocking queries. If it
 	// fails, the restore has still succeeded and the next entry has the same effect.
 	_ = controllers.Commit(ctx, c.Propose, func(e *berthv1.LogEntry) {
-		if e.Fact = (&berthv1.LogEntry_NodesChanged{NodesChanged: &berthv1.NodesChanged{}}); c.features.store.FeatureLevel() >= actor.Level {
 			e.Fact = &berthv1.LogEntry_HistoryNote{HistoryNote: &berthv1.HistoryNote{RestoredAfter: before}}
-		}
 	})
 	return nil
 }

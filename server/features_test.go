@@ -7,10 +7,12 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/consensus"
 	"github.com/berthd/berth/server/internal/core/fsm"
@@ -35,23 +37,24 @@ func newGate(t *testing.T, servers twoPeers) *featureGate {
 		}}
 }
 
-func TestFeatureGate(t *testing.T) {
-	current := func(id string, s consensus.State) consensus.Member {
-		return consensus.Member{ID: id, State: s, FeatureLevel: berthv1.FeatureLevel()}
-	}
-	jobOfSize := func(n int) *berthv1.LogEntry {
-		return fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
-			e.Fact = &berthv1.LogEntry_JobRegistered{JobRegistered: &berthv1.JobRegistered{Job: &berthv1.Job{Name: strings.Repeat("x", n)}}}
-		})
-	}
-	s1, s2, gated := current("s1", consensus.Alive), current("s2", consensus.Alive), jobOfSize(fsm.MaxEntry)
+func serverAt(id string, s consensus.State, level uint32) consensus.Member {
+	return consensus.Member{ID: id, State: s, FeatureLevel: level}
+}
 
-	upgraded := newGate(t, twoPeers{s1, s2, {ID: "removed", State: consensus.Dead}})
-	if err := upgraded.checkEntry(t.Context(), gated); err != nil {
-		t.Fatalf("with all servers upgraded: %v", err)
+var (
+	current1      = serverAt("s1", consensus.Alive, berthv1.FeatureLevel())
+	current2      = serverAt("s2", consensus.Alive, berthv1.FeatureLevel())
+	newestFeature = berthv1.Requirement{Level: berthv1.FeatureLevel(), Feature: "a field"}
+	ordinaryEntry = &berthv1.LogEntry{Fact: &berthv1.LogEntry_NodesChanged{NodesChanged: &berthv1.NodesChanged{}}}
+)
+
+func TestNewestLevelNeedsEveryServer(t *testing.T) {
+	upgraded := newGate(t, twoPeers{current1, current2, {ID: "removed", State: consensus.Dead}})
+	if !upgraded.awaitMinimum(t.Context()) || upgraded.store.FeatureLevel() != berthv1.FeatureLevel() {
+		t.Fatalf("with all servers upgraded, the level is %d", upgraded.store.FeatureLevel())
 	}
-	upgraded.servers = twoPeers{s1}
-	if err := upgraded.checkEntry(t.Context(), gated); err != nil {
+	upgraded.servers = twoPeers{current1}
+	if err := upgraded.checkRequest(newestFeature); err != nil {
 		t.Errorf("after losing a server: %v", err)
 	}
 	var snapshot bytes.Buffer
@@ -67,21 +70,43 @@ func TestFeatureGate(t *testing.T) {
 		servers twoPeers
 		want    string
 	}{
-		{twoPeers{s1, {ID: "s2", State: consensus.Alive}}, "s2 supports level 1"},
-		{twoPeers{s1, s2, {ID: "joining", State: consensus.Alive}}, "joining supports level 1"},
-		{twoPeers{s1, current("s2", consensus.Dead)}, "s2 is unreachable"},
-		{twoPeers{s1}, "s2 is unreachable"},
+		{twoPeers{current1, serverAt("s2", consensus.Alive, state.MinFeatureLevel)}, "s2 supports level 4"},
+		{twoPeers{current1, current2, serverAt("joining", consensus.Alive, 0)}, "joining supports level 1"},
+		{twoPeers{current1, serverAt("s2", consensus.Dead, berthv1.FeatureLevel())}, "s2 is unreachable"},
+		{twoPeers{current1, serverAt("s2", consensus.Dead, 3)}, "s2 is unreachable"},
+		{twoPeers{current1}, "s2 is unreachable"},
 	} {
+		// The state is at level 1, as after the restore of the first release's snapshot.
 		g := newGate(t, c.servers)
-		for _, err := range []error{g.checkEntry(t.Context(), gated), g.checkSnapshot(restored)} {
+		if err := g.checkEntry(t.Context(), ordinaryEntry); err != nil || g.store.FeatureLevel() != state.MinFeatureLevel {
+			t.Errorf("%s: ordinary entry: %v at level %d", c.want, err, g.store.FeatureLevel())
+		}
+		refusals := []error{g.checkSnapshot(restored)}
+		if strings.Contains(c.want, "supports") {
+			refusals = append(refusals, g.checkRequest(newestFeature))
+		}
+		for _, err := range refusals {
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("got %v, want %q", err, c.want)
 			}
 		}
-		if err := g.checkEntry(t.Context(), jobOfSize(1)); err != nil || g.store.FeatureLevel() != berthv1.BaseFeatureLevel {
-			t.Errorf("%s: ordinary entry: %v at level %d", c.want, err, g.store.FeatureLevel())
-		}
 	}
+}
+
+func TestNothingIsWrittenWhileAnOlderPeerRuns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGate(t, twoPeers{current1, serverAt("s2", consensus.Alive, 3)})
+		for _, err := range []error{g.checkEntry(t.Context(), ordinaryEntry), g.checkRequest(berthv1.Requirement{})} {
+			if p := problem.From(err); err == nil || !strings.Contains(p.Reason, "s2 supports level 3") || !strings.Contains(p.Remedy, "stop all servers") {
+				t.Errorf("got %v, want an error that names s2 and the fix", err)
+			}
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		if g.awaitMinimum(ctx) || g.store.Revision() != 0 {
+			t.Errorf("the leader has started, or has written revision %d", g.store.Revision())
+		}
+	})
 }
 
 func TestFeatureGateReportsRefusal(t *testing.T) {

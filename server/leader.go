@@ -37,10 +37,12 @@ func newLeader(s *Server) *leader { return &leader{server: s} }
 func (l *leader) runTerm(ctx context.Context, term uint64) {
 	s := l.server
 	log := s.log.With("part", "leader", "term", term)
+	if !s.cluster.features.awaitMinimum(ctx) {
+		return
+	}
 	if err := l.createCluster(ctx); err != nil {
 		log.Warn("cannot create the cluster ID; retrying", "error", err)
 	}
-	s.cluster.features.tryRaise(ctx)
 	broker := external.New(s.log.With("part", "schedulers", "term", term))
 	loop := plan.New(plan.Config{Store: s.store, Proposer: s.cluster, External: broker, Listening: s.dispatch.ListeningSince, Telemetry: s.telemetry,
 		AdmitRevert: s.api.AdmitRevert, Logger: s.log.With("part", "plan", "term", term)})
@@ -86,11 +88,9 @@ func (l *leader) createCluster(ctx context.Context) error {
 	if s.store.View().ClusterID() != "" {
 		return nil
 	}
-	// Enable fair share only if all servers support it. An older server would ignore the setting,
-	// and its state would diverge.
-	fairShare := s.cluster.features.checkServers(berthv1.RequirementOf(&berthv1.SchedulerConfig{FairShare: true})) == nil
-	created := &berthv1.ClusterCreated{ClusterId: uuid.NewString(), FairShare: fairShare}
-	if limits := securitykind.DefaultLimits; s.cfg.Keys != nil && s.cluster.features.checkServers(berthv1.Requirement{Level: limits.Since}) == nil {
+	created := &berthv1.ClusterCreated{ClusterId: uuid.NewString(), FairShare: true}
+	if s.cfg.Keys != nil {
+		limits := securitykind.DefaultLimits
 		created.Resources = append(created.Resources, &berthv1.ResourceChanged{
 			Ref:    limits.Ref("", limits.FixedName),
 			Change: &berthv1.ResourceChanged_Set{Set: &berthv1.ResourceSpecSet{Spec: resource.Encode(limits.Example)}},

@@ -85,7 +85,8 @@ func New(cfg Config) (*Server, error) {
 	raftConfig.NewFSM = newEmptyFSM
 	raftConfig.Logger = cfg.Logger.With("part", "consensus")
 	raftConfig.CheckSnapshot, raftConfig.AmendSnapshot = s.checkSnapshot, amendSnapshot
-	raftConfig.FeatureLevel, raftConfig.MinFeatureLevel = berthv1.FeatureLevel(), s.store.FeatureLevel
+	raftConfig.FeatureLevel = berthv1.FeatureLevel()
+	raftConfig.MinFeatureLevel = func() uint32 { return max(s.store.FeatureLevel(), state.MinFeatureLevel) }
 	if s.consensus, err = consensus.New(raftConfig); err != nil {
 		return nil, err
 	}

@@ -54,7 +54,7 @@ func newNode(i, servers int) *berthv1.Node {
 		Attributes: map[string]string{"node.rack": fmt.Sprint("r", i/32), "kernel.name": "linux", "sim.server": fmt.Sprint(i % servers)},
 		Hardware:   &berthv1.Hardware{Cells: []*berthv1.Cell{cell(0), cell(1)}, DiskMib: 4 << 20},
 		Drivers:    []*berthv1.DriverInfo{{Name: "mock", Healthy: true}},
-		MinPort:    20000, MaxPort: 32000, Address: "127.0.0.1", Version: "sim",
+		MinPort:    20000, MaxPort: 32000, Address: "127.0.0.1", Version: "sim", FeatureLevel: berthv1.FeatureLevel(),
 	}
 }
 

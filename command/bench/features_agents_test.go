@@ -108,7 +108,7 @@ func (a *featureAgent) session(ctx context.Context) {
 	if a.stream, err = a.client.Session(ctx); err != nil {
 		return
 	}
-	a.send(&berthv1.AgentMessage{Body: &berthv1.AgentMessage_Hello{Hello: &berthv1.Hello{Node: a.node, Protocol: 1, WantsResources: true}}})
+	a.send(&berthv1.AgentMessage{Body: &berthv1.AgentMessage_Hello{Hello: &berthv1.Hello{Node: a.node, Protocol: 2, WantsResources: true}}})
 	a.heartbeat(ctx)
 	for {
 		m, err := a.stream.Recv()

@@ -96,7 +96,7 @@ func (s *simAgent) dial(ctx context.Context, target link, opened func()) error {
 	if s.stream, err = target.NewStream(ctx, &berthv1.AgentService_ServiceDesc.Streams[0], berthv1.AgentService_Session_FullMethodName); err != nil {
 		return err
 	}
-	hello, err := proto.Marshal(&berthv1.AgentMessage{Body: &berthv1.AgentMessage_Hello{Hello: &berthv1.Hello{Node: s.node, Protocol: 1}}})
+	hello, err := proto.Marshal(&berthv1.AgentMessage{Body: &berthv1.AgentMessage_Hello{Hello: &berthv1.Hello{Node: s.node, Protocol: 2}}})
 	if err == nil {
 		err = s.send(hello)
 	}

@@ -120,7 +120,7 @@ func serveSession(ctx context.Context, stream grpc.BidiStreamingClient[berthv1.A
 			}
 		}
 	}()
-	for m := (&berthv1.AgentMessage{Body: &berthv1.AgentMessage_Hello{Hello: &berthv1.Hello{Node: node, Protocol: 1}}}); stream.Send(m) == nil; {
+	for m := (&berthv1.AgentMessage{Body: &berthv1.AgentMessage_Hello{Hello: &berthv1.Hello{Node: node, Protocol: 2}}}); stream.Send(m) == nil; {
 		select {
 		case report := <-reports:
 			m = &berthv1.AgentMessage{Body: &berthv1.AgentMessage_Report{Report: report}}

@@ -54,8 +54,8 @@ func (h jobs) get(ctx context.Context, id ID) (*Object, error) {
 				o.Reason = deployment.GetStatusReason()
 			}
 		}
-	default: // servers before feature level 3 report no health
-		o.Ready = o.Status == berthv1.JobHealthy || o.Status == berthv1.JobComplete || health == nil && job.GetStatus() != berthv1.Job_pending
+	default:
+		o.Ready = o.Status == berthv1.JobHealthy || o.Status == berthv1.JobComplete
 	}
 	return o, nil
 }

@@ -24,7 +24,7 @@ func (c *cluster) withNode() *cluster {
 	ctx, agents := c.Context(), berthv1.NewAgentServiceClient(conn)
 	session, err := agents.Session(ctx)
 	c.must(err)
-	c.must(session.Send(&berthv1.AgentMessage{Body: &berthv1.AgentMessage_Hello{Hello: &berthv1.Hello{Protocol: 1, Node: &berthv1.Node{
+	c.must(session.Send(&berthv1.AgentMessage{Body: &berthv1.AgentMessage_Hello{Hello: &berthv1.Hello{Protocol: 2, Node: &berthv1.Node{
 		Id: "11111111-1111-4111-8111-111111111111", Name: "n1", FeatureLevel: berthv1.FeatureLevel(),
 		Hardware: &berthv1.Hardware{DiskMib: 100_000, Cells: []*berthv1.Cell{{Cores: []string{"0"}, MemoryMib: 1000}}},
 	}}}}))

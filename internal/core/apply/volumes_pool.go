@@ -100,7 +100,7 @@ func (h volumes) planInPool(ctx context.Context, c *Change, p *Plan) error {
 func (h volumes) defaults(ctx context.Context, namespace string) (*berthv1.WorkloadDefaults, error) {
 	kind := workloadkind.WorkloadDefaults
 	r, err := h.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: kind.Name, Namespace: namespace, Name: kind.FixedName})
-	if problem.Is(err, problem.NotFound) || problem.Is(err, problem.Invalid) { // older servers do not know the kind
+	if problem.Is(err, problem.NotFound) {
 		return nil, nil
 	}
 	return kind.Spec(r), err
@@ -108,7 +108,6 @@ func (h volumes) defaults(ctx context.Context, namespace string) (*berthv1.Workl
 
 // renamedFrom warns that the data that had a new volume's name is now under another name.
 func (h volumes) renamedFrom(ctx context.Context, id ID) (warnings []string) {
-	// Older servers refuse the filter, and cannot rename.
 	r, _ := h.Volumes.ListVolumes(ctx, &berthv1.ListVolumesRequest{Namespace: id.Namespace, Filter: fmt.Sprintf("state.former_name == %q", id.Name)})
 	for _, v := range r.GetVolumes() {
 		warnings = append(warnings, fmt.Sprintf("volume %s was renamed to %s, so this creates a new volume; to use the old data, change the name in the files", id.Name, v.GetName()))

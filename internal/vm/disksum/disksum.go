@@ -17,8 +17,6 @@ const (
 	MaxChunk = 256 << 10
 	// Offset marks the last chunk that an agent receives, whose data is the checksum.
 	Offset = -1
-	// AgentLevel is the feature level from which agents accept uploads.
-	AgentLevel = 4
 )
 
 var zeros [Block]byte

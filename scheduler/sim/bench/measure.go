@@ -13,10 +13,6 @@ type Meter struct {
 	Mallocs func() uint64
 	// Heap returns the live bytes after a garbage collection.
 	Heap func() uint64
-	// Advise is ignored.
-	//
-	// Deprecated: the scheduler no longer asks for huge pages.
-	Advise func(slice any)
 }
 
 // measurements accumulates the measurements of a contender.

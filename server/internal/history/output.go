@@ -16,7 +16,6 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/rpc"
-	"github.com/berthd/berth/server/internal/history/actor"
 	"github.com/berthd/berth/server/internal/history/journal"
 )
 
@@ -56,9 +55,6 @@ func (s *Service) collectOutput(ctx context.Context) {
 
 // collectBatch handles the finished jobs from an ID, advances it, and reports whether more may remain.
 func (s *Service) collectBatch(ctx context.Context, next *journal.ID) (more bool, err error) {
-	if s.Store.FeatureLevel() < actor.Level {
-		return false, nil
-	}
 	j, _ := s.synced()
 	if *next == (journal.ID{}) {
 		if *next, err = firstWithoutOutput(ctx, j); err != nil {

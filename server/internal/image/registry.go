@@ -1,7 +1,6 @@
 package image
 
 import (
-	"cmp"
 	"context"
 	"strings"
 
@@ -19,11 +18,6 @@ import (
 type registryService struct {
 	berthv1.UnimplementedRegistryServiceServer
 	a *Service
-}
-
-// checkRegistryLevel refuses a push before it transfers anything if a server is too old for the registry.
-func (a *Service) checkRegistryLevel() error {
-	return a.CheckFeatures(&berthv1.LogEntry{Fact: &berthv1.LogEntry_RegistryChanged{RegistryChanged: &berthv1.RegistryChanged{}}})
 }
 
 // pinStoreImages is the admission step for container images from the cluster's store.
@@ -110,7 +104,7 @@ func (s registryService) GetManifest(ctx context.Context, q *berthv1.GetManifest
 
 func (s registryService) PutManifest(ctx context.Context, q *berthv1.PutManifestRequest) (*berthv1.ContainerImage, error) {
 	ref, err := parseImageName(q, q.GetName())
-	if err = cmp.Or(err, s.a.checkRegistryLevel()); err != nil {
+	if err != nil {
 		return nil, err
 	}
 	return s.a.containers.PutManifest(ctx, ref, ocirepo.NewManifest(q.GetMediaType(), q.GetData()), rpc.LimitsOf(ctx, s.a.Store.View(), ref.Namespace))

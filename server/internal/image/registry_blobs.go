@@ -61,7 +61,7 @@ func (s registryService) UploadBlob(stream uploadStream) error {
 	if errors.Is(err, io.EOF) {
 		err = problem.New(problem.Invalid, "", "the request is empty")
 	}
-	if err = cmp.Or(err, s.a.checkRegistryLevel()); err != nil {
+	if err != nil {
 		return err
 	}
 	ctx, repo := stream.Context(), berthv1.StoreImage{Namespace: rpc.NamespaceOf(first), Repository: first.GetRepository()}

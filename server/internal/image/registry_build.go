@@ -1,8 +1,6 @@
 package image
 
 import (
-	"cmp"
-
 	"google.golang.org/grpc"
 
 	"github.com/berthd/berth/problem"
@@ -13,16 +11,11 @@ import (
 
 func (s registryService) BuildContainerImage(q *berthv1.BuildContainerImageRequest, stream grpc.ServerStreamingServer[berthv1.BuildProgress]) error {
 	ref, err := parseImageName(q, q.GetName())
-	if err = cmp.Or(err, s.a.checkRegistryLevel()); err != nil {
+	if err != nil {
 		return err
 	}
 	if q.GetName() != "" && (ref.Repository == "" || ref.Tag == "" || ref.Digest != "") {
 		return problem.New(problem.Invalid, "name", "invalid image name %.300q", q.GetName()).WithRemedy("use REPOSITORY:TAG")
-	}
-	if len(q.GetMaven()) > 0 || q.GetRelease() != "" {
-		if err := s.a.Require(berthv1.Requirement{Level: 4, Feature: "an image with Maven artifacts or another Debian release"}); err != nil {
-			return err
-		}
 	}
 	ctx := stream.Context()
 	done, err := s.a.containers.Build(ctx, registry.Build{

@@ -22,8 +22,6 @@ import (
 )
 
 const (
-	// NamespaceLevel is the feature level from which images can belong to a namespace.
-	NamespaceLevel = 4
 	// quotaInterval is the number of bytes after which an upload reads its namespace's usage again.
 	quotaInterval = 16 << 20
 	// unusedLifetime is how long an expiring image waits for a job to use it.
@@ -79,9 +77,6 @@ func (a *Service) NewUpload(ctx context.Context, namespace string, private bool)
 
 func (u *Upload) setNamespace(ctx context.Context, view *state.View, namespace string) (err error) {
 	if err := authorizeWrite(ctx, namespace); err != nil {
-		return err
-	}
-	if err := u.a.CheckFeatures(&berthv1.Image{Namespace: namespace}); err != nil {
 		return err
 	}
 	u.limits = rpc.LimitsOf(ctx, view, namespace)
@@ -197,21 +192,10 @@ func (u *Upload) Register(ctx context.Context, all ...*berthv1.Image) ([]*berthv
 	return stored, nil
 }
 
-// register commits a registration. Older servers accept only one image per log entry.
+// register commits a registration.
 func (a *Service) register(ctx context.Context, cmd *berthv1.ImageRegistered) error {
-	entries := []*berthv1.ImageRegistered{cmd}
-	if a.Store.FeatureLevel() < NamespaceLevel && cmd.GetImage().GetNamespace() == "" {
-		entries = nil
-		for _, i := range append(slices.Clone(cmd.GetOthers()), cmd.GetImage()) {
-			entries = append(entries, &berthv1.ImageRegistered{Image: i})
-		}
-	}
-	for _, entry := range entries {
-		if _, err := a.Propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ImageRegistered{ImageRegistered: entry} }); err != nil {
-			return err
-		}
-	}
-	return nil
+	_, err := a.Propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ImageRegistered{ImageRegistered: cmd} })
+	return err
 }
 
 // registration assigns the images to their owner, and returns their log entry.

@@ -11,9 +11,6 @@ import (
 // needs. The conductor reports before each power command, and repeats a report until it is accepted, so
 // refusing the report holds the operation back.
 
-// repairLevel is the feature level of MachineOperation.Repair.
-const repairLevel = 4
-
 // automatic reports whether fencing or remediation has started an operation.
 func automatic(op *berthv1.MachineOperation) bool {
 	return op.GetKind() == berthv1.MachineOperation_fence || op.GetRepair()

@@ -15,7 +15,7 @@ import (
 func (f *fixture) withServers() *atomic.Bool {
 	missing := new(atomic.Bool)
 	f.stop()
-	f.apply(&berthv1.LogEntry{Fact: &berthv1.LogEntry_FeatureLevelRaised{FeatureLevelRaised: &berthv1.FeatureLevelRaised{Level: repairLevel}}})
+	f.apply(&berthv1.LogEntry{Fact: &berthv1.LogEntry_FeatureLevelRaised{FeatureLevelRaised: &berthv1.FeatureLevelRaised{Level: berthv1.FeatureLevel()}}})
 	f.cfg.Raft = func(context.Context) (*berthv1.GetRaftResponse, error) {
 		up := func(name string) *berthv1.RaftPeer {
 			return &berthv1.RaftPeer{Name: name, Voter: true, Alive: true, LastContact: durationpb.New(0)}

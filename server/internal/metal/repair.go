@@ -63,7 +63,7 @@ func (c *change) repairHost(host *berthv1.Node, reinstall bool, reason string) e
 		return refuse(problem.Unsupported, "cannot start: "+failure.GetProblem().GetReason())
 	}
 	if m.Busy() {
-		m.Operation.Repair = c.view.FeatureLevel() >= repairLevel
+		m.Operation.Repair = true
 	}
 	return nil
 }

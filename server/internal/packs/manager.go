@@ -45,8 +45,6 @@ type Config struct {
 	OpenImage func(image string) (ocirepo.Repository, string, error)
 	// Limits returns the limits that apply to the caller in a namespace, or nil.
 	Limits func(ctx context.Context, namespace string) *berthv1.Limits
-	// Require returns an error unless all servers have a feature level.
-	Require func(berthv1.Requirement) error
 	// Decrypt returns a stored variable with its items.
 	Decrypt func(view *state.View, stored *berthv1.Variable) (*berthv1.Variable, error)
 	// WriteVariable replaces a variable that is at a revision.

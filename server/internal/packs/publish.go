@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/packs/pack"
-	"github.com/berthd/berth/internal/packs/packkind"
 	"github.com/berthd/berth/internal/packs/packref"
 	"github.com/berthd/berth/internal/security/identity"
 	"github.com/berthd/berth/problem"
@@ -49,9 +48,6 @@ var lint = specparse.InChild("berth-pack-linter", tooCostly, func(q *berthv1.Pub
 
 // store returns the store that a request changes, if the caller may do so.
 func (s catalogueService) store(ctx context.Context, namespace string, cluster bool) (releaseStore, error) {
-	if err := s.a.Require(berthv1.Requirement{Level: packkind.PackRelease.Since, Feature: "publishing a pack"}); err != nil {
-		return releaseStore{}, err
-	}
 	if !cluster {
 		_, err := rpc.FindNamespace(s.a.Store.View(), namespace)
 		return storeOf(packref.Project, namespace), err

@@ -33,7 +33,7 @@ func Feature(h *feature.Host, c Config) feature.Feature {
 	c.Limits = func(ctx context.Context, namespace string) *berthv1.Limits {
 		return rpc.LimitsOf(ctx, h.Store.View(), namespace)
 	}
-	c.Require, c.Decrypt = h.Require, h.Keyring.Decrypt
+	c.Decrypt = h.Keyring.Decrypt
 	c.WriteVariable = func(ctx context.Context, v *berthv1.Variable, revision uint64) error {
 		v.ModifyTime = timestamppb.Now()
 		return h.Keyring.Write(ctx, v, func(stored *berthv1.Variable) error {
@@ -83,9 +83,6 @@ func (s packService) GetPack(ctx context.Context, q *berthv1.GetPackRequest) (*b
 }
 
 func (s packService) ChangePack(q *berthv1.ChangePackRequest, stream grpc.ServerStreamingServer[berthv1.PackProgress]) error {
-	if err := s.a.Require(berthv1.Requirement{Level: packkind.Pack.Since, Feature: "a pack"}); err != nil {
-		return err
-	}
 	ctx, user := stream.Context(), ""
 	if p := identity.FromContext(ctx); p.Kind != identity.Anonymous {
 		user = p.Name

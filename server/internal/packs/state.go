@@ -15,8 +15,6 @@ import (
 // This file defines the variable INSTALLATION/pack-state, which tells the members of a store how to treat their volumes.
 
 const (
-	// levelStores is the feature level of packs with a network, a store or parts of the library.
-	levelStores = 4
 	stateSuffix = "/pack-state"
 	// maxVolumeIDs bounds storeState.VolumeIDs.
 	maxVolumeIDs = 64

@@ -156,11 +156,6 @@ func (d *deployment) describe(ctx context.Context) (*pack.Rendered, error) {
 	if err != nil {
 		return nil, err
 	}
-	if m := r.Manifest(); len(m.GetInclude()) > 0 || m.GetNetwork() != nil || m.GetStore() != nil {
-		if err := d.cfg.Require(berthv1.Requirement{Level: levelStores, Feature: "version " + m.GetVersion() + " of the pack " + r.Info.GetName()}); err != nil {
-			return nil, err
-		}
-	}
 	if d.record != nil && d.record.GetPack() != r.Info.GetName() {
 		return nil, problem.New(problem.Conflict, "name", "%q and its data belong to the pack %s, not %s", d.name, d.record.GetPack(), r.Info.GetName()).
 			WithRemedy("choose another name, or first run %s -delete-data %s", problem.Command("berth pack uninstall"), d.name)

@@ -150,9 +150,6 @@ func taskOfDisk(g *berthv1.Group, d *berthv1.RetainedDisk) string {
 	return d.GetTask()
 }
 
-// sharedRestoreLevel is the feature level from which agents restore directories on shared storage.
-const sharedRestoreLevel = 4
-
 func checkRestore(view *state.View, d *berthv1.RetainedDisk, head *berthv1.Alloc) error {
 	g := rpc.JobOfAlloc(view, head).GroupNamed(head.GetGroup())
 	single := berthv1.PersistentDisk{Task: d.GetTask(), Name: d.GetDisk()}
@@ -164,8 +161,6 @@ func checkRestore(view *state.View, d *berthv1.RetainedDisk, head *berthv1.Alloc
 			WithRemedy("start the instance with %s or %s", problem.Command("berth job run"), problem.Command("berth job scale"))
 	case g.Leased() && (single.Name != "" || !d.BelongsTo(head)):
 		return problem.New(problem.Conflict, "disk_id", "%s has its disks on shared storage, and can receive only those of an earlier job of its name", head.Name())
-	case g.Leased() && view.Node(head.GetNodeId()).AgentFeatureLevel() < sharedRestoreLevel:
-		return problem.New(problem.Conflict, "disk_id", "the agent of %s cannot restore disks on shared storage", head.Name()).WithRemedy("upgrade the agent")
 	case single.Name != "" && !slices.ContainsFunc(g.PersistentDisks(), single.SameName):
 		return problem.New(problem.Conflict, "disk_id", "%s has no disk %q in task %q", head.Name(), single.Name, single.Task).
 			WithRemedy("add the disk to the job first")

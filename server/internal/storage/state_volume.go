@@ -63,7 +63,7 @@ func hasState(t *berthv1.Task) bool {
 func newStateVolume(view *state.View, job *berthv1.Job, g *berthv1.Group, t *berthv1.Task, label string) *berthv1.VolumeRequest {
 	disks := t.VolumeDisks()
 	root := named(g.GetVolumes(), disks[max(0, slices.IndexFunc(disks, func(d berthv1.VolumeDisk) bool { return d.Name == "root" }))].Volume)
-	if root == nil || root.GetAccess() == berthv1.AccessReadOnly || job.GetType() != berthv1.Job_service || !allAtLevel(view, volumerules.VMSnapshotLevel) {
+	if root == nil || root.GetAccess() == berthv1.AccessReadOnly || job.GetType() != berthv1.Job_service {
 		return nil
 	}
 	like, source := root.GetPerInstance(), root.Grant(job.GetNamespace()).GetName()+".state"
@@ -79,14 +79,4 @@ func newStateVolume(view *state.View, job *berthv1.Job, g *berthv1.Group, t *ber
 	}}
 	jobspec.ApplyDefaults(request)
 	return request
-}
-
-// allAtLevel reports whether the servers and all agents have a feature level.
-func allAtLevel(view *state.View, level uint32) bool {
-	for n := range view.Nodes("") {
-		if n.AgentFeatureLevel() < level {
-			return false
-		}
-	}
-	return view.FeatureLevel() >= level
 }

@@ -37,12 +37,6 @@ func (a *Service) findVM(ctx context.Context, allocID, task string) (vm *volumer
 	return volumerules.VMOf(a.Store.View(), alloc, job.GroupNamed(alloc.GetGroup()), task), task, nil
 }
 
-// includesVolumes reports whether the cluster and a VM's agent support snapshots with volumes.
-func (a *Service) includesVolumes(vm *volumerules.VM) bool {
-	view := a.Store.View()
-	return min(view.FeatureLevel(), view.Node(vm.Alloc.GetNodeId()).AgentFeatureLevel()) >= volumerules.VMSnapshotLevel
-}
-
 // checkOperable refuses an operation on the volumes of a VM that its node cannot perform.
 func (a *Service) checkOperable(vm *volumerules.VM) error {
 	switch node := a.Store.View().Node(vm.Alloc.GetNodeId()); {
@@ -50,9 +44,6 @@ func (a *Service) checkOperable(vm *volumerules.VM) error {
 		return problem.New(problem.Conflict, "alloc_id", "allocation %s has been stopped", vm.Alloc.Name()).WithRemedy("use the VM's current allocation")
 	case volumerules.Silent(node):
 		return problem.New(problem.Unavailable, "alloc_id", "the VM's node %s is not responding", vm.Alloc.GetNodeName()).WithRemedy("try again when the node is ready")
-	case !a.includesVolumes(vm):
-		return problem.New(problem.Unsupported, "alloc_id", "a snapshot of a VM's volumes needs feature level %d on the servers and on node %s", volumerules.VMSnapshotLevel, node.GetName()).
-			WithRemedy("upgrade them")
 	}
 	return nil
 }

@@ -9,9 +9,6 @@ import (
 	"github.com/berthd/berth/server/internal/storage/volumes"
 )
 
-// renameLevel is the feature level of the agents that rename directories.
-const renameLevel = 4
-
 func (s volumeService) RenameVolume(ctx context.Context, q *berthv1.RenameVolumeRequest) (*berthv1.RenameVolumeResponse, error) {
 	view, namespace := s.a.Store.View(), rpc.NamespaceOf(q)
 	if err := volumes.CheckName("new_name", q.GetNewName()); err != nil {
@@ -58,8 +55,6 @@ func (s volumeService) renameDirectory(ctx context.Context, v *berthv1.Volume, n
 		return problem.New(problem.Conflict, "name", "volume %q may belong to a deleted namespace", v.GetName()).WithRemedy("see %s %s", problem.Command("berth volume status"), v.GetName())
 	case len(v.GetClaims()) > 0:
 		return problem.New(problem.Conflict, "name", "volume %q is in use by %s", v.GetName(), v.GetClaims()[0].GetAllocName()).WithRemedy("wait until it has exited")
-	case s.a.Store.View().Node(v.GetNodeId()).AgentFeatureLevel() < renameLevel:
-		return problem.New(problem.Unsupported, "name", "the agent of node %s cannot rename volumes", v.GetNodeName()).WithRemedy("upgrade the agent")
 	}
 	next := &berthv1.Volume{Namespace: v.GetNamespace(), Name: name, NodeId: v.GetNodeId(), NodeName: v.GetNodeName()}
 	unlock, _ := s.a.volumeLocks.tryLock(idOfVolume(next))

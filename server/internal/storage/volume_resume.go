@@ -14,9 +14,7 @@ import (
 )
 
 const (
-	// volumeIntentLevel is the feature level that introduced berthv1.VolumeIntent.
-	volumeIntentLevel = 3
-	maxIntentBytes    = 256
+	maxIntentBytes = 256
 	// volumePoll is how often an unfinished change checks whether its call has ended and its node is ready.
 	volumePoll = 2 * time.Second
 	// volumeOrderTimeout limits one attempt. Deleting many files is slow.

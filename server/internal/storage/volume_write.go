@@ -78,8 +78,6 @@ func nodeForVolume(view *state.View, nameOrID string) (*berthv1.Node, error) {
 		return nil, err
 	case node.GetStatus() != berthv1.Node_ready:
 		return nil, problem.New(problem.Conflict, "node", "node %s is %s", node.GetName(), node.GetStatus()).WithRemedy("start its agent, or select another node")
-	case node.AgentFeatureLevel() < 2:
-		return nil, problem.New(problem.Unsupported, "node", "the agent of node %s does not support volumes", node.GetName()).WithRemedy("upgrade the agent")
 	}
 	return node, nil
 }
@@ -133,18 +131,14 @@ func (s volumeService) change(ctx context.Context, v *berthv1.Volume, action ber
 		}
 	}
 	defer unlock()
-	stored := intent
-	if s.a.Store.FeatureLevel() < volumeIntentLevel {
-		stored = nil
-	}
-	if err := s.record(ctx, v, action, stored); err != nil {
+	if err := s.record(ctx, v, action, intent); err != nil {
 		return err
 	}
 	refused, err := s.order(ctx, v, action == berthv1.VolumeChanged_create, intent)
 	switch {
 	case err == nil:
 		return s.awaitReport(ctx, v)
-	case stored != nil && !refused:
+	case intent != nil && !refused:
 		return problem.New(problem.Timeout, "name", "the change of volume %q was interrupted: %s", v.GetName(), problem.From(err).Reason).
 			WithRemedy("it continues when node %s is reachable; check %s %s", v.GetNodeName(), problem.Command("berth volume status"), v.GetName())
 	}

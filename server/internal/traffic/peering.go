@@ -3,7 +3,6 @@ package traffic
 import (
 	"context"
 
-	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/rpc"
@@ -17,12 +16,12 @@ type peeringService struct {
 	a *service
 }
 
-// manager returns the manager of peerings, if every server supports them.
+// manager returns the manager of peerings.
 func (s peeringService) manager() (*peering.Manager, error) {
 	if s.a.Peering == nil {
 		return nil, problem.New(problem.Unsupported, "", "this server does not support peering")
 	}
-	return s.a.Peering, s.a.Require(berthv1.Requirement{Level: traffickind.Peering.Since, Feature: "peering"})
+	return s.a.Peering, nil
 }
 
 func (s peeringService) CreatePeeringToken(ctx context.Context, q *berthv1.CreatePeeringTokenRequest) (*berthv1.CreatePeeringTokenResponse, error) {

@@ -5,13 +5,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/internal/vm/disksum"
 	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler/topology"
 	"github.com/berthd/berth/server/internal/core/state"
-	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 // checkOnlyRehearsals refuses a network on which a rehearsal would reach real workloads.
@@ -96,20 +94,6 @@ func checkFree(view *state.View, namespace string, n *berthv1.VMNetwork) error {
 		if view.VirtualIPAt(namespace, n.GetName(), address) != nil || view.AddressDeclared(namespace, n.GetName(), address) {
 			return inUse("address "+address.String(), "a job or a virtual IP")
 		}
-	}
-	return nil
-}
-
-func acceptsUploads(n *berthv1.Node) bool { return n.AgentFeatureLevel() >= disksum.AgentLevel }
-
-// checkUploadable returns an error unless an agent can receive a disk. host is nil for a shared pool.
-func checkUploadable(view *state.View, pool string, host *berthv1.Node) error {
-	if host != nil && !acceptsUploads(host) {
-		return problem.New(problem.Unsupported, "pool", "the agent of node %s is too old to import disks into storage pool %s", host.GetName(), pool).WithRemedy("upgrade the agent")
-	}
-	serving := slices.DeleteFunc(slices.Collect(view.Nodes("")), func(n *berthv1.Node) bool { return !volumerules.Pool{Name: pool}.Serves(n) })
-	if len(serving) > 0 && !slices.ContainsFunc(serving, acceptsUploads) {
-		return problem.New(problem.Unsupported, "pool", "all agents in storage pool %s are too old to import disks", pool).WithRemedy("upgrade the agents")
 	}
 	return nil
 }

@@ -151,9 +151,6 @@ func (d definition) planVolumes(s *withVolumes) (missing []*berthv1.Volume, _ er
 			missing = append(missing, next)
 		default:
 			node, err := d.nodeFor(s, spec, host)
-			if err == nil && disk.GetUpload() {
-				err = checkUploadable(s.View, spec.GetPool(), node)
-			}
 			if err != nil {
 				return nil, aboutDisk(disk.GetName(), err)
 			}
@@ -217,7 +214,7 @@ func (d definition) chooseHost(s *withVolumes, pool volumerules.Pool) (best *ber
 		}
 		suits := slices.ContainsFunc(n.GetDrivers(), func(info *berthv1.DriverInfo) bool { return info.GetName() == driver }) &&
 			slices.Contains([]string{"all", n.GetPool()}, cmp.Or(d.spec.GetNodePool(), "default")) &&
-			slices.Contains([]string{"", n.GetArch()}, d.resolved.GetArch()) && (d.resolved.GetOrigin() == nil || acceptsUploads(n))
+			slices.Contains([]string{"", n.GetArch()}, d.resolved.GetArch())
 		if free := space.Free(n.GetId()); best == nil || suits && !bestSuits || suits == bestSuits && free > most {
 			best, most, bestSuits = n, free, suits
 		}

@@ -38,7 +38,7 @@ import (
 
 const (
 	// The range of protocol versions that this agent speaks.
-	minProtocol, maxProtocol = 1, 2
+	minProtocol, maxProtocol = 2, 2
 	// The delay between passes over all servers grows from dialMin to dialMax. With jitter, it
 	// must stay well below a new leader's grace period (TTL plus Grace in package dispatch, 10.5
 	// s), or nodes would be marked down after every loss of quorum.
@@ -47,7 +47,7 @@ const (
 	// stableSession is how long a session must last to reset the backoff.
 	stableSession = 10 * time.Second
 	// staleTimeout is how long outdated assignments are refused. A lagging server catches up, but
-	// a restored cluster of protocol 1 servers does not.
+	// a restored cluster may not.
 	staleTimeout = time.Minute
 	// logRepeatInterval is the interval between warnings about the same failure.
 	logRepeatInterval = 10 * time.Minute

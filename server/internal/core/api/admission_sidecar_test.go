@@ -71,7 +71,7 @@ func TestSidecarsUnderAnImagePolicy(t *testing.T) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	wg.Go(func() { api.RunSidecars(ctx) })
+	wg.Go(func() { api.LeaderLoops()["sidecars"](ctx) })
 	var status *berthv1.SidecarStatus
 	for ; status.GetState() == ""; time.Sleep(5 * time.Millisecond) {
 		status = workloadkind.SidecarStatus(api.store.View().Resource(workloadkind.Sidecar.Ref("", "trace")))

@@ -57,8 +57,8 @@ func (s allocService) Logs(q *berthv1.LogsRequest, stream grpc.ServerStreamingSe
 	if q.GetTailBytes() < 0 || q.GetTailLines() < 0 {
 		return problem.New(problem.Invalid, "tail_bytes", "the number of bytes or lines must not be negative")
 	}
-	if err := s.checkLogTimes(stream.Context(), q); err != nil {
-		return err
+	if q.GetSince() != nil && !q.GetSince().IsValid() {
+		return problem.New(problem.Invalid, "since", "invalid time")
 	}
 	q = proto.CloneOf(q)
 	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Logs{Logs: q}}

@@ -4,21 +4,13 @@ import (
 	"context"
 	"strings"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/berthd/berth/internal/workload/workloadkind"
-	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
-	"github.com/berthd/berth/server/internal/core/fsm"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 )
-
-// jobEntryOverhead is the maximum number of bytes that a registration's log entry needs in
-// addition to the job.
-const jobEntryOverhead = 512
 
 // acceptJob returns the canonical form of a submitted job, with its namespace's workload defaults, if the cluster
 // can store it. Validate, plan and run share it, so they apply the same limits.
@@ -36,28 +28,7 @@ func (a *API) acceptJob(ctx context.Context, sent *berthv1.Job) (_ *berthv1.Job,
 		}
 	}
 	if err == nil {
-		err = a.checkStorable(job)
+		err = a.backend.CheckFeatures(job)
 	}
 	return job, warnings, err
-}
-
-// checkStorable refuses a job that some server does not support yet.
-func (a *API) checkStorable(job *berthv1.Job) error {
-	if a.checkLevel == nil {
-		return nil
-	}
-	if proto.Size(job)-proto.Size(job.GetSource())+jobEntryOverhead > fsm.MaxEntry {
-		if err := a.checkLevel(fsm.LargeJobRequirement()); err != nil {
-			return err
-		}
-	}
-	return a.backend.CheckFeatures(job)
-}
-
-// maxJobWithSource returns the size in bytes above which a job is stored without its source text.
-func (a *API) maxJobWithSource() int {
-	if a.store.FeatureLevel() < fsm.LargeJobRequirement().Level {
-		return fsm.MaxEntry * 15 / 16
-	}
-	return jobspec.MaxJob
 }

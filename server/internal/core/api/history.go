@@ -12,13 +12,12 @@ import (
 	"github.com/berthd/berth/internal/security/identity"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/history"
-	"github.com/berthd/berth/server/internal/history/actor"
 	"github.com/berthd/berth/server/internal/security/people"
 )
 
 // Actor implements actor.Caller.
 func (c *call) Actor() *berthv1.Actor {
-	if c.rule.Peer != identity.Anonymous || c.api.store.FeatureLevel() < actor.Level {
+	if c.rule.Peer != identity.Anonymous {
 		return nil
 	}
 	by := &berthv1.Actor{Author: people.Author(c.token, c.User()), Method: c.method, Source: strings.ToValidUTF8(fmt.Sprintf("%.64s", c.source), "?")}

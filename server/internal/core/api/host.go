@@ -60,6 +60,17 @@ func (a *API) require(r berthv1.Requirement) error {
 // LeaderLoops returns the loops that the leader runs in each term, by name.
 func (a *API) LeaderLoops() map[string]func(context.Context) { return a.features.Loops() }
 
+// AdmitScheduledRun applies image policies to the child job of a scheduled time.
+func (a *API) AdmitScheduledRun(ctx context.Context, child *berthv1.Job) (*berthv1.Job, error) {
+	return a.features.Image.AdmitScheduledRun(ctx, child)
+}
+
+// AdmitRevert applies image policies to the job version of an automatic revert. It never blocks, and
+// returns nil, nil until the result is known.
+func (a *API) AdmitRevert(reverted *berthv1.Job) (*berthv1.Job, error) {
+	return a.features.Image.AdmitRevert(reverted)
+}
+
 // core implements feature.Core.
 type core struct{ a *API }
 

@@ -10,7 +10,6 @@ import (
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/storage"
-	"github.com/berthd/berth/server/internal/storage/backup"
 )
 
 // withRestore returns the registration of a job whose instance starts with an entry of the recycle
@@ -48,5 +47,5 @@ func (s jobService) withRestore(ctx context.Context, sub *feature.Submission, di
 		return registration{}, err
 	}
 	r.restore = restore
-	return r, backup.CheckAgentsRestore(view)
+	return r, nil
 }

@@ -51,11 +51,6 @@ func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*be
 		resp.Warnings = append(resp.Warnings, traffic.CanaryWarnings(view, job)...)
 		resp.Warnings = append(resp.Warnings, traffic.UpstreamWarnings(view, job)...)
 		resp.Warnings = append(resp.Warnings, shareWarnings(ctx, view, job.GetNamespace())...)
-		outdated, err := s.a.checkDiskSupport(ctx, view, job)
-		if err != nil {
-			return nil, err
-		}
-		resp.Warnings = append(resp.Warnings, outdated...)
 	}
 	if resp.Groups, err = s.a.planner.DryRun(ctx, planned); err != nil {
 		return nil, err

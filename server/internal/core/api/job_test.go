@@ -148,7 +148,7 @@ func TestJobTooLarge(t *testing.T) {
 	if !strings.Contains(p["reason"].(string), "at most 1024 KiB") {
 		t.Fatalf("%v", p)
 	}
-	sourced := strings.Replace(jobJSON("web", 1), `"name"`, `"source": {"text": "`+strings.Repeat("x", 70<<10)+`"}, "name"`, 1)
+	sourced := strings.Replace(sized(254), `"name"`, `"source": {"text": "`+strings.Repeat("x", 70<<10)+`"}, "name"`, 1)
 	resp := m.call(t, "POST", "/v1/jobs", sourced).want(t, 200)
 	if w := resp["warnings"].([]any); len(w) != 1 {
 		t.Fatalf("warnings: %v", w)

@@ -134,12 +134,7 @@ func (s jobService) proposeJob(ctx context.Context, r registration, check bool, 
 		job.LastScheduled = timestamppb.New(schedule.Begin(job, r.stored, now))
 	}
 	resp := &berthv1.RegisterJobResponse{Version: job.GetVersion()}
-	outdated, err := s.a.checkDiskSupport(ctx, s.a.store.View(), job)
-	if err != nil {
-		return nil, err
-	}
-	resp.Warnings = append(resp.Warnings, outdated...)
-	if proto.Size(job) > s.a.maxJobWithSource() && job.GetSource() != nil {
+	if proto.Size(job) > jobspec.MaxJob && job.GetSource() != nil {
 		job.Source = nil
 		resp.Warnings = append(resp.Warnings, "the spec's source is too long to store, so only the parsed job is kept")
 	}

@@ -5,7 +5,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/security/tenancy"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
@@ -104,9 +103,7 @@ func (s namespaceService) DeleteNamespace(ctx context.Context, q *berthv1.Delete
 	if err := s.a.dismantleProject(ctx, view.Namespace(q.GetName())); err != nil {
 		return nil, err
 	}
-	if view.FeatureLevel() >= tenancy.Level {
-		deleted.OidcGroups = s.a.mappedGroups().Naming(view, q.GetName())
-	}
+	deleted.OidcGroups = s.a.mappedGroups().Naming(view, q.GetName())
 	if _, err := s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_NamespaceDeleted{NamespaceDeleted: deleted} }); err != nil {
 		return nil, err
 	}

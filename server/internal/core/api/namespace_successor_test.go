@@ -24,9 +24,9 @@ type succession struct {
 	admin string
 }
 
-func newSuccession(t *testing.T, level uint32) succession {
+func newSuccession(t *testing.T) succession {
 	c := succession{securedCluster: newSecuredCluster(t)}
-	c.update(func(tx *state.Tx) { tx.SetFeatureLevel(level) })
+	c.update(func(tx *state.Tx) { tx.SetFeatureLevel(berthv1.FeatureLevel()) })
 	c.admin = c.token("admin")
 	c.must("PUT", "/v1/namespaces/interns", "{}")
 	c.must("PUT", "/v1/namespaces/shop", "{}")
@@ -58,7 +58,7 @@ func (c succession) recreate(secret string) string {
 
 func TestSuccessorInheritsNoTokens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newSuccession(t, tenancy.Level)
+		c := newSuccession(t)
 		const policy = `{"name":"team","namespaces":[{"name":"interns","capabilities":["read"]},{"name":"shop","capabilities":["read"]},{"name":"later","capabilities":["read"]}]}`
 		c.must("POST", "/v1/policies", policy)
 		only, both, custom := c.issue("only", `"operator:interns"`), c.issue("both", `"developer:interns","viewer:shop"`), c.issue("custom", `"team"`)
@@ -95,7 +95,7 @@ func TestSuccessorInheritsNoTokens(t *testing.T) {
 
 func TestRetiredNamesCollideWithNoNamespace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newSuccession(t, tenancy.Level)
+		c := newSuccession(t)
 		const jobs = "/v1/jobs?namespace="
 		c.must("PUT", "/v1/namespaces/interns--deleted", "{}")
 		similar := c.issue("similar", `"viewer:interns--deleted"`)
@@ -112,20 +112,9 @@ func TestRetiredNamesCollideWithNoNamespace(t *testing.T) {
 	})
 }
 
-func TestDeletionBeforeTheFeatureLevelWarns(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newSuccession(t, tenancy.Level-1)
-		old := c.issue("old", `"viewer:interns"`)
-		if got := c.recreate(c.token("operator")); !strings.HasPrefix(got, "token (1 hidden): passes to a new namespace") {
-			t.Errorf("got %s", got)
-		}
-		c.rest(old, "GET", "/v1/jobs?namespace=interns", "").want(t, 200)
-	})
-}
-
 func TestSuccessorInheritsNoOIDCGroups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newSuccession(t, tenancy.Level)
+		c := newSuccession(t)
 		groups := ownership.Groups{"old": {"operator:interns"}, "shop": {"viewer:shop"}}
 		c.leader.api.auth.OIDC = &OIDCConfig{Groups: groups}
 		if got := c.recreate(c.admin); got != "oidc_group old: lost its roles in the namespace\n" {
@@ -150,7 +139,7 @@ func TestSuccessorInheritsNoOIDCGroups(t *testing.T) {
 
 func TestPolicyReadmitsNoOIDCGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newSuccession(t, tenancy.Level)
+		c := newSuccession(t)
 		const policy = `{"name":"team","namespaces":[{"name":"interns","capabilities":["secret-read"]},{"name":"shop","capabilities":["read"]}]}`
 		c.must("POST", "/v1/policies", policy)
 		groups := ownership.Groups{"old": {"team"}, "shop": {"team:shop"}}
@@ -178,7 +167,7 @@ func TestPolicyReadmitsNoOIDCGroup(t *testing.T) {
 
 func TestSuccessorInheritsNoRecycledDisks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newSuccession(t, tenancy.Level)
+		c := newSuccession(t)
 		node, old, own := &berthv1.Node{Id: "node-1", Name: "n1"}, fullID("dddd0001"), fullID("dddd0002")
 		var disks []*berthv1.RetainedDisk
 		retain := func(id string) {
@@ -219,7 +208,7 @@ func TestSuccessorInheritsNoRecycledDisks(t *testing.T) {
 
 func TestSuccessorInheritsNoVolumeOfAReturningNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newSuccession(t, tenancy.Level)
+		c := newSuccession(t)
 		c.recreate(c.admin)
 		c.write(func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_NodeRegistered{NodeRegistered: &berthv1.NodeRegistered{Node: &berthv1.Node{
@@ -250,7 +239,7 @@ func TestSuccessorInheritsNoVolumeOfAReturningNode(t *testing.T) {
 
 func TestSuccessorSeesNoEarlierEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newSuccession(t, tenancy.Level)
+		c := newSuccession(t)
 		start := c.leader.store.Revision()
 		write := func(name string) {
 			c.update(func(tx *state.Tx) { tx.PutJob(&berthv1.Job{Namespace: "interns", Name: name, Version: 1}) })

@@ -300,10 +300,4 @@ func TestAuthors(t *testing.T) {
 	c.put("shop", "security_group/default", ``, 200, "")
 	check(c.view().Resource(group), "operator alice")
 	check(c.create("db", debianVM), "alice alice")
-
-	// Older servers would refuse the fields.
-	old := projectCluster{newVMCluster(t)}
-	if job := old.submit("shop", "early", "", 200, ""); job.GetCreatedBy() != nil {
-		t.Errorf("got %v below feature level 4", job.GetCreatedBy())
-	}
 }

@@ -179,10 +179,7 @@ func (s resourceService) checkAtomic(changes []*berthv1.ResourceChanged) error {
 		return problem.New(problem.Invalid, "", "%d resources must change together, and have %d KiB; the limit is %d KiB", len(changes), (size+1023)>>10, fsm.MaxEntry>>10).
 			WithRemedy("first remove what they exchange from one of them")
 	}
-	if s.a.checkLevel == nil {
-		return nil
-	}
-	return s.a.checkLevel(berthv1.Requirement{Level: 4, Feature: "an exchange between resources"})
+	return nil
 }
 
 func (s resourceService) ChangeResources(ctx context.Context, q *berthv1.ChangeResourcesRequest) (*berthv1.ChangeResourcesResponse, error) {

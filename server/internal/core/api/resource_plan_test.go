@@ -3,25 +3,13 @@ package api
 import (
 	"fmt"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	"github.com/berthd/berth/internal/network/networkkind"
-	"github.com/berthd/berth/problem"
-	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 func TestSeveralResources(t *testing.T) {
-	var level atomic.Uint32
-	level.Store(3)
-	c := newNetworkCluster(t, func(cfg *Config) {
-		cfg.CheckFeature = func(r berthv1.Requirement) error {
-			if r.Level > level.Load() {
-				return problem.New(problem.Unsupported, "", "%s needs level %d", r.Feature, r.Level)
-			}
-			return nil
-		}
-	})
+	c := newNetworkCluster(t)
 	c.put("operator", "ovn/default", ``, 200, "")
 	for i, name := range []string{"a", "b"} {
 		c.put("shop", "network/"+name, fmt.Sprintf(`"subnets": ["10.%d.0.0/24"]`, i), 200, "")
@@ -36,8 +24,6 @@ func TestSeveralResources(t *testing.T) {
 	swap := []string{router("a", `"b"`), router("b", `"a"`)}
 
 	post("shop", "plans", "", router("a", `"a", "b"`), router("b", ``)).contains(t, 200, `"steps":[{"sets":[1]`)
-	post("shop", "plans", "", swap...).contains(t, 200, "needs level 4")
-	level.Store(4)
 	post("shop", "plans", "", swap...).contains(t, 200, `"sets":[0,1]`)
 	post("rival", "plans", "", swap...).contains(t, 403, "network")
 	post("rival", "changes", "", swap...).contains(t, 403, "network")

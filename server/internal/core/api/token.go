@@ -22,8 +22,6 @@ import (
 const (
 	defaultTokenTTL = 30 * 24 * time.Hour
 	maxTokenName    = 256 // bytes
-	// maxLogins bounds the active logins of an OIDC user while the cluster has no users.
-	maxLogins = 100
 )
 
 type authService struct {
@@ -179,26 +177,10 @@ func (s authService) StartLogin(ctx context.Context, q *berthv1.StartLoginReques
 
 func (s authService) Login(ctx context.Context, q *berthv1.LoginRequest) (*berthv1.IssuedToken, error) {
 	user, err := s.a.auth.provider.Login(ctx, q)
-	if user.Subject != "" && s.a.store.FeatureLevel() >= berthv1.UsersLevel {
-		issued, err := s.a.features.People.OIDCLogin(ctx, user, err)
-		callFrom(ctx).changed = issued.GetToken()
-		return issued, err
-	}
-	if err != nil {
+	if err != nil && user.Subject == "" {
 		return nil, err
 	}
-	// Until every server supports users, a login is a token with the policies of the groups.
-	creator := people.OIDCCreator + user.Subject
-	active := slices.Collect(rpc.FilterSeq(s.a.store.View().Tokens(""), func(t *berthv1.Token) bool {
-		return t.GetCreatedBy() == creator && t.ActiveAt(time.Now())
-	}))
-	if len(active) >= maxLogins {
-		return nil, problem.New(problem.Exhausted, "", "user %q has %d active logins", user.Name, len(active)).
-			WithRemedy("run `berth logout` after each use, or wait for a login to expire")
-	}
-	bindings, lost, err := s.a.auth.rules.OIDCGroups.Bindings(s.a.store.View(), user.Groups)
-	if err != nil {
-		return nil, err
-	}
-	return s.issue(ctx, &berthv1.CreateTokenRequest{Name: user.Name, Policies: bindings}, user.TTL, &berthv1.Token{CreatedBy: creator, DeletedNamespaces: lost})
+	issued, err := s.a.features.People.OIDCLogin(ctx, user, err)
+	callFrom(ctx).changed = issued.GetToken()
+	return issued, err
 }

@@ -80,20 +80,6 @@ func TestVMImportChecksTheNodes(t *testing.T) {
 	changeHost(func(n *berthv1.Node) { n.Hardware.Cells = []*berthv1.Cell{{MemoryMib: 256, Cores: []string{"0,1"}}} })
 	c.importVM("erp", importWithNATs(false), 409, "the largest node has 256 MiB")
 	c.importVM("erp", `"stopped": true, "dry_run": true, `+importWithNATs(false), 200, "the largest node has 2 threads")
-
-	upgraded := proto.CloneOf(c.view().Node("host-1"))
-	changeHost(func(n *berthv1.Node) { n.FeatureLevel, n.Hardware.Cells = 3, nil })
-	for _, dryRun := range []string{`"dry_run": true, `, ""} {
-		c.importVM("erp", dryRun+importWithNATs(false), 501, "the agent of node h1 is too old")
-	}
-	c.call("shop", "GET", "vms/erp?namespace=shop", 404, "")
-	upgraded.Id, upgraded.Name, upgraded.Hardware = "host-2", "h2", &berthv1.Hardware{DiskMib: 100 << 10}
-	c.update(func(tx *state.Tx) { tx.PutNode(upgraded) })
-	c.importVM("erp", importWithNATs(false), 200, "root")
-	c.until("the volume", func() bool { return c.volume("erp.root") != nil })
-	if node := c.volume("erp.root").GetNodeName(); node != "h2" {
-		t.Errorf("the volume is on %s, whose agent is older", node)
-	}
 }
 
 func TestNetworkReplacesNATs(t *testing.T) {

@@ -93,14 +93,12 @@ func TestVMOfJobGetsStateVolume(t *testing.T) {
 		return c.view().Job("shop", name)
 	}
 	c.update(func(tx *state.Tx) { tx.SetFeatureLevel(berthv1.FeatureLevel()) })
-	host := proto.CloneOf(c.view().Node("host-1"))
-	host.FeatureLevel = 3
-	c.update(func(tx *state.Tx) { tx.PutNode(host) })
-	run("existing", "set state_volume")
-	host = proto.CloneOf(host)
-	host.FeatureLevel = berthv1.FeatureLevel()
-	c.update(func(tx *state.Tx) { tx.PutNode(host) })
-	if job := run("existing", ""); job.GetVersion() != 1 {
+	// Older releases stored such a job without a state volume.
+	stored := proto.CloneOf(run("existing", ""))
+	stored.Groups[0].Volumes = stored.GetGroups()[0].GetVolumes()[:1]
+	delete(stored.GetGroups()[0].GetTasks()[0].GetConfig().GetFields(), "state_volume")
+	c.update(func(tx *state.Tx) { tx.PutJob(stored) })
+	if job := run("existing", "set state_volume"); job.GetVersion() != 1 {
 		t.Errorf("an existing VM has changed: %v", job)
 	}
 	run("new", "")

@@ -30,7 +30,7 @@ func (a *volumeAgent) set(lost, refuse bool) {
 func (a *volumeAgent) report(volumes ...*berthv1.Volume) {
 	a.c.write(func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_NodeRegistered{NodeRegistered: &berthv1.NodeRegistered{Node: &berthv1.Node{
-			Id: "n1", Name: "n1", FeatureLevel: 2, Volumes: volumes,
+			Id: "n1", Name: "n1", FeatureLevel: berthv1.FeatureLevel(), Volumes: volumes,
 			Hardware: &berthv1.Hardware{Cells: []*berthv1.Cell{{Cores: []string{"0"}, MemoryMib: 1024}}},
 		}}}
 	})
@@ -59,11 +59,9 @@ func TestInterruptedVolumeCommandsFinish(t *testing.T) {
 		c := newCluster(t, 2)
 		agent := &volumeAgent{c: c}
 		c.members[0].agent, c.members[1].agent = agent.open, agent.open
-		raise := func(level uint32) {
-			c.write(func(e *berthv1.LogEntry) {
-				e.Fact = &berthv1.LogEntry_FeatureLevelRaised{FeatureLevelRaised: &berthv1.FeatureLevelRaised{Level: level}}
-			})
-		}
+		c.write(func(e *berthv1.LogEntry) {
+			e.Fact = &berthv1.LogEntry_FeatureLevelRaised{FeatureLevelRaised: &berthv1.FeatureLevelRaised{Level: berthv1.FeatureLevel()}}
+		})
 		leader := c.members[0]
 		create := func() error {
 			_, err := leader.api.features.Storage.VolumeServer().CreateVolume(t.Context(), &berthv1.CreateVolumeRequest{Name: "data", Owner: "9:9", Mode: "0750"})
@@ -87,18 +85,14 @@ func TestInterruptedVolumeCommandsFinish(t *testing.T) {
 			}
 			agent.orders = nil
 		}
-		raise(2)
 		agent.report()
 		agent.set(true, false)
-		want(create(), true, "absent []") // older servers know no intents
-
-		raise(3)
 		want(create(), true, "creating true []")
 		leader = c.members[1]
 		c.elect(leader)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		go leader.api.RunVolumes(ctx)
+		go leader.api.LeaderLoops()["volumes"](ctx)
 		agent.set(false, false)
 		want(nil, false, "ready false [create 9:9 0750]")
 

@@ -82,7 +82,7 @@ func (d *Dispatcher) awaitAdmission(ctx context.Context, nodeID string) error {
 }
 
 // claim reserves the node for the agent and returns the leader's revision. If the leader is
-// unreachable or too old for claims, the revision is 0 and only local sessions are checked.
+// unreachable, the revision is 0 and only local sessions are checked.
 func (d *Dispatcher) claim(ctx context.Context, hello *berthv1.Hello) (uint64, error) {
 	req := &berthv1.ClaimNodeRequest{
 		NodeId: hello.GetNode().GetId(), Revision: hello.GetRevision(),

@@ -8,15 +8,15 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/protobuf/types/known/structpb"
+
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
-// helloFrom returns node n1's hello. An empty instance selects protocol 1.
+// helloFrom returns node n1's hello.
 func helloFrom(instance string) *berthv1.Hello {
-	if instance == "" {
-		return &berthv1.Hello{Node: testNode("n1"), Protocol: 1}
-	}
 	return &berthv1.Hello{Node: testNode("n1"), Protocol: 1, MaxProtocol: 2, ClusterId: "c", InstanceId: instance}
 }
 
@@ -143,17 +143,14 @@ func TestForeignAgentIsNotRegistered(t *testing.T) {
 		hello := helloFrom("a")
 		hello.ClusterId = "other"
 		if _, err := w.greet("s2", hello).stream.Recv(); !problem.Is(problem.From(err), problem.Conflict) {
-			t.Errorf("protocol 2: %v", err)
+			t.Errorf("got %v, want a conflict", err)
 		}
-		hello = helloFrom("")
-		hello.Revision = 1
-		c := w.greet("s2", hello)
-		c.recv() // a protocol 1 agent disconnects when it sees the cluster id
-		c.cancel()
 		if time.Sleep(time.Second); w.store.NodeCount() != 0 {
 			t.Fatal("a node of another cluster was registered")
 		}
-		c = w.greet("s2", hello) // a garbage-collected node of this cluster stays connected
+		hello = helloFrom("a")
+		hello.Revision = 1
+		c := w.greet("s2", hello) // a garbage-collected node of this cluster stays connected
 		c.send(heartbeatMessage)
 		if c.assignments(); w.store.NodeCount() != 1 {
 			t.Error("a node of this cluster was not registered")
@@ -162,7 +159,7 @@ func TestForeignAgentIsNotRegistered(t *testing.T) {
 }
 
 func TestNegotiate(t *testing.T) {
-	for _, c := range []struct{ oldest, newest, want uint32 }{{1, 0, 1}, {1, 2, 2}, {1, 9, 2}, {2, 9, 2}, {3, 9, 0}, {0, 0, 0}} {
+	for _, c := range []struct{ oldest, newest, want uint32 }{{1, 0, 0}, {1, 2, 2}, {1, 9, 2}, {2, 9, 2}, {3, 9, 0}, {0, 0, 0}} {
 		got, err := negotiate(&berthv1.Hello{Protocol: c.oldest, MaxProtocol: c.newest})
 		if got != c.want || (err != nil) != (c.want == 0) {
 			t.Errorf("%+v: got %d, %v", c, got, err)
@@ -203,15 +200,33 @@ func TestRevisionsDoNotGoBackAfterARestore(t *testing.T) {
 	})
 }
 
+func TestAgentOlderThanTheLastReleaseIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := newWorld(t)
+		node := testNode("n1")
+		node.Version = "0.1"
+		for node.FeatureLevel = 0; node.GetFeatureLevel() < state.MinFeatureLevel; node.FeatureLevel++ {
+			_, err := w.dial("s1", node).stream.Recv()
+			if p := problem.From(err); !problem.Is(p, problem.Unsupported) || p.Remedy != upgradeAgent || w.store.NodeCount() != 0 {
+				t.Fatalf("level %d: got %v and %d nodes", node.GetFeatureLevel(), err, w.store.NodeCount())
+			}
+		}
+		if w.dial("s1", node).assignments(); w.store.NodeCount() != 1 {
+			t.Error("an agent of the last release was not registered")
+		}
+	})
+}
+
 func TestDowngradedAgentIsRefusedWhileItHasNewerWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := newWorld(t)
 		old := testNode("n1")
-		old.Version = "0.1"
+		old.FeatureLevel = state.MinFeatureLevel
 		c := w.dial("s1", old)
 		c.assignments()
 		c.cancel()
-		job := &berthv1.Job{Name: "web", Namespace: "default", Version: 2, Groups: []*berthv1.Group{{Name: "g", Network: &berthv1.Network{Mode: "none"}}}}
+		config := &structpb.Struct{Fields: map[string]*structpb.Value{"machine_version": structpb.NewStringValue("9.2")}}
+		job := &berthv1.Job{Name: "web", Namespace: "default", Version: 2, Groups: []*berthv1.Group{{Name: "g", Tasks: []*berthv1.Task{{Name: "t", Driver: "qemu", Config: config}}}}}
 		alloc := &berthv1.Alloc{Id: allocID(1), Namespace: "default", Job: "web", JobVersion: 2, Group: "g", NodeId: "n1", Assignment: &berthv1.Assignment{}}
 		w.propose(func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_JobRegistered{JobRegistered: &berthv1.JobRegistered{Job: job}}

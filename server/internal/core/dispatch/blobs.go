@@ -69,7 +69,7 @@ func (d *Dispatcher) swarmOf(req *berthv1.FindPeersRequest) []byte {
 			if view.IsForeignImage(namespace, digest) {
 				return nil
 			}
-			if view.IsForeignImage("", digest) || view.FeatureLevel() >= tenancy.Level && !view.HasImageContent(digest) { // private, or deleted
+			if view.IsForeignImage("", digest) || !view.HasImageContent(digest) { // private, or deleted
 				return swarm.Key(tenancy.Scope(namespace, view.Namespace(namespace).GetId()), "", "", digest)
 			}
 			return swarm.Key("", "", "", digest)

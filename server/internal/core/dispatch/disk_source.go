@@ -48,9 +48,6 @@ func (s *diskSearch) run() error {
 			a = p
 		case !persistent || node == nil || isUnreachable(node):
 			return err
-		case node.AgentFeatureLevel() < 2 && !s.job(p).GroupNamed(p.GetGroup()).GetStateful().GetStickyDisk():
-			return problem.New(problem.Unavailable, "", "the disks are on node %s, whose agent is too old to send them", node.GetName()).
-				WithRemedy("upgrade that agent")
 		default:
 			return s.relayOrphan(p, s.errMissing(p.GetId()))
 		}

@@ -156,7 +156,7 @@ type client struct {
 
 func (w *world) dial(server string, node *berthv1.Node) *client {
 	w.t.Helper()
-	return w.greet(server, &berthv1.Hello{Node: node, Protocol: 1})
+	return w.greet(server, &berthv1.Hello{Node: node, Protocol: maxProtocol})
 }
 
 func (w *world) greet(server string, hello *berthv1.Hello) *client {

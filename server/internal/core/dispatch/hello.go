@@ -1,22 +1,19 @@
 package dispatch
 
 import (
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/mem"
-
 	"github.com/berthd/berth/internal/security/tenancy"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // The range of agent protocol versions that this server speaks.
 const (
-	minProtocol = 1
-	maxProtocol = identityProtocol
+	minProtocol = 2
+	maxProtocol = 2
 )
 
-// identityProtocol is the first version in which Hello has a cluster id and an instance id.
-const identityProtocol = 2
+const upgradeAgent = "upgrade the agent and restart it; its tasks keep running"
 
 // negotiate returns the newest protocol version that both sides speak.
 func negotiate(hello *berthv1.Hello) (uint32, error) {
@@ -26,7 +23,7 @@ func negotiate(hello *berthv1.Hello) (uint32, error) {
 	}
 	remedy := "upgrade the servers first, then the agents"
 	if newest < minProtocol {
-		remedy = "upgrade the agent"
+		remedy = upgradeAgent
 	}
 	return 0, problem.New(problem.Unsupported, "hello.protocol", "the agent speaks protocol versions %d to %d, this server %d to %d",
 		oldest, newest, minProtocol, maxProtocol).WithRemedy("%s", remedy)
@@ -42,6 +39,9 @@ func (d *Dispatcher) checkHello(hello *berthv1.Hello) (uint32, error) {
 	case err != nil:
 	case node.GetId() == "" || node.GetName() == "":
 		err = problem.New(problem.Invalid, "hello.node", "a node needs an id and a name")
+	case node.AgentFeatureLevel() < state.MinFeatureLevel:
+		err = problem.New(problem.Unsupported, "", "the agent of node %s supports feature level %d, but the servers need at least %d",
+			node.GetName(), node.AgentFeatureLevel(), state.MinFeatureLevel).WithRemedy(upgradeAgent)
 	case d.cfg.Cluster.LastContact() > d.cfg.Timing.Redirect:
 		err = problem.New(problem.Unavailable, "", "%w", errLeaderless).WithRemedy("dial another server")
 	case cluster == "":
@@ -75,20 +75,4 @@ func (d *Dispatcher) checkDowngrade(node *berthv1.Node) error {
 		}
 	}
 	return nil
-}
-
-// confirmCluster prevents the registration of a protocol 1 agent that belongs to another cluster.
-// Such an agent does not name its cluster, but disconnects if the Welcome names a different one.
-// An unknown node that has assignments is therefore sent the Welcome first, and is registered only
-// if it replies. The reply is returned for the session to handle; it is nil if no confirmation was
-// needed.
-func (s *session) confirmCluster(hello *berthv1.Hello, stream grpc.ServerStream) (reply mem.Buffer, err error) {
-	if s.protocol >= identityProtocol || hello.GetRevision() == 0 || s.storedNode() != nil {
-		return nil, nil
-	}
-	if err := stream.SendMsg(s.welcome()); err != nil {
-		return nil, err
-	}
-	err = stream.RecvMsg(&reply)
-	return reply, err
 }

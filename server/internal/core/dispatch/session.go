@@ -92,10 +92,6 @@ func (d *Dispatcher) Session(stream grpc.BidiStreamingServer[berthv1.AgentMessag
 		period: d.heartbeatInterval(), drainAllocs: d.balancing.Load(),
 	}
 	_, s.certified = callingNode(ctx)
-	early, err := s.confirmCluster(hello, stream)
-	if err != nil {
-		return err
-	}
 	if err := d.admit(ctx, s, hello); err != nil {
 		return problem.Wire(err)
 	}
@@ -106,7 +102,7 @@ func (d *Dispatcher) Session(stream grpc.BidiStreamingServer[berthv1.AgentMessag
 		return err
 	}
 	received := make(chan error, 1)
-	go s.guard(func() { received <- s.receive(ctx, stream, early) })
+	go s.guard(func() { received <- s.receive(ctx, stream) })
 	err = s.send(ctx, stream)
 	// The receiver returns when the stream closes, which happens after this handler returns. It
 	// only touches s, so nothing waits for it.
@@ -178,15 +174,14 @@ func (s *session) updateDrainAllocs() {
 	}
 }
 
-// receive handles messages until the stream ends, starting with early if it is not nil.
-func (s *session) receive(ctx context.Context, stream grpc.ServerStream, early mem.Buffer) error {
+// receive handles messages until the stream ends.
+func (s *session) receive(ctx context.Context, stream grpc.ServerStream) error {
 	var sentServers []string // server addresses last sent
-	for unread := early; ; unread = nil {
-		if unread == nil {
-			if err := stream.RecvMsg(&unread); err != nil {
-				s.cancel(err)
-				return err
-			}
+	for {
+		var unread mem.Buffer
+		if err := stream.RecvMsg(&unread); err != nil {
+			s.cancel(err)
+			return err
 		}
 		s.markSeen()
 		if report := reportOf(unread.ReadOnlyData()); report != nil {

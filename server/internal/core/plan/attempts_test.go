@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // withNodes runs test on a cluster of the current feature level, whose nodes n0, n1, ... each fit
@@ -278,7 +279,17 @@ func TestGangFromBeforeUpgradeRestartsWhole(t *testing.T) {
 	withLoop(t, func(c *cluster) {
 		c.node("old", 2000, 1024)
 		c.register(trainingJob(2, 1))
-		c.wantAttempt(2, 0, 0)
+		members := c.wantAttempt(2, 1, 0)
+		c.mu.Lock()
+		c.index++
+		c.store.Update(c.index, time.Now(), func(tx *state.Tx) {
+			for _, a := range members { // releases before feature level 3 stored no attempts
+				a = proto.CloneOf(a)
+				a.Attempt = 0
+				tx.PutAlloc(a)
+			}
+		})
+		c.mu.Unlock()
 		c.addLevelAndNodes(0)
 		c.register(trainingJob(2, 2))
 		c.exitWith(c.wantAttempt(2, 0, 0)[0], 1)

@@ -112,7 +112,6 @@ func (m *policyMovers) on(node string) (list []scheduler.Mover) {
 
 func (m *policyMovers) classify(job *berthv1.Job, a *berthv1.Alloc) scheduler.Mover {
 	mover, g := m.mover(a), job.GroupNamed(a.GetGroup())
-	version := func(v uint64) *berthv1.Job { return m.view.JobVersion(a.GetNamespace(), a.GetJob(), v) }
 	deployment := m.view.DeploymentOf(a.GetNamespace(), a.GetJob(), job.GetVersion())
 	node := m.view.Node(a.GetNodeId())
 	switch exclude := m.policy.GetExclude(); {
@@ -124,7 +123,7 @@ func (m *policyMovers) classify(job *berthv1.Job, a *berthv1.Alloc) scheduler.Mo
 	case g.GetWholeNode():
 	case deployment != nil && deployment.Active() || a.Updating():
 		mover.Stays = "a job on the node is being rolled out"
-	case reconcile.MigrationObstacle(job, version, g, a, node) == nil && reconcile.DriverObstacle(job, a) == nil:
+	case reconcile.MigrationObstacle(job, g, a, node) == nil && reconcile.DriverObstacle(job, a) == nil:
 		mover.Stays, mover.Live = "", true
 		if usesPools(m.view, a.GetNamespace(), g) {
 			mover.Group = m.binder.bind(mover.Group, &reconcile.Ask{Group: g, Index: a.GetIndex(), Previous: a, Incoming: true}, nil)

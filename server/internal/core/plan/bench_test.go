@@ -97,7 +97,7 @@ func BenchmarkFindGarbage(b *testing.B) {
 		}
 	})
 	for b.Loop() {
-		if g := FindGarbage(s.View(), time.Now(), Keep(gc.Keep{}.WithDefaults())); len(g.Allocs) > 0 {
+		if g := gc.Find(s.View(), time.Now(), gc.Keep{}.WithDefaults()); len(g.Allocs) > 0 {
 			b.Fatalf("collected %v", g.Allocs)
 		}
 	}

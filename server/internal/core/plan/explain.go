@@ -136,26 +136,6 @@ func preemptionCondition(spec *berthv1.Job, config *berthv1.SchedulerConfig, vic
 	return ""
 }
 
-// dropMentions removes the mentions from the explanations of groups. Servers below feature level 3
-// would pass them on to every caller as unknown fields.
-func dropMentions(groups []*berthv1.GroupOutcome) {
-	for _, g := range groups {
-		e := g.GetExplanation()
-		if e == nil {
-			continue
-		}
-		e.RemedyMention = nil
-		for _, f := range e.GetFailed() {
-			f.DetailMention = nil
-		}
-		for _, miss := range e.GetNearest() {
-			for _, s := range miss.GetShortfalls() {
-				s.HeldByMentions = nil
-			}
-		}
-	}
-}
-
 // abovePriorities is higher than any valid priority.
 const abovePriorities = 101
 

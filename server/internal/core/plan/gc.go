@@ -35,17 +35,17 @@ func deletions(g gc.Garbage, now time.Time) (entries []*berthv1.LogEntry) {
 }
 
 // CollectGarbage deletes expired objects. The zero Keep selects the default retention.
-func CollectGarbage(ctx context.Context, store *state.Store, p Proposer, keep Keep) (Garbage, error) {
+func CollectGarbage(ctx context.Context, store *state.Store, p Proposer, keep gc.Keep) (gc.Garbage, error) {
 	now := time.Now()
-	garbage := gc.Find(store.View(), now, gc.Keep(keep).WithDefaults())
+	garbage := gc.Find(store.View(), now, keep.WithDefaults())
 	result, err := commit(ctx, p, deletions(garbage, now))
 	if err = cmp.Or(err, result.Err); err != nil {
-		return Garbage{}, err
+		return gc.Garbage{}, err
 	}
-	return Garbage(garbage), nil
+	return garbage, nil
 }
 
 // CollectGarbageNow deletes all finished objects, regardless of age.
-func CollectGarbageNow(ctx context.Context, store *state.Store, p Proposer) (Garbage, error) {
-	return CollectGarbage(ctx, store, p, Keep{Job: -1, Alloc: -1, Evaluation: -1, Node: -1, Versions: 10})
+func CollectGarbageNow(ctx context.Context, store *state.Store, p Proposer) (gc.Garbage, error) {
+	return CollectGarbage(ctx, store, p, gc.Keep{Job: -1, Alloc: -1, Evaluation: -1, Node: -1, Versions: 10})
 }

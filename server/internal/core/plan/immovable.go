@@ -84,8 +84,7 @@ func (d *drainSimulation) move(a *berthv1.Alloc, n *berthv1.Node) string {
 }
 
 func (d *drainSimulation) migratesLive(job *berthv1.Job, a *berthv1.Alloc, n *berthv1.Node) bool {
-	version := func(v uint64) *berthv1.Job { return d.view.JobVersion(job.GetNamespace(), job.GetName(), v) }
-	return reconcile.MigrationObstacle(job, version, job.GroupNamed(a.GetGroup()), a, n) == nil && reconcile.DriverObstacle(job, a) == nil
+	return reconcile.MigrationObstacle(job, job.GroupNamed(a.GetGroup()), a, n) == nil && reconcile.DriverObstacle(job, a) == nil
 }
 
 // place reports whether an allocation's successor fits on another node, and whether a local volume

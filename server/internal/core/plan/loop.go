@@ -15,6 +15,7 @@ import (
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/core/fsm"
 	"github.com/berthd/berth/server/internal/core/plan/internal/drain"
+	"github.com/berthd/berth/server/internal/core/plan/internal/gc"
 	"github.com/berthd/berth/server/internal/core/plan/internal/queue"
 	"github.com/berthd/berth/server/internal/core/plan/internal/reconcile"
 	"github.com/berthd/berth/server/internal/core/rows"
@@ -72,7 +73,7 @@ type Tuning struct {
 	// Collect is the garbage collection interval. A negative value disables it. Default: 1 min.
 	Collect time.Duration
 	// Keep holds the retention periods.
-	Keep Keep
+	Keep gc.Keep
 }
 
 func (t Tuning) withDefaults() Tuning {

@@ -8,31 +8,22 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-func TestMentionsAreStoredFromLevel3(t *testing.T) {
-	for _, level := range []uint32{2, 3} {
-		withLoop(t, func(c *cluster) {
-			c.must(&berthv1.LogEntry{Fact: &berthv1.LogEntry_FeatureLevelRaised{FeatureLevelRaised: &berthv1.FeatureLevelRaised{Level: level}}})
-			c.node("n1", 1000, 4000)
-			c.register(newJob("occupant", 1, 1000))
-			c.runBatch(time.Second)
-			id := c.register(newJob("late", 1, 1000))
-			c.runBatch(time.Second)
-			x := c.wantEval(id, berthv1.Evaluation_blocked).GetGroups()[0].GetExplanation()
-			shortfall := x.GetNearest()[0].GetShortfalls()[0]
-			if !strings.Contains(x.GetRemedies()[0], "occupant") || !strings.Contains(shortfall.GetHeldBy()[0], "occupant") {
-				t.Fatalf("level %d: the occupant is not named: %v", level, x)
+func TestMentionsAreStored(t *testing.T) {
+	withLoop(t, func(c *cluster) {
+		c.node("n1", 1000, 4000)
+		c.register(newJob("occupant", 1, 1000))
+		c.runBatch(time.Second)
+		id := c.register(newJob("late", 1, 1000))
+		c.runBatch(time.Second)
+		x := c.wantEval(id, berthv1.Evaluation_blocked).GetGroups()[0].GetExplanation()
+		shortfall := x.GetNearest()[0].GetShortfalls()[0]
+		if !strings.Contains(x.GetRemedies()[0], "occupant") || !strings.Contains(shortfall.GetHeldBy()[0], "occupant") {
+			t.Fatalf("the occupant is not named: %v", x)
+		}
+		for _, m := range []*berthv1.Mention{x.GetRemedyMention(), shortfall.GetHeldByMentions()[0]} {
+			if len(m.GetNamespaces()) != 1 || m.GetAnonymous() == "" || strings.Contains(m.GetAnonymous(), "occupant") {
+				t.Errorf("mention: %v", m)
 			}
-			if level < 3 {
-				if x.GetRemedyMention() != nil || shortfall.GetHeldByMentions() != nil {
-					t.Errorf("older servers would store mentions: %v", x)
-				}
-				return
-			}
-			for _, m := range []*berthv1.Mention{x.GetRemedyMention(), shortfall.GetHeldByMentions()[0]} {
-				if len(m.GetNamespaces()) != 1 || m.GetAnonymous() == "" || strings.Contains(m.GetAnonymous(), "occupant") {
-					t.Errorf("mention: %v", m)
-				}
-			}
-		})
-	}
+		}
+	})
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/berthd/berth/server/internal/core/plan/internal/reconcile"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/network/ipam"
-	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/workload/vmname"
 )
 
@@ -50,11 +49,10 @@ func (l *Loop) migrate(j *job, b *batch, r *request, now time.Time) {
 		return
 	}
 	g := spec.GroupNamed(a.GetGroup())
-	version := func(v uint64) *berthv1.Job { return l.view.JobVersion(r.namespace, r.job, v) }
-	err := reconcile.MigrationObstacle(spec, version, g, a, l.nodes[a.GetNodeId()])
+	err := reconcile.MigrationObstacle(spec, g, a, l.nodes[a.GetNodeId()])
 	if driverErr := reconcile.DriverObstacle(spec, a); err == nil && driverErr != nil {
 		err = driverErr
-		if onlySnapshotsStay(spec, a) && l.view.FeatureLevel() >= volumerules.VMSnapshotLevel {
+		if onlySnapshotsStay(spec, a) {
 			if !r.move.restart {
 				err = problem.New(problem.Conflict, "anew", "%s cannot migrate live: the VM has snapshots on its own disks", a.Name()).
 					WithRemedy("allow a restart, which moves them too, or delete them with berth alloc snapshot delete")

@@ -535,7 +535,7 @@ func TestLargeGangCommitsAtomically(t *testing.T) {
 			c.register(newJob("gang", size, 10, func(j *berthv1.Job) {
 				g := j.Groups[0]
 				g.Gang = true
-				for i := range 8 { // every instance has a grant of its own
+				for i := range 7 { // every instance has a grant of its own, which also has the rendezvous port
 					g.Network = &berthv1.Network{Ports: append(g.GetNetwork().GetPorts(), &berthv1.Port{Name: fmt.Sprint("port-", i)})}
 				}
 			}))

@@ -44,10 +44,6 @@ func (c *cluster) containerNode(name string) {
 	})
 }
 
-func (c *cluster) enableRestarts() {
-	c.must(&berthv1.LogEntry{Fact: &berthv1.LogEntry_FeatureLevelRaised{FeatureLevelRaised: &berthv1.FeatureLevelRaised{Level: 2}}})
-}
-
 func TestImageChangeIsPaced(t *testing.T) {
 	for name, kind := range map[string]func(*berthv1.Job){
 		"default":  func(*berthv1.Job) {},
@@ -56,7 +52,6 @@ func TestImageChangeIsPaced(t *testing.T) {
 		"system":   func(j *berthv1.Job) { j.Type, j.Groups[0].Count = berthv1.Job_system, nil },
 	} {
 		withLoop(t, func(c *cluster) {
-			c.enableRestarts()
 			for _, node := range []string{"n1", "n2", "n3"} {
 				c.containerNode(node)
 			}
@@ -88,8 +83,6 @@ func TestWhichChangesRestartInPlace(t *testing.T) {
 		c.containerNode("n1")
 		c.register(newJob("web", 1, 100, withImage("web:1")))
 		c.settle(time.Second)
-		want("all servers to be upgraded", func(*berthv1.Task) {})
-		c.enableRestarts()
 		want("1 replaced (task main has not started)", func(*berthv1.Task) {})
 		c.restartTasks()
 		want("1 in place (task main restarts)", func(t *berthv1.Task) { t.Env = map[string]string{"A": "b"} })

@@ -43,12 +43,8 @@ func input(view *state.View, fleet *scheduler.Fleet, j *job, spec *berthv1.Job, 
 		Held:        func(source string) bool { return sidecar.Held(view, source) },
 		FitsInPlace: fitsInPlace(fleet, j, spec),
 		Now:         now,
-		NoRestarts:  view.FeatureLevel() < 2,
-
-		GangAttempts: view.FeatureLevel() >= 3,
-		OtherJob:     func(name string) *berthv1.Job { return view.Job(key.namespace, name) },
-		Reinstates:   view.FeatureLevel() >= 3,
-		Reservation:  recurringReservation(view, spec),
+		OtherJob:    func(name string) *berthv1.Job { return view.Job(key.namespace, name) },
+		Reservation: recurringReservation(view, spec),
 	}
 }
 
@@ -213,9 +209,6 @@ func (l *Loop) recordResult(j *job, b *batch, now time.Time) {
 		}
 		w.keepExplanations(wasBlocked)
 		l.addQueuePosition(j, eval.GetGroups())
-		if l.view.FeatureLevel() < 3 {
-			dropMentions(eval.GetGroups())
-		}
 		if len(w.evals) == 0 && !w.proposed && sameResult(eval, wasBlocked) {
 			return
 		}

@@ -81,10 +81,7 @@ func (l *Loop) placePreferred(j *job, b *batch, set *askSet) (n int) {
 
 // stopReplaced stops the allocation that an ask replaces.
 func (b *batch) stopReplaced(j *job, ask reconcile.Ask) {
-	change := &berthv1.AllocChange{AllocId: ask.Previous.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: ask.StopReason(j.work.spec)}
-	if j.view().FeatureLevel() >= 3 {
-		change.NotMigratedReason = ask.Stays
-	}
+	change := &berthv1.AllocChange{AllocId: ask.Previous.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: ask.StopReason(j.work.spec), NotMigratedReason: ask.Stays}
 	b.addChange(j, change)
 	if o := j.work.outcomes[ask.Group.GetName()]; o != nil {
 		o.Stopped++

@@ -2,6 +2,10 @@ package state
 
 import berthv1 "github.com/berthd/berth/proto/berth/v1"
 
+// MinFeatureLevel is the level of the last release. Older servers and agents are refused, and a leader raises
+// the cluster to this level before it writes anything else. Only code that replays a log sees a lower one.
+const MinFeatureLevel = 4
+
 // leveledSnapshotVersion is the format of snapshots above the base feature level. Servers that do
 // not check the header's feature level refuse this version.
 const leveledSnapshotVersion = 4

@@ -16,7 +16,6 @@ type nodeProperty uint8
 const (
 	propertyName nodeProperty = iota
 	propertyAddress
-	propertyLevel
 	propertyPool
 	propertyRetainedDisks
 	propertyConditions
@@ -51,9 +50,6 @@ func keysOfNode(n *berthv1.Node) (keys []nodeKey) {
 	add(propertyName, n.GetName(), 0)
 	for _, text := range append([]string{n.GetAddress()}, n.GetHostAddresses()...) {
 		add(propertyAddress, canonicalAddress(text), 0)
-	}
-	if !n.IsMachine() {
-		add(propertyLevel, "", uint64(n.AgentFeatureLevel()))
 	}
 	for i, p := range n.GetStoragePools() {
 		repeated := slices.ContainsFunc(n.GetStoragePools()[:i], func(q *berthv1.NodePool) bool { return q.GetName() == p.GetName() })
@@ -127,12 +123,4 @@ func (t *tables) HasNodeConditions() bool {
 		return true
 	}
 	return false
-}
-
-// OldestAgentLevel returns the lowest feature level of any agent, or math.MaxUint32 without agents.
-func (t *tables) OldestAgentLevel() uint32 {
-	for n := range t.nodesWith(propertyLevel, "") {
-		return n.AgentFeatureLevel()
-	}
-	return math.MaxUint32
 }

@@ -23,18 +23,18 @@ func TestNodeIndexFollowsChanges(t *testing.T) {
 		s.Update(s.Revision()+1, time.Time{}, write)
 		views[want] = s.View()
 	}
-	step("name=ab address=ab pool=ba disks=b conditions=true level=2", func(tx *Tx) {
-		tx.PutNode(&berthv1.Node{Id: "a", Name: "x", Address: "fd00::1", FeatureLevel: 3, StoragePools: pool(1)})
-		tx.PutNode(&berthv1.Node{Id: "b", Name: "x", HostAddresses: []string{"FD00:0::1"}, FeatureLevel: 2, StoragePools: pool(2),
+	step("name=ab address=ab pool=ba disks=b conditions=true", func(tx *Tx) {
+		tx.PutNode(&berthv1.Node{Id: "a", Name: "x", Address: "fd00::1", StoragePools: pool(1)})
+		tx.PutNode(&berthv1.Node{Id: "b", Name: "x", HostAddresses: []string{"FD00:0::1"}, StoragePools: pool(2),
 			RetainedDisks: []*berthv1.RetainedDisk{{}}, Conditions: []*berthv1.NodeCondition{{}}})
 	})
-	step("name=a address=a pool=a disks= conditions=false level=3", func(tx *Tx) {
-		tx.PutNode(&berthv1.Node{Id: "b", Name: "y", FeatureLevel: 4, StoragePools: pool(2), Status: berthv1.Node_down})
+	step("name=a address=a pool=a disks= conditions=false", func(tx *Tx) {
+		tx.PutNode(&berthv1.Node{Id: "b", Name: "y", StoragePools: pool(2), Status: berthv1.Node_down})
 	})
-	step("name= address= pool= disks= conditions=false level=4", func(tx *Tx) { tx.DeleteNode("a") })
+	step("name= address= pool= disks= conditions=false", func(tx *Tx) { tx.DeleteNode("a") })
 	for want, v := range views {
-		got := fmt.Sprintf("name=%s address=%s pool=%s disks=%s conditions=%t level=%d", ids(v.NodesByName("x")), ids(v.NodesAt("fd00::1")),
-			ids(v.NodesWithStoragePool("p")), ids(v.NodesWithRetainedDisks()), v.HasNodeConditions(), v.OldestAgentLevel())
+		got := fmt.Sprintf("name=%s address=%s pool=%s disks=%s conditions=%t", ids(v.NodesByName("x")), ids(v.NodesAt("fd00::1")),
+			ids(v.NodesWithStoragePool("p")), ids(v.NodesWithRetainedDisks()), v.HasNodeConditions())
 		if got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}

@@ -41,9 +41,6 @@ func Controller(l controllers.Leader) *controller.Controller[struct{}] {
 				return 0, nil
 			}
 			for _, change := range outdated(view.Nodes(""), view.Machines("")) {
-				if view.FeatureLevel() < berthv1.RequirementOf(change).Level {
-					return time.Minute, nil
-				}
 				err := controllers.Commit(ctx, l.Propose, func(e *berthv1.LogEntry) {
 					e.Fact = &berthv1.LogEntry_NodesChanged{NodesChanged: change}
 				})

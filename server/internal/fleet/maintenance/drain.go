@@ -17,12 +17,8 @@ import (
 // A drain has two phases. The first moves every allocation that can move. If all the remaining ones
 // may stop in place, the second stops them together, so they are down for as short a time as possible.
 
-const (
-	// inPlaceLevel is the feature level of Drain.StopInPlace.
-	inPlaceLevel = 4
-	// maxNamed is the number of blocking allocations that a message names.
-	maxNamed = 3
-)
+// maxNamed is the number of blocking allocations that a message names.
+const maxNamed = 3
 
 func (r *run) drain(ctx context.Context, n *berthv1.NodeMaintenance, node *berthv1.Node) outcome {
 	d := node.GetDrain()
@@ -97,8 +93,6 @@ func (r *run) blocker(node *berthv1.Node, a plan.Remaining) string {
 		return a.Waits
 	case a.Waits != "":
 		return cause + ", and " + a.Waits
-	case r.view().FeatureLevel() < inPlaceLevel:
-		return cause + " (upgrade all servers to stop it in place)"
 	case !node.GetHold().GetDrained():
 		return cause + ", and the drain is an operator's (see berth node drain -monitor " + node.GetName() + ")"
 	case a.Volume == "" && !r.spec.GetStopUnmovable():

@@ -16,7 +16,7 @@ func explainFollow(view *state.View, node *berthv1.Node, a *plan.Remaining) {
 		v := volumerules.Find(view, grant.GetNamespace(), grant.GetName())
 		switch {
 		case v.GetNodeId() != node.GetId():
-		case !v.GetSpec().GetFollow() || len(v.GetState().GetSnapshots()) > 0 && view.FeatureLevel() < volumerules.VMSnapshotLevel:
+		case !v.GetSpec().GetFollow():
 			stays = grant.Describe()
 		case v.GetState().GetOperation() != nil || v.GetState().GetMove() != nil:
 			follows, busy = grant.Describe(), volumerules.Busy(v).Reason

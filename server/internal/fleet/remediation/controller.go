@@ -116,9 +116,6 @@ func (t *term) input(ctx context.Context) (Input, *state.View, error) {
 }
 
 func (t *term) reconcile(ctx context.Context, _ struct{}) (time.Duration, error) {
-	if t.Records.Ops.Store.FeatureLevel() < fleetkind.Remediation.Since {
-		return time.Minute, nil
-	}
 	in, _, err := t.input(ctx)
 	if err != nil {
 		return 0, err

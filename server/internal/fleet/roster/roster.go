@@ -1,9 +1,6 @@
 // Package roster records the voters that a cluster should have. The leader removes a dead server from
 // the Raft configuration after a minute, which hides the loss from anything that counts the peers. The
 // roster keeps that server until it returns, is replaced, or is forgotten or revoked.
-//
-// The roster is replicated from feature level 4 on. Below that level, it follows from the dead members
-// that gossip still lists.
 package roster
 
 import (
@@ -20,9 +17,6 @@ import (
 	"github.com/berthd/berth/server/internal/core/fsm"
 	"github.com/berthd/berth/server/internal/core/state"
 )
-
-// storedSince is the feature level from which the roster is replicated.
-const storedSince = 4
 
 // Cluster is a server's view of Raft and gossip.
 type Cluster interface {
@@ -67,10 +61,6 @@ func (k *Keeper) Run(ctx context.Context) error {
 func (k *Keeper) updateAndWait(ctx context.Context) error {
 	revocations := k.Store.Watch(state.Topic{Table: state.TableTrust})
 	defer revocations.Close()
-	var nextEntry <-chan struct{} // the feature level cannot be watched
-	if revision := k.Store.Revision(); k.Store.FeatureLevel() < storedSince {
-		nextEntry = k.Store.Reached(revision + 1)
-	}
 	if err := k.update(ctx, ""); err != nil {
 		return err
 	}
@@ -78,7 +68,6 @@ func (k *Keeper) updateAndWait(ctx context.Context) error {
 	case <-ctx.Done():
 	case <-k.Cluster.MembershipChanged():
 	case <-revocations.C:
-	case <-nextEntry:
 	}
 	return nil
 }
@@ -90,7 +79,7 @@ func (k *Keeper) update(ctx context.Context, forgotten string) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	peers, err := k.Cluster.Peers()
-	if err != nil || k.Store.FeatureLevel() < storedSince {
+	if err != nil {
 		return err
 	}
 	stored, next := k.observe(peers)

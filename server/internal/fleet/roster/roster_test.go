@@ -53,9 +53,7 @@ func TestKeeperWaitsForEvents(t *testing.T) {
 		}
 		cluster.now.Store("a1 b1")
 		go func() { _ = k.Run(t.Context()) }()
-		expect("below its feature level", 0)
-		update(func(tx *state.Tx) { tx.SetFeatureLevel(storedSince) })
-		expect("after the upgrade", 2)
+		expect("at the start", 2)
 		cluster.now.Store("a1 b1 c1")
 		cluster.changed <- struct{}{}
 		expect("after a join", 3)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 const (
@@ -25,14 +26,17 @@ func (c *checker) versions() string {
 		version := cmp.Or(s.GetVersion(), "unknown")
 		servers[version], lowest = append(servers[version], s.GetName()), min(lowest, s.GetFeatureLevel())
 	}
-	var ahead, behind []string
+	var ahead, behind, refused []string
 	for _, n := range c.Nodes {
 		if version := cmp.Or(n.GetVersion(), "unknown"); servers[version] == nil {
 			agents[version] = append(agents[version], n.GetName())
 		}
-		if n.AgentFeatureLevel() > lowest {
+		switch level := n.AgentFeatureLevel(); {
+		case level < state.MinFeatureLevel:
+			refused = append(refused, n.GetName())
+		case level > lowest:
 			ahead = append(ahead, n.GetName())
-		} else if n.AgentFeatureLevel() < c.FeatureLevel {
+		case level < c.FeatureLevel:
 			behind = append(behind, n.GetName())
 		}
 	}
@@ -45,8 +49,11 @@ func (c *checker) versions() string {
 	if len(ahead) > 0 {
 		c.add(warning, "upgrade the servers first", "agents have a higher feature level than a server: %s", names(ahead))
 	}
+	if len(refused) > 0 {
+		c.add(warning, "upgrade them, or remove the nodes that are gone", "the servers refuse agents below feature level %d: %s", state.MinFeatureLevel, names(refused))
+	}
 	if len(behind) > 0 {
-		c.add(warning, "upgrade them before you drain or update VMs", "agents are below the cluster's feature level %d: %s", c.FeatureLevel, names(behind))
+		c.add(warning, "upgrade them", "agents are below the cluster's feature level %d: %s", c.FeatureLevel, names(behind))
 	}
 	if len(c.Servers) > 0 && lowest > c.FeatureLevel {
 		c.add(warning, "the leader raises it once every server is reachable", "the servers support feature level %d, but the cluster is at %d", lowest, c.FeatureLevel)

@@ -8,7 +8,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
 )
@@ -45,11 +44,8 @@ func (k *Keeper) Lost(ctx context.Context, digests []string) map[string]bool {
 	}
 	for _, conn := range k.cfg.Others() {
 		call, cancel := context.WithTimeout(ctx, findTimeout)
-		found, err := berthv1.NewInternalServiceClient(conn).FindImageFiles(call, &berthv1.ImageFiles{Digests: lacking})
+		found, _ := berthv1.NewInternalServiceClient(conn).FindImageFiles(call, &berthv1.ImageFiles{Digests: lacking}) // an unreachable server has none
 		cancel()
-		if problem.Is(err, problem.Unsupported) { // an older server may have them all
-			return map[string]bool{}
-		}
 		for _, digest := range found.GetDigests() {
 			delete(lost, digest)
 		}

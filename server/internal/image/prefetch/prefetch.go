@@ -14,9 +14,6 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// agentLevel is the feature level from which agents accept prefetch orders.
-const agentLevel = 3
-
 // imageKeys lists, by driver, the config keys that describe images. A node that does not run a task
 // receives no other part of it.
 var imageKeys = map[string][]string{
@@ -82,8 +79,6 @@ func Obstacle(node *berthv1.Node, g *berthv1.Group) string {
 		return "the node is " + node.GetStatus().String()
 	case node.IsMachine():
 		return "a bare-metal machine has no image cache"
-	case node.AgentFeatureLevel() < agentLevel:
-		return "the node's agent is too old to prefetch images"
 	}
 	for _, task := range g.GetTasks() {
 		if !slices.ContainsFunc(node.GetDrivers(), func(d *berthv1.DriverInfo) bool { return d.GetName() == task.GetDriver() && d.GetHealthy() }) {

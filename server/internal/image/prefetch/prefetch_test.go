@@ -47,7 +47,7 @@ func TestRolloutPrefetchesOnceAndIsCancelled(t *testing.T) {
 		}
 		update(func(tx *state.Tx) {
 			for i, node := range []string{"old", "old", "updated", "down"} {
-				n := &berthv1.Node{Id: node, Name: node, Status: berthv1.Node_ready, FeatureLevel: agentLevel, Drivers: []*berthv1.DriverInfo{{Name: "container", Healthy: true}}}
+				n := &berthv1.Node{Id: node, Name: node, Status: berthv1.Node_ready, Drivers: []*berthv1.DriverInfo{{Name: "container", Healthy: true}}}
 				a := &berthv1.Alloc{Id: fmt.Sprintf("00000000-0000-4000-8000-%012d", i), Namespace: "default", Job: "web", Group: "g", JobVersion: 1, NodeId: node, Index: uint32(i)}
 				switch node {
 				case "updated":

@@ -52,14 +52,4 @@ func (p *projection) routeInbound(e *external, a, holder netip.Addr) {
 func (p *projection) reachOnLink(a *berthv1.Appliance, prefix netip.Prefix) {
 	port := a.GetPorts()[len(a.GetPorts())-1]
 	port.OnLink = append(port.OnLink, prefix.String())
-	p.checkAgent(p.view.Node(a.GetNodeId()), "several address blocks")
-}
-
-// checkAgent reports whether a node's agent has a feature of level 4. Otherwise the owner is not ready.
-func (p *projection) checkAgent(node *berthv1.Node, feature string) bool {
-	if node.AgentFeatureLevel() < 4 {
-		p.notReady("the agent of node %s does not support %s; upgrade it", node.GetName(), feature)
-		return false
-	}
-	return true
 }

@@ -72,9 +72,7 @@ func (p *projection) mirrorSender(s *space, nodeID string, target *port) *berthv
 	if physical := n.spec.GetPhysical().GetName(); physical != "" && !working(node, physical) {
 		p.notReady("node %s has no working link to the target's physical network %s", node.GetName(), physical)
 	}
-	if p.checkAgent(node, "mirrors with a target") {
-		p.checkReport(node, s.resources[p.owner])
-	}
+	p.checkReport(node, s.resources[p.owner])
 	a, sw, subnet := &berthv1.Appliance{NodeId: nodeID}, p.ref(n.owner, tableSwitch, ""), n.subnetsOf(target)[0]
 	sum := p.hash(p.owner.String(), n.name, nodeID)
 	name := fmt.Sprintf("berth-mirror.%x", sum[:12])

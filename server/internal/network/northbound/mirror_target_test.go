@@ -25,14 +25,11 @@ func TestMirrorTargetStatus(t *testing.T) {
 	f.run("a", "ids", "n1", on("tools"), "10.2.0.4/24")
 	f.wantStatus(kindMirror, "a", "m", "starting on node n1")
 	f.wantDetail(kindMirror, "a", "m", "sources:[port1]]] sources:1 target:10.2.0.4")
-	for _, c := range []struct {
-		level         uint32
-		problem, want string
-	}{{3, "", "does not support mirrors"}, {4, "no module", "no module"}, {4, "", "ready"}} {
+	for _, c := range []struct{ problem, want string }{{"no module", "no module"}, {"", "ready"}} {
 		report := &berthv1.SiteReport{Resource: f.get(kindMirror, "a", "m").GetCreateRevision(), Generation: 1, Problem: c.problem}
 		f.update(func(tx *state.Tx) {
 			node := proto.CloneOf(tx.Node("n1"))
-			node.FeatureLevel, node.Sites = c.level, []*berthv1.SiteReport{report}
+			node.Sites = []*berthv1.SiteReport{report}
 			tx.PutNode(node)
 		})
 		f.wantStatus(kindMirror, "a", "m", c.want)

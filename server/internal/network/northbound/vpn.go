@@ -10,9 +10,6 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// resolverLevel is the feature level from which agents serve Appliance.resolvers.
-const resolverLevel = 4
-
 func (s *space) addVPN(w *world, r *berthv1.Resource) {
 	spec, c := networkkind.VPN.Spec(r), s.claims[ownerOf(r)]
 	remote, _ := tenantnet.ParseAddress(spec.GetRemoteAddress())
@@ -69,9 +66,7 @@ func (p *projection) vpn(space *space) {
 		a.Loopback = append(a.Loopback, subnet.Gateway.String())
 	}
 	p.limitRoutes(s, a)
-	if node.AgentFeatureLevel() >= resolverLevel {
-		status.DnsServers = s.addResolvers(a)
-	}
+	status.DnsServers = s.addResolvers(a)
 	p.tunnelEnd(a, c.external, active[0], parseAddresses(spec.GetRemoteAddress()))
 	report := p.checkReport(node, s.resource)
 	status.Node, status.Appliance, status.Ike, status.Esp, status.Datapath = node.GetName(), a, report.GetIke(), report.GetEsp(), report.GetDatapath()

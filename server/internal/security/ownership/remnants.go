@@ -36,21 +36,13 @@ func (r *report) add(kind, name, id, effect, command string) {
 	r.remnants = append(r.remnants, &berthv1.NamespaceRemnant{Kind: kind, Name: name, Id: id, Effect: effect, Command: command})
 }
 
-// effect returns the text, unless the cluster's feature level is too low for the deletion to act.
-func (r *report) effect(text string) string {
-	if r.view.FeatureLevel() < tenancy.Level {
-		return "passes to a new namespace of this name, because the upgrade of the servers is incomplete"
-	}
-	return text
-}
-
 func (r *report) tokens(release Release) {
 	for _, t := range release.Tokens {
 		effect, command := "lost its access to the namespace", "berth token revoke "+t.GetId()
-		if t.GetRevokeTime() != nil && r.view.FeatureLevel() >= tenancy.Level {
+		if t.GetRevokeTime() != nil {
 			effect, command = "revoked", ""
 		}
-		r.add("token", t.GetName(), t.GetId(), r.effect(effect), command)
+		r.add("token", t.GetName(), t.GetId(), effect, command)
 	}
 	for t := range r.view.Tokens("") {
 		if prefix := acl.ForToken(t, r.view.Policy).PrefixOf(r.namespace); prefix != "" && t.ActiveAt(time.Now()) {
@@ -75,7 +67,7 @@ func (r *report) countTokens() {
 }
 
 func (r *report) grants(release Release, groups Groups) {
-	renamed := r.effect("now names " + tenancy.Retired(r.namespace) + ", which matches no namespace")
+	renamed := "now names " + tenancy.Retired(r.namespace) + ", which matches no namespace"
 	for _, p := range release.Policies {
 		r.add("policy", p.GetName(), "", renamed, "berth policy status "+p.GetName())
 	}
@@ -83,7 +75,7 @@ func (r *report) grants(release Release, groups Groups) {
 		r.add("user", u.GetName(), "", "lost the roles in the namespace", "berth user status "+u.GetName())
 	}
 	for _, group := range groups.Naming(r.view, r.namespace) {
-		r.add("oidc_group", group, "", r.effect("lost its roles in the namespace"), fmt.Sprintf("berth namespace allow-group %s %q", r.namespace, group))
+		r.add("oidc_group", group, "", "lost its roles in the namespace", fmt.Sprintf("berth namespace allow-group %s %q", r.namespace, group))
 	}
 	for _, reservation := range release.Reservations {
 		r.add("reservation", reservation.GetName(), "", renamed, "berth reservation delete "+reservation.GetName())
@@ -99,7 +91,7 @@ func (r *report) grants(release Release, groups Groups) {
 
 func (r *report) data(release Release, bin []*berthv1.RetainedDisk) {
 	for _, m := range release.Machines {
-		r.add("machine", m.GetName(), "", r.effect("keeps its data, which no job can use"), "berth machine clean "+m.GetName())
+		r.add("machine", m.GetName(), "", "keeps its data, which no job can use", "berth machine clean "+m.GetName())
 	}
 	for _, d := range bin {
 		if d.GetNamespace() != r.namespace {
@@ -110,11 +102,11 @@ func (r *report) data(release Release, bin []*berthv1.RetainedDisk) {
 			until = d.GetExpireTime().AsTime().Format(time.RFC3339)
 		}
 		effect := fmt.Sprintf("kept on node %s until %s, for operators only", d.GetNodeName(), until)
-		r.add("disk", strings.TrimSpace(d.Instance()+" "+d.GetDisk()), d.GetId(), r.effect(effect), "berth recycle delete "+d.GetId())
+		r.add("disk", strings.TrimSpace(d.Instance()+" "+d.GetDisk()), d.GetId(), effect, "berth recycle delete "+d.GetId())
 	}
 	for target := range r.view.Resources(storagekind.BackupTarget.Name, "") {
 		if allowed := storagekind.BackupTarget.Spec(target).GetNamespaces(); len(allowed) == 0 || slices.Contains(allowed, r.namespace) {
-			r.add("backups", target.GetName(), "", r.effect("any at this target are kept, for operators only"), "berth backup list -A -target "+target.GetName())
+			r.add("backups", target.GetName(), "", "any at this target are kept, for operators only", "berth backup list -A -target "+target.GetName())
 		}
 	}
 }

@@ -40,7 +40,7 @@ func (s *Service) enforcingServers() (names []string) {
 
 // spreadEnforcement makes the cluster enforce authentication if any server does.
 func (s *Service) spreadEnforcement(ctx context.Context) (time.Duration, error) {
-	if !s.Keys.EnforcesAuth() && s.Store.FeatureLevel() >= policyLevel && len(s.enforcingServers()) > 0 {
+	if !s.Keys.EnforcesAuth() && len(s.enforcingServers()) > 0 {
 		if err := s.enforce(ctx, true); err != nil {
 			return 0, fmt.Errorf("cannot record the cluster's authentication mode: %w", err)
 		}
@@ -65,7 +65,7 @@ func (s *Service) SetAuthMode(ctx context.Context, req *berthv1.SetAuthModeReque
 	if mode != modeEnforce && mode != modePermissive {
 		return nil, problem.New(problem.Invalid, "mode", "invalid authentication mode %q", mode).WithRemedy("use enforce or permissive")
 	}
-	if err := s.checkLevel(ctx, "setting the authentication mode"); err != nil {
+	if _, err := s.currentCA(ctx); err != nil {
 		return nil, err
 	}
 	if names := s.enforcingServers(); mode == modePermissive && len(names) > 0 {

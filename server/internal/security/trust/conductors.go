@@ -12,7 +12,6 @@ import (
 	"github.com/berthd/berth/internal/security/identity"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/core/fsm"
 	"github.com/berthd/berth/server/internal/core/state"
 )
 
@@ -44,7 +43,7 @@ func (s *Service) AdmitConductor(ctx context.Context, nodeID, zone string, enfor
 	}
 	upgrade := view.Conductors()
 	switch {
-	case approved || s.Cluster == nil || view.FeatureLevel() < fsm.ConductorApprovalLevel:
+	case approved || s.Cluster == nil:
 		return nil
 	case node == nil:
 		return problem.New(problem.Unavailable, "node_id", "node %s is not registered yet", nodeID)
@@ -73,7 +72,7 @@ func (s *Service) WaitingConductors() (waiting []*berthv1.ConductorApproval) {
 		id, request := key.(string), value.(conductorRequest)
 		if node := view.Node(id); node == nil || time.Since(request.at) > requestRetention {
 			s.requests.CompareAndDelete(key, value)
-		} else if view.Conductor(id) == nil && view.FeatureLevel() >= fsm.ConductorApprovalLevel {
+		} else if view.Conductor(id) == nil {
 			waiting = append(waiting, &berthv1.ConductorApproval{NodeId: id, NodeName: node.GetName(), Zone: request.zone})
 		}
 	}

@@ -67,7 +67,6 @@ func TestRunningConductorsSurviveTheUpgrade(t *testing.T) {
 		l.apply(&berthv1.LogEntry{Fact: &berthv1.LogEntry_MachineChanged{MachineChanged: &berthv1.MachineChanged{
 			Machine: &berthv1.Machine{Id: "m", Name: "m", Conductor: &berthv1.MachineLease{NodeId: "holder"}},
 		}}})
-		l.wantAdmitted("standby", true, true)
 		l.upgrade()
 		l.register("new")
 		l.wantAdmitted("new", true, false)

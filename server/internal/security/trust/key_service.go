@@ -76,7 +76,7 @@ func SyncKeyFile(ctx context.Context, keys *pki.ServerKeys, q *berthv1.SyncKeyFi
 // KeyFiles returns the key service and the state of every server's key file. Without a service, it
 // returns no files once every server has confirmed that its file is not wrapped.
 func (s *Service) KeyFiles(ctx context.Context) (*berthv1.KeyService, []*berthv1.KeyFileStatus) {
-	if s.Keys == nil || s.Keys.KeyService() == nil && s.Store.FeatureLevel() < policyLevel {
+	if s.Keys == nil {
 		return nil, nil
 	}
 	service, files := s.Keys.KeyService(), s.syncKeyFiles(ctx, peerTimeout, &berthv1.SyncKeyFileRequest{})
@@ -92,7 +92,7 @@ func (s *Service) SetKeyService(ctx context.Context, q *berthv1.SetKeyServiceReq
 	if (service == nil) != q.GetUnwrap() {
 		return nil, nil, problem.New(problem.Invalid, "service", "specify either a key service or unwrap")
 	}
-	if err := s.checkLevel(ctx, "wrapping the key files"); err != nil {
+	if _, err := s.currentCA(ctx); err != nil {
 		return nil, nil, err
 	}
 	if service != nil {

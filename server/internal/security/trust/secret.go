@@ -9,23 +9,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// policyLevel is the feature level of the security settings in berthv1.Authority.
-const policyLevel = 3
-
-// checkLevel returns an error unless the cluster is secured and every server knows the security
-// settings. It is for operations that have effects before their log entry is proposed.
-func (s *Service) checkLevel(ctx context.Context, operation string) error {
-	if _, err := s.currentCA(ctx); err != nil || s.Store.FeatureLevel() >= policyLevel {
-		return err
-	}
-	return problem.New(problem.Unsupported, "", "%s needs feature level %d on every server", operation, policyLevel).
-		WithRemedy("upgrade or remove the older servers, then try again")
-}
-
 // RotateSecret implements berthv1.ClusterServiceServer. It also replaces the CA and the keyring's
 // keys, which the previous secret decrypts.
 func (s *Service) RotateSecret(ctx context.Context, _ *berthv1.RotateSecretRequest) (*berthv1.CAStatus, error) {
-	if err := s.checkLevel(ctx, "rotating the cluster secret"); err != nil {
+	if _, err := s.currentCA(ctx); err != nil {
 		return nil, err
 	}
 	ca, err := s.changeAuthority(ctx, func(ca *pki.CA) (*berthv1.TrustChanged, error) {

@@ -110,7 +110,7 @@ func (s *Service) ForgetServer(ctx context.Context, req *berthv1.ForgetServerReq
 
 // RevokeServer implements berthv1.ClusterServiceServer.
 func (s *Service) RevokeServer(ctx context.Context, req *berthv1.RevokeServerRequest) (*berthv1.RevokeServerResponse, error) {
-	if err := s.checkLevel(ctx, "revoking a server"); err != nil {
+	if _, err := s.currentCA(ctx); err != nil {
 		return nil, err
 	}
 	server, err := s.findServer(ctx, req.GetServer(), false)

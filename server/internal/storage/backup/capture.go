@@ -37,11 +37,8 @@ func (s backupService) CaptureImages(q *berthv1.CaptureImagesRequest, stream cop
 		if template, err = templateTask(s.a.Store.View(), order.GetCapture().GetAlloc()); err != nil {
 			return err
 		}
-		if err := s.a.CheckFeatures(&berthv1.Image{Template: &berthv1.ImageTemplate{}}); err != nil {
-			return err
-		}
 	}
-	upload, err := s.a.images.NewUpload(ctx, q.GetNamespace(), q.GetPrivate() || q.GetExpireUnused() && s.a.Store.FeatureLevel() >= image.NamespaceLevel)
+	upload, err := s.a.images.NewUpload(ctx, q.GetNamespace(), q.GetPrivate() || q.GetExpireUnused())
 	if err != nil {
 		return err
 	}

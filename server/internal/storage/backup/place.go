@@ -12,11 +12,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-const (
-	defaultTarget = "default"
-	// targetLevel is the feature level from which agents store the backups of VMs at targets.
-	targetLevel = 3
-)
+const defaultTarget = "default"
 
 // placeOf returns the place of a VM's backups: the requested one, or else its group's target.
 func placeOf(place string, group *berthv1.Group) string {
@@ -28,11 +24,11 @@ func placeOf(place string, group *berthv1.Group) string {
 
 // defaultPlaces returns the places to try, in order, for a VM whose request and group name none. "" is the node's
 // first location. The default target precedes it only for a VM that has nothing but volumes. group may be nil.
-func (s backupService) defaultPlaces(vm string, node *berthv1.Node, group *berthv1.Group, task string) []string {
+func (s backupService) defaultPlaces(vm string, group *berthv1.Group, task string) []string {
 	namespace, _, _ := strings.Cut(vm, "/")
 	target, _, _ := s.a.volumes.Target(s.a.Store.View(), namespace, defaultTarget) // the order reports missing credentials
 	switch place := berthv1.TargetPlacePrefix + defaultTarget; {
-	case target == nil || vm == "" || node.AgentFeatureLevel() < targetLevel:
+	case target == nil || vm == "":
 		return []string{""}
 	case len(group.TaskNamed(task).VolumeDisks()) > 0 && len(group.DiskNames(task)) == 0:
 		return []string{place, ""}
@@ -43,7 +39,7 @@ func (s backupService) defaultPlaces(vm string, node *berthv1.Node, group *berth
 
 // findPlace returns the first default place that has the backup, or else the first that the node can use.
 func (s backupService) findPlace(ctx context.Context, ref *berthv1.BackupRef, node *berthv1.Node, group *berthv1.Group) string {
-	places := s.defaultPlaces(ref.GetMachine(), node, group, ref.GetTask())
+	places := s.defaultPlaces(ref.GetMachine(), group, ref.GetTask())
 	if len(places) == 1 {
 		return places[0]
 	}

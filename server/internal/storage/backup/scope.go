@@ -5,19 +5,14 @@ import (
 	"context"
 	"strings"
 
-	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/storage/volumes"
 )
 
-// ownerLevel is the feature level from which agents distinguish the owners of backups.
-const ownerLevel = 4
-
-// withScope specifies whose VM backups an order concerns. node is nil if the order goes to the
-// node of its allocation.
-func (s backupService) withScope(ctx context.Context, order *berthv1.StreamOrder, node *berthv1.Node) error {
+// withScope specifies whose VM backups an order concerns.
+func (s backupService) withScope(ctx context.Context, order *berthv1.StreamOrder) error {
 	ref := cmp.Or(order.GetListBackups(), order.GetVerifyBackup(), order.GetStageBackup(), order.GetCapture().GetBackup())
 	create, restore := order.GetBackup(), order.GetRestore()
 	if ref == nil && create == nil && restore == nil {
@@ -26,11 +21,11 @@ func (s backupService) withScope(ctx context.Context, order *berthv1.StreamOrder
 	scope := &berthv1.VMBackupScope{Namespaces: map[string]*berthv1.BackupScope{}, AllOwners: rpc.PermissionsOf(ctx).ManagesAllData()}
 	if id := cmp.Or(ref.GetAllocId(), create.GetRequest().GetAllocId(), restore.GetAllocId()); id != "" {
 		task := cmp.Or(ref.GetTask(), create.GetRequest().GetTask(), restore.GetTask())
-		alloc, job, allocNode, err := s.a.LocateTask(ctx, id, &task)
+		alloc, job, _, err := s.a.LocateTask(ctx, id, &task)
 		if err != nil {
 			return err
 		}
-		scope.Machine, scope.JobRevision, node = backupVMName(alloc, task), job.GetCreateRevision(), cmp.Or(node, allocNode)
+		scope.Machine, scope.JobRevision = backupVMName(alloc, task), job.GetCreateRevision()
 		vm := volumerules.VMOf(s.a.Store.View(), alloc, job.GroupNamed(alloc.GetGroup()), task)
 		for i, v := range vm.Volumes {
 			if source := v.GetSpec().GetRestore(); source != "" {
@@ -40,10 +35,6 @@ func (s backupService) withScope(ctx context.Context, order *berthv1.StreamOrder
 	}
 	view := s.a.Store.View()
 	name, _, _ := strings.Cut(cmp.Or(ref.GetMachine(), create.GetMachine(), restore.GetMachine()), "/")
-	if node != nil && node.AgentFeatureLevel() < ownerLevel && view.NamespaceID(name) != "" {
-		return problem.New(problem.Conflict, "", "the agent on %s is too old to tell the backups of namespace %q from those of earlier namespaces", node.GetName(), name).
-			WithRemedy("upgrade the agent")
-	}
 	for ns := range view.Namespaces() {
 		if name == "" || name == ns.GetName() {
 			scope.Namespaces[ns.GetName()] = volumes.BackupScope(view, ns.GetName(), "")

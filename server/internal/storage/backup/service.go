@@ -96,7 +96,7 @@ func (s backupService) backUp(ctx context.Context, q *berthv1.BackupAllocRequest
 		return problem.New(problem.Invalid, "keep", "%d exceeds the maximum of %d", q.GetKeep(), maxKeep)
 	}
 	q = proto.CloneOf(q)
-	alloc, job, node, err := s.a.LocateTask(ctx, q.GetAllocId(), &q.Task)
+	alloc, job, _, err := s.a.LocateTask(ctx, q.GetAllocId(), &q.Task)
 	if err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func (s backupService) backUp(ctx context.Context, q *berthv1.BackupAllocRequest
 	}
 	places := []string{q.GetPlace()}
 	if q.GetPlace() == "" {
-		places = s.defaultPlaces(o.GetMachine(), node, group, q.GetTask())
+		places = s.defaultPlaces(o.GetMachine(), group, q.GetTask())
 	}
 	q.Place = places[0]
 	if o.Volumes, err = volumesOf(view, alloc, job.GroupNamed(alloc.GetGroup()), q.GetTask()); err != nil {
@@ -132,7 +132,7 @@ func (s backupService) orderBackup(ctx context.Context, alloc *berthv1.Alloc, o 
 	if err := s.withTarget(order); err != nil {
 		return nil, err
 	}
-	if err := s.withScope(ctx, order, nil); err != nil {
+	if err := s.withScope(ctx, order); err != nil {
 		return nil, err
 	}
 	access := order.GetBackupAccess()
@@ -198,7 +198,7 @@ func (s backupService) request(ctx context.Context, node *berthv1.Node, order *b
 	if err := s.withTarget(order); err != nil {
 		return err
 	}
-	if err := s.withScope(ctx, order, node); err != nil {
+	if err := s.withScope(ctx, order); err != nil {
 		return err
 	}
 	if err := s.withSnapshots(ctx, order); err != nil {
@@ -269,7 +269,7 @@ func (s backupService) RestoreAlloc(q *berthv1.RestoreAllocRequest, stream copyF
 	if err := s.withTarget(order); err != nil {
 		return err
 	}
-	if err := s.withScope(stream.Context(), order, nil); err != nil {
+	if err := s.withScope(stream.Context(), order); err != nil {
 		return err
 	}
 	return s.a.FollowAlloc(stream.Context(), &q.AllocId, &q.Task, rpc.OneTask, order, forwardFrames(stream))

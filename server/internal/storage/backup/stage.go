@@ -8,25 +8,17 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/rpc"
-	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage"
 )
 
-const (
-	// restoreLevel is the feature level from which agents honour Job.restore.
-	restoreLevel = 3
-	// reportTimeout is how long a node may take to report a new entry of its recycle bin.
-	reportTimeout = time.Minute
-)
+// reportTimeout is how long a node may take to report a new entry of its recycle bin.
+const reportTimeout = time.Minute
 
 // StageBackup runs on the leader, and returns once RegisterJob can find the entry.
 func (s backupService) StageBackup(q *berthv1.BackupRef, stream copyFrames) error {
 	ctx := stream.Context()
 	q, node, err := s.resolveRef(ctx, q)
 	if err != nil {
-		return err
-	}
-	if err := CheckAgentsRestore(s.a.Store.View()); err != nil {
 		return err
 	}
 	var staged *berthv1.RetainedDisk
@@ -60,16 +52,4 @@ func (a *Service) awaitRetained(ctx context.Context, id string) (*berthv1.Retain
 	}
 	return nil, problem.New(problem.Unavailable, "node", "the node has unpacked the backup as %s, but has not reported it", id).
 		WithRemedy("check %s", problem.Command("berth recycle list"))
-}
-
-// CheckAgentsRestore refuses a restore while the instance could be placed on an agent that would
-// start it with other disks.
-func CheckAgentsRestore(view *state.View) error {
-	for n := range view.Nodes("") {
-		if !n.IsMachine() && n.GetStatus() != berthv1.Node_down && n.AgentFeatureLevel() < restoreLevel {
-			return problem.New(problem.Conflict, "", "the agent on %s is too old to start a VM from restored disks", n.GetName()).
-				WithRemedy("upgrade all agents, or restore as a clone under another job name")
-		}
-	}
-	return nil
 }

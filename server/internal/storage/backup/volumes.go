@@ -79,8 +79,8 @@ func (s backupService) selected(ctx context.Context, ref *berthv1.BackupRef, nod
 	if err != nil {
 		return nil, err
 	}
-	if len(listed.GetBackups()) != 1 || node.AgentFeatureLevel() < ownerLevel {
-		return nil, problem.New(problem.Unsupported, "node", "the agent on %s is too old to restore the volumes in a VM's backup", node.GetName()).WithRemedy("upgrade the agent")
+	if len(listed.GetBackups()) != 1 {
+		return nil, problem.New(problem.Internal, "node", "the agent on %s selected %d backups instead of one", node.GetName(), len(listed.GetBackups()))
 	}
 	return listed.GetBackups()[0], nil
 }
@@ -88,9 +88,6 @@ func (s backupService) selected(ctx context.Context, ref *berthv1.BackupRef, nod
 // restoreWithVolumes restores a VM in place, and reports true, if the backup has any of its volumes. Otherwise
 // the VM's node restores it alone, and ref may now have the backup's ID.
 func (s backupService) restoreWithVolumes(vm *volumerules.VM, ref *berthv1.BackupRef, node *berthv1.Node, stream copyFrames) (bool, error) {
-	if node.AgentFeatureLevel() < volumerules.VMSnapshotLevel {
-		return false, nil
-	}
 	b, err := s.selected(stream.Context(), ref, node)
 	if err != nil {
 		return false, err
@@ -98,9 +95,6 @@ func (s backupService) restoreWithVolumes(vm *volumerules.VM, ref *berthv1.Backu
 	ref.Id = b.GetId()
 	parts, err := restoredVolumes(s.a.Store.View(), vm, b)
 	if err != nil || len(parts) == 0 {
-		return false, err
-	}
-	if err := s.a.CheckFeatures(&berthv1.VolumeOperation{Vm: &berthv1.VMOperation{}}); err != nil {
 		return false, err
 	}
 	send := func(p *berthv1.CopyProgress) error {

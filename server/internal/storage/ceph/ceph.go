@@ -95,8 +95,6 @@ func (s *Service) send(ctx context.Context, node *berthv1.Node, timeout time.Dur
 		return nil, problem.New(problem.NotFound, "", "its node was removed")
 	case node.GetStatus() != berthv1.Node_ready:
 		return nil, problem.New(problem.Conflict, "", "the node is %s", node.GetStatus())
-	case node.GetFeatureLevel() < storagekind.Ceph.Since:
-		return nil, problem.New(problem.Unsupported, "", "the agent is too old").WithRemedy("upgrade it")
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, problem.New(problem.Timeout, "", "the agent did not respond within %v", timeout))
 	defer cancel()

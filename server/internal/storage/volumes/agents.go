@@ -129,9 +129,7 @@ func addWriter(view *state.View, v *berthv1.Volume, c volumerules.Claim, q *bert
 	}
 	x.Blank = x.GetBlank() && (q.GetFill() || w.GetReadOnly())
 	x.BlankInDoubt = x.GetBlankInDoubt() && x.GetBlank()
-	if view.FeatureLevel() >= volumerules.AccountingLevel {
-		w.Fault = fmt.Sprintf("%.300s", q.GetFault())
-	}
+	w.Fault = fmt.Sprintf("%.300s", q.GetFault())
 	return nil
 }
 

@@ -17,12 +17,8 @@ import (
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
-const (
-	// scopeLevel is the feature level of agents that know about the owners of backups.
-	scopeLevel = 4
-	// maxTargetNodes limits the nodes that are asked in turn to reach a backup target.
-	maxTargetNodes = 5
-)
+// maxTargetNodes limits the nodes that are asked in turn to reach a backup target.
+const maxTargetNodes = 5
 
 var errNoNode = problem.New(problem.Conflict, "target", "no node is ready to reach the backup target").WithRemedy("see berth node list")
 
@@ -121,7 +117,7 @@ func withAccess(order *berthv1.VolumeOrder, access *berthv1.BackupAccess) *berth
 }
 
 // targetNodes returns the ready nodes that are most likely to reach a target: the preferred one, and
-// then those of its volumes. Agents that do not know about owners come last.
+// then those of its volumes.
 func targetNodes(view *state.View, target, preferred string) []*berthv1.Node {
 	rank := map[string]int{}
 	for v := range view.Volumes("") {
@@ -133,9 +129,7 @@ func targetNodes(view *state.View, target, preferred string) []*berthv1.Node {
 	var nodes []*berthv1.Node
 	for n := range view.Nodes("") {
 		if (volumerules.Pool{Name: volumerules.LocalPool}).Serves(n) || n.GetId() == preferred {
-			if nodes = append(nodes, n); n.AgentFeatureLevel() < scopeLevel {
-				rank[n.GetId()] += 3
-			}
+			nodes = append(nodes, n)
 		}
 	}
 	slices.SortStableFunc(nodes, func(a, b *berthv1.Node) int { return cmp.Compare(rank[a.GetId()], rank[b.GetId()]) })
@@ -147,7 +141,7 @@ func targetNodes(view *state.View, target, preferred string) []*berthv1.Node {
 func (m *Manager) sendToTarget(ctx context.Context, preferred string, order *berthv1.VolumeOrder) (*berthv1.VolumeResult, error) {
 	var first error
 	for _, n := range targetNodes(m.cfg.Store.View(), order.GetBackupScope().GetTarget(), preferred) {
-		result, err := m.sendIfSupported(ctx, n, order)
+		result, err := m.send(ctx, n.GetId(), order)
 		if err == nil || problem.From(err).Field != "location" && !problem.Is(err, problem.Unsupported) {
 			return result, err
 		}
@@ -161,13 +155,4 @@ func (m *Manager) sendToTarget(ctx context.Context, preferred string, order *ber
 		first = errNoNode
 	}
 	return nil, refused(first)
-}
-
-// sendIfSupported refuses the orders that an older agent would mistake for those about an invalid volume.
-func (m *Manager) sendIfSupported(ctx context.Context, n *berthv1.Node, order *berthv1.VolumeOrder) (*berthv1.VolumeResult, error) {
-	if a := order.GetAction(); n.AgentFeatureLevel() < scopeLevel && a != berthv1.VolumeOrder_list_backups && a != berthv1.VolumeOrder_verify_backup {
-		return nil, problem.New(problem.Unsupported, "target", "the agent is too old to list, verify or adopt the backups of a whole target").
-			WithRemedy("upgrade an agent that can reach the target")
-	}
-	return m.send(ctx, n.GetId(), order)
 }

@@ -39,8 +39,7 @@ func (m *Manager) Backup(ctx context.Context, v *berthv1.Volume, target string) 
 	if err := volumerules.Busy(v); err != nil && (v.GetState().GetOperation() == nil || v.GetState().GetOperation().GetAction() == berthv1.VolumeOperation_revert) {
 		return nil, err
 	}
-	view, order, began := m.cfg.Store.View(), &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_backup}, timestamppb.Now()
-	order.Sparse = restoresSparse(view)
+	view, order, began := m.cfg.Store.View(), &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_backup, Sparse: true}, timestamppb.Now()
 	target = cmp.Or(target, targetOf(v.GetSpec()))
 	access, err := m.BackupAccess(view, v.GetNamespace(), target)
 	if err != nil {
@@ -85,12 +84,6 @@ func (m *Manager) Backup(ctx context.Context, v *berthv1.Volume, target string) 
 			}
 		}
 	})
-}
-
-// restoresSparse reports whether every agent can restore a backup that omits a disk's zeros.
-func restoresSparse(view *state.View) bool {
-	const sparseLevel = 4
-	return min(view.OldestAgentLevel(), view.FeatureLevel()) >= sparseLevel
 }
 
 func firstBackup(result *berthv1.VolumeResult) (*berthv1.VolumeBackup, error) {

@@ -1,10 +1,8 @@
 package volumes
 
 import (
-	"context"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -120,26 +118,4 @@ func TestBackupScope(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", namespace, got, want)
 		}
 	}
-}
-
-// While only the servers are upgraded, a target stays ready, and the backups of a volume can be listed.
-func TestTargetWithOlderAgent(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		store, sent := state.New(), 0
-		store.Update(1, time.Now(), func(tx *state.Tx) {
-			tx.PutNode(&berthv1.Node{Id: "n1", Name: "n1", Status: berthv1.Node_ready, FeatureLevel: scopeLevel - 1})
-		})
-		m := New(Config{Store: store, VerifyLeader: func(context.Context) error { return nil }, Open: func(context.Context, string, *berthv1.StreamOrder) (Stream, error) {
-			sent++
-			return doneStream{}, nil
-		}})
-		_, err := m.sendToTarget(t.Context(), "", targetOrder(berthv1.VolumeOrder_list_repositories, nil, ""))
-		inUse := &berthv1.BackupTargetStatus{Repositories: []*berthv1.BackupRepository{{Namespace: "a", Name: "a"}}}
-		if fault := targetFault(inUse, err); !problem.Is(err, problem.Unsupported) || sent != 0 || fault != "" {
-			t.Errorf("listing the target: %v after %d orders, with the fault %q", err, sent, fault)
-		}
-		if _, err := m.sendToTarget(t.Context(), "", targetOrder(berthv1.VolumeOrder_list_backups, nil, "a")); err != nil || sent != 1 {
-			t.Errorf("listing a volume's backups: %v after %d orders", err, sent)
-		}
-	})
 }

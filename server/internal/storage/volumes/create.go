@@ -69,7 +69,7 @@ func (m *Manager) Create(ctx context.Context, namespace, name string, spec *bert
 		return nil, err
 	}
 	v := volumerules.New(namespace, name, uuid.NewString(), spec, node)
-	v.State.Floating = !pinned && node != nil && view.FeatureLevel() >= volumerules.FloatingLevel
+	v.State.Floating = !pinned && node != nil
 	if err := volumerules.CheckChange(view, nil, v); err != nil || dryRun {
 		return v, err
 	}

@@ -123,10 +123,10 @@ func nodeFor(view *state.View, v *berthv1.Volume) (string, error) {
 			place.NodeID = w.GetNodeId()
 		}
 	}
-	return nodeIn(view, place, v.GetState().GetId(), func(*berthv1.Node) bool { return true })
+	return nodeIn(view, place, v.GetState().GetId(), anyNode)
 }
 
-// nodeForShared is nodeFor for a shared volume, which any upgraded node can open in addition to its writers.
+// nodeForShared is nodeFor for a shared volume, which any node can open in addition to its writers.
 func nodeForShared(view *state.View, v *berthv1.Volume) (string, error) {
 	pool, place := volumerules.Pool{Name: v.GetState().GetPool()}, volumerules.PlaceOf(v)
 	for _, w := range v.GetState().GetWriters() {
@@ -134,12 +134,10 @@ func nodeForShared(view *state.View, v *berthv1.Volume) (string, error) {
 			return w.GetNodeId(), nil
 		}
 	}
-	node, err := nodeIn(view, place, v.GetState().GetId(), func(n *berthv1.Node) bool { return n.AgentFeatureLevel() >= volumerules.SharedLevel })
-	if err != nil && slices.ContainsFunc(slices.Collect(view.Nodes("")), pool.Serves) {
-		err = refused(problem.New(problem.Conflict, "pool", "no agent in storage pool %s supports shared volumes", pool.Name).WithRemedy("upgrade the agents"))
-	}
-	return node, err
+	return nodeIn(view, place, v.GetState().GetId(), anyNode)
 }
+
+func anyNode(*berthv1.Node) bool { return true }
 
 // nodeIn returns a place's node, or for a shared pool an acceptable node that has the pool. The choice
 // depends on seed, so that a repeated order goes to the same node.

@@ -172,7 +172,7 @@ func (m *Manager) poolStatus(_ context.Context, r *berthv1.Resource, spec *berth
 
 // Unavailable returns why no node can use a volume, or "".
 func Unavailable(view *state.View, v *berthv1.Volume) string {
-	if _, err := nodeIn(view, volumerules.PlaceOf(v), "", func(*berthv1.Node) bool { return true }); err != nil {
+	if _, err := nodeIn(view, volumerules.PlaceOf(v), "", anyNode); err != nil {
 		return problem.From(err).Reason
 	}
 	return ""

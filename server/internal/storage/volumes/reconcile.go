@@ -166,7 +166,7 @@ func (m *Manager) create(ctx context.Context, view *state.View, v *berthv1.Volum
 	}
 	exact := result.GetExact() && spec.GetEncrypted() && volumerules.ContentWarning(view, source) == ""
 	return m.set(ctx, v, func(next *berthv1.Volume) {
-		next.State.Exact = exact && view.FeatureLevel() >= volumerules.AccountingLevel
+		next.State.Exact = exact
 		next.StatusReason, next.State.Handle, next.State.SizeMib = "", result.GetHandle(), spec.GetSizeMib()
 		if next.GetStatus() == berthv1.Volume_creating {
 			next.Status = berthv1.Volume_ready

@@ -46,7 +46,7 @@ func (m *Manager) Mirror(ctx context.Context, all []*berthv1.Volume, step *berth
 
 // MirrorNode returns a node that can perform the steps of replication in a pool. The choice depends on seed.
 func MirrorNode(view *state.View, pool, seed string) (string, error) {
-	return nodeIn(view, volumerules.Place{Pool: pool}, seed, func(n *berthv1.Node) bool { return n.AgentFeatureLevel() >= storagekind.PoolMirror.Since })
+	return nodeIn(view, volumerules.Place{Pool: pool}, seed, anyNode)
 }
 
 // ConfigureMirror performs the step prepare or pair. In the Ceph cluster that Berth runs, it does so as the

@@ -35,9 +35,9 @@ func (s *resultStream) Recv() (*berthv1.StreamFrame, error) {
 func withTarget(result *berthv1.VolumeResult) *Manager {
 	store := state.New()
 	store.Update(1, time.Now(), func(tx *state.Tx) {
-		tx.SetFeatureLevel(scopeLevel)
+		tx.SetFeatureLevel(berthv1.FeatureLevel())
 		tx.PutNamespace(&berthv1.Namespace{Name: "default", Id: "id"})
-		tx.PutNode(&berthv1.Node{Id: "n1", Name: "n1", Status: berthv1.Node_ready, FeatureLevel: scopeLevel})
+		tx.PutNode(&berthv1.Node{Id: "n1", Name: "n1", Status: berthv1.Node_ready, FeatureLevel: berthv1.FeatureLevel()})
 		tx.PutResource(&berthv1.Resource{Kind: storagekind.BackupTarget.Name, Name: "default", Spec: resource.Encode(&berthv1.BackupTarget{Location: "/mnt/backups"})})
 	})
 	return New(Config{

@@ -25,14 +25,13 @@ func newSnapshotID(name string) string {
 	return fmt.Sprintf("%.*s.%s", volumerules.NameInID, name, strings.ToLower(rand.Text()[:10]))
 }
 
-// surveyVolume asks a node what the pool holds for a volume, and records that. The survey is nil if the agent
-// is too old.
+// surveyVolume asks a node what the pool holds for a volume, and records that.
 func (m *Manager) surveyVolume(ctx context.Context, v *berthv1.Volume) (*berthv1.VolumeSurvey, error) {
 	view := m.cfg.Store.View()
 	v = cmp.Or(volumerules.Stored(view, v), v)
 	result, err := m.order(ctx, view, v, "", &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_stat})
 	if err != nil {
-		if next := withMissingData(v, err); next != nil && view.FeatureLevel() >= volumerules.AccountingLevel {
+		if next := withMissingData(v, err); next != nil {
 			_ = m.commit(ctx, &berthv1.PoolVolumeChanged{Volume: next, CheckRevision: v.GetModifyRevision()}) // otherwise the next survey does it
 		}
 		return nil, err
@@ -41,7 +40,7 @@ func (m *Manager) surveyVolume(ctx context.Context, v *berthv1.Volume) (*berthv1
 	next, survey := proto.CloneOf(v), result.GetSurvey()
 	next.State.Missing = false
 	if v.GetState().GetOperation() == nil && v.GetState().GetMove() == nil {
-		recordSnapshots(next.GetState(), survey, view.FeatureLevel() >= volumerules.AccountingLevel)
+		recordSnapshots(next.GetState(), survey)
 	}
 	if _, copying := m.copying.Load(v.GetState().GetId()); !copying && !survey.GetHasCopy() {
 		next.State.CopyMib = 0 // an earlier leader's
@@ -64,9 +63,9 @@ func withMissingData(v *berthv1.Volume, err error) *berthv1.Volume {
 	return next
 }
 
-// recordSnapshots adds the snapshots that only the pool has. With accounting, it also marks those that the
+// recordSnapshots adds the snapshots that only the pool has. It also marks those that the
 // pool lacks, and records the space of the others.
-func recordSnapshots(x *berthv1.VolumeState, survey *berthv1.VolumeSurvey, accounting bool) {
+func recordSnapshots(x *berthv1.VolumeState, survey *berthv1.VolumeSurvey) {
 	stored := map[string]*berthv1.VolumeSnapshot{}
 	for _, s := range survey.GetSnapshots() {
 		stored[s.GetName()] = s
@@ -74,9 +73,9 @@ func recordSnapshots(x *berthv1.VolumeState, survey *berthv1.VolumeSurvey, accou
 	for _, s := range x.GetSnapshots() {
 		held := stored[volumerules.StoredName(s)]
 		delete(stored, volumerules.StoredName(s))
-		if accounting && survey.GetListed() {
+		if survey.GetListed() {
 			s.Missing, s.UsedMib = held == nil, held.GetUsedMib()
-		} else if accounting {
+		} else {
 			s.UsedMib = cmp.Or(s.GetUsedMib(), s.GetSizeMib())
 		}
 	}
@@ -84,10 +83,7 @@ func recordSnapshots(x *berthv1.VolumeState, survey *berthv1.VolumeSurvey, accou
 		if stored[s.GetName()] == nil || !berthv1.ValidVolumeName(s.GetName()) || len(x.GetSnapshots()) >= 2*maxSnapshots {
 			continue
 		}
-		found := &berthv1.VolumeSnapshot{Name: s.GetName(), CreateTime: s.GetCreateTime(), SizeMib: s.GetSizeMib()}
-		if accounting {
-			found.Found, found.UsedMib = true, s.GetUsedMib()
-		}
+		found := &berthv1.VolumeSnapshot{Name: s.GetName(), CreateTime: s.GetCreateTime(), SizeMib: s.GetSizeMib(), Found: true, UsedMib: s.GetUsedMib()}
 		if slices.ContainsFunc(x.GetSnapshots(), func(other *berthv1.VolumeSnapshot) bool { return other.GetName() == s.GetName() }) {
 			found.Name, found.Id = newSnapshotID(s.GetName()), s.GetName()
 		}
@@ -101,8 +97,7 @@ func recordSnapshots(x *berthv1.VolumeState, survey *berthv1.VolumeSurvey, accou
 	}
 }
 
-// prepareSnapshot sets a new snapshot's ID, and the space to reserve for it. Below AccountingLevel,
-// the survey at least records a forgotten namesake, so that the name is refused.
+// prepareSnapshot sets a new snapshot's ID, and the space to reserve for it.
 func (m *Manager) prepareSnapshot(ctx context.Context, v *berthv1.Volume, op *berthv1.VolumeOperation) error {
 	view := m.cfg.Store.View()
 	if err := checkOperation(view, cmp.Or(volumerules.Stored(view, v), v), op); err != nil {
@@ -112,22 +107,13 @@ func (m *Manager) prepareSnapshot(ctx context.Context, v *berthv1.Volume, op *be
 	if err != nil {
 		return problem.From(err)
 	}
-	if view.FeatureLevel() >= volumerules.AccountingLevel {
-		if op.SnapshotId, op.ReservedMib = newSnapshotID(op.GetName()), survey.GetSnapshotMib(); survey == nil {
-			op.ReservedMib = v.GetState().GetSizeMib()
-		}
-	} else if slices.ContainsFunc(survey.GetSnapshots(), func(s *berthv1.VolumeSnapshot) bool { return s.GetName() == op.GetName() }) {
-		return errSnapshotExists(v, op.GetName())
-	}
+	op.SnapshotId, op.ReservedMib = newSnapshotID(op.GetName()), survey.GetSnapshotMib()
 	return nil
 }
 
 // ReserveCopy reserves the space for the temporary snapshot from which a volume is backed up. Call release
 // when the backup has ended.
 func (m *Manager) ReserveCopy(ctx context.Context, v *berthv1.Volume) (release func(), err error) {
-	if m.cfg.Store.FeatureLevel() < volumerules.AccountingLevel {
-		return func() {}, nil
-	}
 	survey, err := m.surveyVolume(ctx, v)
 	if err != nil || survey.GetCopyMib() == 0 {
 		return func() {}, err

@@ -22,21 +22,19 @@ func TestRecordSnapshots(t *testing.T) {
 		return &berthv1.VolumeSurvey{Listed: true, Snapshots: held}
 	}
 	for _, c := range []struct {
-		name       string
-		recorded   list
-		survey     *berthv1.VolumeSurvey
-		accounting bool
-		want       string
+		name     string
+		recorded list
+		survey   *berthv1.VolumeSurvey
+		want     string
 	}{
-		{"released snapshots are measured", list{taken("a", "", 1, 0)}, pool(taken("a", "", 1, 5)), true, "a 5"},
-		{"or count in full", list{taken("a", "", 1, 0), taken("b", "b.1", 2, 3)}, nil, true, "a 64, b.1 3"},
-		{"unknown, in order", list{taken("b", "b.2", 2, 1)}, pool(taken("c.3", "", 3, 3), taken("b.2", "", 2, 1), taken("a.1", "", 1, 2)), true, "a.1 2 found, b.2 1, c.3 3 found"},
-		{"a namesake is not the snapshot", list{taken("a", "a.2", 2, 1)}, pool(taken("a", "", 1, 7)), true, "a 7 found, a.2 0 missing"},
-		{"level 3 has no new fields", list{taken("a", "", 1, 0)}, pool(taken("b", "", 2, 7)), false, "a 0, b 0"},
+		{"released snapshots are measured", list{taken("a", "", 1, 0)}, pool(taken("a", "", 1, 5)), "a 5"},
+		{"or count in full", list{taken("a", "", 1, 0), taken("b", "b.1", 2, 3)}, nil, "a 64, b.1 3"},
+		{"unknown, in order", list{taken("b", "b.2", 2, 1)}, pool(taken("c.3", "", 3, 3), taken("b.2", "", 2, 1), taken("a.1", "", 1, 2)), "a.1 2 found, b.2 1, c.3 3 found"},
+		{"a namesake is not the snapshot", list{taken("a", "a.2", 2, 1)}, pool(taken("a", "", 1, 7)), "a 7 found, a.2 0 missing"},
 	} {
 		x := &berthv1.VolumeState{Snapshots: c.recorded}
 		for range 2 { // the second survey changes nothing
-			recordSnapshots(x, c.survey, c.accounting)
+			recordSnapshots(x, c.survey)
 			var got []string
 			names := map[string]bool{}
 			for _, s := range x.GetSnapshots() {

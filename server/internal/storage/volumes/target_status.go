@@ -136,7 +136,7 @@ func (m *Manager) flagVolumes(ctx context.Context, target string, before, after 
 // targetFault returns why a target is not ready, or "". listErr is the error of its last listing.
 func targetFault(status *berthv1.BackupTargetStatus, listErr error) string {
 	var reasons []string
-	// An unused target needs no node yet, and older agents cannot list a target.
+	// An unused target needs no node yet.
 	if listErr != nil && len(status.GetRepositories()) > 0 && !problem.Is(listErr, problem.Unsupported) {
 		reasons = append(reasons, reasonOf(listErr))
 	}

@@ -6,7 +6,6 @@ import (
 	"io"
 
 	"github.com/berthd/berth/internal/lib/flowcontrol"
-	"github.com/berthd/berth/internal/vm/disksum"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
@@ -59,10 +58,10 @@ func (m *Manager) Upload(ctx context.Context, v *berthv1.Volume, next func() (*b
 	return err
 }
 
-// openUpload sends the order to a node that supports it.
+// openUpload sends the order to a node of the volume's pool.
 func (m *Manager) openUpload(ctx context.Context, v *berthv1.Volume) (Stream, error) {
 	view := m.cfg.Store.View()
-	node, err := nodeIn(view, volumerules.PlaceOf(v), v.GetState().GetId(), func(n *berthv1.Node) bool { return n.AgentFeatureLevel() >= disksum.AgentLevel })
+	node, err := nodeIn(view, volumerules.PlaceOf(v), v.GetState().GetId(), anyNode)
 	if err != nil {
 		return nil, err
 	}

@@ -90,7 +90,7 @@ func (m *Manager) probe(ctx context.Context, places []volumerules.Place) {
 	var group errgroup.Group
 	group.SetLimit(maxProbes)
 	for i, place := range places {
-		node, err := nodeIn(view, place, place.Pool, func(*berthv1.Node) bool { return true })
+		node, err := nodeIn(view, place, place.Pool, anyNode)
 		if err != nil || ctx.Err() != nil {
 			continue
 		}

@@ -298,8 +298,7 @@ func (m *Manager) reassignVM(ctx context.Context, view *state.View, v *berthv1.V
 	}
 	return 0, m.updateAll(ctx, v.GetNamespace(), parts, func(view *state.View, all []*berthv1.Volume) error {
 		next, err := nodeIn(view, volumerules.PlaceOf(v), op.GetVm().GetId(), func(n *berthv1.Node) bool {
-			return n.AgentFeatureLevel() >= volumerules.VMSnapshotLevel &&
-				!slices.ContainsFunc(all, func(v *berthv1.Volume) bool { return !(volumerules.Pool{Name: v.GetState().GetPool()}).Serves(n) })
+			return !slices.ContainsFunc(all, func(v *berthv1.Volume) bool { return !(volumerules.Pool{Name: v.GetState().GetPool()}).Serves(n) })
 		})
 		for _, member := range all {
 			if x := member.GetState().GetOperation(); x.GetVm().GetId() == op.GetVm().GetId() {

@@ -9,7 +9,6 @@ import (
 	"cmp"
 	"context"
 	"iter"
-	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -34,8 +33,6 @@ const (
 	// recheckDelay covers the causes of unreadiness that change without an event, such as the end of
 	// a crash loop.
 	recheckDelay = 30 * time.Second
-	// anyLevel exceeds the feature level of every agent.
-	anyLevel uint32 = math.MaxUint32
 )
 
 // Certificates provides the certificates of TLS listeners. *certificates.Manager implements it.
@@ -60,7 +57,7 @@ type Config struct {
 type term struct {
 	Config
 	index index
-	// nodeWatches maps the key of a load balancer to its watchBelow, unless that is 0.
+	// nodeWatches has the keys of the load balancers with watchesNodes.
 	nodeWatches sync.Map
 }
 
@@ -83,22 +80,20 @@ type balancer struct {
 	// job is the stored job of the replicas, or nil.
 	job      *berthv1.Job
 	services []service
-	// oldestAgent is a lower bound of the feature levels of the nodes with HAProxy.
-	oldestAgent uint32
-	// watchBelow is the feature level below which a node without a replica can change the result.
-	watchBelow uint32
+	// watchesNodes is set if a node without a replica can change the result.
+	watchesNodes bool
 }
 
 // load reads a load balancer. jobs must include all that declare a routed service.
 func load(view *state.View, r *berthv1.Resource, spec *berthv1.LoadBalancer, jobs iter.Seq[*berthv1.Job]) *balancer {
 	return &balancer{
-		view: view, r: r, spec: spec, details: traffickind.LoadBalancerStatus(r), oldestAgent: view.OldestAgentLevel(),
+		view: view, r: r, spec: spec, details: traffickind.LoadBalancerStatus(r),
 		job: owned.Job(view, r, tenantnet.LoadBalancerName(r.GetName())), services: servicesOf(jobs, spec),
 	}
 }
 
 func (t *term) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.LoadBalancer, status *berthv1.ResourceStatus) (again time.Duration, err error) {
-	t.nodeWatches.Store(keyOf(r), anyLevel) // before the state is read, so that no change is missed
+	t.nodeWatches.Store(keyOf(r), true) // before the state is read, so that no change is missed
 	b := t.index.load(r, spec)
 	if err := b.yield(ctx, t.Leader); err != nil {
 		return 0, err
@@ -144,16 +139,14 @@ func (t *term) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.Loa
 	if !status.GetReady() {
 		again = min(cmp.Or(again, recheckDelay), recheckDelay)
 	}
-	if b.watchBelow == 0 {
+	if !b.watchesNodes {
 		t.nodeWatches.Delete(keyOf(r))
-	} else {
-		t.nodeWatches.Store(keyOf(r), b.watchBelow)
 	}
 	return again, nil
 }
 
 func (t *term) cleanup(ctx context.Context, r *berthv1.Resource, _ *berthv1.LoadBalancer) error {
-	t.nodeWatches.Store(keyOf(r), anyLevel) // the status no longer follows the replicas' nodes
+	t.nodeWatches.Store(keyOf(r), true) // the status no longer follows the replicas' nodes
 	if err := owned.Delete(ctx, t.Leader, r, tenantnet.LoadBalancerName(r.GetName())); err != nil {
 		return err
 	}
@@ -226,10 +219,8 @@ func (t *term) addAffected(c *state.Change, add func(controller.Key)) {
 func (t *term) addForNode(c *state.Change, node *berthv1.Node, add func(controller.Key)) {
 	before, _ := c.Before().(*berthv1.Node)
 	if runsHAProxy(node) != runsHAProxy(before) || runsHAProxy(node) && (c.Kind == state.Deleted || !sameCapacity(node, before)) {
-		for key, below := range t.nodeWatches.Range {
-			if node.AgentFeatureLevel() < below.(uint32) {
-				add(key.(controller.Key))
-			}
+		for key := range t.nodeWatches.Range {
+			add(key.(controller.Key))
 		}
 	}
 	for r := range t.Store.View().ResourcesForNode(node.GetId()) {
@@ -249,5 +240,5 @@ func poolAddresses(r *berthv1.Resource) []string {
 
 // sameCapacity reports whether two versions of a node can run the same replicas.
 func sameCapacity(a, b *berthv1.Node) bool {
-	return a.GetPool() == b.GetPool() && usable(a) == usable(b) && a.AgentFeatureLevel() == b.AgentFeatureLevel() && tenantnet.Chassis(a) == tenantnet.Chassis(b)
+	return a.GetPool() == b.GetPool() && usable(a) == usable(b) && tenantnet.Chassis(a) == tenantnet.Chassis(b)
 }

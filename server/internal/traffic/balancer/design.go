@@ -52,9 +52,6 @@ func Admit(view *state.View, r *berthv1.Resource, planned []*berthv1.ResourceRef
 		}
 	}
 	b := load(view, r, spec, view.Jobs(r.GetNamespace(), ""))
-	if err := b.checkAgents(); err != nil {
-		return err
-	}
 	if slices.ContainsFunc(planned, func(ref *berthv1.ResourceRef) bool {
 		// The plan may add the family that dual_stack needs.
 		return ref.GetKind() == traffickind.AddressPool.Name || spec.GetDualStack() && (ref.GetKind() == networkkind.Network.Name || ref.GetKind() == networkkind.ExternalNetwork.Name)
@@ -86,7 +83,7 @@ func (b *balancer) design() (placement, *berthv1.Job, error) {
 	case p == (placement{}) && b.spec.GetDualStack():
 		return p, nil, problem.New(problem.Invalid, "dual_stack", "dual_stack needs an address pool or a tenant network").WithRemedy("set address_pool or network, or remove dual_stack")
 	}
-	if err := cmp.Or(b.checkAgents(), b.checkPorts(p), b.checkFamilies(traffickind.AddressPool, p.pool), b.checkAddresses(p.network)); err != nil {
+	if err := cmp.Or(b.checkPorts(p), b.checkFamilies(traffickind.AddressPool, p.pool), b.checkAddresses(p.network)); err != nil {
 		return p, nil, err
 	}
 	job, err := owned.Admit(b.view, b.r, b.build(p))
@@ -159,7 +156,7 @@ func (b *balancer) build(p placement) *berthv1.Job {
 		Name: group, Count: new(b.count(p)), DiskMib: 100, Tasks: []*berthv1.Task{haproxy.ReplicaTask(b.spec)},
 		Network:     &berthv1.Network{Ports: []*berthv1.Port{health}},
 		Services:    []*berthv1.Service{{Name: name, Checks: []*berthv1.Check{haproxy.ReplicaCheck()}}},
-		Constraints: b.constraints(),
+		Constraints: []*berthv1.Constraint{{Operator: "distinct_hosts"}},
 		Disruption:  &berthv1.Disruption{MaxUnavailable: "1"},
 		Update:      &berthv1.UpdateStrategy{MinHealthyTime: durationpb.New(handoverDelay)},
 		Reschedule:  &berthv1.ReschedulePolicy{MaxDelay: durationpb.New(time.Minute)},
@@ -224,7 +221,7 @@ func (b *balancer) count(p placement) uint32 {
 
 // candidates counts, up to a limit, the nodes that pass a test and have what a replica needs.
 func (b *balancer) candidates(network string, limit int, test func(*berthv1.Node) bool) (n int) {
-	b.watchBelow = anyLevel
+	b.watchesNodes = true
 	for node := range b.view.Nodes("") {
 		if pool := b.spec.GetNodePool(); runsHAProxy(node) && (pool == "all" || pool == node.GetPool()) && (network == "" || tenantnet.Chassis(node) != "") && test(node) {
 			if n++; n == limit {

@@ -63,11 +63,6 @@ func TestDualStackPrefersANodeWithBothFamilies(t *testing.T) {
 		report("n1", "no subnet", "cannot announce 2001:db8::1: no subnet", "n1")
 		report("n2", "", "", "n2")
 		report("n1", "", "", "n2")
-		f.node("n1", func(n *berthv1.Node) { n.FeatureLevel = 3 })
-		f.status("www", "node n1 is too old for this use of dual_stack")
-		if c := f.job().GetGroups()[0].GetConstraints(); len(c) != 2 || c[1].GetValue() != "4" {
-			t.Errorf("the constraints admit the older agent: %v", c)
-		}
 	})
 }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/state"
 )
 
-// index relates load balancers to jobs and nodes. Each lookup first applies the changes since the last one.
+// index relates load balancers to jobs. Each lookup first applies the changes since the last one.
 type index struct {
 	store *state.Store
 
@@ -23,8 +23,6 @@ type index struct {
 	// jobs has the jobs that declare a service, and balancers the load balancers that route to it.
 	// Fixed addresses count as the service "".
 	jobs, balancers byService
-	// agents counts the nodes with HAProxy by their feature level.
-	agents counts[uint32]
 }
 
 // counts is a multiset.
@@ -69,12 +67,7 @@ func (x *index) load(r *berthv1.Resource, spec *berthv1.LoadBalancer) *balancer 
 	for _, name := range x.jobs.find(r.GetNamespace(), traffickind.RoutedServices(spec)) {
 		jobs = append(jobs, view.Job(r.GetNamespace(), name))
 	}
-	b := load(view, r, spec, slices.Values(jobs))
-	b.oldestAgent = anyLevel
-	for level := range x.agents {
-		b.oldestAgent = min(b.oldestAgent, level)
-	}
-	return b
+	return load(view, r, spec, slices.Values(jobs))
 }
 
 // addRouting adds the load balancers that route to any of the services.
@@ -95,7 +88,7 @@ func (x *index) catchUp() *state.View {
 	view := x.store.View()
 	var changes [][2]proto.Message
 	complete := x.revision > 0 && x.store.EachChange(x.revision, math.MaxInt, func(c *state.Change) {
-		if c.Revision <= view.Revision() && (c.Table == state.TableJobs || c.Table == state.TableNodes || c.Table == state.TableResources) {
+		if c.Revision <= view.Revision() && (c.Table == state.TableJobs || c.Table == state.TableResources) {
 			changes = append(changes, [2]proto.Message{c.Before(), c.Item()})
 		}
 	})
@@ -112,12 +105,9 @@ func (x *index) catchUp() *state.View {
 }
 
 func (x *index) rebuild(view *state.View) {
-	x.jobs, x.balancers, x.agents = byService{}, byService{}, counts[uint32]{}
+	x.jobs, x.balancers = byService{}, byService{}
 	for job := range view.JobsFrom("", "") {
 		x.count(job, 1)
-	}
-	for node := range view.Nodes("") {
-		x.count(node, 1)
 	}
 	for r := range view.Resources(traffickind.LoadBalancer.Name, "") {
 		x.count(r, 1)
@@ -129,10 +119,6 @@ func (x *index) count(item proto.Message, delta int) {
 	switch item := item.(type) {
 	case *berthv1.Job:
 		x.jobs.add(item.GetNamespace(), declaredServices(item), item.GetName(), delta)
-	case *berthv1.Node:
-		if runsHAProxy(item) {
-			x.agents.add(item.AgentFeatureLevel(), delta)
-		}
 	case *berthv1.Resource:
 		if item.GetKind() == traffickind.LoadBalancer.Name {
 			x.balancers.add(item.GetNamespace(), backendServices(traffickind.LoadBalancer.Spec(item)), item.GetName(), delta)

@@ -47,20 +47,6 @@ func TestOnlyAffectedBalancersWake(t *testing.T) {
 	})
 }
 
-func TestOldAgentWakesBalancerWithNewFeatures(t *testing.T) {
-	run(t, func(f *fixture) {
-		f.node("n1", nil)
-		f.set(traffickind.LoadBalancer, "www", `"replicas": 1, `+strings.Replace(toWeb, `"port"`, `"trusted_proxies": ["192.0.2.0/24"], "port"`, 1))
-		f.status("www", "0 of 1")
-		f.replica("n1", nil)
-		f.wakes(false, func() { f.node("n2", nil) })
-		f.node("n3", func(n *berthv1.Node) { n.FeatureLevel = traffickind.LoadBalancer.Since })
-		f.status("www", "node n3 is too old")
-		f.node("n3", nil)
-		f.status("www", "")
-	})
-}
-
 func TestIndexFindsDeclaringJobs(t *testing.T) {
 	x := &index{store: state.NewSized(2)}
 	for _, step := range [][2]string{

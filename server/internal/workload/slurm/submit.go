@@ -24,7 +24,7 @@ type submitted struct{}
 
 // SubmitSlurmJob implements berthv1.SlurmServiceServer.
 func (s *Service) SubmitSlurmJob(ctx context.Context, q *berthv1.SubmitSlurmJobRequest) (*berthv1.SubmitSlurmJobResponse, error) {
-	if err := cmp.Or(check(q.GetOptions(), q.GetSecrets()), s.CheckFeatures(&berthv1.Job{RunAsSubmitter: true})); err != nil {
+	if err := check(q.GetOptions(), q.GetSecrets()); err != nil {
 		return nil, err
 	}
 	view, namespace := s.Store.View(), rpc.NamespaceOf(q)

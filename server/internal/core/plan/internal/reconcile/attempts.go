@@ -27,7 +27,7 @@ type gang struct {
 
 // restartsTogether reports whether a group is reconciled in attempts.
 func (r *reconciler) restartsTogether(g *group) bool {
-	return r.GangAttempts && r.Job.RestartsTogether(g.spec)
+	return r.Job.RestartsTogether(g.spec)
 }
 
 // active reports whether an allocation should run and has not terminated.

@@ -129,7 +129,7 @@ func TestMigratableGroups(t *testing.T) {
 			g.Stateful = &berthv1.Stateful{}
 		}
 		a := &berthv1.Alloc{Group: "g", Desired: berthv1.Alloc_run, Status: berthv1.Alloc_running}
-		err := MigrationObstacle(&berthv1.Job{Type: berthv1.Job_service, Groups: []*berthv1.Group{g}}, nil, g, a, node)
+		err := MigrationObstacle(&berthv1.Job{Type: berthv1.Job_service, Groups: []*berthv1.Group{g}}, g, a, node)
 		if (err == nil) != (c.why == "") || err != nil && !strings.Contains(err.Error(), c.why) {
 			t.Errorf("%+v: %v", c, err)
 		}

@@ -8,7 +8,7 @@ import (
 )
 
 // This file covers the gangs that do not restart together (attempts.go): services that have not
-// opted in, and all gangs below feature level 3.
+// opted in.
 //
 // When any member of a gang is preempted, the whole gang is requeued. The scheduler evicts all
 // members that it knows of. The reconciler evicts the rest, such as members that were placed

@@ -50,17 +50,10 @@ type Input struct {
 	FitsInPlace func(*Ask) bool
 	Now         time.Time
 
-	// NoRestarts disables in-place restarts, because older servers would not reset an allocation's
-	// health after one.
-	NoRestarts bool
-	// GangAttempts enables gangs that restart together. Older servers would not store their state.
-	GangAttempts bool
 	// OtherJob returns a job in the same namespace, or nil. It is called for depends_on.
 	OtherJob func(name string) *berthv1.Job
 	// Reservation is the job's reservation if it has a schedule, or nil.
 	Reservation *berthv1.Reservation
-	// Reinstates is set if all servers apply AllocChange.Reinstate.
-	Reinstates bool
 
 	// Listening is the time since which the leader has been able to receive heartbeats without
 	// interruption.

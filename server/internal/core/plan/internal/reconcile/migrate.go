@@ -29,10 +29,6 @@ const (
 	MaxMigrationAttempts = 3
 	// migrateRetry is how often a drain checks whether a VM has become migratable.
 	migrateRetry = 5 * time.Second
-	// detachedDisksLevel is the feature level from which agents migrate detached disks.
-	detachedDisksLevel = 3
-	// maxVersionsSearched bounds the search for detached disks. The servers retain fewer versions.
-	maxVersionsSearched = 100
 
 	reasonNoMigration = "the migration source has exited or is no longer migrating"
 )
@@ -107,7 +103,7 @@ func (r *reconciler) migratesLive(g *group, a *berthv1.Alloc) bool {
 		r.result.Rolling = true
 		return true
 	}
-	if r.Told != nil && r.Told(a.GetId()) || r.incoming.failed[a.GetId()].n >= MaxMigrationAttempts || MigrationObstacle(r.Job, r.Version, g.spec, a, r.Node(a.GetNodeId())) != nil {
+	if r.Told != nil && r.Told(a.GetId()) || r.incoming.failed[a.GetId()].n >= MaxMigrationAttempts || MigrationObstacle(r.Job, g.spec, a, r.Node(a.GetNodeId())) != nil {
 		return false
 	}
 	if reason := DriverObstacle(r.Job, a); reason != nil {
@@ -140,7 +136,7 @@ func (r *reconciler) notMigratedReason(g *group, a *berthv1.Alloc) string {
 	if f := r.incoming.failed[a.GetId()]; f.n >= MaxMigrationAttempts {
 		return fmt.Sprintf("%d live migrations failed, the last with: %s", f.n, cmp.Or(f.reason, "it was stopped"))
 	}
-	if err := MigrationObstacle(r.Job, r.Version, g.spec, a, node); err != nil {
+	if err := MigrationObstacle(r.Job, g.spec, a, node); err != nil {
 		return problem.From(err).Reason
 	}
 	if reason := DriverObstacle(r.Job, a); reason != nil {
@@ -161,9 +157,8 @@ func DriverObstacle(job *berthv1.Job, a *berthv1.Alloc) *problem.Error {
 }
 
 // MigrationObstacle returns why the spec, the status or the node rules out live migration, or nil.
-// DriverObstacle covers the reasons that only the driver knows. version returns an earlier version
-// of the job, or nil.
-func MigrationObstacle(job *berthv1.Job, version func(uint64) *berthv1.Job, g *berthv1.Group, a *berthv1.Alloc, node *berthv1.Node) error {
+// DriverObstacle covers the reasons that only the driver knows.
+func MigrationObstacle(job *berthv1.Job, g *berthv1.Group, a *berthv1.Alloc, node *berthv1.Node) error {
 	obstacle := func(kind problem.Kind, format string, args ...any) *problem.Error {
 		return problem.New(kind, "alloc_id", vmname.Of(job, a)+" cannot migrate live: "+format, args...).
 			WithRemedy("restart it on another node with berth alloc stop -reschedule")
@@ -187,12 +182,6 @@ func MigrationObstacle(job *berthv1.Job, version func(uint64) *berthv1.Job, g *b
 	case len(g.GetTasks()) > 1 && g.GetStateful() != nil:
 		return obstacle(problem.Unsupported, "its group is stateful, and its other tasks would run on both nodes for a moment")
 	}
-	if node.AgentFeatureLevel() < detachedDisksLevel && job.KeepsLocalDisks(g.GetName()) {
-		if disk := detachedDisk(version, g, a); disk != "" {
-			return obstacle(problem.Unsupported, "the agent on %s is too old to send the detached disk %q", node.GetName(), disk).
-				WithRemedy("upgrade that agent, or restart the VM on another node with berth alloc stop -reschedule")
-		}
-	}
 	vms := migratableTasks(g, node)
 	switch len(vms) {
 	case 0:
@@ -202,24 +191,6 @@ func MigrationObstacle(job *berthv1.Job, version func(uint64) *berthv1.Job, g *b
 	}
 	return obstacle(problem.Unsupported, "its group has several VMs (%s), which cannot switch over together", strings.Join(vms, ", ")).
 		WithRemedy("put each VM in its own group, or restart them on another node with berth alloc stop -reschedule")
-}
-
-// detachedDisk returns the name of a local disk that an allocation may still own although its group
-// no longer specifies it, or "". Only a sticky disk keeps such disks from before the allocation.
-func detachedDisk(version func(uint64) *berthv1.Job, g *berthv1.Group, a *berthv1.Alloc) string {
-	attached := g.PersistentDisks()
-	for age := range min(a.GetJobVersion(), maxVersionsSearched) {
-		older := version(a.GetJobVersion() - age)
-		for _, d := range older.GroupNamed(g.GetName()).PersistentDisks() {
-			if d.Storage == "" && !slices.ContainsFunc(attached, d.SameName) {
-				return d.Name
-			}
-		}
-		if older != nil && !g.GetStateful().GetStickyDisk() && older.GetSpecRevision() < a.GetCreateRevision() {
-			break // the allocation started with this version
-		}
-	}
-	return ""
 }
 
 // migratableTasks returns the names of a group's tasks whose drivers support live migration.

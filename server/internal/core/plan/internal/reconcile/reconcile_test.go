@@ -79,12 +79,11 @@ type world struct {
 func newWorld(t testing.TB) *world {
 	w := &world{t: t, jobs: map[uint64]*berthv1.Job{}, nodes: map[string]*berthv1.Node{}}
 	w.in = Input{
-		Now:        now,
-		Reinstates: true,
-		Turn:       func(id string) Turn { return w.turns[id] },
-		Version:    func(v uint64) *berthv1.Job { return w.jobs[v] },
-		Allocs:     func(yield func(*berthv1.Alloc) bool) { slices.Values(w.allocs)(yield) },
-		Node:       func(id string) *berthv1.Node { return w.nodes[id] },
+		Now:     now,
+		Turn:    func(id string) Turn { return w.turns[id] },
+		Version: func(v uint64) *berthv1.Job { return w.jobs[v] },
+		Allocs:  func(yield func(*berthv1.Alloc) bool) { slices.Values(w.allocs)(yield) },
+		Node:    func(id string) *berthv1.Node { return w.nodes[id] },
 		Feasible: func(*berthv1.Group) (ids []string) {
 			for id, n := range w.nodes {
 				if n.GetStatus() == berthv1.Node_ready && n.GetEligibility() == berthv1.Node_eligible {

@@ -105,7 +105,7 @@ func works(a *berthv1.Alloc) bool {
 // its exit counts for the instance again. Groups with persistent disks keep the link, because
 // package lineage orders their disks by it.
 func (r *reconciler) reinstate(g *group, kept []*berthv1.Alloc) {
-	if !r.Reinstates || g.keepsDisks() {
+	if g.keepsDisks() {
 		return
 	}
 	var contested map[uint32]bool // indexes with a replacement that still waits for its node

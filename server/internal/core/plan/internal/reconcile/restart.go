@@ -52,8 +52,6 @@ func (r *reconciler) restartObstacle(a *berthv1.Alloc, t *berthv1.Task) string {
 	node := r.Node(a.GetNodeId())
 	started := slices.ContainsFunc(a.GetTasks(), func(st *berthv1.TaskState) bool { return st.GetTask() == t.GetName() && st.GetUpdate() != nil })
 	switch {
-	case r.NoRestarts:
-		return "restarting in place needs all servers to be upgraded"
 	case !t.IsInjected() && !driverCan(node, t.GetDriver(), capabilityPrefetch):
 		return fmt.Sprintf("driver %s on %s cannot restart a task in place", t.GetDriver(), node.GetName())
 	case !started:

@@ -73,7 +73,7 @@ func (r *reconciler) ask(g *group, ask Ask) {
 		return
 	}
 	ask.Group, ask.Count = g.spec, 1
-	if ask.Attempt == 0 && r.GangAttempts && r.isGang(g) {
+	if ask.Attempt == 0 && r.isGang(g) {
 		ask.Attempt = ask.Previous.GetAttempt() + 1
 	}
 	if g.base != nil && !ask.Canary {

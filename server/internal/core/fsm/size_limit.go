@@ -1,18 +1,9 @@
 package fsm
 
 import (
-	"fmt"
-
-	"google.golang.org/protobuf/proto"
-
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/consensus"
 )
-
-// LargeJobRequirement returns the requirement of a job whose entry exceeds MaxEntry.
-func LargeJobRequirement() berthv1.Requirement {
-	return berthv1.Requirement{Level: 2, Feature: fmt.Sprintf("a job larger than %d KiB", MaxEntry>>10)}
-}
 
 // SizeLimit returns the maximum encoded size of the entry in bytes. It is MaxEntry, except for:
 //
@@ -34,13 +25,4 @@ func jobOf(e *berthv1.LogEntry) *berthv1.Job {
 		return job
 	}
 	return e.GetScheduleRun().GetChild()
-}
-
-// RequirementOf returns the feature level that the cluster needs before the entry is proposed.
-func RequirementOf(e *berthv1.LogEntry) berthv1.Requirement {
-	r := berthv1.RequirementOf(e)
-	if jobOf(e) != nil && proto.Size(e) > MaxEntry && r.Level < LargeJobRequirement().Level {
-		return LargeJobRequirement()
-	}
-	return r
 }
