@@ -164,18 +164,23 @@ clean: ## Remove build output (tools stay in the user's cache)
 
 ##### Compatibility with the releases
 
-# The release of each feature level. The upgrade tests start from each of them. Protos and the Go API are
-# checked against the last.
+# The release of each feature level. Only the last is built for the tests, and protos and the Go API are checked against it.
 RELEASES := ab09a86 34ee38e9 02982b6b df3de830
 RELEASED := $(BUILD)/released-$(lastword $(RELEASES))
-RELEASED_BINARIES := $(RELEASES:%=$(BUILD)/released-%/.build/berth)
+RELEASE_BINARIES := $(RELEASES:%=$(BUILD)/released-%/.build/berth)
 
 $(RELEASES:%=$(BUILD)/released-%): $(BUILD)/released-%:
 	@hack/released $* $@
 
 # The tests do not use a release's console, so it is not built.
-$(RELEASED_BINARIES): %/.build/berth: | %
+$(RELEASE_BINARIES): %/.build/berth: | %
 	$(MAKE) -C $* --assume-old=console build VERSION= BUILDVCS=false
+
+.PHONY: fixtures
+fixtures: $(RELEASE_BINARIES) qemu storage ## Have every release write its data into e2e/testdata/stored again; needs root
+	level=0; for commit in $(RELEASES); do \
+		e2e/testdata/stored/write.sh $(BUILD)/released-$$commit/.build/berth e2e/testdata/stored/$$((++level))-$$commit.tar.gz; \
+	done
 
 .PHONY: compat
 compat: $(call tool,buf apidiff) | $(RELEASED) ## Check protos and promised Go packages against the release, and that go.mod is tidy
@@ -294,11 +299,11 @@ kubernetes-module: testsum $(call tool,golangci-lint)
 	cd kubernetes && $(abspath $(TOOLS))/golangci-lint run ./...
 
 # -count=1: Go's test cache does not track the binary.
-E2E_RELEASES = $(if $(filter releases,$(NEEDS)),$(RELEASED_BINARIES))
+E2E_RELEASE = $(if $(filter releases,$(NEEDS)),$(RELEASED)/.build/berth)
 .PHONY: e2e
 e2e: testsum build needs
-	@$(if $(E2E_RELEASES),$(MAKE) releases)
-	BERTH_BINARY=$(abspath $(BUILD)/berth) BERTH_RELEASED_BINARIES=$(subst $(space),:,$(abspath $(E2E_RELEASES))) \
+	@$(if $(E2E_RELEASE),$(MAKE) releases)
+	BERTH_BINARY=$(abspath $(BUILD)/berth) BERTH_RELEASED_BINARY=$(abspath $(E2E_RELEASE)) \
 		BERTH_DIST=$(abspath $(BUILD)/dist) $(TESTSUM) -- -count=1 $(TESTFLAGS) ./e2e ./e2e/chaos
 
 FAULTS ?= 200
@@ -310,7 +315,7 @@ chaos: build ## Inject faults into real 3- and 5-server clusters; needs root (FA
 
 .PHONY: test-dist
 test-dist: deb utilities qemu mmdebstrap $(RELEASED)/.build/berth ## Install, upgrade, reboot and remove the .deb in Debian 13 guests; needs root
-	BERTH_BINARY=$(abspath $(BUILD)/berth) BERTH_DIST=$(abspath $(BUILD)/dist) BERTH_RELEASED_BINARIES=$(abspath $(RELEASED)/.build/berth) \
+	BERTH_BINARY=$(abspath $(BUILD)/berth) BERTH_DIST=$(abspath $(BUILD)/dist) BERTH_RELEASED_BINARY=$(abspath $(RELEASED)/.build/berth) \
 		BERTH_TEST_RELEASE=1 $(GO) test ./e2e -run 'TestSystemdHost$$' -count=1 -v -timeout 4h
 
 .PHONY: test-guests
@@ -345,7 +350,7 @@ SCRIPTS = hack/stages hack/dist hack/sign examples/networks/ovs-switch-hook.sh $
 	hack/bench-slurm $(wildcard e2e/testdata/slurm/*.sh e2e/testdata/slurm/*.sbatch) examples/slurm/train.sbatch \
 	agent/internal/storage/lvm/host.sh e2e/demo/training.sh e2e/testdata/mpi/run.sh $(wildcard e2e/testdata/combinations/*.sh e2e/testdata/release/*.sh e2e/testdata/hosts/*.sh e2e/testdata/faults/*.sh)
 SCRIPTS += hack/maven-pins hack/bench-kafka examples/packs/kafka.sh examples/packs/rocketmq.sh
-SCRIPTS += e2e/testdata/schemathesis/run.sh e2e/testdata/torchrun/run.sh
+SCRIPTS += e2e/testdata/schemathesis/run.sh e2e/testdata/torchrun/run.sh $(wildcard e2e/testdata/stored/*.sh)
 
 # ruff checks all of these, and mypy those that are not tests.
 PYTHON_SOURCES = python/src python/generate.py python/hatch_build.py examples/python examples/training

@@ -70,9 +70,7 @@ func newCluster(env *testscript.Env) error {
 	env.Setenv("BERTH_ADDR", "")
 	repo, err := filepath.Abs("..")
 	env.Setenv("REPO", repo)
-	for i, binary := range releases() {
-		env.Setenv(fmt.Sprintf("RELEASE%d", i+1), binary)
-	}
+	env.Setenv("RELEASE", released())
 	env.Setenv("SCREENSHOTS", os.Getenv("BERTH_SCREENSHOTS"))
 	env.Defer(c.cleanup)
 	return errors.Join(err, hideHostConditions(env))
@@ -159,7 +157,7 @@ func (c *cluster) start(ts *testscript.TestScript, name string, env []string, ar
 	if err != nil {
 		return err
 	}
-	// Scripts set DAEMON to start another binary, such as $RELEASE1.
+	// Scripts set DAEMON to start another binary, such as $RELEASE.
 	d := &daemon{name: name, cmd: exec.Command(cmp.Or(ts.Getenv("DAEMON"), filepath.Join(bin, "berth")), args...), ended: make(chan struct{})}
 	d.cmd.Dir = c.work
 	d.cmd.Env = append(append(os.Environ(), "TMPDIR="+c.work, "NO_COLOR=1"), env...)

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"runtime"
 
 	"github.com/rogpeppe/go-internal/testscript"
@@ -29,15 +28,15 @@ func condition(words string) (bool, error) {
 	case "memfd-noexec":
 		return unix.Access("/proc/sys/vm/memfd_noexec", unix.W_OK) == nil, nil
 	case "released":
-		return len(releases()) > 0, nil
+		return released() != "", nil
 	case "uefi":
 		return isFile("/usr/share/OVMF/OVMF_CODE_4M.fd"), nil
 	}
 	return false, fmt.Errorf("unknown condition %q", words)
 }
 
-// releases returns the released binary of each feature level, starting at level 1.
-func releases() []string { return filepath.SplitList(os.Getenv("BERTH_RELEASED_BINARIES")) }
+// released returns the binary of the last release, or "".
+func released() string { return os.Getenv("BERTH_RELEASED_BINARY") }
 
 func isFile(path string) bool {
 	_, err := os.Stat(path)

@@ -50,11 +50,10 @@ func TestReleaseTutorial(t *testing.T) {
 // TestReleaseUpgrade upgrades a cluster of the last release under load.
 func TestReleaseUpgrade(t *testing.T) {
 	releaseInputs(t)
-	released := releases()
-	if len(released) == 0 {
-		t.Skip("BERTH_RELEASED_BINARIES is not set")
+	if released() == "" {
+		t.Skip("BERTH_RELEASED_BINARY is not set")
 	}
-	runPackTest(t, "testdata/release/upgrade.sh", "BERTH_BINARY="+released[len(released)-1], "BERTH_TEST_UPGRADE="+filepath.Join(bin, "berth"))
+	runPackTest(t, "testdata/release/upgrade.sh", "BERTH_BINARY="+released(), "BERTH_TEST_UPGRADE="+filepath.Join(bin, "berth"))
 }
 
 // TestReleaseSoak checks that an hour of churn does not make the daemons grow.

@@ -35,9 +35,9 @@ func needDebian(t *testing.T) (*guest.Guest, string) {
 // steps and assertions are in testdata/systemd/steps.sh.
 func TestSystemdHost(t *testing.T) {
 	g, disk := needDebian(t)
-	dist, released := os.Getenv("BERTH_DIST"), releases()
-	if !isFile(filepath.Join(dist, "SHA256SUMS")) || len(released) == 0 {
-		t.Skip("needs the packages of make dist in BERTH_DIST, and BERTH_RELEASED_BINARIES")
+	dist := os.Getenv("BERTH_DIST")
+	if !isFile(filepath.Join(dist, "SHA256SUMS")) || released() == "" {
+		t.Skip("needs the packages of make dist in BERTH_DIST, and BERTH_RELEASED_BINARY")
 	}
 	lab := filepath.Join(root, "systemd")
 	www := filepath.Join(lab, "www")
@@ -48,7 +48,7 @@ func TestSystemdHost(t *testing.T) {
 		testimage.Command([]string{"-o", www + "/busybox.tar", "-busybox", "sh"}, t.Output())); err != nil {
 		t.Fatal(err)
 	}
-	runTool(t, "testdata/systemd/release.sh", filepath.Join(released[len(released)-1], "../.."), www+"/release.deb")
+	runTool(t, "testdata/systemd/release.sh", filepath.Join(released(), "../.."), www+"/release.deb")
 
 	t.Log("The guests' consoles and the output of each step are in", lab)
 	cmd := exec.CommandContext(t.Context(), "unshare", "--net", "--pid", "--mount-proc", "--kill-child", "testdata/systemd/run.sh")

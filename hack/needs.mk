@@ -214,7 +214,7 @@ mock-driver: $(call tool,mock-driver)
 protoc-gen-openapiv3: $(call tool,protoc-gen-openapiv3)
 
 .PHONY: releases
-releases: $(RELEASED_BINARIES)
+releases: $(RELEASED)/.build/berth
 
 # The upgrade tests of packs install the files of this release.
 .PHONY: released-packs

@@ -43,7 +43,7 @@ var areas = []area{
 		needs: "utilities lab",
 	},
 	{
-		name: "upgrade", tests: "release_upgrade vm_disks_upgrade volume_upgrade",
+		name: "upgrade", tests: "release_upgrade stored_data",
 		needs: packLab + "qemu releases",
 	},
 	{

@@ -1,0 +1,4 @@
+agent {
+  backups = ["/srv/backups"]
+  qemu { image_dirs = ["/srv/images"] }
+}

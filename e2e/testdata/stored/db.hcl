@@ -1,0 +1,18 @@
+job "db" {
+  group "g" {
+    volume "data" {}
+    task "t" {
+      driver       = "exec"
+      kill_timeout = "1s"
+      config {
+        command = "/bin/sh"
+        args    = ["-c", "echo >>/data/starts; echo start $(wc -l </data/starts); exec sleep 3600"]
+      }
+      volume_mount {
+        volume      = "data"
+        destination = "/data"
+      }
+      resources { cpu = "20m" }
+    }
+  }
+}

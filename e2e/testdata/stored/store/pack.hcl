@@ -1,0 +1,5 @@
+pack "store" {
+  version     = "1"
+  description = "A test"
+  secret "password" {}
+}
