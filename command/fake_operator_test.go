@@ -22,10 +22,6 @@ func (f *fakeCluster) GetRaft(context.Context, *berthv1.GetRaftRequest) (*berthv
 	}}, nil
 }
 
-func (f *fakeCluster) RemoveRaftPeer(context.Context, *berthv1.RemoveRaftPeerRequest) (*berthv1.RemoveRaftPeerResponse, error) {
-	return &berthv1.RemoveRaftPeerResponse{}, nil
-}
-
 func (f *fakeCluster) TransferLeadership(context.Context, *berthv1.TransferLeadershipRequest) (*berthv1.TransferLeadershipResponse, error) {
 	return &berthv1.TransferLeadershipResponse{}, nil
 }

@@ -72,7 +72,6 @@ func root(a *cli.App) *cobra.Command {
 		a.AddAllNamespacesFlag(cmd)
 		a.AddFormatFlag(cmd)
 		addExample(cmd)
-		keepReleased(cmd)
 		if cmd.Name() == "list" {
 			cmd.Aliases = append(cmd.Aliases, "ls")
 		}

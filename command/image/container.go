@@ -65,7 +65,7 @@ func showContainerImages(ctx context.Context, a *cli.App, c *client.Client, o *c
 // empty table if the other has rows.
 func appendContainerImages(ctx context.Context, a *cli.App, c *client.Client, vms *ui.Table, hasVMs bool, prefix string) error {
 	list, used, err := listContainerImages(ctx, c, prefix, false)
-	if err != nil && !problem.Is(err, problem.Denied) && !problem.Is(err, problem.Unsupported) { // older servers have no container images
+	if err != nil && !problem.Is(err, problem.Denied) {
 		return err
 	}
 	if hasVMs || len(list) == 0 {

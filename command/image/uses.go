@@ -44,7 +44,7 @@ func withImageUses(a *cli.App, cmd *cobra.Command, o *cli.Output, prefix *string
 		case *only && err != nil:
 			return err
 		case *only:
-		case problem.Is(err, problem.Denied) || problem.Is(err, problem.Unsupported): // no access to jobs, or an older server
+		case problem.Is(err, problem.Denied): // no access to jobs
 			return nil
 		case err != nil || len(uses) == 0:
 			return err

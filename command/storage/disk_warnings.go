@@ -101,21 +101,14 @@ func WarnOmittedSnapshots(ctx context.Context, a *cli.App, c *client.Client, req
 	}
 }
 
-// WarnOmittedVolumes names the volumes that a snapshot or copy of a VM does not include. Servers below feature
-// level 4 omit all of them. With preferOwn, so do later ones if the VM has disks of its own.
-func WarnOmittedVolumes(ctx context.Context, a *cli.App, c *client.Client, id, operation string, preferOwn bool) {
-	const wholeVMLevel = 4
-	alloc, job, _ := AllocAndJob(ctx, c, id) // the operation itself reports a missing allocation
+// WarnOmittedVolumes names the volumes of a VM that has disks of its own, for an export that has only those disks.
+func WarnOmittedVolumes(ctx context.Context, a *cli.App, c *client.Client, id string) {
+	alloc, job, _ := AllocAndJob(ctx, c, id) // the export itself reports a missing allocation
 	g := job.GroupNamed(alloc.GetGroup())
-	if !HasVMVolumes(g) {
-		return
-	}
-	v, err := c.Status.GetVersion(ctx, &berthv1.GetVersionRequest{})
-	old := err == nil && v.GetFeatureLevel() < wholeVMLevel
 	for _, t := range g.GetTasks() {
 		for _, d := range t.VolumeDisks() {
-			if old || preferOwn && len(g.DiskNames(t.GetName())) > 0 {
-				a.Warn([]string{fmt.Sprintf("the %s does not include disk %q, which is volume %s", operation, d.Name, d.Volume)})
+			if len(g.DiskNames(t.GetName())) > 0 {
+				a.Warn([]string{fmt.Sprintf("the export does not include disk %q, which is volume %s", d.Name, d.Volume)})
 			}
 		}
 	}

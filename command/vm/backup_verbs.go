@@ -18,14 +18,6 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// AllocBackups returns `berth alloc backup`.
-func AllocBackups(a *cli.App) *cobra.Command {
-	return a.Group("backup", "Manage backups of a VM's disks",
-		"Backups go to a backup_target resource, or to a directory or web server in the node's agent.backups setting, where they omit encrypted volumes. "+
-			"If the VM no longer exists, select it with -machine and, outside a target, use -node to choose a node that can reach the destination.",
-		AllocBackupCreate(a, &cli.Output{}), AllocBackupList(a, &cli.Output{}), AllocBackupVerify(a, &cli.Output{}), AllocBackupRestore(a, &cli.Output{}))
-}
-
 // AllocBackupCreate returns `berth backup create` for a VM.
 func AllocBackupCreate(a *cli.App, o *cli.Output) *cobra.Command {
 	req := &berthv1.BackupAllocRequest{}
@@ -37,13 +29,12 @@ func AllocBackupCreate(a *cli.App, o *cli.Output) *cobra.Command {
 				return err
 			}
 			req.AllocId = args[0]
-			storage.WarnOmittedVolumes(ctx, a, c, args[0], "backup", false)
 			f := progress.New(a, o)
 			if err := f.Follow(c.Backups.BackupAlloc(ctx, req)); err != nil {
 				return err
 			}
 			for _, disk := range f.Backup.GetOmittedDisks() {
-				a.Warn([]string{fmt.Sprintf("the backup does not include disk %q, which is a volume; that needs an agent at feature level 4 and, if it is encrypted, a backup target", disk)})
+				a.Warn([]string{fmt.Sprintf("the backup does not include disk %q, which is a volume; an encrypted volume needs a backup target", disk)})
 			}
 			return a.Show(o, f.Backup, func() error {
 				kind := "incremental from " + f.Backup.GetParent()

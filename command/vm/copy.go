@@ -47,8 +47,8 @@ func AllocExport(a *cli.App) *cobra.Command {
 				return err
 			}
 			req.AllocId = args[0]
-			if req.GetDisk() == "" {
-				storage.WarnOmittedVolumes(ctx, a, c, args[0], "export", storage.OmitsVolumes(ctx, c, req, exportFormat(req.GetFormat(), args[len(args)-1]) == "ova" || imageName != ""))
+			if req.GetDisk() == "" && storage.OmitsVolumes(ctx, c, req, exportFormat(req.GetFormat(), args[len(args)-1]) == "ova" || imageName != "") {
+				storage.WarnOmittedVolumes(ctx, a, c, args[0])
 			}
 			switch {
 			case imageName != "" && (len(args) > 1 || req.GetFormat() != "" || req.GetDisk() != ""):
@@ -238,9 +238,6 @@ func runClone(ctx context.Context, a *cli.App, c *client.Client, from *berthv1.C
 		return err
 	}
 	registered = true
-	if len(f.Images) > 0 && f.Images[0].GetImage().GetNamespace() == "" {
-		r.Warnings = append(r.Warnings, "every namespace can read the image "+from.GetName()+", because the servers are below feature level 4")
-	}
 	if o.Structured() {
 		return a.Show(o, r, nil)
 	}

@@ -107,7 +107,6 @@ func allocSnapshotCreate(a *cli.App) *cobra.Command {
 				return err
 			}
 			req.AllocId, req.Name = args[0], args[1]
-			storage.WarnOmittedVolumes(ctx, a, c, args[0], "snapshot", false)
 			ctx, cancel := context.WithTimeout(ctx, storage.VolumeTimeout) // some pools copy each volume
 			defer cancel()
 			snapshot, err := c.Allocs.SnapshotAlloc(ctx, req)

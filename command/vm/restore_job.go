@@ -24,7 +24,7 @@ func findBackup(ctx context.Context, c *client.Client, ref *berthv1.BackupRef) (
 		return nil, problem.New(problem.Invalid, "-machine", "no VM is selected").WithRemedy("choose one from berth backup list -node %s", ref.GetNode())
 	}
 	ref = proto.CloneOf(ref)
-	ref.Selected = true // older servers and agents return all backups
+	ref.Selected = true
 	r, err := c.Backups.ListBackups(ctx, ref)
 	if err != nil {
 		return nil, err

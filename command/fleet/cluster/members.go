@@ -15,12 +15,12 @@ import (
 // MemberCommands returns the subcommands of `berth server`.
 func MemberCommands(core *cli.App) []*cobra.Command {
 	a := &app{core}
-	return []*cobra.Command{cli.ListOf(a.serverMembers(), "List the servers"), a.serverMembers(), a.serverJoin(), a.serverLeave(), a.serverForget(), a.serverRevoke()}
+	return []*cobra.Command{a.serverList(), a.serverJoin(), a.serverLeave(), a.serverForget(), a.serverRevoke()}
 }
 
-func (a *app) serverMembers() *cobra.Command {
+func (a *app) serverList() *cobra.Command {
 	var o cli.Output
-	cmd := a.Leaf("members", "List the servers in the gossip pool", "", func(ctx context.Context, _ []string) error {
+	cmd := a.Leaf("list", "List the servers", "", func(ctx context.Context, _ []string) error {
 		c, err := a.API()
 		if err != nil {
 			return err
@@ -43,6 +43,7 @@ func (a *app) serverMembers() *cobra.Command {
 		})
 	})
 	o.Register(cmd)
+	cmd.ValidArgsFunction = cobra.NoFileCompletions
 	return cmd
 }
 

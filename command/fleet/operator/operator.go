@@ -18,7 +18,7 @@ import (
 func Commands(core *cli.App) *cobra.Command {
 	a := &app{core}
 	return a.Group("operator", "Administer Raft, snapshots, keys and scheduler settings", "",
-		a.Group("raft", "Manage the Raft configuration", "", a.raftList(), a.raftRecover(), a.raftRemove(), a.raftTransfer()),
+		a.Group("raft", "Manage the Raft configuration", "", a.raftList(), a.raftRecover(), a.raftTransfer()),
 		a.Group("snapshot", "Manage snapshots of the cluster state, and backups of the whole cluster", "", a.snapshotSave(), a.snapshotBackUp(), a.snapshotList(), a.snapshotRestore(), a.snapshotInspect()),
 		a.Group("scheduler", "Show or change the scheduler settings", "", a.schedulerGet(), a.schedulerSet()),
 		a.keyringCommands(),
@@ -74,36 +74,6 @@ func (a *app) raftList() *cobra.Command {
 		})
 	})
 	o.Register(cmd)
-	return cmd
-}
-
-func (a *app) raftRemove() *cobra.Command {
-	var yes bool
-	cmd := a.Leaf("remove SERVER", "Permanently remove a dead server from the Raft configuration", "For a running server, use `berth server leave`. SERVER is a name, an ID or a unique ID prefix.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
-			r, err := c.Operator.GetRaft(ctx, &berthv1.GetRaftRequest{})
-			if err != nil {
-				return err
-			}
-			p, err := findPeer(append(r.GetPeers(), r.GetAbsent()...), args[0])
-			if err != nil {
-				return err
-			}
-			if err := a.Confirm(yes, "Permanently remove server %s (%s) from the Raft configuration?", cmp.Or(p.GetName(), p.GetId()), p.GetAddress()); err != nil {
-				return err
-			}
-			if _, err := c.Operator.RemoveRaftPeer(ctx, &berthv1.RemoveRaftPeerRequest{ServerId: p.GetId()}); err != nil {
-				return err
-			}
-			a.Printf("Removed %s from the Raft configuration.\n", cmp.Or(p.GetName(), p.GetId()))
-			return nil
-		})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	cmd.ValidArgsFunction = a.CompletePeers
 	return cmd
 }
 

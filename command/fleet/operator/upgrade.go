@@ -44,7 +44,7 @@ func (a *app) upgradeCheck() *cobra.Command {
 	return cmd
 }
 
-// checkUpgrade asks the leader, or the contacted server if the leader is missing or too old.
+// checkUpgrade asks the leader, or the contacted server if the leader is missing.
 func (a *app) checkUpgrade(ctx context.Context, q *berthv1.CheckUpgradeRequest) (*berthv1.UpgradeReport, error) {
 	c, err := a.API()
 	if err != nil {
@@ -56,13 +56,9 @@ func (a *app) checkUpgrade(ctx context.Context, q *berthv1.CheckUpgradeRequest) 
 	}
 	q.Stale = !health.GetHealthy()
 	report, err := c.Operator.CheckUpgrade(ctx, q)
-	if !q.GetStale() && (problem.Is(err, problem.Unsupported) || problem.Is(err, problem.Unavailable)) {
+	if !q.GetStale() && problem.Is(err, problem.Unavailable) {
 		q.Stale = true
 		report, err = c.Operator.CheckUpgrade(ctx, q)
-	}
-	if problem.Is(err, problem.Unsupported) {
-		return nil, problem.New(problem.Unsupported, "", "the server is too old for this check").
-			WithRemedy("use -addr with an upgraded server, or see berth operator raft list and berth server list")
 	}
 	return report, err
 }

@@ -19,7 +19,7 @@ import (
 const watchInterval = 2 * time.Second
 
 // watchable lists the names of the commands that only read, and so can be repeated.
-var watchable = []string{"list", "status", "info", "members", "queue", "explain", "ps", "top"}
+var watchable = []string{"list", "status", "queue", "explain", "ps", "top"}
 
 // namespacedLists are the commands that list the objects of a namespace.
 var namespacedLists = []string{

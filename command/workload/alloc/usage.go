@@ -13,7 +13,7 @@ import (
 const diskUsageTimeout = 2 * time.Second
 
 // printDiskUsage prints a running allocation's disk usage. It prints nothing if the agent is
-// unreachable or too old, because the rest of the status does not depend on the agent.
+// unreachable, because the rest of the status does not depend on the agent.
 func printDiskUsage(ctx context.Context, a *cli.App, allocs berthv1.AllocServiceClient, alloc *berthv1.Alloc) {
 	if alloc.GetStatus() != berthv1.Alloc_running {
 		return

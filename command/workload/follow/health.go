@@ -8,8 +8,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// FormatReady returns the ready and desired counts. It returns "" if the server is too old to
-// report them, or if the job runs no instances of its own.
+// FormatReady returns the ready and desired counts. It returns "" if the job runs no instances of its own.
 func FormatReady(h *berthv1.JobHealth) string {
 	if n := h.GetStopped(); n > 0 {
 		return fmt.Sprintf("%s +%d stopped", FormatReadyCount(h.GetReady(), h.GetDesired(), h.GetStandby()), n)

@@ -96,8 +96,8 @@ func (f *Follower) withReadyStage(stages []ui.Stage, h *berthv1.JobHealth) []ui.
 }
 
 // awaitReady decides whether a job whose instances are placed works, and reports whether the watch
-// is finished. running is set if all instances run. Older servers report no health; running
-// instances then count as ready. A VM that an operator has paused is not waited for.
+// is finished. running is set if all instances run.
+// A VM that an operator has paused is not waited for.
 func (f *Follower) awaitReady(ctx context.Context, s Observation, running bool) (bool, error) {
 	h, r := s.Status.GetHealth(), &f.readiness
 	evaluated := s.Status.GetEvaluation().GetStatus() != berthv1.Evaluation_pending

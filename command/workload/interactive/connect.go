@@ -43,9 +43,7 @@ func (t Task) tool(ctx context.Context, in io.Reader, out io.Writer, warn func(s
 		Start: &berthv1.ExecStart{AllocId: t.AllocID, Task: t.Name, Tool: true, Command: append([]string{tasktool.Name}, args...)},
 		Stdin: in, Stdout: out, Stderr: &stderr,
 	})
-	if p := problem.From(err); err != nil && p.Kind == problem.Invalid && strings.Contains(p.Reason, `"`+tasktool.Name+`"`) {
-		return problem.New(problem.Unsupported, "", "the node's agent is too old for this command").WithRemedy("upgrade the agent")
-	} else if err != nil {
+	if err != nil {
 		return err
 	}
 	lines := strings.Split(string(bytes.TrimSpace(stderr.data)), "\n")

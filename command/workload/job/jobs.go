@@ -73,7 +73,7 @@ func listJobs(ctx context.Context, a *cli.App, o *cli.Output, owned bool) error 
 			for _, g := range j.GetGroups() {
 				sum.Wanted, sum.Running, sum.Queued = sum.Wanted+g.GetWanted(), sum.Running+g.GetRunning(), sum.Queued+g.GetQueued()
 			}
-			h := j.GetHealth() // older servers report none, and the empty columns are dropped
+			h := j.GetHealth()
 			t.Add(j.GetName(), a.NamespaceCell(j.GetNamespace()), jobKind(j), ui.Status(cli.JobStatusText(j.GetStatus(), j.GetStopped(), j.GetFailed())),
 				fmt.Sprintf("%d/%d", sum.GetRunning(), sum.GetWanted()), ui.Status(h.GetState()), follow.FormatReady(h), nonZero(sum.GetQueued()),
 				j.GetVersion(), ui.Ago(j.GetSubmitTime(), time.Now()), j.GetOwner(), h.GetReason())

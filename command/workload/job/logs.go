@@ -21,7 +21,7 @@ func LogsCommand(a *cli.App) *cobra.Command {
 		"Prints the last 10 KiB of each task's standard output and standard error, to the corresponding stream. If several tasks are selected, "+
 			"each line starts with its instance and task. For a periodic or parameterized job, shows the latest run.\n"+
 			fmt.Sprintf("With -f, also streams instances that start later, up to %d tasks at a time, until the job finishes. ", follow.MaxFollowedTasks)+
-			"From feature level 4, an interrupted stream continues where it stopped if its node is reachable again within 5 minutes.",
+			"An interrupted stream continues where it stopped if its node is reachable again within 5 minutes.",
 		func(ctx context.Context, args []string) error {
 			if req.GetTailLines() < 0 {
 				return problem.New(problem.Invalid, "-tail", "the number of lines must not be negative")

@@ -52,8 +52,8 @@ cloudlab on h1 ip address add 10.99.0.1/24 dev eth0
 rm "$LAB/h1/server/server-address" # as after an upgrade
 cloudlab stop h1 server
 cloudlab start h1 server
-until_true berth server members
-prints '192\.0\.2\.1:7461' berth server members >/dev/null || fail 'the server has moved'
+until_true berth server list
+prints '192\.0\.2\.1:7461' berth server list >/dev/null || fail 'the server has moved'
 
 say 'The shutdown stops the tasks and releases their volumes'
 # The lab inherits the mounts of other tests' agents.
