@@ -17,6 +17,27 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
+// pinnedBase is the result of a fetch. release drops the pin that the fetch holds on the base.
+type pinnedBase struct {
+	base    *Base
+	release func()
+}
+
+// fetchShared fetches rs, or joins a fetch in progress. The base stays pinned until every caller has released it.
+func (s *Store) fetchShared(ctx context.Context, rs *resolvedSource, progress Progress) (*Base, func(), error) {
+	p, leave, err := s.flights.Do(ctx, rs.ref+rs.version+rs.Format, progress, func(ctx context.Context, report func(string)) (pinnedBase, error) {
+		base, release, err := s.fetch(ctx, rs, report)
+		if err != nil {
+			return pinnedBase{}, err
+		}
+		if _, err := s.Tidy(ctx); err != nil {
+			s.cfg.Log.Warn("cannot prune unused images", "error", err)
+		}
+		return pinnedBase{base, release}, nil
+	})
+	return p.base, leave, err
+}
+
 // fetch downloads, validates and converts an image, and stores it as a pinned base. It leaves
 // nothing behind on failure.
 func (s *Store) fetch(ctx context.Context, rs *resolvedSource, report Progress) (base *Base, release func(), err error) {

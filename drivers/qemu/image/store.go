@@ -17,6 +17,7 @@ import (
 	"aead.dev/minisign"
 
 	"github.com/berthd/berth/internal/image/diskimage"
+	"github.com/berthd/berth/internal/lib/flight"
 	"github.com/berthd/berth/problem"
 )
 
@@ -31,11 +32,12 @@ type Store struct {
 	keys   []minisign.PublicKey
 	client *http.Client
 
-	// mu guards the following fields and the names in bases/. It is held for a rename, stat or
+	// mu guards pins and the names in bases/. It is held for a rename, stat or
 	// removal, never for slow I/O.
-	mu      sync.Mutex
-	pins    map[string]int // number of unreleased Ensure results, by path of the base
-	flights map[string]*flight
+	mu   sync.Mutex
+	pins map[string]int // number of unreleased Ensure results, by path of the base
+
+	flights flight.Group[pinnedBase]
 }
 
 // New opens the store in cfg.Dir and removes incomplete files.
@@ -51,7 +53,8 @@ func New(cfg Config) (*Store, error) {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	s := &Store{cfg: cfg, client: newClient(cfg.Egress), pins: map[string]int{}, flights: map[string]*flight{}}
+	s := &Store{cfg: cfg, client: newClient(cfg.Egress), pins: map[string]int{}}
+	s.flights.Release = func(p pinnedBase) { p.release() }
 	for i, text := range cfg.Keys {
 		key, err := parseKey(text)
 		if err != nil {

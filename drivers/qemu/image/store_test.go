@@ -331,15 +331,7 @@ func TestConcurrentFetches(t *testing.T) {
 			errs <- err
 		}()
 	}
-	waiting := func() int {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		for _, f := range s.flights {
-			return f.waiting
-		}
-		return 0
-	}
-	for waiting() < 9 {
+	for s.flights.Waiting() < 9 {
 		time.Sleep(time.Millisecond)
 	}
 	cancel()
@@ -352,15 +344,15 @@ func TestConcurrentFetches(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if web.gets != 1 || len(s.flights) != 0 || len(s.pins) != 0 {
-		t.Errorf("%d requests, %v, %v", web.gets, s.flights, s.pins)
+	if web.gets != 1 || s.flights.Waiting() != 0 || len(s.pins) != 0 {
+		t.Errorf("%d requests, %v, %v", web.gets, s.flights.Waiting(), s.pins)
 	}
 
 	web.wait = make(chan struct{})
 	s = newStore(t, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
-		for waiting() == 0 {
+		for s.flights.Waiting() == 0 {
 			time.Sleep(time.Millisecond)
 		}
 		cancel()
@@ -368,8 +360,8 @@ func TestConcurrentFetches(t *testing.T) {
 	if _, _, err := s.Ensure(ctx, src, nil); !errors.Is(err, context.Canceled) {
 		t.Error(err)
 	}
-	if left := files(t, s); len(left) > 0 || len(s.flights) != 0 {
-		t.Errorf("left: %v %v", left, s.flights)
+	if left := files(t, s); len(left) > 0 || s.flights.Waiting() != 0 {
+		t.Errorf("left: %v %v", left, s.flights.Waiting())
 	}
 }
 

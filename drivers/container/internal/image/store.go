@@ -20,6 +20,7 @@ import (
 
 	"github.com/berthd/berth/drivers/container/internal/daemon"
 	"github.com/berthd/berth/drivers/egress"
+	"github.com/berthd/berth/internal/lib/flight"
 	"github.com/berthd/berth/problem"
 )
 
@@ -62,7 +63,7 @@ type Config struct {
 type Store struct {
 	cfg     Config
 	daemon  *daemon.Daemon
-	flights flights
+	flights flight.Group[*Image]
 	// retryDelay is the first delay between attempts of a pull.
 	retryDelay time.Duration
 	// unpackMu is held exclusively to delete an image, whose layers an unpack may be reusing.
@@ -129,13 +130,18 @@ func (s *Store) Ensure(ctx context.Context, ref, policy string, login LoginFunc,
 			return nil, err
 		}
 	}
-	return s.flights.do(ctx, src.flightKey(requester(ctx)), progress, func(ctx context.Context, report func(string)) (*Image, error) {
+	img, leave, err := s.flights.Do(ctx, src.flightKey(requester(ctx)), progress, func(ctx context.Context, report func(string)) (*Image, error) {
 		img, err := s.install(ctx, client, src, report)
 		if err = toProblem(ctx, src, err); problem.Is(err, problem.Exhausted) {
 			_, _ = s.collect(ctx, time.Now(), true) // frees space for the next attempt
 		}
 		return img, err
 	})
+	if err != nil {
+		return nil, err
+	}
+	leave()
+	return img, nil
 }
 
 // loadCached returns an image that containerd already has.
