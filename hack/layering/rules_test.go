@@ -138,8 +138,6 @@ var rules = []rule{
 		why: "servers share these packages with the CLI and with drivers"},
 	{but: []string{"drivers/container"}, forbid: []string{"lib:github.com/containerd/containerd"},
 		why: "only the container driver talks to containerd"},
-	{but: []string{"agent/internal/workload/artifact"}, forbid: []string{"lib:github.com/hashicorp/go-getter"},
-		why: "one package downloads artifacts, with unwanted features disabled"},
 	{but: []string{"agent/internal/network/dns", "server/internal/traffic/dns01", "internal/testkit/knottest", "internal/testkit/netnstest"}, forbid: []string{"lib:github.com/miekg/dns"},
 		why: "one package serves DNS, and one updates it"},
 	{but: []string{"agent/internal/metal/bmc", "internal/testkit/bmcsim"}, forbid: []string{"lib:github.com/bougou/go-ipmi"},

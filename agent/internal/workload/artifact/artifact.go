@@ -5,8 +5,7 @@
 // directory and moved into place when complete. An artifact with an unchanged definition is not
 // downloaded again.
 //
-// The supported sources are http, https, file and git (using the host's git). All other go-getter
-// features are disabled.
+// The supported sources are http, https, file and git (using the host's git).
 package artifact
 
 import (

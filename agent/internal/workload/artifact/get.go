@@ -1,6 +1,7 @@
 package artifact
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,11 +11,8 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"time"
-
-	getter "github.com/hashicorp/go-getter/v2"
 
 	"github.com/berthd/berth/problem"
 )
@@ -33,15 +31,13 @@ func (j *download) get(ctx context.Context) (string, error) {
 	defer cancel(nil)
 	var watch sync.WaitGroup
 	watch.Go(func() { j.watch(ctx, cancel) })
-	tree, err := j.fetch(ctx)
+	tree := filepath.Join(j.temp, "tree")
+	err := j.fetch(ctx, tree)
 	cause := context.Cause(ctx)
 	cancel(nil)
 	watch.Wait()
 	if err != nil {
-		if cause != nil && errors.Is(cause, errTooLarge(j.maxBytes)) {
-			err = cause
-		}
-		return "", markPermanent(err, j.maxBytes)
+		return "", cmp.Or(cause, err)
 	}
 	if j.from.sub != "" {
 		if tree, err = subdirectory(tree, j.from.sub); err != nil {
@@ -51,105 +47,101 @@ func (j *download) get(ctx context.Context) (string, error) {
 	return tree, inspect(tree, j.maxBytes, j.User)
 }
 
-// fetch downloads the source with go-getter.
-func (j *download) fetch(ctx context.Context) (string, error) {
+// fetch creates the directory tree with the source's content.
+func (j *download) fetch(ctx context.Context, tree string) error {
 	if j.from.url.Scheme == "file" {
 		real, err := j.Egress.ResolveFile(j.from.url.Path)
 		if err == nil {
 			err = checkWorldReadable(real)
 		}
 		if err != nil {
-			return "", err
+			return err
 		}
 		j.from.url.Path, j.from.url.RawPath = real, ""
 	}
-	tree := filepath.Join(j.temp, "tree")
 	if j.from.git {
-		return tree, j.clone(ctx, tree)
+		return j.clone(ctx, tree)
+	}
+	saved := filepath.Join(j.temp, "download")
+	if err := j.save(ctx, saved); err != nil {
+		return err
 	}
 	if err := os.Mkdir(tree, 0o755); err != nil {
-		return "", err
+		return err
 	}
-	download := filepath.Join(j.temp, "download")
-	name := j.from.name
-	if j.Artifact.GetMode() == "file" {
-		name = filepath.Base(j.destination)
+	switch {
+	case j.Artifact.GetMode() == "file":
+		return os.Rename(saved, filepath.Join(tree, filepath.Base(j.destination)))
+	case j.from.archive == "":
+		return os.Rename(saved, filepath.Join(tree, j.from.name))
 	}
-	if j.from.archive == "" {
-		download = filepath.Join(tree, name)
+	if err := j.unpack(ctx, saved, tree); err != nil {
+		return fmt.Errorf("unpacking: %w", err)
 	}
-	u := *j.from.url
-	if sum := j.Artifact.GetChecksum(); sum != "" {
-		if list, ok := strings.CutPrefix(sum, "file:"); ok && !strings.HasPrefix(list, "http://") && !strings.HasPrefix(list, "https://") {
-			return "", problem.New(problem.Invalid, "checksum", "a checksum file must be an http or https URL")
+	return nil
+}
+
+// save copies the source to a file, and verifies its checksum.
+func (j *download) save(ctx context.Context, path string) error {
+	sum, err := j.expectedChecksum(ctx)
+	if err != nil {
+		return err
+	}
+	body, err := j.open(ctx, j.from.url)
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	f, err := os.Create(path)
+	if err != nil {
+		return err
+	}
+	var to io.Writer = f
+	if sum != nil {
+		to = io.MultiWriter(f, sum.hash)
+	}
+	n, err := io.Copy(to, io.LimitReader(contextReader{ctx, body}, j.maxBytes+1))
+	switch err = errors.Join(err, f.Close()); {
+	case err != nil:
+		return err
+	case n > j.maxBytes:
+		return errTooLarge(j.maxBytes)
+	case sum != nil:
+		return sum.verify()
+	}
+	return nil
+}
+
+// open returns the content of an http or https URL, or of a file URL that the policy has allowed.
+func (j *download) open(ctx context.Context, u *url.URL) (io.ReadCloser, error) {
+	if u.Scheme == "file" {
+		if info, err := os.Stat(u.Path); err == nil && !info.Mode().IsRegular() { // opening a FIFO would block
+			return nil, problem.New(problem.Invalid, "source", "the source is not a regular file")
 		}
-		q := u.Query()
-		q.Set("checksum", sum)
-		u.RawQuery = q.Encode()
+		return os.Open(u.Path)
 	}
-	if err := j.request(ctx, u.String(), download); err != nil {
-		return "", oneLineError(err)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
+	if err != nil {
+		return nil, err
 	}
-	if j.from.archive == "" {
-		return tree, nil
-	}
-	unpack := getter.LimitedDecompressors(maxFiles, j.maxBytes)[j.from.archive]
-	target, isDir := tree, !j.from.singleFile
-	if !isDir {
-		target = filepath.Join(tree, strings.TrimSuffix(name, "."+j.from.archive))
-	}
-	if err := unpack.Decompress(target, download, isDir, 0); err != nil {
-		return "", fmt.Errorf("unpacking: %w", err)
-	}
-	if isDir {
-		if err := relink(ctx, tree, download, j.from.archive); err != nil {
-			return "", fmt.Errorf("unpacking: %w", err)
-		}
-	}
-	return tree, ctx.Err()
-}
-
-// sourceFile is a file getter that reads only the artifact's validated source path. The default
-// getter would also read a host path named in the query of a checksum URL.
-type sourceFile struct {
-	getter.FileGetter
-	source *url.URL
-}
-
-func (g *sourceFile) GetFile(ctx context.Context, r *getter.Request) error {
-	if g.source.Scheme != "file" || r.URL().Path != g.source.Path {
-		return errors.New("a checksum URL cannot refer to a host file")
-	}
-	return g.FileGetter.GetFile(ctx, r)
-}
-
-// request runs go-getter with only the required features enabled.
-func (j *download) request(ctx context.Context, from, to string) error {
-	header := http.Header{}
 	for k, v := range j.Artifact.GetHeaders() {
-		header.Set(k, v)
+		req.Header.Set(k, v)
 	}
-	transport := &limitedTransport{RoundTripper: j.transport(), maxBytes: j.maxBytes}
-	web := &getter.HttpGetter{
-		Client: webClient(transport, j.Artifact.GetHeaders()), Header: header,
-		DoNotCheckHeadFirst: true, XTerraformGetDisabled: true,
+	transport := j.Egress.Transport()
+	transport.DisableKeepAlives = true
+	resp, err := webClient(transport, j.Artifact.GetHeaders()).Do(req)
+	switch {
+	case err != nil:
+		return nil, cmp.Or(errors.Unwrap(err), err) // a url.Error quotes the query, which may hold a secret
+	case resp.StatusCode != http.StatusOK:
+		err = fmt.Errorf("the server answered %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
+	case resp.ContentLength > j.maxBytes:
+		err = errTooLarge(j.maxBytes)
+	default:
+		return resp.Body, nil
 	}
-	client := &getter.Client{
-		DisableSymlinks: true,
-		Getters:         []getter.Getter{web, &sourceFile{source: j.from.url}},
-		Decompressors:   map[string]getter.Decompressor{},
-	}
-	_, err := client.Get(ctx, &getter.Request{Src: from, Dst: to, GetMode: getter.ModeFile, Copy: true, DisableSymlinks: true})
-	if transport.blocked != nil {
-		return transport.blocked
-	}
-	return err
-}
-
-func (j *download) transport() *http.Transport {
-	t := j.Egress.Transport()
-	t.DisableKeepAlives = true
-	return t
+	_ = resp.Body.Close()
+	return nil, err
 }
 
 // webClient returns a client that drops the headers on a redirect to another host, and refuses a
@@ -174,79 +166,24 @@ func webClient(transport http.RoundTripper, headers map[string]string) *http.Cli
 	}
 }
 
-// limitedTransport limits the size of response bodies.
-type limitedTransport struct {
-	http.RoundTripper
-	maxBytes int64
-	// blocked is the error of the egress policy, which go-getter flattens to text.
-	blocked *problem.Error
+// contextReader fails once its context is cancelled.
+type contextReader struct {
+	ctx context.Context
+	r   io.Reader
 }
 
-func (l *limitedTransport) RoundTrip(req *http.Request) (*http.Response, error) {
-	resp, err := l.RoundTripper.RoundTrip(req)
-	if err != nil {
-		l.blocked, _ = errors.AsType[*problem.Error](err)
-		return nil, err
+func (c contextReader) Read(p []byte) (int, error) {
+	if err := c.ctx.Err(); err != nil {
+		return 0, err
 	}
-	if resp.ContentLength > l.maxBytes {
-		return nil, errors.Join(errTooLarge(l.maxBytes), resp.Body.Close())
-	}
-	resp.Body = &limitedBody{resp.Body, l.maxBytes, l.maxBytes}
-	return resp, nil
+	return c.r.Read(p)
 }
 
-type limitedBody struct {
-	io.ReadCloser
-	remaining, maxBytes int64
+func errTooLarge(maxBytes int64) error {
+	return problem.New(problem.Invalid, "max_size", "the artifact exceeds its max_size of %d MiB", maxBytes>>20)
 }
 
-func (b *limitedBody) Read(p []byte) (int, error) {
-	n, err := b.ReadCloser.Read(p)
-	if b.remaining -= int64(n); b.remaining < 0 {
-		return 0, errTooLarge(b.maxBytes)
-	}
-	return n, err
-}
-
-// tooLargeError reports that an artifact exceeds its size limit. The value is the limit in bytes.
-type tooLargeError int64
-
-func errTooLarge(maxBytes int64) error { return tooLargeError(maxBytes) }
-
-func (t tooLargeError) Error() string {
-	return fmt.Sprintf("the artifact exceeds its max_size of %d MiB", int64(t)>>20)
-}
-
-// markPermanent marks errors that are not retryable. go-getter has no typed errors for rejected archives,
-// so their messages are matched.
-func markPermanent(err error, maxBytes int64) error {
-	large, text := tooLargeError(0), err.Error()
-	switch {
-	case errors.As(err, &large), strings.Contains(text, "larger than limit"):
-		return problem.New(problem.Invalid, "max_size", "%s", errTooLarge(maxBytes))
-	case strings.Contains(text, "entry contains '..'"), strings.Contains(text, "too many files"):
-		return problem.New(problem.Invalid, "source", "%w", err)
-	}
-	return err
-}
-
-// oneLineError reduces an error to one line, because go-getter includes git's multi-line output.
-func oneLineError(err error) error {
-	if large := tooLargeError(0); errors.As(err, &large) {
-		return large
-	}
-	if sum := (*getter.ChecksumError)(nil); errors.As(err, &sum) {
-		return fmt.Errorf("checksum mismatch: got %x, want %x", sum.Actual, sum.Expected)
-	}
-	text := strings.Join(strings.Fields(err.Error()), " ")
-	if text == err.Error() && len(text) < 500 {
-		return err
-	}
-	return errors.New(text[:min(len(text), 500)])
-}
-
-// watch reports progress, and cancels a download that exceeds its size limit. This is the only
-// limit on a running clone, because git cannot enforce one.
+// watch reports progress, and cancels a clone that exceeds the size limit, which git cannot enforce.
 func (j *download) watch(ctx context.Context, cancel context.CancelCauseFunc) {
 	ticker := time.NewTicker(sizeCheckInterval)
 	defer ticker.Stop()
@@ -258,8 +195,7 @@ func (j *download) watch(ctx context.Context, cancel context.CancelCauseFunc) {
 		case <-ticker.C:
 		}
 		size := sizeOf(j.temp)
-		// The archive and its unpacked content may exist at the same time.
-		if size > 2*j.maxBytes || j.from.git && size > j.maxBytes {
+		if j.from.git && size > j.maxBytes {
 			cancel(errTooLarge(j.maxBytes))
 			return
 		}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -89,5 +90,5 @@ func runGit(ctx context.Context, proxy *gitProxy, dir, protocols string, args []
 	if cause := proxy.lastError.Load(); cause != nil {
 		return *cause // git reports only the proxy's status code
 	}
-	return oneLineError(fmt.Errorf("git %s: %w: %s", args[0], err, out))
+	return fmt.Errorf("git %s: %w: %.500s", args[0], err, strings.Join(strings.Fields(string(out)), " "))
 }

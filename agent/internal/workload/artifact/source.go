@@ -6,10 +6,9 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
-
-	getter "github.com/hashicorp/go-getter/v2"
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -54,7 +53,7 @@ func parse(a *berthv1.Artifact) (*source, error) {
 	}
 	const sources = "use http://, https://, file:/// or git::https://"
 	text, git := strings.CutPrefix(a.GetSource(), "git::")
-	text, sub := getter.SourceDirSubdir(text)
+	text, sub := cutSubdirectory(text)
 	u, err := url.Parse(text)
 	if err != nil || u.Scheme == "" {
 		return nil, invalid("source", sources, "the source is not a URL")
@@ -96,6 +95,20 @@ func parse(a *berthv1.Artifact) (*source, error) {
 	return s, nil
 }
 
+// cutSubdirectory removes "//dir" from the path of a URL, and returns dir.
+func cutSubdirectory(text string) (rest, dir string) {
+	location, query, hasQuery := strings.Cut(text, "?")
+	scheme, location, ok := strings.Cut(location, "://")
+	if !ok {
+		return text, ""
+	}
+	location, dir, _ = strings.Cut(location, "//")
+	if rest = scheme + "://" + location; hasQuery {
+		rest += "?" + query
+	}
+	return rest, dir
+}
+
 // applyOptions validates the options, and keeps git's options in the URL.
 func (s *source) applyOptions(options map[string]string) error {
 	query := s.url.Query()
@@ -128,14 +141,7 @@ func (s *source) applyOptions(options map[string]string) error {
 }
 
 func isArchiveType(archive string) bool {
-	for _, list := range [][]string{archiveExts, compressedExts} {
-		for _, k := range list {
-			if k == archive {
-				return true
-			}
-		}
-	}
-	return false
+	return slices.Contains(archiveExts, archive) || slices.Contains(compressedExts, archive)
 }
 
 // detectArchive determines the archive type from the option or, without one, from the file name.

@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"archive/zip"
 	"bytes"
+	"errors"
 	"io"
 	"net/http/httptest"
 	"os"
@@ -11,7 +12,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -118,6 +121,30 @@ func TestLinksInArchives(t *testing.T) {
 	}
 }
 
+func TestEntryTypesAndAttributes(t *testing.T) {
+	s := &site{files: map[string][]byte{}}
+	server := httptest.NewServer(s)
+	defer server.Close()
+	modified := time.Unix(1_700_000_000, 0)
+	for kind, allowed := range map[byte]bool{tar.TypeReg: true, tar.TypeFifo: false, tar.TypeChar: false} {
+		var b bytes.Buffer
+		w := tar.NewWriter(&b)
+		if err := errors.Join(
+			w.WriteHeader(&tar.Header{Typeflag: tar.TypeXGlobalHeader, PAXRecords: map[string]string{"comment": "as from git archive"}}),
+			w.WriteHeader(&tar.Header{Typeflag: kind, Name: "app", Mode: 0o755, ModTime: modified}), w.Close(),
+		); err != nil {
+			t.Fatal(err)
+		}
+		s.files["/a.tar"] = b.Bytes()
+		r := request(t, &berthv1.Artifact{Source: server.URL + "/a.tar"})
+		_, err := Fetch(t.Context(), r)
+		info, missing := os.Stat(r.TaskDir + "/local/app")
+		if allowed && (missing != nil || info.Mode() != 0o755 || !info.ModTime().Equal(modified)) || !allowed && !problem.Is(err, problem.Invalid) {
+			t.Errorf("type %c: got %v and %v", kind, info, err)
+		}
+	}
+}
+
 // Archives created by tar, with every available compression.
 func TestLinksInRealArchives(t *testing.T) {
 	from := t.TempDir()
@@ -133,7 +160,7 @@ func TestLinksInRealArchives(t *testing.T) {
 	server := httptest.NewServer(s)
 	defer server.Close()
 	made := 0
-	for _, kind := range []string{"tar", "tar.gz", "tar.bz2", "tar.xz", "tar.zst"} {
+	for _, kind := range []string{"tar", "tar.gz", "tar.bz2", "tar.xz", "tar.zst", "tgz", "tbz2", "txz", "tzst"} {
 		archive := filepath.Join(t.TempDir(), "a."+kind)
 		if out, err := exec.CommandContext(t.Context(), "tar", "-caf", archive, "-C", from, ".").CombinedOutput(); err != nil {
 			t.Logf("%s: %s", kind, out)
