@@ -71,7 +71,7 @@ func ParseDocuments(files []File, opts Options, kinds []DocumentKind) (docs []*D
 		if opts.Filename = f.Name; opts.Dir != "" {
 			opts.Dir = filepath.Dir(f.Name)
 		}
-		p := &documentParser{src: bytes.TrimPrefix(f.Data, syntax.BOM), opts: opts, kinds: kinds, found: &syntax.Findings{}, docs: docs}
+		p := &documentParser{src: f.Data, opts: opts, kinds: kinds, found: &syntax.Findings{}, docs: docs}
 		p.parse()
 		if e, ok := errorsOf(p.found, f.Name, p.src).(*Errors); ok { //nolint:errorlint // err never wraps
 			all.Diagnostics, all.More = append(all.Diagnostics, e.Diagnostics...), all.More+e.More
@@ -114,7 +114,8 @@ var yamlSeparator = regexp.MustCompile(`(?m)^(---|\.\.\.)([ \t]|\r?$)`)
 var yamlContent = regexp.MustCompile(`(?m)^[ \t]*[^#%\s]`)
 
 func (p *documentParser) parse() {
-	if !checkText(p.src, p.found) {
+	var ok bool
+	if p.src, ok = syntax.Text(p.src, "spec", p.found); !ok {
 		return
 	}
 	switch cmp.Or(p.opts.Format, detectSyntax(p.opts.Filename, p.src)) {

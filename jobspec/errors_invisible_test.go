@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/text/encoding/unicode"
+
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -20,7 +22,8 @@ func TestErrorsNameInvisibleCauses(t *testing.T) {
 		{"a.hcl", strings.Replace(spec, `"mock"`, "\"mock\u00a0\"", 1), "a no-break space (U+00A0) in column 21"},
 		{"a.hcl", strings.ReplaceAll(spec, "\n", "\r"), "lines end with CR"},
 		{"a.hcl", strings.ReplaceAll("# comment\n"+spec, "\n", "\r"), "lines end with CR"},
-		{"a.hcl", "\xff\xfej\x00o\x00b\x00", "UTF-16"},
+		{"a.hcl", "j\x00o\x00b\x00", "UTF-16 without a byte order mark"},
+		{"a.hcl", "#\n# B\xfcro", "a.hcl:2:4: the file is not UTF-8 text"},
 		{"a.yaml", strings.Replace(yaml, "        driver", "\tdriver", 1), "indented with a tab"},
 		{"a.json", "{\"name\":\u00a0\"j\"}", "a no-break space"},
 		{"a.yaml", strings.Replace(yaml, "  g:", "\u00a0\u00a0g:", 1), "a no-break space"},
@@ -35,6 +38,13 @@ func TestErrorsNameInvisibleCauses(t *testing.T) {
 	}
 	if got := parsedEnv(t, strings.Replace(spec, "it's ", "it's\u00a0", 1), Options{}); got != "it's\u00a0text\n" {
 		t.Errorf("a no-break space in text became %q", got)
+	}
+}
+
+func TestSpecInUTF16(t *testing.T) {
+	spec, _ := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(fmt.Sprintf(envSpec, `default = ""`, `"Büro"`))
+	if got := parsedEnv(t, spec, Options{}); got != "Büro" {
+		t.Errorf("got %q", got)
 	}
 }
 

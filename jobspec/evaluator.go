@@ -1,8 +1,6 @@
 package jobspec
 
 import (
-	"bytes"
-
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"github.com/zclconf/go-cty/cty"
 
@@ -27,12 +25,15 @@ func Functions() []string { return syntax.Functions() }
 
 // VariableNames returns the variables that a spec declares. Only HCL specs have variables.
 func VariableNames(src []byte, filename string) ([]string, error) {
-	src = bytes.TrimPrefix(src, syntax.BOM)
-	if len(src) > syntax.MaxSource || detectSyntax(filename, src) != HCL {
+	found := &syntax.Findings{}
+	src, ok := syntax.Text(src, "spec", found)
+	if !ok {
+		return nil, errorsOf(found, filename, src)
+	}
+	if detectSyntax(filename, src) != HCL {
 		_, err := Parse(src, Options{Filename: filename})
 		return nil, err
 	}
-	found := &syntax.Findings{}
 	body := syntax.ParseHCL(src, filename, found)
 	if body == nil {
 		return nil, errorsOf(found, filename, src)

@@ -303,14 +303,12 @@ func yamlString(s string) []byte {
 // Format returns an HCL spec with canonical indentation and alignment, preserving comments. JSON
 // and YAML specs are returned unchanged.
 func Format(src []byte, filename string) ([]byte, error) {
-	src = bytes.TrimPrefix(src, syntax.BOM)
-	if len(src) <= MaxSource && detectSyntax(filename, src) != HCL {
+	found := &syntax.Findings{}
+	src, ok := syntax.Text(src, "spec", found)
+	if ok && detectSyntax(filename, src) != HCL {
 		return src, nil
 	}
-	found := &syntax.Findings{}
-	if len(src) > MaxSource {
-		found.Add(tree.Pos{}, "", "", "the spec is larger than %d MiB", MaxSource>>20)
-	} else {
+	if ok {
 		syntax.ParseHCL(src, filename, found)
 	}
 	if err := errorsOf(found, filename, src); err != nil {

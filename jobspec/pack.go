@@ -130,9 +130,10 @@ func joinFiles(files map[string][]byte) (*joinedFiles, error) {
 	})
 	var hasImage, declaresImage bool
 	for _, name := range append([]string{"pack.hcl"}, names...) {
-		src, found := bytes.TrimPrefix(files[name], syntax.BOM), &syntax.Findings{}
+		found := &syntax.Findings{}
+		src, ok := syntax.Text(files[name], "spec", found)
 		var body *hclsyntax.Body
-		if checkText(src, found) {
+		if ok {
 			body = syntax.ParseHCL(src, name, found)
 		}
 		if body == nil {
@@ -155,8 +156,9 @@ func joinFiles(files map[string][]byte) (*joinedFiles, error) {
 
 // PackIncludes returns the literal strings in the attribute include of the block "pack" in src. ParsePack reports any error.
 func PackIncludes(src []byte) (parts []string) {
-	src, found := bytes.TrimPrefix(src, syntax.BOM), &syntax.Findings{}
-	if !bytes.Contains(src, []byte("include")) || !checkText(src, found) {
+	found := &syntax.Findings{}
+	src, ok := syntax.Text(src, "spec", found)
+	if !ok || !bytes.Contains(src, []byte("include")) {
 		return nil
 	}
 	for _, b := range cmp.Or(syntax.ParseHCL(src, "pack.hcl", found), &hclsyntax.Body{}).Blocks {

@@ -17,7 +17,6 @@ import (
 	"fmt"
 	"path/filepath"
 	"strings"
-	"unicode/utf8"
 
 	_ "github.com/berthd/berth/internal/core/kinds" // registers the kinds
 	"github.com/berthd/berth/jobspec/internal/schema"
@@ -78,9 +77,9 @@ func Parse(src []byte, opts Options) (*berthv1.Job, error) {
 	if opts.Filename == "" {
 		opts.Filename = "job"
 	}
-	src = bytes.TrimPrefix(src, syntax.BOM)
 	found := &syntax.Findings{}
-	if !checkText(src, found) {
+	src, ok := syntax.Text(src, "spec", found)
+	if !ok {
 		return nil, errorsOf(found, opts.Filename, src)
 	}
 	format := opts.Format
@@ -101,19 +100,6 @@ func Parse(src []byte, opts Options) (*berthv1.Job, error) {
 		return nil, err
 	}
 	return job, nil
-}
-
-// checkText reports whether src is small enough and valid UTF-8.
-func checkText(src []byte, found *syntax.Findings) bool {
-	if len(src) > MaxSource {
-		found.Add(tree.Pos{}, "", "", "the spec is larger than %d MiB", MaxSource>>20)
-		return false
-	}
-	at := invalidUTF8(src)
-	if at >= 0 {
-		found.Add(syntax.PosAt(src, at), "", "", "the spec is not UTF-8 text")
-	}
-	return at < 0
 }
 
 // read parses src and returns the job as a tree member.
@@ -226,15 +212,4 @@ func detectSyntax(name string, src []byte) Syntax {
 		return YAML
 	}
 	return HCL
-}
-
-func invalidUTF8(src []byte) int {
-	for i := 0; i < len(src); {
-		r, size := utf8.DecodeRune(src[i:])
-		if r == utf8.RuneError && size == 1 {
-			return i
-		}
-		i += size
-	}
-	return -1
 }

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"github.com/berthd/berth/internal/lib/otlp"
+	"github.com/berthd/berth/internal/lib/textenc"
 	"github.com/berthd/berth/problem"
 )
 
@@ -32,10 +33,13 @@ func (d *daemon) collector(enabled bool) (*otlp.Collector, error) {
 		return c, nil
 	}
 	text, err := os.ReadFile(cfg.HeadersFile)
+	if err == nil {
+		text, err = textenc.Decode(text)
+	}
 	if err != nil {
 		return nil, problem.New(problem.Invalid, "otlp.headers_file", "%v", err)
 	}
-	for i, line := range strings.Split(strings.TrimPrefix(string(text), "\uFEFF"), "\n") {
+	for i, line := range strings.Split(string(text), "\n") {
 		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
 			continue
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/textenc"
 	"github.com/berthd/berth/internal/packs/pack"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -118,8 +119,10 @@ func (a *app) readText(path string) (string, error) {
 		return "", problem.New(problem.Invalid, path, "cannot read the file: %w", ui.PathCause(err))
 	case len(data) > pack.MaxSize:
 		return "", problem.New(problem.Invalid, path, "the file is larger than %d MiB", pack.MaxSize>>20)
-	case !utf8.Valid(data):
-		return "", problem.New(problem.Invalid, path, "the file is not UTF-8 text")
 	}
-	return strings.TrimPrefix(string(data), "\ufeff"), nil
+	text, err := textenc.Decode(data)
+	if err != nil {
+		return "", problem.New(problem.Invalid, path, "%w", err)
+	}
+	return string(text), nil
 }

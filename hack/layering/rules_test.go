@@ -84,7 +84,7 @@ var rules = []rule{
 	{from: []string{"internal/workload/tasktool"}, forbid: []string{"module"}, except: []string{"internal/lib/filecopy"},
 		why: "agents copy the tool into tasks"},
 	{from: []string{"internal/image/diskimage", "internal/security/tenancy", "internal/core/resource"}, but: []string{"internal/core/resource/resourcetest"},
-		forbid: []string{"module"}, except: append([]string{"internal/security/tenancy"}, schema...),
+		forbid: []string{"module"}, except: append([]string{"internal/security/tenancy", "internal/lib"}, schema...),
 		why: "they are formats and rules that every program shares, and name no kind"},
 
 	// Features. Transitive checks stop at the core packages among the exceptions.

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/textenc"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -97,11 +98,14 @@ func readKeyFiles(files []string) (*berthv1.UserValues, error) {
 	keys := &berthv1.UserValues{}
 	for _, file := range files {
 		text, err := os.ReadFile(file)
+		if err == nil {
+			text, err = textenc.Decode(text)
+		}
 		if err != nil {
 			return nil, problem.New(problem.Invalid, "-ssh-key-file", "cannot read %s: %w", file, ui.PathCause(err))
 		}
 		before := len(keys.Values)
-		for line := range strings.Lines(strings.ToValidUTF8(string(text), "")) {
+		for line := range strings.Lines(string(text)) {
 			if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
 				keys.Values = append(keys.Values, line)
 			}

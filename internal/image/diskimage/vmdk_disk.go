@@ -6,6 +6,8 @@ import (
 	"sort"
 	"strconv"
 	"strings"
+
+	"github.com/berthd/berth/internal/lib/textenc"
 )
 
 const (
@@ -32,7 +34,10 @@ type extentLine struct {
 }
 
 func parseDescriptor(text []byte) (*descriptor, error) {
-	text, _, _ = bytes.Cut(bytes.TrimPrefix(text, []byte("\xef\xbb\xbf")), []byte{0})
+	text, _, _ = bytes.Cut(text, []byte{0})
+	if decoded, err := textenc.DecodeDeclared(text); err == nil { // invalid text matters only in a file name, whose user refuses it
+		text = decoded
+	}
 	d := &descriptor{values: map[string]string{}}
 	for line := range strings.FieldsFuncSeq(string(text), func(r rune) bool { return r == '\n' || r == '\r' }) {
 		head, rest, _ := strings.Cut(line, `"`)

@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/berthd/berth/internal/lib/invisible"
+	"github.com/berthd/berth/internal/lib/textenc"
 )
 
 var assignment = regexp.MustCompile(`^(?:export\s+)?([A-Za-z_][\w.-]*)\s*=\s*`)
@@ -33,11 +34,15 @@ var (
 )
 
 func parse(text string, comments bool) (map[string]string, error) {
+	decoded, err := textenc.Decode([]byte(text))
+	if err != nil {
+		return nil, err
+	}
 	env := map[string]string{}
-	if invisible.EndsLinesWithCR([]byte(text)) {
+	if text = string(decoded); invisible.EndsLinesWithCR(decoded) {
 		text = strings.ReplaceAll(text, "\r", "\n")
 	}
-	text = strings.ReplaceAll(strings.TrimPrefix(text, "\ufeff"), "\r\n", "\n")
+	text = strings.ReplaceAll(text, "\r\n", "\n")
 	for line := 1; text != ""; {
 		rest, err := parseEntry(text, comments, env)
 		if err != nil {

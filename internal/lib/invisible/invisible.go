@@ -1,5 +1,5 @@
 // Package invisible finds the causes of syntax errors that an editor does not show: unusual spaces,
-// zero-width characters, CR line ends and UTF-16. The readers of job specs, .env files and converted
+// zero-width characters and CR line ends. The readers of job specs, .env files and converted
 // files use it to explain an error after their parsers have failed.
 package invisible
 
@@ -48,11 +48,4 @@ func Find(line string) (name string, column int) {
 func EndsLinesWithCR(text []byte) bool {
 	text = bytes.TrimRight(text, "\r\n")
 	return bytes.IndexByte(text, '\r') >= 0 && bytes.IndexByte(text, '\n') < 0
-}
-
-// IsUTF16 reports whether text starts with a UTF-16 byte order mark, or with two ASCII characters
-// in UTF-16.
-func IsUTF16(text []byte) bool {
-	return bytes.HasPrefix(text, []byte{0xff, 0xfe}) || bytes.HasPrefix(text, []byte{0xfe, 0xff}) ||
-		len(text) >= 4 && (text[0] == 0) == (text[2] == 0) && (text[1] == 0) == (text[3] == 0) && (text[0] == 0) != (text[1] == 0)
 }

@@ -1,48 +1,23 @@
 package vmdef
 
 import (
-	"bytes"
 	"encoding/xml"
 	"errors"
 	"io"
 	"iter"
 	"strings"
-	"unicode/utf8"
 
-	"golang.org/x/text/encoding"
-	"golang.org/x/text/encoding/charmap"
-	"golang.org/x/text/encoding/htmlindex"
-	"golang.org/x/text/encoding/unicode"
+	"github.com/berthd/berth/internal/lib/textenc"
 )
 
-// Decode converts text to UTF-8 with Unix line ends. Editors do not update a declared encoding, so that applies
-// only to text that is neither UTF-8 nor UTF-16.
+// Decode converts text to UTF-8 with Unix line ends.
 func Decode(data []byte) (string, error) {
 	if len(data) > MaxBytes {
 		return "", invalid("the definition is larger than %d MiB", MaxBytes>>20)
 	}
-	var from encoding.Encoding
-	switch {
-	case bytes.HasPrefix(data, []byte("\xff\xfe")) || len(data) > 1 && data[0] != 0 && data[1] == 0:
-		from = unicode.UTF16(unicode.LittleEndian, unicode.UseBOM)
-	case bytes.HasPrefix(data, []byte("\xfe\xff")) || len(data) > 1 && data[0] == 0:
-		from = unicode.UTF16(unicode.BigEndian, unicode.UseBOM)
-	case utf8.Valid(data):
-		from = unicode.UTF8BOM
-	default:
-		_, declared, _ := bytes.Cut(data[:min(len(data), 512)], []byte("encoding"))
-		names := append(strings.FieldsFunc(string(declared), func(r rune) bool { return strings.ContainsRune("=\"' \t", r) }), "")
-		from, _ = htmlindex.Get(names[0])
-		isUTF := strings.HasPrefix(strings.ToLower(names[0]), "utf")
-		if valid := bytes.ToValidUTF8(data, nil); isUTF && utf8.RuneCount(valid) < len(valid) { // UTF-8 with some damage
-			from = unicode.UTF8BOM
-		} else if isUTF || from == nil {
-			from = charmap.Windows1252
-		}
-	}
-	text, err := from.NewDecoder().Bytes(data)
+	text, err := textenc.DecodeDeclared(data)
 	if err != nil {
-		return "", invalid("cannot decode the text: %s", err)
+		return "", invalid("%s", err)
 	}
 	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(strings.TrimRight(string(text), "\x00\x1a")), nil
 }
@@ -63,7 +38,7 @@ func parseXML(data []byte) (*node, error) {
 		return nil, err
 	}
 	d := xml.NewDecoder(strings.NewReader(strings.TrimSpace(text)))
-	d.CharsetReader = func(_ string, r io.Reader) (io.Reader, error) { return r, nil }
+	d.CharsetReader = func(_ string, r io.Reader) (io.Reader, error) { return r, nil } // Decode has applied the declaration
 	for {
 		token, err := d.Token()
 		if errors.Is(err, io.EOF) {

@@ -84,9 +84,11 @@ func TestDefinitions(t *testing.T) {
 		"CR":        strings.NewReplacer("\n", "\r").Replace,
 		"BOM":       encode(unicode.UTF8BOM),
 		"UTF-16LE":  encode(unicode.UTF16(unicode.LittleEndian, unicode.UseBOM)),
-		"UTF-16BE":  encode(unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM)),
-		"1252":      encode(charmap.Windows1252),
-		"declared":  func(s string) string { return encode(charmap.Macintosh)(strings.Replace(s, "UTF-8", "macintosh", 1)) },
+		"UTF-16BE":  encode(unicode.UTF16(unicode.BigEndian, unicode.UseBOM)),
+		"1252": func(s string) string {
+			return encode(charmap.Windows1252)(strings.Replace(s, "UTF-8", "windows-1252", 1))
+		},
+		"declared": func(s string) string { return encode(charmap.Macintosh)(strings.Replace(s, "UTF-8", "macintosh", 1)) },
 		"upper case": func(s string) string {
 			return regexp.MustCompile(`(?m)^[\w.:]+( =|: )|</?[\w:]+`).ReplaceAllStringFunc(s, strings.ToUpper)
 		},
@@ -154,10 +156,11 @@ func TestChangedDefinitions(t *testing.T) {
 	}
 }
 
-func TestDecodeDamagedUTF8(t *testing.T) {
-	for text, want := range map[string]string{"共享 \xff": "共享 \ufffd", "B\xfcro": "Büro"} {
-		if got, err := Decode([]byte(`.encoding = "UTF-8" ` + text)); !strings.HasSuffix(got, want) {
-			t.Errorf("got %q and %v, want %q", got, err, want)
+func TestUndeclaredEncodingIsRefused(t *testing.T) {
+	for _, name := range []string{"erp.vmx", "erp.ovf"} {
+		_, err := parsers[filepath.Ext(name)]([]byte(strings.Replace(fixture(t, name), "ü", "\xfc", 1)))
+		if err == nil || !strings.Contains(err.Error(), "not UTF-8 text; save it as UTF-8") {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 }

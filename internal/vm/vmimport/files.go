@@ -14,7 +14,6 @@ import (
 	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
-	"golang.org/x/text/encoding/charmap"
 
 	"github.com/berthd/berth/internal/image/diskimage"
 	"github.com/berthd/berth/internal/vm/vmdef"
@@ -164,7 +163,8 @@ func (f *files) openReference(dir, name string) (*diskimage.Part, error) {
 // it is in a root, the longest end of it that exists in a root is taken.
 func (f *files) resolve(dir, name string) (string, error) {
 	if !utf8.ValidString(name) {
-		name, _ = charmap.Windows1252.NewDecoder().String(name) // every byte is valid
+		return "", invalid("the file name %.300q is not UTF-8 text", name).
+			WithRemedy(`save the descriptor as UTF-8, or declare its encoding with a line such as encoding="windows-1252"`)
 	}
 	slashed := strings.ReplaceAll(name, `\`, "/")
 	if strings.Contains(slashed, "://") {

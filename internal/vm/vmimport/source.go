@@ -121,7 +121,10 @@ const formatsRemedy = "name an .ova, .ovf or .vmx file, a Proxmox .conf file or 
 // sniff returns the format of a definition by its content, or "".
 func sniff(path string) string {
 	data, _ := readDefinition(path)
-	text, _ := vmdef.Decode(data)
+	text, err := vmdef.Decode(data)
+	if err != nil {
+		text = string(data) // the format's parser reports the error
+	}
 	text = "\n" + strings.ToLower(text)
 	has := func(words ...string) bool {
 		return slices.ContainsFunc(words, func(word string) bool { return strings.Contains(text, word) })

@@ -114,7 +114,7 @@ func TestFileSources(t *testing.T) {
 			"chunks.ovf": ovfWith(`compression="gzip" chunkSize="999"`), "system.vmdk.000000000": packed[:999], "system.vmdk.000000001": packed[999:], "data.vmdk": vmfixture.StreamVMDK(data),
 		},
 		"erp.vmx": {
-			"erp.vmx": vmxWith("ERP.VMDK", `D:\VMs\slow\erp.vmdk`), "erp.vmdk": flatDescriptor("b\xfcro-flat.vmdk", system), "büro-flat.vmdk": system,
+			"erp.vmx": vmxWith("ERP.VMDK", `D:\VMs\slow\erp.vmdk`), "erp.vmdk": append(flatDescriptor("b\xfcro-flat.vmdk", system), `encoding="windows-1252"`...), "büro-flat.vmdk": system,
 			"slow/erp.vmdk": flatDescriptor("erp-flat.vmdk", data), "slow/erp-flat.vmdk": data,
 		},
 		"1.conf":    {"1.conf": []byte(proxmoxConfig), "vm-1-disk-0.raw": system, "images/1/vm-1-disk-1.raw": data},

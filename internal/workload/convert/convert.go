@@ -35,7 +35,10 @@ func Convert(ctx context.Context, src []byte, opts translate.Options) (*Result, 
 	if len(src) > jobspec.MaxSource {
 		return nil, fmt.Errorf("the file is larger than %d MiB", jobspec.MaxSource>>20)
 	}
-	src = translate.Normalize(src)
+	src, err := translate.Normalize(src)
+	if err != nil {
+		return nil, err
+	}
 	format, err := formatToConvert(src)
 	if err != nil {
 		return nil, err

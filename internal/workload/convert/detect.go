@@ -41,7 +41,7 @@ var (
 
 // Detect returns the format of a file that is recognizably not a Berth spec, or "".
 func Detect(filename string, src []byte) Format {
-	src = translate.Normalize(src)
+	src, _ = translate.Normalize(src)                                 // the caller's parser reports invalid text
 	converted := bytes.Contains(src, []byte(translate.CommentPrefix)) // the output is often saved under a Nomad file name
 	switch isJob := jobBlock.Match(src); {
 	case kubernetesVersion.Match(src) && kubernetesKind.Match(src) && (!isJob || yamlStart.Match(src)) && !composeKey.Match(src):

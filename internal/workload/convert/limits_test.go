@@ -90,5 +90,10 @@ func TestEncodingsAndLineEnds(t *testing.T) {
 				t.Errorf("%q: got %v, %+v", src, err, got)
 			}
 		}
+		for _, src := range []string{strings.ReplaceAll(text, "é", "\xe9"), string(wide[2:])} {
+			if _, err := Convert(t.Context(), []byte(src), translate.Options{}); err == nil || !strings.Contains(err.Error(), "save it as UTF-8") {
+				t.Errorf("%q: got %v", src, err)
+			}
+		}
 	}
 }

@@ -8,18 +8,19 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
+	"github.com/berthd/berth/internal/lib/textenc"
 )
 
 // readCSV returns the header and the records below it. It chooses the delimiter that yields the
 // most known column names in the header.
 func readCSV(data []byte, columns []string) ([]record, error) {
-	data, err := decodeText(data)
+	data, err := textenc.Decode(data)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf(`%w (in a spreadsheet program: "CSV UTF-8" or .xlsx)`, err)
+	}
+	if bytes.IndexByte(data, '\n') < 0 {
+		data = bytes.ReplaceAll(data, []byte("\r"), []byte("\n"))
 	}
 	delimiter, header, best := ',', 0, 0
 	for _, d := range ",;\t|" {
@@ -40,18 +41,6 @@ func readCSV(data []byte, columns []string) ([]record, error) {
 		}
 	}
 	return records, nil
-}
-
-// decodeText converts UTF-16 with a byte order mark to UTF-8, and CR line endings to LF.
-func decodeText(data []byte) ([]byte, error) {
-	data, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data)
-	if err != nil || !utf8.Valid(data) || bytes.IndexByte(data, 0) >= 0 {
-		return nil, errors.New(`the file is not UTF-8 or UTF-16 text; save it as "CSV UTF-8" or as .xlsx`)
-	}
-	if bytes.IndexByte(data, '\n') < 0 {
-		data = bytes.ReplaceAll(data, []byte("\r"), []byte("\n"))
-	}
-	return data, nil
 }
 
 // parseCSV returns the non-empty records. If topOnly is set, it stops after the last record that

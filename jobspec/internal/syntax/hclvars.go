@@ -222,10 +222,10 @@ func (r *HCLReader) varFile(declared map[string]*variable, f File) {
 			found.Add(pos, "", DidYouMean(key, sortedKeys(declared)), "the spec declares no variable %q", key)
 		}
 	}
-	f.Data = bytes.TrimPrefix(f.Data, BOM)
+	var isText bool
+	f.Data, isText = Text(f.Data, "file", found)
 	switch env := envVariables(f); {
-	case len(f.Data) > MaxSource:
-		found.Add(tree.Pos{}, "", "", "the file is larger than %d MiB", MaxSource>>20)
+	case !isText:
 	case env != nil:
 		for _, key := range sortedKeys(env) {
 			if v := declared[key]; v != nil {
@@ -295,7 +295,7 @@ func readYAMLValues(src []byte, found *Findings) *tree.Node {
 // envVariables returns the values of a .env file. It returns nil for other files, and for a .env
 // file that must be parsed as HCL: one with spaces around an "=", or with other syntax.
 func envVariables(f File) map[string]string {
-	if !strings.HasSuffix(strings.ToLower(f.Name), ".env") || len(f.Data) > MaxSource || hclAssignment.Match(f.Data) {
+	if !strings.HasSuffix(strings.ToLower(f.Name), ".env") || hclAssignment.Match(f.Data) {
 		return nil
 	}
 	env, _ := envfile.ParseWithComments(string(f.Data)) // the HCL parser reports the error

@@ -16,10 +16,7 @@ var heredocTrailer = regexp.MustCompile(`(<<-?[\pL_][\pL\pN_-]*)[\t\p{Zs}]+$`)
 
 // wholeFileCause returns an error that makes all other errors of a file meaningless.
 func wholeFileCause(src []byte, errs []Finding) (Finding, bool) {
-	switch {
-	case invisible.IsUTF16(src):
-		return Finding{Summary: "the file is UTF-16 text", Hint: "save it as UTF-8"}, true
-	case invisible.EndsLinesWithCR(src) && !slices.ContainsFunc(errs, func(x Finding) bool { return x.Path != "" }):
+	if invisible.EndsLinesWithCR(src) && !slices.ContainsFunc(errs, func(x Finding) bool { return x.Path != "" }) {
 		return Finding{Summary: "the file's lines end with CR (carriage return) alone", Hint: "save it with LF or CRLF line ends"}, true
 	}
 	lines := strings.Split(string(src), "\n")

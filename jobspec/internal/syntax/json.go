@@ -165,8 +165,3 @@ func (r *jsonReader) object(n *tree.Node, depth int) error {
 	_, err := r.dec.Token()
 	return err
 }
-
-// PosAt returns the position of a byte offset in src.
-func PosAt(src []byte, offset int) tree.Pos {
-	return (&jsonReader{src: src, lines: lineStarts(src)}).pos(offset)
-}

@@ -4,8 +4,12 @@
 package syntax
 
 import (
+	"errors"
 	"maps"
 	"slices"
+
+	"github.com/berthd/berth/internal/lib/textenc"
+	"github.com/berthd/berth/jobspec/internal/tree"
 )
 
 // Limits of the readers. Package jobspec exports and documents them.
@@ -37,5 +41,16 @@ type Options struct {
 
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
 
-// BOM is the UTF-8 byte order mark.
-var BOM = []byte("\ufeff")
+// Text returns a file's content as UTF-8 without a byte order mark. It reports false, and adds an error,
+// if the file is too large or is not text. noun names the file in that error.
+func Text(src []byte, noun string, found *Findings) ([]byte, bool) {
+	text, err := textenc.Decode(src)
+	if max(len(src), len(text)) > MaxSource {
+		found.Add(tree.Pos{}, "", "", "the %s is larger than %d MiB", noun, MaxSource>>20)
+		return nil, false
+	}
+	if bad, ok := errors.AsType[*textenc.Error](err); ok {
+		found.Add(tree.Pos{Line: bad.Line, Col: bad.Column}, "", bad.Fix, "%s", bad.Cause)
+	}
+	return text, err == nil
+}

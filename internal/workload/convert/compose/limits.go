@@ -168,7 +168,9 @@ func readLimited(uploaded map[string][]byte, file string) ([]byte, error) {
 func (l *composeLimits) readEnvFile(file string) ([]byte, error) {
 	data, err := readLimited(l.uploaded, file)
 	if err == nil {
-		data = translate.Normalize(data)
+		data, err = translate.Normalize(data)
+	}
+	if err == nil {
 		err = l.checkEnv(data)
 	}
 	if err != nil {

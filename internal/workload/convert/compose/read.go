@@ -77,9 +77,12 @@ func loadCompose(ctx context.Context, src []byte, opts translate.Options) (sourc
 		return nil, err
 	}
 	for _, f := range overrides {
-		data := translate.Normalize(f.Data)
 		if len(f.Data) > jobspec.MaxSource {
 			return nil, fmt.Errorf("%s: the file is larger than %d MiB", f.Name, jobspec.MaxSource>>20)
+		}
+		data, err := translate.Normalize(f.Data)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", f.Name, err)
 		}
 		if document, err := limits.check(data, dir); err != nil {
 			return nil, fmt.Errorf("%s: %w", f.Name, err)
@@ -115,8 +118,11 @@ func loadCompose(ctx context.Context, src []byte, opts translate.Options) (sourc
 // loadVariables adds the variable files, the flags and the project's .env to the environment.
 func (l *composeLimits) loadVariables(opts translate.Options, dir string) error {
 	for _, f := range opts.VarFiles {
-		data := translate.Normalize(f.Data)
-		if err := l.checkEnv(data); err != nil {
+		data, err := translate.Normalize(f.Data)
+		if err == nil {
+			err = l.checkEnv(data)
+		}
+		if err != nil {
 			return fmt.Errorf("%s: %w", f.Name, err)
 		}
 		values, err := dotenv.UnmarshalBytesWithLookup(data, l.env.Resolve)

@@ -36,7 +36,11 @@ func (c *kube) read(file string, src []byte) error {
 	if len(src) > jobspec.MaxSource {
 		return fmt.Errorf("the file is larger than %d MiB", jobspec.MaxSource>>20)
 	}
-	if src = translate.Normalize(src); json.Valid(src) { // YAML lacks some of JSON's escapes, such as surrogate pairs
+	src, err := translate.Normalize(src)
+	if err != nil {
+		return err
+	}
+	if json.Valid(src) { // YAML lacks some of JSON's escapes, such as surrogate pairs
 		src = translate.JSONString.ReplaceAllFunc(src, func(quoted []byte) []byte {
 			var text string
 			_ = json.Unmarshal(quoted, &text) // it is valid

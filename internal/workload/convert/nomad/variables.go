@@ -93,7 +93,11 @@ func (r *nomadReader) assign(opts translate.Options) error {
 
 // assignFile sets the declared variables that a file defines. Jobs often share one file.
 func (r *nomadReader) assignFile(f jobspec.File) error {
-	body, err := parseHCL2(translate.Normalize(f.Data), f.Name)
+	text, err := translate.Normalize(f.Data)
+	if err != nil {
+		return fmt.Errorf("%s: %w", f.Name, err)
+	}
+	body, err := parseHCL2(text, f.Name)
 	if err != nil {
 		return err
 	}

@@ -2,34 +2,24 @@ package translate
 
 import (
 	"bytes"
-	"encoding/binary"
 	"fmt"
 	"regexp"
 	"strings"
-	"unicode/utf16"
 
 	"github.com/berthd/berth/internal/lib/invisible"
+	"github.com/berthd/berth/internal/lib/textenc"
 )
 
-var bom = []byte("\ufeff")
-
 // Normalize returns text as UTF-8 with LF line ends and no byte order mark.
-func Normalize(text []byte) []byte {
-	if invisible.IsUTF16(text) {
-		var order binary.ByteOrder = binary.LittleEndian
-		if text[0] == 0xfe || text[0] == 0 {
-			order = binary.BigEndian
-		}
-		units := make([]uint16, len(text)/2)
-		for i := range units {
-			units[i] = order.Uint16(text[2*i:])
-		}
-		text = []byte(string(utf16.Decode(units)))
+func Normalize(data []byte) ([]byte, error) {
+	text, err := textenc.Decode(data)
+	if err != nil {
+		return nil, err
 	}
-	if text = bytes.TrimPrefix(text, bom); invisible.EndsLinesWithCR(text) {
-		return bytes.ReplaceAll(text, []byte("\r"), []byte("\n"))
+	if invisible.EndsLinesWithCR(text) {
+		return bytes.ReplaceAll(text, []byte("\r"), []byte("\n")), nil
 	}
-	return bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n"))
+	return bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n")), nil
 }
 
 // WithInvisibleCause adds the first invisible character before a line's value to a syntax error.
