@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/goccy/go-yaml"
 	"github.com/kdomanski/iso9660"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/berthd/berth/problem"
 )

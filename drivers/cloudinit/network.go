@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"github.com/goccy/go-yaml"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/berthd/berth/problem"
 )
@@ -46,19 +46,15 @@ type addressing struct {
 // boolean is a YAML 1.1 boolean, which cloud-init and netplan use.
 type boolean bool
 
-// UnmarshalYAML implements yaml.InterfaceUnmarshaler.
-func (b *boolean) UnmarshalYAML(decode func(any) error) error {
-	var value any
-	if err := decode(&value); err != nil {
-		return err
-	}
-	switch strings.ToLower(fmt.Sprint(value)) {
+// UnmarshalYAML implements yaml.Unmarshaler.
+func (b *boolean) UnmarshalYAML(n *yaml.Node) error {
+	switch strings.ToLower(n.Value) {
 	case "true", "yes", "on", "y":
 		*b = true
 	case "false", "no", "off", "n":
 		*b = false
 	default:
-		return fmt.Errorf("%v is not a boolean", value)
+		return fmt.Errorf("%s is not a boolean", n.Value)
 	}
 	return nil
 }
@@ -67,14 +63,14 @@ func (b *boolean) UnmarshalYAML(decode func(any) error) error {
 // the rest. wrapped reports whether the settings are under a top-level "network" key.
 func checkNetwork(text string) (wrapped bool, err error) {
 	var values map[string]any
-	if err := yaml.UnmarshalWithOptions([]byte(text), &values, yaml.AllowDuplicateMapKey()); err != nil {
-		return false, problem.New(problem.Invalid, "network_config", "%s", yaml.FormatError(err, false, false))
+	if err := loadYAML(text, &values, yaml.WithUniqueKeys(false)); err != nil {
+		return false, problem.New(problem.Invalid, "network_config", "%s", err)
 	}
 	if inner, ok := values["network"].(map[string]any); ok {
 		values, wrapped = inner, true
 	}
 	version := values["version"]
-	if version == uint64(2) || version == uint64(1) && values["config"] != nil || values["config"] == "disabled" {
+	if version == 2 || version == 1 && values["config"] != nil || values["config"] == "disabled" {
 		return wrapped, nil
 	}
 	return false, problem.New(problem.Invalid, "network_config", `expected "version: 2", "version: 1" with a config list, or "config: disabled"`)
@@ -89,7 +85,7 @@ func decodeNetwork(text string, wrapped bool) (*network, error) {
 	if wrapped {
 		dst = &outer
 	}
-	return &outer.Network, yaml.UnmarshalWithOptions([]byte(text), dst, yaml.Strict())
+	return &outer.Network, loadYAML(text, dst, yaml.WithKnownFields())
 }
 
 // openstackNetwork converts a network-config to a config drive's network_data.json.
@@ -104,7 +100,7 @@ func openstackNetwork(text string) (map[string]any, error) {
 	}
 	n, err := decodeNetwork(text, wrapped)
 	if err != nil {
-		return nil, unsupported(yaml.FormatError(err, false, false))
+		return nil, unsupported(err.Error())
 	}
 	all, err := n.links()
 	if err != nil {

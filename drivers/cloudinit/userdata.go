@@ -3,13 +3,14 @@ package cloudinit
 import (
 	"compress/gzip"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"slices"
 	"strings"
 
-	"github.com/goccy/go-yaml"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/berthd/berth/problem"
 )
@@ -131,8 +132,8 @@ func nullLists(text string, added listConfig) (listConfig, error) {
 		return null, nil
 	}
 	var values map[string]any
-	if err := yaml.UnmarshalWithOptions([]byte(text), &values, yaml.AllowDuplicateMapKey()); err != nil {
-		return nil, problem.New(problem.Invalid, "user_data", "invalid cloud-config: %s", yaml.FormatError(err, false, false))
+	if err := loadYAML(text, &values, yaml.WithUniqueKeys(false)); err != nil {
+		return nil, problem.New(problem.Invalid, "user_data", "invalid cloud-config: %s", err)
 	}
 	for _, key := range slices.Sorted(maps.Keys(added)) {
 		value, present := values[key]
@@ -146,6 +147,20 @@ func nullLists(text string, added listConfig) (listConfig, error) {
 		null[key] = []any{}
 	}
 	return null, nil
+}
+
+// loadYAML decodes the first document of text, if it has one.
+func loadYAML(text string, dst any, option yaml.Option) error {
+	loader, err := yaml.NewLoader(strings.NewReader(text), option)
+	if err == nil {
+		err = loader.Load(dst)
+	}
+	if bad, ok := errors.AsType[*yaml.LoadError](err); ok {
+		return fmt.Errorf("line %d: %s", bad.Mark.Line, bad.Message)
+	} else if errors.Is(err, io.EOF) {
+		return nil
+	}
+	return err
 }
 
 // gunzip decompresses user-data if it is compressed, as cloud-init does.

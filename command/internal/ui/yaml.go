@@ -3,11 +3,9 @@ package ui
 import (
 	"bytes"
 	"encoding/json"
-	"fmt"
 	"io"
-	"regexp"
-	"strconv"
-	"strings"
+
+	"go.yaml.in/yaml/v4"
 )
 
 // YAMLWriter converts JSON to YAML. A write that is a whole JSON object or array becomes a YAML
@@ -23,74 +21,48 @@ func (w *YAMLWriter) Write(p []byte) (int, error) {
 	}
 	decoder := json.NewDecoder(bytes.NewReader(p))
 	decoder.UseNumber()
-	lines, _, err := yamlLines(decoder)
+	node, err := yamlNode(decoder)
 	if err != nil {
 		return 0, err
 	}
-	text := strings.Join(lines, "\n") + "\n"
-	if w.documents++; w.documents > 1 {
-		text = "---\n" + text
+	w.documents++
+	text, err := yaml.Dump(node, yaml.WithIndent(2), yaml.WithCompactSeqIndent(false), yaml.WithLineWidth(-1), yaml.WithExplicitStart(w.documents > 1))
+	if err != nil {
+		return 0, err
 	}
-	if _, err := io.WriteString(w.W, text); err != nil {
+	if _, err := w.W.Write(text); err != nil {
 		return 0, err
 	}
 	return len(p), nil
 }
 
-// yamlLines converts the next JSON value, and reports whether it is a non-empty object or array.
-func yamlLines(d *json.Decoder) (lines []string, block bool, err error) {
+// yamlNode reads the next JSON value. Unlike a Go map, a node keeps the order of keys.
+func yamlNode(d *json.Decoder) (*yaml.Node, error) {
 	token, err := d.Token()
 	if err != nil {
-		return nil, false, err
+		return nil, err
 	}
-	open, nested := token.(json.Delim)
-	if !nested {
-		return []string{yamlScalar(token)}, false, nil
+	n := &yaml.Node{Kind: yaml.SequenceNode}
+	switch token := token.(type) {
+	case json.Delim:
+		if token == '{' {
+			n.Kind = yaml.MappingNode
+		}
+	case json.Number:
+		return &yaml.Node{Kind: yaml.ScalarNode, Value: token.String()}, nil
+	default:
+		if token == "=" { // the library does not quote it, but YAML 1.1 readers such as PyYAML refuse it without quotes
+			return &yaml.Node{Kind: yaml.ScalarNode, Style: yaml.DoubleQuotedStyle, Value: "="}, nil
+		}
+		return n, n.Encode(token)
 	}
 	for d.More() {
-		lead := "-"
-		if open == '{' {
-			key, err := d.Token()
-			if err != nil {
-				return nil, false, err
-			}
-			lead = yamlScalar(key) + ":"
-		}
-		value, block, err := yamlLines(d)
+		child, err := yamlNode(d)
 		if err != nil {
-			return nil, false, err
+			return nil, err
 		}
-		if !block || open == '[' {
-			lead, value = lead+" "+value[0], value[1:]
-		}
-		lines = append(lines, lead)
-		for _, line := range value {
-			lines = append(lines, "  "+line)
-		}
+		n.Content = append(n.Content, child)
 	}
-	end, err := d.Token()
-	if len(lines) == 0 {
-		return []string{fmt.Sprint(open) + fmt.Sprint(end)}, false, err
-	}
-	return lines, true, err
-}
-
-var (
-	plainYAML = regexp.MustCompile(`^[A-Za-z_/]([\w./ -]*[\w./-])?$`)
-	// yamlKeyword matches the words that YAML 1.1 or 1.2 does not read as strings.
-	yamlKeyword = regexp.MustCompile(`^(?i:y|n|yes|no|on|off|true|false|null|_[\d_.]*)$`)
-)
-
-// yamlScalar quotes every string that any YAML version might read differently.
-func yamlScalar(token json.Token) string {
-	switch v := token.(type) {
-	case nil:
-		return "null"
-	case string:
-		if plainYAML.MatchString(v) && !yamlKeyword.MatchString(v) {
-			return v
-		}
-		return strconv.Quote(v) // YAML has all of Go's escapes
-	}
-	return fmt.Sprint(token)
+	_, err = d.Token()
+	return n, err
 }

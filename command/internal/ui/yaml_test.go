@@ -7,14 +7,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/goccy/go-yaml"
+	"go.yaml.in/yaml/v4"
 	"pgregory.net/rapid"
 )
 
 func TestYAMLWriter(t *testing.T) {
 	var b strings.Builder
 	w := &YAMLWriter{W: &b}
-	for _, text := range []string{`{"z":"3","a":[{"on":true,"n":1},[],"no",["a b",null]],"m":{},"s":"a\nb: c"}`, "text\n", "[]"} {
+	for _, text := range []string{`{"z":"3","a":[{"on":true,"n":1},[],"no","=",["a b",null]],"m":{},"s":"a\nb: c"}`, "text\n", "[]"} {
 		fmt.Fprint(w, text)
 	}
 	const want = `z: "3"
@@ -23,10 +23,13 @@ a:
     "n": 1
   - []
   - "no"
+  - "="
   - - a b
     - null
 m: {}
-s: "a\nb: c"
+s: |-
+  a
+  b: c
 text
 ---
 []
@@ -37,7 +40,7 @@ text
 }
 
 func TestYAMLKeepsStrings(t *testing.T) {
-	text := rapid.OneOf(rapid.String(), rapid.StringMatching(`[-a0_.:#/ ]{0,5}`), rapid.SampledFrom([]string{"Null", "~", "1e3", "0x1", "2026-01-02"}))
+	text := rapid.OneOf(rapid.String(), rapid.StringMatching(`[-a0_.:#/ ]{0,5}`), rapid.StringMatching("[a \t\r\n#\u0085\u2028]{0,6}"), rapid.SampledFrom([]string{"1.10", "no", "<<", "Null", "~", "1e3", "0x1", "2026-01-02"}))
 	rapid.Check(t, func(t *rapid.T) {
 		want := map[string]any{"list": []any{text.Draw(t, "item"), map[string]any{"k": text.Draw(t, "value")}}}
 		raw, _ := json.Marshal(want)

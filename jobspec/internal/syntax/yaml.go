@@ -1,14 +1,16 @@
 package syntax
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf8"
 
-	"github.com/goccy/go-yaml/ast"
-	"github.com/goccy/go-yaml/lexer"
-	"github.com/goccy/go-yaml/parser"
-	"github.com/goccy/go-yaml/token"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/berthd/berth/jobspec/internal/tree"
 )
@@ -20,8 +22,7 @@ var YAMLLine = regexp.MustCompile(`^(?:\s*#[^\n]*\n|\s*\n)*(?:---|["']?[A-Za-z_]
 // against MaxNodes.
 type yamlReader struct {
 	nodes     int
-	anchors   map[string]ast.Node
-	expanding map[string]bool // anchors being expanded
+	expanding map[*yaml.Node]bool // anchors being expanded
 }
 
 // yamlError is an error with its position.
@@ -32,150 +33,82 @@ type yamlError struct {
 
 func (e *yamlError) Error() string { return e.text }
 
+func errorAt(n *yaml.Node, format string, args ...any) error {
+	return &yamlError{nodePos(n), fmt.Sprintf(format, args...)}
+}
+
+func nodePos(n *yaml.Node) tree.Pos { return tree.Pos{Line: n.Line, Col: n.Column} }
+
 // ReadYAML returns the tree, or nil after reporting an error.
-func ReadYAML(src []byte, found *Findings) (root *tree.Node) {
-	defer func() {
-		if p := recover(); p != nil { // the library's parser panics on some input
-			found.Add(tree.Pos{}, "", "", "invalid YAML")
-			root = nil
-		}
-	}()
-	root, err := yamlDocument(string(src))
+func ReadYAML(src []byte, found *Findings) *tree.Node {
+	root, err := yamlDocument(src)
 	if err == nil {
 		return root
 	}
-	var bad *yamlError
-	var library interface {
-		GetToken() *token.Token
-		GetMessage() string
-	}
-	switch {
-	case errors.As(err, &bad):
+	if bad, ok := errors.AsType[*yamlError](err); ok {
 		found.Add(bad.pos, "", "", "%s", bad.text)
-	case errors.As(err, &library):
-		found.Add(tokenPos(library.GetToken()), "", "", "not YAML: %s", library.GetMessage())
+	} else if bad, ok := errors.AsType[*yaml.LoadError](err); ok {
+		found.Add(syntaxErrorPos(bad, src), "", "", "not YAML: %s", strings.TrimSpace(bad.Message+" "+bad.ContextMsg))
 		found.List[len(found.List)-1].yamlSyntax = true
-	default:
+	} else {
 		found.Add(tree.Pos{}, "", "", "not YAML: %v", err)
 	}
 	return nil
 }
 
-func yamlDocument(src string) (*tree.Node, error) {
-	tokens := lexer.Tokenize(src)
-	if err := boundYAML(tokens); err != nil {
-		return nil, err
+// syntaxErrorPos returns the position of an error. For one at the end of the file, that is the start of
+// the unfinished value or, if it is unknown, the last character.
+func syntaxErrorPos(err *yaml.LoadError, src []byte) tree.Pos {
+	text := bytes.TrimRight(src, " \t\r\n")
+	lines := bytes.Count(text, []byte("\n")) + 1
+	for _, mark := range []yaml.Mark{err.Mark, err.ContextMark} {
+		if mark.Line <= lines {
+			return tree.Pos{Line: mark.Line, Col: mark.Column}
+		}
 	}
-	file, err := parser.Parse(tokens, 0)
-	if err != nil {
-		return nil, err
-	}
-	r := &yamlReader{anchors: map[string]ast.Node{}, expanding: map[string]bool{}}
-	var root *tree.Node
-	for _, doc := range file.Docs {
-		if doc.Body == nil {
+	return tree.Pos{Line: lines, Col: utf8.RuneCount(text[bytes.LastIndexByte(text, '\n')+1:])}
+}
+
+func yamlDocument(src []byte) (root *tree.Node, _ error) {
+	r := &yamlReader{expanding: map[*yaml.Node]bool{}}
+	for decoder := yaml.NewDecoder(bytes.NewReader(src)); ; {
+		var doc yaml.Node
+		err := decoder.Decode(&doc)
+		switch {
+		case errors.Is(err, io.EOF) && root == nil:
+			return nil, &yamlError{tree.Pos{}, "the file contains no job"}
+		case errors.Is(err, io.EOF):
+			return root, nil
+		case err != nil:
+			return nil, err
+		case len(doc.Content) == 0 || doc.Content[0].Tag == "!!null" && doc.Content[0].Value == "":
 			continue
+		case root != nil:
+			return nil, errorAt(&doc, "more than one YAML document; use one file per job")
 		}
-		if root != nil {
-			return nil, &yamlError{tokenPos(doc.Start), "more than one YAML document; use one file per job"}
-		}
-		if root, err = r.node(doc.Body, 0); err != nil {
+		if root, err = r.node(doc.Content[0], 0); err != nil {
 			return nil, err
 		}
 	}
-	if root == nil {
-		return nil, &yamlError{tree.Pos{}, "the file contains no job"}
-	}
-	return root, nil
 }
 
-// boundYAML rejects input that would make the recursive parser too deep or too slow.
-func boundYAML(tokens token.Tokens) error {
-	var columns []int // indentation of the enclosing lines
-	flow, inLine, line, documents := 0, 0, 0, 0
-	for i, t := range tokens {
-		if i > 4*MaxNodes {
-			return &yamlError{tokenPos(t), fmt.Sprintf("more than %d values", MaxNodes)}
-		}
-		if t.Position.Line != line {
-			line, inLine = t.Position.Line, 0
-			for len(columns) > 0 && columns[len(columns)-1] >= t.Position.Column {
-				columns = columns[:len(columns)-1]
-			}
-			columns = append(columns, t.Position.Column)
-		}
-		switch t.Type {
-		case token.SequenceStartType, token.MappingStartType:
-			flow++
-		case token.SequenceEndType, token.MappingEndType:
-			flow = max(0, flow-1)
-		case token.SequenceEntryType, token.MappingKeyType, token.TagType, token.AnchorType:
-			inLine++
-		case token.MappingValueType:
-			if flow == 0 {
-				inLine++
-			}
-		case token.DocumentHeaderType, token.DocumentEndType:
-			documents++
-		}
-		if len(columns)+flow+inLine > MaxDepth+16 {
-			return &yamlError{tokenPos(t), fmt.Sprintf("lists and objects nest deeper than %d", MaxDepth)}
-		}
-		if documents > 4 {
-			return &yamlError{tokenPos(t), "more than one YAML document; use one file per job"}
-		}
-		if (t.Type == token.TagType || t.Type == token.AnchorType) && i > 2 &&
-			isProperty(tokens[i-1]) && (isProperty(tokens[i-2]) || isProperty(tokens[i-3])) {
-			return &yamlError{tokenPos(t), "too many tags and anchors in a row"}
-		}
+func (r *yamlReader) node(n *yaml.Node, depth int) (*tree.Node, error) {
+	switch r.nodes++; {
+	case r.nodes > MaxNodes:
+		return nil, errorAt(n, "more than %d values after expanding aliases", MaxNodes)
+	case depth > MaxDepth:
+		return nil, errorAt(n, "lists and objects nest deeper than %d", MaxDepth)
+	case n.Style&yaml.TaggedStyle != 0 && (n.Tag != "!!str" || n.Kind != yaml.ScalarNode):
+		return nil, errorAt(n, "unsupported YAML tag %s", Clip(n.Tag))
 	}
-	return nil
-}
-
-func isProperty(t *token.Token) bool { return t.Type == token.TagType || t.Type == token.AnchorType }
-
-func tokenPos(t *token.Token) tree.Pos {
-	if t == nil || t.Position == nil {
-		return tree.Pos{}
-	}
-	return tree.Pos{Line: t.Position.Line, Col: t.Position.Column}
-}
-
-func (r *yamlReader) node(n ast.Node, depth int) (*tree.Node, error) {
-	if n == nil {
-		return &tree.Node{Kind: tree.Null}, nil
-	}
-	pos := tokenPos(n.GetToken())
-	fail := func(format string, args ...any) (*tree.Node, error) {
-		return nil, &yamlError{pos, fmt.Sprintf(format, args...)}
-	}
-	if r.nodes++; r.nodes > MaxNodes {
-		return fail("more than %d values after expanding aliases", MaxNodes)
-	}
-	if depth > MaxDepth {
-		return fail("lists and objects nest deeper than %d", MaxDepth)
-	}
-	switch n := n.(type) {
-	case *ast.NullNode:
-		return &tree.Node{Kind: tree.Null, Pos: pos}, nil
-	case *ast.BoolNode:
-		b := tree.NewBool(n.Value)
-		b.Pos, b.Spelling = pos, n.Token.Value
-		return b, nil
-	case *ast.IntegerNode:
-		return r.number(n.Token, pos)
-	case *ast.FloatNode:
-		return r.number(n.Token, pos)
-	case *ast.StringNode:
-		if n.Token.Type == token.StringType && plainNumber.MatchString(n.Token.Value) {
-			return r.number(n.Token, pos) // the library parses 1e3 as a string
-		}
-		return &tree.Node{Kind: tree.String, Text: n.Value, Pos: pos}, nil
-	case *ast.LiteralNode:
-		return &tree.Node{Kind: tree.String, Text: n.Value.Value, Pos: pos}, nil
-	case *ast.SequenceNode:
-		list := &tree.Node{Kind: tree.List, Pos: pos}
-		for _, v := range n.Values {
+	switch n.Kind {
+	case yaml.AliasNode:
+		return r.alias(n, depth)
+	case yaml.MappingNode:
+		return r.object(n, depth)
+	case yaml.SequenceNode:
+		list := &tree.Node{Kind: tree.List, Pos: nodePos(n)}
+		for _, v := range n.Content {
 			item, err := r.node(v, depth+1)
 			if err != nil {
 				return nil, err
@@ -183,90 +116,67 @@ func (r *yamlReader) node(n ast.Node, depth int) (*tree.Node, error) {
 			list.Items = append(list.Items, item)
 		}
 		return list, nil
-	case *ast.MappingNode:
-		return r.object(n.Values, pos, depth)
-	case *ast.MappingValueNode:
-		return r.object([]*ast.MappingValueNode{n}, pos, depth)
-	case *ast.AnchorNode:
-		r.anchors[n.Name.GetToken().Value] = n.Value
-		return r.node(n.Value, depth)
-	case *ast.AliasNode:
-		return r.alias(n, depth)
-	case *ast.TagNode:
-		if s, ok := n.Value.(ast.ScalarNode); ok && n.Start.Value == "!!str" && s.GetToken() != nil {
-			return &tree.Node{Kind: tree.String, Text: s.GetToken().Value, Pos: pos}, nil
-		}
-		return fail("unsupported YAML tag %s", n.Start.Value)
-	case *ast.InfinityNode, *ast.NanNode:
-		return fail("unsupported number %s", n.GetToken().Value)
 	}
-	return fail("unsupported YAML construct")
+	return yamlScalar(n)
 }
 
 // plainNumber matches the numbers on which all YAML versions agree.
 var plainNumber = regexp.MustCompile(`^-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d{1,3})?$`)
 
-func (r *yamlReader) number(t *token.Token, pos tree.Pos) (*tree.Node, error) {
-	if !plainNumber.MatchString(t.Value) {
-		return nil, &yamlError{pos, fmt.Sprintf("the number %s is ambiguous in YAML; use plain decimal notation, or quote the value", t.Value)}
+func yamlScalar(n *yaml.Node) (*tree.Node, error) {
+	switch {
+	case n.Style == 0 && plainNumber.MatchString(n.Value):
+		return &tree.Node{Kind: tree.Number, Text: n.Value, Pos: nodePos(n)}, nil
+	case n.Tag == "!!int", n.Tag == "!!float" && (strings.Contains(n.Value, ".") || !strings.ContainsAny(n.Value, "eE")): // but not an ID such as 0123e45
+		return nil, errorAt(n, "the number %s is ambiguous in YAML; use plain decimal notation, or quote the value", Clip(n.Value))
+	case n.Tag == "!!null":
+		return &tree.Node{Kind: tree.Null, Pos: nodePos(n)}, nil
+	case n.Tag == "!!bool":
+		b := tree.NewBool(strings.EqualFold(n.Value, "true"))
+		b.Pos, b.Spelling = nodePos(n), n.Value
+		return b, nil
 	}
-	return &tree.Node{Kind: tree.Number, Text: t.Value, Pos: pos}, nil
+	return &tree.Node{Kind: tree.String, Text: n.Value, Pos: nodePos(n)}, nil
 }
 
-func (r *yamlReader) alias(n *ast.AliasNode, depth int) (*tree.Node, error) {
-	pos := tokenPos(n.GetToken())
-	name := n.Value.GetToken().Value
-	value, ok := r.anchors[name]
-	if !ok {
-		return nil, &yamlError{pos, fmt.Sprintf("undefined anchor %q", name)}
+func (r *yamlReader) alias(n *yaml.Node, depth int) (*tree.Node, error) {
+	if r.expanding[n.Alias] {
+		return nil, errorAt(n, "anchor %q contains itself", n.Value)
 	}
-	if r.expanding[name] {
-		return nil, &yamlError{pos, fmt.Sprintf("anchor %q contains itself", name)}
-	}
-	r.expanding[name] = true
-	defer delete(r.expanding, name)
-	copied, err := r.node(value, depth+1)
+	r.expanding[n.Alias] = true
+	defer delete(r.expanding, n.Alias)
+	copied, err := r.node(n.Alias, depth+1)
 	if r.nodes > MaxNodes { // report the alias rather than its target
-		return nil, &yamlError{pos, err.Error()}
+		return nil, errorAt(n, "%s", err)
 	}
 	return copied, err
 }
 
-func (r *yamlReader) object(values []*ast.MappingValueNode, pos tree.Pos, depth int) (*tree.Node, error) {
-	n := &tree.Node{Kind: tree.Object, Pos: pos}
-	if len(values) > 0 && values[0].Key != nil {
-		n.Pos = tokenPos(values[0].Key.GetToken())
+func (r *yamlReader) object(mapping *yaml.Node, depth int) (*tree.Node, error) {
+	n := &tree.Node{Kind: tree.Object, Pos: nodePos(mapping)}
+	if len(mapping.Content) > 0 {
+		n.Pos = nodePos(mapping.Content[0])
 	}
 	seen := map[string]bool{}
 	var merged []*tree.Member
-	for _, v := range values {
-		at := tokenPos(v.Key.GetToken())
-		if depth >= MaxDepth {
-			return nil, &yamlError{at, fmt.Sprintf("lists and objects nest deeper than %d", MaxDepth)}
-		}
-		value, err := r.node(v.Value, depth+1)
-		if err != nil {
+	for pair := range slices.Chunk(mapping.Content, 2) {
+		key := pair[0] // numbers and booleans are used as written
+		value, err := r.node(pair[1], depth+1)
+		switch {
+		case err != nil:
 			return nil, err
-		}
-		if value.Pos.Line == 0 {
-			value.Pos = at
-		}
-		if _, ok := v.Key.(*ast.MergeKeyNode); ok {
-			if value.Kind != tree.Object {
-				return nil, &yamlError{at, "<< needs an object"}
-			}
+		case key.Kind != yaml.ScalarNode:
+			return nil, errorAt(key, "a key must be a string")
+		case key.Tag == "!!merge" && value.Kind != tree.Object:
+			return nil, errorAt(key, "<< needs an object")
+		case key.Tag == "!!merge":
 			merged = append(merged, value.Members...)
-			continue
+		case seen[key.Value]:
+			return nil, errorAt(key, "duplicate key %q", Clip(key.Value))
+		default:
+			seen[key.Value] = true
+			n.Members = append(n.Members, &tree.Member{Name: key.Value, Pos: nodePos(key), Value: value})
 		}
-		key, err := r.key(v.Key)
-		if err != nil {
-			return nil, err
-		}
-		if seen[key] {
-			return nil, &yamlError{at, fmt.Sprintf("duplicate key %q", key)}
-		}
-		seen[key] = true
-		n.Members = append(n.Members, &tree.Member{Name: key, Pos: at, Value: value})
 	}
 	for _, m := range merged { // explicit keys override merged ones
 		if !seen[m.Name] {
@@ -275,17 +185,4 @@ func (r *yamlReader) object(values []*ast.MappingValueNode, pos tree.Pos, depth 
 		}
 	}
 	return n, nil
-}
-
-// key returns the text of a key. Numbers and booleans are used as written.
-func (r *yamlReader) key(n ast.Node) (string, error) {
-	switch n := n.(type) {
-	case *ast.StringNode:
-		return n.Value, nil
-	case *ast.IntegerNode, *ast.FloatNode, *ast.BoolNode, *ast.NullNode:
-		return n.GetToken().Value, nil
-	case *ast.MappingKeyNode:
-		return r.key(n.Value)
-	}
-	return "", &yamlError{tokenPos(n.GetToken()), "a key must be a string"}
 }
