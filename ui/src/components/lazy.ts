@@ -4,5 +4,3 @@ import { lazy } from "react";
 export const Terminal = lazy(() => import("./Terminal"));
 export const Screen = lazy(() => import("./Screen"));
 export const Editor = lazy(() => import("./Editor"));
-export const ResourceEditor = lazy(() => import("../pages/resource/ResourceEditor"));
-export const ResourceDetails = lazy(() => import("../pages/resource/Details"));

@@ -5,23 +5,7 @@ import { useDraft } from "../../components/draft";
 import { Card } from "../../components/layout";
 import { NamespaceChoice, type Namespaces } from "../../components/namespace";
 import { SpecEditor } from "./SpecEditor";
-import { containerSpec } from "./specs";
-
-const defaults = {
-  name: "",
-  image: "",
-  cpu: "500m",
-  memory: "256MiB",
-  disk: "",
-  gpus: "0",
-  count: "1",
-  port: "",
-  publish: "",
-  public_port: "",
-  host: "",
-};
-
-export type Container = typeof defaults & { namespace: string };
+import { containerDefaults, containerSpec } from "./specs";
 
 const usualPorts: Record<string, string> = { http: "80", https: "443" };
 
@@ -29,10 +13,10 @@ const usualPorts: Record<string, string> = { http: "80", https: "443" };
 export function ContainerForm({ choice }: { choice: Namespaces }) {
   const [draft, saved] = [useDraft("new/container", "\n"), useDraft("form/container", "")];
   const mayPublish = useCan()("network", choice.namespace || "*");
-  const entered = { ...defaults, ...Object.fromEntries(new URLSearchParams(saved.text)) };
+  const entered = { ...containerDefaults, ...Object.fromEntries(new URLSearchParams(saved.text)) };
   const values = { ...entered, namespace: choice.namespace, publish: mayPublish ? entered.publish : "" };
   const usualPort = usualPorts[values.publish] ?? values.port;
-  const bind = (name: keyof typeof defaults) => ({
+  const bind = (name: keyof typeof containerDefaults) => ({
     value: values[name],
     onChange: (event: { target: { value: string } }) =>
       saved.set(new URLSearchParams({ ...entered, [name]: event.target.value }).toString()),

@@ -1,5 +1,20 @@
 // Job specs for the short form and the editor.
-import type { Container } from "./ContainerForm";
+
+export const containerDefaults = {
+  name: "",
+  image: "",
+  cpu: "500m",
+  memory: "256MiB",
+  disk: "",
+  gpus: "0",
+  count: "1",
+  port: "",
+  publish: "",
+  public_port: "",
+  host: "",
+};
+
+type Container = typeof containerDefaults & { namespace: string };
 
 /** quote returns an HCL string in which the text cannot start a template or end the string. */
 const quote = (text: string) => JSON.stringify(text.trim()).replace(/([$%])\{/g, "$1$1{");

@@ -1,10 +1,9 @@
-import { Suspense, type ComponentType } from "react";
+import { lazy, Suspense, type ComponentType } from "react";
 import { Link, useLocation } from "wouter";
 import { api, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
 import { Action } from "../../components/Action";
 import { Badge, Facts, Page, Tabs, toneOf } from "../../components/layout";
-import { ResourceDetails, ResourceEditor } from "../../components/lazy";
 import { Empty, Load, Loading } from "../../components/Load";
 import { inSentence, time, titleOf } from "../../format";
 import { ObjectHistory } from "../../history/ObjectHistory";
@@ -16,6 +15,10 @@ import { Ceph } from "../volume/Ceph";
 import { Replication } from "../volume/Replication";
 import { needOf, stateOf, type Kind } from "./kind";
 import { Notification } from "./Notification";
+
+// These are large, so they load only on the pages that use them.
+const ResourceEditor = lazy(() => import("./ResourceEditor"));
+const ResourceDetails = lazy(() => import("./Details"));
 
 interface Props {
   kind: Kind;
