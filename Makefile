@@ -311,7 +311,7 @@ SEED ?= 1
 .PHONY: chaos
 chaos: build ## Inject faults into real 3- and 5-server clusters; needs root (FAULTS=200, SEED=1)
 	@hack/need ip iproute2
-	BERTH_BINARY=$(abspath $(BUILD)/berth) $(GO) test ./e2e/chaos -run TestChaos -count=1 -v -timeout 0 -faults $(FAULTS) -seed $(SEED)
+	BERTH_BINARY=$(abspath $(BUILD)/berth) BERTH_TEST_FULL=1 $(GO) test ./e2e/chaos -run TestChaos -count=1 -v -timeout 0 -faults $(FAULTS) -seed $(SEED)
 
 .PHONY: test-dist
 test-dist: deb utilities qemu mmdebstrap $(RELEASED)/.build/berth ## Install, upgrade, reboot and remove the .deb in Debian 13 guests; needs root

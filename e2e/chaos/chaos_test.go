@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/berthd/berth/internal/testkit/suite"
 )
 
 var (
@@ -52,6 +54,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestChaos(t *testing.T) {
+	suite.Full(t)
 	if skipReason != "" {
 		t.Skip(skipReason)
 	}
