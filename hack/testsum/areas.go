@@ -62,7 +62,7 @@ var areas = []area{
 	{name: "vm", tests: "machine", needs: lab + "qemu debian storage", releaseNeeds: "ceph browser"},
 	{
 		name: "vm-import", packages: "internal/vm/disksum internal/vm/vmimport internal/vm/vsphere", tests: "vm_ova",
-		needs: "utilities qemu containers debian",
+		needs: lab + "qemu debian",
 	},
 	{name: "vm-driver", packages: "drivers/cloudinit drivers/qemu plugins", needs: "utilities qemu containers"},
 	{name: "device", packages: "agent/internal/core/inventory", tests: "sriov", needs: "utilities qemu containers"},
