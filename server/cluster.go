@@ -254,7 +254,7 @@ func (c *cluster) Restore(ctx context.Context, r io.Reader) error {
 	// An entry without changes moves the revision past every earlier one, which wakes blocking queries. If it
 	// fails, the restore has still succeeded and the next entry has the same effect.
 	_ = controllers.Commit(ctx, c.Propose, func(e *berthv1.LogEntry) {
-			e.Fact = &berthv1.LogEntry_HistoryNote{HistoryNote: &berthv1.HistoryNote{RestoredAfter: before}}
+		e.Fact = &berthv1.LogEntry_HistoryNote{HistoryNote: &berthv1.HistoryNote{RestoredAfter: before}}
 	})
 	return nil
 }
