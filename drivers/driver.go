@@ -118,6 +118,8 @@ type Task struct {
 	Stopped bool
 	// BestEffort is set, only for a driver with CapBestEffort, for best-effort work.
 	BestEffort *BestEffort
+	// Platform is set for a VM, unless the servers are below feature level 5.
+	Platform *berthv1.VMPlatform
 	// Dirs are the task's directories on the host. The agent creates them.
 	Dirs Dirs
 	// Logs limits how much output is retained.

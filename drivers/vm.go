@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // Capabilities of VM drivers.
@@ -123,6 +124,8 @@ type Condition struct {
 	// Stays is the reason why the task cannot migrate now. It is nil if the task can migrate or
 	// the driver is not a Migrator.
 	Stays *problem.Error
+	// Hardware is a VM's virtual hardware; nil if unknown.
+	Hardware *berthv1.VMHardware
 }
 
 // DiskReverter is an optional extension of Snapshotter. The plugin protocol does not carry it.

@@ -66,6 +66,7 @@ func newCluster(env *testscript.Env) error {
 	env.Setenv("BERTH_SETTLE", "1s")
 	env.Setenv("GOGC", "400")                           // saves a quarter of a short command's CPU time; daemons do not inherit it
 	env.Setenv("BERTH_AGENT_CONTAINER_PRIVATE", "true") // never the host's containerd
+	env.Setenv(allowEmulation, "true")
 	env.Setenv("DOCKER_CONFIG", env.WorkDir)
 	env.Setenv("BERTH_ADDR", "")
 	repo, err := filepath.Abs("..")
@@ -161,7 +162,7 @@ func (c *cluster) start(ts *testscript.TestScript, name string, env []string, ar
 	d := &daemon{name: name, cmd: exec.Command(cmp.Or(ts.Getenv("DAEMON"), filepath.Join(bin, "berth")), args...), ended: make(chan struct{})}
 	d.cmd.Dir = c.work
 	d.cmd.Env = append(append(os.Environ(), "TMPDIR="+c.work, "NO_COLOR=1"), env...)
-	for _, name := range []string{"PATH", "BERTH_AGENT_CONTAINER_PRIVATE", "BERTH_AGENT_CONTAINER_IMAGE_DIRS", "DOCKER_CONFIG"} {
+	for _, name := range []string{"PATH", "BERTH_AGENT_CONTAINER_PRIVATE", "BERTH_AGENT_CONTAINER_IMAGE_DIRS", "DOCKER_CONFIG", allowEmulation} {
 		d.cmd.Env = append(d.cmd.Env, name+"="+ts.Getenv(name))
 	}
 	for _, name := range []string{"BERTH_SERVER_HEARTBEAT_TTL", "BERTH_SERVER_AGENT_RESTART_TIMEOUT"} {

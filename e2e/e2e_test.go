@@ -23,10 +23,14 @@ var (
 // root holds all files that scripts create. bin is inside it, and first in their PATH.
 var root, bin string
 
+// allowEmulation is set for every agent, so that the tests run VMs on hosts without KVM.
+const allowEmulation = "BERTH_AGENT_QEMU_ALLOW_EMULATION"
+
 func TestMain(m *testing.M) {
 	// Scripts mostly wait, so several can run concurrently on a small host.
 	_ = flag.Set("test.parallel", "4")
 	flag.Parse()
+	_ = os.Setenv(allowEmulation, "true")
 	os.Exit(run(m))
 }
 

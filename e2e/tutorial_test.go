@@ -87,7 +87,7 @@ func runShell(t *testing.T, script string) string {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-ec", script)
 	cmd.Dir, cmd.Stdout, cmd.Stderr = work, log, log
-	cmd.Env = []string{"PATH=" + bin + ":" + os.Getenv("PATH"), "HOME=" + work, "TMPDIR=" + work}
+	cmd.Env = []string{"PATH=" + bin + ":" + os.Getenv("PATH"), "HOME=" + work, "TMPDIR=" + work, allowEmulation + "=true"}
 	if err := cmd.Run(); err != nil {
 		(&cluster{t: t, work: work}).showLogs()
 		t.Fatalf("the tutorial failed: %v", err)

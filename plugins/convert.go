@@ -27,7 +27,7 @@ func taskToWire(t *drivers.Task) *berthv1.DriverTask {
 		DeviceNodes: convertAll(t.DeviceNodes, deviceNodeToWire), OciHooks: convertAll(t.OCIHooks, ociHookToWire),
 		OwnedFiles: convertAll(t.OwnedFiles, ownedFileToWire), ImageDigest: t.ImageDigest, Volumes: convertAll(t.Volumes, volumeToWire),
 		Standby: standbyToWire(t.Standby), Stopped: t.Stopped, BestEffort: bestEffortToWire(t.BestEffort),
-		UserNamespace: userNamespaceToWire(t.UserNamespace),
+		UserNamespace: userNamespaceToWire(t.UserNamespace), Platform: t.Platform,
 	}
 }
 
@@ -48,7 +48,7 @@ func taskFromWire(t *berthv1.DriverTask) *drivers.Task {
 		Network: networkFromWire(t.GetNetwork()), Mounts: convertAll(t.GetMounts(), mountFromWire), GIDs: t.GetGids(),
 		DeviceNodes: convertAll(t.GetDeviceNodes(), deviceNodeFromWire), OCIHooks: convertAll(t.GetOciHooks(), ociHookFromWire),
 		OwnedFiles: convertAll(t.GetOwnedFiles(), ownedFileFromWire), ImageDigest: t.GetImageDigest(), Volumes: convertAll(t.GetVolumes(), volumeFromWire),
-		UserNamespace: userNamespaceFromWire(t.GetUserNamespace()),
+		UserNamespace: userNamespaceFromWire(t.GetUserNamespace()), Platform: t.GetPlatform(),
 	}
 }
 

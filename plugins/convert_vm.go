@@ -25,7 +25,7 @@ func snapshotFromWire(s *berthv1.DriverSnapshot) *drivers.Snapshot {
 func conditionToWire(c drivers.Condition) *berthv1.DriverCondition {
 	return &berthv1.DriverCondition{
 		State: c.State, Ready: c.Ready, Event: c.Event, Hostname: c.Hostname, Os: c.OS, Addresses: c.Addresses,
-		Stays: c.Stays.Proto(),
+		Stays: c.Stays.Proto(), Hardware: c.Hardware,
 	}
 }
 
@@ -33,5 +33,6 @@ func conditionFromWire(c *berthv1.DriverCondition) drivers.Condition {
 	return drivers.Condition{
 		State: c.GetState(), Ready: c.GetReady(), Event: c.GetEvent(),
 		Hostname: c.GetHostname(), OS: c.GetOs(), Addresses: c.GetAddresses(), Stays: problem.FromProto(c.GetStays()),
+		Hardware: c.GetHardware(),
 	}
 }

@@ -41,7 +41,7 @@ func TestMain(m *testing.M) {
 		plugins.Serve(exec.New(exec.Config{CgroupParent: parent}))
 		return
 	case "qemu":
-		plugins.Serve(qemu.New(qemu.Config{CgroupParent: parent, Images: image.Config{
+		plugins.Serve(qemu.New(qemu.Config{CgroupParent: parent, AllowEmulation: true, Images: image.Config{
 			Dir: os.Getenv("BERTH_TEST_IMAGES"), HostDirs: []string{os.Getenv("BERTH_TEST_GUEST")},
 		}}))
 		return

@@ -39,6 +39,7 @@ type staticChecks struct {
 	stoppable     []string             // the drivers that must support stopped VMs
 	bestEffort    bool
 	vmThreads     int // the CPU threads that the largest overcommitted VM needs, or 0
+	vm            vmChecks
 	key           string
 }
 
@@ -69,6 +70,7 @@ func (s *staticChecks) computeKey() {
 		fmt.Fprintf(&b, " %v", s.features)
 	}
 	b.WriteString(s.maintenance)
+	b.WriteString(s.vm.key())
 	if s.standby {
 		b.WriteString(" standby")
 	}
@@ -165,7 +167,9 @@ func (s *staticChecks) failures(n *berthv1.Node, reserved *berthv1.Reservation, 
 	if why := s.reservation.rejectReason(reserved); why != "" && !n.MaintainedBy(s.maintenance) && !yield("reservation", why) {
 		return
 	}
-	s.overcommitFailures(n, yield)
+	if s.vm.failures(n, yield) {
+		s.overcommitFailures(n, yield)
+	}
 }
 
 // overcommitFailures continues failures with the checks of overcommitted VMs and best-effort work.

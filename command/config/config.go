@@ -106,6 +106,8 @@ type Qemu struct {
 	MigrationMinPort int           `cfg:"migration_min_port" check:"between 1 and 65535" doc:"First TCP port for incoming live migrations; each migration needs two ports. Default: any ephemeral port."`
 	MigrationMaxPort int           `cfg:"migration_max_port" check:"between 1 and 65535" doc:"Last TCP port for incoming live migrations."`
 	ShutdownTimeout  time.Duration `cfg:"shutdown_timeout" doc:"How long guests may take to shut down when the host shuts down. Default 2m."`
+
+	AllowEmulation bool `cfg:"allow_emulation" doc:"Emulate VMs if KVM does not work, which is many times slower. Otherwise such a host gets no VMs of its own architecture. Always on with -dev."`
 }
 
 // Disk configures disk size enforcement and disk pressure.

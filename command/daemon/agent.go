@@ -139,7 +139,7 @@ func newQemu(d *daemon) (drivers.Driver, error) {
 		dirs = []string{"/"} // clients of a dev cluster are local, and can read these files anyway
 	}
 	ports := qemu.PortRange{Min: q.MigrationMinPort, Max: q.MigrationMaxPort}
-	return qemu.New(qemu.Config{User: q.User, MigrationPorts: ports, Log: d.log, Images: image.Config{
+	return qemu.New(qemu.Config{User: q.User, AllowEmulation: q.AllowEmulation || d.opts.Dev, MigrationPorts: ports, Log: d.log, Images: image.Config{
 		Dir: filepath.Join(dir, "images"), MaxBytes: int64(q.ImageCache) << 20, HostDirs: dirs, Keys: q.ImageKeys, Cluster: clusterImages{d}, Log: d.log,
 		Egress: egressPolicy(d.cfg),
 	}}), nil

@@ -172,6 +172,7 @@ func (d *daemon) announce() {
 		fmt.Fprintf(d.opts.Out, "  API    %s (gRPC)   http://%s/v1\n", d.grpcAddress, d.httpAddress)
 		fmt.Fprintf(d.opts.Out, "  web    http://%s/ui/\n", d.httpAddress)
 		fmt.Fprintf(d.opts.Out, "  data   %s%s\n", d.cfg.DataDir, map[bool]string{true: " (removed on exit)"}[d.temporary])
+		fmt.Fprintf(d.opts.Out, "  VMs    are emulated if KVM does not work (see berth doctor)\n")
 		fmt.Fprintf(d.opts.Out, "  next   berth job init && berth job run example.hcl\n")
 		fmt.Fprintf(d.opts.Out, "Press Ctrl-C to stop all workloads and exit.\n")
 	}

@@ -39,7 +39,7 @@ func runAgent(text string) error {
 	}
 	ctx, cancel := contextFor(testTimeout)
 	defer cancel()
-	d := qemu.New(qemu.Config{CgroupParent: l.Parent, Images: image.Config{Dir: l.Images, HostDirs: []string{l.Guest}}})
+	d := qemu.New(qemu.Config{CgroupParent: l.Parent, AllowEmulation: true, Images: image.Config{Dir: l.Images, HostDirs: []string{l.Guest}}})
 	if _, err := d.Start(ctx, l.Task); err != nil {
 		return err
 	}

@@ -77,7 +77,7 @@ func (p *hostProbe) probe(ctx context.Context) *machine.Host {
 		}
 	}
 	kvm := accel.Probe(ctx, p.cache)
-	h.KVM, h.KVMReason = kvm.OK, kvm.Reason
+	h.KVM, h.KVMReason, h.KVMRemedy = kvm.OK, kvm.Reason, kvm.Remedy
 	_, err := exec.LookPath("swtpm")
 	h.TPM, h.Virtiofsd = err == nil, findVirtiofsd()
 	h.NetworkROMs = p.files.hasNetworkROMs()
@@ -184,18 +184,30 @@ func (d *Driver) Probe(ctx context.Context) (*berthv1.DriverInfo, error) {
 		return info, nil
 	}
 	info.Healthy = true
-	info.Attributes = attributesOf(host)
+	info.Attributes, info.VmHost = attributesOf(host), d.vmHost(host)
 	var messages []string
 	for _, arch := range slices.Sorted(maps.Keys(host.Guests)) {
 		messages = append(messages, fmt.Sprintf("%s guests with QEMU %s", arch, host.Guests[arch].Version))
 	}
-	if host.KVM {
+	switch {
+	case host.KVM:
 		messages = append(messages, "accelerated by kvm")
-	} else {
+	case info.GetVmHost().LacksKVM():
+		messages = append(messages, "accepts no "+host.Arch+" guests, because kvm is unusable and emulation is not allowed: "+host.KVMReason)
+	default:
 		messages = append(messages, "emulated (tcg) because kvm is unusable: "+host.KVMReason)
 	}
 	info.Message = strings.Join(messages, "; ")
 	return info, nil
+}
+
+// vmHost describes a host to the servers.
+func (d *Driver) vmHost(h *machine.Host) *berthv1.VMHost {
+	v := &berthv1.VMHost{EmulationAllowed: d.cfg.AllowEmulation}
+	if _, native := h.Guests[h.Arch]; native && !h.KVM {
+		v.KvmProblem, v.KvmRemedy = h.KVMReason, h.KVMRemedy
+	}
+	return v
 }
 
 // attributesOf returns the attributes for constraints, such as "driver.qemu.accel" (see

@@ -57,6 +57,9 @@ func (d *Driver) prepareIncoming(ctx context.Context, t *drivers.Task, desc *des
 	if desc.Machine == nil {
 		return nil, nil, problem.New(problem.Invalid, "description", "the description has no VM definition")
 	}
+	if err := d.checkEmulation(ctx, c, ""); err != nil {
+		return nil, nil, err
+	}
 	c.Disks = slices.DeleteFunc(c.Disks, func(d *berthv1.QemuDisk) bool { return desc.Machine.Part(machine.DiskID(d.GetName())) == nil })
 	for _, step := range []func() error{
 		func() error { return makeLocalDir(t) },
@@ -85,6 +88,9 @@ func (d *Driver) receive(ctx context.Context, t *drivers.Task, desc *description
 		return nil, err
 	}
 	in.Type = desc.Machine.Type
+	if desc.Machine.Accel == berthv1.AccelTCG && c.GetAccel() != berthv1.AccelKVM { // it gets KVM at its next start
+		in.Host.KVM = false
+	}
 	for _, n := range c.GetNics() { // the queue count follows the vCPU count at boot, not the current one
 		n.Queues = uint32(desc.Machine.Queues(n.GetName()))
 	}
@@ -161,6 +167,7 @@ func (d *Driver) resumeIncoming(ctx context.Context, t *drivers.Task, r *record)
 		if r, err = vm.dir.record(); err != nil {
 			return nil, err
 		}
+		vm.reportHardware(r)
 		return r.handle(), nil
 	}
 	if ctx.Err() != nil {

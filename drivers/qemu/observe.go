@@ -61,7 +61,8 @@ func (w *watchers) change(event string, change func(*drivers.Condition)) {
 	change(&w.current)
 	n := w.current
 	if event == "" && before.State == n.State && before.Ready == n.Ready && before.Hostname == n.Hostname &&
-		before.OS == n.OS && slices.Equal(before.Addresses, n.Addresses) && proto.Equal(before.Stays.Proto(), n.Stays.Proto()) {
+		before.OS == n.OS && slices.Equal(before.Addresses, n.Addresses) && proto.Equal(before.Stays.Proto(), n.Stays.Proto()) &&
+		proto.Equal(before.Hardware, n.Hardware) {
 		return
 	}
 	n.Event = event

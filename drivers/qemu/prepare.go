@@ -159,7 +159,7 @@ func (p *preparer) run(ctx context.Context) (_ *prepared, err error) {
 }
 
 func (p *preparer) createFiles(ctx context.Context) error {
-	for _, step := range []func(context.Context) error{p.prepareIdentity, p.prepareDisks, p.prepareCdroms, p.prepareKernel, p.prepareSeed, p.prepareFirmware} {
+	for _, step := range []func(context.Context) error{p.prepareHardware, p.prepareIdentity, p.prepareDisks, p.prepareCdroms, p.prepareKernel, p.prepareSeed, p.prepareFirmware} {
 		if err := step(ctx); err != nil {
 			return err
 		}

@@ -49,6 +49,8 @@ type Config struct {
 	// User is the user that QEMU switches to after opening its files; empty keeps the agent's
 	// user.
 	User string
+	// AllowEmulation lets a host whose KVM does not work emulate VMs of its own architecture.
+	AllowEmulation bool
 	// MigrationPorts are the ports on which incoming migrations listen.
 	MigrationPorts PortRange
 	// Log receives background errors; nil discards them.
@@ -149,6 +151,9 @@ func (d *Driver) Recover(ctx context.Context, t *drivers.Task, h *drivers.Handle
 // left a stale QEMU, and may not have recorded that the VM is suspended.
 func (d *Driver) reattach(ctx context.Context, t *drivers.Task, r *record) error {
 	vm, err := d.track(t, r, nil)
+	if err == nil && r.Phase != phaseReceiving {
+		vm.reportHardware(r)
+	}
 	if err == nil && vm.stopped() {
 		return vm.recoverStopped(ctx)
 	}

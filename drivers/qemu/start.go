@@ -70,6 +70,13 @@ func (d *Driver) start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	if t.Stopped {
 		return d.startStopped(t, r)
 	}
+	hardware, _, err := storedHardware(t)
+	if err == nil {
+		err = d.checkEmulation(ctx, c, hardware.Accel)
+	}
+	if err != nil {
+		return nil, err
+	}
 	process, err := d.launch(ctx, t, c, r, nil)
 	if err != nil {
 		return nil, err
@@ -78,6 +85,7 @@ func (d *Driver) start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	if err != nil {
 		return nil, err
 	}
+	vm.reportHardware(r)
 	vm.reportMissingFeatures(ctx)
 	return r.handle(), nil
 }

@@ -58,9 +58,11 @@ func (d *Driver) startStopped(t *drivers.Task, r *record) (*drivers.Handle, erro
 	if err := stateDir(t.Dirs.State).write(recordFile, r); err != nil {
 		return nil, err
 	}
-	if _, err := d.track(t, r, nil); err != nil {
+	vm, err := d.track(t, r, nil)
+	if err != nil {
 		return nil, err
 	}
+	vm.reportHardware(r)
 	return r.handle(), nil
 }
 

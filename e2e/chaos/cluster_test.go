@@ -119,7 +119,7 @@ func (c *cluster) spawn(name, program string, args ...string) *process {
 	must(c.t, err)
 	defer func() { _ = log.Close() }()
 	cmd := exec.CommandContext(c.t.Context(), program, args...)
-	cmd.Env = []string{"GOMAXPROCS=2", "BERTH_AGENT_DNS_DISABLED=true", "BERTH_AGENT_ADDRESS=" + routerIP}
+	cmd.Env = []string{"GOMAXPROCS=2", "BERTH_AGENT_DNS_DISABLED=true", "BERTH_AGENT_QEMU_ALLOW_EMULATION=true", "BERTH_AGENT_ADDRESS=" + routerIP}
 	cmd.Stdout, cmd.Stderr = log, log
 	must(c.t, cmd.Start())
 	p := &process{cmd.Process, make(chan struct{})}

@@ -13,6 +13,7 @@ berth=${BERTH_BINARY:-$PWD/.build/berth}
 dir=$(mktemp -d /tmp/berth-demo.XXXXXX)
 servers=127.0.0.1:10461,127.0.0.1:20461,127.0.0.1:30461
 export BERTH_ADDR=$servers BERTH_AGENT_ADDRESS=127.0.0.1 NO_COLOR=1 BERTH_SETTLE=1s
+export BERTH_AGENT_QEMU_ALLOW_EMULATION=true # the demo also runs VMs, slowly, on a host without KVM
 export BERTH_LOGIN_FILE=$dir/login.json BERTH_CACERT=$dir/s1.d/cluster-ca.pem BERTH_TOKEN=
 declare -A pids # daemon PIDs by name
 began=$SECONDS

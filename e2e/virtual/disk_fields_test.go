@@ -49,6 +49,7 @@ var fieldRules = map[string]fieldRule{
 	"boot": {value: []any{"cdrom", "disk"}}, "io_threads": {value: 1}, "emulator_cores": {value: "granted"}, "os": {value: "windows"},
 	"ready": {value: "guest-agent"}, "guest_agent": {value: false}, "rng": {value: false}, "balloon": {value: true},
 	"display": {value: "std"}, "watchdog": {value: "reset"}, "on_panic": {value: "pause"}, "uuid": {value: "564d1c2a-7b3e-4f60-9a81-0c5d2e7f4b19"},
+	"machine_version": {value: "7.2"}, "hardware_version": {value: 2}, "cpu.nested": {value: true},
 
 	"disks.name":         {value: "renamed", abandons: "data"},
 	"disks.storage":      {value: "fast", abandons: "data"},

@@ -26,7 +26,7 @@ func (h *host) check(cfg *config.Config) []Result {
 		results = append(results, h.checkContainerd(agent.Container))
 	}
 	if uses("qemu") {
-		results = append(results, h.checkQEMU(), h.checkKVM(), h.checkIOMMU())
+		results = append(results, h.checkQEMU(), h.checkKVM(agent.Qemu.AllowEmulation), h.checkIOMMU())
 	}
 	return results
 }
@@ -98,12 +98,15 @@ func (h *host) checkQEMU() Result {
 	return pass("qemu", "%s and qemu-img are installed", program)
 }
 
-func (h *host) checkKVM() Result {
-	if r := h.kvm(); !r.OK {
-		return Result{"kvm", Warn, "VMs would be emulated: " + r.Reason,
-			"enable virtualization in the firmware (in a VM: nested virtualization), and load the KVM module"}
+func (h *host) checkKVM(allowEmulation bool) Result {
+	switch r := h.kvm(); {
+	case r.OK:
+		return pass("kvm", "hardware virtualization works")
+	case allowEmulation:
+		return Result{"kvm", Warn, "VMs are emulated, as agent.qemu.allow_emulation permits: " + r.Reason, r.Remedy}
+	default:
+		return Result{"kvm", Warn, "VMs are unavailable: " + r.Reason, r.Remedy + "; or set agent.qemu.allow_emulation, for much slower VMs"}
 	}
-	return pass("kvm", "hardware virtualization works")
 }
 
 func (h *host) checkIOMMU() Result {

@@ -38,16 +38,18 @@ const (
 	maxLoopTime = 50 * time.Millisecond
 )
 
-// Result reports whether KVM is usable, and if not, why.
+// Result reports whether KVM is usable, and if not, why and what to do about it.
 type Result struct {
-	OK     bool
-	Reason string
+	OK             bool
+	Reason, Remedy string
 }
 
 // sample is the child's measurement.
 type sample struct {
 	// Error is set if the measurement failed.
 	Error string `json:"error,omitempty"`
+	// Busy means that the kernel refused to create a VM with EBUSY.
+	Busy bool `json:"busy,omitempty"`
 	// Emulated is the number of emulated instructions, or -1 if the kernel does not report it.
 	Emulated int64         `json:"emulated"`
 	Took     time.Duration `json:"took"`
@@ -74,7 +76,7 @@ func init() {
 func Probe(ctx context.Context, cache string) Result {
 	f, err := os.OpenFile("/dev/kvm", os.O_RDWR, 0)
 	if err != nil {
-		return Result{Reason: reasonOf(err)}
+		return openFailure(err, os.DirFS("/"))
 	}
 	f.Close()
 	boot := bootID()
@@ -83,7 +85,7 @@ func Probe(ctx context.Context, cache string) Result {
 	}
 	s, err := run(ctx)
 	if ctx.Err() != nil {
-		return Result{Reason: "the probe did not run"}
+		return Result{Reason: "the probe did not run", Remedy: remedyRetry}
 	}
 	if err == nil && s.Error == "" {
 		save(cache, boot, s)
@@ -91,19 +93,11 @@ func Probe(ctx context.Context, cache string) Result {
 	return evaluate(s, err)
 }
 
-func reasonOf(err error) string {
-	switch {
-	case errors.Is(err, os.ErrNotExist):
-		return "/dev/kvm does not exist: virtualization is disabled in the firmware, or the kvm module is not loaded"
-	case errors.Is(err, os.ErrPermission):
-		return "the agent has no permission to open /dev/kvm"
-	}
-	return err.Error()
-}
-
 // errTimeout means that the child did not finish. The host may just be busy, so the probe is
 // retried.
 var errTimeout = fmt.Errorf("the probe VM did not finish within %v", deadline)
+
+var errSlow = fmt.Errorf("KVM is too slow: a short loop took %d s of CPU time", cpuSeconds)
 
 // run measures in a child process.
 func run(ctx context.Context) (sample, error) {
@@ -119,7 +113,7 @@ func run(ctx context.Context) (sample, error) {
 			return s, errTimeout
 		}
 		if p := cmd.ProcessState; p != nil && p.UserTime()+p.SystemTime() >= cpuSeconds*time.Second {
-			return s, fmt.Errorf("KVM is too slow: a short loop took %d s of CPU time", cpuSeconds)
+			return s, errSlow
 		}
 		return s, fmt.Errorf("running the probe VM: %w", err)
 	}
@@ -128,14 +122,23 @@ func run(ctx context.Context) (sample, error) {
 
 func evaluate(s sample, err error) Result {
 	switch {
+	case errors.Is(err, errTimeout):
+		return Result{Reason: err.Error(), Remedy: remedyRetry}
+	case errors.Is(err, errSlow):
+		return Result{Reason: err.Error(), Remedy: remedyNesting}
 	case err != nil:
-		return Result{Reason: err.Error()}
+		return Result{Reason: err.Error(), Remedy: remedyKernelLog}
+	case s.Busy:
+		return Result{Reason: s.Error, Remedy: remedyOtherHypervisor}
 	case s.Error != "":
-		return Result{Reason: s.Error}
+		return Result{Reason: s.Error, Remedy: remedyKernelLog}
 	case s.Emulated >= maxEmulated:
-		return Result{Reason: fmt.Sprintf("KVM emulates guests instead of running them (%d instructions in a short loop): the host lacks nested virtualization", s.Emulated)}
+		return Result{
+			Reason: fmt.Sprintf("KVM emulates guests instead of running them (%d instructions in a short loop): the host lacks nested virtualization", s.Emulated),
+			Remedy: remedyNesting,
+		}
 	case s.Emulated < 0 && s.Took > maxLoopTime:
-		return Result{Reason: fmt.Sprintf("KVM is too slow: a short loop took %v", s.Took.Round(time.Millisecond))}
+		return Result{Reason: fmt.Sprintf("KVM is too slow: a short loop took %v", s.Took.Round(time.Millisecond)), Remedy: remedyNesting}
 	}
 	return Result{OK: true}
 }

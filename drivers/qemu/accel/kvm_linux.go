@@ -47,7 +47,7 @@ func measure() sample {
 	runtime.LockOSThread()
 	v, err := newVCPU()
 	if err != nil {
-		return sample{Error: err.Error()}
+		return sample{Error: err.Error(), Busy: errors.Is(err, unix.EBUSY)}
 	}
 	if err := v.prepare(); err != nil {
 		return sample{Error: err.Error()}

@@ -46,9 +46,9 @@ type Host struct {
 	// Arch is the host's architecture as a GOARCH name.
 	Arch string
 	// KVM reports whether KVM works for guests of the host's architecture. If not, KVMReason
-	// explains why.
-	KVM       bool
-	KVMReason string
+	// explains why, and KVMRemedy what to do.
+	KVM                  bool
+	KVMReason, KVMRemedy string
 	// AMD reports whether the host has AMD CPUs, which expose SMT to a guest only on request.
 	AMD bool
 	// Guests holds the installed QEMU for each guest architecture.

@@ -34,9 +34,10 @@ func Need(t testing.TB) *guest.Guest {
 	return guest.For(t, "amd64")
 }
 
-// Config returns a driver config with the given parent cgroup and image directory.
+// Config returns a driver config with the given parent cgroup and image directory. It allows emulation, so
+// that tests run without KVM.
 func Config(g *guest.Guest, parent, dir string) qemu.Config {
-	return qemu.Config{CgroupParent: parent, Images: image.Config{Dir: dir, HostDirs: []string{filepath.Dir(g.Kernel)}}}
+	return qemu.Config{CgroupParent: parent, AllowEmulation: true, Images: image.Config{Dir: dir, HostDirs: []string{filepath.Dir(g.Kernel)}}}
 }
 
 // Machine returns the config of a VM that runs shell commands, and then a shell on its console.

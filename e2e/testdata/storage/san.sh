@@ -31,6 +31,7 @@ bind = "0.0.0.0"
 agent {
   servers = ["192.0.2.254"]
   drivers = ["exec", "qemu"]
+  qemu { allow_emulation = true } # the hosts are guests without KVM
   conditions { interval = "1m" }
 }
 END

@@ -49,6 +49,9 @@ prepare() {
 		  container { image_dirs = ["/opt"] }
 		}
 		HCL
+		# The guests have no KVM. Earlier releases ignore the variable, but would refuse the setting in lab.hcl.
+		mkdir -p /etc/systemd/system/berth-agent.service.d
+		printf '[Service]\nEnvironment=BERTH_AGENT_QEMU_ALLOW_EMULATION=true\n' >/etc/systemd/system/berth-agent.service.d/emulation.conf
 	END
 }
 

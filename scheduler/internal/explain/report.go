@@ -37,6 +37,9 @@ const (
 // BestEffort names the check that a node fails if it cannot run best-effort work.
 const BestEffort = "best_effort"
 
+// KVM names the check that a node fails if it would have to emulate a VM, and may not.
+const KVM = "kvm"
+
 // VMSize names the check that a node fails if an overcommitted VM requests more CPU than the node has.
 const VMSize = "vm_size"
 
@@ -171,6 +174,8 @@ func remedy(check Check, b blockedNodes) string {
 		return fmt.Sprintf("set up the network on %s (%s: %s)", b.first, wouldFit, check.Detail)
 	case "machine":
 		return fmt.Sprintf("see berth machine status %s (%s: %s)", b.first, wouldFit, check.Detail)
+	case KVM:
+		return fmt.Sprintf("repair KVM on %s as berth health advises, or set agent.qemu.allow_emulation there (%s)", b.first, wouldFit)
 	case "agent":
 		return fmt.Sprintf("upgrade the agent on %s (%s)", b.first, wouldFit)
 	case "taint":

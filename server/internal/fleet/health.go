@@ -73,6 +73,9 @@ func addNode(r *feature.Report, n *berthv1.Node) {
 	for _, c := range n.GetUnknownConditions() {
 		add(feature.Problem{Check: c.GetType(), Summary: "cannot run the check " + c.GetType(), Cause: c.GetMessage()})
 	}
+	if h := n.VMHost(); h.LacksKVM() {
+		add(feature.Problem{Check: "kvm", Summary: "cannot run VMs, because KVM does not work", Cause: h.GetKvmProblem(), Critical: true, NextStep: h.Remedy()})
+	}
 	devices := n.GetHardware().GetDevices()
 	if i := slices.IndexFunc(devices, func(d *berthv1.Device) bool { return !d.GetHealthy() }); i >= 0 {
 		add(feature.Problem{Check: "devices", Summary: "has an unhealthy device", Cause: fmt.Sprintf("%s %s: %s", devices[i].GetKind(), devices[i].GetId(), devices[i].GetHealthReason())})

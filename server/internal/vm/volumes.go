@@ -212,7 +212,7 @@ func (d definition) chooseHost(s *withVolumes, pool volumerules.Pool) (best *ber
 		if !pool.Serves(n) || n.GetEligibility() != berthv1.Node_eligible {
 			continue
 		}
-		suits := slices.ContainsFunc(n.GetDrivers(), func(info *berthv1.DriverInfo) bool { return info.GetName() == driver }) &&
+		suits := slices.ContainsFunc(n.GetDrivers(), func(info *berthv1.DriverInfo) bool { return info.GetName() == driver }) && !n.VMHost().LacksKVM() &&
 			slices.Contains([]string{"all", n.GetPool()}, cmp.Or(d.spec.GetNodePool(), "default")) &&
 			slices.Contains([]string{"", n.GetArch()}, d.resolved.GetArch())
 		if free := space.Free(n.GetId()); best == nil || suits && !bestSuits || suits == bestSuits && free > most {

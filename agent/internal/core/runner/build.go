@@ -116,7 +116,7 @@ func (s *spec) build() (*drivers.Task, error) {
 		Variables:   s.variables,
 		Peers:       s.peers,
 	}
-	t.UserNamespace = s.setup.UserNamespace
+	t.UserNamespace, t.Platform = s.setup.UserNamespace, s.alloc.GetVmPlatforms()[t.Name]
 	if u := s.job.GetUnixUser(); unixuser.Applies(s.job, s.task) { // the hook "account" checks the IDs
 		t.User = fmt.Sprintf("%d:%d", u.GetUid(), u.GetGid())
 	}

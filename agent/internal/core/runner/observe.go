@@ -129,6 +129,9 @@ func applyCondition(st *berthv1.TaskState, c drivers.Condition) (event *berthv1.
 	stays := c.Stays.Proto()
 	changed = before != after || !proto.Equal(guest, st.GetGuest()) || !proto.Equal(stays, st.GetStays())
 	st.Guest, st.Stays = guest, stays
+	if c.Hardware != nil && !proto.Equal(c.Hardware, st.GetHardware()) {
+		st.Hardware, changed = c.Hardware, true
+	}
 	text := sanitize(c.Event)
 	switch {
 	case before == after && text == "", after == notReady && text == "":

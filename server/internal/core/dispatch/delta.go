@@ -5,9 +5,11 @@ import (
 	"sync"
 
 	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/vm/platform"
 )
 
 // allocUpdate is a pending allocation update for an agent, with the job version if the allocation may
@@ -77,9 +79,20 @@ func (s *session) appendAssignments(b []byte, complete bool, updates []allocUpda
 		if updates[i].job != nil && !row.Ended() && s.needsJob(updates[i].job) {
 			b = protowire.AppendBytes(protowire.AppendTag(b, assignJobs, protowire.BytesType), s.server.jobs.get(updates[i].job, s.server.decryptJob))
 		}
-		b = appendNested(b, assignAllocs, row.AppendWire)
+		b = appendNested(b, assignAllocs, func(b []byte) []byte { return s.appendPlatforms(row.AppendWire(b), &updates[i]) })
 	}
 	s.sentRevision = resultsIn
+	return b
+}
+
+// appendPlatforms adds the field vm_platforms to an encoded allocation that has VMs.
+func (s *session) appendPlatforms(b []byte, u *allocUpdate) []byte {
+	g := u.job.GroupNamed(u.row.Group())
+	if u.row.Ended() || !slices.ContainsFunc(g.GetTasks(), (*berthv1.Task).HasVirtualCPUs) {
+		return b
+	}
+	field := &berthv1.Alloc{VmPlatforms: platform.Of(s.server.cfg.Store.View(), g, u.row.Alloc())}
+	b, _ = proto.MarshalOptions{Deterministic: true}.MarshalAppend(b, field) // its strings come from valid messages
 	return b
 }
 

@@ -7,6 +7,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/core/plan/internal/reconcile"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // askSet is a set of asks that the scheduler can treat as interchangeable.
@@ -42,7 +43,7 @@ func (s *askSet) name() string { return s.asks[0].Group.GetName() }
 
 // groupAsks partitions asks into sets by group and placement requirements. The asks of a gang
 // stay in one set.
-func groupAsks(asks []reconcile.Ask, compile func(*reconcile.Ask) (*scheduler.Group, error)) []*askSet {
+func groupAsks(view *state.View, asks []reconcile.Ask, compile func(*reconcile.Ask) (*scheduler.Group, error)) []*askSet {
 	type setKey struct {
 		group          string
 		penalised      string
@@ -58,11 +59,12 @@ func groupAsks(asks []reconcile.Ask, compile func(*reconcile.Ask) (*scheduler.Gr
 		provisional    bool
 		standby, wakes bool
 		off            bool
+		predecessor    string
 	}
 	var out []*askSet
 	index := map[setKey]*askSet{}
 	for _, a := range asks {
-		k := setKey{a.Group.GetName(), a.Penalised, a.Node != "", a.Replaces, a.Moves, a.StopsFirst, a.Resizes, a.Preferred, a.Canary, a.Incoming, a.Job, a.Provisional, a.Standby, a.Wakes, a.Power.GetOff()}
+		k := setKey{a.Group.GetName(), a.Penalised, a.Node != "", a.Replaces, a.Moves, a.StopsFirst, a.Resizes, a.Preferred, a.Canary, a.Incoming, a.Job, a.Provisional, a.Standby, a.Wakes, a.Power.GetOff(), predecessorOf(view, &a).Key()}
 		if a.Group.GetGang() || a.Attempt > 0 {
 			k = setKey{group: a.Group.GetName(), job: a.Job}
 		}

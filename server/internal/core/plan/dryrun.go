@@ -76,7 +76,7 @@ func simulate(view *state.View, spec *berthv1.Job, now time.Time, complete func(
 	d := dryRun{fleet: fleet, outcomes: outcomes, spec: next, config: view.SchedulerConfig(), occupancy: newOccupancy(func() *state.View { return view })}
 	d.occupancy.resizing = map[string]*resize{}
 	d.trial = d.occupancy.trial(fleet)
-	sets := splitByVolume(view, j.key.namespace, groupAsks(result.Asks, compiler(j, next)))
+	sets := splitByVolume(view, j.key.namespace, groupAsks(view, result.Asks, compiler(j, next)))
 	d.binder = binder{view: view, fleet: fleet, now: now, listening: in.Listening}
 	for _, set := range sets {
 		d.binder.bindSet(set)

@@ -108,15 +108,29 @@ func (j *job) compileAs(spec *berthv1.Job, group *berthv1.Group, ranked bool) (*
 
 // compiler returns a function that compiles an ask's group, of the current or an older version.
 func compiler(j *job, spec *berthv1.Job) func(*reconcile.Ask) (*scheduler.Group, error) {
-	return func(a *reconcile.Ask) (*scheduler.Group, error) {
-		if a.Power.GetOff() {
-			return compileStopped(j.view(), cmp.Or(a.Job, spec), a.Group)
+	return func(a *reconcile.Ask) (g *scheduler.Group, err error) {
+		switch {
+		case a.Power.GetOff():
+			g, err = compileStopped(j.view(), cmp.Or(a.Job, spec), a.Group)
+		case a.Job != nil:
+			g, err = compileGroup(j.view(), a.Job, a.Group, a.Attempt > 0)
+		default:
+			g, err = j.compileAs(spec, a.Group, a.Attempt > 0)
 		}
-		if a.Job != nil {
-			return compileGroup(j.view(), a.Job, a.Group, a.Attempt > 0)
+		if err != nil {
+			return nil, err
 		}
-		return j.compileAs(spec, a.Group, a.Attempt > 0)
+		return g.Succeeding(predecessorOf(j.view(), a)), nil
 	}
+}
+
+// predecessorOf returns what the VMs of the allocation that an ask replaces need from a node.
+func predecessorOf(view *state.View, a *reconcile.Ask) scheduler.Predecessor {
+	// The asks of a gang share one group.
+	if a.Previous == nil || a.Group.GetGang() || a.Attempt > 0 || !slices.ContainsFunc(a.Group.GetTasks(), (*berthv1.Task).HasVirtualCPUs) {
+		return scheduler.Predecessor{}
+	}
+	return scheduler.PredecessorOf(a.Previous, view.Node(a.Previous.GetNodeId()))
 }
 
 // job returns the loop's state for a job, and creates it if needed.

@@ -1,0 +1,87 @@
+package scheduler
+
+import (
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/types/known/structpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// vmFleet returns a fleet whose one node, n1, is an amd64 host of VMs.
+func vmFleet(t *testing.T, host *berthv1.VMHost) (*Fleet, *berthv1.Node) {
+	n := &berthv1.Node{
+		Id: "n1", Name: "n1", Arch: "amd64", Status: berthv1.Node_ready,
+		Attributes: map[string]string{"driver.qemu.guests": "amd64,arm64"},
+		Hardware:   &berthv1.Hardware{DiskMib: 1000, Cells: []*berthv1.Cell{{Cores: []string{"0", "1"}, MemoryMib: 4096}}},
+		Drivers:    []*berthv1.DriverInfo{{Name: "qemu", Healthy: true, VmHost: host, Attributes: map[string]string{"guests": "amd64,arm64"}}},
+	}
+	f := NewFleet()
+	if _, err := f.UpsertNode(n); err != nil {
+		t.Fatal(err)
+	}
+	return f, n
+}
+
+func vmGroup(t *testing.T, config map[string]any) *Group {
+	block, err := structpb.NewStruct(config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	spec := &berthv1.Group{Name: "g", Tasks: []*berthv1.Task{{Name: "vm", Driver: "qemu", Config: block}}}
+	g, err := Compile(&berthv1.Job{Namespace: "default", Name: "vm", Groups: []*berthv1.Group{spec}}, spec)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return g
+}
+
+// refusal returns why an instance of a group cannot be placed and the remedies, or "".
+func refusal(f *Fleet, g *Group) string {
+	_, unplaced := Place(f, []*Ask{{Group: g, Count: 1}})
+	if len(unplaced) == 0 {
+		return ""
+	}
+	x := unplaced[0].Explanation
+	return x.GetFailed()[0].GetDetail() + "; " + strings.Join(x.GetRemedies(), "; ")
+}
+
+func ranWith(node string, h *berthv1.VMHardware) *berthv1.Alloc {
+	return &berthv1.Alloc{NodeId: node, Tasks: []*berthv1.TaskState{{Task: "vm", StartTime: timestamppb.Now(), Hardware: h}}}
+}
+
+func TestHostWithoutKVM(t *testing.T) {
+	broken := &berthv1.VMHost{KvmProblem: "no module"}
+	const refused = "emulation is not allowed: no module; repair KVM on n1"
+	for name, c := range map[string]struct {
+		host     *berthv1.VMHost
+		config   map[string]any
+		previous *berthv1.Alloc
+		want     string
+	}{
+		"KVM works":            {host: &berthv1.VMHost{}},
+		"an earlier agent":     {},
+		"allowed":              {host: &berthv1.VMHost{KvmProblem: "no module", EmulationAllowed: true}},
+		"new VM":               {host: broken, want: refused},
+		"own architecture":     {host: broken, config: map[string]any{"arch": "amd64", "accel": "tcg"}, want: refused},
+		"another architecture": {host: broken, config: map[string]any{"arch": "arm64", "accel": "tcg"}},
+		"already emulated":     {host: broken, previous: ranWith("n1", &berthv1.VMHardware{Accel: "tcg"})},
+		"before the upgrade":   {host: broken, previous: ranWith("n1", nil)},
+		"last ran with KVM":    {host: broken, previous: ranWith("n1", &berthv1.VMHardware{Accel: "kvm"}), want: refused},
+		"emulated elsewhere":   {host: broken, previous: ranWith("n2", &berthv1.VMHardware{Accel: "tcg"}), want: refused},
+	} {
+		f, n := vmFleet(t, c.host)
+		g := vmGroup(t, c.config)
+		if !f.Allows(g, "n1") {
+			t.Errorf("%s: a running VM may not stay", name)
+		}
+		if c.previous.GetNodeId() != "n1" {
+			n = &berthv1.Node{Id: "n2", Drivers: n.GetDrivers()}
+		}
+		if got := refusal(f, g.Succeeding(PredecessorOf(c.previous, n))); !strings.Contains(got, c.want) || c.want == "" && got != "" {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
