@@ -523,6 +523,9 @@ func (g generator) vm(x *berthv1.QemuConfig, task string) {
 	if x.Uuid != "" {
 		x.Uuid = "564d1c2a-7b3e-4f60-9a81-0c5d2e7f4b19"
 	}
+	if x.MachineVersion != "" {
+		x.MachineVersion = "9.2"
+	}
 	x.Image, x.Checksum, x.Initrd, x.Cmdline, x.Ready = "debian", "", "", "", ""
 	if x.Kernel == "" && x.Firmware == "none" {
 		x.Firmware = ""

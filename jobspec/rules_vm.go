@@ -95,6 +95,8 @@ func (m *vmChecker) checksum(s, field string) {
 	}
 }
 
+var machineVersion = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{0,31}$`)
+
 // arch checks that the machine type suits the guest's architecture, and that the job allows that
 // architecture.
 func (m *vmChecker) arch(job *berthv1.Job) {
@@ -104,6 +106,12 @@ func (m *vmChecker) arch(job *berthv1.Job) {
 	}
 	if x.GetFirmware() == "bios" && (x.GetArch() == "arm64" || x.GetMachine() == "virt") {
 		m.reject("firmware", `use "uefi"`, "arm64 has no BIOS")
+	}
+	if v := x.GetMachineVersion(); v != "" && (x.GetMachine() == "microvm" || !machineVersion.MatchString(v)) {
+		m.reject("machine_version", `use the end of QEMU's name for the type, such as "9.2" for pc-q35-9.2; a microvm has no versions`, "invalid machine version %q", syntax.Clip(v))
+	}
+	if x.GetCpu().GetNested() && (x.GetArch() == "arm64" || x.GetMachine() == "virt") {
+		m.reject("cpu.nested", "", "nested virtualization is supported only on amd64")
 	}
 	if x.GetArch() == "" || len(job.GetArch()) == 0 || x.GetAccel() == "tcg" {
 		return

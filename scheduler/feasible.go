@@ -31,7 +31,7 @@ func (f *Fleet) Allows(g *Group, nodeID string) bool {
 	allowed := true
 	g.checks.failures(f.nodes[slot].node, f.reserved[nodeID], func(name, detail string) bool {
 		allowed = name == "status" || detail == explain.DiskPressure || strings.HasPrefix(detail, explain.ConditionPrefix) ||
-			name == "eligibility" || name == "volume" || name == explain.BestEffort || name == explain.KVM ||
+			name == "eligibility" || name == "volume" || name == explain.BestEffort || name == explain.KVM || name == explain.VMHardware ||
 			name == "reservation" && g.checks.reservation.name == ""
 		return allowed
 	})

@@ -144,7 +144,7 @@ func (g *Group) compileChecks(job *berthv1.Job, group *berthv1.Group) error {
 	if g.options.Stopped {
 		g.checks.stoppable, g.checks.bestEffort = stoppableDrivers(group), false
 	}
-	g.checks.vm, g.checks.vmThreads = newVMChecks(group), overcommittedThreads(group, g.options.VMCPURatio)
+	g.checks.vm, g.checks.vmThreads = newVMChecks(job, group), overcommittedThreads(group, g.options.VMCPURatio)
 	if mode := group.NetworkMode(); mode != berthv1.NetworkHost {
 		g.checks.network = mode
 	}

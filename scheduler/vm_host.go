@@ -3,6 +3,7 @@ package scheduler
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler/internal/explain"
@@ -10,63 +11,106 @@ import (
 
 // vmChecks are the static checks of a group's VMs against a node's VMHost.
 type vmChecks struct {
-	// archs has the architecture of each VM, or "" for the node's.
-	archs []string
-	after Predecessor
+	tasks []*berthv1.Task
+	// keepsDisks is set if the VMs of an instance's next allocation are the same ones.
+	keepsDisks bool
+	after      Predecessor
 }
 
-func newVMChecks(group *berthv1.Group) (c vmChecks) {
+func newVMChecks(job *berthv1.Job, group *berthv1.Group) (c vmChecks) {
 	for _, t := range group.GetTasks() {
 		if t.HasVirtualCPUs() {
-			c.archs = append(c.archs, t.GuestArch())
+			c.tasks = append(c.tasks, t)
+			c.keepsDisks = c.keepsDisks || job.KeepsDisks(group.GetName()) || t.SharedStorage() != "" || len(t.VolumeDisks()) > 0
 		}
 	}
 	return c
 }
 
+// key covers what failures depends on. It omits the tasks' names, so that VMs can share a view.
 func (c *vmChecks) key() string {
-	if len(c.archs) == 0 {
-		return ""
+	var b strings.Builder
+	for _, t := range c.tasks {
+		h := c.hardware(t)
+		fmt.Fprintf(&b, " vm=%q%q", t.GuestArch(), []string{t.MachineTypeOn("amd64", h.GetMachineType()), t.MachineTypeOn("arm64", h.GetMachineType())})
+		b.WriteString(c.after.hardwareKey(h))
 	}
-	return fmt.Sprintf(" vm=%q%s", c.archs, c.after.Key())
+	return b.String() + c.after.emulatedOn
+}
+
+// hardware returns the hardware that a task must keep, or nil.
+func (c *vmChecks) hardware(t *berthv1.Task) *berthv1.VMHardware {
+	if !c.keepsDisks && !c.after.live {
+		return nil
+	}
+	return c.after.alloc.VMHardware(t.GetName())
 }
 
 // failures continues staticChecks.failures. It reports whether the caller wants more.
 func (c *vmChecks) failures(n *berthv1.Node, yield func(name, detail string) bool) bool {
-	if len(c.archs) == 0 {
-		return true
-	}
-	host, native := n.VMHost(), slices.Contains(c.archs, "") || slices.Contains(c.archs, n.GetArch())
-	if native && host.LacksKVM() && n.GetId() != c.after.emulatedOn {
-		return yield(explain.KVM, fmt.Sprintf("KVM does not work, and emulation is not allowed: %.160s", host.GetKvmProblem()))
+	for _, t := range c.tasks {
+		host, native := n.VMHost(), t.GuestArch() == "" || t.GuestArch() == n.GetArch()
+		if native && host.LacksKVM() && n.GetId() != c.after.emulatedOn {
+			return yield(explain.KVM, fmt.Sprintf("KVM does not work, and emulation is not allowed: %.160s", host.GetKvmProblem()))
+		}
+		h := c.hardware(t)
+		if h.GetVersion() > berthv1.OriginalHardware && n.AgentFeatureLevel() < berthv1.VMHardwareLevel {
+			return yield("agent", "agent must be upgraded to support the VM's hardware")
+		}
+		if host == nil {
+			continue // the node's driver decides
+		}
+		if want := t.MachineTypeOn(n.GetArch(), h.GetMachineType()); want != "" && !slices.Contains(host.GetMachineTypes(), want) {
+			return yield(explain.VMHardware, "QEMU lacks the VM's machine type "+want)
+		}
 	}
 	return true
 }
 
-// Predecessor is how an allocation's VMs affect the placement of its successor. The zero value has no effect.
+// Predecessor is the allocation that an instance replaces. The zero value has no effect on placement.
 type Predecessor struct {
+	alloc *berthv1.Alloc
+	live  bool
 	// emulatedOn is the node that may keep emulating the VMs although it lacks KVM.
 	emulatedOn string
 }
 
-// PredecessorOf describes an allocation on a node, which may be nil.
-func PredecessorOf(a *berthv1.Alloc, n *berthv1.Node) (p Predecessor) {
+// PredecessorOf describes an allocation on a node, which may be nil. live is set if its VMs migrate live.
+func PredecessorOf(a *berthv1.Alloc, n *berthv1.Node, live bool) Predecessor {
+	p := Predecessor{alloc: a, live: live}
+	// A VM that has run without reporting its hardware had an earlier agent, which emulated without permission.
+	emulated := slices.ContainsFunc(a.GetTasks(), func(t *berthv1.TaskState) bool { return t.GetStartTime() != nil })
 	for _, t := range a.GetTasks() {
-		// A VM that has run without reporting its hardware had an earlier agent, which emulated without permission.
-		unreported := t.GetHardware() == nil && t.GetStartTime() != nil
-		if n.VMHost().LacksKVM() && (t.GetHardware().GetAccel() == berthv1.AccelTCG || unreported && len(a.GetTasks()) == 1) {
-			p.emulatedOn = n.GetId()
+		if t.GetHardware() != nil {
+			emulated = t.GetHardware().GetAccel() == berthv1.AccelTCG
+			break
 		}
+	}
+	if emulated && n.VMHost().LacksKVM() {
+		p.emulatedOn = n.GetId()
 	}
 	return p
 }
 
-// Key returns a string that is equal for predecessors with the same effect, and empty for the zero value.
-func (p Predecessor) Key() string { return p.emulatedOn }
+// Key returns a string that is equal for predecessors with the same effect, and empty if there is none.
+func (p Predecessor) Key() string {
+	key := p.emulatedOn
+	for _, t := range p.alloc.GetTasks() {
+		key += p.hardwareKey(t.GetHardware())
+	}
+	return key
+}
+
+func (p Predecessor) hardwareKey(h *berthv1.VMHardware) string {
+	if h == nil {
+		return ""
+	}
+	return fmt.Sprintf(" %d%q", h.GetVersion(), h.GetMachineType())
+}
 
 // Succeeding returns the group for an instance that replaces p.
 func (g *Group) Succeeding(p Predecessor) *Group {
-	if len(g.checks.vm.archs) == 0 || p.Key() == "" {
+	if len(g.checks.vm.tasks) == 0 || p.Key() == "" {
 		return g
 	}
 	c := *g

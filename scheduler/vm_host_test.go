@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -14,7 +15,7 @@ import (
 func vmFleet(t *testing.T, host *berthv1.VMHost) (*Fleet, *berthv1.Node) {
 	n := &berthv1.Node{
 		Id: "n1", Name: "n1", Arch: "amd64", Status: berthv1.Node_ready,
-		Attributes: map[string]string{"driver.qemu.guests": "amd64,arm64"},
+		Attributes: map[string]string{"driver.qemu.guests": "amd64,arm64", "storage.nfs": "true"},
 		Hardware:   &berthv1.Hardware{DiskMib: 1000, Cells: []*berthv1.Cell{{Cores: []string{"0", "1"}, MemoryMib: 4096}}},
 		Drivers:    []*berthv1.DriverInfo{{Name: "qemu", Healthy: true, VmHost: host, Attributes: map[string]string{"guests": "amd64,arm64"}}},
 	}
@@ -80,7 +81,34 @@ func TestHostWithoutKVM(t *testing.T) {
 		if c.previous.GetNodeId() != "n1" {
 			n = &berthv1.Node{Id: "n2", Drivers: n.GetDrivers()}
 		}
-		if got := refusal(f, g.Succeeding(PredecessorOf(c.previous, n))); !strings.Contains(got, c.want) || c.want == "" && got != "" {
+		if got := refusal(f, g.Succeeding(PredecessorOf(c.previous, n, false))); !strings.Contains(got, c.want) || c.want == "" && got != "" {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestVMKeepsItsHardware(t *testing.T) {
+	previous := ranWith("n2", &berthv1.VMHardware{Version: 2, MachineType: "pc-q35-9.2"})
+	for name, c := range map[string]struct {
+		config map[string]any
+		level  uint32
+		live   bool
+		want   string
+	}{
+		"new disks":        {},
+		"same disks":       {config: map[string]any{"image": "debian", "storage": "nfs"}, want: "lacks the VM's machine type pc-q35-9.2"},
+		"live":             {live: true, want: "lacks the VM's machine type pc-q35-9.2"},
+		"explicit version": {config: map[string]any{"image": "debian", "storage": "nfs", "machine_version": "7.2"}},
+		"unknown version":  {config: map[string]any{"machine_version": "8.0"}, want: "lacks the VM's machine type pc-q35-8.0"},
+		"earlier agent":    {config: map[string]any{"image": "debian", "storage": "nfs"}, level: 4, want: "agent must be upgraded"},
+	} {
+		f, n := vmFleet(t, &berthv1.VMHost{MachineTypes: []string{"pc-q35-7.2"}})
+		n = proto.CloneOf(n)
+		n.FeatureLevel = c.level
+		if _, err := f.UpsertNode(n); err != nil {
+			t.Fatal(err)
+		}
+		if got := refusal(f, vmGroup(t, c.config).Succeeding(PredecessorOf(previous, nil, c.live))); !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}

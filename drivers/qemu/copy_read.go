@@ -143,7 +143,7 @@ func (r *diskRead) begin(ctx context.Context) (*drivers.Instant, error) {
 		err = addState(ctx, files, state, disks, idle)
 	}
 	if err == nil && (len(state.Files) > 0 || hasStateVolume) {
-		err = addFirmware(instant, state.Files)
+		err = addFirmware(instant, state)
 	}
 	if instant.Files = files.Files; err != nil {
 		return nil, err
@@ -151,9 +151,9 @@ func (r *diskRead) begin(ctx context.Context) (*drivers.Instant, error) {
 	return instant, r.serve(ctx)
 }
 
-// addFirmware adds the content of a state volume that holds files.
-func addFirmware(instant *drivers.Instant, files stateFiles) error {
-	payload, err := packFiles(files)
+// addFirmware adds the content of a state volume that holds state.
+func addFirmware(instant *drivers.Instant, state *vmState) error {
+	payload, err := packFiles(state.Files, state.Hardware)
 	if err != nil {
 		return err
 	}

@@ -38,6 +38,7 @@ type program struct {
 	modTime  time.Time
 	version  string
 	machines map[string]string
+	types    []string
 
 	noQboot, noNVMe bool
 }
@@ -71,7 +72,7 @@ func (p *hostProbe) probe(ctx context.Context) *machine.Host {
 		}
 		if info, err := p.probeProgram(ctx, path); err == nil {
 			h.Guests[arch] = machine.Guest{
-				Binary: path, Version: info.version, Machines: info.machines,
+				Binary: path, Version: info.version, Machines: info.machines, Types: info.types,
 				Firmware: p.files.firmwares(arch), NoQboot: info.noQboot, NoNVMe: info.noNVMe,
 			}
 		}
@@ -120,6 +121,9 @@ func (p *hostProbe) probeProgram(ctx context.Context, path string) (program, err
 	for line := range strings.Lines(string(out)) {
 		kind, text, _ := strings.Cut(line, " ")
 		_, alias, ok := strings.Cut(text, "(alias of ")
+		if _, version := berthv1.SplitMachineType(kind); version != "" || kind == "microvm" {
+			info.types = append(info.types, kind)
+		}
 		switch {
 		case ok && slices.Contains([]string{"q35", "pc", "virt"}, kind):
 			info.machines[kind] = strings.Trim(alias, ")\n ")
@@ -206,6 +210,10 @@ func (d *Driver) vmHost(h *machine.Host) *berthv1.VMHost {
 	v := &berthv1.VMHost{EmulationAllowed: d.cfg.AllowEmulation}
 	if _, native := h.Guests[h.Arch]; native && !h.KVM {
 		v.KvmProblem, v.KvmRemedy = h.KVMReason, h.KVMRemedy
+	}
+	for _, arch := range slices.Sorted(maps.Keys(h.Guests)) {
+		v.MachineTypes = append(v.MachineTypes, h.Guests[arch].Types...)
+		v.NewestMachineTypes = append(v.NewestMachineTypes, slices.Sorted(maps.Values(h.Guests[arch].Machines))...)
 	}
 	return v
 }

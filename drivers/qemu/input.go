@@ -13,7 +13,22 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// input collects the arguments of machine.Build for a task.
+// define sets a record's machine and hardware to those with which the VM of its config boots next. A stopped
+// VM gets the host's default hardware, so that its disks open whatever machine types the host has.
+func (d *Driver) define(ctx context.Context, t *drivers.Task, p *prepared, r *record) error {
+	in, err := d.input(ctx, t, r.Config, p)
+	if err == nil && !t.Stopped {
+		in.Hardware, err = d.settleHardware(ctx, t, r.Config)
+	}
+	if err != nil {
+		return err
+	}
+	r.Hardware = in.Hardware
+	r.Machine, err = machine.Build(*in)
+	return err
+}
+
+// input collects the arguments of machine.Build for a task, except its hardware.
 func (d *Driver) input(ctx context.Context, t *drivers.Task, c *berthv1.QemuConfig, p *prepared) (*machine.Input, error) {
 	if t.Stopped {
 		t, c = withoutGuest(t, c)
@@ -26,6 +41,7 @@ func (d *Driver) input(ctx context.Context, t *drivers.Task, c *berthv1.QemuConf
 		Name: cmp.Or(t.Env["BERTH_ALLOC_NAME"], t.ID), UUID: machine.UUID(identity.ID), Config: withImageFirmware(t, c),
 		Resources: t.Resources, Grant: t.Grant, SharedCPUs: t.SharedCPUs, Cells: t.Cells, Host: *d.host.get(ctx),
 		SeedISO: p.Seed, Kernel: p.Kernel, Initrd: p.Initrd, Firmware: p.Firmware, Ports: t.Ports, RunAs: d.cfg.User,
+		NativeAIO: hasNativeAIO(),
 	}
 	for _, m := range guestMounts(t) {
 		in.MountTags = append(in.MountTags, berthv1.MountTag(m.Destination))

@@ -54,7 +54,12 @@ func identityOf(t *drivers.Task) (*identity, error) {
 type description struct {
 	Origin identity `json:"origin"`
 	// Machine is the VM's current hardware, including hotplug changes.
-	Machine *machine.Machine `json:"machine"`
+	Machine *machine.Machine `json:"machine,omitempty"`
+	// ModernMachine replaces Machine on the wire if Hardware is modern. An agent below feature level 5 then refuses
+	// the VM, instead of receiving it with the original hardware.
+	ModernMachine *machine.Machine `json:"modern_machine,omitempty"`
+	// Hardware is zero if the source is below feature level 5.
+	Hardware machine.Hardware `json:"hardware,omitzero"`
 	// Host is the fingerprint of the host's CPU features; empty unless the VM uses the host CPU
 	// model.
 	Host  string `json:"host,omitempty"`

@@ -1,6 +1,7 @@
 package qemu
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -24,6 +25,7 @@ func (d *Driver) Receive(ctx context.Context, t *drivers.Task, req *drivers.Rece
 	if err := readJSON(req.Description, "description", desc); err != nil {
 		return nil, err
 	}
+	desc.Machine = cmp.Or(desc.ModernMachine, desc.Machine)
 	if net.ParseIP(req.Address) == nil {
 		return nil, problem.New(problem.Invalid, "address", "the node address %q is not an IP address", req.Address).
 			WithRemedy("set the agent's address")
@@ -60,9 +62,11 @@ func (d *Driver) prepareIncoming(ctx context.Context, t *drivers.Task, desc *des
 	if err := d.checkEmulation(ctx, c, ""); err != nil {
 		return nil, nil, err
 	}
+	desc.Hardware = (&record{Machine: desc.Machine, Hardware: desc.Hardware}).hardware()
 	c.Disks = slices.DeleteFunc(c.Disks, func(d *berthv1.QemuDisk) bool { return desc.Machine.Part(machine.DiskID(d.GetName())) == nil })
 	for _, step := range []func() error{
 		func() error { return makeLocalDir(t) },
+		func() error { return stateDir(localDir(t)).write(hardwareFile, &desc.Hardware) },
 		func() error { return stateDir(localDir(t)).write(identityFile, &desc.Origin) },
 		func() error { return desc.Files.install(localDir(t)) },
 		func() error { return createIdleFiles(localDir(t), desc.IdleFiles) },
@@ -87,7 +91,7 @@ func (d *Driver) receive(ctx context.Context, t *drivers.Task, desc *description
 	if err != nil {
 		return nil, err
 	}
-	in.Type = desc.Machine.Type
+	in.Hardware = desc.Hardware
 	if desc.Machine.Accel == berthv1.AccelTCG && c.GetAccel() != berthv1.AccelKVM { // it gets KVM at its next start
 		in.Host.KVM = false
 	}
@@ -110,7 +114,7 @@ func (d *Driver) receive(ctx context.Context, t *drivers.Task, desc *description
 	}
 	migration.DisableFeatures(m, desc.MissingFeatures)
 	r := &record{
-		Version: handleVersion, Phase: phaseReceiving, Boot: bootID(), Started: time.Now(), Machine: m, Config: c,
+		Version: handleVersion, Phase: phaseReceiving, Boot: bootID(), Started: time.Now(), Machine: m, Config: c, Hardware: desc.Hardware,
 		Ready: desc.Ready, From: desc.Task, Paused: desc.Paused, Why: desc.Why,
 	}
 	process, err := d.launch(ctx, t, c, r, &incoming{})

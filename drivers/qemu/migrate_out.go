@@ -45,6 +45,9 @@ func (d *Driver) Describe(ctx context.Context, id string) ([]byte, error) {
 	if err := t.describeFiles(ctx, mon, r, &desc); err != nil {
 		return nil, asProblem(ctx, err)
 	}
+	if desc.Hardware = r.hardware(); desc.Hardware.Modern() {
+		desc.Machine, desc.ModernMachine = nil, desc.Machine
+	}
 	return json.Marshal(&desc)
 }
 

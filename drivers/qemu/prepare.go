@@ -215,6 +215,9 @@ func (p *preparer) check(ctx context.Context) error {
 		result.Seed = "seed"
 	}
 	in, err := p.d.input(ctx, p.t, p.c, &result)
+	if err == nil && !p.t.Stopped && p.c.GetMachineVersion() != "" { // an unknown version must not be stored
+		in.Hardware = in.Hardware.With(p.c, &in.Host, nil)
+	}
 	if err != nil {
 		return err
 	}

@@ -35,11 +35,15 @@ func (s *supervisor) reconcile(ctx context.Context, status string) (*drivers.Exi
 	case "io-error":
 		t.watchers.setState(stateFailing, "")
 		return nil, s.resumeWithSpace(ctx)
-	case "inmigrate", "finish-migrate", "save-vm", "restore-vm", "colo", "debug", "suspended":
+	case "inmigrate", "finish-migrate", "save-vm", "restore-vm", "colo", "debug":
 		return nil, nil
 	}
 	if r, err := t.dir.record(); err != nil || r != nil && r.Phase == phaseReceiving {
 		return nil, err // another host may still own the VM
+	}
+	if status == "suspended" { // only the original hardware has sleep states
+		t.watchers.emit("the guest went to sleep, and was woken")
+		return nil, s.mon.Run(ctx, "system_wakeup", nil, nil)
 	}
 	// The state is "running", "prelaunch", "paused" or "postmigrate".
 	r, err := t.commitRunning()

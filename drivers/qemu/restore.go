@@ -15,6 +15,7 @@ import (
 	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // restoredSuffix marks a staged replacement for a file. It is valid only once the snapshot index
@@ -69,7 +70,7 @@ func (d *Driver) RestoreWith(ctx context.Context, id string, layers []drivers.Di
 	if replaceVolumes = t.commitThen(index, commit, replaceVolumes); t.stopped() {
 		return t.revertStopped(ctx, index, "restored from a backup", replaceVolumes)
 	}
-	return t.restartFrom(ctx, index, "restarted from a backup at "+time.Now().Format(time.TimeOnly), drivers.Devices{}, replaceVolumes)
+	return t.restartFrom(ctx, index, "restarted from a backup at "+time.Now().Format(time.TimeOnly), drivers.Devices{}, replaceVolumes, nil)
 }
 
 // commitThen makes the pending change in index depend on a commit, which may be nil. The result writes the
@@ -244,7 +245,10 @@ func installRestored(spec *drivers.Task) error {
 	if err != nil {
 		return err
 	}
-	if err := state.Files.install(home); err != nil {
+	if state.ID != "" && state.Hardware == nil { // a backup of an earlier release
+		state.Hardware = &savedHardware{Version: berthv1.OriginalHardware}
+	}
+	if err := errors.Join(state.Hardware.install(spec), state.Files.install(home)); err != nil {
 		return err
 	}
 	// The earlier snapshots were in the replaced disks.

@@ -1,6 +1,7 @@
 package qemu
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qmp"
 	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // Revert implements drivers.Snapshotter.
@@ -75,16 +77,30 @@ func (d *Driver) revert(ctx context.Context, id string, req *revertRequest) erro
 		return asProblem(ctx, err)
 	}
 	replaceVolumes := t.commitThen(index, req.commit, req.replaceVolumes)
-	restart := func() error {
-		return t.restartFrom(ctx, index, "restarted from snapshot "+name, req.removed, replaceVolumes)
+	restart := func(memory *snapshot.Entry) error {
+		return t.restartFrom(ctx, index, "restarted from snapshot "+name, req.removed, replaceVolumes, memory)
 	}
 	if t.stopped() {
 		closeDisks()
 		return t.revertStopped(ctx, index, "reverted to snapshot "+name, replaceVolumes)
 	} else if !req.memory || !e.Memory {
-		return restart()
+		return restart(nil)
 	}
-	if _, err := t.update(func(r *record) { r.Paused, r.Why = false, "" }); err != nil {
+	return t.resumeFrom(ctx, e, disks, restart)
+}
+
+// resumeFrom loads a snapshot's memory into a new QEMU, because a running one cannot change its machine type or
+// its generation ID. restart is a call of restartFrom.
+func (t *task) resumeFrom(ctx context.Context, e *snapshot.Entry, disks []snapshot.Disk, restart func(memory *snapshot.Entry) error) error {
+	if err := restart(e); err != nil {
+		return err
+	}
+	r, err := t.update(func(r *record) { r.Paused = false }) // after a crash, the supervisor starts the vCPUs
+	if err != nil {
+		return err
+	}
+	mon, err := t.monitor(ctx)
+	if err != nil {
 		return err
 	}
 	if err := snapshot.LoadVM(ctx, mon, disks, e.Tag()); ctx.Err() != nil {
@@ -92,10 +108,11 @@ func (d *Driver) revert(ctx context.Context, id string, req *revertRequest) erro
 	} else if err != nil {
 		// The VM's memory is now undefined, but the snapshot's disks are still usable.
 		err = problem.New(problem.Unavailable, "", "cannot load the snapshot's memory, so the VM was restarted from the snapshot's disks: %w", err)
-		return errors.Join(err, restart())
+		return errors.Join(err, restart(nil))
 	}
-	t.watchers.setState(stateRunning, "reverted to snapshot "+name)
-	return asProblem(ctx, growLive(ctx, mon, r.Machine))
+	err = errors.Join(growLive(ctx, mon, r.Machine), mon.Continue(ctx))
+	t.watchers.setState(stateRunning, "reverted to snapshot "+e.Name)
+	return asProblem(ctx, err)
 }
 
 // revertedBy returns the VM's own disks that a revert changes. A disk that was added since keeps its data, unless
@@ -115,6 +132,10 @@ func (t *task) revertedBy(ctx context.Context, mon *qmp.Monitor, m *machine.Mach
 	if err := snapshot.CheckComplete(ctx, mon, disks, qcow2Disks(m, true), e); err != nil {
 		return nil, asProblem(ctx, err)
 	}
+	if e.Type != "" && !t.stopped() && (resumes || t.config.GetMachineVersion() == "") && t.d.host.get(ctx).CheckType(e.Type) != nil {
+		return nil, problem.New(problem.Conflict, "name", "the node's QEMU lacks the snapshot's machine type %s", e.Type).
+			WithRemedy("revert on a node that has it, or set machine_version and boot from the snapshot's disks with -disks-only")
+	}
 	if resumes {
 		err = checkSameHardware(m, e)
 	}
@@ -123,7 +144,10 @@ func (t *task) revertedBy(ctx context.Context, mon *qmp.Monitor, m *machine.Mach
 
 // revertStopped is like restartFrom for a stopped VM, whose disks are not open.
 func (t *task) revertStopped(ctx context.Context, index *snapshot.Index, event string, replaceVolumes func() error) error {
-	err := t.saveSnapshotIndex(index)
+	err := t.renewGeneration()
+	if err == nil {
+		err = t.saveSnapshotIndex(index)
+	}
 	if err == nil {
 		err = t.revertVolumes(replaceVolumes)
 	}
@@ -150,7 +174,8 @@ func (t *task) revertVolumes(replace func() error) error {
 // checkSameHardware refuses to load a snapshot's memory into a VM whose hardware has changed.
 func checkSameHardware(m *machine.Machine, e *snapshot.Entry) error {
 	const remedy = "undo the change in the job, or boot from the snapshot's disks with -disks-only"
-	if e.Type != "" && m.Type != e.Type {
+	then, _ := berthv1.SplitMachineType(e.Type)
+	if now, _ := berthv1.SplitMachineType(m.Type); e.Type != "" && now != then {
 		return problem.New(problem.Conflict, "name", "the snapshot was taken with machine type %s, but the VM has type %s", e.Type, m.Type).WithRemedy(remedy)
 	}
 	if e.Layout == nil { // taken by an earlier release
@@ -184,9 +209,12 @@ func growLive(ctx context.Context, mon *qmp.Monitor, m *machine.Machine) error {
 
 // restartFrom boots the VM from the disks that index selects. Once the index is saved, any later
 // start restores those disks first. It calls replaceVolumes, unless that is nil, while the VM has no process.
-// The caller holds the operation lock.
-func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, event string, removed drivers.Devices, replaceVolumes func() error) error {
+// If memory is not nil, the VM stays paused, ready to load that snapshot's memory. The caller holds the operation lock.
+func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, event string, removed drivers.Devices, replaceVolumes func() error, memory *snapshot.Entry) error {
 	r, err := t.started()
+	if err == nil {
+		err = t.renewGeneration()
+	}
 	if err != nil {
 		return err
 	}
@@ -198,7 +226,7 @@ func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, event str
 	}
 	if err == nil {
 		err = withLease(ctx, t.latest, nil, func(ctx context.Context) error {
-			return withState(ctx, t.latest, func() error { return t.replaceDisks(ctx, r) })
+			return withState(ctx, t.latest, func() error { return t.replaceDisks(ctx, r, memory) })
 		})
 	}
 	if err != nil {
@@ -211,19 +239,21 @@ func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, event str
 			r.Machine.Take(&machine.Step{Do: machine.Unplug, Part: p})
 		}
 	}
-	r.Phase, r.Boot, r.Taps, r.Bound, r.Paused, r.Why = phaseStarting, bootID(), nil, nil, false, ""
+	r.Phase, r.Boot, r.Taps, r.Bound, r.Paused, r.Why = phaseStarting, bootID(), nil, nil, memory != nil, ""
 	p, err := t.d.launch(ctx, t.latest, r.Config, r, nil)
 	t.supervise(p)
 	if err != nil {
 		return asProblem(ctx, err)
 	}
-	t.watchers.setState(stateRunning, event)
+	if t.reportHardware(r); memory == nil {
+		t.watchers.setState(stateRunning, event)
+	}
 	return nil
 }
 
 // replaceDisks applies the pending restore to a VM whose QEMU has exited, and updates r for the
-// next launch. The caller holds the lease.
-func (t *task) replaceDisks(ctx context.Context, r *record) error {
+// next launch. memory is as in restartFrom. The caller holds the lease.
+func (t *task) replaceDisks(ctx context.Context, r *record, memory *snapshot.Entry) error {
 	bootedAs := func() (id string, firmware string, err error) {
 		origin, err := identityOf(t.spec)
 		if err != nil {
@@ -243,14 +273,27 @@ func (t *task) replaceDisks(ctx context.Context, r *record) error {
 			return err
 		}
 	}
-	if id, firmware, err := bootedAs(); err != nil || id == oldID && firmware == oldFirmware {
+	id, firmware, err := bootedAs()
+	if err != nil {
 		return err
 	}
-	return t.redefine(ctx, r)
+	h, err := t.d.settleHardware(ctx, t.latest, r.Config)
+	switch {
+	case err != nil:
+		return err
+	case memory != nil: // the memory needs its own type, whatever the config says
+		h.Version, h.Type = r.hardware().Version, cmp.Or(memory.Type, r.Machine.Type)
+		h.GenerationID = cmp.Or(h.GenerationID, r.Hardware.GenerationID)
+	case id != oldID || firmware != oldFirmware || h.Version != r.hardware().Version:
+		return t.redefine(ctx, r)
+	}
+	r.Hardware = h
+	r.Machine.Rebase(h)
+	return nil
 }
 
-// redefine builds the VM's definition and cloud-init seed again, after its identity or firmware
-// has changed.
+// redefine builds the VM's definition and cloud-init seed again, after its identity, firmware
+// or hardware version has changed.
 func (t *task) redefine(ctx context.Context, r *record) error {
 	p := t.d.newPreparer(t.latest, r.Config, nil)
 	if err := p.open(); err != nil {
@@ -259,11 +302,7 @@ func (t *task) redefine(ctx context.Context, r *record) error {
 	if err := p.createFiles(ctx); err != nil {
 		return err
 	}
-	in, err := t.d.input(ctx, t.latest, r.Config, &p.result)
-	if err != nil {
-		return err
-	}
-	if r.Machine, err = machine.Build(*in); err != nil {
+	if err := t.d.define(ctx, t.latest, &p.result, r); err != nil {
 		return err
 	}
 	return t.dir.write(preparedFile, &p.result)
@@ -292,6 +331,11 @@ func restoreFromIndex(ctx context.Context, spec *drivers.Task) error {
 			return err
 		}
 		if err := snapshot.RevertOffline(ctx, disks, e.Tag()); err != nil {
+			return err
+		}
+		// The state of a snapshot replaces these values, unless an earlier release took it.
+		original := &savedHardware{Version: berthv1.OriginalHardware, Type: e.Type}
+		if err := original.install(spec); err != nil {
 			return err
 		}
 		if err := unpackState(spec, e.State); err != nil {

@@ -105,6 +105,12 @@ func (t *task) takeSnapshot(ctx context.Context, mon *qmp.Monitor, req *drivers.
 	e := &snapshot.Entry{Snapshot: drivers.Snapshot{
 		Name: req.Name, Description: req.Description, At: time.Now(), Memory: req.Memory, Consistent: req.Consistent,
 	}, Type: r.Machine.Type, Disks: snapshot.Names(disks)}
+	if t.stopped() { // the record does not have the guest's type
+		h, _, err := storedHardware(t.spec)
+		if e.Type = h.Type; err != nil {
+			return nil, err
+		}
+	}
 	if with != nil {
 		e.ID = with.ID
 	}

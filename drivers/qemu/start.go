@@ -58,23 +58,14 @@ func (d *Driver) start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	if err := d.applyPendingRestore(ctx, t); err != nil {
 		return nil, err
 	}
-	in, err := d.input(ctx, t, c, p)
-	if err != nil {
+	r := &record{Version: handleVersion, Phase: phaseStarting, Boot: bootID(), Started: time.Now(), Config: c}
+	if err := d.define(ctx, t, p, r); err != nil {
 		return nil, err
 	}
-	m, err := machine.Build(*in)
-	if err != nil {
-		return nil, err
-	}
-	r := &record{Version: handleVersion, Phase: phaseStarting, Boot: bootID(), Started: time.Now(), Machine: m, Config: c}
 	if t.Stopped {
 		return d.startStopped(t, r)
 	}
-	hardware, _, err := storedHardware(t)
-	if err == nil {
-		err = d.checkEmulation(ctx, c, hardware.Accel)
-	}
-	if err != nil {
+	if err := d.checkEmulation(ctx, c, r.Hardware.Accel); err != nil {
 		return nil, err
 	}
 	process, err := d.launch(ctx, t, c, r, nil)
@@ -150,7 +141,7 @@ func (d *Driver) launch(ctx context.Context, t *drivers.Task, c *berthv1.QemuCon
 	if err := dir.write(recordFile, r); err != nil {
 		return nil, err
 	}
-	if r.Phase == phaseRunning {
+	if r.Phase == phaseRunning && !r.Paused {
 		if err := mon.Continue(ctx); err != nil {
 			return nil, asProblem(ctx, err)
 		}

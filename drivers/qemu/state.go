@@ -79,6 +79,8 @@ type record struct {
 	// corresponding part of the task's config.
 	Machine *machine.Machine    `json:"machine,omitempty"`
 	Config  *berthv1.QemuConfig `json:"config,omitempty"`
+	// Hardware is what Machine was built from; see the method hardware.
+	Hardware machine.Hardware `json:"hardware,omitzero"`
 	// Plugging is a hotplug in progress. Only QEMU knows whether it has completed.
 	Plugging *machine.Part `json:"plugging,omitempty"`
 	// Taps and Bound are host changes to undo.

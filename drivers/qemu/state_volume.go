@@ -91,19 +91,23 @@ func stateVolumeOf(t *drivers.Task) *drivers.Volume {
 	return nil
 }
 
-// packState returns a VM's UEFI variables and TPM state, or nil if it has neither.
+// packState returns a VM's hardware, UEFI variables and TPM state, or nil if it has none of them.
 func packState(t *drivers.Task) ([]byte, error) {
-	files, err := readStateFiles(homeDir(t), machine.FirmwareVars, tpmDir)
-	if err != nil || len(files) == 0 {
+	hardware, err := saveHardware(t)
+	if err != nil {
 		return nil, err
 	}
-	return packFiles(files)
+	files, err := readStateFiles(homeDir(t), machine.FirmwareVars, tpmDir)
+	if err != nil || len(files) == 0 && hardware == nil {
+		return nil, err
+	}
+	return packFiles(files, hardware)
 }
 
-func packFiles(files stateFiles) ([]byte, error) {
+func packFiles(files stateFiles, hardware *savedHardware) ([]byte, error) {
 	var buf bytes.Buffer
 	z := gzip.NewWriter(&buf)
-	err := errors.Join(json.NewEncoder(z).Encode(&vmState{Files: files}), z.Close())
+	err := errors.Join(json.NewEncoder(z).Encode(&vmState{Files: files, Hardware: hardware}), z.Close())
 	return buf.Bytes(), err
 }
 
@@ -116,7 +120,7 @@ func unpackState(t *drivers.Task, packed []byte) error {
 	if err != nil {
 		return err
 	}
-	return s.Files.install(homeDir(t))
+	return errors.Join(s.Hardware.install(t), s.Files.install(homeDir(t)))
 }
 
 // withScratch calls do with a private empty file.
@@ -250,7 +254,7 @@ func isStateDistrusted(t *drivers.Task) bool {
 // stateSignature changes whenever one of a VM's files does.
 func stateSignature(t *drivers.Task) (signature string) {
 	paths, _ := fs.Glob(os.DirFS(homeDir(t)), tpmDir+"/*") // the pattern is valid
-	for _, path := range append(paths, machine.FirmwareVars) {
+	for _, path := range append(paths, machine.FirmwareVars, hardwareFile) {
 		if info, err := os.Stat(filepath.Join(homeDir(t), path)); err == nil {
 			signature += fmt.Sprintln(path, info.ModTime().UnixNano(), info.Size())
 		}

@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/drivers"
-	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qmp"
 	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/problem"
@@ -73,13 +72,13 @@ func (t *task) redefineStopped(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	in, err := t.d.input(ctx, t.latest, t.config, p)
-	if err != nil {
+	next := &record{Config: t.config}
+	if err := t.d.define(ctx, t.latest, p, next); err != nil {
 		return err
 	}
-	m, err := machine.Build(*in)
+	r, err := t.update(func(r *record) { r.Machine = next.Machine })
 	if err == nil {
-		_, err = t.update(func(r *record) { r.Machine = m })
+		t.reportHardware(r)
 	}
 	return err
 }

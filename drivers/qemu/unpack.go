@@ -127,6 +127,11 @@ func (d *Driver) UnpackDisks(ctx context.Context, layers []drivers.DiskLayers, d
 	if err := b.state.Files.install(dir); err != nil {
 		return err
 	}
+	if h := b.state.Hardware; h != nil {
+		if err := stateDir(dir).write(hardwareFile, &machine.Hardware{Version: h.Version, Type: h.Type}); err != nil {
+			return err
+		}
+	}
 	if b.state.ID != "" {
 		if err := stateDir(dir).write(identityFile, &identity{ID: b.state.ID, Lineage: b.state.Lineage}); err != nil {
 			return err

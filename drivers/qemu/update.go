@@ -137,6 +137,8 @@ func (u *updater) plan(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	in.Hardware = u.r.Hardware
+	in.Hardware.Type = "" // no step depends on it, and QEMU may have been replaced by one that lacks it
 	if u.want, err = machine.Build(*in); err != nil {
 		return err
 	}

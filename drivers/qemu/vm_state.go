@@ -41,6 +41,8 @@ type vmState struct {
 	Lineage string `json:"lineage,omitempty"`
 	// Files holds the UEFI variables and TPM state, by path in the VM's home directory.
 	Files stateFiles `json:"files,omitempty"`
+	// Hardware is nil in the state of earlier releases.
+	Hardware *savedHardware `json:"hardware,omitempty"`
 	// Formats holds the format of each disk.
 	Formats   map[string]string `json:"formats,omitempty"`
 	Snapshots []*snapshot.Entry `json:"snapshots,omitempty"`
@@ -119,14 +121,18 @@ func (f stateFiles) install(dir string) error {
 	return nil
 }
 
-// currentVMState returns a VM's identity, UEFI variables and TPM state.
+// currentVMState returns a VM's identity, hardware, UEFI variables and TPM state.
 func currentVMState(t *drivers.Task) (*vmState, error) {
 	id, err := identityOf(t)
 	if err != nil {
 		return nil, err
 	}
+	hardware, err := saveHardware(t)
+	if err != nil {
+		return nil, err
+	}
 	files, err := readStateFiles(homeDir(t), machine.FirmwareVars, uefiFile, tpmDir)
-	return &vmState{Owner: ownerOf(t), ID: id.ID, Lineage: id.Lineage, Files: files, Formats: map[string]string{}}, err
+	return &vmState{Owner: ownerOf(t), ID: id.ID, Lineage: id.Lineage, Files: files, Hardware: hardware, Formats: map[string]string{}}, err
 }
 
 func (s *vmState) write(path string) error {

@@ -88,6 +88,7 @@ func (f *fixture) task(c drivertest.Config) *drivers.Task {
 			Alloc: dir, Shared: dir + "/shared", Task: dir + "/task", Secrets: dir + "/secrets", Logs: dir + "/logs", State: dir + "/state",
 		},
 		Logs: drivers.LogPolicy{MaxFiles: 3, MaxFileBytes: 1 << 20}, KillTimeout: 5 * time.Second,
+		Platform: &berthv1.VMPlatform{HardwareVersion: berthv1.NewestHardware},
 	}
 	for _, d := range []string{t.Dirs.Shared, t.Dirs.Task, t.Dirs.Secrets, t.Dirs.Logs, t.Dirs.State} {
 		if err := os.MkdirAll(d, 0o755); err != nil {

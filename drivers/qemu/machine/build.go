@@ -18,8 +18,11 @@ func Build(in Input) (*Machine, error) {
 	if err != nil {
 		return nil, err
 	}
-	if in.Type != "" {
-		choice.Type = in.Type
+	if t := in.Hardware.Type; t != "" && t != choice.Type {
+		if err := in.Host.CheckType(t); err != nil {
+			return nil, err
+		}
+		choice.Type = t
 	}
 	b := &builder{in: &in, choice: choice}
 	if b.board, err = boardOf(choice.Kind, choice.Arch); err != nil {
@@ -47,6 +50,7 @@ func (b *builder) write(c *cpus, devices []passthroughDevice) error {
 		return err
 	}
 	b.base(c)
+	b.platformDevices()
 	if err := b.memory(c, pageKiB); err != nil {
 		return err
 	}
@@ -96,7 +100,7 @@ func (b *builder) base(c *cpus) {
 	} else {
 		b.flag("accel", b.choice.Accel)
 	}
-	c.model = cpuModel(b.in.Config.GetCpu().GetModel(), b.choice, b.in.Host.AMD && c.threads > 1) + b.enlightenments()
+	c.model = cpuModel(b.in.Config.GetCpu().GetModel(), b.choice, b.in.Host.AMD && c.threads > 1) + b.nesting() + b.enlightenments()
 	b.raw("cpu", c.model)
 	b.flag("smp", fmt.Sprintf("cpus=%d", c.count), fmt.Sprintf("maxcpus=%d", c.max),
 		fmt.Sprintf("sockets=%d", c.sockets), fmt.Sprintf("cores=%d", c.cores), fmt.Sprintf("threads=%d", c.threads))
@@ -132,6 +136,9 @@ func (b *builder) machineOptions(c *cpus) []string {
 			gic = "host"
 		}
 		items = append(items, "gic-version="+gic)
+	}
+	if b.modernPC() && b.windows() {
+		items = append(items, "hpet=off") // Windows would use it heavily, and every access exits to QEMU
 	}
 	if b.choice.Firmware == "secure-boot" {
 		items = append(items, "smm=on")

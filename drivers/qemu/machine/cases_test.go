@@ -25,6 +25,20 @@ var cases = map[string]change{
 	"kvm-windows": func(in *Input) {
 		in.Host.KVM, in.Config.Os, in.Config.Cpu = true, "windows", &berthv1.QemuCpu{Model: "host,hv_ipi=off"}
 	},
+	"modern": modern,
+	"modern-pc": func(in *Input) {
+		modern(in)
+		in.Config.Machine, in.Config.Os, in.Hardware.Type = "pc", "windows", "pc-i440fx-7.1"
+	},
+	"modern-kernel": func(in *Input) {
+		modern(in)
+		direct(in)
+		in.Config.Firmware, in.Config.Cpu = "none", &berthv1.QemuCpu{Nested: true}
+	},
+	"kvm-modern-windows": func(in *Input) {
+		modern(in)
+		in.Host.KVM, in.Config.Os, in.Config.Cpu = true, "windows", &berthv1.QemuCpu{Nested: true}
+	},
 	"cpu-model": func(in *Input) {
 		in.Config.Cpu = &berthv1.QemuCpu{Model: "EPYC-v3,-svm", Count: 4, Max: 8, Sockets: 2, Threads: 2}
 	},
@@ -177,6 +191,7 @@ func plain() *Input {
 				"amd64": {
 					Binary: "qemu-system-x86_64", Version: "7.2.22",
 					Machines: map[string]string{"q35": "pc-q35-7.2", "pc": "pc-i440fx-7.2", "microvm": "microvm"},
+					Types:    []string{"pc-q35-7.2", "pc-q35-7.1", "pc-i440fx-7.2", "pc-i440fx-7.1", "microvm"},
 					Firmware: map[string]Firmware{"uefi": files("raw"), "secure-boot": files("raw")},
 				},
 				"arm64": {
@@ -328,4 +343,9 @@ var invalidCases = map[string]struct {
 	"share":          {func(in *Input) { passthrough(in); in.Grant.Devices[0].ShareMilli = 500 }, "resources.devices", "whole devices"},
 	"slice":          {func(in *Input) { passthrough(in); in.Devices[0].Address = "" }, "resources.devices", "not a PCI function"},
 	"microvm device": {func(in *Input) { passthrough(in); direct(in); in.Config.Machine = "microvm" }, "config.machine", "does not support device passthrough"},
+}
+
+// modern gives the VM the newest hardware, with an older machine type than the host's newest.
+func modern(in *Input) {
+	in.Hardware = Hardware{Version: berthv1.NewestHardware, Type: "pc-q35-7.1", GenerationID: UUID("generation")}
 }

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"net"
@@ -9,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // Names become QEMU IDs. A disk's name is also its serial number in the guest.
@@ -33,6 +35,16 @@ func check(in *Input) error {
 	}
 	if model := in.Config.GetCpu().GetModel(); model != "" && (!cpuPattern.MatchString(model) || model == "help") {
 		return invalid("cpu.model", "invalid CPU model %q", model).WithRemedy(`use QEMU's syntax, such as "EPYC-v4,+svm"`)
+	}
+	if id := in.Hardware.GenerationID; id != "" && !uuidPattern.MatchString(id) {
+		return problem.New(problem.Internal, "", "invalid generation ID %q", id)
+	}
+	if in.Hardware.Version > berthv1.NewestHardware {
+		return problem.New(problem.Unsupported, "config.hardware_version", "the VM has hardware version %d, which this agent does not know", in.Hardware.Version).
+			WithRemedy("upgrade the agent")
+	}
+	if in.Config.GetCpu().GetNested() && cmp.Or(in.Config.GetArch(), in.Host.Arch) != "amd64" {
+		return invalid("cpu.nested", "nested virtualization is supported only on amd64")
 	}
 	if err := checkPaths(in); err != nil {
 		return err

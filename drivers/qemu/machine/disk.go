@@ -129,6 +129,8 @@ func (b *builder) iothread(p props, i int) props {
 	return p.with("iothread", b.out.IOThreads[i%n])
 }
 
+// iothreads emits the I/O threads. There is none by default, because QEMU 7.2 aborts when a backup closes the NBD
+// export of a disk in an I/O thread.
 func (b *builder) iothreads() {
 	for i := range int(b.in.Config.GetIoThreads()) {
 		id := fmt.Sprintf("io%d", i)
@@ -153,13 +155,24 @@ func (b *builder) diskNodes(d *Disk) {
 			{"read-only", d.Config.GetReadOnly()},
 			{"discard", discard},
 			{"cache", cacheOf(d)},
-		})
+		}.withIf(b.nativeAIO(d), "aio", "native")).
+		withIf(detectsZeroes(d), "detect-zeroes", "unmap")
 	if d.Format == "qcow2" {
 		image = image.with("l2-cache-size", l2CacheBytes).with("backing", layers(d.Base))
 	}
 	b.blockdev(image)
 	b.throttle(d, id, d.Config.GetIops(), d.Config.GetBandwidthMib())
 }
+
+// nativeAIO reports whether a disk's file uses the kernel's asynchronous I/O instead of a thread pool.
+func (b *builder) nativeAIO(d *Disk) bool { return b.in != nil && b.in.NativeAIO && isDirect(d) }
+
+// detectsZeroes reports whether writes of zeros release a disk's space, as discards do.
+func detectsZeroes(d *Disk) bool {
+	return discardOf(d) == "unmap" && !d.readOnly() && cmp.Or(d.Config.GetPreallocation(), "off") == "off"
+}
+
+func isDirect(d *Disk) bool { return cmp.Or(d.Config.GetCache(), "none") == "none" && !d.Buffered }
 
 func discardOf(d *Disk) string {
 	if d.Config.Discard != nil && !d.Config.GetDiscard() || d.Volume != nil && d.Volume.Thick {
@@ -200,11 +213,7 @@ func readOnly(l Layer) props {
 
 // cacheOf returns the host cache options. Write-through is a property of the device instead.
 func cacheOf(d *Disk) props {
-	mode := d.Config.GetCache()
-	return props{
-		{"direct", (mode == "none" || mode == "") && !d.Buffered},
-		{"no-flush", mode == "unsafe"},
-	}
+	return props{{"direct", isDirect(d)}, {"no-flush", d.Config.GetCache() == "unsafe"}}
 }
 
 // cdroms emits the CD-ROM drives.

@@ -8,8 +8,10 @@ type Input struct {
 	Name string
 	// UUID identifies the VM; see the function UUID.
 	UUID string
-	// Type is the versioned machine type of a migrating VM; empty selects the newest version.
-	Type string
+	// Hardware overrides the config's machine_version and hardware_version; see Hardware.With.
+	Hardware Hardware
+	// NativeAIO allows Linux's asynchronous I/O for files that are opened for direct I/O.
+	NativeAIO bool
 	// Config is the decoded config with defaults applied (drivers/config).
 	Config    *berthv1.QemuConfig
 	Resources *berthv1.Resources
@@ -69,6 +71,8 @@ type Guest struct {
 	Version string
 	// Machines are the newest versioned types by kind: "q35" is "pc-q35-7.2".
 	Machines map[string]string
+	// Types lists all versions of those kinds.
+	Types []string
 	// Firmware holds the installed builds by kind: "uefi", "secure-boot".
 	Firmware map[string]Firmware
 	// NoQboot and NoNVMe are set if the build lacks that firmware or device, as RHEL's does.

@@ -16,7 +16,7 @@ const ModeTenant = "tenant"
 // defaultMaxQueues limits an interface's queue pairs unless the config sets them.
 const defaultMaxQueues = 8
 
-// queuesOf returns the number of queue pairs of an interface in mode "bridge".
+// queuesOf returns the number of queue pairs of an interface that has a tap.
 func queuesOf(n *berthv1.QemuNic, vcpus int) int {
 	if requested := int(n.GetQueues()); requested != 0 {
 		return requested
@@ -40,8 +40,10 @@ func (b *builder) nics(c *cpus) error {
 		case "bridge":
 			queues = queuesOf(n.Config, c.count)
 			err = b.tap(n, id, i, queues)
-		case ModeTenant: // the agent creates the tap before the number of vCPUs is known
-			queues = queuesOf(n.Config, 1)
+		case ModeTenant:
+			if b.in.Config.MultiQueue(n.Config) { // QEMU opens a multi-queue tap only for several queues
+				queues = queuesOf(n.Config, max(c.count, 2))
+			}
 			b.part.Tap, b.part.NoOffloads = n.Tap, n.NoOffloads
 			err = b.tap(n, id, i, queues)
 		default:

@@ -90,8 +90,16 @@ func (b *builder) volumeNodes(d *Disk) {
 		b.err = invalid("disk", "volume %q has invalid block options", v.Name)
 		return
 	}
+	encrypted := false
 	for n := options; n != nil; n, _ = n["file"].(map[string]any) {
+		encrypted = encrypted || n["driver"] == "luks"
 		n["read-only"], n["discard"], n["cache"] = d.readOnly(), discard, cacheOf(d)
+		if (n["driver"] == "file" || n["driver"] == "host_device") && b.nativeAIO(d) {
+			n["aio"] = "native"
+		}
+	}
+	if detectsZeroes(d) && !encrypted { // encrypted zeros are data
+		options["detect-zeroes"] = "unmap"
 	}
 	renameSecrets(options, secrets)
 	options["node-name"] = node

@@ -1,6 +1,9 @@
 package machine
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // hyperV lists the enlightenments for Windows guests. None depends on the host's CPU or prevents
 // live migration. QEMU's docs/system/i386/hyperv.rst describes them and their dependencies.
@@ -17,9 +20,18 @@ func (b *builder) enlightenments() (suffix string) {
 	if !b.windows() || b.choice.Accel != "kvm" || b.choice.Arch != "amd64" {
 		return ""
 	}
-	model := strings.ReplaceAll(b.in.Config.GetCpu().GetModel(), "_", "-")
-	for _, flag := range hyperV {
-		if name, _, _ := strings.Cut(flag, "="); !strings.Contains(model, name) {
+	flags, cpu := slices.Clone(hyperV), b.in.Config.GetCpu()
+	if b.in.Hardware.Modern() {
+		flags = append(flags, "hv-frequencies=on")
+		if !setsFlag(cpu.GetModel(), "hv-stimer") { // which it depends on
+			flags = append(flags, "hv-stimer-direct=on")
+		}
+	}
+	if cpu.GetNested() && b.intelKVM() {
+		flags = append(flags, "hv-evmcs=on") // without it, a guest that runs under its own Hyper-V is slow or hangs
+	}
+	for _, flag := range flags {
+		if name, _, _ := strings.Cut(flag, "="); !setsFlag(cpu.GetModel(), name) {
 			suffix += "," + flag
 		}
 	}

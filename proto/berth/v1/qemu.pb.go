@@ -66,7 +66,7 @@ type QemuConfig struct {
 	Boot   []string    `protobuf:"bytes,18,rep,name=boot,proto3" json:"boot,omitempty"`
 	Cpu    *QemuCpu    `protobuf:"bytes,20,opt,name=cpu,proto3" json:"cpu,omitempty"`
 	Memory *QemuMemory `protobuf:"bytes,21,opt,name=memory,proto3" json:"memory,omitempty"`
-	// Number of I/O threads for the disks. Default: 1, or none with hardware version 1.
+	// Number of I/O threads for the disks. 0: use the main thread.
 	IoThreads uint32 `protobuf:"varint,22,opt,name=io_threads,json=ioThreads,proto3" json:"io_threads,omitempty"`
 	// Where QEMU's own threads run if the task has exclusive cores: on the node's shared cores, or
 	// on the first granted core together with its vCPU.

@@ -1,6 +1,10 @@
 package berthv1
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+	"strings"
+)
 
 // Values of VMHardware.Accel.
 const (
@@ -10,6 +14,55 @@ const (
 
 // VMHardwareLevel is the feature level from which agents record and report the hardware of VMs.
 const VMHardwareLevel = 5
+
+// Values of QemuConfig.HardwareVersion.
+const (
+	// OriginalHardware is the hardware of the releases before VMHardwareLevel.
+	OriginalHardware = 1
+	// NewestHardware is the hardware of new VMs.
+	NewestHardware = 2
+)
+
+// machinePrefixes maps the values of QemuConfig.machine to the common prefix of their versioned types.
+var machinePrefixes = map[string]string{"q35": "pc-q35-", "pc": "pc-i440fx-", "virt": "virt-"}
+
+// Chipset returns the value of QemuConfig.machine, or its default for an architecture if it is empty.
+func Chipset(machine, arch string) string {
+	if arch == "arm64" {
+		return cmp.Or(machine, "virt")
+	}
+	return cmp.Or(machine, "q35")
+}
+
+// MachineType returns QEMU's name for a version of a chipset. A microvm has no versions.
+func MachineType(chipset, version string) string {
+	if prefix, ok := machinePrefixes[chipset]; ok {
+		return prefix + version
+	}
+	return chipset
+}
+
+// SplitMachineType is the inverse of MachineType.
+func SplitMachineType(machineType string) (chipset, version string) {
+	for chipset, prefix := range machinePrefixes { // at most one matches
+		if version, ok := strings.CutPrefix(machineType, prefix); ok {
+			return chipset, version
+		}
+	}
+	return machineType, ""
+}
+
+// MachineVersion returns the version of the machine type, or "".
+func (x *VMHardware) MachineVersion() string {
+	_, version := SplitMachineType(x.GetMachineType())
+	return version
+}
+
+// MultiQueue reports whether an interface on a tenant network has several queues. It depends only on the config,
+// because the agent creates the tap before the driver knows the VM's vCPUs and stored hardware.
+func (x *QemuConfig) MultiQueue(n *QemuNic) bool {
+	return n.GetQueues() > 1 || n.GetQueues() == 0 && x.GetHardwareVersion() > OriginalHardware && cmp.Or(n.GetModel(), "virtio") == "virtio"
+}
 
 // VMHost returns what the node reports about the VMs that it can run, or nil.
 func (x *Node) VMHost() *VMHost {
@@ -31,6 +84,19 @@ func (x *VMHost) Remedy() string {
 
 // GuestArch returns the architecture that a VM's config names, or "" for the node's.
 func (x *Task) GuestArch() string { return text(x.GetConfig(), "arch") }
+
+// MachineTypeOn returns the machine type that a VM needs on a node of an architecture, or "" if any will do.
+// current is the type that the VM has had, or "".
+func (x *Task) MachineTypeOn(arch, current string) string {
+	chipset := Chipset(text(x.GetConfig(), "machine"), cmp.Or(x.GuestArch(), arch))
+	if version := text(x.GetConfig(), "machine_version"); version != "" {
+		return MachineType(chipset, version)
+	}
+	if had, _ := SplitMachineType(current); had == chipset {
+		return current
+	}
+	return ""
+}
 
 // VMHardware returns the hardware that an allocation's task has reported, or nil.
 func (a *Alloc) VMHardware(task string) *VMHardware {

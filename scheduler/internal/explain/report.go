@@ -40,6 +40,9 @@ const BestEffort = "best_effort"
 // KVM names the check that a node fails if it would have to emulate a VM, and may not.
 const KVM = "kvm"
 
+// VMHardware names the check that a node fails if it cannot provide the hardware that a VM has or asks for.
+const VMHardware = "vm_hardware"
+
 // VMSize names the check that a node fails if an overcommitted VM requests more CPU than the node has.
 const VMSize = "vm_size"
 
@@ -186,7 +189,7 @@ func remedy(check Check, b blockedNodes) string {
 			return fmt.Sprintf("free disk space on %s (%s)", b.first, wouldFit)
 		}
 		return wouldFit + " with " + toleration(check.Detail)
-	case "reservation", "pool", "arch", VMSize:
+	case "reservation", "pool", "arch", VMSize, VMHardware:
 		if name, ok := strings.CutPrefix(check.Detail, NotReservedPrefix); ok {
 			return fmt.Sprintf("wait until reservation %s is active; for its times and nodes, run berth reservation status %s", name, name)
 		}

@@ -141,7 +141,8 @@ func inSpec(err error) error {
 	p := problem.From(feature.FirstCause(err))
 	for _, names := range [][2]string{
 		{"volume_mounts", "mounts"}, {"disks", "disks"}, {"volumes", "disks"}, {"cdroms", "iso"}, {"network", "networks"}, {"backup", "backup"}, {"firmware", "firmware"},
-		{"nics", "nats"}, {"uuid", "uuid"}, {"machine", "machine"},
+		{"nics", "nats"}, {"uuid", "uuid"}, {"machine_version", "machine_version"}, {"machine", "machine"},
+		{"cpu.model", "cpu_model"}, {"cpu.nested", "nested"},
 		{"constraints", "constraints"}, {"tolerations", "tolerations"}, {"node_pool", "node_pool"}, {"devices", "gpus"}, {"cloud_init", "user_data"},
 	} {
 		if strings.Contains("."+p.Field, "."+names[0]) {

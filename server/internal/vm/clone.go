@@ -140,7 +140,7 @@ func cloneOrigin(view *state.View, r *berthv1.Resource, vm *volumerules.VM, snap
 		from := &berthv1.ExportAllocRequest{AllocId: a.GetId(), Task: vm.Task.GetName(), Snapshot: snapshot, Consistent: consistent, SkipVolumes: true}
 		o.capture = &berthv1.CaptureImagesRequest{From: &berthv1.CaptureImagesRequest_Alloc{Alloc: from}, Description: "disks of " + a.Name()}
 	}
-	return o, nil
+	return o, o.pinVersions(view, a.VMHardware(vm.Task.GetName()))
 }
 
 // revertTo replaces the definition with that of a snapshot, if the snapshot has it.
@@ -157,6 +157,7 @@ func (o *origin) revertTo(view *state.View, s *berthv1.VMSnapshot) {
 	spec.MaxCpus, spec.MaxMemoryMib = then.GetMaxCpus(), then.GetMaxMemoryMib()
 	spec.Os, spec.Firmware, spec.Tpm, spec.Boot, spec.Disks = then.GetOs(), then.GetFirmware(), then.GetTpm(), then.GetBoot(), then.GetDisks()
 	x := reverter{definition: d, view: view, then: then, next: spec, after: &volumerules.VM{Reverted: &volumerules.Reverted{}}}
+	x.revertVersions(nil)
 	x.revertSize()
 	x.revertNetworks()
 	resolved := proto.CloneOf(d.resolved)

@@ -105,6 +105,8 @@ func editSpec(d definition, q *berthv1.EditVMRequest) (*berthv1.VM, error) {
 		spec.Size, spec.Cpus, spec.MemoryMib, spec.Gpus, spec.GpuModel = q.GetSize(), 0, 0, 0, ""
 	}
 	spec.Cpus, spec.MemoryMib, spec.Boot = cmp.Or(q.GetCpus(), spec.GetCpus()), cmp.Or(q.GetMemoryMib(), spec.GetMemoryMib()), cmp.Or(q.GetBoot(), spec.GetBoot())
+	spec.CpuModel, spec.Nested = *cmp.Or(q.CpuModel, &spec.CpuModel), *cmp.Or(q.Nested, &spec.Nested)
+	spec.MachineVersion, spec.HardwareVersion = cmp.Or(q.GetMachineVersion(), spec.GetMachineVersion()), cmp.Or(q.GetHardwareVersion(), spec.GetHardwareVersion())
 	spec.Iso, spec.Power = *cmp.Or(q.Iso, &spec.Iso), *cmp.Or(q.Power, &spec.Power)
 	spec.Protected, spec.Backup = *cmp.Or(q.Protected, &spec.Protected), editBackup(spec.GetBackup(), q)
 	if policy := d.resolved.GetDefaultBackup(); policy != nil && q.GetBackup() != nil && spec.GetBackup() == nil {

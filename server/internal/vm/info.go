@@ -134,7 +134,7 @@ func (x *reader) describe(i instance, stored bool) *berthv1.VMInfo {
 		if info.Updating = behind || a.GetJobVersion() != i.job.GetVersion(); info.GetUpdating() && info.GetReason() == "" {
 			info.Reason = strings.TrimSuffix("applying a change: "+t.GetLiveUpdate().GetError(), ": ")
 		}
-		if t.GetPid() != 0 {
+		if info.Hardware = t.GetHardware().WithoutCPU(); t.GetPid() != 0 {
 			info.StartTime = beforeMigrations(x.view, a, t).GetStartTime()
 		}
 	} else {

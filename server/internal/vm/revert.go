@@ -38,7 +38,7 @@ func (d definition) hardware() *berthv1.VM {
 	h := &berthv1.VM{
 		Size: d.resolved.GetSizeName(), Cpus: size.GetCpus(), MemoryMib: size.GetMemoryMib(), Gpus: size.GetGpus(), GpuModel: size.GetGpuModel(),
 		MaxCpus: spec.GetMaxCpus(), MaxMemoryMib: spec.GetMaxMemoryMib(), Os: spec.GetOs(), Firmware: spec.GetFirmware(), Tpm: spec.GetTpm(), Boot: spec.GetBoot(),
-		Networks: d.networks(), Nats: spec.GetNats(),
+		Networks: d.networks(), Nats: spec.GetNats(), CpuModel: spec.GetCpuModel(), Nested: spec.GetNested(),
 	}
 	for _, disk := range d.qemuDisks() {
 		block := spec.Disk(disk.GetName())
@@ -50,7 +50,9 @@ func (d definition) hardware() *berthv1.VM {
 // Save implements storage.VMSettings.
 func (Settings) Save(view *state.View, vm *volumerules.VM) ([]byte, error) {
 	if d, ok := definitionOf(view, vm); ok {
-		return proto.Marshal(d.hardware())
+		settings := d.hardware()
+		settings.HardwareVersion, settings.MachineVersion = d.versionsWith(vm.Alloc.VMHardware(vm.Task.GetName()))
+		return proto.Marshal(settings)
 	}
 	return nil, nil
 }
@@ -75,6 +77,7 @@ func (Settings) Revert(view *state.View, vm *volumerules.VM, s *berthv1.VolumeSn
 	x := reverter{d, view, s, then, proto.CloneOf(d.spec), after}
 	x.next.MaxCpus, x.next.MaxMemoryMib = then.GetMaxCpus(), then.GetMaxMemoryMib()
 	x.next.Os, x.next.Firmware, x.next.Tpm, x.next.Boot = then.GetOs(), then.GetFirmware(), then.GetTpm(), then.GetBoot()
+	x.revertVersions(vm.Alloc.VMHardware(vm.Task.GetName()))
 	x.revertSize()
 	x.revertNetworks()
 	x.revertDisks(vm)

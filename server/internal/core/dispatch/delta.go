@@ -9,7 +9,6 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
-	"github.com/berthd/berth/server/internal/vm/platform"
 )
 
 // allocUpdate is a pending allocation update for an agent, with the job version if the allocation may
@@ -91,7 +90,7 @@ func (s *session) appendPlatforms(b []byte, u *allocUpdate) []byte {
 	if u.row.Ended() || !slices.ContainsFunc(g.GetTasks(), (*berthv1.Task).HasVirtualCPUs) {
 		return b
 	}
-	field := &berthv1.Alloc{VmPlatforms: platform.Of(s.server.cfg.Store.View(), g, u.row.Alloc())}
+	field := &berthv1.Alloc{VmPlatforms: s.server.platforms.Of(s.server.cfg.Store.View(), g, u.row.Alloc())}
 	b, _ = proto.MarshalOptions{Deterministic: true}.MarshalAppend(b, field) // its strings come from valid messages
 	return b
 }

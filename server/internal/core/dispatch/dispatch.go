@@ -30,6 +30,7 @@ import (
 	"github.com/berthd/berth/server/internal/security/keyring"
 	"github.com/berthd/berth/server/internal/security/spiffe"
 	"github.com/berthd/berth/server/internal/storage/volumes"
+	"github.com/berthd/berth/server/internal/vm/platform"
 )
 
 // Proposer commits log entries. It succeeds only on the leader.
@@ -146,6 +147,7 @@ type Dispatcher struct {
 	// registering is a semaphore of size maxRegistrations.
 	registering chan struct{}
 	jobs        encodedJobs
+	platforms   platform.Cache
 	// period caches the result of heartbeatInterval in ns, because reading the state waits for entries
 	// that are being applied. 0 means unknown.
 	period atomic.Int64

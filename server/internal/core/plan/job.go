@@ -130,7 +130,7 @@ func predecessorOf(view *state.View, a *reconcile.Ask) scheduler.Predecessor {
 	if a.Previous == nil || a.Group.GetGang() || a.Attempt > 0 || !slices.ContainsFunc(a.Group.GetTasks(), (*berthv1.Task).HasVirtualCPUs) {
 		return scheduler.Predecessor{}
 	}
-	return scheduler.PredecessorOf(a.Previous, view.Node(a.Previous.GetNodeId()))
+	return scheduler.PredecessorOf(a.Previous, view.Node(a.Previous.GetNodeId()), a.Incoming)
 }
 
 // job returns the loop's state for a job, and creates it if needed.

@@ -1,18 +1,150 @@
-// Package platform determines the virtual hardware that an agent may give a VM.
+// Package platform determines the virtual hardware that every host of a node pool can provide, so that
+// a VM can move between those hosts.
 package platform
 
 import (
+	"cmp"
+	"iter"
+	"slices"
+	"sync"
+
+	"google.golang.org/protobuf/proto"
+
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
 )
 
+// Hosts summarizes the nodes that run VMs.
+type Hosts struct {
+	// upgraded is set if all of their agents know the newest hardware.
+	upgraded bool
+	// kinds has one entry for all equal hosts of a pool, since a fleet has few different ones.
+	kinds []host
+}
+
+type host struct {
+	pool, arch string
+	*berthv1.VMHost
+}
+
+func poolOf(n *berthv1.Node) string { return cmp.Or(n.GetPool(), "default") }
+
+// Survey summarizes nodes. It includes those that are down, because they are expected to return.
+func Survey(nodes iter.Seq[*berthv1.Node]) *Hosts { return new(Cache).survey(nodes) }
+
+// Cache speeds up repeated surveys. The zero value is ready, and safe for concurrent use.
+type Cache struct {
+	mu sync.Mutex
+	// canonical maps each stored message, which is immutable, to the first equal one.
+	canonical map[*berthv1.VMHost]*berthv1.VMHost
+	distinct  []*berthv1.VMHost
+}
+
+func (c *Cache) survey(nodes iter.Seq[*berthv1.Node]) *Hosts {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	all, count := &Hosts{upgraded: true}, 0
+	for n := range nodes {
+		if !slices.ContainsFunc(n.GetDrivers(), func(d *berthv1.DriverInfo) bool { return d.GetName() == "qemu" }) {
+			continue
+		}
+		all.upgraded = all.upgraded && n.AgentFeatureLevel() >= berthv1.VMHardwareLevel
+		if h := n.VMHost(); h != nil && !h.LacksKVM() {
+			count++
+			if kind := (host{poolOf(n), n.GetArch(), c.intern(h)}); !slices.Contains(all.kinds, kind) {
+				all.kinds = append(all.kinds, kind)
+			}
+		}
+	}
+	if len(c.canonical) > 2*count { // most entries are of replaced messages
+		c.canonical, c.distinct = nil, nil
+	}
+	return all
+}
+
+func (c *Cache) intern(h *berthv1.VMHost) *berthv1.VMHost {
+	if known := c.canonical[h]; known != nil {
+		return known
+	}
+	i := slices.IndexFunc(c.distinct, func(other *berthv1.VMHost) bool { return proto.Equal(h, other) })
+	if i < 0 {
+		i, c.distinct = len(c.distinct), append(c.distinct, h)
+	}
+	if c.canonical == nil {
+		c.canonical = map[*berthv1.VMHost]*berthv1.VMHost{}
+	}
+	c.canonical[h] = c.distinct[i]
+	return c.distinct[i]
+}
+
 // Of returns Alloc.vm_platforms for an allocation of a group.
-func Of(view *state.View, g *berthv1.Group, a *berthv1.Alloc) map[string]*berthv1.VMPlatform {
-	all, previous := map[string]*berthv1.VMPlatform{}, view.Alloc(a.GetPreviousAlloc())
+func (c *Cache) Of(view *state.View, g *berthv1.Group, a *berthv1.Alloc) map[string]*berthv1.VMPlatform {
+	n, previous := view.Node(a.GetNodeId()), view.Alloc(a.GetPreviousAlloc())
+	hosts := c.survey(view.Nodes("")).In(poolOf(n), n.GetArch())
+	all := map[string]*berthv1.VMPlatform{}
 	for _, t := range g.GetTasks() {
 		if t.HasVirtualCPUs() {
-			all[t.GetName()] = &berthv1.VMPlatform{Previous: previous.VMHardware(t.GetName()).WithoutCPU()}
+			all[t.GetName()] = &berthv1.VMPlatform{
+				HardwareVersion: hosts.HardwareVersion(), MachineTypes: hosts.MachineTypes(), Previous: previous.VMHardware(t.GetName()).WithoutCPU(),
+			}
 		}
 	}
 	return all
+}
+
+// In selects the hosts of a node pool, which may be "all", and of an architecture unless that is empty.
+func (h *Hosts) In(pool, arch string) *Hosts {
+	return &Hosts{upgraded: h.upgraded, kinds: slices.DeleteFunc(slices.Clone(h.kinds), func(k host) bool {
+		return pool != "all" && k.pool != pool || arch != "" && k.arch != arch
+	})}
+}
+
+// HardwareVersion returns the version for new VMs. It depends on the hosts of all pools, because a VM can change
+// its pool, and an earlier agent would boot it with the original hardware.
+func (h *Hosts) HardwareVersion() uint32 {
+	if h.upgraded {
+		return berthv1.NewestHardware
+	}
+	return berthv1.OriginalHardware
+}
+
+// MachineTypes returns the newest machine type of each chipset that every host supports. That is the newest type
+// of the host with the oldest QEMU.
+func (h *Hosts) MachineTypes() (shared []string) {
+	for _, k := range h.kinds {
+		for _, t := range k.GetNewestMachineTypes() {
+			if !slices.ContainsFunc(h.kinds, func(other host) bool { return !slices.Contains(other.GetMachineTypes(), t) }) {
+				shared = append(shared, t)
+			}
+		}
+	}
+	slices.Sort(shared)
+	return slices.Compact(shared)
+}
+
+// MachineVersion returns the newest version that every host supports for a value of QemuConfig.machine, or "".
+func (h *Hosts) MachineVersion(machine string) string {
+	for _, k := range h.kinds {
+		for _, t := range k.GetNewestMachineTypes() {
+			chipset, version := berthv1.SplitMachineType(t)
+			if chipset == berthv1.Chipset(machine, k.arch) && h.supporting(machine, version) == len(h.kinds) {
+				return version
+			}
+		}
+	}
+	return ""
+}
+
+// Lack reports whether there are hosts, and none of them has a machine version.
+func (h *Hosts) Lack(machine, version string) bool {
+	return len(h.kinds) > 0 && h.supporting(machine, version) == 0
+}
+
+func (h *Hosts) supporting(machine, version string) (n int) {
+	for _, k := range h.kinds {
+		if slices.Contains(k.GetMachineTypes(), berthv1.MachineType(berthv1.Chipset(machine, k.arch), version)) {
+			n++
+		}
+	}
+	return n
 }
