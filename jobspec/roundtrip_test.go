@@ -544,7 +544,7 @@ func (g generator) vm(x *berthv1.QemuConfig, task string) {
 		x.CloudInit.UserDataFile = ""
 	}
 	if x.Cpu != nil {
-		x.Cpu = &berthv1.QemuCpu{Model: x.Cpu.Model}
+		x.Cpu = &berthv1.QemuCpu{Model: rapid.SampledFrom([]string{"", "EPYC-v4,+svm,pmu=off"}).Draw(g.t, "model")}
 	}
 	if x.Memory != nil {
 		x.Memory.MaxMib = 0

@@ -95,7 +95,10 @@ func (m *vmChecker) checksum(s, field string) {
 	}
 }
 
-var machineVersion = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{0,31}$`)
+var (
+	machineVersion = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{0,31}$`)
+	cpuModel       = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._+,=:-]*$`)
+)
 
 // arch checks that the machine type suits the guest's architecture, and that the job allows that
 // architecture.
@@ -109,6 +112,9 @@ func (m *vmChecker) arch(job *berthv1.Job) {
 	}
 	if v := x.GetMachineVersion(); v != "" && (x.GetMachine() == "microvm" || !machineVersion.MatchString(v)) {
 		m.reject("machine_version", `use the end of QEMU's name for the type, such as "9.2" for pc-q35-9.2; a microvm has no versions`, "invalid machine version %q", syntax.Clip(v))
+	}
+	if model := x.GetCpu().GetModel(); model != "" && !isInterpolated(model) && !cpuModel.MatchString(model) {
+		m.reject("cpu.model", `use QEMU's syntax, such as "EPYC-v4,-rdrand"`, "invalid CPU model %q", syntax.Clip(model))
 	}
 	if x.GetCpu().GetNested() && (x.GetArch() == "arm64" || x.GetMachine() == "virt") {
 		m.reject("cpu.nested", "", "nested virtualization is supported only on amd64")

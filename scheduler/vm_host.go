@@ -32,7 +32,7 @@ func (c *vmChecks) key() string {
 	var b strings.Builder
 	for _, t := range c.tasks {
 		h := c.hardware(t)
-		fmt.Fprintf(&b, " vm=%q%q", t.GuestArch(), []string{t.MachineTypeOn("amd64", h.GetMachineType()), t.MachineTypeOn("arm64", h.GetMachineType())})
+		fmt.Fprintf(&b, " vm=%q%t%q", t.GuestArch(), t.NeedsNestingHost(), []string{t.MachineTypeOn("amd64", h.GetMachineType()), t.MachineTypeOn("arm64", h.GetMachineType())})
 		b.WriteString(c.after.hardwareKey(h))
 	}
 	return b.String() + c.after.emulatedOn
@@ -60,11 +60,30 @@ func (c *vmChecks) failures(n *berthv1.Node, yield func(name, detail string) boo
 		if host == nil {
 			continue // the node's driver decides
 		}
-		if want := t.MachineTypeOn(n.GetArch(), h.GetMachineType()); want != "" && !slices.Contains(host.GetMachineTypes(), want) {
-			return yield(explain.VMHardware, "QEMU lacks the VM's machine type "+want)
+		if why := c.hardwareFailure(n, t, h); why != "" {
+			return yield(explain.VMHardware, why)
 		}
 	}
 	return true
+}
+
+// hardwareFailure returns why a node cannot provide what a VM asks for, or the hardware h that it has, or "".
+func (c *vmChecks) hardwareFailure(n *berthv1.Node, t *berthv1.Task, h *berthv1.VMHardware) string {
+	host := n.VMHost()
+	switch want := t.MachineTypeOn(n.GetArch(), h.GetMachineType()); {
+	case want != "" && !slices.Contains(host.GetMachineTypes(), want):
+		return "QEMU lacks the VM's machine type " + want
+	case t.NeedsNestingHost() && host.GetCpu() != nil && !host.GetCpu().CanNest():
+		return "node does not offer nested virtualization"
+	case !c.after.live:
+	case h.GetAccel() == berthv1.AccelKVM && host.Accel() != berthv1.AccelKVM:
+		return "node has no KVM, and the VM runs with it"
+	case h.GetCpu() != nil && host.GetCpu() != nil && h.GetAccel() == host.Accel():
+		if why := host.GetCpu().Refuses(h.GetCpu()); why != "" {
+			return "node " + why
+		}
+	}
+	return ""
 }
 
 // Predecessor is the allocation that an instance replaces. The zero value has no effect on placement.
@@ -105,7 +124,11 @@ func (p Predecessor) hardwareKey(h *berthv1.VMHardware) string {
 	if h == nil {
 		return ""
 	}
-	return fmt.Sprintf(" %d%q", h.GetVersion(), h.GetMachineType())
+	key := fmt.Sprintf(" %d%q", h.GetVersion(), h.GetMachineType())
+	if cpu := h.GetCpu(); p.live {
+		key += fmt.Sprintf("%q%q%d%q", h.GetAccel(), cpu.GetVendor(), cpu.GetAddressBits(), cpu.GetFeatures())
+	}
+	return key
 }
 
 // Succeeding returns the group for an instance that replaces p.

@@ -113,3 +113,30 @@ func TestVMKeepsItsHardware(t *testing.T) {
 		}
 	}
 }
+
+func TestMigrationNeedsACompatibleCPU(t *testing.T) {
+	cpu := func(vendor string, bits uint32, features ...string) *berthv1.VMCPU {
+		return &berthv1.VMCPU{Vendor: vendor, AddressBits: bits, Features: features}
+	}
+	previous := ranWith("n2", &berthv1.VMHardware{Accel: "kvm", Cpu: cpu("Intel", 46, "aes", "avx2")})
+	for want, host := range map[string]*berthv1.VMHost{
+		"": {Cpu: cpu("Intel", 52, "aes", "amx-tile", "avx2")},
+		"lacks CPU features that the guest has: avx2": {Cpu: cpu("Intel", 46, "aes")},
+		"has a CPU from AMD":                          {Cpu: cpu("AMD", 46, "aes", "avx2")},
+		"has 39 physical address bits":                {Cpu: cpu("Intel", 39, "aes", "avx2")},
+		"has no KVM":                                  {KvmProblem: "off", EmulationAllowed: true},
+	} {
+		f, _ := vmFleet(t, host)
+		g := vmGroup(t, nil)
+		if got := refusal(f, g.Succeeding(PredecessorOf(previous, nil, true))); !strings.Contains(got, want) || want == "" && got != "" {
+			t.Errorf("got %q, want %q", got, want)
+		}
+		if got := refusal(f, g.Succeeding(PredecessorOf(previous, nil, false))); got != "" {
+			t.Errorf("a restart on a host that %s: %s", want, got)
+		}
+	}
+	f, _ := vmFleet(t, &berthv1.VMHost{Cpu: cpu("Intel", 46, "aes")})
+	if got := refusal(f, vmGroup(t, map[string]any{"cpu": map[string]any{"nested": true}})); !strings.Contains(got, "does not offer nested") {
+		t.Errorf("a nesting VM: %q", got)
+	}
+}

@@ -177,6 +177,28 @@ func (t *task) reportHardware(r *record) {
 
 func (t *task) publishHardware(h machine.Hardware) {
 	t.watchers.change("", func(c *drivers.Condition) {
-		c.Hardware = &berthv1.VMHardware{Version: h.Version, MachineType: h.Type, GenerationId: h.GenerationID, Accel: h.Accel}
+		c.Hardware = &berthv1.VMHardware{Version: h.Version, MachineType: h.Type, GenerationId: h.GenerationID, Accel: h.Accel, Cpu: c.Hardware.GetCpu()}
+	})
+}
+
+// publishCPU reports what the guest needs from the CPU of a migration's target, once for each QEMU. It omits what
+// the host's own probe lacks, such as a flag that only the config turns on, so that an equal host always qualifies.
+func (s *supervisor) publishCPU(ctx context.Context, m *machine.Machine) {
+	if s.cpuPublished || m == nil {
+		return
+	}
+	var cpu *berthv1.VMCPU
+	if host := s.t.d.host.get(ctx); host.Describes(m) {
+		guest, err := guestCPU(ctx, s.mon, m)
+		if err != nil {
+			return // the next check tries again, and a migration reports the error
+		}
+		cpu = guest.Common(host.CPU)
+		cpu.Vendor = host.CPU.GetVendor() // an emulated model has its own
+	}
+	s.cpuPublished = true
+	s.t.watchers.change("", func(c *drivers.Condition) {
+		c.Hardware = cmp.Or(c.Hardware.WithoutCPU(), &berthv1.VMHardware{})
+		c.Hardware.Cpu = cpu
 	})
 }

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"runtime"
+	"slices"
 	"strings"
 	"testing"
 
@@ -17,6 +19,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu/qemutest"
 	"github.com/berthd/berth/drivers/qemu/qmp"
 	"github.com/berthd/berth/internal/testkit/suite"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -172,4 +175,44 @@ func TestGuestCannotSleepUnnoticed(t *testing.T) {
 	f.start(original)
 	f.awaitConsole(modern, "modes [s2idle] nesting 0")
 	f.awaitConsole(original, "awake 42")
+}
+
+// The target gives the guest neither more nor fewer features, whatever the hosts' kernels list.
+func TestMigrationComparesTheGuestsCPU(t *testing.T) {
+	f, dest := setUp(t), anotherHost(t)
+	info, err := f.d.Probe(f.ctx())
+	f.must(err)
+	host := info.GetVmHost()
+	if runtime.GOARCH != "amd64" {
+		t.Skip("needs amd64")
+	}
+	config := qemutest.With(f.idleVM(), drivertest.Config{"accel": host.Accel()})
+	from, to := f.task(config), dest.task(config)
+	from.Platform.Cpu = proto.CloneOf(host.GetCpu())
+	from.Platform.Cpu.Features = slices.DeleteFunc(from.Platform.Cpu.Features, func(name string) bool { return name == "aes" })
+	f.start(from)
+	f.waitUntil("the guest's CPU", func() bool { return f.reported(from).GetCpu() != nil })
+	guest := f.reported(from).GetCpu()
+	if !host.GetCpu().Has("aes") || guest.Has("aes") || guest.CanNest() || !guest.Has("sse2") || guest.GetAddressBits() == 0 {
+		t.Fatalf("on a host with %v, the guest has %v", host.GetCpu(), guest)
+	}
+
+	desc, err := f.d.Describe(f.ctx(), from.ID)
+	f.must(err)
+	receive := func(replacements ...string) ([]byte, error) {
+		changed := strings.NewReplacer(replacements...).Replace(string(desc))
+		return dest.d.Receive(f.ctx(), to, &drivers.ReceiveRequest{Description: []byte(changed), Address: "127.0.0.1"})
+	}
+	if _, err := receive(`"ssse3",`, `"sse9","ssse3",`); !problem.Is(err, problem.Conflict) || !strings.HasSuffix(problem.From(err).Reason, ": sse9") {
+		t.Errorf("from a better host: %v", err)
+	}
+	_, err = receive(`"sse4.2",`, "", `"task":`, `"host":"another kernel","task":`)
+	if record, _ := os.ReadFile(recordOf(to)); err != nil || !strings.Contains(string(record), ",-sse4.2") {
+		t.Errorf("from a lesser host with another kernel: %v\n%s", err, record)
+	}
+	f.migrateTo(dest, from, to, f.offerTo(dest, from, to))
+	dest.waitUntil("the guest's CPU", func() bool { return dest.reported(to).GetCpu() != nil })
+	if got := dest.reported(to).GetCpu(); !proto.Equal(got, guest) {
+		t.Errorf("the CPU changed from %v to %v", guest, got)
+	}
 }

@@ -3,6 +3,7 @@ package qemu
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"maps"
 	"os"
 	"os/exec"
@@ -24,6 +25,7 @@ type hostProbe struct {
 	// cache is the file that holds the KVM probe's result until the host reboots.
 	cache string
 	files installation
+	log   *slog.Logger
 
 	mu       sync.Mutex
 	host     *machine.Host
@@ -39,6 +41,7 @@ type program struct {
 	version  string
 	machines map[string]string
 	types    []string
+	cpu      hostCPU
 
 	noQboot, noNVMe bool
 }
@@ -79,6 +82,7 @@ func (p *hostProbe) probe(ctx context.Context) *machine.Host {
 	}
 	kvm := accel.Probe(ctx, p.cache)
 	h.KVM, h.KVMReason, h.KVMRemedy = kvm.OK, kvm.Reason, kvm.Remedy
+	p.addCPU(ctx, h)
 	_, err := exec.LookPath("swtpm")
 	h.TPM, h.Virtiofsd = err == nil, findVirtiofsd()
 	h.NetworkROMs = p.files.hasNetworkROMs()
@@ -207,7 +211,7 @@ func (d *Driver) Probe(ctx context.Context) (*berthv1.DriverInfo, error) {
 
 // vmHost describes a host to the servers.
 func (d *Driver) vmHost(h *machine.Host) *berthv1.VMHost {
-	v := &berthv1.VMHost{EmulationAllowed: d.cfg.AllowEmulation}
+	v := &berthv1.VMHost{EmulationAllowed: d.cfg.AllowEmulation, Cpu: h.CPU}
 	if _, native := h.Guests[h.Arch]; native && !h.KVM {
 		v.KvmProblem, v.KvmRemedy = h.KVMReason, h.KVMRemedy
 	}

@@ -2,6 +2,7 @@ package qemu
 
 import (
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -10,7 +11,7 @@ import (
 
 func TestRHELInstallation(t *testing.T) {
 	t.Setenv("PATH", "")
-	p := &hostProbe{files: installation{root: t.TempDir()}}
+	p := &hostProbe{files: installation{root: t.TempDir()}, log: slog.New(slog.DiscardHandler)}
 	install := func(path, content string) {
 		t.Helper()
 		path = p.files.root + path

@@ -10,6 +10,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu/qmp"
 	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // Live migration (docs/adr/0015). migrate_out.go is the source side and migrate_in.go the
@@ -60,17 +61,17 @@ type description struct {
 	ModernMachine *machine.Machine `json:"modern_machine,omitempty"`
 	// Hardware is zero if the source is below feature level 5.
 	Hardware machine.Hardware `json:"hardware,omitzero"`
-	// Host is the fingerprint of the host's CPU features; empty unless the VM uses the host CPU
-	// model.
-	Host  string `json:"host,omitempty"`
-	Ready bool   `json:"ready,omitempty"`
+	// CPU is what the guest sees. An agent below feature level 5 neither sends nor reads it, and compares
+	// Host, a migration.HostCPU, instead.
+	CPU   *berthv1.VMCPU `json:"cpu,omitempty"`
+	Host  string         `json:"host,omitempty"`
+	Ready bool           `json:"ready,omitempty"`
 	// Paused keeps the VM paused on the destination. Why is the reason.
 	Paused bool   `json:"paused,omitempty"`
 	Why    string `json:"why,omitempty"`
 	// Task is the source task, which holds the lease on shared disks.
 	Task string `json:"task,omitempty"`
-	// MissingFeatures are the features of the CPU model that the guest does not have. It is nil
-	// if the source agent is too old to report them.
+	// MissingFeatures are the features of the CPU model that the guest does not have.
 	MissingFeatures []string `json:"missing_features"`
 	// IdleFiles holds the sizes of the files that are mirrored byte for byte (migrate_disks.go).
 	IdleFiles map[string]int64 `json:"idle_files,omitempty"`

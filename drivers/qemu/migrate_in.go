@@ -82,11 +82,8 @@ func (d *Driver) prepareIncoming(ctx context.Context, t *drivers.Task, desc *des
 	return c, p, err
 }
 
-func (d *Driver) receive(ctx context.Context, t *drivers.Task, desc *description, address string) (*migration.Offer, error) {
-	c, p, err := d.prepareIncoming(ctx, t, desc)
-	if err != nil {
-		return nil, err
-	}
+// incomingMachine returns the definition that has an incoming VM's hardware and this host's backends.
+func (d *Driver) incomingMachine(ctx context.Context, t *drivers.Task, c *berthv1.QemuConfig, p *prepared, desc *description) (*machine.Machine, error) {
 	in, err := d.input(ctx, t, c, p)
 	if err != nil {
 		return nil, err
@@ -102,9 +99,9 @@ func (d *Driver) receive(ctx context.Context, t *drivers.Task, desc *description
 	if err != nil {
 		return nil, err
 	}
-	if desc.Host != migration.HostCPU(m) {
-		return nil, problem.New(problem.Conflict, "config.cpu.model", "the guest uses the host CPU model, and this node has a different CPU").
-			WithRemedy(`use a model that all nodes support, such as cpu { model = "EPYC-v4" }`)
+	if desc.CPU == nil && desc.Host != migration.HostCPU(m) {
+		return nil, problem.New(problem.Conflict, "config.cpu.model", "this node's kernel lists other CPU flags, and the source's agent cannot report those of the guest").
+			WithRemedy("upgrade the source's agent; the VM keeps running")
 	}
 	if err := checkSameVolumes(m, desc.Machine); err != nil {
 		return nil, err
@@ -113,6 +110,21 @@ func (d *Driver) receive(ctx context.Context, t *drivers.Task, desc *description
 		return nil, err
 	}
 	migration.DisableFeatures(m, desc.MissingFeatures)
+	if desc.CPU != nil {
+		m.KeepCPU(desc.CPU, d.host.get(ctx))
+	}
+	return m, nil
+}
+
+func (d *Driver) receive(ctx context.Context, t *drivers.Task, desc *description, address string) (*migration.Offer, error) {
+	c, p, err := d.prepareIncoming(ctx, t, desc)
+	if err != nil {
+		return nil, err
+	}
+	m, err := d.incomingMachine(ctx, t, c, p, desc)
+	if err != nil {
+		return nil, err
+	}
 	r := &record{
 		Version: handleVersion, Phase: phaseReceiving, Boot: bootID(), Started: time.Now(), Machine: m, Config: c, Hardware: desc.Hardware,
 		Ready: desc.Ready, From: desc.Task, Paused: desc.Paused, Why: desc.Why,
@@ -242,16 +254,26 @@ func (t *task) completeIncoming(ctx context.Context) error {
 
 // checkFeatures refuses an incoming VM whose guest would lose CPU features.
 func (t *task) checkFeatures(ctx context.Context, mon *qmp.Monitor, source *description) error {
-	if source.MissingFeatures == nil {
-		t.reportMissingFeatures(ctx)
-		return nil
-	}
 	lost, err := migration.MissingFeatures(ctx, mon)
-	if lost = without(lost, source.MissingFeatures); err != nil || len(lost) == 0 {
+	if err != nil {
 		return err
 	}
-	return problem.New(problem.Conflict, "config.cpu.model", "the target node lacks CPU features that the guest has: %s", strings.Join(lost, ", ")).
-		WithRemedy("migrate to another node, or use a CPU model that all nodes support")
+	why := ""
+	if source.CPU != nil {
+		cpu, err := guestCPU(ctx, mon, source.Machine)
+		if err != nil {
+			return err
+		}
+		why = cpu.Refuses(source.CPU)
+	}
+	if lost = without(lost, source.MissingFeatures); why == "" && len(lost) > 0 {
+		why = "lacks CPU features that the guest has: " + strings.Join(lost, ", ")
+	}
+	if why == "" {
+		return nil
+	}
+	return problem.New(problem.Conflict, "config.cpu.model", "the target node %s", why).
+		WithRemedy("migrate to another node, or restart the VM with a CPU model that all nodes support")
 }
 
 // reportMissingFeatures emits a task event if the guest lacks features of its CPU model.

@@ -34,6 +34,9 @@ func (d *Driver) Describe(ctx context.Context, id string) ([]byte, error) {
 	if desc.MissingFeatures, err = migration.MissingFeatures(ctx, mon); err != nil {
 		return nil, asProblem(ctx, err)
 	}
+	if desc.CPU, err = guestCPU(ctx, mon, r.Machine); err != nil {
+		return nil, asProblem(ctx, err)
+	}
 	t.watchers.mu.Lock()
 	desc.Ready = t.watchers.current.Ready
 	t.watchers.mu.Unlock()

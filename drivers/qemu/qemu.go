@@ -101,7 +101,7 @@ func New(cfg Config) *Driver {
 	}
 	return &Driver{
 		cfg: cfg, log: cfg.Log, tasks: map[string]*task{},
-		host:    hostProbe{cache: cache},
+		host:    hostProbe{cache: cache, log: cfg.Log},
 		cgroups: sync.OnceValues(func() (*cgroup.Host, error) { return cgroup.Probe(cfg.CgroupParent) }),
 		store:   sync.OnceValues(func() (*image.Store, error) { return image.New(cfg.Images) }),
 	}

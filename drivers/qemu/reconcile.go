@@ -65,6 +65,7 @@ func (s *supervisor) reconcile(ctx context.Context, status string) (*drivers.Exi
 		t.watchers.setState(stateRunning, "")
 	}
 	t.publishMigrationBlocker()
+	s.publishCPU(ctx, r.Machine)
 	return nil, nil
 }
 

@@ -126,7 +126,7 @@ func (t *task) takeSnapshot(ctx context.Context, mon *qmp.Monitor, req *drivers.
 		if err := checkStateSavable(r); err != nil {
 			return nil, err
 		}
-		e.Layout = r.Machine.Layout()
+		e.Layout, e.CPU = r.Machine.Layout(), r.Machine.CPUOption()
 	}
 	index.List = append(index.List, e)
 	if err := t.saveSnapshotIndex(index); err != nil {

@@ -31,6 +31,8 @@ type supervisor struct {
 	resumed    time.Time     // the last attempt to resume after a full disk; used only by run
 	// volumeError is the last reported I/O error of a volume; used only by run.
 	volumeError string
+	// cpuPublished is set by publishCPU; used only by run.
+	cpuPublished bool
 
 	// stateful is the latest version of the task that has a state volume. hasState is closed when it is first set.
 	stateful atomic.Pointer[drivers.Task]

@@ -24,6 +24,9 @@ func Build(in Input) (*Machine, error) {
 		}
 		choice.Type = t
 	}
+	if in.Config.GetCpu().GetNested() && choice.Accel == berthv1.AccelKVM && in.Host.CPU != nil && !in.Host.CPU.CanNest() {
+		return nil, invalid("cpu.nested", "the node's KVM does not offer nested virtualization").WithRemedy("load kvm_intel or kvm_amd with nested=1")
+	}
 	b := &builder{in: &in, choice: choice}
 	if b.board, err = boardOf(choice.Kind, choice.Arch); err != nil {
 		return nil, err
@@ -100,7 +103,7 @@ func (b *builder) base(c *cpus) {
 	} else {
 		b.flag("accel", b.choice.Accel)
 	}
-	c.model = cpuModel(b.in.Config.GetCpu().GetModel(), b.choice, b.in.Host.AMD && c.threads > 1) + b.nesting() + b.enlightenments()
+	c.model = cpuModel(b.in.Config.GetCpu().GetModel(), b.choice, b.in.Host.AMD && c.threads > 1) + b.nesting() + b.portability() + b.enlightenments()
 	b.raw("cpu", c.model)
 	b.flag("smp", fmt.Sprintf("cpus=%d", c.count), fmt.Sprintf("maxcpus=%d", c.max),
 		fmt.Sprintf("sockets=%d", c.sockets), fmt.Sprintf("cores=%d", c.cores), fmt.Sprintf("threads=%d", c.threads))

@@ -10,6 +10,8 @@ type Input struct {
 	UUID string
 	// Hardware overrides the config's machine_version and hardware_version; see Hardware.With.
 	Hardware Hardware
+	// SharedCPU is as berthv1.VMPlatform.Cpu; nil if unknown.
+	SharedCPU *berthv1.VMCPU
 	// NativeAIO allows Linux's asynchronous I/O for files that are opened for direct I/O.
 	NativeAIO bool
 	// Config is the decoded config with defaults applied (drivers/config).
@@ -51,6 +53,9 @@ type Host struct {
 	// explains why, and KVMRemedy what to do.
 	KVM                  bool
 	KVMReason, KVMRemedy string
+	// CPU is as berthv1.VMHost.Cpu; nil if unknown. KnownFeatures names all features of that QEMU.
+	CPU           *berthv1.VMCPU
+	KnownFeatures []string
 	// AMD reports whether the host has AMD CPUs, which expose SMT to a guest only on request.
 	AMD bool
 	// Guests holds the installed QEMU for each guest architecture.

@@ -14,7 +14,8 @@ import (
 )
 
 // HostCPU returns a fingerprint of the host's CPU features if the VM passes them through, and ""
-// otherwise.
+// otherwise. It is only for migrations from and to agents below feature level 5, which know nothing better:
+// it also changes with the kernel.
 func HostCPU(m *machine.Machine) string {
 	i := slices.Index(m.Args, "-cpu")
 	if m.Accel != "kvm" || i < 0 || !strings.HasPrefix(m.Args[i+1], "host") {

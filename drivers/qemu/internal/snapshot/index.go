@@ -40,6 +40,8 @@ type Entry struct {
 	// Earlier releases recorded neither.
 	Disks  []string          `json:"disks,omitempty"`
 	Layout map[string]string `json:"layout,omitempty"`
+	// CPU is the -cpu option of a snapshot with memory, because the features of a node pool can change.
+	CPU string `json:"cpu,omitempty"`
 	// ID is set if the snapshot also includes volumes.
 	ID string `json:"id,omitempty"`
 	// State holds the UEFI variables and TPM state. Earlier releases did not record them.

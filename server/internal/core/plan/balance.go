@@ -125,6 +125,7 @@ func (m *policyMovers) classify(job *berthv1.Job, a *berthv1.Alloc) scheduler.Mo
 		mover.Stays = "a job on the node is being rolled out"
 	case reconcile.MigrationObstacle(job, g, a, node) == nil && reconcile.DriverObstacle(job, a) == nil:
 		mover.Stays, mover.Live = "", true
+		mover.Group = mover.Group.Succeeding(scheduler.PredecessorOf(a, node, true))
 		if usesPools(m.view, a.GetNamespace(), g) {
 			mover.Group = m.binder.bind(mover.Group, &reconcile.Ask{Group: g, Index: a.GetIndex(), Previous: a, Incoming: true}, nil)
 		}

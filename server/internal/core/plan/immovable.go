@@ -105,6 +105,7 @@ func (d *drainSimulation) place(job *berthv1.Job, a *berthv1.Alloc, live bool) (
 			return false, false, err
 		}
 	}
+	group = group.Succeeding(scheduler.PredecessorOf(a, d.view.Node(a.GetNodeId()), live))
 	if usesPools(d.view, a.GetNamespace(), g) {
 		// A local volume that follows a drain is bound like one that migrates.
 		follows = a.Stopped() || slices.ContainsFunc(a.GetAssignment().GetVolumes(), func(v *berthv1.VolumeGrant) bool {

@@ -85,7 +85,8 @@ func (c *Cache) Of(view *state.View, g *berthv1.Group, a *berthv1.Alloc) map[str
 	for _, t := range g.GetTasks() {
 		if t.HasVirtualCPUs() {
 			all[t.GetName()] = &berthv1.VMPlatform{
-				HardwareVersion: hosts.HardwareVersion(), MachineTypes: hosts.MachineTypes(), Previous: previous.VMHardware(t.GetName()).WithoutCPU(),
+				HardwareVersion: hosts.HardwareVersion(), MachineTypes: hosts.MachineTypes(), Cpu: hosts.CPU(n.VMHost(), t.NeedsNestingHost()),
+				Previous: previous.VMHardware(t.GetName()).WithoutCPU(),
 			}
 		}
 	}
@@ -120,6 +121,17 @@ func (h *Hosts) MachineTypes() (shared []string) {
 	}
 	slices.Sort(shared)
 	return slices.Compact(shared)
+}
+
+// CPU returns what the CPU of a host has in common with those that its VMs could migrate to, or nil if it is unknown.
+func (h *Hosts) CPU(own *berthv1.VMHost, nested bool) *berthv1.VMCPU {
+	shared := own.GetCpu()
+	for _, k := range h.kinds {
+		if cpu := k.GetCpu(); shared != nil && cpu != nil && cpu.GetVendor() == shared.GetVendor() && k.Accel() == own.Accel() && (!nested || cpu.CanNest()) {
+			shared = shared.Common(cpu)
+		}
+	}
+	return shared
 }
 
 // MachineVersion returns the newest version that every host supports for a value of QemuConfig.machine, or "".

@@ -47,3 +47,20 @@ func TestNewHardwareWaitsForEveryAgent(t *testing.T) {
 		t.Errorf("after the upgrade: version %d", got)
 	}
 }
+
+func TestSharedCPUCoversPossibleTargets(t *testing.T) {
+	with := func(pool, vendor string, bits uint32, features ...string) *berthv1.Node {
+		n := node(pool, "7.2")
+		n.VMHost().Cpu = &berthv1.VMCPU{Vendor: vendor, AddressBits: bits, Features: features}
+		return n
+	}
+	own, emulating := with("", "Intel", 52, "aes", "amx-tile", "avx2", "vmx"), with("", "Intel", 40)
+	emulating.VMHost().KvmProblem, emulating.VMHost().EmulationAllowed = "off", true
+	hosts := survey(own, emulating, with("", "Intel", 48, "aes", "avx2", "vmx"), with("", "Intel", 46, "aes"), with("", "AMD", 43), with("old", "Intel", 39)).In("default", "amd64")
+	if got := hosts.CPU(own.VMHost(), false); !slices.Equal(got.GetFeatures(), []string{"aes"}) || got.GetAddressBits() != 46 {
+		t.Errorf("got %v", got)
+	}
+	if got := hosts.CPU(own.VMHost(), true); !slices.Equal(got.GetFeatures(), []string{"aes", "avx2", "vmx"}) || got.GetAddressBits() != 48 {
+		t.Errorf("with nesting: got %v", got)
+	}
+}
