@@ -108,6 +108,7 @@ type Qemu struct {
 	ShutdownTimeout  time.Duration `cfg:"shutdown_timeout" doc:"How long guests may take to shut down when the host shuts down. Default 2m."`
 
 	AllowEmulation bool `cfg:"allow_emulation" doc:"Emulate VMs if KVM does not work, which is many times slower. Otherwise such a host gets no VMs of its own architecture. Always on with -dev."`
+	MemoryHeadroom Size `cfg:"memory_headroom" doc:"Memory that a VM's QEMU may use beyond its reservation before it is killed. Default: 1GiB, 256MiB for each volume, and 1/64 of the guest's memory."`
 }
 
 // Disk configures disk size enforcement and disk pressure.

@@ -139,10 +139,13 @@ func newQemu(d *daemon) (drivers.Driver, error) {
 		dirs = []string{"/"} // clients of a dev cluster are local, and can read these files anyway
 	}
 	ports := qemu.PortRange{Min: q.MigrationMinPort, Max: q.MigrationMaxPort}
-	return qemu.New(qemu.Config{User: q.User, AllowEmulation: q.AllowEmulation || d.opts.Dev, MigrationPorts: ports, Log: d.log, Images: image.Config{
+	images := image.Config{
 		Dir: filepath.Join(dir, "images"), MaxBytes: int64(q.ImageCache) << 20, HostDirs: dirs, Keys: q.ImageKeys, Cluster: clusterImages{d}, Log: d.log,
 		Egress: egressPolicy(d.cfg),
-	}}), nil
+	}
+	return qemu.New(qemu.Config{
+		User: q.User, AllowEmulation: q.AllowEmulation || d.opts.Dev, MemoryHeadroomMiB: uint64(q.MemoryHeadroom), MigrationPorts: ports, Log: d.log, Images: images,
+	}), nil
 }
 
 // drivers creates the configured built-in drivers: by default container, exec and qemu.

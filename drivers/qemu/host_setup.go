@@ -1,6 +1,7 @@
 package qemu
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"strconv"
@@ -35,7 +36,7 @@ func (d *Driver) setUpHost(t *drivers.Task, c *berthv1.QemuConfig, r *record, gr
 	if err := group.Make(); err != nil {
 		return unavailable("creating the VM's cgroup", err)
 	}
-	if err := group.Set(limits(t, r.Machine)); err != nil {
+	if err := group.Set(d.limits(t, r.Machine)); err != nil {
 		return problem.New(problem.Unavailable, "resources", "applying the VM's resource limits: %w", err)
 	}
 	for _, tap := range taps {
@@ -51,7 +52,7 @@ func (d *Driver) setUpHost(t *drivers.Task, c *berthv1.QemuConfig, r *record, gr
 
 // limits returns the VM's cgroup limits. There is no pids limit, because guest processes are not
 // host processes. The guest's memory comes from the grant.
-func limits(t *drivers.Task, m *machine.Machine) cgroup.Limits {
+func (d *Driver) limits(t *drivers.Task, m *machine.Machine) cgroup.Limits {
 	r := t.Resources
 	l := cgroup.Limits{
 		CPUMilli: uint64(r.GetCpuMilli()), CPUs: t.SharedCPUs, IOWeight: uint64(r.GetIoWeight()), Hugepages: map[uint64]uint64{},
@@ -76,7 +77,7 @@ func limits(t *drivers.Task, m *machine.Machine) cgroup.Limits {
 	if t.BestEffort != nil {
 		granted = (&berthv1.Task{Driver: name, Config: t.Config, Resources: r}).ReservedMemoryMiB()
 	}
-	l.MemoryBytes = max(granted, r.GetMemoryMaxMib()) << 20
+	l.MemoryBytes = max(granted+d.headroomMiB(t, m), r.GetMemoryMaxMib()) << 20
 	if len(exclusive) > 0 {
 		if m.Emulator != "" {
 			exclusive = append(exclusive, m.Emulator)
@@ -88,6 +89,23 @@ func limits(t *drivers.Task, m *machine.Machine) cgroup.Limits {
 	}
 	l.Mems = strings.Join(mems, ",")
 	return grant.AsBestEffort(grant.OnStandby(l, t.Standby), t.BestEffort)
+}
+
+// The reservation is an estimate of QEMU's usual needs. The limit only has to stop a QEMU that leaks, so it allows
+// for the peaks as well.
+const (
+	// baseHeadroomMiB covers the buffers of backups, mirrors and migrations.
+	baseHeadroomMiB = 1024
+	// volumeHeadroomMiB covers a Ceph client, which may have 100 MiB in flight and 32 MiB in its cache.
+	volumeHeadroomMiB = 256
+	// tableHeadroomRatio is the guest's MiB per MiB of further page tables. A migration splits KVM's large pages,
+	// and nesting adds shadow tables.
+	tableHeadroomRatio = 64
+)
+
+// headroomMiB returns how far a VM's memory limit exceeds its reservation.
+func (d *Driver) headroomMiB(t *drivers.Task, m *machine.Machine) uint64 {
+	return cmp.Or(d.cfg.MemoryHeadroomMiB, baseHeadroomMiB+volumeHeadroomMiB*uint64(len(t.Volumes))+m.MemoryMiB/tableHeadroomRatio)
 }
 
 // checkHugepages fails if fewer hugepages are free than were granted, which means that a process

@@ -51,6 +51,8 @@ type Config struct {
 	User string
 	// AllowEmulation lets a host whose KVM does not work emulate VMs of its own architecture.
 	AllowEmulation bool
+	// MemoryHeadroomMiB is how far a VM's memory limit exceeds its reservation; 0 selects a default for each VM.
+	MemoryHeadroomMiB uint64
 	// MigrationPorts are the ports on which incoming migrations listen.
 	MigrationPorts PortRange
 	// Log receives background errors; nil discards them.

@@ -208,6 +208,7 @@ func TestShutDownGuests(t *testing.T) {
 func TestLargeDisksStayWithinReservation(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
+	f.limitToReservation()
 	write := "for d in a b c; do for i in $(seq 0 511); do " +
 		"dd if=/dev/urandom of=/dev/vd$d bs=4k count=1 seek=$((i*131072)) oflag=direct 2>/dev/null || panic; done; echo wrote $d; done"
 	var disks []any

@@ -196,7 +196,7 @@ func (u *updater) run(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := u.t.group.Set(limits(u.spec, u.want)); err != nil {
+	if err := u.t.group.Set(u.t.d.limits(u.spec, u.want)); err != nil {
 		return problem.New(problem.Unavailable, "resources", "changing the VM's resource limits: %w", err)
 	}
 	if err := u.updateTaps(); err != nil {

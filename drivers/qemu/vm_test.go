@@ -303,9 +303,36 @@ func TestQEMUKilled(t *testing.T) {
 	}
 }
 
+// limitToReservation makes the driver kill a VM that exceeds its grant.
+func (f *fixture) limitToReservation() {
+	f.d.Close()
+	cfg := qemutest.Config(f.g, parent, f.images)
+	cfg.MemoryHeadroomMiB = 1
+	f.d = qemu.New(cfg)
+}
+
+// A VM that needs more than its reservation survives with the default limit, also during a copy and a migration.
+func TestExceedingTheReservationIsNotFatal(t *testing.T) {
+	suite.Full(t)
+	f, dest := setUp(t), anotherHost(t)
+	config := qemutest.With(qemutest.Machine(f.g, "hog 20", "boots /dev/vda", "tick"), drivertest.Config{"disk": []any{block{"name": "data", "size": 16}}})
+	from, to := f.task(config), dest.task(config)
+	from.Grant.Cells[0].MemoryMib, to.Grant.Cells[0].MemoryMib = 96, 96 // nothing for QEMU itself
+	f.start(from)
+	f.awaitConsole(from, "tick 1")
+	_, err := f.d.Copy(f.ctx(), from.ID, &drivers.CopyRequest{Dir: t.TempDir()}, nil)
+	f.must(err)
+	if stats, err := f.d.Stats(f.ctx(), from.ID); err != nil || stats.MemoryBytes <= 96<<20 {
+		t.Errorf("the VM stays within its reservation, so the test proves nothing: %+v, %v", stats, err)
+	}
+	f.migrateTo(dest, from, to, f.offerTo(dest, from, to))
+	dest.awaitConsole(to, "tick")
+}
+
 func TestOutOfMemory(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
+	f.limitToReservation()
 	task := f.task(qemutest.Machine(f.g, "hog 80"))
 	task.Grant.Cells[0].MemoryMib = 120 // less than QEMU and its guest need
 	if _, err := f.d.Start(f.ctx(), task); err != nil {
