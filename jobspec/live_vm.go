@@ -86,10 +86,31 @@ func (m *vmChecker) hotplugObstacle(next *vmChecker, ports bool) string {
 	if kind := m.config.GetMachine(); (kind == "pc" || kind == "microvm") && !sameDevices(m.task, next.task) {
 		return fmt.Sprintf("host devices cannot be hot-plugged on machine type %s", kind)
 	}
+	if addsGPUs(m.task, next.task) {
+		return "a GPU cannot be hot-plugged, because the firmware reserves too little address space for its memory"
+	}
 	if first := userNic(m.config); ports && first != "" && first != userNic(next.config) {
 		return "the group's ports are forwarded to nic " + first
 	}
 	return ""
+}
+
+// addsGPUs reports whether a task requests GPUs that its earlier version does not have.
+func addsGPUs(before, after *berthv1.Task) bool {
+	had := slices.Clone(before.GetResources().GetDevices())
+	for _, ask := range after.GetResources().GetDevices() {
+		at := slices.IndexFunc(had, func(old *berthv1.DeviceAsk) bool {
+			same := proto.CloneOf(old)
+			same.Count = ask.GetCount()
+			return proto.Equal(same, ask) && max(ask.GetCount(), 1) <= max(old.GetCount(), 1)
+		})
+		if at >= 0 {
+			had = slices.Delete(had, at, at+1)
+		} else if ask.GetKind() == "gpu" {
+			return true
+		}
+	}
+	return false
 }
 
 // userNic returns the NIC to which the host's ports are forwarded, or "".

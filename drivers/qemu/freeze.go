@@ -1,6 +1,7 @@
 package qemu
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -68,8 +69,8 @@ func (t *task) whileFrozen(ctx context.Context, do func() error) error {
 		err := do()
 		thawCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), agentCallTimeout)
 		defer cancel()
-		_ = t.thawWith(thawCtx, a) // a failure is retried below and by the supervisor
-		return err
+		thawErr := t.thawWith(thawCtx, a) // a failure is retried below and by the supervisor
+		return cmp.Or(err, lapse(thawErr, t.config.GetOs()))
 	})
 	if _, statErr := os.Stat(t.dir.path(frozenFile)); statErr == nil {
 		thawCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), agentCallTimeout)
@@ -77,6 +78,16 @@ func (t *task) whileFrozen(ctx context.Context, do func() error) error {
 		t.thaw(thawCtx)
 	}
 	return err
+}
+
+// lapse returns an error if a failed thaw means that the freeze may not have lasted. Windows holds writes for at
+// most 10 s, and reports a lapse only in its reply to the thaw. Linux stays frozen even if its reply is lost.
+func lapse(thawErr error, guestOS string) error {
+	if thawErr == nil || !errors.As(thawErr, new(*qga.Error)) && guestOS != "windows" {
+		return nil
+	}
+	return problem.New(problem.Unavailable, "", "the guest's file systems may not have stayed frozen, so the copy is not consistent: %s", thawErr.Error()).
+		WithRemedy("try again under a lower write load, or copy without -consistent")
 }
 
 // thaw thaws any file systems that a copy has frozen. If the guest agent does not respond, they
