@@ -22,7 +22,7 @@ func Commands(a *cli.App) *cobra.Command {
 	cmd := a.Group("vm", "Manage VMs",
 		"Start with `berth vm create NAME -image debian-13`, and log in with `berth ssh NAME`. The commands also apply to the VMs that jobs declare.",
 		vmCreate(a), importCommand(a), vmList(a), vmStatus(a), ForVM(a, AllocConsole(a)), vmSetLogin(a),
-		vmResize(a), vmDisks(a), vmNICs(a), vmISO(a), vmSnapshots(a), vmBackups(a), vmMigrate(a), vmExport(a),
+		vmResize(a), vmSet(a), vmDisks(a), vmNICs(a), vmISO(a), vmSnapshots(a), vmBackups(a), vmMigrate(a), vmExport(a),
 		vmClone(a), vmTemplates(a), vmDelete(a), vmRecover(a), vmKeys(a), vmSizes(a))
 	cmd.AddCommand(vmPower(a)...)
 	return cmd

@@ -64,6 +64,8 @@ func vmCreate(a *cli.App) *cobra.Command {
 	flags.StringVar(&f.userData, "user-data", "", "`file` with data for cloud-init")
 	flags.StringVar(&spec.Os, "os", "", "guest `system`: linux or windows (default: the image's)")
 	flags.StringVar(&spec.Firmware, "firmware", "", "`firmware`: bios, uefi or secure-boot (default: the image's)")
+	flags.StringVar(&spec.CpuModel, "cpu-model", "", cpuModelUsage)
+	flags.BoolVar(&spec.Nested, "nested", false, nestedUsage)
 	flags.BoolVar(&spec.Tpm, "tpm", false, "add a TPM 2.0")
 	f.keys.register(cmd)
 	f.register(cmd)

@@ -104,6 +104,8 @@ func printVM(ctx context.Context, a *cli.App, c *client.Client, vm *berthv1.VMIn
 		field("Origin", o.GetLocation()+" ("+o.GetFormat()+")")
 	}
 	config := vmSpec(ctx, c, vm).GetConfig().GetFields()
+	field("Hardware", formatHardware(vm.GetHardware()))
+	field("CPU", config["cpu"].GetStructValue().GetFields()["model"].GetStringValue())
 	field("Firmware", config["firmware"].GetStringValue())
 	if config["tpm"].GetBoolValue() {
 		field("TPM", "yes")
