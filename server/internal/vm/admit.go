@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/berthd/berth/internal/network/networkkind"
 	"github.com/berthd/berth/internal/vm/vmkind"
@@ -115,16 +114,17 @@ func (s *service) checkDependencies(ctx context.Context, w *feature.Write, d def
 func (d definition) withImages(job *berthv1.Job) *berthv1.Job {
 	job = proto.CloneOf(job)
 	config := configOf(job)
-	for _, disk := range blocks(config, "disks") {
-		name := text(disk, "name")
+	for _, disk := range config.GetDisks() {
+		name := disk.GetName()
 		switch image := d.resolved.Disk(name).GetVolume().GetImage(); {
 		case image == "":
 		case name == vmkind.RootDisk:
-			config.Fields["image"] = structpb.NewStringValue(image)
+			config.Image = image
 		default:
-			disk.Fields["image"] = structpb.NewStringValue(image)
+			disk.Image = image
 		}
 	}
+	setConfig(job, config)
 	return job
 }
 

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/lib/controller"
@@ -127,7 +126,7 @@ func (s *service) syncJob(ctx context.Context, d definition) error {
 		}
 		return creationError{pending}
 	} else if pending != nil {
-		d.deferUnfinished(s.Store.View(), configOf(built), configOf(stored))
+		setConfig(built, d.deferUnfinished(s.Store.View(), configOf(built), configOf(stored)))
 	}
 	job, err := owned.Admit(view, d.r, built)
 	if err == nil {
@@ -136,28 +135,24 @@ func (s *service) syncJob(ctx context.Context, d definition) error {
 	return cmp.Or(err, pending)
 }
 
-// deferUnfinished replaces the parts of a config that need an unfinished volume with those of the stored config.
-func (d definition) deferUnfinished(view *state.View, config, stored *structpb.Struct) {
-	var disks []*structpb.Value
-	for _, disk := range blocks(config, "disks") {
-		if name := text(disk, "name"); d.resolved.Disk(name) != nil && d.unfinished(view, name) {
-			old := blocks(stored, "disks")
-			at := slices.IndexFunc(old, func(s *structpb.Struct) bool { return text(s, "name") == name })
+// deferUnfinished returns config after replacing the parts that need an unfinished volume with those of the stored config.
+func (d definition) deferUnfinished(view *state.View, config, stored *berthv1.QemuConfig) *berthv1.QemuConfig {
+	var disks []*berthv1.QemuDisk
+	for _, disk := range config.GetDisks() {
+		if name := disk.GetName(); d.resolved.Disk(name) != nil && d.unfinished(view, name) {
+			at := slices.IndexFunc(stored.GetDisks(), func(old *berthv1.QemuDisk) bool { return old.GetName() == name })
 			if at < 0 {
 				continue
 			}
-			disk = old[at]
+			disk = stored.GetDisks()[at]
 		}
-		disks = append(disks, structpb.NewStructValue(disk))
+		disks = append(disks, disk)
 	}
-	config.Fields["disks"] = structpb.NewListValue(&structpb.ListValue{Values: disks})
+	config.Disks = disks
 	if d.resolved.Disk(stateDisk) != nil && d.unfinished(view, stateDisk) {
-		for _, key := range []string{"state_volume", "firmware", "tpm"} {
-			if delete(config.Fields, key); stored.GetFields()[key] != nil {
-				config.Fields[key] = stored.GetFields()[key]
-			}
-		}
+		config.StateVolume, config.Firmware, config.Tpm = stored.GetStateVolume(), stored.GetFirmware(), stored.GetTpm()
 	}
+	return config
 }
 
 // stop precedes a new version of the job, and start follows it, so that the VM does not boot twice.

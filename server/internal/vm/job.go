@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/network/tenantnet"
@@ -40,8 +39,16 @@ func (d definition) storedJob(view *state.View) *berthv1.Job {
 	return jobOf(view, d.r, d.resolved.GetId())
 }
 
-// configOf returns the config of the VM in an owned job.
-func configOf(job *berthv1.Job) *structpb.Struct { return job.GetGroups()[0].GetTasks()[0].GetConfig() }
+// configOf returns a copy of the config of the VM in an owned job.
+func configOf(job *berthv1.Job) *berthv1.QemuConfig {
+	config := &berthv1.QemuConfig{}
+	resource.DecodeStored(job.GetGroups()[0].GetTasks()[0].GetConfig(), config)
+	return config
+}
+
+func setConfig(job *berthv1.Job, config *berthv1.QemuConfig) {
+	job.GetGroups()[0].GetTasks()[0].Config = resource.Encode(config)
+}
 
 func (d definition) volumeName(disk string) string { return d.r.GetName() + "." + disk }
 
