@@ -11,14 +11,21 @@ import (
 
 func TestAssess(t *testing.T) {
 	const passed = `{"smart_status": {"passed": true}`
+	ata := func(id int, name string, raw int) string {
+		return fmt.Sprintf(`%s, "ata_smart_attributes": {"table": [{"id": %d, "name": %q, "raw": {"value": %d}}, {"id": 9, "name": "Power_On_Hours", "raw": {"value": 7}}]}}`, passed, id, name, raw)
+	}
 	for output, want := range map[string]string{
 		``: "", `{"smartctl": {"exit_status": 2}}`: "", `{"smart_status": {}}`: "",
-		`{"smart_status": {"passed": false}}`: "failing",
-		passed + `, "ata_smart_attributes": {"table": [{"id": 9, "raw": {"value": 7}}, {"id": 197, "raw": {"value": 0}}]}}`:   "passed",
-		passed + `, "ata_smart_attributes": {"table": [{"id": 197, "raw": {"value": 8}}, {"id": 198, "raw": {"value": 0}}]}}`: "warning",
-		passed + `, "nvme_smart_health_information_log": {"percentage_used": 89}}`:                                            "passed",
-		passed + `, "nvme_smart_health_information_log": {"percentage_used": 90}}`:                                            "warning",
-		passed + `, "nvme_smart_health_information_log": {"media_errors": 1}}`:                                                "warning",
+		`{"smart_status": {"passed": false}}`:                                      "failing",
+		ata(197, "Current_Pending_Sector", 0):                                      "passed",
+		ata(197, "Current_Pending_Sector", 8):                                      "warning",
+		ata(198, "Offline_Uncorrectable", 1):                                       "warning",
+		ata(198, "Uncorrectable_Sector_Ct", 1):                                     "warning",
+		ata(198, "Host_Reads_GiB", 5120):                                           "passed",
+		ata(197, "Current_Pending_ECC_Cnt", 1):                                     "passed",
+		passed + `, "nvme_smart_health_information_log": {"percentage_used": 89}}`: "passed",
+		passed + `, "nvme_smart_health_information_log": {"percentage_used": 90}}`: "warning",
+		passed + `, "nvme_smart_health_information_log": {"media_errors": 1}}`:     "warning",
 	} {
 		if got, _ := assess([]byte(output)); got != want {
 			t.Errorf("%s: got %q, want %q", output, got, want)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/berthd/berth/agent/internal/storage"
@@ -23,8 +24,8 @@ type smartReport struct {
 	Status struct{ Passed *bool } `json:"smart_status"`
 	ATA    struct {
 		Table []struct {
-			ID  int
-			Raw struct{ Value uint64 }
+			Name string
+			Raw  struct{ Value uint64 }
 		}
 	} `json:"ata_smart_attributes"`
 	NVMe struct {
@@ -33,8 +34,12 @@ type smartReport struct {
 	} `json:"nvme_smart_health_information_log"`
 }
 
-// The ATA attributes that count unreadable sectors.
-const ataPending, ataUncorrectable = 197, 198
+// unreadableSectors has smartctl's names for the ATA attributes that count unreadable sectors. They are
+// usually 197 and 198, but on some SSDs those numbers count reads or corrected errors.
+var unreadableSectors = []string{
+	"Current_Pending_Sector", "Pending_Sector_Count", "Total_Pending_Sectors", "Total_Unc_Read_Failures", "Read_Failure_Blk_Ct",
+	"Offline_Uncorrectable", "Total_Offl_Uncorrectabl", "Offline_Scan_UNC_SectCt", "Uncorrectable_Sector_Ct", "Uncor_Read_Error_Ct",
+}
 
 // assess interprets the output of smartctl.
 func assess(output []byte) (state, reason string) {
@@ -44,7 +49,7 @@ func assess(output []byte) (state, reason string) {
 	}
 	unreadable := false
 	for _, a := range r.ATA.Table {
-		unreadable = unreadable || (a.ID == ataPending || a.ID == ataUncorrectable) && a.Raw.Value > 0
+		unreadable = unreadable || slices.Contains(unreadableSectors, a.Name) && a.Raw.Value > 0
 	}
 	switch {
 	case !*r.Status.Passed:
