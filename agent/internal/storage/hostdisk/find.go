@@ -7,11 +7,17 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
 )
+
+// scsiOptical is the SCSI device type of CD and DVD drives.
+const scsiOptical = "5"
+
+var usbBus = regexp.MustCompile(`/usb\d+/`)
 
 // Finder lists disks.
 type Finder struct {
@@ -27,6 +33,10 @@ type Disk struct {
 	Name, Path, Model string
 	// sys is the disk's directory in sysfs, or "" for a file.
 	sys string
+	// excluded is why the disk is not offered, or "".
+	excluded string
+	// foreign is set if the disk cannot hold an OSD of this host, and is therefore never opened.
+	foreign bool
 }
 
 // List returns the disks by name. It opens none of them.
@@ -68,10 +78,21 @@ func (f Finder) listSysfs() (all []Disk, _ error) {
 	for _, e := range entries {
 		sys := filepath.Join(f.Root, "sys/block", e.Name())
 		// Loop, RAID, device-mapper and RBD devices have no parent device.
-		if _, err := os.Stat(filepath.Join(sys, "device")); err != nil || attribute(sys, "hidden") == "1" || attribute(sys, "removable") == "1" || isRemote(sys) {
+		if _, err := os.Stat(filepath.Join(sys, "device")); err != nil || attribute(sys, "hidden") == "1" {
 			continue
 		}
-		all = append(all, Disk{Name: cmp.Or(ids[e.Name()], e.Name()), Path: filepath.Join(f.Root, "dev", e.Name()), Model: attribute(sys, "device/model"), sys: sys})
+		noMedium := attribute(sys, "removable") == "1" && attribute(sys, "size") == "0"
+		if noMedium || attribute(sys, "device/type") == scsiOptical {
+			continue
+		}
+		d := Disk{Name: cmp.Or(ids[e.Name()], e.Name()), Path: filepath.Join(f.Root, "dev", e.Name()), Model: attribute(sys, "device/model"), sys: sys}
+		// The bus decides, because some servers mark the disks in their hot-swap bays as removable.
+		if path, _ := filepath.EvalSymlinks(sys); usbBus.MatchString(path) {
+			d.excluded = "attached by USB"
+		} else if transport := remoteTransport(path); transport != "" {
+			d.excluded, d.foreign = "attached by "+transport+", so other hosts may use it", true
+		}
+		all = append(all, d)
 	}
 	return all, err
 }
@@ -91,16 +112,19 @@ func (f Finder) ids() map[string]string {
 	return ids
 }
 
-// isRemote reports whether a disk is on iSCSI, Fibre Channel or NVMe over fabrics, where other hosts may use it.
-func isRemote(sys string) bool {
-	path, _ := filepath.EvalSymlinks(sys)
-	if strings.Contains(path, "/session") || strings.Contains(path, "/rport-") {
-		return true
-	}
+// remoteTransport returns the name of the network that a disk is on, or "". sys contains no symlinks.
+func remoteTransport(sys string) string {
 	controllers, _ := filepath.Glob(filepath.Join(sys, "device/nvme*"))
-	return slices.ContainsFunc(append(controllers, filepath.Join(sys, "device")), func(dir string) bool {
-		return cmp.Or(attribute(dir, "transport"), "pcie") != "pcie"
-	})
+	overFabrics := func(dir string) bool { return cmp.Or(attribute(dir, "transport"), "pcie") != "pcie" }
+	switch {
+	case strings.Contains(sys, "/session"):
+		return "iSCSI"
+	case strings.Contains(sys, "/rport-"):
+		return "Fibre Channel"
+	case slices.ContainsFunc(append(controllers, filepath.Join(sys, "device")), overFabrics):
+		return "NVMe over fabrics"
+	}
+	return ""
 }
 
 // attribute returns a value from sysfs, or "".

@@ -1,6 +1,7 @@
 package hostdisk
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -41,6 +42,7 @@ func only(t *testing.T, dir string) Disk {
 }
 
 func TestListSysfs(t *testing.T) {
+	need(t, "wipefs")
 	root := t.TempDir()
 	shell(t, root, `mkdir -p sys/block dev/disk/by-id
 		disk() { mkdir -p sys/devices/$2/$1/device; ln -s ../devices/$2/$1 sys/block/$1; }
@@ -51,15 +53,39 @@ func TestListSysfs(t *testing.T) {
 		disk nvme0c0n1 pci0/nvme0; echo 1 >sys/block/nvme0c0n1/hidden
 		disk sdb platform/host3/session1
 		disk sdc pci0/host4/rport-4:0-1
-		disk sr0 pci0/ata2; echo 1 >sys/block/sr0/removable
+		disk sr0 pci0/ata2; echo 1 >sys/block/sr0/removable; echo 5 >sys/block/sr0/device/type
+		disk sdd pci0/ata3; echo 1 >sys/block/sdd/removable
+		disk sde pci0/usb2/2-1; echo 0 >sys/block/sde/removable
+		disk sdf pci0/usb2/2-2; echo 1 >sys/block/sdf/removable; echo 0 >sys/block/sdf/size
+		echo 2097152 >sys/block/sdb/size
+		(cd dev; truncate -s 6G sda vdb nvme0n1 sdd sde)
 		mkdir sys/block/loop0 sys/block/rbd0`)
 	all, err := Finder{Root: root}.List()
 	var got []string
 	for _, d := range all {
-		got = append(got, d.Name+"="+strings.TrimPrefix(d.Path, root))
+		state := d.Inspect(t.Context())
+		got = append(got, fmt.Sprintf("%s=%s %d %s", d.Name, strings.TrimPrefix(d.Path, root), state.GetSizeMib(), state.GetUnusable()))
+		if err := d.Wipe(t.Context(), ""); (err != nil) != (state.GetUnusable() != "") {
+			t.Errorf("wiping %s: %v", d.Name, err)
+		}
 	}
-	if want := []string{"nvme0n1=/dev/nvme0n1", "vdb=/dev/vdb", "wwn-0x5=/dev/sda"}; err != nil || !slices.Equal(got, want) {
-		t.Errorf("got %v, %v; want %v", got, err, want)
+	want := []string{
+		"nvme0n1=/dev/nvme0n1 6144 ",
+		"nvme1n1=/dev/nvme1n1 0 attached by NVMe over fabrics, so other hosts may use it",
+		"sdb=/dev/sdb 1024 attached by iSCSI, so other hosts may use it",
+		"sdc=/dev/sdc 0 attached by Fibre Channel, so other hosts may use it",
+		"sdd=/dev/sdd 6144 ",
+		"sde=/dev/sde 6144 attached by USB",
+		"vdb=/dev/vdb 6144 ",
+		"wwn-0x5=/dev/sda 6144 ",
+	}
+	if err != nil || !slices.Equal(got, want) {
+		t.Fatalf("got %q, %v; want %q", got, err, want)
+	}
+	const osd = "0b1f6a52-7c1d-4f0e-9d57-3e2a8c4b6d10"
+	shell(t, root, `printf 'bluestore block device\n`+osd+`\n' | dd of=dev/sde conv=notrunc`)
+	if label, _, err := all[5].Label(t.Context()); label != osd {
+		t.Errorf("an existing OSD on a USB disk: got %q, %v", label, err)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -33,6 +34,10 @@ const (
 
 // Label returns the disk's size, and the UUID of the OSD on it or "". The OSD may be running.
 func (d Disk) Label(ctx context.Context) (osd string, sizeMiB uint64, _ error) {
+	if d.foreign {
+		sectors, _ := strconv.ParseUint(attribute(d.sys, "size"), 10, 64) // of 512 bytes, on every disk
+		return "", sectors >> 11, nil
+	}
 	ctx, cancel := context.WithTimeoutCause(ctx, readTimeout, errors.New("the disk does not respond"))
 	defer cancel()
 	var size int64
@@ -63,6 +68,8 @@ func (d Disk) Inspect(ctx context.Context) *berthv1.HostDisk {
 	out := d.Describe(size)
 	switch {
 	case err != nil:
+	case d.excluded != "":
+		out.Unusable = d.excluded
 	case size < MinMiB:
 		out.Unusable = fmt.Sprintf("smaller than %d GiB", MinMiB>>10)
 	case osd != "":
