@@ -33,7 +33,7 @@ const (
 	rootPassword = "root-secret"
 )
 
-// config refuses every operation without TLS. The class "user" has the attributes that Berth reads
+// config refuses every operation without TLS. The classes "user" and "group" have the attributes that Berth reads
 // from Active Directory.
 const config = `include %[1]s/core.schema
 include %[1]s/cosine.schema
@@ -45,7 +45,10 @@ attributetype ( 1.3.6.1.4.1.32473.3 NAME 'sAMAccountName' SUP name )
 attributetype ( 1.3.6.1.4.1.32473.4 NAME 'userAccountControl' SUP name )
 attributetype ( 1.3.6.1.4.1.32473.5 NAME 'accountExpires' SUP name )
 attributetype ( 1.3.6.1.4.1.32473.8 NAME 'nsAccountLock' SUP name )
-objectclass ( 1.3.6.1.4.1.32473.6 NAME 'user' SUP person MAY ( objectGUID $ sAMAccountName $ userAccountControl $ accountExpires ) )
+attributetype ( 1.3.6.1.4.1.32473.9 NAME 'objectSid' EQUALITY octetStringMatch SYNTAX 1.3.6.1.4.1.1466.115.121.1.40 )
+attributetype ( 1.3.6.1.4.1.32473.10 NAME 'tokenGroups' EQUALITY octetStringMatch SYNTAX 1.3.6.1.4.1.1466.115.121.1.40 )
+objectclass ( 1.3.6.1.4.1.32473.11 NAME 'group' SUP top MUST cn MAY ( objectSid $ member ) )
+objectclass ( 1.3.6.1.4.1.32473.6 NAME 'user' SUP person MAY ( objectGUID $ sAMAccountName $ userAccountControl $ accountExpires $ tokenGroups ) )
 objectclass ( 1.3.6.1.4.1.32473.7 NAME 'computer' SUP user )
 TLSCertificateFile %[2]s/cert.pem
 TLSCertificateKeyFile %[2]s/key.pem

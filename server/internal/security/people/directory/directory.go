@@ -162,7 +162,7 @@ func (s *Session) Find(q Query) (*Entry, error) {
 	if err != nil || config.GroupBase == "" {
 		return entry, err
 	}
-	groups, err := s.search(config.GroupBase, fmt.Sprintf(schema.memberOf, ldap.EscapeFilter(entry.DN), ldap.EscapeFilter(entry.Name)), "cn", "gidNumber")
+	groups, err := s.groups(entry)
 	if err != nil {
 		return nil, err
 	}

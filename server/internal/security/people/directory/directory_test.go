@@ -2,6 +2,7 @@ package directory
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -100,6 +101,39 @@ func TestActiveDirectoryAttributes(t *testing.T) {
 		if again, err := client.Find(t.Context(), Query{ID: entry.ID}); again == nil || again.Name != name {
 			t.Errorf("%s by ID %q: got %v, %v", name, entry.ID, again, err)
 		}
+	}
+}
+
+func TestActiveDirectoryGroups(t *testing.T) {
+	s := slapdtest.Start(t)
+	const alice = "cn=alice," + slapdtest.People
+	user := []string{"objectClass: user", "cn: alice", "sn: x", "sAMAccountName: alice", "objectGUID: 1"}
+	addGroup := func(name, base string, inToken bool, attributes ...string) {
+		sid := "\x01\x05\x00\xff(*\\" + name
+		s.Add("cn="+name+","+base, append(attributes, "objectClass: group", "cn: "+name, "objectSid: "+sid)...)
+		if inToken {
+			user = append(user, "tokenGroups: "+sid)
+		}
+	}
+	addGroup("direct", slapdtest.Groups, true, "member: "+alice)
+	addGroup("nested", slapdtest.Groups, true, "member: cn=direct,"+slapdtest.Groups)
+	addGroup("distribution", slapdtest.Groups, false, "member: "+alice)
+	addGroup("unrelated", slapdtest.Groups, false)
+	addGroup("outside", slapdtest.People, true, "member: "+alice)
+	for i := range sidsPerSearch {
+		user = append(user, fmt.Sprint("tokenGroups: in another domain ", i))
+	}
+	addGroup("primary", slapdtest.Groups, true)
+	s.Add(alice, user...)
+
+	config := configOf(s)
+	config.ActiveDirectory = true
+	entry, err := newClient(t, config).Find(t.Context(), Query{Name: "alice"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := slices.Sorted(slices.Values(entry.Groups)), []string{"direct", "distribution", "nested", "primary"}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }
 

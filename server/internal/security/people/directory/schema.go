@@ -30,6 +30,8 @@ type schema struct {
 	binaryID bool
 	// memberOf is the filter for a user's groups. Its arguments are the escaped DN and name.
 	memberOf string
+	// tokenGroups is true if users have that attribute, which is much faster than memberOf.
+	tokenGroups bool
 }
 
 var (
@@ -39,7 +41,8 @@ var (
 	}
 	activeDirectory = schema{
 		userClass: "(objectClass=user)(!(objectClass=computer))", name: "sAMAccountName", id: "objectGUID", binaryID: true,
-		memberOf: "(&(objectClass=group)(member:1.2.840.113556.1.4.1941:=%[1]s))", // the rule follows nested groups
+		memberOf:    "(&(objectClass=group)(member:1.2.840.113556.1.4.1941:=%[1]s))", // the rule follows nested groups
+		tokenGroups: true,
 	}
 )
 
