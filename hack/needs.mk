@@ -29,6 +29,13 @@ ovn:
 faketime:
 	@hack/unpack $(UNPACKED) faketime faketime libfaketime
 
+.PHONY: cloud-init
+cloud-init:
+	@hack/need /usr/lib/python3/dist-packages/jinja2/__init__.py python3-jinja2
+	@hack/need /usr/lib/python3/dist-packages/requests/__init__.py python3-requests
+	@hack/need /usr/lib/python3/dist-packages/yaml/__init__.py python3-yaml
+	@hack/unpack $(UNPACKED) cloud-init cloud-init python3-configobj python3-jsonpatch python3-json-pointer python3-netifaces python3-serial python3-six
+
 .PHONY: firewalls
 firewalls:
 	@hack/need dbus-daemon dbus-daemon

@@ -17,6 +17,10 @@ const (
 	maxNICName = 20
 	// firstRouteTable is the guest's routing table for the first of several networks.
 	firstRouteTable = 100
+	// mainRouteTable is the number of Linux's table "main".
+	mainRouteTable = 254
+	// A guest tries the rule for its own subnet before the rule for all other destinations.
+	subnetRulePriority, sourceRulePriority = 32000, 32001
 	// configureOnEveryBoot is vendor data that makes cloud-init apply the network config on every boot.
 	// A disk can get other addresses under the same instance ID, as when a backup is restored.
 	configureOnEveryBoot = "#cloud-config\nupdates: {network: {when: [boot, boot-new-instance]}}\n"
@@ -52,6 +56,9 @@ func tapOf(t *drivers.Task, network string) *drivers.Tap {
 // tenantNetworkConfig returns a static network config (version 2) for cloud-init. The first network
 // of each address family provides the default route. With several networks, each also has a routing
 // table for its own source addresses, except on a config drive, which cannot express that.
+//
+// Every route has a gateway, because cloud-init's sysconfig renderer (Rocky Linux 9, AlmaLinux 9) crashes
+// on a route without one. A rule therefore sends traffic within the subnet to the main table.
 func tenantNetworkConfig(taps []drivers.Tap, namespace, datasource string) string {
 	type object = map[string]any
 	ethernets, hasDefault := object{}, map[int]bool{}
@@ -71,9 +78,10 @@ func tenantNetworkConfig(taps []drivers.Tap, namespace, datasource string) strin
 			}
 			if table := firstRouteTable + i; len(taps) > 1 && datasource == cloudinit.NoCloud {
 				// The metric keeps the default route in place in a guest that ignores tables.
-				routes = append(routes, object{"to": anywhere, "via": tap.Routers[at], "table": table, "metric": 2000 + i},
-					object{"to": subnet.Masked(), "scope": "link", "table": table, "metric": 2000 + i})
-				rules = append(rules, object{"from": subnet.Addr(), "table": table})
+				routes = append(routes, object{"to": anywhere, "via": tap.Routers[at], "table": table, "metric": 2000 + i})
+				rules = append(rules,
+					object{"from": subnet.Addr(), "to": subnet.Masked(), "table": mainRouteTable, "priority": subnetRulePriority},
+					object{"from": subnet.Addr(), "table": table, "priority": sourceRulePriority})
 			}
 		}
 		if len(routes) > 0 {

@@ -64,7 +64,7 @@ var areas = []area{
 		name: "vm-import", packages: "internal/vm/disksum internal/vm/vmimport internal/vm/vsphere", tests: "vm_ova",
 		needs: lab + "qemu debian",
 	},
-	{name: "vm-driver", packages: "drivers/cloudinit drivers/qemu plugins", needs: "utilities qemu containers"},
+	{name: "vm-driver", packages: "drivers/cloudinit drivers/qemu plugins", needs: "utilities qemu containers cloud-init"},
 	{name: "device", packages: "agent/internal/core/inventory", tests: "sriov", needs: "utilities qemu containers"},
 	{
 		name: "hosts", packages: "command/fleet/doctor command/fleet/hostsetup internal/lib/distro", tests: "arm64 package standby_guest",
