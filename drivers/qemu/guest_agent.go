@@ -48,12 +48,32 @@ func (t *task) withAgent(ctx context.Context, do func(context.Context, *qga.Agen
 		p := problem.New(problem.Unavailable, "", "%w", err)
 		if errors.Is(err, qga.ErrNoAgent) {
 			p = problem.New(problem.Unavailable, "", "%w", qga.ErrNoAgent).
-				WithRemedy("install and start qemu-guest-agent in the guest, or wait until it has booted")
+				WithRemedy("wait until the guest has booted, or install and start qemu-guest-agent in it; the cloud images of Debian and Ubuntu lack that package")
 		}
 		return p
 	}
 	defer a.Close()
-	return asProblem(ctx, do(ctx, a))
+	return asProblem(ctx, refusalError(do(ctx, a)))
+}
+
+// allowCommandRemedy is the remedy for a command that the guest agent does not offer.
+const allowCommandRemedy = "allow %s in the guest's /etc/sysconfig/qemu-ga (RHEL family) or /etc/qemu/qemu-ga.conf and restart qemu-guest-agent, or upgrade it"
+
+// refusalError adds the cause and a remedy if the guest agent has refused to run a command. It returns
+// other errors unchanged.
+func refusalError(err error) error {
+	var refused *qga.Error
+	if !errors.As(err, &refused) || refused.Class != qga.CommandNotFound {
+		return err
+	}
+	if strings.Contains(refused.Reason, "frozen") { // a freeze disables most commands
+		return problem.New(problem.Conflict, "", "the guest's file systems are frozen").WithRemedy("wait for the snapshot or backup that froze them, or thaw them")
+	}
+	needed := refused.Command
+	if strings.HasPrefix(needed, "guest-exec") {
+		needed = "guest-exec and guest-exec-status"
+	}
+	return problem.New(problem.Unsupported, "", "the guest agent blocks or lacks the command %s", refused.Command).WithRemedy(allowCommandRemedy, needed)
 }
 
 // Exec implements drivers.Execer through the guest agent. Stdin is read to EOF before the command
@@ -185,10 +205,7 @@ func readInput(ctx context.Context, r io.Reader) ([]byte, error) {
 // commandError converts the guest agent's error for a command that it cannot start.
 func commandError(err error) error {
 	var agentErr *qga.Error
-	if errors.As(err, &agentErr) && agentErr.Command == "guest-exec" {
-		if strings.Contains(agentErr.Reason, "frozen") {
-			return problem.New(problem.Conflict, "", "the guest's file systems are frozen").WithRemedy("wait for the snapshot or backup that froze them, or thaw them")
-		}
+	if errors.As(err, &agentErr) && agentErr.Command == "guest-exec" && agentErr.Class != qga.CommandNotFound {
 		return problem.New(problem.Invalid, "command", "%s", agentErr.Reason)
 	}
 	return err

@@ -44,9 +44,9 @@ func loginError(err error, step string, login *drivers.Login) error {
 	switch {
 	case !errors.As(err, &rejected):
 		return err
-	case rejected.Class == "CommandNotFound":
+	case rejected.Class == qga.CommandNotFound:
 		return problem.New(problem.Unsupported, "", "the guest agent cannot set %s: it lacks or blocks %s", step, rejected.Command).
-			WithRemedy("upgrade qemu-guest-agent in the guest, or allow the command in its configuration")
+			WithRemedy(allowCommandRemedy, rejected.Command)
 	}
 	reason := rejected.Reason
 	if login.Password != "" {

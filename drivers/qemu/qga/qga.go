@@ -26,6 +26,9 @@ const maxResponse = 48 << 20
 // ErrNoAgent means that no agent responded.
 var ErrNoAgent = fmt.Errorf("qemu-guest-agent is %w in the guest", drivers.ErrUnresponsive)
 
+// CommandNotFound is the Class of an Error for a command that the agent lacks or has disabled.
+const CommandNotFound = "CommandNotFound"
+
 // Error is an error response from the agent.
 type Error struct {
 	Command, Class, Reason string
