@@ -82,6 +82,29 @@ func TestCrashRestoresBindings(t *testing.T) {
 	}
 }
 
+func TestBlockedUnbindWithholdsTheDevice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, p := gpuHost(t)
+		original, vm := bindings(h), h.Task("a", "qemu", "gpu", gpu)
+		_, release := h.BlockUnbind()
+		if _, err := h.Manager(p).Setup(t.Context(), vm); !strings.Contains(fmt.Sprint(err), "has not released it within 1m0s") {
+			t.Errorf("Setup: %v", err)
+		}
+		m := h.Manager(p) // the agent restarts
+		if err := m.Teardown(t.Context(), &vm.Alloc); err == nil {
+			t.Error("the device was released during the unbinding")
+		}
+		if got := h.Discover(m); !strings.Contains(got, gpu+" 1 waiting for its driver to release it") || !strings.Contains(got, npu+" 1 healthy") {
+			t.Errorf("during the unbinding:\n%s", got)
+		}
+		release()
+		synctest.Wait()
+		if err := m.Teardown(t.Context(), &vm.Alloc); err != nil || bindings(h) != original || !strings.Contains(h.Discover(m), gpu+" 1 healthy") {
+			t.Errorf("afterwards: %v, bindings %s\n%s", err, bindings(h), h.Discover(m))
+		}
+	})
+}
+
 func TestVFIORefusals(t *testing.T) {
 	for want, spoil := range map[string]func(*devicetest.Host){
 		"has no IOMMU group":                     func(h *devicetest.Host) { os.Remove(h.Path(gpu, "iommu_group")) },

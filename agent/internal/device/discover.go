@@ -47,6 +47,9 @@ func (m *Manager) merge(found []*Device, hw *berthv1.Hardware) (devices []*Devic
 			if !m.cfg.Selection.Offers(d) {
 				d.Withhold("excluded by the agent configuration")
 			}
+			if d.Function != "" && m.cfg.Bus.Unbinding(d.Function) { // the claim lasts until the driver is restored
+				d.Withhold("waiting for its driver to release it; if this lasts, " + unbindingRemedy)
+			}
 			devices, kinds[d.GetKind()] = append(devices, d), true
 		}
 	}

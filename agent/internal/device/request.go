@@ -2,6 +2,7 @@ package device
 
 import (
 	"encoding/json"
+	"errors"
 	"slices"
 	"strings"
 
@@ -60,6 +61,9 @@ func (g *Grant) Attached() bool { return g.claim.Edits != nil }
 
 // Modified reports whether an earlier Prepare has begun to change the host for this grant.
 func (g *Grant) Modified() bool { return g.claim.Undo != nil || len(g.claim.Bindings) > 0 }
+
+// Driver returns the kernel driver that the device is bound to now, or "".
+func (g *Grant) Driver() string { return g.m.cfg.Bus.Link(g.Function, "driver") }
 
 // SaveUndo stores the argument for the provider's Release. Only the first call has an effect,
 // because a repeated Prepare sees its own changes.
@@ -144,14 +148,20 @@ func (g *Grant) bind(driver string, functions ...string) error {
 		return err
 	}
 	for _, address := range functions {
-		if err := bus.Bind(address, driver); err != nil {
+		if err := bus.Bind(address, driver); errors.Is(err, pcibus.ErrUnbinding) {
+			g.m.Changed()
+			return Unusable("rebinding %s: %w", address, err).WithRemedy("%s, and bind the device to vfio-pci at boot", unbindingRemedy)
+		} else if err != nil {
 			return problem.New(problem.Unavailable, field, "rebinding %s: %w", address, err)
 		}
 	}
 	return nil
 }
 
-const field = "resources.devices"
+const (
+	field           = "resources.devices"
+	unbindingRemedy = "stop the processes and kernel modules that use it (such as nvidia_drm) or reboot the host"
+)
 
 // Unusable returns an error that fails the allocation without restarts on this node.
 func Unusable(format string, args ...any) *problem.Error {

@@ -29,6 +29,8 @@ type Host struct {
 
 	t        *testing.T
 	defaults map[string]string // driver by address
+	// blocked and released belong to BlockUnbind.
+	blocked, released chan struct{}
 }
 
 // NewHost returns a host without PCI functions.
@@ -92,11 +94,24 @@ func (h *Host) store(path, value string) error {
 	}
 	switch filepath.Base(path) {
 	case "unbind":
-		return os.Remove(h.Path(value, "driver"))
+		err := os.Remove(h.Path(value, "driver"))
+		if blocked := h.blocked; blocked != nil {
+			h.blocked = nil
+			close(blocked)
+			<-h.released
+		}
+		return err
 	case "drivers_probe":
 		return os.Symlink("../../drivers/"+cmp.Or(h.Binding(value).Override, h.defaults[value]), h.Path(value, "driver"))
 	}
 	return os.WriteFile(path, []byte(value), 0o644)
+}
+
+// BlockUnbind makes the next unbinding wait in the driver. As in the kernel, the function has no driver link
+// meanwhile. blocked is closed when the wait begins, and release ends it.
+func (h *Host) BlockUnbind() (blocked <-chan struct{}, release func()) {
+	h.blocked, h.released = make(chan struct{}), make(chan struct{})
+	return h.blocked, func() { close(h.released) }
 }
 
 // Manager returns a new manager that has completed its first discovery, as after an agent start.

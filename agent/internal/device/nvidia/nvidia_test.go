@@ -158,6 +158,12 @@ func TestNVML(t *testing.T) {
 		_, err := m.Setup(ctx, vm)
 		contains(t, err, fmt.Sprintf("process %d has it open", os.Getpid()))
 		f.Close()
+		blocked, release := h.BlockUnbind()
+		go func() {
+			<-blocked
+			contains(t, p.Poll(ctx), "<nil>") // polls continue while the driver waits
+			release()
+		}()
 		if _, err := m.Setup(ctx, vm); err != nil || h.Binding(address(7)).Driver != "vfio-pci" {
 			t.Errorf("%v, %v", err, h.Binding(address(7)))
 		}

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	cdi "tags.cncf.io/container-device-interface/specs-go"
 
@@ -70,19 +71,35 @@ func (p *Provider) addIMEXChannel(ctx context.Context, edits *cdi.ContainerEdits
 	}
 }
 
-// bindVFIO binds a GPU to vfio-pci. It stops the helper first, because unbinding the driver blocks
-// while any process has the GPU open.
+// bindVFIO binds a GPU to vfio-pci.
 func (p *Provider) bindVFIO(g *device.Grant, edits *cdi.ContainerEdits) error {
-	if gpu, ok := p.find(g.GetId()); ok && !g.Attached() {
-		p.op.Lock()
-		defer p.op.Unlock()
-		p.helper.stop()
-		if pid := openedBy(filepath.Join(p.cfg.DriverRoot, gpuFile(gpu))); pid != "" {
-			return device.Unusable("GPU %s cannot be bound to VFIO while process %s has it open", g.GetId(), pid).
-				WithRemedy("stop nvidia-persistenced and monitoring daemons, or bind the GPU to vfio-pci at boot")
-		}
+	gpu, ok := p.find(g.GetId())
+	if !ok || g.Attached() {
+		return g.BindVFIO(edits)
 	}
-	return g.BindVFIO(edits)
+	result, err := p.startBinding(g, gpu, edits)
+	if err != nil {
+		return err
+	}
+	return <-result
+}
+
+// startBinding stops the helper, because unbinding blocks while any process has the GPU open. It holds
+// p.op only until the driver has begun to release the GPU, so that the other GPUs are polled during that wait.
+func (p *Provider) startBinding(g *device.Grant, gpu gpuwire.GPU, edits *cdi.ContainerEdits) (<-chan error, error) {
+	p.op.Lock()
+	defer p.op.Unlock()
+	p.helper.stop()
+	if pid := openedBy(filepath.Join(p.cfg.DriverRoot, gpuFile(gpu))); pid != "" {
+		return nil, device.Unusable("GPU %s cannot be bound to VFIO while process %s has it open", g.GetId(), pid).
+			WithRemedy("stop nvidia-persistenced and monitoring daemons, or bind the GPU to vfio-pci at boot")
+	}
+	result := make(chan error, 1)
+	go func() { result <- g.BindVFIO(edits) }()
+	for len(result) == 0 && g.Driver() == kernelDriver { // the kernel removes the link before it calls the driver
+		time.Sleep(10 * time.Millisecond)
+	}
+	return result, nil
 }
 
 // openedBy returns the ID of a process that has a file open, or "".

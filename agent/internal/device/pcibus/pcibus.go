@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
+	"time"
 )
 
 // VFIO is the driver that passes a PCI function through to a VM or a userspace driver.
@@ -20,6 +21,8 @@ type Bus struct {
 	Root string
 	// Store replaces writes to sysfs in tests.
 	Store func(path, value string) error
+	// UnbindTimeout is how long a driver may take to release a function. The default is one minute.
+	UnbindTimeout time.Duration
 }
 
 // Path returns a path below a function's sysfs directory.
@@ -94,6 +97,9 @@ func (b Bus) Binding(address string) Binding {
 // driver if driver is empty. Binding to vfio-pci is a no-op if the function is already bound to
 // it.
 func (b Bus) Bind(address, driver string) error {
+	if err := b.checkNotUnbinding(address); err != nil {
+		return err
+	}
 	if driver == VFIO {
 		if b.Link(address, "driver") == VFIO {
 			return nil
@@ -117,16 +123,6 @@ func (b Bus) Bind(address, driver string) error {
 	return nil
 }
 
-func (b Bus) unbind(address string) error {
-	if b.Link(address, "driver") == "" {
-		return nil
-	}
-	if b.Busy(address) { // the write would block until that process exits
-		return fmt.Errorf("%s is in use by another process", address)
-	}
-	return b.Write(address, "driver/unbind", address)
-}
-
 func (b Bus) hasDriver(name string) bool {
 	_, err := os.Stat(filepath.Join(b.Root, "sys/bus/pci/drivers", name))
 	return err == nil
@@ -148,7 +144,10 @@ func (b Bus) Restore(to Binding) error {
 	if !b.Exists(to.Address) {
 		return nil
 	}
-	var err error
+	err := b.checkNotUnbinding(to.Address)
+	if err != nil {
+		return err
+	}
 	if to.Driver == "" || !b.hasDriver(to.Driver) {
 		err = b.unbind(to.Address)
 	} else {
