@@ -170,6 +170,7 @@ func (c client) readState(ctx context.Context, report *berthv1.CephReport) error
 	}
 	problems := state.problems(c.monitorProblems(ctx, &state, slices.Sorted(maps.Keys(report.GetMonitors()))))
 	report.Problems, report.Serving, report.Quorum = append(problems, report.GetProblems()...), state.serving(), uint32(len(state.Quorum))
+	report.Warnings = state.warnings()
 	report.RawCapacityMib, report.RawUsedMib, report.StoredMib = state.PGMap.Total>>20, state.PGMap.Used>>20, state.PGMap.Stored>>20
 	pools, err := c.usage(ctx)
 	if p, found := pools[storagekind.CephPool]; found && state.PGMap.Total > 0 { // without a manager, all figures are 0

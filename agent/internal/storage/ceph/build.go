@@ -91,7 +91,7 @@ func (h *Host) formatMonitor(ctx context.Context, m *berthv1.CephMember, dir str
 	c, monmap, keys := h.client(), h.path("run", "monmap"), h.path("run", "keyring")
 	defer os.Remove(keys)
 	if m.GetFounder() {
-		_, err = run(ctx, "monmaptool", "--create", "--clobber", "--fsid", m.GetFsid(), "--addv", m.GetHost(), monitorAddress(m.GetAddress()), monmap)
+		err = createMonitorMap(ctx, m, monmap)
 	} else {
 		_, err = c.ceph(ctx, "mon", "getmap", "-o", monmap)
 	}
@@ -101,5 +101,15 @@ func (h *Host) formatMonitor(ctx context.Context, m *berthv1.CephMember, dir str
 	if err == nil {
 		_, err = run(ctx, "ceph-mon", "-c", c.conf, "--mkfs", "-i", m.GetHost(), "--mon-data", dir, "--monmap", monmap, "--keyring", keys)
 	}
+	return err
+}
+
+// createMonitorMap writes the first map of a new cluster.
+func createMonitorMap(ctx context.Context, m *berthv1.CephMember, path string) error {
+	options, err := cipherOptions(ctx, m)
+	if err != nil {
+		return err
+	}
+	_, err = run(ctx, "monmaptool", append(options, "--create", "--clobber", "--fsid", m.GetFsid(), "--addv", m.GetHost(), monitorAddress(m.GetAddress()), path)...)
 	return err
 }

@@ -63,11 +63,13 @@ func TestHealth(t *testing.T) {
 	}
 }
 
-// newHost returns a host whose programs exist if installed is set, but must not run.
+// newHost returns a host whose programs exist if installed is set, but do nothing.
 func newHost(t *testing.T, installed bool) *Host {
 	bin := t.TempDir()
 	for _, program := range Programs {
-		if installed {
+		if installed && program == "monmaptool" {
+			os.Symlink("/bin/true", filepath.Join(bin, program))
+		} else if installed {
 			os.Symlink("/bin/false", filepath.Join(bin, program))
 		}
 	}

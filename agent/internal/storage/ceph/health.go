@@ -63,7 +63,14 @@ var explanations = map[string]string{
 	"MDS_SLOW_REQUEST":         "some requests to shared volumes take more than 30 s",
 	"MDS_SLOW_METADATA_IO":     "the metadata server is waiting for the disks",
 	"MDS_CLIENT_LATE_RELEASE":  "a node does not release files of a shared volume, so other nodes wait",
+
+	"AUTH_INSECURE_SERVICE_KEY_TYPE":          "daemons have keys of the old type aes (CVE-2025-30156), which Berth does not rotate; allow only trusted hosts on the storage network",
+	"AUTH_INSECURE_SERVICE_TICKETS":           "tickets use the old cipher aes, so a client can forge them (CVE-2025-30156); once all daemons are upgraded, see Ceph's setting auth_service_cipher",
+	"AUTH_INSECURE_ROTATING_SERVICE_KEY_TYPE": "the keys for tickets are of the old type aes; they expire a few hours after auth_service_cipher is set to aes256k",
 }
+
+// clientKeyChecks are raised as long as clients may have keys of type aes, which Berth's key for volumes is.
+var clientKeyChecks = []string{"AUTH_INSECURE_CLIENT_KEY_TYPE", "AUTH_INSECURE_KEYS_ALLOWED", "AUTH_INSECURE_KEYS_CREATABLE"}
 
 // blocking lists the checks that mean that I/O waits.
 var blocking = []string{"PG_AVAILABILITY", "OBJECT_UNFOUND", "OSD_FULL", "POOL_FULL"}
@@ -71,11 +78,21 @@ var blocking = []string{"PG_AVAILABILITY", "OBJECT_UNFOUND", "OSD_FULL", "POOL_F
 // problems returns the health checks, each with Ceph's code. specific replaces their explanations, by code.
 func (s *clusterState) problems(specific map[string]string) (all []string) {
 	for _, code := range slices.Sorted(maps.Keys(s.Health.Checks)) {
-		if check := s.Health.Checks[code]; !check.Muted {
+		if check := s.Health.Checks[code]; !check.Muted && !slices.Contains(clientKeyChecks, code) {
 			all = append(all, fmt.Sprintf("%s (%s)", cmp.Or(specific[code], explanations[code], check.Summary.Message), code))
 		}
 	}
 	return all
+}
+
+// warnings describes the health checks that do not degrade the cluster.
+func (s *clusterState) warnings() []string {
+	for _, code := range clientKeyChecks {
+		if check, raised := s.Health.Checks[code]; raised && !check.Muted {
+			return []string{"clients have keys of the old type aes, because kernels before Linux 7.0 support no other; do not disallow that type (" + code + ")"}
+		}
+	}
+	return nil
 }
 
 // monitorProblems returns explanations that name the monitors that are down, or whose clocks are off.

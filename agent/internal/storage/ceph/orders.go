@@ -27,7 +27,7 @@ func (h *Host) Serve(ctx context.Context, order *berthv1.CephOrder) (*berthv1.Ce
 	case order.GetWipe() != nil:
 		err = holding(ctx, h.building, func() error { return h.wipe(ctx, order.GetWipe()) })
 	case order.GetConfigure() != nil:
-		if err = holding(ctx, h.storing, func() error { return h.configure(order.GetConfigure()) }); err == nil {
+		if err = holding(ctx, h.storing, func() error { return h.configure(ctx, order.GetConfigure()) }); err == nil {
 			result.Host, err = h.report(ctx, order.GetConfigure())
 		}
 	case order.GetLeave() || order.GetDestroy():
@@ -100,7 +100,7 @@ func (h *Host) wipe(ctx context.Context, order *berthv1.WipeOrder) error {
 }
 
 // configure stores new settings, and has the controller act on them.
-func (h *Host) configure(next *berthv1.CephMember) error {
+func (h *Host) configure(ctx context.Context, next *berthv1.CephMember) error {
 	stored, err := h.member()
 	switch err = cmp.Or(err, h.checkHost()); {
 	case err != nil:
@@ -111,6 +111,10 @@ func (h *Host) configure(next *berthv1.CephMember) error {
 		return problem.New(problem.Conflict, "", "Ceph knows the host as %s", stored.GetHost()).WithRemedy("declare it under that name")
 	case len(next.GetMonitors()) == 0 || proto.Equal(stored, next):
 		return nil
+	case stored == nil:
+		if err := checkKeyType(ctx, next); err != nil {
+			return err
+		}
 	}
 	data, err := proto.Marshal(next)
 	if err == nil {
@@ -127,7 +131,8 @@ func (h *Host) configure(next *berthv1.CephMember) error {
 // report describes the host. Monitor is set if its monitor has a store.
 func (h *Host) report(ctx context.Context, m *berthv1.CephMember) (*berthv1.CephHostStatus, error) {
 	if len(m.GetMonitors()) == 0 && !exists(h.path(memberFile)) {
-		return &berthv1.CephHostStatus{}, nil
+		supported, err := supportsAES256K(ctx)
+		return &berthv1.CephHostStatus{SupportsAes256K: supported}, err
 	}
 	osds, err := h.osds()
 	out := &berthv1.CephHostStatus{Monitor: exists(h.path("mon")), Problem: h.problem("monitor", "manager", "ceph-mon", "ceph-mgr")}

@@ -16,7 +16,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/berthd/berth/agent/internal/storage/hostdisk"
-	"github.com/berthd/berth/internal/engine/cephx"
 	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/problem"
@@ -129,7 +128,11 @@ func (h *Host) buildOSD(ctx context.Context, name string, o *osd) error {
 		if _, err := h.emptyDisk(ctx, name); err != nil {
 			return err
 		}
-		o = &osd{UUID: uuid.NewString(), Disk: name, Key: cephx.NewKey()}
+		key, err := h.client().newKey(ctx)
+		if err != nil {
+			return err
+		}
+		o = &osd{UUID: uuid.NewString(), Disk: name, Key: key}
 		if err := h.create(filepath.Join("osd", o.UUID), o.save); err != nil {
 			return err
 		}

@@ -80,7 +80,7 @@ func (s *Service) GetCephStatus(ctx context.Context, q *berthv1.GetCephStatusReq
 		return nil, problem.New(problem.NotFound, "", "storage on the hosts' disks is not enabled").WithRemedy("run %s", storagekind.Ceph.EnabledBy)
 	}
 	status := storagekind.CephStatus(view.Resource(ref))
-	status.Figures, status.Warnings = report.GetFigures(), append(sharedRacks(status), sharedDisks(view)...)
+	status.Figures, status.Warnings = report.GetFigures(), slices.Concat(sharedRacks(status), sharedDisks(view), report.GetWarnings())
 	if rpc.PermissionsOf(ctx).Allows(acl.Read, rpc.AnyNamespace) { // the names are those of tenants' buckets
 		status.Warnings = append(status.Warnings, orphans(view, report.GetBuckets())...)
 	}

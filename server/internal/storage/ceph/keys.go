@@ -22,8 +22,20 @@ func loadKeys(view *state.View, ring *keyring.Keyring, fsid string) (map[string]
 	return maps.Clone(v.GetItems()), err
 }
 
-func newKeys() map[string]string {
-	return map[string]string{"mon.": cephx.NewKey(), "client.admin": cephx.NewKey(), "client." + storagekind.CephUser: cephx.NewKey()}
+// newKeys returns the keys of a new cluster, or nil until every host has reported which types it supports.
+// The key for volumes is always of type aes, because every node's kernel and librbd must be able to use it.
+func newKeys(hosts []*host, reports map[string]*host) map[string]string {
+	keyType := cephx.AES256K
+	for _, h := range hosts {
+		report := reports[h.GetName()]
+		if report == nil {
+			return nil
+		}
+		if !report.GetSupportsAes256K() {
+			keyType = cephx.AES
+		}
+	}
+	return map[string]string{"mon.": cephx.NewKey(keyType), "client.admin": cephx.NewKey(keyType), "client." + storagekind.CephUser: cephx.NewKey(cephx.AES)}
 }
 
 func (s *Service) storeKeys(ctx context.Context, view *state.View, fsid string, keys map[string]string) error {

@@ -117,6 +117,14 @@ func (p *pass) run(ctx context.Context) error {
 	} else if s.GetCopies() > 0 || !p.formatting() {
 		p.administer(ctx)
 	}
+	if keys == nil {
+		if keys = newKeys(s.GetHosts(), p.responded); keys == nil {
+			return nil
+		}
+		if err := p.storeKeys(ctx, p.view, s.GetFsid(), keys); err != nil {
+			return err
+		}
+	}
 	chooseMonitors(s, func(h *host) bool { return p.responded[h.GetName()] != nil })
 	return nil
 }
@@ -176,16 +184,12 @@ func (p *pass) order(ctx context.Context, h *host, timeout time.Duration, order 
 	return p.send(ctx, p.view.Node(h.GetNodeId()), timeout, order)
 }
 
-// keys returns the cluster's keys. It generates those of a new cluster, and gets those of an adopted one from a host.
+// keys returns the cluster's keys. They are nil at first for a new cluster. It gets those of an adopted one from a host.
 func (p *pass) keys(ctx context.Context) (map[string]string, error) {
 	s := p.status
 	keys, err := loadKeys(p.view, p.h.Keyring, s.GetFsid())
-	switch {
-	case err != nil || keys != nil && (!s.GetCreated() || len(s.GetMonitors()) > 0):
+	if err != nil || !s.GetCreated() || keys != nil && len(s.GetMonitors()) > 0 {
 		return keys, err
-	case !s.GetCreated():
-		keys = newKeys()
-		return keys, p.storeKeys(ctx, p.view, s.GetFsid(), keys)
 	}
 	for _, h := range s.GetHosts() {
 		var result *berthv1.CephResult
@@ -217,7 +221,7 @@ func (p *pass) configure(ctx context.Context, keys map[string]string) {
 			continue
 		}
 		m := &berthv1.CephMember{Fsid: s.GetFsid(), Host: h.GetName(), Address: h.GetAddress(), Rack: h.GetRack(), OsdMemoryMib: p.spec.GetOsdMemoryMib()}
-		if s.GetCreated() || h.GetMonitor() {
+		if s.GetCreated() || h.GetMonitor() && keys != nil {
 			m.Monitors, m.Keys, m.Monitor, m.Founder = slices.Sorted(maps.Values(s.GetMonitors())), keys, h.GetMonitor(), !s.GetCreated()
 		}
 		if s.GetCreated() {
