@@ -62,3 +62,44 @@ func TestVMOverhead(t *testing.T) {
 		}
 	}
 }
+
+func TestVMGetsOneOrAllGPUsOfAFabric(t *testing.T) {
+	f, n := NewFleet(), exactNode()
+	n.Drivers = append(n.Drivers, &berthv1.DriverInfo{Name: "qemu", Healthy: true, Attributes: map[string]string{"accel": "kvm"}})
+	n.Hardware.Devices = nil
+	for _, id := range []string{"a", "b", "c", "d"} {
+		n.Hardware.Devices = append(n.Hardware.Devices, &berthv1.Device{Id: id, Kind: "gpu", Healthy: true, Attributes: map[string]string{"nvswitch.gpus": "4"}})
+	}
+	if _, err := f.UpsertNode(n); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		driver string
+		blocks []uint32
+		fits   bool
+	}{
+		{"qemu", []uint32{1}, true},
+		{"qemu", []uint32{4}, true},
+		{"qemu", []uint32{2, 2}, true},
+		{"qemu", []uint32{2}, false},
+		{"qemu", []uint32{1, 1}, false},
+		{"mock", []uint32{2}, true},
+	} {
+		task := &berthv1.Task{Name: "t", Driver: c.driver, Resources: &berthv1.Resources{CpuMilli: 1000, MemoryMib: 1024}}
+		for _, count := range c.blocks {
+			task.Resources.Devices = append(task.Resources.Devices, &berthv1.DeviceAsk{Kind: "gpu", Count: count})
+		}
+		job := &berthv1.Job{Name: "j", Namespace: "default", Groups: []*berthv1.Group{{Name: "g", Tasks: []*berthv1.Task{task}}}}
+		g, err := Compile(job, job.Groups[0])
+		if err != nil {
+			t.Fatal(err)
+		}
+		placed, unplaced := Place(f, []*Ask{{Group: g, Count: 1}})
+		for _, p := range placed {
+			f.Undo(g, p)
+		}
+		if c.fits != (len(placed) == 1) || !c.fits && !strings.Contains(unplaced[0].Explanation.String(), "must request 1 GPU or all 4") {
+			t.Errorf("%s with %v GPUs: placed %d, unplaced %v", c.driver, c.blocks, len(placed), unplaced)
+		}
+	}
+}

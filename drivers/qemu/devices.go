@@ -14,12 +14,13 @@ import (
 	"github.com/berthd/berth/drivers/qemu/internal/network"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/problem"
+	"github.com/berthd/berth/scheduler/topology"
 )
 
 // sysPCI is the sysfs directory of the PCI bus.
 const sysPCI = "/sys/bus/pci"
 
-// devicesOf returns the granted devices, with the IOMMU groups of those that have a PCI address.
+// devicesOf returns the granted devices and their NVSwitches, with the IOMMU groups of those that have a PCI address.
 func devicesOf(t *drivers.Task) ([]machine.Device, error) {
 	var all []machine.Device
 	for i, grant := range t.Grant.GetDevices() {
@@ -32,6 +33,10 @@ func devicesOf(t *drivers.Task) ([]machine.Device, error) {
 			dev.Group = groupOf(sysPCI, dev.Address)
 		}
 		all = append(all, dev)
+	}
+	switches, _ := topology.SwitchesFor(t.Devices) // the agent has refused a part of a fabric
+	for _, address := range switches {
+		all = append(all, machine.Device{ID: address, Kind: "nvswitch", Address: address, Cell: -1, Group: groupOf(sysPCI, address)})
 	}
 	return all, nil
 }

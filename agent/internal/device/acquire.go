@@ -34,6 +34,11 @@ func (m *Manager) claimDevices(ctx context.Context, t *hook.Task) (grants []*Gra
 		grants = append(grants, &Grant{Device: c.Device, ShareMilli: granted.GetShareMilli(), Index: indexOf(t.Assigned, granted), m: m, claim: c})
 	}
 	assignAsks(grants, t.Spec.GetResources().GetDevices())
+	if t.Spec.UsesVFIO() {
+		if err := assignSwitches(grants); err != nil {
+			return nil, err
+		}
+	}
 	var siblings []string
 	for _, g := range grants {
 		if g.VFIO = t.Spec.UsesVFIO() || g.Ask.GetVfio(); g.VFIO {

@@ -23,6 +23,7 @@ func (m *Manager) Discover(hw *berthv1.Hardware) {
 		}
 		found, hw.Warnings = append(found, devices...), append(hw.Warnings, warnings...)
 	}
+	markFabric(found, snapshot, m.cfg.Selection)
 
 	m.mu.Lock()
 	devices := m.merge(found, hw)

@@ -54,6 +54,8 @@ type Grant struct {
 	claim *claim
 	// siblings are the PCI functions that the task gets through VFIO.
 	siblings []string
+	// switches are the NVSwitches that a VM gets with this GPU.
+	switches []string
 }
 
 // Attached reports whether an earlier Prepare succeeded for this grant since the host booted.
@@ -96,7 +98,7 @@ func (g *Grant) BindVFIO(edits *cdi.ContainerEdits) error {
 		if err != nil {
 			return err
 		}
-		if err := g.bind(pcibus.VFIO, functions...); err != nil {
+		if err := g.bind(pcibus.VFIO, append(functions, g.unboundSwitches()...)...); err != nil {
 			return err
 		}
 	}
@@ -115,7 +117,7 @@ func (g *Grant) groupFunctions(group string) ([]string, error) {
 		auxiliary := strings.HasPrefix(class, "04") || strings.HasPrefix(class, "0c")
 		sameCard := func(other string) bool { return strings.Split(other, ".")[0] == strings.Split(member, ".")[0] }
 		switch {
-		case strings.HasPrefix(class, "0604"), slices.Contains(g.siblings, member):
+		case strings.HasPrefix(class, "0604"), slices.Contains(g.siblings, member), slices.Contains(g.switches, member):
 		case auxiliary && sameCard(address):
 			functions = append(functions, member)
 		case auxiliary && slices.ContainsFunc(g.siblings, sameCard):

@@ -22,6 +22,9 @@ const (
 	volumeInUse = " is in use by another writer"
 )
 
+// onFabric precedes the number of a node's GPUs in the shortfall text of a VM that requests some of them.
+const onFabric = "its GPUs share NVSwitches, so a VM must request 1 GPU or all "
+
 // Resources returns the first resource check that a node fails, and all its shortfalls. The check
 // is empty if every resource suffices in total. The request may then still violate its topology
 // policy.
@@ -88,9 +91,23 @@ func nodeShortfalls(u *topology.Usage, req *fit.Request) (short []*berthv1.Short
 		for _, n := range freeDevicesByCell(u, d) {
 			free += n
 		}
+		if all := splitFabric(u.Machine(), d); all != "" && free < d.Count {
+			short = append(short, &berthv1.Shortfall{Resource: d.Kind, Cell: topology.NodeWide, Wanted: uint64(d.Count), Text: onFabric + all})
+			continue
+		}
 		short = appendShortfall(short, d.Kind, topology.NodeWide, d.Count, free, formatCount(d.Kind))
 	}
 	return short
+}
+
+// splitFabric returns the number of GPUs on a node's NVSwitches if a VM requests another number, or "".
+func splitFabric(m *topology.Machine, d *fit.DeviceNeed) string {
+	for i := range m.Devices {
+		if dev := &m.Devices[i]; d.SplitsFabric(dev) {
+			return dev.Attributes[topology.FabricGPUs]
+		}
+	}
+	return ""
 }
 
 // freeDevicesByCell counts the available matching devices by cell index, or -1 for no cell.
@@ -228,7 +245,7 @@ func summarize(s *berthv1.Shortfall, m *topology.Machine, req *fit.Request) stri
 		return "too little unused memory"
 	case resource == topology.Cores, resource == topology.HugePages:
 		return "too few free " + resource
-	case resource == topology.Volume, strings.HasSuffix(s.GetText(), portInUse), strings.HasSuffix(s.GetText(), portOfHost):
+	case resource == topology.Volume, strings.HasPrefix(s.GetText(), onFabric), strings.HasSuffix(s.GetText(), portInUse), strings.HasSuffix(s.GetText(), portOfHost):
 		return s.GetText()
 	case resource == topology.Port:
 		return "too few free ports"

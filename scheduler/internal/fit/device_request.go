@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -24,6 +25,9 @@ type DeviceNeed struct {
 	near     string // kind of another of the task's devices, or empty
 	within   proximity
 	Checks   []constraint.Check
+	// VMGPUs is the number of GPUs that the task passes to its VM, in the form of the attribute
+	// topology.FabricGPUs. It is empty unless this is a request for GPUs, and the VM has several.
+	VMGPUs string
 }
 
 // proximity is how close a device must be to another.
@@ -109,7 +113,7 @@ func (d *DeviceNeed) String() string {
 
 // Matches reports whether a device satisfies the request's filters, whether or not it is free.
 func (d *DeviceNeed) Matches(dev *topology.Device) bool {
-	if dev.Kind != d.Kind || dev.MemoryMiB < d.Memory {
+	if dev.Kind != d.Kind || dev.MemoryMiB < d.Memory || d.SplitsFabric(dev) {
 		return false
 	}
 	if d.Model != "" && d.Model != dev.Model {
@@ -126,6 +130,26 @@ func (d *DeviceNeed) Matches(dev *topology.Device) bool {
 		}
 	}
 	return true
+}
+
+// SplitsFabric reports whether a device is on NVSwitches whose GPUs the VM would get only in part.
+func (d *DeviceNeed) SplitsFabric(dev *topology.Device) bool {
+	if d.VMGPUs == "" {
+		return false
+	}
+	all := dev.Attributes[topology.FabricGPUs]
+	return all != "" && all != d.VMGPUs
+}
+
+// countVMGPUs sets VMGPUs in the requests of a VM.
+func countVMGPUs(n *Need) {
+	const kind = "gpu"
+	count := devicesOf(n, kind)
+	for i := range n.Devices {
+		if d := &n.Devices[i]; d.Kind == kind && count > 1 {
+			d.VMGPUs = strconv.Itoa(count)
+		}
+	}
 }
 
 func deviceAttribute(dev *topology.Device, name string) (string, bool) {

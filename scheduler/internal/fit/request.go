@@ -140,6 +140,9 @@ func compileTask(t *berthv1.Task) (taskNeed, error) {
 		}
 		task.Devices = append(task.Devices, d)
 	}
+	if t.UsesVFIO() {
+		countVMGPUs(&task.Need)
+	}
 	return task, nil
 }
 

@@ -135,6 +135,7 @@ func countNeeds(wanted map[*fit.Request]int) []need {
 // makeKey returns a key that covers everything that affects the need's score.
 func (n *need) makeKey() string {
 	var checks strings.Builder
+	checks.WriteString(n.device.VMGPUs)
 	for _, c := range n.device.Checks {
 		fmt.Fprintf(&checks, "%q", c.Text)
 	}
