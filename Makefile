@@ -16,7 +16,7 @@ MODULE := github.com/berthd/berth
 BUILD := .build
 TOOLS := $(BUILD)/tools
 
-# berth is static. Only the NVIDIA provider and the race detector need cgo, and enable it themselves.
+# The programs are static. Only the NVIDIA provider and the race detector need cgo, and enable it themselves.
 export CGO_ENABLED := 0
 # With -trimpath everywhere, the binary, the tests, the linter and other clones share compiled packages.
 export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
@@ -67,17 +67,14 @@ $(CONSOLE): $(NODE_MODULES) $(wildcard ui/*.*) $(shell find ui/src -type f ! -na
 	cd ui && npm run --silent build
 
 TASK_TOOL := agent/internal/workload/interactive/program/berth-tool
-READER := internal/workload/reader/program/berth-reader
 .PHONY: build
-build: console ## Build the static binary .build/berth (VERSION=... to name it)
+build: console ## Build the static programs berth, berthd and berth-tools into .build (VERSION=... to name them)
 	$(GO) build -trimpath -buildvcs=false -ldflags '-s -w' -o drivers/exec/program/berth-shim ./drivers/exec/program
 	$(GO) build -trimpath -buildvcs=false -ldflags '-s -w' -o $(TASK_TOOL) ./$(dir $(TASK_TOOL))
-	$(GO) build -trimpath -buildvcs=false -ldflags '-s -w' -o $(READER) ./$(dir $(READER))
-	$(GO) build -tags shim -trimpath -buildvcs=$(BUILDVCS) -ldflags '$(LDFLAGS)' -o $(BUILD)/berth ./cmd/berth
-	$(GO) build -trimpath -buildvcs=false -ldflags '-s -w' -o $(BUILD)/berth-vsphere ./cmd/berth-vsphere
+	$(GO) build -tags shim -trimpath -buildvcs=$(BUILDVCS) -ldflags '$(LDFLAGS)' -o $(BUILD)/ ./cmd/berth ./cmd/berthd ./cmd/berth-tools
 
 .PHONY: nvidia
-nvidia: ## Build the NVIDIA device provider .build/berth-device-nvidia; install it next to berth
+nvidia: ## Build the NVIDIA device provider .build/berth-device-nvidia; install it next to berthd
 	@hack/need gcc gcc libc6-dev
 	CGO_ENABLED=1 $(GO) build -ldflags '-s -w' -o $(BUILD)/ ./cmd/berth-device-nvidia
 
@@ -160,7 +157,7 @@ demo-cloud: build ovn lab storage ceph ## Run tenant networks, a service that sc
 
 .PHONY: clean
 clean: ## Remove build output (tools stay in the user's cache)
-	rm -rf $(BUILD) drivers/exec/program/berth-shim $(TASK_TOOL) $(READER) ui/node_modules $(dir $(CONSOLE)) $(PYTHON_GENERATED)
+	rm -rf $(BUILD) drivers/exec/program/berth-shim $(TASK_TOOL) ui/node_modules $(dir $(CONSOLE)) $(PYTHON_GENERATED)
 
 ##### Compatibility with the releases
 
@@ -263,6 +260,12 @@ needs: testsum
 .PHONY: layering
 layering: testsum
 	$(TESTSUM) -- -count=1 ./hack/layering
+
+# Package command is all of the client but its main. Building it needs no link, so a warm run takes seconds.
+.PHONY: portable
+portable: ## Check that the client compiles for macOS and Windows
+	GOOS=darwin GOARCH=arm64 $(GO) build ./command
+	GOOS=windows GOARCH=amd64 $(GO) build ./command
 
 .PHONY: unit
 unit: testsum needs

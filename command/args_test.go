@@ -93,7 +93,7 @@ func FuzzMain(f *testing.F) {
 		}
 		a, _, stderr := testApp()
 		a.Getenv = func(name string) string { return map[string]string{"BERTH_ADDR": "127.0.0.1:1"}[name] }
-		code := Main(context.Background(), args, Streams(a.Streams))
+		code := Main(context.Background(), args, Streams(a.Streams), allLinked...)
 		if code != cli.ExitOK && stderr.Len() == 0 {
 			t.Fatalf("%q: exit code %d without a message", args, code)
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// TestBenchAgent benchmarks the test binary, which acts as berth (see TestMain), and checks that
+// TestBenchAgent benchmarks the test binary, which acts as berthd (see TestMain), and checks that
 // no process is left behind.
 func TestBenchAgent(t *testing.T) {
 	if os.Geteuid() != 0 {

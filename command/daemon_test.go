@@ -112,7 +112,7 @@ func runDev(t *testing.T, env map[string]string, use func(address string)) {
 	out, log := &watchedWriter{text: "Press Ctrl-C to stop", cancel: sync.OnceFunc(func() { close(up) })}, &watchedWriter{}
 	ended := make(chan int, 1)
 	go func() {
-		ended <- Main(ctx, []string{"agent", "-dev", "-config", t.TempDir()}, Streams{In: strings.NewReader(""), Out: out, Err: log, Getenv: getenv, Environ: os.Environ})
+		ended <- Main(ctx, []string{"agent", "-dev", "-config", t.TempDir()}, Streams{In: strings.NewReader(""), Out: out, Err: log, Getenv: getenv, Environ: os.Environ}, allLinked...)
 	}()
 	select {
 	case <-up:

@@ -18,7 +18,7 @@ var update = flag.Bool("update", false, "rewrite golden files")
 func testApp() (*cli.App, *strings.Builder, *strings.Builder) {
 	var out, err strings.Builder
 	none := func(string) string { return "" }
-	return newApp(Streams{In: strings.NewReader(""), Out: &out, Err: &err, Getenv: none, Environ: func() []string { return nil }}), &out, &err
+	return newApp(Streams{In: strings.NewReader(""), Out: &out, Err: &err, Getenv: none, Environ: func() []string { return nil }}, allLinked...), &out, &err
 }
 
 // TestReference compares docs/reference/cli.md with the command tree. -update rewrites it.

@@ -5,7 +5,6 @@ import (
 
 	"github.com/berthd/berth/command/declare"
 	"github.com/berthd/berth/command/fleet/cluster"
-	"github.com/berthd/berth/command/fleet/hostsetup"
 	"github.com/berthd/berth/command/fleet/node"
 	"github.com/berthd/berth/command/fleet/operator"
 	"github.com/berthd/berth/command/health"
@@ -29,6 +28,7 @@ import (
 	"github.com/berthd/berth/command/workload/job"
 	"github.com/berthd/berth/command/workload/queue"
 	"github.com/berthd/berth/command/workload/slurm"
+	"github.com/berthd/berth/internal/lib/program"
 )
 
 // section is a heading of the top-level help and its commands.
@@ -49,10 +49,25 @@ func sections(a *cli.App) []section {
 		{"Capacity and scheduling", list(node.Commands(a), node.IncidentCommands(a), metal.Commands(a), security.ProjectCommands(a), security.NamespaceCommands(a), queue.ReservationCommands(a), queue.Command(a), queue.EvalCommands(a), queue.SchedulerCommands(a))},
 		{"Monitoring", list(health.Command(a), history.Command(a), history.UsageCommand(a), health.NotificationCommands(a), health.SilenceCommand(a))},
 		{"Access control", list(access.LoginCommand(a), access.LogoutCommand(a), access.WhoamiCommand(a), access.AccountCommands(a), access.ContextCommands(a), access.UserCommands(a), access.TokenCommands(a), access.PolicyCommands(a))},
-		{"Cluster administration", list(agentCommand(a), serverCommands(a), cluster.Commands(a), peer.Commands(a), configCommands(a), hostsetup.Commands(a), doctorCommand(a),
+		{"Cluster administration", list(
+			a.Delegate(program.Daemon, "agent", "Run an agent, or a development cluster with -dev"),
+			serverCommands(a), cluster.Commands(a), peer.Commands(a),
+			a.Delegate(program.Daemon, "config", "Validate configuration files"),
+			a.Delegate(program.Daemon, "host", "Prepare this host to run Berth"),
+			a.Delegate(program.Daemon, "doctor", "Check this host and suggest fixes"),
 			operator.Commands(a), operator.SystemCommands(a), operator.EventsCommand(a))},
-		{"Tools", list(simCommands(a), benchCommands(a), a.CompletionCommand(), versionCommand(a))},
+		{"Tools", list(
+			a.Delegate(program.Tools, "sim", "Simulate and benchmark the scheduler"),
+			a.Delegate(program.Tools, "bench", "Run benchmarks on this host"),
+			a.CompletionCommand(), versionCommand(a))},
 	}
+}
+
+// serverCommands returns `berth server`, which runs the daemon and also has the client's subcommands.
+func serverCommands(a *cli.App) *cobra.Command {
+	cmd := a.Delegate(program.Daemon, "server", "Run a server, or manage the cluster's servers")
+	cmd.AddCommand(cluster.MemberCommands(a)...)
+	return cmd
 }
 
 // root returns the command tree.
@@ -80,7 +95,7 @@ func root(a *cli.App) *cobra.Command {
 	version, dispatch := root.Flags().Bool("version", false, "print the version"), root.RunE
 	root.RunE = func(cmd *cobra.Command, args []string) error {
 		if *version && len(args) == 0 {
-			printVersion(a, buildVersion())
+			printVersion(a, a.BuildVersion())
 			return nil
 		}
 		return dispatch(cmd, args)

@@ -5,16 +5,24 @@ import (
 	"errors"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"testing"
 
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"github.com/berthd/berth/agent"
+	"github.com/berthd/berth/drivers/container"
+	"github.com/berthd/berth/drivers/exec/shim"
+	"github.com/berthd/berth/drivers/qemu/accel"
+	"github.com/berthd/berth/internal/lib/reexec"
+	"github.com/berthd/berth/server"
 )
 
 func TestMain(m *testing.M) {
-	testscript.Main(m, map[string]func(){
-		"berth": func() { os.Exit(Main(context.Background(), os.Args[1:], OSStreams())) },
-	})
+	reexec.Dispatch(slices.Concat([]reexec.Process{shim.Helper, container.Helper, accel.Helper}, agent.Helpers, server.Helpers)...)
+	run := func() { os.Exit(Main(context.Background(), os.Args[1:], OSStreams(), allLinked...)) }
+	testscript.Main(m, map[string]func(){"berth": run, "berthd": run})
 }
 
 // TestScripts runs berth as a subprocess against a fake cluster, and checks its output and exit

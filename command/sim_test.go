@@ -22,7 +22,7 @@ func TestSimWhatIfRejectsBadInput(t *testing.T) {
 	} {
 		var out, errs bytes.Buffer
 		code := Main(t.Context(), append([]string{"sim", "whatif"}, args...), Streams{Out: &out, Err: &errs, In: strings.NewReader(""),
-			Getenv: func(string) string { return "" }, Environ: func() []string { return nil }})
+			Getenv: func(string) string { return "" }, Environ: func() []string { return nil }}, allLinked...)
 		text := strings.Join(strings.Fields(errs.String()), " ")
 		if code == 0 || !strings.Contains(text, want) || out.Len() > 0 {
 			t.Errorf("%v: exit %d, %q, printed %q", args, code, text, out.String())
@@ -34,7 +34,7 @@ func TestSimBenchPrints(t *testing.T) {
 	run := func(args ...string) (int, string, string) {
 		var out, errs bytes.Buffer
 		code := Main(t.Context(), append([]string{"sim", "bench", "-nodes", "20", "-asks", "100"}, args...), Streams{Out: &out, Err: &errs,
-			In: strings.NewReader(""), Getenv: func(string) string { return "" }, Environ: func() []string { return nil }})
+			In: strings.NewReader(""), Getenv: func(string) string { return "" }, Environ: func() []string { return nil }}, allLinked...)
 		return code, out.String(), errs.String()
 	}
 	code, out, errs := run("-json", "-verify")
@@ -82,7 +82,7 @@ func TestSimReplayEvents(t *testing.T) {
 	} {
 		var out, errs bytes.Buffer
 		Main(t.Context(), append([]string{"sim", "replay", "-trace", "events"}, args...), Streams{Out: &out, Err: &errs, In: strings.NewReader(""),
-			Getenv: func(string) string { return "" }, Environ: func() []string { return nil }})
+			Getenv: func(string) string { return "" }, Environ: func() []string { return nil }}, allLinked...)
 		if text := strings.Join(strings.Fields(out.String()+errs.String()), " "); !strings.Contains(text, want) {
 			t.Errorf("%v: %q, want %q", args, text, want)
 		}

@@ -2,8 +2,6 @@ package command
 
 import (
 	"context"
-	"runtime"
-	"runtime/debug"
 
 	"github.com/spf13/cobra"
 
@@ -15,30 +13,12 @@ import (
 // github.com/berthd/berth/command.Version=1.2.3".
 var Version = "0.0.0-dev"
 
-// buildVersion returns the version and build information of this program.
-func buildVersion() *berthv1.Version {
-	v := &berthv1.Version{FeatureLevel: berthv1.FeatureLevel(), Version: Version, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		return v
-	}
-	for _, s := range info.Settings {
-		switch {
-		case s.Key == "vcs.revision":
-			v.Commit = s.Value + v.Commit
-		case s.Key == "vcs.modified" && s.Value == "true":
-			v.Commit += "+changes"
-		}
-	}
-	return v
-}
-
 func versionCommand(a *cli.App) *cobra.Command {
 	var o cli.Output
 	var server bool
 	cmd := a.Leaf("version", "Show the version of this program or of a server", "",
 		func(ctx context.Context, _ []string) error {
-			v := buildVersion()
+			v := a.BuildVersion()
 			if server {
 				c, err := a.API()
 				if err != nil {

@@ -122,7 +122,7 @@ func TestKernelDatapathGuest(t *testing.T) {
 	g := guest.For(t, "amd64").WithFullKernel(t, "crc32c_generic", "openvswitch", "nf_conntrack_netlink", "vport_geneve", "veth", "virtio_pci", "9pnet_virtio", "9p",
 		"xfrm_user", "esp4", "sha512_generic", "jitterentropy_rng", "drbg", "seqiv", "ctr", "ghash_generic", "gcm", "vxlan", "sch_ingress", "cls_u32", "act_mirred")
 	g = g.WithFiles(t, map[string]string{"bin/datagram": buildTool(t, t.TempDir(), "datagram")})
-	runHost(t, g, filepath.Join(bin, "berth"), "ovn.sh", `qemu-system-x86_64 -M q35 -cpu Westmere -smp 2 -m 2G
+	runHost(t, g, bin, "ovn.sh", `qemu-system-x86_64 -M q35 -cpu Westmere -smp 2 -m 2G
 		-fsdev local,id=usr,path=/usr,security_model=none,readonly=on -device virtio-9p-pci,fsdev=usr,mount_tag=usr
 		-fsdev local,id=ovn,path=`+prefix+`,security_model=none,readonly=on -device virtio-9p-pci,fsdev=ovn,mount_tag=ovn`)
 }

@@ -7,6 +7,6 @@
 // commands_test.go. Afterwards, the jobs and daemons are stopped, and the test fails if a process,
 // cgroup or mount is left behind.
 //
-// The tests use the binary in BERTH_BINARY, or else build one. They need Linux and root, because
+// The tests use the berth in BERTH_BINARY and the programs next to it, or else build them. They need Linux and root, because
 // the agent creates namespaces and cgroups.
 package e2e

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -12,6 +13,8 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"github.com/berthd/berth/drivers/qemu/accel"
+	"github.com/berthd/berth/internal/lib/reexec"
 	"github.com/berthd/berth/internal/testkit/suite"
 )
 
@@ -27,6 +30,7 @@ var root, bin string
 const allowEmulation = "BERTH_AGENT_QEMU_ALLOW_EMULATION"
 
 func TestMain(m *testing.M) {
+	reexec.Dispatch(accel.Helper)
 	// Scripts mostly wait, so several can run concurrently on a small host.
 	_ = flag.Set("test.parallel", "4")
 	flag.Parse()
@@ -73,16 +77,36 @@ func unable() string {
 	return ""
 }
 
-// binary installs berth in bin.
+// binary installs berth, berthd and berth-tools in bin.
 func binary() error {
 	if err := os.Mkdir(bin, 0o755); err != nil {
 		return err
 	}
-	berth := filepath.Join(bin, "berth")
-	if path := os.Getenv("BERTH_BINARY"); path != "" {
-		return os.Symlink(path, berth)
+	if os.Getenv("BERTH_BINARY") == "" {
+		return buildPrograms(bin, "berth", "berthd", "berth-tools")
 	}
-	return build("../", "./cmd/berth", berth)
+	berth, err := filepath.EvalSymlinks(os.Getenv("BERTH_BINARY"))
+	if err != nil {
+		return err
+	}
+	errs := []error{os.Symlink(berth, filepath.Join(bin, "berth"))}
+	for _, name := range []string{"berthd", "berth-tools"} {
+		sibling := filepath.Join(filepath.Dir(berth), name)
+		if _, err := os.Stat(sibling); err == nil { // releases up to df3de830 are one program
+			errs = append(errs, os.Symlink(sibling, filepath.Join(bin, name)))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// buildPrograms builds programs of cmd into dir.
+func buildPrograms(dir string, names ...string) error {
+	for _, name := range names {
+		if err := build("../", "./cmd/"+name, filepath.Join(dir, name)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func build(dir, pkg, out string) error {

@@ -90,9 +90,9 @@ func newFaultLab(t *testing.T) *faultLab {
 // prepareFaultLab returns the variables of prepareLab. IMAGE boots an agent from an ext4 root disk.
 func prepareFaultLab(t *testing.T) map[string]string {
 	v, g, files := prepareLab(t, "faults"), guest.For(t, "amd64"), t.TempDir()
-	runTool(t, "sh", "-ec", `cp testdata/faults/agent.hcl testdata/faults/guest.* "$0"; cp "$1" "$0/berth"; cd "$0"
-		mkdir -p usr/bin proc sys dev run tmp; mv berth usr/bin; echo intact >usr/library`, files, filepath.Join(bin, "berth"))
-	binary, err := os.Stat(filepath.Join(bin, "berth"))
+	runTool(t, "sh", "-ec", `cp testdata/faults/agent.hcl testdata/faults/guest.* "$0"; cp "$1" "$0/berthd"; cd "$0"
+		mkdir -p usr/bin proc sys dev run tmp; mv berthd usr/bin; echo intact >usr/library`, files, filepath.Join(bin, "berthd"))
+	binary, err := os.Stat(filepath.Join(bin, "berthd"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,7 +8,6 @@ import (
 	"runtime"
 
 	"github.com/rogpeppe/go-internal/testscript"
-	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/drivers/qemu/guest"
 	"github.com/berthd/berth/internal/testkit/suite"
@@ -25,8 +24,6 @@ func condition(words string) (bool, error) {
 	case "arm64-guests":
 		_, err := exec.LookPath("qemu-system-aarch64")
 		return err == nil && isFile("/usr/share/AAVMF/AAVMF_CODE.fd"), nil
-	case "memfd-noexec":
-		return unix.Access("/proc/sys/vm/memfd_noexec", unix.W_OK) == nil, nil
 	case "released":
 		return released() != "", nil
 	case "uefi":

@@ -28,7 +28,7 @@ func TestSRIOVGuest(t *testing.T) {
 		t.Skipf("no QEMU with igb: %v: %s", err, out)
 	}
 	g := guest.For(t, "amd64").WithFullKernel(t, "igb", "igbvf", "vfio_iommu_type1", "vfio_pci", "virtio_pci", "9pnet_virtio", "9p")
-	runHost(t, g, filepath.Join(bin, "berth"), "sriov.sh", `../hack/qemu-igb
+	runHost(t, g, bin, "sriov.sh", `../hack/qemu-igb
 		-M q35,kernel-irqchip=split -cpu Westmere -smp 4,sockets=2 -m 3G -device intel-iommu,intremap=on,caching-mode=on
 		-object memory-backend-ram,id=m0,size=1536M -numa node,cpus=0-1,memdev=m0
 		-object memory-backend-ram,id=m1,size=1536M -numa node,cpus=2-3,memdev=m1
@@ -44,12 +44,12 @@ func TestARM64Guest(t *testing.T) {
 	if _, err := exec.LookPath("qemu-system-aarch64"); err != nil {
 		t.Skip("qemu-system-aarch64 is not installed")
 	}
-	g, binary := guest.For(t, "arm64"), filepath.Join(t.TempDir(), "berth")
+	g, programs := guest.For(t, "arm64"), t.TempDir()
 	t.Setenv("GOARCH", "arm64")
-	if err := build("../", "./cmd/berth", binary); err != nil {
+	if err := buildPrograms(programs, "berth", "berthd"); err != nil {
 		t.Fatal(err)
 	}
-	runHost(t, g, binary, "arm64.sh", "qemu-system-aarch64 -M virt -cpu cortex-a57 -smp 2 -m 1G -device virtio-rng-pci")
+	runHost(t, g, programs, "arm64.sh", "qemu-system-aarch64 -M virt -cpu cortex-a57 -smp 2 -m 1G -device virtio-rng-pci")
 }
 
 // TestStandbyGuest pages a standby instance out in a guest with swap, and logs how much of its
@@ -66,7 +66,7 @@ func TestStandbyGuest(t *testing.T) {
 			if err := errors.Join(os.WriteFile(swap, nil, 0o600), os.Truncate(swap, 256<<20)); err != nil {
 				t.Fatal(err)
 			}
-			runHost(t, guest.For(t, "amd64"), filepath.Join(bin, "berth"), "swap.sh", "qemu-system-x86_64 -M q35 -cpu Westmere -smp 2 -m 1G "+
+			runHost(t, guest.For(t, "amd64"), bin, "swap.sh", "qemu-system-x86_64 -M q35 -cpu Westmere -smp 2 -m 1G "+
 				"-drive if=none,id=swap,format=raw,cache=unsafe,file="+swap+" -device virtio-blk-pci,drive=swap,serial="+cgroups)
 		})
 	}
@@ -88,9 +88,12 @@ func tscOption(t *testing.T) string {
 	return "" // not an x86 host
 }
 
-// runHost boots a guest that runs a script from testdata/hosts.
-func runHost(t *testing.T, g *guest.Guest, binary, script, qemu string) {
-	g = g.WithFiles(t, map[string]string{"bin/berth": binary, "host.sh": "testdata/hosts/host.sh", "test.sh": "testdata/hosts/" + script})
+// runHost boots a guest that runs a script from testdata/hosts. programs is the directory of berth and berthd.
+func runHost(t *testing.T, g *guest.Guest, programs, script, qemu string) {
+	g = g.WithFiles(t, map[string]string{
+		"bin/berth": filepath.Join(programs, "berth"), "bin/berthd": filepath.Join(programs, "berthd"),
+		"host.sh": "testdata/hosts/host.sh", "test.sh": "testdata/hosts/" + script,
+	})
 	// The timer options keep the guest running if calibration fails on a busy host.
 	// pivot_root, which the exec driver needs, does not work on the initramfs mount itself.
 	cmdline := tscOption(t) + " intel_iommu=on nohz=off highres=off panic=-1 " + g.Cmdline("mount -o rbind / /mnt", "cd /mnt", "mount -o move . /", "exec chroot . sh /host.sh")

@@ -11,14 +11,14 @@ import (
 	"github.com/berthd/berth/internal/testkit/suite"
 )
 
-// TestGoInstall runs a job with the binary from `go install`, which lacks the embedded exec shim.
+// TestGoInstall runs a job with the programs from `go install`, which lack the embedded exec shim.
 func TestGoInstall(t *testing.T) {
 	suite.Full(t)
 	if why := unable(); why != "" {
 		t.Skip(why)
 	}
 	dir := filepath.Join(root, "gobin")
-	cmd := exec.CommandContext(t.Context(), "go", "install", "../cmd/berth")
+	cmd := exec.CommandContext(t.Context(), "go", "install", "../cmd/...")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOBIN="+dir)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("go install: %v\n%s", err, out)

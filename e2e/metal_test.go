@@ -80,7 +80,7 @@ func prepareLab(t *testing.T, script string) map[string]string {
 	}
 	dir := t.TempDir()
 	cache, _ := os.UserCacheDir()
-	v := map[string]string{"LAB": dir + "/metallab", "INIT": filepath.Join(bin, "berth"), "IMAGE": dir + "/image.raw", "XDG_CACHE_HOME": cache}
+	v := map[string]string{"LAB": dir + "/metallab", "INIT": filepath.Join(bin, "berthd"), "IMAGE": dir + "/image.raw", "XDG_CACHE_HOME": cache}
 	if err := build("..", "./e2e/metallab", v["LAB"]); err != nil {
 		t.Fatal(err)
 	}

@@ -1,18 +1,15 @@
 package e2e
 
 import (
-	"debug/buildinfo"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"runtime/debug"
-	"slices"
 	"strconv"
 	"testing"
 )
 
-// Every command, such as a polling squeue, pays for the initialization of every package.
+// Every command, such as a polling squeue, pays for the initialization of every package of the client.
 func TestInitializationIsSmall(t *testing.T) {
 	if why := unable(); why != "" {
 		t.Skip(why)
@@ -24,14 +21,6 @@ func TestInitializationIsSmall(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	info, err := buildinfo.ReadFile(filepath.Join(bin, "berth"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	hasReader := slices.Contains(info.Settings, debug.BuildSetting{Key: "-tags", Value: "shim"})
-	if library := regexp.MustCompile(`\S+/(jsonschema|excelize)\S*`).Find(out); hasReader && library != nil {
-		t.Errorf("%s is initialized; only berth-reader may link it", library)
-	}
 	total := 0
 	for _, m := range regexp.MustCompile(`(?m)^init github.com/berthd/.* (\d+) allocs$`).FindAllStringSubmatch(string(out), -1) {
 		n, _ := strconv.Atoi(m[1])
@@ -40,6 +29,6 @@ func TestInitializationIsSmall(t *testing.T) {
 		}
 	}
 	if total == 0 || total > maxAllocations {
-		t.Errorf("Berth's packages allocate %d objects at the start, want 1 to %d; use lazyregexp or sync.OnceValue", total, maxAllocations)
+		t.Errorf("Berth's packages allocate %d objects at the start, want 1 to %d; use sync.OnceValue", total, maxAllocations)
 	}
 }

@@ -7,7 +7,7 @@ maintainer: Berth maintainers
 license: Apache-2.0
 description: |-
   Cluster scheduler for processes, containers and virtual machines
-  Contains the server, the agent, the CLI and the NVIDIA device provider.
+  Contains the CLI, the server, the agent, the tools and the NVIDIA device provider.
 
 contents:
   - {src: usr/bin/*, dst: /usr/bin/}

@@ -19,11 +19,15 @@ import (
 	"github.com/berthd/berth/drivers/drivertest"
 	"github.com/berthd/berth/drivers/exec"
 	"github.com/berthd/berth/drivers/exec/exectest"
+	"github.com/berthd/berth/drivers/exec/shim"
+	"github.com/berthd/berth/drivers/lease"
 	"github.com/berthd/berth/drivers/mock"
 	"github.com/berthd/berth/drivers/mock/mocktest"
 	"github.com/berthd/berth/drivers/qemu"
+	"github.com/berthd/berth/drivers/qemu/accel"
 	"github.com/berthd/berth/drivers/qemu/image"
 	"github.com/berthd/berth/drivers/qemu/qemutest"
+	"github.com/berthd/berth/internal/lib/reexec"
 	"github.com/berthd/berth/internal/testkit/suite"
 	"github.com/berthd/berth/plugins"
 	"github.com/berthd/berth/problem"
@@ -33,6 +37,7 @@ var parent = cmp.Or(os.Getenv("BERTH_TEST_PARENT"), fmt.Sprintf("berth-test-%d.s
 
 // TestMain also runs the plugins that these tests start, by re-executing the test binary.
 func TestMain(m *testing.M) {
+	reexec.Dispatch(shim.Helper, lease.Helper, accel.Helper)
 	switch os.Getenv("BERTH_TEST_PLUGIN") {
 	case "mock":
 		plugins.Serve(mock.New(new(mock.Network).NewHost()))

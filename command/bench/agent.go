@@ -13,7 +13,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Agent configures `berth bench agent`, which starts this program as a server and an agent, runs
+// Agent configures `berth bench agent`, which starts berthd as a server and an agent, runs
 // tasks with the exec driver, and measures the processes from outside.
 type Agent struct {
 	// Tasks is the number of tasks in the job whose start is timed. Sleeping is the number of idle

@@ -12,10 +12,11 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/berthd/berth/internal/lib/program"
 	"github.com/berthd/berth/problem"
 )
 
-// daemon is a child process that runs this program.
+// daemon is a child process that runs berthd.
 type daemon struct {
 	cmd      *exec.Cmd
 	logPath  string
@@ -23,10 +24,10 @@ type daemon struct {
 	exited   chan struct{}
 }
 
-// startDaemon starts this program with args and writes its output to logPath. It calls fail
+// startDaemon starts berthd with args and writes its output to logPath. It calls fail
 // if the process exits unexpectedly.
 func startDaemon(logPath string, fail context.CancelCauseFunc, args ...string) (*daemon, error) {
-	program, err := os.Executable()
+	berthd, err := program.Daemon.Find()
 	if err != nil {
 		return nil, err
 	}
@@ -35,7 +36,7 @@ func startDaemon(logPath string, fail context.CancelCauseFunc, args ...string) (
 		return nil, err
 	}
 	defer func() { _ = out.Close() }() // the child has its own descriptor
-	d := &daemon{cmd: exec.Command(program), logPath: logPath, exited: make(chan struct{})}
+	d := &daemon{cmd: exec.Command(berthd), logPath: logPath, exited: make(chan struct{})}
 	d.cmd.Args = append([]string{"berth"}, args...)
 	d.cmd.Stdout, d.cmd.Stderr = out, out
 	// A separate process group shields the daemons from Ctrl-C, so that they are stopped in order.

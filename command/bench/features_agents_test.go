@@ -20,15 +20,18 @@ import (
 
 	"github.com/berthd/berth/internal/engine/haproxy"
 	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/reexec"
 	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server"
 )
 
 // serversVariable makes the test binary run the agents of BenchmarkFeatures. It lists the servers' addresses.
 const serversVariable = "BERTH_BENCH_SERVERS"
 
 func TestMain(m *testing.M) {
+	reexec.Dispatch(server.Helpers...)
 	if servers := os.Getenv(serversVariable); servers != "" {
 		runFeatureAgents(strings.Split(servers, ","))
 		return

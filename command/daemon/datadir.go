@@ -8,9 +8,8 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/moby/sys/mountinfo"
-
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/tree"
 	"github.com/berthd/berth/problem"
 )
 
@@ -24,7 +23,7 @@ func (d *daemon) openDataDir() error {
 		}
 		d.cfg.DataDir, d.temporary = dir, true
 		d.cleanups = append(d.cleanups, func() {
-			if err := RemoveTree(dir); err != nil {
+			if err := tree.Remove(dir); err != nil {
 				d.log.Error("cannot remove the temporary data directory", "dir", dir, "error", err)
 			}
 		})
@@ -47,19 +46,6 @@ func (d *daemon) openDataDir() error {
 		d.cleanups = append(d.cleanups, unlock)
 	}
 	return nil
-}
-
-// RemoveTree removes dir unless it contains a mount point. Descending into a leftover bind mount
-// would delete host files, such as those in /dev.
-func RemoveTree(dir string) error {
-	mounts, err := mountinfo.GetMounts(mountinfo.PrefixFilter(dir))
-	if err != nil {
-		return fmt.Errorf("reading mounts: %w", err)
-	}
-	if len(mounts) > 0 {
-		return fmt.Errorf("%s is still mounted", mounts[0].Mountpoint)
-	}
-	return os.RemoveAll(dir)
 }
 
 // LockFile takes an exclusive lock on name and writes this process's PID to it. The lock is

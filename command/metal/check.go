@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/berthd/berth/agent"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/program"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -26,7 +26,20 @@ type checkFlags struct {
 	caFile string
 }
 
+// BMCChecker tests a BMC from this host.
+type BMCChecker func(ctx context.Context, spec *berthv1.MachineSpec, password, ca string) (*berthv1.BmcReport, error)
+
+// machineCheck returns the command that berthd links, or else one that starts berthd only for -bmc.
 func (a *app) machineCheck() *cobra.Command {
+	if build := a.Linked["machine check"]; build != nil {
+		return build(a.App)
+	}
+	return CheckCommand(a.App, nil)
+}
+
+// CheckCommand returns `berth machine check`. Without check, berthd tests a BMC that is not enrolled.
+func CheckCommand(core *cli.App, check BMCChecker) *cobra.Command {
+	a := &app{core}
 	var o cli.Output
 	var f checkFlags
 	var file string
@@ -35,7 +48,7 @@ func (a *app) machineCheck() *cobra.Command {
 			"Only read requests are sent. The report has no credentials, addresses, serial numbers or log messages, so it can be attached to a bug. "+
 			"The exit code is 1 if a required feature fails.",
 		func(ctx context.Context, args []string) error {
-			report, err := a.checkBMC(ctx, &f, args)
+			report, err := a.checkBMC(ctx, check, &f, args)
 			if err != nil {
 				return err
 			}
@@ -66,7 +79,7 @@ func (a *app) machineCheck() *cobra.Command {
 	return cmd
 }
 
-func (a *app) checkBMC(ctx context.Context, f *checkFlags, args []string) (*berthv1.BmcReport, error) {
+func (a *app) checkBMC(ctx context.Context, check BMCChecker, f *checkFlags, args []string) (*berthv1.BmcReport, error) {
 	q, err := f.request("", nil, nil)
 	switch {
 	case err != nil:
@@ -81,6 +94,8 @@ func (a *app) checkBMC(ctx context.Context, f *checkFlags, args []string) (*bert
 			return nil, err
 		}
 		return c.Machines.CheckMachine(ctx, &berthv1.CheckMachineRequest{Machine: args[0]})
+	case check == nil:
+		return nil, cli.Exec(program.Daemon)
 	}
 	var ca []byte
 	if f.caFile != "" {
@@ -92,7 +107,7 @@ func (a *app) checkBMC(ctx context.Context, f *checkFlags, args []string) (*bert
 	if err != nil {
 		return nil, err
 	}
-	report, err := agent.CheckBMC(ctx, q.GetSpec(), password, string(ca))
+	report, err := check(ctx, q.GetSpec(), password, string(ca))
 	if err == nil {
 		report.BerthVersion = a.Version
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/program"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -20,7 +21,9 @@ func Commands(core *cli.App) *cobra.Command {
 		`A machine is a physical server with a baseboard management controller (BMC). Enroll it, then install an operating system on it with a job whose driver is "metal".`,
 		a.machineEnroll(), a.machineImport(), a.machineList(), a.machineStatus(), a.machineInspect(), a.machinePower(), a.machineConsole(),
 		a.machineSensors(), a.machineCheck(), a.machineClean(), a.machineReinstall(), a.machineAdopt(), a.machineRescue(), a.machineMaintenance(),
-		a.machineRetry(), a.machineDelete(), a.machineFencing(), a.machineRamdisk(), a.conductorCommands())
+		a.machineRetry(), a.machineDelete(), a.machineFencing(),
+		a.Delegate(program.Daemon, "machine ramdisk", "Manage the ramdisk that inspects, installs and cleans machines"),
+		a.conductorCommands())
 }
 
 // machineLeaf is like Leaf for a command that needs a client and whose first argument is a

@@ -13,10 +13,12 @@ import (
 	"github.com/berthd/berth/command/internal/progress"
 	"github.com/berthd/berth/command/storage"
 	"github.com/berthd/berth/command/workload/follow"
-	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
+
+// stateFileKind is drivers.FileState, the kind of a backup's file with the VM's identity and firmware state.
+const stateFileKind = "state"
 
 // findBackup returns the backup that ref selects.
 func findBackup(ctx context.Context, c *client.Client, ref *berthv1.BackupRef) (*berthv1.Backup, error) {
@@ -126,7 +128,7 @@ func jobRestoreWarnings(b *berthv1.Backup, job, stored *berthv1.Job) (warnings [
 			warnings = append(warnings, fmt.Sprintf("disk %q of task %q is not in the backup, and is created again", d.Name, d.Task))
 		}
 	}
-	if !slices.ContainsFunc(b.GetExtras(), func(f *berthv1.BackupDisk) bool { return f.GetKind() == string(drivers.FileState) }) {
+	if !slices.ContainsFunc(b.GetExtras(), func(f *berthv1.BackupDisk) bool { return f.GetKind() == stateFileKind }) {
 		warnings = append(warnings, "the backup has only disks, so the VM gets a new UUID, generated MAC addresses, UEFI variables and TPM state")
 	}
 	if (stored == nil || stored.GetPurge()) && (g.GetCount() > 1 || len(job.GetGroups()) > 1) {

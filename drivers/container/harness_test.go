@@ -20,7 +20,9 @@ import (
 	"github.com/berthd/berth/drivers/cgroup"
 	"github.com/berthd/berth/drivers/container/internal/daemon"
 	"github.com/berthd/berth/drivers/drivertest"
+	"github.com/berthd/berth/internal/lib/reexec"
 	"github.com/berthd/berth/internal/testkit/testimage"
+	"github.com/berthd/berth/internal/workload/slurm/stepd"
 	"github.com/berthd/berth/plugins"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -33,6 +35,7 @@ type block = map[string]any
 
 // TestMain also serves the driver as a plugin when a test executes the binary again.
 func TestMain(m *testing.M) {
+	reexec.Dispatch(Helper, stepd.Helper)
 	if dir := os.Getenv("BERTH_TEST_PLUGIN_DIR"); dir != "" {
 		d, err := New(configFor(dir))
 		if err != nil {

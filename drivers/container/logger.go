@@ -116,3 +116,6 @@ func (l *logger) drain(ctx context.Context) {
 		return !errors.Is(err, syscall.EWOULDBLOCK)
 	})
 }
+
+// Helper is the process that copies a container's logs, unless Config.LogProgram names another program.
+var Helper = logcopy.Helper

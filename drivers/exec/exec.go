@@ -6,8 +6,8 @@
 // in the task's state directory, where a restarted driver finds it. The driver runs no background
 // goroutines.
 //
-// A main package needs only to import this package: the shim's init function takes over when the
-// binary is re-executed as a shim.
+// A program that uses the driver must pass shim.Helper to reexec.Dispatch, because the binary may be
+// re-executed as a shim.
 //
 // # systemd
 //

@@ -11,6 +11,9 @@ import (
 	"github.com/berthd/berth/drivers/drivertest"
 	"github.com/berthd/berth/drivers/exec"
 	"github.com/berthd/berth/drivers/exec/exectest"
+	"github.com/berthd/berth/drivers/exec/shim"
+	"github.com/berthd/berth/internal/lib/reexec"
+	"github.com/berthd/berth/internal/workload/slurm/stepd"
 )
 
 // parent is the tests' parent cgroup, distinct from that of an agent or of a concurrent test run.
@@ -30,6 +33,7 @@ func newDriver(t testing.TB) *exec.Driver {
 }
 
 func TestMain(m *testing.M) {
+	reexec.Dispatch(shim.Helper, stepd.Helper)
 	code := m.Run()
 	if host, err := cgroup.Probe(parent); err == nil {
 		if err := host.Destroy(); err != nil {

@@ -11,11 +11,12 @@ import (
 
 	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/reexec"
 )
 
 // A guard is a process that runs a program under a lease and outlives its starter. It is this
-// binary, re-executed with guardName as its first argument; this package's init function then runs
-// the guard and never returns. The guard is PID 1 of a PID namespace, so the kernel kills the
+// binary, re-executed with guardName as its first argument.
+// The guard is PID 1 of a PID namespace, so the kernel kills the
 // program if the guard dies. The program is stopped while the lease cannot be renewed, and killed
 // if another holder takes it.
 //
@@ -42,10 +43,10 @@ func Guarded(dir string, holder Holder, pending bool, files int, program string,
 	return append(line, args...)
 }
 
-func init() {
-	if len(os.Args) > 8 && os.Args[1] == guardName {
-		os.Exit(guard(os.Args[2:]))
-	}
+// Helper is the guard, which is executed with the arguments of Guarded.
+var Helper = reexec.Process{
+	Match: func(args []string) bool { return len(args) > 8 && args[1] == guardName },
+	Main:  func(args []string) int { return guard(args[2:]) },
 }
 
 func guard(args []string) int {

@@ -11,9 +11,12 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/berthd/berth/internal/lib/reexec"
 )
 
 func TestMain(m *testing.M) {
+	reexec.Dispatch(Helper)
 	clock = func() time.Duration { return time.Duration(time.Now().UnixNano()) } // virtual in a bubble
 	os.Exit(m.Run())
 }

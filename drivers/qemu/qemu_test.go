@@ -10,11 +10,15 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/berthd/berth/agent"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/cgroup"
 	"github.com/berthd/berth/drivers/drivertest"
+	"github.com/berthd/berth/drivers/lease"
 	"github.com/berthd/berth/drivers/qemu"
+	"github.com/berthd/berth/drivers/qemu/accel"
 	"github.com/berthd/berth/drivers/qemu/qemutest"
+	"github.com/berthd/berth/internal/lib/reexec"
 	"github.com/berthd/berth/internal/testkit/suite"
 )
 
@@ -23,6 +27,7 @@ var parent = fmt.Sprintf("berth-test-%d.slice", os.Getpid())
 
 // TestMain also runs the agents that these tests kill, by re-executing the test binary.
 func TestMain(m *testing.M) {
+	reexec.Dispatch(append(agent.Helpers, lease.Helper, accel.Helper)...)
 	if text := os.Getenv(agentRunEnv); text != "" {
 		if err := runAgent(text); err != nil {
 			fmt.Fprintln(os.Stderr, "the agent:", err)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strconv"
 	"syscall"
 	"testing"
@@ -13,7 +14,9 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/berthd/berth/agent"
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/lib/reexec"
 	"github.com/berthd/berth/internal/testkit/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server"
@@ -23,6 +26,7 @@ import (
 // TestMain tunes the garbage collector as servers do. With Go's default, it takes a seventh of
 // these tests' CPU time.
 func TestMain(m *testing.M) {
+	reexec.Dispatch(slices.Concat(agent.Helpers, server.Helpers)...)
 	server.TuneGC()
 	m.Run()
 }

@@ -92,9 +92,9 @@ func TestRuleViolations(t *testing.T) {
 			},
 			want: []string{"agent -> internal/vm -> server/internal/core/state: ", "internal/vm -> server/internal/core/state: "},
 		},
-		"main imports more than command": {
-			pkgs: []pkg{{path: "cmd/berth", imports: []string{"command", "server"}}, {path: "command", imports: []string{"server", "agent"}}, {path: "server"}, {path: "agent"}},
-			want: []string{"cmd/berth -> server: "},
+		"the client links a server through a command": {
+			pkgs: []pkg{{path: "cmd/berth", imports: []string{"command"}}, {path: "command", imports: []string{"server"}}, {path: "server"}},
+			want: []string{"cmd/berth -> command -> server: "},
 		},
 		"an unplanned package": {
 			pkgs: []pkg{{path: "client", imports: []string{"shiny"}}, {path: "shiny"}},

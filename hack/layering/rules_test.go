@@ -36,6 +36,12 @@ var (
 		"fleet/telemetry", "fleet/upgradecheck", "fleet/usage", "workload/owned", "workload/slurm/record", "workload/specparse", "workload/varuse")
 )
 
+var (
+	// onlyInTools holds the packages that only berth-tools links.
+	onlyInTools = []string{"command/tools", "command/sim", "command/bench", "internal/workload/convert", "internal/workload/sheet/xlsx", "internal/vm/vsphere"}
+	notInClient = append([]string{"server", "agent", "drivers", "plugins", "scheduler/sim", "command/host", "command/daemon"}, onlyInTools...)
+)
+
 func below(dir string, names ...string) (paths []string) {
 	for _, name := range names {
 		paths = append(paths, dir+"/"+name)
@@ -69,8 +75,10 @@ var rules = []rule{
 		why: "agents make no placement decisions, and can run another version than the servers"},
 	{from: []string{"server"}, but: []string{"server/internal/packs"}, forbid: []string{"client"}, except: []string{"server/internal/packs"},
 		why: "only packs act as a client of the API, with the caller's credentials (docs/adr/0041)"},
-	{from: []string{"cmd"}, forbid: []string{"module"}, except: []string{"command", "internal"},
-		why: "main only calls command"},
+	{from: []string{"cmd/berth"}, forbid: notInClient, except: []string{"internal/workload/convert/format"},
+		why: "berth is a light client that also builds for macOS and Windows; berthd or berth-tools links such a command (cli.App.Delegate)"},
+	{from: []string{"cmd/berthd"}, forbid: onlyInTools, except: []string{"internal/workload/convert/format"},
+		why: "every helper process of berthd would initialize their libraries; berth-tools links them"},
 	{but: []string{"cmd", "command", "e2e"}, forbid: []string{"command"},
 		why: "command composes the programs and is not a library"},
 	{from: []string{"command/internal"}, forbid: []string{"server", "agent", "drivers"},
@@ -81,7 +89,7 @@ var rules = []rule{
 	// Packages that must stay small.
 	{from: []string{"internal/lib/atomicfile", "internal/lib/distro", "internal/lib/linklocal"}, forbid: []string{"module", "lib:"},
 		why: "external driver plugins link them, so they must have no dependencies"},
-	{from: []string{"internal/workload/tasktool"}, forbid: []string{"module"}, except: []string{"internal/lib/filecopy"},
+	{from: []string{"internal/workload/tasktool"}, forbid: []string{"module"}, except: []string{"internal/lib/filecopy", "internal/lib/reexec"},
 		why: "agents copy the tool into tasks"},
 	{from: []string{"internal/image/diskimage", "internal/security/tenancy", "internal/core/resource"}, but: []string{"internal/core/resource/resourcetest"},
 		forbid: []string{"module"}, except: append([]string{"internal/security/tenancy", "internal/lib"}, schema...),
@@ -146,10 +154,12 @@ var rules = []rule{
 		why: "one package queries directories, always over TLS"},
 	{but: []string{"agent/internal/metal/netboot"}, forbid: []string{"lib:github.com/pin/tftp"},
 		why: "boot files are served only through the netboot gate"},
-	{but: []string{"cmd/berth-vsphere", "internal/vm/vsphere"}, forbid: []string{"internal/vm/vsphere", "lib:github.com/vmware/govmomi"},
-		why: "govmomi would slow the start of every berth process"},
+	{but: []string{"internal/vm/vsphere"}, forbid: []string{"lib:github.com/vmware/govmomi"},
+		why: "only the vSphere reader of berth-tools links govmomi"},
+	{but: []string{"internal/workload/sheet/xlsx"}, forbid: []string{"lib:github.com/xuri/excelize"},
+		why: "only the workbook reader of berth-tools links excelize"},
 	{but: []string{"cmd/berth-device-nvidia"}, forbid: []string{"lib:github.com/NVIDIA/go-nvml"},
-		why: "go-nvml needs cgo, and berth is a static binary"},
+		why: "go-nvml needs cgo, and the other programs are static"},
 	{but: []string{"agent/internal/network/sites"}, forbid: []string{"lib:github.com/strongswan/govici"},
 		why: "one package controls strongSwan"},
 	{but: []string{"server/internal/health/deliver"}, forbid: []string{"lib:github.com/wneessen/go-mail"},

@@ -32,7 +32,7 @@ const (
 var areas = []area{
 	{
 		name: defaultArea, packages: "server/internal/core/api server/internal/core/console",
-		needs: lab + "qemu storage directory protoc-gen-openapiv3", stages: "layering",
+		needs: lab + "qemu storage directory protoc-gen-openapiv3", stages: "layering portable",
 	},
 	{
 		name: "clients", tests: "go_install python schemathesis terraform",

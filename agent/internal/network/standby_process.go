@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/core/discovery"
 	"github.com/berthd/berth/agent/internal/network/dns"
+	"github.com/berthd/berth/internal/lib/reexec"
 )
 
 const (
@@ -17,15 +18,12 @@ const (
 	permitPoll  = 50 * time.Millisecond
 )
 
-// Any binary that imports the package becomes the standby process when executed as standbyName.
-func init() {
-	if len(os.Args) != 1 || os.Args[0] != standbyName {
-		return
-	}
+// StandbyHelper is the process that answers DNS queries while the agent is down.
+var StandbyHelper = reexec.Named(standbyName, func() int {
 	_ = os.WriteFile("/proc/self/comm", []byte(standbyName), 0)
 	runStandby(json.NewDecoder(os.Stdin))
-	os.Exit(0)
-}
+	return 0
+})
 
 // runStandby reads updates until the agent's end of the pipe closes. It then answers from the
 // agent's saved names, until no allocation's permit is left.

@@ -1,5 +1,5 @@
-// Package cluster implements `berth cluster` and the subcommands of `berth server`, which create
-// clusters and manage their members and certificates.
+// Package cluster implements `berth cluster` and the subcommands of `berth server`, which manage
+// a cluster's members and certificates.
 package cluster
 
 import "github.com/berthd/berth/command/internal/cli"

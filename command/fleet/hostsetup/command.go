@@ -53,7 +53,7 @@ func Commands(a *cli.App) *cobra.Command {
 	cmd.Flags().StringVar(&role, "role", "", "prepare for only one `role`: server or agent (default: both)")
 	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "show the changes, but make none")
 	cmd.Flags().BoolVar(&o.yes, "yes", false, "do not ask for confirmation")
-	return a.Group("host", "Prepare this host to run Berth", "To check the host afterwards, run `berth doctor`.", cmd)
+	return a.Group("host", "", "To check the host afterwards, run `berth doctor`.", cmd)
 }
 
 // parseFeatures returns the named features with those that they need.

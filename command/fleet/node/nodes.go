@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/program"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler/topology"
@@ -22,7 +23,9 @@ import (
 func Commands(core *cli.App) *cobra.Command {
 	a := &app{core}
 	return a.Group("node", "Inspect, drain and manage nodes", "",
-		cli.ListOf(a.nodeStatus(), "List nodes"), a.nodeStatus(), a.nodeTopology(), a.nodeInventory(), a.nodeDevice(), a.nodeEligibility(), a.nodeDrain(), a.nodeMaintain(), a.nodeTaint(), a.nodeClear(), a.nodeCrashes(), a.nodeRemove())
+		cli.ListOf(a.nodeStatus(), "List nodes"), a.nodeStatus(), a.nodeTopology(),
+		a.Delegate(program.Daemon, "node inventory", "Show the hardware of this host, without a cluster"),
+		a.nodeDevice(), a.nodeEligibility(), a.nodeDrain(), a.nodeMaintain(), a.nodeTaint(), a.nodeClear(), a.nodeCrashes(), a.nodeRemove())
 }
 
 func (a *app) nodeStatus() *cobra.Command {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/program"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -18,8 +19,11 @@ import (
 func Commands(core *cli.App) *cobra.Command {
 	a := &app{core}
 	return a.Group("operator", "Administer Raft, snapshots, keys and scheduler settings", "",
-		a.Group("raft", "Manage the Raft configuration", "", a.raftList(), a.raftRecover(), a.raftTransfer()),
-		a.Group("snapshot", "Manage snapshots of the cluster state, and backups of the whole cluster", "", a.snapshotSave(), a.snapshotBackUp(), a.snapshotList(), a.snapshotRestore(), a.snapshotInspect()),
+		a.Group("raft", "Manage the Raft configuration", "", a.raftList(),
+			a.Delegate(program.Daemon, "operator raft recover", "Recover a cluster from one surviving server's data directory"),
+			a.raftTransfer()),
+		a.Group("snapshot", "Manage snapshots of the cluster state, and backups of the whole cluster", "", a.snapshotSave(), a.snapshotBackUp(), a.snapshotList(), a.snapshotRestore(),
+			a.Delegate(program.Daemon, "operator snapshot inspect", "Verify a snapshot or a cluster backup, and summarize its content")),
 		a.Group("scheduler", "Show or change the scheduler settings", "", a.schedulerGet(), a.schedulerSet()),
 		a.keyringCommands(),
 		a.operatorRebalance(),

@@ -13,12 +13,10 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/security/pki"
 	"github.com/berthd/berth/internal/storage/backup/backupfile"
 	"github.com/berthd/berth/internal/storage/backup/cluster"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server"
 )
 
 const (
@@ -32,7 +30,8 @@ func AddPassphraseFlag(cmd *cobra.Command, file *string, purpose string) {
 	cmd.Flags().StringVar(file, PassphraseFlag, "", purpose+" with the passphrase in `file`; use - for standard input")
 }
 
-func (a *app) readPassphrase(file string) (string, error) {
+// ReadPassphrase reads a backup's passphrase from a file, or from standard input if file is -.
+func ReadPassphrase(a *cli.App, file string) (string, error) {
 	in := a.In
 	if file != "-" {
 		f, err := os.Open(file)
@@ -78,7 +77,7 @@ func (a *app) writeBackup(ctx context.Context, c *client.Client, w io.Writer, pa
 }
 
 func (a *app) backupHeader(ctx context.Context, c *client.Client, passphraseFile string) ([]byte, error) {
-	passphrase, err := a.readPassphrase(passphraseFile)
+	passphrase, err := ReadPassphrase(a.App, passphraseFile)
 	if err != nil {
 		return nil, err
 	}
@@ -101,35 +100,4 @@ func SplitBackup(f io.Reader, name string) (wrapped []byte, snapshot io.Reader, 
 		return nil, nil, problem.New(problem.Invalid, name, "%w", err).WithRemedy("use another copy of the file, or an older backup")
 	}
 	return wrapped, r, nil
-}
-
-// BackupKeys returns the server keys in a backup, after checking that they decrypt its variables.
-func BackupKeys(core *cli.App, content *SnapshotContent, name, passphraseFile string) (*pki.ServerKeys, error) {
-	a := &app{core}
-	if !content.HasKeys && content.passphrase != "" {
-		return nil, problem.New(problem.Invalid, name, "the cluster was not secured, so its backup has no server keys").
-			WithRemedy("start a server with -bootstrap-expect 1, and run berth operator snapshot restore")
-	}
-	if !content.HasKeys {
-		return nil, problem.New(problem.Invalid, name, "the snapshot contains no server keys").
-			WithRemedy("use a backup that was saved with -%s, or pass a server's key file to `berth cluster init -keys`", PassphraseFlag)
-	}
-	if passphraseFile == "" {
-		return nil, problem.New(problem.Invalid, name, "the keys in the backup are encrypted").WithRemedy("add -%s FILE", PassphraseFlag)
-	}
-	if content.passphrase == "" { // standard input can be read only once
-		var err error
-		if content.passphrase, err = a.readPassphrase(passphraseFile); err != nil {
-			return nil, err
-		}
-	}
-	data, err := backupfile.Unwrap(content.wrappedKeys, content.passphrase)
-	if err != nil {
-		return nil, problem.New(problem.Invalid, name, "cannot decrypt the server keys: %w", err)
-	}
-	keys, err := pki.ParseServerKeys(data)
-	if err != nil {
-		return nil, problem.New(problem.Invalid, name, "invalid server keys: %w", err)
-	}
-	return keys, server.CheckKeys(content.View, keys)
 }

@@ -17,7 +17,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-const sourceHelp = "SOURCE is a snapshot file, or the location of a backup target with cluster backups: a directory, or s3:https://HOST/BUCKET. " +
+// SourceHelp describes the argument SOURCE.
+const SourceHelp = "SOURCE is a snapshot file, or the location of a backup target with cluster backups: a directory, or s3:https://HOST/BUCKET. " +
 	"A location needs restic and -" + PassphraseFlag + ", and S3 also needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY."
 
 // SourceFlags select and decrypt a Source.
@@ -38,9 +39,10 @@ type Source struct {
 	// Name describes the source in messages, and File is the path of its snapshot file.
 	Name, File string
 	// Backup is nil for a snapshot file.
-	Backup     *berthv1.ClusterBackup
+	Backup *berthv1.ClusterBackup
+	// Passphrase is set if it was read to open a location.
+	Passphrase string
 	store      *cluster.Store
-	passphrase string
 }
 
 // OpenSource downloads the state if name is a location. The caller must close the result.
@@ -52,7 +54,7 @@ func OpenSource(ctx context.Context, core *cli.App, name string, flags SourceFla
 		return &Source{Name: name, File: name}, nil
 	}
 	s = &Source{}
-	if s.store, s.passphrase, err = (&app{core}).openLocation(name, flags.PassphraseFile); err != nil {
+	if s.store, s.Passphrase, err = (&app{core}).openLocation(name, flags.PassphraseFile); err != nil {
 		return nil, err
 	}
 	if s.Backup, err = s.store.Select(ctx, flags.ID, flags.imagesOnly); err != nil {
@@ -80,7 +82,7 @@ func (a *app) openLocation(location, passphraseFile string) (store *cluster.Stor
 	if passphraseFile == "" {
 		return nil, "", problem.New(problem.Invalid, location, "this is not a file, and the backups at a location are encrypted").WithRemedy("add -%s FILE", PassphraseFlag)
 	}
-	if passphrase, err = a.readPassphrase(passphraseFile); err != nil {
+	if passphrase, err = ReadPassphrase(a.App, passphraseFile); err != nil {
 		return nil, "", err
 	}
 	keys := map[string]string{"access_key": a.Getenv("AWS_ACCESS_KEY_ID"), "secret_key": a.Getenv("AWS_SECRET_ACCESS_KEY")}
@@ -100,15 +102,6 @@ func (s *Source) Close() {
 	if s.Backup != nil && s.File != "" {
 		_ = os.Remove(s.File)
 	}
-}
-
-// Read verifies and summarizes the state.
-func (s *Source) Read() (*SnapshotContent, error) {
-	content, err := ReadSnapshotFile(s.File)
-	if err == nil {
-		content.passphrase = s.passphrase
-	}
-	return content, err
 }
 
 // ReadImages calls each for every image file. A snapshot file has none.

@@ -61,7 +61,7 @@ func (a *app) snapshotRestore() *cobra.Command {
 	var flags SourceFlags
 	var yes bool
 	cmd := a.Leaf("restore SOURCE", "Restore the cluster state from a snapshot, or the state and the images from a backup",
-		"All changes since the snapshot are lost. Workloads keep running, except that agents stop allocations that are not in the restored state.\n\n"+sourceHelp,
+		"All changes since the snapshot are lost. Workloads keep running, except that agents stop allocations that are not in the restored state.\n\n"+SourceHelp,
 		func(ctx context.Context, args []string) error {
 			c, err := a.API()
 			if err != nil {

@@ -10,13 +10,15 @@ import (
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/program"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // SystemCommands returns `berth system`.
 func SystemCommands(core *cli.App) *cobra.Command {
 	a := &app{core}
-	return a.Group("system", "Run cluster and host maintenance", "", a.systemGC(), a.systemShutdownVMs())
+	return a.Group("system", "Run cluster and host maintenance", "", a.systemGC(),
+		a.Delegate(program.Daemon, "system shutdown-vms", "Stop all tasks on this host and release their volumes before it powers off"))
 }
 
 func (a *app) systemGC() *cobra.Command {

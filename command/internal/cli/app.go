@@ -92,6 +92,8 @@ type App struct {
 	Args []string
 	// VM is the VM that a `berth vm` command acts on, or nil. Messages then name it instead of its allocation.
 	VM *berthv1.VMInfo
+	// Linked holds the delegated commands that this program implements.
+	Linked Linked
 	// SpecNamespace is the namespace of the job spec that the command loaded, if any.
 	SpecNamespace string
 	// Capture, if set, receives tables and structured results instead of Out.

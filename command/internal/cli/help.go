@@ -152,7 +152,9 @@ func writeSubcommands(b *strings.Builder, cmd *cobra.Command, width int) {
 func helpFor(parent *cobra.Command, path []string) error {
 	for _, name := range path {
 		sub := Child(parent, name)
-		if sub == nil {
+		if sub == nil && ProgramOf(parent) != "" {
+			break // a stub does not know its subcommands
+		} else if sub == nil {
 			return UnknownCommand(parent, name)
 		}
 		parent = sub

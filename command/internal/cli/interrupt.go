@@ -10,8 +10,9 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 	"golang.org/x/term"
+
+	"github.com/berthd/berth/internal/lib/hostos"
 )
 
 // interruptGrace is how long a command may clean up after a signal. A command that is blocked on
@@ -77,8 +78,7 @@ func (a *App) saveTerminal() (restore func()) {
 	fd := int(in.Fd())
 	mode, err := term.GetState(fd)
 	return func() {
-		// A background process that changes the terminal is suspended.
-		if group, _ := unix.IoctlGetInt(fd, unix.TIOCGPGRP); err == nil && group == syscall.Getpgrp() {
+		if err == nil && hostos.InForeground(fd) {
 			_ = term.Restore(fd, mode)
 		}
 	}

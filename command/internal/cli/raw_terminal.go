@@ -3,10 +3,10 @@ package cli
 import (
 	"os"
 	"os/signal"
-	"syscall"
 
 	"golang.org/x/term"
 
+	"github.com/berthd/berth/internal/lib/hostos"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -27,7 +27,7 @@ func (a *App) RawTerminal(start *berthv1.ExecStart) (restore func(), resize <-ch
 		return nil, nil, problem.New(problem.Unsupported, "-t", "cannot put the terminal in raw mode: %w", err)
 	}
 	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, syscall.SIGWINCH)
+	hostos.NotifyResize(signals)
 	sizes := make(chan *berthv1.TerminalSize)
 	stop, stopped := make(chan struct{}), make(chan struct{})
 	go func() {

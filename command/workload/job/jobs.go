@@ -16,6 +16,7 @@ import (
 	"github.com/berthd/berth/command/workload/follow"
 	"github.com/berthd/berth/command/workload/queue"
 	"github.com/berthd/berth/command/workload/specfile"
+	"github.com/berthd/berth/internal/lib/program"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -23,7 +24,9 @@ import (
 // Commands returns `berth job`.
 func Commands(a *cli.App) *cobra.Command {
 	return a.Group("job", "Submit, inspect and manage jobs", "",
-		specfile.JobInit(a), specfile.JobValidate(a), specfile.JobFmt(a), specfile.JobConvert(a), jobPlan(a), RunCommand(a),
+		specfile.JobInit(a), specfile.JobValidate(a), specfile.JobFmt(a),
+		a.Delegate(program.Tools, "job convert", "Convert a Nomad job, Compose file or Kubernetes manifest"),
+		jobPlan(a), RunCommand(a),
 		cli.ListOf(jobStatus(a), "List jobs"), jobStatus(a), LogsCommand(a), ExecCommand(a), jobWait(a), jobStart(a), RestartCommand(a), StopCommand(a), jobHistory(a), jobRevert(a), jobScale(a), jobDispatch(a), jobPeriodic(a), jobInspect(a), jobEval(a),
 	)
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -32,6 +33,14 @@ func linkCommand(a *cli.App) *cobra.Command {
 		})
 	cmd.Example = "  berth slurm link /usr/local/bin"
 	return cmd
+}
+
+// Args returns the arguments of a command line. If the program was started through a link, they select its command.
+func Args(line []string) []string {
+	if name := filepath.Base(line[0]); slices.Contains(slurm.Commands, name) {
+		return append([]string{"slurm", name}, line[1:]...)
+	}
+	return line[1:]
 }
 
 // createLinks links every command in dir to the executable self, unless dir or path has another program of that name.

@@ -14,9 +14,9 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/internal/lib/hostos"
 	"github.com/berthd/berth/internal/workload/slurm"
 	"github.com/berthd/berth/internal/workload/slurm/stepd"
 	"github.com/berthd/berth/internal/workload/unixuser"
@@ -237,13 +237,19 @@ func (r *request) setSignal(value string) (err error) {
 	return err
 }
 
+// linuxSignals are the nodes' signals in the order of their numbers, which differ from those of macOS and Windows.
+var linuxSignals = []string{
+	"SIGHUP", "SIGINT", "SIGQUIT", "SIGILL", "SIGTRAP", "SIGABRT", "SIGBUS", "SIGFPE", "SIGKILL", "SIGUSR1", "SIGSEGV", "SIGUSR2", "SIGPIPE", "SIGALRM", "SIGTERM", "SIGSTKFLT",
+	"SIGCHLD", "SIGCONT", "SIGSTOP", "SIGTSTP", "SIGTTIN", "SIGTTOU", "SIGURG", "SIGXCPU", "SIGXFSZ", "SIGVTALRM", "SIGPROF", "SIGWINCH", "SIGIO", "SIGPWR", "SIGSYS",
+}
+
 // signalName returns the name of a signal that is given by name or number.
 func signalName(text string) (string, error) {
 	name := "SIG" + strings.TrimPrefix(strings.ToUpper(text), "SIG")
-	if n, err := strconv.ParseUint(text, 10, 8); err == nil {
-		name = unix.SignalName(syscall.Signal(n))
+	if n, err := strconv.ParseUint(text, 10, 8); err == nil && n > 0 && int(n) <= len(linuxSignals) {
+		name = linuxSignals[n-1]
 	}
-	if unix.SignalNum(name) == 0 {
+	if !slices.Contains(linuxSignals, name) {
 		return "", errors.New("unknown signal")
 	}
 	return name, nil
@@ -294,9 +300,7 @@ func (r *request) submission(c *invocation, secrets *berthv1.SlurmSecrets) (*ber
 		r.WorkDir = filepath.Join(dir, r.GetWorkDir())
 	}
 	r.SubmitHost, _ = os.Hostname()
-	mask := syscall.Umask(0o022)
-	syscall.Umask(mask)
-	r.Umask = uint32(mask)
+	r.Umask = hostos.Umask()
 	if r.GetTasks() > 0 && r.GetNodes() > r.GetTasks() {
 		c.warn("cannot run %d tasks on %d nodes, so the job gets %[1]d", r.GetTasks(), r.GetNodes())
 	}
@@ -309,9 +313,8 @@ func (r *request) submission(c *invocation, secrets *berthv1.SlurmSecrets) (*ber
 		}
 		return nodeVariable(name) || c.inJob() && strings.HasPrefix(name, "SLURM")
 	})
-	var stack syscall.Rlimit
-	if syscall.Getrlimit(syscall.RLIMIT_STACK, &stack) == nil {
-		env.Set(stepd.StackVariable, stack.Cur)
+	if limit, known := hostos.StackLimit(); known {
+		env.Set(stepd.StackVariable, limit)
 	}
 	secrets.Environment = env.List()
 	if slices.ContainsFunc(append(slices.Clone(secrets.GetArgs()), r.GetName(), dir), func(s string) bool { return !utf8.ValidString(s) }) {

@@ -30,6 +30,9 @@ const version = "22.05.8"
 // serverTimeout is Slurm's default MessageTimeout. Workflow managers abort if a command fails while a server restarts.
 const serverTimeout, serverRetry = 10 * time.Second, 250 * time.Millisecond
 
+// serveSteps is the command that runs on each node of a job but the first.
+const serveSteps = "serve-steps"
+
 // program is one of the commands.
 type program struct {
 	name, args, short string

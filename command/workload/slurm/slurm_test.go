@@ -1,9 +1,12 @@
 package slurm
 
 import (
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/problem"
 )
@@ -22,5 +25,13 @@ func TestReadsOutlastARestart(t *testing.T) {
 				t.Errorf("outage of %v: got %v after %v", outage, err, time.Since(began))
 			}
 		})
+	}
+}
+
+func TestSignalNumbersAreThoseOfLinux(t *testing.T) {
+	for n := range 40 {
+		if got, _ := signalName(strconv.Itoa(n)); got != unix.SignalName(unix.Signal(n)) {
+			t.Errorf("signal %d is %q, want %q", n, got, unix.SignalName(unix.Signal(n)))
+		}
 	}
 }

@@ -1,3 +1,5 @@
+//go:build linux
+
 package slurm
 
 import (
@@ -21,9 +23,6 @@ import (
 	"github.com/berthd/berth/internal/workload/slurm/stepd"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
-
-// serveSteps is the command that runs on each node of a job but the first.
-const serveSteps = "serve-steps"
 
 // drainDelay is how long the output of a task's leftover processes is read after the task has exited.
 const drainDelay = time.Second

@@ -2,11 +2,8 @@
 // its logs, records its exit status and outlives the agent. See docs/adr/0003-exec-shim.md.
 //
 // A binary without an embedded shim (docs/adr/0018-shim-inside.md) re-executes itself under the
-// name "berth-shim". This package's init function detects the name, runs the shim and never
-// returns. Go initializes packages in path order as soon as their imports are ready, so a package
-// with few imports runs before most others allocate tables or start goroutines. That keeps a shim
-// small even in a large binary. Do not import encoding/json, net, os/exec, os/signal or
-// third-party packages here; a test enforces this.
+// name "berth-shim", which Helper recognizes. Every task has a shim, so it must stay small: do not
+// import encoding/json, net, os/exec, os/signal or third-party packages here. A test enforces this.
 //
 // # Processes
 //
@@ -31,8 +28,7 @@
 package shim
 
 import (
-	"os"
-	"runtime"
+	"github.com/berthd/berth/internal/lib/reexec"
 )
 
 // The names under which the binary is re-executed.
@@ -66,22 +62,20 @@ const (
 	FDLock   = 5 // the locked lock file
 )
 
-func init() {
-	if len(os.Args) != 1 {
-		return
-	}
-	switch os.Args[0] {
-	case ShimName:
-		runtime.LockOSThread()
-		supervise()
-	case StageName:
-		runtime.LockOSThread()
-		stage()
-	case EnterName:
-		runtime.LockOSThread()
-		enter()
-	default:
-		return
-	}
-	os.Exit(0)
+// Helper is the shim and its short-lived children.
+var Helper = reexec.Process{
+	Match: func(args []string) bool {
+		return len(args) == 1 && (args[0] == ShimName || args[0] == StageName || args[0] == EnterName)
+	},
+	Main: func(args []string) int {
+		switch args[0] {
+		case ShimName:
+			supervise()
+		case StageName:
+			stage()
+		case EnterName:
+			enter()
+		}
+		return 0
+	},
 }

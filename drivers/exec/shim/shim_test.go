@@ -11,23 +11,23 @@ import (
 	"github.com/berthd/berth/drivers/cgroup"
 )
 
-// Every import makes every shim larger, because Go first initializes the packages that this one
-// imports or that sort before them.
+// Every import makes every shim larger.
 func TestMinimalImports(t *testing.T) {
 	out, err := exec.Command("go", "list", "-deps", ".").Output()
 	if err != nil {
 		t.Skipf("go list: %v", err)
 	}
 	allowed := map[string]bool{
-		"golang.org/x/sys/unix":                     true,
-		"github.com/berthd/berth/drivers/cgroup":    true,
-		"github.com/berthd/berth/drivers/logs":      true,
-		"github.com/berthd/berth/drivers/exec/shim": true,
+		"golang.org/x/sys/unix":                       true,
+		"github.com/berthd/berth/drivers/cgroup":      true,
+		"github.com/berthd/berth/internal/lib/reexec": true,
+		"github.com/berthd/berth/drivers/logs":        true,
+		"github.com/berthd/berth/drivers/exec/shim":   true,
 	}
 	heavy := map[string]string{
 		"encoding/json": "reflection tables; Spec has a codec", "net": "the resolver; sockets are raw here",
 		"os/exec": "ForkExec is enough", "os/signal": "a goroutine and a thread",
-		"path/filepath": "its name sorts after most packages, so that all of them would be initialised first",
+		"path/filepath": "package path is enough",
 		"regexp":        "compiles tables",
 	}
 	for _, p := range strings.Fields(string(out)) {

@@ -1,8 +1,7 @@
 // Package logcopy is the process that copies a container's output into rotated log files. It
 // outlives the agent and exits when both streams are closed.
 //
-// Any binary that imports the package becomes the copier when it is executed with Args. As with
-// the exec shim, few imports keep the process small.
+// As with the exec shim, few imports keep the process small.
 package logcopy
 
 import (
@@ -12,6 +11,7 @@ import (
 	"sync"
 
 	"github.com/berthd/berth/drivers/logs"
+	"github.com/berthd/berth/internal/lib/reexec"
 )
 
 const name = "berth-logs"
@@ -22,24 +22,24 @@ func Args(dir, task string, maxFiles int, maxFileBytes int64, cgroupProcs []stri
 	return append([]string{name, dir, task, strconv.Itoa(maxFiles), strconv.FormatInt(maxFileBytes, 10)}, cgroupProcs...)
 }
 
-func init() {
-	if len(os.Args) < 5 || os.Args[0] != name {
-		return
-	}
+// Helper is the copier, which is executed with Args.
+var Helper = reexec.Process{Match: func(args []string) bool { return len(args) >= 5 && args[0] == name }, Main: copyLogs}
+
+func copyLogs(args []string) int {
 	_ = os.WriteFile("/proc/self/comm", []byte(name), 0)
-	maxFiles, _ := strconv.Atoi(os.Args[3])
-	maxFileBytes, _ := strconv.ParseInt(os.Args[4], 10, 64)
+	maxFiles, _ := strconv.Atoi(args[3])
+	maxFileBytes, _ := strconv.ParseInt(args[4], 10, 64)
 	var wg sync.WaitGroup
 	for i, stream := range []string{"stdout", "stderr"} {
 		wg.Go(func() {
-			w := logs.Open(os.Args[1], os.Args[2], stream, maxFiles, maxFileBytes)
+			w := logs.Open(args[1], args[2], stream, maxFiles, maxFileBytes)
 			defer w.Close()
 			_, _ = io.Copy(w, os.NewFile(uintptr(3+i), stream))
 		})
 	}
-	for _, procs := range os.Args[5:] {
+	for _, procs := range args[5:] {
 		_ = os.WriteFile(procs, []byte("0"), 0) // copying also works from the agent's cgroup
 	}
 	wg.Wait()
-	os.Exit(0)
+	return 0
 }

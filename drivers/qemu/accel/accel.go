@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/reexec"
 )
 
 // Name is the name under which the binary is re-executed as the child.
@@ -55,20 +56,17 @@ type sample struct {
 	Took     time.Duration `json:"took"`
 }
 
-func init() {
-	if len(os.Args) != 1 || os.Args[0] != Name {
-		return
-	}
+// Helper is the child.
+var Helper = reexec.Named(Name, func() int {
 	limit := unix.Rlimit{Cur: cpuSeconds, Max: cpuSeconds}
 	if err := unix.Setrlimit(unix.RLIMIT_CPU, &limit); err != nil {
-		os.Exit(1)
+		return 1
 	}
-	s := measure()
-	if err := json.NewEncoder(os.Stdout).Encode(s); err != nil {
-		os.Exit(1)
+	if err := json.NewEncoder(os.Stdout).Encode(measure()); err != nil {
+		return 1
 	}
-	os.Exit(0)
-}
+	return 0
+})
 
 // Probe reports whether KVM is usable on this host. If cache is not empty, a completed measurement is
 // stored in that file until the host reboots. An error is not stored, because its cause can end without

@@ -21,6 +21,6 @@ sync
 while :; do nc -l -p 7000 -e /bin/sh; done &
 echo -1000 >/proc/self/oom_score_adj
 while :; do
-	/usr/bin/berth agent -name "m$number-os" -data-dir /data -drivers exec -config /agent.hcl -config /guest.hcl
+	/usr/bin/berthd agent -name "m$number-os" -data-dir /data -drivers exec -config /agent.hcl -config /guest.hcl
 	sleep 1
 done

@@ -24,9 +24,8 @@ berth volume snapshot create site before
 berth backup create volume/site
 berth pack install postgresql orders -set replicas=3 -set size=1GiB -set memory=512MiB
 
-say 'Install the new binary, which the CLI uses immediately, and start the clients'
-cp "$BERTH_TEST_UPGRADE" "$LAB/bin/new"
-mv "$LAB/bin/new" "$LAB/bin/berth"
+say 'Install the new programs, which the CLI uses immediately, and start the clients'
+install -t "$LAB/bin" "${BERTH_TEST_UPGRADE%/*}"/{berthd,berth-tools,berth}
 create_ledger
 output_of replicating 2
 berth operator snapshot save "$LAB/before.snap"

@@ -17,7 +17,7 @@ mkdir -p "$jail"
 mount -t tmpfs -o size=2g,mode=755 jail "$jail"
 mkdir "$jail"/{dev,proc}
 install -d -o 65534 "$jail"/{data,tmp}
-install "$(command -v berth)" "$jail/berth"
+install -t "$jail" "$(command -v berth)" "$(command -v berthd)" "$(command -v berth-tools)"
 touch "$jail/dev/null"
 mount --bind /dev/null "$jail/dev/null"
 jailed() {

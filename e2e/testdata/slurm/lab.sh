@@ -13,7 +13,7 @@ trap 'kill "${pids[@]}" || true; wait; rm -rf "$lab"' EXIT
 chmod 755 "$lab"
 mkdir "$lab"/{home,berth}
 chown daemon "$lab/home"
-cp "$1" "$lab/berth/berth"
+cp "$1" "$(dirname "$1")/berthd" "$lab/berth"
 cp -r "$(dirname "${BASH_SOURCE[0]}")" "$lab/scripts" # the user must be able to read them
 chmod -R a+rX "$lab/scripts"
 PATH=$lab/berth berth slurm link "$lab/berth" >/dev/null

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -81,7 +80,7 @@ func Abridge(values []string) string {
 	return Join(values)
 }
 
-var dnsLabel = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
+var dnsLabel = Pattern(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 
 // IsLabel reports whether text is a DNS label in lower case.
 func IsLabel(text string) bool { return dnsLabel.MatchString(text) }
@@ -127,7 +126,7 @@ func CheckHost(host string, wildcard bool) error {
 const MaxItems = 512
 
 // MatchAll returns an error unless the values match a pattern and differ from each other.
-func MatchAll(field string, pattern *regexp.Regexp, example string, values ...string) error {
+func MatchAll(field string, pattern Pattern, example string, values ...string) error {
 	if len(values) > MaxItems {
 		return problem.New(problem.Invalid, field, "the list has %d items; the limit is %d", len(values), MaxItems)
 	}

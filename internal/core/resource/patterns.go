@@ -2,7 +2,24 @@ package resource
 
 import (
 	"regexp"
+	"sync"
 )
+
+// Pattern is a regular expression for a field of a kind. It is compiled when it is first used, because
+// every program links all kinds, and bounded repetitions such as {1,256} take long to compile.
+type Pattern string
+
+var compiled sync.Map // of *regexp.Regexp, by Pattern
+
+// MatchString reports whether s contains a match.
+func (p Pattern) MatchString(s string) bool {
+	re, ok := compiled.Load(p)
+	if !ok {
+		re = regexp.MustCompile(string(p))
+		compiled.Store(p, re)
+	}
+	return re.(*regexp.Regexp).MatchString(s)
+}
 
 // Parts of expressions that match addresses.
 const (
@@ -11,11 +28,11 @@ const (
 )
 
 var (
-	hostName = regexp.MustCompile(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)*[a-z]([a-z0-9-]{0,61}[a-z0-9])?$`)
+	hostName = Pattern(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)*[a-z]([a-z0-9-]{0,61}[a-z0-9])?$`)
 	// VariableName matches the path of a variable.
-	VariableName = regexp.MustCompile(`^[\w.-]+(/[\w.-]+)*$`)
+	VariableName = Pattern(`^[\w.-]+(/[\w.-]+)*$`)
 	// VMName matches the name of a VM. It leaves space for a disk's name in the name of a volume.
-	VMName = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?$`)
+	VMName = Pattern(`^[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?$`)
 )
 
-var ServiceURL = regexp.MustCompile(`^https?://` + HostPattern + PortPattern + `(/[A-Za-z0-9._~-]{1,128})*/?$`)
+var ServiceURL = Pattern(`^https?://` + HostPattern + PortPattern + `(/[A-Za-z0-9._~-]{1,128})*/?$`)

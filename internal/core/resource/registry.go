@@ -2,7 +2,6 @@ package resource
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -62,7 +61,7 @@ func (k *Info) Ref(namespace, name string) *berthv1.ResourceRef {
 	return &berthv1.ResourceRef{Kind: k.Name, Namespace: namespace, Name: name}
 }
 
-var ValidName = regexp.MustCompile(`^[a-z0-9-]{1,64}$`)
+var ValidName = Pattern(`^[a-z0-9-]{1,64}$`)
 
 // CheckName validates the name of a new resource.
 func (k *Info) CheckName(name string) error {

@@ -1,7 +1,6 @@
 package resource
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
@@ -13,8 +12,8 @@ import (
 
 // The values of a field in Trusts: a namespace, or "NAMESPACE/NAME". Both accept retired names.
 var (
-	TrustedNamespace = regexp.MustCompile(`^` + tenancy.NamePattern + `$`)
-	ObjectRef        = regexp.MustCompile(`^` + tenancy.NamePattern + `/[A-Za-z0-9][A-Za-z0-9._/-]{0,255}$`)
+	TrustedNamespace = Pattern(`^` + tenancy.NamePattern + `$`)
+	ObjectRef        = Pattern(`^` + tenancy.NamePattern + `/[A-Za-z0-9][A-Za-z0-9._/-]{0,255}$`)
 )
 
 // Retire returns a copy of spec in which the fields of Trusts no longer name a namespace, or nil if

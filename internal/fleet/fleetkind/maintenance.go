@@ -3,7 +3,6 @@ package fleetkind
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -63,8 +62,8 @@ func MaintenanceStatus(r *berthv1.Resource) *berthv1.MaintenanceStatus {
 }
 
 var (
-	anyNodeName = regexp.MustCompile(`^\S{1,253}$`)
-	jobRef      = regexp.MustCompile(`^` + tenancy.NamePattern + `/[^\s/]{1,128}$`)
+	anyNodeName = resource.Pattern(`^\S{1,253}$`)
+	jobRef      = resource.Pattern(`^` + tenancy.NamePattern + `/[^\s/]{1,128}$`)
 )
 
 func validateMaintenance(s *berthv1.Maintenance) error {

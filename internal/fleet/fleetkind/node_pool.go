@@ -3,7 +3,6 @@ package fleetkind
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -39,7 +38,7 @@ var NodePool = &resource.Kind[*berthv1.NodePoolPolicy]{
 }
 
 // jobPoolName matches the pools that a job can name.
-var jobPoolName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
+var jobPoolName = resource.Pattern(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
 
 func validateNodePoolName(name string) error {
 	switch {

@@ -2,7 +2,6 @@ package fleetkind
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -40,8 +39,8 @@ func RebalanceStatus(r *berthv1.Resource) *berthv1.RebalanceStatus {
 }
 
 var (
-	nodePoolName   = regexp.MustCompile(`^\S{1,128}$`)
-	namespaceOrJob = regexp.MustCompile(`^[a-z0-9-]{1,64}(/\S{1,256})?$`)
+	nodePoolName   = resource.Pattern(`^\S{1,128}$`)
+	namespaceOrJob = resource.Pattern(`^[a-z0-9-]{1,64}(/\S{1,256})?$`)
 )
 
 func validateRebalancePolicy(s *berthv1.RebalancePolicy) error {

@@ -2,7 +2,6 @@ package healthkind
 
 import (
 	"cmp"
-	"regexp"
 	"time"
 
 	"github.com/berthd/berth/internal/core/resource"
@@ -63,8 +62,8 @@ var Notification = &resource.Kind[*berthv1.Notification]{
 }
 
 var (
-	mailAddress = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._+=%'-]{0,63}@[A-Za-z0-9][A-Za-z0-9.-]{0,252}$`)
-	wildcard    = regexp.MustCompile(`^[[:graph:]]{1,256}$`)
+	mailAddress = resource.Pattern(`^[A-Za-z0-9_][A-Za-z0-9._+=%'-]{0,63}@[A-Za-z0-9][A-Za-z0-9.-]{0,252}$`)
+	wildcard    = resource.Pattern(`^[[:graph:]]{1,256}$`)
 )
 
 func validateNotification(n *berthv1.Notification) error {

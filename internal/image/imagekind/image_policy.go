@@ -10,7 +10,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -82,7 +81,7 @@ func validateImagePolicy(p *berthv1.ImagePolicy) error {
 }
 
 // imagePrefix is a registry, which has a dot or a port or is localhost, and path components.
-var imagePrefix = regexp.MustCompile(`^(localhost|[a-z0-9-]+(\.[a-z0-9-]+)+|([a-z0-9.-]+|\[[0-9a-f:]+\]):[0-9]{1,5})(/[a-z0-9][a-z0-9._-]*)*$`)
+var imagePrefix = resource.Pattern(`^(localhost|[a-z0-9-]+(\.[a-z0-9-]+)+|([a-z0-9.-]+|\[[0-9a-f:]+\]):[0-9]{1,5})(/[a-z0-9][a-z0-9._-]*)*$`)
 
 func checkImagePrefixes(field string, prefixes []string) error {
 	const remedy = `use a registry and an optional path, without scheme, wildcard or tag, such as "registry.example.com/shop" or "docker.io/library"`
@@ -158,7 +157,7 @@ func checkKeyUses(p *berthv1.ImagePolicy, names []string) error {
 	return nil
 }
 
-var vulnerabilityID = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9:._-]{0,79}$`)
+var vulnerabilityID = resource.Pattern(`^[A-Za-z0-9][A-Za-z0-9:._-]{0,79}$`)
 
 func checkVulnerabilityRule(rule *berthv1.VulnerabilityRule) error {
 	if err := cmp.Or(resource.CheckLength("vulnerabilities.exceptions", len(rule.GetExceptions()), maxExceptions),

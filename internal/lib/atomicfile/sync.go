@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+	"runtime"
 )
 
 // Sync makes the content of a file, or the entries of a directory, survive a crash of the host.
@@ -16,7 +17,9 @@ func Sync(path string) error {
 	if err != nil {
 		return err
 	}
-	if err = f.Sync(); errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
+	err = f.Sync()
+	readOnly := runtime.GOOS == "windows" && errors.Is(err, fs.ErrPermission) // Windows syncs only what is open for writing
+	if readOnly || errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
 		err = nil
 	}
 	closeErr := f.Close()

@@ -6,21 +6,14 @@ import (
 	"os"
 	"runtime/debug"
 	"runtime/metrics"
-	"sync/atomic"
 	"time"
 )
 
 // ExitCode is the exit code of a process that has exceeded its limit.
 const ExitCode = 4
 
-var current atomic.Uint64
-
-// Current returns the limit in bytes, or 0.
-func Current() uint64 { return current.Load() }
-
 // Set limits the heap and the stacks to a number of bytes. Call it at most once.
 func Set(limit uint64) {
-	current.Store(limit)
 	debug.SetMemoryLimit(int64(limit * 2 / 3)) // collect garbage well before the limit is reached
 	go func() {
 		samples := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math"
 	"net/netip"
-	"regexp"
 	"slices"
 	"time"
 
@@ -54,7 +53,7 @@ var BGP = &resource.Kind[*berthv1.BGP]{
 // asTrans stands for a 32-bit number in the messages of old routers.
 const asTrans = 23456
 
-var gatewayName = regexp.MustCompile(`^[^\x00-\x20]{1,253}$`)
+var gatewayName = resource.Pattern(`^[^\x00-\x20]{1,253}$`)
 
 func checkASN(field string, asn uint32) error {
 	if asn == 0 || asn == asTrans || asn == math.MaxUint16 || asn == math.MaxUint32 {

@@ -3,7 +3,6 @@ package networkkind
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"strconv"
 	"strings"
 
@@ -77,7 +76,7 @@ var (
 		"A": "10.20.0.15", "AAAA": "fd20::15", "CAA": `0 issue "ca.example"`, "CNAME": "db.corp.example.", "MX": "10 mail.corp.example.",
 		"PTR": "db.corp.example.", "SRV": "10 5 5432 db.corp.example.", "TXT": "text of at most 2048 bytes",
 	}
-	caaValue = regexp.MustCompile(`^(0|128) [a-z0-9]{1,15} "[ !#-\[\]-~]{0,255}"$`)
+	caaValue = resource.Pattern(`^(0|128) [a-z0-9]{1,15} "[ !#-\[\]-~]{0,255}"$`)
 )
 
 func validRecord(kind, value string) bool {

@@ -3,7 +3,6 @@ package networkkind
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"strings"
 
 	"github.com/berthd/berth/internal/core/resource"
@@ -32,7 +31,7 @@ var OVN = &resource.Kind[*berthv1.OVN]{
 // NeedsOVN keeps tenant networks enabled while a resource exists.
 var NeedsOVN = resource.Ref{Kind: "ovn", Name: "default"}
 
-var databaseAddress = regexp.MustCompile(`^((ssl|tcp):([A-Za-z0-9][A-Za-z0-9.-]{0,252}|\[[0-9A-Fa-f:.]{2,45}\]):[1-9][0-9]{0,4}|unix:/[^\x00-\x20,]{1,255})$`)
+var databaseAddress = resource.Pattern(`^((ssl|tcp):([A-Za-z0-9][A-Za-z0-9.-]{0,252}|\[[0-9A-Fa-f:.]{2,45}\]):[1-9][0-9]{0,4}|unix:/[^\x00-\x20,]{1,255})$`)
 
 func validateOVN(o *berthv1.OVN) error {
 	external := o.GetExternal()

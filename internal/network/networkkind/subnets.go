@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 
 	"github.com/berthd/berth/internal/core/resource"
@@ -96,7 +95,7 @@ func checkRanges(subnets []tenantnet.Subnet, ranges []string) error {
 	})
 }
 
-var physicalName = regexp.MustCompile(`^[A-Za-z0-9][\w-]{0,62}$`)
+var physicalName = resource.Pattern(`^[A-Za-z0-9][\w-]{0,62}$`)
 
 func checkPhysical(p *berthv1.PhysicalNetwork) error {
 	if p != nil && !physicalName.MatchString(p.GetName()) {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -41,8 +40,8 @@ var VPN = &resource.Kind[*berthv1.VPN]{
 }
 
 var (
-	ikeIdentity = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9.@:_-]{0,252}$`)
-	keyVariable = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._/-]{0,255}$`)
+	ikeIdentity = resource.Pattern(`^[A-Za-z0-9][A-Za-z0-9.@:_-]{0,252}$`)
+	keyVariable = resource.Pattern(`^[A-Za-z0-9][A-Za-z0-9._/-]{0,255}$`)
 )
 
 // The algorithms of proposals, by strongSwan's names.

@@ -20,11 +20,11 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/internal/lib/distro"
+	"github.com/berthd/berth/internal/lib/hostos"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -154,7 +154,7 @@ func (r *Repository) run(ctx context.Context, c command) error {
 	// The kernel sends the death signal when the creating thread exits.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = hostos.DieWithParent()
 	feedErr, err := runWithInput(ctx, cmd, c.feed)
 	switch {
 	case ctx.Err() != nil:

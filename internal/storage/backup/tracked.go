@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/berthd/berth/internal/lib/hostos"
 )
 
 const (
@@ -122,11 +122,11 @@ func (d *Disk) used() (ranges func(emit func(offset, length int64) error) error,
 // allocatedIn is like allocator.Allocated for a file that should have size bytes.
 func allocatedIn(f *os.File, size int64, emit func(offset, length int64) error) error {
 	for end := int64(0); end < size; {
-		start, err := f.Seek(end, unix.SEEK_DATA)
+		start, err := hostos.SeekData(f, end)
 		if errors.Is(err, syscall.ENXIO) {
 			break
 		} else if err == nil {
-			end, err = f.Seek(start, unix.SEEK_HOLE)
+			end, err = hostos.SeekHole(f, start)
 		}
 		if err != nil { // the file system cannot tell
 			return emit(0, size)

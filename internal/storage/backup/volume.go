@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/internal/lib/hostos"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -155,11 +156,12 @@ func (r *Repository) saveFilesystem(ctx context.Context, labels Labels, dir stri
 		return "", 0, err
 	}
 	defer root.Close()
-	var stat syscall.Stat_t
-	if err := syscall.Fstat(int(root.Fd()), &stat); err != nil {
+	info, err := root.Stat()
+	if err != nil {
 		return "", 0, err
 	}
-	labels[labelRoot] = fmt.Sprintf("%d:%d:%o", stat.Uid, stat.Gid, stat.Mode&0o7777)
+	inode := hostos.InodeOf(info)
+	labels[labelRoot] = fmt.Sprintf("%d:%d:%o", inode.UID, inode.GID, inode.Mode)
 	if _, err := root.Readdirnames(1); errors.Is(err, io.EOF) {
 		labels[labelEmpty] = "true"
 		return r.saveNote(ctx, labels, "The filesystem was empty.")

@@ -10,10 +10,10 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/hostos"
 )
 
 // Cause justifies a deletion: either an explicit request or an expired retention period. Data is
@@ -102,14 +102,14 @@ func MkdirAll(dir string, mode fs.FileMode) error {
 func SyncParents(path string) error {
 	var device uint64
 	for dir, first := filepath.Dir(path), true; dir != path; path, dir, first = dir, filepath.Dir(dir), false {
-		var st syscall.Stat_t
-		if err := syscall.Stat(dir, &st); err != nil {
-			return &fs.PathError{Op: "stat", Path: dir, Err: err}
+		info, err := os.Stat(dir)
+		if err != nil {
+			return err
 		}
-		if !first && st.Dev != device {
+		if !first && hostos.InodeOf(info).Device != device {
 			return nil
 		}
-		device = st.Dev
+		device = hostos.InodeOf(info).Device
 		if err := atomicfile.Sync(dir); errors.Is(err, fs.ErrPermission) && !first {
 			return nil
 		} else if err != nil {

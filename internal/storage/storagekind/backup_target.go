@@ -2,7 +2,6 @@ package storagekind
 
 import (
 	"cmp"
-	"regexp"
 	"strings"
 
 	"github.com/berthd/berth/internal/core/resource"
@@ -29,7 +28,7 @@ var BackupTarget = &resource.Kind[*berthv1.BackupTarget]{
 	Details: []resource.Detail{{Title: "verified", Field: "verify_time"}},
 }
 
-var s3Location = regexp.MustCompile(`^s3:https?://` + resource.HostPattern + resource.PortPattern + `/[a-z0-9][a-z0-9.-]{1,62}(/[A-Za-z0-9._-]{1,128})*/?$`)
+var s3Location = resource.Pattern(`^s3:https?://` + resource.HostPattern + resource.PortPattern + `/[a-z0-9][a-z0-9.-]{1,62}(/[A-Za-z0-9._-]{1,128})*/?$`)
 
 func validateTarget(t *berthv1.BackupTarget) error {
 	var err error

@@ -2,7 +2,6 @@ package storagekind
 
 import (
 	"fmt"
-	"regexp"
 
 	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/security/securitykind"
@@ -48,8 +47,8 @@ var Bucket = &resource.Kind[*berthv1.Bucket]{
 }
 
 var (
-	bucketName = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{1,61}[a-z0-9]$`)
-	bucketID   = regexp.MustCompile(`^[0-9a-f]{32}$`)
+	bucketName = resource.Pattern(`^[a-z0-9][a-z0-9-]{1,61}[a-z0-9]$`)
+	bucketID   = resource.Pattern(`^[0-9a-f]{32}$`)
 )
 
 // BucketStatus returns a copy of the details in the status of a bucket, which may be nil.

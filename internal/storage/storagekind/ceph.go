@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strconv"
 
@@ -74,11 +73,11 @@ const (
 var CephDaemons = []string{"mon", "mgr", "osd", "mds", "rgw"}
 
 var (
-	s3Endpoint = regexp.MustCompile(`^(https?://` + resource.HostPattern + resource.PortPattern + `)?$`)
+	s3Endpoint = resource.Pattern(`^(https?://` + resource.HostPattern + resource.PortPattern + `)?$`)
 	// Ceph reads a monitor's name that starts with a digit as a rank.
-	cephHost = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9._-]{0,62}$`)
-	cephDisk = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9#+.:=@_-]{0,199}$`)
-	cephFSID = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
+	cephHost = resource.Pattern(`^[A-Za-z][A-Za-z0-9._-]{0,62}$`)
+	cephDisk = resource.Pattern(`^[A-Za-z0-9][A-Za-z0-9#+.:=@_-]{0,199}$`)
+	cephFSID = resource.Pattern(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 )
 
 // CephStatus returns a copy of the details in the status of a ceph resource, which may be nil.

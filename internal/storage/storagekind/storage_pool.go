@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -43,21 +42,21 @@ const (
 )
 
 var (
-	storagePath  = regexp.MustCompile(`^` + pathPattern + `$`)
-	cephMonitor  = regexp.MustCompile(`^` + resource.HostPattern + resource.PortPattern + `$`)
-	cephName     = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,63}$`)
-	mountOption  = regexp.MustCompile(`^[a-z][a-z0-9_]{0,31}(=[A-Za-z0-9._:@+-]{1,128})?$`)
-	lunWWID      = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$`)
-	lunTarget    = regexp.MustCompile(`^(iscsi|nvme\+tcp)://` + resource.HostPattern + resource.PortPattern + `/[A-Za-z0-9][A-Za-z0-9._:-]{0,222}$`)
-	csiParameter = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$`)
+	storagePath  = resource.Pattern(`^` + pathPattern + `$`)
+	cephMonitor  = resource.Pattern(`^` + resource.HostPattern + resource.PortPattern + `$`)
+	cephName     = resource.Pattern(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,63}$`)
+	mountOption  = resource.Pattern(`^[a-z][a-z0-9_]{0,31}(=[A-Za-z0-9._:@+-]{1,128})?$`)
+	lunWWID      = resource.Pattern(`^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$`)
+	lunTarget    = resource.Pattern(`^(iscsi|nvme\+tcp)://` + resource.HostPattern + resource.PortPattern + `/[A-Za-z0-9][A-Za-z0-9._:-]{0,222}$`)
+	csiParameter = resource.Pattern(`^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$`)
 	// mountSources has the pattern and an example for each type of filesystem.
 	mountSources = map[string]struct {
-		pattern *regexp.Regexp
+		pattern resource.Pattern
 		example string
 	}{
-		"nfs":     {regexp.MustCompile(`^` + resource.HostPattern + `:` + pathPattern + `$`), "files.example.com:/export"},
-		"cephfs":  {regexp.MustCompile(`^` + resource.HostPattern + resource.PortPattern + `(,` + resource.HostPattern + resource.PortPattern + `)*:` + pathPattern + `$`), "192.0.2.11:6789:/volumes"},
-		"cifs":    {regexp.MustCompile(`^//` + resource.HostPattern + pathPattern + `$`), "//files.example.com/share"},
+		"nfs":     {resource.Pattern(`^` + resource.HostPattern + `:` + pathPattern + `$`), "files.example.com:/export"},
+		"cephfs":  {resource.Pattern(`^` + resource.HostPattern + resource.PortPattern + `(,` + resource.HostPattern + resource.PortPattern + `)*:` + pathPattern + `$`), "192.0.2.11:6789:/volumes"},
+		"cifs":    {resource.Pattern(`^//` + resource.HostPattern + pathPattern + `$`), "//files.example.com/share"},
 		"mounted": {storagePath, "/mnt/shared"},
 	}
 	// secretOptions would show a secret in the API, and unsafeOptions change what is mounted, or let

@@ -1,9 +1,9 @@
 package storagekind
 
 import (
-	"regexp"
 	"strings"
 
+	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -15,10 +15,10 @@ const (
 
 var (
 	// poolName also matches the names of storage in an agent's configuration.
-	poolName    = regexp.MustCompile(`^[A-Za-z0-9_-]{0,64}$`)
-	volumeOwner = regexp.MustCompile(`^(\d{1,9}:\d{1,9})?$`)
-	volumeMode  = regexp.MustCompile(`^0?[0-7]{0,4}$`)
-	volumeImage = regexp.MustCompile(`^([A-Za-z0-9][A-Za-z0-9._:@/-]{0,255})?$`)
+	poolName    = resource.Pattern(`^[A-Za-z0-9_-]{0,64}$`)
+	volumeOwner = resource.Pattern(`^(\d{1,9}:\d{1,9})?$`)
+	volumeMode  = resource.Pattern(`^0?[0-7]{0,4}$`)
+	volumeImage = resource.Pattern(`^([A-Za-z0-9][A-Za-z0-9._:@/-]{0,255})?$`)
 )
 
 // CheckVolumeSpec checks what the options of a volume's settings cannot express, except for the
@@ -79,7 +79,7 @@ func checkSharedVolume(s *berthv1.VolumeSpec) *problem.Error {
 	return nil
 }
 
-var backupID = regexp.MustCompile(`^[0-9a-f]{1,64}$`)
+var backupID = resource.Pattern(`^[0-9a-f]{1,64}$`)
 
 // QuotaHandle is the key in VolumeState.handle that is set if the pool enforces the size of a shared volume.
 const QuotaHandle = "quota"

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -18,7 +17,7 @@ const (
 	maxDNSServers  = 16
 )
 
-var dnsServer = regexp.MustCompile(`^` + resource.HostPattern + `:[0-9]{1,5}$`)
+var dnsServer = resource.Pattern(`^` + resource.HostPattern + `:[0-9]{1,5}$`)
 
 // InDomain reports whether a name is a domain or is below it.
 func InDomain(name, domain string) bool { return strings.HasSuffix("."+name, "."+domain) }

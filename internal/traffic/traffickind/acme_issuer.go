@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/pem"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -33,8 +32,8 @@ var ACMEIssuer = &resource.Kind[*berthv1.ACMEIssuer]{
 func init() { ACMEIssuer.Admit = admitIssuer }
 
 var (
-	directoryURL = regexp.MustCompile(`^https://` + resource.HostPattern + resource.PortPattern + `(/[A-Za-z0-9._~%/-]{0,512})?$`)
-	emailAddress = regexp.MustCompile(`^[A-Za-z0-9._+-]{1,64}@[A-Za-z0-9.-]{1,253}$`)
+	directoryURL = resource.Pattern(`^https://` + resource.HostPattern + resource.PortPattern + `(/[A-Za-z0-9._~%/-]{0,512})?$`)
+	emailAddress = resource.Pattern(`^[A-Za-z0-9._+-]{1,64}@[A-Za-z0-9.-]{1,253}$`)
 )
 
 func validateIssuer(i *berthv1.ACMEIssuer) error {

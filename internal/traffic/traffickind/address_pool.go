@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 
 	"google.golang.org/protobuf/types/known/structpb"
@@ -36,7 +35,7 @@ var AddressPool = &resource.Kind[*berthv1.AddressPool]{
 	},
 }
 
-var interfaceName = regexp.MustCompile(`^[A-Za-z0-9][\w.-]{0,14}$`)
+var interfaceName = resource.Pattern(`^[A-Za-z0-9][\w.-]{0,14}$`)
 
 func validateAddressPool(p *berthv1.AddressPool) error {
 	if p.GetInterface() != "" && !interfaceName.MatchString(p.GetInterface()) {

@@ -2,7 +2,6 @@ package traffickind
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"time"
 
@@ -13,7 +12,7 @@ import (
 // BackendCertificates is the CertificateStatus.listener of the certificates that routes present to backends.
 const BackendCertificates = "(backends)"
 
-var requestTarget = regexp.MustCompile(`^(/[!-"$-~]{0,511})?$`)
+var requestTarget = resource.Pattern(`^(/[!-"$-~]{0,511})?$`)
 
 // BackendSecrets returns the sorted names of the variables with the certificates that routes present to backends.
 func BackendSecrets(lb *berthv1.LoadBalancer) (names []string) {

@@ -18,8 +18,8 @@ const (
 )
 
 var (
-	regexText      = regexp.MustCompile(`^[ -~]{1,512}$`)
-	groupReference = regexp.MustCompile(`\$[0-9]`)
+	regexText      = resource.Pattern(`^[ -~]{1,512}$`)
+	groupReference = resource.Pattern(`\$[0-9]`)
 )
 
 // MatchesPrefix reports whether a route's path is a prefix.

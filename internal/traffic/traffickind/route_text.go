@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -17,11 +16,11 @@ import (
 // Names contain no character that has a meaning in HAProxy's configuration. Paths, tags and header
 // values may contain some, so the renderer encodes them.
 var (
-	headerName  = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_-]{0,63}$`)
-	headerValue = regexp.MustCompile(`^([!-~]([ -~]*[!-~])?)?$`)
-	cookieName  = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_-]{0,63}$`)
-	serviceTag  = regexp.MustCompile(`^[!-~]{1,255}$`)
-	urlPath     = regexp.MustCompile(`^(/([A-Za-z0-9._~!$&'()*+,;=:@-]|%[0-9A-Fa-f]{2})+)*/?$`)
+	headerName  = resource.Pattern(`^[A-Za-z0-9][A-Za-z0-9_-]{0,63}$`)
+	headerValue = resource.Pattern(`^([!-~]([ -~]*[!-~])?)?$`)
+	cookieName  = resource.Pattern(`^[A-Za-z0-9_][A-Za-z0-9_-]{0,63}$`)
+	serviceTag  = resource.Pattern(`^[!-~]{1,255}$`)
+	urlPath     = resource.Pattern(`^(/([A-Za-z0-9._~!$&'()*+,;=:@-]|%[0-9A-Fa-f]{2})+)*/?$`)
 )
 
 // framingHeaders determine how a message is delimited, so changing them would corrupt connections.

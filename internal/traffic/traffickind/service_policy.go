@@ -3,7 +3,6 @@ package traffickind
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -22,10 +21,10 @@ const (
 const AnyNamespace = "*"
 
 var (
-	jobName    = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
-	httpMethod = regexp.MustCompile(`^[A-Z]{1,16}$`)
+	jobName    = resource.Pattern(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
+	httpMethod = resource.Pattern(`^[A-Z]{1,16}$`)
 	// ambiguousPath matches the escapes that sidecars never accept under a rule with paths.
-	ambiguousPath = regexp.MustCompile(`(?i)%(2e|2f|5c|25)|/\.\.?;`)
+	ambiguousPath = resource.Pattern(`(?i)%(2e|2f|5c|25)|/\.\.?;`)
 )
 
 // ServicePolicy is the kind "service_policy".

@@ -2,8 +2,11 @@ package vmdef
 
 import "github.com/berthd/berth/problem"
 
-// These types are the protocol between berth and berth-vsphere, which are released together. The program reads one
+// These types are the protocol between berth and the vSphere reader, which are released together. The reader reads one
 // VSphereRequest from its standard input, as JSON. If it fails, it prints a VSphereError to its standard error.
+
+// VSphereReader is the name of the helper process in berth-tools.
+const VSphereReader = "berth-vsphere"
 
 // Actions of a VSphereRequest.
 const (
@@ -15,7 +18,7 @@ const (
 	VSphereExport = "export"
 )
 
-// VSphereRequest is a request to berth-vsphere.
+// VSphereRequest is a request to the vSphere reader.
 type VSphereRequest struct {
 	Action, URL, Thumbprint string
 	// ID is VSphereVM.ID.

@@ -11,11 +11,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"unicode/utf8"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/berthd/berth/internal/image/diskimage"
+	"github.com/berthd/berth/internal/lib/hostos"
 	"github.com/berthd/berth/internal/vm/vmdef"
 	"github.com/berthd/berth/problem"
 )
@@ -117,7 +117,7 @@ func (f *files) open(path string) (*diskimage.Part, error) {
 		f.hasDevice = true
 	}
 	// QEMU locks byte 101 of an image that it may write to.
-	if lock := (unix.Flock_t{Type: unix.F_WRLCK, Start: 101, Len: 1}); unix.FcntlFlock(file.Fd(), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK {
+	if hostos.Locked(file, 101) {
 		return nil, invalid("%s is in use by a running VM", path).WithRemedy("shut the VM down first")
 	}
 	p, err := partOf(file, filepath.Base(path))
@@ -135,13 +135,13 @@ func partOf(file *os.File, name string) (*diskimage.Part, error) {
 	var dataStart, dataEnd int64
 	hole := func(off int64) (int64, bool) {
 		if off < dataStart || off >= dataEnd {
-			start, err := file.Seek(off, unix.SEEK_DATA)
-			if errors.Is(err, unix.ENXIO) {
+			start, err := hostos.SeekData(file, off)
+			if errors.Is(err, syscall.ENXIO) {
 				return size - off, true
 			} else if err == nil && start > off {
 				return start - off, true
 			}
-			end, err := file.Seek(off, unix.SEEK_HOLE)
+			end, err := hostos.SeekHole(file, off)
 			if dataStart, dataEnd = off, end; err != nil { // a block device
 				dataEnd = size
 			}

@@ -20,9 +20,9 @@ import (
 
 	"github.com/klauspost/compress/gzip"
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/internal/image/diskimage"
+	"github.com/berthd/berth/internal/lib/hostos"
 	"github.com/berthd/berth/internal/vm/vmdef"
 	"github.com/berthd/berth/problem"
 )
@@ -138,11 +138,11 @@ func extract(ctx context.Context, name string, r io.Reader, compressed bool) (_ 
 
 // spareBytes returns nine tenths of the free space in a file's filesystem. Other programs need the rest.
 func spareBytes(file *os.File) int64 {
-	var fs unix.Statfs_t
-	if unix.Fstatfs(int(file.Fd()), &fs) != nil || fs.Blocks == 0 { // some filesystems report no size
+	free, known := hostos.FreeBytes(file)
+	if !known {
 		return math.MaxInt64 - 1
 	}
-	return int64(fs.Bavail) / 10 * 9 * fs.Bsize
+	return free / 10 * 9
 }
 
 func copyAtMost(w io.Writer, r io.Reader, limit int64) error {

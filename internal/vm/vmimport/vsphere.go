@@ -7,40 +7,29 @@ import (
 	"encoding/json"
 	"io"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"time"
 
 	"github.com/berthd/berth/internal/image/diskimage"
+	"github.com/berthd/berth/internal/lib/program"
 	"github.com/berthd/berth/internal/vm/vmdef"
 	"github.com/berthd/berth/problem"
 )
 
-// vsphereProgram talks to vSphere. It is a program of its own, because govmomi would slow the start of every berth process.
-const vsphereProgram = "berth-vsphere"
-
-// vsphereClient runs vsphereProgram for one URL.
+// vsphereClient runs the vSphere reader for one URL. The reader is in berth-tools, because govmomi is large.
 type vsphereClient struct {
 	*Opener
-	program, url string
+	url string
 }
 
 func (o *Opener) openVSphere(ctx context.Context, url string) (all []*Source, _ error) {
-	self, _ := os.Executable()
-	program, err := exec.LookPath(filepath.Join(filepath.Dir(self), vsphereProgram))
-	if err != nil {
-		if program, err = exec.LookPath(vsphereProgram); err != nil {
-			return nil, invalid("%s is not installed", vsphereProgram).WithRemedy("copy it from Berth's release archive into the directory of berth")
-		}
-	}
-	c := vsphereClient{o, program, url}
+	c := vsphereClient{o, url}
 	var output bytes.Buffer
 	if err := c.run(ctx, &vmdef.VSphereRequest{Action: vmdef.VSphereList}, &output, nil); err != nil {
 		return nil, err
 	}
 	var vms []vmdef.VSphereVM
 	if err := json.Unmarshal(output.Bytes(), &vms); err != nil {
-		return nil, invalid("%s has printed an invalid list: %s", vsphereProgram, err)
+		return nil, invalid("%s has printed an invalid list: %s", program.Tools, err)
 	}
 	for _, vm := range vms {
 		all = append(all, &Source{
@@ -59,10 +48,13 @@ func (c vsphereClient) run(ctx context.Context, q *vmdef.VSphereRequest, output 
 	q.URL, q.Thumbprint = c.url, c.Thumbprint
 	request, _ := json.Marshal(q) // it has only strings
 	var message bytes.Buffer
-	cmd := exec.CommandContext(ctx, c.program)
+	cmd, err := program.Tools.Helper(ctx, vmdef.VSphereReader)
+	if err != nil {
+		return err
+	}
 	cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = c.Env, bytes.NewReader(request), output, &message, pipes
 	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(os.Interrupt) }, time.Minute // it releases its lease
-	err := cmd.Start()
+	err = cmd.Start()
 	for _, p := range pipes {
 		_ = p.Close()
 	}
@@ -76,7 +68,7 @@ func (c vsphereClient) run(ctx context.Context, q *vmdef.VSphereRequest, output 
 	case json.Unmarshal(message.Bytes(), &failure) == nil:
 		return problem.New(failure.Kind, "", "%s", failure.Reason).WithRemedy("%s", failure.Remedy)
 	}
-	return invalid("%s has failed: %s", vsphereProgram, programError(err, message.String()))
+	return invalid("%s has failed: %s", program.Tools, programError(err, message.String()))
 }
 
 // export copies all disks under one lease, which keeps the VM from starting.

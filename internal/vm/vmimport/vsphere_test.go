@@ -5,8 +5,6 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net/http"
-	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -21,17 +19,13 @@ import (
 	"github.com/vmware/govmomi/vim25/soap"
 	"github.com/vmware/govmomi/vim25/types"
 
+	"github.com/berthd/berth/internal/testkit/programtest"
 	"github.com/berthd/berth/internal/testkit/vmfixture"
 	"github.com/berthd/berth/internal/vm/vsphere"
 	"github.com/berthd/berth/problem"
 )
 
-func TestMain(m *testing.M) {
-	if filepath.Base(os.Args[0]) == vsphereProgram {
-		os.Exit(vsphere.Main())
-	}
-	os.Exit(m.Run())
-}
+func TestMain(m *testing.M) { programtest.RunAsTools(m, vsphere.Helper) }
 
 // lab is vcsim with a running VM that has two disks. It supplies ExportVm, its lease and its downloads.
 type lab struct {
@@ -150,10 +144,6 @@ func newLab(t *testing.T, model *simulator.Model) *lab {
 		}
 		return nil, nil
 	}
-	self, _ := os.Executable()
-	bin := t.TempDir()
-	must(t, os.Symlink(self, filepath.Join(bin, vsphereProgram)))
-	t.Setenv("PATH", bin)
 	t.Setenv("VSPHERE_USER", "user")
 	t.Setenv("VSPHERE_PASSWORD", "pass")
 	return l

@@ -3,7 +3,6 @@ package vmkind
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -32,8 +31,8 @@ const (
 )
 
 var (
-	diskName = regexp.MustCompile(`^[a-z0-9]([a-z0-9_-]{0,18}[a-z0-9])?$`)
-	userName = regexp.MustCompile(`^([A-Za-z_][A-Za-z0-9._-]{0,31})?$`)
+	diskName = resource.Pattern(`^[a-z0-9]([a-z0-9_-]{0,18}[a-z0-9])?$`)
+	userName = resource.Pattern(`^([A-Za-z_][A-Za-z0-9._-]{0,31})?$`)
 )
 
 // VM is the kind "vm".

@@ -1,4 +1,4 @@
-// Package vsphere is the program berth-vsphere. It reads an inventory and exports disks through govmomi. Its only
+// Package vsphere is the vSphere reader of berth-tools. It reads an inventory and exports disks through govmomi. Its only
 // change to a source is the shutdown of a guest. Package vmdef defines its protocol.
 package vsphere
 
@@ -21,6 +21,7 @@ import (
 	"github.com/vmware/govmomi/vim25/soap"
 	"github.com/vmware/govmomi/vim25/types"
 
+	"github.com/berthd/berth/internal/lib/reexec"
 	"github.com/berthd/berth/internal/vm/vmdef"
 	"github.com/berthd/berth/problem"
 )
@@ -28,8 +29,11 @@ import (
 // callTimeout limits the calls that transfer no disk.
 const callTimeout = 2 * time.Minute
 
-// Main serves one request, and returns the exit code.
-func Main() int {
+// Helper is the process vmdef.VSphereReader.
+var Helper = reexec.Named(vmdef.VSphereReader, answer)
+
+// answer serves the request on standard input, and returns the exit code.
+func answer() int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	var q vmdef.VSphereRequest

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/berthd/berth/internal/workload/convert/compose"
+	"github.com/berthd/berth/internal/workload/convert/format"
 	"github.com/berthd/berth/internal/workload/convert/translate"
 	"github.com/berthd/berth/jobspec"
 )
@@ -31,7 +32,7 @@ func (c behaviourCase) check(t *testing.T, src string) {
 		t.Errorf("%s: %v", c.input, err)
 		return
 	}
-	lines := slices.DeleteFunc(strings.Split(string(r.Spec), "\n"), func(line string) bool { return strings.Contains(line, translate.CommentPrefix) })
+	lines := slices.DeleteFunc(strings.Split(string(r.Spec), "\n"), func(line string) bool { return strings.Contains(line, format.CommentPrefix) })
 	spec := strings.Join(strings.Fields(strings.Join(lines, " ")), " ")
 	if !strings.Contains(spec, c.has) || c.lacks != "" && strings.Contains(spec, c.lacks) {
 		t.Errorf("%s:\nwant %s\nwithout %s\ngot %s", c.input, c.has, c.lacks, spec)

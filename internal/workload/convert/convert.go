@@ -11,6 +11,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/berthd/berth/internal/workload/convert/compose"
+	"github.com/berthd/berth/internal/workload/convert/format"
 	"github.com/berthd/berth/internal/workload/convert/kube"
 	"github.com/berthd/berth/internal/workload/convert/nomad"
 	"github.com/berthd/berth/internal/workload/convert/translate"
@@ -35,22 +37,22 @@ func Convert(ctx context.Context, src []byte, opts translate.Options) (*Result, 
 	if len(src) > jobspec.MaxSource {
 		return nil, fmt.Errorf("the file is larger than %d MiB", jobspec.MaxSource>>20)
 	}
-	src, err := translate.Normalize(src)
+	src, err := format.Normalize(src)
 	if err != nil {
 		return nil, err
 	}
-	format, err := formatToConvert(src)
+	from, err := format.ToConvert(src)
 	if err != nil {
 		return nil, err
 	}
-	var t Translation
-	switch in := (Input{src, opts}); {
-	case format == Kubernetes:
+	var t translation
+	switch in := (input{src, opts}); {
+	case from == format.Kubernetes:
 		t, err = in.translate(ctx, kube.Convert)
 	case opts.Network != "":
 		err = errors.New("-network applies only to Kubernetes manifests")
-	case format == Compose:
-		t, err = FromCompose(ctx, in)
+	case from == format.Compose:
+		t, err = in.translate(ctx, compose.Convert)
 	case len(opts.Overrides) > 0:
 		err = errors.New("only Compose files and Kubernetes manifests can be merged; convert one Nomad job at a time")
 	default:
@@ -60,7 +62,7 @@ func Convert(ctx context.Context, src []byte, opts translate.Options) (*Result, 
 		return nil, err
 	}
 	r := &Result{Spec: t.Spec, Notes: t.Notes}
-	if format == Kubernetes {
+	if from == format.Kubernetes {
 		r.Jobs, r.Invalid = translate.CheckDocuments(r.Spec)
 		return r, nil
 	}
@@ -72,31 +74,31 @@ func Convert(ctx context.Context, src []byte, opts translate.Options) (*Result, 
 	return r, nil
 }
 
-// Input is a normalized file and its options.
-type Input struct {
+// input is a normalized file and its options.
+type input struct {
 	Source  []byte
 	Options translate.Options
 }
 
-// Translation is a spec that has not been checked yet.
-type Translation struct {
+// translation is a spec that has not been checked yet.
+type translation struct {
 	Spec  []byte
 	Notes []translate.Note
 	// Required holds placeholders for the variables without a default.
 	Required map[string]string
 }
 
-func (in Input) translate(ctx context.Context, convert func(context.Context, *translate.Converter, []byte) error) (Translation, error) {
+func (in input) translate(ctx context.Context, convert func(context.Context, *translate.Converter, []byte) error) (translation, error) {
 	c := &translate.Converter{Opts: in.Options, File: &translate.Block{}, Required: map[string]string{}, Noted: map[string]bool{}}
 	if err := convert(ctx, c, in.Source); err != nil {
-		return Translation{}, err
+		return translation{}, err
 	}
 	slices.SortStableFunc(c.Notes, func(a, b translate.Note) int { return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line)) })
 	spec := c.File.Format()
 	for _, comment := range c.Suggested {
 		spec = append(spec, "\n"+comment...)
 	}
-	return Translation{spec, c.Notes, c.Required}, nil
+	return translation{spec, c.Notes, c.Required}, nil
 }
 
 // Count returns the number of notes of a kind.

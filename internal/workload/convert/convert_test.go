@@ -17,6 +17,7 @@ import (
 	"golang.org/x/text/unicode/norm"
 	"pgregory.net/rapid"
 
+	"github.com/berthd/berth/internal/workload/convert/format"
 	"github.com/berthd/berth/internal/workload/convert/translate"
 	"github.com/berthd/berth/internal/workload/placeholder"
 	"github.com/berthd/berth/jobspec"
@@ -58,17 +59,17 @@ func TestGolden(t *testing.T) {
 			if err := txtar.Write(&txtar.Archive{Files: inputs}, dir); err != nil {
 				t.Fatal(err)
 			}
-			if Detect("input", inputs[0].Data) == "" {
+			if format.Detect("input", inputs[0].Data) == "" {
 				t.Error("the input is not detected")
 			}
 			r, err := Convert(t.Context(), inputs[0].Data, translate.Options{Filename: inputs[0].Name, Dir: dir})
 			if err != nil {
 				t.Fatal(err)
 			}
-			if r.Invalid != nil || Detect("output.hcl", r.Spec) != "" || len(r.Notes) > 0 && Detect("output.nomad.hcl", r.Spec) != "" {
+			if r.Invalid != nil || format.Detect("output.hcl", r.Spec) != "" || len(r.Notes) > 0 && format.Detect("output.nomad.hcl", r.Spec) != "" {
 				t.Errorf("the output is not a Berth spec: %v", r.Invalid)
 			}
-			if marks := strings.Count(string(r.Spec), translate.CommentPrefix); marks != len(r.Notes) {
+			if marks := strings.Count(string(r.Spec), format.CommentPrefix); marks != len(r.Notes) {
 				t.Errorf("%d notes, but %d comments", len(r.Notes), marks)
 			}
 			got := txtar.Format(&txtar.Archive{Comment: archive.Comment,
@@ -225,7 +226,7 @@ func FuzzConvert(f *testing.F) {
 // checkConversion checks that src is either rejected or converted to HCL that contains every note.
 func checkConversion(t *testing.T, src []byte, composeDir string) {
 	opts := translate.Options{}
-	if Detect("", src) == Compose {
+	if format.Detect("", src) == format.Compose {
 		opts.Dir = composeDir
 	}
 	r, err := Convert(t.Context(), src, opts)
@@ -235,7 +236,7 @@ func checkConversion(t *testing.T, src []byte, composeDir string) {
 	if _, diags := hclsyntax.ParseConfig(r.Spec, "output", hcl.InitialPos); diags.HasErrors() {
 		t.Fatalf("the output is not HCL: %v\ninput:\n%s\noutput:\n%s", diags, src, r.Spec)
 	}
-	if marks := strings.Count(string(r.Spec), translate.CommentPrefix); marks < len(r.Notes) {
+	if marks := strings.Count(string(r.Spec), format.CommentPrefix); marks < len(r.Notes) {
 		t.Fatalf("%d notes, but %d comments:\n%s", len(r.Notes), marks, r.Spec)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"go.yaml.in/yaml/v4"
 	"pgregory.net/rapid"
 
+	"github.com/berthd/berth/internal/workload/convert/format"
 	"github.com/berthd/berth/internal/workload/convert/kube"
 	"github.com/berthd/berth/internal/workload/convert/translate"
 	"github.com/berthd/berth/jobspec"
@@ -236,7 +237,7 @@ func FuzzKubernetes(f *testing.F) {
 	base := deployment("web", "ports: [{name: http, containerPort: 8080}]", "") + deployment("db", "", "") +
 		manifest("Service", "web", "spec: {selector: {app: web}, ports: [{port: 80}]}") + "---\n"
 	f.Fuzz(func(t *testing.T, doc []byte) {
-		if src := append([]byte(base), doc...); Detect("", src) == Kubernetes {
+		if src := append([]byte(base), doc...); format.Detect("", src) == format.Kubernetes {
 			checkConversion(t, src, "")
 		}
 	})

@@ -14,7 +14,7 @@ import (
 
 // readCSV returns the header and the records below it. It chooses the delimiter that yields the
 // most known column names in the header.
-func readCSV(data []byte, columns []string) ([]record, error) {
+func readCSV(data []byte, columns []string) ([]Record, error) {
 	data, err := textenc.Decode(data)
 	if err != nil {
 		return nil, fmt.Errorf(`%w (in a spreadsheet program: "CSV UTF-8" or .xlsx)`, err)
@@ -25,7 +25,7 @@ func readCSV(data []byte, columns []string) ([]record, error) {
 	delimiter, header, best := ',', 0, 0
 	for _, d := range ",;\t|" {
 		top, _ := parseCSV(data, d, true) // the full parse reports errors
-		if at, matches := findHeader(top, columns); matches > best {
+		if at, matches := FindHeader(top, columns); matches > best {
 			delimiter, header, best = d, at, matches
 		}
 	}
@@ -36,8 +36,8 @@ func readCSV(data []byte, columns []string) ([]record, error) {
 	records = records[header:]
 	for _, r := range records {
 		// A short line may be a truncated file, so its missing cells do not count as empty.
-		if want := records[0].cells; best > 0 && len(r.cells) < len(want) && slices.ContainsFunc(want[len(r.cells):], nonEmpty) {
-			return nil, fmt.Errorf("line %d: wrong number of fields: %d, but the header has %d", r.line, len(r.cells), len(want))
+		if want := records[0].Cells; best > 0 && len(r.Cells) < len(want) && slices.ContainsFunc(want[len(r.Cells):], NonEmpty) {
+			return nil, fmt.Errorf("line %d: wrong number of fields: %d, but the header has %d", r.Line, len(r.Cells), len(want))
 		}
 	}
 	return records, nil
@@ -45,7 +45,7 @@ func readCSV(data []byte, columns []string) ([]record, error) {
 
 // parseCSV returns the non-empty records. If topOnly is set, it stops after the last record that
 // could be the header.
-func parseCSV(data []byte, delimiter rune, topOnly bool) (records []record, err error) {
+func parseCSV(data []byte, delimiter rune, topOnly bool) (records []Record, err error) {
 	r := csv.NewReader(bytes.NewReader(data))
 	r.Comma, r.Comment, r.FieldsPerRecord = delimiter, '#', -1
 	r.TrimLeadingSpace = delimiter != '\t' // trimming would swallow empty tab-separated cells
@@ -68,7 +68,7 @@ func parseCSV(data []byte, delimiter rune, topOnly bool) (records []record, err 
 			}
 		}
 		line, _ := r.FieldPos(0)
-		if records, err = appendRecord(records, line, cells); err != nil {
+		if records, err = AppendRecord(records, line, cells); err != nil {
 			return records, err
 		}
 	}

@@ -34,10 +34,10 @@ type Row struct {
 	Values map[string]string
 }
 
-// record is a non-empty row before its cells are matched to columns.
-type record struct {
-	line  int
-	cells []string
+// Record is a non-empty row before its cells are matched to columns.
+type Record struct {
+	Line  int
+	Cells []string
 }
 
 // Read returns the rows of a CSV file or workbook. Every heading must match one of columns.
@@ -53,9 +53,9 @@ func Read(r io.Reader, columns []string) ([]Row, error) {
 	case bytes.HasPrefix(data, []byte("\xd0\xcf\x11\xe0")):
 		return nil, errors.New("the file is an .xls or encrypted workbook; save it as .xlsx without a password, or as CSV")
 	case bytes.HasPrefix(data, []byte("PK\x03\x04")):
-		return ReadWorkbook(in)
+		return readWorkbook(in)
 	}
-	return in.rows(readCSV)
+	return in.Rows(readCSV)
 }
 
 // Input is a file and its known column names.
@@ -64,7 +64,8 @@ type Input struct {
 	Columns []string
 }
 
-func (in Input) rows(read func([]byte, []string) ([]record, error)) ([]Row, error) {
+// Rows returns the rows of the file. read returns its header and the records below it.
+func (in Input) Rows(read func([]byte, []string) ([]Record, error)) ([]Row, error) {
 	records, err := read(in.Data, in.Columns)
 	switch {
 	case err != nil:
@@ -79,27 +80,28 @@ func (in Input) rows(read func([]byte, []string) ([]record, error)) ([]Row, erro
 	return rowsOf(names, records[1:])
 }
 
-// appendRecord adds a row to records unless the row is empty.
-func appendRecord(records []record, line int, cells []string) ([]record, error) {
+// AppendRecord adds a row to records unless the row is empty.
+func AppendRecord(records []Record, line int, cells []string) ([]Record, error) {
 	switch {
-	case !slices.ContainsFunc(cells, nonEmpty):
+	case !slices.ContainsFunc(cells, NonEmpty):
 		return records, nil
 	case len(cells) > maxColumns:
 		return records, fmt.Errorf("line %d has more than %d columns", line, maxColumns)
 	case len(records) > MaxRows+maxTitleRows:
 		return records, errTooManyRows
 	}
-	return append(records, record{line, cells}), nil
+	return append(records, Record{line, cells}), nil
 }
 
-func nonEmpty(cell string) bool { return strings.TrimSpace(cell) != "" }
+// NonEmpty reports whether a cell has more than white space.
+func NonEmpty(cell string) bool { return strings.TrimSpace(cell) != "" }
 
-// findHeader returns the index of the first record with the most known column names, and the
+// FindHeader returns the index of the first record with the most known column names, and the
 // number of those names.
-func findHeader(records []record, columns []string) (index, matches int) {
+func FindHeader(records []Record, columns []string) (index, matches int) {
 	for i, r := range records[:min(len(records), maxTitleRows+1)] {
 		named := map[string]bool{}
-		for _, cell := range r.cells {
+		for _, cell := range r.Cells {
 			if found := match(cell, columns); len(found) > 0 {
 				named[found[0]] = true
 			}
@@ -129,17 +131,17 @@ func match(heading string, columns []string) (found []string) {
 }
 
 // headings returns the column name of each cell of the header, or "" for an empty cell.
-func headings(header record, columns []string) ([]string, error) {
-	names := make([]string, len(header.cells))
-	for i, cell := range header.cells {
+func headings(header Record, columns []string) ([]string, error) {
+	names := make([]string, len(header.Cells))
+	for i, cell := range header.Cells {
 		switch found := match(cell, columns); {
-		case !nonEmpty(cell):
+		case !NonEmpty(cell):
 		case len(found) == 0:
-			return nil, fmt.Errorf("line %d: unknown column %.80q; the valid columns are: %s", header.line, cell, strings.Join(columns, ", "))
+			return nil, fmt.Errorf("line %d: unknown column %.80q; the valid columns are: %s", header.Line, cell, strings.Join(columns, ", "))
 		case len(found) > 1:
-			return nil, fmt.Errorf("line %d: column %q is ambiguous; use %s", header.line, cell, strings.Join(found, " or "))
+			return nil, fmt.Errorf("line %d: column %q is ambiguous; use %s", header.Line, cell, strings.Join(found, " or "))
 		case slices.Contains(names, found[0]):
-			return nil, fmt.Errorf("line %d: column %q appears twice", header.line, found[0])
+			return nil, fmt.Errorf("line %d: column %q appears twice", header.Line, found[0])
 		default:
 			names[i] = found[0]
 		}
@@ -147,24 +149,24 @@ func headings(header record, columns []string) ([]string, error) {
 	return names, nil
 }
 
-func rowsOf(names []string, records []record) ([]Row, error) {
+func rowsOf(names []string, records []Record) ([]Row, error) {
 	switch {
 	case len(records) == 0:
 		return nil, errors.New("the table has a header but no rows")
 	case len(records) > MaxRows:
 		return nil, errTooManyRows
 	case endsWithTotals(records):
-		return nil, fmt.Errorf("line %d is a row of totals; delete it", records[len(records)-1].line)
+		return nil, fmt.Errorf("line %d is a row of totals; delete it", records[len(records)-1].Line)
 	}
 	rows := make([]Row, len(records))
 	for n, r := range records {
-		rows[n] = Row{Line: r.line, Values: map[string]string{}}
-		for i, cell := range r.cells {
+		rows[n] = Row{Line: r.Line, Values: map[string]string{}}
+		for i, cell := range r.Cells {
 			switch named := i < len(names) && names[i] != ""; {
 			case named && cell != "":
 				rows[n].Values[names[i]] = cell
-			case nonEmpty(cell):
-				return nil, fmt.Errorf("line %d: the value %.80q is in column %d, which has no heading", r.line, cell, i+1)
+			case NonEmpty(cell):
+				return nil, fmt.Errorf("line %d: the value %.80q is in column %d, which has no heading", r.Line, cell, i+1)
 			}
 		}
 	}
@@ -174,19 +176,19 @@ func rowsOf(names []string, records []record) ([]Row, error) {
 var totalLabel = regexp.MustCompile(`(?i)^(grand |sub)?(total|sum)s?:?$`)
 
 // endsWithTotals reports whether the last record is labelled as a total and contains the sum of a column.
-func endsWithTotals(records []record) bool {
+func endsWithTotals(records []Record) bool {
 	last := records[len(records)-1]
-	if len(records) < 3 || !slices.ContainsFunc(last.cells, totalLabel.MatchString) {
+	if len(records) < 3 || !slices.ContainsFunc(last.Cells, totalLabel.MatchString) {
 		return false
 	}
-	for i, cell := range last.cells {
+	for i, cell := range last.Cells {
 		remainder, err := strconv.ParseFloat(cell, 64)
 		if err != nil || remainder == 0 {
 			continue
 		}
 		for _, r := range records[:len(records)-1] {
-			if i < len(r.cells) {
-				x, _ := strconv.ParseFloat(r.cells[i], 64) // a spreadsheet's SUM skips text too
+			if i < len(r.Cells) {
+				x, _ := strconv.ParseFloat(r.Cells[i], 64) // a spreadsheet's SUM skips text too
 				remainder -= x
 			}
 		}

@@ -1,3 +1,5 @@
+//go:build linux
+
 package tasktool
 
 import (
@@ -5,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"time"
 )
 
@@ -72,11 +73,6 @@ func (i *idleness) observe(now time.Time, input bool, cpu time.Duration) idleAct
 		return idleStop
 	}
 	return idleContinue
-}
-
-// FormatDuration is like Duration.String, without trailing zero units.
-func FormatDuration(d time.Duration) string {
-	return strings.Replace(strings.Replace(d.String(), "m0s", "m", 1), "h0m", "h", 1)
 }
 
 // cpuTime returns the CPU time of the task's processes, including the children that they have collected.

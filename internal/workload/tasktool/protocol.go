@@ -1,6 +1,9 @@
 package tasktool
 
-import "time"
+import (
+	"strings"
+	"time"
+)
 
 // A session is an SSH server. The API has authenticated every connection, so the server asks for no credentials.
 // In addition to the standard channels, AttachChannel connects one client to the session's command. Payloads are in
@@ -56,4 +59,9 @@ type Status struct {
 	LastActivity time.Time `json:"last_activity"`
 	IdleDeadline time.Time `json:"idle_deadline,omitzero"`
 	Warned       bool      `json:"warned"`
+}
+
+// FormatDuration is like Duration.String, without trailing zero units.
+func FormatDuration(d time.Duration) string {
+	return strings.Replace(strings.Replace(d.String(), "m0s", "m", 1), "h0m", "h", 1)
 }

@@ -1,13 +1,5 @@
-// Package tasktool is berth-tool, the static program that an agent copies into a task so that sessions, SSH and
-// file copies need nothing from the task's image. It has the task's privileges and no others, and whatever it
-// reports is as untrusted as the task. See docs/adr/0077-interactive-sessions.md.
-//
-//	session IDLE_TIMEOUT EPHEMERAL [COMMAND...]   run a session as the task's main process
-//	connect                                       connect the standard streams to the session's SSH server
-//	pack PATH                                     write an archive of package filecopy
-//	unpack PATH NAME                              extract one
-//	shell [COMMAND...]                            execute a command, by default a shell
-//	hold                                          do nothing until killed
+//go:build linux
+
 package tasktool
 
 import (
@@ -23,35 +15,8 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/lib/filecopy"
+	"github.com/berthd/berth/internal/lib/reexec"
 )
-
-// Name is the first word of an ExecStart that runs the tool.
-const Name = "berth-tool"
-
-// Paths relative to the task's directory.
-const (
-	// File is the program.
-	File = "." + Name
-	// WorkDir receives uploads.
-	WorkDir = "work"
-	// StatusFile holds a Status in JSON.
-	StatusFile = stateDir + "/status"
-	// UsedFile is touched by the agent when a connection that bypasses the session carries input.
-	UsedFile = stateDir + "/used"
-
-	stateDir   = ".berth-session"
-	socketFile = stateDir + "/socket"
-)
-
-// TaskDir is the task's directory as the exec and container drivers mount it.
-const TaskDir = "/local"
-
-// DefaultShell is the session command that selects the best shell that the task has.
-const DefaultShell = "$SHELL"
-
-// StartDirVariable names the directory to work in. If the task does not have it, the home directory is used.
-// The client sets it in the job, where the prefix BERTH_ is reserved.
-const StartDirVariable = "_BERTH_START_DIR"
 
 // Exit codes of the tool itself.
 const (
@@ -61,18 +26,17 @@ const (
 
 const bufferSize = 256 << 10
 
-// init runs the tool if the program was started under its name. Any program that contains an agent can thus stand
-// in for the small build that `make build` embeds.
-func init() {
-	if len(os.Args) < 2 || filepath.Base(os.Args[0]) != File {
-		return
-	}
-	code, err := run(filepath.Dir(os.Args[0]), os.Args[1], os.Args[2:])
-	if err != nil {
-		warn(err.Error())
-		code = max(code, exitFailure)
-	}
-	os.Exit(code)
+// Helper is the tool. With it, berthd can stand in for the small build that `make build` embeds.
+var Helper = reexec.Process{
+	Match: func(args []string) bool { return len(args) >= 2 && filepath.Base(args[0]) == File },
+	Main: func(args []string) int {
+		code, err := run(filepath.Dir(args[0]), args[1], args[2:])
+		if err != nil {
+			warn(err.Error())
+			return max(code, exitFailure)
+		}
+		return code
+	},
 }
 
 func run(dir, verb string, args []string) (code int, err error) {

@@ -2,7 +2,6 @@ package workloadkind
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"time"
 
@@ -51,7 +50,7 @@ func IdleGPUStatus(r *berthv1.Resource) *berthv1.IdleGPUStatus {
 	return status
 }
 
-var trustedNamespaceOrJob = regexp.MustCompile(`^` + tenancy.NamePattern + `(/\S{1,256})?$`)
+var trustedNamespaceOrJob = resource.Pattern(`^` + tenancy.NamePattern + `(/\S{1,256})?$`)
 
 func validateIdleGPUPolicy(s *berthv1.IdleGPUPolicy) error {
 	if warn, stop := s.GetWarnAfter().AsDuration(), s.GetStopAfter().AsDuration(); s.GetStopAfter() != nil && stop <= warn {

@@ -2,7 +2,6 @@ package workloadkind
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"time"
 
@@ -64,8 +63,8 @@ var Sidecar = &resource.Kind[*berthv1.Sidecar]{
 }
 
 var (
-	jobPattern = regexp.MustCompile(`^[A-Za-z0-9*][A-Za-z0-9._*-]*$`)
-	driverName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
+	jobPattern = resource.Pattern(`^[A-Za-z0-9*][A-Za-z0-9._*-]*$`)
+	driverName = resource.Pattern(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 )
 
 func validateSidecar(s *berthv1.Sidecar) error {

@@ -15,7 +15,6 @@ import (
 	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
-	"github.com/berthd/berth/server/internal/workload/specparse"
 )
 
 // Limits of the versions in one scope: those that can be installed, and all including the withdrawn ones.
@@ -31,7 +30,7 @@ type catalogueService struct {
 	manager *Manager
 }
 
-var lint = specparse.InChild("berth-pack-linter", tooCostly, func(q *berthv1.PublishPackRequest) (*berthv1.PackInfo, error) {
+func lint(q *berthv1.PublishPackRequest) (*berthv1.PackInfo, error) {
 	p, err := pack.New(q.GetFiles())
 	if err != nil {
 		return nil, err
@@ -44,7 +43,7 @@ var lint = specparse.InChild("berth-pack-linter", tooCostly, func(q *berthv1.Pub
 		return nil, err
 	}
 	return r.Info, nil
-})
+}
 
 // store returns the store that a request changes, if the caller may do so.
 func (s catalogueService) store(ctx context.Context, namespace string, cluster bool) (releaseStore, error) {
@@ -63,7 +62,7 @@ func (s catalogueService) PublishPack(ctx context.Context, q *berthv1.PublishPac
 	if err != nil {
 		return nil, err
 	}
-	info, err := lint(ctx, q)
+	info, err := linter.Call(ctx, q)
 	if err != nil {
 		return nil, err
 	}

@@ -96,7 +96,7 @@ func (d *deployment) readSource(ctx context.Context) (err error) {
 		err = d.readRelease(ctx)
 	case len(d.q.GetFiles()) > 0:
 		d.source = cmp.Or(d.q.GetSource(), "files")
-		if _, err = checkCost(ctx, d.q); err == nil {
+		if _, err = costChecker.Call(ctx, d.q); err == nil {
 			d.pack, err = pack.New(d.q.GetFiles())
 		}
 	default:
@@ -137,7 +137,7 @@ func (d *deployment) readRelease(ctx context.Context) error {
 			WithRemedy("to downgrade, use %s", ref)
 	}
 	d.report("source", "pack", ref.String())
-	_, err = checkCost(ctx, &berthv1.ChangePackRequest{Files: d.pack.Files(), Values: d.q.GetValues(), ValueFiles: d.q.GetValueFiles()})
+	_, err = costChecker.Call(ctx, &berthv1.ChangePackRequest{Files: d.pack.Files(), Values: d.q.GetValues(), ValueFiles: d.q.GetValueFiles()})
 	return err
 }
 

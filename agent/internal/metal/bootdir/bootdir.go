@@ -100,8 +100,8 @@ func Build(ctx context.Context, o Options) (*Result, error) {
 	}
 	program, err := readStatic(cmp.Or(o.Binary, "/proc/self/exe"), o.Arch)
 	if err != nil {
-		return nil, problem.New(problem.Invalid, cmp.Or(o.Binary, "this berth binary"), "cannot be the ramdisk's init: %w", err).
-			WithRemedy("pass -binary with berth from the %s package, or one built with CGO_ENABLED=0 GOARCH=%[1]s", o.Arch)
+		return nil, problem.New(problem.Invalid, cmp.Or(o.Binary, "this berthd binary"), "cannot be the ramdisk's init: %w", err).
+			WithRemedy("pass -binary with berthd from the %s package, or one built with CGO_ENABLED=0 GOARCH=%[1]s", o.Arch)
 	}
 	b := &builder{o, &Result{Dir: filepath.Join(o.Dir, o.Arch), Arch: o.Arch, Files: map[string]int{}}}
 	if err := os.MkdirAll(o.Dir, 0o755); err != nil {

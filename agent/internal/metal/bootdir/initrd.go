@@ -1,6 +1,8 @@
 package bootdir
 
 import (
+	"bytes"
+	"debug/buildinfo"
 	"debug/elf"
 	"errors"
 	"fmt"
@@ -16,6 +18,7 @@ import (
 	"github.com/berthd/berth/agent/internal/metal/modules"
 	"github.com/berthd/berth/agent/internal/metal/ramdisk"
 	"github.com/berthd/berth/internal/lib/distro"
+	"github.com/berthd/berth/internal/lib/program"
 	"github.com/berthd/berth/problem"
 )
 
@@ -144,6 +147,12 @@ func readStatic(path, arch string) ([]byte, error) {
 	}
 	if slices.ContainsFunc(f.Progs, func(p *elf.Prog) bool { return p.Type == elf.PT_INTERP }) {
 		return nil, errors.New("the binary is dynamically linked")
+	}
+	// With another of Berth's programs as init, the machines' kernels would panic.
+	if info, err := buildinfo.Read(bytes.NewReader(content)); err == nil {
+		if name := program.Name(filepath.Base(info.Path)); name == program.Client || name == program.Tools {
+			return nil, fmt.Errorf("the binary is %s, not %s", name, program.Daemon)
+		}
 	}
 	return content, nil
 }

@@ -57,7 +57,7 @@ func TestNetwork(t *testing.T) {
 	}
 }
 
-// The script runs below a temporary root, with stand-ins for berth and systemctl.
+// The script runs below a temporary root, with stand-ins for berthd and systemctl.
 func TestJoinKeepsTextAsText(t *testing.T) {
 	const text = "a\"b'c\\ ${x} %{if} $(exit 1) `exit 1`\n\x08é世"
 	script, err := joinScript(&berthv1.MetalJoin{Pool: text, Meta: map[string]string{text: text}}, "m1", text, []string{"s1:7461", text})
@@ -66,7 +66,7 @@ func TestJoinKeepsTextAsText(t *testing.T) {
 	}
 	root := t.TempDir()
 	for name, content := range map[string]string{
-		"usr/bin/berth": "#!/bin/sh\n{ cat; printf '|%s' \"$@\"; } >" + root + "/joined", "usr/bin/systemctl": "#!/bin/sh\n[ $1 != cat ]", "etc/systemd/system/other": "",
+		"usr/bin/berthd": "#!/bin/sh\n{ cat; printf '|%s' \"$@\"; } >" + root + "/joined", "usr/bin/systemctl": "#!/bin/sh\n[ $1 != cat ]", "etc/systemd/system/other": "",
 	} {
 		_ = os.MkdirAll(filepath.Dir(filepath.Join(root, name)), 0o755)
 		_ = os.WriteFile(filepath.Join(root, name), []byte(content), 0o755)

@@ -113,7 +113,7 @@ func configPartition(d *order.Deploy, executable string) ([]byte, error) {
 	buffer := bytes.NewBuffer(make([]byte, order.MaxConfigDrive, order.MaxConfigDrive+len(binary)+4096))
 	copy(buffer.Bytes(), d.ConfigDrive)
 	archive := tar.NewWriter(buffer)
-	if err := archive.WriteHeader(&tar.Header{Name: "berth", Mode: 0o755, Size: int64(len(binary))}); err != nil {
+	if err := archive.WriteHeader(&tar.Header{Name: "berthd", Mode: 0o755, Size: int64(len(binary))}); err != nil {
 		return nil, err
 	}
 	_, err = archive.Write(binary)

@@ -1,7 +1,7 @@
 // Package ramdisk is the program that runs on a netbooted machine. It loads drivers, gets an
 // address, inspects the hardware and runs the conductor's orders (package order).
 //
-// The ramdisk's /init is the berth binary, and this package's init function takes over when the
+// The ramdisk's /init is berthd, which runs Helper when the
 // kernel starts it. Everything that it does is logged to the console, which the conductor records.
 package ramdisk
 
@@ -18,6 +18,7 @@ import (
 	"github.com/berthd/berth/agent/internal/metal/disk"
 	"github.com/berthd/berth/agent/internal/metal/modules"
 	"github.com/berthd/berth/agent/internal/metal/order"
+	"github.com/berthd/berth/internal/lib/reexec"
 )
 
 // Paths in the ramdisk.
@@ -35,19 +36,27 @@ const (
 	settleTime = 2 * time.Second
 )
 
-func init() {
-	if len(os.Args) == 0 || os.Args[0] != InitPath && os.Args[0] != ModprobePath {
-		return
+// Helper is the ramdisk's init and modprobe.
+var Helper = reexec.Process{Match: inRamdisk, Main: runInit}
+
+func inRamdisk(args []string) bool {
+	if args[0] != InitPath && args[0] != ModprobePath {
+		return false
 	}
+	_, err := modules.Open()
+	return err == nil
+}
+
+func runInit(args []string) int {
 	loader, err := modules.Open()
 	if err != nil {
-		return // not in the ramdisk
+		return 1
 	}
-	if os.Args[0] == ModprobePath {
-		if loader.Load(os.Args[len(os.Args)-1]) != nil {
-			os.Exit(1)
+	if args[0] == ModprobePath {
+		if loader.Load(args[len(args)-1]) != nil {
+			return 1
 		}
-		os.Exit(0)
+		return 0
 	}
 	log := slog.New(slog.NewTextHandler(consoleWriter{}, &slog.HandlerOptions{ReplaceAttr: withoutTime}))
 	log.Error("stopped", "err", boot(context.Background(), loader, log))

@@ -1,8 +1,8 @@
 // Package extents reads and writes the data of a sparse file or a block device.
 //
 // A child process does the I/O. If the agent had a file open on hung storage, every process that it
-// starts would hang while closing its inherited descriptor. The child is this binary; the package's
-// init function runs it. It exchanges frames with the agent: an offset, a length and the data.
+// starts would hang while closing its inherited descriptor. The child is this binary, run as
+// Helper. It exchanges frames with the agent: an offset, a length and the data.
 package extents
 
 import (
@@ -16,11 +16,11 @@ import (
 	"os/exec"
 	"slices"
 	"strconv"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/internal/lib/reexec"
 	"github.com/berthd/berth/internal/vm/disksum"
 )
 
@@ -37,30 +37,39 @@ const (
 
 var zeros = make([]byte, MaxChunk)
 
-// The arguments are the mode, the path, the size and the offset at which a read starts.
-func init() {
-	if len(os.Args) != 5 || os.Args[0] != childName {
-		return
-	}
-	size, err := strconv.ParseInt(os.Args[3], 10, 64)
-	from, fromErr := strconv.ParseInt(os.Args[4], 10, 64)
-	if err = errors.Join(err, fromErr); err == nil && os.Args[1] == "read" {
-		err = read(os.Args[2], from, size, func(offset int64, data []byte) error { return writeFrame(os.Stdout, offset, data) })
-	} else if err == nil && os.Args[1] == "sum" {
-		var sum disksum.Sum
-		if err = read(os.Args[2], from, size, func(offset int64, data []byte) error { sum.Add(offset, data); return nil }); err == nil {
-			_, err = os.Stdout.Write(sum.Bytes())
+// Helper is the child process.
+var Helper = reexec.Process{
+	Match: func(args []string) bool { return len(args) == 5 && args[0] == childName },
+	Main: func(args []string) int {
+		if err := runChild(args[1], args[2], args[3], args[4]); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			return 1
 		}
-	} else if err == nil && strings.HasPrefix(os.Args[1], "replace") {
-		err = replace(os.Args[2], size, os.Args[1] == "replace-thick", os.Stdin)
-	} else if err == nil {
-		err = write(os.Args[2], size, os.Args[1] == "overwrite", os.Stdin)
+		return 0
+	},
+}
+
+// runChild does the I/O. fromArg is the offset at which a read starts.
+func runChild(mode, path, sizeArg, fromArg string) error {
+	size, sizeErr := strconv.ParseInt(sizeArg, 10, 64)
+	from, fromErr := strconv.ParseInt(fromArg, 10, 64)
+	if err := errors.Join(sizeErr, fromErr); err != nil {
+		return err
 	}
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
+	switch mode {
+	case "read":
+		return read(path, from, size, func(offset int64, data []byte) error { return writeFrame(os.Stdout, offset, data) })
+	case "sum":
+		var sum disksum.Sum
+		if err := read(path, from, size, func(offset int64, data []byte) error { sum.Add(offset, data); return nil }); err != nil {
+			return err
+		}
+		_, err := os.Stdout.Write(sum.Bytes())
+		return err
+	case "replace", "replace-thick":
+		return replace(path, size, mode == "replace-thick", os.Stdin)
 	}
-	os.Exit(0)
+	return write(path, size, mode == "overwrite", os.Stdin)
 }
 
 func child(ctx context.Context, mode, path string, from, size int64) *exec.Cmd {

@@ -1,8 +1,8 @@
 // Package nbdfile presents an NBD export as a regular file, through FUSE. It stands in for the FUSE
 // export of qemu-storage-daemon, which RHEL's QEMU lacks, as its kernel lacks an NBD client.
 //
-// A separate process serves the file, so that it outlives the agent. That process is this binary; the
-// package's init function runs it. It caches nothing, so it can be killed. Package stack starts it.
+// A separate process serves the file, so that it outlives the agent. That process is this binary, run
+// as Helper. It caches nothing, so it can be killed. Package stack starts it.
 package nbdfile
 
 import (
@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/internal/engine/nbd"
+	"github.com/berthd/berth/internal/lib/reexec"
 )
 
 // Export is the name of the NBD export.
@@ -36,16 +37,17 @@ func Command(socket, path string, holes bool) []string {
 	return []string{fmt.Sprintf("/proc/%d/exe", os.Getpid()), processName, socket, path, strconv.FormatBool(holes)}
 }
 
-func init() {
-	if len(os.Args) != 5 || os.Args[1] != processName {
-		return
-	}
-	_ = os.WriteFile("/proc/self/comm", []byte("berth-nbdfile"), 0)
-	if err := serve(os.Args[2], os.Args[3], os.Args[4] == "true"); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
-	os.Exit(0)
+// Helper is the process that Command starts.
+var Helper = reexec.Process{
+	Match: func(args []string) bool { return len(args) == 5 && args[1] == processName },
+	Main: func(args []string) int {
+		_ = os.WriteFile("/proc/self/comm", []byte("berth-nbdfile"), 0)
+		if err := serve(args[2], args[3], args[4] == "true"); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			return 1
+		}
+		return 0
+	},
 }
 
 // serve returns when the file is unmounted.

@@ -15,23 +15,23 @@ import (
 	"github.com/berthd/berth/agent/internal/storage/local"
 	"github.com/berthd/berth/drivers/lease"
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/reexec"
 )
 
 const keeperName = "berth-volume-lease"
 
-// Any binary that imports the package becomes a keeper when its first argument is keeperName. The
-// other arguments are the attachment's directory, the node's ID and name, and the term.
-func init() {
-	if len(os.Args) != 6 || os.Args[1] != keeperName {
-		return
-	}
-	_ = os.WriteFile("/proc/self/comm", []byte("berth-lease"), 0)
-	term, err := time.ParseDuration(os.Args[5])
-	if err == nil {
-		err = keep(os.Args[2], lease.Holder{ID: os.Args[3], Node: os.Args[4], Term: term})
-	}
-	fmt.Fprintln(os.Stderr, err)
-	os.Exit(1)
+// Helper is the keeper. Its arguments are keeperName, the attachment's directory, the node's ID and name, and the term.
+var Helper = reexec.Process{
+	Match: func(args []string) bool { return len(args) == 6 && args[1] == keeperName },
+	Main: func(args []string) int {
+		_ = os.WriteFile("/proc/self/comm", []byte("berth-lease"), 0)
+		term, err := time.ParseDuration(args[5])
+		if err == nil {
+			err = keep(args[2], lease.Holder{ID: args[3], Node: args[4], Term: term})
+		}
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	},
 }
 
 // keep renews the lease until the process is killed. Unlike a lease guard, it is not the parent of

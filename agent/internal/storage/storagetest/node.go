@@ -24,8 +24,12 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/agent/internal/storage/extents"
 	"github.com/berthd/berth/agent/internal/storage/manager"
+	"github.com/berthd/berth/agent/internal/storage/nbdfile"
+	"github.com/berthd/berth/agent/internal/storage/sharedfs"
 	"github.com/berthd/berth/drivers/qemu/image"
+	"github.com/berthd/berth/internal/lib/reexec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -200,8 +204,9 @@ type crashStep struct {
 	Programs int32
 }
 
-// Main must be called by TestMain. It performs the step of a crash test in a child process.
+// Main must be called by TestMain. In a child process, it runs a helper or the step of a crash test.
 func Main() {
+	reexec.Dispatch(extents.Helper, nbdfile.Helper, sharedfs.Helper)
 	var step crashStep
 	order := &berthv1.VolumeOrder{}
 	if json.Unmarshal([]byte(os.Getenv(crashEnv)), &step) != nil || proto.Unmarshal(step.Order, order) != nil {

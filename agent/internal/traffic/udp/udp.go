@@ -20,22 +20,21 @@ import (
 	"github.com/berthd/berth/agent/internal/traffic/udp/relay"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/engine/haproxy"
+	"github.com/berthd/berth/internal/lib/reexec"
 	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// The relay's task runs this program under another name.
-func init() {
-	if len(os.Args) != 1 || os.Args[0] != haproxy.RelayPath {
-		return
-	}
-	ctx, _ := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+// Helper is the relay. Its task runs the agent's executable under another name.
+var Helper = reexec.Named(haproxy.RelayPath, func() int {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
 	if err := relay.Run(ctx, ".", os.Stdout); err != nil {
 		fmt.Fprintln(os.Stderr, "cannot run the UDP relay:", err)
-		os.Exit(1)
+		return 1
 	}
-	os.Exit(0)
-}
+	return 0
+})
 
 // Hook is the hook. Set the exported fields before its first use.
 type Hook struct {

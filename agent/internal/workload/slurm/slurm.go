@@ -16,6 +16,7 @@ import (
 	"github.com/berthd/berth/agent/internal/core/hook"
 	"github.com/berthd/berth/agent/internal/workload/ranks"
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/lib/program"
 	"github.com/berthd/berth/internal/workload/slurm"
 	"github.com/berthd/berth/internal/workload/slurm/stepd"
 	"github.com/berthd/berth/internal/workload/unixuser"
@@ -58,7 +59,7 @@ func (h Hook) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
 			return hook.Result{}, hook.Transient(err)
 		}
 	}
-	binary, err := os.Executable()
+	binary, err := commands()
 	if err != nil {
 		return hook.Result{}, err
 	}
@@ -79,6 +80,15 @@ func (h Hook) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
 		return hook.Result{}, hook.Transient(err)
 	}
 	return r, hook.Transient(h.serve(t))
+}
+
+// commands returns the program that runs the Slurm commands in a task. berthd has them too, but starts more slowly.
+// PATH is not searched, because a berth there may be a script or another version.
+func commands() (string, error) {
+	if path, ok := program.Client.Sibling(); ok {
+		return filepath.EvalSymlinks(path)
+	}
+	return os.Executable()
 }
 
 // Recover serves the API again.

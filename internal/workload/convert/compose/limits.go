@@ -15,6 +15,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 	"go.yaml.in/yaml/v4"
 
+	"github.com/berthd/berth/internal/workload/convert/format"
 	"github.com/berthd/berth/internal/workload/convert/translate"
 	"github.com/berthd/berth/jobspec"
 )
@@ -168,7 +169,7 @@ func readLimited(uploaded map[string][]byte, file string) ([]byte, error) {
 func (l *composeLimits) readEnvFile(file string) ([]byte, error) {
 	data, err := readLimited(l.uploaded, file)
 	if err == nil {
-		data, err = translate.Normalize(data)
+		data, err = format.Normalize(data)
 	}
 	if err == nil {
 		err = l.checkEnv(data)

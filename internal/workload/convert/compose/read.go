@@ -20,6 +20,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 	"go.yaml.in/yaml/v4"
 
+	"github.com/berthd/berth/internal/workload/convert/format"
 	"github.com/berthd/berth/internal/workload/convert/translate"
 	"github.com/berthd/berth/jobspec"
 )
@@ -80,7 +81,7 @@ func loadCompose(ctx context.Context, src []byte, opts translate.Options) (sourc
 		if len(f.Data) > jobspec.MaxSource {
 			return nil, fmt.Errorf("%s: the file is larger than %d MiB", f.Name, jobspec.MaxSource>>20)
 		}
-		data, err := translate.Normalize(f.Data)
+		data, err := format.Normalize(f.Data)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", f.Name, err)
 		}
@@ -104,13 +105,13 @@ func loadCompose(ctx context.Context, src []byte, opts translate.Options) (sourc
 		options = o
 	})
 	if err != nil {
-		return nil, translate.WithInvisibleCause(err, src)
+		return nil, format.WithInvisibleCause(err, src)
 	}
 	if opts.Uploaded != nil && model["include"] != nil {
 		return nil, errOtherFile
 	}
 	if source.project, err = buildProject(model, options, details); err != nil {
-		return nil, translate.WithInvisibleCause(err, src)
+		return nil, format.WithInvisibleCause(err, src)
 	}
 	return source, source.readEnvFiles(limits)
 }
@@ -118,7 +119,7 @@ func loadCompose(ctx context.Context, src []byte, opts translate.Options) (sourc
 // loadVariables adds the variable files, the flags and the project's .env to the environment.
 func (l *composeLimits) loadVariables(opts translate.Options, dir string) error {
 	for _, f := range opts.VarFiles {
-		data, err := translate.Normalize(f.Data)
+		data, err := format.Normalize(f.Data)
 		if err == nil {
 			err = l.checkEnv(data)
 		}
@@ -127,7 +128,7 @@ func (l *composeLimits) loadVariables(opts translate.Options, dir string) error 
 		}
 		values, err := dotenv.UnmarshalBytesWithLookup(data, l.env.Resolve)
 		if err != nil {
-			return fmt.Errorf("%s: %w", f.Name, translate.WithInvisibleCause(err, data))
+			return fmt.Errorf("%s: %w", f.Name, format.WithInvisibleCause(err, data))
 		}
 		maps.Copy(l.env, values)
 	}
@@ -143,7 +144,7 @@ func (l *composeLimits) loadVariables(opts translate.Options, dir string) error 
 	}
 	values, err := dotenv.UnmarshalBytesWithLookup(data, l.env.Resolve)
 	if err != nil {
-		return fmt.Errorf(".env: %w", translate.WithInvisibleCause(err, data))
+		return fmt.Errorf(".env: %w", format.WithInvisibleCause(err, data))
 	}
 	l.env.Merge(values)
 	return nil
@@ -220,7 +221,7 @@ func (s *composeSource) readEnvFiles(limits *composeLimits) error {
 			default:
 				parsed, err := dotenv.UnmarshalBytesWithLookup(data, known.Clone().Merge(values).Resolve)
 				if err != nil {
-					return fmt.Errorf("%s: %w", file.Path, translate.WithInvisibleCause(err, data))
+					return fmt.Errorf("%s: %w", file.Path, format.WithInvisibleCause(err, data))
 				}
 				maps.Copy(values, parsed)
 			}

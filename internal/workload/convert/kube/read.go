@@ -16,6 +16,7 @@ import (
 	"github.com/zclconf/go-cty/cty"
 	"go.yaml.in/yaml/v4"
 
+	"github.com/berthd/berth/internal/workload/convert/format"
 	"github.com/berthd/berth/internal/workload/convert/translate"
 	"github.com/berthd/berth/jobspec"
 )
@@ -36,7 +37,7 @@ func (c *kube) read(file string, src []byte) error {
 	if len(src) > jobspec.MaxSource {
 		return fmt.Errorf("the file is larger than %d MiB", jobspec.MaxSource>>20)
 	}
-	src, err := translate.Normalize(src)
+	src, err := format.Normalize(src)
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/zclconf/go-cty/cty"
 	ctyconvert "github.com/zclconf/go-cty/cty/convert"
 
+	"github.com/berthd/berth/internal/workload/convert/format"
 	"github.com/berthd/berth/internal/workload/convert/translate"
 	"github.com/berthd/berth/jobspec"
 )
@@ -93,7 +94,7 @@ func (r *nomadReader) assign(opts translate.Options) error {
 
 // assignFile sets the declared variables that a file defines. Jobs often share one file.
 func (r *nomadReader) assignFile(f jobspec.File) error {
-	text, err := translate.Normalize(f.Data)
+	text, err := format.Normalize(f.Data)
 	if err != nil {
 		return fmt.Errorf("%s: %w", f.Name, err)
 	}

@@ -12,6 +12,8 @@ import (
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"github.com/hashicorp/hcl/v2/hclwrite"
 	"github.com/zclconf/go-cty/cty"
+
+	"github.com/berthd/berth/internal/workload/convert/format"
 )
 
 // SetInt sets an attribute to a number.
@@ -34,9 +36,6 @@ func (b *Block) CollectReferences(found map[string]bool) {
 		child.CollectReferences(found)
 	}
 }
-
-// CommentPrefix marks the converter's notes in the output.
-const CommentPrefix = "# CONVERT: "
 
 // Block is a block of the output. It is printed as comments, attributes and then child blocks.
 type Block struct {
@@ -156,7 +155,7 @@ func quoteNone(name string) string { return name }
 func (b *Block) writeBody(out *bytes.Buffer, key func(string) string) {
 	start := out.Len()
 	for _, comment := range b.Comments {
-		out.WriteString(CommentPrefix + comment + "\n")
+		out.WriteString(format.CommentPrefix + comment + "\n")
 	}
 	for _, line := range b.Listing {
 		out.WriteString(strings.TrimSpace("#   "+line) + "\n")

@@ -11,6 +11,7 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/berthd/berth/internal/lib/invisible"
+	"github.com/berthd/berth/internal/workload/convert/format"
 	"github.com/berthd/berth/jobspec"
 )
 
@@ -121,7 +122,7 @@ func YAMLError(err error, src []byte) error {
 	if at := tabIndent.FindIndex(src); at != nil {
 		err = fmt.Errorf("%w; line %d is indented with a tab, but YAML allows only spaces", err, bytes.Count(src[:at[0]], []byte("\n"))+1)
 	}
-	return WithHelmCause(WithInvisibleCause(err, src), src)
+	return WithHelmCause(format.WithInvisibleCause(err, src), src)
 }
 
 // WithHelmCause explains err if src is an unrendered Helm template.

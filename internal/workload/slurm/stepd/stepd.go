@@ -1,20 +1,17 @@
 // Package stepd is the first process of a Slurm job's task. It runs as the job's user, opens the output
 // files with that user's rights, starts the script and routes signals.
 //
-// It is a part of berth-shim. It runs during package initialization and imports little, so that the berth
-// binary can stand in for that program.
+// It is a part of berth-shim, so it must import little.
 package stepd
 
 import (
 	"os"
-	"strconv"
 	"strings"
-	"syscall"
 )
 
 // Paths in a task.
 const (
-	// Binary is the agent's executable.
+	// Binary is the program that runs the Slurm commands.
 	Binary = "/berth/berth"
 	// Dir holds the job's files, and BinDir has the links to its programs.
 	Dir    = "/berth/slurm"
@@ -61,37 +58,6 @@ const (
 
 // StackVariable holds the submitter's limit of the stack size, in bytes.
 const StackVariable = "SLURM_RLIMIT_STACK"
-
-func init() {
-	if len(os.Args) == 0 {
-		return
-	}
-	switch args := os.Args[1:]; {
-	case os.Args[0] == Chdir && len(args) > 1:
-		os.Exit(chdir(args[0], args[1:]))
-	case os.Args[0] != Program:
-	case len(args) == 3 && args[0] == Signal:
-		number, _ := strconv.Atoi(args[2]) // 0 sends nothing
-		send(args[1], syscall.Signal(number))
-		os.Exit(0)
-	default:
-		os.Exit(launch(len(args) == 1 && args[0] == Attach))
-	}
-}
-
-func chdir(dir string, command []string) int {
-	if err := os.Chdir(dir); err != nil {
-		return fail(err.Error())
-	}
-	err := syscall.Exec(LookPath(command[0], os.Getenv("PATH"), "."), command, os.Environ())
-	fail("cannot execute " + command[0] + ": " + err.Error())
-	return 127
-}
-
-func fail(message string) int {
-	_, _ = os.Stderr.WriteString("berth: error: " + message + "\n")
-	return 1
-}
 
 // LookPath returns the executable for a command, which is the command itself if it has a slash or is not
 // found. Like Slurm, it also searches the working directory dir.

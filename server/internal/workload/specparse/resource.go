@@ -1,29 +1,35 @@
 package specparse
 
 import (
+	"context"
+
 	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/workload/specchild"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
+var resourceParser = specchild.Parser[*berthv1.ConvertResourceRequest, *berthv1.ConvertResourceResponse]{
+	Name: "berth-resource-parser", Remedy: "simplify the spec, or use berth apply, which parses it locally",
+}
+
 // ParseResource is like Parse for the text of one resource. Errors in the text are part of the response.
-var ParseResource = InChild("berth-resource-parser", "simplify the spec, or use berth apply, which parses it locally",
-	func(q *berthv1.ConvertResourceRequest) (*berthv1.ConvertResourceResponse, error) {
-		return convertResource(q), nil
-	})
+func ParseResource(ctx context.Context, q *berthv1.ConvertResourceRequest) (*berthv1.ConvertResourceResponse, error) {
+	return resourceParser.Call(ctx, q)
+}
 
 // convertResource runs in the child.
-func convertResource(q *berthv1.ConvertResourceRequest) *berthv1.ConvertResourceResponse {
+func convertResource(q *berthv1.ConvertResourceRequest) (*berthv1.ConvertResourceResponse, error) {
 	doc, err := parseResource(q.GetKind(), q.GetText())
 	if err == nil {
-		return &berthv1.ConvertResourceResponse{Text: q.GetText(), Namespace: doc.Namespace, Name: doc.Name, Spec: resource.Encode(doc.Spec)}
+		return &berthv1.ConvertResourceResponse{Text: q.GetText(), Namespace: doc.Namespace, Name: doc.Name, Spec: resource.Encode(doc.Spec)}, nil
 	}
 	p := problem.From(err).Proto()
 	if len(p.GetCauses()) > 0 {
-		return &berthv1.ConvertResourceResponse{Problems: p.GetCauses()}
+		return &berthv1.ConvertResourceResponse{Problems: p.GetCauses()}, nil
 	}
-	return &berthv1.ConvertResourceResponse{Problems: []*berthv1.Problem{p}}
+	return &berthv1.ConvertResourceResponse{Problems: []*berthv1.Problem{p}}, nil
 }
 
 func parseResource(name, text string) (*jobspec.Document, error) {

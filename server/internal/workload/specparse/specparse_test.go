@@ -1,18 +1,20 @@
 package specparse
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/testkit/programtest"
+	"github.com/berthd/berth/internal/workload/convert"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
+
+func TestMain(m *testing.M) { programtest.RunAsTools(m, append(Helpers, convert.Helper)...) }
 
 // largeSpec returns almost 1 MiB of tasks, each with the given number of environment variables.
 func largeSpec(format string, entries, valueSize int) *berthv1.ParseJobRequest {
@@ -77,12 +79,32 @@ func TestErrorsMatchLocalParsing(t *testing.T) {
 	}
 }
 
-func TestCancellationReleasesSlot(t *testing.T) {
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	for range 20 {
-		if _, err := Parse(ctx, &berthv1.ParseJobRequest{}); !errors.Is(err, context.Canceled) || len(slots) != 0 {
-			t.Fatalf("%v, %d slots in use", err, len(slots))
+func TestComposeUsesUploadedFiles(t *testing.T) {
+	job, err := Parse(t.Context(), &berthv1.ParseJobRequest{
+		Format: "compose", File: "compose.yaml",
+		Text: "services:\n  web:\n    image: web:${TAG}\n    env_file: web.env\n    volumes: [./html:/html]\n",
+		Variables: map[string]string{
+			"BERTH_NAMESPACE": "red", "COMPOSE_PROJECT_NAME": "shop", "./.env": "TAG=7\r\n", "./web.env": "MODE=fast",
+			"./compose.override.yaml": "services: {web: {user: nobody}}",
+		},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{`job "shop"`, `"red"`, `"web:7"`, `"fast"`, `"nobody"`, "/srv/shop/html"} {
+		if text := job.GetSource().GetText(); !strings.Contains(text, want) {
+			t.Errorf("no %s in:\n%s", want, text)
 		}
+	}
+}
+
+func TestComposeMemoryLimit(t *testing.T) {
+	if testing.Short() {
+		t.Skip("parses several MiB")
+	}
+	text := "services: {web: {image: web, command: [" + strings.Repeat("a,", 500_000) + "]}}"
+	_, err := Parse(t.Context(), &berthv1.ParseJobRequest{Format: "compose", Text: text})
+	if !problem.Is(err, problem.Invalid) || !strings.Contains(err.Error(), "128 MiB of memory") {
+		t.Errorf("%.200v", err)
 	}
 }
