@@ -2,16 +2,16 @@ package jobspec
 
 import (
 	"net/url"
-	"regexp"
 	"strings"
 
+	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/jobspec/internal/syntax"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // artifactSourcePattern matches the artifact sources that agents support. Interpolated sources are
 // checked on the node.
-var artifactSourcePattern = regexp.MustCompile(`^((git::)?(https?://|file:///)|.*\$\{)`)
+var artifactSourcePattern = resource.Pattern(`^((git::)?(https?://|file:///)|.*\$\{)`)
 
 // checksumLengths maps hash names to their number of hexadecimal digits.
 var checksumLengths = map[string]int{"md5": 32, "sha1": 40, "sha256": 64, "sha512": 128}

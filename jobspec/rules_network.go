@@ -3,17 +3,17 @@ package jobspec
 import (
 	"maps"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/jobspec/internal/syntax"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 var (
-	networkMode    = regexp.MustCompile(`^(host|bridge|none|tenant|cni/[A-Za-z0-9][\w.-]*)$`)
-	resolverOption = regexp.MustCompile(`^[a-z0-9_-]+(:[0-9]+)?$`)
+	networkMode    = resource.Pattern(`^(host|bridge|none|tenant|cni/[A-Za-z0-9][\w.-]*)$`)
+	resolverOption = resource.Pattern(`^[a-z0-9_-]+(:[0-9]+)?$`)
 )
 
 // network checks the network of the group at path.

@@ -1,16 +1,16 @@
 package jobspec
 
 import (
-	"regexp"
 	"slices"
 
+	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/jobspec/cron"
 	"github.com/berthd/berth/jobspec/internal/syntax"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // storageName matches the names that an agent's configuration allows for shared storage.
-var storageName = regexp.MustCompile(`^[A-Za-z0-9_-]{1,63}$`)
+var storageName = resource.Pattern(`^[A-Za-z0-9_-]{1,63}$`)
 
 // storage checks a VM whose disks are on shared storage.
 func (m *vmChecker) storage(job *berthv1.Job) {

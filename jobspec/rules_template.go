@@ -2,10 +2,10 @@ package jobspec
 
 import (
 	"cmp"
-	"regexp"
 	"strings"
 	"text/template/parse"
 
+	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/lib/envfile"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -37,7 +37,7 @@ func (c *checker) templateText(t *berthv1.Template, path string) {
 }
 
 // commitPattern matches full commit IDs, which pin the content like a checksum.
-var commitPattern = regexp.MustCompile(`^[0-9a-f]{40}([0-9a-f]{24})?$`)
+var commitPattern = resource.Pattern(`^[0-9a-f]{40}([0-9a-f]{24})?$`)
 
 // isPinned reports whether an artifact's content is fixed by a checksum or commit ID.
 func isPinned(a *berthv1.Artifact) bool {

@@ -6,13 +6,14 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/jobspec/internal/syntax"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // vmDeviceName matches the name of a disk, CD-ROM drive or NIC. A disk's name is its serial number
 // in the guest, which is limited to 20 characters.
-var vmDeviceName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,19}$`)
+var vmDeviceName = resource.Pattern(`^[A-Za-z0-9][A-Za-z0-9._-]{0,19}$`)
 
 const vmDeviceNameRule = `at most 20 letters, digits, "-", "_" and ".", starting with a letter or digit`
 

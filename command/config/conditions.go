@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/berthd/berth/internal/core/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -35,7 +36,7 @@ const (
 	maxConditionChecks = 64
 )
 
-var conditionType = regexp.MustCompile(`^[a-z][a-z0-9-]{0,62}$`)
+var conditionType = resource.Pattern(`^[a-z][a-z0-9-]{0,62}$`)
 
 func (c Conditions) check(report func(field, remedy, format string, args ...any)) {
 	if len(c.Paths) > maxConditionPaths || len(c.Checks) > maxConditionChecks {

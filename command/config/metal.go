@@ -4,10 +4,11 @@ import (
 	"fmt"
 	"net/netip"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/berthd/berth/internal/core/resource"
 )
 
 // Metal configures the conductor of bare-metal machines.
@@ -51,7 +52,7 @@ func (n MetalNetwork) Addresses() (first, last netip.Addr) {
 	return first, last
 }
 
-var consolePattern = regexp.MustCompile(`^[A-Za-z0-9,]{0,64}$`)
+var consolePattern = resource.Pattern(`^[A-Za-z0-9,]{0,64}$`)
 
 func (m Metal) check(drivers []string, report func(field, remedy, format string, args ...any)) {
 	if (len(m.Networks)+len(m.SwitchHook) > 0 || m.Zone != "") && !slices.Contains(drivers, "metal") {

@@ -3,7 +3,8 @@ package config
 import (
 	"fmt"
 	"path/filepath"
-	"regexp"
+
+	"github.com/berthd/berth/internal/core/resource"
 )
 
 // Repair configures the commands that remediation and maintenance may have the agent run.
@@ -27,7 +28,7 @@ func (r Repair) Commands() map[string][]string {
 	return commands
 }
 
-var componentName = regexp.MustCompile(`^[a-z0-9-]{1,64}$`)
+var componentName = resource.Pattern(`^[a-z0-9-]{1,64}$`)
 
 func (r Repair) check(report func(field, remedy, format string, args ...any)) {
 	const remedy = "start the list with a path that starts with /"

@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// Pattern is a regular expression for a field of a kind. It is compiled when it is first used, because
+// Pattern is a regular expression for a field of a kind, a spec or the configuration. It is compiled when it is first used, because
 // every program links all kinds, and bounded repetitions such as {1,256} take long to compile.
 type Pattern string
 

@@ -11,12 +11,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strings"
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -40,7 +40,7 @@ var base = []string{
 }
 
 // packageName excludes a final "-", which tells apt to remove the package.
-var packageName = regexp.MustCompile(`^[a-z0-9][a-z0-9+.-]{0,98}[a-z0-9+]$`)
+var packageName = resource.Pattern(`^[a-z0-9][a-z0-9+.-]{0,98}[a-z0-9+]$`)
 
 // Check validates a list of packages and Maven artifacts.
 func Check(packages []string, maven ...string) error {
