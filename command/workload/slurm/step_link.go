@@ -13,7 +13,6 @@ import (
 	"errors"
 	"net"
 	"strconv"
-	"sync"
 	"time"
 
 	"google.golang.org/protobuf/encoding/protodelim"
@@ -30,14 +29,6 @@ const (
 )
 
 type frame = berthv1.SlurmTaskFrame
-
-// link connects srun to one of its tasks. It does not pass through the servers or the agents, so steps
-// survive their restarts.
-type link struct {
-	net.Conn
-	in *bufio.Reader
-	mu sync.Mutex
-}
 
 func newLink(conn net.Conn) *link { return &link{Conn: conn, in: bufio.NewReader(conn)} }
 
