@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/berthd/berth/internal/lib/bytesize"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/scheduler/internal/units"
 )
 
 // quotaResource is a resource that a quota can limit.
@@ -63,7 +63,7 @@ func (r quotaResource) add(u *Use, n uint64) {
 func (r quotaResource) format(n uint64) string {
 	switch r {
 	case quotaMemory, quotaDisk, quotaBestEffortMemory:
-		return units.Memory(n)
+		return bytesize.FormatExact(n)
 	case quotaAllocs:
 		return strconv.FormatUint(n, 10)
 	}

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/scheduler/topology"
 )
 
@@ -111,8 +112,8 @@ func (f *field) setString(text string) *valueError {
 		f.value.SetInt(int64(d))
 		return nil
 	case sizeType:
-		n, ok := parseSize(text)
-		if !ok {
+		n, err := bytesize.Parse(text, bytesize.MiB)
+		if err != nil || n > math.MaxUint64/bytesize.MiB {
 			return &valueError{fmt.Sprintf("%q is not a size", text), `use a value such as "512MiB" or "2GiB"`}
 		}
 		f.value.SetUint(n)
@@ -131,20 +132,6 @@ func (f *field) setInt(n int64) *valueError {
 	}
 	f.value.SetInt(n)
 	return nil
-}
-
-// parseSize parses a size and returns it in MiB.
-func parseSize(text string) (uint64, bool) {
-	for _, u := range []struct {
-		suffix string
-		mib    uint64
-	}{{"TiB", 1 << 20}, {"GiB", 1 << 10}, {"MiB", 1}} {
-		if number, ok := strings.CutSuffix(text, u.suffix); ok {
-			n, err := strconv.ParseUint(strings.TrimSpace(number), 10, 64)
-			return n * u.mib, err == nil && n <= math.MaxUint64/u.mib>>20
-		}
-	}
-	return 0, false
 }
 
 func checkInt(check string, n int64) *valueError {

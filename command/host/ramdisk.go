@@ -11,6 +11,7 @@ import (
 	"github.com/berthd/berth/agent"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/bytesize"
 )
 
 func machineRamdisk(a *cli.App) *cobra.Command {
@@ -52,7 +53,7 @@ func showRamdisk(a *cli.App, o *cli.Output, r *agent.RamdiskResult) error {
 	}
 	a.Printf("Built %s from Linux %s, with %s and %s.\n", r.Dir, r.Kernel, ui.Count(r.Modules, "module"), ui.Count(r.Firmware, "firmware file"))
 	for _, name := range slices.Sorted(maps.Keys(r.Files)) {
-		a.Printf("  %-14s %s\n", name, ui.Bytes(uint64(r.Files[name])))
+		a.Printf("  %-14s %s\n", name, bytesize.Format(uint64(r.Files[name])))
 	}
 	for _, warning := range r.Warnings {
 		a.Note("Warning: %s.", warning)

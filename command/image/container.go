@@ -11,6 +11,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -35,7 +36,7 @@ func storeName(i *berthv1.ContainerImage, tag string) string {
 }
 
 func describeContainerImage(i *berthv1.ContainerImage) string {
-	return strings.Join(append([]string{cmp.Or(ui.OneLine(i.GetArtifactType()), "container image"), ui.Bytes(i.GetSize())}, i.GetPlatforms()...), ", ")
+	return strings.Join(append([]string{cmp.Or(ui.OneLine(i.GetArtifactType()), "container image"), bytesize.Format(i.GetSize())}, i.GetPlatforms()...), ", ")
 }
 
 // listContainerImages returns the namespace's images, by repository and newest first, and their total size.
@@ -86,13 +87,13 @@ func containerImageTable(ctx context.Context, a *cli.App, c *client.Client, list
 		ui.Column{Title: "PLATFORMS", Drop: 3}, ui.Column{Title: "PUSHED", Drop: 1}, ui.Column{Title: "JOBS", Shrink: 12}, ui.Column{Title: "FILES", Drop: 1})
 	for _, i := range list {
 		name, _, _ := strings.Cut(storeName(i, ""), "@")
-		t.Add(name, cmp.Or(strings.Join(i.GetTags(), ","), "-"), shortDigest(i.GetDigest()), ui.Bytes(i.GetSize()), strings.Join(i.GetPlatforms(), ","),
+		t.Add(name, cmp.Or(strings.Join(i.GetTags(), ","), "-"), shortDigest(i.GetDigest()), bytesize.Format(i.GetSize()), strings.Join(i.GetPlatforms(), ","),
 			ui.Ago(i.GetPushTime(), time.Now()), strings.Join(slices.Sorted(maps.Keys(jobs[storeName(i, "")])), ","), missingCell(i.GetMissing()))
 	}
 	if err := a.Table(t); err != nil || used == 0 {
 		return err
 	}
-	a.Printf("Container images use %s in namespace %s.\n", ui.Bytes(used), c.Namespace())
+	a.Printf("Container images use %s in namespace %s.\n", bytesize.Format(used), c.Namespace())
 	return nil
 }
 
@@ -156,7 +157,7 @@ func deleteContainerImage(ctx context.Context, a *cli.App, c *client.Client, tex
 		a.Printf("Deleted image %s@%s.\n", repository, shortDigest(digest))
 	}
 	if r.GetFreedBytes() > 0 {
-		a.Printf("Freed %s.\n", ui.Bytes(r.GetFreedBytes()))
+		a.Printf("Freed %s.\n", bytesize.Format(r.GetFreedBytes()))
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -137,9 +138,9 @@ func openImage(a *cli.App, path string) (src io.ReadCloser, size int64, err erro
 
 // describeImage returns an image's properties for display.
 func describeImage(i *berthv1.Image) []string {
-	parts := []string{i.GetFormat(), ui.Bytes(i.GetSize()) + " download"}
+	parts := []string{i.GetFormat(), bytesize.Format(i.GetSize()) + " download"}
 	if i.GetFormat() != "file" {
-		parts = append(parts, ui.Bytes(i.GetVirtualSize())+" disk")
+		parts = append(parts, bytesize.Format(i.GetVirtualSize())+" disk")
 	}
 	for _, property := range []string{i.GetArch(), i.GetOs(), i.GetFirmware()} {
 		if property != "" {
@@ -148,7 +149,7 @@ func describeImage(i *berthv1.Image) []string {
 	}
 	for _, d := range i.GetExtraDisks() {
 		name, _, _ := strings.Cut(d.GetImage(), "@")
-		parts = append(parts, d.GetName()+" of "+ui.Bytes(d.GetVirtualSize())+" ("+cmp.Or(name, "blank")+")")
+		parts = append(parts, d.GetName()+" of "+bytesize.Format(d.GetVirtualSize())+" ("+cmp.Or(name, "blank")+")")
 	}
 	return parts
 }
@@ -180,7 +181,7 @@ func imageList(a *cli.App) *cobra.Command {
 				if !i.GetNewest() {
 					name += " (older)"
 				}
-				t.Add(name, shortDigest(i.GetDigest()), i.GetFormat(), ui.Bytes(i.GetVirtualSize()), i.GetArch(), i.GetOs(), ui.Ago(i.GetImportTime(), time.Now()), cmp.Or(i.GetNamespace(), "(shared)"), missingCell(i.GetMissing()))
+				t.Add(name, shortDigest(i.GetDigest()), i.GetFormat(), bytesize.Format(i.GetVirtualSize()), i.GetArch(), i.GetOs(), ui.Ago(i.GetImportTime(), time.Now()), cmp.Or(i.GetNamespace(), "(shared)"), missingCell(i.GetMissing()))
 			}
 			return appendContainerImages(ctx, a, c, t, len(list) > 0, prefix)
 		})

@@ -11,6 +11,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -149,7 +150,7 @@ func stageLine(s *berthv1.MachineStage, end time.Time) string {
 
 func stepText(p *berthv1.MachineProgress) string {
 	if total := p.GetTotalBytes(); total > 0 {
-		return fmt.Sprintf("%s, %.0f%% of %s", p.GetStep(), 100*float64(p.GetDoneBytes())/float64(total), ui.Bytes(total))
+		return fmt.Sprintf("%s, %.0f%% of %s", p.GetStep(), 100*float64(p.GetDoneBytes())/float64(total), bytesize.Format(total))
 	}
 	return p.GetStep()
 }

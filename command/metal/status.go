@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -173,7 +174,7 @@ func machineDisks(m *berthv1.Machine) *ui.Table {
 		} else if d.GetBlank() {
 			content = "blank"
 		}
-		t.Add(d.GetName(), d.GetType(), ui.Bytes(d.GetSizeBytes()), d.GetSerial(), d.GetWwn(), d.GetModel(), content)
+		t.Add(d.GetName(), d.GetType(), bytesize.Format(d.GetSizeBytes()), d.GetSerial(), d.GetWwn(), d.GetModel(), content)
 	}
 	return t
 }

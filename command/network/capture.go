@@ -11,6 +11,7 @@ import (
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -44,7 +45,7 @@ func (a *app) captureCommand() *cobra.Command {
 			} else if _, err = cli.SaveFile(ctx, args[1], record); err != nil && failure == nil {
 				return problem.New(problem.Invalid, args[1], "cannot write the file: %w", ui.PathCause(err))
 			} else if err == nil {
-				a.Note("Wrote %s to %s.", ui.Bytes(out.size), args[1])
+				a.Note("Wrote %s to %s.", bytesize.Format(out.size), args[1])
 			}
 			if ctx.Err() != nil {
 				return err

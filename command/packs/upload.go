@@ -9,6 +9,7 @@ import (
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/image/ocirepo"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -67,7 +68,7 @@ func (c *change) pushUpload(ctx context.Context, push *ocirepo.Push, path string
 	if err != nil {
 		return err
 	}
-	return report("uploaded " + ui.Bytes(image.GetSize()))
+	return report("uploaded " + bytesize.Format(image.GetSize()))
 }
 
 func openRegular(path string) (*os.File, int64, error) {

@@ -10,6 +10,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -29,7 +30,7 @@ func printDisks(a *cli.App, disks []*berthv1.RetainedDisk) error {
 		if d.GetOrphaned() && d.GetCopiedTo() != "" {
 			reason = "copied to " + ui.ShortID(d.GetCopiedTo()) + "; " + reason
 		}
-		t.Add(ui.ShortID(d.GetId()), d.Instance(), cmp.Or(d.GetDisk(), "all"), cmp.Or(d.GetNodeName(), d.GetPool()), ui.MiB((d.GetBytes()+1<<20-1)>>20), expiry, reason)
+		t.Add(ui.ShortID(d.GetId()), d.Instance(), cmp.Or(d.GetDisk(), "all"), cmp.Or(d.GetNodeName(), d.GetPool()), ui.MiB(bytesize.CeilMiB(d.GetBytes())), expiry, reason)
 	}
 	return a.Table(t)
 }

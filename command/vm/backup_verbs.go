@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/command/storage"
 	"github.com/berthd/berth/command/workload/follow"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -41,7 +42,7 @@ func AllocBackupCreate(a *cli.App, o *cli.Output) *cobra.Command {
 				if f.Backup.GetParent() == "" {
 					kind = "full: " + ui.OneLine(f.Backup.GetReason())
 				}
-				a.Printf("Created backup %s of %s (%s; %s).\n", f.Backup.GetId(), cli.Named(a, f.Backup.GetMachine()), ui.Bytes(backupBytes(f.Backup)), kind)
+				a.Printf("Created backup %s of %s (%s; %s).\n", f.Backup.GetId(), cli.Named(a, f.Backup.GetMachine()), bytesize.Format(backupBytes(f.Backup)), kind)
 				if old := f.Backup.GetRemoved(); len(old) > 0 {
 					a.Printf("Removed: %s.\n", strings.Join(old, ", "))
 				}
@@ -138,7 +139,7 @@ func printBackups(a *cli.App, backups []*berthv1.Backup) error {
 		case b.GetParent() != "":
 			kind = "incremental"
 		}
-		t.Add(b.GetId(), ui.Ago(b.GetTime(), time.Now()), ui.Bytes(backupBytes(b)), kind, cli.Named(a, b.GetMachine()), ui.ShortID(b.GetVmId()), backupNote(b))
+		t.Add(b.GetId(), ui.Ago(b.GetTime(), time.Now()), bytesize.Format(backupBytes(b)), kind, cli.Named(a, b.GetMachine()), ui.ShortID(b.GetVmId()), backupNote(b))
 	}
 	return a.Table(t)
 }

@@ -17,10 +17,10 @@ import (
 	"github.com/berthd/berth/command/image"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/progress"
-	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/command/storage"
 	"github.com/berthd/berth/command/workload/follow"
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -118,7 +118,7 @@ func exportTo(ctx context.Context, a *cli.App, c *client.Client, o *cli.Output, 
 		"file": structpb.NewStringValue(path), "format": structpb.NewStringValue(req.GetFormat()), "bytes": structpb.NewStringValue(strconv.FormatInt(info.Size(), 10)),
 	}}
 	return a.Show(o, result, func() error {
-		a.Printf("Exported %s to %s (%s, %s).\n", cli.Named(a, req.GetAllocId()), path, req.GetFormat(), ui.Bytes(uint64(info.Size())))
+		a.Printf("Exported %s to %s (%s, %s).\n", cli.Named(a, req.GetAllocId()), path, req.GetFormat(), bytesize.Format(uint64(info.Size())))
 		return nil
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/vm/vmimport"
 	"github.com/berthd/berth/problem"
 )
@@ -143,7 +144,7 @@ func (p *importProgress) observer(plan *vmimport.Plan) vmimport.Observer {
 		Step: func(text string) { show(func() { p.display.Printf("  %s: %s", name, ui.OneLine(text)) }) },
 		Disk: func(i int, done, sent int64, complete bool) {
 			show(func() {
-				stage := ui.Stage{Label: disks[i].GetName(), Done: int(done >> 20), Total: int(disks[i].GetSizeMib()), Detail: "MiB read, " + ui.Bytes(uint64(sent)) + " sent"}
+				stage := ui.Stage{Label: disks[i].GetName(), Done: int(done >> 20), Total: int(disks[i].GetSizeMib()), Detail: "MiB read, " + bytesize.Format(uint64(sent)) + " sent"}
 				if p.named {
 					stage.Label = name + "." + stage.Label
 				}

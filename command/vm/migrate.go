@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -91,7 +92,7 @@ func watchMigration(ctx context.Context, a *cli.App, c *client.Client, id string
 		}
 		m := migrationOf(current)
 		if verbose && m.GetTotalBytes() > 0 && m.GetFinishTime() == nil {
-			p.Update([]ui.Stage{{Label: m.GetPhase(), Done: percent(m), Total: 100, Detail: ui.Bytes(m.GetSentBytes()) + " of " + ui.Bytes(m.GetTotalBytes())}})
+			p.Update([]ui.Stage{{Label: m.GetPhase(), Done: percent(m), Total: 100, Detail: bytesize.Format(m.GetSentBytes()) + " of " + bytesize.Format(m.GetTotalBytes())}})
 		}
 		if current.Ran() && current.GetNodeId() != first.GetNodeId() {
 			return nil, problem.New(problem.Conflict, "", "the move to %s failed, and the stopped VM is on %s: %s", first.GetNodeName(), current.GetNodeName(),
@@ -162,11 +163,11 @@ func FormatMigration(m *berthv1.Migration) string {
 	if m.GetFinishTime() == nil {
 		text := "live migration in progress: " + m.GetPhase()
 		if m.GetTotalBytes() > 0 {
-			text += fmt.Sprintf(", %d %% of %s", percent(m), ui.Bytes(m.GetTotalBytes()))
+			text += fmt.Sprintf(", %d %% of %s", percent(m), bytesize.Format(m.GetTotalBytes()))
 		}
 		return text
 	}
-	text := fmt.Sprintf("live-migrated %s in %s", ui.Bytes(m.GetTotalBytes()),
+	text := fmt.Sprintf("live-migrated %s in %s", bytesize.Format(m.GetTotalBytes()),
 		ui.Seconds(m.GetFinishTime().AsTime().Sub(m.GetStartTime().AsTime())))
 	if m.GetDowntime() != nil {
 		text += fmt.Sprintf(", with %d ms of downtime", m.GetDowntime().AsDuration().Milliseconds())

@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/command/storage"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -82,7 +83,7 @@ func AllocScreenshot(a *cli.App) *cobra.Command {
 			if err := os.WriteFile(file, r.GetPng(), 0o644); err != nil {
 				return problem.New(problem.Invalid, "-o", "%w", err)
 			}
-			a.Printf("Saved a screenshot of %s to %s (%s).\n", args[0], file, ui.Bytes(uint64(len(r.GetPng()))))
+			a.Printf("Saved a screenshot of %s to %s (%s).\n", args[0], file, bytesize.Format(uint64(len(r.GetPng()))))
 			return nil
 		})
 	cmd.Flags().StringVarP(&file, "output", "o", "screenshot.png", "`file` to write to")
@@ -169,7 +170,7 @@ func printSnapshots(a *cli.App, snapshots []*berthv1.AllocSnapshot) error {
 		if s.GetObstacle() != "" {
 			a.Warn([]string{"cannot revert to snapshot " + s.GetName() + ": " + s.GetObstacle()})
 		}
-		t.Add(s.GetName(), ui.Ago(s.GetTime(), time.Now()), ui.Bytes(s.GetBytes()), content, ui.OneLine(s.GetDescription()))
+		t.Add(s.GetName(), ui.Ago(s.GetTime(), time.Now()), bytesize.Format(s.GetBytes()), content, ui.OneLine(s.GetDescription()))
 	}
 	return a.Table(t)
 }

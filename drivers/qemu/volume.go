@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu/image"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qmp"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -71,7 +72,7 @@ func (p *preparer) prepareVolume(ctx context.Context, d *berthv1.QemuDisk, i int
 		return err
 	}
 	defer release()
-	if size := uint64(base.VirtualSize+1<<20-1) >> 20; size > v.SizeMiB {
+	if size := bytesize.CeilMiB(base.VirtualSize); size > v.SizeMiB {
 		return problem.New(problem.Invalid, "config.disk", "the image of disk %q needs %d MiB, but volume %q has %d MiB", d.GetName(), size, v.Name, v.SizeMiB).
 			WithRemedy("grow the volume")
 	}

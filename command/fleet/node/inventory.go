@@ -9,6 +9,7 @@ import (
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -25,7 +26,7 @@ func PrintInventory(core *cli.App, hw *berthv1.Hardware, all bool) error {
 	for _, c := range hw.GetCells() {
 		var pages []string
 		for _, h := range c.GetHugepages() {
-			pages = append(pages, fmt.Sprintf("%d (%s)", h.GetCount(), ui.Bytes(h.GetSizeKib()<<10)))
+			pages = append(pages, fmt.Sprintf("%d (%s)", h.GetCount(), bytesize.Format(h.GetSizeKib()<<10)))
 		}
 		t.Add(c.GetId(), c.GetSocket(), cmp.Or(cpusOf(strings.Join(c.GetCores(), ",")).String(), "none"), ui.MiB(c.GetMemoryMib()),
 			cmp.Or(strings.Join(pages, ", "), "-"), strings.Trim(fmt.Sprint(c.GetDistances()), "[]"))

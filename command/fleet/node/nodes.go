@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/lib/program"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -188,7 +189,7 @@ func (a *app) printNode(n *berthv1.Node, parked *berthv1.Incident) {
 	for _, c := range n.GetHardware().GetCells() {
 		a.Printf("cell %d  cores %s  %s", c.GetId(), cmp.Or(coreList(c), "none"), ui.MiB(c.GetMemoryMib()))
 		for _, h := range c.GetHugepages() {
-			a.Printf("  %d pages of %s", h.GetCount(), ui.Bytes(h.GetSizeKib()<<10))
+			a.Printf("  %d pages of %s", h.GetCount(), bytesize.Format(h.GetSizeKib()<<10))
 		}
 		a.Printf("\n")
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -95,7 +96,7 @@ func formatFreePages(all, free []*berthv1.Hugepages) string {
 				freeCount = f.GetCount()
 			}
 		}
-		parts = append(parts, fmt.Sprintf("%d of %d (%s)", freeCount, h.GetCount(), ui.Bytes(h.GetSizeKib()<<10)))
+		parts = append(parts, fmt.Sprintf("%d of %d (%s)", freeCount, h.GetCount(), bytesize.Format(h.GetSizeKib()<<10)))
 	}
 	return strings.Join(parts, ", ")
 }
@@ -192,7 +193,7 @@ func (a *app) printHolders(u *berthv1.NodeUsage, long bool) error {
 		}
 		var pages []string
 		for _, h := range p.cell.GetHugepages() {
-			pages = append(pages, fmt.Sprintf("%d (%s)", h.GetCount(), ui.Bytes(h.GetSizeKib()<<10)))
+			pages = append(pages, fmt.Sprintf("%d (%s)", h.GetCount(), bytesize.Format(h.GetSizeKib()<<10)))
 		}
 		t.Add(p.cell.GetCell(), cpus, ui.MiB(p.cell.GetMemoryMib()), strings.Join(pages, ", "), allocName(p.alloc), p.task, cli.FormatID(p.alloc.GetId(), long))
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -32,7 +33,7 @@ func (a *app) snapshotBackUp() *cobra.Command {
 				a.Note("Warning: the backup lacks %s that no server has. See: berth operator upgrade check", ui.Count(int(n), "image file"))
 			}
 			return a.Show(&o, b, func() error {
-				a.Printf("Created backup %s with the state and %s (%s).\n", b.GetId(), ui.Count(int(b.GetImageFiles()), "image file"), ui.Bytes(b.GetSize()))
+				a.Printf("Created backup %s with the state and %s (%s).\n", b.GetId(), ui.Count(int(b.GetImageFiles()), "image file"), bytesize.Format(b.GetSize()))
 				return nil
 			})
 		})
@@ -88,7 +89,7 @@ func (a *app) printBackups(all []*berthv1.ClusterBackup) error {
 		} else if n := b.GetMissingImageFiles(); n > 0 {
 			status = "lacks " + ui.Count(int(n), "image file")
 		}
-		t.Add(b.GetId(), ui.Ago(b.GetTime(), time.Now()), ui.ShortID(b.GetClusterId()), b.GetRevision(), b.GetImageFiles(), ui.Bytes(b.GetSize()), status)
+		t.Add(b.GetId(), ui.Ago(b.GetTime(), time.Now()), ui.ShortID(b.GetClusterId()), b.GetRevision(), b.GetImageFiles(), bytesize.Format(b.GetSize()), status)
 	}
 	return a.Table(t)
 }

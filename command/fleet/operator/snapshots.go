@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -45,10 +46,10 @@ func (a *app) snapshotSave() *cobra.Command {
 				return err
 			}
 			if streamed { // the stream may be standard output
-				a.Note("Wrote %s to %s.", ui.Bytes(uint64(size)), name)
+				a.Note("Wrote %s to %s.", bytesize.Format(uint64(size)), name)
 				return nil
 			}
-			a.Printf("Saved %s (%s). Restore with: berth operator snapshot restore %s\n", name, ui.Bytes(uint64(size)), cli.ShellQuote(name))
+			a.Printf("Saved %s (%s). Restore with: berth operator snapshot restore %s\n", name, bytesize.Format(uint64(size)), cli.ShellQuote(name))
 			return nil
 		})
 	AddPassphraseFlag(cmd, &passphraseFile, "include the server keys, encrypted")

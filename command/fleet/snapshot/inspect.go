@@ -16,6 +16,7 @@ import (
 	"github.com/berthd/berth/command/fleet/operator"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 	"github.com/berthd/berth/server/inspect"
 )
@@ -63,7 +64,7 @@ func InspectCommand(a *cli.App) *cobra.Command {
 				return ui.PrintJSON(a.Out, raw, o.Template)
 			}
 			a.Printf("%s  saved %s by server %s (berth %s)\n", source.Name, ui.Ago(timestamppb.New(content.Created), time.Now()), ui.ShortID(content.Server), content.Version)
-			a.Printf("cluster %s  revision %d  state %s  checksum verified\n", ui.ShortID(content.ClusterID), content.Revision, ui.Bytes(uint64(content.Size)))
+			a.Printf("cluster %s  revision %d  state %s  checksum verified\n", ui.ShortID(content.ClusterID), content.Revision, bytesize.Format(uint64(content.Size)))
 			a.Printf("%s, %s, %s, %s, %s\n", ui.Count(content.Namespaces, "namespace"), ui.Count(content.Jobs, "job"), ui.Count(content.Allocs, "allocation"),
 				ui.Count(content.Evaluations, "evaluation"), ui.Count(content.Nodes, "node"))
 			if source.Backup != nil {

@@ -10,6 +10,8 @@ import (
 	"unicode"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/berthd/berth/internal/lib/bytesize"
 )
 
 // ShortID returns the first 8 characters of id. Every command accepts unique prefixes.
@@ -66,20 +68,7 @@ func Count[N ~int | ~uint32 | ~uint64 | ~int64](n N, noun string) string {
 }
 
 // MiB formats a size given in MiB.
-func MiB(n uint64) string { return Bytes(n << 20) }
-
-// Bytes formats n in the largest binary unit that keeps the value at 1 or more.
-func Bytes(n uint64) string {
-	units := []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB"}
-	v, i := float64(n), 0
-	for v >= 1024 && i < len(units)-1 {
-		v, i = v/1024, i+1
-	}
-	if v == float64(uint64(v)) || v >= 100 {
-		return fmt.Sprintf("%.0f %s", v, units[i])
-	}
-	return fmt.Sprintf("%.1f %s", v, units[i])
-}
+func MiB(n uint64) string { return bytesize.Format(n << 20) }
 
 // Millicores formats a CPU quantity: "2 cores" or "500m CPU".
 func Millicores(n uint32) string {

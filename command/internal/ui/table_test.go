@@ -8,6 +8,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 	"pgregory.net/rapid"
+
+	"github.com/berthd/berth/internal/lib/bytesize"
 )
 
 func noPaint(_ Style, s string) string { return s }
@@ -103,7 +105,7 @@ func TestFormat(t *testing.T) {
 		t.Error(got)
 	}
 	for n, want := range map[uint64]string{0: "0 B", 1023: "1023 B", 1 << 20: "1 MiB", 1536 << 20: "1.5 GiB", 1 << 50: "1 PiB"} {
-		if got := Bytes(n); got != want {
+		if got := bytesize.Format(n); got != want {
 			t.Errorf("%d: %q, want %q", n, got, want)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/command/storage"
 	"github.com/berthd/berth/command/vm"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -146,7 +147,7 @@ func backUpVolume(ctx context.Context, a *cli.App, c *client.Client, ref *berthv
 		return err
 	}
 	return a.Show(o, b, func() error {
-		a.Printf("Created backup %s of volume %s (%s of new data).\n", b.GetId(), ref.GetName(), ui.Bytes(b.GetUploadedBytes()))
+		a.Printf("Created backup %s of volume %s (%s of new data).\n", b.GetId(), ref.GetName(), bytesize.Format(b.GetUploadedBytes()))
 		return nil
 	})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/berthd/berth/command/vm"
 	"github.com/berthd/berth/command/workload/follow"
 	"github.com/berthd/berth/command/workload/queue"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -210,7 +211,7 @@ func formatGrant(g *berthv1.TaskGrant) string {
 			resources = append(resources, ui.MiB(c.GetMemoryMib()))
 		}
 		for _, h := range c.GetHugepages() {
-			resources = append(resources, fmt.Sprintf("%d pages of %s", h.GetCount(), ui.Bytes(h.GetSizeKib()<<10)))
+			resources = append(resources, fmt.Sprintf("%d pages of %s", h.GetCount(), bytesize.Format(h.GetSizeKib()<<10)))
 		}
 		parts = append(parts, strings.Join(resources, " + ")+fmt.Sprintf(" on cell %d", c.GetCell()))
 	}

@@ -3,6 +3,7 @@ package alloc
 import (
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -32,7 +33,6 @@ func printResidency(a *cli.App, s *berthv1.TaskStandby) {
 	case s.GetError() != "":
 		a.Printf("  memory was not freed: %s\n", ui.OneLine(s.GetError()))
 	case s != nil:
-		const mib = 1 << 20
-		a.Printf("  memory %s resident, %s in swap\n", ui.MiB((s.GetResidentBytes()+mib-1)/mib), ui.MiB(s.GetSwappedBytes()/mib))
+		a.Printf("  memory %s resident, %s in swap\n", ui.MiB(bytesize.CeilMiB(s.GetResidentBytes())), ui.MiB(s.GetSwappedBytes()/bytesize.MiB))
 	}
 }

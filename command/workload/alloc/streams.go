@@ -11,6 +11,7 @@ import (
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/command/workload/follow"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -113,7 +114,7 @@ func printFiles(a *cli.App, files []*berthv1.FileInfo) error {
 		if f.GetIsDir() {
 			name = strings.TrimSuffix(name, "/") + "/"
 		}
-		t.Add(f.GetMode(), ui.Bytes(uint64(max(f.GetSize(), 0))), ui.Ago(f.GetModifyTime(), time.Now()), name)
+		t.Add(f.GetMode(), bytesize.Format(uint64(max(f.GetSize(), 0))), ui.Ago(f.GetModifyTime(), time.Now()), name)
 	}
 	return a.Table(t)
 }

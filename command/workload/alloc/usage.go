@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/command/internal/cli"
-	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -24,9 +24,9 @@ func printDiskUsage(ctx context.Context, a *cli.App, allocs berthv1.AllocService
 	if err != nil {
 		return
 	}
-	a.Printf("\ndisk %s used", ui.Bytes(u.GetUsedBytes()))
+	a.Printf("\ndisk %s used", bytesize.Format(u.GetUsedBytes()))
 	if limit := u.GetLimitBytes(); limit > 0 {
-		a.Printf(" of %s", ui.Bytes(limit))
+		a.Printf(" of %s", bytesize.Format(limit))
 		switch {
 		case u.GetEnforced():
 			a.Printf(" (enforced)")

@@ -7,6 +7,7 @@ import (
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -67,7 +68,7 @@ func groupNeeds(g *berthv1.Group) string {
 		parts = append(parts, fmt.Sprintf("%dm CPU", shared))
 	}
 	for _, size := range cli.SortedKeys(pages) {
-		parts = append(parts, fmt.Sprintf("%d pages of %s", pages[size], ui.Bytes(size<<10)))
+		parts = append(parts, fmt.Sprintf("%d pages of %s", pages[size], bytesize.Format(size<<10)))
 	}
 	if memory > 0 {
 		parts = append(parts, ui.MiB(memory))

@@ -10,7 +10,7 @@ import (
 
 	"github.com/git-pkgs/gitignore"
 
-	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/lib/filecopy"
 	"github.com/berthd/berth/problem"
 )
@@ -84,7 +84,7 @@ func checkUpload(diskBytes uint64) error {
 		}
 		switch limit := min(maxUploadBytes, diskBytes); {
 		case size > limit:
-			return problem.New(problem.Invalid, "-upload", "the working directory exceeds %s at %q", ui.Bytes(limit), name).WithRemedy(remedy)
+			return problem.New(problem.Invalid, "-upload", "the working directory exceeds %s at %q", bytesize.Format(limit), name).WithRemedy(remedy)
 		case files > maxUploadFiles:
 			return problem.New(problem.Invalid, "-upload", "the working directory exceeds %d files at %q", maxUploadFiles, name).WithRemedy(remedy)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -184,7 +185,7 @@ func printUsage(a *cli.App, o *cli.Output, rows []taskUsage, long bool) error {
 		ui.Column{Title: "GRANTED", Right: true, Drop: 2}, ui.Column{Title: "PIDS", Right: true, Drop: 5})
 	for _, r := range rows {
 		t.Add(cli.FormatID(r.AllocID, long), a.NamespaceCell(r.Namespace), r.Job, fmt.Sprintf("%s[%d]/%s", r.Group, r.Index, r.Task), r.NodeName,
-			fmt.Sprintf("%dm", r.CPUMilli), ui.Bytes(r.MemoryBytes), ui.Bytes(r.GrantedMemoryBytes), r.Pids)
+			fmt.Sprintf("%dm", r.CPUMilli), bytesize.Format(r.MemoryBytes), bytesize.Format(r.GrantedMemoryBytes), r.Pids)
 	}
 	return a.Table(t)
 }

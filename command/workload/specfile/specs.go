@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -72,7 +73,7 @@ func ReadSpec(a *cli.App, name string) (src []byte, dir string, err error) {
 		return nil, "", problem.New(problem.Invalid, name, "cannot read the job spec: %w", ui.PathCause(err))
 	}
 	if len(src) > maxSpecBytes {
-		return nil, "", problem.New(problem.Invalid, name, "the job spec is larger than %s", ui.Bytes(maxSpecBytes))
+		return nil, "", problem.New(problem.Invalid, name, "the job spec is larger than %s", bytesize.Format(int64(maxSpecBytes)))
 	}
 	return src, dir, nil
 }

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/internal/image/diskimage"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 )
 
@@ -53,7 +54,7 @@ func (d *DiskSpec) check(base *Base) (bytes int64, err error) {
 	case base != nil && bytes == 0:
 		bytes = base.VirtualSize
 	case base != nil && bytes < base.VirtualSize:
-		return 0, problem.New(problem.Invalid, "size", "%s is smaller than the image (%s)", formatSize(bytes), formatSize(base.VirtualSize))
+		return 0, problem.New(problem.Invalid, "size", "%s is smaller than the image (%s)", bytesize.Format(bytes), bytesize.Format(base.VirtualSize))
 	}
 	switch {
 	case d.Format != "qcow2" && d.Format != "raw":
@@ -160,7 +161,7 @@ func grow(ctx context.Context, path string, spec DiskSpec, bytes int64) error {
 		args = append(args, "--preallocation="+spec.Preallocation)
 	}
 	if err := qemuImg(ctx, editLimits(path, bytes), append(args, path, fmt.Sprint(bytes))...); err != nil {
-		return fmt.Errorf("growing %s to %s: %w", filepath.Base(path), formatSize(bytes), err)
+		return fmt.Errorf("growing %s to %s: %w", filepath.Base(path), bytesize.Format(bytes), err)
 	}
 	return nil
 }

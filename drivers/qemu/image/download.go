@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 )
 
@@ -39,7 +40,7 @@ func newDownload(f *os.File, limit int64, ensureSpace func(int64) error, report 
 // expect records the expected total size, and checks it against the limit and the free space.
 func (d *download) expect(total int64) error {
 	if total > d.limit {
-		return problem.New(problem.Invalid, "image", "the image size %s exceeds this host's limit of %s", formatSize(total), formatSize(d.limit))
+		return problem.New(problem.Invalid, "image", "the image size %s exceeds this host's limit of %s", bytesize.Format(total), bytesize.Format(d.limit))
 	}
 	d.total = total
 	return d.ensureSpace(total - d.size)
@@ -67,7 +68,7 @@ const progressBytes = 64 << 20
 
 func (d *download) store(p []byte) (int, error) {
 	if d.size+int64(len(p)) > d.limit {
-		return 0, problem.New(problem.Invalid, "image", "the download exceeds the limit of %s", formatSize(d.limit))
+		return 0, problem.New(problem.Invalid, "image", "the download exceeds the limit of %s", bytesize.Format(d.limit))
 	}
 	for _, h := range []hash.Hash{d.sha256, d.sha512} {
 		_, _ = h.Write(p) // never fails
@@ -84,9 +85,9 @@ func (d *download) store(p []byte) (int, error) {
 	}
 	if d.size-d.reportedAt >= progressBytes {
 		d.reportedAt = d.size
-		message := "fetched " + formatSize(d.size)
+		message := "fetched " + bytesize.Format(d.size)
 		if d.total > 0 {
-			message += " of " + formatSize(d.total)
+			message += " of " + bytesize.Format(d.total)
 		} else if err := d.ensureSpace(progressBytes); err != nil {
 			return len(p), err
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/berthd/berth/internal/image/diskimage"
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 )
 
@@ -61,7 +62,7 @@ func (s *Store) fetch(ctx context.Context, rs *resolvedSource, report Progress) 
 		return nil, nil, err
 	}
 	if info.VirtualSize > s.cfg.MaxVirtualBytes {
-		return nil, nil, problem.New(problem.Invalid, "image", "the virtual size %s exceeds this host's limit of %s", formatSize(info.VirtualSize), formatSize(s.cfg.MaxVirtualBytes))
+		return nil, nil, problem.New(problem.Invalid, "image", "the virtual size %s exceeds this host's limit of %s", bytesize.Format(info.VirtualSize), bytesize.Format(s.cfg.MaxVirtualBytes))
 	}
 	base = &Base{Source: string(info.Format), VirtualSize: info.VirtualSize, Digest: d.digest(), Hints: info.Hints}
 	_, base.Restricted = rs.origin.(*clusterOrigin)
@@ -238,7 +239,7 @@ func (s *Store) ensureSpace(need int64) error {
 		return fmt.Errorf("checking free space: %w", err)
 	}
 	if free < need+reservedBytes {
-		return problem.New(problem.Exhausted, "image", "no space: the image needs %s, but %s has %s available", formatSize(need), s.cfg.Dir, formatSize(max(0, free-reservedBytes)))
+		return problem.New(problem.Exhausted, "image", "no space: the image needs %s, but %s has %s available", bytesize.Format(need), s.cfg.Dir, bytesize.Format(max(0, free-reservedBytes)))
 	}
 	return nil
 }
@@ -257,17 +258,4 @@ func noSpace(err error) error {
 		return problem.New(problem.Exhausted, "image", "no space: %w", err)
 	}
 	return err
-}
-
-// formatSize formats a byte count.
-func formatSize(n int64) string {
-	for _, u := range []struct {
-		bytes int64
-		name  string
-	}{{1 << 40, "TiB"}, {1 << 30, "GiB"}, {1 << 20, "MiB"}, {1 << 10, "KiB"}} {
-		if n >= u.bytes {
-			return fmt.Sprintf("%.4g %s", float64(n)/float64(u.bytes), u.name)
-		}
-	}
-	return fmt.Sprintf("%d bytes", n)
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/drivers/egress"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/problem"
 )
@@ -158,7 +159,7 @@ func (o *httpOrigin) attempt(ctx context.Context, d *download) error {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case errors.Is(err, io.ErrUnexpectedEOF), errors.As(err, new(net.Error)):
-		return problem.New(problem.Unavailable, "image", "the download was interrupted after %s: %w", formatSize(d.size), err)
+		return problem.New(problem.Unavailable, "image", "the download was interrupted after %s: %w", bytesize.Format(d.size), err)
 	}
 	return err
 }

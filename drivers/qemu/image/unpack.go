@@ -6,6 +6,7 @@ import (
 	"os"
 
 	"github.com/berthd/berth/internal/image/diskimage"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 )
 
@@ -51,7 +52,7 @@ func (s *scratch) ReadAt(p []byte, off int64) (int, error) { return s.file.ReadA
 func (s *scratch) Write(p []byte) (int, error) {
 	const step = 64 << 20
 	if s.size += int64(len(p)); s.size > s.store.cfg.MaxImageBytes {
-		return 0, problem.New(problem.Invalid, "image", "the image unpacks to more than %s", formatSize(s.store.cfg.MaxImageBytes))
+		return 0, problem.New(problem.Invalid, "image", "the image unpacks to more than %s", bytesize.Format(s.store.cfg.MaxImageBytes))
 	}
 	if s.size > s.reserved {
 		s.reserved += step

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -115,7 +116,7 @@ func (s Snapshot) stored() *berthv1.StoredBackup {
 	_, name, _ := strings.Cut(s.Labels[LabelVM], "/")
 	b := &berthv1.StoredBackup{Kind: "vm", Name: name, SourceId: manifest.GetVmId(), Id: manifest.GetId(), CreateTime: cmp.Or(manifest.GetTime(), timestamppb.New(s.Time))}
 	for _, d := range manifest.GetDisks() {
-		b.SizeMib += (d.GetVirtualSize() + 1<<20 - 1) >> 20
+		b.SizeMib += bytesize.CeilMiB(d.GetVirtualSize())
 	}
 	return b
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -46,14 +47,14 @@ func (p *Parts) Plan(vmID, volumeID string, size int64, policy *berthv1.BackupPo
 	earlier := slices.DeleteFunc(slices.Clone(p.all), func(s Snapshot) bool {
 		return s.Foreign || s.Damaged || s.Labels[labelVMID] != vmID || s.Labels[labelID] != volumeID
 	})
-	return planDisk(earlier, MiB(size), policy, p.now)
+	return planDisk(earlier, bytesize.CeilMiB(size), policy, p.now)
 }
 
 // Save stores a file of b as a part, and completes the file's entry. It returns the ID of the backup
 // that created the part's parent, or "" if the part is full.
 func (p *Parts) Save(ctx context.Context, b *berthv1.Backup, file *berthv1.BackupDisk, d *Disk, plan Plan) (parent string, err error) {
 	labels := Labels{LabelVM: b.GetMachine(), labelVMID: b.GetVmId(), labelPartOf: b.GetId(), labelID: file.GetVolumeId(), labelContent: contentDisk}
-	if err := labels.describeVolume(file.GetVolume(), MiB(d.Size), settingsOf(file.GetSettings())); err != nil {
+	if err := labels.describeVolume(file.GetVolume(), bytesize.CeilMiB(d.Size), settingsOf(file.GetSettings())); err != nil {
 		return "", err
 	}
 	id, added, err := p.r.saveTracked(ctx, labels, d, plan, true)

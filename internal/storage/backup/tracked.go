@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/lib/hostos"
 )
 
@@ -43,9 +44,6 @@ type allocator interface {
 	Allocated(emit func(offset, length int64) error) error
 }
 
-// MiB returns the size with which a disk of this many bytes is stored.
-func MiB(bytes int64) uint64 { return uint64(bytes+1<<20-1) >> 20 }
-
 // Series returns a name that differs between repositories. It separates the records of changes to a disk
 // that is backed up to several.
 func (r *Repository) Series() string {
@@ -57,12 +55,12 @@ func (r *Repository) saveTracked(ctx context.Context, labels Labels, d *Disk, p 
 	labels[labelLink], labels[labelPlanned] = p.Link, p.at.UTC().Format(time.RFC3339Nano)
 	ranges, total := d.Changes, d.ChangedBytes
 	// After that many changes, a chain would take much longer to restore than a full backup.
-	if changed := p.changed + d.ChangedBytes; p.Parent != "" && d.Changes != nil && changed < MiB(d.Size)<<20/2 {
+	if changed := p.changed + d.ChangedBytes; p.Parent != "" && d.Changes != nil && changed < bytesize.CeilMiB(d.Size)<<20/2 {
 		labels[labelParent], labels[labelChanged] = p.Parent, strconv.FormatUint(changed, 10)
 	} else if ranges, total, err = d.used(); err != nil {
 		return "", 0, fmt.Errorf("finding the holes of the disk: %w", err)
 	}
-	return r.saveBlocks(ctx, labels, MiB(d.Size), sparse, func(ctx context.Context, put putBlock) error {
+	return r.saveBlocks(ctx, labels, bytesize.CeilMiB(d.Size), sparse, func(ctx context.Context, put putBlock) error {
 		buffer, done, next := make([]byte, 1<<20), uint64(0), int64(0)
 		err := ranges(func(offset, length int64) error {
 			end := (offset + length + blockSize - 1) / blockSize * blockSize
@@ -92,9 +90,9 @@ func (r *Repository) saveTracked(ctx context.Context, labels Labels, d *Disk, p 
 
 // used returns a function like Changes for each MiB of the disk that is not a hole, and their total bytes.
 func (d *Disk) used() (ranges func(emit func(offset, length int64) error) error, total uint64, err error) {
-	used := make([]bool, MiB(d.Size))
+	used := make([]bool, bytesize.CeilMiB(d.Size))
 	mark := func(offset, length int64) error {
-		for i := uint64(offset >> 20); i < MiB(min(offset+length, d.Size)); i++ {
+		for i := uint64(offset >> 20); i < bytesize.CeilMiB(min(offset+length, d.Size)); i++ {
 			if !used[i] {
 				used[i], total = true, total+1<<20
 			}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/security/securitykind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -42,7 +43,7 @@ var Bucket = &resource.Kind[*berthv1.Bucket]{
 	},
 	Refs:    func(*berthv1.Bucket) []resource.Ref { return []resource.Ref{{Kind: Ceph.Name, Name: Ceph.FixedName}} },
 	Admit:   admitBucket,
-	Columns: []resource.Column[*berthv1.Bucket]{{Title: "quota", Value: func(b *berthv1.Bucket) string { return formatMiB(b.GetQuotaMib()) }}},
+	Columns: []resource.Column[*berthv1.Bucket]{{Title: "quota", Value: func(b *berthv1.Bucket) string { return bytesize.FormatExact(b.GetQuotaMib()) }}},
 	Details: []resource.Detail{{Title: "used MiB", Field: "used_mib"}, {Title: "endpoint", Field: "endpoint"}},
 }
 
@@ -54,13 +55,6 @@ var (
 // BucketStatus returns a copy of the details in the status of a bucket, which may be nil.
 func BucketStatus(r *berthv1.Resource) *berthv1.BucketStatus {
 	return resource.Details(r, &berthv1.BucketStatus{})
-}
-
-func formatMiB(mib uint64) string {
-	if mib > 0 && mib%1024 == 0 {
-		return fmt.Sprintf("%d GiB", mib>>10)
-	}
-	return fmt.Sprintf("%d MiB", mib)
 }
 
 // storedBucket is Bucket.Spec, which admission cannot call without an initialization cycle.
@@ -107,7 +101,7 @@ func admitBucketQuota(a resource.Admission, quota uint64) error {
 		}
 	}
 	if quota > limit {
-		return problem.New(problem.Exhausted, "quota", "the buckets of namespace %q would have %s, and its limit is %s", namespace, formatMiB(quota), formatMiB(limit)).
+		return problem.New(problem.Exhausted, "quota", "the buckets of namespace %q would have %s, and its limit is %s", namespace, bytesize.FormatExact(quota), bytesize.FormatExact(limit)).
 			WithRemedy("lower a quota, or ask an operator to raise max_bucket_storage in the namespace's limits")
 	}
 	return nil

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/berthd/berth/internal/lib/bytesize"
 )
 
 // ParseLibvirt parses a libvirt domain.
@@ -23,10 +25,10 @@ func ParseLibvirt(data []byte) (*VM, error) {
 	vm, devices := &VM{Name: root.value("name")}, root.at("devices")
 	vm.setCPUs(vm.number("vcpu", cmp.Or(root.at("vcpu").attr("current"), root.value("vcpu")), 1))
 	memory := cmp.Or(root.at("memory"), root.at("currentmemory"))
-	vm.MemoryMiB = MiB(vm.bytes("memory", memory.value(), cmp.Or(memory.attr("unit"), "KiB"), 1000))
+	vm.MemoryMiB = bytesize.CeilMiB(vm.bytes("memory", memory.value(), cmp.Or(memory.attr("unit"), "KiB"), 1000))
 	for cell := range root.at("cpu", "numa").all("cell") {
 		if memory == nil {
-			vm.MemoryMiB += MiB(vm.bytes("memory", cell.attr("memory"), cmp.Or(cell.attr("unit"), "KiB"), 1000))
+			vm.MemoryMiB += bytesize.CeilMiB(vm.bytes("memory", cell.attr("memory"), cmp.Or(cell.attr("unit"), "KiB"), 1000))
 		}
 	}
 	vm.SetUUID(cmp.Or(root.value("hwuuid"), root.value("uuid")))

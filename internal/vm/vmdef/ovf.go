@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/berthd/berth/internal/lib/bytesize"
 )
 
 // Resource types of CIM_ResourceAllocationSettingData.
@@ -157,7 +159,7 @@ func (s *ovfSystem) add(id string, item *node) {
 		sockets, cores := vm.number("number of sockets", item.value("num_of_sockets"), 1), vm.number("number of cores", item.value("cpu_per_socket"), 1) // oVirt
 		vm.setCPUs(vm.number("number of CPUs", item.value("virtualquantity"), min(sockets, 1<<20)*min(cores, 1<<20)))
 	case kind == ovfMemory:
-		vm.MemoryMiB = MiB(vm.bytes("memory", item.value("virtualquantity"), cmp.Or(item.value("allocationunits"), "MiB"), 1024))
+		vm.MemoryMiB = bytesize.CeilMiB(vm.bytes("memory", item.value("virtualquantity"), cmp.Or(item.value("allocationunits"), "MiB"), 1024))
 	case kind == ovfDisk || kind == ovfLogicalDisk:
 		s.addDisk(id, item)
 	case kind == ovfEthernet:

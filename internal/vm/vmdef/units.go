@@ -50,6 +50,3 @@ func (vm *VM) bytes(what, quantity, unit string, thousand float64) int64 {
 	}
 	return int64(math.Ceil(n))
 }
-
-// MiB converts bytes to MiB, rounding up.
-func MiB(bytes int64) uint64 { return uint64(bytes+1<<20-1) >> 20 }

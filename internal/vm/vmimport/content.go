@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/berthd/berth/internal/image/diskimage"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/vm/vmdef"
 )
 
@@ -31,7 +32,7 @@ func (f *files) sourceOf(vm *vmdef.VM, open func(*vmdef.Disk) (content, error)) 
 			contents[i] = func(context.Context, sink) error { return nil }
 		} else if contents[i], err = open(d); err != nil {
 			s.Problems = append(s.Problems, aboutDisk(d, err))
-		} else if vmdef.MiB(d.Bytes) < vmdef.MiB(declared) {
+		} else if bytesize.CeilMiB(d.Bytes) < bytesize.CeilMiB(declared) {
 			vm.Notef("Disk %.80s has %d bytes, but the definition specifies %d. Check that its image is complete.", d.Label, d.Bytes, declared)
 		}
 		for _, s := range f.substitutes {

@@ -15,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/berthd/berth/internal/image/diskimage"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/lib/hostos"
 	"github.com/berthd/berth/internal/vm/vmdef"
 	"github.com/berthd/berth/problem"
@@ -276,7 +277,7 @@ func (f *files) openVolume(d *vmdef.Disk) (content, error) {
 			f.substitutes = nil // a volume's name is not a path
 			declared, format := d.Bytes, cmp.Or(formats[strings.ToLower(filepath.Ext(name+ext))], d.Format, "raw")
 			copyImage, err := f.openImageAt(d, path, format)
-			if err == nil && format == "raw" && vmdef.MiB(d.Bytes) < vmdef.MiB(declared) { // a raw image has no other record of its size
+			if err == nil && format == "raw" && bytesize.CeilMiB(d.Bytes) < bytesize.CeilMiB(declared) { // a raw image has no other record of its size
 				return nil, invalid("%s is truncated: it has %d of %d bytes", path, d.Bytes, declared).
 					WithRemedy("export the volume again, or correct its size in the configuration")
 			}

@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/berthd/berth/internal/image/diskimage"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/lib/hostos"
 	"github.com/berthd/berth/internal/vm/vmdef"
 	"github.com/berthd/berth/problem"
@@ -287,7 +288,7 @@ func (p *ovfPackage) extracted(d *vmdef.Disk, parts []*diskimage.Part) content {
 // checkPlannedSize compares an image that could not be opened earlier with the descriptor. Exporters may round
 // a capacity up, but only a raw image's size shows that it is complete.
 func checkPlannedSize(actual, planned *vmdef.Disk) error {
-	if have, want := vmdef.MiB(actual.Bytes), vmdef.MiB(planned.Bytes); have > want || have < want && actual.Raw {
+	if have, want := bytesize.CeilMiB(actual.Bytes), bytesize.CeilMiB(planned.Bytes); have > want || have < want && actual.Raw {
 		return invalid("the image has %d bytes, but the descriptor specifies %d", actual.Bytes, planned.Bytes)
 	}
 	return nil

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/text/unicode/norm"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/vm/vmdef"
 	"github.com/berthd/berth/internal/vm/vmkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -172,7 +173,7 @@ func (p *Plan) planDisks() {
 			p.note("Disks on %.40s move to SATA. The guest's initramfs needs the driver ahci.", d.Controller)
 		}
 		disk := &berthv1.VMDisk{
-			Name: fmt.Sprintf("disk%d", i+1), SizeMib: vmdef.MiB(d.Bytes), Bus: bus, BootOrder: min(d.Boot, maxBootOrder), Encrypted: p.settings.Encrypted,
+			Name: fmt.Sprintf("disk%d", i+1), SizeMib: bytesize.CeilMiB(d.Bytes), Bus: bus, BootOrder: min(d.Boot, maxBootOrder), Encrypted: p.settings.Encrypted,
 			Pool: cmp.Or(lookUp(p.settings.Datastores, d.Datastore), p.settings.Pool, "local"),
 		}
 		if spec.Disks, controllers[d.Controller] = append(spec.Disks, disk), true; i == 0 {

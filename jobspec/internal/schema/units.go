@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/jobspec/internal/tree"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -73,15 +74,6 @@ var quantity = regexp.MustCompile(`^(\d{1,18}(?:\.\d{1,9})?|\.\d{1,9}) ?([A-Za-z
 // bytes. Exponents below 6 do not match, because a plain number is in MiB.
 var byteExponent = regexp.MustCompile(`^(\d{1,6}(?:\.\d{1,9})?)[eE]\+?0?([6-9]|1[0-2])$`)
 
-// sizes maps size units to bytes.
-var sizes = map[string]int64{
-	"B": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "TiB": 1 << 40, "PiB": 1 << 50,
-	"kB": 1e3, "KB": 1e3, "MB": 1e6, "GB": 1e9, "TB": 1e12, "PB": 1e15,
-	// Kubernetes quantities.
-	"Ki": 1 << 10, "Mi": 1 << 20, "Gi": 1 << 30, "Ti": 1 << 40, "Pi": 1 << 50,
-	"k": 1e3, "M": 1e6, "G": 1e9, "T": 1e12, "P": 1e15,
-}
-
 // ParseQuantity parses a number with a unit. Sizes are rounded up to whole MiB or KiB. A plain
 // number means MiB or cores.
 func ParseQuantity(text string, unit berthv1.Unit) (Int, error) {
@@ -97,32 +89,20 @@ func ParseQuantity(text string, unit berthv1.Unit) (Int, error) {
 		}
 		return Int{}, errType
 	}
-	n, _ := new(big.Rat).SetString(parts[1])
-	if unit == berthv1.Unit_UNIT_MILLI {
-		return parseMilli(n, parts[2])
-	}
-	base := int64(1 << 20)
-	if unit == berthv1.Unit_UNIT_KIB {
-		base = 1 << 10
-	}
-	scale, ok := sizes[parts[2]]
+	per := int64(bytesize.MiB)
 	switch {
-	case ok:
+	case unit == berthv1.Unit_UNIT_MILLI:
+		n, _ := new(big.Rat).SetString(parts[1])
+		return parseMilli(n, parts[2])
 	case parts[2] == "" && unit == berthv1.Unit_UNIT_MIB:
-		scale = 1 << 20
+		text += "MiB"
 	case parts[2] == "":
 		return Int{}, fmt.Errorf("needs a unit: use %q or %q", text+"KiB", text+"MiB")
-	case sizes[strings.ToUpper(parts[2][:1])+"iB"] > 0 && len(parts[2]) <= 3: // Docker's 512m or 1gb
-		return Int{}, fmt.Errorf("has unknown unit %q; did you mean %q?", parts[2], parts[1]+strings.ToUpper(parts[2][:1])+"iB")
-	default:
-		return Int{}, fmt.Errorf("has unknown unit %q; use B, KiB, MiB, GiB, TiB, PiB, kB, MB, GB, TB or PB", parts[2])
+	case unit == berthv1.Unit_UNIT_KIB:
+		per = bytesize.KiB
 	}
-	n.Mul(n, big.NewRat(scale, base))
-	up := new(big.Int).Div(new(big.Int).Add(n.Num(), new(big.Int).Sub(n.Denom(), big.NewInt(1))), n.Denom())
-	if !up.IsInt64() {
-		return Int{}, fmt.Errorf("is out of range")
-	}
-	return Int{Abs: up.Uint64()}, nil
+	n, err := bytesize.Parse(text, per)
+	return Int{Abs: n}, err
 }
 
 func parseMilli(n *big.Rat, unit string) (Int, error) {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/internal/lib/bytesize"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler/internal/fit"
 	"github.com/berthd/berth/scheduler/internal/units"
@@ -91,11 +92,11 @@ func describeLimit(s *berthv1.Shortfall, req *fit.Request) string {
 	case topology.CPU:
 		amount = units.CPU(free) + " of CPU"
 	case topology.Memory:
-		amount = units.Memory(free) + " of memory"
+		amount = bytesize.FormatExact(free) + " of memory"
 	case topology.HugePages:
 		amount = units.Count(free, "hugepage") + " of the requested size"
 	case topology.Disk:
-		amount, perCell = units.Memory(free)+" of disk", false
+		amount, perCell = bytesize.FormatExact(free)+" of disk", false
 	default:
 		amount, perCell = units.Count(free, matchingDevice(req, s.GetResource())), s.GetCell() != topology.NodeWide
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/berthd/berth/internal/lib/bytesize"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler/internal/units"
 	"github.com/berthd/berth/scheduler/topology"
@@ -118,7 +119,7 @@ func formatAmount(resource string, n uint64) string {
 	case topology.CPU:
 		return units.CPU(n)
 	case topology.Memory, topology.Disk:
-		return units.Memory(n)
+		return bytesize.FormatExact(n)
 	case topology.Cores:
 		return units.Count(n, "core")
 	case topology.HugePages:

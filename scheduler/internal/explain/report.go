@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/internal/lib/bytesize"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler/internal/fit"
 	"github.com/berthd/berth/scheduler/internal/units"
@@ -221,9 +222,9 @@ func Needs(req *fit.Request) string {
 		parts = append(parts, units.Count(uint64(n.Threads), "exclusive thread"))
 	}
 	if b := req.BestEffort; b.Any() {
-		parts = append(parts, units.CPU(b.Milli)+" of unused CPU", units.Memory(b.MemoryMiB)+" of unused memory")
+		parts = append(parts, units.CPU(b.Milli)+" of unused CPU", bytesize.FormatExact(b.MemoryMiB)+" of unused memory")
 	} else {
-		parts = append(parts, units.Memory(n.Memory))
+		parts = append(parts, bytesize.FormatExact(n.Memory))
 	}
 	for _, h := range n.Hugepages {
 		parts = append(parts, fmt.Sprintf("%d hugepages of %s", h.Count, units.PageSize(h.SizeKiB)))
@@ -240,7 +241,7 @@ func Needs(req *fit.Request) string {
 		parts = append(parts, v.Describe())
 	}
 	if req.DiskMiB > 0 {
-		parts = append(parts, units.Memory(req.DiskMiB)+" of disk")
+		parts = append(parts, bytesize.FormatExact(req.DiskMiB)+" of disk")
 	}
 	text := strings.Join(parts, " + ")
 	switch req.Policy {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/internal/lib/bytesize"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler/internal/convert"
 	"github.com/berthd/berth/scheduler/internal/fit"
@@ -83,9 +84,9 @@ func nodeShortfalls(u *topology.Usage, req *fit.Request) (short []*berthv1.Short
 	}
 	offered := u.FreeBestEffort()
 	short = appendShortfall(short, topology.BestEffortCPU, topology.NodeWide, req.BestEffort.Milli, offered.Milli, formatMeasure(units.CPU, "unused CPU"))
-	short = appendShortfall(short, topology.BestEffortMemory, topology.NodeWide, req.BestEffort.MemoryMiB, offered.MemoryMiB, formatMeasure(units.Memory, "unused memory"))
+	short = appendShortfall(short, topology.BestEffortMemory, topology.NodeWide, req.BestEffort.MemoryMiB, offered.MemoryMiB, formatMeasure(bytesize.FormatExact, "unused memory"))
 	short = appendShortfall(short, topology.Port, topology.NodeWide, req.DynamicPorts, req.FreeDynamicPorts(u), formatCount("dynamic port"))
-	short = appendShortfall(short, topology.Disk, topology.NodeWide, req.DiskMiB, u.FreeDisk(), formatMeasure(units.Memory, "disk"))
+	short = appendShortfall(short, topology.Disk, topology.NodeWide, req.DiskMiB, u.FreeDisk(), formatMeasure(bytesize.FormatExact, "disk"))
 	for i := range req.Total.Devices {
 		d, free := &req.Total.Devices[i], 0
 		for _, n := range freeDevicesByCell(u, d) {
@@ -167,7 +168,7 @@ func cellShortfalls(u *topology.Usage, req *fit.Request, first, end int, cell in
 	if len(short) == 0 {
 		short = appendShortfall(short, topology.CPU, cell, wantedMilli, milli, formatMeasure(units.CPU, "CPU"))
 	}
-	short = appendShortfall(short, topology.Memory, cell, n.Memory, memory, formatMeasure(units.Memory, "memory"))
+	short = appendShortfall(short, topology.Memory, cell, n.Memory, memory, formatMeasure(bytesize.FormatExact, "memory"))
 	for _, h := range n.Hugepages {
 		var free uint64
 		for c := first; c < end; c++ {

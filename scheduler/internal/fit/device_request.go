@@ -7,9 +7,9 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/berthd/berth/internal/lib/bytesize"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler/internal/constraint"
-	"github.com/berthd/berth/scheduler/internal/units"
 	"github.com/berthd/berth/scheduler/topology"
 )
 
@@ -94,7 +94,7 @@ func (d *DeviceNeed) String() string {
 		filters = append(filters, d.Model)
 	}
 	if d.Memory > 0 {
-		filters = append(filters, "at least "+units.Memory(d.Memory))
+		filters = append(filters, "at least "+bytesize.FormatExact(d.Memory))
 	}
 	for i := range d.Checks {
 		filters = append(filters, d.Checks[i].Text)

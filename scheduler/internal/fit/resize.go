@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler/internal/convert"
@@ -225,7 +226,7 @@ func (r *resizer) shortage(grant *topology.Grant, err error) error {
 			}
 		}
 		if free := r.u.FreeMemory(i); memory > free {
-			return conflict("%s lacks %s of memory in NUMA cell %d", r.node, units.Memory(memory-free), cell)
+			return conflict("%s lacks %s of memory in NUMA cell %d", r.node, bytesize.FormatExact(memory-free), cell)
 		}
 		if free := r.u.FreeMilli(i); milli > free {
 			return conflict("%s lacks %s of CPU in NUMA cell %d", r.node, units.CPU(milli-free), cell)

@@ -4,6 +4,8 @@ package units
 import (
 	"fmt"
 	"strconv"
+
+	"github.com/berthd/berth/internal/lib/bytesize"
 )
 
 // Count formats a number with a noun: "1 core", "2 cores".
@@ -27,18 +29,10 @@ func CPU(milli uint64) string {
 	return strconv.FormatFloat(float64(milli)/1000, 'f', -1, 64) + " cores"
 }
 
-// Memory formats MiB: "300 MiB", "64 GiB".
-func Memory(mib uint64) string {
-	if mib >= 1024 && mib%1024 == 0 {
-		return fmt.Sprintf("%d GiB", mib/1024)
-	}
-	return fmt.Sprintf("%d MiB", mib)
-}
-
 // PageSize formats a page size in KiB: "2 MiB", "1 GiB".
 func PageSize(kib uint64) string {
 	if kib%1024 == 0 && kib > 0 {
-		return Memory(kib / 1024)
+		return bytesize.FormatExact(kib / 1024)
 	}
 	return fmt.Sprintf("%d KiB", kib)
 }

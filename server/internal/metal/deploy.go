@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
@@ -51,7 +52,7 @@ func planDisks(m *berthv1.Machine, config *berthv1.MetalConfig, image *berthv1.I
 		return nil, err
 	}
 	if need := image.GetVirtualSize(); root.GetSizeBytes() < need {
-		return nil, problem.New(problem.Invalid, "", "disk %s is too small for image %s, which needs %d MiB", root.Label(), image.GetName(), (need+1<<20-1)>>20).
+		return nil, problem.New(problem.Invalid, "", "disk %s is too small for image %s, which needs %d MiB", root.Label(), image.GetName(), bytesize.CeilMiB(need)).
 			WithRemedy("set root_disk.min_size, or use a smaller image")
 	}
 	actions := []*berthv1.MachineDiskAction{{Disk: proto.CloneOf(root), Action: berthv1.MachineDiskAction_write_image}}

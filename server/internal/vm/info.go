@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/network/networkkind"
 	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/jobspec"
@@ -286,7 +287,7 @@ func (x *reader) disks(i instance) (all []*berthv1.VMDiskInfo) {
 			if disk.GetName() == vmkind.RootDisk {
 				image = i.task.BootImage()
 			}
-			disk.SizeMib = cmp.Or(number(d, "size_mib"), toMiB(x.view.ResolveImage(namespace, image).GetVirtualSize()))
+			disk.SizeMib = cmp.Or(number(d, "size_mib"), bytesize.CeilMiB(x.view.ResolveImage(namespace, image).GetVirtualSize()))
 			if storage := cmp.Or(text(d, "storage"), text(config, "storage")); storage != berthv1.LocalStorage {
 				disk.Storage = storage
 			}

@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -64,7 +65,7 @@ func (x resolver) impliedDisks() error {
 	for _, e := range extra {
 		d := cmp.Or(proto.CloneOf(x.spec.Disk(e.GetName())), &berthv1.VMDisk{Name: e.GetName()})
 		if d.SizeMib == 0 {
-			d.SizeMib = toMiB(e.GetVirtualSize())
+			d.SizeMib = bytesize.CeilMiB(e.GetVirtualSize())
 		}
 		if previous := x.old.resolved.Disk(e.GetName()); previous != nil {
 			d.Encrypted = d.GetEncrypted() || previous.GetVolume().GetEncrypted()
@@ -77,8 +78,6 @@ func (x resolver) impliedDisks() error {
 	}
 	return nil
 }
-
-func toMiB(bytes uint64) uint64 { return (bytes + 1<<20 - 1) >> 20 }
 
 func (x resolver) disk(d *berthv1.VMDisk, image string, implied bool) (err error) {
 	if d.GetVolume() != "" {
@@ -129,7 +128,7 @@ func (x resolver) newVolume(d *berthv1.VMDisk, imageName string) (*berthv1.Volum
 		if format := image.GetFormat(); format == "iso" || format == "file" {
 			return nil, problem.New(problem.Invalid, "image", "image %q is not a disk image", imageName).WithRemedy("to boot an installer, set iso instead")
 		}
-		least := toMiB(cmp.Or(image.GetVirtualSize(), image.GetSize()))
+		least := bytesize.CeilMiB(cmp.Or(image.GetVirtualSize(), image.GetSize()))
 		if image.GetTemplate() != nil {
 			v.SizeMib = cmp.Or(v.GetSizeMib(), least)
 		}

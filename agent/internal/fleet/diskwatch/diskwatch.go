@@ -13,6 +13,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/lib/delay"
 )
 
@@ -122,7 +123,7 @@ func (w *Watcher) checkEvicted(ctx context.Context, a Alloc, e eviction) evictio
 	case err != nil:
 		return e
 	case used > max(e.used+shutdownBytes, a.LimitBytes):
-		reason = fmt.Sprintf("killed: the group kept writing after its eviction, and uses %d MiB of disk, but its size is %d MiB", mib(used), a.LimitBytes>>20)
+		reason = fmt.Sprintf("killed: the group kept writing after its eviction, and uses %d MiB of disk, but its size is %d MiB", bytesize.CeilMiB(used), a.LimitBytes>>20)
 	case w.pressure && time.Since(e.at) >= pressureGrace:
 		reason = fmt.Sprintf("killed under disk pressure: the group did not stop within %s of its eviction", pressureGrace)
 	default:
@@ -174,7 +175,7 @@ func (w *Watcher) evictWorst(ctx context.Context, allocs []Alloc) {
 // reclaim stops the container with the largest layer, or evicts the allocation if its directory alone
 // is too large. It reports whether it has evicted.
 func (w *Watcher) reclaim(a measured, when string) bool {
-	excess := fmt.Sprintf("the group uses %d MiB of disk, but its size is %d MiB", mib(a.used), a.LimitBytes>>20)
+	excess := fmt.Sprintf("the group uses %d MiB of disk, but its size is %d MiB", bytesize.CeilMiB(a.used), a.LimitBytes>>20)
 	if a.tooDeep {
 		excess = errTooDeep.Error()
 	}
@@ -185,13 +186,11 @@ func (w *Watcher) reclaim(a measured, when string) bool {
 		w.evictions[a.ID] = eviction{time.Now(), a.used}
 		return true
 	}
-	reason := fmt.Sprintf("killed%s: the container's writable layer holds %d MiB; %s (raise the group's disk, or write to a volume)", when, mib(a.inLargest), excess)
+	reason := fmt.Sprintf("killed%s: the container's writable layer holds %d MiB; %s (raise the group's disk, or write to a volume)", when, bytesize.CeilMiB(a.inLargest), excess)
 	w.Log.Warn("killing a container", "alloc", a.ID, "reason", reason)
 	a.largest.Stop(reason)
 	return false
 }
-
-func mib(bytes uint64) uint64 { return (bytes + 1<<20 - 1) >> 20 }
 
 type measured struct {
 	Alloc

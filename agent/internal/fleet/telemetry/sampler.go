@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/internal/lib/bytesize"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -130,7 +131,7 @@ func usageBetween(from, to reading) *berthv1.AllocSample {
 		memory += task.GetMemoryBytes()
 	}
 	return &berthv1.AllocSample{
-		CpuMilli: millicores(busy, to.at.Sub(from.at)), MemoryMib: (memory + 1<<20 - 1) >> 20,
+		CpuMilli: millicores(busy, to.at.Sub(from.at)), MemoryMib: bytesize.CeilMiB(memory),
 		UptimeSeconds: uint32(from.at.Sub(from.started) / time.Second), Standby: from.standby || to.standby,
 	}
 }

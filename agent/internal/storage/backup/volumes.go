@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage/extents"
 	"github.com/berthd/berth/drivers/qemu/image"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	restic "github.com/berthd/berth/internal/storage/backup"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -49,7 +50,7 @@ type layeredVolume struct {
 	file               *berthv1.BackupDisk
 }
 
-func (v *layeredVolume) GetSizeMib() uint64 { return restic.MiB(int64(v.file.GetVirtualSize())) }
+func (v *layeredVolume) GetSizeMib() uint64 { return bytesize.CeilMiB(int64(v.file.GetVirtualSize())) }
 
 // withRaw verifies the layers, and calls read with a temporary file that has their content.
 func (v *layeredVolume) withRaw(ctx context.Context, read func(path string) error) error {

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/agent/internal/storage/disk"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 )
 
@@ -129,10 +130,5 @@ func syncFilesystem(dir string) error {
 }
 
 func formatCount(c disk.Count) string {
-	for i, unit := range []string{"GiB", "MiB", "KiB"} {
-		if size := int64(1) << (30 - 10*i); c.Bytes >= size {
-			return fmt.Sprintf("%.1f %s, %d files", float64(c.Bytes)/float64(size), unit, c.Files)
-		}
-	}
-	return fmt.Sprintf("%d B, %d files", c.Bytes, c.Files)
+	return fmt.Sprintf("%s, %d files", bytesize.Format(c.Bytes), c.Files)
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/drivers/qemu/image"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -136,7 +137,7 @@ func Permissions(owner, mode string) (uid, gid int, bits uint32, err error) {
 
 // fit sets a missing size to that of the initial content, and refuses a volume that is too small.
 func (v *volume) fit(bytes int64, what string) error {
-	needed := uint64(bytes+1<<20-1) >> 20
+	needed := bytesize.CeilMiB(bytes)
 	if v.bytes() == 0 {
 		return v.setSize(needed)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/tree"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -21,7 +22,7 @@ func (m *Manager) stat(ctx context.Context, v *volume) (*berthv1.VolumeResult, e
 	case a == nil || !a.Ready || v.isDisk():
 	case !v.isShared():
 		if mounted, err := a.stack().Check(); err == nil {
-			usage.Used, survey.FilesystemMib = mounted.Used, uint64((mounted.Bytes+1<<20-1)>>20)
+			usage.Used, survey.FilesystemMib = mounted.Used, bytesize.CeilMiB(mounted.Bytes)
 		}
 	case !measured:
 		usage.Used = tree.Usage(ctx, a.stack().Mountpoint())

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
@@ -35,7 +36,7 @@ func Free(s State, namespace string, maxMiB *uint64) (free uint64, exceeded erro
 	images := s.ImageBytes(namespace)
 	if quota := s.Namespace(namespace).EffectiveQuota().GetStorageMib(); quota > 0 {
 		used := volumerules.NamespaceMiB(s, namespace)
-		free = remaining(quota, (used-(images+1<<20-1)>>20)<<20+images)
+		free = remaining(quota, (used-bytesize.CeilMiB(images))<<20+images)
 		exceeded = problem.New(problem.Exhausted, "image", "the image exceeds the storage quota of namespace %q, which uses %d of %d MiB", namespace, used, quota).
 			WithRemedy("delete images, volumes or snapshots, or ask an operator to raise the quota")
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/lib/controller"
 	"github.com/berthd/berth/internal/storage/backup/cluster"
 	"github.com/berthd/berth/internal/storage/storagekind"
@@ -100,7 +101,7 @@ func (s *Service) Stored(ctx context.Context, target string) (stored []*berthv1.
 	for _, b := range all {
 		stored = append(stored, &berthv1.StoredBackup{
 			Target: target, Kind: "cluster", Name: r.GetName(), SourceId: b.GetClusterId(), Id: b.GetId(), CreateTime: b.GetTime(),
-			SizeMib: (b.GetSize() + 1<<20 - 1) >> 20, Damaged: b.GetDamaged(),
+			SizeMib: bytesize.CeilMiB(b.GetSize()), Damaged: b.GetDamaged(),
 		})
 	}
 	return stored, err

@@ -3,6 +3,7 @@ package volumerules
 import (
 	"iter"
 
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/security/tenancy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/storage/footprint"
@@ -26,7 +27,7 @@ func requested(stored, next *berthv1.Volume) uint64 {
 
 // NamespaceMiB returns what counts against a namespace's storage quota.
 func NamespaceMiB(s State, namespace string) uint64 {
-	sum := RetainedMiB(s, namespace) + (s.ImageBytes(namespace)+1<<20-1)>>20
+	sum := RetainedMiB(s, namespace) + bytesize.CeilMiB(s.ImageBytes(namespace))
 	for v := range s.Volumes(namespace) {
 		if !lost(s, v) {
 			sum += Footprint(v)

@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/jobspec"
@@ -122,7 +123,7 @@ func (m *Manager) complete(namespace string, spec *berthv1.VolumeSpec, node *ber
 		if err != nil {
 			return nil, err
 		}
-		least = (cmp.Or(image.GetVirtualSize(), image.GetSize()) + 1<<20 - 1) >> 20
+		least = bytesize.CeilMiB(cmp.Or(image.GetVirtualSize(), image.GetSize()))
 	}
 	switch spec.Pool, spec.SizeMib = cmp.Or(spec.GetPool(), volumerules.LocalPool), cmp.Or(spec.GetSizeMib(), least); {
 	case spec.GetSizeMib() == 0:
