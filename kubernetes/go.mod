@@ -3,6 +3,7 @@ module github.com/berthd/berth/kubernetes
 go 1.26.6
 
 require (
+	al.essio.dev/pkg/shellescape v1.6.1
 	github.com/berthd/berth v0.0.0
 	github.com/container-storage-interface/spec v1.14.0
 	github.com/google/go-cmp v0.7.0

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/command/internal/cli"
@@ -217,7 +218,7 @@ func (r *applyRun) await(ctx context.Context, changes []*apply.Change) error {
 	o, err := w.Wait(ctx, changes)
 	if o != nil {
 		return problem.New(problem.Unavailable, "", "%s is not ready: %s", o.ID, cmp.Or(o.Reason, o.Status)).
-			WithRemedy("every object was written; inspect this one with berth describe -n %s %s %s", cmp.Or(o.Namespace, "default"), o.Kind, cli.ShellQuote(o.Name))
+			WithRemedy("every object was written; inspect this one with berth describe -n %s %s %s", cmp.Or(o.Namespace, "default"), o.Kind, shellescape.Quote(o.Name))
 	}
 	return err
 }

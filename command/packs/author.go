@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/command/internal/cli"
@@ -63,7 +64,7 @@ func (a *app) initialize() *cobra.Command {
 		if isBuiltin(args[0]) {
 			args[0] = "./" + args[0]
 		}
-		a.Printf("Created the pack %s. Install it with: berth pack install %s %[1]s\n", filepath.Base(dir), cli.ShellQuote(args[0]))
+		a.Printf("Created the pack %s. Install it with: berth pack install %s %[1]s\n", filepath.Base(dir), shellescape.Quote(args[0]))
 		return nil
 	})
 }

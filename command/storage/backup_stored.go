@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/client"
@@ -70,7 +71,7 @@ func FindSource(a *cli.App, cmd *cobra.Command) ([]string, error) {
 	}
 	machine := b.GetNamespace() + "/" + b.GetName()
 	return nil, problem.New(problem.Invalid, "SOURCE", "backup %s is of VM %s", b.GetId(), machine).
-		WithRemedy("add -target %s and either the VM's allocation, or -node NODE -machine %s%s", b.GetTarget(), cli.ShellQuote(machine), job)
+		WithRemedy("add -target %s and either the VM's allocation, or -node NODE -machine %s%s", b.GetTarget(), shellescape.Quote(machine), job)
 }
 
 func storedBackupTable(all []*berthv1.StoredBackup) *ui.Table {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
@@ -168,5 +169,5 @@ func hint(a *cli.App, verb, id string) string {
 
 // Hint returns the command line that applies a verb of `berth vm` to a VM.
 func Hint(a *cli.App, verb string, vm *berthv1.VMInfo) string {
-	return a.Qualify(vm.GetNamespace(), problem.Command("berth vm "+verb)) + " " + cli.ShellQuote(vm.GetName())
+	return a.Qualify(vm.GetNamespace(), problem.Command("berth vm "+verb)) + " " + shellescape.Quote(vm.GetName())
 }

@@ -10,11 +10,11 @@ import (
 	"os"
 	"os/user"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/google/uuid"
 	"golang.org/x/sys/unix"
 
@@ -212,14 +212,5 @@ func (h *Host) StartCommand() string {
 	if h.Packaged() && exists("/run/systemd/system") && exists("/usr/lib/systemd/system/berth-"+h.Role+".service") {
 		return "systemctl enable --now berth-" + h.Role
 	}
-	return "berth " + h.Role + " -config " + shellQuote(h.ConfigDir) + " -data-dir " + shellQuote(h.Config.DataDir)
-}
-
-var shellWord = regexp.MustCompile(`^[\w./-]+$`)
-
-func shellQuote(s string) string {
-	if shellWord.MatchString(s) {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+	return "berth " + h.Role + " -config " + shellescape.Quote(h.ConfigDir) + " -data-dir " + shellescape.Quote(h.Config.DataDir)
 }

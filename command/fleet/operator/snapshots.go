@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/client"
@@ -49,7 +50,7 @@ func (a *app) snapshotSave() *cobra.Command {
 				a.Note("Wrote %s to %s.", bytesize.Format(uint64(size)), name)
 				return nil
 			}
-			a.Printf("Saved %s (%s). Restore with: berth operator snapshot restore %s\n", name, bytesize.Format(uint64(size)), cli.ShellQuote(name))
+			a.Printf("Saved %s (%s). Restore with: berth operator snapshot restore %s\n", name, bytesize.Format(uint64(size)), shellescape.Quote(name))
 			return nil
 		})
 	AddPassphraseFlag(cmd, &passphraseFile, "include the server keys, encrypted")

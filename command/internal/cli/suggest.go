@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"al.essio.dev/pkg/shellescape"
+
 	"github.com/berthd/berth/problem"
 )
 
@@ -17,7 +19,7 @@ func (a *App) Qualify(namespace string, command problem.Command) string {
 	if namespace == "" || namespace == "*" || namespace == cmp.Or(flags.CurrentNamespace(a.Getenv), "default") {
 		return string(command)
 	}
-	return string(command) + " -n " + ShellQuote(namespace)
+	return string(command) + " -n " + shellescape.Quote(namespace)
 }
 
 // QualifyIn returns text with the given commands qualified.
@@ -39,15 +41,4 @@ func (a *App) Suggestf(namespace, format string, args ...any) {
 		}
 	}
 	fmt.Fprintf(a.Out, format, args...)
-}
-
-// ShellQuote quotes text as one shell word.
-func ShellQuote(text string) string {
-	plain := func(r rune) bool {
-		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("-_=.,:/@%+", r)
-	}
-	if text != "" && strings.IndexFunc(text, func(r rune) bool { return !plain(r) }) < 0 {
-		return text
-	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"unicode"
 
+	"al.essio.dev/pkg/shellescape"
+
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/problem"
@@ -104,12 +106,7 @@ func (f *sshFlags) proxyCommand(program string, variables map[string]string, kno
 		add(true, "-index", *f.Index)
 	}
 	words = append(words, "--", f.name)
-	for i, word := range words {
-		if !plainWord.MatchString(word) {
-			words[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-		}
-	}
-	return escapeTokens(strings.Join(words, " "))
+	return escapeTokens(shellescape.QuoteCommand(words))
 }
 
 // escapeTokens prevents ssh from expanding tokens such as %h.

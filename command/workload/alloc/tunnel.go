@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/client"
@@ -145,7 +146,7 @@ func destinationOfVM(info *berthv1.VMInfo) destination {
 	down := problem.New(problem.Conflict, info.GetName(), "the VM's state is %s", vm.StateAndReason(info))
 	switch state := info.GetState(); {
 	case state == berthv1.VMStopped, state == berthv1.VMPaused, state == berthv1.VMSuspended:
-		e.down = down.WithRemedy("start it with: %s %s", problem.Command("berth vm start"), cli.ShellQuote(info.GetName()))
+		e.down = down.WithRemedy("start it with: %s %s", problem.Command("berth vm start"), shellescape.Quote(info.GetName()))
 	case state == berthv1.VMDeleting:
 		e.down = down
 	case state == berthv1.VMStopping, state == berthv1.VMFailed, e.allocID == "": // a restart or a replacement may follow

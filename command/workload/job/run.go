@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/client"
@@ -35,7 +36,7 @@ func jobPlan(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.Show(&o, r, func() error { printPlan(a, job, f.CommandLine()+" "+cli.ShellQuote(args[0]), r); return nil }); err != nil {
+			if err := a.Show(&o, r, func() error { printPlan(a, job, f.CommandLine()+" "+shellescape.Quote(args[0]), r); return nil }); err != nil {
 				return err
 			}
 			if r.GetChanges() {

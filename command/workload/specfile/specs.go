@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/command/internal/cli"
@@ -35,10 +36,10 @@ func (f *SpecFlags) Register(cmd *cobra.Command) {
 func (f *SpecFlags) CommandLine() string {
 	var b strings.Builder
 	for _, v := range f.Vars {
-		b.WriteString(" -var " + cli.ShellQuote(v))
+		b.WriteString(" -var " + shellescape.Quote(v))
 	}
 	for _, v := range f.VarFiles {
-		b.WriteString(" -var-file " + cli.ShellQuote(v))
+		b.WriteString(" -var-file " + shellescape.Quote(v))
 	}
 	return b.String()
 }
@@ -130,7 +131,7 @@ func JobInit(a *cli.App) *cobra.Command {
 			if err := f.Close(); err != nil {
 				return problem.New(problem.Invalid, name, "cannot write the example: %w", ui.PathCause(err))
 			}
-			a.Suggestf(a.Flags.Namespace, "Wrote %s. Run it with: %s %s\n", name, problem.Command("berth job run"), cli.ShellQuote(name))
+			a.Suggestf(a.Flags.Namespace, "Wrote %s. Run it with: %s %s\n", name, problem.Command("berth job run"), shellescape.Quote(name))
 			return nil
 		})
 	cmd.Flags().BoolVar(&full, "full", false, "include every field, with comments")

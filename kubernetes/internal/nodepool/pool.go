@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 
+	"al.essio.dev/pkg/shellescape"
+
 	"github.com/berthd/berth/internal/vm/vmkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -102,12 +104,10 @@ func (c Cluster) VM(name, pool string, p Pool, token string) *berthv1.VM {
 		Disks:    []*berthv1.VMDisk{{Name: vmkind.RootDisk, SizeMib: p.DiskGiB << 10, Pool: c.StoragePool, Bus: "scsi"}},
 		Networks: []*berthv1.VMNetwork{{Name: c.Network, SecurityGroups: c.SecurityGroups}},
 		UserData: fmt.Sprintf("%s%s\nTOKEN=%s\nCA=%s\nNODE_LABELS=%s\nNODE_TAINTS=%s\n%s",
-			header, mark, quote(token), base64.StdEncoding.EncodeToString(c.CA), quote(strings.Join(labels, ",")), quote(strings.Join(p.Taints, ",")), c.Script),
+			header, mark, shellescape.Quote(token), base64.StdEncoding.EncodeToString(c.CA), shellescape.Quote(strings.Join(labels, ",")), shellescape.Quote(strings.Join(p.Taints, ",")), c.Script),
 	}
 	if p.MaxPerHost > 0 { // per template, so that a replacement can start next to its predecessor
 		vm.Constraints = []*berthv1.Constraint{{Attribute: "node.id", Operator: "distinct_property", Value: strconv.Itoa(p.MaxPerHost), Among: c.Prefix() + owner.Template}}
 	}
 	return vm
 }
-
-func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
+
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/drivers/qemu/guest"
 )
@@ -65,12 +67,9 @@ func (x Guest) Start(t *testing.T) (wait func() (console string, err error)) {
 	if _, missing := exec.LookPath("qemu-system-x86_64"); err != nil || missing != nil || runtime.GOARCH != "amd64" {
 		t.Skip("needs qemu-system-x86_64 on amd64")
 	}
-	var line []string
-	for _, word := range append(slices.Clone(x.Env), "PATH="+os.Getenv("PATH"), self, "-test.v", "-test.run="+x.Pattern, "-test.skip="+x.Skip) {
-		line = append(line, "'"+strings.ReplaceAll(word, "'", `'\''`)+"'")
-	}
+	line := append(slices.Clone(x.Env), "PATH="+os.Getenv("PATH"), self, "-test.v", "-test.run="+x.Pattern, "-test.skip="+x.Skip)
 	script := filepath.Join(t.TempDir(), "test.sh")
-	must(t, os.WriteFile(script, fmt.Appendf(nil, guestScript, strings.Join(line, " ")), 0o600))
+	must(t, os.WriteFile(script, fmt.Appendf(nil, guestScript, shellescape.QuoteCommand(line)), 0o600))
 	modules := append(slices.Clone(x.Modules), "virtio_pci", "virtio_net", "virtio_rng", "9pnet_virtio", "9p", "loop", "fuse", "xfs", "ext4")
 	g := guest.For(t, "amd64").WithFullKernel(t, modules...).WithFiles(t, map[string]string{"test.sh": script})
 	args := append([]string{

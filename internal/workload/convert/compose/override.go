@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/berthd/berth/internal/workload/convert/translate"
@@ -83,7 +84,7 @@ func (s *composeSource) readListed(opts translate.Options, names []string) (file
 func (s *composeSource) unreadStep() string {
 	command := "berth job convert"
 	for _, name := range s.unread {
-		command += " " + translate.ShellWord(name)
+		command += " " + shellescape.Quote(name)
 	}
 	return "COMPOSE_FILE starts with another file, so it is not applied; to convert the project that it lists, run: " + command
 }

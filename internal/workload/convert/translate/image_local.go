@@ -3,6 +3,8 @@ package translate
 import (
 	"slices"
 	"strings"
+
+	"al.essio.dev/pkg/shellescape"
 )
 
 // officialImages lists common Docker Official Images. Docker Hub has no other images without a
@@ -31,5 +33,5 @@ func IsLocalImage(image string) bool {
 // LocalImage adds a step for an image that may exist only on the host that ran the original.
 func (c *Converter) LocalImage(config *Block, n *Node, image string) {
 	c.Once(Step, config, n, "Berth cannot use Docker's local images; if %s is not in a registry, push it to one and set image, "+
-		"or run on the node: docker save %s | ctr -n berth images import -", image, ShellWord(image))
+		"or run on the node: docker save %s | ctr -n berth images import -", image, shellescape.Quote(image))
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/hashicorp/hcl/v2"
 	"github.com/zclconf/go-cty/cty"
 
@@ -31,18 +32,7 @@ func KindIf(differs bool) Kind {
 // SortedKeys returns the keys of m in order.
 func SortedKeys[M ~map[string]V, V any](m M) []string { return slices.Sorted(maps.Keys(m)) }
 
-var (
-	mountPassword = regexp.MustCompile(`(pass(?:word)?=)[^,]*`)
-	plainWord     = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
-)
-
-// ShellWord quotes text if a shell would not read it as one literal word.
-func ShellWord(text string) string {
-	if plainWord.MatchString(text) {
-		return text
-	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
-}
+var mountPassword = regexp.MustCompile(`(pass(?:word)?=)[^,]*`)
 
 // mountSource returns the source and options of a volume of Docker's local driver. Docker passes an
 // NFS server to the kernel in the option addr, whereas mount.nfs reads it from the device.
@@ -63,7 +53,7 @@ func mountSource(kind, list, device string) (string, []string) {
 func mountCommand(kind, list, device string) string {
 	device, options := mountSource(kind, list, device)
 	list = mountPassword.ReplaceAllString(cmp.Or(strings.Join(options, ","), "defaults"), "${1}PASSWORD")
-	return fmt.Sprintf("mount -t %s -o %s %s DIRECTORY", ShellWord(kind), ShellWord(list), ShellWord(device))
+	return fmt.Sprintf("mount -t %s -o %s %s DIRECTORY", shellescape.Quote(kind), shellescape.Quote(list), shellescape.Quote(device))
 }
 
 // ComposeMemory is the reservation of a service that has none. Berth needs one to place it.
