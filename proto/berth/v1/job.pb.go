@@ -236,7 +236,7 @@ type Job struct {
 	LastSkipped *SkippedRun `protobuf:"bytes,67,opt,name=last_skipped,json=lastSkipped,proto3" json:"last_skipped,omitempty"`
 	// The purge also deletes the disks that stateful.recycle would keep.
 	Discarded bool `protobuf:"varint,68,opt,name=discarded,proto3" json:"discarded,omitempty"`
-	// Disks that one instance of this version starts with. Set by berth alloc backup restore.
+	// Disks that one instance of this version starts with. Set by berth backup restore.
 	Restore *DiskRestore `protobuf:"bytes,80,opt,name=restore,proto3" json:"restore,omitempty"`
 	// ID of the namespace, if that has the name of a deleted one. Nodes use it to keep the data of the
 	// two namespaces apart.
@@ -2781,7 +2781,7 @@ func (x *Lifecycle) GetOrdered() bool {
 // Artifact is a file, archive or repository that the agent fetches.
 type Artifact struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Source URL in go-getter syntax (http, https, file, git::https://...).
+	// URL of the source (http, https, file, git::https://...).
 	Source string `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
 	// Destination, relative to the task directory.
 	Destination string `protobuf:"bytes,2,opt,name=destination,proto3" json:"destination,omitempty"`
@@ -2791,7 +2791,7 @@ type Artifact struct {
 	Checksum string `protobuf:"bytes,4,opt,name=checksum,proto3" json:"checksum,omitempty"`
 	// HTTP headers. ${...} expands as in env.
 	Headers map[string]string `protobuf:"bytes,5,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// go-getter options, such as ref and depth.
+	// Options of the download, such as ref and depth.
 	Options map[string]string `protobuf:"bytes,6,rep,name=options,proto3" json:"options,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Maximum size on disk after unpacking.
 	MaxSizeMib uint64 `protobuf:"varint,7,opt,name=max_size_mib,json=maxSizeMib,proto3" json:"max_size_mib,omitempty"`
