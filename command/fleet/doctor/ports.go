@@ -55,7 +55,7 @@ func (e endpoint) check(ctx context.Context) Result {
 		}
 		inUse := fmt.Sprintf("%s/%s is in use by ", e.address, network)
 		switch pid, program := owner(ctx, network, e.address); program {
-		case "berth":
+		case "berthd", "berth": // the second is a daemon of the last release, which has not restarted yet
 			state = fmt.Sprintf("in use by berth (pid %d)", pid)
 		case "":
 			return Result{name, Warn, inUse + "an unidentified process", "identify it with: sudo ss -tulpn"}
