@@ -19,7 +19,8 @@ import (
 func joinScript(join *berthv1.MetalJoin, name, token string, servers []string) (string, error) {
 	var b strings.Builder
 	decode := func(data []byte) string { return "echo " + base64.StdEncoding.EncodeToString(data) + " | base64 -d" }
-	fmt.Fprintf(&b, "#!/bin/sh\nset -eu\n[ -x /usr/bin/berthd ] || dd if=/dev/disk/by-label/config-2 bs=1M skip=%d | tar -xf - -C /usr/bin berthd\n",
+	// The archive has one program. From a ramdisk of the last release, that is its complete berth.
+	fmt.Fprintf(&b, "#!/bin/sh\nset -eu\n[ -x /usr/bin/berthd ] || dd if=/dev/disk/by-label/config-2 bs=1M skip=%d | tar -xf - -C /usr/bin\n",
 		order.MaxConfigDrive>>20)
 	b.WriteString("[ -x /usr/bin/berth ] || ln -s berthd /usr/bin/berth\n") // berthd also has the client's commands
 	for _, unit := range []string{"berth-agent.service", "berth-workloads.service"} {
