@@ -23,7 +23,7 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// maxTarget is Linux's limit on the length of a link target.
+// maxTarget is Linux's limit on the length of a path or a link target.
 const maxTarget = 4096
 
 // unpacker writes an archive's entries, which it takes as tar headers, below a root that no path or link
@@ -154,7 +154,10 @@ func (u *unpacker) add(h *tar.Header, content io.Reader) error {
 	if !filepath.IsLocal(name) {
 		return problem.New(problem.Invalid, "source", "the entry %q is outside the artifact", h.Name)
 	}
-	if u.entries++; u.entries > maxFiles {
+	if len(name) > maxTarget {
+		return problem.New(problem.Invalid, "source", "the name of entry %.80q is longer than %d bytes", name, maxTarget)
+	}
+	if u.entries += 1 + u.missingParents(name); u.entries > maxFiles {
 		return problem.New(problem.Invalid, "source", "the artifact has more than %d files", maxFiles)
 	}
 	if err := u.root.MkdirAll(path.Dir(name), 0o755); err != nil {
@@ -184,6 +187,18 @@ func (u *unpacker) add(h *tar.Header, content io.Reader) error {
 		return problem.New(problem.Invalid, "source", "link %q points outside the artifact or to a missing file: %v", name, err)
 	}
 	return nil
+}
+
+// missingParents returns the number of directories that an entry implies. Each takes an inode and a block,
+// so they count as files.
+func (u *unpacker) missingParents(name string) (n int) {
+	for dir := path.Dir(name); dir != "."; dir = path.Dir(dir) {
+		if _, err := u.root.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
+			break
+		}
+		n++
+	}
+	return n
 }
 
 func (u *unpacker) write(name string, h *tar.Header, content io.Reader) error {
