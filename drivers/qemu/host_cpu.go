@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"syscall"
+	"time"
 
 	"github.com/berthd/berth/drivers/qemu/internal/query"
 	"github.com/berthd/berth/drivers/qemu/machine"
@@ -62,7 +63,11 @@ func probeCPU(ctx context.Context, binary string, h *machine.Host) (result hostC
 	if h.Arch == "arm64" {
 		board += ",gic-version=max"
 	}
-	ctx, cancel := context.WithTimeout(ctx, qmpTimeout)
+	timeout := qmpTimeout
+	if deadline, ok := ctx.Deadline(); ok { // a slow QEMU must not fail the driver's whole probe
+		timeout = min(timeout, time.Until(deadline)/2)
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, binary, "-no-user-config", "-nodefaults", "-S", "-display", "none", "-m", "16",
 		"-machine", board, "-accel", h.Accel(), "-cpu", model, "-qmp", "unix:"+machine.QMPSocket+",server=on,wait=off")

@@ -284,7 +284,7 @@ func (t *task) replaceDisks(ctx context.Context, r *record, memory *snapshot.Ent
 	case memory != nil: // the memory needs its own type, whatever the config says
 		h.Version, h.Type = r.hardware().Version, cmp.Or(memory.Type, r.Machine.Type)
 		h.GenerationID = cmp.Or(h.GenerationID, r.Hardware.GenerationID)
-		r.Machine.SetCPUOption(memory.CPU)
+		r.Machine.AdoptCPUOption(memory.CPU, t.d.host.get(ctx))
 	case id != oldID || firmware != oldFirmware || h.Version != r.hardware().Version:
 		return t.redefine(ctx, r)
 	}

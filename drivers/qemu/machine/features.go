@@ -68,18 +68,28 @@ func (m *Machine) SetCPUOption(option string) {
 	}
 }
 
+// AdoptCPUOption sets a -cpu option that another host may have built. It omits hidden features that this host's
+// QEMU does not know, because QEMU would reject their names, and cannot offer them.
+func (m *Machine) AdoptCPUOption(option string, host *Host) {
+	items := strings.Split(option, ",")
+	if host.Describes(m) && host.Arch == "amd64" && (items[0] == "host" || items[0] == "max") {
+		items = slices.DeleteFunc(items, func(item string) bool {
+			name, hidden := strings.CutPrefix(item, "-")
+			return hidden && !slices.Contains(host.KnownFeatures, name)
+		})
+	}
+	m.SetCPUOption(strings.Join(items, ","))
+}
+
 // KeepCPU hides from an incoming x86 VM whatever this host's CPU has beyond the guest's. A named model gains
 // nothing from the host, except address bits.
 func (m *Machine) KeepCPU(guest *berthv1.VMCPU, host *Host) {
 	if !host.Describes(m) || host.Arch != "amd64" {
 		return
 	}
+	m.AdoptCPUOption(m.CPUOption(), host)
 	items := strings.Split(m.CPUOption(), ",")
 	if items[0] == "host" || items[0] == "max" {
-		items = slices.DeleteFunc(items, func(item string) bool { // the source's QEMU may know more features
-			name, hidden := strings.CutPrefix(item, "-")
-			return hidden && !slices.Contains(host.KnownFeatures, name)
-		})
 		for _, name := range host.CPU.Beyond(guest) {
 			if !setsFlag(m.CPUOption(), name) {
 				items = append(items, "-"+name)
