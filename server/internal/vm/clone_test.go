@@ -2,6 +2,7 @@ package vm
 
 import (
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -75,6 +76,23 @@ func TestCloneHasTheSnapshotsSize(t *testing.T) {
 		o.revertTo(state.New().View(), &berthv1.VMSnapshot{Settings: settings})
 		if got := load(o.resource).resources(); !proto.Equal(got, then.resources()) {
 			t.Errorf("the clone of %v has %v, want %v", load(now).spec, got, then.resources())
+		}
+	}
+}
+
+// An upgraded agent reports versions, and snapshots record them, while a server is still at level 4.
+func TestCloneSetsNoVersionBelowItsLevel(t *testing.T) {
+	settings, err := proto.Marshal(&berthv1.VM{MachineVersion: "7.2"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for level, want := range map[uint32]string{berthv1.VMHardwareLevel - 1: "", berthv1.VMHardwareLevel: "7.2"} {
+		store := state.New()
+		store.Update(1, time.Time{}, func(tx *state.Tx) { tx.SetFeatureLevel(level) })
+		o := &origin{resource: &berthv1.Resource{Kind: "vm", Name: "db", Spec: resource.Encode(&berthv1.VM{})}}
+		o.revertTo(store.View(), &berthv1.VMSnapshot{Settings: settings})
+		if got := load(o.resource).spec.GetMachineVersion(); got != want {
+			t.Errorf("level %d: the clone has machine version %q, want %q", level, got, want)
 		}
 	}
 }

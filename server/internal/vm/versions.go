@@ -42,6 +42,9 @@ func (d definition) versionsWith(reported *berthv1.VMHardware) (hardware uint32,
 
 // revertVersions returns to the snapshot's versions. Snapshots of earlier releases have the original hardware.
 func (x reverter) revertVersions(reported *berthv1.VMHardware) {
+	if x.view.FeatureLevel() < berthv1.VMHardwareLevel { // a definition cannot have versions yet
+		return
+	}
 	hardware, machine := x.versionsWith(reported)
 	if then := cmp.Or(x.then.GetHardwareVersion(), berthv1.OriginalHardware); then != hardware {
 		x.next.HardwareVersion = then
