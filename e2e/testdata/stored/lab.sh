@@ -9,7 +9,7 @@ if [ $$ -ne 1 ]; then
 	chmod 755 "$lab"
 	[ ! -e "$fixture" ] || cp "$fixture" "$lab/stored.tar.gz"
 	mkdir "$lab/bin" "$lab/tmp"
-	(cd "$lab" && env -i PATH="/srv/bin:$PATH" HOME=/srv/tmp TMPDIR=/srv/tmp NO_COLOR=1 BERTH_SETTLE=1s BERTH_AGENT_CONDITIONS_ROOT=/srv/tmp \
+	(cd "$lab" && env -i PATH="/srv/bin:$PATH" HOME=/srv/tmp TMPDIR=/srv/tmp NO_COLOR=1 BERTH_SETTLE=1s BERTH_AGENT_QEMU_ALLOW_EMULATION=true BERTH_AGENT_CONDITIONS_ROOT=/srv/tmp \
 		unshare --mount --net --uts --pid --mount-proc --kill-child bash "${0##*/}" "${berth%/*}" "$(basename "$fixture" .tar.gz)") || status=$?
 	for alloc in "$lab"/n1/allocs/*; do
 		[ ! -d "$alloc" ] || find /sys/fs/cgroup -depth -type d -path "*${alloc##*/}*" -delete 2>/dev/null || true
