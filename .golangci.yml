@@ -38,6 +38,7 @@ linters:
           list-mode: strict
           files: ["**/scheduler/**", "!**/scheduler/sim/**", "!$test"]
           allow:
+            - github.com/berthd/berth/internal/lib/bytesize
             - github.com/berthd/berth/internal/security/tenancy
             - github.com/berthd/berth/problem
             - github.com/berthd/berth/proto

@@ -74,6 +74,7 @@ func imageImport(a *cli.App) *cobra.Command {
 	return cmd
 }
 
+// Help texts of the commands that create VM images.
 const (
 	OwnerHelp   = "A VM image is shared with all namespaces if the token has the image-write capability. Otherwise, or with -private, it belongs to the current namespace."
 	PrivateHelp = "keep the VM image private to the namespace, even with the image-write capability"

@@ -46,7 +46,7 @@ func PortForwardCommand(a *cli.App) *cobra.Command {
 			} else if problem.Is(e.down, problem.Conflict) {
 				return e.down
 			}
-			return forwardPorts(a, ctx, c, &w, address, ports)
+			return forwardPorts(ctx, a, c, &w, address, ports)
 		})
 	cmd.Example = "  berth port-forward db 5432\n  berth port-forward web 8080:80 :443\n  berth port-forward -group cache -index 1 shop 6379"
 	cmd.Flags().StringVar(&address, "listen", "127.0.0.1", "local IP `address`; anyone who reaches it can use the ports")
@@ -77,7 +77,7 @@ func parsePortPairs(args []string) (pairs []portPair, err error) {
 }
 
 // forwardPorts serves the local ports until ctx is cancelled, or a connection fails as all later ones would.
-func forwardPorts(a *cli.App, parent context.Context, c *client.Client, w *workload, address string, ports []portPair) error {
+func forwardPorts(parent context.Context, a *cli.App, c *client.Client, w *workload, address string, ports []portPair) error {
 	if net.ParseIP(address) == nil {
 		return problem.New(problem.Invalid, "-listen", "invalid IP address %q", address)
 	}

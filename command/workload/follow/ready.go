@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	// A service must stay ready for checkedSettle if readiness checks vouch for its instances, and
-	// otherwise for uncheckedSettle. A broken program often runs briefly before it exits.
-	CheckedSettle   = time.Second
+	// CheckedSettle is how long a service with readiness checks must stay ready.
+	CheckedSettle = time.Second
+	// UncheckedSettle is the same without checks. A broken program often runs briefly before it exits.
 	UncheckedSettle = 3 * time.Second
 	// defaultReadyTimeout matches the default healthy_deadline.
 	defaultReadyTimeout = 5 * time.Minute

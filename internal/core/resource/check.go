@@ -15,12 +15,15 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
+// Join formats a list for a table cell or a message.
 func Join(values []string) string { return strings.Join(values, ",") }
 
+// Invalid returns the error for a field whose value is never valid.
 func Invalid(field, format string, args ...any) *problem.Error {
 	return problem.New(problem.Invalid, field, format, args...)
 }
 
+// Conflict returns the error for a field whose value conflicts with another object.
 func Conflict(field, format string, args ...any) *problem.Error {
 	return problem.New(problem.Conflict, field, format, args...)
 }
@@ -43,6 +46,7 @@ func CheckList(field string, list []string, limit int, remedy string, check func
 	return nil
 }
 
+// CheckLength refuses a list of n entries that exceeds its limit.
 func CheckLength(field string, n, limit int) error {
 	if n > limit {
 		return Invalid(field, "there are %d entries; the limit is %d", n, limit)
@@ -104,6 +108,7 @@ func CheckHostPort(text string) error {
 	return nil
 }
 
+// CheckPeriod checks the bounds of a duration, which may be nil.
 func CheckPeriod(field string, d *durationpb.Duration, least, most time.Duration) error {
 	if d != nil && (d.AsDuration() < least || d.AsDuration() > most) {
 		return Invalid(field, "%s is not between %s and %s", d.AsDuration(), least, most)
@@ -111,6 +116,7 @@ func CheckPeriod(field string, d *durationpb.Duration, least, most time.Duration
 	return nil
 }
 
+// CheckHost checks a DNS name in lower case. With wildcard, the name may start with "*.".
 func CheckHost(host string, wildcard bool) error {
 	name := host
 	if wildcard {

@@ -35,4 +35,5 @@ var (
 	VMName = Pattern(`^[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?$`)
 )
 
+// ServiceURL matches an HTTP or HTTPS URL without credentials or a query.
 var ServiceURL = Pattern(`^https?://` + HostPattern + PortPattern + `(/[A-Za-z0-9._~-]{1,128})*/?$`)

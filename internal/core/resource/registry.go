@@ -61,6 +61,7 @@ func (k *Info) Ref(namespace, name string) *berthv1.ResourceRef {
 	return &berthv1.ResourceRef{Kind: k.Name, Namespace: namespace, Name: name}
 }
 
+// ValidName matches the name of a resource whose kind has no rule of its own.
 var ValidName = Pattern(`^[a-z0-9-]{1,64}$`)
 
 // CheckName validates the name of a new resource.

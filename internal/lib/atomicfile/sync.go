@@ -6,8 +6,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"syscall"
 	"runtime"
+	"syscall"
 )
 
 // Sync makes the content of a file, or the entries of a directory, survive a crash of the host.

@@ -50,6 +50,7 @@ func attached(names func(*berthv1.NetworkAttach) []string) func(*berthv1.Job) []
 	}
 }
 
+// ValidateNetwork checks the spec of a network.
 func ValidateNetwork(n *berthv1.TenantNetwork) error {
 	if both := Prefixes(n.GetSubnets()); len(both) == 2 && both[0].Addr().Is4() == both[1].Addr().Is4() {
 		return resource.Invalid("subnets", "a network has at most one IPv4 and one IPv6 subnet").WithRemedy("to add addresses, widen the subnet")

@@ -55,6 +55,7 @@ func validateRules(direction string, rules []*berthv1.SecurityRule) error {
 	return nil
 }
 
+// SecurityGroupRefs returns the resources that a security group refers to.
 func SecurityGroupRefs(g *berthv1.SecurityGroup) []resource.Ref {
 	refs := []resource.Ref{NeedsOVN}
 	for _, rule := range slices.Concat(g.GetIngress(), g.GetEgress()) {

@@ -2,7 +2,6 @@
 package programtest
 
 import (
-	"log"
 	"os"
 	"path/filepath"
 	"testing"
@@ -27,6 +26,6 @@ func RunAsTools(m *testing.M, helpers ...reexec.Process) {
 
 func check(err error) {
 	if err != nil {
-		log.Fatal(err)
+		panic(err)
 	}
 }
