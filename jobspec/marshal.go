@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"regexp"
+	"strconv"
 	"strings"
 
 	"github.com/hashicorp/hcl/v2/hclsyntax"
@@ -297,7 +298,8 @@ func yamlString(s string) []byte {
 	if plainYAMLWord.MatchString(s) && !reservedWords[strings.ToLower(s)] {
 		return []byte(s)
 	}
-	return jsonString(s)
+	// YAML has all of Go's escapes. JSON would leave characters such as U+0085, which YAML reads as a line break.
+	return []byte(strconv.Quote(s))
 }
 
 // Format returns an HCL spec with canonical indentation and alignment, preserving comments. JSON
