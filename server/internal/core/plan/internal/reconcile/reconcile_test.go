@@ -352,6 +352,7 @@ func (w *world) apply(r Result, pick func() string) {
 		if c.Status != nil && !a.Ended() {
 			a.Status = c.GetStatus()
 		}
+		a.StopCause = max(a.GetStopCause(), c.GetStopCause())
 		if c.GetJobVersion() != 0 {
 			w.inPlace(a, c.GetJobVersion())
 		}
@@ -417,6 +418,13 @@ func continuesResize(last, next Result) bool {
 		len(next.Changes) == 0 && len(next.Asks) > 0 && !slices.ContainsFunc(next.Asks, func(a Ask) bool { return !a.Replaces })
 }
 
+// recordsCause reports whether a result only records why a gang's attempt has ended. That takes a second step
+// if the member that got the cause has left the gang, because it was lost while outside the group's count.
+func recordsCause(r Result) bool {
+	return len(r.Asks) == 0 && len(r.Changes) == 1 &&
+		proto.Equal(r.Changes[0], &berthv1.AllocChange{AllocId: r.Changes[0].GetAllocId(), StopCause: r.Changes[0].GetStopCause()})
+}
+
 // Applying a result leaves nothing to do, and no index has two allocations.
 func TestReconcileIsAFixedPoint(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
@@ -425,7 +433,7 @@ func TestReconcileIsAFixedPoint(t *testing.T) {
 		w.apply(first, func() string { return "up" })
 		second := Reconcile(w.in)
 		for range w.allocs {
-			if !continuesResize(first, second) {
+			if !continuesResize(first, second) && !recordsCause(second) {
 				break
 			}
 			first = second
