@@ -50,20 +50,20 @@ func TestLargeJobsFit(t *testing.T) {
 	}
 }
 
-var costly = map[string]string{
-	"list.hcl":  "job \"j\" {\nx = [" + strings.Repeat("1,", 450_000) + "]\n}",
-	"list.yaml": "x: [" + strings.Repeat("1,", 450_000) + "]",
-	// The YAML parser stores the full path in every node.
-	"key.yaml": strings.Repeat("k", 50_000) + ": [" + strings.Repeat("1,", 20_000) + "]",
+// costly holds specs below the size limit that are expensive to parse, and the reason for which each is refused.
+var costly = map[string]struct{ text, refusal string }{
+	"list.hcl":  {"job \"j\" {\nx = [" + strings.Repeat("1,", 450_000) + "]\n}", "128 MiB of memory"},
+	"list.yaml": {"x: [" + strings.Repeat("1,", 450_000) + "]", "more than 100000 values"},
+	"keys.yaml": {"x: {" + strings.Repeat("1,", 500_000) + "}", "128 MiB of memory"},
 }
 
 func TestMemoryLimit(t *testing.T) {
 	if testing.Short() {
 		t.Skip("parses several MiB")
 	}
-	for file, text := range costly {
-		_, err := Parse(t.Context(), &berthv1.ParseJobRequest{File: file, Text: text})
-		if !problem.Is(err, problem.Invalid) || !strings.Contains(err.Error(), "128 MiB of memory") {
+	for file, spec := range costly {
+		_, err := Parse(t.Context(), &berthv1.ParseJobRequest{File: file, Text: spec.text})
+		if !problem.Is(err, problem.Invalid) || !strings.Contains(err.Error(), spec.refusal) {
 			t.Errorf("%s: %.200v", file, err)
 		}
 	}
@@ -102,7 +102,7 @@ func TestComposeMemoryLimit(t *testing.T) {
 	if testing.Short() {
 		t.Skip("parses several MiB")
 	}
-	text := "services: {web: {image: web, command: [" + strings.Repeat("a,", 500_000) + "]}}"
+	text := "services: {web: {image: web, labels: {" + strings.Repeat("a,", 500_000) + "}}}"
 	_, err := Parse(t.Context(), &berthv1.ParseJobRequest{Format: "compose", Text: text})
 	if !problem.Is(err, problem.Invalid) || !strings.Contains(err.Error(), "128 MiB of memory") {
 		t.Errorf("%.200v", err)
