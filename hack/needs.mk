@@ -34,6 +34,7 @@ cloud-init:
 	@hack/need /usr/lib/python3/dist-packages/jinja2/__init__.py python3-jinja2
 	@hack/need /usr/lib/python3/dist-packages/requests/__init__.py python3-requests
 	@hack/need /usr/lib/python3/dist-packages/yaml/__init__.py python3-yaml
+	@hack/need /usr/lib/python3/dist-packages/jsonschema/__init__.py python3-jsonschema
 	@hack/unpack $(UNPACKED) cloud-init cloud-init python3-configobj python3-jsonpatch python3-json-pointer python3-netifaces python3-serial python3-six
 
 .PHONY: firewalls

@@ -169,10 +169,13 @@ func TestOtherReaders(t *testing.T) {
 // runReader returns the output of a program, or skips the test if the program is missing.
 func runReader(t *testing.T, program string, args ...string) string {
 	t.Helper()
-	if _, err := exec.LookPath(program); err != nil {
+	path, err := exec.LookPath(program)
+	if err != nil {
 		t.Skipf("%s is not installed", program)
 	}
-	out, err := exec.CommandContext(t.Context(), program, args...).CombinedOutput()
+	cmd := exec.CommandContext(t.Context(), path, args...)
+	cmd.Env = append(os.Environ(), "PYTHONPATH="+filepath.Join(path, "../../lib/python3/dist-packages")) // cloud-init is only unpacked
+	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%s: %v\n%s", program, err, out)
 	}

@@ -32,7 +32,6 @@ var expectedSkips = []struct {
 	{"need optional data", anyOf(
 		"BERTH_TESTDATA", "no captured machines", "no sysfs snapshots",
 	)},
-	{"need a program whose package would reconfigure the host", anyOf("cloud-init is not installed")},
 	{"need hardware or a kernel feature", anyOf(
 		"tests do not use KVM", "needs passthrough devices", "needs vhost", "free hugepages", "this cgroup version is not mounted",
 		"this kernel cannot", "needs amd64",

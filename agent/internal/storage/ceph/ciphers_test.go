@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/berthd/berth/internal/engine/cephx"
+	"github.com/berthd/berth/internal/testkit/suite"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -53,8 +54,9 @@ func TestMonitorMapAllowsTheKeys(t *testing.T) {
 }
 
 func TestInstalledCephIsAskedForKeyTypes(t *testing.T) {
+	suite.Full(t)
 	if _, err := exec.LookPath("ceph-authtool"); err != nil {
-		t.Skip("needs Ceph (make storage)")
+		t.Skip("needs Ceph (make ceph)")
 	}
 	supported, err := supportsAES256K(t.Context())
 	if err != nil {
