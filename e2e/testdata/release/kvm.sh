@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs a VM on KVM, in emulated hosts whose CPU has AMD's virtualization. The server runs outside the hosts.
-# Usage, in new network and PID namespaces: LAB=DIRECTORY [KVM_HOSTS=2] kvm.sh CPU KERNEL INITRD CMDLINE
+# Usage, in new network and PID namespaces: LAB=DIRECTORY kvm.sh CPU KERNEL INITRD CMDLINE
 # LAB holds the VM's image, vm.img. The second host's kernel hides a CPU flag that does not affect its guests.
 # shellcheck source=e2e/cloudlab/lib.sh
 . "$(dirname "$0")/../../cloudlab/lib.sh"
@@ -53,11 +53,9 @@ BERTH_BIND=192.0.2.254 BERTH_SERVER_HEARTBEAT_TTL=10m berth server -bootstrap-ex
 
 say 'Boot the hosts'
 start_host 1
-if [ "${KVM_HOSTS:-1}" = 2 ]; then
-	start_host 2 clearcpuid=rep_good
-	flags=$(for host in h1 h2; do on $host 'grep -cw rep_good /proc/cpuinfo'; done | paste -s -d ' ')
-	[ "$flags" = '1 0' ] || fail "only h1 should have the flag rep_good, but the hosts count $flags"
-fi
+start_host 2 clearcpuid=rep_good
+flags=$(for host in h1 h2; do on $host 'grep -cw rep_good /proc/cpuinfo'; done | paste -s -d ' ')
+[ "$flags" = '1 0' ] || fail "only h1 should have the flag rep_good, but the hosts count $flags"
 
 say 'Create a VM'
 show berth image import tiny "$LAB/vm.img"
@@ -80,5 +78,13 @@ berth apply -f - <<<"backup_target \"default\" {
 }"
 show berth vm backup create db
 show berth vm backup verify db
+
+say 'Migrate it to the host with other kernel flags'
+source=$(berth vm status -t '{{.host}}' db)
+show berth vm migrate db
+target=$(berth vm status -t '{{.host}}' db)
+[ "$target" != "$source" ] || fail "the VM is still on $source"
+qemu=$(on "$target" "pgrep -a '^qemu-system'")
+grep -q -- ' -accel kvm\b.* -incoming\b' <<<"$qemu" || fail "QEMU did not receive the VM with KVM: $qemu"
 [ "$(berth vm status -t '{{.state}}' db)" = running ] || fail 'the VM no longer runs'
 say Done
