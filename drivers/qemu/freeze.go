@@ -1,7 +1,6 @@
 package qemu
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -70,7 +69,10 @@ func (t *task) whileFrozen(ctx context.Context, do func() error) error {
 		thawCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), agentCallTimeout)
 		defer cancel()
 		thawErr := t.thawWith(thawCtx, a) // a failure is retried below and by the supervisor
-		return cmp.Or(err, lapse(thawErr, t.config.GetOs()))
+		if err != nil {
+			return err
+		}
+		return lapse(thawErr, t.config.GetOs())
 	})
 	if _, statErr := os.Stat(t.dir.path(frozenFile)); statErr == nil {
 		thawCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), agentCallTimeout)
