@@ -11,7 +11,7 @@ test("a peer shows its health, capacity and services, and the end of the peering
   await expect(row(card(page, "Imported services"), "web.default.us.berth")).toContainText("no gateway");
   await shot(page, "peers");
 
-  berth("peer", "end", "-context", "us", "-yes", "eu");
+  berth("peer", "delete", "-context", "us", "-yes", "eu");
   await expect(peer).toContainText("the peer has ended the peering");
   await expect(page.getByText("No peer exports a service")).toBeVisible();
 });
