@@ -95,6 +95,9 @@ type Task struct {
 	// NamespaceID is set if a deleted namespace had the same name. A driver that keeps data by
 	// namespace must include it in the key.
 	NamespaceID string
+	// ByTenant is set if a tenant submitted the job. A driver passes it to egress.For before it
+	// downloads anything for the task.
+	ByTenant bool
 	// Config is the task's config block.
 	Config *structpb.Struct
 	// Env is the task's complete environment.

@@ -13,7 +13,7 @@ import (
 
 func taskToWire(t *drivers.Task) *berthv1.DriverTask {
 	return &berthv1.DriverTask{
-		Id: t.ID, AllocId: t.AllocID, Name: t.Name, Job: t.Job, Group: t.Group, Namespace: t.Namespace, NamespaceId: t.NamespaceID,
+		Id: t.ID, AllocId: t.AllocID, Name: t.Name, Job: t.Job, Group: t.Group, Namespace: t.Namespace, NamespaceId: t.NamespaceID, ByTenant: t.ByTenant,
 		Config: t.Config, Env: t.Env, User: t.User, Resources: t.Resources, Grant: t.Grant, SharedCpus: t.SharedCPUs,
 		Dirs: &berthv1.DriverDirs{
 			Alloc: t.Dirs.Alloc, Shared: t.Dirs.Shared, Task: t.Dirs.Task,
@@ -35,7 +35,7 @@ func taskFromWire(t *berthv1.DriverTask) *drivers.Task {
 	d := t.GetDirs()
 	return &drivers.Task{
 		ID: t.GetId(), AllocID: t.GetAllocId(), Name: t.GetName(), Job: t.GetJob(), Group: t.GetGroup(), Namespace: t.GetNamespace(),
-		NamespaceID: t.GetNamespaceId(), Config: t.GetConfig(), Env: t.GetEnv(), User: t.GetUser(), Resources: t.GetResources(), Grant: t.GetGrant(),
+		NamespaceID: t.GetNamespaceId(), ByTenant: t.GetByTenant(), Config: t.GetConfig(), Env: t.GetEnv(), User: t.GetUser(), Resources: t.GetResources(), Grant: t.GetGrant(),
 		SharedCPUs: t.GetSharedCpus(), Standby: standbyFromWire(t.GetStandby()), Stopped: t.GetStopped(), BestEffort: bestEffortFromWire(t.GetBestEffort()),
 		Dirs: drivers.Dirs{
 			Alloc: d.GetAlloc(), Shared: d.GetShared(), Task: d.GetTask(),

@@ -1,5 +1,5 @@
 // Package securitykind declares the kinds of the feature security:
-// tenant limits and project templates.
+// tenant limits, the egress policy and project templates.
 package securitykind
 
 import "github.com/berthd/berth/internal/core/resource"
@@ -8,6 +8,7 @@ import "github.com/berthd/berth/internal/core/resource"
 func Kinds() []resource.Definition {
 	return []resource.Definition{
 		DefaultLimits,
+		EgressPolicy,
 		Limits,
 		ProjectTemplate,
 	}

@@ -5015,11 +5015,13 @@ func (x *SnapshotChunk) GetData() []byte {
 
 // RestoreSnapshotResponse describes the restored snapshot.
 type RestoreSnapshotResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Revision      uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	ClusterId     string                 `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Revision  uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	ClusterId string                 `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	// Number of credentials that are disabled until AuthService.ConfirmCredentials.
+	UnconfirmedCredentials uint32 `protobuf:"varint,3,opt,name=unconfirmed_credentials,json=unconfirmedCredentials,proto3" json:"unconfirmed_credentials,omitempty"`
+	unknownFields          protoimpl.UnknownFields
+	sizeCache              protoimpl.SizeCache
 }
 
 func (x *RestoreSnapshotResponse) Reset() {
@@ -5064,6 +5066,13 @@ func (x *RestoreSnapshotResponse) GetClusterId() string {
 		return x.ClusterId
 	}
 	return ""
+}
+
+func (x *RestoreSnapshotResponse) GetUnconfirmedCredentials() uint32 {
+	if x != nil {
+		return x.UnconfirmedCredentials
+	}
+	return 0
 }
 
 // GetSchedulerConfigRequest requests the scheduler settings.
@@ -6743,11 +6752,12 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x13SaveSnapshotRequest\x12\x14\n" +
 	"\x05stale\x18g \x01(\bR\x05stale\"#\n" +
 	"\rSnapshotChunk\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data\"T\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"\x8d\x01\n" +
 	"\x17RestoreSnapshotResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x02 \x01(\tR\tclusterId\"1\n" +
+	"cluster_id\x18\x02 \x01(\tR\tclusterId\x127\n" +
+	"\x17unconfirmed_credentials\x18\x03 \x01(\rR\x16unconfirmedCredentials\"1\n" +
 	"\x19GetSchedulerConfigRequest\x12\x14\n" +
 	"\x05stale\x18g \x01(\bR\x05stale\"\x8b\x01\n" +
 	"\x19SetSchedulerConfigRequest\x121\n" +

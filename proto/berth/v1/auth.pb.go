@@ -48,7 +48,9 @@ type Token struct {
 	// The token is a login. It has no policies of its own, and allows all that its user may do.
 	Login bool `protobuf:"varint,21,opt,name=login,proto3" json:"login,omitempty"`
 	// The client address of a login.
-	Source         string `protobuf:"bytes,22,opt,name=source,proto3" json:"source,omitempty"`
+	Source string `protobuf:"bytes,22,opt,name=source,proto3" json:"source,omitempty"`
+	// The token comes from a snapshot, and is refused until ConfirmCredentials.
+	Unconfirmed    bool   `protobuf:"varint,23,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
 	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
@@ -174,6 +176,13 @@ func (x *Token) GetSource() string {
 		return x.Source
 	}
 	return ""
+}
+
+func (x *Token) GetUnconfirmed() bool {
+	if x != nil {
+		return x.Unconfirmed
+	}
+	return false
 }
 
 func (x *Token) GetCreateRevision() uint64 {
@@ -1549,11 +1558,219 @@ func (*AccessChanged_DeletePolicy) isAccessChanged_Change() {}
 
 func (*AccessChanged_AllowGroup) isAccessChanged_Change() {}
 
+// UnconfirmedCredential is a credential that a restore has disabled.
+type UnconfirmedCredential struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "node", "token" or "user".
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Id   string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	// Roles and policies of a token or a user.
+	Policies []string `protobuf:"bytes,4,rep,name=policies,proto3" json:"policies,omitempty"`
+	// When the token or the user was created, or the node joined.
+	CreateTime    *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnconfirmedCredential) Reset() {
+	*x = UnconfirmedCredential{}
+	mi := &file_berth_v1_auth_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnconfirmedCredential) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnconfirmedCredential) ProtoMessage() {}
+
+func (x *UnconfirmedCredential) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_auth_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnconfirmedCredential.ProtoReflect.Descriptor instead.
+func (*UnconfirmedCredential) Descriptor() ([]byte, []int) {
+	return file_berth_v1_auth_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *UnconfirmedCredential) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *UnconfirmedCredential) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *UnconfirmedCredential) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *UnconfirmedCredential) GetPolicies() []string {
+	if x != nil {
+		return x.Policies
+	}
+	return nil
+}
+
+func (x *UnconfirmedCredential) GetCreateTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.CreateTime
+	}
+	return nil
+}
+
+// UnconfirmedCredentials is sorted by kind and name. As a log entry, it confirms the credentials.
+type UnconfirmedCredentials struct {
+	state         protoimpl.MessageState   `protogen:"open.v1"`
+	Credentials   []*UnconfirmedCredential `protobuf:"bytes,1,rep,name=credentials,proto3" json:"credentials,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnconfirmedCredentials) Reset() {
+	*x = UnconfirmedCredentials{}
+	mi := &file_berth_v1_auth_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnconfirmedCredentials) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnconfirmedCredentials) ProtoMessage() {}
+
+func (x *UnconfirmedCredentials) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_auth_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnconfirmedCredentials.ProtoReflect.Descriptor instead.
+func (*UnconfirmedCredentials) Descriptor() ([]byte, []int) {
+	return file_berth_v1_auth_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *UnconfirmedCredentials) GetCredentials() []*UnconfirmedCredential {
+	if x != nil {
+		return x.Credentials
+	}
+	return nil
+}
+
+// ListUnconfirmedCredentialsRequest is empty.
+type ListUnconfirmedCredentialsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListUnconfirmedCredentialsRequest) Reset() {
+	*x = ListUnconfirmedCredentialsRequest{}
+	mi := &file_berth_v1_auth_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListUnconfirmedCredentialsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListUnconfirmedCredentialsRequest) ProtoMessage() {}
+
+func (x *ListUnconfirmedCredentialsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_auth_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListUnconfirmedCredentialsRequest.ProtoReflect.Descriptor instead.
+func (*ListUnconfirmedCredentialsRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_auth_proto_rawDescGZIP(), []int{25}
+}
+
+// ConfirmCredentialsRequest selects the credentials to enable.
+type ConfirmCredentialsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Each is "KIND/NAME", "KIND/ID", or a kind for all of its credentials.
+	Credentials   []string `protobuf:"bytes,1,rep,name=credentials,proto3" json:"credentials,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmCredentialsRequest) Reset() {
+	*x = ConfirmCredentialsRequest{}
+	mi := &file_berth_v1_auth_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmCredentialsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmCredentialsRequest) ProtoMessage() {}
+
+func (x *ConfirmCredentialsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_auth_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmCredentialsRequest.ProtoReflect.Descriptor instead.
+func (*ConfirmCredentialsRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_auth_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *ConfirmCredentialsRequest) GetCredentials() []string {
+	if x != nil {
+		return x.Credentials
+	}
+	return nil
+}
+
 var File_berth_v1_auth_proto protoreflect.FileDescriptor
 
 const file_berth_v1_auth_proto_rawDesc = "" +
 	"\n" +
-	"\x13berth/v1/auth.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x13berth/v1/user.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb7\x04\n" +
+	"\x13berth/v1/auth.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x13berth/v1/user.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xdf\x04\n" +
 	"\x05Token\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
@@ -1574,7 +1791,8 @@ const file_berth_v1_auth_proto_rawDesc = "" +
 	" \x03(\tR\x11deletedNamespaces\x12\x1d\n" +
 	"\auser_id\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06userId\x12\x1a\n" +
 	"\x05login\x18\x15 \x01(\bB\x04\xf0\xe0\x18\x04R\x05login\x12\x1c\n" +
-	"\x06source\x18\x16 \x01(\tB\x04\xf0\xe0\x18\x04R\x06source\x12'\n" +
+	"\x06source\x18\x16 \x01(\tB\x04\xf0\xe0\x18\x04R\x06source\x12&\n" +
+	"\vunconfirmed\x18\x17 \x01(\bB\x04\xf0\xe0\x18\x05R\vunconfirmed\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"\xfd\x01\n" +
 	"\x06Policy\x12\x12\n" +
@@ -1665,7 +1883,19 @@ const file_berth_v1_auth_proto_rawDesc = "" +
 	"\rdelete_policy\x18\x04 \x01(\tH\x00R\fdeletePolicy\x12D\n" +
 	"\vallow_group\x18\x05 \x01(\v2\x1b.berth.v1.AllowGroupRequestB\x04\xf0\xe0\x18\x04H\x00R\n" +
 	"allowGroupB\b\n" +
-	"\x06change2\x9a\t\n" +
+	"\x06change\"\xa8\x01\n" +
+	"\x15UnconfirmedCredential\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x1a\n" +
+	"\bpolicies\x18\x04 \x03(\tR\bpolicies\x12;\n" +
+	"\vcreate_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"createTime\"[\n" +
+	"\x16UnconfirmedCredentials\x12A\n" +
+	"\vcredentials\x18\x01 \x03(\v2\x1f.berth.v1.UnconfirmedCredentialR\vcredentials\"#\n" +
+	"!ListUnconfirmedCredentialsRequest\"C\n" +
+	"\x19ConfirmCredentialsRequest\x12&\n" +
+	"\vcredentials\x18\x01 \x03(\tB\x04\xf0\xe0\x18\x05R\vcredentials2\xa0\v\n" +
 	"\vAuthService\x12R\n" +
 	"\tGetCaller\x12\x1a.berth.v1.GetCallerRequest\x1a\x10.berth.v1.Caller\"\x17\x82\xd3\xe4\x93\x02\x11\x12\x0f/v1/auth/caller\x12b\n" +
 	"\n" +
@@ -1683,7 +1913,9 @@ const file_berth_v1_auth_proto_rawDesc = "" +
 	"\tSetPolicy\x12\x1a.berth.v1.SetPolicyRequest\x1a\x10.berth.v1.Policy\"\x1c\x82\xd3\xe4\x93\x02\x16:\x06policy\"\f/v1/policies\x12j\n" +
 	"\fDeletePolicy\x12\x1d.berth.v1.DeletePolicyRequest\x1a\x1e.berth.v1.DeletePolicyResponse\"\x1b\x82\xd3\xe4\x93\x02\x15*\x13/v1/policies/{name}\x12h\n" +
 	"\n" +
-	"AllowGroup\x12\x1b.berth.v1.AllowGroupRequest\x1a\x1c.berth.v1.AllowGroupResponse\"\x1f\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/auth/allow-group\x12/\n" +
+	"AllowGroup\x12\x1b.berth.v1.AllowGroupRequest\x1a\x1c.berth.v1.AllowGroupResponse\"\x1f\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/auth/allow-group\x12\x89\x01\n" +
+	"\x1aListUnconfirmedCredentials\x12+.berth.v1.ListUnconfirmedCredentialsRequest\x1a .berth.v1.UnconfirmedCredentials\"\x1c\x82\xd3\xe4\x93\x02\x16\x12\x14/v1/auth/unconfirmed\x12x\n" +
+	"\x12ConfirmCredentials\x12#.berth.v1.ConfirmCredentialsRequest\x1a .berth.v1.UnconfirmedCredentials\"\x1b\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/auth/confirm\x12/\n" +
 	"\vImportToken\x12\x0f.berth.v1.Token\x1a\x0f.berth.v1.TokenB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
@@ -1698,44 +1930,48 @@ func file_berth_v1_auth_proto_rawDescGZIP() []byte {
 	return file_berth_v1_auth_proto_rawDescData
 }
 
-var file_berth_v1_auth_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_berth_v1_auth_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_berth_v1_auth_proto_goTypes = []any{
-	(*Token)(nil),                 // 0: berth.v1.Token
-	(*Policy)(nil),                // 1: berth.v1.Policy
-	(*NamespaceRule)(nil),         // 2: berth.v1.NamespaceRule
-	(*GetCallerRequest)(nil),      // 3: berth.v1.GetCallerRequest
-	(*Caller)(nil),                // 4: berth.v1.Caller
-	(*StartLoginRequest)(nil),     // 5: berth.v1.StartLoginRequest
-	(*StartLoginResponse)(nil),    // 6: berth.v1.StartLoginResponse
-	(*LoginRequest)(nil),          // 7: berth.v1.LoginRequest
-	(*LogoutRequest)(nil),         // 8: berth.v1.LogoutRequest
-	(*CreateTokenRequest)(nil),    // 9: berth.v1.CreateTokenRequest
-	(*IssuedToken)(nil),           // 10: berth.v1.IssuedToken
-	(*ListTokensRequest)(nil),     // 11: berth.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),    // 12: berth.v1.ListTokensResponse
-	(*RevokeTokenRequest)(nil),    // 13: berth.v1.RevokeTokenRequest
-	(*ListPoliciesRequest)(nil),   // 14: berth.v1.ListPoliciesRequest
-	(*ListPoliciesResponse)(nil),  // 15: berth.v1.ListPoliciesResponse
-	(*GetPolicyRequest)(nil),      // 16: berth.v1.GetPolicyRequest
-	(*SetPolicyRequest)(nil),      // 17: berth.v1.SetPolicyRequest
-	(*DeletePolicyRequest)(nil),   // 18: berth.v1.DeletePolicyRequest
-	(*DeletePolicyResponse)(nil),  // 19: berth.v1.DeletePolicyResponse
-	(*AllowGroupRequest)(nil),     // 20: berth.v1.AllowGroupRequest
-	(*AllowGroupResponse)(nil),    // 21: berth.v1.AllowGroupResponse
-	(*AccessChanged)(nil),         // 22: berth.v1.AccessChanged
-	(*timestamppb.Timestamp)(nil), // 23: google.protobuf.Timestamp
-	(*User)(nil),                  // 24: berth.v1.User
-	(*durationpb.Duration)(nil),   // 25: google.protobuf.Duration
+	(*Token)(nil),                             // 0: berth.v1.Token
+	(*Policy)(nil),                            // 1: berth.v1.Policy
+	(*NamespaceRule)(nil),                     // 2: berth.v1.NamespaceRule
+	(*GetCallerRequest)(nil),                  // 3: berth.v1.GetCallerRequest
+	(*Caller)(nil),                            // 4: berth.v1.Caller
+	(*StartLoginRequest)(nil),                 // 5: berth.v1.StartLoginRequest
+	(*StartLoginResponse)(nil),                // 6: berth.v1.StartLoginResponse
+	(*LoginRequest)(nil),                      // 7: berth.v1.LoginRequest
+	(*LogoutRequest)(nil),                     // 8: berth.v1.LogoutRequest
+	(*CreateTokenRequest)(nil),                // 9: berth.v1.CreateTokenRequest
+	(*IssuedToken)(nil),                       // 10: berth.v1.IssuedToken
+	(*ListTokensRequest)(nil),                 // 11: berth.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),                // 12: berth.v1.ListTokensResponse
+	(*RevokeTokenRequest)(nil),                // 13: berth.v1.RevokeTokenRequest
+	(*ListPoliciesRequest)(nil),               // 14: berth.v1.ListPoliciesRequest
+	(*ListPoliciesResponse)(nil),              // 15: berth.v1.ListPoliciesResponse
+	(*GetPolicyRequest)(nil),                  // 16: berth.v1.GetPolicyRequest
+	(*SetPolicyRequest)(nil),                  // 17: berth.v1.SetPolicyRequest
+	(*DeletePolicyRequest)(nil),               // 18: berth.v1.DeletePolicyRequest
+	(*DeletePolicyResponse)(nil),              // 19: berth.v1.DeletePolicyResponse
+	(*AllowGroupRequest)(nil),                 // 20: berth.v1.AllowGroupRequest
+	(*AllowGroupResponse)(nil),                // 21: berth.v1.AllowGroupResponse
+	(*AccessChanged)(nil),                     // 22: berth.v1.AccessChanged
+	(*UnconfirmedCredential)(nil),             // 23: berth.v1.UnconfirmedCredential
+	(*UnconfirmedCredentials)(nil),            // 24: berth.v1.UnconfirmedCredentials
+	(*ListUnconfirmedCredentialsRequest)(nil), // 25: berth.v1.ListUnconfirmedCredentialsRequest
+	(*ConfirmCredentialsRequest)(nil),         // 26: berth.v1.ConfirmCredentialsRequest
+	(*timestamppb.Timestamp)(nil),             // 27: google.protobuf.Timestamp
+	(*User)(nil),                              // 28: berth.v1.User
+	(*durationpb.Duration)(nil),               // 29: google.protobuf.Duration
 }
 var file_berth_v1_auth_proto_depIdxs = []int32{
-	23, // 0: berth.v1.Token.create_time:type_name -> google.protobuf.Timestamp
-	23, // 1: berth.v1.Token.expire_time:type_name -> google.protobuf.Timestamp
-	23, // 2: berth.v1.Token.revoke_time:type_name -> google.protobuf.Timestamp
+	27, // 0: berth.v1.Token.create_time:type_name -> google.protobuf.Timestamp
+	27, // 1: berth.v1.Token.expire_time:type_name -> google.protobuf.Timestamp
+	27, // 2: berth.v1.Token.revoke_time:type_name -> google.protobuf.Timestamp
 	2,  // 3: berth.v1.Policy.namespaces:type_name -> berth.v1.NamespaceRule
 	0,  // 4: berth.v1.Caller.token:type_name -> berth.v1.Token
 	1,  // 5: berth.v1.Caller.permissions:type_name -> berth.v1.Policy
-	24, // 6: berth.v1.Caller.user:type_name -> berth.v1.User
-	25, // 7: berth.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	28, // 6: berth.v1.Caller.user:type_name -> berth.v1.User
+	29, // 7: berth.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
 	0,  // 8: berth.v1.IssuedToken.token:type_name -> berth.v1.Token
 	0,  // 9: berth.v1.ListTokensResponse.tokens:type_name -> berth.v1.Token
 	1,  // 10: berth.v1.ListPoliciesResponse.policies:type_name -> berth.v1.Policy
@@ -1743,37 +1979,43 @@ var file_berth_v1_auth_proto_depIdxs = []int32{
 	0,  // 12: berth.v1.AccessChanged.create_token:type_name -> berth.v1.Token
 	1,  // 13: berth.v1.AccessChanged.set_policy:type_name -> berth.v1.Policy
 	20, // 14: berth.v1.AccessChanged.allow_group:type_name -> berth.v1.AllowGroupRequest
-	3,  // 15: berth.v1.AuthService.GetCaller:input_type -> berth.v1.GetCallerRequest
-	5,  // 16: berth.v1.AuthService.StartLogin:input_type -> berth.v1.StartLoginRequest
-	7,  // 17: berth.v1.AuthService.Login:input_type -> berth.v1.LoginRequest
-	8,  // 18: berth.v1.AuthService.Logout:input_type -> berth.v1.LogoutRequest
-	9,  // 19: berth.v1.AuthService.CreateToken:input_type -> berth.v1.CreateTokenRequest
-	11, // 20: berth.v1.AuthService.ListTokens:input_type -> berth.v1.ListTokensRequest
-	13, // 21: berth.v1.AuthService.RevokeToken:input_type -> berth.v1.RevokeTokenRequest
-	14, // 22: berth.v1.AuthService.ListPolicies:input_type -> berth.v1.ListPoliciesRequest
-	16, // 23: berth.v1.AuthService.GetPolicy:input_type -> berth.v1.GetPolicyRequest
-	17, // 24: berth.v1.AuthService.SetPolicy:input_type -> berth.v1.SetPolicyRequest
-	18, // 25: berth.v1.AuthService.DeletePolicy:input_type -> berth.v1.DeletePolicyRequest
-	20, // 26: berth.v1.AuthService.AllowGroup:input_type -> berth.v1.AllowGroupRequest
-	0,  // 27: berth.v1.AuthService.ImportToken:input_type -> berth.v1.Token
-	4,  // 28: berth.v1.AuthService.GetCaller:output_type -> berth.v1.Caller
-	6,  // 29: berth.v1.AuthService.StartLogin:output_type -> berth.v1.StartLoginResponse
-	10, // 30: berth.v1.AuthService.Login:output_type -> berth.v1.IssuedToken
-	0,  // 31: berth.v1.AuthService.Logout:output_type -> berth.v1.Token
-	10, // 32: berth.v1.AuthService.CreateToken:output_type -> berth.v1.IssuedToken
-	12, // 33: berth.v1.AuthService.ListTokens:output_type -> berth.v1.ListTokensResponse
-	0,  // 34: berth.v1.AuthService.RevokeToken:output_type -> berth.v1.Token
-	15, // 35: berth.v1.AuthService.ListPolicies:output_type -> berth.v1.ListPoliciesResponse
-	1,  // 36: berth.v1.AuthService.GetPolicy:output_type -> berth.v1.Policy
-	1,  // 37: berth.v1.AuthService.SetPolicy:output_type -> berth.v1.Policy
-	19, // 38: berth.v1.AuthService.DeletePolicy:output_type -> berth.v1.DeletePolicyResponse
-	21, // 39: berth.v1.AuthService.AllowGroup:output_type -> berth.v1.AllowGroupResponse
-	0,  // 40: berth.v1.AuthService.ImportToken:output_type -> berth.v1.Token
-	28, // [28:41] is the sub-list for method output_type
-	15, // [15:28] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	27, // 15: berth.v1.UnconfirmedCredential.create_time:type_name -> google.protobuf.Timestamp
+	23, // 16: berth.v1.UnconfirmedCredentials.credentials:type_name -> berth.v1.UnconfirmedCredential
+	3,  // 17: berth.v1.AuthService.GetCaller:input_type -> berth.v1.GetCallerRequest
+	5,  // 18: berth.v1.AuthService.StartLogin:input_type -> berth.v1.StartLoginRequest
+	7,  // 19: berth.v1.AuthService.Login:input_type -> berth.v1.LoginRequest
+	8,  // 20: berth.v1.AuthService.Logout:input_type -> berth.v1.LogoutRequest
+	9,  // 21: berth.v1.AuthService.CreateToken:input_type -> berth.v1.CreateTokenRequest
+	11, // 22: berth.v1.AuthService.ListTokens:input_type -> berth.v1.ListTokensRequest
+	13, // 23: berth.v1.AuthService.RevokeToken:input_type -> berth.v1.RevokeTokenRequest
+	14, // 24: berth.v1.AuthService.ListPolicies:input_type -> berth.v1.ListPoliciesRequest
+	16, // 25: berth.v1.AuthService.GetPolicy:input_type -> berth.v1.GetPolicyRequest
+	17, // 26: berth.v1.AuthService.SetPolicy:input_type -> berth.v1.SetPolicyRequest
+	18, // 27: berth.v1.AuthService.DeletePolicy:input_type -> berth.v1.DeletePolicyRequest
+	20, // 28: berth.v1.AuthService.AllowGroup:input_type -> berth.v1.AllowGroupRequest
+	25, // 29: berth.v1.AuthService.ListUnconfirmedCredentials:input_type -> berth.v1.ListUnconfirmedCredentialsRequest
+	26, // 30: berth.v1.AuthService.ConfirmCredentials:input_type -> berth.v1.ConfirmCredentialsRequest
+	0,  // 31: berth.v1.AuthService.ImportToken:input_type -> berth.v1.Token
+	4,  // 32: berth.v1.AuthService.GetCaller:output_type -> berth.v1.Caller
+	6,  // 33: berth.v1.AuthService.StartLogin:output_type -> berth.v1.StartLoginResponse
+	10, // 34: berth.v1.AuthService.Login:output_type -> berth.v1.IssuedToken
+	0,  // 35: berth.v1.AuthService.Logout:output_type -> berth.v1.Token
+	10, // 36: berth.v1.AuthService.CreateToken:output_type -> berth.v1.IssuedToken
+	12, // 37: berth.v1.AuthService.ListTokens:output_type -> berth.v1.ListTokensResponse
+	0,  // 38: berth.v1.AuthService.RevokeToken:output_type -> berth.v1.Token
+	15, // 39: berth.v1.AuthService.ListPolicies:output_type -> berth.v1.ListPoliciesResponse
+	1,  // 40: berth.v1.AuthService.GetPolicy:output_type -> berth.v1.Policy
+	1,  // 41: berth.v1.AuthService.SetPolicy:output_type -> berth.v1.Policy
+	19, // 42: berth.v1.AuthService.DeletePolicy:output_type -> berth.v1.DeletePolicyResponse
+	21, // 43: berth.v1.AuthService.AllowGroup:output_type -> berth.v1.AllowGroupResponse
+	24, // 44: berth.v1.AuthService.ListUnconfirmedCredentials:output_type -> berth.v1.UnconfirmedCredentials
+	24, // 45: berth.v1.AuthService.ConfirmCredentials:output_type -> berth.v1.UnconfirmedCredentials
+	0,  // 46: berth.v1.AuthService.ImportToken:output_type -> berth.v1.Token
+	32, // [32:47] is the sub-list for method output_type
+	17, // [17:32] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_auth_proto_init() }
@@ -1796,7 +2038,7 @@ func file_berth_v1_auth_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_auth_proto_rawDesc), len(file_berth_v1_auth_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   23,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,19 +19,21 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	AuthService_GetCaller_FullMethodName    = "/berth.v1.AuthService/GetCaller"
-	AuthService_StartLogin_FullMethodName   = "/berth.v1.AuthService/StartLogin"
-	AuthService_Login_FullMethodName        = "/berth.v1.AuthService/Login"
-	AuthService_Logout_FullMethodName       = "/berth.v1.AuthService/Logout"
-	AuthService_CreateToken_FullMethodName  = "/berth.v1.AuthService/CreateToken"
-	AuthService_ListTokens_FullMethodName   = "/berth.v1.AuthService/ListTokens"
-	AuthService_RevokeToken_FullMethodName  = "/berth.v1.AuthService/RevokeToken"
-	AuthService_ListPolicies_FullMethodName = "/berth.v1.AuthService/ListPolicies"
-	AuthService_GetPolicy_FullMethodName    = "/berth.v1.AuthService/GetPolicy"
-	AuthService_SetPolicy_FullMethodName    = "/berth.v1.AuthService/SetPolicy"
-	AuthService_DeletePolicy_FullMethodName = "/berth.v1.AuthService/DeletePolicy"
-	AuthService_AllowGroup_FullMethodName   = "/berth.v1.AuthService/AllowGroup"
-	AuthService_ImportToken_FullMethodName  = "/berth.v1.AuthService/ImportToken"
+	AuthService_GetCaller_FullMethodName                  = "/berth.v1.AuthService/GetCaller"
+	AuthService_StartLogin_FullMethodName                 = "/berth.v1.AuthService/StartLogin"
+	AuthService_Login_FullMethodName                      = "/berth.v1.AuthService/Login"
+	AuthService_Logout_FullMethodName                     = "/berth.v1.AuthService/Logout"
+	AuthService_CreateToken_FullMethodName                = "/berth.v1.AuthService/CreateToken"
+	AuthService_ListTokens_FullMethodName                 = "/berth.v1.AuthService/ListTokens"
+	AuthService_RevokeToken_FullMethodName                = "/berth.v1.AuthService/RevokeToken"
+	AuthService_ListPolicies_FullMethodName               = "/berth.v1.AuthService/ListPolicies"
+	AuthService_GetPolicy_FullMethodName                  = "/berth.v1.AuthService/GetPolicy"
+	AuthService_SetPolicy_FullMethodName                  = "/berth.v1.AuthService/SetPolicy"
+	AuthService_DeletePolicy_FullMethodName               = "/berth.v1.AuthService/DeletePolicy"
+	AuthService_AllowGroup_FullMethodName                 = "/berth.v1.AuthService/AllowGroup"
+	AuthService_ListUnconfirmedCredentials_FullMethodName = "/berth.v1.AuthService/ListUnconfirmedCredentials"
+	AuthService_ConfirmCredentials_FullMethodName         = "/berth.v1.AuthService/ConfirmCredentials"
+	AuthService_ImportToken_FullMethodName                = "/berth.v1.AuthService/ImportToken"
 )
 
 // AuthServiceClient is the client API for AuthService service.
@@ -64,6 +66,11 @@ type AuthServiceClient interface {
 	DeletePolicy(ctx context.Context, in *DeletePolicyRequest, opts ...grpc.CallOption) (*DeletePolicyResponse, error)
 	// AllowGroup lets an OIDC group's roles apply to a namespace that has the name of a deleted one.
 	AllowGroup(ctx context.Context, in *AllowGroupRequest, opts ...grpc.CallOption) (*AllowGroupResponse, error)
+	// ListUnconfirmedCredentials lists the credentials that a restore has disabled, because it could not
+	// know whether they were revoked after the snapshot.
+	ListUnconfirmedCredentials(ctx context.Context, in *ListUnconfirmedCredentialsRequest, opts ...grpc.CallOption) (*UnconfirmedCredentials, error)
+	// ConfirmCredentials enables credentials that a restore has disabled, and returns them.
+	ConfirmCredentials(ctx context.Context, in *ConfirmCredentialsRequest, opts ...grpc.CallOption) (*UnconfirmedCredentials, error)
 	// ImportToken stores an admin token that was issued on a server's host. Only servers may call it.
 	ImportToken(ctx context.Context, in *Token, opts ...grpc.CallOption) (*Token, error)
 }
@@ -196,6 +203,26 @@ func (c *authServiceClient) AllowGroup(ctx context.Context, in *AllowGroupReques
 	return out, nil
 }
 
+func (c *authServiceClient) ListUnconfirmedCredentials(ctx context.Context, in *ListUnconfirmedCredentialsRequest, opts ...grpc.CallOption) (*UnconfirmedCredentials, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UnconfirmedCredentials)
+	err := c.cc.Invoke(ctx, AuthService_ListUnconfirmedCredentials_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *authServiceClient) ConfirmCredentials(ctx context.Context, in *ConfirmCredentialsRequest, opts ...grpc.CallOption) (*UnconfirmedCredentials, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UnconfirmedCredentials)
+	err := c.cc.Invoke(ctx, AuthService_ConfirmCredentials_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *authServiceClient) ImportToken(ctx context.Context, in *Token, opts ...grpc.CallOption) (*Token, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Token)
@@ -236,6 +263,11 @@ type AuthServiceServer interface {
 	DeletePolicy(context.Context, *DeletePolicyRequest) (*DeletePolicyResponse, error)
 	// AllowGroup lets an OIDC group's roles apply to a namespace that has the name of a deleted one.
 	AllowGroup(context.Context, *AllowGroupRequest) (*AllowGroupResponse, error)
+	// ListUnconfirmedCredentials lists the credentials that a restore has disabled, because it could not
+	// know whether they were revoked after the snapshot.
+	ListUnconfirmedCredentials(context.Context, *ListUnconfirmedCredentialsRequest) (*UnconfirmedCredentials, error)
+	// ConfirmCredentials enables credentials that a restore has disabled, and returns them.
+	ConfirmCredentials(context.Context, *ConfirmCredentialsRequest) (*UnconfirmedCredentials, error)
 	// ImportToken stores an admin token that was issued on a server's host. Only servers may call it.
 	ImportToken(context.Context, *Token) (*Token, error)
 	mustEmbedUnimplementedAuthServiceServer()
@@ -283,6 +315,12 @@ func (UnimplementedAuthServiceServer) DeletePolicy(context.Context, *DeletePolic
 }
 func (UnimplementedAuthServiceServer) AllowGroup(context.Context, *AllowGroupRequest) (*AllowGroupResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AllowGroup not implemented")
+}
+func (UnimplementedAuthServiceServer) ListUnconfirmedCredentials(context.Context, *ListUnconfirmedCredentialsRequest) (*UnconfirmedCredentials, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListUnconfirmedCredentials not implemented")
+}
+func (UnimplementedAuthServiceServer) ConfirmCredentials(context.Context, *ConfirmCredentialsRequest) (*UnconfirmedCredentials, error) {
+	return nil, status.Error(codes.Unimplemented, "method ConfirmCredentials not implemented")
 }
 func (UnimplementedAuthServiceServer) ImportToken(context.Context, *Token) (*Token, error) {
 	return nil, status.Error(codes.Unimplemented, "method ImportToken not implemented")
@@ -524,6 +562,42 @@ func _AuthService_AllowGroup_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AuthService_ListUnconfirmedCredentials_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListUnconfirmedCredentialsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AuthServiceServer).ListUnconfirmedCredentials(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AuthService_ListUnconfirmedCredentials_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AuthServiceServer).ListUnconfirmedCredentials(ctx, req.(*ListUnconfirmedCredentialsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AuthService_ConfirmCredentials_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ConfirmCredentialsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AuthServiceServer).ConfirmCredentials(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AuthService_ConfirmCredentials_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AuthServiceServer).ConfirmCredentials(ctx, req.(*ConfirmCredentialsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _AuthService_ImportToken_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(Token)
 	if err := dec(in); err != nil {
@@ -596,6 +670,14 @@ var AuthService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "AllowGroup",
 			Handler:    _AuthService_AllowGroup_Handler,
+		},
+		{
+			MethodName: "ListUnconfirmedCredentials",
+			Handler:    _AuthService_ListUnconfirmedCredentials_Handler,
+		},
+		{
+			MethodName: "ConfirmCredentials",
+			Handler:    _AuthService_ConfirmCredentials_Handler,
 		},
 		{
 			MethodName: "ImportToken",

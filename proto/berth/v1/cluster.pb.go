@@ -387,8 +387,10 @@ type NodeCertificate struct {
 	// Absent: the node has no certificate.
 	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
 	// Fingerprint of the issuing CA.
-	Ca            string `protobuf:"bytes,5,opt,name=ca,proto3" json:"ca,omitempty"`
-	Revoked       bool   `protobuf:"varint,6,opt,name=revoked,proto3" json:"revoked,omitempty"`
+	Ca      string `protobuf:"bytes,5,opt,name=ca,proto3" json:"ca,omitempty"`
+	Revoked bool   `protobuf:"varint,6,opt,name=revoked,proto3" json:"revoked,omitempty"`
+	// The record comes from a snapshot, and the node is refused until ConfirmCredentials.
+	Unconfirmed   bool `protobuf:"varint,7,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -461,6 +463,13 @@ func (x *NodeCertificate) GetCa() string {
 func (x *NodeCertificate) GetRevoked() bool {
 	if x != nil {
 		return x.Revoked
+	}
+	return false
+}
+
+func (x *NodeCertificate) GetUnconfirmed() bool {
+	if x != nil {
+		return x.Unconfirmed
 	}
 	return false
 }
@@ -2028,7 +2037,7 @@ const file_berth_v1_cluster_proto_rawDesc = "" +
 	"\x04hash\x18\x03 \x01(\fR\x04hash\x12;\n" +
 	"\vexpire_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"expireTime\x12\x17\n" +
-	"\anode_id\x18\x05 \x01(\tR\x06nodeId\"\xe7\x01\n" +
+	"\anode_id\x18\x05 \x01(\tR\x06nodeId\"\x8f\x02\n" +
 	"\x0fNodeCertificate\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1b\n" +
 	"\tnode_name\x18\x02 \x01(\tR\bnodeName\x127\n" +
@@ -2036,7 +2045,8 @@ const file_berth_v1_cluster_proto_rawDesc = "" +
 	"\vexpire_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"expireTime\x12\x0e\n" +
 	"\x02ca\x18\x05 \x01(\tR\x02ca\x12\x18\n" +
-	"\arevoked\x18\x06 \x01(\bR\arevoked\"\xd4\x03\n" +
+	"\arevoked\x18\x06 \x01(\bR\arevoked\x12&\n" +
+	"\vunconfirmed\x18\a \x01(\bB\x04\xf0\xe0\x18\x05R\vunconfirmed\"\xd4\x03\n" +
 	"\fTrustChanged\x121\n" +
 	"\tauthority\x18\x01 \x01(\v2\x13.berth.v1.AuthorityR\tauthority\x120\n" +
 	"\tput_token\x18\x02 \x01(\v2\x13.berth.v1.JoinTokenR\bputToken\x12#\n" +

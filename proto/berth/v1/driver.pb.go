@@ -709,7 +709,9 @@ type DriverTask struct {
 	Standby         *DriverStandby       `protobuf:"bytes,29,opt,name=standby,proto3" json:"standby,omitempty"`
 	BestEffort      *DriverBestEffort    `protobuf:"bytes,140,opt,name=best_effort,json=bestEffort,proto3" json:"best_effort,omitempty"`
 	// As Job.namespace_id.
-	NamespaceId   string               `protobuf:"bytes,300,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
+	NamespaceId string `protobuf:"bytes,300,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
+	// As Job.by_tenant.
+	ByTenant      bool                 `protobuf:"varint,590,opt,name=by_tenant,json=byTenant,proto3" json:"by_tenant,omitempty"`
 	Stopped       bool                 `protobuf:"varint,60,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	UserNamespace *DriverUserNamespace `protobuf:"bytes,61,opt,name=user_namespace,json=userNamespace,proto3" json:"user_namespace,omitempty"`
 	Platform      *VMPlatform          `protobuf:"bytes,70,opt,name=platform,proto3" json:"platform,omitempty"`
@@ -962,6 +964,13 @@ func (x *DriverTask) GetNamespaceId() string {
 		return x.NamespaceId
 	}
 	return ""
+}
+
+func (x *DriverTask) GetByTenant() bool {
+	if x != nil {
+		return x.ByTenant
+	}
+	return false
 }
 
 func (x *DriverTask) GetStopped() bool {
@@ -4154,7 +4163,7 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\"\n" +
 	"\fcapabilities\x18\x03 \x03(\tR\fcapabilities\"\x14\n" +
-	"\x12ProbeDriverRequest\"\xb8\v\n" +
+	"\x12ProbeDriverRequest\"\xd6\v\n" +
 	"\n" +
 	"DriverTask\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
@@ -4192,7 +4201,8 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"\astandby\x18\x1d \x01(\v2\x17.berth.v1.DriverStandbyR\astandby\x12<\n" +
 	"\vbest_effort\x18\x8c\x01 \x01(\v2\x1a.berth.v1.DriverBestEffortR\n" +
 	"bestEffort\x12\"\n" +
-	"\fnamespace_id\x18\xac\x02 \x01(\tR\vnamespaceId\x12\x18\n" +
+	"\fnamespace_id\x18\xac\x02 \x01(\tR\vnamespaceId\x12\x1c\n" +
+	"\tby_tenant\x18\xce\x04 \x01(\bR\bbyTenant\x12\x18\n" +
 	"\astopped\x18< \x01(\bR\astopped\x12D\n" +
 	"\x0euser_namespace\x18= \x01(\v2\x1d.berth.v1.DriverUserNamespaceR\ruserNamespace\x120\n" +
 	"\bplatform\x18F \x01(\v2\x14.berth.v1.VMPlatformR\bplatform\x1a6\n" +

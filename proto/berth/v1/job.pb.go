@@ -253,6 +253,9 @@ type Job struct {
 	CreatedBy *Author `protobuf:"bytes,310,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"`
 	// Who submitted this version, or stopped the job. Absent if Berth did, or the caller was not authenticated.
 	ModifiedBy *Author `protobuf:"bytes,311,opt,name=modified_by,json=modifiedBy,proto3" json:"modified_by,omitempty"`
+	// The submitter of this version lacked the capability cluster-write, so the egress policy applies
+	// to the job's downloads and health checks.
+	ByTenant bool `protobuf:"varint,590,opt,name=by_tenant,json=byTenant,proto3" json:"by_tenant,omitempty"`
 	// Set while a policy warns that the job's GPUs are idle, and after it has stopped the job.
 	IdleGpus      *IdleGPUs `protobuf:"bytes,332,opt,name=idle_gpus,json=idleGpus,proto3" json:"idle_gpus,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -679,6 +682,13 @@ func (x *Job) GetModifiedBy() *Author {
 		return x.ModifiedBy
 	}
 	return nil
+}
+
+func (x *Job) GetByTenant() bool {
+	if x != nil {
+		return x.ByTenant
+	}
+	return false
 }
 
 func (x *Job) GetIdleGpus() *IdleGPUs {
@@ -3773,7 +3783,7 @@ var File_berth_v1_job_proto protoreflect.FileDescriptor
 
 const file_berth_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x19berth/v1/constraint.proto\x1a\x17berth/v1/idle_gpu.proto\x1a\x1aberth/v1/interactive.proto\x1a\x13berth/v1/mesh.proto\x1a\x14berth/v1/power.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x14berth/v1/slurm.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x18berth/v1/unix_user.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa6\x17\n" +
+	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x19berth/v1/constraint.proto\x1a\x17berth/v1/idle_gpu.proto\x1a\x1aberth/v1/interactive.proto\x1a\x13berth/v1/mesh.proto\x1a\x14berth/v1/power.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x14berth/v1/slurm.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x18berth/v1/unix_user.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd0\x17\n" +
 	"\x03Job\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12-\n" +
 	"\tnamespace\x18\x02 \x01(\tB\x0f\xea\xe0\x18\v:\t\"default\"R\tnamespace\x127\n" +
@@ -3861,7 +3871,9 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x04R\tcreatedBy\x12>\n" +
 	"\vmodified_by\x18\xb7\x02 \x01(\v2\x10.berth.v1.AuthorB\n" +
 	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x04R\n" +
-	"modifiedBy\x12<\n" +
+	"modifiedBy\x12(\n" +
+	"\tby_tenant\x18\xce\x04 \x01(\bB\n" +
+	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x05R\bbyTenant\x12<\n" +
 	"\tidle_gpus\x18\xcc\x02 \x01(\v2\x12.berth.v1.IdleGPUsB\n" +
 	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x04R\bidleGpus\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +

@@ -118,6 +118,7 @@ type LogEntry struct {
 	//	*LogEntry_VolumeChanged
 	//	*LogEntry_AccessChanged
 	//	*LogEntry_UserChanged
+	//	*LogEntry_CredentialsConfirmed
 	//	*LogEntry_MachineChanged
 	//	*LogEntry_ResourceChanged
 	//	*LogEntry_DefaultQuotaSet
@@ -478,6 +479,15 @@ func (x *LogEntry) GetUserChanged() *UserChanged {
 	return nil
 }
 
+func (x *LogEntry) GetCredentialsConfirmed() *UnconfirmedCredentials {
+	if x != nil {
+		if x, ok := x.Fact.(*LogEntry_CredentialsConfirmed); ok {
+			return x.CredentialsConfirmed
+		}
+	}
+	return nil
+}
+
 func (x *LogEntry) GetMachineChanged() *MachineChanged {
 	if x != nil {
 		if x, ok := x.Fact.(*LogEntry_MachineChanged); ok {
@@ -693,6 +703,10 @@ type LogEntry_UserChanged struct {
 	UserChanged *UserChanged `protobuf:"bytes,105,opt,name=user_changed,json=userChanged,proto3,oneof"`
 }
 
+type LogEntry_CredentialsConfirmed struct {
+	CredentialsConfirmed *UnconfirmedCredentials `protobuf:"bytes,106,opt,name=credentials_confirmed,json=credentialsConfirmed,proto3,oneof"`
+}
+
 type LogEntry_MachineChanged struct {
 	MachineChanged *MachineChanged `protobuf:"bytes,120,opt,name=machine_changed,json=machineChanged,proto3,oneof"`
 }
@@ -792,6 +806,8 @@ func (*LogEntry_VolumeChanged) isLogEntry_Fact() {}
 func (*LogEntry_AccessChanged) isLogEntry_Fact() {}
 
 func (*LogEntry_UserChanged) isLogEntry_Fact() {}
+
+func (*LogEntry_CredentialsConfirmed) isLogEntry_Fact() {}
 
 func (*LogEntry_MachineChanged) isLogEntry_Fact() {}
 
@@ -3079,7 +3095,7 @@ var File_berth_v1_log_proto protoreflect.FileDescriptor
 
 const file_berth_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x15berth/v1/author.proto\x1a\x16berth/v1/cluster.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x16berth/v1/history.proto\x1a\x1bberth/v1/history_peer.proto\x1a\x17berth/v1/idle_gpu.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x13berth/v1/port.proto\x1a\x16berth/v1/project.proto\x1a\x17berth/v1/registry.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x13berth/v1/user.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xdb\x17\n" +
+	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x15berth/v1/author.proto\x1a\x16berth/v1/cluster.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x16berth/v1/history.proto\x1a\x1bberth/v1/history_peer.proto\x1a\x17berth/v1/idle_gpu.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x13berth/v1/port.proto\x1a\x16berth/v1/project.proto\x1a\x17berth/v1/registry.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x13berth/v1/user.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xba\x18\n" +
 	"\bLogEntry\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12+\n" +
@@ -3118,7 +3134,8 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\x10registry_changed\x18\xaa\x01 \x01(\v2\x19.berth.v1.RegistryChangedB\x04\xf0\xe0\x18\x03H\x00R\x0fregistryChanged\x12F\n" +
 	"\x0evolume_changed\x18_ \x01(\v2\x17.berth.v1.VolumeChangedB\x04\xf0\xe0\x18\x02H\x00R\rvolumeChanged\x12F\n" +
 	"\x0eaccess_changed\x18d \x01(\v2\x17.berth.v1.AccessChangedB\x04\xf0\xe0\x18\x02H\x00R\raccessChanged\x12@\n" +
-	"\fuser_changed\x18i \x01(\v2\x15.berth.v1.UserChangedB\x04\xf0\xe0\x18\x04H\x00R\vuserChanged\x12I\n" +
+	"\fuser_changed\x18i \x01(\v2\x15.berth.v1.UserChangedB\x04\xf0\xe0\x18\x04H\x00R\vuserChanged\x12]\n" +
+	"\x15credentials_confirmed\x18j \x01(\v2 .berth.v1.UnconfirmedCredentialsB\x04\xf0\xe0\x18\x05H\x00R\x14credentialsConfirmed\x12I\n" +
 	"\x0fmachine_changed\x18x \x01(\v2\x18.berth.v1.MachineChangedB\x04\xf0\xe0\x18\x02H\x00R\x0emachineChanged\x12M\n" +
 	"\x10resource_changed\x18\x82\x01 \x01(\v2\x19.berth.v1.ResourceChangedB\x04\xf0\xe0\x18\x03H\x00R\x0fresourceChanged\x12N\n" +
 	"\x11default_quota_set\x18\x83\x01 \x01(\v2\x19.berth.v1.DefaultQuotaSetB\x04\xf0\xe0\x18\x03H\x00R\x0fdefaultQuotaSet\x12T\n" +
@@ -3377,49 +3394,50 @@ var file_berth_v1_log_proto_goTypes = []any{
 	(*RegistryChanged)(nil),         // 40: berth.v1.RegistryChanged
 	(*VolumeChanged)(nil),           // 41: berth.v1.VolumeChanged
 	(*AccessChanged)(nil),           // 42: berth.v1.AccessChanged
-	(*MachineChanged)(nil),          // 43: berth.v1.MachineChanged
-	(*ResourceChanged)(nil),         // 44: berth.v1.ResourceChanged
-	(*DefaultQuotaSet)(nil),         // 45: berth.v1.DefaultQuotaSet
-	(*PoolVolumeChanged)(nil),       // 46: berth.v1.PoolVolumeChanged
-	(*ResourcesChanged)(nil),        // 47: berth.v1.ResourcesChanged
-	(*ProjectChanged)(nil),          // 48: berth.v1.ProjectChanged
-	(*HistoryNote)(nil),             // 49: berth.v1.HistoryNote
-	(*UserRecord)(nil),              // 50: berth.v1.UserRecord
-	(*Token)(nil),                   // 51: berth.v1.Token
-	(*Job)(nil),                     // 52: berth.v1.Job
-	(*Evaluation)(nil),              // 53: berth.v1.Evaluation
-	(*ScalingEvent)(nil),            // 54: berth.v1.ScalingEvent
-	(DeploymentAction)(0),           // 55: berth.v1.DeploymentAction
-	(Alloc_Health)(0),               // 56: berth.v1.Alloc.Health
-	(*Author)(nil),                  // 57: berth.v1.Author
-	(*IdleGPUs)(nil),                // 58: berth.v1.IdleGPUs
-	(*Node)(nil),                    // 59: berth.v1.Node
-	(Node_Status)(0),                // 60: berth.v1.Node.Status
-	(Node_Eligibility)(0),           // 61: berth.v1.Node.Eligibility
-	(*Taint)(nil),                   // 62: berth.v1.Taint
-	(*Drain)(nil),                   // 63: berth.v1.Drain
-	(*HoldChange)(nil),              // 64: berth.v1.HoldChange
-	(*ServerConditions)(nil),        // 65: berth.v1.ServerConditions
-	(*BestEffortOffersChanged)(nil), // 66: berth.v1.BestEffortOffersChanged
-	(*AllocStatusUpdate)(nil),       // 67: berth.v1.AllocStatusUpdate
-	(*Alloc)(nil),                   // 68: berth.v1.Alloc
-	(*Authority)(nil),               // 69: berth.v1.Authority
-	(*JoinToken)(nil),               // 70: berth.v1.JoinToken
-	(*NodeCertificate)(nil),         // 71: berth.v1.NodeCertificate
-	(*Conductors)(nil),              // 72: berth.v1.Conductors
-	(*StagedGang)(nil),              // 73: berth.v1.StagedGang
-	(*Deployment)(nil),              // 74: berth.v1.Deployment
-	(*ServiceInstance)(nil),         // 75: berth.v1.ServiceInstance
-	(*Image)(nil),                   // 76: berth.v1.Image
-	(*ContainerImage)(nil),          // 77: berth.v1.ContainerImage
-	(*ImageBlob)(nil),               // 78: berth.v1.ImageBlob
-	(*Volume)(nil),                  // 79: berth.v1.Volume
-	(*Policy)(nil),                  // 80: berth.v1.Policy
-	(*Machine)(nil),                 // 81: berth.v1.Machine
-	(*FencingPolicy)(nil),           // 82: berth.v1.FencingPolicy
-	(*Resource)(nil),                // 83: berth.v1.Resource
-	(*NetworkPort)(nil),             // 84: berth.v1.NetworkPort
-	(*DeletedNamespace)(nil),        // 85: berth.v1.DeletedNamespace
+	(*UnconfirmedCredentials)(nil),  // 43: berth.v1.UnconfirmedCredentials
+	(*MachineChanged)(nil),          // 44: berth.v1.MachineChanged
+	(*ResourceChanged)(nil),         // 45: berth.v1.ResourceChanged
+	(*DefaultQuotaSet)(nil),         // 46: berth.v1.DefaultQuotaSet
+	(*PoolVolumeChanged)(nil),       // 47: berth.v1.PoolVolumeChanged
+	(*ResourcesChanged)(nil),        // 48: berth.v1.ResourcesChanged
+	(*ProjectChanged)(nil),          // 49: berth.v1.ProjectChanged
+	(*HistoryNote)(nil),             // 50: berth.v1.HistoryNote
+	(*UserRecord)(nil),              // 51: berth.v1.UserRecord
+	(*Token)(nil),                   // 52: berth.v1.Token
+	(*Job)(nil),                     // 53: berth.v1.Job
+	(*Evaluation)(nil),              // 54: berth.v1.Evaluation
+	(*ScalingEvent)(nil),            // 55: berth.v1.ScalingEvent
+	(DeploymentAction)(0),           // 56: berth.v1.DeploymentAction
+	(Alloc_Health)(0),               // 57: berth.v1.Alloc.Health
+	(*Author)(nil),                  // 58: berth.v1.Author
+	(*IdleGPUs)(nil),                // 59: berth.v1.IdleGPUs
+	(*Node)(nil),                    // 60: berth.v1.Node
+	(Node_Status)(0),                // 61: berth.v1.Node.Status
+	(Node_Eligibility)(0),           // 62: berth.v1.Node.Eligibility
+	(*Taint)(nil),                   // 63: berth.v1.Taint
+	(*Drain)(nil),                   // 64: berth.v1.Drain
+	(*HoldChange)(nil),              // 65: berth.v1.HoldChange
+	(*ServerConditions)(nil),        // 66: berth.v1.ServerConditions
+	(*BestEffortOffersChanged)(nil), // 67: berth.v1.BestEffortOffersChanged
+	(*AllocStatusUpdate)(nil),       // 68: berth.v1.AllocStatusUpdate
+	(*Alloc)(nil),                   // 69: berth.v1.Alloc
+	(*Authority)(nil),               // 70: berth.v1.Authority
+	(*JoinToken)(nil),               // 71: berth.v1.JoinToken
+	(*NodeCertificate)(nil),         // 72: berth.v1.NodeCertificate
+	(*Conductors)(nil),              // 73: berth.v1.Conductors
+	(*StagedGang)(nil),              // 74: berth.v1.StagedGang
+	(*Deployment)(nil),              // 75: berth.v1.Deployment
+	(*ServiceInstance)(nil),         // 76: berth.v1.ServiceInstance
+	(*Image)(nil),                   // 77: berth.v1.Image
+	(*ContainerImage)(nil),          // 78: berth.v1.ContainerImage
+	(*ImageBlob)(nil),               // 79: berth.v1.ImageBlob
+	(*Volume)(nil),                  // 80: berth.v1.Volume
+	(*Policy)(nil),                  // 81: berth.v1.Policy
+	(*Machine)(nil),                 // 82: berth.v1.Machine
+	(*FencingPolicy)(nil),           // 83: berth.v1.FencingPolicy
+	(*Resource)(nil),                // 84: berth.v1.Resource
+	(*NetworkPort)(nil),             // 85: berth.v1.NetworkPort
+	(*DeletedNamespace)(nil),        // 86: berth.v1.DeletedNamespace
 }
 var file_berth_v1_log_proto_depIdxs = []int32{
 	27,  // 0: berth.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
@@ -3456,86 +3474,87 @@ var file_berth_v1_log_proto_depIdxs = []int32{
 	41,  // 31: berth.v1.LogEntry.volume_changed:type_name -> berth.v1.VolumeChanged
 	42,  // 32: berth.v1.LogEntry.access_changed:type_name -> berth.v1.AccessChanged
 	5,   // 33: berth.v1.LogEntry.user_changed:type_name -> berth.v1.UserChanged
-	43,  // 34: berth.v1.LogEntry.machine_changed:type_name -> berth.v1.MachineChanged
-	44,  // 35: berth.v1.LogEntry.resource_changed:type_name -> berth.v1.ResourceChanged
-	45,  // 36: berth.v1.LogEntry.default_quota_set:type_name -> berth.v1.DefaultQuotaSet
-	46,  // 37: berth.v1.LogEntry.pool_volume_changed:type_name -> berth.v1.PoolVolumeChanged
-	47,  // 38: berth.v1.LogEntry.resources_changed:type_name -> berth.v1.ResourcesChanged
-	7,   // 39: berth.v1.LogEntry.group_scaled:type_name -> berth.v1.GroupScaled
-	48,  // 40: berth.v1.LogEntry.project_changed:type_name -> berth.v1.ProjectChanged
-	49,  // 41: berth.v1.LogEntry.history_note:type_name -> berth.v1.HistoryNote
-	14,  // 42: berth.v1.LogEntry.job_idle_changed:type_name -> berth.v1.JobIdleChanged
-	44,  // 43: berth.v1.ClusterCreated.resources:type_name -> berth.v1.ResourceChanged
-	26,  // 44: berth.v1.ServerRoster.servers:type_name -> berth.v1.ServerRoster.Server
-	50,  // 45: berth.v1.UserChanged.record:type_name -> berth.v1.UserRecord
-	0,   // 46: berth.v1.UserChanged.revoke:type_name -> berth.v1.UserChanged.Revoke
-	51,  // 47: berth.v1.UserChanged.login:type_name -> berth.v1.Token
-	52,  // 48: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
-	53,  // 49: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
-	54,  // 50: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
-	30,  // 51: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
-	54,  // 52: berth.v1.GroupScaled.event:type_name -> berth.v1.ScalingEvent
-	53,  // 53: berth.v1.GroupScaled.evaluation:type_name -> berth.v1.Evaluation
-	27,  // 54: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
-	52,  // 55: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
-	53,  // 56: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
-	53,  // 57: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
-	55,  // 58: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
-	56,  // 59: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
-	37,  // 60: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
-	53,  // 61: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
-	57,  // 62: berth.v1.JobStopped.author:type_name -> berth.v1.Author
-	58,  // 63: berth.v1.JobIdleChanged.idle_gpus:type_name -> berth.v1.IdleGPUs
-	53,  // 64: berth.v1.JobIdleChanged.evaluation:type_name -> berth.v1.Evaluation
-	59,  // 65: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
-	60,  // 66: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
-	61,  // 67: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
-	62,  // 68: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
-	63,  // 69: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
-	64,  // 70: berth.v1.NodesChanged.hold:type_name -> berth.v1.HoldChange
-	65,  // 71: berth.v1.NodesChanged.conditions:type_name -> berth.v1.ServerConditions
-	66,  // 72: berth.v1.NodesChanged.best_effort:type_name -> berth.v1.BestEffortOffersChanged
-	67,  // 73: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
-	53,  // 74: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
-	22,  // 75: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
-	23,  // 76: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
-	31,  // 77: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
-	32,  // 78: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
-	52,  // 79: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
-	52,  // 80: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
-	59,  // 81: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
-	53,  // 82: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
-	68,  // 83: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
-	33,  // 84: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
-	69,  // 85: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
-	70,  // 86: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
-	71,  // 87: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
-	72,  // 88: berth.v1.SnapshotRecord.conductors:type_name -> berth.v1.Conductors
-	4,   // 89: berth.v1.SnapshotRecord.server_roster:type_name -> berth.v1.ServerRoster
-	73,  // 90: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
-	74,  // 91: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
-	75,  // 92: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
-	37,  // 93: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
-	36,  // 94: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
-	54,  // 95: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
-	76,  // 96: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
-	77,  // 97: berth.v1.SnapshotRecord.container_image:type_name -> berth.v1.ContainerImage
-	78,  // 98: berth.v1.SnapshotRecord.image_blob:type_name -> berth.v1.ImageBlob
-	79,  // 99: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
-	51,  // 100: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
-	80,  // 101: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
-	50,  // 102: berth.v1.SnapshotRecord.user:type_name -> berth.v1.UserRecord
-	81,  // 103: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
-	82,  // 104: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
-	83,  // 105: berth.v1.SnapshotRecord.resource:type_name -> berth.v1.Resource
-	84,  // 106: berth.v1.SnapshotRecord.network_port:type_name -> berth.v1.NetworkPort
-	85,  // 107: berth.v1.SnapshotRecord.deleted_namespace:type_name -> berth.v1.DeletedNamespace
-	25,  // 108: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
-	109, // [109:109] is the sub-list for method output_type
-	109, // [109:109] is the sub-list for method input_type
-	109, // [109:109] is the sub-list for extension type_name
-	109, // [109:109] is the sub-list for extension extendee
-	0,   // [0:109] is the sub-list for field type_name
+	43,  // 34: berth.v1.LogEntry.credentials_confirmed:type_name -> berth.v1.UnconfirmedCredentials
+	44,  // 35: berth.v1.LogEntry.machine_changed:type_name -> berth.v1.MachineChanged
+	45,  // 36: berth.v1.LogEntry.resource_changed:type_name -> berth.v1.ResourceChanged
+	46,  // 37: berth.v1.LogEntry.default_quota_set:type_name -> berth.v1.DefaultQuotaSet
+	47,  // 38: berth.v1.LogEntry.pool_volume_changed:type_name -> berth.v1.PoolVolumeChanged
+	48,  // 39: berth.v1.LogEntry.resources_changed:type_name -> berth.v1.ResourcesChanged
+	7,   // 40: berth.v1.LogEntry.group_scaled:type_name -> berth.v1.GroupScaled
+	49,  // 41: berth.v1.LogEntry.project_changed:type_name -> berth.v1.ProjectChanged
+	50,  // 42: berth.v1.LogEntry.history_note:type_name -> berth.v1.HistoryNote
+	14,  // 43: berth.v1.LogEntry.job_idle_changed:type_name -> berth.v1.JobIdleChanged
+	45,  // 44: berth.v1.ClusterCreated.resources:type_name -> berth.v1.ResourceChanged
+	26,  // 45: berth.v1.ServerRoster.servers:type_name -> berth.v1.ServerRoster.Server
+	51,  // 46: berth.v1.UserChanged.record:type_name -> berth.v1.UserRecord
+	0,   // 47: berth.v1.UserChanged.revoke:type_name -> berth.v1.UserChanged.Revoke
+	52,  // 48: berth.v1.UserChanged.login:type_name -> berth.v1.Token
+	53,  // 49: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
+	54,  // 50: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
+	55,  // 51: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
+	30,  // 52: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
+	55,  // 53: berth.v1.GroupScaled.event:type_name -> berth.v1.ScalingEvent
+	54,  // 54: berth.v1.GroupScaled.evaluation:type_name -> berth.v1.Evaluation
+	27,  // 55: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
+	53,  // 56: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
+	54,  // 57: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
+	54,  // 58: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
+	56,  // 59: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
+	57,  // 60: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
+	37,  // 61: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
+	54,  // 62: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
+	58,  // 63: berth.v1.JobStopped.author:type_name -> berth.v1.Author
+	59,  // 64: berth.v1.JobIdleChanged.idle_gpus:type_name -> berth.v1.IdleGPUs
+	54,  // 65: berth.v1.JobIdleChanged.evaluation:type_name -> berth.v1.Evaluation
+	60,  // 66: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
+	61,  // 67: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
+	62,  // 68: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
+	63,  // 69: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
+	64,  // 70: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
+	65,  // 71: berth.v1.NodesChanged.hold:type_name -> berth.v1.HoldChange
+	66,  // 72: berth.v1.NodesChanged.conditions:type_name -> berth.v1.ServerConditions
+	67,  // 73: berth.v1.NodesChanged.best_effort:type_name -> berth.v1.BestEffortOffersChanged
+	68,  // 74: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
+	54,  // 75: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
+	22,  // 76: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
+	23,  // 77: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
+	31,  // 78: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
+	32,  // 79: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
+	53,  // 80: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
+	53,  // 81: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
+	60,  // 82: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
+	54,  // 83: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
+	69,  // 84: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
+	33,  // 85: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
+	70,  // 86: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
+	71,  // 87: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
+	72,  // 88: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
+	73,  // 89: berth.v1.SnapshotRecord.conductors:type_name -> berth.v1.Conductors
+	4,   // 90: berth.v1.SnapshotRecord.server_roster:type_name -> berth.v1.ServerRoster
+	74,  // 91: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
+	75,  // 92: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
+	76,  // 93: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
+	37,  // 94: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
+	36,  // 95: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
+	55,  // 96: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
+	77,  // 97: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
+	78,  // 98: berth.v1.SnapshotRecord.container_image:type_name -> berth.v1.ContainerImage
+	79,  // 99: berth.v1.SnapshotRecord.image_blob:type_name -> berth.v1.ImageBlob
+	80,  // 100: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
+	52,  // 101: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
+	81,  // 102: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
+	51,  // 103: berth.v1.SnapshotRecord.user:type_name -> berth.v1.UserRecord
+	82,  // 104: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
+	83,  // 105: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
+	84,  // 106: berth.v1.SnapshotRecord.resource:type_name -> berth.v1.Resource
+	85,  // 107: berth.v1.SnapshotRecord.network_port:type_name -> berth.v1.NetworkPort
+	86,  // 108: berth.v1.SnapshotRecord.deleted_namespace:type_name -> berth.v1.DeletedNamespace
+	25,  // 109: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
+	110, // [110:110] is the sub-list for method output_type
+	110, // [110:110] is the sub-list for method input_type
+	110, // [110:110] is the sub-list for extension type_name
+	110, // [110:110] is the sub-list for extension extendee
+	0,   // [0:110] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_log_proto_init() }
@@ -3603,6 +3622,7 @@ func file_berth_v1_log_proto_init() {
 		(*LogEntry_VolumeChanged)(nil),
 		(*LogEntry_AccessChanged)(nil),
 		(*LogEntry_UserChanged)(nil),
+		(*LogEntry_CredentialsConfirmed)(nil),
 		(*LogEntry_MachineChanged)(nil),
 		(*LogEntry_ResourceChanged)(nil),
 		(*LogEntry_DefaultQuotaSet)(nil),

@@ -319,6 +319,9 @@ type Machine struct {
 	Installation *MachineInstallation `protobuf:"bytes,22,opt,name=installation,proto3" json:"installation,omitempty"`
 	// The disks may hold data, so the machine must be cleaned before it becomes available.
 	Dirty bool `protobuf:"varint,23,opt,name=dirty,proto3" json:"dirty,omitempty"`
+	// The namespace whose data may still be readable on the disks, as "NAME/ID". Only a secure erase of
+	// all disks clears it. The API omits it.
+	DataNamespace string `protobuf:"bytes,590,opt,name=data_namespace,json=dataNamespace,proto3" json:"data_namespace,omitempty"`
 	// When the machine was last verified off by fencing.
 	FenceTime *timestamppb.Timestamp `protobuf:"bytes,25,opt,name=fence_time,json=fenceTime,proto3" json:"fence_time,omitempty"`
 	// Why a lost host has not been fenced.
@@ -496,6 +499,13 @@ func (x *Machine) GetDirty() bool {
 		return x.Dirty
 	}
 	return false
+}
+
+func (x *Machine) GetDataNamespace() string {
+	if x != nil {
+		return x.DataNamespace
+	}
+	return ""
 }
 
 func (x *Machine) GetFenceTime() *timestamppb.Timestamp {
@@ -2221,7 +2231,7 @@ var File_berth_v1_machine_proto protoreflect.FileDescriptor
 
 const file_berth_v1_machine_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/machine.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x18berth/v1/condition.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x18berth/v1/resources.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc4\v\n" +
+	"\x16berth/v1/machine.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x18berth/v1/condition.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x18berth/v1/resources.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf2\v\n" +
 	"\aMachine\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -2246,7 +2256,8 @@ const file_berth_v1_machine_proto_rawDesc = "" +
 	"\x05owner\x18\x14 \x01(\v2\x16.berth.v1.MachineOwnerR\x05owner\x12\x19\n" +
 	"\balloc_id\x18\x15 \x01(\tR\aallocId\x12A\n" +
 	"\finstallation\x18\x16 \x01(\v2\x1d.berth.v1.MachineInstallationR\finstallation\x12\x14\n" +
-	"\x05dirty\x18\x17 \x01(\bR\x05dirty\x129\n" +
+	"\x05dirty\x18\x17 \x01(\bR\x05dirty\x12,\n" +
+	"\x0edata_namespace\x18\xce\x04 \x01(\tB\x04\xf0\xe0\x18\x05R\rdataNamespace\x129\n" +
 	"\n" +
 	"fence_time\x18\x19 \x01(\v2\x1a.google.protobuf.TimestampR\tfenceTime\x12#\n" +
 	"\rfence_blocked\x18\x1a \x01(\tR\ffenceBlocked\x12#\n" +

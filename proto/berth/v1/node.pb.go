@@ -204,6 +204,8 @@ type Node struct {
 	HostPorts []*HostPort `protobuf:"bytes,61,rep,name=host_ports,json=hostPorts,proto3" json:"host_ports,omitempty"`
 	// The host's IP addresses, except loopback and link-local ones, for Port.host_address.
 	HostAddresses []string `protobuf:"bytes,62,rep,name=host_addresses,json=hostAddresses,proto3" json:"host_addresses,omitempty"`
+	// Subnets of host_addresses, in CIDR notation. Tenants cannot reach them.
+	HostNetworks []string `protobuf:"bytes,590,rep,name=host_networks,json=hostNetworks,proto3" json:"host_networks,omitempty"`
 	// Version of the agent.
 	Version string `protobuf:"bytes,18,opt,name=version,proto3" json:"version,omitempty"`
 	// Identifies the current boot, to distinguish a reboot from an agent restart.
@@ -401,6 +403,13 @@ func (x *Node) GetHostPorts() []*HostPort {
 func (x *Node) GetHostAddresses() []string {
 	if x != nil {
 		return x.HostAddresses
+	}
+	return nil
+}
+
+func (x *Node) GetHostNetworks() []string {
+	if x != nil {
+		return x.HostNetworks
 	}
 	return nil
 }
@@ -2022,7 +2031,7 @@ var File_berth_v1_node_proto protoreflect.FileDescriptor
 
 const file_berth_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x16berth/v1/recycle.proto\x1a\x18berth/v1/resources.proto\x1a\x13berth/v1/site.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1aberth/v1/vm_hardware.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xec\x0e\n" +
+	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x16berth/v1/recycle.proto\x1a\x18berth/v1/resources.proto\x1a\x13berth/v1/site.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1aberth/v1/vm_hardware.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x92\x0f\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12-\n" +
@@ -2047,7 +2056,8 @@ const file_berth_v1_node_proto_rawDesc = "" +
 	"\x0ereserved_ports\x18\x11 \x03(\rR\rreservedPorts\x121\n" +
 	"\n" +
 	"host_ports\x18= \x03(\v2\x12.berth.v1.HostPortR\thostPorts\x12%\n" +
-	"\x0ehost_addresses\x18> \x03(\tR\rhostAddresses\x12\x18\n" +
+	"\x0ehost_addresses\x18> \x03(\tR\rhostAddresses\x12$\n" +
+	"\rhost_networks\x18\xce\x04 \x03(\tR\fhostNetworks\x12\x18\n" +
 	"\aversion\x18\x12 \x01(\tR\aversion\x12\x17\n" +
 	"\aboot_id\x18\x13 \x01(\tR\x06bootId\x128\n" +
 	"\x0foperator_taints\x18\x14 \x03(\v2\x0f.berth.v1.TaintR\x0eoperatorTaints\x12%\n" +

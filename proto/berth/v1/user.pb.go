@@ -167,10 +167,12 @@ type User struct {
 	InvitedById string `protobuf:"bytes,42,opt,name=invited_by_id,json=invitedById,proto3" json:"invited_by_id,omitempty"`
 	// The project whose member invited the user without the capability cluster-write, as "NAME/ID".
 	InvitingProject string `protobuf:"bytes,40,opt,name=inviting_project,json=invitingProject,proto3" json:"inviting_project,omitempty"`
-	CreateRevision  uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
-	ModifyRevision  uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The user comes from a snapshot, and is refused until ConfirmCredentials.
+	Unconfirmed    bool   `protobuf:"varint,43,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
+	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
+	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *User) Reset() {
@@ -362,6 +364,13 @@ func (x *User) GetInvitingProject() string {
 		return x.InvitingProject
 	}
 	return ""
+}
+
+func (x *User) GetUnconfirmed() bool {
+	if x != nil {
+		return x.Unconfirmed
+	}
+	return false
 }
 
 func (x *User) GetCreateRevision() uint64 {
@@ -795,7 +804,7 @@ var File_berth_v1_user_proto protoreflect.FileDescriptor
 
 const file_berth_v1_user_proto_rawDesc = "" +
 	"\n" +
-	"\x13berth/v1/user.proto\x12\bberth.v1\x1a\x17berth/v1/variable.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd1\b\n" +
+	"\x13berth/v1/user.proto\x12\bberth.v1\x1a\x17berth/v1/variable.proto\x1a\x13berth/v1/spec.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf9\b\n" +
 	"\x04User\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12!\n" +
@@ -823,7 +832,8 @@ const file_berth_v1_user_proto_rawDesc = "" +
 	"\x0flast_login_time\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampR\rlastLoginTime\x12\"\n" +
 	"\rcreated_by_id\x18) \x01(\tR\vcreatedById\x12\"\n" +
 	"\rinvited_by_id\x18* \x01(\tR\vinvitedById\x12)\n" +
-	"\x10inviting_project\x18( \x01(\tR\x0finvitingProject\x12'\n" +
+	"\x10inviting_project\x18( \x01(\tR\x0finvitingProject\x12&\n" +
+	"\vunconfirmed\x18+ \x01(\bB\x04\xf0\xe0\x18\x05R\vunconfirmed\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"?\n" +
 	"\x06Source\x12\x16\n" +
@@ -925,6 +935,7 @@ func file_berth_v1_user_proto_init() {
 		return
 	}
 	file_berth_v1_variable_proto_init()
+	file_berth_v1_spec_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -91,6 +91,7 @@ func (s *spec) build() (*drivers.Task, error) {
 		Group:       s.alloc.GetGroup(),
 		Namespace:   s.alloc.GetNamespace(),
 		NamespaceID: s.job.GetNamespaceId(),
+		ByTenant:    s.job.GetByTenant(),
 		Config:      s.task.GetConfig(),
 		User:        s.task.GetUser(),
 		Resources:   s.task.GetResources(),

@@ -35,6 +35,9 @@ var securityRules = permit.Rules{
 	"AuthService/AllowGroup":   permit.InCluster(acl.Admin).Strict(),
 	"AuthService/ImportToken":  permit.PeerOnly(identity.Server).Strict(),
 
+	"AuthService/ListUnconfirmedCredentials": permit.InCluster(acl.Admin).Strict(),
+	"AuthService/ConfirmCredentials":         permit.InCluster(acl.Admin).Strict(),
+
 	"ClusterService/JoinCluster":       permit.Public().Audited(),
 	"ClusterService/RenewCertificate":  permit.PeerOnly(identity.Node).Audited().Strict(),
 	"ClusterService/GetCA":             permit.Authenticated(),
