@@ -359,7 +359,9 @@ type Alloc struct {
 	// Desired power state of a VM. Absent: it has never been stopped or rebooted.
 	Power *Power `protobuf:"bytes,60,opt,name=power,proto3" json:"power,omitempty"`
 	// The platform of each VM, by task. It is not stored: servers add it when they send the allocation to its agent.
-	VmPlatforms   map[string]*VMPlatform `protobuf:"bytes,70,rep,name=vm_platforms,json=vmPlatforms,proto3" json:"vm_platforms,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	VmPlatforms map[string]*VMPlatform `protobuf:"bytes,70,rep,name=vm_platforms,json=vmPlatforms,proto3" json:"vm_platforms,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Namespace.imex_channel, for an allocation with devices. Like vm_platforms, it is only sent to the agent.
+	ImexChannel   *uint32 `protobuf:"varint,90,opt,name=imex_channel,json=imexChannel,proto3,oneof" json:"imex_channel,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -651,6 +653,13 @@ func (x *Alloc) GetVmPlatforms() map[string]*VMPlatform {
 		return x.VmPlatforms
 	}
 	return nil
+}
+
+func (x *Alloc) GetImexChannel() uint32 {
+	if x != nil && x.ImexChannel != nil {
+		return *x.ImexChannel
+	}
+	return 0
 }
 
 // TaskState is the state of a task, as reported by its agent.
@@ -1445,7 +1454,7 @@ var File_berth_v1_alloc_proto protoreflect.FileDescriptor
 
 const file_berth_v1_alloc_proto_rawDesc = "" +
 	"\n" +
-	"\x14berth/v1/alloc.proto\x12\bberth.v1\x1a\x14berth/v1/power.proto\x1a\x16berth/v1/problem.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x1aberth/v1/vm_hardware.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd1\x0e\n" +
+	"\x14berth/v1/alloc.proto\x12\bberth.v1\x1a\x14berth/v1/power.proto\x1a\x16berth/v1/problem.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x1aberth/v1/vm_hardware.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8a\x0f\n" +
 	"\x05Alloc\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x10\n" +
@@ -1493,7 +1502,8 @@ const file_berth_v1_alloc_proto_rawDesc = "" +
 	"\x13not_migrated_reason\x18. \x01(\tB\x04\xf0\xe0\x18\x03R\x11notMigratedReason\x12\x1e\n" +
 	"\astandby\x18/ \x01(\bB\x04\xf0\xe0\x18\x03R\astandby\x12+\n" +
 	"\x05power\x18< \x01(\v2\x0f.berth.v1.PowerB\x04\xf0\xe0\x18\x04R\x05power\x12C\n" +
-	"\fvm_platforms\x18F \x03(\v2 .berth.v1.Alloc.VmPlatformsEntryR\vvmPlatforms\x1aT\n" +
+	"\fvm_platforms\x18F \x03(\v2 .berth.v1.Alloc.VmPlatformsEntryR\vvmPlatforms\x12&\n" +
+	"\fimex_channel\x18Z \x01(\rH\x00R\vimexChannel\x88\x01\x01\x1aT\n" +
 	"\x10VmPlatformsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12*\n" +
 	"\x05value\x18\x02 \x01(\v2\x14.berth.v1.VMPlatformR\x05value:\x028\x01\"'\n" +
@@ -1517,7 +1527,8 @@ const file_berth_v1_alloc_proto_rawDesc = "" +
 	"\bno_cause\x10\x00\x12\x0f\n" +
 	"\vgang_failed\x10\x01\x12\x14\n" +
 	"\x10gang_interrupted\x10\x02\x12\x12\n" +
-	"\x0edrain_deadline\x10\x03\"\xc1\a\n" +
+	"\x0edrain_deadline\x10\x03B\x0f\n" +
+	"\r_imex_channel\"\xc1\a\n" +
 	"\tTaskState\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\tR\x04task\x12/\n" +
 	"\x05phase\x18\x02 \x01(\x0e2\x19.berth.v1.TaskState.PhaseR\x05phase\x12\x16\n" +
@@ -1699,6 +1710,7 @@ func file_berth_v1_alloc_proto_init() {
 	file_berth_v1_service_proto_init()
 	file_berth_v1_spec_proto_init()
 	file_berth_v1_vm_hardware_proto_init()
+	file_berth_v1_alloc_proto_msgTypes[0].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

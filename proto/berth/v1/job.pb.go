@@ -1782,7 +1782,7 @@ type Group struct {
 	// When the group's VMs are stopped without a request.
 	Power *PowerPolicy `protobuf:"bytes,61,opt,name=power,proto3" json:"power,omitempty"`
 	// Run the group's containers in a user namespace, so that their root is not root on the node. Files on
-	// volumes keep their owners. The group needs a network mode other than "host".
+	// volumes keep their owners. Servers set it for tenants, unless the limit host_users is true.
 	UserNamespace bool `protobuf:"varint,62,opt,name=user_namespace,json=userNamespace,proto3" json:"user_namespace,omitempty"`
 	// Enforce disk at all times, not only when the node is low on space.
 	EnforceDisk   bool `protobuf:"varint,63,opt,name=enforce_disk,json=enforceDisk,proto3" json:"enforce_disk,omitempty"`

@@ -24,7 +24,7 @@ const (
 )
 
 // Limits bounds the jobs and objects of a namespace. They apply when something is submitted, and
-// leave running work alone. An unset field sets no limit.
+// leave running work alone. A write keeps the stored fields that it omits, unless it is a check-and-set.
 type Limits struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Highest job priority.
@@ -46,8 +46,8 @@ type Limits struct {
 	// Largest number of objects, by kind: "job", "variable", "volume", "image" or a kind of resource.
 	// "*" applies to each kind that is not listed.
 	MaxCount map[string]string `protobuf:"bytes,9,rep,name=max_count,json=maxCount,proto3" json:"max_count,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// For a namespace without a quota: the percentage of the CPU, memory, disk and devices of its node
-	// pools that it may use, and of each storage pool.
+	// For each resource that the namespace's quota omits: the percentage of its node pools, or of each
+	// storage pool, that it may use.
 	MaxSharePercent *uint32 `protobuf:"varint,10,opt,name=max_share_percent,json=maxSharePercent,proto3,oneof" json:"max_share_percent,omitempty"`
 	// Whether groups may reserve whole nodes.
 	WholeNode *bool `protobuf:"varint,11,opt,name=whole_node,json=wholeNode,proto3,oneof" json:"whole_node,omitempty"`
@@ -66,6 +66,9 @@ type Limits struct {
 	Runtimes []string `protobuf:"bytes,61,rep,name=runtimes,proto3" json:"runtimes,omitempty"`
 	// Whether groups with containers are submitted with enforce_disk = true.
 	EnforceDisk *bool `protobuf:"varint,62,opt,name=enforce_disk,json=enforceDisk,proto3,oneof" json:"enforce_disk,omitempty"`
+	// Whether the containers of tenants and projects may have the node's user IDs. Default: false, which
+	// submits their groups with user_namespace = true.
+	HostUsers *bool `protobuf:"varint,63,opt,name=host_users,json=hostUsers,proto3,oneof" json:"host_users,omitempty"`
 	// Whether groups may run as best-effort work.
 	BestEffort *bool `protobuf:"varint,140,opt,name=best_effort,json=bestEffort,proto3,oneof" json:"best_effort,omitempty"`
 	// Total size of the namespace's container and VM images. A layer counts once.
@@ -232,6 +235,13 @@ func (x *Limits) GetEnforceDisk() bool {
 	return false
 }
 
+func (x *Limits) GetHostUsers() bool {
+	if x != nil && x.HostUsers != nil {
+		return *x.HostUsers
+	}
+	return false
+}
+
 func (x *Limits) GetBestEffort() bool {
 	if x != nil && x.BestEffort != nil {
 		return *x.BestEffort
@@ -257,8 +267,7 @@ var File_berth_v1_limits_proto protoreflect.FileDescriptor
 
 const file_berth_v1_limits_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/limits.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\xcd\n" +
-	"\n" +
+	"\x15berth/v1/limits.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\x86\v\n" +
 	"\x06Limits\x120\n" +
 	"\fmax_priority\x18\x01 \x01(\rB\b\xea\xe0\x18\x04@\x01HdH\x00R\vmaxPriority\x88\x01\x01\x12\x1d\n" +
 	"\apreempt\x18\x02 \x01(\bH\x01R\apreempt\x88\x01\x01\x12/\n" +
@@ -281,13 +290,15 @@ const file_berth_v1_limits_proto_rawDesc = "" +
 	"\x16require_user_namespace\x18< \x01(\bB\x04\xf0\xe0\x18\x04H\tR\x14requireUserNamespace\x88\x01\x01\x12 \n" +
 	"\bruntimes\x18= \x03(\tB\x04\xf0\xe0\x18\x04R\bruntimes\x12,\n" +
 	"\fenforce_disk\x18> \x01(\bB\x04\xf0\xe0\x18\x04H\n" +
-	"R\venforceDisk\x88\x01\x01\x12%\n" +
-	"\vbest_effort\x18\x8c\x01 \x01(\bH\vR\n" +
+	"R\venforceDisk\x88\x01\x01\x12(\n" +
+	"\n" +
+	"host_users\x18? \x01(\bB\x04\xf0\xe0\x18\x05H\vR\thostUsers\x88\x01\x01\x12%\n" +
+	"\vbest_effort\x18\x8c\x01 \x01(\bH\fR\n" +
 	"bestEffort\x88\x01\x01\x12R\n" +
 	"\x15max_image_storage_mib\x18\xaa\x01 \x01(\x04B\x19\xea\xe0\x18\x15\n" +
-	"\x11max_image_storage\x10\x01H\fR\x12maxImageStorageMib\x88\x01\x01\x12Y\n" +
+	"\x11max_image_storage\x10\x01H\rR\x12maxImageStorageMib\x88\x01\x01\x12Y\n" +
 	"\x16max_bucket_storage_mib\x18\xb4\x01 \x01(\x04B\x1e\xea\xe0\x18\x16\n" +
-	"\x12max_bucket_storage\x10\x01\xf0\xe0\x18\x04H\rR\x13maxBucketStorageMib\x88\x01\x01\x1a;\n" +
+	"\x12max_bucket_storage\x10\x01\xf0\xe0\x18\x04H\x0eR\x13maxBucketStorageMib\x88\x01\x01\x1a;\n" +
 	"\rMaxCountEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -303,7 +314,8 @@ const file_berth_v1_limits_proto_rawDesc = "" +
 	"_max_portsB\x12\n" +
 	"\x10_unsized_volumesB\x19\n" +
 	"\x17_require_user_namespaceB\x0f\n" +
-	"\r_enforce_diskB\x0e\n" +
+	"\r_enforce_diskB\r\n" +
+	"\v_host_usersB\x0e\n" +
 	"\f_best_effortB\x18\n" +
 	"\x16_max_image_storage_mibB\x19\n" +
 	"\x17_max_bucket_storage_mibB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"

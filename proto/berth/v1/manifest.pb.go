@@ -29,7 +29,7 @@ type NamespaceManifest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Description string                 `protobuf:"bytes,1,opt,name=description,proto3" json:"description,omitempty"`
 	Meta        map[string]string      `protobuf:"bytes,2,rep,name=meta,proto3" json:"meta,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Limits on the total resources of its allocations. Default: unlimited.
+	// Limits on the total resources of its allocations. An omitted amount keeps its value.
 	Quota *QuotaManifest `protobuf:"bytes,3,opt,name=quota,proto3" json:"quota,omitempty"`
 	// Drivers that its jobs may use. Default: any.
 	AllowedDrivers []string `protobuf:"bytes,4,rep,name=allowed_drivers,json=allowedDrivers,proto3" json:"allowed_drivers,omitempty"`

@@ -77,7 +77,7 @@ type Namespace struct {
 	Name        string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Description string                 `protobuf:"bytes,2,opt,name=description,proto3" json:"description,omitempty"`
 	Meta        map[string]string      `protobuf:"bytes,3,rep,name=meta,proto3" json:"meta,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Limits on the total resources of its allocations. Absent: unlimited.
+	// Limits on the total resources of its allocations. default_quota completes it.
 	Quota *Quota `protobuf:"bytes,4,opt,name=quota,proto3" json:"quota,omitempty"`
 	// Drivers that its jobs may use; empty: any.
 	AllowedDrivers []string `protobuf:"bytes,5,rep,name=allowed_drivers,json=allowedDrivers,proto3" json:"allowed_drivers,omitempty"`
@@ -86,7 +86,7 @@ type Namespace struct {
 	// Lets the namespace exceed its quota by using the idle quota of other namespaces, which reclaim it by
 	// preemption.
 	Borrow bool `protobuf:"varint,7,opt,name=borrow,proto3" json:"borrow,omitempty"`
-	// The quota that applies if quota is absent. Servers derive it from the limit max_share_percent.
+	// The amounts of the resources that quota omits. Servers derive it from the limit max_share_percent.
 	DefaultQuota *Quota `protobuf:"bytes,8,opt,name=default_quota,json=defaultQuota,proto3" json:"default_quota,omitempty"`
 	// Permanent ID, which distinguishes the namespace from others that had its name. Servers assign it. It
 	// is empty for "default" and for a namespace that was created before feature level 4.
@@ -94,9 +94,12 @@ type Namespace struct {
 	// Members by kind and ID. Only ProjectService changes them.
 	Members []*NamespaceMember `protobuf:"bytes,10,rep,name=members,proto3" json:"members,omitempty"`
 	// Name of the template that CreateProject created the namespace from, or empty. Servers set it.
-	Template       string `protobuf:"bytes,11,opt,name=template,proto3" json:"template,omitempty"`
-	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
-	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
+	Template string `protobuf:"bytes,11,opt,name=template,proto3" json:"template,omitempty"`
+	// NVIDIA IMEX channel of its GPU tasks, which no other namespace has. Servers assign it with the first
+	// job that requests a GPU.
+	ImexChannel    *uint32 `protobuf:"varint,20,opt,name=imex_channel,json=imexChannel,proto3,oneof" json:"imex_channel,omitempty"`
+	CreateRevision uint64  `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
+	ModifyRevision uint64  `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -206,6 +209,13 @@ func (x *Namespace) GetTemplate() string {
 		return x.Template
 	}
 	return ""
+}
+
+func (x *Namespace) GetImexChannel() uint32 {
+	if x != nil && x.ImexChannel != nil {
+		return *x.ImexChannel
+	}
+	return 0
 }
 
 func (x *Namespace) GetCreateRevision() uint64 {
@@ -449,7 +459,7 @@ func (x *NamespaceRemnant) GetCommand() string {
 	return ""
 }
 
-// Quota limits the total resources of a namespace's allocations. 0 or absent: unlimited.
+// Quota limits the total resources of a namespace's allocations. An amount of 0 is omitted.
 type Quota struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Shared and exclusive CPU in millicores, where one hardware thread is 1000.
@@ -458,15 +468,18 @@ type Quota struct {
 	MemoryMib uint64 `protobuf:"varint,2,opt,name=memory_mib,json=memoryMib,proto3" json:"memory_mib,omitempty"`
 	DiskMib   uint64 `protobuf:"varint,3,opt,name=disk_mib,json=diskMib,proto3" json:"disk_mib,omitempty"`
 	Allocs    uint64 `protobuf:"varint,4,opt,name=allocs,proto3" json:"allocs,omitempty"`
-	// Devices by kind, in milli-devices.
+	// Devices by kind, in milli-devices. A MIG instance also counts as its fraction of a "gpu".
 	DevicesMilli map[string]uint64 `protobuf:"bytes,5,rep,name=devices_milli,json=devicesMilli,proto3" json:"devices_milli,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Total size of the namespace's volumes in pools.
 	StorageMib uint64 `protobuf:"varint,6,opt,name=storage_mib,json=storageMib,proto3" json:"storage_mib,omitempty"`
 	// Requests of best-effort work, which are counted separately. 0: the same as cpu_milli and memory_mib.
 	BestEffortCpuMilli  uint64 `protobuf:"varint,140,opt,name=best_effort_cpu_milli,json=bestEffortCpuMilli,proto3" json:"best_effort_cpu_milli,omitempty"`
 	BestEffortMemoryMib uint64 `protobuf:"varint,141,opt,name=best_effort_memory_mib,json=bestEffortMemoryMib,proto3" json:"best_effort_memory_mib,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// In a default quota: the max_share_percent that servers derived it from. A default quota from before
+	// feature level 5 lacks it, and applies only to a namespace without a quota.
+	SharePercent  uint32 `protobuf:"varint,7,opt,name=share_percent,json=sharePercent,proto3" json:"share_percent,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Quota) Reset() {
@@ -551,6 +564,13 @@ func (x *Quota) GetBestEffortCpuMilli() uint64 {
 func (x *Quota) GetBestEffortMemoryMib() uint64 {
 	if x != nil {
 		return x.BestEffortMemoryMib
+	}
+	return 0
+}
+
+func (x *Quota) GetSharePercent() uint32 {
+	if x != nil {
+		return x.SharePercent
 	}
 	return 0
 }
@@ -1078,7 +1098,7 @@ var File_berth_v1_namespace_proto protoreflect.FileDescriptor
 
 const file_berth_v1_namespace_proto_rawDesc = "" +
 	"\n" +
-	"\x18berth/v1/namespace.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa2\x04\n" +
+	"\x18berth/v1/namespace.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe1\x04\n" +
 	"\tNamespace\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x121\n" +
@@ -1091,12 +1111,14 @@ const file_berth_v1_namespace_proto_rawDesc = "" +
 	"\x02id\x18\t \x01(\tR\x02id\x123\n" +
 	"\amembers\x18\n" +
 	" \x03(\v2\x19.berth.v1.NamespaceMemberR\amembers\x12\x1a\n" +
-	"\btemplate\x18\v \x01(\tR\btemplate\x12'\n" +
+	"\btemplate\x18\v \x01(\tR\btemplate\x12,\n" +
+	"\fimex_channel\x18\x14 \x01(\rB\x04\xf0\xe0\x18\x05H\x00R\vimexChannel\x88\x01\x01\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8a\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
+	"\r_imex_channel\"\x8a\x01\n" +
 	"\x0fNamespaceMember\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x12\n" +
@@ -1114,7 +1136,7 @@ const file_berth_v1_namespace_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\tR\x02id\x12\x16\n" +
 	"\x06effect\x18\x04 \x01(\tR\x06effect\x12\x18\n" +
-	"\acommand\x18\x05 \x01(\tR\acommand\"\x9c\x03\n" +
+	"\acommand\x18\x05 \x01(\tR\acommand\"\xc7\x03\n" +
 	"\x05Quota\x12\x1b\n" +
 	"\tcpu_milli\x18\x01 \x01(\x04R\bcpuMilli\x12\x1d\n" +
 	"\n" +
@@ -1125,7 +1147,8 @@ const file_berth_v1_namespace_proto_rawDesc = "" +
 	"\vstorage_mib\x18\x06 \x01(\x04B\x04\xf0\xe0\x18\x03R\n" +
 	"storageMib\x128\n" +
 	"\x15best_effort_cpu_milli\x18\x8c\x01 \x01(\x04B\x04\xf0\xe0\x18\x03R\x12bestEffortCpuMilli\x12:\n" +
-	"\x16best_effort_memory_mib\x18\x8d\x01 \x01(\x04B\x04\xf0\xe0\x18\x03R\x13bestEffortMemoryMib\x1a?\n" +
+	"\x16best_effort_memory_mib\x18\x8d\x01 \x01(\x04B\x04\xf0\xe0\x18\x03R\x13bestEffortMemoryMib\x12)\n" +
+	"\rshare_percent\x18\a \x01(\rB\x04\xf0\xe0\x18\x05R\fsharePercent\x1a?\n" +
 	"\x11DevicesMilliEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"V\n" +
@@ -1243,6 +1266,7 @@ func file_berth_v1_namespace_proto_init() {
 	}
 	file_berth_v1_author_proto_init()
 	file_berth_v1_spec_proto_init()
+	file_berth_v1_namespace_proto_msgTypes[0].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -1278,7 +1278,9 @@ type Device struct {
 	// Capacity of a shareable device in milli-devices. 0 or 1000: granted only whole.
 	ShareableMilli uint32 `protobuf:"varint,13,opt,name=shareable_milli,json=shareableMilli,proto3" json:"shareable_milli,omitempty"`
 	// Direct links to other devices of the node, such as NVLink.
-	Links         []*DeviceLink `protobuf:"bytes,14,rep,name=links,proto3" json:"links,omitempty"`
+	Links []*DeviceLink `protobuf:"bytes,14,rep,name=links,proto3" json:"links,omitempty"`
+	// For a MIG instance: its fraction of the GPU in milli-devices, which quotas count. Servers set it.
+	GpuMilli      uint32 `protobuf:"varint,15,opt,name=gpu_milli,json=gpuMilli,proto3" json:"gpu_milli,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1409,6 +1411,13 @@ func (x *Device) GetLinks() []*DeviceLink {
 		return x.Links
 	}
 	return nil
+}
+
+func (x *Device) GetGpuMilli() uint32 {
+	if x != nil {
+		return x.GpuMilli
+	}
+	return 0
 }
 
 // DeviceLink is a direct link from one device to another.
@@ -2167,7 +2176,7 @@ const file_berth_v1_node_proto_rawDesc = "" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\x19\n" +
 	"\bsize_kib\x18\x03 \x01(\x04R\asizeKib\x12\x12\n" +
-	"\x04cpus\x18\x04 \x01(\tR\x04cpus\"\xff\x03\n" +
+	"\x04cpus\x18\x04 \x01(\tR\x04cpus\"\xa2\x04\n" +
 	"\x06Device\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -2188,7 +2197,8 @@ const file_berth_v1_node_proto_rawDesc = "" +
 	"\ahealthy\x18\v \x01(\bR\ahealthy\x12#\n" +
 	"\rhealth_reason\x18\f \x01(\tR\fhealthReason\x12'\n" +
 	"\x0fshareable_milli\x18\r \x01(\rR\x0eshareableMilli\x12*\n" +
-	"\x05links\x18\x0e \x03(\v2\x14.berth.v1.DeviceLinkR\x05links\x1a=\n" +
+	"\x05links\x18\x0e \x03(\v2\x14.berth.v1.DeviceLinkR\x05links\x12!\n" +
+	"\tgpu_milli\x18\x0f \x01(\rB\x04\xf0\xe0\x18\x05R\bgpuMilli\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"J\n" +

@@ -26,7 +26,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// ProjectTemplate describes what a new project gets. An omitted block has its built-in value.
+// ProjectTemplate describes what a new project gets. An omitted block or amount has its built-in value.
 type ProjectTemplate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Quota *QuotaManifest         `protobuf:"bytes,1,opt,name=quota,proto3" json:"quota,omitempty"`

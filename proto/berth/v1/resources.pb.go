@@ -826,7 +826,9 @@ type DeviceGrant struct {
 	// ID, unique on the node.
 	Id string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
 	// Share in milli-devices. 1000: the whole device.
-	ShareMilli    uint32 `protobuf:"varint,3,opt,name=share_milli,json=shareMilli,proto3" json:"share_milli,omitempty"`
+	ShareMilli uint32 `protobuf:"varint,3,opt,name=share_milli,json=shareMilli,proto3" json:"share_milli,omitempty"`
+	// As Device.gpu_milli.
+	GpuMilli      uint32 `protobuf:"varint,4,opt,name=gpu_milli,json=gpuMilli,proto3" json:"gpu_milli,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -878,6 +880,13 @@ func (x *DeviceGrant) GetId() string {
 func (x *DeviceGrant) GetShareMilli() uint32 {
 	if x != nil {
 		return x.ShareMilli
+	}
+	return 0
+}
+
+func (x *DeviceGrant) GetGpuMilli() uint32 {
+	if x != nil {
+		return x.GpuMilli
 	}
 	return 0
 }
@@ -1246,12 +1255,13 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\tcpu_milli\x18\x03 \x01(\rR\bcpuMilli\x12\x1d\n" +
 	"\n" +
 	"memory_mib\x18\x04 \x01(\x04R\tmemoryMib\x121\n" +
-	"\thugepages\x18\x05 \x03(\v2\x13.berth.v1.HugepagesR\thugepages\"R\n" +
+	"\thugepages\x18\x05 \x03(\v2\x13.berth.v1.HugepagesR\thugepages\"u\n" +
 	"\vDeviceGrant\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x1f\n" +
 	"\vshare_milli\x18\x03 \x01(\rR\n" +
-	"shareMilli\"\xc4\x01\n" +
+	"shareMilli\x12!\n" +
+	"\tgpu_milli\x18\x04 \x01(\rB\x04\xf0\xe0\x18\x05R\bgpuMilli\"\xc4\x01\n" +
 	"\tPortGrant\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\rR\x04port\x12\x0e\n" +
