@@ -717,11 +717,11 @@ type CephHostStatus struct {
 	// Version and release of the installed Ceph programs, such as "18.2.7" and "reef". Empty: unknown.
 	Version string `protobuf:"bytes,10,opt,name=version,proto3" json:"version,omitempty"`
 	Release string `protobuf:"bytes,13,opt,name=release,proto3" json:"release,omitempty"`
-	// Types of the daemons whose programs were replaced after they started: "mon", "mgr", "osd", "mds" or "rgw".
+	// Types of the daemons whose programs or keys must be replaced by a restart: "mon", "mgr", "osd", "mds" or "rgw".
 	Outdated []string `protobuf:"bytes,11,rep,name=outdated,proto3" json:"outdated,omitempty"`
 	// The host's S3 gateway. Absent: it has none.
 	Gateway *CephGateway `protobuf:"bytes,12,opt,name=gateway,proto3" json:"gateway,omitempty"`
-	// The installed Ceph supports keys of type aes256k. Only an agent's report sets it, until the host has joined.
+	// The installed Ceph supports keys of type aes256k. Only an agent's report sets it.
 	SupportsAes256K bool `protobuf:"varint,14,opt,name=supports_aes256k,json=supportsAes256k,proto3" json:"supports_aes256k,omitempty"`
 	// Why the host cannot run its metadata server.
 	MetadataServerProblem string `protobuf:"bytes,40,opt,name=metadata_server_problem,json=metadataServerProblem,proto3" json:"metadata_server_problem,omitempty"`
@@ -1062,6 +1062,7 @@ type CephOrder struct {
 	//	*CephOrder_Restart
 	//	*CephOrder_Gateway
 	//	*CephOrder_Bucket
+	//	*CephOrder_RotateKey
 	//	*CephOrder_CheckStopOf
 	Action        isCephOrder_Action `protobuf_oneof:"action"`
 	unknownFields protoimpl.UnknownFields
@@ -1211,6 +1212,15 @@ func (x *CephOrder) GetBucket() *BucketOrder {
 	return nil
 }
 
+func (x *CephOrder) GetRotateKey() string {
+	if x != nil {
+		if x, ok := x.Action.(*CephOrder_RotateKey); ok {
+			return x.RotateKey
+		}
+	}
+	return ""
+}
+
 func (x *CephOrder) GetCheckStopOf() *CephHostStatus {
 	if x != nil {
 		if x, ok := x.Action.(*CephOrder_CheckStopOf); ok {
@@ -1275,6 +1285,11 @@ type CephOrder_Bucket struct {
 	Bucket *BucketOrder `protobuf:"bytes,13,opt,name=bucket,proto3,oneof"`
 }
 
+type CephOrder_RotateKey struct {
+	// Give this entity, "mon." or "client.admin", a key of type aes256k unless it has one, and return its key.
+	RotateKey string `protobuf:"bytes,14,opt,name=rotate_key,json=rotateKey,proto3,oneof"`
+}
+
 type CephOrder_CheckStopOf struct {
 	// Ask Ceph whether it can spare this host, which may be another one.
 	CheckStopOf *CephHostStatus `protobuf:"bytes,40,opt,name=check_stop_of,json=checkStopOf,proto3,oneof"`
@@ -1301,6 +1316,8 @@ func (*CephOrder_Restart) isCephOrder_Action() {}
 func (*CephOrder_Gateway) isCephOrder_Action() {}
 
 func (*CephOrder_Bucket) isCephOrder_Action() {}
+
+func (*CephOrder_RotateKey) isCephOrder_Action() {}
 
 func (*CephOrder_CheckStopOf) isCephOrder_Action() {}
 
@@ -1802,13 +1819,15 @@ func (x *CephAdminOrder) GetFilesystem() bool {
 
 // CephResult is the response to a CephOrder.
 type CephResult struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Disks         *HostDisks             `protobuf:"bytes,1,opt,name=disks,proto3" json:"disks,omitempty"`
-	Host          *CephHostStatus        `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
-	Member        *CephMember            `protobuf:"bytes,3,opt,name=member,proto3" json:"member,omitempty"`
-	Report        *CephReport            `protobuf:"bytes,4,opt,name=report,proto3" json:"report,omitempty"`
-	Bucket        *BucketReport          `protobuf:"bytes,5,opt,name=bucket,proto3" json:"bucket,omitempty"`
-	Stop          *CephStopCheck         `protobuf:"bytes,40,opt,name=stop,proto3" json:"stop,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Disks  *HostDisks             `protobuf:"bytes,1,opt,name=disks,proto3" json:"disks,omitempty"`
+	Host   *CephHostStatus        `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
+	Member *CephMember            `protobuf:"bytes,3,opt,name=member,proto3" json:"member,omitempty"`
+	Report *CephReport            `protobuf:"bytes,4,opt,name=report,proto3" json:"report,omitempty"`
+	Bucket *BucketReport          `protobuf:"bytes,5,opt,name=bucket,proto3" json:"bucket,omitempty"`
+	// The answer to rotate_key.
+	Key           string         `protobuf:"bytes,6,opt,name=key,proto3" json:"key,omitempty"`
+	Stop          *CephStopCheck `protobuf:"bytes,40,opt,name=stop,proto3" json:"stop,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1876,6 +1895,13 @@ func (x *CephResult) GetBucket() *BucketReport {
 		return x.Bucket
 	}
 	return nil
+}
+
+func (x *CephResult) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
 }
 
 func (x *CephResult) GetStop() *CephStopCheck {
@@ -2248,7 +2274,7 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"undeclared\x18\a \x01(\bR\n" +
 	"undeclared\x12\x14\n" +
 	"\x05smart\x18\b \x01(\tR\x05smart\x12!\n" +
-	"\fsmart_reason\x18\t \x01(\tR\vsmartReason\"\x90\x04\n" +
+	"\fsmart_reason\x18\t \x01(\tR\vsmartReason\"\xb1\x04\n" +
 	"\tCephOrder\x12\x12\n" +
 	"\x04fsid\x18\x01 \x01(\tR\x04fsid\x12\x1f\n" +
 	"\n" +
@@ -2267,7 +2293,9 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	" \x01(\bH\x00R\adestroy\x12\x1a\n" +
 	"\arestart\x18\v \x01(\tH\x00R\arestart\x12\x1a\n" +
 	"\agateway\x18\f \x01(\tH\x00R\agateway\x12/\n" +
-	"\x06bucket\x18\r \x01(\v2\x15.berth.v1.BucketOrderH\x00R\x06bucket\x12>\n" +
+	"\x06bucket\x18\r \x01(\v2\x15.berth.v1.BucketOrderH\x00R\x06bucket\x12\x1f\n" +
+	"\n" +
+	"rotate_key\x18\x0e \x01(\tH\x00R\trotateKey\x12>\n" +
 	"\rcheck_stop_of\x18( \x01(\v2\x18.berth.v1.CephHostStatusH\x00R\vcheckStopOfB\b\n" +
 	"\x06actionJ\x04\b\b\x10\t\"\xeb\x01\n" +
 	"\vBucketOrder\x124\n" +
@@ -2338,14 +2366,15 @@ const file_berth_v1_ceph_proto_rawDesc = "" +
 	"\n" +
 	"RacksEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9e\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb0\x02\n" +
 	"\n" +
 	"CephResult\x12)\n" +
 	"\x05disks\x18\x01 \x01(\v2\x13.berth.v1.HostDisksR\x05disks\x12,\n" +
 	"\x04host\x18\x02 \x01(\v2\x18.berth.v1.CephHostStatusR\x04host\x12,\n" +
 	"\x06member\x18\x03 \x01(\v2\x14.berth.v1.CephMemberR\x06member\x12,\n" +
 	"\x06report\x18\x04 \x01(\v2\x14.berth.v1.CephReportR\x06report\x12.\n" +
-	"\x06bucket\x18\x05 \x01(\v2\x16.berth.v1.BucketReportR\x06bucket\x12+\n" +
+	"\x06bucket\x18\x05 \x01(\v2\x16.berth.v1.BucketReportR\x06bucket\x12\x10\n" +
+	"\x03key\x18\x06 \x01(\tR\x03key\x12+\n" +
 	"\x04stop\x18( \x01(\v2\x17.berth.v1.CephStopCheckR\x04stop\"=\n" +
 	"\rCephStopCheck\x12\x12\n" +
 	"\x04idle\x18\x01 \x01(\bR\x04idle\x12\x18\n" +
@@ -2494,6 +2523,7 @@ func file_berth_v1_ceph_proto_init() {
 		(*CephOrder_Restart)(nil),
 		(*CephOrder_Gateway)(nil),
 		(*CephOrder_Bucket)(nil),
+		(*CephOrder_RotateKey)(nil),
 		(*CephOrder_CheckStopOf)(nil),
 	}
 	type x struct{}

@@ -66,7 +66,7 @@ type QemuConfig struct {
 	Boot   []string    `protobuf:"bytes,18,rep,name=boot,proto3" json:"boot,omitempty"`
 	Cpu    *QemuCpu    `protobuf:"bytes,20,opt,name=cpu,proto3" json:"cpu,omitempty"`
 	Memory *QemuMemory `protobuf:"bytes,21,opt,name=memory,proto3" json:"memory,omitempty"`
-	// Number of I/O threads for the disks. 0: use the main thread.
+	// Number of I/O threads for the disks. Default: 1, or QEMU's main thread with hardware version 1.
 	IoThreads uint32 `protobuf:"varint,22,opt,name=io_threads,json=ioThreads,proto3" json:"io_threads,omitempty"`
 	// Where QEMU's own threads run if the task has exclusive cores: on the node's shared cores, or
 	// on the first granted core together with its vCPU.
@@ -759,8 +759,8 @@ type QemuNic struct {
 	// MAC address. By default it is generated, and stays the same across restarts.
 	Mac   string `protobuf:"bytes,4,opt,name=mac,proto3" json:"mac,omitempty"`
 	Model string `protobuf:"bytes,5,opt,name=model,proto3" json:"model,omitempty"`
-	// Queue pairs, on a bridge or a tenant network. Default: one per vCPU, at most 8. On a tenant network, that
-	// default needs hardware_version = 2 in the config; otherwise it is 1.
+	// Queue pairs, on a bridge or a tenant network. Default: one per vCPU, at most 8. With hardware
+	// version 1, the default on a tenant network is 1.
 	Queues uint32 `protobuf:"varint,6,opt,name=queues,proto3" json:"queues,omitempty"`
 	// Rate limit for both directions, with mode "bridge". 0: unlimited.
 	RateMbit  uint32 `protobuf:"varint,7,opt,name=rate_mbit,json=rateMbit,proto3" json:"rate_mbit,omitempty"`

@@ -1239,7 +1239,9 @@ type ReplicationAnswer struct {
 	// The offer is refused.
 	Refused bool `protobuf:"varint,9,opt,name=refused,proto3" json:"refused,omitempty"`
 	// IDs of the replication's volumes.
-	VolumeIds     []string `protobuf:"bytes,10,rep,name=volume_ids,json=volumeIds,proto3" json:"volume_ids,omitempty"`
+	VolumeIds []string `protobuf:"bytes,10,rep,name=volume_ids,json=volumeIds,proto3" json:"volume_ids,omitempty"`
+	// The site's feature level. 0: it is below 5.
+	FeatureLevel  uint32 `protobuf:"varint,11,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1342,6 +1344,13 @@ func (x *ReplicationAnswer) GetVolumeIds() []string {
 		return x.VolumeIds
 	}
 	return nil
+}
+
+func (x *ReplicationAnswer) GetFeatureLevel() uint32 {
+	if x != nil {
+		return x.FeatureLevel
+	}
+	return 0
 }
 
 // MirrorSite is what rbd-mirror needs to read the other site's Ceph pool.
@@ -1715,7 +1724,7 @@ const file_berth_v1_replication_proto_rawDesc = "" +
 	"\x05exact\x18\a \x01(\bR\x05exact\x12\x1e\n" +
 	"\n" +
 	"generation\x18\b \x01(\rR\n" +
-	"generation\"\xc4\x02\n" +
+	"generation\"\xe9\x02\n" +
 	"\x11ReplicationAnswer\x12(\n" +
 	"\x04site\x18\x01 \x01(\v2\x14.berth.v1.MirrorSiteR\x04site\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x17\n" +
@@ -1728,7 +1737,8 @@ const file_berth_v1_replication_proto_rawDesc = "" +
 	"\arefused\x18\t \x01(\bR\arefused\x12\x1d\n" +
 	"\n" +
 	"volume_ids\x18\n" +
-	" \x03(\tR\tvolumeIds\"v\n" +
+	" \x03(\tR\tvolumeIds\x12#\n" +
+	"\rfeature_level\x18\v \x01(\rR\ffeatureLevel\"v\n" +
 	"\n" +
 	"MirrorSite\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +

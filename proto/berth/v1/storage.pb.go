@@ -1205,6 +1205,8 @@ type VolumeState struct {
 	Standby bool `protobuf:"varint,170,opt,name=standby,proto3" json:"standby,omitempty"`
 	// The volume keeps the status creating until a client has uploaded its content.
 	AwaitsUpload bool `protobuf:"varint,171,opt,name=awaits_upload,json=awaitsUpload,proto3" json:"awaits_upload,omitempty"`
+	// When the last revert of this volume alone began. The next boot of a VM that uses it renews the generation ID.
+	RevertTime *timestamppb.Timestamp `protobuf:"bytes,172,opt,name=revert_time,json=revertTime,proto3" json:"revert_time,omitempty"`
 	// Oldest first.
 	Snapshots []*VolumeSnapshot `protobuf:"bytes,5,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
 	// Nodes that may have the volume open.
@@ -1421,6 +1423,13 @@ func (x *VolumeState) GetAwaitsUpload() bool {
 		return x.AwaitsUpload
 	}
 	return false
+}
+
+func (x *VolumeState) GetRevertTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.RevertTime
+	}
+	return nil
 }
 
 func (x *VolumeState) GetSnapshots() []*VolumeSnapshot {
@@ -2198,7 +2207,7 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\n" +
 	"namespaces\x18\x03 \x03(\tB\x10\xea\xe0\x18\f\xd2\x05\tnamespaceR\n" +
 	"namespaces\x12\x1c\n" +
-	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\xd3\f\n" +
+	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\x97\r\n" +
 	"\vVolumeState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x19\n" +
@@ -2223,7 +2232,9 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\vreplication\x18\xa8\x01 \x01(\tB\x04\xf0\xe0\x18\x04R\vreplication\x12,\n" +
 	"\x0ereplication_id\x18\xa9\x01 \x01(\tB\x04\xf0\xe0\x18\x04R\rreplicationId\x12\x1f\n" +
 	"\astandby\x18\xaa\x01 \x01(\bB\x04\xf0\xe0\x18\x04R\astandby\x12*\n" +
-	"\rawaits_upload\x18\xab\x01 \x01(\bB\x04\xf0\xe0\x18\x04R\fawaitsUpload\x126\n" +
+	"\rawaits_upload\x18\xab\x01 \x01(\bB\x04\xf0\xe0\x18\x04R\fawaitsUpload\x12B\n" +
+	"\vrevert_time\x18\xac\x01 \x01(\v2\x1a.google.protobuf.TimestampB\x04\xf0\xe0\x18\x05R\n" +
+	"revertTime\x126\n" +
 	"\tsnapshots\x18\x05 \x03(\v2\x18.berth.v1.VolumeSnapshotR\tsnapshots\x120\n" +
 	"\awriters\x18\x06 \x03(\v2\x16.berth.v1.VolumeWriterR\awriters\x12\x1d\n" +
 	"\n" +
@@ -2376,31 +2387,32 @@ var file_berth_v1_storage_proto_depIdxs = []int32{
 	12, // 9: berth.v1.VolumeSpec.snapshot:type_name -> berth.v1.SnapshotPolicy
 	13, // 10: berth.v1.VolumeSpec.backup:type_name -> berth.v1.BackupPolicy
 	23, // 11: berth.v1.VolumeState.handle:type_name -> berth.v1.VolumeState.HandleEntry
-	19, // 12: berth.v1.VolumeState.snapshots:type_name -> berth.v1.VolumeSnapshot
-	18, // 13: berth.v1.VolumeState.writers:type_name -> berth.v1.VolumeWriter
-	26, // 14: berth.v1.VolumeState.delete_time:type_name -> google.protobuf.Timestamp
-	20, // 15: berth.v1.VolumeState.last_backup:type_name -> berth.v1.VolumeBackup
-	26, // 16: berth.v1.VolumeState.expire_time:type_name -> google.protobuf.Timestamp
-	16, // 17: berth.v1.VolumeState.operation:type_name -> berth.v1.VolumeOperation
-	17, // 18: berth.v1.VolumeState.move:type_name -> berth.v1.VolumeCopy
-	17, // 19: berth.v1.VolumeState.leftovers:type_name -> berth.v1.VolumeCopy
-	26, // 20: berth.v1.VolumeState.snapshot_time:type_name -> google.protobuf.Timestamp
-	26, // 21: berth.v1.VolumeState.backup_due_time:type_name -> google.protobuf.Timestamp
-	0,  // 22: berth.v1.VolumeOperation.action:type_name -> berth.v1.VolumeOperation.Action
-	27, // 23: berth.v1.VolumeOperation.vm:type_name -> berth.v1.VMOperation
-	1,  // 24: berth.v1.VolumeCopy.method:type_name -> berth.v1.VolumeCopy.Method
-	24, // 25: berth.v1.VolumeCopy.handle:type_name -> berth.v1.VolumeCopy.HandleEntry
-	19, // 26: berth.v1.VolumeCopy.snapshots:type_name -> berth.v1.VolumeSnapshot
-	26, // 27: berth.v1.VolumeWriter.fence_time:type_name -> google.protobuf.Timestamp
-	26, // 28: berth.v1.VolumeSnapshot.create_time:type_name -> google.protobuf.Timestamp
-	28, // 29: berth.v1.VolumeSnapshot.vm:type_name -> berth.v1.VMSnapshot
-	26, // 30: berth.v1.VolumeBackup.create_time:type_name -> google.protobuf.Timestamp
-	11, // 31: berth.v1.VolumeBackup.settings:type_name -> berth.v1.VolumeSpec
-	32, // [32:32] is the sub-list for method output_type
-	32, // [32:32] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	26, // 12: berth.v1.VolumeState.revert_time:type_name -> google.protobuf.Timestamp
+	19, // 13: berth.v1.VolumeState.snapshots:type_name -> berth.v1.VolumeSnapshot
+	18, // 14: berth.v1.VolumeState.writers:type_name -> berth.v1.VolumeWriter
+	26, // 15: berth.v1.VolumeState.delete_time:type_name -> google.protobuf.Timestamp
+	20, // 16: berth.v1.VolumeState.last_backup:type_name -> berth.v1.VolumeBackup
+	26, // 17: berth.v1.VolumeState.expire_time:type_name -> google.protobuf.Timestamp
+	16, // 18: berth.v1.VolumeState.operation:type_name -> berth.v1.VolumeOperation
+	17, // 19: berth.v1.VolumeState.move:type_name -> berth.v1.VolumeCopy
+	17, // 20: berth.v1.VolumeState.leftovers:type_name -> berth.v1.VolumeCopy
+	26, // 21: berth.v1.VolumeState.snapshot_time:type_name -> google.protobuf.Timestamp
+	26, // 22: berth.v1.VolumeState.backup_due_time:type_name -> google.protobuf.Timestamp
+	0,  // 23: berth.v1.VolumeOperation.action:type_name -> berth.v1.VolumeOperation.Action
+	27, // 24: berth.v1.VolumeOperation.vm:type_name -> berth.v1.VMOperation
+	1,  // 25: berth.v1.VolumeCopy.method:type_name -> berth.v1.VolumeCopy.Method
+	24, // 26: berth.v1.VolumeCopy.handle:type_name -> berth.v1.VolumeCopy.HandleEntry
+	19, // 27: berth.v1.VolumeCopy.snapshots:type_name -> berth.v1.VolumeSnapshot
+	26, // 28: berth.v1.VolumeWriter.fence_time:type_name -> google.protobuf.Timestamp
+	26, // 29: berth.v1.VolumeSnapshot.create_time:type_name -> google.protobuf.Timestamp
+	28, // 30: berth.v1.VolumeSnapshot.vm:type_name -> berth.v1.VMSnapshot
+	26, // 31: berth.v1.VolumeBackup.create_time:type_name -> google.protobuf.Timestamp
+	11, // 32: berth.v1.VolumeBackup.settings:type_name -> berth.v1.VolumeSpec
+	33, // [33:33] is the sub-list for method output_type
+	33, // [33:33] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_storage_proto_init() }

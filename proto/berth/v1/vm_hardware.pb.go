@@ -35,7 +35,11 @@ type VMHardware struct {
 	// "kvm" or "tcg" (emulated), as of the last boot. Empty: the VM has not run.
 	Accel string `protobuf:"bytes,4,opt,name=accel,proto3" json:"accel,omitempty"`
 	// The running guest's CPU, limited to the features that its host lists in VMHost.cpu.
-	Cpu           *VMCPU `protobuf:"bytes,5,opt,name=cpu,proto3" json:"cpu,omitempty"`
+	Cpu *VMCPU `protobuf:"bytes,5,opt,name=cpu,proto3" json:"cpu,omitempty"`
+	// The last time that a volume of the VM got earlier content, in Unix milliseconds, as of generation_id.
+	RewindTimeMs int64 `protobuf:"varint,6,opt,name=rewind_time_ms,json=rewindTimeMs,proto3" json:"rewind_time_ms,omitempty"`
+	// An earlier release started a process of the VM as root. A restart or a live migration corrects that.
+	StartedAsRoot bool `protobuf:"varint,7,opt,name=started_as_root,json=startedAsRoot,proto3" json:"started_as_root,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -103,6 +107,20 @@ func (x *VMHardware) GetCpu() *VMCPU {
 		return x.Cpu
 	}
 	return nil
+}
+
+func (x *VMHardware) GetRewindTimeMs() int64 {
+	if x != nil {
+		return x.RewindTimeMs
+	}
+	return 0
+}
+
+func (x *VMHardware) GetStartedAsRoot() bool {
+	if x != nil {
+		return x.StartedAsRoot
+	}
+	return false
 }
 
 // VMCPU is a CPU as a guest sees it, according to QEMU.
@@ -183,6 +201,11 @@ type VMHost struct {
 	// All versioned machine types, and the newest one of each chipset.
 	MachineTypes       []string `protobuf:"bytes,5,rep,name=machine_types,json=machineTypes,proto3" json:"machine_types,omitempty"`
 	NewestMachineTypes []string `protobuf:"bytes,6,rep,name=newest_machine_types,json=newestMachineTypes,proto3" json:"newest_machine_types,omitempty"`
+	// Why the node cannot run these without root: any VM, a VM's shared volumes, and its passthrough devices.
+	// Empty if it can, or if the operator lets VMs run as root.
+	UserProblem        string `protobuf:"bytes,7,opt,name=user_problem,json=userProblem,proto3" json:"user_problem,omitempty"`
+	MountProblem       string `protobuf:"bytes,8,opt,name=mount_problem,json=mountProblem,proto3" json:"mount_problem,omitempty"`
+	PassthroughProblem string `protobuf:"bytes,9,opt,name=passthrough_problem,json=passthroughProblem,proto3" json:"passthrough_problem,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -257,6 +280,27 @@ func (x *VMHost) GetNewestMachineTypes() []string {
 		return x.NewestMachineTypes
 	}
 	return nil
+}
+
+func (x *VMHost) GetUserProblem() string {
+	if x != nil {
+		return x.UserProblem
+	}
+	return ""
+}
+
+func (x *VMHost) GetMountProblem() string {
+	if x != nil {
+		return x.MountProblem
+	}
+	return ""
+}
+
+func (x *VMHost) GetPassthroughProblem() string {
+	if x != nil {
+		return x.PassthroughProblem
+	}
+	return ""
 }
 
 // VMPlatform is what the servers tell an agent about the hardware for a VM, so that the VM can run on
@@ -338,18 +382,20 @@ var File_berth_v1_vm_hardware_proto protoreflect.FileDescriptor
 
 const file_berth_v1_vm_hardware_proto_rawDesc = "" +
 	"\n" +
-	"\x1aberth/v1/vm_hardware.proto\x12\bberth.v1\"\xa7\x01\n" +
+	"\x1aberth/v1/vm_hardware.proto\x12\bberth.v1\"\xf5\x01\n" +
 	"\n" +
 	"VMHardware\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12!\n" +
 	"\fmachine_type\x18\x02 \x01(\tR\vmachineType\x12#\n" +
 	"\rgeneration_id\x18\x03 \x01(\tR\fgenerationId\x12\x14\n" +
 	"\x05accel\x18\x04 \x01(\tR\x05accel\x12!\n" +
-	"\x03cpu\x18\x05 \x01(\v2\x0f.berth.v1.VMCPUR\x03cpu\"^\n" +
+	"\x03cpu\x18\x05 \x01(\v2\x0f.berth.v1.VMCPUR\x03cpu\x12$\n" +
+	"\x0erewind_time_ms\x18\x06 \x01(\x03R\frewindTimeMs\x12&\n" +
+	"\x0fstarted_as_root\x18\a \x01(\bR\rstartedAsRoot\"^\n" +
 	"\x05VMCPU\x12\x16\n" +
 	"\x06vendor\x18\x01 \x01(\tR\x06vendor\x12\x1a\n" +
 	"\bfeatures\x18\x02 \x03(\tR\bfeatures\x12!\n" +
-	"\faddress_bits\x18\x03 \x01(\rR\vaddressBits\"\xef\x01\n" +
+	"\faddress_bits\x18\x03 \x01(\rR\vaddressBits\"\xe8\x02\n" +
 	"\x06VMHost\x12\x1f\n" +
 	"\vkvm_problem\x18\x01 \x01(\tR\n" +
 	"kvmProblem\x12\x1d\n" +
@@ -358,7 +404,10 @@ const file_berth_v1_vm_hardware_proto_rawDesc = "" +
 	"\x11emulation_allowed\x18\x03 \x01(\bR\x10emulationAllowed\x12!\n" +
 	"\x03cpu\x18\x04 \x01(\v2\x0f.berth.v1.VMCPUR\x03cpu\x12#\n" +
 	"\rmachine_types\x18\x05 \x03(\tR\fmachineTypes\x120\n" +
-	"\x14newest_machine_types\x18\x06 \x03(\tR\x12newestMachineTypes\"\xb1\x01\n" +
+	"\x14newest_machine_types\x18\x06 \x03(\tR\x12newestMachineTypes\x12!\n" +
+	"\fuser_problem\x18\a \x01(\tR\vuserProblem\x12#\n" +
+	"\rmount_problem\x18\b \x01(\tR\fmountProblem\x12/\n" +
+	"\x13passthrough_problem\x18\t \x01(\tR\x12passthroughProblem\"\xb1\x01\n" +
 	"\n" +
 	"VMPlatform\x12)\n" +
 	"\x10hardware_version\x18\x01 \x01(\rR\x0fhardwareVersion\x12#\n" +
