@@ -9,6 +9,9 @@ import (
 // RendezvousPort is the name of the port that every member of a gang is granted.
 const RendezvousPort = "rendezvous"
 
+// TunnelPort is the name of the UDP port that carries the traffic between a gang's members on bridges.
+const TunnelPort = "gang-tunnel"
+
 // IsGang reports whether the group's instances are members of a gang.
 func (x *Job) IsGang(g *Group) bool { return g != nil && (x.GetGang() || g.GetGang()) }
 
@@ -26,18 +29,33 @@ func (x *Job) GangOf(g *Group) []*Group {
 	return []*Group{g}
 }
 
+// TunnelsGang reports whether the group's instances reach the other members of their gang through a tunnel.
+// That needs all members on their nodes' bridges, and a network namespace for each.
+func (x *Job) TunnelsGang(g *Group) bool {
+	return x.IsGang(g) && !slices.ContainsFunc(x.GangOf(g), func(g *Group) bool { return g.NetworkMode() != NetworkBridge || g.isLoneVM() })
+}
+
 // WithRendezvousPort returns the group as it is placed. A gang member that has a network gets a
-// dynamic port named RendezvousPort, unless it declares that port itself.
+// dynamic port named RendezvousPort and, if it needs one, TunnelPort, unless it declares them itself.
 func (x *Job) WithRendezvousPort(g *Group) *Group {
-	declared := slices.ContainsFunc(g.GetNetwork().GetPorts(), func(p *Port) bool { return p.GetName() == RendezvousPort })
-	if !x.IsGang(g) || declared || g.NetworkMode() == NetworkNone {
+	if !x.IsGang(g) || g.NetworkMode() == NetworkNone {
+		return g
+	}
+	added := []*Port{{Name: RendezvousPort}}
+	if x.TunnelsGang(g) {
+		added = append(added, &Port{Name: TunnelPort, Protocol: "udp"})
+	}
+	added = slices.DeleteFunc(added, func(p *Port) bool {
+		return slices.ContainsFunc(g.GetNetwork().GetPorts(), func(declared *Port) bool { return declared.GetName() == p.GetName() })
+	})
+	if len(added) == 0 {
 		return g
 	}
 	placed := proto.CloneOf(g)
 	if placed.Network == nil {
 		placed.Network = &Network{Mode: NetworkHost}
 	}
-	placed.Network.Ports = append(placed.Network.Ports, &Port{Name: RendezvousPort})
+	placed.Network.Ports = append(placed.Network.Ports, added...)
 	return placed
 }
 

@@ -1785,7 +1785,10 @@ type Group struct {
 	// volumes keep their owners. Servers set it for tenants, unless the limit host_users is true.
 	UserNamespace bool `protobuf:"varint,62,opt,name=user_namespace,json=userNamespace,proto3" json:"user_namespace,omitempty"`
 	// Enforce disk at all times, not only when the node is low on space.
-	EnforceDisk   bool `protobuf:"varint,63,opt,name=enforce_disk,json=enforceDisk,proto3" json:"enforce_disk,omitempty"`
+	EnforceDisk bool `protobuf:"varint,63,opt,name=enforce_disk,json=enforceDisk,proto3" json:"enforce_disk,omitempty"`
+	// Apply the cluster's egress_policy to the group's connections, and check their source addresses.
+	// Servers set it for tenants and in projects. It has no effect on the host's network or a CNI network.
+	EnforceEgress bool `protobuf:"varint,560,opt,name=enforce_egress,json=enforceEgress,proto3" json:"enforce_egress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2068,6 +2071,13 @@ func (x *Group) GetUserNamespace() bool {
 func (x *Group) GetEnforceDisk() bool {
 	if x != nil {
 		return x.EnforceDisk
+	}
+	return false
+}
+
+func (x *Group) GetEnforceEgress() bool {
+	if x != nil {
+		return x.EnforceEgress
 	}
 	return false
 }
@@ -3338,7 +3348,8 @@ type Network struct {
 	// "host": the node's network. "bridge": a network namespace on the node's bridge, with mapped
 	// ports. "none": a namespace with loopback only. "cni/NAME": a namespace on the CNI network
 	// NAME. "tenant": the networks of the attach blocks. Default: "tenant" with an attach block,
-	// "bridge" for a group with containers, otherwise "host".
+	// "bridge" for containers and for tenants' exec tasks, otherwise "host". In mode "host", a VM that
+	// is its group's only task is behind NAT.
 	Mode  string  `protobuf:"bytes,1,opt,name=mode,proto3" json:"mode,omitempty"`
 	Ports []*Port `protobuf:"bytes,2,rep,name=ports,proto3" json:"ports,omitempty"`
 	// Hostname of the tasks; may contain ${...}. Default: the node's in host mode, otherwise
@@ -3995,7 +4006,7 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\tvariables\x18\x04 \x03(\v2\".berth.v1.JobSource.VariablesEntryR\tvariables\x1a<\n" +
 	"\x0eVariablesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb2\x0f\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe0\x0f\n" +
 	"\x05Group\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12&\n" +
 	"\x05count\x18\x02 \x01(\rB\v\xea\xe0\x18\a:\x011H\xc0\x84=H\x00R\x05count\x88\x01\x01\x12\x12\n" +
@@ -4058,7 +4069,8 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\x04mesh\x18\xfa\x01 \x01(\v2\x0e.berth.v1.MeshB\x04\xf0\xe0\x18\x03R\x04mesh\x121\n" +
 	"\x05power\x18= \x01(\v2\x15.berth.v1.PowerPolicyB\x04\xf0\xe0\x18\x04R\x05power\x12+\n" +
 	"\x0euser_namespace\x18> \x01(\bB\x04\xf0\xe0\x18\x04R\ruserNamespace\x12'\n" +
-	"\fenforce_disk\x18? \x01(\bB\x04\xf0\xe0\x18\x04R\venforceDisk\x1a7\n" +
+	"\fenforce_disk\x18? \x01(\bB\x04\xf0\xe0\x18\x04R\venforceDisk\x12,\n" +
+	"\x0eenforce_egress\x18\xb0\x04 \x01(\bB\x04\xf0\xe0\x18\x05R\renforceEgress\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\b\n" +

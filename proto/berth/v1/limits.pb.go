@@ -35,8 +35,11 @@ type Limits struct {
 	NodePools []string `protobuf:"bytes,3,rep,name=node_pools,json=nodePools,proto3" json:"node_pools,omitempty"`
 	// Drivers that tasks may use. "all" allows any.
 	Drivers []string `protobuf:"bytes,4,rep,name=drivers,proto3" json:"drivers,omitempty"`
-	// Whether groups may use the network mode "host", which is the default for exec tasks and VMs.
+	// Whether groups may use the nodes' own network, in mode "host". Default: false for tenants.
 	HostNetwork *bool `protobuf:"varint,5,opt,name=host_network,json=hostNetwork,proto3,oneof" json:"host_network,omitempty"`
+	// Further ways for tenants to connect: "cni/NAME", "vf" for SR-IOV virtual functions, and "bridge" for the
+	// node's bridge or NAT in a namespace that has a default network. "all" allows any. Default: "none".
+	NetworkModes []string `protobuf:"bytes,560,rep,name=network_modes,json=networkModes,proto3" json:"network_modes,omitempty"`
 	// Static ports that groups may request, such as "8080" or "1024-65535", or "none".
 	StaticPorts []string `protobuf:"bytes,6,rep,name=static_ports,json=staticPorts,proto3" json:"static_ports,omitempty"`
 	// Largest memory_max of a task, as a percentage of its memory. 100 forbids bursting.
@@ -142,6 +145,13 @@ func (x *Limits) GetHostNetwork() bool {
 		return *x.HostNetwork
 	}
 	return false
+}
+
+func (x *Limits) GetNetworkModes() []string {
+	if x != nil {
+		return x.NetworkModes
+	}
+	return nil
 }
 
 func (x *Limits) GetStaticPorts() []string {
@@ -267,14 +277,15 @@ var File_berth_v1_limits_proto protoreflect.FileDescriptor
 
 const file_berth_v1_limits_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/limits.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\x86\v\n" +
+	"\x15berth/v1/limits.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\xb2\v\n" +
 	"\x06Limits\x120\n" +
 	"\fmax_priority\x18\x01 \x01(\rB\b\xea\xe0\x18\x04@\x01HdH\x00R\vmaxPriority\x88\x01\x01\x12\x1d\n" +
 	"\apreempt\x18\x02 \x01(\bH\x01R\apreempt\x88\x01\x01\x12/\n" +
 	"\n" +
 	"node_pools\x18\x03 \x03(\tB\x10\xea\xe0\x18\f\xd2\x05\tnode_poolR\tnodePools\x12\x18\n" +
 	"\adrivers\x18\x04 \x03(\tR\adrivers\x12&\n" +
-	"\fhost_network\x18\x05 \x01(\bH\x02R\vhostNetwork\x88\x01\x01\x12!\n" +
+	"\fhost_network\x18\x05 \x01(\bH\x02R\vhostNetwork\x88\x01\x01\x12*\n" +
+	"\rnetwork_modes\x18\xb0\x04 \x03(\tB\x04\xf0\xe0\x18\x05R\fnetworkModes\x12!\n" +
 	"\fstatic_ports\x18\x06 \x03(\tR\vstaticPorts\x129\n" +
 	"\x12max_memory_percent\x18\a \x01(\rB\x06\xea\xe0\x18\x02@dH\x03R\x10maxMemoryPercent\x88\x01\x01\x12B\n" +
 	"\x11min_oom_score_adj\x18\b \x01(\x05B\x12\xea\xe0\x18\x0e@\x98\xf8\xff\xff\xff\xff\xff\xff\xff\x01H\xe8\aH\x04R\x0eminOomScoreAdj\x88\x01\x01\x12;\n" +

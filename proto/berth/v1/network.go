@@ -65,7 +65,8 @@ func (x *Task) HotplugsNICs() bool {
 	return x.HasNetworkStack() && machine != "pc" && machine != "microvm"
 }
 
-// NetworkMode returns the group's network mode, with the default applied.
+// NetworkMode returns the group's network mode. A stored group without a network block is in mode
+// "host"; jobspec gives containers that block.
 func (g *Group) NetworkMode() string {
 	switch {
 	case g.GetNetwork().GetMode() != "":
@@ -80,6 +81,31 @@ func (g *Group) NetworkMode() string {
 		return NetworkBridge
 	}
 	return NetworkHost
+}
+
+// isLoneVM reports whether the group's only task is a VM.
+func (g *Group) isLoneVM() bool { return len(g.GetTasks()) == 1 && g.GetTasks()[0].HasNetworkStack() }
+
+// BehindNAT reports whether the group is a VM with an interface in mode "user", which a router on the
+// node's bridge can serve.
+func (g *Group) BehindNAT() bool {
+	return g.NetworkMode() == NetworkHost && g.isLoneVM() && g.GetTasks()[0].ForwardsPorts()
+}
+
+// UsesHostNetwork reports whether a task of the group opens connections in its node's network namespace.
+func (g *Group) UsesHostNetwork() bool {
+	return g.NetworkMode() == NetworkHost && !g.isLoneVM() && g.MetalTask() == nil
+}
+
+// RequiredNetwork returns the mode that a node must support for the group, or "".
+func (g *Group) RequiredNetwork() string {
+	switch mode := g.NetworkMode(); {
+	case mode != NetworkHost:
+		return mode
+	case g.GetEnforceEgress() && g.BehindNAT():
+		return NetworkBridge
+	}
+	return ""
 }
 
 // ConfiguresNetwork reports whether the group uses a network mode other than "host", or sets a

@@ -30,7 +30,7 @@ const (
 type ProjectTemplate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Quota *QuotaManifest         `protobuf:"bytes,1,opt,name=quota,proto3" json:"quota,omitempty"`
-	// The project's limits. With a network, host_network is false unless it is set here.
+	// The project's limits.
 	Limits *Limits `protobuf:"bytes,2,opt,name=limits,proto3" json:"limits,omitempty"`
 	// The network "default". Without gateway, it gets the external network that is open to the project.
 	Network *TenantNetwork `protobuf:"bytes,3,opt,name=network,proto3" json:"network,omitempty"`

@@ -760,6 +760,7 @@ type Topic struct {
 	//	*Topic_Instance
 	//	*Topic_Svid
 	//	*Topic_Policy
+	//	*Topic_PublishedPorts
 	Topic         isTopic_Topic `protobuf_oneof:"topic"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -901,6 +902,15 @@ func (x *Topic) GetPolicy() *ServiceName {
 	return nil
 }
 
+func (x *Topic) GetPublishedPorts() bool {
+	if x != nil {
+		if x, ok := x.Topic.(*Topic_PublishedPorts); ok {
+			return x.PublishedPorts
+		}
+	}
+	return false
+}
+
 type isTopic_Topic interface {
 	isTopic_Topic()
 }
@@ -955,6 +965,11 @@ type Topic_Policy struct {
 	Policy *ServiceName `protobuf:"bytes,251,opt,name=policy,proto3,oneof"`
 }
 
+type Topic_PublishedPorts struct {
+	// The ports that allocations publish on all nodes.
+	PublishedPorts bool `protobuf:"varint,560,opt,name=published_ports,json=publishedPorts,proto3,oneof"`
+}
+
 func (*Topic_Service) isTopic_Topic() {}
 
 func (*Topic_Address) isTopic_Topic() {}
@@ -976,6 +991,8 @@ func (*Topic_Instance) isTopic_Topic() {}
 func (*Topic_Svid) isTopic_Topic() {}
 
 func (*Topic_Policy) isTopic_Topic() {}
+
+func (*Topic_PublishedPorts) isTopic_Topic() {}
 
 // IdentityName selects the workload identity of a task on the agent's own node.
 type IdentityName struct {
@@ -1222,9 +1239,10 @@ type Known struct {
 	// For a service: its service_route.
 	Route *ServiceRoute `protobuf:"bytes,252,opt,name=route,proto3" json:"route,omitempty"`
 	// For an identity that may scrape: how to reach the servers.
-	Api           *HttpEndpoints `protobuf:"bytes,230,opt,name=api,proto3" json:"api,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Api            *HttpEndpoints    `protobuf:"bytes,230,opt,name=api,proto3" json:"api,omitempty"`
+	PublishedPorts []*PublishedPorts `protobuf:"bytes,560,rep,name=published_ports,json=publishedPorts,proto3" json:"published_ports,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Known) Reset() {
@@ -1362,6 +1380,83 @@ func (x *Known) GetApi() *HttpEndpoints {
 	return nil
 }
 
+func (x *Known) GetPublishedPorts() []*PublishedPorts {
+	if x != nil {
+		return x.PublishedPorts
+	}
+	return nil
+}
+
+// PublishedPorts is a range of granted ports at one address of a node.
+type PublishedPorts struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Address string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	// "tcp" or "udp".
+	Protocol      string `protobuf:"bytes,2,opt,name=protocol,proto3" json:"protocol,omitempty"`
+	First         uint32 `protobuf:"varint,3,opt,name=first,proto3" json:"first,omitempty"`
+	Last          uint32 `protobuf:"varint,4,opt,name=last,proto3" json:"last,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PublishedPorts) Reset() {
+	*x = PublishedPorts{}
+	mi := &file_berth_v1_session_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PublishedPorts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PublishedPorts) ProtoMessage() {}
+
+func (x *PublishedPorts) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_session_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PublishedPorts.ProtoReflect.Descriptor instead.
+func (*PublishedPorts) Descriptor() ([]byte, []int) {
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *PublishedPorts) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *PublishedPorts) GetProtocol() string {
+	if x != nil {
+		return x.Protocol
+	}
+	return ""
+}
+
+func (x *PublishedPorts) GetFirst() uint32 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *PublishedPorts) GetLast() uint32 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
 // HttpEndpoints describes the servers' HTTP API.
 type HttpEndpoints struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1376,7 +1471,7 @@ type HttpEndpoints struct {
 
 func (x *HttpEndpoints) Reset() {
 	*x = HttpEndpoints{}
-	mi := &file_berth_v1_session_proto_msgTypes[17]
+	mi := &file_berth_v1_session_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1388,7 +1483,7 @@ func (x *HttpEndpoints) String() string {
 func (*HttpEndpoints) ProtoMessage() {}
 
 func (x *HttpEndpoints) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[17]
+	mi := &file_berth_v1_session_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1401,7 +1496,7 @@ func (x *HttpEndpoints) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HttpEndpoints.ProtoReflect.Descriptor instead.
 func (*HttpEndpoints) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *HttpEndpoints) GetServers() []*HttpEndpoints_Server {
@@ -1439,7 +1534,7 @@ type GangRoster struct {
 
 func (x *GangRoster) Reset() {
 	*x = GangRoster{}
-	mi := &file_berth_v1_session_proto_msgTypes[18]
+	mi := &file_berth_v1_session_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1451,7 +1546,7 @@ func (x *GangRoster) String() string {
 func (*GangRoster) ProtoMessage() {}
 
 func (x *GangRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[18]
+	mi := &file_berth_v1_session_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1464,7 +1559,7 @@ func (x *GangRoster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GangRoster.ProtoReflect.Descriptor instead.
 func (*GangRoster) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GangRoster) GetRank() uint32 {
@@ -1491,7 +1586,7 @@ func (x *GangRoster) GetMembers() []*GangMember {
 // GangMember is the location of a member of a gang.
 type GangMember struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Address of the node, and the rendezvous port there. 0: no port.
+	// Address at which the other members reach it, and its rendezvous port there. 0: no port.
 	Address string `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
 	Port    uint32 `protobuf:"varint,2,opt,name=port,proto3" json:"port,omitempty"`
 	// Number of granted GPUs.
@@ -1499,14 +1594,18 @@ type GangMember struct {
 	// The member belongs to the job's result_group.
 	Launcher bool `protobuf:"varint,4,opt,name=launcher,proto3" json:"launcher,omitempty"`
 	// Name of the node. Set for a Slurm job.
-	NodeName      string `protobuf:"bytes,5,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
+	NodeName string `protobuf:"bytes,5,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
+	// For a member on a node's bridge: the UDP endpoint of its tunnel as "IP:PORT", and its MAC address
+	// in the tunnel.
+	Tunnel        string `protobuf:"bytes,6,opt,name=tunnel,proto3" json:"tunnel,omitempty"`
+	Mac           []byte `protobuf:"bytes,7,opt,name=mac,proto3" json:"mac,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GangMember) Reset() {
 	*x = GangMember{}
-	mi := &file_berth_v1_session_proto_msgTypes[19]
+	mi := &file_berth_v1_session_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1518,7 +1617,7 @@ func (x *GangMember) String() string {
 func (*GangMember) ProtoMessage() {}
 
 func (x *GangMember) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[19]
+	mi := &file_berth_v1_session_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1531,7 +1630,7 @@ func (x *GangMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GangMember.ProtoReflect.Descriptor instead.
 func (*GangMember) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GangMember) GetAddress() string {
@@ -1569,6 +1668,20 @@ func (x *GangMember) GetNodeName() string {
 	return ""
 }
 
+func (x *GangMember) GetTunnel() string {
+	if x != nil {
+		return x.Tunnel
+	}
+	return ""
+}
+
+func (x *GangMember) GetMac() []byte {
+	if x != nil {
+		return x.Mac
+	}
+	return nil
+}
+
 type ServerMessage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Body:
@@ -1589,7 +1702,7 @@ type ServerMessage struct {
 
 func (x *ServerMessage) Reset() {
 	*x = ServerMessage{}
-	mi := &file_berth_v1_session_proto_msgTypes[20]
+	mi := &file_berth_v1_session_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1601,7 +1714,7 @@ func (x *ServerMessage) String() string {
 func (*ServerMessage) ProtoMessage() {}
 
 func (x *ServerMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[20]
+	mi := &file_berth_v1_session_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1614,7 +1727,7 @@ func (x *ServerMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerMessage.ProtoReflect.Descriptor instead.
 func (*ServerMessage) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ServerMessage) GetBody() isServerMessage_Body {
@@ -1777,7 +1890,7 @@ type RoutedServices struct {
 
 func (x *RoutedServices) Reset() {
 	*x = RoutedServices{}
-	mi := &file_berth_v1_session_proto_msgTypes[21]
+	mi := &file_berth_v1_session_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1789,7 +1902,7 @@ func (x *RoutedServices) String() string {
 func (*RoutedServices) ProtoMessage() {}
 
 func (x *RoutedServices) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[21]
+	mi := &file_berth_v1_session_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1802,7 +1915,7 @@ func (x *RoutedServices) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoutedServices.ProtoReflect.Descriptor instead.
 func (*RoutedServices) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{21}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RoutedServices) GetHashes() []uint64 {
@@ -1829,7 +1942,7 @@ type ResourceUpdate struct {
 
 func (x *ResourceUpdate) Reset() {
 	*x = ResourceUpdate{}
-	mi := &file_berth_v1_session_proto_msgTypes[22]
+	mi := &file_berth_v1_session_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1841,7 +1954,7 @@ func (x *ResourceUpdate) String() string {
 func (*ResourceUpdate) ProtoMessage() {}
 
 func (x *ResourceUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[22]
+	mi := &file_berth_v1_session_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1854,7 +1967,7 @@ func (x *ResourceUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResourceUpdate.ProtoReflect.Descriptor instead.
 func (*ResourceUpdate) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{22}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ResourceUpdate) GetComplete() bool {
@@ -1903,7 +2016,7 @@ type Welcome struct {
 
 func (x *Welcome) Reset() {
 	*x = Welcome{}
-	mi := &file_berth_v1_session_proto_msgTypes[23]
+	mi := &file_berth_v1_session_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1915,7 +2028,7 @@ func (x *Welcome) String() string {
 func (*Welcome) ProtoMessage() {}
 
 func (x *Welcome) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[23]
+	mi := &file_berth_v1_session_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1928,7 +2041,7 @@ func (x *Welcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Welcome.ProtoReflect.Descriptor instead.
 func (*Welcome) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{23}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Welcome) GetClusterId() string {
@@ -1987,7 +2100,7 @@ type HeartbeatAck struct {
 
 func (x *HeartbeatAck) Reset() {
 	*x = HeartbeatAck{}
-	mi := &file_berth_v1_session_proto_msgTypes[24]
+	mi := &file_berth_v1_session_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1999,7 +2112,7 @@ func (x *HeartbeatAck) String() string {
 func (*HeartbeatAck) ProtoMessage() {}
 
 func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[24]
+	mi := &file_berth_v1_session_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2012,7 +2125,7 @@ func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatAck.ProtoReflect.Descriptor instead.
 func (*HeartbeatAck) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{24}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *HeartbeatAck) GetServerTime() *timestamppb.Timestamp {
@@ -2047,7 +2160,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_berth_v1_session_proto_msgTypes[25]
+	mi := &file_berth_v1_session_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2059,7 +2172,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[25]
+	mi := &file_berth_v1_session_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2072,7 +2185,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{25}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ReportAck) GetSequence() uint64 {
@@ -2098,7 +2211,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_berth_v1_session_proto_msgTypes[26]
+	mi := &file_berth_v1_session_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2110,7 +2223,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[26]
+	mi := &file_berth_v1_session_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2123,7 +2236,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{26}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Redirect) GetReason() string {
@@ -2152,7 +2265,7 @@ type Assignments struct {
 
 func (x *Assignments) Reset() {
 	*x = Assignments{}
-	mi := &file_berth_v1_session_proto_msgTypes[27]
+	mi := &file_berth_v1_session_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2164,7 +2277,7 @@ func (x *Assignments) String() string {
 func (*Assignments) ProtoMessage() {}
 
 func (x *Assignments) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[27]
+	mi := &file_berth_v1_session_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2177,7 +2290,7 @@ func (x *Assignments) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignments.ProtoReflect.Descriptor instead.
 func (*Assignments) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{27}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Assignments) GetComplete() bool {
@@ -2284,7 +2397,7 @@ type StreamOrder struct {
 
 func (x *StreamOrder) Reset() {
 	*x = StreamOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[28]
+	mi := &file_berth_v1_session_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2296,7 +2409,7 @@ func (x *StreamOrder) String() string {
 func (*StreamOrder) ProtoMessage() {}
 
 func (x *StreamOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[28]
+	mi := &file_berth_v1_session_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2309,7 +2422,7 @@ func (x *StreamOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOrder.ProtoReflect.Descriptor instead.
 func (*StreamOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{28}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *StreamOrder) GetStreamId() string {
@@ -3013,7 +3126,7 @@ type SendDiskOrder struct {
 
 func (x *SendDiskOrder) Reset() {
 	*x = SendDiskOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[29]
+	mi := &file_berth_v1_session_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3025,7 +3138,7 @@ func (x *SendDiskOrder) String() string {
 func (*SendDiskOrder) ProtoMessage() {}
 
 func (x *SendDiskOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[29]
+	mi := &file_berth_v1_session_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3038,7 +3151,7 @@ func (x *SendDiskOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendDiskOrder.ProtoReflect.Descriptor instead.
 func (*SendDiskOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{29}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *SendDiskOrder) GetAllocId() string {
@@ -3069,7 +3182,7 @@ type FetchDiskRequest struct {
 
 func (x *FetchDiskRequest) Reset() {
 	*x = FetchDiskRequest{}
-	mi := &file_berth_v1_session_proto_msgTypes[30]
+	mi := &file_berth_v1_session_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3081,7 +3194,7 @@ func (x *FetchDiskRequest) String() string {
 func (*FetchDiskRequest) ProtoMessage() {}
 
 func (x *FetchDiskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[30]
+	mi := &file_berth_v1_session_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3094,7 +3207,7 @@ func (x *FetchDiskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchDiskRequest.ProtoReflect.Descriptor instead.
 func (*FetchDiskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{30}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *FetchDiskRequest) GetNodeId() string {
@@ -3129,7 +3242,7 @@ type TakeOverRequest struct {
 
 func (x *TakeOverRequest) Reset() {
 	*x = TakeOverRequest{}
-	mi := &file_berth_v1_session_proto_msgTypes[31]
+	mi := &file_berth_v1_session_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3141,7 +3254,7 @@ func (x *TakeOverRequest) String() string {
 func (*TakeOverRequest) ProtoMessage() {}
 
 func (x *TakeOverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[31]
+	mi := &file_berth_v1_session_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3154,7 +3267,7 @@ func (x *TakeOverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOverRequest.ProtoReflect.Descriptor instead.
 func (*TakeOverRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{31}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *TakeOverRequest) GetNodeId() string {
@@ -3182,7 +3295,7 @@ type HandOverOrder struct {
 
 func (x *HandOverOrder) Reset() {
 	*x = HandOverOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[32]
+	mi := &file_berth_v1_session_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3194,7 +3307,7 @@ func (x *HandOverOrder) String() string {
 func (*HandOverOrder) ProtoMessage() {}
 
 func (x *HandOverOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[32]
+	mi := &file_berth_v1_session_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3207,7 +3320,7 @@ func (x *HandOverOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandOverOrder.ProtoReflect.Descriptor instead.
 func (*HandOverOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{32}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *HandOverOrder) GetAllocId() string {
@@ -3242,7 +3355,7 @@ type MoveFrame struct {
 
 func (x *MoveFrame) Reset() {
 	*x = MoveFrame{}
-	mi := &file_berth_v1_session_proto_msgTypes[33]
+	mi := &file_berth_v1_session_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3254,7 +3367,7 @@ func (x *MoveFrame) String() string {
 func (*MoveFrame) ProtoMessage() {}
 
 func (x *MoveFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[33]
+	mi := &file_berth_v1_session_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3267,7 +3380,7 @@ func (x *MoveFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveFrame.ProtoReflect.Descriptor instead.
 func (*MoveFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{33}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *MoveFrame) GetBody() isMoveFrame_Body {
@@ -3352,7 +3465,7 @@ type HandedOver struct {
 
 func (x *HandedOver) Reset() {
 	*x = HandedOver{}
-	mi := &file_berth_v1_session_proto_msgTypes[34]
+	mi := &file_berth_v1_session_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3364,7 +3477,7 @@ func (x *HandedOver) String() string {
 func (*HandedOver) ProtoMessage() {}
 
 func (x *HandedOver) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[34]
+	mi := &file_berth_v1_session_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3377,7 +3490,7 @@ func (x *HandedOver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandedOver.ProtoReflect.Descriptor instead.
 func (*HandedOver) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{34}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *HandedOver) GetDowntime() *durationpb.Duration {
@@ -3428,7 +3541,7 @@ type StreamFrame struct {
 
 func (x *StreamFrame) Reset() {
 	*x = StreamFrame{}
-	mi := &file_berth_v1_session_proto_msgTypes[35]
+	mi := &file_berth_v1_session_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3440,7 +3553,7 @@ func (x *StreamFrame) String() string {
 func (*StreamFrame) ProtoMessage() {}
 
 func (x *StreamFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[35]
+	mi := &file_berth_v1_session_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3453,7 +3566,7 @@ func (x *StreamFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamFrame.ProtoReflect.Descriptor instead.
 func (*StreamFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{35}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *StreamFrame) GetBody() isStreamFrame_Body {
@@ -3931,7 +4044,7 @@ type RelayOrder struct {
 
 func (x *RelayOrder) Reset() {
 	*x = RelayOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[36]
+	mi := &file_berth_v1_session_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3943,7 +4056,7 @@ func (x *RelayOrder) String() string {
 func (*RelayOrder) ProtoMessage() {}
 
 func (x *RelayOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[36]
+	mi := &file_berth_v1_session_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3956,7 +4069,7 @@ func (x *RelayOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayOrder.ProtoReflect.Descriptor instead.
 func (*RelayOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{36}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RelayOrder) GetNodeId() string {
@@ -3986,7 +4099,7 @@ type HttpEndpoints_Server struct {
 
 func (x *HttpEndpoints_Server) Reset() {
 	*x = HttpEndpoints_Server{}
-	mi := &file_berth_v1_session_proto_msgTypes[37]
+	mi := &file_berth_v1_session_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3998,7 +4111,7 @@ func (x *HttpEndpoints_Server) String() string {
 func (*HttpEndpoints_Server) ProtoMessage() {}
 
 func (x *HttpEndpoints_Server) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[37]
+	mi := &file_berth_v1_session_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4011,7 +4124,7 @@ func (x *HttpEndpoints_Server) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HttpEndpoints_Server.ProtoReflect.Descriptor instead.
 func (*HttpEndpoints_Server) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{17, 0}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{18, 0}
 }
 
 func (x *HttpEndpoints_Server) GetName() string {
@@ -4085,7 +4198,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x125\n" +
 	"\aupdates\x18\x02 \x03(\v2\x1b.berth.v1.AllocStatusUpdateR\aupdates\"0\n" +
 	"\x05Watch\x12'\n" +
-	"\x06topics\x18\x01 \x03(\v2\x0f.berth.v1.TopicR\x06topics\"\xc7\x03\n" +
+	"\x06topics\x18\x01 \x03(\v2\x0f.berth.v1.TopicR\x06topics\"\xf3\x03\n" +
 	"\x05Topic\x121\n" +
 	"\aservice\x18\x01 \x01(\v2\x15.berth.v1.ServiceNameH\x00R\aservice\x12\x1a\n" +
 	"\aaddress\x18\x02 \x01(\tH\x00R\aaddress\x12\x14\n" +
@@ -4098,7 +4211,8 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"gateway_of\x18\x8e\x02 \x01(\tH\x00R\tgatewayOf\x124\n" +
 	"\binstance\x18\x11 \x01(\v2\x16.berth.v1.InstanceNameH\x00R\binstance\x12)\n" +
 	"\x04svid\x18\xfa\x01 \x01(\v2\x12.berth.v1.SVIDNameH\x00R\x04svid\x120\n" +
-	"\x06policy\x18\xfb\x01 \x01(\v2\x15.berth.v1.ServiceNameH\x00R\x06policyB\a\n" +
+	"\x06policy\x18\xfb\x01 \x01(\v2\x15.berth.v1.ServiceNameH\x00R\x06policy\x12*\n" +
+	"\x0fpublished_ports\x18\xb0\x04 \x01(\bH\x00R\x0epublishedPortsB\a\n" +
 	"\x05topic\"=\n" +
 	"\fIdentityName\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x12\n" +
@@ -4112,7 +4226,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\"H\n" +
 	"\fVariableName\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1a\n" +
-	"\bvariable\x18\x02 \x01(\tR\bvariable\"\x92\x05\n" +
+	"\bvariable\x18\x02 \x01(\tR\bvariable\"\xd6\x05\n" +
 	"\x05Known\x12%\n" +
 	"\x05topic\x18\x01 \x01(\v2\x0f.berth.v1.TopicR\x05topic\x127\n" +
 	"\tinstances\x18\x02 \x03(\v2\x19.berth.v1.ServiceInstanceR\tinstances\x12\x1b\n" +
@@ -4129,7 +4243,13 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x04svid\x18\xfa\x01 \x01(\v2\x0e.berth.v1.SVIDR\x04svid\x120\n" +
 	"\x06policy\x18\xfb\x01 \x01(\v2\x17.berth.v1.ServicePolicyR\x06policy\x12-\n" +
 	"\x05route\x18\xfc\x01 \x01(\v2\x16.berth.v1.ServiceRouteR\x05route\x12*\n" +
-	"\x03api\x18\xe6\x01 \x01(\v2\x17.berth.v1.HttpEndpointsR\x03api\"\xb9\x01\n" +
+	"\x03api\x18\xe6\x01 \x01(\v2\x17.berth.v1.HttpEndpointsR\x03api\x12B\n" +
+	"\x0fpublished_ports\x18\xb0\x04 \x03(\v2\x18.berth.v1.PublishedPortsR\x0epublishedPorts\"p\n" +
+	"\x0ePublishedPorts\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1a\n" +
+	"\bprotocol\x18\x02 \x01(\tR\bprotocol\x12\x14\n" +
+	"\x05first\x18\x03 \x01(\rR\x05first\x12\x12\n" +
+	"\x04last\x18\x04 \x01(\rR\x04last\"\xb9\x01\n" +
 	"\rHttpEndpoints\x128\n" +
 	"\aservers\x18\x01 \x03(\v2\x1e.berth.v1.HttpEndpoints.ServerR\aservers\x12\x10\n" +
 	"\x03tls\x18\x02 \x01(\bR\x03tls\x12\x0e\n" +
@@ -4142,14 +4262,16 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"GangRoster\x12\x12\n" +
 	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\rR\x04size\x12.\n" +
-	"\amembers\x18\x03 \x03(\v2\x14.berth.v1.GangMemberR\amembers\"\x87\x01\n" +
+	"\amembers\x18\x03 \x03(\v2\x14.berth.v1.GangMemberR\amembers\"\xb1\x01\n" +
 	"\n" +
 	"GangMember\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\rR\x04port\x12\x12\n" +
 	"\x04gpus\x18\x03 \x01(\rR\x04gpus\x12\x1a\n" +
 	"\blauncher\x18\x04 \x01(\bR\blauncher\x12\x1b\n" +
-	"\tnode_name\x18\x05 \x01(\tR\bnodeName\"\xd8\x03\n" +
+	"\tnode_name\x18\x05 \x01(\tR\bnodeName\x12\x16\n" +
+	"\x06tunnel\x18\x06 \x01(\tR\x06tunnel\x12\x10\n" +
+	"\x03mac\x18\a \x01(\fR\x03mac\"\xd8\x03\n" +
 	"\rServerMessage\x12-\n" +
 	"\awelcome\x18\x01 \x01(\v2\x11.berth.v1.WelcomeH\x00R\awelcome\x129\n" +
 	"\vassignments\x18\x02 \x01(\v2\x15.berth.v1.AssignmentsH\x00R\vassignments\x12'\n" +
@@ -4349,7 +4471,7 @@ func file_berth_v1_session_proto_rawDescGZIP() []byte {
 	return file_berth_v1_session_proto_rawDescData
 }
 
-var file_berth_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_berth_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_berth_v1_session_proto_goTypes = []any{
 	(*DrainAllocRequest)(nil),           // 0: berth.v1.DrainAllocRequest
 	(*DrainAllocResponse)(nil),          // 1: berth.v1.DrainAllocResponse
@@ -4368,283 +4490,285 @@ var file_berth_v1_session_proto_goTypes = []any{
 	(*InstanceName)(nil),                // 14: berth.v1.InstanceName
 	(*VariableName)(nil),                // 15: berth.v1.VariableName
 	(*Known)(nil),                       // 16: berth.v1.Known
-	(*HttpEndpoints)(nil),               // 17: berth.v1.HttpEndpoints
-	(*GangRoster)(nil),                  // 18: berth.v1.GangRoster
-	(*GangMember)(nil),                  // 19: berth.v1.GangMember
-	(*ServerMessage)(nil),               // 20: berth.v1.ServerMessage
-	(*RoutedServices)(nil),              // 21: berth.v1.RoutedServices
-	(*ResourceUpdate)(nil),              // 22: berth.v1.ResourceUpdate
-	(*Welcome)(nil),                     // 23: berth.v1.Welcome
-	(*HeartbeatAck)(nil),                // 24: berth.v1.HeartbeatAck
-	(*ReportAck)(nil),                   // 25: berth.v1.ReportAck
-	(*Redirect)(nil),                    // 26: berth.v1.Redirect
-	(*Assignments)(nil),                 // 27: berth.v1.Assignments
-	(*StreamOrder)(nil),                 // 28: berth.v1.StreamOrder
-	(*SendDiskOrder)(nil),               // 29: berth.v1.SendDiskOrder
-	(*FetchDiskRequest)(nil),            // 30: berth.v1.FetchDiskRequest
-	(*TakeOverRequest)(nil),             // 31: berth.v1.TakeOverRequest
-	(*HandOverOrder)(nil),               // 32: berth.v1.HandOverOrder
-	(*MoveFrame)(nil),                   // 33: berth.v1.MoveFrame
-	(*HandedOver)(nil),                  // 34: berth.v1.HandedOver
-	(*StreamFrame)(nil),                 // 35: berth.v1.StreamFrame
-	(*RelayOrder)(nil),                  // 36: berth.v1.RelayOrder
-	(*HttpEndpoints_Server)(nil),        // 37: berth.v1.HttpEndpoints.Server
-	nil,                                 // 38: berth.v1.StreamOrder.VolumeSnapshotsEntry
-	(*durationpb.Duration)(nil),         // 39: google.protobuf.Duration
-	(*Node)(nil),                        // 40: berth.v1.Node
-	(*UsageReport)(nil),                 // 41: berth.v1.UsageReport
-	(*AllocStatusUpdate)(nil),           // 42: berth.v1.AllocStatusUpdate
-	(*SVIDName)(nil),                    // 43: berth.v1.SVIDName
-	(*ServiceInstance)(nil),             // 44: berth.v1.ServiceInstance
-	(*Variable)(nil),                    // 45: berth.v1.Variable
-	(*GatewayRoutes)(nil),               // 46: berth.v1.GatewayRoutes
-	(*SVID)(nil),                        // 47: berth.v1.SVID
-	(*ServicePolicy)(nil),               // 48: berth.v1.ServicePolicy
-	(*ServiceRoute)(nil),                // 49: berth.v1.ServiceRoute
-	(*Resource)(nil),                    // 50: berth.v1.Resource
-	(*ResourceRef)(nil),                 // 51: berth.v1.ResourceRef
-	(*timestamppb.Timestamp)(nil),       // 52: google.protobuf.Timestamp
-	(*Problem)(nil),                     // 53: berth.v1.Problem
-	(*Job)(nil),                         // 54: berth.v1.Job
-	(*Alloc)(nil),                       // 55: berth.v1.Alloc
-	(*BackupAccess)(nil),                // 56: berth.v1.BackupAccess
-	(*VMBackupScope)(nil),               // 57: berth.v1.VMBackupScope
-	(*LogsRequest)(nil),                 // 58: berth.v1.LogsRequest
-	(*ExecStart)(nil),                   // 59: berth.v1.ExecStart
-	(*ListFilesRequest)(nil),            // 60: berth.v1.ListFilesRequest
-	(*StatFileRequest)(nil),             // 61: berth.v1.StatFileRequest
-	(*ReadFileRequest)(nil),             // 62: berth.v1.ReadFileRequest
-	(*SignalAllocRequest)(nil),          // 63: berth.v1.SignalAllocRequest
-	(*RestartAllocRequest)(nil),         // 64: berth.v1.RestartAllocRequest
-	(*AttachStart)(nil),                 // 65: berth.v1.AttachStart
-	(*ControlAllocRequest)(nil),         // 66: berth.v1.ControlAllocRequest
-	(*ScreenshotAllocRequest)(nil),      // 67: berth.v1.ScreenshotAllocRequest
-	(*SnapshotAllocRequest)(nil),        // 68: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),   // 69: berth.v1.ListAllocSnapshotsRequest
-	(*RevertAllocRequest)(nil),          // 70: berth.v1.RevertAllocRequest
-	(*DeleteAllocSnapshotRequest)(nil),  // 71: berth.v1.DeleteAllocSnapshotRequest
-	(*ExportAllocRequest)(nil),          // 72: berth.v1.ExportAllocRequest
-	(*CaptureOrder)(nil),                // 73: berth.v1.CaptureOrder
-	(*BackupOrder)(nil),                 // 74: berth.v1.BackupOrder
-	(*BackupRef)(nil),                   // 75: berth.v1.BackupRef
-	(*RestoreAllocRequest)(nil),         // 76: berth.v1.RestoreAllocRequest
-	(*CreateVolumeRequest)(nil),         // 77: berth.v1.CreateVolumeRequest
-	(*DeleteVolumeRequest)(nil),         // 78: berth.v1.DeleteVolumeRequest
-	(*RenameVolumeRequest)(nil),         // 79: berth.v1.RenameVolumeRequest
-	(*RecycleOrder)(nil),                // 80: berth.v1.RecycleOrder
-	(*GetDiskUsageRequest)(nil),         // 81: berth.v1.GetDiskUsageRequest
-	(*GetAllocStatsRequest)(nil),        // 82: berth.v1.GetAllocStatsRequest
-	(*GetDeviceStatsRequest)(nil),       // 83: berth.v1.GetDeviceStatsRequest
-	(*PartitionDeviceRequest)(nil),      // 84: berth.v1.PartitionDeviceRequest
-	(*MachineCommand)(nil),              // 85: berth.v1.MachineCommand
-	(*HostAction)(nil),                  // 86: berth.v1.HostAction
-	(*GetDiagnosticsRequest)(nil),       // 87: berth.v1.GetDiagnosticsRequest
-	(*PrefetchOrder)(nil),               // 88: berth.v1.PrefetchOrder
-	(*CapturePacketsRequest)(nil),       // 89: berth.v1.CapturePacketsRequest
-	(*VolumeOrder)(nil),                 // 90: berth.v1.VolumeOrder
-	(*TunnelStart)(nil),                 // 91: berth.v1.TunnelStart
-	(*SetGuestLoginRequest)(nil),        // 92: berth.v1.SetGuestLoginRequest
-	(*ClearNodeConditionsRequest)(nil),  // 93: berth.v1.ClearNodeConditionsRequest
-	(*CephOrder)(nil),                   // 94: berth.v1.CephOrder
-	(*Migration)(nil),                   // 95: berth.v1.Migration
-	(*LogFrame)(nil),                    // 96: berth.v1.LogFrame
-	(*ExecFrame)(nil),                   // 97: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),           // 98: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                    // 99: berth.v1.FileInfo
-	(*FileChunk)(nil),                   // 100: berth.v1.FileChunk
-	(*AttachFrame)(nil),                 // 101: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),     // 102: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),               // 103: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),  // 104: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                   // 105: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),         // 106: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                   // 107: berth.v1.DiskUsage
-	(*AllocStats)(nil),                  // 108: berth.v1.AllocStats
-	(*GetDeviceStatsResponse)(nil),      // 109: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),     // 110: berth.v1.PartitionDeviceResponse
-	(*PowerMachineResponse)(nil),        // 111: berth.v1.PowerMachineResponse
-	(*GetMachineSensorsResponse)(nil),   // 112: berth.v1.GetMachineSensorsResponse
-	(*BmcReport)(nil),                   // 113: berth.v1.BmcReport
-	(*PrefetchProgress)(nil),            // 114: berth.v1.PrefetchProgress
-	(*VolumeResult)(nil),                // 115: berth.v1.VolumeResult
-	(*TunnelFrame)(nil),                 // 116: berth.v1.TunnelFrame
-	(*Diagnostics)(nil),                 // 117: berth.v1.Diagnostics
-	(*ClearNodeConditionsResponse)(nil), // 118: berth.v1.ClearNodeConditionsResponse
-	(*CephResult)(nil),                  // 119: berth.v1.CephResult
-	(*ResolveImageRequest)(nil),         // 120: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),           // 121: berth.v1.FetchImageRequest
-	(*FindPeersRequest)(nil),            // 122: berth.v1.FindPeersRequest
-	(*AnnounceBlobsRequest)(nil),        // 123: berth.v1.AnnounceBlobsRequest
-	(*OpenPoolRequest)(nil),             // 124: berth.v1.OpenPoolRequest
-	(*OpenVolumeRequest)(nil),           // 125: berth.v1.OpenVolumeRequest
-	(*Image)(nil),                       // 126: berth.v1.Image
-	(*ImageChunk)(nil),                  // 127: berth.v1.ImageChunk
-	(*FindPeersResponse)(nil),           // 128: berth.v1.FindPeersResponse
-	(*AnnounceBlobsResponse)(nil),       // 129: berth.v1.AnnounceBlobsResponse
-	(*PoolAccess)(nil),                  // 130: berth.v1.PoolAccess
-	(*VolumeAccess)(nil),                // 131: berth.v1.VolumeAccess
-	(*CloseVolumeResponse)(nil),         // 132: berth.v1.CloseVolumeResponse
+	(*PublishedPorts)(nil),              // 17: berth.v1.PublishedPorts
+	(*HttpEndpoints)(nil),               // 18: berth.v1.HttpEndpoints
+	(*GangRoster)(nil),                  // 19: berth.v1.GangRoster
+	(*GangMember)(nil),                  // 20: berth.v1.GangMember
+	(*ServerMessage)(nil),               // 21: berth.v1.ServerMessage
+	(*RoutedServices)(nil),              // 22: berth.v1.RoutedServices
+	(*ResourceUpdate)(nil),              // 23: berth.v1.ResourceUpdate
+	(*Welcome)(nil),                     // 24: berth.v1.Welcome
+	(*HeartbeatAck)(nil),                // 25: berth.v1.HeartbeatAck
+	(*ReportAck)(nil),                   // 26: berth.v1.ReportAck
+	(*Redirect)(nil),                    // 27: berth.v1.Redirect
+	(*Assignments)(nil),                 // 28: berth.v1.Assignments
+	(*StreamOrder)(nil),                 // 29: berth.v1.StreamOrder
+	(*SendDiskOrder)(nil),               // 30: berth.v1.SendDiskOrder
+	(*FetchDiskRequest)(nil),            // 31: berth.v1.FetchDiskRequest
+	(*TakeOverRequest)(nil),             // 32: berth.v1.TakeOverRequest
+	(*HandOverOrder)(nil),               // 33: berth.v1.HandOverOrder
+	(*MoveFrame)(nil),                   // 34: berth.v1.MoveFrame
+	(*HandedOver)(nil),                  // 35: berth.v1.HandedOver
+	(*StreamFrame)(nil),                 // 36: berth.v1.StreamFrame
+	(*RelayOrder)(nil),                  // 37: berth.v1.RelayOrder
+	(*HttpEndpoints_Server)(nil),        // 38: berth.v1.HttpEndpoints.Server
+	nil,                                 // 39: berth.v1.StreamOrder.VolumeSnapshotsEntry
+	(*durationpb.Duration)(nil),         // 40: google.protobuf.Duration
+	(*Node)(nil),                        // 41: berth.v1.Node
+	(*UsageReport)(nil),                 // 42: berth.v1.UsageReport
+	(*AllocStatusUpdate)(nil),           // 43: berth.v1.AllocStatusUpdate
+	(*SVIDName)(nil),                    // 44: berth.v1.SVIDName
+	(*ServiceInstance)(nil),             // 45: berth.v1.ServiceInstance
+	(*Variable)(nil),                    // 46: berth.v1.Variable
+	(*GatewayRoutes)(nil),               // 47: berth.v1.GatewayRoutes
+	(*SVID)(nil),                        // 48: berth.v1.SVID
+	(*ServicePolicy)(nil),               // 49: berth.v1.ServicePolicy
+	(*ServiceRoute)(nil),                // 50: berth.v1.ServiceRoute
+	(*Resource)(nil),                    // 51: berth.v1.Resource
+	(*ResourceRef)(nil),                 // 52: berth.v1.ResourceRef
+	(*timestamppb.Timestamp)(nil),       // 53: google.protobuf.Timestamp
+	(*Problem)(nil),                     // 54: berth.v1.Problem
+	(*Job)(nil),                         // 55: berth.v1.Job
+	(*Alloc)(nil),                       // 56: berth.v1.Alloc
+	(*BackupAccess)(nil),                // 57: berth.v1.BackupAccess
+	(*VMBackupScope)(nil),               // 58: berth.v1.VMBackupScope
+	(*LogsRequest)(nil),                 // 59: berth.v1.LogsRequest
+	(*ExecStart)(nil),                   // 60: berth.v1.ExecStart
+	(*ListFilesRequest)(nil),            // 61: berth.v1.ListFilesRequest
+	(*StatFileRequest)(nil),             // 62: berth.v1.StatFileRequest
+	(*ReadFileRequest)(nil),             // 63: berth.v1.ReadFileRequest
+	(*SignalAllocRequest)(nil),          // 64: berth.v1.SignalAllocRequest
+	(*RestartAllocRequest)(nil),         // 65: berth.v1.RestartAllocRequest
+	(*AttachStart)(nil),                 // 66: berth.v1.AttachStart
+	(*ControlAllocRequest)(nil),         // 67: berth.v1.ControlAllocRequest
+	(*ScreenshotAllocRequest)(nil),      // 68: berth.v1.ScreenshotAllocRequest
+	(*SnapshotAllocRequest)(nil),        // 69: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),   // 70: berth.v1.ListAllocSnapshotsRequest
+	(*RevertAllocRequest)(nil),          // 71: berth.v1.RevertAllocRequest
+	(*DeleteAllocSnapshotRequest)(nil),  // 72: berth.v1.DeleteAllocSnapshotRequest
+	(*ExportAllocRequest)(nil),          // 73: berth.v1.ExportAllocRequest
+	(*CaptureOrder)(nil),                // 74: berth.v1.CaptureOrder
+	(*BackupOrder)(nil),                 // 75: berth.v1.BackupOrder
+	(*BackupRef)(nil),                   // 76: berth.v1.BackupRef
+	(*RestoreAllocRequest)(nil),         // 77: berth.v1.RestoreAllocRequest
+	(*CreateVolumeRequest)(nil),         // 78: berth.v1.CreateVolumeRequest
+	(*DeleteVolumeRequest)(nil),         // 79: berth.v1.DeleteVolumeRequest
+	(*RenameVolumeRequest)(nil),         // 80: berth.v1.RenameVolumeRequest
+	(*RecycleOrder)(nil),                // 81: berth.v1.RecycleOrder
+	(*GetDiskUsageRequest)(nil),         // 82: berth.v1.GetDiskUsageRequest
+	(*GetAllocStatsRequest)(nil),        // 83: berth.v1.GetAllocStatsRequest
+	(*GetDeviceStatsRequest)(nil),       // 84: berth.v1.GetDeviceStatsRequest
+	(*PartitionDeviceRequest)(nil),      // 85: berth.v1.PartitionDeviceRequest
+	(*MachineCommand)(nil),              // 86: berth.v1.MachineCommand
+	(*HostAction)(nil),                  // 87: berth.v1.HostAction
+	(*GetDiagnosticsRequest)(nil),       // 88: berth.v1.GetDiagnosticsRequest
+	(*PrefetchOrder)(nil),               // 89: berth.v1.PrefetchOrder
+	(*CapturePacketsRequest)(nil),       // 90: berth.v1.CapturePacketsRequest
+	(*VolumeOrder)(nil),                 // 91: berth.v1.VolumeOrder
+	(*TunnelStart)(nil),                 // 92: berth.v1.TunnelStart
+	(*SetGuestLoginRequest)(nil),        // 93: berth.v1.SetGuestLoginRequest
+	(*ClearNodeConditionsRequest)(nil),  // 94: berth.v1.ClearNodeConditionsRequest
+	(*CephOrder)(nil),                   // 95: berth.v1.CephOrder
+	(*Migration)(nil),                   // 96: berth.v1.Migration
+	(*LogFrame)(nil),                    // 97: berth.v1.LogFrame
+	(*ExecFrame)(nil),                   // 98: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),           // 99: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                    // 100: berth.v1.FileInfo
+	(*FileChunk)(nil),                   // 101: berth.v1.FileChunk
+	(*AttachFrame)(nil),                 // 102: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),     // 103: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),               // 104: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),  // 105: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                   // 106: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),         // 107: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                   // 108: berth.v1.DiskUsage
+	(*AllocStats)(nil),                  // 109: berth.v1.AllocStats
+	(*GetDeviceStatsResponse)(nil),      // 110: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),     // 111: berth.v1.PartitionDeviceResponse
+	(*PowerMachineResponse)(nil),        // 112: berth.v1.PowerMachineResponse
+	(*GetMachineSensorsResponse)(nil),   // 113: berth.v1.GetMachineSensorsResponse
+	(*BmcReport)(nil),                   // 114: berth.v1.BmcReport
+	(*PrefetchProgress)(nil),            // 115: berth.v1.PrefetchProgress
+	(*VolumeResult)(nil),                // 116: berth.v1.VolumeResult
+	(*TunnelFrame)(nil),                 // 117: berth.v1.TunnelFrame
+	(*Diagnostics)(nil),                 // 118: berth.v1.Diagnostics
+	(*ClearNodeConditionsResponse)(nil), // 119: berth.v1.ClearNodeConditionsResponse
+	(*CephResult)(nil),                  // 120: berth.v1.CephResult
+	(*ResolveImageRequest)(nil),         // 121: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),           // 122: berth.v1.FetchImageRequest
+	(*FindPeersRequest)(nil),            // 123: berth.v1.FindPeersRequest
+	(*AnnounceBlobsRequest)(nil),        // 124: berth.v1.AnnounceBlobsRequest
+	(*OpenPoolRequest)(nil),             // 125: berth.v1.OpenPoolRequest
+	(*OpenVolumeRequest)(nil),           // 126: berth.v1.OpenVolumeRequest
+	(*Image)(nil),                       // 127: berth.v1.Image
+	(*ImageChunk)(nil),                  // 128: berth.v1.ImageChunk
+	(*FindPeersResponse)(nil),           // 129: berth.v1.FindPeersResponse
+	(*AnnounceBlobsResponse)(nil),       // 130: berth.v1.AnnounceBlobsResponse
+	(*PoolAccess)(nil),                  // 131: berth.v1.PoolAccess
+	(*VolumeAccess)(nil),                // 132: berth.v1.VolumeAccess
+	(*CloseVolumeResponse)(nil),         // 133: berth.v1.CloseVolumeResponse
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
-	39,  // 0: berth.v1.DrainAllocRequest.min_timeout:type_name -> google.protobuf.Duration
-	39,  // 1: berth.v1.DrainAllocResponse.timeout:type_name -> google.protobuf.Duration
+	40,  // 0: berth.v1.DrainAllocRequest.min_timeout:type_name -> google.protobuf.Duration
+	40,  // 1: berth.v1.DrainAllocResponse.timeout:type_name -> google.protobuf.Duration
 	7,   // 2: berth.v1.AgentMessage.hello:type_name -> berth.v1.Hello
 	8,   // 3: berth.v1.AgentMessage.heartbeat:type_name -> berth.v1.Heartbeat
 	9,   // 4: berth.v1.AgentMessage.report:type_name -> berth.v1.StatusReport
-	40,  // 5: berth.v1.AgentMessage.node:type_name -> berth.v1.Node
+	41,  // 5: berth.v1.AgentMessage.node:type_name -> berth.v1.Node
 	10,  // 6: berth.v1.AgentMessage.watch:type_name -> berth.v1.Watch
-	41,  // 7: berth.v1.AgentMessage.usage:type_name -> berth.v1.UsageReport
-	40,  // 8: berth.v1.Hello.node:type_name -> berth.v1.Node
-	42,  // 9: berth.v1.StatusReport.updates:type_name -> berth.v1.AllocStatusUpdate
+	42,  // 7: berth.v1.AgentMessage.usage:type_name -> berth.v1.UsageReport
+	41,  // 8: berth.v1.Hello.node:type_name -> berth.v1.Node
+	43,  // 9: berth.v1.StatusReport.updates:type_name -> berth.v1.AllocStatusUpdate
 	11,  // 10: berth.v1.Watch.topics:type_name -> berth.v1.Topic
 	13,  // 11: berth.v1.Topic.service:type_name -> berth.v1.ServiceName
 	15,  // 12: berth.v1.Topic.variable:type_name -> berth.v1.VariableName
 	12,  // 13: berth.v1.Topic.identity:type_name -> berth.v1.IdentityName
 	14,  // 14: berth.v1.Topic.instance:type_name -> berth.v1.InstanceName
-	43,  // 15: berth.v1.Topic.svid:type_name -> berth.v1.SVIDName
+	44,  // 15: berth.v1.Topic.svid:type_name -> berth.v1.SVIDName
 	13,  // 16: berth.v1.Topic.policy:type_name -> berth.v1.ServiceName
 	11,  // 17: berth.v1.Known.topic:type_name -> berth.v1.Topic
-	44,  // 18: berth.v1.Known.instances:type_name -> berth.v1.ServiceInstance
-	45,  // 19: berth.v1.Known.variable:type_name -> berth.v1.Variable
+	45,  // 18: berth.v1.Known.instances:type_name -> berth.v1.ServiceInstance
+	46,  // 19: berth.v1.Known.variable:type_name -> berth.v1.Variable
 	16,  // 20: berth.v1.Known.zone:type_name -> berth.v1.Known
-	18,  // 21: berth.v1.Known.gang:type_name -> berth.v1.GangRoster
-	46,  // 22: berth.v1.Known.gateway:type_name -> berth.v1.GatewayRoutes
-	44,  // 23: berth.v1.Known.virtual_ip:type_name -> berth.v1.ServiceInstance
-	47,  // 24: berth.v1.Known.svid:type_name -> berth.v1.SVID
-	48,  // 25: berth.v1.Known.policy:type_name -> berth.v1.ServicePolicy
-	49,  // 26: berth.v1.Known.route:type_name -> berth.v1.ServiceRoute
-	17,  // 27: berth.v1.Known.api:type_name -> berth.v1.HttpEndpoints
-	37,  // 28: berth.v1.HttpEndpoints.servers:type_name -> berth.v1.HttpEndpoints.Server
-	19,  // 29: berth.v1.GangRoster.members:type_name -> berth.v1.GangMember
-	23,  // 30: berth.v1.ServerMessage.welcome:type_name -> berth.v1.Welcome
-	27,  // 31: berth.v1.ServerMessage.assignments:type_name -> berth.v1.Assignments
-	25,  // 32: berth.v1.ServerMessage.ack:type_name -> berth.v1.ReportAck
-	24,  // 33: berth.v1.ServerMessage.heartbeat:type_name -> berth.v1.HeartbeatAck
-	28,  // 34: berth.v1.ServerMessage.open:type_name -> berth.v1.StreamOrder
-	26,  // 35: berth.v1.ServerMessage.redirect:type_name -> berth.v1.Redirect
-	16,  // 36: berth.v1.ServerMessage.known:type_name -> berth.v1.Known
-	22,  // 37: berth.v1.ServerMessage.resources:type_name -> berth.v1.ResourceUpdate
-	21,  // 38: berth.v1.ServerMessage.routed:type_name -> berth.v1.RoutedServices
-	50,  // 39: berth.v1.ResourceUpdate.resources:type_name -> berth.v1.Resource
-	51,  // 40: berth.v1.ResourceUpdate.removed:type_name -> berth.v1.ResourceRef
-	39,  // 41: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
-	39,  // 42: berth.v1.Welcome.usage_period:type_name -> google.protobuf.Duration
-	52,  // 43: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
-	53,  // 44: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
-	54,  // 45: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
-	55,  // 46: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
-	56,  // 47: berth.v1.StreamOrder.backup_access:type_name -> berth.v1.BackupAccess
-	57,  // 48: berth.v1.StreamOrder.backup_scope:type_name -> berth.v1.VMBackupScope
-	38,  // 49: berth.v1.StreamOrder.volume_snapshots:type_name -> berth.v1.StreamOrder.VolumeSnapshotsEntry
-	58,  // 50: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
-	59,  // 51: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
-	60,  // 52: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
-	61,  // 53: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
-	62,  // 54: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
-	63,  // 55: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
-	64,  // 56: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
-	29,  // 57: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
-	65,  // 58: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
-	66,  // 59: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
-	67,  // 60: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
-	68,  // 61: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
-	69,  // 62: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
-	70,  // 63: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
-	71,  // 64: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
-	32,  // 65: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
-	72,  // 66: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
-	73,  // 67: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
-	74,  // 68: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
-	75,  // 69: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
-	75,  // 70: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
-	76,  // 71: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
-	75,  // 72: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
-	77,  // 73: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
-	78,  // 74: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
-	79,  // 75: berth.v1.StreamOrder.rename_volume:type_name -> berth.v1.RenameVolumeRequest
-	80,  // 76: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
-	81,  // 77: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
-	82,  // 78: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
-	83,  // 79: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
-	84,  // 80: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
-	85,  // 81: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
-	86,  // 82: berth.v1.StreamOrder.host_action:type_name -> berth.v1.HostAction
-	87,  // 83: berth.v1.StreamOrder.diagnostics:type_name -> berth.v1.GetDiagnosticsRequest
-	88,  // 84: berth.v1.StreamOrder.prefetch:type_name -> berth.v1.PrefetchOrder
-	89,  // 85: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
-	90,  // 86: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
-	0,   // 87: berth.v1.StreamOrder.drain:type_name -> berth.v1.DrainAllocRequest
-	91,  // 88: berth.v1.StreamOrder.tunnel:type_name -> berth.v1.TunnelStart
-	59,  // 89: berth.v1.StreamOrder.debug:type_name -> berth.v1.ExecStart
-	92,  // 90: berth.v1.StreamOrder.set_guest_login:type_name -> berth.v1.SetGuestLoginRequest
-	93,  // 91: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
-	94,  // 92: berth.v1.StreamOrder.ceph:type_name -> berth.v1.CephOrder
-	95,  // 93: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	34,  // 94: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	39,  // 95: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	96,  // 96: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	97,  // 97: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	98,  // 98: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	99,  // 99: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	100, // 100: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	53,  // 101: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	36,  // 102: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	101, // 103: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	102, // 104: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	103, // 105: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	104, // 106: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	31,  // 107: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	33,  // 108: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	105, // 109: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	106, // 110: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	107, // 111: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	108, // 112: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
-	109, // 113: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	110, // 114: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	111, // 115: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
-	112, // 116: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
-	113, // 117: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
-	114, // 118: berth.v1.StreamFrame.prefetch:type_name -> berth.v1.PrefetchProgress
-	115, // 119: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
-	116, // 120: berth.v1.StreamFrame.tunnel:type_name -> berth.v1.TunnelFrame
-	117, // 121: berth.v1.StreamFrame.diagnostics:type_name -> berth.v1.Diagnostics
-	118, // 122: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
-	119, // 123: berth.v1.StreamFrame.ceph:type_name -> berth.v1.CephResult
-	28,  // 124: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	90,  // 125: berth.v1.StreamOrder.VolumeSnapshotsEntry.value:type_name -> berth.v1.VolumeOrder
-	6,   // 126: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	35,  // 127: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	30,  // 128: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	35,  // 129: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	120, // 130: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	121, // 131: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	2,   // 132: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
-	122, // 133: berth.v1.AgentService.FindPeers:input_type -> berth.v1.FindPeersRequest
-	123, // 134: berth.v1.AgentService.AnnounceBlobs:input_type -> berth.v1.AnnounceBlobsRequest
-	4,   // 135: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
-	124, // 136: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
-	125, // 137: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
-	125, // 138: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
-	0,   // 139: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
-	20,  // 140: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	35,  // 141: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	100, // 142: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	35,  // 143: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	126, // 144: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	127, // 145: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	3,   // 146: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
-	128, // 147: berth.v1.AgentService.FindPeers:output_type -> berth.v1.FindPeersResponse
-	129, // 148: berth.v1.AgentService.AnnounceBlobs:output_type -> berth.v1.AnnounceBlobsResponse
-	5,   // 149: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
-	130, // 150: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
-	131, // 151: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
-	132, // 152: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
-	1,   // 153: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
-	140, // [140:154] is the sub-list for method output_type
-	126, // [126:140] is the sub-list for method input_type
-	126, // [126:126] is the sub-list for extension type_name
-	126, // [126:126] is the sub-list for extension extendee
-	0,   // [0:126] is the sub-list for field type_name
+	19,  // 21: berth.v1.Known.gang:type_name -> berth.v1.GangRoster
+	47,  // 22: berth.v1.Known.gateway:type_name -> berth.v1.GatewayRoutes
+	45,  // 23: berth.v1.Known.virtual_ip:type_name -> berth.v1.ServiceInstance
+	48,  // 24: berth.v1.Known.svid:type_name -> berth.v1.SVID
+	49,  // 25: berth.v1.Known.policy:type_name -> berth.v1.ServicePolicy
+	50,  // 26: berth.v1.Known.route:type_name -> berth.v1.ServiceRoute
+	18,  // 27: berth.v1.Known.api:type_name -> berth.v1.HttpEndpoints
+	17,  // 28: berth.v1.Known.published_ports:type_name -> berth.v1.PublishedPorts
+	38,  // 29: berth.v1.HttpEndpoints.servers:type_name -> berth.v1.HttpEndpoints.Server
+	20,  // 30: berth.v1.GangRoster.members:type_name -> berth.v1.GangMember
+	24,  // 31: berth.v1.ServerMessage.welcome:type_name -> berth.v1.Welcome
+	28,  // 32: berth.v1.ServerMessage.assignments:type_name -> berth.v1.Assignments
+	26,  // 33: berth.v1.ServerMessage.ack:type_name -> berth.v1.ReportAck
+	25,  // 34: berth.v1.ServerMessage.heartbeat:type_name -> berth.v1.HeartbeatAck
+	29,  // 35: berth.v1.ServerMessage.open:type_name -> berth.v1.StreamOrder
+	27,  // 36: berth.v1.ServerMessage.redirect:type_name -> berth.v1.Redirect
+	16,  // 37: berth.v1.ServerMessage.known:type_name -> berth.v1.Known
+	23,  // 38: berth.v1.ServerMessage.resources:type_name -> berth.v1.ResourceUpdate
+	22,  // 39: berth.v1.ServerMessage.routed:type_name -> berth.v1.RoutedServices
+	51,  // 40: berth.v1.ResourceUpdate.resources:type_name -> berth.v1.Resource
+	52,  // 41: berth.v1.ResourceUpdate.removed:type_name -> berth.v1.ResourceRef
+	40,  // 42: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
+	40,  // 43: berth.v1.Welcome.usage_period:type_name -> google.protobuf.Duration
+	53,  // 44: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
+	54,  // 45: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
+	55,  // 46: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
+	56,  // 47: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
+	57,  // 48: berth.v1.StreamOrder.backup_access:type_name -> berth.v1.BackupAccess
+	58,  // 49: berth.v1.StreamOrder.backup_scope:type_name -> berth.v1.VMBackupScope
+	39,  // 50: berth.v1.StreamOrder.volume_snapshots:type_name -> berth.v1.StreamOrder.VolumeSnapshotsEntry
+	59,  // 51: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
+	60,  // 52: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
+	61,  // 53: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
+	62,  // 54: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
+	63,  // 55: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
+	64,  // 56: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
+	65,  // 57: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
+	30,  // 58: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
+	66,  // 59: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
+	67,  // 60: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
+	68,  // 61: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
+	69,  // 62: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
+	70,  // 63: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
+	71,  // 64: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
+	72,  // 65: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
+	33,  // 66: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
+	73,  // 67: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
+	74,  // 68: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
+	75,  // 69: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
+	76,  // 70: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
+	76,  // 71: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
+	77,  // 72: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
+	76,  // 73: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
+	78,  // 74: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
+	79,  // 75: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
+	80,  // 76: berth.v1.StreamOrder.rename_volume:type_name -> berth.v1.RenameVolumeRequest
+	81,  // 77: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
+	82,  // 78: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
+	83,  // 79: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
+	84,  // 80: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
+	85,  // 81: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
+	86,  // 82: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
+	87,  // 83: berth.v1.StreamOrder.host_action:type_name -> berth.v1.HostAction
+	88,  // 84: berth.v1.StreamOrder.diagnostics:type_name -> berth.v1.GetDiagnosticsRequest
+	89,  // 85: berth.v1.StreamOrder.prefetch:type_name -> berth.v1.PrefetchOrder
+	90,  // 86: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
+	91,  // 87: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
+	0,   // 88: berth.v1.StreamOrder.drain:type_name -> berth.v1.DrainAllocRequest
+	92,  // 89: berth.v1.StreamOrder.tunnel:type_name -> berth.v1.TunnelStart
+	60,  // 90: berth.v1.StreamOrder.debug:type_name -> berth.v1.ExecStart
+	93,  // 91: berth.v1.StreamOrder.set_guest_login:type_name -> berth.v1.SetGuestLoginRequest
+	94,  // 92: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
+	95,  // 93: berth.v1.StreamOrder.ceph:type_name -> berth.v1.CephOrder
+	96,  // 94: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	35,  // 95: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	40,  // 96: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	97,  // 97: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	98,  // 98: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	99,  // 99: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	100, // 100: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	101, // 101: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	54,  // 102: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	37,  // 103: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	102, // 104: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	103, // 105: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	104, // 106: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	105, // 107: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	32,  // 108: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	34,  // 109: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	106, // 110: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	107, // 111: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	108, // 112: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	109, // 113: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
+	110, // 114: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	111, // 115: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	112, // 116: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
+	113, // 117: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
+	114, // 118: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
+	115, // 119: berth.v1.StreamFrame.prefetch:type_name -> berth.v1.PrefetchProgress
+	116, // 120: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
+	117, // 121: berth.v1.StreamFrame.tunnel:type_name -> berth.v1.TunnelFrame
+	118, // 122: berth.v1.StreamFrame.diagnostics:type_name -> berth.v1.Diagnostics
+	119, // 123: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
+	120, // 124: berth.v1.StreamFrame.ceph:type_name -> berth.v1.CephResult
+	29,  // 125: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	91,  // 126: berth.v1.StreamOrder.VolumeSnapshotsEntry.value:type_name -> berth.v1.VolumeOrder
+	6,   // 127: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	36,  // 128: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	31,  // 129: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	36,  // 130: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	121, // 131: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	122, // 132: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	2,   // 133: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
+	123, // 134: berth.v1.AgentService.FindPeers:input_type -> berth.v1.FindPeersRequest
+	124, // 135: berth.v1.AgentService.AnnounceBlobs:input_type -> berth.v1.AnnounceBlobsRequest
+	4,   // 136: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
+	125, // 137: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
+	126, // 138: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
+	126, // 139: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
+	0,   // 140: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
+	21,  // 141: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	36,  // 142: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	101, // 143: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	36,  // 144: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	127, // 145: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	128, // 146: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	3,   // 147: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
+	129, // 148: berth.v1.AgentService.FindPeers:output_type -> berth.v1.FindPeersResponse
+	130, // 149: berth.v1.AgentService.AnnounceBlobs:output_type -> berth.v1.AnnounceBlobsResponse
+	5,   // 150: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
+	131, // 151: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
+	132, // 152: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
+	133, // 153: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
+	1,   // 154: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
+	141, // [141:155] is the sub-list for method output_type
+	127, // [127:141] is the sub-list for method input_type
+	127, // [127:127] is the sub-list for extension type_name
+	127, // [127:127] is the sub-list for extension extendee
+	0,   // [0:127] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
@@ -4699,8 +4823,9 @@ func file_berth_v1_session_proto_init() {
 		(*Topic_Instance)(nil),
 		(*Topic_Svid)(nil),
 		(*Topic_Policy)(nil),
+		(*Topic_PublishedPorts)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[20].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[21].OneofWrappers = []any{
 		(*ServerMessage_Welcome)(nil),
 		(*ServerMessage_Assignments)(nil),
 		(*ServerMessage_Ack)(nil),
@@ -4711,7 +4836,7 @@ func file_berth_v1_session_proto_init() {
 		(*ServerMessage_Resources)(nil),
 		(*ServerMessage_Routed)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[28].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[29].OneofWrappers = []any{
 		(*StreamOrder_Logs)(nil),
 		(*StreamOrder_Exec)(nil),
 		(*StreamOrder_ListFiles)(nil),
@@ -4756,13 +4881,13 @@ func file_berth_v1_session_proto_init() {
 		(*StreamOrder_ClearConditions)(nil),
 		(*StreamOrder_Ceph)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[33].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[34].OneofWrappers = []any{
 		(*MoveFrame_Description)(nil),
 		(*MoveFrame_Offer)(nil),
 		(*MoveFrame_Progress)(nil),
 		(*MoveFrame_HandedOver)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[35].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[36].OneofWrappers = []any{
 		(*StreamFrame_StreamId)(nil),
 		(*StreamFrame_Log)(nil),
 		(*StreamFrame_Exec)(nil),
@@ -4800,7 +4925,7 @@ func file_berth_v1_session_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_session_proto_rawDesc), len(file_berth_v1_session_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   39,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

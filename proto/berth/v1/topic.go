@@ -27,6 +27,8 @@ func (t *Topic) Key() string {
 		return "policy:" + t.Policy.GetNamespace() + "/" + t.Policy.GetService()
 	case *Topic_Zone:
 		return "zone"
+	case *Topic_PublishedPorts:
+		return "published-ports"
 	}
 	return ""
 }
@@ -81,6 +83,9 @@ func VariableTopic(namespace, name string) *Topic {
 
 // ZoneTopic returns the topic for all service and node names.
 func ZoneTopic() *Topic { return &Topic{Topic: &Topic_Zone{Zone: true}} }
+
+// PublishedPortsTopic returns the topic for the ports that allocations publish on all nodes.
+func PublishedPortsTopic() *Topic { return &Topic{Topic: &Topic_PublishedPorts{PublishedPorts: true}} }
 
 // ForDNS returns a copy with only the fields that DNS answers need.
 func (x *Known) ForDNS() *Known {
